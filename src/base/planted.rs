@@ -99,6 +99,10 @@ pub enum Mistake {
     ReadsUnasked,
     /// A shard map is gone by before it is durable.
     MapUnkept,
+    /// A new leader goes on from what its own wall clock shows.
+    StampsWallClock,
+    /// After an outage of all members log time is what the wall clocks show.
+    OutageSetsClock,
     /// A group takes the next epoch before it has done all of the last one.
     EpochBeginsTooSoon,
     /// A slot's old owner drops it before the new one serves it.
@@ -147,6 +151,12 @@ pub enum Mistake {
     RestartKeepsContent,
     /// A key is gone when the replica's clock says so, not the log.
     ExpiresByOwnClock,
+    /// Keys that are due go some hundreds an entry, and no entry is made sooner for them.
+    DueKeysPileUp,
+    /// A read finds a key whose time is over, if no entry has said so yet.
+    ReadsWhatIsDue,
+    /// A slot that comes from a group with a later log time brings that time to all slots.
+    SlotSetsClock,
     /// What clients were told of their `ONCE`s is gone once a slot has moved.
     OnceLeftBehind,
     /// A transaction is carried out although what it watches has changed.
@@ -211,6 +221,8 @@ impl Mistake {
         Self::StepDownSettles,
         Self::ReadsUnasked,
         Self::MapUnkept,
+        Self::StampsWallClock,
+        Self::OutageSetsClock,
         Self::EpochBeginsTooSoon,
         Self::DropsBeforeTaken,
         Self::SkipsLastRound,
@@ -233,6 +245,9 @@ impl Mistake {
         Self::FrozenRead,
         Self::RestartKeepsContent,
         Self::ExpiresByOwnClock,
+        Self::DueKeysPileUp,
+        Self::ReadsWhatIsDue,
+        Self::SlotSetsClock,
         Self::OnceLeftBehind,
         Self::WatchIgnored,
         Self::MarkOutlivesKey,

@@ -14,6 +14,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::offsets::Offsets;
 use crate::base::Slot;
 
 /// What an expiry costs beside its bytes in the entry, about.
@@ -27,8 +28,10 @@ type Soonest = BTreeMap<(u64, u64), u32>;
 pub(super) struct Expiries {
     /// No slot without an expiry.
     slots: BTreeMap<Slot, Soonest>,
-    /// The first expiry of each slot in `slots`.
+    /// The first expiry of each slot in `slots`, in the group's log time.
     firsts: BTreeSet<(u64, Slot)>,
+    /// What lies between the two. Unlike the rest it is part of the state.
+    offsets: Offsets,
     /// Of slots that were dropped, to be freed in steps. No part of the state.
     discarded: Vec<Soonest>,
 }
@@ -57,7 +60,19 @@ impl Expiries {
         self.file(slot, before);
     }
 
-    /// The slots with an expiry, each with its first, in the order of those.
+    /// How far the time of each slot is ahead of the group's.
+    pub(super) const fn offsets(&self) -> &Offsets {
+        &self.offsets
+    }
+
+    /// The slot's time is so many milliseconds ahead of the group's from now on.
+    pub(super) fn set_offset(&mut self, slot: Slot, offset: i64) {
+        let before = self.first_of(slot);
+        self.offsets.set(slot, offset);
+        self.file(slot, before);
+    }
+
+    /// The slots with an expiry, each with the log time of its first, in the order of those.
     pub(super) fn firsts(&self) -> impl Iterator<Item = (u64, Slot)> {
         self.firsts.iter().copied()
     }
@@ -84,7 +99,7 @@ impl Expiries {
     }
 
     fn first_of(&self, slot: Slot) -> Option<u64> {
-        self.first(slot).map(|(expiry, _)| expiry)
+        self.first(slot).map(|(expiry, _)| self.offsets.log_time(slot, expiry))
     }
 
     fn remove(&mut self, slot: Slot, row: (u64, u64)) {

@@ -30,7 +30,7 @@ pub struct SlotExport {
     table: Table,
     /// Whether the slot was frozen: then nothing comes after it.
     is_final: bool,
-    /// The group's log time then: what was gone by it must not come back where it is earlier.
+    /// The slot's time then: what was gone by it must not come back where it is earlier.
     time: WallTime,
 }
 

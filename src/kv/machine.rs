@@ -59,8 +59,8 @@ pub(super) struct Applied {
     pub(super) term: Term,
     /// The latest time stamp so far. Never decreases.
     pub(super) timestamp: WallTime,
-    /// What keys expire by: the latest time stamp, or that of another group at which a slot left there that
-    /// came here. Never decreases, and is not below `timestamp`.
+    /// What keys expire by: the latest time stamp, or, by the first rules, that of another group at which a slot
+    /// left there that came here. Never decreases, and is not below `timestamp`.
     pub(super) clock: WallTime,
     /// By whose rules the next entry goes. Never decreases.
     pub(super) version: ClusterVersion,
@@ -164,8 +164,8 @@ impl Machine {
         is_known
     }
 
-    /// What keys expire by: the latest time stamp, or what time it was in a group from which a slot came, if that is
-    /// later.
+    /// What keys expire by: the latest time stamp. By the first rules the time of a group from which a slot came, if
+    /// that is later; since then such a slot has a time of its own (`offsets`).
     pub const fn clock(&self) -> WallTime {
         self.applied.clock
     }
@@ -390,6 +390,7 @@ impl Machine {
     pub fn state_hash(&self) -> u64 {
         let Self { tables, sessions, annex, .. } = self;
         let (content, slots) = (tables.content_hash(), tables.ownership().hash());
+        let slots = slots.wrapping_add(tables.offsets().hash());
         self.hash_of([content, sessions.content_hash(), slots, annex.hash()])
     }
 
@@ -399,6 +400,7 @@ impl Machine {
         let Self { tables, sessions, annex, .. } = self;
         let (content, slots) =
             (tables.recomputed_content_hash(), tables.ownership().recomputed_hash());
+        let slots = slots.wrapping_add(tables.offsets().recomputed_hash());
         let (sessions, annex) = (sessions.recomputed_content_hash(), annex.recomputed_hash());
         self.hash_of([content, sessions, slots, annex])
     }
@@ -421,9 +423,10 @@ impl Machine {
         let (pages, sessions) = (self.tables.share(), self.sessions.share());
         let (ownership, annex) = (self.tables.ownership().clone(), self.annex.clone());
         let parts = [self.tables.content_hash(), self.sessions.content_hash()];
-        let parts = parts.into_iter().chain([ownership.hash(), annex.hash()]);
+        let offsets = self.tables.offsets().clone();
+        let parts = parts.into_iter().chain([ownership.hash(), offsets.hash(), annex.hash()]);
         let hashes = (self.state_hash(), parts.fold(0, u64::wrapping_add));
-        let contents = (annex, ownership, sessions, pages);
+        let contents = (annex, ownership, offsets, sessions, pages);
         Snapshot::new(self.group, self.applied, self.tables.keys(), contents, hashes)
     }
 }
@@ -540,7 +543,7 @@ impl Batch<'_> {
         if let Some(changes) = &mut self.tables.changes {
             changes.made_by((self.group, index, position), noted);
         }
-        if self.version > ClusterVersion::FIRST {
+        if self.version > ClusterVersion::FIRST && !makes(Mistake::DueKeysPileUp) {
             self.tables.remove_due(DUE_PER_COMMAND);
         }
         let result = Remembered { number, index, position, status };

@@ -18,7 +18,7 @@
 //! have it, it moves with its slot, and it goes when it is due. It has the key's hash for a name: should two keys
 //! of one slot share it, one's creation fails the other's transactions, and that is all.
 
-use super::slot_tables::{Moment, SlotTables};
+use super::slot_tables::SlotTables;
 use super::table::{Meta, Name};
 use crate::base::{Mistake, Slot, makes};
 
@@ -66,7 +66,7 @@ impl SlotTables {
     /// Has a mark for `key`, which is not there, and one client more that relies on it: the one that it has, or
     /// else one of the command at `position` of this entry.
     pub(super) fn mark(&mut self, slot: Slot, key: &[u8], position: u32) {
-        let Moment { version, now_ms, .. } = self.moment();
+        let (version, now_ms) = (self.moment().version, self.now_ms(slot));
         let hash = Name::of_key(key).hash();
         let new = Held { mark: Mark { version, position }, watchers: 0, expiry: 0 };
         let held = self.held(slot, hash).unwrap_or(new);

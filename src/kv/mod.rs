@@ -66,6 +66,7 @@ mod lookups;
 mod machine;
 mod marks;
 mod movement;
+mod offsets;
 mod ownership;
 mod piece;
 mod reader;

@@ -7,9 +7,10 @@
 
 use super::export::SlotExport;
 use super::machine::Machine;
+use super::offsets::Offsets;
 use super::ownership::{Arrival, SlotCounts, SlotState};
-use super::piece::{Change, Header, Piece, PieceError};
-use crate::base::{Index, Mistake, Slot, SlotSet, makes};
+use super::piece::{Change, Header, Piece, PieceError, set_time};
+use crate::base::{ClusterVersion, Index, Mistake, Slot, SlotSet, WallTime, makes};
 
 /// Why a slot stays as it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -114,7 +115,12 @@ impl Machine {
             state => return Err(SlotError::WrongState { slot, state }),
         };
         let table = self.tables().share_table(slot);
-        Ok(SlotExport::new(slot, table, (is_final, self.clock())))
+        Ok(SlotExport::new(slot, table, (is_final, self.time_of(slot, self.clock()))))
+    }
+
+    /// Has a piece of `slot` say that it is sent at log time `now`, however long ago it was read out.
+    pub fn stamp_piece(&self, slot: Slot, piece: &mut [u8], now: WallTime) {
+        set_time(piece, self.time_of(slot, now.max(self.clock())));
     }
 
     /// Serves a slot that no group ever had: it begins empty. One that is served stays so.
@@ -185,7 +191,7 @@ impl Machine {
                 }
             }
         }
-        self.advance_clock(header.time);
+        self.take_time(&header);
         let Header { is_last: is_whole, is_final, to: target, .. } = header;
         let arrival = Arrival { next: arrival.next + 1, target, is_final, is_whole, ..arrival };
         self.set_slot(header.slot, SlotState::Arriving(arrival));
@@ -250,6 +256,7 @@ impl Machine {
             return Err(SlotError::Stale { slot, named, since });
         }
         self.tables_mut().clear(slot);
+        self.tables_mut().set_offset(slot, 0);
         self.set_slot(slot, SlotState::Absent);
         Ok(())
     }
@@ -266,6 +273,22 @@ impl Machine {
     /// still holds them.
     pub fn unreclaimed_keys(&self) -> usize {
         self.tables().unreclaimed_keys()
+    }
+
+    /// The time of a slot at a log time.
+    fn time_of(&self, slot: Slot, log_time: WallTime) -> WallTime {
+        let offset = self.tables().offsets().of(slot).saturating_mul(1_000);
+        WallTime(log_time.0.saturating_add_signed(offset))
+    }
+
+    /// The time of a piece's slot is no earlier from now on than the piece says: what had expired stays so.
+    fn take_time(&mut self, &Header { slot, number, time, .. }: &Header) {
+        if self.version() == ClusterVersion::FIRST || makes(Mistake::SlotSetsClock) {
+            return self.advance_clock(time);
+        }
+        let offset = Offsets::between(time.0 / 1_000, self.clock().0 / 1_000);
+        let known = if number == 0 { offset } else { self.tables().offsets().of(slot) };
+        self.tables_mut().set_offset(slot, offset.max(known));
     }
 
     fn arrive_anew(&mut self, slot: Slot) -> Index {

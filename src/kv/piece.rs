@@ -14,6 +14,9 @@ const FORMAT: u16 = 2;
 /// Where the flags stand.
 const FLAGS_AT: usize = 4;
 
+/// Where the time stands.
+const TIME_AT: usize = FLAGS_AT + 1 + 4 * size_of::<u64>();
+
 /// Flag: the last piece of its round.
 const LAST: u8 = 1;
 
@@ -85,7 +88,7 @@ pub(super) struct Header {
     pub(super) from: u64,
     /// The hash of the content that the round leads to.
     pub(super) to: u64,
-    /// The log time of the group that has the slot.
+    /// The slot's time when the piece was sent.
     pub(super) time: WallTime,
 }
 
@@ -149,6 +152,11 @@ impl PiecePlace {
 /// Says in a piece that was written that it is the last one of its round.
 pub(super) fn mark_last(piece: &mut [u8]) {
     piece[FLAGS_AT] |= LAST;
+}
+
+/// Gives a piece that was written another time.
+pub(super) fn set_time(piece: &mut [u8], time: WallTime) {
+    piece[TIME_AT..][..size_of::<u64>()].copy_from_slice(&time.0.to_le_bytes());
 }
 
 /// What becomes of one key.

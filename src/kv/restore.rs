@@ -178,12 +178,14 @@ impl Restore {
     /// Whether a record of this kind may come now.
     fn check_place(&self, kind: u8) -> Result<(), RestoreError> {
         let begun = self.applied.is_some() && self.ended.is_none();
-        let states = begun && self.slot.is_none() && self.sessions.len() == 0;
+        let offsets = begun && self.slot.is_none() && self.sessions.len() == 0;
+        let states = offsets && self.tables.offsets().first_from(Slot::default()).is_none();
         let in_place = match kind {
             kind::HEADER => self.applied.is_none(),
             kind::ANNEX => states && self.served.is_none() && self.moving.is_none(),
             kind::SERVED => states && self.moving.is_none(),
             kind::FROZEN | kind::ARRIVING => states,
+            kind::OFFSET => offsets,
             kind::SESSION => begun && self.slot.is_none(),
             kind::RESULT => begun && self.slot.is_none() && self.sessions.len() > 0,
             kind::REPLY => begun && self.slot.is_none() && self.result.is_some(),
@@ -200,6 +202,7 @@ impl Restore {
             kind::ANNEX => self.annex(reader),
             kind::SERVED => self.served(reader),
             kind::FROZEN | kind::ARRIVING => self.moving(kind, reader),
+            kind::OFFSET => self.offset(reader),
             kind::SESSION => self.session(reader),
             kind::RESULT => self.result(reader),
             kind::REPLY => self.reply(reader),
@@ -276,6 +279,15 @@ impl Restore {
         }
         self.moving = Some(slot);
         self.tables.ownership_mut().set(slot, state);
+        Ok(())
+    }
+
+    fn offset(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+        let number = u16::from_le_bytes(reader.array()?);
+        let offset = i64::from_le_bytes(reader.array()?);
+        let is_next = |slot: &Slot| self.tables.offsets().first_from(*slot).is_none();
+        let slot = Slot::new(number).filter(|it| offset != 0 && self.is_here(*it) && is_next(it));
+        self.tables.set_offset(slot.ok_or(RestoreError::BadSlot(number))?, offset);
         Ok(())
     }
 

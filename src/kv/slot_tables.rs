@@ -15,9 +15,10 @@ use super::content_hash::{of_value_end, of_value_range};
 use super::discarded::Discarded;
 use super::expiries::{EXPIRY_OVERHEAD, Expiries};
 use super::lookups::Lookups;
+use super::offsets::Offsets;
 use super::ownership::Ownership;
 use super::table::{Entry, Meta, Name, Sums, Table};
-use crate::base::{ClusterVersion, SLOT_COUNT, Slot};
+use crate::base::{ClusterVersion, Mistake, SLOT_COUNT, Slot, makes};
 
 /// Slots of one page.
 pub(super) const PAGE_SLOTS: usize = 64;
@@ -143,27 +144,47 @@ impl SlotTables {
         }
     }
 
-    /// What time it is for whoever reads or changes something, in milliseconds.
-    pub(super) fn now_ms(&self) -> u64 {
-        self.moment.now_ms.max(self.reading.now_ms.get())
+    /// What time it is in `slot` for whoever reads or changes something, in milliseconds.
+    pub(super) fn now_ms(&self, slot: Slot) -> u64 {
+        let log_time = self.moment.now_ms.max(self.reading.now_ms.get());
+        log_time.saturating_add_signed(self.offsets().of(slot))
     }
 
-    /// What is to be added to log time for the time of day, in milliseconds.
-    pub(super) const fn date_ahead_ms(&self) -> i64 {
-        self.moment.date_ahead_ms
+    /// What is to be added to the time of `slot` for the time of day, in milliseconds.
+    pub(super) fn date_ahead_ms(&self, slot: Slot) -> i64 {
+        self.moment.date_ahead_ms.saturating_sub(self.offsets().of(slot))
+    }
+
+    /// How far the time of each slot is ahead of the group's.
+    pub(super) const fn offsets(&self) -> &Offsets {
+        self.expiries.offsets()
+    }
+
+    /// The slot's time is so many milliseconds ahead of the group's from now on.
+    pub(super) fn set_offset(&mut self, slot: Slot, offset: i64) {
+        self.expiries.set_offset(slot, offset);
+    }
+
+    /// The log time at which an entry of `slot` goes, if it does.
+    #[inline]
+    fn due_at(&self, slot: Slot, entry: &Entry) -> Option<u64> {
+        let expiry = entry.expiry();
+        (expiry != 0).then(|| self.offsets().log_time(slot, expiry))
     }
 
     /// Whether an entry is not there for anyone. One that a read finds due by its own time is: but the read notes
     /// that it met it, and its answer does not count.
     #[inline]
-    pub(super) fn is_gone(&self, entry: &Entry) -> bool {
-        if !entry.is_due(self.now_ms()) {
-            return false;
+    pub(super) fn is_gone(&self, slot: Slot, entry: &Entry) -> bool {
+        let Some(due) = self.due_at(slot, entry) else { return false };
+        if due <= self.moment.now_ms {
+            return true;
         }
-        if !entry.is_due(self.moment.now_ms) {
-            self.reading.met.set(self.reading.met.get().max(entry.expiry()));
+        let is_met = due <= self.reading.now_ms.get() && !makes(Mistake::ReadsWhatIsDue);
+        if is_met {
+            self.reading.met.set(self.reading.met.get().max(due));
         }
-        true
+        is_met
     }
 
     /// What is read until [`Self::end_reading`] is read at that time.
@@ -274,7 +295,7 @@ impl SlotTables {
             let places = (0..table.len()).step_by(apart(table.len()));
             let keys = places.filter_map(|place| table.entry(place)).filter(|it| !it.is_record());
             let mut expiries: Vec<u64> =
-                keys.map(Entry::expiry).filter(|&expiry| expiry != 0).collect();
+                keys.filter_map(|entry| self.due_at(slot, entry)).collect();
             if expiries.is_empty() && table.sums().records == 0 {
                 expiries.push(first);
             }
@@ -398,7 +419,7 @@ impl SlotTables {
     pub(super) fn live_at(&self, at: Located, name: Name<'_>) -> Option<&Entry> {
         let table = self.table(at.slot)?;
         let entry = table.entry(table.find(at.hash, name)?)?;
-        (!self.is_gone(entry)).then_some(entry)
+        (!self.is_gone(at.slot, entry)).then_some(entry)
     }
 
     /// Looks up `key`, whose slot is `slot` and served, to read or change it. If it is due it is removed.
@@ -417,8 +438,7 @@ impl SlotTables {
     #[inline]
     pub(super) fn cursor_at<'a>(&'a mut self, at: Located, name: Name<'a>) -> KeyCursor<'a> {
         let mut cursor = self.raw_cursor_at(at, name);
-        let now_ms = cursor.tables.moment.now_ms;
-        if cursor.entry().is_some_and(|entry| entry.is_due(now_ms)) {
+        if cursor.entry().is_some_and(|entry| cursor.tables.is_gone(at.slot, entry)) {
             cursor.remove_due();
         }
         cursor

@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use super::annex::Annex;
 use super::machine::Applied;
+use super::offsets::{self, Offsets};
 use super::ownership::{Arrival, Ownership, SlotState, hash_of};
 use super::session::{Remembered, SessionList};
 use super::slot_tables::{PAGE_SLOTS, PAGES, Page, Pages};
@@ -31,6 +32,7 @@ pub(super) mod kind {
     pub(in crate::kv) const ARRIVING: u8 = 9;
     pub(in crate::kv) const ANNEX: u8 = 10;
     pub(in crate::kv) const REPLY: u8 = 11;
+    pub(in crate::kv) const OFFSET: u8 = 12;
 }
 
 /// Flags of an arriving slot, and of an entry.
@@ -52,6 +54,8 @@ pub struct Snapshot {
     annex: Annex,
     /// The states of all slots.
     ownership: Ownership,
+    /// The times of slots that came from other groups.
+    offsets: Offsets,
     /// The tables; a page is let go once written.
     pages: Pages,
     /// The sessions, let go together once written.
@@ -78,6 +82,8 @@ enum Next {
     Served(Slot),
     /// The first slot at or after this one that is frozen or arriving.
     Moving(Slot),
+    /// The first slot at or after this one that has a time of its own.
+    Offset(Slot),
     /// The session at this place of the list.
     Session(usize),
     /// The results of that session, from this place of its window on.
@@ -93,7 +99,13 @@ impl Snapshot {
         group: GroupId,
         applied: Applied,
         keys: u64,
-        (annex, ownership, sessions, pages): (Annex, Ownership, SessionList, Pages),
+        (annex, ownership, offsets, sessions, pages): (
+            Annex,
+            Ownership,
+            Offsets,
+            SessionList,
+            Pages,
+        ),
         (state_hash, content): (u64, u64),
     ) -> Self {
         Self {
@@ -102,6 +114,7 @@ impl Snapshot {
             keys,
             annex,
             ownership,
+            offsets,
             pages,
             session_count: sessions.len() as u64,
             sessions,
@@ -144,6 +157,7 @@ impl Snapshot {
             Next::Annex(at) => self.write_annex(out, at),
             Next::Served(from) => self.write_served(out, from),
             Next::Moving(from) => self.write_moving(out, from),
+            Next::Offset(from) => self.write_offset(out, from),
             Next::Session(at) => self.write_session(out, at),
             Next::Results(at, from) => self.write_result(out, at, from),
             Next::Slot(slot, from) => self.write_slot(out, slot, from),
@@ -198,11 +212,20 @@ impl Snapshot {
 
     fn write_moving(&mut self, out: &mut Vec<u8>, from: Slot) -> Next {
         let Some((slot, state)) = self.ownership.moving_from(from).next() else {
-            return Next::Session(0);
+            return Next::Offset(Slot::default());
         };
         self.written = self.written.wrapping_add(hash_of(slot, state));
         encode_moving(out, slot, state);
-        Slot::new(slot.number() + 1).map_or(Next::Session(0), Next::Moving)
+        Slot::new(slot.number() + 1).map_or(Next::Offset(Slot::default()), Next::Moving)
+    }
+
+    fn write_offset(&mut self, out: &mut Vec<u8>, from: Slot) -> Next {
+        let Some((slot, offset)) = self.offsets.first_from(from) else { return Next::Session(0) };
+        self.written = self.written.wrapping_add(offsets::hash_of(slot, offset));
+        out.push(kind::OFFSET);
+        out.extend_from_slice(&slot.number().to_le_bytes());
+        out.extend_from_slice(&offset.to_le_bytes());
+        Slot::new(slot.number() + 1).map_or(Next::Session(0), Next::Offset)
     }
 
     fn write_session(&mut self, out: &mut Vec<u8>, at: usize) -> Next {

@@ -368,12 +368,6 @@ impl Entry {
         u64::from_le_bytes(*expiry)
     }
 
-    /// Whether it is gone at log time `now_ms`.
-    #[inline]
-    pub(super) fn is_due(&self, now_ms: u64) -> bool {
-        self.stamp & EXPIRES != 0 && self.expiry() <= now_ms
-    }
-
     /// Whether it is no client's.
     pub(super) const fn is_record(&self) -> bool {
         self.stamp & RECORD != 0

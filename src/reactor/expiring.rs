@@ -82,7 +82,7 @@ impl Replica {
         self.log_time(core, now);
         let at = self.log_clock.when(due);
         let Expiring { proposed_at, failed_at, is_awaited, .. } = self.expiring;
-        let is_left = due <= self.machine.clock();
+        let is_left = due <= self.machine.clock() && !makes(Mistake::DueKeysPileUp);
         let paused_until = proposed_at.filter(|_| !is_awaited && !is_left).map(|at| at + PAUSE);
         let at = at.max(paused_until.unwrap_or_default());
         Some(at.max(failed_at.map(|at| at + RETRY_AFTER).unwrap_or_default()))

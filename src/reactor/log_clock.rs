@@ -14,8 +14,10 @@
 //! - Who is elected compares what it counted with what its voters did, which comes with their votes. Of clocks that
 //!   disagree the middle one counts, and of two the one that shows less: one that runs wild is outvoted.
 //! - If none of them has counted, nobody knows how long the group was out of service: all members were started anew.
-//!   Then, once, their wall clocks say what time it is, chosen in the same way. Keys that live too long are a
-//!   lesser harm than keys that are gone.
+//!   Then, once, their wall clocks say what time it is, chosen in the same way, less what the date was ahead of log
+//!   time. Keys that live too long are a lesser harm than keys that are gone.
+//! - No two clocks run alike. A follower that is behind its leader catches up at once. One that is ahead falls back
+//!   slowly, because the leader's word may just have been long on its way.
 //! - The log has the last word: time goes on from the last stamp if that is later. A leader of the first release
 //!   stamps what its wall clock shows.
 //! - Lanes have no clock of their own after an outage: the group's first one takes them with it (`merging`).
@@ -23,9 +25,13 @@
 use super::Reactor;
 use super::core::Core;
 use super::replica::Replica;
-use crate::base::{GroupId, NodeId, Term, Time, WallTime};
-use crate::raft::{Message, MessageBody};
+use crate::base::{GroupId, Index, Mistake, NodeId, Term, Time, WallTime, makes};
+use crate::raft::{EntryKind, Message, MessageBody};
+use crate::wire::movement::Order;
 use crate::wire::peer::PeerClock;
+
+/// A follower falls back by this part of the time that passes, at most: far more than quartz drifts.
+const SLEW_PART: u64 = 200;
 
 /// What a replica knows of its group's log time.
 #[derive(Debug, Default)]
@@ -39,6 +45,8 @@ pub(super) struct LogClock {
     heard: Vec<(NodeId, Self)>,
     /// The last term that this replica began as leader.
     led: Term,
+    /// The latest stamp that was seen in the log.
+    stamp: WallTime,
 }
 
 impl LogClock {
@@ -59,9 +67,18 @@ impl LogClock {
         }
     }
 
+    /// It was `time` for the leader a moment ago, or longer.
+    fn approach(&mut self, now: Time, time: WallTime) {
+        let slew = now.since(self.at).0 / SLEW_PART;
+        if slew == 0 {
+            return self.observe(now, time);
+        }
+        (self.shown, self.at) = (time.max(WallTime(self.read(now).0 - slew)), now);
+    }
+
     /// The leader says that it is `time`.
     fn follow(&mut self, now: Time, time: WallTime) {
-        self.observe(now, time);
+        self.approach(now, time);
         self.has_counted = true;
         self.heard = Vec::new();
     }
@@ -106,12 +123,24 @@ impl Replica {
         if self.is_leader() && self.log_clock.led != term {
             let has_state = self.outlet.is_none();
             let configuration = self.raft.configuration();
+            let (raft, machine) = (&self.raft, &self.machine);
             let walls = || {
+                // After a start the log is not applied before somebody leads.
+                let log = (raft.first_index().0..=raft.last_index().0).rev();
+                let log = log.filter_map(|index| raft.entry(Index(index)));
+                let mut log = log.filter(|entry| entry.kind == EntryKind::Command);
+                let ahead = log.find_map(|entry| Order::sets_date(&entry.payload));
+                let ahead = ahead.unwrap_or(machine.date_ahead());
+                let ahead = if makes(Mistake::OutageSetsClock) { 0 } else { ahead };
                 let voters = configuration.voters.iter().chain(&configuration.outgoing);
                 let walls = voters.filter_map(|&voter| core.wall_of(voter, now));
+                let walls = walls.map(|wall| WallTime(wall.0.saturating_sub_signed(ahead)));
                 if has_state { walls.collect() } else { Vec::new() }
             };
             self.log_clock.lead(now, term, walls);
+            if makes(Mistake::StampsWallClock) {
+                self.log_clock.observe(now, core.config.wall(now));
+            }
             // The log may have the last word.
             self.note_log_time(now);
         }
@@ -121,7 +150,13 @@ impl Replica {
     /// Takes note of what the log says.
     pub(super) fn note_log_time(&mut self, now: Time) {
         let last = self.raft.last_timestamp().max(self.machine.clock());
-        self.log_clock.observe(now, last);
+        // A busy leader sends no heartbeats: its entries say what time it is.
+        let is_new = std::mem::replace(&mut self.log_clock.stamp, last) < last;
+        if is_new && !self.is_leader() {
+            self.log_clock.approach(now, last);
+        } else {
+            self.log_clock.observe(now, last);
+        }
     }
 
     /// Another member says what log time it is.
@@ -200,5 +235,31 @@ impl Reactor {
                 self.core.peers.tell_clock(node, clock);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: u64 = 1_000_000;
+
+    #[test]
+    fn a_follower_whose_clock_runs_fast_stays_with_its_leader() {
+        let mut clock = LogClock::default();
+        // 100 µs a second are nine seconds a day.
+        let own = |seconds: u64| Time(seconds * (SECOND + 100));
+        for seconds in (0..=86_400).step_by(60) {
+            clock.follow(own(seconds), WallTime(seconds * SECOND));
+        }
+        assert_eq!(clock.read(own(86_400)), WallTime(86_400 * SECOND));
+    }
+
+    #[test]
+    fn a_word_that_comes_late_sets_the_clock_back_by_little() {
+        let mut clock = LogClock::default();
+        clock.follow(Time(SECOND), WallTime(50 * SECOND));
+        clock.follow(Time(5 * SECOND), WallTime(50 * SECOND));
+        assert_eq!(clock.read(Time(5 * SECOND)), WallTime(54 * SECOND - 20_000));
     }
 }

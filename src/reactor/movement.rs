@@ -510,7 +510,8 @@ impl Reactor {
         let mut room = Room::new(memory, segment);
         let promised = self.movement.promising.iter().flat_map(|&i| self.replicas[i].promised());
         promised.for_each(|bytes| room.keep(bytes));
-        Means { room, disk_full, piece_bytes: config.piece_bytes }
+        let time = self.replicas[i].log_clock.read(now);
+        Means { room, disk_full, piece_bytes: config.piece_bytes, time }
     }
 
     /// `origin`: where the message came from that is answered, if one is.

@@ -10,8 +10,8 @@ use super::generated::movement as schema;
 use super::map::SlotRun;
 use crate::base::{ClusterVersion, GroupId, Index, NodeId, SLOT_COUNT, Slot};
 
-/// Bytes that an entry has at most which raises its group's version.
-const RAISE_BYTES_MAX: usize = 128;
+/// Bytes that an entry has at most which raises its group's version or sets its date.
+const SHORT_BYTES_MAX: usize = 128;
 
 /// What a group's log has its replicas do, beside the commands of clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -229,12 +229,23 @@ struct Fields<'a> {
 impl Order<'_> {
     /// To which version an entry with this payload raises its group, if it does. Costs nothing for most entries.
     pub fn raises(payload: &[u8]) -> Option<ClusterVersion> {
-        let may_be = payload.len() <= RAISE_BYTES_MAX;
-        let frame = may_be.then(|| scan_trusted(payload)).flatten();
-        match parse_order(&frame.filter(|frame| frame.kind == FrameKind::Order)?) {
-            Ok(Some(Order::Raise { version, .. })) => Some(version),
+        match Self::short(payload)? {
+            Order::Raise { version, .. } => Some(version),
             _ => None,
         }
+    }
+
+    /// How far the date is ahead of log time by an entry with this payload, if it says that.
+    pub fn sets_date(payload: &[u8]) -> Option<i64> {
+        match Self::short(payload)? {
+            Order::SetDate { ahead } => Some(ahead),
+            _ => None,
+        }
+    }
+
+    fn short(payload: &[u8]) -> Option<Order<'_>> {
+        let frame = (payload.len() <= SHORT_BYTES_MAX).then(|| scan_trusted(payload))??;
+        (frame.kind == FrameKind::Order).then(|| parse_order(&frame).ok()?)?
     }
 
     /// Appends the order's frame to `out`, which holds whole frames only.

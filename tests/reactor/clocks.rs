@@ -1,7 +1,7 @@
 //! Times to live, whatever clocks do: log time counts what passes, and a wall clock never sets it.
 
-use sunstar::base::{AlignedBuf, GroupId, NodeId, PeerCore, Term};
-use sunstar::reactor::Input;
+use sunstar::base::{AlignedBuf, GroupId, NodeId, PeerCore, Slot, Term};
+use sunstar::reactor::{Input, PlacementOperation};
 use sunstar::wire::peer::{AppendHead, PeerBatchBuilder, PeerEntry};
 
 use super::client::{Client, key_of};
@@ -163,4 +163,62 @@ fn dates_go_by_the_clock_in_the_middle() {
     }
     assert!(client.get(&mut cluster, &key).is_some(), "it had a day to live");
     cluster.assert_replicas_agree();
+}
+
+/// The cluster began before its clocks were set: log time is two days from the date, for good.
+fn with_corrected_clocks(seed: u64, ahead: i64) -> (Cluster, Client, String) {
+    let (mut cluster, mut client, key) = started(seed);
+    call(&mut cluster, &mut client, &["SET", &key, "v", "EX", "86400"]);
+    for node in cluster.ids() {
+        cluster.set_wall(node, ahead);
+    }
+    rounds(&mut cluster, 500);
+    (cluster, client, key)
+}
+
+#[test]
+fn a_correction_of_all_clocks_is_not_taken_for_an_outage_at_the_next_start() {
+    let (mut cluster, mut client, key) = with_corrected_clocks(20, 2 * DAY);
+    cluster.restart_all();
+    cluster.run_until(ROUNDS, is_calm);
+    assert!(client.get(&mut cluster, &key).is_some(), "it had a day to live");
+    assert_dates(&mut cluster, &mut client, 2 * DAY);
+}
+
+/// A group that joins later begins with another log time.
+#[test]
+fn keys_keep_their_time_to_live_in_a_group_with_another_log_time() {
+    const G2: GroupId = GroupId(2);
+    let move_to = |cluster: &mut Cluster, key: &str, to| {
+        let slot = Slot::of_key(key.as_bytes());
+        let slots = vec![(slot.number(), slot.number())];
+        cluster.governed(NodeId(1), &PlacementOperation::Move { slots, to });
+        cluster.run_until(ROUNDS, |cluster| {
+            let served = cluster.reactor(NodeId(1)).served_slots(to);
+            served.is_some_and(|it| it.contains(slot)) && cluster.is_settled()
+        });
+    };
+    for ahead in [2 * DAY, -2 * DAY] {
+        let (mut cluster, mut client, key) = with_corrected_clocks(21, ahead);
+        cluster.governed(NodeId(1), &PlacementOperation::Join { groups: 1, lanes: 1 });
+        let slots = vec![(0, 16_383)];
+        cluster.governed(NodeId(1), &PlacementOperation::Move { slots, to: G1 });
+        move_to(&mut cluster, &key, G1);
+        let short = format!("{{{key}}}short");
+        call(&mut cluster, &mut client, &["SET", &short, "v", "PX", "3000"]);
+        let set_at = cluster.now.0;
+        move_to(&mut cluster, &key, G2);
+        let mut other = Client::open(&mut cluster, 2, G2);
+        for (after_ms, is_there) in [(2_900, true), (3_100, false)] {
+            cluster.run_until(ROUNDS, |cluster| cluster.now.0 >= set_at + after_ms * 1_000);
+            assert_eq!(
+                other.get(&mut cluster, &short).is_some(),
+                is_there,
+                "{ahead}, {after_ms} ms"
+            );
+        }
+        move_to(&mut cluster, &key, G1);
+        assert!(client.get(&mut cluster, &key).is_some(), "{ahead}: it had a day to live");
+        cluster.assert_replicas_agree();
+    }
 }

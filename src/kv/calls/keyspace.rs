@@ -43,14 +43,14 @@ impl<'a> Keyspace<'a> {
         Self { tables: Tables::Write(tables), slot, origin }
     }
 
-    /// The log time, in milliseconds since the Unix epoch.
+    /// The slot's time, in milliseconds since the Unix epoch.
     pub(super) fn now_ms(&self) -> u64 {
-        self.tables().now_ms()
+        self.tables().now_ms(self.slot)
     }
 
-    /// What is to be added to log time for the time of day, in milliseconds.
+    /// What is to be added to that for the time of day, in milliseconds.
     pub(super) fn date_ahead(&self) -> i64 {
-        self.tables().date_ahead_ms()
+        self.tables().date_ahead_ms(self.slot)
     }
 
     /// The same as a signed number, as Redis counts.

@@ -70,7 +70,7 @@ impl<'a> Met<'a> {
                 let is_meant = !entry.is_record()
                     && search.fits_type
                     && search.pattern.is_none_or(|pattern| glob::fits(pattern, entry.key()))
-                    && !tables.is_gone(entry);
+                    && !tables.is_gone(slot, entry);
                 if is_meant {
                     self.bytes += entry.key().len() + 16;
                     self.keys.push(entry.key());
@@ -206,7 +206,8 @@ pub(super) fn keys(
     let wanted = number::natural(args[1]).ok_or(fixed("ERR Invalid number of keys"))?;
     let mut bytes = 0;
     let entries = space.tables().slot_entries(space.slot, 0);
-    let live = entries.filter(|entry| !entry.is_record() && !space.tables().is_gone(entry));
+    let live =
+        entries.filter(|entry| !entry.is_record() && !space.tables().is_gone(space.slot, entry));
     let live = live.take(usize::try_from(wanted).unwrap_or(usize::MAX));
     let keys = live.map(super::super::table::Entry::key).take_while(|key| {
         bytes += key.len() + 16;
@@ -235,7 +236,7 @@ pub(super) fn random(
     let start = usize::try_from(start).expect("below the number of entries");
     let from = |start| space.tables().slot_entries(space.slot, start);
     let mut all = from(start).chain(from(0));
-    let live = all.find(|entry| !entry.is_record() && !space.tables().is_gone(entry));
+    let live = all.find(|entry| !entry.is_record() && !space.tables().is_gone(space.slot, entry));
     reply.maybe_bulk(live.map(super::super::table::Entry::key));
     Ok(())
 }

@@ -18,7 +18,7 @@ use super::doings::Doings;
 use super::pull::{Pull, Step};
 use super::room::Room;
 use super::state::{GroupState, runs_of, slots_of};
-use crate::base::{GroupId, Index, Slot, Time};
+use crate::base::{GroupId, Index, Slot, Time, WallTime};
 use crate::kv::{Arrival, Machine, PiecePlace, SlotState};
 use crate::wire::map::SlotRun;
 use crate::wire::movement::{Message, Order};
@@ -56,6 +56,8 @@ pub(super) struct Means {
     pub disk_full: bool,
     /// Bytes of a piece, about; and as many may be sent while a slot is served by nobody.
     pub piece_bytes: usize,
+    /// The group's log time.
+    pub time: WallTime,
 }
 
 impl Gaining {

@@ -174,7 +174,8 @@ impl Giving {
             return doings.wake(self.free_at);
         }
         match export.next(view, slot) {
-            Answer::Piece(bytes) => {
+            Answer::Piece(mut bytes) => {
+                view.machine.stamp_piece(slot, &mut bytes, view.means.time);
                 let micros = bytes.len() as u64 * 1_000_000 / BYTES_PER_SECOND;
                 self.free_at = self.free_at.max(now) + Micros(micros);
                 let group = view.slots.target_of(slot).expect("it leaves for somewhere");
