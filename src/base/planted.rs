@@ -109,6 +109,22 @@ pub enum Mistake {
     DropsBeforeTaken,
     /// What changed in a slot while it was read out is not sent.
     SkipsLastRound,
+    /// What two leaders say to each other goes by the link between them, or not at all.
+    NothingPassedOn,
+    /// A frozen slot is fetched only while its new owner has room.
+    FrozenAwaitsMemory,
+    /// Slots are asked for, and so frozen, although the new owner's disks are full.
+    FreezesForFullDisk,
+    /// Groups ask the shard master for every epoch, although it forgets them.
+    EpochsOneByOne,
+    /// A slot is asked only of the owner that the map named before.
+    NothingOffered,
+    /// A slot stays frozen although its taker has refused it.
+    NeverThaws,
+    /// A taker that has passed a slot on says that it never had it.
+    PassedOnIsRefused,
+    /// A taker that awaits a slot again accepts a freeze that it has refused.
+    RefusedIsTaken,
 
     // --- merge ---
     /// A lane has come as far as what its leader wrote, committed or not.
@@ -226,6 +242,14 @@ impl Mistake {
         Self::EpochBeginsTooSoon,
         Self::DropsBeforeTaken,
         Self::SkipsLastRound,
+        Self::NothingPassedOn,
+        Self::FrozenAwaitsMemory,
+        Self::FreezesForFullDisk,
+        Self::EpochsOneByOne,
+        Self::NothingOffered,
+        Self::NeverThaws,
+        Self::PassedOnIsRefused,
+        Self::RefusedIsTaken,
         Self::FrontierFromUncommitted,
         Self::FrontierFromPromise,
         Self::AnsweredWhenCommitted,

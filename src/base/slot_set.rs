@@ -52,8 +52,23 @@ impl SlotSet {
 
     /// The slots of the set, ascending.
     pub fn iter(&self) -> impl Iterator<Item = Slot> + '_ {
-        Slot::all().filter(|&slot| self.contains(slot))
+        slots_in(self.words.iter().copied())
     }
+
+    /// The slots of the set that are not in `other`, ascending.
+    pub fn without<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = Slot> + 'a {
+        slots_in(self.words.iter().zip(other.words.iter()).map(|(own, other)| own & !other))
+    }
+}
+
+/// The slots whose bits are set. Of many groups each has few, so most words are passed over whole.
+fn slots_in(words: impl Iterator<Item = u64>) -> impl Iterator<Item = Slot> {
+    let used = words.zip(0_u16..).filter(|(word, _)| *word != 0);
+    used.flat_map(|(word, at)| {
+        (0..64)
+            .filter(move |bit| word >> bit & 1 == 1)
+            .filter_map(move |bit| Slot::new(at * 64 + bit))
+    })
 }
 
 impl Default for SlotSet {

@@ -37,7 +37,8 @@ const ORDINAL_BITS: u32 = 16;
 /// [`set_annex`](Self::set_annex), or for slots that come and go
 /// [`create_slot`](Self::create_slot), [`begin_arrival`](Self::begin_arrival), [`take_piece`](Self::take_piece),
 /// [`restart_arrival`](Self::restart_arrival), [`serve_slot`](Self::serve_slot),
-/// [`freeze_slot`](Self::freeze_slot), [`drop_slot`](Self::drop_slot). Between turns, whatever the log:
+/// [`freeze_slot`](Self::freeze_slot), [`thaw_slot`](Self::thaw_slot),
+/// [`drop_slot`](Self::drop_slot). Between turns, whatever the log:
 /// [`reclaim`](Self::reclaim), and for who wants to know what changes [`note_changes`](Self::note_changes),
 /// [`take_changes`](Self::take_changes) and [`ignore_changes`](Self::ignore_changes). Everything else is a query.
 pub struct Machine {

@@ -240,6 +240,21 @@ impl Machine {
         }
     }
 
+    /// Serves a frozen slot again. The caller must know that its taker has refused this freeze for good.
+    ///
+    /// # Errors
+    /// [`SlotError::WrongState`] if it is not frozen, [`SlotError::Stale`] if the freeze has another name.
+    pub fn thaw_slot(&mut self, slot: Slot, named: Index) -> Result<(), SlotError> {
+        match self.slot_state(slot) {
+            SlotState::Frozen { since } if since == named => {
+                self.set_slot(slot, SlotState::Served);
+                Ok(())
+            }
+            SlotState::Frozen { since } => Err(SlotError::Stale { slot, named, since }),
+            state => Err(SlotError::WrongState { slot, state }),
+        }
+    }
+
     /// Drops a frozen slot or an arrival: the one of that name. One that is not here stays so.
     ///
     /// Takes little time however many keys there are: [`Self::reclaim`] gives their memory back.

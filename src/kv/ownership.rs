@@ -3,7 +3,7 @@
 //! ```text
 //!              begin_arrival            serve_slot          freeze_slot
 //!     Absent ───────────────▶ Arriving ────────────▶ Served ────────────▶ Frozen
-//!      │ ▲                       │ restart_arrival    ▲                      │
+//!      │ ▲                       │ restart_arrival    ▲ ▲───── thaw_slot ────┤
 //!      │ └───────────────────────┴──────────────── drop_slot ────────────────┘
 //!      └──────────────────── create_slot ─────────────┘
 //! ```

@@ -10,6 +10,8 @@
 //! map. A group that is to own it names the owner before its own next turn, every other one the newest owner.
 //! Where the answers lead, they lead from there on back from turn to turn, and end with the one who has it:
 //! all later ones have their turn before them still. By the newest map alone they lead in circles.
+//! That is version 1 of the cluster. From version 2 on groups skip epochs and their logs say where slots are; the
+//! handovers are a first guess, and a way for clients until the logs know better.
 //!
 //! A new group that waits for its founders can take nothing over, and answers nobody. Whoever asks where slots
 //! are is told the owner before it meanwhile: that one serves them, or knows better.
@@ -123,6 +125,16 @@ impl ShardMap {
             owner = former;
         }
         named
+    }
+
+    /// The next owner of `slot` behind `group`, going back from the newest and naming each listed group once. Nothing if
+    /// `group` is the oldest one that is remembered, or none of them.
+    pub fn owner_before(&self, slot: Slot, group: GroupId) -> Option<GroupId> {
+        let formers = self.handovers().rev().filter_map(|handover| handover.former_owner(slot));
+        let mut named = BTreeSet::new();
+        let owners = std::iter::once(self.group_of(slot)).chain(formers);
+        let owners = owners.filter(|&owner| self.group(owner).is_some() && named.insert(owner));
+        owners.skip_while(|&owner| owner != group).nth(1)
     }
 
     /// The slots as [`ShardMap::ranges`] gives them, but each with the latest owner that `is_there`: the one before

@@ -6,7 +6,7 @@
 //!         └──▶ the next epoch: a whole [`ShardMap`]; the ones before can still be asked for
 //! ```
 //!
-//! It says what *ought to be*. A group takes slots over and gives them up in the order of the epochs, at its own
+//! It says what *ought to be*. A group takes slots over and gives them up at its own
 //! pace, and its members follow those named here. So every command is a pure step from one map to the next, the
 //! same on every replica of the meta group; what takes time happens elsewhere.
 //!

@@ -27,7 +27,10 @@ use super::convert::map::{
 use super::movement::{Hosted, runs_of};
 use super::proposed::{Awaited, Proposed};
 use super::ways::{By, Origin};
-use crate::base::{AlignedBuf, Bytes, GroupId, Incarnation, Index, Micros, NodeId, Term, Time};
+use crate::base::{
+    AlignedBuf, Bytes, ClusterVersion, GroupId, Incarnation, Index, Micros, NodeId, Term, Time,
+    WallTime,
+};
 use crate::kv::Machine;
 use crate::placement::{
     Command, FIRST_EPOCH, GroupInfo, META, Master, REPLICAS, Refusal, ShardMap, Transition,
@@ -199,13 +202,10 @@ impl Reactor {
         }
     }
 
-    /// Whether every group has said that all its slots are where the newest map has them.
-    pub(super) fn all_at_rest(&self, map: &ShardMap) -> bool {
-        let at_rest = |info: &GroupInfo| {
-            let progress = self.governance.progress.get(&info.id);
-            progress.is_some_and(|at| at.epoch == map.epoch && at.arriving + at.leaving == 0)
-        };
-        map.groups.iter().filter(|info| info.id.lane() == 0).all(at_rest)
+    /// Whether every group of the first start has said that it was born.
+    pub(super) fn all_slots_created(&self, map: &ShardMap) -> bool {
+        let mut first = map.groups.iter().filter(|info| info.born == FIRST_EPOCH);
+        first.all(|info| self.governance.progress.get(&info.id).is_some_and(|at| at.epoch > 0))
     }
 
     /// Whether it is for this node to tell every other one the newest map, again and again.
@@ -281,6 +281,7 @@ impl Reactor {
     ) -> Result<(), GroupRefusal> {
         self.check_governing(i, &operation)?;
         let command = command_of(&operation, &self.incarnations(i))?;
+        command.iter().try_for_each(|command| self.check_remembered(i, command))?;
         let bytes = command.as_ref().map(encode_command).unwrap_or_default();
         let (term, index) = self.propose_order(now, i, &Order::Govern { command: &bytes })?;
         self.governance.proposed.push(term, index, Request { asker, operation });
@@ -403,12 +404,40 @@ impl Reactor {
         }
     }
 
-    /// That a group which leaves has given all its slots away.
+    /// That a command pushes no epoch out of the history which a group still has to ask for, as they do in version 1.
+    fn check_remembered(&self, i: usize, command: &Command) -> Result<(), GroupRefusal> {
+        let replica = &self.replicas[i];
+        let is_first = replica.machine.version() == ClusterVersion::FIRST;
+        let Some(master) = replica.master.as_deref().filter(|_| is_first) else { return Ok(()) };
+        let oldest = |master: &Master| master.latest().epoch - master.history().len() as u64;
+        let mut after = master.clone();
+        if after.apply(command, WallTime(0)).is_err() || oldest(&after) == oldest(master) {
+            return Ok(());
+        }
+        let needs_it = |info: &&GroupInfo| {
+            let epoch = self.governance.progress.get(&info.id).map_or(0, |at| at.epoch);
+            epoch.max(info.born.saturating_sub(1)) < oldest(&after)
+        };
+        let Some(info) = master.latest().groups.iter().find(needs_it) else { return Ok(()) };
+        let message = format!(
+            "{} may need the oldest epoch, which this change would push out of the history",
+            info.id
+        );
+        let remedy = "wait until it catches up, or finish the upgrade to version 2 of the cluster";
+        Err(GroupRefusal { remedy: remedy.to_owned(), ..refusal(GroupReason::UnderWay, message) })
+    }
+
+    /// That a group which leaves has given all its slots away, and no other has to ask it about a frozen one.
     fn check_left(&self, map: &ShardMap, group: GroupId) -> Result<(), GroupRefusal> {
-        let progress = self.governance.progress.get(&group);
-        let left = |at: &GroupProgress| at.epoch == map.epoch && at.arriving + at.leaving == 0;
-        if map.leaving.contains(&group) && !progress.is_some_and(left) {
-            let message = format!("{group} has not given all its slots away, as far as is known");
+        let rests = |at: &GroupProgress| at.epoch == map.epoch && at.arriving + at.leaving == 0;
+        let mut groups = std::iter::once(group).chain(map.groups.iter().map(|info| info.id));
+        let busy = groups.find(|it| !self.governance.progress.get(it).is_some_and(rests));
+        if let Some(busy) = busy.filter(|_| map.leaving.contains(&group)) {
+            let message = if busy == group {
+                format!("{group} has not given all its slots away, as far as is known")
+            } else {
+                format!("{busy} has slots on their way and may have to ask {group} about them")
+            };
             let remedy =
                 "wait until its slots are elsewhere: `sunstar ctl groups --watch` shows it";
             return Err(GroupRefusal {

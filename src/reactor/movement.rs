@@ -9,16 +9,24 @@
 //! What is decided stands in the logs of the two groups concerned, and nowhere else:
 //!
 //! ```text
-//!  old owner's log   BeginEpoch(loses s) ─────────────── Freeze s ──────────────────── Drop s
+//!  old owner's log   Adopt(loses s) ──────────────────── Freeze s ──────────────────── Drop s
 //!                                │ content   │ changes │    │ the last changes            ▲
 //!                                ▼           ▼         ▼    ▼                             │ Taken
-//!  new owner's log   BeginEpoch(gains s) ─ pieces ─ pieces ─ piece, Serve s ──────────────┘
+//!  new owner's log   Adopt(gains s) ────── pieces ─ pieces ─ piece, Serve s ──────────────┘
 //! ```
 //!
 //! The new owner serves only what a frozen old owner gave it the last piece of, and the old one drops only
-//! what the new one serves: both are committed before the other's leader hears of it. A group takes the epochs
-//! one after the other, each when nothing of the one before is left to do; groups do not wait for each other
-//! but for the slots themselves, and always for those of earlier epochs first, so never in a circle.
+//! what the new one serves: both are committed before the other's leader hears of it.
+//!
+//! **The map says where a slot should be; logs say where it is.** A group adopts the newest map at once, and offers
+//! what it holds to that map's owners (`offers`). So nobody remembers epochs for a group that was away, and that group
+//! holds up only its own slots. If a later map takes a slot from its new owner before it has come, the new owner
+//! refuses the freeze for good and the old one thaws it (`state`). A taker that cannot be asked may serve the slot
+//! already: then the old owner waits.
+//!
+//! In version 1 of the cluster a group takes the epochs one after the other (`BeginEpoch`), each when the one before is
+//! done, and asks the shard master what they mean. That is a special case of the above, so a group may change to
+//! version 2 in the middle of a move, or when the shard master has forgotten its next epoch.
 //!
 //! Leaders drive this (`gaining`, `giving`). They go by the state that their logs gave them, and say again what
 //! is not answered: whatever they hold in memory may be lost. `orders` says what the entries do, `state` what
@@ -30,7 +38,9 @@
 mod doings;
 mod gaining;
 mod giving;
+mod legs;
 mod members;
+mod offers;
 mod orders;
 mod pull;
 mod room;
@@ -42,21 +52,23 @@ pub(super) use self::doings::{Doings, Saying};
 pub(super) use self::orders::Hosted;
 pub(super) use self::state::{GroupState, runs_of};
 
-use self::gaining::{Gaining, Means, View};
+use self::gaining::{Gaining, Means, View, tell_verdicts};
 use self::giving::Giving;
+use self::legs::Leg;
+use self::offers::Offers;
 use self::pull::RETRY_AFTER;
 use self::room::Room;
-use self::state::slots_of;
+use self::state::Verdict;
 use super::Reactor;
 use super::convert::map::encode_command;
 use super::governance::first_slots;
 use super::replica::Replica;
 use super::ways::{By, Origin};
-use crate::base::{AlignedBuf, GroupId, Index, Micros, NodeId, Slot, SlotSet, Term, Time};
-use crate::kv::SlotState;
+use crate::base::{
+    AlignedBuf, GroupId, Index, Micros, Mistake, NodeId, SlotSet, Term, Time, makes,
+};
 use crate::placement::{Command, FIRST_EPOCH, META, ShardMap};
 use crate::wire::frame::scan_trusted;
-use crate::wire::map::SlotRun;
 use crate::wire::movement::{Message, Order, parse_message};
 
 /// Bytes of messages that may wait for the end of the turn; more are as if they were lost.
@@ -121,23 +133,24 @@ impl Movement {
     }
 }
 
-/// What a leader does about its group's slots. Ends with its leadership, and with the epoch.
+/// What a leader does about its group's slots. Ends with its leadership.
 #[derive(Default)]
 pub(super) struct Moves {
     /// The last term in which this replica led, and had reported how far its group is.
     reported_in: Term,
-    /// In which term and epoch; nothing while there is nothing to do.
-    span: Option<(Term, u64)>,
+    /// In which term; nothing while there is nothing to do.
+    term: Option<Term>,
     /// The state's count of changes when it was looked at last.
     seen: u64,
     /// When to look again, as it stands in `Movement::due`.
     due: Option<Time>,
     gaining: Gaining,
     giving: Giving,
+    offers: Offers,
     /// Members whose disks are full, and when they said so last.
     full: BTreeMap<NodeId, Time>,
-    /// When the meta group was asked what the next epoch means.
-    transition_asked_at: Option<Time>,
+    /// In which epoch it last tried to begin a later one, and when.
+    advanced: Option<(u64, Time)>,
     report: Report,
 }
 
@@ -176,10 +189,9 @@ impl Replica {
     /// Whether there is something new to be looked at.
     fn has_moved(&self, newest: u64) -> bool {
         if !self.leads_movement() || !self.is_to_move(newest) {
-            return self.moves.span.is_some();
+            return self.moves.term.is_some();
         }
-        let span = (self.raft.term(), self.slots.epoch());
-        self.moves.span != Some(span) || self.moves.seen != self.slots.changes()
+        self.moves.term != Some(self.raft.term()) || self.moves.seen != self.slots.changes()
     }
 
     /// Bytes that slots on their way in were promised, each.
@@ -197,15 +209,18 @@ impl Replica {
         let newest = map.epoch;
         let mut doings = Doings::default();
         if !self.leads_movement() || !self.is_to_move(newest) {
-            self.moves = Moves { reported_in: self.moves.reported_in, ..Moves::default() };
+            self.moves.forget();
             return doings;
         }
         let (moves, view) = self.moves_and_view(means);
         moves.seen = view.slots.changes();
         moves.gaining.go_on(view, now, &mut doings);
         moves.giving.go_on(view, now, &mut doings);
-        if view.slots.is_done() && view.slots.epoch() < newest {
-            moves.ask_transition(view, map, now, &mut doings);
+        if view.skips_epochs() {
+            moves.offers.go_on(view, map, now, &mut doings);
+        }
+        if view.slots.epoch() < newest && (view.skips_epochs() || view.slots.is_done()) {
+            moves.advance(view, map, now, &mut doings);
         }
         moves.report.tell(view, now, &mut doings);
         doings
@@ -218,46 +233,41 @@ impl Replica {
             return doings;
         }
         let (moves, view) = self.moves_and_view(means);
-        let present = view.slots.epoch();
         match message {
             Message::Transition { epoch, gained, lost } => {
                 let next = view.slots.goes_on_to(epoch);
-                if next && view.slots.is_done() && !view.in_flight {
+                if next && view.slots.is_done() && !view.in_flight && !view.skips_epochs() {
                     doings.order(&Order::BeginEpoch { epoch, gained, lost });
                 }
             }
             Message::Pull { epoch, group, slot, arrival, next, room } => {
-                let leaves = view.slots.leaving().contains(&slot);
-                if epoch == present && leaves && view.slots.target_of(slot) == Some(group) {
-                    moves.giving.pulled(view, (slot, arrival, next, room), now, &mut doings);
+                let (taker, wanted) = (Leg { group, epoch }, (slot, arrival, next, room));
+                moves.giving.pulled(view, taker, wanted, now, &mut doings);
+            }
+            Message::Offer { epoch, group, slots } => {
+                view.expect((group, epoch), &slots, &mut doings);
+                if moves.gaining.offered(group) {
+                    moves.gaining.go_on(view, now, &mut doings);
                 }
             }
-            Message::PieceSent { epoch, bytes, .. } if epoch == present => {
-                moves.gaining.piece(view, bytes, &mut doings);
+            Message::PieceSent { epoch, bytes, .. } => {
+                moves.gaining.piece(view, epoch, bytes, &mut doings);
             }
-            Message::RoomWanted { epoch, slot, arrival, bytes } if epoch == present => {
+            Message::RoomWanted { slot, arrival, bytes, .. } => {
                 moves.gaining.room_wanted(view, (slot, arrival, bytes), now, &mut doings);
             }
-            Message::ArrivalUnknown { epoch, slot, arrival } if epoch == present => {
+            Message::ArrivalUnknown { slot, arrival, .. } => {
                 moves.gaining.unknown(view, (slot, arrival), &mut doings);
             }
             Message::TakenAsked { epoch, group, slots } => {
-                if epoch == present {
-                    moves.gaining.hurry(view, &slots, now, &mut doings);
-                }
-                let slots = taken_of(view, epoch, &slots);
-                if !slots.is_empty() {
-                    doings.say(group, &Message::Taken { epoch, slots });
-                }
+                let awaited = view.judged(&slots, epoch, Verdict::Awaited);
+                view.expect((group, epoch), &awaited, &mut doings);
+                moves.gaining.hurry(view, &awaited, now, &mut doings);
+                tell_verdicts(view, (group, epoch), &slots, &mut doings);
             }
-            Message::Taken { epoch, slots } if epoch == present => {
-                Giving::taken(view, &slots, &mut doings);
-            }
-            Message::PieceSent { .. }
-            | Message::RoomWanted { .. }
-            | Message::ArrivalUnknown { .. }
-            | Message::Taken { .. }
-            | Message::TransitionWanted { .. }
+            Message::Taken { epoch, slots } => Giving::taken(view, epoch, &slots, &mut doings),
+            Message::Refused { epoch, slots } => Giving::refused(view, epoch, &slots, &mut doings),
+            Message::TransitionWanted { .. }
             | Message::DiskFull { .. }
             | Message::Progress { .. }
             | Message::DoneByHand { .. } => {}
@@ -265,17 +275,13 @@ impl Replica {
         doings
     }
 
-    /// What is known of its movements in this term and epoch, and what they go by.
+    /// What is known of its movements in this term, and what they go by.
     fn moves_and_view(&mut self, means: Means) -> (&mut Moves, View<'_>) {
-        let span = (self.raft.term(), self.slots.epoch());
-        if self.moves.span != Some(span) {
-            if self.moves.span.is_none_or(|(term, _)| term != span.0) {
-                self.ordered = Index::ZERO;
-            }
-            let before = std::mem::take(&mut self.moves);
-            let Moves { reported_in, due, report, full, .. } = before;
-            let span = Some(span);
-            self.moves = Moves { reported_in, span, due, full, report, ..Moves::default() };
+        let term = Some(self.raft.term());
+        if self.moves.term != term {
+            self.ordered = Index::ZERO;
+            let Moves { reported_in, due, report, full, .. } = std::mem::take(&mut self.moves);
+            self.moves = Moves { reported_in, term, due, full, report, ..Moves::default() };
         }
         let in_flight = self.has_orders_in_flight();
         let Self { group, machine, slots, moves, .. } = self;
@@ -284,19 +290,31 @@ impl Replica {
 }
 
 impl Moves {
-    /// The state that this went by is another one.
+    /// Nothing is to be done, or the state that this went by is another one.
     pub(super) fn forget(&mut self) {
-        *self = Self { due: self.due, reported_in: self.reported_in, ..Self::default() };
+        let Self { due, reported_in, full, .. } = std::mem::take(self);
+        *self = Self { reported_in, due, full, ..Self::default() };
     }
 
-    fn ask_transition(&mut self, view: View<'_>, map: &ShardMap, now: Time, doings: &mut Doings) {
-        let again = self.transition_asked_at.map(|asked_at| asked_at + RETRY_AFTER);
-        let due = again.is_none_or(|again| now >= again);
-        if due && !view.in_flight {
-            let again_asked = self.transition_asked_at.replace(now).is_some();
-            view.begin_next_epoch(map, again_asked, doings);
+    /// Has the group begin a later epoch, and tries again until it has.
+    fn advance(&mut self, view: View<'_>, map: &ShardMap, now: Time, doings: &mut Doings) {
+        let present = view.slots.epoch();
+        let tried = self.advanced.filter(|&(epoch, _)| epoch == present);
+        let again = tried.map(|(_, at)| at + RETRY_AFTER);
+        if let Some(again) = again.filter(|&again| now < again) {
+            return doings.wake(again);
         }
-        doings.wake(again.filter(|_| !due).unwrap_or(now + RETRY_AFTER));
+        doings.wake(now + RETRY_AFTER);
+        // Pieces may be in flight all the time, and an adoption need not wait for them.
+        if view.in_flight && (again.is_some() || !view.skips_epochs()) {
+            return;
+        }
+        self.advanced = Some((present, now));
+        if !view.skips_epochs() {
+            view.begin_next_epoch(map, again.is_some(), doings);
+        } else if let Some(order) = view.adoption(map) {
+            doings.order(&order);
+        }
     }
 }
 
@@ -349,17 +367,6 @@ impl Report {
 fn progress_of(slots: &GroupState) -> Progress {
     let (arriving, leaving) = (slots.arriving().len(), slots.leaving().len());
     (slots.epoch(), slots.members_epoch(), arriving, leaving)
-}
-
-/// Those of some slots that epoch `epoch` gave this group and that it serves, or has served.
-fn taken_of(view: View<'_>, epoch: u64, asked: &[SlotRun]) -> Vec<SlotRun> {
-    let present = view.slots.epoch();
-    let is_taken = |slot: &Slot| {
-        let gained = view.slots.source_of(*slot).is_some();
-        let served = view.machine.slot_state(*slot) == SlotState::Served;
-        epoch < present || (epoch == present && gained && served)
-    };
-    runs_of(slots_of(asked).filter(is_taken).map(|slot| (slot, view.group)))
 }
 
 impl Reactor {
@@ -487,7 +494,9 @@ impl Reactor {
             return 0;
         }
         let crowded = self.is_crowded(frame.bytes.len());
-        if crowded && matches!(message, Message::PieceSent { .. }) {
+        // A piece may be of a newer version, of which this node heard with it: the group raises itself first.
+        let is_outdated = self.replicas[i].machine.version() < self.version_wanted();
+        if (crowded || is_outdated) && matches!(message, Message::PieceSent { .. }) {
             return 0;
         }
         if let Message::DiskFull { node } = message {
@@ -505,6 +514,7 @@ impl Reactor {
     fn means(&self, now: Time, i: usize) -> Means {
         let (config, persistence) = (&self.core.config, &self.core.persistence);
         let disk_full = persistence.is_full() || self.replicas[i].has_full_majority(now);
+        let disk_full = disk_full && !makes(Mistake::FreezesForFullDisk);
         let segment = if disk_full { 0 } else { persistence.log().segment_bytes() };
         let memory = config.memory_max.saturating_sub(self.core.held.state);
         let mut room = Room::new(memory, segment);

@@ -7,7 +7,7 @@
 //!
 //! # The model
 //! ```text
-//!  every core ──"my program knows v"──▶ meta group's leader: all nodes know v, no slot is on its way
+//!  every core ──"my program knows v"──▶ meta group's leader: all nodes know v
 //!                                         │ Raise v in the meta group's log: v is in force
 //!  every core ◀──────"v is in force"──────┘
 //!     └─ whoever leads a group there has its log say Raise v: the entries behind it go by v
@@ -20,7 +20,7 @@
 use super::Reactor;
 use super::effects::{CoreMessage, CoreSend};
 use crate::base::{ClusterVersion, CoreId, NodeId, Time};
-use crate::placement::META;
+use crate::placement::{FIRST_EPOCH, META};
 use crate::wire::movement::Order;
 use crate::wire::peer::Versions;
 
@@ -46,6 +46,11 @@ impl Reactor {
     /// The version that this core knows to be in force.
     pub fn cluster_version(&self) -> ClusterVersion {
         self.core.peers.versions.in_force
+    }
+
+    /// The version that groups which are led here are to go by.
+    pub(super) fn version_wanted(&self) -> ClusterVersion {
+        self.cluster_version().min(self.core.peers.versions.knows)
     }
 
     /// A version is in force. `is_news`: the other cores of this node may not have heard of it.
@@ -106,20 +111,22 @@ impl Reactor {
         if replica.group == META {
             return self.raise_of_cluster(i);
         }
-        let version = self.cluster_version().min(self.core.peers.versions.knows);
-        let wanted = version > replica.machine.version() && replica.slots.is_born();
+        // A group of the first start gets its slots from nobody, and only the first rules create them.
+        let joined = || self.core.map.group(replica.group).is_some_and(|it| it.born > FIRST_EPOCH);
+        let version = self.version_wanted();
+        let wanted = version > replica.machine.version() && (replica.slots.is_born() || joined());
         wanted.then_some(Order::Raise { epoch: 0, version })
     }
 
-    /// The highest version that all nodes of the newest map know, if it is not in force yet and all slots are where
-    /// that map has them.
+    /// The highest version that all nodes of the newest map know, if it is not in force yet and all slots were created:
+    /// from then on the shard master may forget the first epoch.
     fn raise_of_cluster(&self, i: usize) -> Option<Order<'static>> {
         let map = self.replicas[i].master.as_ref()?.latest();
         let others = map.nodes.iter().map(|node| node.id);
         let others = others.filter(|node| *node != self.core.config.node);
         let known = others.map(|node| self.core.peers.known_by(node));
         let version = known.fold(self.core.peers.versions.knows, ClusterVersion::min);
-        let wanted = version > self.replicas[i].machine.version() && self.all_at_rest(map);
+        let wanted = version > self.replicas[i].machine.version() && self.all_slots_created(map);
         wanted.then_some(Order::Raise { epoch: map.epoch, version })
     }
 }

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use super::Reactor;
 use super::effects::{CoreMessage, CoreSend};
 use super::peers::Peers;
-use crate::base::{AlignedBuf, GroupId, Micros, NodeId, Term, Time};
+use crate::base::{AlignedBuf, GroupId, Micros, Mistake, NodeId, Term, Time, makes};
 use crate::placement::ShardMap;
 use crate::wire::peer::PeerBody;
 
@@ -127,7 +127,10 @@ impl Reactor {
         let node = self.core.config.node;
         let leader =
             self.leader_known(group).filter(|leader| ![node, origin.node].contains(leader));
-        let Some(leader) = leader.filter(|_| sent < SENT_MAX) else { return };
+        let Some(leader) = leader.filter(|_| sent < SENT_MAX && !makes(Mistake::NothingPassedOn))
+        else {
+            return;
+        };
         let to = if self.core.peers.is_up(leader) {
             vec![leader]
         } else if sent + 1 < SENT_MAX {

@@ -25,6 +25,29 @@ pub enum Order<'a> {
         /// The slots that it is to give up, and to whom.
         lost: Vec<SlotRun>,
     },
+    /// The group goes on to a later epoch, whatever lies between or is left to do.
+    Adopt {
+        /// Which.
+        epoch: u64,
+        /// The epoch in which the group began.
+        born: u64,
+        /// All slots that it is to have, and who may hold them; group 0 where that is not known.
+        owned: Vec<SlotRun>,
+        /// The other slots that it holds or awaits, and whose they are to be.
+        lost: Vec<SlotRun>,
+    },
+    /// Slots that the group awaits are held by others than it thought.
+    Expect {
+        /// Which, and by whom.
+        slots: Vec<SlotRun>,
+    },
+    /// The taker has refused a frozen slot for good: it is served again.
+    Thaw {
+        /// The slot.
+        slot: Slot,
+        /// The freeze's name.
+        freeze: Index,
+    },
     /// A piece of a slot that arrives.
     Piece {
         /// In which epoch.
@@ -119,6 +142,22 @@ pub enum Message<'a> {
         gained: Vec<SlotRun>,
         /// The slots that it is to give up, and to whom.
         lost: Vec<SlotRun>,
+    },
+    /// To the new owner: these slots are served here.
+    Offer {
+        /// The epoch of the map that names the new owner.
+        epoch: u64,
+        /// Who holds them.
+        group: GroupId,
+        /// Which.
+        slots: Vec<SlotRun>,
+    },
+    /// To the old owner: what it froze of these slots will never be served by the group that the runs name.
+    Refused {
+        /// In which epoch they were frozen.
+        epoch: u64,
+        /// Which.
+        slots: Vec<SlotRun>,
     },
     /// To the old owner: the next piece of a slot, please.
     Pull {
@@ -260,6 +299,11 @@ impl Order<'_> {
             Order::BeginEpoch { epoch, ref gained, ref lost } => {
                 Fields { kind: Kind::BeginEpoch, epoch, gained, lost, ..none }
             }
+            Order::Adopt { epoch, born, ref owned, ref lost } => {
+                Fields { kind: Kind::Adopt, epoch, next: born, gained: owned, lost, ..none }
+            }
+            Order::Expect { ref slots } => Fields { kind: Kind::Expect, gained: slots, ..none },
+            Order::Thaw { slot, freeze } => Fields { kind: Kind::Thaw, slot, name: freeze, ..none },
             Order::Piece { epoch, bytes } => {
                 Fields { kind: Kind::Piece, epoch, data: bytes, ..none }
             }
@@ -317,6 +361,12 @@ impl Message<'_> {
             }
             Message::TakenAsked { epoch, group, ref slots } => {
                 Fields { kind: Kind::TakenAsked, epoch, group, lost: slots, ..none }
+            }
+            Message::Offer { epoch, group, ref slots } => {
+                Fields { kind: Kind::Offer, epoch, group, lost: slots, ..none }
+            }
+            Message::Refused { epoch, ref slots } => {
+                Fields { kind: Kind::Refused, epoch, gained: slots, ..none }
             }
             Message::DiskFull { node } => {
                 Fields { kind: Kind::DiskFull, name: Index(node.0), ..none }
@@ -378,6 +428,14 @@ pub fn parse_order<'a>(frame: &Frame<'a>) -> Result<Option<Order<'a>>, WireError
             gained: runs_of(step.gained())?,
             lost: runs_of(step.lost())?,
         },
+        Kind::Adopt => Order::Adopt {
+            epoch,
+            born: step.next(),
+            owned: runs_of(step.gained())?,
+            lost: runs_of(step.lost())?,
+        },
+        Kind::Expect => Order::Expect { slots: runs_of(step.gained())? },
+        Kind::Thaw => Order::Thaw { slot, freeze: name },
         Kind::Piece => Order::Piece { epoch, bytes: data },
         Kind::Serve => Order::Serve { epoch, slot, arrival: name },
         Kind::RestartArrival => Order::RestartArrival { epoch, slot, arrival: name },
@@ -414,6 +472,8 @@ pub fn parse_message<'a>(frame: &Frame<'a>) -> Result<Option<Message<'a>>, WireE
         Kind::PieceSent => Message::PieceSent { epoch, slot, arrival: name, bytes: data },
         Kind::ArrivalUnknown => Message::ArrivalUnknown { epoch, slot, arrival: name },
         Kind::TakenAsked => Message::TakenAsked { epoch, group, slots: runs_of(step.lost())? },
+        Kind::Offer => Message::Offer { epoch, group, slots: runs_of(step.lost())? },
+        Kind::Refused => Message::Refused { epoch, slots: runs_of(step.gained())? },
         Kind::Taken => Message::Taken { epoch, slots: runs_of(step.gained())? },
         Kind::Progress => Message::Progress {
             group,
@@ -467,6 +527,9 @@ mod tests {
         let (gained, lost) = (vec![run(0, 3, 2), run(9, 9, 3)], vec![run(4, 8, 1)]);
         let orders = [
             Order::BeginEpoch { epoch: 3, gained: gained.clone(), lost: lost.clone() },
+            Order::Adopt { epoch: 9, born: 2, owned: gained.clone(), lost: lost.clone() },
+            Order::Expect { slots: gained.clone() },
+            Order::Thaw { slot, freeze: name },
             Order::Piece { epoch: 3, bytes: b"piece" },
             Order::Serve { epoch: 3, slot, arrival: name },
             Order::RestartArrival { epoch: 3, slot, arrival: name },
@@ -499,6 +562,8 @@ mod tests {
             Message::PieceSent { epoch: 3, slot, arrival: name, bytes: b"piece" },
             Message::ArrivalUnknown { epoch: 3, slot, arrival: name },
             Message::TakenAsked { epoch: 3, group, slots: lost.clone() },
+            Message::Offer { epoch: 3, group, slots: lost.clone() },
+            Message::Refused { epoch: 3, slots: lost.clone() },
             Message::Taken { epoch: 3, slots: lost },
             Message::Progress { group, epoch: 3, members_epoch: 2, arriving: 1, leaving: 4 },
             Message::DoneByHand { command: b"members" },

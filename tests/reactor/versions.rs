@@ -1,6 +1,7 @@
 //! Clusters whose nodes are given a newer program one after the other, and perhaps the older one again.
 
 use sunstar::base::{ClusterVersion, GroupId, NodeId};
+use sunstar::reactor::{GroupRefusal, Input, PlacementOperation};
 use sunstar::wire::client::OperationKind;
 
 use super::client::{Client, key_of};
@@ -34,7 +35,7 @@ fn exchange(cluster: &mut Cluster, id: NodeId, is_older: bool) {
 }
 
 fn started_by_an_older_program(seed: u64) -> Cluster {
-    let mut cluster = Cluster::new(3, 2, 1 << 20, seed);
+    let mut cluster = Cluster::new(3, 2, 8 << 20, seed);
     cluster.before_the_first_start();
     cluster.older = (1..=3).map(NodeId).collect();
     for id in cluster.older.clone() {
@@ -94,4 +95,49 @@ fn a_node_that_is_down_is_waited_for() {
     cluster.start(NodeId(3));
     await_version(&mut cluster, ClusterVersion::NEWEST);
     cluster.assert_replicas_agree();
+}
+
+/// Has all even slots change hands six times, faster than they can move. Returns the first refusal.
+fn scatter(cluster: &mut Cluster) -> Option<GroupRefusal> {
+    let slots: Vec<(u16, u16)> = (0..16_384).step_by(2).map(|slot| (slot, slot)).collect();
+    [2, 1, 2, 1, 2, 1].into_iter().find_map(|to| {
+        let operation = PlacementOperation::Move { slots: slots.clone(), to: GroupId(to) };
+        cluster.govern(NodeId(1), &operation).expect("the shard master is up").err()
+    })
+}
+
+fn await_newest_map(cluster: &mut Cluster) {
+    (0..100).for_each(|_| cluster.round());
+    let map = cluster.map_of(NodeId(1));
+    let owned = [G1, GroupId(2)].map(|group| (group, map.owned(group)));
+    cluster.run_until(4 * ROUNDS, |cluster| {
+        let reactor = cluster.reactor(NodeId(1));
+        owned.iter().all(|(group, slots)| reactor.served_slots(*group) == Some(slots))
+            && cluster.is_settled()
+    });
+    cluster.assert_replicas_agree();
+}
+
+#[test]
+fn groups_need_no_epoch_that_the_shard_master_has_forgotten() {
+    let mut cluster = Cluster::new(3, 2, 8 << 20, 4);
+    await_version(&mut cluster, ClusterVersion::NEWEST);
+    assert!(scatter(&mut cluster).is_none());
+    let second = cluster.govern(NodeId(1), &PlacementOperation::Query { epoch: Some(2) });
+    assert!(second.is_some_and(|answer| answer.is_err()), "it is remembered");
+    await_newest_map(&mut cluster);
+}
+
+#[test]
+fn the_first_version_keeps_the_epochs_it_needs_and_may_end_in_the_middle_of_a_move() {
+    let mut cluster = started_by_an_older_program(5);
+    (0..500).for_each(|_| cluster.round());
+    let refusal = scatter(&mut cluster).expect("more than the history holds");
+    assert!(refusal.message.contains("oldest epoch"), "{refusal:?}");
+    for id in cluster.ids() {
+        cluster.step(id, Input::HoldVersion { newest: ClusterVersion::NEWEST });
+    }
+    cluster.run_until(500, |cluster| versions(cluster) == [ClusterVersion::NEWEST.0]);
+    assert!(cluster.groups().iter().any(|(_, status)| status.arriving > 0), "nothing moves");
+    await_newest_map(&mut cluster);
 }

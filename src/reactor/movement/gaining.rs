@@ -11,14 +11,14 @@
 //! Whatever is asked for has been promised room (`room`), and the old owner freezes nothing that has not. What it has
 //! frozen already, be it for a leader before this one, is fetched at once and in any case.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::doings::Doings;
 use super::pull::{Pull, Step};
 use super::room::Room;
-use super::state::{GroupState, runs_of, slots_of};
-use crate::base::{GroupId, Index, Slot, Time, WallTime};
+use super::state::{GroupState, NOBODY, Verdict, runs_of, slots_of};
+use crate::base::{ClusterVersion, GroupId, Index, Mistake, Slot, Time, WallTime, makes};
 use crate::kv::{Arrival, Machine, PiecePlace, SlotState};
 use crate::wire::map::SlotRun;
 use crate::wire::movement::{Message, Order};
@@ -33,6 +33,8 @@ pub(super) struct Gaining {
     pulls: BTreeMap<Slot, Pull>,
     /// Those behind it have their turn next.
     cursor: Slot,
+    /// Groups that did not answer: their slots take nobody's turn until they offer them.
+    silent: BTreeSet<GroupId>,
 }
 
 /// What a leader goes by.
@@ -45,6 +47,19 @@ pub(super) struct View<'a> {
     pub in_flight: bool,
     /// What the core lets it use.
     pub means: Means,
+}
+
+impl View<'_> {
+    /// Whether the group goes straight to the newest map, as it does from version 2 of the cluster on.
+    pub(super) fn skips_epochs(self) -> bool {
+        self.machine.version() > ClusterVersion::FIRST && !makes(Mistake::EpochsOneByOne)
+    }
+
+    /// Those of these slots whose freeze of that number has this verdict.
+    pub(super) fn judged(self, slots: &[SlotRun], number: u64, verdict: Verdict) -> Vec<SlotRun> {
+        let has_it = |slot: &Slot| self.slots.verdict(*slot, number, self.machine) == verdict;
+        runs_of(slots_of(slots).filter(has_it).map(|slot| (slot, self.group)))
+    }
 }
 
 /// What movements may use.
@@ -73,6 +88,7 @@ impl Gaining {
             go_on(pull, view, (slot, arrival), &mut room, now, doings);
             if crowded && pull.is_to_yield() {
                 yielding.push(slot);
+                self.silent.extend(view.skips_epochs().then_some(pull.from));
             }
         }
         for slot in yielding {
@@ -80,19 +96,24 @@ impl Gaining {
         }
     }
 
-    /// A piece came. It is given to the log if it is the one that was asked for.
-    pub(super) fn piece(&mut self, view: View<'_>, bytes: &[u8], doings: &mut Doings) {
+    /// A group offers slots: it is there. Returns whether that is news.
+    pub(super) fn offered(&mut self, holder: GroupId) -> bool {
+        self.silent.remove(&holder)
+    }
+
+    /// A piece came, of a handover of `epoch`. It is given to the log if it is the one that was asked for.
+    pub(super) fn piece(&mut self, view: View<'_>, epoch: u64, bytes: &[u8], doings: &mut Doings) {
         let Ok(PiecePlace { slot, arrival, number, completes, is_final }) = PiecePlace::of(bytes)
         else {
             tracing::warn!(group = %view.group, "what came is no piece of a slot");
             return;
         };
         let Some(pull) = self.pulls.get_mut(&slot) else { return };
-        if !pull.comes((arrival, number), bytes.len() as u64) {
+        if !view.slots.accepts(slot, epoch) || !pull.comes((arrival, number), bytes.len() as u64) {
             return;
         }
         pull.frozen |= is_final;
-        let epoch = view.slots.epoch();
+        pull.number = Some(epoch);
         doings.order_if(&Order::Piece { epoch, bytes }, is_final);
         if completes {
             doings.order_if(&Order::Serve { epoch, slot, arrival }, true);
@@ -126,9 +147,9 @@ impl Gaining {
             SlotState::Arriving(present) if present.since == arrival => present,
             _ => return,
         };
-        if present.next > 0 && !view.in_flight && self.pulls.contains_key(&slot) {
+        if let Some(pull) = self.pulls.get(&slot).filter(|_| present.next > 0 && !view.in_flight) {
             let epoch = view.slots.epoch();
-            doings.order(&Order::RestartArrival { epoch, slot, arrival });
+            doings.order_if(&Order::RestartArrival { epoch, slot, arrival }, pull.frozen);
         }
     }
 
@@ -141,7 +162,7 @@ impl Gaining {
         now: Time,
         doings: &mut Doings,
     ) {
-        for slot in slots_of(slots).filter(|slot| view.slots.arriving().contains(slot)) {
+        for slot in slots_of(slots) {
             let SlotState::Arriving(arrival) = view.machine.slot_state(slot) else { continue };
             let from = view.slots.source_of(slot).expect("what arrives comes from somewhere");
             match self.pulls.entry(slot) {
@@ -156,17 +177,16 @@ impl Gaining {
     }
 
     fn tell_taken(&mut self, view: View<'_>, doings: &mut Doings) {
-        let mut taken: BTreeMap<GroupId, Vec<(Slot, GroupId)>> = BTreeMap::new();
-        self.pulls.retain(|slot, pull| {
-            let arrives = view.slots.arriving().contains(slot);
-            if !arrives {
-                taken.entry(pull.from).or_default().push((*slot, view.group));
+        let mut ended: BTreeMap<(GroupId, u64), Vec<(Slot, GroupId)>> = BTreeMap::new();
+        self.pulls.retain(|&slot, pull| {
+            let arrives = view.slots.arriving().contains(&slot);
+            if let Some(number) = pull.number.filter(|_| !arrives) {
+                ended.entry((pull.from, number)).or_default().push((slot, view.group));
             }
-            arrives
+            arrives && view.slots.source_of(slot) == Some(pull.from)
         });
-        for (from, slots) in taken {
-            let (epoch, slots) = (view.slots.epoch(), runs_of(slots));
-            doings.say(from, &Message::Taken { epoch, slots });
+        for (freeze, slots) in ended {
+            tell_verdicts(view, freeze, &runs_of(slots), doings);
         }
     }
 
@@ -178,15 +198,41 @@ impl Gaining {
     /// Has as many slots fetched as may be, each in its turn.
     fn fill_up(&mut self, view: View<'_>) {
         let arriving = view.slots.arriving();
-        while self.pulls.len() < SLOTS_MAX.min(arriving.len()) {
-            let behind = arriving.range(self.cursor..).skip_while(|slot| **slot == self.cursor);
-            let mut turn = behind.chain(arriving).copied();
-            let next = turn.find(|slot| !self.pulls.contains_key(slot));
-            let slot = next.expect("there are more than are being fetched");
+        let behind =
+            arriving.range(self.cursor..).skip(usize::from(arriving.contains(&self.cursor)));
+        for &slot in behind.chain(arriving.range(..=self.cursor)) {
+            if self.pulls.len() >= SLOTS_MAX {
+                break;
+            }
             let from = view.slots.source_of(slot).expect("what arrives comes from somewhere");
-            self.pulls.insert(slot, Pull::new(from));
-            self.cursor = slot;
+            // One that is still frozen here comes back after it is dropped.
+            let has_place = || matches!(view.machine.slot_state(slot), SlotState::Arriving(_));
+            if from != NOBODY
+                && !self.silent.contains(&from)
+                && has_place()
+                && let Entry::Vacant(place) = self.pulls.entry(slot)
+            {
+                place.insert(Pull::new(from));
+                self.cursor = slot;
+            }
         }
+    }
+}
+
+/// Tells `giver` what is decided about these slots, if it froze them in `epoch`.
+pub(super) fn tell_verdicts(
+    view: View<'_>,
+    (giver, epoch): (GroupId, u64),
+    slots: &[SlotRun],
+    doings: &mut Doings,
+) {
+    let [taken, refused] =
+        [Verdict::Taken, Verdict::Refused].map(|it| view.judged(slots, epoch, it));
+    if !taken.is_empty() {
+        doings.say(giver, &Message::Taken { epoch, slots: taken });
+    }
+    if !refused.is_empty() {
+        doings.say(giver, &Message::Refused { epoch, slots: refused });
     }
 }
 

@@ -3,6 +3,7 @@
 //! ```text
 //!  Served ── export, its pieces; export, what changed since; … ── little left: Freeze ──▶ Frozen
 //!  Frozen ── what changed since, the last piece ──────▶ new owner ── Taken ──▶ Drop ──▶ Absent
+//!                                                              └─ Refused ──▶ Thaw ──▶ Served
 //! ```
 //!
 //! A slot is written to while it is read out. So after its content come rounds of what changed meanwhile, until
@@ -20,6 +21,7 @@ use std::collections::BTreeMap;
 
 use super::doings::Doings;
 use super::gaining::{Means, View};
+use super::legs::Leg;
 use super::pull::RETRY_AFTER;
 use super::state::{runs_of, slots_of};
 use crate::base::{GroupId, Index, Micros, Mistake, Slot, Time, makes};
@@ -61,8 +63,12 @@ pub(super) struct Giving {
 
 /// A slot being read out for one arrival.
 struct Export {
+    /// Whose arrival it is.
+    taker: GroupId,
     /// The name of the arrival.
     arrival: Index,
+    /// The freeze that it was read out under. What was the last of a slot then is not after a thaw.
+    freeze: Option<Index>,
     /// Nothing before the first piece.
     round: Option<Round>,
     /// The piece that is wanted and was not sent yet: first the slot is to be frozen.
@@ -105,9 +111,9 @@ impl Giving {
     /// Sends what waited for its slot to be frozen, lets go of what nobody wants any more, and asks the new
     /// owners what they serve.
     pub(super) fn go_on(&mut self, view: View<'_>, now: Time, doings: &mut Doings) {
-        let leaving = view.slots.leaving();
-        self.exports
-            .retain(|slot, export| leaving.contains(slot) && now < export.used_at + KEPT_FOR);
+        self.exports.retain(|slot, export| {
+            export.is_current(view, *slot) && now < export.used_at + KEPT_FOR
+        });
         let waiting = self.exports.iter().filter(|(_, export)| export.wanted.is_some());
         for slot in waiting.map(|(slot, _)| *slot).collect::<Vec<_>>() {
             self.answer(view, slot, now, doings);
@@ -122,16 +128,28 @@ impl Giving {
     pub(super) fn pulled(
         &mut self,
         view: View<'_>,
+        taker: Leg,
         (slot, arrival, next, room): (Slot, Index, u64, u64),
         now: Time,
         doings: &mut Doings,
     ) {
+        let Some(handover) = handover_of(view, slot) else { return };
+        let is_served = view.machine.slot_state(slot) == SlotState::Served;
+        // Nothing is frozen by a map that either side knows to be outdated.
+        let agrees =
+            if is_served { taker.epoch == handover.epoch } else { taker.epoch >= handover.epoch };
+        if taker.group != handover.group || !agrees {
+            return;
+        }
         let room = if room == 0 { u64::MAX } else { room };
         // One that comes late, for an arrival that began anew since, must not undo the present one.
-        if self.exports.get(&slot).is_some_and(|export| export.arrival < arrival) {
+        if self
+            .exports
+            .get(&slot)
+            .is_some_and(|it| it.arrival < arrival || !it.is_current(view, slot))
+        {
             self.exports.remove(&slot);
         }
-        let is_served = view.machine.slot_state(slot) == SlotState::Served;
         let full = is_served && self.exports.len() >= EXPORTS_MAX;
         match self.exports.get_mut(&slot) {
             Some(export) if export.arrival > arrival => return,
@@ -141,9 +159,16 @@ impl Giving {
             None if next > 0 => return Self::say_unknown(view, (slot, arrival), doings),
             None if full => return,
             None => {
-                let (wanted, used_at) = (Some(next), now);
-                let (round, freeze_asked_at) = (None, None);
-                let export = Export { arrival, round, wanted, room, freeze_asked_at, used_at };
+                let export = Export {
+                    taker: taker.group,
+                    arrival,
+                    freeze: None,
+                    round: None,
+                    wanted: Some(next),
+                    room,
+                    freeze_asked_at: None,
+                    used_at: now,
+                };
                 self.exports.insert(slot, export);
             }
         }
@@ -152,24 +177,26 @@ impl Giving {
     }
 
     /// The new owner says that it serves these slots: they may go.
-    pub(super) fn taken(view: View<'_>, slots: &[SlotRun], doings: &mut Doings) {
-        let epoch = view.slots.epoch();
-        for run in slots {
-            for slot in slots_of(std::slice::from_ref(run)) {
-                let ours = view.slots.target_of(slot) == Some(run.group);
-                if let SlotState::Frozen { since: freeze } = view.machine.slot_state(slot)
-                    && ours
-                {
-                    doings.order(&Order::Drop { epoch, slot, freeze });
-                }
+    pub(super) fn taken(view: View<'_>, epoch: u64, slots: &[SlotRun], doings: &mut Doings) {
+        for (slot, freeze) in frozen_for(view, epoch, slots) {
+            doings.order(&Order::Drop { epoch, slot, freeze });
+        }
+    }
+
+    /// It says that it never will: they are served here again.
+    pub(super) fn refused(view: View<'_>, epoch: u64, slots: &[SlotRun], doings: &mut Doings) {
+        if view.skips_epochs() && !makes(Mistake::NeverThaws) {
+            for (slot, freeze) in frozen_for(view, epoch, slots) {
+                doings.order_if(&Order::Thaw { slot, freeze }, true);
             }
         }
     }
 
     fn answer(&mut self, view: View<'_>, slot: Slot, now: Time, doings: &mut Doings) {
         let export = self.exports.get_mut(&slot).expect("the caller has looked");
-        let (arrival, epoch) = (export.arrival, view.slots.epoch());
-        let is_served = view.machine.slot_state(slot) == SlotState::Served;
+        let Leg { group, epoch } = handover_of(view, slot).expect("its export is current");
+        export.freeze = freeze_of(view, slot);
+        let (arrival, is_served) = (export.arrival, export.freeze.is_none());
         if is_served && now < self.free_at {
             return doings.wake(self.free_at);
         }
@@ -178,7 +205,6 @@ impl Giving {
                 view.machine.stamp_piece(slot, &mut bytes, view.means.time);
                 let micros = bytes.len() as u64 * 1_000_000 / BYTES_PER_SECOND;
                 self.free_at = self.free_at.max(now) + Micros(micros);
-                let group = view.slots.target_of(slot).expect("it leaves for somewhere");
                 let bytes = &bytes[..];
                 doings.say(group, &Message::PieceSent { epoch, slot, arrival, bytes });
             }
@@ -191,7 +217,6 @@ impl Giving {
                 return doings.wake(now + RETRY_AFTER);
             }
             Answer::Room(bytes) => {
-                let group = view.slots.target_of(slot).expect("it leaves for somewhere");
                 doings.say(group, &Message::RoomWanted { epoch, slot, arrival, bytes });
             }
             Answer::Nothing => {}
@@ -203,7 +228,7 @@ impl Giving {
         export.wanted = None;
     }
 
-    /// Asks whether what is frozen is served, unless it was asked for just now.
+    /// Asks what became of the frozen slots. That one is being pulled says nothing: its pieces may be refused.
     fn ask(&mut self, view: View<'_>, now: Time, doings: &mut Doings) {
         let moving = view.machine.moving_slots();
         let frozen = moving.filter(|(_, state)| matches!(state, SlotState::Frozen { .. }));
@@ -215,7 +240,7 @@ impl Giving {
         if makes(Mistake::DropsBeforeTaken) {
             let frozen: Vec<(Slot, GroupId)> =
                 frozen.filter_map(|slot| Some((slot, view.slots.target_of(slot)?))).collect();
-            return Self::taken(view, &runs_of(frozen), doings);
+            return Self::taken(view, view.slots.epoch(), &runs_of(frozen), doings);
         }
         let asked_at = *self.asked_at.get_or_insert(now);
         if now < asked_at + ASK_EVERY {
@@ -224,16 +249,14 @@ impl Giving {
         self.asked_at = Some(now);
         self.asked = self.asked.saturating_add(1);
         doings.wake(now + ASK_EVERY);
-        let mut idle: BTreeMap<GroupId, Vec<(Slot, GroupId)>> = BTreeMap::new();
+        let mut by_freeze: BTreeMap<(GroupId, u64), Vec<(Slot, GroupId)>> = BTreeMap::new();
         for slot in frozen {
-            let used = self.exports.get(&slot).is_some_and(|it| now < it.used_at + ASK_EVERY);
-            let to = view.slots.target_of(slot).expect("it leaves for somewhere");
-            if !used {
-                idle.entry(to).or_default().push((slot, to));
-            }
+            let Leg { group: to, epoch } =
+                handover_of(view, slot).expect("it is frozen for somebody");
+            by_freeze.entry((to, epoch)).or_default().push((slot, to));
         }
-        for (to, slots) in idle {
-            let (epoch, group, slots) = (view.slots.epoch(), view.group, runs_of(slots));
+        for ((to, epoch), slots) in by_freeze {
+            let (group, slots) = (view.group, runs_of(slots));
             let message = Message::TakenAsked { epoch, group, slots };
             doings.say_again(to, &message, self.asked > 1);
             if self.asked.is_multiple_of(ASKS_TO_INQUIRE) {
@@ -243,14 +266,47 @@ impl Giving {
     }
 
     fn say_unknown(view: View<'_>, (slot, arrival): (Slot, Index), doings: &mut Doings) {
-        if let Some(group) = view.slots.target_of(slot) {
-            let epoch = view.slots.epoch();
+        if let Some(Leg { group, epoch }) = handover_of(view, slot) {
             doings.say(group, &Message::ArrivalUnknown { epoch, slot, arrival });
         }
     }
 }
 
+/// The name of the slot's freeze, if it is frozen.
+fn freeze_of(view: View<'_>, slot: Slot) -> Option<Index> {
+    match view.machine.slot_state(slot) {
+        SlotState::Frozen { since } => Some(since),
+        _ => None,
+    }
+}
+
+/// For whom and under which number a slot is frozen, or is to be.
+fn handover_of(view: View<'_>, slot: Slot) -> Option<Leg> {
+    let leaves = view.slots.leaving().contains(&slot) || freeze_of(view, slot).is_some();
+    view.slots.handover_of(slot).filter(|_| leaves)
+}
+
+/// Those of these slots that were frozen in `epoch` for the groups that the runs name, and the names of their freezes.
+fn frozen_for(
+    view: View<'_>,
+    epoch: u64,
+    slots: &[SlotRun],
+) -> impl Iterator<Item = (Slot, Index)> {
+    slots.iter().flat_map(move |run| {
+        let meant = Some(Leg { group: run.group, epoch });
+        let slots = slots_of(std::slice::from_ref(run));
+        let slots = slots.filter(move |&slot| view.slots.handover_of(slot) == meant);
+        slots.filter_map(move |slot| Some((slot, freeze_of(view, slot)?)))
+    })
+}
+
 impl Export {
+    /// Whether the slot still goes where it went, and was not thawed.
+    fn is_current(&self, view: View<'_>, slot: Slot) -> bool {
+        handover_of(view, slot).is_some_and(|leg| leg.group == self.taker)
+            && self.freeze.is_none_or(|freeze| freeze_of(view, slot) == Some(freeze))
+    }
+
     /// What to do about the wanted piece.
     fn next(&mut self, view: View<'_>, slot: Slot) -> Answer {
         let Some(wanted) = self.wanted else { return Answer::Nothing };

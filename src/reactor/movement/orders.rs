@@ -5,9 +5,10 @@
 //! deposed may have said something that has become wrong.
 
 use super::super::governance::Governed;
+use super::legs::Legs;
 use super::state::{GroupState, NOBODY, slots_of};
-use crate::base::{GroupId, Slot};
-use crate::kv::{Machine, SlotError, SlotState};
+use crate::base::{ClusterVersion, GroupId, Slot};
+use crate::kv::{Machine, PiecePlace, SlotError, SlotState};
 use crate::placement::{META, Master, ShardMap};
 use crate::wire::WireError;
 use crate::wire::frame::Frame;
@@ -62,9 +63,30 @@ impl Hosted<'_> {
 
     fn apply(&mut self, order: Order<'_>) -> Result<(), Unfit> {
         match order {
-            Order::BeginEpoch { epoch, gained, lost } => self.begin_epoch(epoch, gained, lost),
+            Order::BeginEpoch { epoch, gained, lost } => self.begin_epoch(epoch, &gained, &lost),
+            Order::Adopt { .. } | Order::Expect { .. } | Order::Thaw { .. }
+                if self.machine.version() == ClusterVersion::FIRST || self.group == META =>
+            {
+                Err(Unfit::Unknown)
+            }
+            Order::Adopt { epoch, born, owned, lost } => self.adopt((epoch, born), &owned, &lost),
+            Order::Expect { slots } => {
+                self.slots.expect(&slots);
+                self.write_annex();
+                Ok(())
+            }
+            Order::Thaw { slot, freeze } => {
+                self.machine.thaw_slot(slot, freeze)?;
+                self.slots.thaw(slot);
+                self.slots.look_at(slot, self.machine);
+                self.write_annex();
+                Ok(())
+            }
             Order::Piece { epoch, bytes } => {
-                self.check_epoch(epoch)?;
+                let slot = PiecePlace::of(bytes).map_err(SlotError::from)?.slot;
+                if !self.slots.accepts(slot, epoch) {
+                    return Err(Unfit::NotMoving(slot));
+                }
                 self.machine.take_piece(bytes)?;
                 // That the slot arrives is no news; that more of it is here, is.
                 self.slots.touch();
@@ -89,8 +111,13 @@ impl Hosted<'_> {
                 Ok(())
             }
             Order::Drop { epoch, slot, freeze } => {
-                self.check_lost(epoch, slot)?;
+                self.check_epoch(epoch)?;
+                self.slots.handover_of(slot).ok_or(Unfit::NotMoving(slot))?;
                 self.machine.drop_slot(slot, freeze)?;
+                // It may be on its way back already.
+                if self.slots.arriving().contains(&slot) {
+                    self.machine.begin_arrival(slot)?;
+                }
                 self.slots.look_at(slot, self.machine);
                 Ok(())
             }
@@ -109,19 +136,7 @@ impl Hosted<'_> {
                 self.found_master(map);
                 Ok(())
             }
-            Order::Raise { epoch, version } => {
-                if version <= self.machine.version() {
-                    return Err(Unfit::Known);
-                }
-                let master = self.master.as_ref().map(|master| master.latest().epoch);
-                if let Some(present) = master
-                    && present != epoch
-                {
-                    return Err(Unfit::OtherEpoch { ordered: epoch, present });
-                }
-                self.machine.raise(version);
-                Ok(())
-            }
+            Order::Raise { epoch, version } => self.raise(epoch, version),
             Order::SetDate { ahead } => {
                 if self.machine.set_date(ahead) {
                     Ok(())
@@ -140,8 +155,8 @@ impl Hosted<'_> {
     fn begin_epoch(
         &mut self,
         epoch: u64,
-        gained: Vec<SlotRun>,
-        lost: Vec<SlotRun>,
+        gained: &[SlotRun],
+        lost: &[SlotRun],
     ) -> Result<(), Unfit> {
         let present = self.slots.epoch();
         if !self.slots.goes_on_to(epoch) || self.group == META {
@@ -150,9 +165,9 @@ impl Hosted<'_> {
         if !self.slots.is_done() {
             return Err(Unfit::Pending(present));
         }
-        self.check_all(&gained, SlotState::Absent)?;
-        self.check_all(&lost, SlotState::Served)?;
-        for run in &gained {
+        self.check_all(gained, SlotState::Absent)?;
+        self.check_all(lost, SlotState::Served)?;
+        for run in gained {
             for slot in slots_of(std::slice::from_ref(run)) {
                 let begun = if run.group == NOBODY {
                     self.machine.create_slot(slot)
@@ -162,12 +177,57 @@ impl Hosted<'_> {
                 begun.expect("it is absent: looked at above");
             }
         }
-        let concerned: Vec<Slot> = slots_of(&gained).chain(slots_of(&lost)).collect();
         self.slots.begin(epoch, gained, lost);
-        for slot in concerned {
-            self.slots.look_at(slot, self.machine);
-        }
+        self.slots.look_at_all(self.machine);
         self.write_annex();
+        Ok(())
+    }
+
+    /// All of it or nothing. An arrival that the map does not want any more ends here: that refuses its freeze.
+    fn adopt(
+        &mut self,
+        (epoch, born): (u64, u64),
+        owned: &[SlotRun],
+        lost: &[SlotRun],
+    ) -> Result<(), Unfit> {
+        let present = self.slots.epoch();
+        if epoch <= present {
+            return Err(Unfit::OtherEpoch { ordered: epoch, present });
+        }
+        let (owned, lost) = (Legs::of_runs(owned, epoch), Legs::of_runs(lost, epoch));
+        let moving: Vec<(Slot, SlotState)> = self.machine.moving_slots().collect();
+        let is_open = |slot: &Slot| owned.get(*slot).is_some() == lost.get(*slot).is_some();
+        let here = self.machine.served_slots().iter().chain(moving.iter().map(|(slot, _)| *slot));
+        if let Some(slot) = here.into_iter().find(is_open) {
+            return Err(Unfit::NotMoving(slot));
+        }
+        for (slot, state) in moving {
+            if let (SlotState::Arriving(arrival), None) = (state, owned.get(slot)) {
+                self.machine.drop_slot(slot, arrival.since).expect("it has that name");
+            }
+        }
+        for (slot, _) in owned.iter() {
+            if self.machine.slot_state(slot) == SlotState::Absent {
+                self.machine.begin_arrival(slot).expect("it is absent");
+            }
+        }
+        self.slots.settle_members(born);
+        self.slots.adopt(epoch, (&owned, &lost), self.machine);
+        self.write_annex();
+        Ok(())
+    }
+
+    fn raise(&mut self, epoch: u64, version: ClusterVersion) -> Result<(), Unfit> {
+        if version <= self.machine.version() {
+            return Err(Unfit::Known);
+        }
+        // A node may have been added since, whose program nobody has asked.
+        let master = self.master.as_ref().map(|master| master.latest().epoch);
+        if let Some(present) = master.filter(|&present| present != epoch) {
+            return Err(Unfit::OtherEpoch { ordered: epoch, present });
+        }
+        self.machine.raise(version);
+        self.slots.touch();
         Ok(())
     }
 
@@ -179,11 +239,18 @@ impl Hosted<'_> {
 
     fn check_epoch(&self, ordered: u64) -> Result<(), Unfit> {
         let present = self.slots.epoch();
-        if ordered == present { Ok(()) } else { Err(Unfit::OtherEpoch { ordered, present }) }
+        if self.slots.is_open(ordered) {
+            Ok(())
+        } else {
+            Err(Unfit::OtherEpoch { ordered, present })
+        }
     }
 
     fn check_lost(&self, epoch: u64, slot: Slot) -> Result<(), Unfit> {
-        self.check_epoch(epoch)?;
+        let present = self.slots.epoch();
+        if epoch != present {
+            return Err(Unfit::OtherEpoch { ordered: epoch, present });
+        }
         self.slots.target_of(slot).map(|_| ()).ok_or(Unfit::NotMoving(slot))
     }
 

@@ -3,7 +3,7 @@
 use super::doings::Doings;
 use super::gaining::View;
 use super::room::{FIRST_MAX, Room};
-use crate::base::{GroupId, Index, Micros, Time};
+use crate::base::{GroupId, Index, Micros, Mistake, Time, makes};
 use crate::kv::Arrival;
 
 /// After so long without an answer, or without it having come through the log, a slot is asked for again.
@@ -25,6 +25,8 @@ pub(in crate::reactor) struct Pull {
     pub from: GroupId,
     /// Whether that one has frozen it: nobody serves it.
     pub frozen: bool,
+    /// The number of the handover that the last piece was of.
+    pub number: Option<u64>,
     /// What was asked for: the arrival's name, and the piece's number. Nothing before the first time.
     place: Option<(Index, u64)>,
     /// When.
@@ -64,6 +66,7 @@ impl Pull {
         Self {
             from,
             frozen: false,
+            number: None,
             place: None,
             asked_at: Time(0),
             tries: 0,
@@ -125,7 +128,8 @@ impl Pull {
         doings: &mut Doings,
     ) -> Step {
         let has_room = self.is_promised(room) || self.promised > 0;
-        if !self.frozen && (!has_room || view.means.disk_full) {
+        let is_urgent = self.frozen && !makes(Mistake::FrozenAwaitsMemory);
+        if !is_urgent && (!has_room || view.means.disk_full) {
             // It is looked at again whenever something has come, too.
             doings.wake(now + RETRY_AFTER);
             return Step::Wait;

@@ -2,22 +2,34 @@
 //!
 //! Part of the group's replicated state, changed by its log alone. The state machine keeps it as bytes, its
 //! *annex* (`schema/state.md`); here it is as the reactor works with it.
+//!
+//! # Who has a frozen slot
+//! A freeze is numbered by the epoch that its group is in. The taker accepts the numbers from the epoch since which it
+//! has awaited the slot up to its own, and freezes the slot again only in a later epoch: so numbers rise over a slot's
+//! life. Asked about the number `n`, a taker that has come to epoch `n` answers by its own state alone:
+//!
+//! | the taker | answer | why it stays so |
+//! |---|---|---|
+//! | serves the slot, or froze it under `n` or higher | taken | a freeze after that one would have a higher number |
+//! | finished epoch `n` by the first rules | taken | it got all that `n` gave it |
+//! | has awaited the slot since `n` or earlier | none yet | |
+//! | otherwise | refused | if it awaits the slot again, then since an epoch after its present one |
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::{Bytes, GroupId, Mistake, SLOT_COUNT, Slot, makes};
+use super::legs::{Leg, Legs, array};
+use crate::base::{Bytes, GroupId, Mistake, Slot, makes};
 use crate::kv::{Machine, SlotState};
 use crate::placement::{META, ShardMap};
 use crate::wire::map::SlotRun;
 
-/// Version of the annex.
-const FORMAT: u32 = 1;
+/// Version of the annex of a group that has taken every epoch in its turn, and bytes before its runs.
+const FIRST_FORMAT: u32 = 1;
+const FIRST_HEADER_BYTES: usize = 28;
 
-/// Bytes before the runs.
-const HEADER_BYTES: usize = 28;
-
-/// Bytes of one run.
-const RUN_BYTES: usize = 8;
+/// The same once it has adopted a map.
+const FORMAT: u32 = 2;
+const HEADER_BYTES: usize = 40;
 
 /// The group that slots come from that nobody had: the meta group, which serves none.
 pub(in crate::reactor) const NOBODY: GroupId = META;
@@ -29,7 +41,7 @@ pub(in crate::reactor) enum StateError {
     #[error("the annex of a group has {0} bytes, which is not what it says of itself")]
     Length(usize),
     /// Another version wrote it.
-    #[error("the annex of a group has format {0}; this version reads format {FORMAT}")]
+    #[error("the annex of a group has format {0}; this version reads formats up to {FORMAT}")]
     Format(u32),
     /// A run of slots that is none, or not behind the one before it.
     #[error("the annex of a group has a run of slots {first} to {last}, which cannot be there")]
@@ -41,21 +53,37 @@ pub(in crate::reactor) enum StateError {
     },
 }
 
+/// What a taker says of a slot that another group has frozen for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// It serves the slot, or has.
+    Taken,
+    /// It never will by that freeze.
+    Refused,
+    /// It is fetching it.
+    Awaited,
+    /// It has not come to the freeze's epoch, as far as is known here.
+    Early,
+}
+
 /// What a group has come to.
 ///
 /// The fields of the first half are replicated, those of the second half made of them and of the states of
-/// the slots: `arriving` and `leaving` say what keeps the group from its next epoch.
+/// the slots: `arriving` and `leaving` say what is left to do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::reactor) struct GroupState {
-    /// The epoch that it has begun: 0 before it was born, then that in which it was. Goes up by one from
-    /// then on, when nothing of it is left to do.
+    /// The epoch that it has begun: 0 before it was born. Only rises.
     epoch: u64,
+    /// The last epoch that it took in its turn, all before it being done. Equals `epoch` until it adopts a map.
+    stepped_to: u64,
     /// The members of which epoch it has, or had last. Never falls.
     members_epoch: u64,
-    /// What the epoch gives it, and of whom; ascending.
-    gained: Vec<SlotRun>,
-    /// What the epoch takes from it, and for whom; ascending.
-    lost: Vec<SlotRun>,
+    /// What the epoch gives it, of whom, and since which epoch it awaits that.
+    gained: Legs,
+    /// What the epoch takes from it, and for whom.
+    lost: Legs,
+    /// The last freeze of each slot that it did not serve when the epoch began, and has not thawed: taker and number.
+    gone: Legs,
     /// Slots gained that are not served yet.
     arriving: BTreeSet<Slot>,
     /// Slots lost that are not dropped yet.
@@ -68,7 +96,7 @@ impl GroupState {
     /// A group that has what the map of `epoch` gave it.
     #[cfg(test)]
     pub(in crate::reactor) fn settled(epoch: u64) -> Self {
-        Self { epoch, members_epoch: epoch, ..Self::default() }
+        Self { epoch, stepped_to: epoch, members_epoch: epoch, ..Self::default() }
     }
 
     /// What the annex of `machine` says.
@@ -78,9 +106,7 @@ impl GroupState {
             return Ok(Self::default());
         }
         let mut state = Self::decode(machine.annex())?;
-        for slot in slots_of(&state.gained).chain(slots_of(&state.lost)).collect::<Vec<_>>() {
-            state.look_at(slot, machine);
-        }
+        state.look_at_all(machine);
         Ok(state)
     }
 
@@ -96,7 +122,18 @@ impl GroupState {
 
     /// Whether it may begin that epoch next.
     pub(in crate::reactor) fn goes_on_to(&self, epoch: u64) -> bool {
-        !self.is_born() && epoch > 0 || self.epoch.checked_add(1) == Some(epoch)
+        let is_next = !self.has_adopted() && self.epoch.checked_add(1) == Some(epoch);
+        !self.is_born() && epoch > 0 || is_next
+    }
+
+    /// Whether it has left the order of epochs.
+    const fn has_adopted(&self) -> bool {
+        self.stepped_to < self.epoch
+    }
+
+    /// Whether something that began in `epoch` may still be under way.
+    pub(super) fn is_open(&self, epoch: u64) -> bool {
+        (self.stepped_to..=self.epoch).contains(&epoch)
     }
 
     /// The members of which epoch it has, or had last.
@@ -137,12 +174,45 @@ impl GroupState {
 
     /// Of whom the epoch gives it `slot`.
     pub(in crate::reactor) fn source_of(&self, slot: Slot) -> Option<GroupId> {
-        group_in(&self.gained, slot)
+        self.gained.get(slot).map(|leg| leg.group)
     }
 
     /// For whom the epoch takes `slot` from it.
     pub(in crate::reactor) fn target_of(&self, slot: Slot) -> Option<GroupId> {
-        group_in(&self.lost, slot)
+        self.lost.get(slot).map(|leg| leg.group)
+    }
+
+    /// Since which epoch it awaits `slot`, if it does.
+    pub(super) fn awaits_since(&self, slot: Slot) -> Option<u64> {
+        self.gained.get(slot).filter(|_| self.arriving.contains(&slot)).map(|leg| leg.epoch)
+    }
+
+    /// Whether it takes what comes of `slot` under that number.
+    pub(super) fn accepts(&self, slot: Slot, number: u64) -> bool {
+        let since = self.awaits_since(slot);
+        let since = since.map(|since| if makes(Mistake::RefusedIsTaken) { 0 } else { since });
+        since.is_some_and(|since| (since..=self.epoch).contains(&number))
+    }
+
+    /// Taker and number of the last freeze of a slot that is not served; of one that is to leave, those it will have.
+    pub(super) fn handover_of(&self, slot: Slot) -> Option<Leg> {
+        self.gone.get(slot).or_else(|| self.lost.get(slot))
+    }
+
+    /// What became of the freeze of that number, by another group for this one.
+    pub(super) fn verdict(&self, slot: Slot, number: u64, machine: &Machine) -> Verdict {
+        if number > self.epoch {
+            return Verdict::Early;
+        }
+        let passed_on = self.handover_of(slot).is_some_and(|leg| leg.epoch >= number);
+        let passed_on = passed_on && !makes(Mistake::PassedOnIsRefused);
+        if number < self.stepped_to || machine.served_slots().contains(slot) || passed_on {
+            Verdict::Taken
+        } else if self.accepts(slot, number) {
+            Verdict::Awaited
+        } else {
+            Verdict::Refused
+        }
     }
 
     /// Whom to ask for a slot that `group`, whose state this is, does not serve; 0 if that is not known.
@@ -152,6 +222,17 @@ impl GroupState {
         map: &ShardMap,
     ) -> GroupId {
         let source = self.source_of(slot).filter(|_| self.arriving.contains(&slot));
+        if self.has_adopted() {
+            // From taker to taker numbers rise, so that way ends with who has the slot. Who never had it sends back
+            // through the map's former owners, to one who had.
+            let taker = self.handover_of(slot).map(|leg| leg.group);
+            let may_have = |other: &GroupId| {
+                *other != NOBODY && (map.epoch < self.epoch || map.group(*other).is_some())
+            };
+            let known = source.into_iter().chain(taker).find(may_have);
+            let owner = Some(map.group_of(slot)).filter(|&owner| owner != group);
+            return known.or_else(|| map.owner_before(slot, group)).or(owner).unwrap_or(NOBODY);
+        }
         // Once it is gone it may have gone further, and be on its way back here.
         let leaves = self.leaving.contains(&slot) || map.epoch < self.epoch;
         let target = || self.target_of(slot).filter(|_| leaves);
@@ -160,14 +241,53 @@ impl GroupState {
     }
 
     /// Goes on to the next epoch. Nothing of the one before is left to do.
-    pub(super) fn begin(&mut self, epoch: u64, gained: Vec<SlotRun>, lost: Vec<SlotRun>) {
+    pub(super) fn begin(&mut self, epoch: u64, gained: &[SlotRun], lost: &[SlotRun]) {
         assert!(!self.is_pending(), "epoch {} has more to do", self.epoch);
         if !self.is_born() {
             self.members_epoch = epoch;
         }
-        self.epoch = epoch;
-        (self.gained, self.lost) = (gained, lost);
+        (self.epoch, self.stepped_to) = (epoch, epoch);
+        (self.gained, self.lost) = (Legs::of_runs(gained, epoch), Legs::of_runs(lost, epoch));
         self.changes += 1;
+    }
+
+    /// Goes on to a later epoch, whatever is left of this one. `owned`: all slots that it gives the group, each with
+    /// who may hold it; `lost`: whose others are, among them all that are in `machine`.
+    pub(super) fn adopt(&mut self, epoch: u64, (owned, lost): (&Legs, &Legs), machine: &Machine) {
+        assert!(epoch > self.epoch, "epoch {epoch} adopted in {}", self.epoch);
+        let is_away = |(slot, _): &(Slot, Leg)| !machine.served_slots().contains(*slot);
+        let mut gone: BTreeMap<Slot, Leg> = self.gone.iter().filter(is_away).collect();
+        for (slot, leg) in self.lost.iter().filter(is_away) {
+            gone.entry(slot).or_insert(leg);
+        }
+        let awaited = |(slot, Leg { group, .. })| {
+            let taker = gone.get(&slot).map(|leg| leg.group).filter(|_| group == NOBODY);
+            let new = Leg { group: taker.unwrap_or(group), epoch: self.epoch + 1 };
+            (slot, self.gained.get(slot).unwrap_or(new))
+        };
+        self.gained = owned.iter().filter(is_away).map(awaited).collect();
+        let is_held = |(slot, _): &(Slot, Leg)| {
+            matches!(machine.slot_state(*slot), SlotState::Served | SlotState::Frozen { .. })
+        };
+        self.lost = lost.iter().filter(is_held).collect();
+        self.gone = gone.into_iter().collect();
+        self.epoch = epoch;
+        self.look_at_all(machine);
+    }
+
+    /// Those of these slots that it gains are held by the groups named.
+    pub(super) fn expect(&mut self, slots: &[SlotRun]) {
+        let holders = Legs::of_runs(slots, self.epoch);
+        let corrected = |(slot, leg): (Slot, Leg)| {
+            (slot, Leg { group: holders.get(slot).unwrap_or(leg).group, ..leg })
+        };
+        self.gained = self.gained.iter().map(corrected).collect();
+        self.changes += 1;
+    }
+
+    /// A frozen slot is served again. Its next freeze is one of the epoch that the group is in then.
+    pub(super) fn thaw(&mut self, slot: Slot) {
+        self.gone = self.gone.iter().filter(|(other, _)| *other != slot).collect();
     }
 
     /// The group has the members of `epoch`. Returns whether that is news.
@@ -180,7 +300,7 @@ impl GroupState {
         news
     }
 
-    /// More of a slot is here.
+    /// Something has changed that only the machine knows: more of a slot is here, or other rules hold.
     pub(super) const fn touch(&mut self) {
         self.changes += 1;
     }
@@ -195,19 +315,32 @@ impl GroupState {
         self.changes += 1;
     }
 
+    /// The same of all slots that the epoch concerns.
+    pub(super) fn look_at_all(&mut self, machine: &Machine) {
+        let other_than = |legs: &Legs, done| {
+            let slots = legs.iter().map(|(slot, _)| slot);
+            slots.filter(|&slot| machine.slot_state(slot) != done).collect()
+        };
+        self.arriving = other_than(&self.gained, SlotState::Served);
+        self.leaving = other_than(&self.lost, SlotState::Absent);
+        self.changes += 1;
+    }
+
     /// As the annex has it.
     pub(in crate::reactor) fn encode(&self) -> Bytes {
-        let count = |runs: &[SlotRun]| u32::try_from(runs.len()).expect("runs of distinct slots");
+        let has_adopted = self.has_adopted();
         let mut out = Vec::with_capacity(HEADER_BYTES);
-        out.extend_from_slice(&FORMAT.to_le_bytes());
+        out.extend_from_slice(&if has_adopted { FORMAT } else { FIRST_FORMAT }.to_le_bytes());
         out.extend_from_slice(&self.epoch.to_le_bytes());
         out.extend_from_slice(&self.members_epoch.to_le_bytes());
-        out.extend_from_slice(&count(&self.gained).to_le_bytes());
-        out.extend_from_slice(&count(&self.lost).to_le_bytes());
-        for run in self.gained.iter().chain(&self.lost) {
-            out.extend_from_slice(&run.first.to_le_bytes());
-            out.extend_from_slice(&run.last.to_le_bytes());
-            out.extend_from_slice(&run.group.0.to_le_bytes());
+        out.extend_from_slice(&self.gained.count().to_le_bytes());
+        out.extend_from_slice(&self.lost.count().to_le_bytes());
+        if has_adopted {
+            out.extend_from_slice(&self.gone.count().to_le_bytes());
+            out.extend_from_slice(&self.stepped_to.to_le_bytes());
+        }
+        for legs in [&self.gained, &self.lost, &self.gone] {
+            legs.encode(has_adopted, &mut out);
         }
         Bytes::copy_of(&out)
     }
@@ -218,22 +351,32 @@ impl GroupState {
             return Ok(Self::default());
         }
         let wrong = StateError::Length(annex.len());
-        let (header, runs) = annex.split_at_checked(HEADER_BYTES).ok_or(wrong)?;
-        let (runs, rest) = runs.as_chunks::<RUN_BYTES>();
-        let word = |at: usize| u32::from_le_bytes(array(header, at));
-        if word(0) != FORMAT {
-            return Err(StateError::Format(word(0)));
-        }
-        let (gains, losses) = (word(20) as usize, word(24) as usize);
-        if !rest.is_empty() || gains.checked_add(losses) != Some(runs.len()) {
+        let (has_adopted, header_bytes) =
+            match annex.first_chunk().map(|it| u32::from_le_bytes(*it)) {
+                Some(FIRST_FORMAT) => (false, FIRST_HEADER_BYTES),
+                Some(FORMAT) => (true, HEADER_BYTES),
+                Some(format) => return Err(StateError::Format(format)),
+                None => return Err(wrong),
+            };
+        let (header, runs) = annex.split_at_checked(header_bytes).ok_or(wrong)?;
+        let word = |at| u64::from_le_bytes(array(header, at));
+        let bytes =
+            |at| u32::from_le_bytes(array(header, at)) as usize * Legs::run_bytes(has_adopted);
+        let (gained, runs) = runs.split_at_checked(bytes(20)).ok_or(wrong)?;
+        let (lost, gone) = runs.split_at_checked(bytes(24)).ok_or(wrong)?;
+        let epoch = word(4);
+        let (gone_bytes, stepped_to) = if has_adopted { (bytes(28), word(32)) } else { (0, epoch) };
+        if gone.len() != gone_bytes {
             return Err(wrong);
         }
-        let (gained, lost) = runs.split_at(gains);
+        let common = (!has_adopted).then_some(epoch);
         Ok(Self {
-            epoch: u64::from_le_bytes(array(header, 4)),
-            members_epoch: u64::from_le_bytes(array(header, 12)),
-            gained: decode_runs(gained)?,
-            lost: decode_runs(lost)?,
+            epoch,
+            stepped_to,
+            members_epoch: word(12),
+            gained: Legs::decode(gained, common)?,
+            lost: Legs::decode(lost, common)?,
+            gone: Legs::decode(gone, common)?,
             ..Self::default()
         })
     }
@@ -259,30 +402,6 @@ pub(in crate::reactor) fn runs_of(
     runs
 }
 
-fn decode_runs(runs: &[[u8; RUN_BYTES]]) -> Result<Vec<SlotRun>, StateError> {
-    let mut free_from = 0;
-    let run = |bytes: &[u8; RUN_BYTES]| {
-        let first = u16::from_le_bytes(array(bytes, 0));
-        let last = u16::from_le_bytes(array(bytes, 2));
-        if first < free_from || first > last || last >= SLOT_COUNT {
-            return Err(StateError::Run { first, last });
-        }
-        free_from = last + 1;
-        Ok(SlotRun { first, last, group: GroupId(u32::from_le_bytes(array(bytes, 4))) })
-    };
-    runs.iter().map(run).collect()
-}
-
-fn array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
-    *bytes[at..].first_chunk().expect("within what was split off")
-}
-
-fn group_in(runs: &[SlotRun], slot: Slot) -> Option<GroupId> {
-    let number = slot.number();
-    let run = runs.get(runs.partition_point(|run| run.last < number))?;
-    (run.first <= number).then_some(run.group)
-}
-
 fn keep(set: &mut BTreeSet<Slot>, slot: Slot, kept: bool) {
     if kept {
         set.insert(slot);
@@ -292,66 +411,4 @@ fn keep(set: &mut BTreeSet<Slot>, slot: Slot, kept: bool) {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::base::{Index, SlotSet, Term, WallTime};
-
-    const GROUP: GroupId = GroupId(1);
-
-    fn run(first: u16, last: u16, group: u32) -> SlotRun {
-        SlotRun { first, last, group: GroupId(group) }
-    }
-
-    fn slot(number: u16) -> Slot {
-        Slot::new(number).expect("a slot")
-    }
-
-    #[test]
-    fn the_annex_says_all_of_it() {
-        let served = [slot(7), slot(8)].into_iter().collect::<SlotSet>();
-        let mut machine = Machine::new(GROUP, &served);
-        machine.begin_entry(Index(4), Term(1), WallTime(1));
-        let mut state = GroupState::settled(3);
-        state.begin(4, vec![run(0, 2, 5), run(9, 9, 6)], vec![run(7, 7, 5)]);
-        machine.begin_arrival(slot(1)).expect("absent");
-        for number in [0, 1, 2, 7, 9] {
-            state.look_at(slot(number), &machine);
-        }
-        assert_eq!((state.source_of(slot(9)), state.source_of(slot(3))), (Some(GroupId(6)), None));
-        assert_eq!((state.target_of(slot(7)), state.target_of(slot(8))), (Some(GroupId(5)), None));
-        machine.set_annex(state.encode());
-        let mut read = GroupState::of(&machine).expect("as written");
-        read.same_count(&state);
-        assert_eq!(read, state);
-        assert_eq!(GroupState::of(&Machine::new(GROUP, &served)), Ok(GroupState::default()));
-    }
-
-    #[test]
-    fn strange_bytes_are_refused() {
-        let mut state = GroupState::settled(3);
-        state.begin(4, vec![run(0, 2, 5), run(9, 9, 6)], vec![run(7, 7, 5)]);
-        let good = state.encode();
-        for length in 1..good.len() {
-            let cut = GroupState::decode(&good[..length]);
-            assert_eq!(cut, Err(StateError::Length(length)));
-        }
-        let with = |at: usize, byte: u8| {
-            let mut bytes = good.to_vec();
-            bytes[at] = byte;
-            GroupState::decode(&bytes).map(|_| ())
-        };
-        assert_eq!(with(0, 9), Err(StateError::Format(9)));
-        assert_eq!(with(20, 4), Err(StateError::Length(good.len())));
-        assert_eq!(with(HEADER_BYTES, 3), Err(StateError::Run { first: 3, last: 2 }));
-        assert_eq!(with(HEADER_BYTES + 8, 2), Err(StateError::Run { first: 2, last: 9 }));
-        assert_eq!(with(HEADER_BYTES + 11, 64), Err(StateError::Run { first: 9, last: 16_393 }));
-    }
-
-    #[test]
-    fn slots_make_runs() {
-        let slots = [(1, 5), (2, 5), (3, 6), (9, 6)].map(|(s, g)| (slot(s), GroupId(g)));
-        let runs = runs_of(slots);
-        assert_eq!(runs, [run(1, 2, 5), run(3, 3, 6), run(9, 9, 6)]);
-        assert!(slots_of(&runs).eq([1, 2, 3, 9].map(slot)));
-    }
-}
+mod tests;

@@ -13,10 +13,10 @@ pub mod movement {
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_KIND: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_KIND: u8 = 42;
+pub const ENUM_MAX_KIND: u8 = 44;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_KIND: [Kind; 24] = [
+pub const ENUM_VALUES_KIND: [Kind; 29] = [
   Kind::None,
   Kind::BeginEpoch,
   Kind::Piece,
@@ -29,6 +29,9 @@ pub const ENUM_VALUES_KIND: [Kind; 24] = [
   Kind::FoundMaster,
   Kind::AddLane,
   Kind::Raise,
+  Kind::Adopt,
+  Kind::Expect,
+  Kind::Thaw,
   Kind::SetDate,
   Kind::TransitionWanted,
   Kind::Transition,
@@ -41,6 +44,8 @@ pub const ENUM_VALUES_KIND: [Kind; 24] = [
   Kind::DoneByHand,
   Kind::RoomWanted,
   Kind::DiskFull,
+  Kind::Offer,
+  Kind::Refused,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -60,6 +65,9 @@ impl Kind {
   pub const FoundMaster: Self = Self(9);
   pub const AddLane: Self = Self(10);
   pub const Raise: Self = Self(11);
+  pub const Adopt: Self = Self(12);
+  pub const Expect: Self = Self(13);
+  pub const Thaw: Self = Self(14);
   pub const SetDate: Self = Self(24);
   pub const TransitionWanted: Self = Self(32);
   pub const Transition: Self = Self(33);
@@ -72,9 +80,11 @@ impl Kind {
   pub const DoneByHand: Self = Self(40);
   pub const RoomWanted: Self = Self(41);
   pub const DiskFull: Self = Self(42);
+  pub const Offer: Self = Self(43);
+  pub const Refused: Self = Self(44);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 42;
+  pub const ENUM_MAX: u8 = 44;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::None,
     Self::BeginEpoch,
@@ -88,6 +98,9 @@ impl Kind {
     Self::FoundMaster,
     Self::AddLane,
     Self::Raise,
+    Self::Adopt,
+    Self::Expect,
+    Self::Thaw,
     Self::SetDate,
     Self::TransitionWanted,
     Self::Transition,
@@ -100,6 +113,8 @@ impl Kind {
     Self::DoneByHand,
     Self::RoomWanted,
     Self::DiskFull,
+    Self::Offer,
+    Self::Refused,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -116,6 +131,9 @@ impl Kind {
       Self::FoundMaster => Some("FoundMaster"),
       Self::AddLane => Some("AddLane"),
       Self::Raise => Some("Raise"),
+      Self::Adopt => Some("Adopt"),
+      Self::Expect => Some("Expect"),
+      Self::Thaw => Some("Thaw"),
       Self::SetDate => Some("SetDate"),
       Self::TransitionWanted => Some("TransitionWanted"),
       Self::Transition => Some("Transition"),
@@ -128,6 +146,8 @@ impl Kind {
       Self::DoneByHand => Some("DoneByHand"),
       Self::RoomWanted => Some("RoomWanted"),
       Self::DiskFull => Some("DiskFull"),
+      Self::Offer => Some("Offer"),
+      Self::Refused => Some("Refused"),
       _ => None,
     }
   }

@@ -3,6 +3,8 @@ use crate::base::{AlignedBuf, Index, NodeId, SlotSet, Term, WallTime};
 use crate::placement::NodeInfo;
 use crate::wire::frame::scan_trusted;
 
+mod handovers;
+
 const GROUP: GroupId = GroupId(1);
 const OTHER: GroupId = GroupId(2);
 
@@ -41,7 +43,9 @@ impl Host {
         read.same_count(&self.slots);
         assert_eq!(read, self.slots, "what is kept and what is worked with are the same");
         let changed = self.machine.state_hash() != before.0;
-        assert!(changed || self.slots == before.1);
+        let mut after = self.slots.clone();
+        after.same_count(&before.1);
+        assert!(changed || after == before.1);
         changed
     }
 

@@ -1,0 +1,96 @@
+//! A group's leader follows the newest map: it has its log adopt it, and offers others what that map gives them.
+//!
+//! A new owner guesses from the map's latest handovers who holds a slot, and is right unless somebody skipped epochs.
+//! Only the holder knows for sure. So it says so until the slot is gone, even while its own log takes no entry.
+
+use std::collections::BTreeMap;
+
+use super::doings::Doings;
+use super::gaining::View;
+use super::pull::RETRY_AFTER;
+use super::state::{NOBODY, runs_of, slots_of};
+use crate::base::{GroupId, Micros, Mistake, Slot, Time, makes};
+use crate::placement::ShardMap;
+use crate::wire::map::SlotRun;
+use crate::wire::movement::{Message, Order};
+
+/// The pause between two offers doubles so often, from `RETRY_AFTER` on.
+const DOUBLINGS_MAX: u32 = 3;
+
+/// When a leader has offered slots.
+#[derive(Debug, Default)]
+pub(super) struct Offers {
+    /// By the map of which epoch.
+    epoch: u64,
+    /// How often by that one.
+    count: u32,
+    /// When it does so again.
+    next_at: Time,
+}
+
+impl Offers {
+    /// Tells the owners by `map` which of their slots are served here.
+    pub(super) fn go_on(&mut self, view: View<'_>, map: &ShardMap, now: Time, doings: &mut Doings) {
+        let is_rid = map.epoch == view.slots.epoch() && view.slots.leaving().is_empty();
+        if is_rid || map.epoch < view.slots.epoch() || makes(Mistake::NothingOffered) {
+            return;
+        }
+        if self.epoch != map.epoch {
+            // The owners have to adopt it first.
+            let soon = now + RETRY_AFTER;
+            let next_at = if self.epoch == 0 { soon } else { self.next_at.min(soon) };
+            *self = Self { epoch: map.epoch, count: 0, next_at };
+        }
+        if now >= self.next_at {
+            let mut by_owner: BTreeMap<GroupId, Vec<(Slot, GroupId)>> = BTreeMap::new();
+            let served = view.machine.served_slots().iter();
+            for slot in served.filter(|&slot| map.group_of(slot) != view.group) {
+                by_owner.entry(map.group_of(slot)).or_default().push((slot, view.group));
+            }
+            for (owner, slots) in by_owner {
+                let (epoch, group, slots) = (map.epoch, view.group, runs_of(slots));
+                doings.say_again(owner, &Message::Offer { epoch, group, slots }, self.count > 0);
+            }
+            self.next_at = now + Micros(RETRY_AFTER.0 << self.count.min(DOUBLINGS_MAX));
+            self.count = self.count.saturating_add(1);
+        }
+        doings.wake(self.next_at);
+    }
+}
+
+impl View<'_> {
+    /// The order by which the group goes on to `map`, whatever lies between; none if the map does not list it.
+    ///
+    /// It fits whichever orders are applied before it: within an epoch a group gets no slot that it does not await.
+    pub(super) fn adoption(self, map: &ShardMap) -> Option<Order<'static>> {
+        let born = map.group(self.group)?.born;
+        let mut here = self.machine.served_slots().clone();
+        self.machine.moving_slots().for_each(|(slot, _)| here.insert(slot));
+        let source = |slot| {
+            let former = || map.owner_before(slot, self.group).unwrap_or(NOBODY);
+            (slot, if here.contains(slot) { NOBODY } else { former() })
+        };
+        let owned = runs_of(map.owned(self.group).iter().map(source));
+        let owners = here.iter().map(|slot| (slot, map.group_of(slot)));
+        let lost = runs_of(owners.filter(|&(_, owner)| owner != self.group));
+        Some(Order::Adopt { epoch: map.epoch, born, owned, lost })
+    }
+
+    /// `holder` has these slots for this group, by the map of `epoch`. The log is to say so where that is news.
+    pub(super) fn expect(
+        self,
+        (holder, epoch): (GroupId, u64),
+        slots: &[SlotRun],
+        doings: &mut Doings,
+    ) {
+        let is_news = |slot: &Slot| {
+            self.slots.awaits_since(*slot).is_some_and(|since| since <= epoch)
+                && self.slots.source_of(*slot) != Some(holder)
+        };
+        let slots = runs_of(slots_of(slots).filter(is_news).map(|slot| (slot, holder)));
+        if !slots.is_empty() && self.skips_epochs() {
+            // Clients find the slots by it.
+            doings.order_if(&Order::Expect { slots }, true);
+        }
+    }
+}

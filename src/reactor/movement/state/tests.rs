@@ -1,0 +1,62 @@
+
+use super::*;
+use crate::base::{Index, SlotSet, Term, WallTime};
+
+const GROUP: GroupId = GroupId(1);
+
+fn run(first: u16, last: u16, group: u32) -> SlotRun {
+    SlotRun { first, last, group: GroupId(group) }
+}
+
+fn slot(number: u16) -> Slot {
+    Slot::new(number).expect("a slot")
+}
+
+#[test]
+fn the_annex_says_all_of_it() {
+    let served = [slot(7), slot(8)].into_iter().collect::<SlotSet>();
+    let mut machine = Machine::new(GROUP, &served);
+    machine.begin_entry(Index(4), Term(1), WallTime(1));
+    let mut state = GroupState::settled(3);
+    state.begin(4, &[run(0, 2, 5), run(9, 9, 6)], &[run(7, 7, 5)]);
+    machine.begin_arrival(slot(1)).expect("absent");
+    for number in [0, 1, 2, 7, 9] {
+        state.look_at(slot(number), &machine);
+    }
+    assert_eq!((state.source_of(slot(9)), state.source_of(slot(3))), (Some(GroupId(6)), None));
+    assert_eq!((state.target_of(slot(7)), state.target_of(slot(8))), (Some(GroupId(5)), None));
+    machine.set_annex(state.encode());
+    let mut read = GroupState::of(&machine).expect("as written");
+    read.same_count(&state);
+    assert_eq!(read, state);
+    assert_eq!(GroupState::of(&Machine::new(GROUP, &served)), Ok(GroupState::default()));
+}
+
+#[test]
+fn strange_bytes_are_refused() {
+    let mut state = GroupState::settled(3);
+    state.begin(4, &[run(0, 2, 5), run(9, 9, 6)], &[run(7, 7, 5)]);
+    let good = state.encode();
+    for length in 1..good.len() {
+        let cut = GroupState::decode(&good[..length]);
+        assert_eq!(cut, Err(StateError::Length(length)));
+    }
+    let with = |at: usize, byte: u8| {
+        let mut bytes = good.to_vec();
+        bytes[at] = byte;
+        GroupState::decode(&bytes).map(|_| ())
+    };
+    assert_eq!(with(0, 9), Err(StateError::Format(9)));
+    assert_eq!(with(20, 4), Err(StateError::Length(good.len())));
+    assert_eq!(with(FIRST_HEADER_BYTES, 3), Err(StateError::Run { first: 3, last: 2 }));
+    assert_eq!(with(FIRST_HEADER_BYTES + 8, 2), Err(StateError::Run { first: 2, last: 9 }));
+    assert_eq!(with(FIRST_HEADER_BYTES + 11, 64), Err(StateError::Run { first: 9, last: 16_393 }));
+}
+
+#[test]
+fn slots_make_runs() {
+    let slots = [(1, 5), (2, 5), (3, 6), (9, 6)].map(|(s, g)| (slot(s), GroupId(g)));
+    let runs = runs_of(slots);
+    assert_eq!(runs, [run(1, 2, 5), run(3, 3, 6), run(9, 9, 6)]);
+    assert!(slots_of(&runs).eq([1, 2, 3, 9].map(slot)));
+}
