@@ -115,6 +115,8 @@ pub enum Mistake {
     FrozenAwaitsMemory,
     /// Slots are asked for, and so frozen, although the new owner's disks are full.
     FreezesForFullDisk,
+    /// A group without room refuses writes to slots that another group still serves for it.
+    FullOwnerHidesSlots,
     /// Groups ask the shard master for every epoch, although it forgets them.
     EpochsOneByOne,
     /// A slot is asked only of the owner that the map named before.
@@ -245,6 +247,7 @@ impl Mistake {
         Self::NothingPassedOn,
         Self::FrozenAwaitsMemory,
         Self::FreezesForFullDisk,
+        Self::FullOwnerHidesSlots,
         Self::EpochsOneByOne,
         Self::NothingOffered,
         Self::NeverThaws,

@@ -14,6 +14,7 @@ use crate::wire::client::{
     WriteBatch, parse_request,
 };
 use crate::wire::frame::{self, Frame, FrameKind};
+use crate::wire::map::SlotRun;
 
 /// Counts for the status page.
 #[derive(Clone, Copy, Debug, Default)]
@@ -172,6 +173,19 @@ impl Answers {
     ) {
         let head = context.head(waiting.request, outcome);
         self.builder.encode_refusal(&head, detail, replies.buffer(waiting.origin));
+    }
+
+    /// Refuses a frame, some of whose slots other groups are to be asked for.
+    pub(super) fn refuse_and_send_on(
+        &mut self,
+        waiting: Waiting,
+        outcome: Outcome,
+        elsewhere: &[SlotRun],
+        context: Context,
+        replies: &mut Replies,
+    ) {
+        let head = context.head(waiting.request, outcome);
+        self.builder.encode_elsewhere(&head, elsewhere, replies.buffer(waiting.origin));
     }
 
     fn apply_frame(

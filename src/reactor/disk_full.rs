@@ -30,7 +30,6 @@ use super::replica::Replica;
 use crate::base::{Micros, Mistake, Time, makes};
 use crate::raft::{Message, MessageBody};
 use crate::wal::SegmentId;
-use crate::wire::client::Outcome;
 
 /// Between two rounds of asking all voters to take over, at first, in election timeouts.
 const PAUSE_TIMEOUTS: u64 = 5;
@@ -75,13 +74,6 @@ impl Reactor {
 }
 
 impl Replica {
-    /// Refuses the commands that wait to become entries: there is no room for them.
-    pub(super) fn refuse_for_want_of_room(&mut self, core: &mut Core) {
-        while let Some(draft) = self.queue.pop() {
-            self.refuse_all(core, &draft.waiting, Outcome::DiskFull);
-        }
-    }
-
     /// Hands the leadership to a voter that was not asked yet; when all were, pauses and begins anew.
     pub(super) fn move_off(&mut self, core: &Core, now: Time) {
         if !self.leadership.is_due(now) {

@@ -55,6 +55,7 @@ mod lost_quorum;
 mod map;
 mod merging;
 mod movement;
+mod no_room;
 mod old_entries;
 mod peers;
 mod persistence;

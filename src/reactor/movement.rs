@@ -50,7 +50,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 pub(super) use self::doings::{Doings, Saying};
 pub(super) use self::orders::Hosted;
-pub(super) use self::state::{GroupState, runs_of};
+pub(super) use self::state::{GroupState, NOBODY, runs_of};
 
 use self::gaining::{Gaining, Means, View, tell_verdicts};
 use self::giving::Giving;

@@ -88,7 +88,17 @@ impl Reactor {
         let refusal = if !leads || replica.is_quarantined() {
             Some(Outcome::NotLeader)
         } else if too_much {
-            Some(Outcome::MemoryFull)
+            return replica.refuse_and_send_on(
+                &mut self.core,
+                (waiting, frame),
+                Outcome::MemoryFull,
+            );
+        } else if lane.is_some()
+            && self.core.persistence.is_full()
+            && !replica.elsewhere(frame, &self.core.map).is_empty()
+        {
+            // The lane would refuse it without knowing where slots are.
+            return replica.refuse_and_send_on(&mut self.core, (waiting, frame), Outcome::DiskFull);
         } else if crowded || replica.queue.is_full(length) {
             Some(Outcome::Overloaded)
         } else {

@@ -45,7 +45,11 @@ impl Lane {
             fate => {
                 self.refusal = rejection(fate);
                 // Without room for a session there is none for what was to be written in it.
-                if fate == Fate::DiskFull {
+                if fate == Fate::DiskFull && !reply.is_empty() {
+                    let before = shared.strays.len();
+                    self.unstage_writes(shared);
+                    self.send_on_or_reject(before, reply, shared);
+                } else if fate == Fate::DiskFull {
                     self.reject_staged_writes(shared);
                 }
                 self.fail(shared);
@@ -85,7 +89,13 @@ impl Lane {
             Fate::SessionExpired => self.on_session_expired(at, shared),
             fate @ (Fate::Malformed | Fate::MemoryFull | Fate::DiskFull) if !batch.in_doubt => {
                 let batch = self.in_flight.remove(at).expect("found above");
-                settle(batch, Outcome::Rejected(rejection(fate)), shared);
+                if reply.is_empty() {
+                    settle(batch, Outcome::Rejected(rejection(fate)), shared);
+                } else {
+                    let before = shared.strays.len();
+                    batch.stray(shared);
+                    self.send_on_or_reject(before, reply, shared);
+                }
             }
             fate => {
                 batch.state = BatchState::Waiting;
@@ -95,6 +105,21 @@ impl Lane {
             }
         }
         Ok(())
+    }
+
+    /// The strays from position `first` on were refused for want of room. Those of slots that the group does not serve
+    /// go where `refusal` says.
+    fn send_on_or_reject(&self, first: usize, refusal: &ReplyView<'_>, shared: &mut Shared) {
+        let outcome = Outcome::Rejected(rejection(refusal.head.outcome));
+        for stray in shared.strays.split_off(first) {
+            if let Some(named) = refusal.elsewhere(stray.slot()) {
+                shared.misplaced.push(Misplaced { stray, asked: self.position, named });
+                continue;
+            }
+            for caller in stray.callers() {
+                shared.completions.failed(caller.ticket, outcome, Evidence::default());
+            }
+        }
     }
 
     fn settle_answers(

@@ -6,11 +6,12 @@ use super::{Answer, Outcome, Status};
 use crate::base::limits::{
     CLIENT_FRAME_BODY_MAX, FRAME_COMMANDS_MAX, FRAME_REPLIES_MAX, VALUE_MAX,
 };
-use crate::base::{GroupId, NodeId, SessionId};
+use crate::base::{GroupId, Index, NodeId, SessionId, Slot};
 use crate::wire::WireError;
 use crate::wire::flat::{Field, FlatTable, append_flat};
 use crate::wire::frame::{Frame, FrameKind};
 use crate::wire::generated::client as schema;
+use crate::wire::map::SlotRun;
 
 /// Bytes of values in one reply, at most; what does not fit is answered by `Status::ReplyFull`.
 pub const REPLY_VALUES_MAX: usize =
@@ -94,6 +95,19 @@ impl ReplyBuilder {
         self.encode_with(head, detail, out);
     }
 
+    /// Appends a refusal for want of room to `out` that says whom to ask for some ascending runs of slots.
+    pub fn encode_elsewhere(&mut self, head: &ReplyHead, runs: &[SlotRun], out: &mut Vec<u8>) {
+        self.clear();
+        for &SlotRun { first, last, group } in runs {
+            let (position, index) = (first.into(), Index(last.into()));
+            self.push(
+                Answer { status: Status::WrongSlot, number: group.0.into(), index, position },
+                None,
+            );
+        }
+        self.encode(head, out);
+    }
+
     /// Drops the answers; the storage stays.
     pub fn clear(&mut self) {
         self.answers.clear();
@@ -149,6 +163,14 @@ impl<'a> ReplyView<'a> {
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Of a refusal for want of room: the group to ask for `slot` instead, if it names one.
+    pub fn elsewhere(&self, slot: Slot) -> Option<GroupId> {
+        let is_before = |row: &Row| schema::Answer(*row).index() < slot.number().into();
+        let run = schema::Answer(*self.answers.get(self.answers.partition_point(is_before))?);
+        let group = u32::try_from(run.number()).ok().map(GroupId);
+        group.filter(|_| run.position() <= slot.number().into())
     }
 
     /// The answers in the commands' order, each with the value it read or nothing.
