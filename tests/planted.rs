@@ -16,8 +16,23 @@ use sunstar::base::Mistake;
 const PATIENCE: Duration = Duration::from_mins(1);
 
 /// What needs clients of a whole cluster: `sunstar-sim --planted-bugs` finds these.
-const FOR_THE_SIMULATOR: [Mistake; 3] =
-    [Mistake::SettledByIndex, Mistake::StepDownSettles, Mistake::EpochBeginsTooSoon];
+const FOR_THE_SIMULATOR: &[Mistake] = &[
+    Mistake::SettledByIndex,
+    Mistake::StepDownSettles,
+    Mistake::EpochBeginsTooSoon,
+    Mistake::NothingPassedOn,
+    Mistake::NeverThaws,
+    Mistake::FrozenAwaitsMemory,
+    Mistake::FullOwnerHidesSlots,
+    Mistake::DueKeysPileUp,
+    Mistake::FreezesForFullDisk,
+    Mistake::EpochsOneByOne,
+    Mistake::NothingOffered,
+    Mistake::StampsWallClock,
+    Mistake::OutageSetsClock,
+    Mistake::SlotSetsClock,
+    Mistake::ReadsWhatIsDue,
+];
 
 /// A test binary and what of it runs.
 struct Suite {
@@ -94,7 +109,7 @@ fn suites() -> Vec<Suite> {
         let mut ours = executables.filter(|path| path.contains(&format!("/deps/{name}-")));
         ours.next().unwrap_or_else(|| panic!("cargo says nothing of {name}")).into()
     };
-    let inner = &["wal::", "merge::", "kv::", "client::"];
+    let inner = &["wal::", "merge::", "kv::", "client::", "reactor::movement::"];
     // Those that try every byte take long and find nothing that others do not.
     let outer = &["--skip", "every_"];
     vec![

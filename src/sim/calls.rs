@@ -4,6 +4,7 @@
 //! | what | how it is checked |
 //! |---|---|
 //! | an operation of a history, as a call, perhaps within `EXEC` and `ONCE` | like the operation: the reply says the same |
+//! | a compare-and-set as `WATCH`, `GET`, and later `EXEC` of a `SET` | if it is carried out, the key held what was read |
 //! | the same `ONCE` again, later, wherever its slot is by then | it is told what it was told first |
 //! | keys that expire, bits, decimals, transactions | replicas' states are compared |
 
@@ -21,13 +22,74 @@ pub(super) enum Aside {
     Again(Vec<u8>),
     /// Has to be told something.
     Any,
+    /// A witness's.
+    Witness,
+    /// Prepares a transaction.
+    Watching(Watching),
+}
+
+/// A compare-and-set as programs written for Redis make it, call by call.
+#[derive(Clone, Debug)]
+pub(super) struct Watching {
+    /// When its next call is made.
+    pub(super) at: Time,
+    pub(super) key: Vec<u8>,
+    /// What is to be written.
+    value: Vec<u8>,
+    step: WatchStep,
+}
+
+/// The call that comes next, and what those before it were told: the key's sign, and its value.
+#[derive(Clone, Debug)]
+enum WatchStep {
+    Version,
+    Mark,
+    Get(Vec<u8>),
+    Exec(Vec<u8>, Option<Vec<u8>>),
+}
+
+impl Watching {
+    pub(super) const fn new(key: Vec<u8>, value: Vec<u8>, at: Time) -> Self {
+        Self { at, key, value, step: WatchStep::Version }
+    }
+
+    /// Its next call. The last one stands in the history, in that guise.
+    pub(super) fn call(&self) -> (Vec<u8>, Option<Guise>) {
+        let (key, value) = (&self.key[..], self.value.clone());
+        match &self.step {
+            WatchStep::Version => (call_of([b"VERSION", key]), None),
+            WatchStep::Mark => (call_of([b"WATCH", key]), None),
+            WatchStep::Get(_) => (call_of([b"GET", key]), None),
+            WatchStep::Exec(sign, held) => {
+                let call =
+                    call_of([b"EXEC", &b"1"[..], key, sign, &call_of([b"SET", key, &value])]);
+                let operation = Operation::CompareAndSet { expected: held.clone(), value };
+                (call, Some(Guise { operation, in_transaction: true, once: None }))
+            }
+        }
+    }
+
+    /// How it goes on at `at` after this reply. In the cluster's first version, which has no signs, it does not.
+    pub(super) fn told(self, reply: Reply, at: Time) -> Option<Self> {
+        let step = match (self.step, reply) {
+            (WatchStep::Get(sign), Reply::Bulk(held)) => WatchStep::Exec(sign, Some(held)),
+            (WatchStep::Get(sign), Reply::Null) => WatchStep::Exec(sign, None),
+            (_, Reply::Array(mut signs)) => match signs.pop()? {
+                Reply::Bulk(sign) => WatchStep::Get(sign),
+                Reply::Null => WatchStep::Mark,
+                _ => return None,
+            },
+            _ => return None,
+        };
+        Some(Self { at, step, ..self })
+    }
 }
 
 /// A command in the guise of a call.
 #[derive(Clone, Debug)]
 pub(super) struct Guise {
     /// The operation that it is.
-    operation: Operation,
+    pub(super) operation: Operation,
     /// Whether it is the only command of a transaction.
     in_transaction: bool,
     /// What it is, if it may be sent again, and which number it has.
@@ -119,7 +181,12 @@ impl Guise {
         };
         match (&self.operation, reply) {
             (Operation::Get, Reply::Bulk(value)) => told(Effect::Done, 0, value),
-            (Operation::Put { .. }, Reply::Simple(_)) => told(Effect::Done, 0, b""),
+            (Operation::CompareAndSet { .. }, Reply::Null) => {
+                Some(Outcome::Rejected(Rejection::Aborted))
+            }
+            (Operation::Put { .. } | Operation::CompareAndSet { .. }, Reply::Simple(_)) => {
+                told(Effect::Done, 0, b"")
+            }
             (Operation::Append { .. } | Operation::Increment { .. }, Reply::Integer(number)) => {
                 told(Effect::Done, *number, b"")
             }

@@ -12,8 +12,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::calls::{self, Aside, Guise, Repeat};
+use super::calls::{self, Aside, Guise, Repeat, Watching};
 use super::verdict::Failure;
+use super::witness::Witness;
 use super::workload::{Chooser, Habits};
 use super::world::World;
 use crate::base::call::call_of;
@@ -37,6 +38,10 @@ pub(super) struct Client {
     asides: BTreeMap<u64, Aside>,
     /// What is to be sent again.
     repeats: Vec<Repeat>,
+    /// Transactions between two of their calls.
+    watchings: Vec<Watching>,
+    /// What makes its calls, if it is a witness.
+    pub(super) witness: Option<Witness>,
     /// Names this client to `ONCE`.
     token: Option<Vec<u8>>,
     /// The number of its next `ONCE`.
@@ -84,6 +89,8 @@ impl Client {
             guises: BTreeMap::new(),
             asides: BTreeMap::new(),
             repeats: Vec::new(),
+            watchings: Vec::new(),
+            witness: None,
             token: None,
             next_once: 1,
             random: random.fork(),
@@ -147,27 +154,48 @@ impl Client {
 
     /// Begins one command in the guise of a call, if it has one.
     fn begin_in_guise(&mut self, key: Vec<u8>, operation: Operation, now: Time) {
+        if let Operation::CompareAndSet { value, .. } = operation {
+            return self.watchings.push(Watching::new(key, value, now));
+        }
         let in_transaction = self.random.u32(0..3) == 0;
         let once = self.random.bool();
         let token = self.token.as_deref().filter(|_| once).map(|token| (token, self.next_once));
         let guise = Guise::of(&key, &operation, in_transaction, token);
         let Some((guise, call, reads)) = guise else { return self.begin(key, operation, now) };
         self.next_once += 1;
-        let ticket = self.next_ticket;
-        self.next_ticket += 1;
-        let command = Command::Call { key: &key, call: &call, reads };
-        self.core.submit(now, ticket, command).expect("within the limits of key and value");
+        let ticket = self.submit_call(&key, &call, reads, now);
         self.guises.insert(ticket, guise);
         self.note_begun(ticket, (key, operation), now);
     }
 
     /// Begins a call that stands in no history.
     fn begin_aside(&mut self, key: &[u8], call: &[u8], aside: Aside, now: Time) {
+        let ticket = self.submit_call(key, call, false, now);
+        self.asides.insert(ticket, aside);
+    }
+
+    /// Returns its ticket.
+    fn submit_call(&mut self, key: &[u8], call: &[u8], reads: bool, now: Time) -> u64 {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
-        let command = Command::Call { key, call, reads: false };
+        let command = Command::Call { key, call, reads };
         self.core.submit(now, ticket, command).expect("within the limits of key and value");
-        self.asides.insert(ticket, aside);
+        ticket
+    }
+
+    /// Makes the next call of each transaction that has waited long enough.
+    fn go_on_watching(&mut self, now: Time) {
+        let is_due = |watching: &mut Watching| watching.at <= now && !self.leaving;
+        for watching in self.watchings.extract_if(.., is_due).collect::<Vec<_>>() {
+            let (call, guise) = watching.call();
+            let ticket = self.submit_call(&watching.key, &call, false, now);
+            if let Some(guise) = guise {
+                self.note_begun(ticket, (watching.key, guise.operation.clone()), now);
+                self.guises.insert(ticket, guise);
+            } else {
+                self.asides.insert(ticket, Aside::Watching(watching));
+            }
+        }
     }
 
     /// Sends again what is to be, unless its answer may be forgotten by now.
@@ -225,7 +253,15 @@ impl Client {
         self.pump(world, records)?;
         if let Some(habits) = habits {
             self.repeat(world.now());
+            self.go_on_watching(world.now());
             self.begin_chosen(habits, world.now());
+            self.pump(world, records)?;
+        }
+        if let Some((key, call, reads)) =
+            self.witness.as_mut().and_then(|it| it.poll_call(world.now()))
+        {
+            let ticket = self.submit_call(&key, &call, reads, world.now());
+            self.asides.insert(ticket, Aside::Witness);
             self.pump(world, records)?;
         }
         if let Some(at) = self.deadline(habits) {
@@ -275,7 +311,7 @@ impl Client {
             while let Some(action) = self.core.poll_action() {
                 self.perform(action, world);
             }
-            if !self.take_outcomes(world.now(), records)? {
+            if !self.take_outcomes(world, records)? {
                 return Ok(());
             }
         }
@@ -286,7 +322,8 @@ impl Client {
         let room = |habits: &Habits| self.begun.len() < habits.outstanding_max;
         let may_begin = !self.leaving && habits.is_some_and(room);
         let begins = may_begin.then_some(self.rests_until);
-        [self.core.deadline(), begins, Some(self.ends_at)].into_iter().flatten().min()
+        let calls = self.witness.as_ref().and_then(Witness::deadline);
+        [self.core.deadline(), begins, calls, Some(self.ends_at)].into_iter().flatten().min()
     }
 
     /// The process ends: nobody ever hears of what is outstanding.
@@ -318,14 +355,19 @@ impl Client {
     }
 
     /// Whether there were any.
-    fn take_outcomes(&mut self, now: Time, records: &mut Records) -> Result<bool, Failure> {
-        let mut any = false;
+    fn take_outcomes(&mut self, world: &World, records: &mut Records) -> Result<bool, Failure> {
+        let (now, mut any) = (world.now(), false);
         while let Some(completion) = self.core.poll_completion() {
             any = true;
             let ticket = completion.ticket;
             if let Some(aside) = self.asides.remove(&ticket) {
                 let token = told_aside(self.number, &aside, &completion, now)?;
                 self.token = token.or(self.token.take());
+                let reply = match completion.outcome {
+                    Outcome::Applied(applied) => Reply::read(applied.value),
+                    _ => None,
+                };
+                self.go_on_after(aside, reply, world)?;
                 continue;
             }
             let Some(begun) = self.begun.remove(&ticket) else {
@@ -363,6 +405,30 @@ impl Client {
             records.push(record);
         }
         Ok(any)
+    }
+
+    /// A call that others follow has its reply, or will have none.
+    fn go_on_after(
+        &mut self,
+        aside: Aside,
+        reply: Option<Reply>,
+        world: &World,
+    ) -> Result<(), Failure> {
+        let now = world.now();
+        match (aside, reply, &mut self.witness) {
+            (Aside::Witness, reply, Some(witness)) => {
+                witness.told(reply, world).map_err(|(what, detail)| {
+                    let place = format!("client {}", self.number);
+                    Failure { what: what.to_owned(), place, at: Micros(now.0), detail }
+                })
+            }
+            (Aside::Watching(watching), Some(reply), _) => {
+                let at = now + Micros(1 << self.random.u32(12..22));
+                self.watchings.extend(watching.told(reply, at));
+                Ok(())
+            }
+            _ => Ok(()),
+        }
     }
 
     fn outer(&self, own: ConnectionId) -> ConnectionId {

@@ -64,9 +64,10 @@ impl NodeClock {
         (self.shown, self.since) = (self.read(now) + by, now);
     }
 
-    /// The wall clock is set.
-    pub(super) fn set_wall(&mut self, ahead: i64) {
-        self.wall_offset = WALL_ORIGIN.saturating_add_signed(ahead);
+    /// The wall clock is set to so much more than the true time.
+    pub(super) fn set_wall(&mut self, now: Time, ahead: i64) {
+        let right = WALL_ORIGIN + ORIGIN + now.0 - self.read(now).0;
+        self.wall_offset = right.saturating_add_signed(ahead);
     }
 
     pub(super) fn wall_offset(&self) -> u64 {

@@ -32,6 +32,8 @@ pub(super) enum Event {
     Round,
     /// Somebody looks after changes of the shard map.
     Govern,
+    /// The cluster is held at its first version no longer.
+    Upgrade,
 }
 
 /// What ends a fault.
@@ -87,6 +89,7 @@ impl Event {
             Self::Cut(_) => [10, 0, 0],
             Self::Round => [11, 0, 0],
             Self::Govern => [12, 0, 0],
+            Self::Upgrade => [13, 0, 0],
         }
     }
 }

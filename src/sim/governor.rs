@@ -127,8 +127,19 @@ impl World {
     /// Somebody wants the map changed.
     pub(super) fn govern(&mut self, fault: Fault) {
         let Some(operation) = self.choose_operation(fault) else { return };
+        self.wish(fault, operation);
+    }
+
+    /// Somebody wants this change of the map.
+    pub(super) fn wish(&mut self, fault: Fault, operation: PlacementOperation) {
         self.governor.wants(Wish::Ask(Some(fault), operation), self.out.now);
         self.governor_round();
+    }
+
+    /// Whether all that was wanted of the shard master is answered.
+    pub(super) fn is_governed(&mut self) -> bool {
+        self.take_placement_answers();
+        self.governor.intents.is_empty()
     }
 
     /// No fault happens from now on: what is begun is brought to its end at once.
@@ -174,7 +185,8 @@ impl World {
     /// Asks any node that runs.
     fn ask_shard_master(&mut self, number: u64, operation: PlacementOperation) {
         let running = self.nodes.values().filter(|node| node.process.is_some());
-        let running: Vec<NodeId> = running.map(|node| node.id).collect();
+        let running: Vec<NodeId> =
+            running.map(|node| node.id).filter(|&id| self.victims.is_reached(id)).collect();
         let Some(asked) = self.governor.random.choice(running) else { return };
         let Self { nodes, out, governor, .. } = self;
         let process = nodes.get_mut(&asked).and_then(|node| node.process.as_mut());

@@ -163,7 +163,7 @@ impl World {
         self.tally.count(Fault::ClockSet);
         let Self { nodes, out, .. } = self;
         let node = nodes.get_mut(&node).expect("it is one of ours");
-        node.clock.set_wall(ahead);
+        node.clock.set_wall(out.now, ahead);
         let offset = node.clock.wall_offset();
         if let Some(process) = &mut node.process {
             process.tell_cores(out, || Letter::Input(Input::WallClock { offset }));
@@ -277,6 +277,11 @@ impl World {
 
     fn pause(&mut self, id: NodeId) {
         let long = span(self.swarm.random(Fault::Pause), PAUSED);
+        self.pause_for(id, long);
+    }
+
+    /// A process stands still for a while.
+    pub(super) fn pause_for(&mut self, id: NodeId, long: Micros) {
         if let Some(life) = self.node_mut(id).pause() {
             self.tally.count(Fault::Pause);
             self.out.trace.say(self.out.now, || format!("{id} stands still for {long}"));

@@ -49,10 +49,16 @@ impl Invariants {
             if self.observe_replica(out, (node.id, process.life), &replica) {
                 let served = core.reactor.served_slots(replica.group);
                 let served = served.expect("a group of this core");
-                self.owners.observe(replica.group, replica.applied_index, served);
+                self.owners.observe(out.now, replica.group, replica.applied_index, served);
             }
             self.note_mover(node.id, &replica);
         }
+    }
+
+    /// Who led a group in its latest term that had a leader.
+    pub(super) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
+        let mut terms = self.leaders.range((group, Term(0))..=(group, Term(u64::MAX)));
+        terms.next_back().map(|(_, &leader)| leader)
     }
 
     fn note_mover(&mut self, id: NodeId, replica: &ReplicaView) {

@@ -14,7 +14,7 @@ use super::turn::Reach;
 use crate::base::{ClusterId, CoreId, Incarnation, Micros, NodeId, Time};
 use crate::peering::{Incarnations, Known};
 use crate::placement::ShardMap;
-use crate::reactor::{AdminAnswer, Reactor, ReactorConfig, RecoverError};
+use crate::reactor::{AdminAnswer, Input, Reactor, ReactorConfig, RecoverError};
 use crate::wal::Superblock;
 
 /// The cluster's name.
@@ -42,6 +42,8 @@ pub(super) struct Node {
     pub(super) answers: Vec<AdminAnswer>,
     /// What it is to the cluster.
     pub(super) standing: Standing,
+    /// The memory that its cores are started with, if it is not the shape's.
+    pub(super) memory_max: Option<u64>,
 }
 
 /// What a node is to the cluster.
@@ -96,6 +98,7 @@ impl Node {
             process: None,
             answers: Vec::new(),
             standing: Standing::Member,
+            memory_max: None,
         }
     }
 
@@ -123,7 +126,9 @@ impl Node {
         let mut reactors = Vec::new();
         for (core, recovered) in (0..).map(CoreId).zip(cores) {
             let config = self.config(core, now, (shape, &map), &superblock);
-            reactors.push(Reactor::new(now, config, recovered)?);
+            let mut reactor = Reactor::new(now, config, recovered)?;
+            reactor.step(now, Input::HoldVersion { newest: out.version_max });
+            reactors.push(reactor);
         }
         if !std::mem::replace(&mut self.powered, true) {
             out.network.lighten(out.now, self.id);
@@ -164,7 +169,7 @@ impl Node {
             log_writes_in_flight_max: 4,
             live_segments_max: shape.live_segments_max,
             entries_memory_max: shape.entries_memory_max,
-            memory_max: shape.memory_max,
+            memory_max: self.memory_max.unwrap_or(shape.memory_max),
             piece_bytes: shape.piece_bytes,
         }
     }

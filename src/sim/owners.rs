@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::{GroupId, Index, SLOT_COUNT, Slot, SlotSet};
+use crate::base::{GroupId, Index, Micros, SLOT_COUNT, Slot, SlotSet, Time};
 
 /// Who serves what, in the newest state of each group.
 #[derive(Debug)]
@@ -23,14 +23,22 @@ pub(super) struct Owners {
     by_slot: Vec<Option<GroupId>>,
     /// How often a slot was served by another group than before.
     moved: u64,
-    /// Of each slot: who served it last.
-    last: Vec<Option<GroupId>>,
+    /// The slots that nobody serves: who did last, and until when.
+    unserved: BTreeMap<Slot, (GroupId, Time)>,
+    /// Of each slot: how long it was among those, in all.
+    unserved_in_all: Vec<Micros>,
 }
 
 impl Default for Owners {
     fn default() -> Self {
-        let nobody = vec![None; usize::from(SLOT_COUNT)];
-        Self { newest: BTreeMap::new(), by_slot: nobody.clone(), moved: 0, last: nobody }
+        let slots = usize::from(SLOT_COUNT);
+        Self {
+            newest: BTreeMap::new(),
+            by_slot: vec![None; slots],
+            moved: 0,
+            unserved: BTreeMap::new(),
+            unserved_in_all: vec![Micros(0); slots],
+        }
     }
 }
 
@@ -39,7 +47,7 @@ impl Owners {
     ///
     /// # Panics
     /// If another group serves one of them.
-    pub(super) fn observe(&mut self, group: GroupId, applied: Index, served: &SlotSet) {
+    pub(super) fn observe(&mut self, now: Time, group: GroupId, applied: Index, served: &SlotSet) {
         let known = self.newest.entry(group).or_default();
         if applied <= known.0 {
             return;
@@ -49,19 +57,33 @@ impl Owners {
             return;
         }
         let before = std::mem::replace(&mut known.1, served.clone());
-        for slot in Slot::all() {
-            let owner = &mut self.by_slot[slot.position()];
-            match (before.contains(slot), served.contains(slot)) {
-                (true, false) => *owner = None,
-                (false, true) => {
-                    let other = owner.replace(group);
-                    let last = self.last[slot.position()].replace(group);
-                    self.moved += u64::from(last.is_some_and(|last| last != group));
-                    assert!(other.is_none(), "{slot:?} is served by {group} and by {other:?}");
-                }
-                _ => {}
+        for slot in before.without(served) {
+            self.by_slot[slot.position()] = None;
+            self.unserved.insert(slot, (group, now));
+        }
+        for slot in served.without(&before) {
+            let other = self.by_slot[slot.position()].replace(group);
+            assert!(other.is_none(), "{slot:?} is served by {group} and by {other:?}");
+            if let Some((last, since)) = self.unserved.remove(&slot) {
+                self.moved += u64::from(last != group);
+                self.unserved_in_all[slot.position()].0 += now.since(since).0;
             }
         }
+    }
+
+    /// Who serves a slot.
+    pub(super) fn server(&self, slot: Slot) -> Option<GroupId> {
+        self.by_slot[slot.position()]
+    }
+
+    /// The slots that nobody serves any more: who did last, and until when.
+    pub(super) fn unserved(&self) -> impl Iterator<Item = (Slot, GroupId, Time)> {
+        self.unserved.iter().map(|(&slot, &(group, since))| (slot, group, since))
+    }
+
+    /// How long a slot was served by nobody in all its handovers that are over.
+    pub(super) fn unserved_in_all(&self, slot: Slot) -> Micros {
+        self.unserved_in_all[slot.position()]
     }
 
     /// What a group serves.
@@ -87,14 +109,15 @@ mod tests {
     fn a_slot_goes_from_one_group_to_another_only_by_way_of_nobody() {
         let (one, other) = (GroupId(1), GroupId(2));
         let mut owners = Owners::default();
-        owners.observe(one, Index(1), &slots(&[1, 2]));
-        owners.observe(one, Index(5), &slots(&[1]));
-        owners.observe(other, Index(1), &slots(&[2]));
+        owners.observe(Time(0), one, Index(1), &slots(&[1, 2]));
+        owners.observe(Time(0), one, Index(5), &slots(&[1]));
+        owners.observe(Time(0), other, Index(1), &slots(&[2]));
         // A replica that lags behind changes nothing.
-        owners.observe(one, Index(3), &slots(&[1, 2]));
+        owners.observe(Time(0), one, Index(3), &slots(&[1, 2]));
         assert_eq!((owners.moved(), owners.served(one)), (1, Some(&slots(&[1]))));
-        let both =
-            std::panic::catch_unwind(move || owners.observe(other, Index(2), &slots(&[1, 2])));
+        let both = std::panic::catch_unwind(move || {
+            owners.observe(Time(0), other, Index(2), &slots(&[1, 2]))
+        });
         assert!(both.is_err());
     }
 }

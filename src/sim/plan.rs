@@ -7,6 +7,7 @@
 use std::fmt;
 
 use super::shape::Shape;
+use super::siege::Siege;
 use super::workload::Habits;
 use crate::base::Micros;
 use crate::client::Options;
@@ -23,6 +24,8 @@ pub(super) struct Plan {
     pub(super) stormy: Micros,
     /// So long a client lives, on average.
     pub(super) lifetime: Micros,
+    /// So long the cluster keeps to its first version, if it does.
+    pub(super) upgrade_after: Option<Micros>,
 }
 
 /// Commands of a run, about: what its time is spent on.
@@ -44,11 +47,32 @@ impl Plan {
         habits.pause_us = stormy.0 * habits.clients as u64 / random.u64(COMMANDS);
         let lifetime = Micros::from_secs(random.u64(5..60));
         let options = options(&mut random, shape.election_timeout);
-        Self { shape, habits, options, stormy, lifetime }
+        let upgrade_after = (random.u32(..4) == 0).then(|| Micros(random.u64(..2 * stormy.0)));
+        Self { shape, habits, options, stormy, lifetime, upgrade_after }
     }
-}
 
-impl Plan {
+    /// What `seed` chooses for a siege: enough nodes for a fault to spare some groups.
+    pub(super) fn of_siege(seed: u64, kind: Siege) -> Self {
+        let mut random = fastrand::Rng::with_seed(seed ^ 0x73_6965_6765);
+        let mut shape = shape(&mut random);
+        let (nodes, groups) = match kind {
+            Siege::Laggard if random.u32(..4) == 0 => (20, 60),
+            Siege::Laggard => (8, 8),
+            Siege::Link | Siege::Clocks => (random.usize(3..=6), random.u32(2..=5)),
+            _ => (7, 7),
+        };
+        shape.cores = shape.cores.iter().copied().cycle().take(nodes).collect();
+        (shape.groups, shape.lanes) = (groups, lanes(seed));
+        (shape.segment_bytes, shape.harsh_links) = (2 << 20, false);
+        let mut habits = Habits::choose(&mut random, &shape.map());
+        let stormy = Micros::from_secs(random.u64(20..30));
+        habits.pause_us = stormy.0 * habits.clients as u64 / COMMANDS.start;
+        let mut options = options(&mut random, shape.election_timeout);
+        (options.request_timeout, options.connect_timeout) =
+            (shape.election_timeout, shape.election_timeout);
+        Self { shape, habits, options, stormy, lifetime: stormy, upgrade_after: None }
+    }
+
     /// Makes it long enough for so many changes of the shard map, and as large as they need it.
     pub(super) fn stretch(&mut self, changes: u64) {
         self.shape.groups = self.shape.groups.max(2);

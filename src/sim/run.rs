@@ -8,15 +8,18 @@
 //! ```
 //!
 //! Safety is watched all the time: by the asserts of what runs, by the world after each turn, by clients
-//! with every outcome, and by the history in the end. Liveness is demanded only when faults have stopped:
+//! with every outcome, and by the history in the end. A siege demands service while its fault lasts. Afterwards:
 //! within ten election timeouts each group takes a write, every command gets an outcome, and in the end all
 //! replicas hold the same, and every slot is where the newest shard map has it.
+
+mod besieged;
 
 use std::collections::BTreeMap;
 
 use super::client::{Client, Records, owner};
 use super::faults::Tally;
 use super::plan::Plan;
+use super::siege::Besieger;
 use super::verdict::{Commands, Failure, Limits, Report};
 use super::workload::{OPEN_WRITES_MAX, key_in, parted};
 use super::world::{Happened, World};
@@ -46,7 +49,8 @@ pub struct Watch<'a> {
 /// # Panics
 /// If what is simulated panics: its own asserts are part of what is checked. Whoever calls this catches it.
 pub fn run(seed: u64, limits: &Limits, watch: &mut Watch<'_>) -> Report {
-    let mut plan = Plan::of(seed);
+    let limits = &Limits { siege: limits.siege.map(|kind| kind.of(seed)), ..limits.clone() };
+    let mut plan = limits.siege.map_or_else(|| Plan::of(seed), |kind| Plan::of_siege(seed, kind));
     if let Some(changes) = limits.map_changes {
         plan.stretch(changes);
     }
@@ -74,6 +78,8 @@ struct Run<'a, 'b> {
     random: fastrand::Rng,
     /// When faults stopped.
     healed: Time,
+    /// While a siege lasts.
+    besieger: Option<Besieger>,
 }
 
 /// The run itself, among those who have timers.
@@ -103,6 +109,9 @@ impl<'a, 'b> Run<'a, 'b> {
     fn new(seed: u64, plan: Plan, limits: &'a Limits, watch: &'a mut Watch<'b>) -> Self {
         let mut world = World::new(seed, plan.shape.clone());
         world.name_slots(plan.habits.keys().map(Slot::of_key));
+        if let Some(after) = plan.upgrade_after {
+            world.upgrade_in(after);
+        }
         if watch.lines {
             world.begin_trace();
         }
@@ -119,11 +128,15 @@ impl<'a, 'b> Run<'a, 'b> {
             open_writes: BTreeMap::new(),
             random: fastrand::Rng::with_seed(seed ^ 0x006c_6976_6573),
             healed: Time(0),
+            besieger: None,
         }
     }
 
     fn all_phases(&mut self) -> Result<(), Failure> {
-        self.storm()?;
+        match self.limits.siege {
+            Some(kind) => self.siege(kind)?,
+            None => self.storm()?,
+        }
         self.probe()?;
         self.drain()?;
         self.settle()?;
@@ -284,6 +297,12 @@ impl<'a, 'b> Run<'a, 'b> {
                 if let Some(happened) = happened {
                     self.handle(happened)?;
                 }
+                if let Some(besieger) = &mut self.besieger {
+                    besieger.go_on(&mut self.world);
+                }
+            }
+            if self.besieger.is_some() {
+                self.demand_service()?;
             }
             self.look_after_clients()?;
             self.tell();
@@ -469,6 +488,25 @@ mod tests {
             assert_eq!(report.failure, None, "seed {seed}");
             assert!(report.commands.applied > 50, "seed {seed}: {:?}", report.commands);
             assert_eq!(run_once(seed), report, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn service_goes_on_while_a_fault_lasts() {
+        use crate::sim::Siege::{Clocks, Disk, Laggard, Link, Memory};
+        let kinds = [
+            (Link, "bridge"),
+            (Memory, "crash"),
+            (Disk, "disk-full"),
+            (Laggard, "partition"),
+            (Clocks, "clock-set"),
+        ];
+        for (kind, fault) in kinds {
+            let limits = Limits { siege: Some(kind), ..Limits::default() };
+            let report = run(1, &limits, &mut Watch { lines: false, see: &mut |_| {} });
+            assert_eq!(report.failure, None, "{kind:?}");
+            assert!(report.faults.contains_key(fault) && report.slots_moved > 10, "{report:?}");
+            assert!(kind != Laggard || report.map_changes > 200, "{report:?}");
         }
     }
 

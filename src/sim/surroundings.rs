@@ -8,7 +8,7 @@ use super::network::{Network, Side, Wire};
 use super::packet::Packet;
 use super::schedule::Schedule;
 use super::trace::Trace;
-use crate::base::{ConnectionId, Micros, NodeId, Time};
+use crate::base::{ClusterVersion, ConnectionId, Micros, NodeId, Time};
 use crate::placement::ShardMap;
 
 /// What all nodes share.
@@ -25,6 +25,8 @@ pub(super) struct Surroundings {
     pub(super) mesh_delay: Micros,
     /// How long small things take.
     pub(super) random: fastrand::Rng,
+    /// The newest version that nodes say they know.
+    pub(super) version_max: ClusterVersion,
     /// Processes started so far.
     lives: u64,
 }
@@ -44,6 +46,7 @@ impl Surroundings {
             map,
             mesh_delay,
             random,
+            version_max: ClusterVersion::NEWEST,
             lives: 0,
         }
     }

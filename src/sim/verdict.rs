@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::siege::Siege;
 use crate::base::Micros;
 
 /// What a run may leave out of what its seed would have it do: how a failure is made small.
@@ -24,6 +25,9 @@ pub struct Limits {
     /// Faults go on until so many changes of the shard map are made, and are those that matter to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub map_changes: Option<u64>,
+    /// One fault lasts, in the place of a storm.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub siege: Option<Siege>,
 }
 
 /// One run.
@@ -101,6 +105,9 @@ impl fmt::Display for Limits {
         }
         if let Some(changes) = self.map_changes {
             parts.push(format!("{changes} changes of the shard map"));
+        }
+        if let Some(siege) = self.siege {
+            parts.push(format!("siege: {siege:?}"));
         }
         if !self.without.is_empty() {
             let kinds: Vec<&str> = self.without.iter().map(String::as_str).collect();

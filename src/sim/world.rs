@@ -15,14 +15,17 @@ use super::faults::{Fault, Tally};
 use super::governor::Governor;
 use super::illness::Ward;
 use super::invariants::Invariants;
+use super::letter::Letter;
 use super::network::{CLIENTS, Delivery, Network, Side, Wire};
 use super::node::{Node, Standing, Turned};
 use super::packet::Packet;
 use super::shape::{Shape, node_info};
+use super::siege::Victims;
 use super::surroundings::Surroundings;
 use super::swarm::Swarm;
-use crate::base::{ConnectionId, Micros, NodeId, Time};
+use crate::base::{ClusterVersion, ConnectionId, Micros, NodeId, Time};
 use crate::placement::ShardMap;
+use crate::reactor::Input;
 
 /// A simulated cluster with its clients' connections.
 #[derive(Debug)]
@@ -45,6 +48,8 @@ pub struct World {
     pub(super) ward: Ward,
     /// Who changes the shard map.
     pub(super) governor: Governor,
+    /// Whom a lasting fault has struck.
+    pub(super) victims: Victims,
 }
 
 /// What a client is told.
@@ -107,6 +112,7 @@ impl World {
             swarm,
             ward,
             governor,
+            victims: Victims::default(),
         }
     }
 
@@ -266,10 +272,25 @@ impl World {
             Event::Cut(_) => {}
             Event::Harm(fault) => self.harm(fault),
             Event::Relief(relief) => self.relieve(relief),
+            Event::Upgrade => self.upgrade(),
             Event::Round => self.round(),
             Event::Govern => self.planned_governor_round(),
         }
         None
+    }
+
+    /// The cluster, which has not started yet, keeps to its first version for so long.
+    pub(super) fn upgrade_in(&mut self, after: Micros) {
+        self.out.version_max = ClusterVersion::FIRST;
+        self.out.plan_in(after, Event::Upgrade);
+    }
+
+    fn upgrade(&mut self) {
+        let newest = ClusterVersion::NEWEST;
+        self.out.version_max = newest;
+        for process in self.nodes.values_mut().filter_map(|node| node.process.as_mut()) {
+            process.tell_cores(&mut self.out, || Letter::Input(Input::HoldVersion { newest }));
+        }
     }
 
     fn start(&mut self, id: NodeId) {

@@ -4,7 +4,7 @@ use std::num::NonZeroUsize;
 use std::ops::Range;
 
 use clap::{Parser, ValueEnum};
-use sunstar::sim::Limits;
+use sunstar::sim::{Limits, Siege};
 
 /// Runs simulated clusters under faults and checks what they promise.
 ///
@@ -48,6 +48,10 @@ pub(crate) struct Arguments {
     /// crashes, partitions, other leaders.
     #[arg(long, value_name = "N")]
     pub(crate) map_changes: Option<u64>,
+    /// Instead of a storm one fault lasts, and service is demanded meanwhile: link, memory, disk, laggard, clocks, or
+    /// any (the seed chooses).
+    #[arg(long, value_name = "FAULT", value_parser = siege, conflicts_with = "map_changes")]
+    siege: Option<Siege>,
     /// Runs each seed once instead of twice: without checking that both runs are the same.
     #[arg(long)]
     pub(crate) once: bool,
@@ -78,7 +82,11 @@ impl Arguments {
     /// What runs leave out, or do instead of what their seeds choose.
     pub(crate) fn limits(&self) -> Limits {
         let limits = self.limits.clone().unwrap_or_default();
-        Limits { map_changes: self.map_changes.or(limits.map_changes), ..limits }
+        Limits {
+            map_changes: self.map_changes.or(limits.map_changes),
+            siege: self.siege.or(limits.siege),
+            ..limits
+        }
     }
 
     /// Runs at a time.
@@ -100,6 +108,11 @@ fn seeds(text: &str) -> Result<Range<u64>, String> {
         Some(range) => Ok(range),
         None => Err("write first..end, as in 0..1000".to_owned()),
     }
+}
+
+/// Reads the name of a lasting fault.
+fn siege(text: &str) -> Result<Siege, String> {
+    serde_json::from_value(text.into()).map_err(|error| error.to_string())
 }
 
 /// Reads limits.

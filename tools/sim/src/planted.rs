@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use sunstar::base::Mistake;
-use sunstar::sim::{Limits, Report};
+use sunstar::sim::{Limits, Report, Siege};
 
 use crate::arguments::{Arguments, Output};
 use crate::crew::Worker;
@@ -76,7 +76,8 @@ fn hunt_one(name: &str) -> io::Result<Hunt> {
     let mut seeds = 0;
     let mut found = None;
     while found.is_none() && (elapsed(begun) < PATIENCE || seeds < SEEDS) {
-        let order = Order { seed: seeds, limits: Limits::default(), twice: false };
+        let limits = Limits { siege: siege(name), ..Limits::default() };
+        let order = Order { seed: seeds, limits, twice: false };
         if let Report { failure: Some(failure), .. } = worker.run(&order)?
             && faultless.run(&order)?.failure.is_none()
         {
@@ -124,6 +125,18 @@ impl std::fmt::Display for Hunt {
     }
 }
 
+/// The lasting fault under which a mistake shows, if no storm shows it.
+fn siege(name: &str) -> Option<Siege> {
+    Some(match name {
+        "NothingPassedOn" | "NeverThaws" | "MarkOutlivesKey" => Siege::Link,
+        "FrozenAwaitsMemory" | "FullOwnerHidesSlots" | "DueKeysPileUp" => Siege::Memory,
+        "FreezesForFullDisk" => Siege::Disk,
+        "EpochsOneByOne" | "NothingOffered" => Siege::Laggard,
+        "StampsWallClock" | "OutageSetsClock" | "SlotSetsClock" | "ReadsWhatIsDue" => Siege::Clocks,
+        _ => return None,
+    })
+}
+
 /// Why the simulator is not expected to find a mistake within a minute, if it is not. The suites of
 /// `tests/planted` find all of them.
 fn elsewhere(name: &str) -> Option<&'static str> {
@@ -159,8 +172,9 @@ fn elsewhere(name: &str) -> Option<&'static str> {
         "SkipsLastRound" | "FrozenRead" | "RestartKeepsContent" => {
             "takes a write, a read or another leader in the moment in which a slot is handed over"
         }
-        "WatchIgnored" | "MarkOutlivesKey" | "VersionsOfOneLog" => {
-            "no client watches a key: the state machine's own tests do"
+        "VersionsOfOneLog" => "takes two logs at the same index: the state machine's own tests",
+        "RefusedIsTaken" | "PassedOnIsRefused" => {
+            "takes a message that is epochs late: the model of handovers"
         }
         _ => return None,
     })
