@@ -107,6 +107,16 @@ fn a_document_that_names_what_is_gone_is_caught() {
     assert_eq!(found, ["X.md:1: `base/gone.rs` is not there", "X.md:1: `gone.md` is not there"]);
 }
 
+#[test]
+fn a_link_must_work_from_its_own_page_and_name_a_heading() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let text = "## Using `ctl`, again\n[a](#using-ctl-again) [b](../README.md#sunstar)\n";
+    assert_eq!(documents::missing(root, "docs/x.md", text), Vec::<String>::new());
+    for broken in ["[a](#gone)", "[a](../README.md#gone)", "[a](Cargo.toml)"] {
+        assert_eq!(documents::missing(root, "docs/x.md", broken).len(), 1, "{broken}");
+    }
+}
+
 fn file(path: &str, text: &str) -> SourceFile {
     SourceFile { path: path.to_owned(), text: text.to_owned() }
 }
