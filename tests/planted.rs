@@ -21,6 +21,7 @@ const FOR_THE_SIMULATOR: &[Mistake] = &[
     Mistake::StepDownSettles,
     Mistake::EpochBeginsTooSoon,
     Mistake::NothingPassedOn,
+    Mistake::LanesStayApart,
     Mistake::NeverThaws,
     Mistake::FrozenAwaitsMemory,
     Mistake::FullOwnerHidesSlots,

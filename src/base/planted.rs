@@ -111,6 +111,8 @@ pub enum Mistake {
     SkipsLastRound,
     /// What two leaders say to each other goes by the link between them, or not at all.
     NothingPassedOn,
+    /// Two leaders of one group keep their lanes although they do not reach each other.
+    LanesStayApart,
     /// A frozen slot is fetched only while its new owner has room.
     FrozenAwaitsMemory,
     /// Slots are asked for, and so frozen, although the new owner's disks are full.
@@ -245,6 +247,7 @@ impl Mistake {
         Self::DropsBeforeTaken,
         Self::SkipsLastRound,
         Self::NothingPassedOn,
+        Self::LanesStayApart,
         Self::FrozenAwaitsMemory,
         Self::FreezesForFullDisk,
         Self::FullOwnerHidesSlots,

@@ -20,12 +20,13 @@ const OFF_MAX: Micros = Micros::from_millis(50);
 const AGAIN_AFTER: Micros = Micros::from_millis(500);
 
 impl Reactor {
-    /// Whoever begins to lead a group, or to go by rules that know dates, looks at them.
+    /// Whoever begins to lead a group, or to go by rules that know dates, looks at them; and again when the log has set
+    /// the date, since clocks may have changed while that entry was on its way.
     pub(super) fn note_dates(&mut self, now: Time, i: usize) {
         let replica = &mut self.replicas[i];
         let version = replica.machine.version();
         if replica.is_leader() && version > ClusterVersion::FIRST {
-            let leads = Some((replica.raft.term(), version));
+            let leads = Some((replica.raft.term(), replica.machine.date_ahead()));
             if std::mem::replace(&mut replica.dated, leads) != leads {
                 self.dates_at = Some(now);
             }
@@ -54,6 +55,7 @@ impl Reactor {
                 continue;
             };
             if ahead.abs_diff(present) > OFF_MAX.0 {
+                tracing::info!(group = %replica.group, ahead_us = ahead, "the date is set anew");
                 // Whether it comes to that is seen when it is looked at again.
                 self.dates_at = Some(now + AGAIN_AFTER);
                 let _ = self.propose_order(now, i, &Order::SetDate { ahead });

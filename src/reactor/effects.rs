@@ -162,6 +162,11 @@ pub enum CoreMessage {
         /// The map, encoded.
         bytes: Vec<u8>,
     },
+    /// From core 0: a newer shard map that the disk does not take.
+    MapOverdue {
+        /// See `schema/map.fbs`.
+        bytes: Vec<u8>,
+    },
     /// This version of the cluster is in force.
     VersionInForce {
         /// Which.

@@ -149,6 +149,7 @@ impl Replica {
         let steady = Micros(core.config.election_timeout.0 * STEADY_TIMEOUTS);
         let ready = self.raft.configuration().is_incoming(preferred)
             && !self.agreement.distrusts(preferred)
+            && !self.broken_links.concern(preferred, core, now)
             && self.raft.lag(preferred).is_some_and(|lag| lag <= LAG_MAX)
             && core.peers.up_since(preferred).is_some_and(|since| now.since(since) >= steady);
         let due = self.leadership.is_due(now) && self.leadership.is_steady(now, steady);
@@ -201,7 +202,7 @@ impl Reactor {
         }
         let full = self.core.persistence.is_full();
         let again = |replica: &Replica| replica.is_to_be_looked_at(full);
-        let again = self.leaving || self.replicas.iter().any(again);
+        let again = self.tell_broken_links(now) || self.leaving || self.replicas.iter().any(again);
         self.leadership_at = Time(u64::MAX);
         if again {
             self.look_again(now);
@@ -233,6 +234,13 @@ impl Reactor {
         } else if self.core.persistence.is_full() {
             self.touch(i);
             self.replicas[i].move_off(&self.core, now);
+        } else if let Some(other) = self.replicas[i].better_connected(&self.core, now) {
+            let pause = Micros(self.core.config.election_timeout.0 * STEADY_TIMEOUTS);
+            let replica = self.touch(i);
+            if replica.leadership.is_due(now) {
+                replica.leadership.attempted(now, pause);
+                replica.transfer(other, now);
+            }
         } else if let Some(preferred) = preferred.filter(|preferred| *preferred != node) {
             self.touch(i);
             self.replicas[i].give_back(&self.core, preferred, now);

@@ -12,6 +12,10 @@
 //! So what a disk holds of a group, it holds because a map that is on the disk named that group: a group
 //! that is not in the map was forgotten, and not born since.
 //!
+//! A full disk keeps no map, while its cores' logs may have room for long. Groups that are led there must not hold up
+//! slots for that. So a map that is overdue is used for moving slots, and for nothing else: their logs record what they
+//! need of it.
+//!
 //! A map says what ought to be. Where a group really is, it tells itself (`directory`); which slots it
 //! has, its log says (`movement`).
 
@@ -23,16 +27,23 @@ use super::effects::{CoreMessage, CoreSend, MapWrite};
 use super::presence::Presence;
 use super::recovery;
 use super::replica::Replica;
-use crate::base::{CoreId, Mistake, NodeId, Term, Time, makes};
+use crate::base::{CoreId, Micros, Mistake, NodeId, Term, Time, makes};
 use crate::placement::{META, ShardMap};
 use crate::raft;
 use crate::wire::peer::PeerBody;
+
+/// After so long a map that is not durable is overdue.
+const WRITTEN_WITHIN: Micros = Micros::from_millis(500);
 
 /// Maps on their way, on core 0, and what is to be handed out of them.
 #[derive(Debug, Default)]
 pub(super) struct Maps {
     /// The newest one told, until it is durable.
     writing: Option<MapWrite>,
+    /// Since when there has been such a one.
+    writing_since: Time,
+    /// On every core: a map that is newer than the one it goes by, and overdue.
+    overdue: Option<Rc<ShardMap>>,
     /// To be handed out at the end of the turn.
     pub write: Option<MapWrite>,
     /// To be handed out at the end of the turn.
@@ -66,6 +77,8 @@ impl Reactor {
 
     /// Another node, or the meta group's replica here, tells the map of an epoch.
     pub(super) fn map_told(&mut self, now: Time, epoch: u64, bytes: &[u8]) {
+        // A map is told again and again until this node says that it has it.
+        self.pass_overdue_map_on(now);
         if epoch <= self.newest_map() || self.core.config.core != CoreId(0) {
             return;
         }
@@ -77,10 +90,40 @@ impl Reactor {
             Err(error) => return tracing::warn!(epoch, %error, "a shard map is refused"),
         }
         let write = MapWrite { epoch, bytes: bytes.to_vec() };
-        self.maps.writing = Some(write.clone());
+        if self.maps.writing.replace(write.clone()).is_none() {
+            self.maps.writing_since = now;
+        }
         self.maps.write = Some(write);
         if makes(Mistake::MapUnkept) {
             self.map_written(now, epoch);
+        }
+    }
+
+    /// The map that slots move by.
+    pub(super) fn map_for_slots(&self) -> &Rc<ShardMap> {
+        self.maps.overdue.as_ref().unwrap_or(&self.core.map)
+    }
+
+    fn pass_overdue_map_on(&mut self, now: Time) {
+        let is_overdue = self.maps.writing_since + WRITTEN_WITHIN <= now;
+        let is_news = |write: &&MapWrite| is_overdue && write.epoch > self.map_for_slots().epoch;
+        let Some(MapWrite { bytes, .. }) = self.maps.writing.as_ref().filter(is_news).cloned()
+        else {
+            return;
+        };
+        for to in (1..self.core.config.smp).map(CoreId) {
+            let message = CoreMessage::MapOverdue { bytes: bytes.clone() };
+            self.forwards.push(CoreSend { to, message });
+        }
+        self.map_overdue(&bytes);
+    }
+
+    /// Slots move by this map from now on, although it is not durable here. `bytes`: looked at before.
+    pub(super) fn map_overdue(&mut self, bytes: &[u8]) {
+        let map = decode_map(bytes).expect("core 0 has read it");
+        if map.epoch > self.map_for_slots().epoch {
+            self.maps.overdue = Some(Rc::new(map));
+            self.report_movements();
         }
     }
 
@@ -153,6 +196,7 @@ impl Reactor {
         }
         tracing::info!(epoch = map.epoch, core = %self.core.config.core, "a new shard map");
         let before = self.core.map.epoch;
+        self.maps.overdue.take_if(|overdue| overdue.epoch <= map.epoch);
         self.core.map = Rc::new(map);
         self.core.directory.follow(&self.core.map);
         self.maps.adopted = Some(self.core.map.clone());

@@ -32,6 +32,7 @@
 mod admin;
 mod agreement;
 mod answers;
+mod broken_links;
 mod changes;
 mod config;
 mod convert;
@@ -234,7 +235,7 @@ impl Reactor {
     pub fn step(&mut self, now: Time, input: Input<'_>) {
         match input {
             Input::ClientFrame { connection, frame } => {
-                self.client_frame(replies::Origin { core: None, connection }, frame);
+                self.client_frame(now, replies::Origin { core: None, connection }, frame);
             }
             Input::PeerFrame { from, frame } => self.peer_frame(now, from, frame),
             Input::CoreMessage { from, message } => self.core_message(now, from, message),
@@ -504,6 +505,9 @@ impl Reactor {
     /// may have it as a member later.
     fn node_changed(&mut self, now: Time, node: NodeId) {
         self.core.sendings.reset(node);
+        if !self.core.map.lanes.is_empty() {
+            self.look_again(now);
+        }
         let input = self.core.peers.liveness(node);
         for i in 0..self.replicas.len() {
             self.step_raft(now, i, input.clone());

@@ -269,6 +269,7 @@ impl Replica {
             Message::Refused { epoch, slots } => Giving::refused(view, epoch, &slots, &mut doings),
             Message::TransitionWanted { .. }
             | Message::DiskFull { .. }
+            | Message::LinkBroken { .. }
             | Message::Progress { .. }
             | Message::DoneByHand { .. } => {}
         }
@@ -427,7 +428,8 @@ impl Reactor {
                 self.movement.due.remove(&(due, i));
             }
             let means = self.means(now, i);
-            let doings = self.replicas[i].move_on((&self.core.map, means), now);
+            let map = self.map_for_slots().clone();
+            let doings = self.replicas[i].move_on((&map, means), now);
             self.carry_out(now, i, None, doings);
         }
     }
@@ -438,7 +440,7 @@ impl Reactor {
         let term = replica.raft.term();
         if replica.leads_movement() && replica.moves.reported_in != term {
             self.report_movement(i);
-        } else if replica.has_moved(self.core.map.epoch) {
+        } else if replica.has_moved(self.map_for_slots().epoch) {
             self.movement.ready.insert(i);
         }
         let machine = &self.replicas[i].machine;
@@ -497,6 +499,10 @@ impl Reactor {
         // A piece may be of a newer version, of which this node heard with it: the group raises itself first.
         let is_outdated = self.replicas[i].machine.version() < self.version_wanted();
         if (crowded || is_outdated) && matches!(message, Message::PieceSent { .. }) {
+            return 0;
+        }
+        if let Message::LinkBroken { node } = message {
+            self.replicas[i].broken_links.tell(node, now);
             return 0;
         }
         if let Message::DiskFull { node } = message {

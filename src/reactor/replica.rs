@@ -2,6 +2,7 @@
 
 use super::agreement::Agreement;
 use super::answers::{Answered, Context};
+use super::broken_links::BrokenLinks;
 use super::core::Core;
 use super::expiring::Expiring;
 use super::governance::{Governed, master_of};
@@ -20,9 +21,7 @@ use super::queue::{Queue, Waiting};
 use super::reads::{Reads, Round};
 use super::status::{DifferenceStatus, GroupStatus, ReplicaView};
 use super::transfer::Receiving;
-use crate::base::{
-    Bytes, ClusterVersion, GroupId, Index, Mistake, NodeId, Term, Time, WallTime, makes,
-};
+use crate::base::{Bytes, GroupId, Index, Mistake, NodeId, Term, Time, WallTime, makes};
 use crate::kv::Machine;
 use crate::merge::Cut;
 use crate::placement::Master;
@@ -82,6 +81,8 @@ pub(super) struct Replica {
     pub log_clock: LogClock,
     /// Who leads, and since when.
     pub leadership: Leadership,
+    /// Of a group with several leaders: which members miss another.
+    pub broken_links: BrokenLinks,
     /// Everything up to here is durable here, as entries or in a snapshot. Never falls.
     durable_index: Index,
     /// How its state compares with the others'.
@@ -102,8 +103,8 @@ pub(super) struct Replica {
     pub master: Option<Box<Master>>,
     /// What became of requests to the shard master that were applied this turn.
     pub governed: Vec<Governed>,
-    /// As leader of which term, and by whose rules, it looked at the time of day.
-    pub dated: Option<(Term, ClusterVersion)>,
+    /// As leader of which term, and with the date how far ahead, it looked at the time of day.
+    pub dated: Option<(Term, i64)>,
     /// What it has to do for keys that expire.
     pub expiring: Expiring,
     /// Whether clients were told that its changes are named; `None`: nothing was said.
@@ -143,6 +144,7 @@ impl Replica {
             receiving: None,
             log_clock: LogClock::default(),
             leadership: Leadership::default(),
+            broken_links: BrokenLinks::default(),
             durable_index,
             agreement: Agreement::default(),
             noted: None,

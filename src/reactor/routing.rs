@@ -16,11 +16,11 @@ use crate::wire::map::{ClusterView, GroupView, NodeView, SlotRun};
 
 impl Reactor {
     /// A frame from a client of this core, or of another core of this node.
-    pub(super) fn client_frame(&mut self, origin: Origin, bytes: &[u8]) {
+    pub(super) fn client_frame(&mut self, now: Time, origin: Origin, bytes: &[u8]) {
         let parsed = frame::scan_trusted(bytes);
         let request = parsed.as_ref().map(parse_request);
         match (parsed, request) {
-            (Some(frame), Some(Ok(request))) => self.request(origin, &frame, request),
+            (Some(frame), Some(Ok(request))) => self.request(now, origin, &frame, request),
             (_, Some(Err(error))) => self.malformed(origin, error.to_string()),
             _ => self.malformed(origin, "not a frame".to_owned()),
         }
@@ -30,7 +30,7 @@ impl Reactor {
     pub(super) fn core_message(&mut self, now: Time, from: CoreId, message: CoreMessage) {
         match message {
             CoreMessage::Request { connection, frame } => {
-                self.client_frame(Origin { core: Some(from), connection }, &frame);
+                self.client_frame(now, Origin { core: Some(from), connection }, &frame);
             }
             CoreMessage::Reply { connection, bytes } => {
                 let origin = Origin { core: None, connection };
@@ -38,13 +38,14 @@ impl Reactor {
             }
             CoreMessage::Whereabouts { group, told } => _ = self.learn(group, &told),
             CoreMessage::Map { bytes } => self.adopt_map(now, &bytes),
+            CoreMessage::MapOverdue { bytes } => self.map_overdue(&bytes),
             CoreMessage::VersionInForce { version } => self.version_in_force(version, false),
             CoreMessage::Lane { lane, word } => self.lane_word(now, lane, *word),
             CoreMessage::Movement { group, bytes } => self.movement_told(group, None, &bytes),
         }
     }
 
-    fn request(&mut self, origin: Origin, frame: &Frame<'_>, request: Request<'_>) {
+    fn request(&mut self, now: Time, origin: Origin, frame: &Frame<'_>, request: Request<'_>) {
         match request {
             Request::Map { request } => self.map(Waiting { origin, request }),
             Request::Read(batch) => {
@@ -55,12 +56,12 @@ impl Reactor {
                 let waiting = Waiting { origin, request: batch.request };
                 let grows = || !batch.operations().all(|operation| shrinks(&operation));
                 let refused = self.is_memory_full() && grows();
-                self.write(waiting, batch.group, frame, refused);
+                self.write(now, waiting, batch.group, frame, refused);
             }
             // Without a session nobody could delete.
             Request::OpenSession { request, group }
             | Request::CloseSession { request, group, .. } => {
-                self.write(Waiting { origin, request }, group, frame, false);
+                self.write(now, Waiting { origin, request }, group, frame, false);
             }
         }
     }
@@ -71,7 +72,14 @@ impl Reactor {
     }
 
     /// A frame that belongs into the log; `too_much`: there is no memory for it.
-    fn write(&mut self, waiting: Waiting, group: GroupId, frame: &Frame<'_>, too_much: bool) {
+    fn write(
+        &mut self,
+        now: Time,
+        waiting: Waiting,
+        group: GroupId,
+        frame: &Frame<'_>,
+        too_much: bool,
+    ) {
         let Some(i) = self.served_position(group) else {
             return self.elsewhere(waiting, group, frame);
         };
@@ -93,11 +101,12 @@ impl Reactor {
                 (waiting, frame),
                 Outcome::MemoryFull,
             );
-        } else if lane.is_some()
-            && self.core.persistence.is_full()
-            && !replica.elsewhere(frame, &self.core.map).is_empty()
+        } else if replica.has_full_majority(now)
+            || lane.is_some()
+                && self.core.persistence.is_full()
+                && !replica.elsewhere(frame, &self.core.map).is_empty()
         {
-            // The lane would refuse it without knowing where slots are.
+            // It would wait for a majority that takes no entries, or be refused by a lane, which knows of no slots.
             return replica.refuse_and_send_on(&mut self.core, (waiting, frame), Outcome::DiskFull);
         } else if crowded || replica.queue.is_full(length) {
             Some(Outcome::Overloaded)

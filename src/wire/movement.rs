@@ -215,7 +215,12 @@ pub enum Message<'a> {
         /// Which.
         slots: Vec<SlotRun>,
     },
-    /// To the group's own leader: a member has no room for entries but those that nobody can do without.
+    /// To a lane's other voters: a member does not reach one of them.
+    LinkBroken {
+        /// The member.
+        node: NodeId,
+    },
+    /// To the group's other voters: a member has no room for entries but those that nobody can do without.
     DiskFull {
         /// The member.
         node: NodeId,
@@ -368,6 +373,9 @@ impl Message<'_> {
             Message::Refused { epoch, ref slots } => {
                 Fields { kind: Kind::Refused, epoch, gained: slots, ..none }
             }
+            Message::LinkBroken { node } => {
+                Fields { kind: Kind::LinkBroken, name: Index(node.0), ..none }
+            }
             Message::DiskFull { node } => {
                 Fields { kind: Kind::DiskFull, name: Index(node.0), ..none }
             }
@@ -482,6 +490,7 @@ pub fn parse_message<'a>(frame: &Frame<'a>) -> Result<Option<Message<'a>>, WireE
             arriving: step.arriving(),
             leaving: step.leaving(),
         },
+        Kind::LinkBroken => Message::LinkBroken { node: NodeId(name.0) },
         Kind::DiskFull => Message::DiskFull { node: NodeId(name.0) },
         Kind::DoneByHand => Message::DoneByHand { command: data },
         _ => return Ok(None),
@@ -559,6 +568,7 @@ mod tests {
             Message::Pull { epoch: 3, group, slot, arrival: name, next: 2, room: 5 },
             Message::RoomWanted { epoch: 3, slot, arrival: name, bytes: 5 },
             Message::DiskFull { node: NodeId(6) },
+            Message::LinkBroken { node: NodeId(6) },
             Message::PieceSent { epoch: 3, slot, arrival: name, bytes: b"piece" },
             Message::ArrivalUnknown { epoch: 3, slot, arrival: name },
             Message::TakenAsked { epoch: 3, group, slots: lost.clone() },

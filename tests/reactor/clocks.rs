@@ -222,3 +222,18 @@ fn keys_keep_their_time_to_live_in_a_group_with_another_log_time() {
         cluster.assert_replicas_agree();
     }
 }
+
+/// For a moment the leader knows of two wrong clocks, and learns better while the entry with their date is on its way.
+#[test]
+fn a_date_that_is_outdated_when_it_is_applied_is_corrected() {
+    let (mut cluster, mut client, _) = started(22);
+    let leader = cluster.leader(G1).expect("undisturbed");
+    let other = cluster.ids().into_iter().find(|&id| id != leader).expect("one of three");
+    cluster.set_wall(other, DAY);
+    rounds(&mut cluster, 1_000);
+    cluster.set_wall(leader, DAY);
+    cluster.round();
+    cluster.set_wall(leader, 0);
+    rounds(&mut cluster, 100);
+    assert_dates(&mut cluster, &mut client, 0);
+}

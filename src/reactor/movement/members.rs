@@ -1,9 +1,11 @@
 //! Whether the members of a group have room on their disks for slots that are to come.
 //!
 //! A leader with room commits nothing if most of its members have none: what they keep in reserve is soon used up.
-//! So a member whose disk is full tells the leader, and that one takes in no slot that can stay where it is.
+//! So a member whose disk is full tells the others. The leader then refuses clients' writes, and takes in no slot that
+//! can stay where it is.
 
 use super::super::Reactor;
+use super::super::core::Core;
 use super::super::replica::Replica;
 use crate::base::{Micros, NodeId, Term, Time};
 use crate::placement::META;
@@ -17,7 +19,7 @@ const TELL_EVERY: Micros = Micros::from_millis(300);
 const BELIEVED_FOR: Micros = Micros::from_millis(1_000);
 
 impl Reactor {
-    /// Now and then while the disk is full: tells the leaders of the groups that have a replica here.
+    /// Now and then while the disk is full: tells the other voters of the groups that have a replica here.
     pub(super) fn tell_disk_full(&mut self, now: Time) {
         if !self.core.persistence.is_full() {
             self.movement.full_told_at = None;
@@ -28,23 +30,27 @@ impl Reactor {
         }
         self.movement.full_told_at = Some(now + TELL_EVERY);
         let node = self.core.config.node;
-        let mut frame = Vec::new();
-        Message::DiskFull { node }.encode(&mut frame);
-        let body = &frame[..];
-        for replica in self.replicas.iter().filter(|it| it.is_here() && it.group != META) {
-            let leader = replica.raft.leader().filter(|leader| *leader != node);
-            if let Some(leader) = leader.filter(|_| replica.group.lane() == 0) {
-                // No other group's leader says it: there is nothing to be learnt of ways.
-                let body = PeerBody::Movement { body, sender: replica.group, sent: 0 };
-                self.core.peers.send_body(leader, replica.group, Term(0), &body);
-            }
+        let has_slots = |it: &&Replica| it.is_here() && it.group != META && it.group.lane() == 0;
+        for replica in self.replicas.iter().filter(has_slots) {
+            replica.tell_voters(&mut self.core, &Message::DiskFull { node });
         }
     }
 }
 
 impl Replica {
+    /// Says something to the other voters: any of them may lead the group, or one of its lanes.
+    pub(in crate::reactor) fn tell_voters(&self, core: &mut Core, message: &Message<'_>) {
+        let mut frame = Vec::new();
+        message.encode(&mut frame);
+        // No other group's leader says it: there is nothing to be learnt of ways.
+        let body = PeerBody::Movement { body: &frame, sender: self.group, sent: 0 };
+        for &voter in &self.raft.configuration().voters {
+            core.peers.send_body(voter, self.group, Term(0), &body);
+        }
+    }
+
     /// Whether the disks of so many members are full that others alone cannot commit.
-    pub(super) fn has_full_majority(&self, now: Time) -> bool {
+    pub(in crate::reactor) fn has_full_majority(&self, now: Time) -> bool {
         let told =
             |node: &&NodeId| self.moves.full.get(node).is_some_and(|&at| now < at + BELIEVED_FOR);
         let configuration = self.raft.configuration();

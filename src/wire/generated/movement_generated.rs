@@ -13,10 +13,10 @@ pub mod movement {
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_KIND: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_KIND: u8 = 44;
+pub const ENUM_MAX_KIND: u8 = 45;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_KIND: [Kind; 29] = [
+pub const ENUM_VALUES_KIND: [Kind; 30] = [
   Kind::None,
   Kind::BeginEpoch,
   Kind::Piece,
@@ -46,6 +46,7 @@ pub const ENUM_VALUES_KIND: [Kind; 29] = [
   Kind::DiskFull,
   Kind::Offer,
   Kind::Refused,
+  Kind::LinkBroken,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -82,9 +83,10 @@ impl Kind {
   pub const DiskFull: Self = Self(42);
   pub const Offer: Self = Self(43);
   pub const Refused: Self = Self(44);
+  pub const LinkBroken: Self = Self(45);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 44;
+  pub const ENUM_MAX: u8 = 45;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::None,
     Self::BeginEpoch,
@@ -115,6 +117,7 @@ impl Kind {
     Self::DiskFull,
     Self::Offer,
     Self::Refused,
+    Self::LinkBroken,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -148,6 +151,7 @@ impl Kind {
       Self::DiskFull => Some("DiskFull"),
       Self::Offer => Some("Offer"),
       Self::Refused => Some("Refused"),
+      Self::LinkBroken => Some("LinkBroken"),
       _ => None,
     }
   }

@@ -128,7 +128,7 @@ impl std::fmt::Display for Hunt {
 /// The lasting fault under which a mistake shows, if no storm shows it.
 fn siege(name: &str) -> Option<Siege> {
     Some(match name {
-        "NothingPassedOn" | "NeverThaws" | "MarkOutlivesKey" => Siege::Link,
+        "NothingPassedOn" | "LanesStayApart" | "NeverThaws" | "MarkOutlivesKey" => Siege::Link,
         "FrozenAwaitsMemory" | "FullOwnerHidesSlots" | "DueKeysPileUp" => Siege::Memory,
         "FreezesForFullDisk" => Siege::Disk,
         "EpochsOneByOne" | "NothingOffered" => Siege::Laggard,
