@@ -163,6 +163,7 @@ impl World {
         self.tally.count(Fault::ClockSet);
         let Self { nodes, out, .. } = self;
         let node = nodes.get_mut(&node).expect("it is one of ours");
+        out.trace.say(out.now, || format!("the wall clock of {} is {ahead} µs ahead", node.id));
         node.clock.set_wall(out.now, ahead);
         let offset = node.clock.wall_offset();
         if let Some(process) = &mut node.process {

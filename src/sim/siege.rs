@@ -26,8 +26,8 @@ const UNSERVED_MAX: Micros = Micros::from_secs(5);
 /// So long the cluster has to form.
 pub(super) const QUIET_AT_FIRST: Micros = Micros::from_secs(3);
 
-/// Between two faults of clocks and processes: the one before is over by then.
-const BETWEEN_FAULTS: (Micros, Micros) = (Micros::from_secs(4), Micros::from_secs(6));
+/// Between two faults of clocks and processes, µs: the one before is over by then.
+const BETWEEN_FAULTS: std::ops::Range<u64> = 3_500_000..5_000_000;
 
 /// How long a process is down or paused.
 const AWAY: (Micros, Micros) = (Micros::from_millis(5), Micros::from_millis(1_500));
@@ -57,13 +57,13 @@ pub enum Siege {
 }
 
 impl Siege {
-    /// The one that `seed` runs. Laggards take longest, and come least often.
+    /// The one that `seed` runs. Laggards take twenty times as long, and come least often.
     pub(super) fn of(self, seed: u64) -> Self {
-        match (self, seed % 13) {
-            (Self::Any, 0 | 5 | 9) => Self::Link,
-            (Self::Any, 1 | 6 | 10) => Self::Memory,
-            (Self::Any, 2 | 7) => Self::Disk,
-            (Self::Any, 4) => Self::Laggard,
+        match (self, seed % 4) {
+            (Self::Any, _) if seed % 51 == 4 => Self::Laggard,
+            (Self::Any, 0) => Self::Link,
+            (Self::Any, 1) => Self::Memory,
+            (Self::Any, 2) => Self::Disk,
             (Self::Any, _) => Self::Clocks,
             (chosen, _) => chosen,
         }
@@ -154,7 +154,8 @@ impl Besieger {
 
     fn move_slots(&mut self, world: &mut World) {
         let groups: Vec<GroupId> = world.map().groups.iter().map(|info| info.id).collect();
-        if self.scatterings > 0 {
+        // Towards the end: every map behind them is large.
+        if self.scatterings > 0 && world.now() + Micros::from_secs(2) > self.until {
             return self.scatter(world, &groups);
         }
         if self.moved.is_empty() || self.random.u32(..3) > 0 {
@@ -179,7 +180,7 @@ impl Besieger {
 
     fn strike(&mut self, world: &mut World) {
         if self.kind == Siege::Clocks {
-            self.strike_at = Some(world.now() + span(&mut self.random, BETWEEN_FAULTS));
+            self.strike_at = Some(world.now() + Micros(self.random.u64(BETWEEN_FAULTS)));
             return self.confuse_clocks(world);
         }
         let Some((slot, giver, _)) = world.invariants.owners.unserved().next() else { return };
@@ -215,7 +216,7 @@ impl Besieger {
                     return;
                 }
                 world.cut_off(nodes);
-                self.scatterings = if self.random.u32(..3) == 0 { SCATTERINGS } else { 0 };
+                self.scatterings = if self.random.bool() { SCATTERINGS } else { 0 };
             }
         }
         self.strike_at = None;

@@ -3,7 +3,7 @@
 use super::super::siege::{Besieger, QUIET_AT_FIRST, Siege};
 use super::super::verdict::Failure;
 use super::super::witness::{Promise, Witness};
-use super::{MOVED_WITHIN, NEVER, Run};
+use super::{NEVER, Run};
 use crate::base::{Micros, Slot, Time};
 
 /// The map has stood still for so long when the fault ends, at least: what is frozen for good shows by then.
@@ -31,10 +31,15 @@ impl Run<'_, '_> {
         self.besieger = Some(Besieger::new(kind, slots.collect(), until, self.random.fork()));
         self.busy = true;
         self.go_on_until(until + AFTERMATH)?;
-        self.go_on_while(until + MOVED_WITHIN, |run| run.world.stranded_slot().is_some())?;
-        if let Some(slot) = self.world.stranded_slot() {
-            let detail = format!("{slot}\n{}", self.world.describe());
-            return Err(self.failure("a slot waits for a fault that does not concern it", detail));
+        while let Some(slot) = self.world.stranded_slot() {
+            let moved = self.world.slots_moved();
+            self.go_on_until(self.world.now() + AFTERMATH)?;
+            if moved == self.world.slots_moved() {
+                let detail = format!("{slot}\n{}", self.world.describe());
+                return Err(
+                    self.failure("a slot waits for a fault that does not concern it", detail)
+                );
+            }
         }
         self.plan.habits.clients -= witnesses.len();
         for number in witnesses {
