@@ -26,6 +26,7 @@ use super::core::{Action, Core, Counters};
 use super::multi::{Multi, MultiAnswer};
 use super::options::Options;
 use super::reply::Reply;
+use super::seed::seeded;
 use crate::base::call::call_of;
 use crate::base::collections::Map;
 use crate::base::{ConnectionId, Micros, Time};
@@ -111,7 +112,7 @@ pub fn connect<R: Runtime>(
     runtime: R,
 ) -> (Client<R>, Driver<R>) {
     let state = State {
-        core: Core::new(addresses, options),
+        core: Core::new(addresses, seeded(options)),
         waiters: Map::default(),
         next_ticket: 1,
         clients: 1,

@@ -26,6 +26,7 @@ use super::core::{Core, Counters};
 use super::multi::{Multi, MultiAnswer};
 use super::options::Options;
 use super::reply::Reply;
+use super::seed::seeded;
 use crate::base::call::call_of;
 use crate::base::collections::Map;
 use crate::base::{Micros, Time};
@@ -86,7 +87,7 @@ impl Client {
             return Err(ConnectError::NoAddress);
         }
         let mut client = Self {
-            core: Core::new(&addresses, options),
+            core: Core::new(&addresses, seeded(options)),
             sockets: Sockets::new()?,
             clock: Clock::new(),
             outcomes: Map::default(),

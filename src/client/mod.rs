@@ -52,6 +52,7 @@ mod outcome;
 mod recorded;
 mod reply;
 mod routing;
+mod seed;
 mod shared;
 #[cfg(test)]
 pub(crate) mod tests;

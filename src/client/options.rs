@@ -1,4 +1,7 @@
-//! What a client may be told about its patience and its batches.
+//! Timeouts, back-off and batching of a client.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use crate::base::Micros;
 use crate::base::limits::FRAME_COMMANDS_MAX;
@@ -29,8 +32,41 @@ pub struct Options {
     /// Whether writes submitted between two polls for one group happen in that order. Where they need
     /// more than one frame, each is sent once the one before is settled.
     pub in_order: bool,
-    /// Seeds the choice of nodes and pauses: equal seeds and inputs give equal behaviour.
+    /// Seeds the choice of nodes and pauses: equal seeds and inputs give equal behaviour. The
+    /// default is [`SEED_UNSET`](Self::SEED_UNSET).
     pub seed: u64,
+}
+
+impl Options {
+    /// The default seed, which `connect` replaces with a random one for each client.
+    /// [`Core`](super::core::Core) has no source of randomness and treats it as 1.
+    // Not 0, 1 or the maximum: programs pass those as seeds and expect repeatable runs.
+    pub const SEED_UNSET: u64 = 0x5eed_9e37_79b9_7f4a;
+
+    /// Sets [`operation_timeout`](Self::operation_timeout).
+    #[must_use]
+    pub fn with_operation_timeout(self, timeout: Duration) -> Self {
+        Self { operation_timeout: timeout.into(), ..self }
+    }
+
+    /// Sets [`request_timeout`](Self::request_timeout).
+    #[must_use]
+    pub fn with_request_timeout(self, timeout: Duration) -> Self {
+        Self { request_timeout: timeout.into(), ..self }
+    }
+
+    /// Sets [`connect_timeout`](Self::connect_timeout).
+    #[must_use]
+    pub fn with_connect_timeout(self, timeout: Duration) -> Self {
+        Self { connect_timeout: timeout.into(), ..self }
+    }
+
+    /// Sets [`backoff_min`](Self::backoff_min) and [`backoff_max`](Self::backoff_max).
+    #[must_use]
+    pub fn with_backoff(self, pauses: RangeInclusive<Duration>) -> Self {
+        let (min, max) = pauses.into_inner();
+        Self { backoff_min: min.into(), backoff_max: max.into(), ..self }
+    }
 }
 
 impl Default for Options {
@@ -45,7 +81,7 @@ impl Default for Options {
             frame_commands_max: FRAME_COMMANDS_MAX,
             frame_bytes_max: 256 << 10,
             in_order: false,
-            seed: 1,
+            seed: Self::SEED_UNSET,
         }
     }
 }

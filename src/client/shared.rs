@@ -82,10 +82,11 @@ const SPARES_MAX: usize = 64;
 
 impl Shared {
     pub(super) fn new(options: Options) -> Self {
+        let seed = if options.seed == Options::SEED_UNSET { 1 } else { options.seed };
         Self {
             now: Time(0),
             wake_at: None,
-            random: fastrand::Rng::with_seed(options.seed),
+            random: fastrand::Rng::with_seed(seed),
             options,
             routing: None,
             map_stale: true,

@@ -124,7 +124,8 @@ const RESTRICTIONS: &[Restriction] = &[
     Restriction {
         prefixes: &["std::hash::RandomState", "std::collections::hash_map::RandomState"],
         harmless: &[],
-        allowed: &[],
+        // For a random number; it makes no map.
+        allowed: &["client/seed.rs"],
         reason: "random iteration order breaks replay: use base::collections",
     },
     Restriction {

@@ -131,10 +131,15 @@ impl AsyncWrite for Pipe {
     }
 }
 
+/// With the default seed, each run would take another course.
+fn repeatable() -> Options {
+    Options { seed: 1, ..Options::default() }
+}
+
 #[test]
 fn calls_return_what_the_cluster_answers_and_the_driver_ends() {
     let memory = Memory::new(Faults::default(), u32::MAX);
-    let (client, driver) = connect(&memory.addresses(), Options::default(), memory.clone());
+    let (client, driver) = connect(&memory.addresses(), repeatable(), memory.clone());
     let calls = async move {
         assert_eq!(client.get(b"k").await.expect("a reply").value, None);
         client.put(b"k", b"value").await.expect("a reply");
@@ -159,7 +164,7 @@ fn calls_return_what_the_cluster_answers_and_the_driver_ends() {
 #[test]
 fn broken_pipes_neither_lose_nor_double() {
     let memory = Memory::new(Faults { leader_changes: 5, ..Faults::default() }, 7);
-    let (client, driver) = connect(&memory.addresses(), Options::default(), memory.clone());
+    let (client, driver) = connect(&memory.addresses(), repeatable(), memory.clone());
     let append = |client: Client<Memory>| async move {
         for _ in 0..100 {
             client.append(b"k", b"x").await.expect("applied in the end");
@@ -179,7 +184,7 @@ fn broken_pipes_neither_lose_nor_double() {
 fn nobody_there_is_a_rejection_and_a_dropped_future_no_harm() {
     let memory = Memory::new(Faults::default(), u32::MAX);
     let nowhere = ["nowhere".to_owned()];
-    let (client, driver) = connect(&nowhere, Options::default(), memory);
+    let (client, driver) = connect(&nowhere, repeatable(), memory);
     let calls = async move {
         drop(client.execute(Command::Put { key: b"k", value: b"v" }));
         let outcome = client.put(b"k", b"v").await;
@@ -191,7 +196,7 @@ fn nobody_there_is_a_rejection_and_a_dropped_future_no_harm() {
 #[test]
 fn without_a_driver_everything_is_settled() {
     let memory = Memory::new(Faults::default(), u32::MAX);
-    let (client, driver) = connect(&memory.addresses(), Options::default(), memory);
+    let (client, driver) = connect(&memory.addresses(), repeatable(), memory);
     let submitted = client.execute(Command::Put { key: b"k", value: b"v" });
     drop(driver);
     let closed = Err(ClientError::Rejected(Rejection::Closed));

@@ -6,10 +6,15 @@ use crate::client::tests::cluster::Faults;
 use crate::client::tests::serve::Served;
 use crate::client::{ClientError, Command, CommandError, Multi, MultiAnswer, Options, Rejection};
 
+/// With the default seed, each run would take another course.
+fn repeatable() -> Options {
+    Options { seed: 1, ..Options::default() }
+}
+
 #[test]
 fn calls_return_what_the_cluster_answers() {
     let served = Served::start(1, Faults::default());
-    let mut client = Client::connect(&served.addresses, Options::default()).expect("it serves");
+    let mut client = Client::connect(&served.addresses, repeatable()).expect("it serves");
     assert_eq!(client.get(b"k").expect("a reply").value, None);
     client.put(b"k", b"value").expect("a reply");
     assert_eq!(client.append(b"k", b"+").expect("a reply").value, 6);
@@ -21,7 +26,7 @@ fn calls_return_what_the_cluster_answers() {
 #[test]
 fn many_keys_are_read_in_order_by_one_frame_for_each_group() {
     let served = Served::start(1, Faults::default());
-    let mut client = Client::connect(&served.addresses, Options::default()).expect("it serves");
+    let mut client = Client::connect(&served.addresses, repeatable()).expect("it serves");
     let keys: Vec<Vec<u8>> = (0..90).map(|number| format!("key-{number}").into_bytes()).collect();
     for key in &keys[..60] {
         client.put(key, key).expect("a reply");
@@ -46,7 +51,7 @@ fn many_keys_are_read_in_order_by_one_frame_for_each_group() {
 #[test]
 fn a_batch_on_one_slot_happens_whole_or_not_at_all() {
     let served = Served::start(1, Faults { slots_move: 30, ..Faults::default() });
-    let mut client = Client::connect(&served.addresses, Options::default()).expect("it serves");
+    let mut client = Client::connect(&served.addresses, repeatable()).expect("it serves");
     let (account, journal): (&[u8], &[u8]) = (b"{alice}euros", b"{alice}journal");
     client.put(account, b"7").expect("a reply");
     let pay = |client: &mut Client, held: &[u8]| {
@@ -71,7 +76,7 @@ fn thousands_of_commands_may_be_outstanding_while_leaders_change() {
     // go wrong that some do in any run.
     let faults = Faults { refused: 10, doubtful: 10, leader_changes: 5, ..Faults::default() };
     let served = Served::start(2, faults);
-    let options = Options { frame_commands_max: 10, ..Options::default() };
+    let options = Options { frame_commands_max: 10, ..repeatable() };
     let mut client = Client::connect(&served.addresses[..1], options).expect("it serves");
     let key = |number: usize| format!("key-{}", number % 10).into_bytes();
     let submit = |number| client.submit(Command::Append { key: &key(number), value: b"x" });
@@ -88,7 +93,7 @@ fn thousands_of_commands_may_be_outstanding_while_leaders_change() {
 
 #[test]
 fn nobody_there_is_said_in_time() {
-    let options = Options { operation_timeout: Micros::from_millis(50), ..Options::default() };
+    let options = Options { operation_timeout: Micros::from_millis(50), ..repeatable() };
     let refused = Client::connect(&["127.0.0.1:1"], options);
     assert!(matches!(refused, Err(ConnectError::Unreachable { .. })));
     let nobody: [&str; 0] = [];
