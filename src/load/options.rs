@@ -78,7 +78,7 @@ pub enum Workload {
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// Nobody to load.
-    #[error("no target: name at least one node's client address, as in --target 127.0.0.1:7101")]
+    #[error("no target: name at least one node's client address, as in --target 127.0.0.1:7400")]
     NoTarget,
     /// A value outside of its range.
     #[error("{flag} {value} is out of range: {remedy}")]

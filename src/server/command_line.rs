@@ -10,6 +10,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use super::layers::Layers;
 use super::setting::{Kind, SETTINGS, Setting};
 use crate::base::{GroupId, NodeId};
+use crate::load;
 
 /// The version, and the commit if whoever built it said which (`SUNSTAR_COMMIT`).
 pub(crate) static VERSION: LazyLock<String> = LazyLock::new(|| {
@@ -31,6 +32,7 @@ pub(crate) fn command() -> Command {
         .arg(file().help("Read settings from this TOML file: as behind the command"))
         .subcommand(start())
         .subcommand(dev())
+        .subcommand(load::command_line::command("bench"))
         .subcommand(ctl::ctl())
         .subcommand(config())
         .subcommand(inspect())

@@ -63,6 +63,7 @@ use membership::{FirstNodes, Membership};
 use views::ViewCommand;
 
 use crate::io::identity_of;
+use crate::load;
 
 /// Runs what the command line asks for.
 pub fn main() -> ExitCode {
@@ -76,6 +77,7 @@ pub fn main() -> ExitCode {
     let done = match (name, matches.subcommand()) {
         ("start", _) => start(file, matches),
         ("dev", _) => dev::Options::read(matches).and_then(|options| dev::run(&options)),
+        ("bench", _) => Ok(load::command_line::run("sunstar", matches)),
         ("ctl", Some((name, matches))) => ctl(name, matches),
         ("config", Some(("check", matches))) => config_check(file, matches),
         ("config", Some(("print", matches))) => config_print(file.as_deref(), matches),

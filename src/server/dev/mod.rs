@@ -120,7 +120,7 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, Failure> {
     node::stop(&mut nodes, &mut interrupt);
     if !folder.is_temporary() {
         eprintln!(
-            "The data stay in {0}: `sunstar dev --dir {0}` goes on.",
+            "The data is kept in {0}; restart the cluster with `sunstar dev --dir {0}`.",
             folder.path().display()
         );
     }
@@ -201,16 +201,13 @@ fn introduce(nodes: &[Node], folder: &Folder) {
 fn suggest(nodes: &[Node]) {
     let join = |of: fn(&Node) -> &str| nodes.iter().map(of).collect::<Vec<_>>().join(",");
     let program = std::env::args().next().unwrap_or_else(|| "sunstar".to_owned());
-    eprintln!("\nThey stay until Ctrl-C. Meanwhile:");
+    eprintln!("\nThe nodes run until Ctrl-C. In another terminal, try:");
     eprintln!("  {program} ctl status --admin-addr {}", join(|node| &node.admin_address));
     if let Some(node) = nodes.first() {
         let port = node.resp_address.rsplit_once(':').map_or("", |(_, port)| port);
-        eprintln!("  redis-cli -c -p {port} set greeting hello");
+        eprintln!("  redis-cli -c -p {port} set greeting hello   # if redis-cli is installed");
     }
-    eprintln!(
-        "  cargo run --release -p sunstar-load -- --target {} --duration 30",
-        join(|node| &node.client_address)
-    );
+    eprintln!("  {program} bench --target {} --duration 30s", join(|node| &node.client_address));
     let running = nodes.iter().rev().find_map(|node| Some((node, node.pid()?)));
     if let Some((node, pid)) = running {
         eprintln!("Kill a node under that load, and bring it back:");

@@ -1,0 +1,237 @@
+//! The command line of the load engine, shared by `sunstar bench` and `sunstar-load`.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
+
+use super::{Distribution, LoadOptions, Protocol, Report, Workload};
+use crate::base::slot_runs;
+use crate::client::Options;
+
+/// One value of a flag, not several.
+type SlotRuns = Vec<slot_runs::Run>;
+
+#[derive(Debug, Args)]
+struct Arguments {
+    /// Client addresses of the servers, as comma-separated host:port; one node of a cluster is
+    /// enough.
+    #[arg(long, required = true, value_delimiter = ',', env = "SUNSTAR_LOAD_TARGET")]
+    target: Vec<String>,
+    /// The wire protocol.
+    #[arg(long, value_enum, default_value = "native")]
+    protocol: ProtocolName,
+    /// The commands to send.
+    #[arg(long, value_enum, default_value = "put")]
+    workload: WorkloadName,
+    /// Percentage of gets in the mixed workload; the rest are puts.
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(0..=100))]
+    read_percent: u32,
+    /// Number of clients, each with its own sessions and sockets [default: 4, or --in-flight if
+    /// lower].
+    #[arg(long)]
+    connections: Option<usize>,
+    /// Maximum number of outstanding commands, over all clients.
+    #[arg(long, default_value_t = 256)]
+    in_flight: usize,
+    /// How long to measure, such as 10s, 500ms or 2m.
+    #[arg(long, default_value = "10s", value_parser = duration)]
+    duration: Duration,
+    /// How long to run before measuring starts.
+    #[arg(long, default_value = "0s", value_parser = duration)]
+    warmup: Duration,
+    /// Start this many commands per second, and measure latency from each one's scheduled start
+    /// (open loop). Without it, a command starts when another ends (closed loop).
+    #[arg(long)]
+    rate: Option<u64>,
+    /// Number of distinct keys, 16 bytes each.
+    #[arg(long, default_value_t = 100_000)]
+    keys: u64,
+    /// Use only keys in these slots, such as 0-99,200.
+    #[arg(long, value_name = "SLOTS", value_parser = slot_runs::parse)]
+    slots: Option<SlotRuns>,
+    /// How keys are chosen.
+    #[arg(long, value_enum, default_value = "uniform")]
+    distribution: DistributionName,
+    /// Size in bytes of each value written or appended.
+    #[arg(long, default_value_t = 16)]
+    value_size: usize,
+    /// Skip writing every key before a workload that reads; reads may then find no value.
+    #[arg(long)]
+    no_preload: bool,
+    /// Random seed; the same seed generates the same commands.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Time limit for one command, including retries.
+    #[arg(long, default_value = "30s", value_parser = duration)]
+    timeout: Duration,
+    /// Format of the final report.
+    #[arg(long, value_enum, default_value = "text")]
+    output: Output,
+    /// Record every command and its outcome in this file, for sunstar-check. Use an empty cluster:
+    /// the check cannot account for values written earlier.
+    #[arg(long, value_name = "FILE")]
+    history: Option<PathBuf>,
+    /// Also write the latencies to this file, as a percentile distribution (.hgrm).
+    #[arg(long, value_name = "FILE")]
+    hgrm: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum ProtocolName {
+    /// Sunstar's native protocol.
+    Native,
+    /// The Redis protocol, to a server that serves all keys: Redis, a single Sunstar node, or a
+    /// node with --resp-forward.
+    Resp,
+    /// The Redis Cluster protocol: each command goes to the server that owns its slot.
+    RespCluster,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum WorkloadName {
+    /// Set whole values.
+    Put,
+    /// Append to values; a value longer than 1 KiB is emptied.
+    Append,
+    /// Read values.
+    Get,
+    /// Gets and puts; see --read-percent.
+    Mixed,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum DistributionName {
+    /// All keys are equally likely.
+    Uniform,
+    /// A few keys get most commands, as in YCSB.
+    Zipfian,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Output {
+    /// A table.
+    Text,
+    /// One JSON object.
+    Json,
+}
+
+/// Returns the command with its flags and help, under the given name.
+pub fn command(name: &'static str) -> Command {
+    Arguments::augment_args(Command::new(name))
+        .about("Put load on a Sunstar cluster or Redis servers, and report throughput and latency")
+        .after_help(EXIT_CODES)
+}
+
+const EXIT_CODES: &str = "\
+Exit codes: 0 every command was answered; 1 some were rejected or have an unknown outcome;
+2 the load could not run, or a file could not be written.";
+
+/// Runs the load and prints its report. Error messages begin with `program`.
+///
+/// # Panics
+/// If `matches` does not come from [`command`].
+pub fn run(program: &str, matches: &ArgMatches) -> ExitCode {
+    let arguments = Arguments::from_arg_matches(matches).expect("parsed by `command`");
+    match measure(&arguments) {
+        Ok(report) if report.is_clean() => ExitCode::SUCCESS,
+        Ok(_) => ExitCode::from(1),
+        Err(message) => {
+            eprintln!("{program}: {message}");
+            ExitCode::from(2)
+        }
+    }
+}
+
+fn measure(arguments: &Arguments) -> Result<Report, String> {
+    let options = options(arguments);
+    let report = super::run(&options, &mut |progress| eprintln!("{progress}"))
+        .map_err(|error| error.to_string())?;
+    match arguments.output {
+        Output::Text => println!("{report}"),
+        Output::Json => {
+            println!("{}", serde_json::to_string(&report).expect("numbers and text"));
+        }
+    }
+    if let Some(path) = &arguments.hgrm {
+        write_hgrm(path, &report)?;
+    }
+    Ok(report)
+}
+
+fn write_hgrm(path: &Path, report: &Report) -> Result<(), String> {
+    std::fs::write(path, report.hgrm())
+        .map_err(|error| format!("cannot write {}: {error}", path.display()))
+}
+
+fn options(arguments: &Arguments) -> LoadOptions {
+    LoadOptions {
+        targets: arguments.target.clone(),
+        protocol: match arguments.protocol {
+            ProtocolName::Native => Protocol::Native,
+            ProtocolName::Resp => Protocol::Resp,
+            ProtocolName::RespCluster => Protocol::RespCluster,
+        },
+        workload: match arguments.workload {
+            WorkloadName::Put => Workload::Put,
+            WorkloadName::Append => Workload::Append,
+            WorkloadName::Get => Workload::Get,
+            WorkloadName::Mixed => Workload::Mixed,
+        },
+        read_percent: arguments.read_percent,
+        connections: arguments.connections.unwrap_or(arguments.in_flight.clamp(1, 4)),
+        in_flight: arguments.in_flight,
+        duration: arguments.duration.into(),
+        warmup: arguments.warmup.into(),
+        rate: arguments.rate,
+        keys: arguments.keys,
+        slots: arguments.slots.clone().unwrap_or_default(),
+        distribution: match arguments.distribution {
+            DistributionName::Uniform => Distribution::Uniform,
+            DistributionName::Zipfian => Distribution::Zipfian,
+        },
+        value_size: arguments.value_size,
+        preload: !arguments.no_preload,
+        seed: arguments.seed,
+        history: arguments.history.clone(),
+        client: Options::default().with_operation_timeout(arguments.timeout),
+    }
+}
+
+/// Reads `10s`, `500ms`, `2m`, or a bare number of seconds.
+fn duration(text: &str) -> Result<Duration, String> {
+    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
+    let (number, unit) = text.split_at(digits);
+    let scale = match unit {
+        "ms" => 1e-3,
+        "" | "s" => 1.0,
+        "m" => 60.0,
+        "h" => 3600.0,
+        _ => return Err(format!("`{unit}` is not a unit of time: write 500ms, 10s, 2m or 1h")),
+    };
+    let number: f64 =
+        number.parse().map_err(|_| format!("`{text}` is not a duration: write 10s or 500ms"))?;
+    Duration::try_from_secs_f64(number * scale).map_err(|error| format!("`{text}`: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spans_of_time_are_read() {
+        assert_eq!(duration("10s"), Ok(Duration::from_secs(10)));
+        assert_eq!(duration("1.5"), Ok(Duration::from_millis(1_500)));
+        assert_eq!(duration("250ms"), Ok(Duration::from_millis(250)));
+        assert_eq!(duration("2m"), Ok(Duration::from_mins(2)));
+        for bad in ["", "s", "10x", "-1s", "1..5s"] {
+            assert!(duration(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn the_command_line_is_sound() {
+        command("bench").debug_assert();
+    }
+}

@@ -1,0 +1,69 @@
+//! The program as somebody uses it who installed nothing else: no checkout, no cargo.
+//!
+//! A test target of its own, because `dev` picks free ports that the cluster tests count on keeping.
+
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+
+/// A running `sunstar dev`; dropping it stops the nodes.
+struct Dev(Child);
+
+impl Drop for Dev {
+    fn drop(&mut self) {
+        _ = kill_process(Pid::from_child(&self.0), Signal::TERM);
+        _ = self.0.wait();
+    }
+}
+
+/// A directory that holds only the program.
+fn install() -> tempfile::TempDir {
+    let home = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_sunstar"), home.path().join("sunstar"))
+        .expect("a link");
+    home
+}
+
+/// `line` as typed in `home`, which is the whole `PATH`.
+fn typed(home: &Path, line: &str) -> Command {
+    let mut words = line.split_whitespace();
+    let mut command = Command::new(words.next().expect("a program"));
+    command.args(words).current_dir(home).env_clear().env("PATH", home);
+    command
+}
+
+#[test]
+fn the_commands_that_dev_suggests_work() {
+    let home = install();
+    let mut command = typed(home.path(), "sunstar dev --dir data --duration 0 --resp-port 0");
+    let mut dev = Dev(command.stderr(Stdio::piped()).spawn().unwrap());
+    let lines = BufReader::new(dev.0.stderr.as_mut().unwrap()).lines().map(Result::unwrap);
+    let printed: Vec<_> = lines.take_while(|line| !line.contains("kill -9")).collect();
+    let suggested = |start: &str| {
+        let line = printed.iter().find(|line| line.trim().starts_with(start));
+        line.unwrap_or_else(|| panic!("no `{start}` in {printed:#?}"))
+    };
+
+    let status = typed(home.path(), suggested("sunstar ctl status")).output().unwrap();
+    assert!(status.status.success(), "{status:?}");
+
+    let line = suggested("sunstar bench").replace("--duration 30s", "--duration 300ms");
+    let more = ["--output", "json", "--hgrm", "latency.hgrm"];
+    let bench = typed(home.path(), &line).args(more).output().unwrap();
+    assert!(bench.status.success(), "{bench:?}");
+    let report: serde_json::Value = serde_json::from_slice(&bench.stdout).unwrap();
+    assert_eq!(report["nodes"], 3, "{report}");
+    assert!(report["writes"].as_u64() > Some(0), "{report}");
+    assert!(home.path().join("latency.hgrm").exists());
+}
+
+#[test]
+fn bench_exits_with_2_if_no_node_answers() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let line = format!("sunstar bench --target {} --timeout 50ms", silent.local_addr().unwrap());
+    let bench = typed(install().path(), &line).output().unwrap();
+    assert_eq!(bench.status.code(), Some(2), "{bench:?}");
+    assert!(bench.stderr.starts_with(b"sunstar: none of"), "{bench:?}");
+}
