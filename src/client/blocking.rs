@@ -5,7 +5,7 @@
 //! ```no_run
 //! use sunstar::client::{Options, blocking::Client};
 //!
-//! let mut client = Client::connect(&["127.0.0.1:7101"], Options::default())?;
+//! let mut client = Client::connect(&["127.0.0.1:7400"], Options::default())?;
 //! client.put(b"greeting", b"hello")?;
 //! let length = client.append(b"greeting", b", world")?.value;
 //! assert_eq!(length, 12);
@@ -73,7 +73,7 @@ pub enum ConnectError {
 }
 
 /// How long a client that is dropped waits for its sessions to be closed.
-const FAREWELL: Micros = Micros::from_millis(200);
+pub(super) const FAREWELL: Micros = Micros::from_millis(200);
 
 impl Client {
     /// A client of the cluster that the nodes at `addresses` (`host:port`) belong to; one that

@@ -253,7 +253,7 @@ pub(super) struct Stray {
 
 /// Fields that own their bytes.
 #[derive(Clone, Debug)]
-struct Owned {
+pub(super) struct Owned {
     kind: OperationKind,
     flags: u8,
     key: Vec<u8>,
@@ -281,15 +281,7 @@ impl Caller {
 
 impl Stray {
     pub(super) fn new(commands: &[Fields<'_>], caller: Caller) -> Self {
-        let owned = |fields: &Fields<'_>| Owned {
-            kind: fields.kind,
-            flags: fields.flags,
-            key: fields.key.to_vec(),
-            value: fields.value.to_vec(),
-            expected: fields.expected.to_vec(),
-            reads: fields.reads,
-        };
-        Self { commands: commands.iter().map(owned).collect(), caller }
+        Self { commands: commands.iter().map(Owned::of).collect(), caller }
     }
 
     pub(super) fn slot(&self) -> Slot {
@@ -312,7 +304,18 @@ impl Stray {
 }
 
 impl Owned {
-    fn fields(&self) -> Fields<'_> {
+    pub(super) fn of(fields: &Fields<'_>) -> Self {
+        Self {
+            kind: fields.kind,
+            flags: fields.flags,
+            key: fields.key.to_vec(),
+            value: fields.value.to_vec(),
+            expected: fields.expected.to_vec(),
+            reads: fields.reads,
+        }
+    }
+
+    pub(super) fn fields(&self) -> Fields<'_> {
         let Self { kind, flags, key, value, expected, reads } = self;
         Fields { kind: *kind, flags: *flags, key, value, expected, reads: *reads }
     }

@@ -17,7 +17,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use super::command::{Caller, Command, CommandError, Stray, check_batch};
+use super::command::{Caller, Command, CommandError, Fields, Stray, check_batch};
 use super::completions::Completion;
 use super::detours::Detours;
 use super::lane::Lane;
@@ -144,15 +144,20 @@ impl Core {
         let commands = commands.iter().zip(&mut deltas);
         let commands: Vec<_> = commands.map(|(command, delta)| command.fields(delta)).collect();
         check_batch(&commands)?;
+        self.submit_checked(now, ticket, &commands);
+        Ok(())
+    }
+
+    /// Takes one command, or an atomic batch, that has passed its checks.
+    pub(super) fn submit_checked(&mut self, now: Time, ticket: u64, commands: &[Fields<'_>]) {
         self.shared.advance(now);
         let deadline = self.shared.now + self.shared.options.operation_timeout;
         let caller = Caller { ticket, deadline };
         if self.closing {
-            self.reject_all(&[Stray::new(&commands, caller)], Rejection::Closed);
+            self.reject_all(&[Stray::new(commands, caller)], Rejection::Closed);
         } else {
-            self.route(&commands, caller);
+            self.route(commands, caller);
         }
-        Ok(())
     }
 
     /// Whether a shard map is known. Before, commands wait.

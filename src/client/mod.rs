@@ -1,5 +1,8 @@
 //! The native client: routing, sessions and retries as a pure machine, with thin drivers around it.
 //!
+//! Use `tokio::Client` (feature `tokio`) in tokio programs, [`blocking::Client`] in threads, and
+//! [`asynchronous`] on other runtimes. All three have the same operations.
+//!
 //! The problem: a command must happen exactly once although leaders fail, connections break and
 //! replies are lost, and the caller must learn with certainty what became of it. The model:
 //!
@@ -15,7 +18,7 @@
 //!  └────────────────────────────────────────────────────────────────────────┘
 //!        │ Connect, Send, Close            ▲ connected, bytes, closed, time
 //!        ▼                                 │
-//!      blocking (epoll over std sockets)  ·  asynchronous (futures-io, any runtime)
+//!      blocking (epoll over std sockets)  ·  tokio  ·  asynchronous (futures-io, any runtime)
 //! ```
 //!
 //! Whatever was submitted for one group between two polls travels as one frame, and the frames for all
@@ -56,6 +59,8 @@ mod seed;
 mod shared;
 #[cfg(test)]
 pub(crate) mod tests;
+#[cfg(feature = "tokio")]
+pub mod tokio;
 
 pub use answer::{Answer, At, ClientError};
 pub use command::{Command, CommandError};

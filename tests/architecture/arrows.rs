@@ -72,9 +72,28 @@ const RESTRICTIONS: &[Restriction] = &[
         reason: "the runtime stays behind `io`, so that another can take its place",
     },
     Restriction {
+        prefixes: &[
+            "tokio::io",
+            "tokio::net",
+            "tokio::spawn",
+            "tokio::sync",
+            "tokio::task",
+            "tokio::time",
+        ],
+        harmless: &[],
+        allowed: &["client/tokio.rs", "client/tokio"],
+        reason: "tokio is optional, and only one driver of the client runs on it",
+    },
+    Restriction {
         prefixes: &["async", "await"],
         harmless: &[],
-        allowed: &["io", "client/asynchronous.rs", "client/asynchronous"],
+        allowed: &[
+            "io",
+            "client/asynchronous.rs",
+            "client/asynchronous",
+            "client/tokio.rs",
+            "client/tokio",
+        ],
         reason: "protocol logic is driven, it never waits: what is simulated is what ships",
     },
     Restriction {

@@ -1,6 +1,9 @@
 //! A hundred thousand increments by clients that lose replies, while leaders die and counters move from
 //! group to group: each happens exactly once.
 
+#[cfg(feature = "tokio")]
+mod tokio_client;
+
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 

@@ -1,0 +1,247 @@
+//! The client for tokio programs (feature `tokio`).
+//!
+//! ```no_run
+//! use sunstar::client::{Options, tokio::Client};
+//!
+//! #[tokio::main]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let client = Client::connect(&["127.0.0.1:7400"], Options::default()).await?;
+//!     client.put(b"greeting", b"hello").await?;
+//!     println!("{:?}", client.get(b"greeting").await?.value);
+//!     client.close().await;
+//!     Ok(())
+//! }
+//! ```
+//!
+//! A [`Client`] is a handle to one background task, which owns the connections and sessions. Clones
+//! send their commands to that task through a channel, so commands of many tasks share frames.
+//!
+//! # Cancellation
+//! Any future may be dropped at any time without affecting other commands. That discards the outcome,
+//! not the command: once submitted, it is still retried, and executed at most once. To bound a call
+//! and learn its outcome, use [`Options::with_operation_timeout`] rather than `tokio::time::timeout`.
+
+mod connection;
+mod driver;
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use tokio::sync::{mpsc, oneshot, watch};
+
+use super::answer::{Answer, At, ClientError};
+use super::command::{Command, Owned, check_batch};
+use super::core::Counters;
+use super::multi::{Multi, MultiAnswer};
+use super::options::Options;
+use super::outcome::{Doubt, Rejection};
+use super::reply::Reply;
+use super::seed::seeded;
+use crate::base::call::call_of;
+use driver::{Driver, Request, Status, Waiter};
+
+pub use super::blocking::ConnectError;
+
+/// A client of a cluster: cheap to clone, and usable from any task or thread.
+#[derive(Clone, Debug)]
+pub struct Client {
+    /// Unbounded so that `execute` need not wait. The driver drains it whatever the cluster does.
+    requests: mpsc::UnboundedSender<Request>,
+    status: watch::Receiver<Status>,
+}
+
+/// The future outcome of a submitted command.
+#[derive(Debug)]
+#[must_use = "the command is submitted, but its outcome is lost unless awaited"]
+pub struct Execution {
+    outcome: oneshot::Receiver<Result<Answer, ClientError>>,
+    /// The outcome if the runtime shuts down before the driver has answered.
+    if_abandoned: ClientError,
+    /// Keeps the driver running when every `Client` is dropped first.
+    _requests: mpsc::UnboundedSender<Request>,
+}
+
+impl Client {
+    /// Connects to the cluster of the nodes at `addresses` (`host:port`); one that answers is enough.
+    ///
+    /// # Errors
+    /// If `addresses` is empty, or no node answers within `options.operation_timeout`.
+    ///
+    /// # Panics
+    /// Outside a tokio runtime with I/O and time enabled.
+    pub async fn connect<A: AsRef<str>>(
+        addresses: &[A],
+        options: Options,
+    ) -> Result<Self, ConnectError> {
+        let addresses: Vec<String> = addresses.iter().map(|text| text.as_ref().into()).collect();
+        if addresses.is_empty() {
+            return Err(ConnectError::NoAddress);
+        }
+        let (requests, mut status) = Driver::spawn(&addresses, seeded(options));
+        let ready = status.wait_for(|status| status.is_ready);
+        let timeout = options.operation_timeout.into();
+        if !matches!(tokio::time::timeout(timeout, ready).await, Ok(Ok(_))) {
+            let seconds = timeout.as_secs();
+            return Err(ConnectError::Unreachable { addresses: addresses.join(", "), seconds });
+        }
+        Ok(Self { requests, status })
+    }
+
+    /// Submits a command now and returns its future outcome. Submit several before awaiting them to
+    /// pipeline; commands outstanding together may execute in any order.
+    ///
+    /// # Errors
+    /// The future fails if the command was rejected or its outcome is unknown.
+    pub fn execute(&self, command: Command<'_>) -> Execution {
+        let mut number = [0; 8];
+        let fields = command.fields(&mut number);
+        let (waiter, execution) = self.execution(fields.is_read());
+        match fields.check() {
+            Ok(()) => self.send(Request::Single(Owned::of(&fields), waiter)),
+            Err(error) => _ = waiter.send(Err(error.into())),
+        }
+        execution
+    }
+
+    /// Reads a value linearizably; `None` if the key is absent.
+    ///
+    /// # Errors
+    /// If the command was rejected.
+    pub async fn get(&self, key: &[u8]) -> Result<At<Option<Vec<u8>>>, ClientError> {
+        Ok(self.execute(Command::Get { key }).await?.into_value())
+    }
+
+    /// Reads keys of any slots concurrently: one result per key, in the order of `keys`.
+    ///
+    /// Each read is linearizable, but together they are not a snapshot.
+    pub async fn mget(&self, keys: &[&[u8]]) -> Vec<Result<At<Option<Vec<u8>>>, ClientError>> {
+        let reads: Vec<_> = keys.iter().map(|key| self.execute(Command::Get { key })).collect();
+        let mut answers = Vec::with_capacity(reads.len());
+        for read in reads {
+            answers.push(read.await.map(Answer::into_value));
+        }
+        answers
+    }
+
+    /// Sets a value.
+    ///
+    /// # Errors
+    /// If the command was rejected or its outcome is unknown.
+    pub async fn put(&self, key: &[u8], value: &[u8]) -> Result<At<()>, ClientError> {
+        Ok(self.execute(Command::Put { key, value }).await?.into_unit())
+    }
+
+    /// Appends to a value and returns its new length.
+    ///
+    /// # Errors
+    /// If the command was rejected or its outcome is unknown.
+    pub async fn append(&self, key: &[u8], value: &[u8]) -> Result<At<i64>, ClientError> {
+        Ok(self.execute(Command::Append { key, value }).await?.into_number())
+    }
+
+    /// Removes a key and returns whether it existed.
+    ///
+    /// # Errors
+    /// If the command was rejected or its outcome is unknown.
+    pub async fn delete(&self, key: &[u8]) -> Result<At<bool>, ClientError> {
+        Ok(self.execute(Command::Delete { key }).await?.into_success())
+    }
+
+    /// Sets a value if the key holds `expected` (`None`: is absent), and returns whether it did.
+    ///
+    /// # Errors
+    /// If the command was rejected or its outcome is unknown.
+    pub async fn compare_and_set(
+        &self,
+        key: &[u8],
+        expected: Option<&[u8]>,
+        value: &[u8],
+    ) -> Result<At<bool>, ClientError> {
+        Ok(self.execute(Command::CompareAndSet { key, expected, value }).await?.into_success())
+    }
+
+    /// Adds to a decimal integer value and returns the sum.
+    ///
+    /// # Errors
+    /// If the command was rejected or its outcome is unknown.
+    pub async fn increment(&self, key: &[u8], delta: i64) -> Result<At<i64>, ClientError> {
+        Ok(self.execute(Command::Increment { key, delta }).await?.into_number())
+    }
+
+    /// Executes a Redis command exactly once, on keys in the slot of `key`. `arguments` starts with the
+    /// command's name in upper case. An error of the command itself is a [`Reply::Error`].
+    ///
+    /// # Errors
+    /// If the command was rejected or its outcome is unknown.
+    pub async fn call(&self, key: &[u8], arguments: &[&[u8]]) -> Result<At<Reply>, ClientError> {
+        let call = call_of(arguments);
+        self.execute(Command::Call { key, call: &call, reads: false }).await?.into_reply()
+    }
+
+    /// Executes a read-only Redis command linearizably, on keys in the slot of `key`.
+    ///
+    /// # Errors
+    /// If the command was rejected, as is any command that may write.
+    pub async fn query(&self, key: &[u8], arguments: &[&[u8]]) -> Result<At<Reply>, ClientError> {
+        let call = call_of(arguments);
+        self.execute(Command::Call { key, call: &call, reads: true }).await?.into_reply()
+    }
+
+    /// Executes commands on keys of one slot atomically.
+    ///
+    /// # Errors
+    /// If the batch was rejected or its outcome is unknown. A failed comparison is not an error.
+    pub async fn multi(&self, batch: &Multi<'_>) -> Result<MultiAnswer, ClientError> {
+        let owned = |command: &Command<'_>| Owned::of(&command.fields(&mut [0; 8]));
+        let commands: Vec<_> = batch.commands().iter().map(owned).collect();
+        check_batch(&commands.iter().map(Owned::fields).collect::<Vec<_>>())?;
+        let (waiters, executions): (_, Vec<_>) =
+            commands.iter().map(|_| self.execution(false)).unzip();
+        self.send(Request::Atomic(commands, waiters));
+        let mut outcomes = Vec::with_capacity(executions.len());
+        for execution in executions {
+            outcomes.push(execution.await);
+        }
+        MultiAnswer::of(outcomes)
+    }
+
+    /// Returns the frames, retries and connections of this client and its clones so far.
+    pub fn counters(&self) -> Counters {
+        self.status.borrow().counters
+    }
+
+    /// Closes this client and all its clones, waiting up to 200 ms for the cluster to end its sessions.
+    /// Outstanding commands fail with [`Rejection::Closed`] or [`Doubt::Closed`].
+    ///
+    /// Dropping the last clone does the same in the background, but only while the runtime runs. Call
+    /// this before `main` returns, or the servers keep the sessions until they expire.
+    pub async fn close(&self) {
+        self.send(Request::Close);
+        self.requests.closed().await;
+    }
+
+    fn execution(&self, is_read: bool) -> (Waiter, Execution) {
+        let (waiter, outcome) = oneshot::channel();
+        let if_abandoned = if is_read {
+            ClientError::Rejected(Rejection::Closed)
+        } else {
+            ClientError::Unknown(Doubt::Closed)
+        };
+        (waiter, Execution { outcome, if_abandoned, _requests: self.requests.clone() })
+    }
+
+    fn send(&self, request: Request) {
+        if let Err(unsent) = self.requests.send(request) {
+            unsent.0.reject();
+        }
+    }
+}
+
+impl Future for Execution {
+    type Output = Result<Answer, ClientError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let received = Pin::new(&mut self.outcome).poll(context);
+        received.map(|outcome| outcome.unwrap_or(Err(self.if_abandoned)))
+    }
+}
