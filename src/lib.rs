@@ -1,39 +1,70 @@
 //! Sunstar: a linearizable, durable, sharded key-value server, thread-per-core on `io_uring`.
 //!
-//! Dependencies point one way (`a ← b`: b imports a; `tests/architecture` enforces it):
+//! | module | use it to |
+//! |---|---|
+//! | [`client`] | call a cluster from threads, tokio or another runtime, with exactly-once writes |
+//! | [`raft`] | replicate your own state machine; the library does no I/O |
+//! | [`merge`] | merge the logs of several Raft groups into one order |
+//! | [`base`] | name the identifiers, times, byte buffers and limits that those three use |
 //!
-//! ```text
-//! base ← raft merge wal wire kv placement ← reactor ← io ← server (binary)
-//! base, wire ← peering ← io, sim
-//! base ← history
-//! base, wire, placement, history ← client ← load ← server, tools, bench
-//! base, wire, placement, client ← resp ← io
-//! base, raft, wal, wire, kv, placement, reactor, client, history ← sim
+//! ```no_run
+//! use sunstar::client::{Options, blocking::Client};
+//!
+//! let mut client = Client::connect(&["127.0.0.1:7400"], Options::default())?;
+//! assert_eq!(client.increment(b"visits", 1)?.value, 1);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! Only `io` sees the runtime, sockets, files, threads and clocks on the server's side; everything
-//! to its left is deterministic and builds without the `server` feature.
+//! # Features
+//! - `server` (default): the `sunstar` program and its runtime. The modules above do not need it, so
+//!   depend on the library with `default-features = false`.
+//! - `tokio`: `client::tokio`, the client for tokio programs.
 
 pub mod base;
 pub mod client;
+pub mod merge;
+pub mod raft;
+
+// The server's internals, public for its tools and tests; ARCHITECTURE.md has their map. They are not
+// hidden from clippy, because the lints that require documentation skip hidden modules.
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod history;
 #[cfg(feature = "server")]
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod io;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod kv;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod load;
-pub mod merge;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod peering;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod placement;
-pub mod raft;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod reactor;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod resp;
 #[cfg(feature = "server")]
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod server;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod sim;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod wal;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod wire;
 
 /// The README's example, compiled as a test.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;
+
+/// The code of the client's page, compiled as tests.
+#[cfg(all(doctest, feature = "tokio"))]
+#[doc = include_str!("../docs/client.md")]
+struct ClientPage;
+
+/// The code of the Raft library's page, run as tests.
+#[cfg(doctest)]
+#[doc = include_str!("../docs/raft.md")]
+struct RaftPage;

@@ -23,220 +23,48 @@
 //! - *Queries*: [`Raft::deadline`] says when a tick is wanted; the others look without changing.
 //!
 //! # Embedding
-//! The host brings everything that touches the world; each part can be anything that keeps its rule:
+//! The *host*, the program that embeds a replica, supplies these parts:
 //!
-//! | part | rule |
+//! | part | requirement |
 //! |---|---|
-//! | transport | delivers messages as they were sent, or late, twice, in another order, or never; where it knows that it lost some, [`Input::PeerReset`] saves time |
-//! | disk | what it reports durable survives; writes complete in the order they were given |
-//! | clock | one that does not go back, for [`Time`], and runs nearly like the others' where leases are on; any for [`WallTime`], which only stamps entries |
+//! | transport | may delay, duplicate, reorder or drop messages, but not alter them; reporting known losses with [`Input::PeerReset`] speeds up recovery |
+//! | disk | what it reports durable survives a crash; writes complete in the order submitted |
+//! | clock | monotonic for [`Time`], and with leases at nearly the same rate on all nodes; any clock for [`WallTime`], which only stamps entries |
 //! | state machine | the same entries in the same order give the same state everywhere |
-//! | failure detector | none is needed; where all groups of a host share one ([`Input::PeerUp`], [`Input::PeerDown`]), quiet groups send nothing and losses are known at once. It may be late and wrong |
-//! | randomness | a seed that differs between replicas, and between starts of one |
+//! | failure detector | optional, and may be late or wrong; if a host's groups share one ([`Input::PeerUp`], [`Input::PeerDown`]), idle groups send nothing and failed nodes are noticed at once |
+//! | randomness | a seed that differs between replicas, and between starts of one replica |
 //!
-//! After every input the host performs what the [`Output`] asks for, in this order:
+//! After every input the host performs the [`Output`], in this order:
 //!
-//! 1. `messages` leave. They may overtake the disk.
-//! 2. `hard_state` and `entries` are given to the disk; entries may replace the log's tail.
-//! 3. When that, and all that was given to it before, is durable: `messages_after_durable` leave, and
-//!    [`Input::Appended`] reports the last entry. Votes, terms and acknowledgements are among them: a
-//!    replica that forgot one after a crash would break its word. Those to oneself are stepped in.
-//! 4. `committed` entries go to the state machine, at its own pace; [`Input::Applied`] reports how
-//!    far it is.
-//! 5. `reads` are answered once everything up to their index is applied; `reads_failed` were not
-//!    confirmed and may be asked again.
-//! 6. `forwarded` come back in by [`Raft::accept`]: a leader stamps proposals by the host's clock.
-//! 7. `outcomes` go to those who submitted.
-//! 8. `snapshots` names followers that need the state itself: taking, sending and loading it is the
-//!    host's, who reports [`Input::Compacted`], [`Input::SnapshotInstalled`] and the rest.
-//! 9. `entries_wanted` names entries to read back from the disk, only from a host that keeps fewer in
-//!    memory than on its disk, and said so by [`Input::Evicted`]; [`Input::EntriesRead`] answers.
+//! 1. Send `messages`. They need not wait for the disk.
+//! 2. Write `hard_state` and `entries`; entries may replace the log's tail.
+//! 3. When these and all earlier writes are durable, send `messages_after_durable` and report the last
+//!    entry with [`Input::Appended`]. These messages carry votes, terms and acknowledgements, which a
+//!    replica must not forget in a crash. Pass those addressed to this replica to [`Raft::step`].
+//! 4. Apply `committed` entries, at any pace, and report progress with [`Input::Applied`].
+//! 5. Answer each of `reads` once its index is applied. `reads_failed` were not confirmed and may be
+//!    retried.
+//! 6. Pass `forwarded` proposals to [`Raft::accept`], which stamps them with the host's clock.
+//! 7. Deliver `outcomes` to the callers that submitted the commands.
+//! 8. Send a snapshot to each follower in `snapshots`. The host takes, transfers and loads snapshots,
+//!    and reports that with [`Input::Compacted`], [`Input::SnapshotInstalled`] and related inputs.
+//! 9. Read `entries_wanted` from disk and return them with [`Input::EntriesRead`]. This is asked only
+//!    of a host that dropped entries from memory with [`Input::Evicted`].
 //!
-//! Nothing of it has to be waited for before the next input, but the order within each kind holds:
-//! writes in the order given, entries in the order of their index. A leader sends entries while its
-//! own disk still writes them, and counts itself only when that is done.
+//! The next input need not wait for any of this, but writes must stay in the order given, and entries
+//! in index order. A leader sends entries while its own disk still writes them, and counts itself
+//! towards the quorum only when they are durable.
 //!
-//! What must be durable before what: a snapshot before [`Input::Compacted`] and
-//! [`Input::SnapshotInstalled`]; hard state with or before the entries of its term. After a crash
-//! [`Raft::new`] gets what the disk holds, and the state machine begins at the snapshot. Where the disk
-//! has lost something, the host says so ([`Stored::doubt`]), at every start until `doubt_ended` is durable.
+//! A snapshot must be durable before [`Input::Compacted`] or [`Input::SnapshotInstalled`], and hard
+//! state no later than the entries of its term. After a crash, pass the disk's contents to
+//! [`Raft::new`] and restore the state machine from the snapshot. If the disk has lost data, set
+//! [`Stored::doubt`] at every start until `doubt_ended` is durable.
 //!
 //! # Example
 //! Three replicas of a list of words, with everything around them in memory. A follower takes a
 //! command, another one answers a linearizable read, the leader is lost and comes back.
 //!
-//! ```
-//! use std::collections::{BTreeMap, VecDeque};
-//!
-//! use sunstar::base::{Bytes, GroupId, Index, NodeId, Time, WallTime};
-//! use sunstar::raft::{
-//!     Configuration, EntryKind, Input, Message, Outcome, Output, Raft, RaftConfig, ReadState,
-//!     Stored, WaitFor,
-//! };
-//!
-//! /// One replica and what it needs around it.
-//! struct Host {
-//!     raft: Raft,
-//!     /// What the inputs asked for and nobody has performed yet.
-//!     output: Output,
-//!     /// What a crash leaves. This one is always as fast as it is asked.
-//!     disk: Stored,
-//!     /// The state machine, and how far it is.
-//!     words: Vec<String>,
-//!     applied: Index,
-//!     reads: Vec<ReadState>,
-//!     outcomes: Vec<(u64, Outcome)>,
-//! }
-//!
-//! impl Host {
-//!     fn start(node: NodeId, now: Time, disk: Stored) -> Self {
-//!         // Differs between replicas, and between starts of one.
-//!         let seed = node.0 << 32 | now.0;
-//!         let config = RaftConfig { seed, ..RaftConfig::new(GroupId(1), node) };
-//!         Self {
-//!             raft: Raft::new(now, config, disk.clone()),
-//!             output: Output::default(),
-//!             // There are no snapshots here: the state machine begins with nothing.
-//!             words: Vec::new(),
-//!             applied: disk.snapshot.index,
-//!             disk,
-//!             reads: Vec::new(),
-//!             outcomes: Vec::new(),
-//!         }
-//!     }
-//!
-//!     /// Performs the host's duties. Performing may ask for more.
-//!     fn perform(&mut self, node: NodeId, now: Time, network: &mut VecDeque<Message>) {
-//!         while !self.output.is_empty() {
-//!             let todo = std::mem::take(&mut self.output);
-//!             // 1. What may overtake the disk leaves.
-//!             network.extend(todo.messages);
-//!             // 2. The disk: entries may replace the tail.
-//!             self.disk.hard_state = todo.hard_state.unwrap_or(self.disk.hard_state);
-//!             self.disk.doubt.take_if(|_| todo.doubt_ended);
-//!             let written = todo.entries.last().map(|entry| (entry.term, entry.index));
-//!             for entry in todo.entries {
-//!                 self.disk.entries.retain(|older| older.index < entry.index);
-//!                 self.disk.entries.push(entry);
-//!             }
-//!             // 3. All is durable now.
-//!             for message in todo.messages_after_durable {
-//!                 if message.to == node {
-//!                     self.raft.step(now, Input::Message(message), &mut self.output);
-//!                 } else {
-//!                     network.push_back(message);
-//!                 }
-//!             }
-//!             if let Some((term, index)) = written {
-//!                 self.raft.step(now, Input::Appended { term, index }, &mut self.output);
-//!             }
-//!             // 4. The state machine.
-//!             for entry in todo.committed {
-//!                 if entry.kind == EntryKind::Command {
-//!                     self.words.push(String::from_utf8_lossy(&entry.payload).into_owned());
-//!                 }
-//!                 self.applied = entry.index;
-//!             }
-//!             self.raft.step(now, Input::Applied { index: self.applied }, &mut self.output);
-//!             // 5. to 7.
-//!             self.reads.extend(todo.reads);
-//!             for forwarded in todo.forwarded {
-//!                 self.raft.accept(now, WallTime(now.0), forwarded, &mut self.output);
-//!             }
-//!             self.outcomes.extend(todo.outcomes);
-//!             // 8. Nothing is ever compacted here.
-//!             assert!(todo.snapshots.is_empty() && todo.entries_wanted.is_empty());
-//!         }
-//!     }
-//! }
-//!
-//! /// Hosts, the messages between them, and one clock.
-//! struct Cluster {
-//!     hosts: BTreeMap<NodeId, Host>,
-//!     network: VecDeque<Message>,
-//!     now: Time,
-//! }
-//!
-//! impl Cluster {
-//!     fn run_until(&mut self, done: impl Fn(&BTreeMap<NodeId, Host>) -> bool) {
-//!         loop {
-//!             for (&node, host) in &mut self.hosts {
-//!                 host.perform(node, self.now, &mut self.network);
-//!             }
-//!             if let Some(message) = self.network.pop_front() {
-//!                 // To a node that is down: lost.
-//!                 if let Some(host) = self.hosts.get_mut(&message.to) {
-//!                     host.raft.step(self.now, Input::Message(message), &mut host.output);
-//!                 }
-//!             } else if done(&self.hosts) {
-//!                 return;
-//!             } else {
-//!                 // Nothing happens by itself any more: time passes until somebody wants a tick.
-//!                 let deadlines = self.hosts.values().map(|host| host.raft.deadline());
-//!                 self.now = self.now.max(deadlines.min().expect("hosts"));
-//!                 for host in self.hosts.values_mut() {
-//!                     if host.raft.deadline() <= self.now {
-//!                         host.raft.step(self.now, Input::Tick, &mut host.output);
-//!                     }
-//!                 }
-//!             }
-//!         }
-//!     }
-//!
-//!     /// Waits until all that are up follow one leader; that leader and a follower.
-//!     fn leader_and_follower(&mut self) -> (NodeId, NodeId) {
-//!         self.run_until(|hosts| {
-//!             let leader = hosts.values().next().and_then(|host| host.raft.leader());
-//!             leader.is_some_and(|leader| hosts.contains_key(&leader))
-//!                 && hosts.values().all(|host| host.raft.leader() == leader)
-//!         });
-//!         let leader = self.hosts.values().find_map(|host| host.raft.leader()).expect("agreed on");
-//!         (leader, *self.hosts.keys().find(|&&node| node != leader).expect("a follower"))
-//!     }
-//!
-//!     /// Submits a word anywhere, and waits until it can be seen there.
-//!     fn submit(&mut self, at: NodeId, word: &str, context: u64) -> Outcome {
-//!         let (now, wall) = (self.now, WallTime(self.now.0));
-//!         let host = self.hosts.get_mut(&at).expect("is up");
-//!         let payload = Bytes::copy_of(word.as_bytes());
-//!         host.raft.submit(now, wall, payload, WaitFor::Applied, context, &mut host.output);
-//!         self.run_until(|hosts| hosts[&at].outcomes.iter().any(|told| told.0 == context));
-//!         self.hosts[&at].outcomes.last().expect("told").1
-//!     }
-//! }
-//!
-//! let mut disk = Stored::default();
-//! disk.snapshot.configuration = Configuration::new([1, 2, 3].map(NodeId));
-//! let start = |node| (NodeId(node), Host::start(NodeId(node), Time(0), disk.clone()));
-//! let hosts = [1, 2, 3].map(start).into_iter().collect();
-//! let mut cluster = Cluster { hosts, network: VecDeque::new(), now: Time(0) };
-//!
-//! // The group elects a leader; a follower takes a command.
-//! let (leader, follower) = cluster.leader_and_follower();
-//! let outcome = cluster.submit(follower, "hello", 7);
-//! assert!(matches!(outcome, Outcome::Done { .. }), "{outcome:?}");
-//!
-//! // The third replica reads: what was done before it must be seen.
-//! let third = *cluster.hosts.keys().find(|&&n| n != leader && n != follower).expect("three");
-//! let host = cluster.hosts.get_mut(&third).expect("is up");
-//! host.raft.read(cluster.now, 8, &mut host.output)?;
-//! cluster.run_until(|hosts| {
-//!     let host = &hosts[&third];
-//!     host.reads.iter().any(|read| read.context == 8 && read.index <= host.applied)
-//! });
-//! assert_eq!(cluster.hosts[&third].words, ["hello"]);
-//!
-//! // The leader is lost, with all but its disk. The others elect another and go on.
-//! let disk = cluster.hosts.remove(&leader).expect("was up").disk;
-//! let (_, follower) = cluster.leader_and_follower();
-//! let outcome = cluster.submit(follower, "world", 9);
-//! assert!(matches!(outcome, Outcome::Done { .. }), "{outcome:?}");
-//!
-//! // It comes back and catches up.
-//! cluster.hosts.insert(leader, Host::start(leader, cluster.now, disk));
-//! cluster.run_until(|hosts| hosts.values().all(|host| host.words == ["hello", "world"]));
-//! # Ok::<(), sunstar::raft::ReadError>(())
-//! ```
+#![doc = concat!("```\n", include_str!("../../docs/examples/raft_group.rs"), "```")]
 //!
 //! [`Time`]: crate::base::Time
 //! [`WallTime`]: crate::base::WallTime
