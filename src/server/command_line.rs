@@ -29,7 +29,7 @@ pub(crate) fn command() -> Command {
         .after_help(EXAMPLES)
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .arg(file().help("Read settings from this TOML file: as behind the command"))
+        .arg(file().help("Read settings from this TOML file; may also follow the command"))
         .subcommand(start())
         .subcommand(dev())
         .subcommand(load::command_line::command("bench"))
@@ -37,38 +37,39 @@ pub(crate) fn command() -> Command {
         .subcommand(config())
         .subcommand(inspect())
         .subcommand(recover_quorum())
-        .subcommand(Command::new("version").about("Show version and formats"))
+        .subcommand(Command::new("version").about("Show the version"))
 }
 
 const EXAMPLES: &str = "\
 Try it:
-  sunstar dev                          three nodes on this machine, a load, their figures
+  sunstar dev                          three local nodes and a short benchmark
   sunstar start                        one node in ./sunstar-data, clients on 127.0.0.1:7400
+  sunstar bench --target HOST:PORT     measure a running cluster
 
-A cluster (on each host, with its own --node-id):
+Start a cluster (on each host, with its own --node-id):
   sunstar start --node-id n1 --data-dir /var/lib/sunstar \\
-    --client-addr 10.0.0.1:7400 --peer-addr 10.0.0.1:7401 \\
+    --client-addr 10.0.0.1:7400 --peer-addr 10.0.0.1:7401 --admin-addr 10.0.0.1:7402 \\
     --initial-nodes n1=10.0.0.1:7401/10.0.0.1:7400,n2=10.0.0.2:7401/10.0.0.2:7400,…
 
-Another node, later:
+Add a node later:
   sunstar start --node-id n4 --data-dir /var/lib/sunstar --join 10.0.0.1:7402 \\
     --client-addr 10.0.0.4:7400 --peer-addr 10.0.0.4:7401 --admin-addr 10.0.0.4:7402
 
-Look at it, and change it:
+Check and change the cluster:
   sunstar ctl health --admin-addr 10.0.0.1:7402
   sunstar ctl --help
 
-Every setting of a node may stand on the command line, in the environment (SUNSTAR_SECTION_KEY) or
-in a TOML file (--config); the first of these that says something holds. `sunstar config print`
-shows all of them.";
+A node reads each setting from its flag, its environment variable (SUNSTAR_SECTION_KEY) or a TOML
+file (--config), in that order of precedence. `sunstar config print` lists all settings.";
 
 fn start() -> Command {
     Command::new("start")
-        .about("Run a node; the first start makes its data directory")
+        .about("Run a node; the first start creates its data directory")
         .long_about(
-            "Run a node; the first start makes its data directory. SIGTERM and SIGINT hand the \
-             groups led here to other nodes, finish what is in flight and exit 0; a second one exits at once. \
-             SIGHUP has the log level read anew.",
+            "Run a node; the first start creates its data directory.\n\n\
+             On SIGTERM or SIGINT the node transfers leadership of its groups to other nodes, \
+             finishes requests in flight and exits with 0; a second signal ends it at once. \
+             SIGHUP reloads the log level.",
         )
         .args(settings())
         .arg(
@@ -86,16 +87,16 @@ pub(crate) const EXIT_WITH_PARENT: &str = "exit-with-parent";
 
 fn recover_quorum() -> Command {
     Command::new("recover-quorum")
-        .about("Last resort: rewrite who votes in a group whose majority is lost for good")
+        .about("Last resort: rewrite the voters of a group that has lost its majority for good")
         .long_about(
-            "Last resort: rewrite who votes in a group whose majority is lost for good. Works on \
-             the data directory of a node that does not run, with the settings that node is started \
-             with. Without consent it only shows what the node has.\n\n\
-             What the lost members had acknowledged and this node never received is lost. What this \
-             node received counts from then on, whether or not it was ever acknowledged. The lost \
-             members must never start again with their data: two clusters would go on under one \
-             name. Of several survivors take the one whose last entry is of the highest term, then \
-             the highest index, with all others stopped.",
+            "Last resort: rewrite the voters of a group that has lost its majority for good. \
+             Run it on a stopped node, with the settings that node starts with. Without \
+             --i-understand-that-data-may-be-lost it only shows what the node holds.\n\n\
+             Acknowledged writes that this node never received are lost. Writes that it did \
+             receive take effect, even if they were never acknowledged. Never restart the lost \
+             members with their data: two clusters would run under one name. If several members \
+             survive, stop them all and use the one whose last entry has the highest term, then \
+             the highest index.",
         )
         .args(settings())
         .arg(
@@ -104,7 +105,7 @@ fn recover_quorum() -> Command {
                 .value_name("GROUP,…")
                 .value_delimiter(',')
                 .required(true)
-                .help("The groups, by number; `all`: every group this node has a replica of"),
+                .help("Group numbers, or `all` for every group with a replica on this node"),
         )
         .arg(
             Arg::new(VOTERS)
@@ -113,13 +114,13 @@ fn recover_quorum() -> Command {
                 .value_delimiter(',')
                 .value_parser(clap::value_parser!(NodeId))
                 .required(true)
-                .help("Who votes from then on: survivors, this node among them"),
+                .help("The new voters: surviving nodes, including this one"),
         )
         .arg(
             Arg::new(CONSENT)
                 .long(CONSENT)
                 .action(ArgAction::SetTrue)
-                .help("Do it, not only show what is there"),
+                .help("Make the change; without this flag it is a dry run"),
         )
 }
 
@@ -149,34 +150,35 @@ fn inspect() -> Command {
         .help("List what each batch holds: entries, hard states, restarts");
     let of_cores = |name, about| part(name, about).arg(core.clone()).arg(group.clone());
     Command::new("inspect")
-        .about("Show what lies in the data directory of a node that does not run")
+        .about("Show and verify the data directory of a stopped node")
         .after_help(INSPECT_HELP)
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .subcommand(part("superblock", "Show both slots, and which one counts"))
-        .subcommand(part("map", "Show the shard map that the node goes by: nodes, groups, slots"))
+        .subcommand(part("superblock", "Show both superblock slots and which is current"))
+        .subcommand(part("map", "Show the node's shard map: nodes, groups, slots"))
         .subcommand(
-            of_cores("log", "Show segments and batches, and what each group has in them")
+            of_cores("log", "Show log segments, batches, and each group's entries in them")
                 .arg(entries),
         )
-        .subcommand(of_cores("snapshot", "Show what each snapshot is of, and what is in it"))
+        .subcommand(of_cores("snapshot", "Show each snapshot's group, log position and contents"))
         .subcommand(of_cores(
             "sessions",
-            "Show the sessions in each group's newest snapshot, and what the log behind it asks for",
+            "Show the sessions in each group's newest snapshot, and the requests logged after \
+             it",
         ))
 }
 
 const INSPECT_HELP: &str = "\
-Nothing is written and no lock is taken; every checksum is verified. Stop the node first: what it is
-writing just now looks unfinished, or damaged.
+Verifies every checksum, writes nothing and takes no lock. Stop the node first: a write in progress
+looks incomplete or damaged.
 
-Exit code 0: all sound; 1: damage was found, and is named; 2: nothing can be read there.";
+Exit codes: 0 no damage; 1 damage was found and is listed; 2 nothing could be read.";
 
 fn part(name: &'static str, about: &'static str) -> Command {
     let path = Arg::new(PATH)
         .value_name("DIR")
         .required(true)
-        .help("The node's data directory, or one file of it");
+        .help("The node's data directory, or one file in it");
     Command::new(name).about(about).arg(path).arg(output())
 }
 
@@ -189,26 +191,26 @@ pub(crate) const ENTRIES: &str = "entries";
 
 fn config() -> Command {
     Command::new("config")
-        .about("Check a configuration file, or show what is in effect")
+        .about("Check a configuration file, or show the effective settings")
         .arg(file())
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(
             Command::new("check")
-                .about("Say whether a node could start from FILE; exit 0 if so")
-                .arg(Arg::new("file").value_name("FILE").help("The file; or name it with --config"))
+                .about("Validate a configuration file; exit with 0 if it is valid")
+                .arg(Arg::new("file").value_name("FILE").help("The file; or use --config"))
                 .arg(file()),
         )
         .subcommand(
             Command::new("print")
-                .about("Show every setting in effect as TOML, each with where it came from")
+                .about("Print every effective setting as TOML, with its source")
                 .args(settings()),
         )
 }
 
 fn dev() -> Command {
     Command::new("dev")
-        .about("Run three nodes on this machine, put a load on them, and stay until Ctrl-C")
+        .about("Start three local nodes, run a short benchmark, and keep serving until Ctrl-C")
         .arg(
             Arg::new("dir")
                 .long("dir")
@@ -221,44 +223,44 @@ fn dev() -> Command {
                 .action(ArgAction::SetTrue)
                 .help("Do not remove the temporary directory"),
         )
-        .arg(
-            number("base-port", "PORT")
-                .help("Take nine ports from here on, and three more for clients of Redis if need be; default: the first free ones"),
-        )
-        .arg(number("resp-port", "PORT").help(
-            "Take three ports for clients of Redis from here on; default: 6379, or the first three \
-             free ones if one of those is taken; 0: free ones",
+        .arg(number("base-port", "PORT").help(
+            "First of nine consecutive ports for the nodes; three more may be used for Redis \
+             clients. Default: free ports",
         ))
-        .arg(number("smp", "CORES").default_value("1").help("Cores of each node"))
+        .arg(number("resp-port", "PORT").help(
+            "First of three consecutive ports for Redis clients; 0 picks free ports. Default: \
+             6379, or free ports if any of the three is taken",
+        ))
+        .arg(number("smp", "CORES").default_value("1").help("Cores per node"))
         .arg(
             Arg::new("once")
                 .long("once")
                 .action(ArgAction::SetTrue)
-                .help("Exit after the load: 0 only if it met no error"),
+                .help("Exit after the benchmark, with 0 only if every command was answered"),
         )
         .arg(
             number("duration", "SECONDS")
                 .default_value("5")
-                .help("How long the load lasts; 0 for none"),
+                .help("Duration of the benchmark; 0 skips it"),
         )
         .arg(
             number("in-flight", "COUNT")
                 .default_value("256")
-                .help("Requests outstanding at any time"),
+                .help("Number of outstanding commands in the benchmark"),
         )
         .arg(
             number("connections", "COUNT")
                 .default_value("4")
-                .help("Client connections of the load"),
+                .help("Number of clients in the benchmark"),
         )
         .arg(
             Arg::new("workload")
                 .long("workload")
                 .value_parser(["put", "append", "get", "mixed"])
                 .default_value("mixed")
-                .help("What the load asks for; mixed: half puts, half gets"),
+                .help("Commands of the benchmark; mixed is half puts, half gets"),
         )
-        .arg(number("value-size", "BYTES").default_value("16").help("Bytes of a value"))
+        .arg(number("value-size", "BYTES").default_value("16").help("Size of each value"))
         .arg(output())
 }
 
@@ -267,11 +269,10 @@ fn number(name: &'static str, placeholder: &'static str) -> Arg {
 }
 
 fn output() -> Arg {
-    Arg::new("output")
-        .long("output")
-        .value_parser(["text", "json"])
-        .default_value("text")
-        .help("text for people; json: one object on standard output, the rest on standard error")
+    Arg::new("output").long("output").value_parser(["text", "json"]).default_value("text").help(
+        "Output format; json prints one object to standard output, the rest to standard \
+             error",
+    )
 }
 
 /// A flag for each setting, and the file that may hold them.

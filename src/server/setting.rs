@@ -59,7 +59,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "ID",
         kind: Kind::Text,
         default: "n1",
-        help: "This node's identity, for ever: n1, n2, …",
+        help: "This node's permanent identifier: n1, n2, …",
     },
     Setting {
         section: "node",
@@ -68,8 +68,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "DIR",
         kind: Kind::Text,
         default: "sunstar-data",
-        help: "Where log and snapshots live; made at the first start. Its file system must support \
-               O_DIRECT (ext4 and xfs do, tmpfs does not)",
+        help: "Directory for the log and snapshots, created on first start. Its file system must \
+               support O_DIRECT (ext4 and xfs do, tmpfs does not)",
     },
     Setting {
         section: "network",
@@ -78,7 +78,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "IP:PORT",
         kind: Kind::Text,
         default: "127.0.0.1:7400",
-        help: "Listen here for clients",
+        help: "Listen address for native clients",
     },
     Setting {
         section: "network",
@@ -87,7 +87,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "IP:PORT",
         kind: Kind::Text,
         default: "127.0.0.1:7401",
-        help: "Listen here for the other nodes",
+        help: "Listen address for the other nodes",
     },
     Setting {
         section: "network",
@@ -96,8 +96,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "IP:PORT",
         kind: Kind::Text,
         default: "127.0.0.1:7402",
-        help: "Listen here for administration: HTTP /livez /readyz /health /status; `none` for \
-               nowhere",
+        help: "Listen address for `sunstar ctl` and HTTP (/livez, /readyz, /health, /status); \
+               `none` disables it",
     },
     Setting {
         section: "resp",
@@ -106,8 +106,9 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "IP:PORT,…",
         kind: Kind::Text,
         default: "none",
-        help: "Listen here for clients of Redis, such as 127.0.0.1:6379; `none` for nowhere. With several \
-               addresses, who came by the second is told the second of each node, and so on",
+        help: "Listen addresses for Redis clients, such as 127.0.0.1:6379; `none` disables them. \
+               Clients of a node's second address are redirected to the other nodes' second \
+               addresses, and so on",
     },
     Setting {
         section: "resp",
@@ -116,9 +117,9 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "HOST:PORT,…",
         kind: Kind::Text,
         default: "",
-        help: "Where clients of Redis that ask another node reach this one, for each address it listens \
-               at. Default: where it listens; \
-               if that is everywhere, at the host of its client address",
+        help: "Addresses that Redis clients are given for this node, one per --resp-addr. \
+               Default: the listen address, with a wildcard IP replaced by the host of the node's \
+               client address",
     },
     Setting {
         section: "resp",
@@ -127,8 +128,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "BOOL",
         kind: Kind::Switch,
         default: "false",
-        help: "Serve every slot to clients of Redis here, whoever leads it, for clients that do not \
-               know clusters: nobody is sent on by MOVED",
+        help: "Forward Redis commands to the slot's leader instead of answering MOVED, for \
+               clients without cluster support",
     },
     Setting {
         section: "cluster",
@@ -137,9 +138,9 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "n1=PEER/CLIENT,…",
         kind: Kind::List,
         default: "",
-        help: "The nodes of a new cluster, the same list on each: n1=host:7401/host:7400,n2=… with \
-               the peer address, then the client address, as others reach them. Without it: a \
-               cluster of this node alone",
+        help: "The nodes of a new cluster, the same list on every node: \
+               n1=host:7401/host:7400,n2=… (peer address, then client address, as others reach \
+               them). Default: a single-node cluster",
     },
     Setting {
         section: "cluster",
@@ -148,8 +149,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "HOST:PORT",
         kind: Kind::Text,
         default: "",
-        help: "Join a cluster that runs, through the administration address of one of its nodes. With \
-               its data directory there it just starts: the flag may stay",
+        help: "Join a running cluster through the admin address of one of its nodes. The flag may \
+               stay set on restarts",
     },
     Setting {
         section: "cluster",
@@ -158,7 +159,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "PEER/CLIENT",
         kind: Kind::Text,
         default: "",
-        help: "How others reach a node that joins, host:7401/host:7400. Default: where it listens",
+        help: "Peer and client address that a joining node advertises, as host:7401/host:7400. \
+               Default: its listen addresses",
     },
     Setting {
         section: "cluster",
@@ -167,8 +169,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "NAME",
         kind: Kind::Text,
         default: "sunstar",
-        help: "Part of the cluster's identity: clusters of different names never talk to each \
-               other. Of no meaning with --join",
+        help: "Part of the cluster's identity: nodes with different cluster names refuse each \
+               other. Ignored with --join",
     },
     Setting {
         section: "cluster",
@@ -177,8 +179,9 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "COUNT",
         kind: Kind::Integer,
         default: "",
-        help: "Raft groups that the slots are split over, the same on each node; fixed at the \
-               first start. Default: as on the nodes that run, or initial nodes × smp",
+        help: "Number of Raft groups that a new cluster divides the slots among; the same on \
+               every node, and fixed on first start. Default: that of the running nodes, or \
+               initial nodes × smp",
     },
     Setting {
         section: "cluster",
@@ -187,9 +190,9 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "VERSION",
         kind: Kind::Integer,
         default: "",
-        help: "Keep the cluster at this version although all nodes run a program that knows a later one: as \
-               long as one node says so, the program that ran before can take its place again. Default: the \
-               latest that this program knows",
+        help: "Do not raise the cluster version above this, even if all nodes support a later \
+               one. While any node holds the version back, you can return to the previous \
+               release. Default: the latest version that this program supports",
     },
     Setting {
         section: "reactor",
@@ -198,9 +201,9 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "CORES",
         kind: Kind::Integer,
         default: "",
-        help: "Cores to run on, each a thread with its own groups, log and keys; another number at \
-               the next start moves groups between cores. Default: all of the cpuset, or as many as the \
-               control group's CPU quota pays for",
+        help: "Number of cores, each a thread with its own groups, log and keys. Restarting with \
+               another number redistributes the groups. Default: all CPUs of the cpuset, limited \
+               by the cgroup's CPU quota",
     },
     Setting {
         section: "reactor",
@@ -209,7 +212,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "CPUS",
         kind: Kind::Text,
         default: "",
-        help: "CPUs to use, such as 0-3,8. Default: those this process is allowed",
+        help: "CPUs to use, such as 0-3,8. Default: all that this process may run on",
     },
     Setting {
         section: "reactor",
@@ -218,8 +221,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "SIZE",
         kind: Kind::Text,
         default: "",
-        help: "Memory for keys, values and sessions, such as 2GiB; past it writes are refused. \
-               Default: half of what this process may have",
+        help: "Memory limit for keys, values and sessions, such as 2GiB; above it writes are \
+               refused. Default: half of the memory available to this process",
     },
     Setting {
         section: "reactor",
@@ -228,8 +231,9 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "BOOL",
         kind: Kind::Switch,
         default: "false",
-        help: "Share the CPUs with others: no pinning, no busy polling. Also if a control group's CPU \
-               quota is below the CPUs allowed and nothing is said of CPUs",
+        help: "Share the CPUs with other processes: no pinning, no busy polling. Turned on \
+               automatically if the cgroup's CPU quota is below the allowed CPUs and neither \
+               --cpuset nor --idle-poll-time-us is set",
     },
     Setting {
         section: "reactor",
@@ -247,7 +251,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "MS",
         kind: Kind::Integer,
         default: "10",
-        help: "Accepted as before, without effect: a core looks at I/O as soon as its tasks have run",
+        help: "Has no effect; accepted for compatibility",
     },
     Setting {
         section: "reactor",
@@ -256,7 +260,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "MS",
         kind: Kind::Integer,
         default: "200",
-        help: "Log a core that did not get round for longer than this",
+        help: "Log when a core's event loop is blocked for longer than this",
     },
     Setting {
         section: "raft",
@@ -265,7 +269,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "MS",
         kind: Kind::Integer,
         default: "1000",
-        help: "A replica without a leader for this long, up to twice, stands for election",
+        help: "A replica without a leader starts an election after a random time between this and \
+               twice this",
     },
     Setting {
         section: "raft",
@@ -274,8 +279,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "MS",
         kind: Kind::Integer,
         default: "100",
-        help: "How often a leader with nothing to say makes itself heard; at most a third of the \
-               election timeout",
+        help: "Interval between a leader's heartbeats; at most a third of the election timeout",
     },
     Setting {
         section: "raft",
@@ -284,9 +288,10 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "PERCENT",
         kind: Kind::Integer,
         default: "0",
-        help: "Read under the leader's lease, without asking a majority, and trust that no node's \
-               clock runs faster than another's by more than this; 0: no leases. Clocks that were \
-               seen to are not trusted, but one that begins to may show only after a stale read",
+        help: "Serve reads under the leader's lease without contacting a majority, assuming that \
+               the nodes' clock rates differ by at most this percentage; 0 disables leases. \
+               Leases are suspended when a larger drift is detected, but a stale read is possible \
+               before that",
     },
     Setting {
         section: "storage",
@@ -295,8 +300,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "SIZE",
         kind: Kind::Text,
         default: "64MiB",
-        help: "Size of the log's segment files, each written with zeros before use; a multiple of \
-               4KiB, at least 32MiB; another size at the next start has the logs written anew",
+        help: "Size of each log segment file, which is zero-filled before use; a multiple of \
+               4KiB, at least 32MiB. Restarting with another size rewrites the logs",
     },
     Setting {
         section: "logging",
@@ -314,7 +319,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "FORMAT",
         kind: Kind::Text,
         default: "text",
-        help: "text or json, to standard error",
+        help: "Format of the log on standard error: text or json",
     },
 ];
 

@@ -7,57 +7,57 @@ use super::{number, output};
 /// All that can be asked.
 pub(super) fn ctl() -> Command {
     Command::new("ctl")
-        .about("Ask running nodes, and change who holds what")
+        .about("Query and administer a running cluster")
         .after_help(CTL_HELP)
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(status())
         .subcommand(
-            view("health", "Say whether all is as it should be, and if not, what is not")
+            view("health", "Check the cluster's health and list any problems")
                 .after_help(HEALTH_HELP),
         )
         .subcommand(
-            view("nodes", "Show the nodes: who is up, who drains, what each holds").arg(epoch()),
+            view("nodes", "List nodes: whether each is up or draining, and what it holds").arg(epoch()),
         )
         .subcommand(
-            view("groups", "Show the groups: members, slots, and how far each is").arg(epoch()),
+            view("groups", "List groups with their members, slots and progress").arg(epoch()),
         )
         .subcommand(
-            view("shards", "Show which group owns which slots, and what is on its way")
+            view("shards", "Show which group owns which slots, and which slots are moving")
                 .arg(epoch()),
         )
         .subcommand(
-            view("epochs", "Show what was changed, the latest last").arg(
-                number("last", "COUNT").default_value("20").help("How many of the latest epochs"),
+            view("epochs", "List changes to the shard map, newest last").arg(
+                number("last", "COUNT").default_value("20").help("Number of epochs to show"),
             ),
         )
         .subcommand(
-            change("join", "Add groups, with an even share of the slots")
+            change("join", "Add groups and give them an even share of the slots")
                 .arg(
                     number("groups", "COUNT")
                         .value_parser(clap::value_parser!(u64).range(1..))
                         .default_value("1")
-                        .help("How many"),
+                        .help("Number of groups to add"),
                 )
                 .arg(
                     number("lanes", "COUNT")
                         .value_parser(clap::value_parser!(u64).range(1..))
                         .default_value("1")
-                        .help("How many of its nodes lead each of them: clients beside any of those write there"),
+                        .help("Leaders per new group, each on a different node; clients can write to any of them"),
                 ),
         )
         .subcommand(
-            change("leave", "Have groups own nothing: others get their slots")
+            change("leave", "Move all slots of these groups to the other groups")
                 .arg(Arg::new("groups").value_name("GROUP,…").required(true).help("Such as g5,g6")),
         )
         .subcommand(
-            governing("forget", "List a group no longer that has left and has given all away").arg(
+            governing("forget", "Remove a group from the shard map once it has left and holds no slots").arg(
                 Arg::new("group").value_name("GROUP").required(true).help("A group, such as g5"),
             ),
         )
         .subcommand(moves())
         .subcommand(
-            change("drain", "Have a node hold nothing, so that it can be stopped").arg(node()),
+            change("drain", "Move all replicas off a node, so that it can be stopped").arg(node()),
         )
         .subcommand(governing("undrain", "Let a node hold replicas again").arg(node()))
         .subcommand(
@@ -66,7 +66,7 @@ pub(super) fn ctl() -> Command {
                 .arg(timeout()),
         )
         .subcommand(
-            group_change("move-leader", "Have one of a group's voters lead it from now on")
+            group_change("move-leader", "Make one of a group's voters its leader")
                 .arg(group_node()),
         )
         .subcommand(group())
@@ -74,29 +74,28 @@ pub(super) fn ctl() -> Command {
 }
 
 const CTL_HELP: &str = "\
-Any node that is up can be asked; of several addresses the first that answers is.
+Any running node accepts these commands. Given several addresses, ctl uses the first that answers.
 
-Exit code 0: it is so, or done, or was so already; 1: it is refused, with reason and remedy, or not
-healthy; 2: what was typed cannot be; 3: nobody answers, or it is not done in time.
+Exit codes: 0 success, or nothing to do; 1 refused (with reason and remedy) or unhealthy;
+2 invalid arguments; 3 no node answered, or the change did not finish in time.
 
-With --output json standard output has one JSON object, a refusal too: reason, message, remedy.";
+With --output json, standard output is one JSON object; a refusal has reason, message and remedy.";
 
 const HEALTH_HELP: &str = "\
-Looked at: whether each node of the map is up; whether each group is led, held by those who should,
-and its replicas near; whether all slots are where they should be; and of each node that is named with
---admin-addr, whether it is ready and certain of what it holds. Name them all.
+Checks that every node in the shard map is up; that every group has a leader, its assigned members
+and no lagging replica; and that every slot is in its assigned group. For each node in --admin-addr
+it also checks that the node is ready and does not suspect data loss, so list all nodes.
 
-Exit code 0: healthy; 1: not, and why is said; 3: nobody can say.";
+Exit codes: 0 healthy; 1 unhealthy, with the reasons; 3 health could not be determined.";
 
 fn status() -> Command {
     Command::new("status")
-        .about("Show nodes, cores and groups; exit 0 if every node asked is ready")
-        .arg(addresses("The administration addresses of the nodes to ask, each of them"))
+        .about("Show nodes, cores and groups; exit with 0 if every queried node is ready")
+        .arg(addresses("Admin addresses of the nodes to query; all are queried"))
         .arg(
-            Arg::new("hash")
-                .long("hash")
-                .action(ArgAction::SetTrue)
-                .help("Have each replica hash its state: equal at equal applied index"),
+            Arg::new("hash").long("hash").action(ArgAction::SetTrue).help(
+                "Show each replica's state hash; hashes must match at the same applied index",
+            ),
         )
         .arg(watch())
         .arg(output())
@@ -116,17 +115,17 @@ fn watch() -> Arg {
         .num_args(0..=1)
         .require_equals(true)
         .default_missing_value("2")
-        .help("Show it again every so many seconds (2), until interrupted")
+        .help("Refresh at this interval (default 2) until interrupted")
 }
 
 fn epoch() -> Arg {
-    number("epoch", "NUMBER").help("As it was in this epoch; default: the latest")
+    number("epoch", "NUMBER").help("Show this epoch of the shard map; default: the latest")
 }
 
 fn governing(name: &'static str, about: &'static str) -> Command {
     Command::new(name)
         .about(about)
-        .arg(addresses("Administration addresses; the first that answers is asked"))
+        .arg(addresses("Admin addresses; the first that answers is used"))
         .arg(output())
 }
 
@@ -135,14 +134,15 @@ fn view(name: &'static str, about: &'static str) -> Command {
 }
 
 fn change(name: &'static str, about: &'static str) -> Command {
-    let wait = Arg::new("wait").long("wait").action(ArgAction::SetTrue).help(
-        "Return when slots and replicas are where they should be; says how far it is meanwhile",
-    );
+    let wait = Arg::new("wait")
+        .long("wait")
+        .action(ArgAction::SetTrue)
+        .help("Wait until all slots and replicas have moved, and show progress");
     governing(name, about).arg(wait).arg(timeout())
 }
 
 fn timeout() -> Arg {
-    number("timeout", "SECONDS").default_value("600").help("How long to wait")
+    number("timeout", "SECONDS").default_value("600").help("Maximum time to wait")
 }
 
 fn node() -> Arg {
@@ -151,14 +151,15 @@ fn node() -> Arg {
 
 fn moves() -> Command {
     let slots =
-        Arg::new("slots").value_name("SLOTS").help("Slots and runs of them, such as 0-99,200");
+        Arg::new("slots").value_name("SLOTS").help("Slots and slot ranges, such as 0-99,200");
     let half = Arg::new("half-of")
         .long("half-of")
         .value_name("GROUP")
-        .help("The upper half of this group's slots instead");
-    let to = Arg::new("to").long("to").value_name("GROUP").required(true).help("Whose they become");
+        .help("Move the upper half of this group's slots instead of SLOTS");
+    let to =
+        Arg::new("to").long("to").value_name("GROUP").required(true).help("The destination group");
     let which = ArgGroup::new("which").args(["slots", "half-of"]).required(true);
-    change("move", "Give slots to a group")
+    change("move", "Move slots to a group")
         .arg(slots)
         .arg(half)
         .arg(to)
@@ -167,39 +168,42 @@ fn moves() -> Command {
 }
 
 const MOVE_HELP: &str = "\
+Examples:
   sunstar ctl move 0-99,200 --to g3
   sunstar ctl move --half-of g1 --to g3 --wait
 
-Slots serve all the while, but for a moment each when the last of it is handed over. Joining and
-leaving groups evens slots out again.";
+A slot stays available while it moves, except for a short pause at the final handover. A later
+`join` or `leave` rebalances the slots.";
 
 fn member() -> Command {
     let replace = Command::new("replace")
-        .about("Let a node in that lost its data directory, in the place of what it was")
+        .about("Readmit a node that lost its data directory")
         .after_help(REPLACE_HELP)
         .arg(Arg::new("node").value_name("NODE").required(true).help("The node, such as n2"))
         .arg(
             Arg::new("incarnation")
                 .long("incarnation")
                 .value_name("HEX")
-                .help("Which one to let in, where several try to connect"),
+                .help("The incarnation to admit, if several try to connect"),
         )
-        .arg(addresses("Administration addresses of other nodes; the first that answers is asked"))
+        .arg(addresses("Admin addresses of other nodes; the first that answers is used"))
         .args(waiting())
         .arg(output());
     Command::new("member")
-        .about("Deal with a node as a whole")
+        .about("Manage a node's membership in all its groups")
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(replace)
 }
 
 const REPLACE_HELP: &str = "\
-A node whose data directory was lost, and made anew at its next start, has forgotten what it
-acknowledged and for whom it voted: the others refuse it (`sunstar ctl status` shows that). This puts
-the old one out of every group it belongs to, lets the new one in, and waits until it has caught up
-and is again what it was. Each group needs a majority without the node. Interrupted, it goes on when
-it is repeated, with any node. Exit code 0: it is done, or was so already.";
+A node that restarts with a new data directory is a new incarnation: it has forgotten its votes and
+the writes it acknowledged, so the other nodes refuse it (`sunstar ctl status` shows this). This
+command removes the old incarnation from all its groups, admits the new one, and waits until it has
+caught up and regained its roles. Each group needs a majority without the node. If the command is
+interrupted, run it again through any node to continue.
+
+Exit code 0: done, or nothing to do.";
 
 fn group_node() -> Arg {
     Arg::new("node").value_name("NODE").required(true).help("A node, such as n4")
@@ -211,24 +215,25 @@ fn group() -> Command {
     let learner = Arg::new("learner")
         .long("learner")
         .action(ArgAction::SetTrue)
-        .help("It receives the log and does not vote");
+        .help("Add it as a learner, which receives the log but does not vote");
     Command::new("group")
-        .about("Show who belongs to a group, and change that; any node can be asked")
+        .about("Show or change the members of a group, through any node")
         .after_help(GROUP_HELP)
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(group_command(
             "members",
-            "Show voters, learners, the leader, and how far each is",
+            "Show the leader, voters and learners, with their replication progress",
         ))
         .subcommand(
-            group_change("add", "Let a node vote, once it has caught up")
+            group_change("add", "Add a node; it becomes a voter once it has caught up")
                 .arg(group_node())
                 .arg(learner),
         )
-        .subcommand(group_change("remove", "Put a node out of the group").arg(group_node()))
+        .subcommand(group_change("remove", "Remove a node from the group").arg(group_node()))
         .subcommand(
-            group_change("promote", "Let a learner vote, once it has caught up").arg(group_node()),
+            group_change("promote", "Make a learner a voter once it has caught up")
+                .arg(group_node()),
         )
         .subcommand(
             group_change(
@@ -237,25 +242,26 @@ fn group() -> Command {
             )
             .arg(nodes),
         )
-        .subcommand(group_change("transfer", "Hand the leadership to a voter").arg(group_node()))
+        .subcommand(group_change("transfer", "Transfer leadership to a voter").arg(group_node()))
 }
 
 const GROUP_HELP: &str = "\
-Replace three nodes by three others:
+Replace three nodes with three others:
   sunstar ctl group set g1 n4,n5,n6
 
-The group serves all the while: new nodes begin as learners, and vote when they have caught up, and
-most of the voters to be can decide. Until then the change is undone by setting the present voters.
+The group stays available. New nodes start as learners, and become voters once they and a majority
+of the new voter set have caught up. Until then, setting the current voters cancels the change.
 
-The shard map takes note of voters and leaders that were chosen here. When nodes or groups come or go,
-replicas and leaders are evened out again, these too.
-Exit code 0: it is done, or was so already.";
+The shard map records the voters and leaders chosen here. Adding or removing nodes or groups later
+rebalances replicas and leaders, including these.
+
+Exit code 0: done, or nothing to do.";
 
 fn group_command(name: &'static str, about: &'static str) -> Command {
     Command::new(name)
         .about(about)
         .arg(Arg::new("group").value_name("GROUP").required(true).help("A group, such as g1"))
-        .arg(addresses("Administration addresses; the first that answers is asked"))
+        .arg(addresses("Admin addresses; the first that answers is used"))
         .arg(output())
 }
 
@@ -269,7 +275,7 @@ fn waiting() -> [Arg; 2] {
         Arg::new("no-wait")
             .long("no-wait")
             .action(ArgAction::SetTrue)
-            .help("Return when it has begun, not when it is done"),
-        number("timeout", "SECONDS").default_value("60").help("How long to wait"),
+            .help("Return as soon as the change has started"),
+        number("timeout", "SECONDS").default_value("60").help("Maximum time to wait"),
     ]
 }
