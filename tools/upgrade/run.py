@@ -103,6 +103,13 @@ def exchange(nodes, number, program, *more):
     print(f"n{number} runs {os.path.basename(program)} {' '.join(more)}".rstrip(), flush=True)
 
 
+def move(program, slots, group, *more):
+    """Slots go to a group, whichever programs its leader and their holders' run."""
+    admins = ",".join(f"{host}:7402" for host in HOSTS)
+    subprocess.run([program, "ctl", "move", slots, "--to", group, "--admin-addr", admins, *more], check=True,
+                   stdout=subprocess.DEVNULL, timeout=PATIENCE_S)
+
+
 def under_load(load, seconds, work):
     """Does `work` while clients write and read; then no command may have failed."""
     targets = ",".join(f"{host}:7400" for host in HOSTS)
@@ -130,16 +137,20 @@ def main():
             """All nodes are exchanged while the version is held, and go back."""
             for number in (1, 2, 3):
                 exchange(nodes, number, new, "--cluster-version-max", "1")
+                move(new, "0-99,6000-6099,12000-12099", f"g{number}", "--wait")
             check(versions(nodes) == {1}, f"versions {versions(nodes)} although the first one is held")
             for number in (3, 1):
                 exchange(nodes, number, old)
 
         def for_good():
+            """The newest version comes into force while slots are on their way."""
             for number in (1, 3, 2):
+                move(new, "0-7999", f"g{number}")
                 exchange(nodes, number, new)
+            move(new, "0-5460", "g1", "--wait")
 
         for work in there_and_back, for_good:
-            under_load(load, 30, work)
+            under_load(load, 20, work)
             await_that("equal states", lambda: states_are_equal(nodes))
         await_that("the newest version is in force", lambda: min(versions(nodes)) > 1)
         await_that("equal states", lambda: states_are_equal(nodes))
