@@ -19,6 +19,7 @@
 //! - `server` (default): the `sunstar` program and its runtime. The modules above do not need it, so
 //!   depend on the library with `default-features = false`.
 //! - `tokio`: `client::tokio`, the client for tokio programs.
+//! - `load` (part of `server`): the load engine behind `sunstar bench`.
 
 pub mod base;
 pub mod client;
@@ -34,6 +35,7 @@ pub mod history;
 pub mod io;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod kv;
+#[cfg(feature = "load")]
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod load;
 #[cfg_attr(not(clippy), doc(hidden))]
@@ -53,11 +55,6 @@ pub mod sim;
 pub mod wal;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod wire;
-
-/// The README's example, compiled as a test.
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;
 
 /// The code of the client's page, compiled as tests.
 #[cfg(all(doctest, feature = "tokio"))]

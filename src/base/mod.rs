@@ -5,9 +5,12 @@
 pub mod bytes;
 pub mod call;
 mod change;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod checksum;
 mod cluster_version;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod collections;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod decimal;
 #[cfg(test)]
 pub(crate) mod hex_dump;
@@ -15,8 +18,10 @@ pub mod ids;
 mod incarnation;
 pub mod limits;
 mod planted;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod runs;
 pub mod slot;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod slot_runs;
 pub mod slot_set;
 pub mod time;

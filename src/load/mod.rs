@@ -14,7 +14,6 @@
 //! What started within the measured time is counted to its end: nothing is cut off.
 
 mod client;
-#[cfg(feature = "load-cli")]
 pub mod command_line;
 mod engine;
 mod keys;
