@@ -116,7 +116,7 @@ mod tests {
         owners.observe(Time(0), one, Index(3), &slots(&[1, 2]));
         assert_eq!((owners.moved(), owners.served(one)), (1, Some(&slots(&[1]))));
         let both = std::panic::catch_unwind(move || {
-            owners.observe(Time(0), other, Index(2), &slots(&[1, 2]))
+            owners.observe(Time(0), other, Index(2), &slots(&[1, 2]));
         });
         assert!(both.is_err());
     }

@@ -157,7 +157,10 @@ impl Witness {
         let mut next_at = now + Micros(self.random.u64(1_000..600_000));
         self.step = match (self.step.clone(), reply) {
             (step @ Step::Write { .. }, None) if world.owes_service(self.slot()) => step,
-            (Step::Write { .. }, _) | (_, None) => self.next_trial(world),
+            (Step::Write { .. }, _)
+            | (_, None)
+            | (Step::Exec { changed: true, .. }, Some(Reply::Null))
+            | (Step::Exec { changed: false, .. }, Some(Reply::Array(_))) => self.next_trial(world),
             (Step::Set { life, unserved }, Some(Reply::Simple(_))) => {
                 Step::Get { ends: (self.called_at + life, now + life), unserved }
             }
@@ -186,8 +189,6 @@ impl Witness {
                 _ => return Err(self.broken("a watched key has no sign", signs)),
             },
             (Step::Disturb { sign, changes, .. }, _) => Step::Exec { sign, changed: changes },
-            (Step::Exec { changed: true, .. }, Some(Reply::Null))
-            | (Step::Exec { changed: false, .. }, Some(Reply::Array(_))) => self.next_trial(world),
             (Step::Exec { .. }, reply) => {
                 return Err(self.broken("a transaction misjudges its watched key", reply));
             }

@@ -36,11 +36,11 @@ impl Model {
     }
 
     fn adopt(&mut self, at: usize, epoch: usize) {
-        let owner = self.owners[epoch];
-        let (owned, lost) = if owner == at {
+        let to = self.owners[epoch];
+        let (owned, lost) = if to == at {
             (vec![run(0, 0, NOBODY)], vec![])
         } else {
-            (vec![], vec![run(0, 0, group(owner))])
+            (vec![], vec![run(0, 0, group(to))])
         };
         self.hosts[at].entry(&Order::Adopt { epoch: epoch as u64, born: 1, owned, lost });
     }
@@ -82,10 +82,10 @@ impl Model {
                 match verdict {
                     _ if giver.slots.handover_of(slot) != Some(of) => {}
                     Verdict::Taken => {
-                        assert!(giver.entry(&Order::Drop { epoch: of.epoch, slot, freeze }))
+                        assert!(giver.entry(&Order::Drop { epoch: of.epoch, slot, freeze }));
                     }
                     Verdict::Refused => {
-                        self.thawed += u32::from(giver.entry(&Order::Thaw { slot, freeze }))
+                        self.thawed += u32::from(giver.entry(&Order::Thaw { slot, freeze }));
                     }
                     Verdict::Awaited | Verdict::Early => {}
                 }
