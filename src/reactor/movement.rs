@@ -246,7 +246,7 @@ impl Replica {
             }
             Message::Offer { epoch, group, slots } => {
                 view.expect((group, epoch), &slots, &mut doings);
-                if moves.gaining.offered(group) {
+                if moves.gaining.offered(group, &slots) {
                     moves.gaining.go_on(view, now, &mut doings);
                 }
             }

@@ -33,8 +33,10 @@ pub(super) struct Gaining {
     pulls: BTreeMap<Slot, Pull>,
     /// Those behind it have their turn next.
     cursor: Slot,
-    /// Groups that did not answer: their slots take nobody's turn until they offer them.
+    /// Groups that did not answer for some slot: they are down, or have not got all that they are thought to have.
     silent: BTreeSet<GroupId>,
+    /// What those have offered since. Their other slots take nobody's turn.
+    offered: BTreeSet<Slot>,
 }
 
 /// What a leader goes by.
@@ -96,9 +98,13 @@ impl Gaining {
         }
     }
 
-    /// A group offers slots: it is there. Returns whether that is news.
-    pub(super) fn offered(&mut self, holder: GroupId) -> bool {
-        self.silent.remove(&holder)
+    /// A group offers slots. Returns whether they would not have been asked for otherwise.
+    pub(super) fn offered(&mut self, holder: GroupId, slots: &[SlotRun]) -> bool {
+        let was_silent = self.silent.contains(&holder);
+        if was_silent {
+            self.offered.extend(slots_of(slots));
+        }
+        was_silent
     }
 
     /// A piece came, of a handover of `epoch`. It is given to the log if it is the one that was asked for.
@@ -208,11 +214,12 @@ impl Gaining {
             // One that is still frozen here comes back after it is dropped.
             let has_place = || matches!(view.machine.slot_state(slot), SlotState::Arriving(_));
             if from != NOBODY
-                && !self.silent.contains(&from)
+                && (!self.silent.contains(&from) || self.offered.contains(&slot))
                 && has_place()
                 && let Entry::Vacant(place) = self.pulls.entry(slot)
             {
                 place.insert(Pull::new(from));
+                self.offered.remove(&slot);
                 self.cursor = slot;
             }
         }
