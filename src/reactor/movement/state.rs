@@ -272,6 +272,7 @@ impl GroupState {
         self.lost = lost.iter().filter(is_held).collect();
         self.gone = gone.into_iter().collect();
         self.epoch = epoch;
+        self.changes += 1;
         self.look_at_all(machine);
     }
 
@@ -315,7 +316,7 @@ impl GroupState {
         self.changes += 1;
     }
 
-    /// The same of all slots that the epoch concerns.
+    /// Finds out what is left to do of an epoch that has just begun, or was read.
     pub(super) fn look_at_all(&mut self, machine: &Machine) {
         let other_than = |legs: &Legs, done| {
             let slots = legs.iter().map(|(slot, _)| slot);
@@ -323,7 +324,6 @@ impl GroupState {
         };
         self.arriving = other_than(&self.gained, SlotState::Served);
         self.leaving = other_than(&self.lost, SlotState::Absent);
-        self.changes += 1;
     }
 
     /// As the annex has it.

@@ -318,7 +318,7 @@ fn a_snapshot_and_its_sessions_are_shown() {
     let made = Made::new();
     expect![[r#"
         core-0/1-1.snap
-          bytes            312
+          bytes            320
           made by          n2
           cluster          00000000000000c1
           incarnation      0000000000000033
@@ -339,7 +339,7 @@ fn a_snapshot_and_its_sessions_are_shown() {
           keys             1
           sessions         1
           state bytes      232
-          state hash       9f944d77057b01c8
+          state hash       1bec0fea0d02c33a
 
         sound
     "#]]
