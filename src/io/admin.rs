@@ -315,7 +315,7 @@ async fn answer(
         "/status" => json(StatusCode::OK, status(&inbox, with_hash).await.as_ref()),
         _ => text(
             StatusCode::NOT_FOUND,
-            "try /livez, /readyz, /health, /status, /placement, /map or /group/1\n",
+            "try /livez, /readyz, /health, /status, /placement, /map, /group/1 or /member/n2\n",
         ),
     })
 }

@@ -38,8 +38,8 @@ use crate::reactor::{
     AdminAnswer, AdminOutcome, GroupOperation, GroupReason, GroupRefusal, Input, PlacementOperation,
 };
 
-/// Bytes of an operation, at most: a list of all nodes there can be fits many times.
-const BODY_BYTES_MAX: usize = 64 << 10;
+/// Bytes of an operation, at most: a move that names every slot by itself fits, however it is indented.
+const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// Questions kept, at most: of those whose group's leader never answers the oldest goes first.
 const PENDING_MAX: usize = 256;

@@ -124,9 +124,7 @@ fn gather(file: Option<&Path>, matches: &ArgMatches) -> Result<Layers, ConfigErr
     if let Some(path) = file {
         add_file(&mut layers, path)?;
     }
-    for warning in layers.add_environment(std::env::vars()) {
-        eprintln!("sunstar: warning: {warning}");
-    }
+    add_environment(&mut layers);
     command_line::add_flags(matches, &mut layers);
     let data_dir = PathBuf::from(layers.get("node.data_dir").text);
     if let Some(found) = identity_of(&data_dir)
@@ -137,6 +135,12 @@ fn gather(file: Option<&Path>, matches: &ArgMatches) -> Result<Layers, ConfigErr
     Ok(layers)
 }
 
+fn add_environment(layers: &mut Layers) {
+    for warning in layers.add_environment(std::env::vars()) {
+        eprintln!("sunstar: warning: {warning}");
+    }
+}
+
 fn add_file(layers: &mut Layers, path: &Path) -> Result<(), ConfigError> {
     let text = std::fs::read_to_string(path).map_err(|error| ConfigError::Unreadable {
         path: path.to_owned(),
@@ -145,7 +149,7 @@ fn add_file(layers: &mut Layers, path: &Path) -> Result<(), ConfigError> {
     layers.add_file(path, &text)
 }
 
-/// The file alone: what the environment of this shell says is not the file's fault.
+/// The file alone: what the environment of this shell says is not the file's fault, and gets warnings at most.
 fn config_check(file: Option<PathBuf>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let named = matches.get_one::<String>("file").map(PathBuf::from);
     let path = named.or(file).ok_or_else(|| {
@@ -153,6 +157,7 @@ fn config_check(file: Option<PathBuf>, matches: &ArgMatches) -> Result<ExitCode,
     })?;
     let mut layers = Layers::new();
     add_file(&mut layers, &path)?;
+    add_environment(&mut Layers::new());
     let path = path.display();
     let config = Config::read(&layers, &Machine::look())?;
     let node = config.node;

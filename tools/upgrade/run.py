@@ -147,7 +147,7 @@ def main():
             for number in (1, 3, 2):
                 move(new, "0-7999", f"g{number}")
                 exchange(nodes, number, new)
-            move(new, "0-5460", "g1", "--wait")
+            move(new, ",".join(map(str, range(0, 16384, 2))), "g1", "--wait")
 
         for work in there_and_back, for_good:
             under_load(load, 20, work)
