@@ -46,8 +46,9 @@ use super::neighbours::REMOVED;
 use super::pages::Names;
 use super::replacement;
 use super::timeout::within;
-use crate::base::{Incarnation, NodeId};
+use crate::base::{ClusterVersion, Incarnation, NodeId};
 use crate::peering::{ClockOffset, clocks_apart};
+use crate::placement::FIRST_EPOCH;
 use crate::reactor::{CoreStatus, GroupStatus};
 
 /// Connections served at once, at most.
@@ -123,6 +124,9 @@ pub(super) struct NodeReport {
     stall_max_ms: u64,
     peers: Vec<PeerReport>,
     refused: Vec<RefusedReport>,
+    /// What groups go by in a moment.
+    #[serde(skip)]
+    version_at_hand: ClusterVersion,
     cores: Vec<CoreReport>,
 }
 
@@ -134,7 +138,14 @@ impl NodeReport {
         let full =
             self.cores.iter().any(|core| core.status.disk_full).then(|| DISK_FULL.to_owned());
         let own = removed.into_iter().chain(full);
-        own.chain(groups.filter_map(GroupStatus::trouble)).collect()
+        // Only of a new cluster: an upgrade must not take all nodes out of service at once.
+        let is_new = self.epoch == FIRST_EPOCH && groups.clone().all(|group| group.keys == 0);
+        let version = self.version_at_hand;
+        let outdated = |it: &GroupStatus| {
+            let waits = is_new && it.group.lane() == 0 && it.version < version.0;
+            waits.then(|| format!("group {} is changing to version {version}", it.group))
+        };
+        own.chain(groups.filter_map(|group| group.trouble().or_else(|| outdated(group)))).collect()
     }
 
     /// What is wrong and keeps nobody from being served.
@@ -236,6 +247,7 @@ impl Core {
             incarnation: local.incarnation,
             version: env!("CARGO_PKG_VERSION"),
             smp: local.smp,
+            version_at_hand: self.reactor.version_at_hand(self.node.clock.now()),
             uptime_s: self.node.clock.uptime_seconds(),
             epoch: self.map.epoch,
             removed: self.map.node(local.node).is_none(),

@@ -19,10 +19,13 @@
 
 use super::Reactor;
 use super::effects::{CoreMessage, CoreSend};
-use crate::base::{ClusterVersion, CoreId, NodeId, Time};
-use crate::placement::{FIRST_EPOCH, META};
+use crate::base::{ClusterVersion, CoreId, Micros, NodeId, Time};
+use crate::placement::{FIRST_EPOCH, META, ShardMap};
 use crate::wire::movement::Order;
 use crate::wire::peer::Versions;
+
+/// So soon after the last node has come a version is in force, unless something is wrong.
+const RAISED_WITHIN: Micros = Micros::from_secs(2);
 
 impl Reactor {
     /// Another node's core says what it knows of versions.
@@ -46,6 +49,24 @@ impl Reactor {
     /// The version that this core knows to be in force.
     pub fn cluster_version(&self) -> ClusterVersion {
         self.core.peers.versions.in_force
+    }
+
+    /// The version that groups take up in a moment if they have not yet. A new cluster begins with the first one, which
+    /// its first clients are not to meet.
+    pub fn version_at_hand(&self, now: Time) -> ClusterVersion {
+        let (peers, map) = (&self.core.peers, &self.core.map);
+        let last_came = map.nodes.iter().filter_map(|node| peers.up_since(node.id)).max();
+        if last_came.is_none_or(|at| now < at + RAISED_WITHIN) {
+            self.known_by_all(map)
+        } else {
+            ClusterVersion::FIRST
+        }
+    }
+
+    fn known_by_all(&self, map: &ShardMap) -> ClusterVersion {
+        let others = map.nodes.iter().filter(|node| node.id != self.core.config.node);
+        let known = others.map(|node| self.core.peers.known_by(node.id));
+        known.fold(self.core.peers.versions.knows, ClusterVersion::min)
     }
 
     /// The version that groups which are led here are to go by.
@@ -122,10 +143,7 @@ impl Reactor {
     /// from then on the shard master may forget the first epoch.
     fn raise_of_cluster(&self, i: usize) -> Option<Order<'static>> {
         let map = self.replicas[i].master.as_ref()?.latest();
-        let others = map.nodes.iter().map(|node| node.id);
-        let others = others.filter(|node| *node != self.core.config.node);
-        let known = others.map(|node| self.core.peers.known_by(node));
-        let version = known.fold(self.core.peers.versions.knows, ClusterVersion::min);
+        let version = self.known_by_all(map);
         let wanted = version > self.replicas[i].machine.version() && self.all_slots_created(map);
         wanted.then_some(Order::Raise { epoch: map.epoch, version })
     }
