@@ -269,6 +269,7 @@ impl Replica {
             Message::Refused { epoch, slots } => Giving::refused(view, epoch, &slots, &mut doings),
             Message::TransitionWanted { .. }
             | Message::DiskFull { .. }
+            | Message::DiskHasRoom { .. }
             | Message::LinkBroken { .. }
             | Message::Progress { .. }
             | Message::DoneByHand { .. } => {}
@@ -501,19 +502,19 @@ impl Reactor {
         if (crowded || is_outdated) && matches!(message, Message::PieceSent { .. }) {
             return 0;
         }
-        if let Message::LinkBroken { node } = message {
-            self.replicas[i].broken_links.tell(node, now);
-            return 0;
+        match message {
+            Message::LinkBroken { node } => self.replicas[i].broken_links.tell(node, now),
+            Message::DiskFull { node } => _ = self.replicas[i].moves.full.insert(node, now),
+            Message::DiskHasRoom { node } => _ = self.replicas[i].moves.full.remove(&node),
+            message => {
+                let means = self.means(now, i);
+                let doings = self.replicas[i].moves_told(message, means, now);
+                let bytes = doings.bytes();
+                self.carry_out(now, i, origin, doings);
+                return bytes;
+            }
         }
-        if let Message::DiskFull { node } = message {
-            self.replicas[i].moves.full.insert(node, now);
-            return 0;
-        }
-        let means = self.means(now, i);
-        let doings = self.replicas[i].moves_told(message, means, now);
-        let bytes = doings.bytes();
-        self.carry_out(now, i, origin, doings);
-        bytes
+        0
     }
 
     /// What a group's movements may use.

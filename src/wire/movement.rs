@@ -215,6 +215,11 @@ pub enum Message<'a> {
         /// Which.
         slots: Vec<SlotRun>,
     },
+    /// To the group's other voters: a member's disk is full no longer.
+    DiskHasRoom {
+        /// The member.
+        node: NodeId,
+    },
     /// To a lane's other voters: a member does not reach one of them.
     LinkBroken {
         /// The member.
@@ -376,6 +381,9 @@ impl Message<'_> {
             Message::LinkBroken { node } => {
                 Fields { kind: Kind::LinkBroken, name: Index(node.0), ..none }
             }
+            Message::DiskHasRoom { node } => {
+                Fields { kind: Kind::DiskHasRoom, name: Index(node.0), ..none }
+            }
             Message::DiskFull { node } => {
                 Fields { kind: Kind::DiskFull, name: Index(node.0), ..none }
             }
@@ -491,6 +499,7 @@ pub fn parse_message<'a>(frame: &Frame<'a>) -> Result<Option<Message<'a>>, WireE
             leaving: step.leaving(),
         },
         Kind::LinkBroken => Message::LinkBroken { node: NodeId(name.0) },
+        Kind::DiskHasRoom => Message::DiskHasRoom { node: NodeId(name.0) },
         Kind::DiskFull => Message::DiskFull { node: NodeId(name.0) },
         Kind::DoneByHand => Message::DoneByHand { command: data },
         _ => return Ok(None),
@@ -568,6 +577,7 @@ mod tests {
             Message::Pull { epoch: 3, group, slot, arrival: name, next: 2, room: 5 },
             Message::RoomWanted { epoch: 3, slot, arrival: name, bytes: 5 },
             Message::DiskFull { node: NodeId(6) },
+            Message::DiskHasRoom { node: NodeId(6) },
             Message::LinkBroken { node: NodeId(6) },
             Message::PieceSent { epoch: 3, slot, arrival: name, bytes: b"piece" },
             Message::ArrivalUnknown { epoch: 3, slot, arrival: name },

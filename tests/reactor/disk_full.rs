@@ -207,3 +207,20 @@ fn a_snapshot_without_room_is_made_later() {
     });
     cluster.assert_replicas_agree();
 }
+
+#[test]
+fn a_leader_with_room_refuses_what_its_followers_have_no_room_for() {
+    let mut cluster = started(7);
+    let mut client = Client::open(&mut cluster, 1, G1);
+    let key = key_of(&cluster, G1, "k");
+    let leader = cluster.leader(G1).expect("started");
+    let followers: Vec<NodeId> = cluster.ids().into_iter().filter(|&id| id != leader).collect();
+    fill(&mut cluster, &mut client, &key, &followers);
+    (0..20).for_each(|_| cluster.round());
+    client.sequence += 1;
+    assert_eq!(put(&mut cluster, &mut client, &key), Outcome::DiskFull);
+    cluster.full.clear();
+    cluster.run_until(NOTICED, |cluster| !is_full(cluster, followers[0]));
+    (0..20).for_each(|_| cluster.round());
+    assert_eq!(put(&mut cluster, &mut client, &key), Outcome::Ok);
+}

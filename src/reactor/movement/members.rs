@@ -19,20 +19,18 @@ const TELL_EVERY: Micros = Micros::from_millis(300);
 const BELIEVED_FOR: Micros = Micros::from_millis(1_000);
 
 impl Reactor {
-    /// Now and then while the disk is full: tells the other voters of the groups that have a replica here.
+    /// Now and then while the disk is full, and once afterwards: tells the other voters of the groups that have a replica here.
     pub(super) fn tell_disk_full(&mut self, now: Time) {
-        if !self.core.persistence.is_full() {
-            self.movement.full_told_at = None;
-            return;
-        }
-        if self.movement.full_told_at.is_some_and(|at| at > now) {
-            return;
-        }
-        self.movement.full_told_at = Some(now + TELL_EVERY);
-        let node = self.core.config.node;
+        let (node, is_full) = (self.core.config.node, self.core.persistence.is_full());
+        let message = match self.movement.full_told_at {
+            Some(_) if !is_full => Message::DiskHasRoom { node },
+            at if is_full && at.is_none_or(|at| at <= now) => Message::DiskFull { node },
+            _ => return,
+        };
+        self.movement.full_told_at = is_full.then(|| now + TELL_EVERY);
         let has_slots = |it: &&Replica| it.is_here() && it.group != META && it.group.lane() == 0;
         for replica in self.replicas.iter().filter(has_slots) {
-            replica.tell_voters(&mut self.core, &Message::DiskFull { node });
+            replica.tell_voters(&mut self.core, &message);
         }
     }
 }

@@ -13,10 +13,10 @@ pub mod movement {
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_KIND: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_KIND: u8 = 45;
+pub const ENUM_MAX_KIND: u8 = 46;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_KIND: [Kind; 30] = [
+pub const ENUM_VALUES_KIND: [Kind; 31] = [
   Kind::None,
   Kind::BeginEpoch,
   Kind::Piece,
@@ -47,6 +47,7 @@ pub const ENUM_VALUES_KIND: [Kind; 30] = [
   Kind::Offer,
   Kind::Refused,
   Kind::LinkBroken,
+  Kind::DiskHasRoom,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -84,9 +85,10 @@ impl Kind {
   pub const Offer: Self = Self(43);
   pub const Refused: Self = Self(44);
   pub const LinkBroken: Self = Self(45);
+  pub const DiskHasRoom: Self = Self(46);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 45;
+  pub const ENUM_MAX: u8 = 46;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::None,
     Self::BeginEpoch,
@@ -118,6 +120,7 @@ impl Kind {
     Self::Offer,
     Self::Refused,
     Self::LinkBroken,
+    Self::DiskHasRoom,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -152,6 +155,7 @@ impl Kind {
       Self::Offer => Some("Offer"),
       Self::Refused => Some("Refused"),
       Self::LinkBroken => Some("LinkBroken"),
+      Self::DiskHasRoom => Some("DiskHasRoom"),
       _ => None,
     }
   }
