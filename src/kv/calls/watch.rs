@@ -17,7 +17,10 @@ use super::reply::Reply;
 use crate::kv::marks::Mark;
 
 /// The sign of a key that was changed while it was being watched: it equals none.
-const CHANGING: &str = "0";
+const CHANGING: &str = "-";
+
+/// What the cluster's first version told of a key that was not there.
+const WAS_ABSENT: &[u8] = b"0";
 
 /// `VERSION`: the sign of each key, null for one that is not there.
 ///
@@ -85,7 +88,8 @@ pub(super) fn forget(space: &mut Keyspace<'_>, key: &[u8], told: &[u8]) {
 
 /// Whether nothing has happened to a key since it had the sign `told`.
 pub(super) fn is_unchanged(space: &Keyspace<'_>, key: &[u8], told: &[u8]) -> Result<bool, Failure> {
-    if space.has_marks() {
+    // A `WATCH` from before the upgrade keeps the meaning that it had.
+    if space.has_marks() && told != WAS_ABSENT {
         return Ok(sign_of(space, key).is_some_and(|sign| sign.as_bytes() == told));
     }
     let told = number::natural(told).ok_or(NOT_AN_INTEGER)?;

@@ -401,3 +401,11 @@ fn a_mark_stays_while_somebody_relies_on_it_and_for_a_day_at_most() {
     assert_eq!(marks(&group), 0);
     assert_eq!(group.call(&["EXEC", "1", "{t}a", &second]), b"_\r\n");
 }
+
+#[test]
+fn a_key_that_was_absent_before_the_upgrade_is_unchanged_until_it_is_there() {
+    let mut group = Group::new(7, &SlotSet::full());
+    assert_eq!(group.call(&["EXEC", "1", "{t}a", "0"]), b"*0\r\n");
+    group.call(&["SET", "{t}a", "v"]);
+    assert_eq!(group.call(&["EXEC", "1", "{t}a", "0"]), b"_\r\n");
+}
