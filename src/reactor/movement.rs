@@ -147,8 +147,8 @@ pub(super) struct Moves {
     gaining: Gaining,
     giving: Giving,
     offers: Offers,
-    /// Members whose disks are full, and when they said so last.
-    full: BTreeMap<NodeId, Time>,
+    /// Members whose disks are full, and when they said so first and last.
+    full: BTreeMap<NodeId, (Time, Time)>,
     /// In which epoch it last tried to begin a later one, and when.
     advanced: Option<(u64, Time)>,
     report: Report,
@@ -504,7 +504,7 @@ impl Reactor {
         }
         match message {
             Message::LinkBroken { node } => self.replicas[i].broken_links.tell(node, now),
-            Message::DiskFull { node } => _ = self.replicas[i].moves.full.insert(node, now),
+            Message::DiskFull { node } => self.replicas[i].note_full(node, now),
             Message::DiskHasRoom { node } => _ = self.replicas[i].moves.full.remove(&node),
             message => {
                 let means = self.means(now, i);
@@ -520,7 +520,7 @@ impl Reactor {
     /// What a group's movements may use.
     fn means(&self, now: Time, i: usize) -> Means {
         let (config, persistence) = (&self.core.config, &self.core.persistence);
-        let disk_full = persistence.is_full() || self.replicas[i].has_full_majority(now);
+        let disk_full = persistence.is_full() || self.replicas[i].has_full_majority(Micros(0), now);
         let disk_full = disk_full && !makes(Mistake::FreezesForFullDisk);
         let segment = if disk_full { 0 } else { persistence.log().segment_bytes() };
         let memory = config.memory_max.saturating_sub(self.core.held.state);

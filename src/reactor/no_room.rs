@@ -8,11 +8,14 @@ use super::core::Core;
 use super::movement::{NOBODY, runs_of};
 use super::queue::Waiting;
 use super::replica::Replica;
-use crate::base::{Mistake, SlotSet, makes};
+use crate::base::{GroupId, Micros, Mistake, SlotSet, Time, makes};
 use crate::placement::ShardMap;
 use crate::wire::client::{Outcome, Request, parse_request};
 use crate::wire::frame::{Frame, trusted_frames};
 use crate::wire::map::SlotRun;
+
+/// So long followers take entries into their reserves: their next snapshot may end the shortage.
+const BRIDGED_FOR: Micros = Micros::from_secs(2);
 
 impl Replica {
     /// Refuses the commands that wait to become entries: the disk has no room for them.
@@ -21,6 +24,21 @@ impl Replica {
             for (&waiting, frame) in draft.waiting.iter().zip(trusted_frames(&draft.payload)) {
                 self.refuse_and_send_on(core, (waiting, &frame), Outcome::DiskFull);
             }
+        }
+    }
+
+    /// Whether a frame is to be refused as it comes. One for a leader whose own disk is full waits for a successor first.
+    pub(super) fn lacks_room_elsewhere(
+        &self,
+        core: &Core,
+        (frame, lane): (&Frame<'_>, Option<GroupId>),
+        now: Time,
+    ) -> bool {
+        if core.persistence.is_full() {
+            // The lane would refuse it without knowing where slots are.
+            lane.is_some() && !self.elsewhere(frame, &core.map).is_empty()
+        } else {
+            self.has_full_majority(BRIDGED_FOR, now)
         }
     }
 
@@ -36,7 +54,7 @@ impl Replica {
     }
 
     /// The slots of a frame that are not served here, and whom to ask for them.
-    pub(super) fn elsewhere(&self, frame: &Frame<'_>, map: &ShardMap) -> Vec<SlotRun> {
+    fn elsewhere(&self, frame: &Frame<'_>, map: &ShardMap) -> Vec<SlotRun> {
         // Lanes have no state.
         if self.outlet.is_some() || makes(Mistake::FullOwnerHidesSlots) {
             return Vec::new();

@@ -101,12 +101,7 @@ impl Reactor {
                 (waiting, frame),
                 Outcome::MemoryFull,
             );
-        } else if replica.has_full_majority(now)
-            || lane.is_some()
-                && self.core.persistence.is_full()
-                && !replica.elsewhere(frame, &self.core.map).is_empty()
-        {
-            // It would wait for a majority that takes no entries, or be refused by a lane, which knows of no slots.
+        } else if replica.lacks_room_elsewhere(&self.core, (frame, lane), now) {
             return replica.refuse_and_send_on(&mut self.core, (waiting, frame), Outcome::DiskFull);
         } else if crowded || replica.queue.is_full(length) {
             Some(Outcome::Overloaded)

@@ -216,7 +216,7 @@ fn a_leader_with_room_refuses_what_its_followers_have_no_room_for() {
     let leader = cluster.leader(G1).expect("started");
     let followers: Vec<NodeId> = cluster.ids().into_iter().filter(|&id| id != leader).collect();
     fill(&mut cluster, &mut client, &key, &followers);
-    (0..20).for_each(|_| cluster.round());
+    (0..2 * NOTICED).for_each(|_| cluster.round());
     client.sequence += 1;
     assert_eq!(put(&mut cluster, &mut client, &key), Outcome::DiskFull);
     cluster.full.clear();

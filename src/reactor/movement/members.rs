@@ -1,8 +1,8 @@
 //! Whether the members of a group have room on their disks for slots that are to come.
 //!
 //! A leader with room commits nothing if most of its members have none: what they keep in reserve is soon used up.
-//! So a member whose disk is full tells the others. The leader then refuses clients' writes, and takes in no slot that
-//! can stay where it is.
+//! So a member whose disk is full tells the others. The leader then takes in no slot that can stay where it is,
+//! and refuses clients' writes if the shortage lasts (`no_room`).
 
 use super::super::Reactor;
 use super::super::core::Core;
@@ -47,10 +47,21 @@ impl Replica {
         }
     }
 
-    /// Whether the disks of so many members are full that others alone cannot commit.
-    pub(in crate::reactor) fn has_full_majority(&self, now: Time) -> bool {
+    /// A member says that its disk is full.
+    pub(super) fn note_full(&mut self, node: NodeId, now: Time) {
+        let since = self.full_since(node, now).unwrap_or(now);
+        self.moves.full.insert(node, (since, now));
+    }
+
+    fn full_since(&self, node: NodeId, now: Time) -> Option<Time> {
+        let &(first, last) = self.moves.full.get(&node)?;
+        (now < last + BELIEVED_FOR).then_some(first)
+    }
+
+    /// Whether the disks of so many members have been full for so long that others alone cannot commit.
+    pub(in crate::reactor) fn has_full_majority(&self, long: Micros, now: Time) -> bool {
         let told =
-            |node: &&NodeId| self.moves.full.get(node).is_some_and(|&at| now < at + BELIEVED_FOR);
+            |node: &&NodeId| self.full_since(**node, now).is_some_and(|since| since + long <= now);
         let configuration = self.raft.configuration();
         let lacks =
             |voters: &[NodeId]| voters.iter().filter(told).count() * 2 >= voters.len().max(1);
