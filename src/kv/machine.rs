@@ -147,6 +147,8 @@ impl Machine {
     pub fn raise(&mut self, version: ClusterVersion) {
         assert!(version <= ClusterVersion::NEWEST, "raised to version {version}");
         self.applied.version = self.applied.version.max(version);
+        // Reads may come before the next entry does.
+        self.tables.set_moment(self.applied.moment(self.group));
     }
 
     /// What is to be added to log time for the time of day, µs.

@@ -409,3 +409,13 @@ fn a_key_that_was_absent_before_the_upgrade_is_unchanged_until_it_is_there() {
     group.call(&["SET", "{t}a", "v"]);
     assert_eq!(group.call(&["EXEC", "1", "{t}a", "0"]), b"_\r\n");
 }
+
+#[test]
+fn a_read_goes_by_a_new_version_before_the_next_entry() {
+    use crate::base::ClusterVersion;
+    let mut machine = Machine::of_version(ClusterVersion::FIRST, GroupId(7), &SlotSet::full());
+    machine.begin_entry(Index(1), Term(1), WallTime(1_000_000));
+    machine.raise(ClusterVersion::SECOND);
+    let (_, reply) = machine.call(slot(), &call_of(["VERSION", "{t}a"])).expect("served");
+    assert_eq!(reply, b"*1\r\n_\r\n", "an absent key has no sign until it is marked");
+}
