@@ -88,6 +88,9 @@ pub(super) fn scan(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
 
 /// A cursor, as the C library reads numbers: a sign and zeros may stand before it.
 fn cursor_of(text: &[u8]) -> Option<u64> {
+    if text.is_empty() {
+        return Some(0);
+    }
     let text = std::str::from_utf8(text).ok()?;
     let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
     let is_number = digits.bytes().all(|digit| digit.is_ascii_digit());

@@ -39,6 +39,15 @@ pub(crate) fn reason(line: &[Vec<u8>], ours: &[u8], theirs: &[u8]) -> Option<&'s
     })
 }
 
+/// Whether the last of these lines is an `EXEC` of some command whose answer may always differ.
+pub(crate) fn is_in_transaction(lines: &[Vec<Vec<u8>>], ours: &[Vec<u8>]) -> bool {
+    let is = |line: &[Vec<u8>], name: &[u8]| line[0].eq_ignore_ascii_case(name);
+    let told = lines.iter().zip(ours).rev();
+    let mut queued = told.take_while(|(line, answer)| !is(line, b"multi") || answer[0] == b'-');
+    lines.last().is_some_and(|line| is(line, b"exec"))
+        && queued.any(|(line, answer)| answer == b"+QUEUED\r\n" && reason(line, b"", b"").is_some())
+}
+
 /// Whether keys may hold something else from there on: one server did what the other refused, or wrote another number.
 pub(crate) fn part_ways(line: &[Vec<u8>], ours: &[u8]) -> bool {
     ours.starts_with(b"-") || line[0].eq_ignore_ascii_case(b"incrbyfloat")

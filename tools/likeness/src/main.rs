@@ -105,6 +105,10 @@ fn perform(arguments: &Arguments) -> Result<BTreeMap<String, Difference>, Troubl
                 }
                 continue;
             }
+            if exceptions::is_in_transaction(&lines[..=at], &answers) {
+                excepted += 1;
+                break;
+            }
             let before: Vec<String> = lines[..at].iter().map(|line| text_of(line)).collect();
             let first = format!(
                 "  after {}\n  {}\n  sunstar: {}\n  redis:   {}",
