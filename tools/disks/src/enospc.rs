@@ -132,11 +132,15 @@ fn all_disks_are_full() -> Result<(), DiskError> {
         let refused = writer.write() == Err(Rejection::DiskFull);
         refused && (0..3).all(|position| is_full(&mut cluster, position))
     });
+    for path in ["/readyz", "/health"] {
+        let (code, text) = cluster.node(VICTIM).ask(path);
+        assert!(code == 503 && text.contains("the disk is full"), "{path}: {code} {text}");
+    }
     writer.assert_all_found();
     for position in 0..3 {
         cluster.node(position).kill();
         cluster.node(position).start();
-        cluster.await_leaders();
+        cluster.await_leader_of_each();
     }
     // What the old client sends first goes into dead connections, and stays in doubt.
     writer.client = connect(&cluster.targets());
