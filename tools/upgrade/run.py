@@ -75,13 +75,13 @@ def await_that(what, holds):
 
 def states_are_equal(nodes):
     """Whether all have applied the same entries; then their states must be equal."""
-    groups = [node.groups("/status?hash") for node in nodes]
+    groups = [node.groups("/status?hash=1") for node in nodes]
     for group, first in groups[0].items():
         others = [of_node.get(group) for of_node in groups[1:]]
         if any(other is None or other["applied_index"] != first["applied_index"] for other in others):
             return False
         hashes = {other["state_hash"] for other in others} | {first["state_hash"]}
-        check(len(hashes) == 1, f"group {group}, entry {first['applied_index']}: states {hashes}")
+        check(len(hashes) == 1 and None not in hashes, f"group {group}, entry {first['applied_index']}: states {hashes}")
     return True
 
 
