@@ -20,7 +20,7 @@
 //!   slowly, because the leader's word may just have been long on its way.
 //! - The log has the last word: time goes on from the last stamp if that is later. A leader of the first release
 //!   stamps what its wall clock shows.
-//! - Lanes have no clock of their own after an outage: the group's first one takes them with it (`merging`).
+//! - Lanes have no clock of their own after an outage: commands come to them with the first one's time (`merging`).
 
 use super::Reactor;
 use super::core::Core;
@@ -53,6 +53,11 @@ impl LogClock {
     /// What it shows.
     pub(super) fn read(&self, now: Time) -> WallTime {
         WallTime(self.shown.0.saturating_add(now.since(self.at).0))
+    }
+
+    /// Whether no outage is missing in that.
+    pub(super) const fn has_counted(&self) -> bool {
+        self.has_counted
     }
 
     /// When it shows `time`; a moment that is past if it does already.
@@ -189,7 +194,10 @@ impl Replica {
 /// leads, is not that.
 fn tells_time(body: &MessageBody) -> bool {
     match body {
-        MessageBody::Append { entries, .. } => entries.is_empty(),
+        MessageBody::Append { entries, .. } => {
+            // A new leader's first entry is no command.
+            entries.last().is_none_or(|entry| entry.kind != EntryKind::Command)
+        }
         MessageBody::Heartbeat { .. }
         | MessageBody::HeartbeatResponse { .. }
         | MessageBody::PreVote { .. }

@@ -40,7 +40,7 @@ use super::movement::Hosted;
 use super::queue::Waiting;
 use super::replica::Replica;
 use super::status::LaneStatus;
-use crate::base::{Bytes, GroupId, Index, Micros, Term, Time, WallTime};
+use crate::base::{Bytes, ClusterVersion, GroupId, Index, Micros, Term, Time, WallTime};
 use crate::merge::{Content, Cut, Entry, LaneView, Merge, MergeConfig, Merged, Point, Refusal};
 use crate::placement::{GroupInfo, ShardMap};
 use crate::raft::{self, Configuration, EntryKind, SnapshotMeta};
@@ -430,8 +430,9 @@ impl Reactor {
         }
         for i in std::mem::take(&mut self.queued) {
             if let Some(lane) = self.lane_for(i) {
+                let time = self.log_time(i, now);
                 while let Some(draft) = self.replicas[i].queue.pop() {
-                    self.tell_lane(lane, ToLane::Commands(draft));
+                    self.tell_lane(lane, ToLane::Commands(draft, time));
                 }
                 self.count(i);
             }
@@ -590,7 +591,11 @@ impl Reactor {
 impl Merging {
     /// See [`Reactor::lane_for`].
     fn lane_for(&self, own: &Replica, inlets: &Inlets) -> Option<GroupId> {
-        if own.is_leader() {
+        // After an outage only the first lane's leader knows what time it is. A key that was stamped before it has said
+        // so would lose the outage from its life.
+        let lacks_time =
+            !own.log_clock.has_counted() && own.machine.version() > ClusterVersion::FIRST;
+        if own.is_leader() || lacks_time {
             return None;
         }
         let taking = |role| {

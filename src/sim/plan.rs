@@ -70,6 +70,8 @@ impl Plan {
         let mut options = options(&mut random, shape.election_timeout);
         (options.request_timeout, options.connect_timeout) =
             (shape.election_timeout, shape.election_timeout);
+        // A write in doubt stays with the group that was asked, whatever becomes of that one.
+        options.operation_timeout = Micros::from_secs(4);
         Self { shape, habits, options, stormy, lifetime: stormy, upgrade_after: None }
     }
 

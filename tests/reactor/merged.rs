@@ -341,3 +341,35 @@ fn write_somewhere(cluster: &mut Cluster, client: &mut Client, first: NodeId, ke
     }
     panic!("nobody does it");
 }
+
+#[test]
+fn a_key_that_another_lane_takes_after_an_outage_lives_its_time() {
+    let mut cluster = started(8 << 20, 31);
+    let (mut client, key) = (Client::open(&mut cluster, 1, G2), key(&cluster, "k"));
+    for node in NODES {
+        cluster.crash(node);
+    }
+    cluster.now.0 += 3_600_000_000;
+    for node in NODES {
+        cluster.start(node);
+    }
+    // From the first moment in which a lane takes commands.
+    let mut asked = Vec::new();
+    for round in 0..60 {
+        cluster.round();
+        let Some(other) = cluster.leader(G2.with_lane(1 + round % 2)) else { continue };
+        let key = format!("{{{key}}}{round}");
+        let set = sunstar::base::call::call_of(["SET", &key, "v", "EX", "600"]);
+        client.sequence += 1;
+        let frame = client.frame(OperationKind::Call, &key, &set);
+        asked.push((client.send(&mut cluster, other, &frame), key));
+    }
+    asked.retain(|(connection, _)| {
+        let reply = Client::answer(&mut cluster, *connection, ROUNDS).expect("undisturbed");
+        reply.outcome == Outcome::Ok && reply.answers[0].0.status == Status::Ok
+    });
+    assert!(asked.len() > 10, "{} were taken", asked.len());
+    for (_, key) in asked {
+        assert_eq!(client.get(&mut cluster, &key), Some(b"v".to_vec()), "{key}");
+    }
+}

@@ -148,6 +148,9 @@ impl Reactor {
         let Some(i) = self.position(lane) else {
             return self.told_in_vain(now, lane, word);
         };
+        if let ToLane::Commands(_, time) = word {
+            self.replicas[i].log_clock.observe(now, time);
+        }
         let wall = self.log_time(i, now);
         let outlet = self.replicas[i].outlet.as_mut().expect("only lanes are told");
         match word {
@@ -165,7 +168,7 @@ impl Reactor {
                 outlet.up_to = outlet.up_to.max(stamp);
                 outlet.clock.follow(wall, stamp);
             }
-            ToLane::Commands(draft) => return self.take_commands(i, draft),
+            ToLane::Commands(draft, _) => return self.take_commands(i, draft),
             ToLane::Read { round } => outlet.rounds.push(round),
         }
         self.merges.tell(i);
@@ -174,7 +177,7 @@ impl Reactor {
     /// The lane is not here (any more): nobody is to wait for it.
     fn told_in_vain(&mut self, now: Time, lane: GroupId, word: ToLane) {
         match word {
-            ToLane::Commands(draft) => self.refuse_for(lane, &draft.waiting, Outcome::NotLeader),
+            ToLane::Commands(draft, _) => self.refuse_for(lane, &draft.waiting, Outcome::NotLeader),
             ToLane::Read { round } => {
                 self.tell_state_of(now, lane, FromLane::Read { round, index: None });
             }

@@ -45,7 +45,8 @@ pub(in crate::reactor) enum ToLane {
     /// Other lanes have entries with this time stamp: whoever leads this one writes as far.
     UpTo(WallTime),
     /// Clients' commands, for an entry.
-    Commands(Draft),
+    /// With them the group's log time.
+    Commands(Draft, WallTime),
     /// A read round of this number begins.
     Read { round: u64 },
 }
@@ -139,7 +140,7 @@ impl FromLane {
 impl ToLane {
     /// As it goes from core `from` to core `to`.
     pub(super) fn sent(mut self, from: CoreId, to: CoreId) -> Self {
-        if let Self::Commands(draft) = &mut self {
+        if let Self::Commands(draft, _) = &mut self {
             cross(&mut draft.waiting, from, to);
         }
         self
