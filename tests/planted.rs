@@ -35,6 +35,15 @@ const FOR_THE_SIMULATOR: &[Mistake] = &[
     Mistake::ReadsWhatIsDue,
 ];
 
+/// Mistakes whose tests come late in the alphabet, and which those are: they run first.
+const FIRST_LOOKS: &[(Mistake, &[&str])] = &[
+    (Mistake::ReadBeforeApplied, &["storm::"]),
+    (Mistake::LostSnapshotIgnored, &["rot::", "--skip", "every_"]),
+    (Mistake::AnyIncarnationCounts, &["replacement::"]),
+    (Mistake::SkipsLastRound, &["movement::"]),
+    (Mistake::LaneForgetsTooSoon, &["merged::"]),
+];
+
 /// A test binary and what of it runs.
 struct Suite {
     binary: PathBuf,
@@ -55,7 +64,11 @@ fn planted_mistakes_are_all_found() {
     let mut missed = Vec::new();
     for &mistake in mistakes {
         let begun = Instant::now();
-        let found = suites.iter().find_map(|suite| suite.first_failure(Some(mistake)));
+        let first = FIRST_LOOKS.iter().find(|(it, _)| *it == mistake);
+        let reactor = &suites.last().expect("the reactor's is the last").binary;
+        let first = first.map(|&(_, arguments)| Suite { binary: reactor.clone(), arguments });
+        let found =
+            first.iter().chain(&suites).find_map(|suite| suite.first_failure(Some(mistake)));
         let seconds = begun.elapsed().as_secs_f64();
         let name = format!("{mistake:?}");
         println!("{name:<24} {seconds:>5.1}  {}", found.as_deref().unwrap_or("-"));
