@@ -21,40 +21,36 @@
 //! - `tokio`: `client::tokio`, the client for tokio programs.
 //! - `load` (part of `server`): the load engine behind `sunstar bench`.
 
-pub mod base;
+#[doc(inline)]
+pub use sunstar_base as base;
+#[cfg(not(doc))]
+pub use {sunstar_client as client, sunstar_merge as merge, sunstar_raft as raft};
+// Rustdoc reads these crates from their source. It would spell out every `Self` and type alias of a re-exported
+// crate, and would not test its examples.
+#[cfg(doc)]
 pub mod client;
+#[cfg(doc)]
 pub mod merge;
+#[cfg(doc)]
 pub mod raft;
 
-// The server's internals, public for its tools and tests; ARCHITECTURE.md has their map. They are not
-// hidden from clippy, because the lints that require documentation skip hidden modules.
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod history;
+// The server's internals, public for its tools and tests; ARCHITECTURE.md has their map.
+#[doc(hidden)]
+pub use {
+    sunstar_history as history, sunstar_kv as kv, sunstar_peering as peering,
+    sunstar_placement as placement, sunstar_reactor as reactor, sunstar_resp as resp,
+    sunstar_simulation as sim, sunstar_wal as wal, sunstar_wire as wire,
+};
+// Not hidden from clippy, because the lints that require documentation skip hidden modules.
 #[cfg(feature = "server")]
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod io;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod kv;
 #[cfg(feature = "load")]
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod load;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod peering;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod placement;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod reactor;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod resp;
 #[cfg(feature = "server")]
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod server;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod sim;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod wal;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod wire;
 
 /// The code of the client's page, compiled as tests.
 #[cfg(all(doctest, feature = "tokio"))]

@@ -123,11 +123,15 @@ fn suites() -> Vec<Suite> {
         let mut ours = executables.filter(|path| path.contains(&format!("/deps/{name}-")));
         ours.next().unwrap_or_else(|| panic!("cargo says nothing of {name}")).into()
     };
-    let inner = &["wal::", "merge::", "kv::", "client::", "reactor::movement::"];
+    let inner: [(_, &[_]); 5] = [
+        ("sunstar_merge", &[]),
+        ("sunstar_client", &[]),
+        ("sunstar_kv", &[]),
+        ("sunstar_wal", &[]),
+        ("sunstar_reactor", &["movement::"]),
+    ];
     // Those that try every byte take long and find nothing that others do not.
-    let outer = &["--skip", "every_"];
-    vec![
-        Suite { binary: binary("sunstar"), arguments: inner },
-        Suite { binary: binary("reactor"), arguments: outer },
-    ]
+    let outer: (_, &[_]) = ("reactor", &["--skip", "every_"]);
+    let suite = |(name, arguments)| Suite { binary: binary(name), arguments };
+    inner.into_iter().chain([outer]).map(suite).collect()
 }

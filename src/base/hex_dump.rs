@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 const ROW: usize = 16;
 
 /// The text of `bytes`.
-pub(crate) fn of(bytes: &[u8]) -> String {
+pub fn of(bytes: &[u8]) -> String {
     let rows = bytes.chunks(ROW).enumerate();
     let mut text = String::new();
     for (line, row) in rows.filter(|(_, row)| row.iter().any(|&byte| byte != 0)) {
@@ -23,7 +23,7 @@ pub(crate) fn of(bytes: &[u8]) -> String {
 ///
 /// # Panics
 /// If it does not stand for as many.
-pub(crate) fn bytes(text: &str, length: usize) -> Vec<u8> {
+pub fn bytes(text: &str, length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
     for line in text.lines() {
         let mut words = line.split_whitespace();

@@ -12,8 +12,8 @@ mod cluster_version;
 pub mod collections;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod decimal;
-#[cfg(test)]
-pub(crate) mod hex_dump;
+#[cfg_attr(not(clippy), doc(hidden))]
+pub mod hex_dump;
 pub mod ids;
 mod incarnation;
 pub mod limits;
@@ -34,11 +34,8 @@ pub use ids::{
     ClusterId, ConnectionId, CoreId, GroupId, Index, NodeId, PeerCore, Sequence, SessionId, Term,
 };
 pub use incarnation::{Incarnation, NotAnIncarnation};
-#[cfg(feature = "planted-bugs")]
-pub use planted::Mistake;
-#[cfg(not(feature = "planted-bugs"))]
-pub(crate) use planted::Mistake;
-pub(crate) use planted::makes;
+#[cfg_attr(not(clippy), doc(hidden))]
+pub use planted::{Mistake, makes};
 pub use slot::{SLOT_COUNT, Slot};
 pub use slot_set::SlotSet;
 pub use time::{Micros, Time, WallTime};

@@ -17,10 +17,6 @@
 
 /// A mistake to make.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(
-    not(feature = "planted-bugs"),
-    expect(unreachable_pub, reason = "public with the feature only")
-)]
 pub enum Mistake {
     // --- wal: writing ---
     /// A batch counts as durable when its own write completes, be those before it what they may.
@@ -305,16 +301,16 @@ mod chosen {
     });
 
     /// Whether this process makes `mistake`.
-    pub(crate) fn makes(mistake: Mistake) -> bool {
+    pub fn makes(mistake: Mistake) -> bool {
         *CHOSEN == Some(mistake)
     }
 }
 
 #[cfg(feature = "planted-bugs")]
-pub(crate) use chosen::makes;
+pub use chosen::makes;
 
 /// Whether this process makes a mistake: no.
 #[cfg(not(feature = "planted-bugs"))]
-pub(crate) const fn makes(_: Mistake) -> bool {
+pub const fn makes(_: Mistake) -> bool {
     false
 }

@@ -19,6 +19,9 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use futures_io::{AsyncRead, AsyncWrite};
+use sunstar_base::call::call_of;
+use sunstar_base::collections::Map;
+use sunstar_base::{ConnectionId, Micros, Time};
 
 use super::answer::{Answer, At, ClientError};
 use super::command::{Command, CommandError};
@@ -27,9 +30,6 @@ use super::multi::{Multi, MultiAnswer};
 use super::options::Options;
 use super::reply::Reply;
 use super::seed::seeded;
-use crate::base::call::call_of;
-use crate::base::collections::Map;
-use crate::base::{ConnectionId, Micros, Time};
 
 /// A future of this thread.
 pub type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;

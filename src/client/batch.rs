@@ -2,13 +2,14 @@
 
 use std::fmt;
 
+use sunstar_base::{AlignedBuf, ConnectionId, GroupId, Mistake, Sequence, SessionId, Time, makes};
+use sunstar_wire::client::{Operation, Request, RequestBuilder, parse_request};
+use sunstar_wire::frame::scan_trusted;
+
 use super::command::{Caller, Fields, Stray};
 use super::options::Options;
 use super::outcome::{Evidence, Place};
 use super::shared::Shared;
-use crate::base::{AlignedBuf, ConnectionId, GroupId, Mistake, Sequence, SessionId, Time, makes};
-use crate::wire::client::{Operation, Request, RequestBuilder, parse_request};
-use crate::wire::frame::scan_trusted;
 
 /// Commands gathered for one frame that is not yet made.
 #[derive(Default)]

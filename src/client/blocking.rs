@@ -20,6 +20,10 @@ mod tests;
 
 use std::io;
 
+use sunstar_base::call::call_of;
+use sunstar_base::collections::Map;
+use sunstar_base::{Micros, Time};
+
 use super::answer::{Answer, At, ClientError};
 use super::command::{Command, CommandError};
 use super::core::{Core, Counters};
@@ -27,9 +31,6 @@ use super::multi::{Multi, MultiAnswer};
 use super::options::Options;
 use super::reply::Reply;
 use super::seed::seeded;
-use crate::base::call::call_of;
-use crate::base::collections::Map;
-use crate::base::{Micros, Time};
 
 pub use clock::Clock;
 pub use sockets::{Machine, Readiness, Sockets};

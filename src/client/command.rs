@@ -1,10 +1,10 @@
 //! Commands as callers say them, and as they travel.
 
-use crate::base::limits::{
+use sunstar_base::limits::{
     CALL_MAX, CLIENT_FRAME_BODY_MAX, FRAME_COMMANDS_MAX, KEY_MAX, VALUE_MAX,
 };
-use crate::base::{Sequence, Slot, Time};
-use crate::wire::client::{BY_SLOT, EXPECT_ABSENT, Operation, OperationKind, RequestBuilder};
+use sunstar_base::{Sequence, Slot, Time};
+use sunstar_wire::client::{BY_SLOT, EXPECT_ABSENT, Operation, OperationKind, RequestBuilder};
 
 /// One command on one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +61,7 @@ pub enum Command<'a> {
     Call {
         /// The first of its keys, or another of their slot.
         key: &'a [u8],
-        /// Its arguments, the name in upper case first: see [`call_of`](crate::base::call::call_of).
+        /// Its arguments, the name in upper case first: see [`call_of`](sunstar_base::call::call_of).
         call: &'a [u8],
         /// Whether it changes nothing: then it is read, linearizably, and has no place in the log. One that
         /// may change something is unknown there.

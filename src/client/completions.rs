@@ -86,7 +86,7 @@ impl Completions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::Rejection;
+    use crate::Rejection;
 
     #[test]
     fn values_stay_with_their_rows() {

@@ -17,6 +17,12 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use map::MapFetch;
+use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
+use sunstar_base::{ConnectionId, GroupId, Time};
+use sunstar_wire::client::parse_reply;
+use sunstar_wire::frame::{Frame, FrameKind, Scan, scan};
+
 use super::command::{Caller, Command, CommandError, Fields, Stray, check_batch};
 use super::completions::Completion;
 use super::detours::Detours;
@@ -25,11 +31,6 @@ use super::link::{Phase, Purpose};
 use super::options::Options;
 use super::outcome::{Evidence, Outcome, Rejection};
 use super::shared::Shared;
-use crate::base::limits::CLIENT_FRAME_BODY_MAX;
-use crate::base::{ConnectionId, GroupId, Time};
-use crate::wire::client::parse_reply;
-use crate::wire::frame::{Frame, FrameKind, Scan, scan};
-use map::MapFetch;
 
 pub use super::shared::Counters;
 

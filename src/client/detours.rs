@@ -14,8 +14,9 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{Micros, Slot, Time};
+
 use super::command::Stray;
-use crate::base::{Micros, Slot, Time};
 
 /// The slots for which groups named another group than the map, or each other.
 #[derive(Debug, Default)]

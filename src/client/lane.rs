@@ -17,15 +17,16 @@ mod reply;
 
 use std::collections::VecDeque;
 
+use sunstar_base::limits::SESSION_WINDOW_MAX;
+use sunstar_base::{
+    ConnectionId, GroupId, Micros, Mistake, NodeId, Sequence, SessionId, Time, makes,
+};
+use sunstar_wire::client::encode_open_session;
+
 use super::batch::{Batch, BatchState, Staged};
 use super::command::{Caller, Fields};
 use super::outcome::Rejection;
 use super::shared::Shared;
-use crate::base::limits::SESSION_WINDOW_MAX;
-use crate::base::{
-    ConnectionId, GroupId, Micros, Mistake, NodeId, Sequence, SessionId, Time, makes,
-};
-use crate::wire::client::encode_open_session;
 
 /// The way to one group.
 #[derive(Debug)]

@@ -1,8 +1,8 @@
 //! One connection to one node: its handshake, the bytes to send and the bytes received.
 
-use crate::base::{AlignedBuf, ClusterId, GroupId, Micros, PeerCore, Time};
-use crate::wire::frame::{Frame, PROTOCOL_VERSION};
-use crate::wire::handshake::{ClientHello, ClientHelloReply};
+use sunstar_base::{AlignedBuf, ClusterId, GroupId, Micros, PeerCore, Time};
+use sunstar_wire::frame::{Frame, PROTOCOL_VERSION};
+use sunstar_wire::handshake::{ClientHello, ClientHelloReply};
 
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -57,8 +57,6 @@ mod reply;
 mod routing;
 mod seed;
 mod shared;
-#[cfg(test)]
-pub(crate) mod tests;
 #[cfg(feature = "tokio")]
 pub mod tokio;
 

@@ -116,7 +116,7 @@ impl MultiAnswer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::{Doubt, Place};
+    use crate::{Doubt, Place};
 
     fn answer(effect: Effect) -> Answer {
         Answer { effect, number: 0, value: Vec::new(), place: Place::default() }

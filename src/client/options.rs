@@ -3,8 +3,8 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::base::Micros;
-use crate::base::limits::FRAME_COMMANDS_MAX;
+use sunstar_base::Micros;
+use sunstar_base::limits::FRAME_COMMANDS_MAX;
 
 /// How a client behaves. `Options::default()` suits most programs.
 #[derive(Clone, Copy, Debug)]

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::base::{GroupId, Index, Sequence, SessionId};
+use sunstar_base::{GroupId, Index, Sequence, SessionId};
 
 /// What became of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

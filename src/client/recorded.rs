@@ -1,10 +1,11 @@
 //! Commands and outcomes as a history records them.
 
+use sunstar_base::Time;
+use sunstar_history as history;
+
 use super::command::Command;
 use super::completions::Completion;
 use super::outcome::{Applied, Effect, Evidence, Outcome, Place, Rejection};
-use crate::base::Time;
-use crate::history;
 
 impl Command<'_> {
     /// The command as a history records its beginning.
@@ -88,8 +89,9 @@ fn recorded(outcome: &Outcome<'_>, place: Place, is_read: bool) -> history::Outc
 
 #[cfg(test)]
 mod tests {
+    use sunstar_base::{GroupId, Index, Sequence, SessionId};
+
     use super::*;
-    use crate::base::{GroupId, Index, Sequence, SessionId};
 
     fn record(command: Command<'_>, outcome: Outcome<'_>) -> history::Record {
         let place = Place { group: GroupId(1), index: Index(7), position: 2 };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::{ClusterId, NodeId, Slot};
+use sunstar_base::{ClusterId, NodeId, Slot};
 
 /// What the newest shard map says.
 #[derive(Debug, Default)]

@@ -2,6 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, PeerCore, Time};
+use sunstar_placement::ShardMap;
+
 use super::batch::Staged;
 use super::command::{Caller, Stray};
 use super::completions::Completions;
@@ -10,8 +13,6 @@ use super::link::{LINGER, Link, Phase, Purpose};
 use super::options::Options;
 use super::outcome::{Evidence, Outcome};
 use super::routing::Routing;
-use crate::base::{ConnectionId, GroupId, Micros, NodeId, PeerCore, Time};
-use crate::placement::ShardMap;
 
 /// What the lanes of one client share.
 #[derive(Debug)]

@@ -27,6 +27,8 @@ mod driver;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use driver::{Driver, Request, Status, Waiter};
+use sunstar_base::call::call_of;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::answer::{Answer, At, ClientError};
@@ -37,8 +39,6 @@ use super::options::Options;
 use super::outcome::{Doubt, Rejection};
 use super::reply::Reply;
 use super::seed::seeded;
-use crate::base::call::call_of;
-use driver::{Driver, Request, Status, Waiter};
 
 pub use super::blocking::ConnectError;
 

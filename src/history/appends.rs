@@ -11,10 +11,11 @@
 //!
 //! O(n log n). It knows neither places nor sessions: an oracle for exactly-once beside the checks of order.
 
+use sunstar_base::collections::{Map, Set};
+
 use super::finding::{Finding, text};
 use super::keys::Keys;
 use super::record::{Operation, Outcome, Record, Status};
-use crate::base::collections::{Map, Set};
 
 /// Checks every key that is an append list.
 pub fn check_appends(keys: &Keys<'_>) -> Finding {

@@ -5,10 +5,11 @@
 //! sums over time in O(n log n): one that is executed twice, or not at all, soon leaves them. With
 //! positive increments only, no two may be told the same sum.
 
+use sunstar_base::Time;
+
 use super::finding::Finding;
 use super::keys::Keys;
 use super::record::{Operation, Record, Status};
-use crate::base::Time;
 
 /// Checks every key that is a counter.
 pub fn check_counters(keys: &Keys<'_>) -> Finding {

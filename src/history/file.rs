@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::io::{BufRead, Write};
 
 use serde::Deserialize;
+use sunstar_base::{GroupId, Index, Sequence, SessionId, Time};
 
 use super::record::{Answer, Begun, Operation, Outcome, Place, Record, Status};
-use crate::base::{GroupId, Index, Sequence, SessionId, Time};
 
 /// The version of the format.
 const VERSION: u64 = 2;
@@ -396,7 +396,7 @@ impl Status {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{Shape, generate};
+    use crate::{Shape, generate};
 
     fn written(records: &[Record]) -> Vec<u8> {
         let mut writer = Writer::new(Vec::new(), "virtual").expect("memory");

@@ -175,13 +175,14 @@ pub(super) fn held_text(held: Option<&[u8]>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use sunstar_base::{Sequence, SessionId, Time};
+
     use super::*;
-    use crate::base::{Sequence, SessionId, Time};
 
     #[test]
     fn a_record_reads_like_a_sentence() {
         let place =
-            Place { group: crate::base::GroupId(1), index: crate::base::Index(9), position: 4 };
+            Place { group: sunstar_base::GroupId(1), index: sunstar_base::Index(9), position: 4 };
         let answer = super::super::Answer { status: Status::Done, number: 12, value: None, place };
         let record = Record {
             client: 3,

@@ -6,9 +6,10 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{GroupId, Sequence, SessionId, Time};
+
 use super::record::{Answer, Begun, Operation, Outcome, Place, Record};
 use super::specification::Specification;
-use crate::base::{GroupId, Sequence, SessionId, Time};
 
 /// What history to make.
 #[derive(Clone, Copy, Debug)]

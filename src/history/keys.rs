@@ -1,7 +1,8 @@
 //! The records of a history, key by key.
 
+use sunstar_base::collections::Map;
+
 use super::record::Record;
-use crate::base::collections::Map;
 
 /// The records of each key, in the order of the keys and within them as given.
 #[derive(Clone, Debug)]

@@ -4,8 +4,9 @@
 //! matters: the one invoked first can do whatever another could. Without that, fifty unanswered increments
 //! by one would be 2^50 possibilities.
 
+use sunstar_base::Time;
+
 use super::record::{Operation, Record};
-use crate::base::Time;
 
 /// The open writes of one key.
 #[derive(Clone, Debug, Default)]

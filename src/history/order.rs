@@ -16,11 +16,12 @@
 //! Source: Herlihy and Wing, "Linearizability: A Correctness Condition for Concurrent Objects", section 2,
 //! of which this checks that the order of places extends the order of time.
 
+use sunstar_base::collections::Map;
+use sunstar_base::{GroupId, Sequence, SessionId, Time};
+
 use super::finding::Finding;
 use super::keys::Keys;
 use super::record::{Place, Record};
-use crate::base::collections::Map;
-use crate::base::{GroupId, Sequence, SessionId, Time};
 
 /// Where a command stands in its group: the entry, then the place within it, behind all of which are the
 /// reads at that entry.

@@ -1,6 +1,6 @@
 //! One command as its client saw it.
 
-use crate::base::{GroupId, Index, Sequence, SessionId, Time};
+use sunstar_base::{GroupId, Index, Sequence, SessionId, Time};
 
 /// One command as its client saw it: what it asked, when, and what it was told.
 #[derive(Clone, Debug, PartialEq, Eq)]

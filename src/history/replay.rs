@@ -21,6 +21,8 @@
 
 use std::fmt::Write as _;
 
+use sunstar_base::Time;
+
 use super::finding::{Finding, held_text};
 use super::growth::Growth;
 use super::keys::Keys;
@@ -29,7 +31,6 @@ use super::order::Rank;
 use super::record::{Answer, Record};
 use super::specification::Execution;
 use super::worlds::{Step, Worlds};
-use crate::base::Time;
 
 /// Replays every key.
 pub fn check_replay(keys: &Keys<'_>) -> Finding {

@@ -21,6 +21,9 @@
 
 use std::rc::Rc;
 
+use sunstar_base::Time;
+use sunstar_base::collections::Map;
+
 use super::finding::{Finding, held_text};
 use super::growth::Growth;
 use super::keys::Keys;
@@ -28,8 +31,6 @@ use super::needs::{Builders, fits, hides};
 use super::open::{OpenWrites, Used, dominates, is_blind};
 use super::record::{Answer, Operation, Record, Status};
 use super::specification::{Change, Execution};
-use crate::base::Time;
-use crate::base::collections::Map;
 
 /// Steps of the search for one key before it gives up.
 pub const SEARCH_STEPS_MAX: u64 = 5_000_000;

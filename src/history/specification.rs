@@ -5,8 +5,9 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use sunstar_base::limits::VALUE_MAX;
+
 use super::record::{Answer, Operation, Status};
-use crate::base::limits::VALUE_MAX;
 
 /// What a command finds and does, given what its key holds.
 #[derive(Clone, Debug, PartialEq, Eq)]

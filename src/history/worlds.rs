@@ -4,11 +4,12 @@
 //! places, keeps the worlds that agree with it, and those that do after further open writes. A world is
 //! dropped for another with the same value that took no more.
 
+use sunstar_base::Time;
+
 use super::growth::Growth;
 use super::open::{OpenWrites, Used, dominates, is_blind};
 use super::record::{Answer, Operation, Record, Status};
 use super::specification::Execution;
-use crate::base::Time;
 
 /// One possibility.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

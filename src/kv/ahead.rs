@@ -9,9 +9,10 @@
 
 use std::hint::black_box;
 
+use sunstar_base::Slot;
+
 use super::slot_tables::SlotTables;
 use super::table::Name;
-use crate::base::Slot;
 
 /// So many keys are looked up together: about as many reads as a processor has under way.
 pub(super) const AHEAD: usize = 16;

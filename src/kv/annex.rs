@@ -6,10 +6,11 @@
 //!
 //! The bytes are replaced whole and never written to: a snapshot holds a reference.
 
+use sunstar_base::Bytes;
+use sunstar_base::limits::ANNEX_MAX;
+
 use super::content_hash;
 use super::restore::RestoreError;
-use crate::base::Bytes;
-use crate::base::limits::ANNEX_MAX;
 
 /// Seed of the annex's hash.
 const SEED: u64 = 0x6d1f_0b83_c25e_97a4;

@@ -18,12 +18,13 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{Mistake, Slot, makes};
+
 use super::command::{Answer, Command, Operation, Place, Status};
 use super::execute::{Outcome, execute, judge};
 use super::machine::Batch;
 use super::session::{Recall, Remembered};
 use super::slot_tables::SlotTables;
-use crate::base::{Mistake, Slot, makes};
 
 impl Batch<'_> {
     /// Executes all of the commands or none, unless the session has seen their sequences: then the

@@ -2,7 +2,7 @@
 //!
 //! No part of the state: it is the same on a replica that notes changes and on one that does not.
 
-use crate::base::{Change, GroupId, Index};
+use sunstar_base::{Change, GroupId, Index};
 
 /// Bytes of keys that are noted one by one, each with an overhead: past it any key may have changed.
 const BYTES_MAX: usize = 4 << 20;

@@ -2,8 +2,9 @@
 
 use std::rc::Rc;
 
+use sunstar_base::{Index, Sequence, Slot};
+
 use super::ahead::Located;
-use crate::base::{Index, Sequence, Slot};
 
 /// A command's effect on one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +55,7 @@ pub enum Operation<'a> {
     Call {
         /// The slot of its keys.
         slot: Slot,
-        /// Its arguments: see [`arguments_of`](crate::base::call::arguments_of).
+        /// Its arguments: see [`arguments_of`](sunstar_base::call::arguments_of).
         call: &'a [u8],
     },
 }

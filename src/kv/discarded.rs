@@ -75,7 +75,7 @@ impl Discarded {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kv::table::{Meta, Name};
+    use crate::table::{Meta, Name};
 
     fn table(keys: usize) -> Table {
         let mut table = Table::new();

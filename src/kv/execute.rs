@@ -16,12 +16,13 @@
 //!
 //! A key whose expiry has come is absent. A put ends a key's expiry, an append or an increment keeps it.
 
+use sunstar_base::decimal::{self, Decimal};
+use sunstar_base::limits::VALUE_MAX;
+
 use super::ahead::Located;
 use super::command::{Operation, Status};
 use super::slot_tables::{KeyCursor, SlotTables};
 use super::table::Name;
-use crate::base::decimal::{self, Decimal};
-use crate::base::limits::VALUE_MAX;
 
 /// An operation's outcome and the number that goes with it.
 pub(super) type Outcome = (Status, i64);
@@ -139,9 +140,10 @@ impl Change<'_> {
 
 #[cfg(test)]
 mod tests {
+    use sunstar_base::{Slot, SlotSet};
+
     use super::*;
-    use crate::base::{Slot, SlotSet};
-    use crate::kv::ownership::Ownership;
+    use crate::ownership::Ownership;
 
     /// Runs operations on one key in turn and gives each outcome, then the value.
     fn run(operations: &[Operation<'_>]) -> (Vec<Outcome>, Option<Vec<u8>>) {

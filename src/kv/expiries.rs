@@ -14,8 +14,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sunstar_base::Slot;
+
 use super::offsets::Offsets;
-use crate::base::Slot;
 
 /// What an expiry costs beside its bytes in the entry, about.
 pub(super) const EXPIRY_OVERHEAD: u64 = 40;

@@ -19,9 +19,10 @@
 //! While an export is held, the writes beside it copy what they touch; where it is let go, the memory
 //! that it alone still held is freed at once.
 
+use sunstar_base::{Index, Slot, WallTime};
+
 use super::piece::{Change, Header, mark_last};
 use super::table::Table;
-use crate::base::{Index, Slot, WallTime};
 
 /// A slot's content frozen at one entry. Cheap to make and to clone.
 #[derive(Clone)]

@@ -2,6 +2,12 @@
 
 use std::rc::Rc;
 
+use sunstar_base::limits::{CALL_REPLY_MAX, FRAME_REPLIES_MAX, SESSION_REPLIES_MAX};
+use sunstar_base::{
+    Bytes, Change, ClusterVersion, GroupId, Index, Mistake, Sequence, SessionId, Slot, SlotSet,
+    Term, WallTime, makes,
+};
+
 use super::ahead::{AHEAD, Located, fetch};
 use super::annex::Annex;
 use super::calls::{self, Origin};
@@ -14,11 +20,6 @@ use super::session::{Recall, Remembered, Session, SessionView, Sessions, Sums};
 use super::slot_tables::{Moment, SlotTables};
 use super::snapshot::Snapshot;
 use super::table::{Entry, Name, VERSION_END};
-use crate::base::limits::{CALL_REPLY_MAX, FRAME_REPLIES_MAX, SESSION_REPLIES_MAX};
-use crate::base::{
-    Bytes, Change, ClusterVersion, GroupId, Index, Mistake, Sequence, SessionId, Slot, SlotSet,
-    Term, WallTime, makes,
-};
 
 /// Keys that one entry removes because they are due, at most; by the first rules that is all.
 const DUE_PER_ENTRY: usize = 512;
@@ -234,7 +235,7 @@ impl Machine {
     /// Keeps other bytes of the host's than those before. Costs a look at all of them.
     ///
     /// # Panics
-    /// If there are more than [`ANNEX_MAX`](crate::base::limits::ANNEX_MAX): a bug of the caller's.
+    /// If there are more than [`ANNEX_MAX`](sunstar_base::limits::ANNEX_MAX): a bug of the caller's.
     pub fn set_annex(&mut self, annex: Bytes) {
         self.annex = Annex::new(annex);
     }

@@ -18,9 +18,10 @@
 //! have it, it moves with its slot, and it goes when it is due. It has the key's hash for a name: should two keys
 //! of one slot share it, one's creation fails the other's transactions, and that is all.
 
+use sunstar_base::{Mistake, Slot, makes};
+
 use super::slot_tables::SlotTables;
 use super::table::{Meta, Name};
-use crate::base::{Mistake, Slot, makes};
 
 /// How long a mark stays after the last `WATCH` of its key, in milliseconds of log time.
 const LIFE_MS: u64 = 24 * 3_600_000;

@@ -5,12 +5,13 @@
 //! whether its predecessor's call is in the log makes it once more. States and names: `ownership`;
 //! pieces: `export`.
 
+use sunstar_base::{ClusterVersion, Index, Mistake, Slot, SlotSet, WallTime, makes};
+
 use super::export::SlotExport;
 use super::machine::Machine;
 use super::offsets::Offsets;
 use super::ownership::{Arrival, SlotCounts, SlotState};
 use super::piece::{Change, Header, Piece, PieceError, set_time};
-use crate::base::{ClusterVersion, Index, Mistake, Slot, SlotSet, WallTime, makes};
 
 /// Why a slot stays as it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -12,8 +12,9 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::Slot;
+
 use super::content_hash;
-use crate::base::Slot;
 
 /// Seed of the hashes of offsets.
 const SEED: u64 = 0x51c7_e2a9_0b64_d83f;

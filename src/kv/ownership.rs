@@ -15,8 +15,9 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{Index, Slot, SlotSet};
+
 use super::content_hash;
-use crate::base::{Index, Slot, SlotSet};
 
 /// Seed of the hashes of slots' states.
 const SEED: u64 = 0x0f3a_94c1_57d2_6be8;

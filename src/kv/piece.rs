@@ -3,10 +3,11 @@
 //!
 //! They come from another node: all of them are looked at before the first one counts.
 
+use sunstar_base::limits::{KEY_MAX, VALUE_MAX};
+use sunstar_base::{Index, Slot, WallTime};
+
 use super::reader::{CutShort, Reader};
 use super::table::{Meta, Name, VERSION_END};
-use crate::base::limits::{KEY_MAX, VALUE_MAX};
-use crate::base::{Index, Slot, WallTime};
 
 /// Version of the format.
 const FORMAT: u16 = 2;
@@ -274,9 +275,10 @@ impl<'a> Piece<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::base::hex_dump;
     use expect_test::expect_file;
+    use sunstar_base::hex_dump;
+
+    use super::*;
 
     fn header() -> Header {
         let (slot, arrival) = (Slot::of_key(b"{a}"), Index(0x42));

@@ -88,9 +88,10 @@ impl Remains {
 
 #[cfg(test)]
 mod tests {
+    use sunstar_base::{GroupId, Index, Sequence, SlotSet, Term, WallTime};
+
     use super::*;
-    use crate::base::{GroupId, Index, Sequence, SlotSet, Term, WallTime};
-    use crate::kv::{Command, Operation, Place};
+    use crate::{Command, Operation, Place};
 
     const GROUP: GroupId = GroupId(1);
 

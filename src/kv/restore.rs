@@ -1,5 +1,10 @@
 //! Makes a machine of a snapshot's pieces. They come from a disk or a peer: nothing in them is trusted.
 
+use sunstar_base::limits::SESSIONS_MAX;
+use sunstar_base::{
+    ClusterVersion, GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime,
+};
+
 use super::annex::AnnexParts;
 use super::command::Status;
 use super::machine::{Applied, Machine};
@@ -9,10 +14,6 @@ use super::session::{Recall, Remembered, Session, Sessions};
 use super::slot_tables::SlotTables;
 use super::snapshot::{FIRST_FORMAT, FORMAT, flag, kind};
 use super::table::{Meta, Name, VERSION_END};
-use crate::base::limits::SESSIONS_MAX;
-use crate::base::{
-    ClusterVersion, GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime,
-};
 
 /// Why a snapshot cannot be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -9,10 +9,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
+use sunstar_base::limits::{SESSION_WINDOW_MAX, SESSIONS_MAX};
+use sunstar_base::{Index, Micros, Sequence, SessionId, WallTime};
+
 use super::command::{Answer, Place, SessionError, Status};
 use super::content_hash;
-use crate::base::limits::{SESSION_WINDOW_MAX, SESSIONS_MAX};
-use crate::base::{Index, Micros, Sequence, SessionId, WallTime};
 
 /// A session unused for longer than this, in log time, makes room when another one is opened.
 pub const SESSION_IDLE_MAX: Micros = Micros::from_secs(3_600);

@@ -9,6 +9,8 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use sunstar_base::{ClusterVersion, Mistake, SLOT_COUNT, Slot, makes};
+
 use super::ahead::Located;
 use super::changes::Changes;
 use super::content_hash::{of_value_end, of_value_range};
@@ -18,7 +20,6 @@ use super::lookups::Lookups;
 use super::offsets::Offsets;
 use super::ownership::Ownership;
 use super::table::{Entry, Meta, Name, Sums, Table};
-use crate::base::{ClusterVersion, Mistake, SLOT_COUNT, Slot, makes};
 
 /// Slots of one page.
 pub(super) const PAGE_SLOTS: usize = 64;

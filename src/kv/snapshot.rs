@@ -4,6 +4,10 @@
 
 use std::rc::Rc;
 
+use sunstar_base::{
+    ClusterVersion, GroupId, Index, Mistake, Sequence, Slot, Term, WallTime, makes,
+};
+
 use super::annex::Annex;
 use super::machine::Applied;
 use super::offsets::{self, Offsets};
@@ -11,7 +15,6 @@ use super::ownership::{Arrival, Ownership, SlotState, hash_of};
 use super::session::{Remembered, SessionList};
 use super::slot_tables::{PAGE_SLOTS, PAGES, Page, Pages};
 use super::table::{Entry, Meta};
-use crate::base::{ClusterVersion, GroupId, Index, Mistake, Sequence, Slot, Term, WallTime, makes};
 
 /// Version of the format, while the group goes by the cluster's first version: those that know only that read it.
 pub(super) const FIRST_FORMAT: u16 = 4;
@@ -21,27 +24,27 @@ pub(super) const FORMAT: u16 = 5;
 
 /// Kinds of records; each begins with its kind in one byte.
 pub(super) mod kind {
-    pub(in crate::kv) const HEADER: u8 = 1;
-    pub(in crate::kv) const SESSION: u8 = 2;
-    pub(in crate::kv) const RESULT: u8 = 3;
-    pub(in crate::kv) const SLOT: u8 = 4;
-    pub(in crate::kv) const ENTRY: u8 = 5;
-    pub(in crate::kv) const END: u8 = 6;
-    pub(in crate::kv) const SERVED: u8 = 7;
-    pub(in crate::kv) const FROZEN: u8 = 8;
-    pub(in crate::kv) const ARRIVING: u8 = 9;
-    pub(in crate::kv) const ANNEX: u8 = 10;
-    pub(in crate::kv) const REPLY: u8 = 11;
-    pub(in crate::kv) const OFFSET: u8 = 12;
+    pub(crate) const HEADER: u8 = 1;
+    pub(crate) const SESSION: u8 = 2;
+    pub(crate) const RESULT: u8 = 3;
+    pub(crate) const SLOT: u8 = 4;
+    pub(crate) const ENTRY: u8 = 5;
+    pub(crate) const END: u8 = 6;
+    pub(crate) const SERVED: u8 = 7;
+    pub(crate) const FROZEN: u8 = 8;
+    pub(crate) const ARRIVING: u8 = 9;
+    pub(crate) const ANNEX: u8 = 10;
+    pub(crate) const REPLY: u8 = 11;
+    pub(crate) const OFFSET: u8 = 12;
 }
 
 /// Flags of an arriving slot, and of an entry.
 pub(super) mod flag {
-    pub(in crate::kv) const FINAL: u8 = 1;
-    pub(in crate::kv) const WHOLE: u8 = 2;
+    pub(crate) const FINAL: u8 = 1;
+    pub(crate) const WHOLE: u8 = 2;
 
-    pub(in crate::kv) const OURS: u8 = 1;
-    pub(in crate::kv) const EXPIRES: u8 = 2;
+    pub(crate) const OURS: u8 = 1;
+    pub(crate) const EXPIRES: u8 = 2;
 }
 
 /// A state frozen at one entry. Dropped or written out, it lets go of what it shares.

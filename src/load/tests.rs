@@ -2,11 +2,12 @@
 
 mod redis;
 
+use sunstar_fake_cluster::cluster::Faults;
+use sunstar_fake_cluster::serve::Served;
+
 use super::{LoadError, LoadOptions, Protocol, Workload, run};
 use crate::base::Micros;
 use crate::client::Options;
-use crate::client::tests::cluster::Faults;
-use crate::client::tests::serve::Served;
 use crate::history::{History, check};
 
 fn options(served: &Served) -> LoadOptions {

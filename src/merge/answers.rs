@@ -1,8 +1,9 @@
 //! When clients may be answered, and when they are to be turned away.
 
+use sunstar_base::{GroupId, Index, Micros, Mistake, WallTime, makes};
+
 use super::Merge;
 use super::lane::Lane;
-use crate::base::{GroupId, Index, Micros, Mistake, WallTime, makes};
 
 /// Why a lane takes no commands, or answers no read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -6,7 +6,7 @@
 //! One that is too far ahead is wrong, and is not followed: everybody's stamps would leave the time of day with
 //! it. Its entries are merged all the same, since idle lanes are made to write what it takes; they wait longer.
 
-use crate::base::{Micros, WallTime};
+use sunstar_base::{Micros, WallTime};
 
 /// A node's own clock, and what others were seen to stamp.
 #[derive(Clone, Copy, Debug)]

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{Bytes, GroupId, Index, Term, WallTime};
+
 use super::{Content, Entry};
-use crate::base::{Bytes, GroupId, Index, Term, WallTime};
 
 /// Bytes of the numbers before the lanes, and of those of each lane.
 const HEAD_BYTES: usize = 16;

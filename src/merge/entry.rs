@@ -1,6 +1,6 @@
 //! What goes into the merge, and what comes out of it.
 
-use crate::base::{Bytes, GroupId, Index, Micros, Term, WallTime};
+use sunstar_base::{Bytes, GroupId, Index, Micros, Term, WallTime};
 
 /// Bytes that an entry costs besides its contents, about.
 const OVERHEAD_BYTES: usize = 64;

@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 
+use sunstar_base::{Index, Mistake, WallTime, makes};
+
 use super::{Content, Entry, Point};
-use crate::base::{Index, Mistake, WallTime, makes};
 
 /// What is known here of one lane.
 ///

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{GroupId, Index, Micros, Mistake, WallTime, makes};
+
 use super::clock::HybridClock;
 use super::lane::{Lane, Waiting};
 use super::{Content, Cut, Entry, Merged, Point};
-use crate::base::{GroupId, Index, Micros, Mistake, WallTime, makes};
 
 /// What a merge goes by.
 #[derive(Clone, Copy, Debug)]

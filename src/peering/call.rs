@@ -6,7 +6,7 @@
 //!     └────── ended, and not begun again before a pause ──────────┘
 //! ```
 
-use crate::base::{Micros, Time};
+use sunstar_base::{Micros, Time};
 
 /// How far a connection is, and when it is made again if it is down. `S` names a socket.
 #[derive(Clone, Copy, Debug)]

@@ -4,8 +4,7 @@
 //! much the less, the longer it took (RFC 5905, section 8).
 
 use serde::Serialize;
-
-use crate::base::{Micros, NodeId, WallTime};
+use sunstar_base::{Micros, NodeId, WallTime};
 
 /// By more than this no clock that is set by NTP is away from others, µs.
 const APART_MIN: u64 = 500_000;

@@ -12,8 +12,9 @@
 //!   packet to be sent again, short enough that a leader cut off is not missed for longer than
 //!   without a detector.
 
+use sunstar_base::{Micros, Time};
+
 use super::call::Call;
-use crate::base::{Micros, Time};
 
 /// How often a node is asked.
 const PING_INTERVAL: Micros = Micros::from_millis(200);

@@ -14,8 +14,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::base::{Incarnation, Micros, NodeId, Time};
-use crate::wire::handshake::Replaced;
+use sunstar_base::{Incarnation, Micros, NodeId, Time};
+use sunstar_wire::handshake::Replaced;
 
 /// The incarnations seen.
 #[derive(Clone, Debug, Default)]

@@ -16,8 +16,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use sunstar_base::{GroupId, NodeId};
+
 use super::GroupInfo;
-use crate::base::{GroupId, NodeId};
 
 /// Leaders are spread over the cores of nodes with up to so many; with more it is nearly even, too.
 const CORES_CONSIDERED: u32 = 8;

@@ -2,9 +2,10 @@
 
 use std::fmt;
 
+use sunstar_base::limits::{ADDRESS_MAX, NODES_MAX};
+use sunstar_base::{GroupId, Incarnation, NodeId, Slot};
+
 use super::{GROUPS_MAX, NodeInfo};
-use crate::base::limits::{ADDRESS_MAX, NODES_MAX};
-use crate::base::{GroupId, Incarnation, NodeId, Slot};
 
 /// What an administrator asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -18,9 +18,10 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use sunstar_base::{GroupId, SLOT_COUNT, Slot};
+
 use super::shard_map::runs_of;
 use super::{PlacementError, ShardMap, SlotRange};
-use crate::base::{GroupId, SLOT_COUNT, Slot};
 
 /// Epochs in which slots changed hands that a map remembers, at most.
 pub const HANDOVERS_KEPT: usize = 256;
@@ -163,9 +164,10 @@ impl ShardMap {
 
 #[cfg(test)]
 mod tests {
+    use sunstar_base::{NodeId, WallTime};
+
     use super::*;
-    use crate::base::{NodeId, WallTime};
-    use crate::placement::{Command, Master, NodeInfo};
+    use crate::{Command, Master, NodeInfo};
 
     const SLOT: Slot = Slot::new(7).expect("a slot");
     const OTHER: Slot = Slot::new(9_000).expect("a slot");

@@ -8,9 +8,10 @@
 //! ring of nodes and just after that. Each place in a run thus gives every node one replica as first
 //! and one as second follower, and when a node fails, its leaderships go to all the others.
 
+use sunstar_base::{GroupId, NodeId, SLOT_COUNT};
+
 use super::balance::keep_meta;
 use super::{FIRST_EPOCH, GroupInfo, META, REPLICAS};
-use crate::base::{GroupId, NodeId, SLOT_COUNT};
 
 /// The owner of each slot: contiguous runs whose lengths differ by at most one.
 pub(super) fn slots(groups: u32) -> Vec<GroupId> {

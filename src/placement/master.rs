@@ -14,14 +14,15 @@
 //! clients ask it what became of commands that they sent before. Ids are never given twice, so a group that
 //! was forgotten is known from one that never was.
 
+use sunstar_base::limits::{ADDRESS_MAX, NODES_MAX};
+use sunstar_base::{GroupId, Incarnation, NodeId, Slot, WallTime};
+
 use super::balance::{even_out, keep_meta, place_lanes, spread_leaders, spread_replicas};
 use super::past::Past;
 use super::{
     Change, Command, GroupInfo, META, MapParts, NodeInfo, PlacementError, REPLICAS, Reason,
     Refusal, ShardMap,
 };
-use crate::base::limits::{ADDRESS_MAX, NODES_MAX};
-use crate::base::{GroupId, Incarnation, NodeId, Slot, WallTime};
 
 /// Groups that a cluster may have, at most.
 pub const GROUPS_MAX: usize = 4_096;

@@ -28,7 +28,7 @@ pub use past::{Change, Former, PIECES_KEPT};
 pub use shard_map::{GroupInfo, MapParts, NodeInfo, PlacementError, ShardMap, SlotRange};
 pub use transition::Transition;
 
-use crate::base::GroupId;
+use sunstar_base::GroupId;
 
 /// The group that keeps the map.
 pub const META: GroupId = GroupId(0);

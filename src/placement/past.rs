@@ -12,10 +12,11 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::mem::take;
 
+use sunstar_base::limits::EPOCHS_MAX;
+use sunstar_base::{GroupId, NodeId, Slot, WallTime};
+
 use super::shard_map::{check_members, checked_groups, checked_nodes, ids_of};
 use super::{GroupInfo, META, NodeInfo, PlacementError, Reason, ShardMap, SlotRange};
-use crate::base::limits::EPOCHS_MAX;
-use crate::base::{GroupId, NodeId, Slot, WallTime};
 
 /// Runs of slots, groups and nodes in all changes that are remembered, at most.
 pub const PIECES_KEPT: usize = 1 << 15;

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use sunstar_base::limits::{ADDRESS_MAX, NODES_MAX};
+use sunstar_base::{CoreId, GroupId, Incarnation, NodeId, SLOT_COUNT, Slot, SlotSet};
 
 use super::handovers::{Handover, Handovers};
 use super::{FIRST_EPOCH, META, initial};
-use crate::base::limits::{ADDRESS_MAX, NODES_MAX};
-use crate::base::{CoreId, GroupId, Incarnation, NodeId, SLOT_COUNT, Slot, SlotSet};
 
 /// A node and where it listens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

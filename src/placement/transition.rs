@@ -1,7 +1,8 @@
 //! What one group gains and loses from one epoch to the next.
 
+use sunstar_base::{GroupId, Slot};
+
 use super::ShardMap;
-use crate::base::{GroupId, Slot};
 
 /// The slots of one group that change hands between two maps, ascending.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,9 +36,10 @@ impl Transition {
 
 #[cfg(test)]
 mod tests {
+    use sunstar_base::{NodeId, WallTime};
+
     use super::*;
-    use crate::base::{NodeId, WallTime};
-    use crate::placement::{Command, Master, NodeInfo};
+    use crate::{Command, Master, NodeInfo};
 
     #[test]
     fn what_one_group_gains_another_loses() {

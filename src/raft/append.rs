@@ -5,11 +5,12 @@
 //!
 //! Source: Raft, section 5.3 and figure 2, "`AppendEntries` RPC".
 
+use sunstar_base::{Index, NodeId, Term, Time};
+
 use super::planted::Bug;
 use super::replication::hand_out;
 use super::role::Role;
 use super::{Configuration, Entry, EntryKind, MessageBody, Output, Raft};
-use crate::base::{Index, NodeId, Term, Time};
 
 impl Raft {
     pub(super) fn handle_append(

@@ -11,8 +11,9 @@
 //! turn of the host would last as long as applying it takes, and its leader would hear nothing.
 //! What is not handed out yet costs nothing: it stays where it is, in the log.
 
+use sunstar_base::Index;
+
 use super::{Output, Raft};
-use crate::base::Index;
 
 impl Raft {
     /// The last entry that the host reported applied.

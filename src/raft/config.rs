@@ -1,7 +1,8 @@
 //! Who votes, and the settings of one replica.
 
+use sunstar_base::{GroupId, Incarnation, Micros, NodeId};
+
 use super::Lease;
-use crate::base::{GroupId, Incarnation, Micros, NodeId};
 
 /// The members of a group: the voters, and during a joint change the outgoing voters too.
 ///

@@ -11,9 +11,10 @@
 //!
 //! All integers little-endian. At least one voter; at most `NODES_MAX` in a list; no id is 0.
 
+use sunstar_base::limits::NODES_MAX;
+use sunstar_base::{AlignedBuf, Bytes, Incarnation, NodeId};
+
 use super::Configuration;
-use crate::base::limits::NODES_MAX;
-use crate::base::{AlignedBuf, Bytes, Incarnation, NodeId};
 
 const HEADER_BYTES: usize = 8;
 const ID_BYTES: usize = 8;

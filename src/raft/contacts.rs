@@ -7,8 +7,9 @@
 //!
 //! Source: Scylla's `raft_address_map`, whose entries for nodes outside the configuration expire.
 
+use sunstar_base::{Micros, NodeId, Time};
+
 use super::{Raft, RaftConfig};
-use crate::base::{Micros, NodeId, Time};
 
 /// How long a stranger may be answered.
 const ELECTION_TIMEOUTS_MAX: u64 = 4;
@@ -58,8 +59,9 @@ impl Raft {
 
 #[cfg(test)]
 mod tests {
+    use sunstar_base::GroupId;
+
     use super::*;
-    use crate::base::GroupId;
 
     #[test]
     fn strangers_are_few_and_soon_forgotten() {

@@ -24,10 +24,11 @@
 //!
 //! [`RaftConfig::counts_everywhere`]: super::RaftConfig::counts_everywhere
 
+use sunstar_base::{Index, NodeId};
+
 use super::planted::Bug;
 use super::role::{Follower, Role};
 use super::{Output, Raft, quorum};
-use crate::base::{Index, NodeId};
 
 /// What members have of this term's log, as they told everyone.
 #[derive(Debug, Default)]

@@ -54,11 +54,12 @@
 //! Source: "Protocol-Aware Recovery for Consensus-Based Storage" (FAST '18), whose faulty replicas
 //! do not vote either; the survey is this library's own.
 
+use sunstar_base::{Index, NodeId, Term, Time};
+
 use super::planted::Bug;
 use super::replica::NEVER;
 use super::role::Role;
 use super::{MessageBody, Output, Raft};
-use crate::base::{Index, NodeId, Term, Time};
 
 /// What a replica that starts may have forgotten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

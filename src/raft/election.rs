@@ -16,6 +16,8 @@
 //!
 //! Source: Raft, sections 5.2 and 5.4.1.
 
+use sunstar_base::{Bytes, Index, NodeId, Term, Time};
+
 use super::lease::Hold;
 use super::planted::Bug;
 use super::progress::Progress;
@@ -23,7 +25,6 @@ use super::quorum::{self, Tally};
 use super::read_index::ReadRounds;
 use super::role::{Candidacy, Leader, Role};
 use super::{Entry, EntryKind, HardState, Message, MessageBody, Output, Raft, RoleKind};
-use crate::base::{Bytes, Index, NodeId, Term, Time};
 
 impl Raft {
     /// Stands for election, or first asks whether it could be won.

@@ -1,6 +1,6 @@
 //! Log entries.
 
-use crate::base::{Bytes, Index, Term, WallTime};
+use sunstar_base::{Bytes, Index, Term, WallTime};
 
 /// What an entry is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,8 @@
 //! Refusals. Each says: it did not and will not happen.
 
+use sunstar_base::NodeId;
+
 use super::ConfigurationError;
-use crate::base::NodeId;
 
 /// Why a proposal was refused. It is not in the log and never will be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

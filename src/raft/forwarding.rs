@@ -25,11 +25,12 @@
 
 use std::collections::VecDeque;
 
+use sunstar_base::{Bytes, Index, NodeId, Term, Time, WallTime};
+
 use super::planted::Bug;
 use super::role::Role;
 use super::waiters::{Outcome, WaitFor, Waiter};
 use super::{Configuration, EntryKind, MessageBody, Output, Raft, Refusal};
-use crate::base::{Bytes, Index, NodeId, Term, Time, WallTime};
 
 /// What a member asks its leader to propose. The host hands it back by `Raft::accept`, once.
 #[derive(Debug)]

@@ -1,7 +1,8 @@
 //! What goes in and what comes out of a replica.
 
+use sunstar_base::{Index, NodeId, Term};
+
 use super::{EntriesRequest, Entry, Forwarded, HardState, Message, Outcome, SnapshotMeta};
-use crate::base::{Index, NodeId, Term};
 
 /// What can happen to a replica.
 #[derive(Clone, Debug)]

@@ -12,10 +12,11 @@
 //!
 //! Only the last message to a follower is extended: no entry overtakes anything.
 
+use sunstar_base::{Index, NodeId, Term};
+
 use super::progress::Progress;
 use super::replication::Sender;
 use super::{Entry, Message, MessageBody, Output};
-use crate::base::{Index, NodeId, Term};
 
 impl Sender<'_> {
     /// Adds what a follower lacks to the last message to it, if that is an append which has not

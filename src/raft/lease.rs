@@ -37,10 +37,11 @@
 //!
 //! Source: thesis, section 6.4.1.
 
+use sunstar_base::{Micros, NodeId, Time};
+
 use super::planted::Bug;
 use super::role::Role;
 use super::{Message, MessageBody, Raft};
-use crate::base::{Micros, NodeId, Time};
 
 /// How clocks may differ for leases to be safe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

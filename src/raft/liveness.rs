@@ -28,10 +28,11 @@
 //!
 //! Source: Scylla's `raft::failure_detector`; scylla#10379 and tikv#16429 for what goes wrong.
 
+use sunstar_base::{Micros, NodeId, Time};
+
 use super::planted::Bug;
 use super::role::Role;
 use super::{Message, MessageBody, Output, Raft};
-use crate::base::{Micros, NodeId, Time};
 
 /// What the failure detector said last of each node.
 #[derive(Debug, Default)]

@@ -14,10 +14,11 @@
 
 use std::collections::VecDeque;
 
+use sunstar_base::{Index, Term, WallTime};
+
 use super::entry::ENTRY_OVERHEAD_BYTES;
 use super::progress::LogRange;
 use super::{Configuration, Entry, Output, SnapshotMeta};
-use crate::base::{Index, Term, WallTime};
 
 /// The log of one replica.
 #[derive(Debug)]

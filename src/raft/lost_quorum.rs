@@ -14,9 +14,10 @@
 //! survivor had received and nobody had committed becomes committed. Were a lost node to come back
 //! with its old configuration, two groups would go on under one name. Hence never automatic.
 
+use sunstar_base::{NodeId, Term};
+
 use super::replication::hand_out;
 use super::{Configuration, ConfigurationError, Entry, EntryKind, HardState, Output, Raft};
-use crate::base::{NodeId, Term};
 
 /// Why a configuration cannot be forced on a survivor.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

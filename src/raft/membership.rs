@@ -12,9 +12,10 @@
 //! Source: thesis, section 4.1, "a server always uses the latest configuration in its log,
 //! regardless of whether the entry is committed".
 
+use sunstar_base::{Index, Term};
+
 use super::planted::Bug;
 use super::{Configuration, Entry, EntryKind, Raft};
-use crate::base::{Index, Term};
 
 /// The configurations of a replica's log.
 #[derive(Debug)]
@@ -150,8 +151,9 @@ impl Raft {
 
 #[cfg(test)]
 mod tests {
+    use sunstar_base::{NodeId, Term, WallTime};
+
     use super::*;
-    use crate::base::{NodeId, Term, WallTime};
 
     fn configuration(voter: u64) -> Configuration {
         Configuration::new([NodeId(voter)])

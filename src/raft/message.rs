@@ -1,7 +1,8 @@
 //! What replicas say to each other.
 
+use sunstar_base::{Bytes, Index, Micros, NodeId, Term, Time};
+
 use super::{Entry, EntryKind, Refusal, Standing};
-use crate::base::{Bytes, Index, Micros, NodeId, Term, Time};
 
 /// A message between two replicas of one group (the group is the envelope's business).
 #[derive(Clone, Debug, PartialEq, Eq)]

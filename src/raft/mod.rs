@@ -66,8 +66,8 @@
 //!
 #![doc = concat!("```\n", include_str!("../../docs/examples/raft_group.rs"), "```")]
 //!
-//! [`Time`]: crate::base::Time
-//! [`WallTime`]: crate::base::WallTime
+//! [`Time`]: sunstar_base::Time
+//! [`WallTime`]: sunstar_base::WallTime
 //!
 //! # Sources
 //! Ongaro and Ousterhout, *In Search of an Understandable Consensus Algorithm* (extended version):
@@ -130,7 +130,7 @@ pub use planted::Bug;
 pub use replica::Raft;
 pub use waiters::{Outcome, WaitFor};
 
-use crate::base::{Index, NodeId, Term, WallTime};
+use sunstar_base::{Index, NodeId, Term, WallTime};
 
 /// What must survive a crash besides the entries: one atomic record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

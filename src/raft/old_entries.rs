@@ -24,10 +24,11 @@
 //! [`Input::Evicted`]: super::Input::Evicted
 //! [`Input::EntriesRead`]: super::Input::EntriesRead
 
+use sunstar_base::{Index, NodeId, Term, Time};
+
 use super::progress::Progress;
 use super::replication::Sender;
 use super::{Entry, Output, Raft};
-use crate::base::{Index, NodeId, Term, Time};
 
 /// Entries to be read from the disk for a follower: answered by `Input::EntriesRead`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -18,8 +18,9 @@
 //! A clock that changes its pace after the last answer is not seen: a lease is a bet on the next election
 //! timeout, never on the one before.
 
+use sunstar_base::{Micros, Time};
+
 use super::Lease;
-use crate::base::{Micros, Time};
 
 /// A comparison spans at least an election timeout over this: less says little about a pace.
 const TIMEOUT_PARTS: u64 = 10;

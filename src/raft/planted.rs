@@ -18,8 +18,9 @@
 
 use std::borrow::Cow;
 
+use sunstar_base::NodeId;
+
 use super::{Configuration, RaftConfig};
-use crate::base::NodeId;
 
 #[cfg(all(feature = "planted-bugs", not(debug_assertions)))]
 compile_error!("planted-bugs makes a replica lose data: never in a release");

@@ -18,10 +18,11 @@
 
 use std::collections::VecDeque;
 
+use sunstar_base::{Incarnation, Index, Micros, NodeId, Time};
+
 use super::RaftConfig;
 use super::old_entries::Fetch;
 use super::pace::Pace;
-use crate::base::{Incarnation, Index, Micros, NodeId, Time};
 
 /// One follower, as its leader sees it. Lives as long as the leader's term.
 #[derive(Debug)]

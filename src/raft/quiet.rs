@@ -17,10 +17,11 @@
 //! - A silent leader must be findable: a member without one asks everybody, and it answers with a
 //!   heartbeat (scylla#10379). So it does where a member that missed it asks for votes.
 
+use sunstar_base::{NodeId, Time};
+
 use super::progress::Progress;
 use super::role::Role;
 use super::{MessageBody, Output, Raft, quorum};
-use crate::base::{NodeId, Time};
 
 impl Raft {
     /// At a leader's tick: falls silent if there is nothing to do. Returns whether it is silent.

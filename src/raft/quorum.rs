@@ -5,9 +5,10 @@
 //! is decided by counting, elections, commitment, read rounds and check-quorum, comes through
 //! here, so that no rule can forget the second half. Learners never count.
 
+use sunstar_base::NodeId;
+use sunstar_base::limits::NODES_MAX;
+
 use super::Configuration;
-use crate::base::NodeId;
-use crate::base::limits::NODES_MAX;
 
 /// How a vote stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

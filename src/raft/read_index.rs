@@ -21,11 +21,12 @@
 
 use std::collections::VecDeque;
 
+use sunstar_base::{Index, NodeId, Time};
+
 use super::planted::Bug;
 use super::progress::Progress;
 use super::role::Role;
 use super::{MessageBody, Output, Raft, ReadError, ReadState, quorum};
-use crate::base::{Index, NodeId, Time};
 
 /// A leader's reads that wait for a quorum.
 #[derive(Debug, Default)]

@@ -17,11 +17,12 @@
 //!
 //! Source: thesis, section 4.3, and Raft, section 6.
 
+use sunstar_base::{Index, NodeId, Term, Time, WallTime};
+
 use super::planted::Bug;
 use super::progress::Progress;
 use super::role::Role;
 use super::{Configuration, ConfigurationError, Entry, EntryKind, Output, Raft, ReconfigureError};
-use crate::base::{Index, NodeId, Term, Time, WallTime};
 
 impl Raft {
     /// Leader only: makes `target` the group's configuration, whether or not its new voters have

@@ -32,8 +32,9 @@
 //! Source: thesis, section 4.1 and 4.2.1; that a server may not come back without its disk is Raft,
 //! section 5.1 ("persistent state on all servers"), the way out of it is ours.
 
+use sunstar_base::{Incarnation, Index, NodeId, Term, Time, WallTime};
+
 use super::{Configuration, ConfigurationError, Output, Raft, ReconfigureError};
-use crate::base::{Incarnation, Index, NodeId, Term, Time, WallTime};
 
 impl Raft {
     /// Leader only: puts another incarnation in the place of a member, which receives the log from

@@ -3,6 +3,8 @@
 
 use std::cmp::Ordering;
 
+use sunstar_base::{Index, Micros, NodeId, Term, Time, WallTime};
+
 use super::contacts::Contacts;
 use super::doubt::{Doubt, Doubting};
 use super::forwarding::{Forwarded, Forwarding};
@@ -19,7 +21,6 @@ use super::{
     Configuration, Entry, HardState, Input, Message, MessageBody, Output, RaftConfig, RoleKind,
     Stored, quorum,
 };
-use crate::base::{Index, Micros, NodeId, Term, Time, WallTime};
 
 /// One replica of one Raft group. See the module's documentation for how to drive it.
 #[derive(Debug)]

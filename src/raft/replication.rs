@@ -6,6 +6,8 @@
 //!
 //! Source: Raft, sections 5.3 and 5.4.2.
 
+use sunstar_base::{Bytes, Index, Micros, NodeId, Term, Time, WallTime};
+
 use super::log::Log;
 use super::pace::Answer;
 use super::planted::Bug;
@@ -13,7 +15,6 @@ use super::progress::{Progress, Resume};
 use super::role::Role;
 use super::{Entry, EntryKind, Message, MessageBody, Output, ProposeError, Raft, RaftConfig};
 use super::{SnapshotRequest, quorum};
-use crate::base::{Bytes, Index, Micros, NodeId, Term, Time, WallTime};
 
 /// What a leader reads while it sends; its progresses are borrowed apart.
 pub(super) struct Sender<'a> {

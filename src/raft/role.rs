@@ -1,12 +1,13 @@
 //! What a replica is, and what it only knows while it is that.
 
+use sunstar_base::{Index, NodeId, Time};
+
 use super::RoleKind;
 use super::counting::Copies;
 use super::lease::Hold;
 use super::progress::Progress;
 use super::read_index::{ForwardedReads, ReadRounds};
 use super::transfer::Transfer;
-use crate::base::{Index, NodeId, Time};
 
 /// A replica's role in its current term. What a role knows ends with it.
 #[derive(Debug)]

@@ -6,11 +6,12 @@
 //! it but heartbeats and, once in an interval, the question how far it is; while the answer is
 //! "not there", it is named again. So neither a lost snapshot nor a lost acknowledgement is final.
 
+use sunstar_base::{Index, NodeId, Time};
+
 use super::membership::Membership;
 use super::planted::Bug;
 use super::role::Role;
 use super::{Output, Raft, SnapshotMeta};
-use crate::base::{Index, NodeId, Time};
 
 impl Raft {
     /// Whether installing a snapshot that covers `index` would bring this replica forward. To be

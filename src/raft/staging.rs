@@ -30,10 +30,11 @@
 //! Source: thesis, section 4.2.1, which adds servers as non-voting members first; etcd's
 //! `LearnersNext` is its opposite, voters that become learners when a joint change ends.
 
+use sunstar_base::{Index, NodeId, Term, Time, WallTime};
+
 use super::progress::Progress;
 use super::role::Role;
 use super::{Configuration, Output, Raft, ReconfigureError, RoleKind, quorum};
-use crate::base::{Index, NodeId, Term, Time, WallTime};
 
 impl Raft {
     /// Leader only: makes `target` the group's configuration once its new voters have caught up.

@@ -11,11 +11,12 @@
 //!
 //! Source: thesis, section 3.10.
 
+use sunstar_base::{NodeId, Time};
+
 use super::planted::Bug;
 use super::replica::NEVER;
 use super::role::{Leader, Role};
 use super::{MessageBody, Output, Raft, TransferError};
-use crate::base::{NodeId, Time};
 
 /// A transfer under way. Lives in the leader's role: it ends with it.
 #[derive(Clone, Copy, Debug)]

@@ -25,10 +25,11 @@
 
 use std::collections::VecDeque;
 
+use sunstar_base::{Index, Micros, Term, Time};
+
 use super::planted::Bug;
 use super::role::Role;
 use super::{Output, Raft, Refusal, SnapshotMeta};
-use crate::base::{Index, Micros, Term, Time};
 
 /// Until when to wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

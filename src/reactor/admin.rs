@@ -13,13 +13,13 @@ use std::collections::BTreeMap;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use sunstar_base::{GroupId, Incarnation, Index, NodeId, Term, Time};
+use sunstar_placement::{Command, META};
+use sunstar_raft::{Configuration, ReconfigureError, TransferError};
+use sunstar_wire::peer::PeerBody;
 
 use super::Reactor;
 use super::governance::{PlacementAnswer, PlacementOperation};
-use crate::base::{GroupId, Incarnation, Index, NodeId, Term, Time};
-use crate::placement::{Command, META};
-use crate::raft::{Configuration, ReconfigureError, TransferError};
-use crate::wire::peer::PeerBody;
 
 /// Requests that may wait for another node's answer; whoever asked gives up by himself.
 const WAITING_MAX: usize = 256;

@@ -31,8 +31,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::base::{Index, Mistake, NodeId, Term, makes};
-use crate::raft::Configuration;
+use sunstar_base::{Index, Mistake, NodeId, Term, makes};
+use sunstar_raft::Configuration;
 
 /// A question that is not answered by all is repeated so often before the next one takes its place.
 const ROUNDS_MAX: u32 = 10;

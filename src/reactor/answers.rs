@@ -1,20 +1,21 @@
 //! Answers as frames: results of applied entries, values read, refusals.
 
+use sunstar_base::{GroupId, Index, NodeId, SessionId, Slot, WallTime};
+use sunstar_kv::{self as kv, Machine, Place};
+use sunstar_placement::ShardMap;
+use sunstar_raft as raft;
+use sunstar_wire::client::{
+    Answer, Operation, OperationKind, Outcome, ReadBatch, ReplyBuilder, ReplyHead, Request, Status,
+    WriteBatch, parse_request,
+};
+use sunstar_wire::frame::{self, Frame, FrameKind};
+use sunstar_wire::map::SlotRun;
+
 use super::convert;
 use super::movement::{GroupState, Hosted};
 use super::queue::Waiting;
 use super::reads::Round;
 use super::replies::Replies;
-use crate::base::{GroupId, Index, NodeId, SessionId, Slot, WallTime};
-use crate::kv::{self, Machine, Place};
-use crate::placement::ShardMap;
-use crate::raft;
-use crate::wire::client::{
-    Answer, Operation, OperationKind, Outcome, ReadBatch, ReplyBuilder, ReplyHead, Request, Status,
-    WriteBatch, parse_request,
-};
-use crate::wire::frame::{self, Frame, FrameKind};
-use crate::wire::map::SlotRun;
 
 /// Counts for the status page.
 #[derive(Clone, Copy, Debug, Default)]

@@ -5,11 +5,12 @@
 //! another says so to the rest, and hands its lanes to one that misses nobody. When a node is really down all the others
 //! miss it, and leaders stay where they are.
 
+use sunstar_base::{ClusterVersion, Mistake, NodeId, Time, makes};
+use sunstar_wire::movement::Message;
+
 use super::Reactor;
 use super::core::Core;
 use super::replica::Replica;
-use crate::base::{ClusterVersion, Mistake, NodeId, Time, makes};
-use crate::wire::movement::Message;
 
 /// Which members of a lane miss another one.
 #[derive(Debug, Default)]

@@ -13,10 +13,11 @@
 //! Another state in the place of this one was changed by entries that nobody looked at here: any key may have
 //! changed.
 
+use sunstar_base::{Change, NodeId};
+
 use super::Reactor;
 use super::presence::Presence;
 use super::replica::Replica;
-use crate::base::{Change, NodeId};
 
 impl Replica {
     /// Whether it hears of everything that happens to its group.

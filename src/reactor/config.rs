@@ -1,9 +1,9 @@
 //! The settings of one core's reactor, and what it starts from.
 
-use crate::base::{ClusterId, CoreId, GroupId, Incarnation, Micros, NodeId, Time, WallTime};
-use crate::placement::ShardMap;
-use crate::raft::Lease;
-use crate::wal;
+use sunstar_base::{ClusterId, CoreId, GroupId, Incarnation, Micros, NodeId, Time, WallTime};
+use sunstar_placement::ShardMap;
+use sunstar_raft::Lease;
+use sunstar_wal as wal;
 
 use super::snapshots::LoadedSnapshot;
 
@@ -120,8 +120,8 @@ pub enum RecoverError {
         /// The group.
         group: GroupId,
         /// The log's first index.
-        first: crate::base::Index,
+        first: sunstar_base::Index,
         /// The snapshot's index.
-        snapshot: crate::base::Index,
+        snapshot: sunstar_base::Index,
     },
 }

@@ -3,18 +3,19 @@
 
 pub mod map;
 
-use super::directory::Whereabouts;
-use super::transfer::{Chunk, ChunkAck};
-use crate::base::{Bytes, ClusterVersion, GroupId, Index, NodeId, WallTime};
-use crate::kv;
-use crate::raft::{self, Configuration, EntryKind, MessageBody, Refusal, Standing};
-use crate::wal;
-use crate::wire::client::{self as wire_client, EXPECT_ABSENT, OperationKind};
-use crate::wire::movement::Order;
-use crate::wire::peer::{
+use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, NodeId, WallTime};
+use sunstar_kv as kv;
+use sunstar_raft::{self as raft, Configuration, EntryKind, MessageBody, Refusal, Standing};
+use sunstar_wal as wal;
+use sunstar_wire::client::{self as wire_client, EXPECT_ABSENT, OperationKind};
+use sunstar_wire::movement::Order;
+use sunstar_wire::peer::{
     AppendHead, Entries, PeerBatchBuilder, PeerBody, PeerEntry, PeerMessage, PeerRefusal,
     StateMessage,
 };
+
+use super::directory::Whereabouts;
+use super::transfer::{Chunk, ChunkAck};
 
 pub(super) fn record_of(entry: raft::Entry) -> wal::EntryRecord {
     let raft::Entry { term, index, timestamp, kind, payload } = entry;
@@ -313,10 +314,11 @@ pub(super) fn status_of(status: kv::Status) -> wire_client::Status {
 
 #[cfg(test)]
 mod tests {
+    use sunstar_base::{AlignedBuf, Term};
+    use sunstar_wire::frame::scan_trusted;
+    use sunstar_wire::peer::{AppendHead, PeerBatchBuilder, parse_peer_batch};
+
     use super::*;
-    use crate::base::{AlignedBuf, Term};
-    use crate::wire::frame::scan_trusted;
-    use crate::wire::peer::{AppendHead, PeerBatchBuilder, parse_peer_batch};
 
     /// Whether an append of one entry behind `previous` is taken from a frame.
     fn is_taken(previous: u64) -> bool {

@@ -3,6 +3,14 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use sunstar_base::{GroupId, Micros, Mistake, NodeId, Time, WallTime, makes};
+use sunstar_kv::Remains;
+use sunstar_merge::Cut;
+use sunstar_placement::ShardMap;
+use sunstar_raft::{self as raft, SnapshotMeta};
+use sunstar_wal::{self as wal, SegmentId};
+use sunstar_wire::client::Outcome;
+
 use super::answers::{Answers, Context};
 use super::config::ReactorConfig;
 use super::directory::Directory;
@@ -19,13 +27,6 @@ use super::sendings::Sendings;
 use super::snapshots::{Install, Making, Purpose, SnapshotStream};
 use super::trailing::Trailing;
 use super::ways::Ways;
-use crate::base::{GroupId, Micros, Mistake, NodeId, Time, WallTime, makes};
-use crate::kv::Remains;
-use crate::merge::Cut;
-use crate::placement::ShardMap;
-use crate::raft::{self, SnapshotMeta};
-use crate::wal::{self, SegmentId};
-use crate::wire::client::Outcome;
 
 /// How long after the disk had no room for a snapshot the next may be begun.
 const SNAPSHOT_RETRY_AFTER: Micros = Micros::from_secs(1);

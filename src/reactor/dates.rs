@@ -7,10 +7,11 @@
 //!
 //! By the rules of the cluster's first version dates are log time.
 
+use sunstar_base::{ClusterVersion, Micros, NodeId, Time, WallTime};
+use sunstar_raft::Configuration;
+use sunstar_wire::movement::Order;
+
 use super::Reactor;
-use crate::base::{ClusterVersion, Micros, NodeId, Time, WallTime};
-use crate::raft::Configuration;
-use crate::wire::movement::Order;
 
 /// By so much a date may be off before the log corrects it: clocks that are set by NTP are never apart by as much, and
 /// messages seldom take so long.

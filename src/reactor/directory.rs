@@ -20,10 +20,11 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{GroupId, Index, NodeId, Term};
+use sunstar_placement::ShardMap;
+use sunstar_raft::Configuration;
+
 use super::convert::map::first_configuration;
-use crate::base::{GroupId, Index, NodeId, Term};
-use crate::placement::ShardMap;
-use crate::raft::Configuration;
 
 /// Where a group is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,8 +110,9 @@ impl Directory {
 
 #[cfg(test)]
 mod tests {
+    use sunstar_placement::NodeInfo;
+
     use super::*;
-    use crate::placement::NodeInfo;
 
     const GROUP: GroupId = GroupId(1);
 

@@ -24,12 +24,13 @@
 //! restart. A snapshot that finds no room gets that of the log's spare segments, but for one, and is begun
 //! again: when it succeeds it frees more of them than it took, and may end the shortage by itself.
 
+use sunstar_base::{Micros, Mistake, Time, makes};
+use sunstar_raft::{Message, MessageBody};
+use sunstar_wal::SegmentId;
+
 use super::Reactor;
 use super::core::Core;
 use super::replica::Replica;
-use crate::base::{Micros, Mistake, Time, makes};
-use crate::raft::{Message, MessageBody};
-use crate::wal::SegmentId;
 
 /// Between two rounds of asking all voters to take over, at first, in election timeouts.
 const PAUSE_TIMEOUTS: u64 = 5;

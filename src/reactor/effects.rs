@@ -2,14 +2,15 @@
 
 use std::rc::Rc;
 
+use sunstar_base::{
+    AlignedBuf, Change, ClusterVersion, ConnectionId, CoreId, GroupId, Index, PeerCore,
+};
+use sunstar_placement::ShardMap;
+use sunstar_wal::{SegmentId, WriteId};
+
 use super::admin::AdminAnswer;
 use super::directory::Whereabouts;
 use super::merging::LaneWord;
-use crate::base::{
-    AlignedBuf, Change, ClusterVersion, ConnectionId, CoreId, GroupId, Index, PeerCore,
-};
-use crate::placement::ShardMap;
-use crate::wal::{SegmentId, WriteId};
 
 /// All that one turn asks of the outside. The order between kinds does not matter: a reply or
 /// message that depends on a write is only handed out once that write's completion came in.

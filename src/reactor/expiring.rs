@@ -11,10 +11,11 @@
 //! that meets it waits, and the leader lets time pass at once. It does so too while entries have left something that
 //! is due: what nobody can read is not to fill the memory.
 
+use sunstar_base::{Bytes, Index, Micros, Mistake, Time, WallTime, makes};
+
 use super::Reactor;
 use super::core::Core;
 use super::replica::Replica;
-use crate::base::{Bytes, Index, Micros, Mistake, Time, WallTime, makes};
 
 /// Between two entries proposed for keys that nobody asks for, at least.
 const PAUSE: Micros = Micros::from_millis(100);

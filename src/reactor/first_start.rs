@@ -6,10 +6,11 @@
 
 use std::collections::BTreeSet;
 
+use sunstar_base::{Index, Micros, NodeId, Term, Time};
+use sunstar_raft::Doubt;
+
 use super::Reactor;
 use super::replica::Replica;
-use crate::base::{Index, Micros, NodeId, Term, Time};
-use crate::raft::Doubt;
 
 /// How long nodes that are started together may take to meet, before anything is said.
 const FIRST_LINE_AFTER: Micros = Micros::from_secs(1);

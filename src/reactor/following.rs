@@ -20,13 +20,14 @@
 //! All is judged by what the log and the map say, and said again until it is done: a new leader goes on
 //! where the last one was. A change waits for the nodes that are to come, as any change of members does.
 
+use sunstar_base::{GroupId, Micros, NodeId, Time};
+use sunstar_placement::{Command, GroupInfo, META};
+use sunstar_raft::Configuration;
+use sunstar_wire::movement::Order;
+
 use super::Reactor;
 use super::admin::GroupReason;
 use super::directory::Whereabouts;
-use crate::base::{GroupId, Micros, NodeId, Time};
-use crate::placement::{Command, GroupInfo, META};
-use crate::raft::Configuration;
-use crate::wire::movement::Order;
 
 /// How often members that are not as the map says are looked at.
 const LOOK_EVERY: Micros = Micros::from_millis(100);

@@ -17,6 +17,18 @@ pub use self::words::{
     EpochView, GroupPlacement, GroupProgress, NodePlacement, PlacementAnswer, PlacementOperation,
     PlacementView,
 };
+use sunstar_base::{
+    AlignedBuf, Bytes, ClusterVersion, GroupId, Incarnation, Index, Micros, NodeId, Term, Time,
+    WallTime,
+};
+use sunstar_kv::Machine;
+use sunstar_placement::{
+    Command, FIRST_EPOCH, GroupInfo, META, Master, REPLICAS, Refusal, ShardMap, Transition,
+};
+use sunstar_wire::map::SlotRun;
+use sunstar_wire::movement::{Message, Order};
+use sunstar_wire::peer::PeerBody;
+
 use self::words::{command_of, refused_by_master};
 use super::Reactor;
 use super::admin::{AdminAnswer, AdminOutcome, Asked, Asker, GroupReason, GroupRefusal, refusal};
@@ -27,17 +39,6 @@ use super::convert::map::{
 use super::movement::{Hosted, runs_of};
 use super::proposed::{Awaited, Proposed};
 use super::ways::{By, Origin};
-use crate::base::{
-    AlignedBuf, Bytes, ClusterVersion, GroupId, Incarnation, Index, Micros, NodeId, Term, Time,
-    WallTime,
-};
-use crate::kv::Machine;
-use crate::placement::{
-    Command, FIRST_EPOCH, GroupInfo, META, Master, REPLICAS, Refusal, ShardMap, Transition,
-};
-use crate::wire::map::SlotRun;
-use crate::wire::movement::{Message, Order};
-use crate::wire::peer::PeerBody;
 
 /// How often a node is told the map that has not said to have it.
 const TELL_EVERY: Micros = Micros::from_millis(200);

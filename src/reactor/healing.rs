@@ -6,7 +6,7 @@
 //! attempt is followed by a pause, twice as long as the one before up to a bound, and what is written to
 //! the log gets louder. The replica never gives up: what kept it from healing may end.
 
-use crate::base::{Micros, Time};
+use sunstar_base::{Micros, Time};
 
 /// The first pause.
 const PAUSE_TIMEOUTS: u64 = 1;

@@ -1,8 +1,9 @@
 //! What can happen to a core.
 
+use sunstar_base::{ClusterVersion, ConnectionId, CoreId, GroupId, Incarnation, NodeId, PeerCore};
+use sunstar_wal::{SegmentId, WriteId};
+
 use super::{CoreMessage, GroupOperation, PlacementOperation};
-use crate::base::{ClusterVersion, ConnectionId, CoreId, GroupId, Incarnation, NodeId, PeerCore};
-use crate::wal::{SegmentId, WriteId};
 
 /// What can happen to a core.
 #[derive(Debug)]

@@ -12,11 +12,12 @@
 //!
 //! Source: thesis, section 3.10; preferred leaders as in `placement`.
 
+use sunstar_base::{Micros, NodeId, Time};
+use sunstar_raft::Raft;
+
 use super::Reactor;
 use super::core::Core;
 use super::replica::Replica;
-use crate::base::{Micros, NodeId, Time};
-use crate::raft::Raft;
 
 /// How long leadership and the preferred node must have been steady before it goes back there, in
 /// election timeouts: a node that comes and goes is not followed.

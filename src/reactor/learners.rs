@@ -10,9 +10,10 @@
 //! 3. From that entry on, until the change is over, members take no snapshots. So what their logs let go is older,
 //!    and part of those states.
 
+use sunstar_base::{Index, NodeId, Time};
+
 use super::core::Core;
 use super::replica::Replica;
-use crate::base::{Index, NodeId, Time};
 
 impl Replica {
     /// Has Raft know how far the state has come, where that is not simply what was committed of this log. Of a replica

@@ -22,13 +22,14 @@
 //!   stamps what its wall clock shows.
 //! - Lanes have no clock of their own after an outage: commands come to them with the first one's time (`merging`).
 
+use sunstar_base::{GroupId, Index, Mistake, NodeId, Term, Time, WallTime, makes};
+use sunstar_raft::{EntryKind, Message, MessageBody};
+use sunstar_wire::movement::Order;
+use sunstar_wire::peer::PeerClock;
+
 use super::Reactor;
 use super::core::Core;
 use super::replica::Replica;
-use crate::base::{GroupId, Index, Mistake, NodeId, Term, Time, WallTime, makes};
-use crate::raft::{EntryKind, Message, MessageBody};
-use crate::wire::movement::Order;
-use crate::wire::peer::PeerClock;
 
 /// A follower falls back by this part of the time that passes, at most: far more than quartz drifts.
 const SLEW_PART: u64 = 200;

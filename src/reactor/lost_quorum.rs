@@ -7,14 +7,15 @@
 //! The log is written as a running core writes it, so that the node, started again, finds an entry
 //! like any other. No time passes here and nobody is talked to: no replica stands for election.
 
+use sunstar_base::{GroupId, Index, NodeId, Term, Time};
+use sunstar_raft::{Configuration, ForceError};
+use sunstar_wal::{SegmentId, WriteId};
+
 use super::config::{ReactorConfig, RecoverError, Recovered};
 use super::core::Core;
 use super::effects::Effects;
 use super::recovery;
 use super::replica::Replica;
-use crate::base::{GroupId, Index, NodeId, Term, Time};
-use crate::raft::{Configuration, ForceError};
-use crate::wal::{SegmentId, WriteId};
 
 /// No time passes.
 const NOW: Time = Time(0);

@@ -21,16 +21,17 @@
 
 use std::rc::Rc;
 
+use sunstar_base::{CoreId, Micros, Mistake, NodeId, Term, Time, makes};
+use sunstar_placement::{META, ShardMap};
+use sunstar_raft as raft;
+use sunstar_wire::peer::PeerBody;
+
 use super::Reactor;
 use super::convert::map::{decode_map, encode_map};
 use super::effects::{CoreMessage, CoreSend, MapWrite};
 use super::presence::Presence;
 use super::recovery;
 use super::replica::Replica;
-use crate::base::{CoreId, Micros, Mistake, NodeId, Term, Time, makes};
-use crate::placement::{META, ShardMap};
-use crate::raft;
-use crate::wire::peer::PeerBody;
 
 /// After so long a map that is not durable is overdue.
 const WRITTEN_WITHIN: Micros = Micros::from_millis(500);

@@ -31,6 +31,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use self::inlet::{Inlet, Inlets};
 pub(super) use self::outlet::Outlet;
 pub use self::words::LaneWord;
+use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, Micros, Term, Time, WallTime};
+use sunstar_merge::{Content, Cut, Entry, LaneView, Merge, MergeConfig, Merged, Point, Refusal};
+use sunstar_placement::{GroupInfo, ShardMap};
+use sunstar_raft::{self as raft, Configuration, EntryKind, SnapshotMeta};
+use sunstar_wire::frame::{FrameKind, scan_trusted};
+use sunstar_wire::movement::{Order, parse_order};
+
 use self::words::{Role, ToLane, Word};
 use super::Reactor;
 use super::answers::{Answered, Context};
@@ -40,12 +47,6 @@ use super::movement::Hosted;
 use super::queue::Waiting;
 use super::replica::Replica;
 use super::status::LaneStatus;
-use crate::base::{Bytes, ClusterVersion, GroupId, Index, Micros, Term, Time, WallTime};
-use crate::merge::{Content, Cut, Entry, LaneView, Merge, MergeConfig, Merged, Point, Refusal};
-use crate::placement::{GroupInfo, ShardMap};
-use crate::raft::{self, Configuration, EntryKind, SnapshotMeta};
-use crate::wire::frame::{FrameKind, scan_trusted};
-use crate::wire::movement::{Order, parse_order};
 
 /// Clocks that are further ahead are not followed. Nothing but waiting depends on it.
 const CLOCK_AHEAD_MAX: Micros = Micros::from_millis(500);

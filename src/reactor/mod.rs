@@ -2,7 +2,7 @@
 //!
 //! A [`Reactor`] hosts the replicas of one core: Raft, state machines, sessions, the log's
 //! bookkeeping, routing. It sees no socket, file, clock, thread or runtime; the same type runs under
-//! [`crate::io`] and under a test or simulator in one thread.
+//! `io` and under a test or simulator in one thread.
 //!
 //! # How to drive it
 //! - *Inputs*: [`Reactor::step`], any number of times: each takes one [`Input`] in, cheaply.
@@ -105,6 +105,13 @@ pub use status::{CoreStatus, DifferenceStatus, GroupStatus, LaneStatus, ReplicaV
 
 use std::collections::BTreeSet;
 
+use sunstar_base::collections::Map;
+use sunstar_base::{Change, ClusterVersion, GroupId, NodeId, PeerCore, Time};
+use sunstar_placement::META;
+use sunstar_raft as raft;
+use sunstar_wire::frame;
+use sunstar_wire::peer::{self, PeerMessage, Versions};
+
 use self::admin::Administration;
 use self::convert::Incoming;
 use self::core::Core;
@@ -118,12 +125,6 @@ use self::quarantine::Comparisons;
 use self::replica::Replica;
 use self::timers::Timers;
 use self::ways::Origin;
-use crate::base::collections::Map;
-use crate::base::{Change, ClusterVersion, GroupId, NodeId, PeerCore, Time};
-use crate::placement::META;
-use crate::raft;
-use crate::wire::frame;
-use crate::wire::peer::{self, PeerMessage, Versions};
 
 /// One core's replicas, log, sessions and routing, as one deterministic state machine.
 pub struct Reactor {

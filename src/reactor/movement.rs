@@ -52,6 +52,13 @@ pub(super) use self::doings::{Doings, Saying};
 pub(super) use self::orders::Hosted;
 pub(super) use self::state::{GroupState, NOBODY, runs_of};
 
+use sunstar_base::{
+    AlignedBuf, GroupId, Index, Micros, Mistake, NodeId, SlotSet, Term, Time, makes,
+};
+use sunstar_placement::{Command, FIRST_EPOCH, META, ShardMap};
+use sunstar_wire::frame::scan_trusted;
+use sunstar_wire::movement::{Message, Order, parse_message};
+
 use self::gaining::{Gaining, Means, View, tell_verdicts};
 use self::giving::Giving;
 use self::legs::Leg;
@@ -64,12 +71,6 @@ use super::convert::map::encode_command;
 use super::governance::first_slots;
 use super::replica::Replica;
 use super::ways::{By, Origin};
-use crate::base::{
-    AlignedBuf, GroupId, Index, Micros, Mistake, NodeId, SlotSet, Term, Time, makes,
-};
-use crate::placement::{Command, FIRST_EPOCH, META, ShardMap};
-use crate::wire::frame::scan_trusted;
-use crate::wire::movement::{Message, Order, parse_message};
 
 /// Bytes of messages that may wait for the end of the turn; more are as if they were lost.
 const INBOX_BYTES_MAX: usize = 32 << 20;

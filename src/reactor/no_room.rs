@@ -4,15 +4,16 @@
 //! the shortage lasts. *Wrong slot* is an answer of the log, which a refused frame never reaches. So the refusal itself
 //! says which slots are elsewhere, and the client takes its commands there.
 
+use sunstar_base::{GroupId, Micros, Mistake, SlotSet, Time, makes};
+use sunstar_placement::ShardMap;
+use sunstar_wire::client::{Outcome, Request, parse_request};
+use sunstar_wire::frame::{Frame, trusted_frames};
+use sunstar_wire::map::SlotRun;
+
 use super::core::Core;
 use super::movement::{NOBODY, runs_of};
 use super::queue::Waiting;
 use super::replica::Replica;
-use crate::base::{GroupId, Micros, Mistake, SlotSet, Time, makes};
-use crate::placement::ShardMap;
-use crate::wire::client::{Outcome, Request, parse_request};
-use crate::wire::frame::{Frame, trusted_frames};
-use crate::wire::map::SlotRun;
 
 /// So long followers take entries into their reserves: their next snapshot may end the shortage.
 const BRIDGED_FOR: Micros = Micros::from_secs(2);

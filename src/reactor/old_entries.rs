@@ -14,11 +14,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use sunstar_base::{GroupId, Index, NodeId, Time};
+use sunstar_raft as raft;
+use sunstar_wal::{BatchNumber, Stretch};
+
 use super::effects::{Effects, LogRead};
 use super::{Reactor, convert};
-use crate::base::{GroupId, Index, NodeId, Time};
-use crate::raft;
-use crate::wal::{BatchNumber, Stretch};
 
 /// Reads under way at once, at most: each holds its bytes in memory.
 const READS_MAX: usize = 4;

@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{ClusterVersion, GroupId, Incarnation, NodeId, PeerCore, Term, Time, WallTime};
+use sunstar_placement::ShardMap;
+use sunstar_raft as raft;
+use sunstar_wire::peer::{PeerBatchBuilder, PeerBody, PeerClock, Versions};
+
 use super::convert;
 use super::effects::{Effects, PeerSend};
-use crate::base::{ClusterVersion, GroupId, Incarnation, NodeId, PeerCore, Term, Time, WallTime};
-use crate::placement::ShardMap;
-use crate::raft;
-use crate::wire::peer::{PeerBatchBuilder, PeerBody, PeerClock, Versions};
 
 /// Bytes of messages after which a batch is closed and the next begun: far below the frame limit,
 /// so that one more largest entry still fits.

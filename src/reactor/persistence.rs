@@ -7,12 +7,13 @@
 
 use std::collections::VecDeque;
 
+use sunstar_base::{GroupId, Index, Micros, Mistake, Term, Time, makes};
+use sunstar_raft as raft;
+use sunstar_wal::{self as wal, BatchNumber};
+
 use super::convert;
 use super::effects::{Effects, LogWrite, PrepareSegment};
 use super::segment_waits::SegmentWaits;
-use crate::base::{GroupId, Index, Micros, Mistake, Term, Time, makes};
-use crate::raft;
-use crate::wal::{self, BatchNumber};
 
 /// After this long without a batch the window is sealed: everything acknowledged is then known to
 /// be durable from the log alone, and damage cannot pass for a torn tail.

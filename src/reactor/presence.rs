@@ -20,17 +20,18 @@
 //!   has it durably that it left, and its snapshot files are gone. Until then it is deaf, as if it
 //!   were down.
 
+use sunstar_base::{CoreId, GroupId, Index, Micros, NodeId, Time};
+use sunstar_placement::{META, ShardMap};
+use sunstar_raft::{HardState, RoleKind};
+use sunstar_wal::SnapshotMark;
+use sunstar_wire::peer::{PeerBody, PeerMessage};
+
 use super::Reactor;
 use super::directory::Whereabouts;
 use super::effects::{CoreMessage, CoreSend};
 use super::losses;
 use super::recovery;
 use super::replica::Replica;
-use crate::base::{CoreId, GroupId, Index, Micros, NodeId, Time};
-use crate::placement::{META, ShardMap};
-use crate::raft::{HardState, RoleKind};
-use crate::wal::SnapshotMark;
-use crate::wire::peer::{PeerBody, PeerMessage};
 
 /// Election timeouts that a replica stays after it has learnt that it is out.
 const PAUSE_TIMEOUTS: u64 = 4;

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use crate::base::{Index, Term};
+use sunstar_base::{Index, Term};
 
 /// Who awaits entries, in the order in which they were proposed.
 #[derive(Debug)]

@@ -21,6 +21,11 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{Index, NodeId, Term, Time};
+use sunstar_kv::Machine;
+use sunstar_raft::{EntryKind, SnapshotMeta};
+use sunstar_wire::peer::{PeerBody, StateMessage};
+
 use super::Reactor;
 use super::agreement::Judgement;
 use super::core::Core;
@@ -28,10 +33,6 @@ use super::governance::master_of;
 use super::movement::{GroupState, Hosted};
 use super::replica::Replica;
 use super::snapshots::Install;
-use crate::base::{Index, NodeId, Term, Time};
-use crate::kv::Machine;
-use crate::raft::{EntryKind, SnapshotMeta};
-use crate::wire::peer::{PeerBody, StateMessage};
 
 /// A replica whose state is wrong, or cannot go on.
 #[derive(Default)]

@@ -8,9 +8,10 @@
 
 use std::collections::VecDeque;
 
+use sunstar_base::AlignedBuf;
+use sunstar_base::limits::ENTRY_BYTES_MAX;
+
 use super::replies::Origin;
-use crate::base::AlignedBuf;
-use crate::base::limits::ENTRY_BYTES_MAX;
 
 /// Bytes of drafts one group may hold, at most; past it clients are told to come back later.
 const QUEUE_BYTES_MAX: usize = 32 << 20;

@@ -11,8 +11,9 @@
 
 use std::collections::VecDeque;
 
+use sunstar_base::{AlignedBuf, GroupId, Index, WallTime};
+
 use super::queue::Waiting;
-use crate::base::{AlignedBuf, GroupId, Index, WallTime};
 
 /// Rounds one group may have under way. Reads that come meanwhile gather for the next one, so that
 /// rounds grow under load instead of multiplying.
@@ -164,9 +165,10 @@ impl Reads {
 
 #[cfg(test)]
 mod tests {
+    use sunstar_base::ConnectionId;
+
     use super::*;
-    use crate::base::ConnectionId;
-    use crate::reactor::replies::Origin;
+    use crate::replies::Origin;
 
     fn waiting(request: u64) -> Waiting {
         Waiting { origin: Origin { core: None, connection: ConnectionId(1) }, request }

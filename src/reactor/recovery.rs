@@ -2,6 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sunstar_base::{ClusterVersion, GroupId, Index, NodeId, SlotSet, Time};
+use sunstar_kv::Machine;
+use sunstar_placement::{GroupInfo, ShardMap};
+use sunstar_raft::{
+    self as raft, Configuration, Doubt, HardState, Raft, RaftConfig, SnapshotMeta, Stored,
+};
+use sunstar_wal::{self as wal, RecoveredGroup};
+
 use super::config::{ReactorConfig, RecoverError, Recovered};
 use super::convert;
 use super::convert::map::first_configuration;
@@ -11,11 +19,6 @@ use super::persistence::Persistence;
 use super::presence::Presence;
 use super::replica::Replica;
 use super::snapshots::{LoadError, Loaded, LoadedSnapshot};
-use crate::base::{ClusterVersion, GroupId, Index, NodeId, SlotSet, Time};
-use crate::kv::Machine;
-use crate::placement::{GroupInfo, ShardMap};
-use crate::raft::{self, Configuration, Doubt, HardState, Raft, RaftConfig, SnapshotMeta, Stored};
-use crate::wal::{self, RecoveredGroup};
 
 /// Append messages on their way to one follower, at most.
 const IN_FLIGHT_MESSAGES_MAX: usize = 256;

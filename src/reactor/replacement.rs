@@ -4,10 +4,11 @@
 //! counts (a vote, an acknowledgement) the sender must be the incarnation that the group's members
 //! name, or, where they name none, the only one that was ever known of its node.
 
+use sunstar_base::{Incarnation, Mistake, NodeId, Time, makes};
+use sunstar_raft::{Configuration, Message};
+
 use super::Reactor;
 use super::admin::{GroupReason, GroupRefusal, not_changed, refusal};
-use crate::base::{Incarnation, Mistake, NodeId, Time, makes};
-use crate::raft::{Configuration, Message};
 
 impl Reactor {
     /// Whether a message is to reach a replica.

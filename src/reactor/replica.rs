@@ -1,5 +1,12 @@
 //! One group's replica on this core: Raft, the state machine, and who waits for what.
 
+use sunstar_base::{Bytes, GroupId, Index, Mistake, NodeId, Term, Time, WallTime, makes};
+use sunstar_kv::Machine;
+use sunstar_merge::Cut;
+use sunstar_placement::Master;
+use sunstar_raft::{self as raft, EntryKind, ProposeError, Raft, ReadError, RoleKind};
+use sunstar_wire::client::Outcome;
+
 use super::agreement::Agreement;
 use super::answers::{Answered, Context};
 use super::broken_links::BrokenLinks;
@@ -21,12 +28,6 @@ use super::queue::{Queue, Waiting};
 use super::reads::{Reads, Round};
 use super::status::{DifferenceStatus, GroupStatus, ReplicaView};
 use super::transfer::Receiving;
-use crate::base::{Bytes, GroupId, Index, Mistake, NodeId, Term, Time, WallTime, makes};
-use crate::kv::Machine;
-use crate::merge::Cut;
-use crate::placement::Master;
-use crate::raft::{self, EntryKind, ProposeError, Raft, ReadError, RoleKind};
-use crate::wire::client::Outcome;
 
 /// Committed entries that a replica keeps room for between turns.
 const COMMITTED_KEPT_MAX: usize = 16;

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{ConnectionId, CoreId};
+
 use super::effects::{Close, CoreMessage, CoreSend, Effects, Reply};
 use super::holdings::ANSWER_BYTES_MAX;
-use crate::base::{ConnectionId, CoreId};
 
 /// Who awaits an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -19,11 +19,12 @@
 //! read, for it stays as it is; any other only if Raft still has it, so that no copy takes the place of
 //! what replaced the entry.
 
+use sunstar_base::{GroupId, Time};
+use sunstar_wal::{BatchNumber, EntryRecord, Holder, LogError, SegmentId, Stretch};
+
 use super::Reactor;
 use super::effects::Effects;
 use super::old_entries::Wanted;
-use crate::base::{GroupId, Time};
-use crate::wal::{BatchNumber, EntryRecord, Holder, LogError, SegmentId, Stretch};
 
 /// What part of a segment is written again at most to free it: as much is the log's work increased.
 const REWRITTEN_PART: u64 = 8;

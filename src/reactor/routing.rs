@@ -1,18 +1,19 @@
 //! Where a client's frame goes: into a group's queue here, to the core that has the group, or back
 //! with the name of the node that has it.
 
+use sunstar_base::call::arguments_of;
+use sunstar_base::{AlignedBuf, ConnectionId, CoreId, GroupId, Mistake, NodeId, Time, makes};
+use sunstar_placement::{META, ShardMap};
+use sunstar_wire::client::{Operation, OperationKind, Outcome, Request, parse_request};
+use sunstar_wire::frame::{self, Frame};
+use sunstar_wire::map::{ClusterView, GroupView, NodeView, SlotRun};
+
 use super::Reactor;
 use super::answers::Context;
 use super::directory::Whereabouts;
 use super::effects::{CoreMessage, CoreSend};
 use super::queue::Waiting;
 use super::replies::Origin;
-use crate::base::call::arguments_of;
-use crate::base::{AlignedBuf, ConnectionId, CoreId, GroupId, Mistake, NodeId, Time, makes};
-use crate::placement::{META, ShardMap};
-use crate::wire::client::{Operation, OperationKind, Outcome, Request, parse_request};
-use crate::wire::frame::{self, Frame};
-use crate::wire::map::{ClusterView, GroupView, NodeView, SlotRun};
 
 impl Reactor {
     /// A frame from a client of this core, or of another core of this node.

@@ -3,7 +3,7 @@
 //! Meanwhile nothing on this core is made durable: no write is acknowledged, no vote given. A full
 //! disk has its own alarm and does not count here.
 
-use crate::base::{Micros, Time};
+use sunstar_base::{Micros, Time};
 
 /// A wait this long is complained of.
 const LONG: Micros = Micros::from_millis(100);

@@ -17,11 +17,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
+use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
+use sunstar_wire::peer::PeerBody;
+
 use super::peers::Peers;
 use super::snapshots::{PIECE_BYTES, SnapshotStream};
 use super::transfer::ChunkAck;
-use crate::base::{GroupId, Micros, NodeId, Term, Time};
-use crate::wire::peer::PeerBody;
 
 /// Transfers of one core at once, at most.
 const SENDINGS_MAX: usize = 8;

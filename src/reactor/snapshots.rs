@@ -6,14 +6,15 @@
 
 use std::fmt;
 
+use sunstar_base::{GroupId, NodeId};
+use sunstar_kv::{self as kv, Machine};
+use sunstar_merge::{Cut, CutError};
+use sunstar_raft::{Configuration, SnapshotMeta};
+use sunstar_wal::{self as wal, SnapshotHeader, SnapshotWriter};
+
 use super::config::RecoverError;
 use super::governance::master_of;
 use super::movement::GroupState;
-use crate::base::{GroupId, NodeId};
-use crate::kv::{self, Machine};
-use crate::merge::{Cut, CutError};
-use crate::raft::{Configuration, SnapshotMeta};
-use crate::wal::{self, SnapshotHeader, SnapshotWriter};
 
 /// Bytes of one piece, about: what one turn spends on a snapshot.
 pub(super) const PIECE_BYTES: usize = 256 << 10;

@@ -1,9 +1,9 @@
 //! What a core says of itself.
 
 use serde::Serialize;
+use sunstar_base::{CoreId, GroupId, Index, NodeId, Term};
 
 use super::agreement::Difference;
-use crate::base::{CoreId, GroupId, Index, NodeId, Term};
 
 /// One core's summary.
 #[derive(Clone, Debug, Default, Serialize)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::Time;
+use sunstar_base::Time;
 
 /// Deadlines, ordered. A group with nothing to do costs nothing until its own is reached.
 #[derive(Debug, Default)]

@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 
-use crate::base::{GroupId, Index};
+use sunstar_base::{GroupId, Index};
 
 /// Bytes of entries that are let go together, about.
 const STRETCH_BYTES: u64 = 256 << 10;

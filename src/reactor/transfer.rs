@@ -17,15 +17,16 @@
 
 use std::collections::VecDeque;
 
+use sunstar_base::{Index, NodeId, Term, Time};
+use sunstar_kv::Remains;
+use sunstar_raft as raft;
+use sunstar_wire::peer::PeerBody;
+
 use super::Reactor;
 use super::core::Core;
 use super::replica::Replica;
 use super::sendings::{FrozenMax, Progress};
 use super::snapshots::{Install, Loader, PIECE_BYTES};
-use crate::base::{Index, NodeId, Term, Time};
-use crate::kv::Remains;
-use crate::raft;
-use crate::wire::peer::PeerBody;
 
 /// Bytes of snapshots that a core takes in, at most, beyond what it may hold anyway.
 const RECEIVED_SLACK: u64 = 64 << 20;

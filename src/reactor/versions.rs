@@ -17,12 +17,13 @@
 //! again. From there on that program can neither start on the disk (the entry lies in a record of a kind that it
 //! refuses by name) nor take the entry from a leader (likewise), nor a snapshot behind it.
 
+use sunstar_base::{ClusterVersion, CoreId, Micros, NodeId, Time};
+use sunstar_placement::{FIRST_EPOCH, META, ShardMap};
+use sunstar_wire::movement::Order;
+use sunstar_wire::peer::Versions;
+
 use super::Reactor;
 use super::effects::{CoreMessage, CoreSend};
-use crate::base::{ClusterVersion, CoreId, Micros, NodeId, Time};
-use crate::placement::{FIRST_EPOCH, META, ShardMap};
-use crate::wire::movement::Order;
-use crate::wire::peer::Versions;
 
 /// So soon after the last node has come a version is in force, unless something is wrong.
 const RAISED_WITHIN: Micros = Micros::from_secs(2);

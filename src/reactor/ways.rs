@@ -18,12 +18,13 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{AlignedBuf, GroupId, Micros, Mistake, NodeId, Term, Time, makes};
+use sunstar_placement::ShardMap;
+use sunstar_wire::peer::PeerBody;
+
 use super::Reactor;
 use super::effects::{CoreMessage, CoreSend};
 use super::peers::Peers;
-use crate::base::{AlignedBuf, GroupId, Micros, Mistake, NodeId, Term, Time, makes};
-use crate::placement::ShardMap;
-use crate::wire::peer::PeerBody;
 
 /// So often a message is sent: by who says it, and by two who pass it on.
 const SENT_MAX: u8 = 3;

@@ -2,12 +2,13 @@
 
 use std::fmt::Write as _;
 
+use sunstar_wire::resp::Writer;
+
 use super::burst::too_many;
 use super::connection::Connection;
 use super::data::{NOT_AN_INTEGER, integer};
 use super::gateway::Gateway;
 use super::table::{Args, COMMANDS, Called, Verdict, Word, find};
-use crate::wire::resp::Writer;
 
 /// The user.
 pub(super) const USER: &str = "default";

@@ -1,11 +1,12 @@
 //! From the outcome of a command to its reply.
 
+use sunstar_base::{ConnectionId, Time};
+use sunstar_client::{Applied, Effect, Outcome, Rejection, Reply};
+use sunstar_wire::resp::Writer;
+
 use super::data::NOT_AN_INTEGER;
 use super::errand::Step;
 use super::table::Command;
-use crate::base::{ConnectionId, Time};
-use crate::client::{Applied, Effect, Outcome, Rejection, Reply};
-use crate::wire::resp::Writer;
 
 /// A command under way.
 #[derive(Clone, Copy, Debug)]

@@ -1,5 +1,7 @@
 //! What a core notes of the commands that are done: counts, latencies, and which were slow.
 
+use sunstar_base::{Micros, WallTime};
+
 use super::connection::Connection;
 use super::latency::Latencies;
 use super::notes::told;
@@ -7,7 +9,6 @@ use super::parameters::{Parameter, Parameters};
 use super::slow_log::SlowLog;
 use super::statistics::Statistics;
 use super::table::{Args, Called};
-use crate::base::{Micros, WallTime};
 
 /// All that is noted, and the settings that say how much.
 #[derive(Debug)]

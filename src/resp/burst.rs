@@ -2,11 +2,12 @@
 
 use std::fmt::Write as _;
 
+use sunstar_base::limits::VALUE_MAX;
+use sunstar_wire::resp::{Limits, ProtocolError, RequestParser, Step};
+
 use super::connection::{Connection, QUERY_MAX, ReplyMode};
 use super::gateway::Gateway;
 use super::table::{Args, Called, Command, Run, Verdict, Word, find};
-use crate::base::limits::VALUE_MAX;
-use crate::wire::resp::{Limits, ProtocolError, RequestParser, Step};
 
 /// What a command may be made of. An argument is as long as a value may be.
 const LIMITS: Limits = Limits { argument_max: VALUE_MAX, arguments_max: 1 << 20 };

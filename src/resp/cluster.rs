@@ -7,12 +7,13 @@
 
 use std::fmt::Write as _;
 
+use sunstar_base::{GroupId, NodeId, SLOT_COUNT, Slot};
+use sunstar_wire::resp::Writer;
+
 use super::connection::Connection;
 use super::gateway::Gateway;
 use super::slots;
 use super::table::{Args, Verdict, Word};
-use crate::base::{GroupId, NodeId, SLOT_COUNT, Slot};
-use crate::wire::resp::Writer;
 
 const PLAIN: &str = "stale";
 const ADMIN: &str = "admin stale";

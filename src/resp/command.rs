@@ -1,5 +1,7 @@
 //! `COMMAND`: what commands there are, from the table.
 
+use sunstar_wire::resp::Writer;
+
 use super::connection::Connection;
 use super::gateway::Gateway;
 use super::glob;
@@ -7,7 +9,6 @@ use super::keys;
 use super::synopsis::Synopsis;
 use super::table::{Args, COMMANDS, Called, Keys, Verdict, Word, accepts, find, find_called};
 use super::tips::tips_for;
-use crate::wire::resp::Writer;
 
 const FLAGS: &str = "loading stale";
 

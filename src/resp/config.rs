@@ -1,13 +1,14 @@
 //! `CONFIG`: settings of Redis that mean something here. What cannot be otherwise cannot be set, unless to
 //! what it is.
 
+use sunstar_base::limits::VALUE_MAX;
+
 use super::connection::{Connection, QUERY_MAX};
 use super::gateway::Gateway;
 use super::glob;
 use super::inquiry::Question;
 use super::parameters::{Change, Class, Parameter, Stamp};
 use super::table::{Args, Verdict, Word};
-use crate::base::limits::VALUE_MAX;
 
 const FLAGS: &str = "admin noscript loading stale";
 

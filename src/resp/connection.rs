@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
+use sunstar_base::{ConnectionId, Slot, Time};
+use sunstar_wire::resp::{Passing, Protocol, RequestParser, Writer};
+
 use super::notes::Notes;
 use super::reach::{Reach, Reached};
 use super::table::{Args, Called};
 use super::tracking::Tracking;
 use super::transaction::{Script, Transaction};
 use super::watch::Watched;
-use crate::base::{ConnectionId, Slot, Time};
-use crate::wire::resp::{Passing, Protocol, RequestParser, Writer};
 
 /// Bytes of an incomplete command, at most (`client-query-buffer-limit`): past it the rest is thrown away, and the
 /// command is refused. Any that can be carried out is shorter.

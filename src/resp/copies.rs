@@ -18,6 +18,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
+use sunstar_base::{Change, ConnectionId, GroupId, Index};
+use sunstar_client::{Outcome, Place};
+use sunstar_wire::resp::Writer;
+
 use super::answers::Pending;
 use super::connection::Connection;
 use super::gateway::{Gateway, Output};
@@ -25,9 +29,6 @@ use super::inquiry::{Content, Question};
 use super::keys;
 use super::table::{Args, Called, Verdict};
 use super::tracking::Tracking;
-use crate::base::{Change, ConnectionId, GroupId, Index};
-use crate::client::{Outcome, Place};
-use crate::wire::resp::Writer;
 
 /// Bytes that one core spends on knowing who has read what, about.
 const BYTES_MAX: usize = 64 << 20;

@@ -1,15 +1,16 @@
 //! Commands on keys: to the group that owns them, by the command of the native protocol that does the
 //! same, or as a call of their arguments.
 
+use sunstar_base::Slot;
+use sunstar_base::call::push_argument;
+use sunstar_client::{self as client, CommandError};
+
 use super::answers::{Pending, Shape};
 use super::connection::{Connection, ReplyMode, Way};
 use super::gateway::Gateway;
 use super::keys::{self, Unfit};
 use super::reach::Reach;
 use super::table::{Args, Command, Native, Verdict, find};
-use crate::base::Slot;
-use crate::base::call::push_argument;
-use crate::client::{self, CommandError};
 
 pub(super) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 

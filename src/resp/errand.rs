@@ -8,15 +8,16 @@
 
 use std::fmt;
 
+use sunstar_base::Slot;
+use sunstar_base::call::call_of;
+use sunstar_client::{self as client, Reply};
+use sunstar_wire::resp::Writer;
+
 use super::answers::{Pending, Shape};
 use super::connection::{Connection, ReplyMode, Way};
 use super::gateway::Gateway;
 use super::table::{Command, Verdict};
 use super::view::View;
-use crate::base::Slot;
-use crate::base::call::call_of;
-use crate::client::{self, Reply};
-use crate::wire::resp::Writer;
 
 /// What is carried out in steps.
 pub(super) trait Errand: fmt::Debug {

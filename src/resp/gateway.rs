@@ -9,6 +9,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
+use sunstar_base::{ConnectionId, Micros, Time, WallTime};
+use sunstar_client::core::{Action, Core};
+use sunstar_client::{Options, Outcome};
+
 use super::answers::{Pending, Shape, reply_of};
 use super::books::Books;
 use super::connection::{AHEAD_MAX, Connection};
@@ -18,9 +22,6 @@ use super::inquiry::{Inquiry, Message, Question};
 use super::monitor::Monitors;
 use super::pause::Pause;
 use super::view::{NodeFigures, View};
-use crate::base::{ConnectionId, Micros, Time, WallTime};
-use crate::client::core::{Action, Core};
-use crate::client::{Options, Outcome};
 
 /// What a gateway is told of its node once.
 #[derive(Clone, Debug)]

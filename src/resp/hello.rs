@@ -1,11 +1,12 @@
 //! What a connection begins and ends with: `HELLO`, `AUTH`, `PING`, `ECHO`, `SELECT`, `RESET`, `QUIT`.
 
+use sunstar_wire::resp::Protocol;
+
 use super::connection::Connection;
 use super::data::integer;
 use super::gateway::Gateway;
 use super::session::is_plain_name;
 use super::table::{Args, Verdict};
-use crate::wire::resp::Protocol;
 
 /// The version of Redis that clients take this for. Commands and texts are those of 7.2. What 7.4 has beside them, for
 /// strings and connections, is served as well, and clients keep copies of values (`CLIENT TRACKING`) from it on only.

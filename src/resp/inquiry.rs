@@ -11,6 +11,9 @@
 
 use std::fmt;
 
+use sunstar_base::{Change, ConnectionId, Time};
+use sunstar_wire::resp::Writer;
+
 use super::clients::Filter;
 use super::connection::{Connection, ReplyMode, Way};
 use super::copies::Counts;
@@ -22,8 +25,6 @@ use super::slow_log::SlowCommand;
 use super::statistics::Statistics;
 use super::table::{Called, Verdict};
 use super::view::NodeFigures;
-use crate::base::{Change, ConnectionId, Time};
-use crate::wire::resp::Writer;
 
 /// From one core's gateway to another's.
 #[derive(Debug)]

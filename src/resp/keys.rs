@@ -2,9 +2,10 @@
 
 use std::borrow::Cow;
 
+use sunstar_base::Slot;
+use sunstar_base::limits::KEY_MAX;
+
 use super::table::{Args, Command, Keys};
-use crate::base::Slot;
-use crate::base::limits::KEY_MAX;
 
 /// The keys of a command that has as many arguments as it needs.
 pub(super) fn of<'a>(command: &Command, args: Args<'a>) -> impl Iterator<Item = &'a [u8]> + Clone {

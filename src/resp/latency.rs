@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
 
+use sunstar_base::{Micros, WallTime};
+
 use super::connection::Connection;
 use super::gateway::Gateway;
 use super::graph;
 use super::inquiry::{Part, Question, sum_of};
 use super::parameters::Parameter;
 use super::table::{Args, Called, Verdict, Word};
-use crate::base::{Micros, WallTime};
 
 const FLAGS: &str = "admin noscript loading stale";
 

@@ -4,10 +4,11 @@
 //! A client that asks faster than it takes answers is not cut off where no limit says so: its next commands wait
 //! ([`REPLIES_MAX`]). With a limit they are carried out until it is passed, or it would mean nothing. One that is told what others do (`MONITOR`, `CLIENT TRACKING ON BCAST`) cannot be made to wait.
 
+use sunstar_base::{ConnectionId, Micros, Time};
+
 use super::connection::{Connection, REPLIES_MAX};
 use super::gateway::{Gateway, Output};
 use super::parameters::{Class, Parameter};
-use crate::base::{ConnectionId, Micros, Time};
 
 /// How often clients are looked at.
 const WATCH_INTERVAL: Micros = Micros::from_secs(1);

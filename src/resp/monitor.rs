@@ -5,12 +5,13 @@
 
 use std::fmt::Write as _;
 
+use sunstar_base::ConnectionId;
+
 use super::connection::Connection;
 use super::gateway::Gateway;
 use super::inquiry::Content;
 use super::notes::is_secret;
 use super::table::{Args, Called, Verdict};
-use crate::base::ConnectionId;
 
 /// Who watches.
 #[derive(Debug, Default)]

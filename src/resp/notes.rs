@@ -1,7 +1,8 @@
 //! What commands were, shortly told: for the slow log, and for those who watch.
 
+use sunstar_base::call::{arguments_of, push_argument};
+
 use super::table::Args;
-use crate::base::call::{arguments_of, push_argument};
 
 /// Arguments of one command that are told, at most.
 const ARGUMENTS_MAX: usize = 32;
@@ -94,8 +95,9 @@ pub(super) fn is_secret(args: Args<'_>, at: usize) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use sunstar_wire::resp::{Limits, RequestParser};
+
     use super::*;
-    use crate::wire::resp::{Limits, RequestParser};
 
     fn with_args<R>(line: &str, look: impl FnOnce(Args<'_>) -> R) -> R {
         let mut parser = RequestParser::default();

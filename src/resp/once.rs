@@ -4,6 +4,10 @@
 //! The token is inside the command, so a copy of it is known as one wherever it arrives, and answered with the
 //! first result. What is remembered where is the business of the groups: `schema/values.md`.
 
+use sunstar_base::Slot;
+use sunstar_base::call::call_of;
+use sunstar_client as client;
+
 use super::answers::Shape;
 use super::burst::{unknown, wrong_arity};
 use super::connection::{Connection, Way};
@@ -11,9 +15,6 @@ use super::data::write_call;
 use super::gateway::Gateway;
 use super::keys;
 use super::table::{Args, Keys, Run, Verdict, Word, find};
-use crate::base::Slot;
-use crate::base::call::call_of;
-use crate::client;
 
 pub(super) static SESSION: &[Word] = &[
     Word {

@@ -1,7 +1,7 @@
 //! Settings that can be changed while the node runs (`CONFIG SET`). Every core has them; of two changes
 //! that cross on their way between cores, the later one holds everywhere.
 
-use crate::base::Time;
+use sunstar_base::Time;
 
 /// A setting that is a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

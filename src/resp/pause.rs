@@ -1,12 +1,13 @@
 //! `CLIENT PAUSE`: commands of clients wait for a while, on all cores of the node.
 
+use sunstar_base::{Micros, Time};
+
 use super::burst::too_many;
 use super::connection::Connection;
 use super::data::integer;
 use super::gateway::Gateway;
 use super::inquiry::Question;
 use super::table::{Args, Verdict};
-use crate::base::{Micros, Time};
 
 /// Until when commands are held back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,8 +3,9 @@
 //! What counts is the slot: commands on different slots have no order, as in Redis Cluster, where these may be
 //! on different nodes.
 
+use sunstar_base::Slot;
+
 use super::connection::Way;
-use crate::base::Slot;
 
 /// What a command concerns, and how.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,6 +6,11 @@
 //! A cursor of `SCAN` is where to go on: the slot in the lower 14 bits, the place in it above them. Nothing is
 //! kept for it.
 
+use sunstar_base::call::call_of;
+use sunstar_base::{SLOT_COUNT, Slot};
+use sunstar_client::{self as client, Reply};
+use sunstar_wire::resp::Writer;
+
 use super::answers::{Shape, UNREADABLE, write_array, write_reply};
 use super::cluster::DISABLED;
 use super::connection::{Connection, Way};
@@ -13,10 +18,6 @@ use super::data::{NOT_AN_INTEGER, integer};
 use super::errand::{Errand, Step, Steps};
 use super::gateway::Gateway;
 use super::table::{Args, Command, Verdict, find};
-use crate::base::call::call_of;
-use crate::base::{SLOT_COUNT, Slot};
-use crate::client::{self, Reply};
-use crate::wire::resp::Writer;
 
 /// Bits of a cursor that are the slot.
 const SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();

@@ -6,6 +6,9 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
+use sunstar_base::{Micros, WallTime};
+use sunstar_wire::resp::Writer;
+
 use super::burst::too_many;
 use super::connection::Connection;
 use super::data::integer;
@@ -13,8 +16,6 @@ use super::gateway::Gateway;
 use super::inquiry::{Part, Question};
 use super::parameters::Parameter;
 use super::table::{Args, Verdict, Word};
-use crate::base::{Micros, WallTime};
-use crate::wire::resp::Writer;
 
 const FLAGS: &str = "admin loading stale";
 

@@ -4,14 +4,15 @@
 //! Of each key the answer is linearizable; of all together it is no moment's, and others may see some parts
 //! done and others not yet. If some were carried out and others not, that is said.
 
+use sunstar_base::Slot;
+use sunstar_client::Reply;
+use sunstar_wire::resp::Writer;
+
 use super::answers::write_array;
 use super::connection::{Connection, Way};
 use super::errand::{Errand, Step, Steps};
 use super::gateway::Gateway;
 use super::table::{Args, Command, Verdict};
-use crate::base::Slot;
-use crate::client::Reply;
-use crate::wire::resp::Writer;
 
 /// What the replies of the parts become together.
 #[derive(Debug)]

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{Micros, Time};
+use sunstar_client::{Applied, Effect};
+
 use super::answers::Shape;
 use super::histogram::Histogram;
 use super::table::{COMMANDS, Called};
-use crate::base::{Micros, Time};
-use crate::client::{Applied, Effect};
 
 /// Codes of errors that are told apart, at most.
 const CODES_MAX: usize = 128;

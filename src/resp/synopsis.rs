@@ -9,8 +9,9 @@
 //!
 //! Source: "COMMAND DOCS" of Redis' documentation, and its commands' pages.
 
+use sunstar_wire::resp::Writer;
+
 use super::table::Called;
-use crate::wire::resp::Writer;
 
 const LIFETIME: &str = "key seconds [condition: NX | XX | GT | LT]";
 const LIFETIME_MS: &str = "key milliseconds [condition: NX | XX | GT | LT]";
@@ -340,7 +341,7 @@ fn next(line: &mut &'static str) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resp::table::{COMMANDS, find_called};
+    use crate::table::{COMMANDS, find_called};
 
     /// How many arguments there are at least, and whether there may be more.
     fn count(argument: &Argument) -> (usize, bool) {
@@ -402,7 +403,7 @@ mod tests {
     fn a_line_becomes_what_redis_tells() {
         let mut bytes = Vec::new();
         let called = find_called(b"getex").expect("a command");
-        let mut writer = Writer::new(&mut bytes, crate::wire::resp::Protocol::Resp3);
+        let mut writer = Writer::new(&mut bytes, sunstar_wire::resp::Protocol::Resp3);
         Synopsis::of(called).expect("a line").tell(&mut writer);
         let text = String::from_utf8(bytes).expect("a text");
         let words: Vec<&str> = text.split("\r\n").filter(|it| !it.starts_with('$')).collect();

@@ -13,9 +13,10 @@ mod transactions;
 
 use std::fmt;
 
+use sunstar_wire::resp::{Protocol, RequestParser, Writer};
+
 use super::connection::Connection;
 use super::gateway::Gateway;
-use crate::wire::resp::{Protocol, RequestParser, Writer};
 
 /// All commands, by name.
 pub(super) static COMMANDS: &[Command] = &SORTED;

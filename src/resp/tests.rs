@@ -10,11 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
+use sunstar_base::{ClusterId, ConnectionId, GroupId, Micros, NodeId, Slot, Time};
+use sunstar_client::core::Action;
+use sunstar_fake_cluster::cluster::{FakeCluster, Faults};
+use sunstar_placement::{NodeInfo, ShardMap};
+
 use super::{AHEAD_MAX, Gateway, Message, NodeFigures, NodeView, Output, Settings, View};
-use crate::base::{ClusterId, ConnectionId, GroupId, Micros, NodeId, Slot, Time};
-use crate::client::core::Action;
-use crate::client::tests::cluster::{FakeCluster, Faults};
-use crate::placement::{NodeInfo, ShardMap};
 
 /// A gateway on node 1 of three, with three groups.
 struct Door {

@@ -80,7 +80,7 @@ pub(super) fn tips_for(called: Called) -> Vec<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resp::table::{find, find_called};
+    use crate::table::{find, find_called};
 
     #[test]
     fn tips_are_for_commands_that_there_are_and_for_each_once() {

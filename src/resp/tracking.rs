@@ -6,12 +6,13 @@
 
 use std::collections::BTreeSet;
 
+use sunstar_base::{GroupId, Index};
+use sunstar_wire::resp::Protocol;
+
 use super::connection::Connection;
 use super::copies::CarriedOut;
 use super::gateway::Gateway;
 use super::table::{Args, Verdict};
-use crate::base::{GroupId, Index};
-use crate::wire::resp::Protocol;
 
 const SYNTAX: &str = "ERR syntax error";
 

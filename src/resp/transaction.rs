@@ -18,6 +18,12 @@
 
 use std::collections::VecDeque;
 
+use sunstar_base::Slot;
+use sunstar_base::call::{arguments_of, push_argument};
+use sunstar_base::limits::CALL_MAX;
+use sunstar_client::{self as client, Reply};
+use sunstar_wire::resp::{Limits, RequestParser, Writer};
+
 use super::answers::{Shape, write_reply};
 use super::connection::{Connection, Way};
 use super::data::write_call;
@@ -25,11 +31,6 @@ use super::gateway::Gateway;
 use super::keys::{self, Unfit};
 use super::table::{Args, Called, Command, Run, Verdict, find};
 use super::watch::{WATCHED_MAX, Watched};
-use crate::base::Slot;
-use crate::base::call::{arguments_of, push_argument};
-use crate::base::limits::CALL_MAX;
-use crate::client::{self, Reply};
-use crate::wire::resp::{Limits, RequestParser, Writer};
 
 /// What a client has queued since `MULTI`.
 #[derive(Debug, Default)]

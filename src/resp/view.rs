@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use crate::base::{ClusterId, GroupId, Micros, NodeId, Slot, Time};
-use crate::placement::ShardMap;
+use sunstar_base::{ClusterId, GroupId, Micros, NodeId, Slot, Time};
+use sunstar_placement::ShardMap;
 
 /// What is known of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

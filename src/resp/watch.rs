@@ -10,16 +10,17 @@
 use std::collections::BTreeSet;
 use std::{iter, mem};
 
+use sunstar_base::call::call_of;
+use sunstar_base::{ConnectionId, Slot};
+use sunstar_client::{self as client, Reply};
+use sunstar_wire::resp::Writer;
+
 use super::answers::{Pending, Shape, UNREADABLE};
 use super::connection::{Connection, Way};
 use super::errand::{Errand, Step, Steps};
 use super::gateway::Gateway;
 use super::keys;
 use super::table::{Args, Verdict, find};
-use crate::base::call::call_of;
-use crate::base::{ConnectionId, Slot};
-use crate::client::{self, Reply};
-use crate::wire::resp::Writer;
 
 /// A key that a client watches.
 #[derive(Debug)]

@@ -1,12 +1,13 @@
 //! How a process learns that another incarnation of a node counts, as in `io/replacement.rs`.
 
+use sunstar_base::{CoreId, NodeId};
+use sunstar_wire::handshake::Replaced;
+
 use super::letter::Letter;
 use super::network::Wire;
 use super::process::{Process, Role};
 use super::registry::Registry;
 use super::surroundings::Surroundings;
-use crate::base::{CoreId, NodeId};
-use crate::wire::handshake::Replaced;
 
 impl Process {
     /// Another node tells which ones were replaced.

@@ -19,7 +19,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::NodeId;
+use sunstar_base::NodeId;
 
 /// What is wrong with a node's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,10 +8,10 @@
 //! | the same `ONCE` again, later, wherever its slot is by then | it is told what it was told first |
 //! | keys that expire, bits, decimals, transactions | replicas' states are compared |
 
-use crate::base::call::{arguments_of, call_of};
-use crate::base::{Micros, Time};
-use crate::client::{Applied, Effect, Outcome, Rejection, Reply};
-use crate::history::Operation;
+use sunstar_base::call::{arguments_of, call_of};
+use sunstar_base::{Micros, Time};
+use sunstar_client::{Applied, Effect, Outcome, Rejection, Reply};
+use sunstar_history::Operation;
 
 /// A call that stands in no history.
 #[derive(Clone, Debug)]

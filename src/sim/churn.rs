@@ -1,11 +1,12 @@
 //! What administrators do while all else goes on: leaders are moved, and members come and go.
 
+use sunstar_base::{GroupId, NodeId};
+use sunstar_placement::{META, ShardMap};
+use sunstar_reactor::{GroupOperation, Input};
+
 use super::faults::Fault;
 use super::letter::Letter;
 use super::world::World;
-use crate::base::{GroupId, NodeId};
-use crate::placement::{META, ShardMap};
-use crate::reactor::{GroupOperation, Input};
 
 /// In every ticket of one who does not wait for answers.
 const TICKET: u64 = 1 << 62;

@@ -12,16 +12,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sunstar_base::call::call_of;
+use sunstar_base::{ConnectionId, Micros, Time};
+use sunstar_client::core::{Action, Core};
+use sunstar_client::{Command, Completion, Doubt, Options, Outcome, Reply};
+use sunstar_history::{Begun, Operation, Record};
+
 use super::calls::{self, Aside, Guise, Repeat, Watching};
 use super::verdict::Failure;
 use super::witness::Witness;
 use super::workload::{Chooser, Habits};
 use super::world::World;
-use crate::base::call::call_of;
-use crate::base::{ConnectionId, Micros, Time};
-use crate::client::core::{Action, Core};
-use crate::client::{Command, Completion, Doubt, Options, Outcome, Reply};
-use crate::history::{Begun, Operation, Record};
 
 /// One client.
 #[derive(Debug)]

@@ -7,7 +7,7 @@
 //! Its monotonic time never goes back; it may run fast or slow and jump ahead. The wall clock stands at a
 //! distance from it that changes when it is set.
 
-use crate::base::{Micros, Time};
+use sunstar_base::{Micros, Time};
 
 /// Parts of a rate: so many are the rate of true time.
 pub(super) const TRUE_RATE: u64 = 1_000;

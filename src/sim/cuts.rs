@@ -1,11 +1,12 @@
 //! What goes wrong between nodes: ways that are cut, and connections that break.
 
+use sunstar_base::{Micros, NodeId};
+
 use super::event::{Event, Relief};
 use super::faults::Fault;
 use super::network::{CLIENTS, Way};
 use super::swarm::span;
 use super::world::World;
-use crate::base::{Micros, NodeId};
 
 /// How long a way is cut.
 const CUT: (Micros, Micros) = (Micros::from_millis(20), Micros::from_secs(8));

@@ -2,15 +2,16 @@
 
 use std::rc::Rc;
 
+use sunstar_base::{CoreId, Micros, NodeId, PeerCore, Time};
+use sunstar_peering::{Incarnations, Wish, silence_max};
+use sunstar_placement::ShardMap;
+
 use super::letter::Letter;
 use super::network::Wire;
 use super::packet::{Hello, Packet, Purpose, Welcome};
 use super::process::{Process, Role};
 use super::registry::Registry;
 use super::surroundings::Surroundings;
-use crate::base::{CoreId, Micros, NodeId, PeerCore, Time};
-use crate::peering::{Incarnations, Wish, silence_max};
-use crate::placement::ShardMap;
 
 impl Process {
     /// Calls, asks and gives up on other nodes; `now` by its own clock.

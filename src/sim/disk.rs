@@ -33,10 +33,6 @@ mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::base::{CoreId, GroupId, Time};
-use crate::reactor::{Input, LogRead, LogWrite, MapWrite, SnapshotWrite};
-use crate::wal::{BLOCK, SegmentId, WriteId};
-
 use contents::{SECTOR, pieces};
 pub use harm::{Place, WriteHarm};
 use map::MapTask;
@@ -44,6 +40,9 @@ use segments::Segments;
 use snapshots::{SnapshotStep, SnapshotTask, Snapshots};
 pub use speed::Speed;
 pub use start::{Refusal, Settings, Start};
+use sunstar_base::{CoreId, GroupId, Time};
+use sunstar_reactor::{Input, LogRead, LogWrite, MapWrite, SnapshotWrite};
+use sunstar_wal::{BLOCK, SegmentId, WriteId};
 use volume::{FileId, Volume};
 pub use volume::{FileName, Lost};
 

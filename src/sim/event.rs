@@ -1,9 +1,10 @@
 //! What can happen in a world, at a moment.
 
+use sunstar_base::{CoreId, NodeId, Time};
+
 use super::faults::Fault;
 use super::letter::Letter;
 use super::network::Way;
-use crate::base::{CoreId, NodeId, Time};
 
 /// What happens by itself; what arrives on the network is the network's.
 #[derive(Debug)]

@@ -11,6 +11,10 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{CoreId, GroupId, Micros, NodeId, SLOT_COUNT, Slot, Time};
+use sunstar_placement::{NodeInfo, REPLICAS, ShardMap};
+use sunstar_reactor::{AdminOutcome, GroupReason, Input, PlacementAnswer, PlacementOperation};
+
 use super::clock::NodeClock;
 use super::event::Event;
 use super::faults::Fault;
@@ -19,9 +23,6 @@ use super::node::{Node, Standing};
 use super::shape::node_info;
 use super::swarm::span;
 use super::world::World;
-use crate::base::{CoreId, GroupId, Micros, NodeId, SLOT_COUNT, Slot, Time};
-use crate::placement::{NodeInfo, REPLICAS, ShardMap};
-use crate::reactor::{AdminOutcome, GroupReason, Input, PlacementAnswer, PlacementOperation};
 
 /// In every ticket of one who changes the map.
 const TICKET: u64 = 1 << 61;

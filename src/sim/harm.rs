@@ -2,6 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use sunstar_base::{CoreId, Micros, NodeId};
+use sunstar_reactor::Input;
+
 use super::clock::TRUE_RATE;
 use super::disk::WriteHarm;
 use super::event::{Event, Life, Relief};
@@ -13,8 +16,6 @@ use super::process::Process;
 use super::swarm::span;
 use super::weather::Weather;
 use super::world::World;
-use crate::base::{CoreId, Micros, NodeId};
-use crate::reactor::Input;
 
 /// How long a process is down.
 const DOWN: (Micros, Micros) = (Micros::from_millis(5), Micros::from_secs(4));

@@ -5,6 +5,8 @@
 //! it is sound again once it doubts nothing, and would not if it were started from its disk. A start that is
 //! refused is answered as an administrator would: with a blank disk, and a replacement (`replacement`).
 
+use sunstar_base::{CoreId, Micros, NodeId};
+
 use super::atlas::{Atlas, Condition, Illness};
 use super::disk::{Refusal, WriteHarm};
 use super::event::Event;
@@ -13,7 +15,6 @@ use super::node::Failure;
 use super::replacement::Replacements;
 use super::swarm::span;
 use super::world::World;
-use crate::base::{CoreId, Micros, NodeId};
 
 /// How often nodes that are ill are looked at.
 const ROUND: Micros = Micros::from_millis(500);

@@ -7,12 +7,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sunstar_base::{CoreId, GroupId, Index, NodeId, Term};
+use sunstar_reactor::ReplicaView;
+
 use super::event::Life;
 use super::node::Node;
 use super::owners::Owners;
 use super::surroundings::Surroundings;
-use crate::base::{CoreId, GroupId, Index, NodeId, Term};
-use crate::reactor::ReplicaView;
 
 /// What was seen of the replicas so far.
 #[derive(Debug, Default)]

@@ -1,9 +1,10 @@
 //! What waits for a core's next turn.
 
+use sunstar_base::{AlignedBuf, ConnectionId, CoreId, Incarnation, NodeId, PeerCore};
+use sunstar_reactor::{CoreMessage, Input};
+
 use super::disk::Done;
 use super::network::Wire;
-use crate::base::{AlignedBuf, ConnectionId, CoreId, Incarnation, NodeId, PeerCore};
-use crate::reactor::{CoreMessage, Input};
 
 /// What waits for a core's next turn.
 #[derive(Debug)]

@@ -2,13 +2,14 @@
 
 use std::collections::VecDeque;
 
+use sunstar_base::{CoreId, Incarnation, PeerCore, Time};
+use sunstar_peering::Call;
+use sunstar_reactor::PeerSend;
+
 use super::network::Wire;
 use super::packet::{Packet, Purpose};
 use super::process::{Process, Role};
 use super::surroundings::Surroundings;
-use crate::base::{CoreId, Incarnation, PeerCore, Time};
-use crate::peering::Call;
-use crate::reactor::PeerSend;
 
 /// Bytes that wait for a link being made, at most, unless it is one frame.
 const QUEUED_MAX: usize = 1 << 20;

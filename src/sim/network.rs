@@ -18,10 +18,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use sunstar_base::{NodeId, Time};
+
 use super::packet::Packet;
 use super::schedule::Schedule;
 use super::weather::{Weather, befalls};
-use crate::base::{NodeId, Time};
 
 /// The host that all clients are on.
 pub(super) const CLIENTS: NodeId = NodeId(0);

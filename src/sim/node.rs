@@ -1,5 +1,11 @@
 //! A node: a machine with a clock and a disk, and a process that runs on it or does not.
 
+use sunstar_base::{ClusterId, CoreId, Incarnation, Micros, NodeId, Time};
+use sunstar_peering::{Incarnations, Known};
+use sunstar_placement::ShardMap;
+use sunstar_reactor::{AdminAnswer, Input, Reactor, ReactorConfig, RecoverError};
+use sunstar_wal::Superblock;
+
 use super::clock::NodeClock;
 use super::disk::{Disk, Done, Lost, Refusal, Settings, Speed, Start};
 use super::event::{Event, Life};
@@ -11,11 +17,6 @@ use super::registry::{Registry, noted};
 use super::shape::Shape;
 use super::surroundings::Surroundings;
 use super::turn::Reach;
-use crate::base::{ClusterId, CoreId, Incarnation, Micros, NodeId, Time};
-use crate::peering::{Incarnations, Known};
-use crate::placement::ShardMap;
-use crate::reactor::{AdminAnswer, Input, Reactor, ReactorConfig, RecoverError};
-use crate::wal::Superblock;
 
 /// The cluster's name.
 const CLUSTER: ClusterId = ClusterId(0x5075_a235);

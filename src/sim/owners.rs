@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::{GroupId, Index, Micros, SLOT_COUNT, Slot, SlotSet, Time};
+use sunstar_base::{GroupId, Index, Micros, SLOT_COUNT, Slot, SlotSet, Time};
 
 /// Who serves what, in the newest state of each group.
 #[derive(Debug)]

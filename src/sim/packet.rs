@@ -4,8 +4,8 @@
 //! Between nodes handshakes and the failure detector's questions travel as what they say, and what
 //! reactors send as the whole frames of one turn: a link is a stream of those.
 
-use crate::base::{Incarnation, NodeId, PeerCore};
-use crate::wire::handshake::Replaced;
+use sunstar_base::{Incarnation, NodeId, PeerCore};
+use sunstar_wire::handshake::Replaced;
 
 /// What travels on a connection, in order.
 #[derive(Clone, Debug)]

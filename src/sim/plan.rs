@@ -6,12 +6,13 @@
 
 use std::fmt;
 
+use sunstar_base::Micros;
+use sunstar_client::Options;
+use sunstar_raft::Lease;
+
 use super::shape::Shape;
 use super::siege::Siege;
 use super::workload::Habits;
-use crate::base::Micros;
-use crate::client::Options;
-use crate::raft::Lease;
 
 /// What a seed chooses for its run.
 #[derive(Clone, Debug)]

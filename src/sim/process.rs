@@ -4,6 +4,10 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{AlignedBuf, ClusterId, CoreId, Incarnation, Micros, NodeId, PeerCore, Time};
+use sunstar_peering::{Detector, Incarnations};
+use sunstar_reactor::Reactor;
+
 use super::event::{Event, Life, Place};
 use super::letter::Letter;
 use super::links::{Link, PeerNode};
@@ -11,9 +15,6 @@ use super::network::{Side, Wire};
 use super::packet::{Hello, Packet, Purpose, Welcome};
 use super::registry::Registry;
 use super::surroundings::Surroundings;
-use crate::base::{AlignedBuf, ClusterId, CoreId, Incarnation, Micros, NodeId, PeerCore, Time};
-use crate::peering::{Detector, Incarnations};
-use crate::reactor::Reactor;
 
 /// How often a process looks at its clock while it has something to do, and while it has not.
 const TICK_INTERVAL: Micros = Micros::from_millis(10);

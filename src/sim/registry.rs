@@ -1,9 +1,10 @@
 //! Where a node notes which incarnation of each other node counts, as `io/registry.rs` does.
 
+use sunstar_base::{Incarnation, NodeId, Time};
+use sunstar_peering::{Incarnations, Known};
+use sunstar_wire::handshake::Replaced;
+
 use super::disk::{Disk, FileName};
-use crate::base::{Incarnation, NodeId, Time};
-use crate::peering::{Incarnations, Known};
-use crate::wire::handshake::Replaced;
 
 /// What a process goes by when it meets another node: its clock, what it knows, and where it notes that.
 pub(super) struct Registry<'a> {

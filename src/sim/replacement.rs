@@ -9,11 +9,12 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{GroupId, Incarnation, NodeId};
+use sunstar_placement::ShardMap;
+use sunstar_reactor::{AdminOutcome, GroupMembers, GroupOperation, Input};
+
 use super::letter::Letter;
 use super::world::World;
-use crate::base::{GroupId, Incarnation, NodeId};
-use crate::placement::ShardMap;
-use crate::reactor::{AdminOutcome, GroupMembers, GroupOperation, Input};
 
 /// In every ticket of an administrator who replaces nodes.
 const TICKET: u64 = 1 << 63;

@@ -16,6 +16,10 @@ mod besieged;
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{Micros, Slot, Time};
+use sunstar_client::Options;
+use sunstar_history::{self as history, Operation, Outcome};
+
 use super::client::{Client, Records, owner};
 use super::faults::Tally;
 use super::plan::Plan;
@@ -23,9 +27,6 @@ use super::siege::Besieger;
 use super::verdict::{Commands, Failure, Limits, Report};
 use super::workload::{OPEN_WRITES_MAX, key_in, parted};
 use super::world::{Happened, World};
-use crate::base::{Micros, Slot, Time};
-use crate::client::Options;
-use crate::history::{self, Operation, Outcome};
 
 /// What a run tells while it goes on.
 #[derive(Debug)]
@@ -493,7 +494,7 @@ mod tests {
 
     #[test]
     fn service_goes_on_while_a_fault_lasts() {
-        use crate::sim::Siege::{Clocks, Disk, Laggard, Link, Memory};
+        use crate::Siege::{Clocks, Disk, Laggard, Link, Memory};
         let kinds = [
             (Link, "bridge"),
             (Memory, "crash"),

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
-use crate::base::Time;
+use sunstar_base::Time;
 
 /// Events by time; of equal times in the order they were planned.
 #[derive(Debug)]

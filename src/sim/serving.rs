@@ -1,16 +1,17 @@
 //! A process's clients: greeted, moved to the core of the group they name, and their frames taken, as in
 //! `io/clients.rs` and `io/turn.rs`.
 
+use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
+use sunstar_base::{AlignedBuf, CoreId, GroupId};
+use sunstar_placement::ShardMap;
+use sunstar_reactor::Input;
+use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scan, scan};
+use sunstar_wire::handshake::{ClientHello, ClientHelloReply};
+
 use super::letter::Letter;
 use super::network::Wire;
 use super::process::{Process, Role};
 use super::surroundings::{Surroundings, token};
-use crate::base::limits::CLIENT_FRAME_BODY_MAX;
-use crate::base::{AlignedBuf, CoreId, GroupId};
-use crate::placement::ShardMap;
-use crate::reactor::Input;
-use crate::wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scan, scan};
-use crate::wire::handshake::{ClientHello, ClientHelloReply};
 
 impl Process {
     /// Bytes of a client's. Returns whether it may stay.

@@ -1,9 +1,10 @@
 //! What a simulated cluster consists of.
 
+use sunstar_base::{Micros, NodeId};
+use sunstar_placement::{GroupInfo, NodeInfo, ShardMap};
+use sunstar_raft::Lease;
+
 use super::weather::Weather;
-use crate::base::{Micros, NodeId};
-use crate::placement::{GroupInfo, NodeInfo, ShardMap};
-use crate::raft::Lease;
 
 /// What a simulated cluster consists of; what is not said here is as in production.
 #[derive(Clone, Debug)]

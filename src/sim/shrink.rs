@@ -7,8 +7,9 @@
 //! Source: Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing Input" (2002), of
 //! which this takes the plain half: cut the tail by halves, then leave out one kind after another.
 
+use sunstar_base::Micros;
+
 use super::verdict::{Limits, Report};
-use crate::base::Micros;
 
 /// The smallest failing run that was found.
 #[derive(Clone, Debug)]
@@ -100,7 +101,7 @@ impl Search<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::verdict::Failure;
+    use crate::verdict::Failure;
 
     /// Fails if there are cuts and crashes until three seconds at least.
     fn report(limits: &Limits) -> Report {

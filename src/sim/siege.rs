@@ -11,14 +11,14 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use sunstar_base::{GroupId, Micros, NodeId, SLOT_COUNT, Slot, SlotSet, Time};
+use sunstar_placement::{GroupInfo, META};
+use sunstar_reactor::PlacementOperation;
 
 use super::faults::Fault;
 use super::network::Way;
 use super::swarm::span;
 use super::world::World;
-use crate::base::{GroupId, Micros, NodeId, SLOT_COUNT, Slot, SlotSet, Time};
-use crate::placement::{GroupInfo, META};
-use crate::reactor::PlacementOperation;
 
 /// So long a slot may be served by nobody.
 const UNSERVED_MAX: Micros = Micros::from_secs(5);

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{GroupId, Index, NodeId, SlotSet};
+use sunstar_placement::{GroupInfo, META, ShardMap};
+use sunstar_reactor::ReplicaView;
+
 use super::node::Standing;
 use super::world::World;
-use crate::base::{GroupId, Index, NodeId, SlotSet};
-use crate::placement::{GroupInfo, META, ShardMap};
-use crate::reactor::ReplicaView;
 
 impl World {
     /// What every replica looks like, one a line.

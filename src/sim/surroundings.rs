@@ -2,14 +2,15 @@
 
 use std::rc::Rc;
 
+use sunstar_base::{ClusterVersion, ConnectionId, Micros, NodeId, Time};
+use sunstar_placement::ShardMap;
+
 use super::event::{Event, Life, Place};
 use super::letter::Letter;
 use super::network::{Network, Side, Wire};
 use super::packet::Packet;
 use super::schedule::Schedule;
 use super::trace::Trace;
-use crate::base::{ClusterVersion, ConnectionId, Micros, NodeId, Time};
-use crate::placement::ShardMap;
 
 /// What all nodes share.
 #[derive(Debug)]

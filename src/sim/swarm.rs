@@ -6,9 +6,10 @@
 //!
 //! Source: Groce et al., "Swarm Testing" (ISSTA 2012).
 
+use sunstar_base::Micros;
+
 use super::faults::Fault;
 use super::shape::Shape;
-use crate::base::Micros;
 
 /// What goes wrong by itself.
 #[derive(Debug)]

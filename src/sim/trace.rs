@@ -1,6 +1,6 @@
 //! What a run was like: a hash of everything observable, and a readable account if one is asked for.
 
-use crate::base::Time;
+use sunstar_base::Time;
 
 /// The hash so far, and perhaps the account.
 #[derive(Debug, Default)]
@@ -20,7 +20,7 @@ impl Trace {
 
     /// Takes bytes in.
     pub(super) fn note_bytes(&mut self, bytes: &[u8]) {
-        let checksum = crate::base::checksum::crc32c(bytes);
+        let checksum = sunstar_base::checksum::crc32c(bytes);
         self.note(&[bytes.len() as u64, u64::from(checksum)]);
     }
 

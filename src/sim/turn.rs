@@ -3,19 +3,20 @@
 
 use std::rc::Rc;
 
+use sunstar_base::{AlignedBuf, CoreId, GroupId, Incarnation, Micros, NodeId, PeerCore, Time};
+use sunstar_placement::ShardMap;
+use sunstar_reactor::{
+    AdminAnswer, Close, CoreMessage, CoreSend, Effects, Input, LogRead, LogWrite, MapWrite,
+    PeerSend, Reply, SnapshotWrite,
+};
+use sunstar_wal::SegmentId;
+use sunstar_wire::frame::{Scan, scan};
+
 use super::disk::Disk;
 use super::letter::Letter;
 use super::network::Wire;
 use super::process::{Process, Role};
 use super::surroundings::{Surroundings, wire_of};
-use crate::base::{AlignedBuf, CoreId, GroupId, Incarnation, Micros, NodeId, PeerCore, Time};
-use crate::placement::ShardMap;
-use crate::reactor::{
-    AdminAnswer, Close, CoreMessage, CoreSend, Effects, Input, LogRead, LogWrite, MapWrite,
-    PeerSend, Reply, SnapshotWrite,
-};
-use crate::wal::SegmentId;
-use crate::wire::frame::{Scan, scan};
 
 /// How long a turn takes, at most, µs.
 const TURN_MAX: u64 = 50;

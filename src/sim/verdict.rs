@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use sunstar_base::Micros;
 
 use super::siege::Siege;
-use crate::base::Micros;
 
 /// What a run may leave out of what its seed would have it do: how a failure is made small.
 ///

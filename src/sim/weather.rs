@@ -1,6 +1,6 @@
 //! How packets fare on the network.
 
-use crate::base::Micros;
+use sunstar_base::Micros;
 
 /// How packets fare, on all ways alike.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,11 +8,12 @@
 //! | watch | `EXEC` fails if and only if the watched key was changed, even if it came and went |
 //! | litter | keys that have expired take no memory for long |
 
+use sunstar_base::call::call_of;
+use sunstar_base::{Micros, Slot, Time};
+use sunstar_client::Reply;
+
 use super::calls::beside;
 use super::world::World;
-use crate::base::call::call_of;
-use crate::base::{Micros, Slot, Time};
-use crate::client::Reply;
 
 /// So long a write may take that is owed: a slot's five seconds, and as much for the client to find it.
 const SERVED_WITHIN: Micros = Micros::from_secs(10);

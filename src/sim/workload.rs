@@ -17,10 +17,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::GroupId;
-use crate::base::{Slot, SlotSet};
-use crate::history::{Answer, Operation, Record, Status};
-use crate::placement::ShardMap;
+use sunstar_base::GroupId;
+use sunstar_base::{Slot, SlotSet};
+use sunstar_history::{Answer, Operation, Record, Status};
+use sunstar_placement::ShardMap;
 
 /// What clients do in one run; chosen by its seed.
 #[derive(Clone, Debug)]
@@ -322,9 +322,10 @@ pub(super) fn parted<'a>(
 mod tests {
     use std::collections::BTreeSet;
 
+    use sunstar_base::NodeId;
+    use sunstar_placement::NodeInfo;
+
     use super::*;
-    use crate::base::NodeId;
-    use crate::placement::NodeInfo;
 
     fn map(groups: u32) -> ShardMap {
         let info = |id| NodeInfo {

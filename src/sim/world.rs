@@ -9,6 +9,10 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use sunstar_base::{ClusterVersion, ConnectionId, Micros, NodeId, Time};
+use sunstar_placement::ShardMap;
+use sunstar_reactor::Input;
+
 use super::clock::NodeClock;
 use super::event::Event;
 use super::faults::{Fault, Tally};
@@ -23,9 +27,6 @@ use super::shape::{Shape, node_info};
 use super::siege::Victims;
 use super::surroundings::Surroundings;
 use super::swarm::Swarm;
-use crate::base::{ClusterVersion, ConnectionId, Micros, NodeId, Time};
-use crate::placement::ShardMap;
-use crate::reactor::Input;
 
 /// A simulated cluster with its clients' connections.
 #[derive(Debug)]

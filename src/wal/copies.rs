@@ -6,8 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sunstar_base::Index;
+
 use super::EntryRecord;
-use crate::base::Index;
 
 /// Copies of one group's entries.
 #[derive(Debug, Default)]

@@ -17,11 +17,12 @@
 
 use std::fmt;
 
+use sunstar_base::checksum::crc32c;
+use sunstar_base::{GroupId, Index};
+
 use super::batch::{self, Batch};
 use super::segment::scramble;
 use super::{BatchNumber, SegmentId};
-use crate::base::checksum::crc32c;
-use crate::base::{GroupId, Index};
 
 /// Batches of a log that are lost.
 #[derive(Clone, Debug, PartialEq, Eq)]

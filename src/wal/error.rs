@@ -1,7 +1,8 @@
 //! Why a log cannot be read.
 
+use sunstar_base::{GroupId, Index};
+
 use super::{BatchNumber, SegmentId};
-use crate::base::{GroupId, Index};
 
 /// Why a log cannot be read. None of these is ever answered by forgetting what is there.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -4,11 +4,12 @@
 //! be told to be one, part of the log or left behind, and what is wrong with it. Whether a bad batch is
 //! damage or an unfinished write takes knowledge of all segments ([`LogView::durable_upto`]).
 
+use sunstar_base::{GroupId, Index, Term, WallTime};
+
 use super::batch::Batch;
 use super::record::Descriptor;
 use super::segment::SegmentHeader;
 use super::{BLOCK, BatchNumber, Identity, LogError, SegmentId};
-use crate::base::{GroupId, Index, Term, WallTime};
 
 /// What a segment's header says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

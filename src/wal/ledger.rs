@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
+use sunstar_base::{GroupId, Index, Mistake, makes};
+
 use super::damage::Loss;
 use super::places::Places;
 use super::record::{GroupRecord, Record};
 use super::stretch::{Extent, Extents, Stretch};
 use super::{BatchNumber, DoubtRecord, HardStateRecord, SegmentId, SnapshotMark};
-use crate::base::{GroupId, Index, Mistake, makes};
 
 /// The books of a log.
 #[derive(Debug, Default)]

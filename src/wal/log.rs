@@ -1,5 +1,7 @@
 //! The writing side of a core's log.
 
+use sunstar_base::{GroupId, Index, Mistake, makes};
+
 use super::batch::{self, BatchHeader};
 use super::damage::Loss;
 use super::ledger::{Holder, Ledger};
@@ -12,7 +14,6 @@ use super::{
     BATCH_BYTES_MAX, BLOCK, BatchNumber, DoubtRecord, EntryRecord, HardStateRecord, Identity,
     LogState, SegmentId, SnapshotMark, WriteId,
 };
-use crate::base::{GroupId, Index, Mistake, makes};
 
 /// The settings of a log.
 #[derive(Clone, Copy, Debug)]

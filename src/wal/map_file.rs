@@ -3,9 +3,10 @@
 //! What a map says is `wire`'s to read; here it is bytes, the epoch they are of, and the cluster that
 //! they belong to. A node that joins a cluster is given the same bytes by another node.
 
+use sunstar_base::ClusterId;
+use sunstar_base::checksum::crc32c;
+
 use super::field::{put, u32_at, u64_at};
-use crate::base::ClusterId;
-use crate::base::checksum::crc32c;
 
 /// A shard map as it is kept.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -84,8 +84,8 @@ pub use transcript::{Transcript, TranscriptStep};
 
 use std::fmt;
 
-use crate::base::limits::PEER_FRAME_BODY_MAX;
-use crate::base::{ClusterId, CoreId, Incarnation, NodeId};
+use sunstar_base::limits::PEER_FRAME_BODY_MAX;
+use sunstar_base::{ClusterId, CoreId, Incarnation, NodeId};
 
 /// Every write's offset and length are multiples of this, and no block is written twice while it
 /// holds acknowledged bytes.

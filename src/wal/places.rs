@@ -7,8 +7,9 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use sunstar_base::Index;
+
 use super::BatchNumber;
-use crate::base::Index;
 
 /// The entries of one group that are in the log.
 ///

@@ -16,8 +16,9 @@
 //! those, what nobody touched from one snapshot to the next goes back to the disk; and where a snapshot
 //! finds no room, as many as it takes, but for one: when it is durable, more are free than that.
 
-use crate::base::{Mistake, makes};
 use std::collections::VecDeque;
+
+use sunstar_base::{Mistake, makes};
 
 use super::{BatchNumber, SegmentId};
 

@@ -1,8 +1,9 @@
 //! What a log keeps of a group: entries, hard states, restarts.
 
+use sunstar_base::{Bytes, GroupId, Index, Mistake, NodeId, Term, WallTime, makes};
+
 use super::damage::Loss;
 use super::field::{put, u32_at, u64_at};
-use crate::base::{Bytes, GroupId, Index, Mistake, NodeId, Term, WallTime, makes};
 
 /// One entry of a group's Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use sunstar_base::{GroupId, Mistake, makes};
+
 use super::batch::{self, Batch};
 use super::damage::{Damage, Loss};
 use super::ledger::Ledger;
@@ -12,7 +14,6 @@ use super::{
     BLOCK, BatchNumber, DoubtRecord, EntryRecord, HardStateRecord, LogConfig, LogError, SegmentId,
     SnapshotMark,
 };
-use crate::base::{GroupId, Mistake, makes};
 
 /// Reads a core's log after a restart.
 ///

@@ -2,10 +2,11 @@
 //!
 //! It lies within one 512-byte sector, so that an unfinished write leaves the old one or the new one.
 
+use sunstar_base::checksum::crc32c;
+use sunstar_base::{ClusterId, CoreId, Incarnation, NodeId};
+
 use super::field::{put, u16_at, u32_at, u64_at};
 use super::{BLOCK, BatchNumber, Identity, LogError, SegmentId};
-use crate::base::checksum::crc32c;
-use crate::base::{ClusterId, CoreId, Incarnation, NodeId};
 
 /// What a segment's header says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,12 +8,13 @@
 
 use std::ops::Range;
 
-use super::Identity;
-use super::field::{put, u16_at, u32_at, u64_at};
-use crate::base::checksum::{crc32c, crc32c_append};
-use crate::base::{
+use sunstar_base::checksum::{crc32c, crc32c_append};
+use sunstar_base::{
     ClusterId, CoreId, GroupId, Incarnation, Index, Mistake, NodeId, Term, WallTime, makes,
 };
+
+use super::Identity;
+use super::field::{put, u16_at, u32_at, u64_at};
 
 /// What a snapshot is of.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

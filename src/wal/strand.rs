@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sunstar_base::{GroupId, Index, Mistake, makes};
+
 use super::batch::{Batch, BatchHeader};
 use super::copies::Copies;
 use super::damage::{self, Damage, Loss};
@@ -15,7 +17,6 @@ use super::record::{GroupRecord, Record};
 use super::segment::SegmentHeader;
 use super::stretch::Extent;
 use super::{BLOCK, BatchNumber, DoubtRecord, EntryRecord, LogError, RecoveredGroup, SegmentId};
-use crate::base::{GroupId, Index, Mistake, makes};
 
 /// A row of batches that hang together.
 #[derive(Debug, Default)]

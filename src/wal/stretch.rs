@@ -6,11 +6,12 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{GroupId, Index};
+
 use super::batch::Batch;
 use super::places::Run;
 use super::record::Record;
 use super::{BLOCK, BatchNumber, EntryRecord, LogError, SegmentId};
-use crate::base::{GroupId, Index};
 
 /// Bytes of a segment that hold entries. Until it is given back ([`super::Log::end_read`]) its segment
 /// is not written over.

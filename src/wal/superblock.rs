@@ -6,10 +6,11 @@
 //! One damaged slot is what an interrupted change leaves behind, and the other one counts. Two damaged
 //! slots mean a lost node, never a new one.
 
+use sunstar_base::checksum::crc32c;
+use sunstar_base::{ClusterId, CoreId, Incarnation, NodeId};
+
 use super::field::{put, u16_at, u32_at, u64_at};
 use super::{BLOCK, Identity, LogConfig};
-use crate::base::checksum::crc32c;
-use crate::base::{ClusterId, CoreId, Incarnation, NodeId};
 
 /// What a data directory says of itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,10 +15,11 @@
 
 use std::collections::VecDeque;
 
+use sunstar_base::{GroupId, Index};
+
 use super::damage::Loss;
 use super::record::{GroupRecord, Record};
 use super::{BATCH_BYTES_MAX, DoubtRecord, Log, LogConfig, RecoveredGroup, SegmentId, Write};
-use crate::base::{GroupId, Index};
 
 /// What to do next for a [`Transcript`], in order.
 #[derive(Debug, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! Why a frame's body cannot be used.
 
 use flatbuffers::{Follow, InvalidFlatbuffer, Verifiable, VerifierOptions};
+use sunstar_base::limits::ADDRESS_MAX;
 
 use super::frame::FrameKind;
-use crate::base::limits::ADDRESS_MAX;
 
 /// An intact frame whose body breaks the protocol: a fault in the program that sent it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

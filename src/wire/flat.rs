@@ -285,9 +285,9 @@ const _: () = assert!(usize::BITS >= 64);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::error::verified_root;
-    use crate::wire::generated::client as schema;
-    use crate::wire::tests::{encoded, sole_frame};
+    use crate::error::verified_root;
+    use crate::generated::client as schema;
+    use crate::tests::{encoded, sole_frame};
 
     /// The library, which verifies every offset and alignment, reads what is written here.
     #[test]

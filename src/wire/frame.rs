@@ -14,8 +14,9 @@ mod encoder;
 pub use encoder::append_frame;
 pub(super) use encoder::{FrameEncoder, append_written};
 
+use sunstar_base::checksum::crc32c;
+
 use super::WireError;
-use crate::base::checksum::crc32c;
 
 /// Bytes of a header.
 pub const HEADER: usize = 16;

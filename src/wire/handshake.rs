@@ -3,11 +3,12 @@
 //! Each side says who it is before anything else is believed: protocol, cluster, node and
 //! incarnation. Whether these are the right ones is the reader's to judge.
 
+use sunstar_base::{ClusterId, CoreId, GroupId, Incarnation, NodeId, WallTime};
+
 use super::WireError;
 use super::error::verified_root;
 use super::frame::{Frame, FrameEncoder, FrameKind};
 use super::generated::handshake as schema;
-use crate::base::{ClusterId, CoreId, GroupId, Incarnation, NodeId, WallTime};
 
 /// First from a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

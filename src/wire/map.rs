@@ -1,11 +1,12 @@
 //! The shard map as clients see it. Format: `MapReply` in `schema/client.fbs`.
 
+use sunstar_base::limits::{CORES_MAX, NODES_MAX};
+use sunstar_base::{ClusterId, GroupId, NodeId, SLOT_COUNT};
+
 use super::WireError;
 use super::error::{check_count, verified_root};
 use super::frame::{Frame, FrameEncoder, FrameKind};
 use super::generated::client as schema;
-use crate::base::limits::{CORES_MAX, NODES_MAX};
-use crate::base::{ClusterId, GroupId, NodeId, SLOT_COUNT};
 
 /// Who serves what, as one node knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

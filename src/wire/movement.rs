@@ -3,12 +3,13 @@
 //! [`Order`]s stand in entries of a group's log, each a frame of its own, where commands of clients stand
 //! else; [`Message`]s go from the leader of one group to that of another.
 
+use sunstar_base::{ClusterVersion, GroupId, Index, NodeId, SLOT_COUNT, Slot};
+
 use super::WireError;
 use super::error::verified_root;
 use super::frame::{Frame, FrameEncoder, FrameKind, scan_trusted};
 use super::generated::movement as schema;
 use super::map::SlotRun;
-use crate::base::{ClusterVersion, GroupId, Index, NodeId, SLOT_COUNT, Slot};
 
 /// Bytes that an entry has at most which raises its group's version or sets its date.
 const SHORT_BYTES_MAX: usize = 128;
@@ -532,8 +533,9 @@ fn runs_of(runs: Option<flatbuffers::Vector<'_, schema::Run>>) -> Result<Vec<Slo
 
 #[cfg(test)]
 mod tests {
+    use sunstar_base::AlignedBuf;
+
     use super::*;
-    use crate::base::AlignedBuf;
 
     fn run(first: u16, last: u16, group: u32) -> SlotRun {
         SlotRun { first, last, group: GroupId(group) }

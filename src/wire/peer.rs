@@ -12,7 +12,7 @@ pub use batch_builder::{AppendHead, PeerBatchBuilder};
 pub use batch_view::{Messages, PeerBatchView, parse_peer_batch};
 pub use packed::Entries;
 
-use crate::base::{ClusterVersion, GroupId, Index, Micros, NodeId, Term, Time, WallTime};
+use sunstar_base::{ClusterVersion, GroupId, Index, Micros, NodeId, Term, Time, WallTime};
 
 /// One group's message.
 #[derive(Clone, Debug)]
@@ -237,7 +237,7 @@ pub enum PeerBody<'a> {
     },
     /// What the leader of another group says to this one's.
     Movement {
-        /// A frame: see [`parse_message`](crate::wire::movement::parse_message).
+        /// A frame: see [`parse_message`](crate::movement::parse_message).
         body: &'a [u8],
         /// The other group.
         sender: GroupId,

@@ -13,13 +13,13 @@ pub use command::{Answer, Command, Refusal, RefusalReason};
 pub use state::{Change, Master, Reason, ReasonKind};
 
 use flatbuffers::{FlatBufferBuilder, ForwardsUOffset, Vector, WIPOffset};
+use sunstar_base::limits::{ADDRESS_MAX, EPOCHS_MAX, NODES_MAX};
+use sunstar_base::{AlignedBuf, GroupId, Incarnation, NodeId, SLOT_COUNT};
 
 use super::WireError;
 use super::error::{check_count, verified_root};
 use super::generated::map as schema;
 use super::map::SlotRun;
-use crate::base::limits::{ADDRESS_MAX, EPOCHS_MAX, NODES_MAX};
-use crate::base::{AlignedBuf, GroupId, Incarnation, NodeId, SLOT_COUNT};
 
 /// A node and where it listens.
 #[derive(Clone, Debug, PartialEq, Eq)]

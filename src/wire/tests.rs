@@ -1,5 +1,11 @@
 //! Frames of every kind, honest and damaged, through every parser.
 
+use sunstar_base::limits::PEER_FRAME_BODY_MAX;
+use sunstar_base::{
+    AlignedBuf, ClusterId, CoreId, GroupId, Incarnation, Index, Micros, NodeId, Sequence,
+    SessionId, Slot, Term, Time,
+};
+
 use super::client::{
     self, Answer, Operation, OperationKind, Outcome, ReplyBuilder, ReplyHead, Request,
     RequestBuilder, Status,
@@ -12,11 +18,6 @@ use super::map::{ClusterView, GroupView, NodeView, SlotRun, parse_map_reply};
 use super::movement;
 use super::peer::{
     AppendHead, PeerBatchBuilder, PeerBody, PeerEntry, PeerRefusal, StateMessage, parse_peer_batch,
-};
-use crate::base::limits::PEER_FRAME_BODY_MAX;
-use crate::base::{
-    AlignedBuf, ClusterId, CoreId, GroupId, Incarnation, Index, Micros, NodeId, Sequence,
-    SessionId, Slot, Term, Time,
 };
 
 /// The one frame in `buffer`.

@@ -1,56 +1,20 @@
-//! Which module may name which, and what only some may name. The map is that of
-//! `ARCHITECTURE.md`; whoever adds a module adds its row here.
+//! Which module may name which, and what only some may name. The compiler keeps the arrows between crates, which
+//! are in their `Cargo.toml`; the table here is for the modules of the crate `sunstar` itself.
+
+use std::path::Path;
 
 use crate::source::{Named, SourceFile, named_paths};
 
 /// A module and the modules it may import. Whatever is absent is forbidden.
 const ARROWS: &[(&str, &[&str])] = &[
-    ("base", &[]),
-    ("raft", &["base"]),
-    ("merge", &["base"]),
-    ("wal", &["base"]),
-    ("wire", &["base"]),
-    ("peering", &["base", "wire"]),
-    ("kv", &["base"]),
-    ("placement", &["base"]),
-    ("reactor", &["base", "raft", "merge", "wal", "wire", "kv", "placement"]),
-    ("history", &["base"]),
-    ("client", &["base", "wire", "placement", "history"]),
-    ("resp", &["base", "wire", "placement", "client"]),
-    (
-        "io",
-        &[
-            "base",
-            "raft",
-            "merge",
-            "wal",
-            "wire",
-            "peering",
-            "kv",
-            "placement",
-            "reactor",
-            "client",
-            "resp",
-        ],
-    ),
-    (
-        "sim",
-        &[
-            "base",
-            "raft",
-            "wal",
-            "wire",
-            "peering",
-            "kv",
-            "placement",
-            "reactor",
-            "client",
-            "history",
-        ],
-    ),
+    ("io", &["base", "raft", "wal", "wire", "peering", "placement", "reactor", "client", "resp"]),
     ("load", &["base", "wire", "placement", "client", "history"]),
     ("server", &["base", "wal", "wire", "kv", "placement", "io", "client", "load"]),
 ];
+
+fn is_crate(module: &str) -> bool {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(module).join("Cargo.toml").exists()
+}
 
 /// Something that only some modules may name, outside of tests.
 struct Restriction {
@@ -159,14 +123,15 @@ const RESTRICTIONS: &[Restriction] = &[
 pub(crate) fn violations(file: &SourceFile) -> Vec<String> {
     let module = file.module();
     let Some(top) = module.first() else { return Vec::new() };
-    let Some((_, below)) = ARROWS.iter().find(|(name, _)| name == top) else {
+    let below = ARROWS.iter().find(|(name, _)| name == top).map(|(_, below)| below);
+    if below.is_none() && !is_crate(top) {
         return vec![format!(
             "{}: module `{top}` has no row in tests/architecture/arrows.rs: say what it may import",
             file.path
         )];
-    };
+    }
     let named = named_paths(&module, &file.text);
-    let arrows = named.iter().filter_map(|path| against_arrows(top, below, path));
+    let arrows = named.iter().filter_map(|path| against_arrows(top, below?, path));
     let in_tests = file.path.ends_with("/tests.rs") || file.path.contains("/tests/");
     let restricted = named
         .iter()
@@ -176,19 +141,21 @@ pub(crate) fn violations(file: &SourceFile) -> Vec<String> {
 }
 
 fn against_arrows(top: &str, below: &[&str], path: &Named) -> Option<(usize, String)> {
-    let [first, target, ..] = path.segments.as_slice() else { return None };
-    if first != "crate" {
-        return None;
-    }
+    let target = match path.segments.as_slice() {
+        [first, target, ..] if first == "crate" => target,
+        [first, ..] if first == "sunstar_simulation" => "sim",
+        [first, ..] => first.strip_prefix("sunstar_")?,
+        [] => return None,
+    };
     if target == "*" {
         let rule = "a glob of the crate's root hides who is named: name the module".to_owned();
         return Some((path.line, rule));
     }
-    let is_module = ARROWS.iter().any(|(name, _)| name == target);
-    if !is_module || target == top || below.contains(&target.as_str()) {
+    let is_module = is_crate(target) || ARROWS.iter().any(|(name, _)| *name == target);
+    if !is_module || target == top || below.contains(&target) {
         return None;
     }
-    let allowed = if below.is_empty() { "nothing".to_owned() } else { below.join(", ") };
+    let allowed = below.join(", ");
     let named = path.text();
     Some((path.line, format!("`{top}` names `{named}`, but may import only: {allowed}")))
 }
@@ -222,7 +189,7 @@ fn is_within(file: &SourceFile, place: &str) -> bool {
 #[test]
 fn the_map_has_no_cycle() {
     for (position, (name, below)) in ARROWS.iter().enumerate() {
-        for target in *below {
+        for target in below.iter().filter(|target| !is_crate(target)) {
             let of_target = ARROWS.iter().position(|(other, _)| other == target);
             assert!(of_target.is_some_and(|found| found < position), "{name} imports {target}");
         }

@@ -8,11 +8,11 @@ use std::task::{Context, Poll, Waker};
 
 use futures_io::{AsyncRead, AsyncWrite};
 use futures_lite::future::{block_on, poll_fn, zip};
+use sunstar_base::{ConnectionId, Micros, Time};
+use sunstar_fake_cluster::cluster::{FakeCluster, Faults};
 
 use super::{Client, LocalFuture, Runtime, connect};
-use crate::base::{ConnectionId, Micros, Time};
-use crate::client::tests::cluster::{FakeCluster, Faults};
-use crate::client::{ClientError, Command, CommandError, Multi, MultiAnswer, Options, Rejection};
+use crate::{ClientError, Command, CommandError, Multi, MultiAnswer, Options, Rejection};
 
 /// A cluster at the other end of pipes in memory. A pipe breaks after as many writes as `writes`
 /// says.

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use crate::base::Time;
+use sunstar_base::Time;
 
 /// A monotonic clock, in microseconds since its making.
 #[derive(Clone, Copy, Debug)]

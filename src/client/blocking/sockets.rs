@@ -12,9 +12,9 @@ use std::os::fd::OwnedFd;
 use rustix::event::epoll::{self, EventData, EventFlags};
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use rustix::time::Timespec;
+use sunstar_base::{ConnectionId, Micros, Time, Unreachable};
 
-use crate::base::{ConnectionId, Micros, Time, Unreachable};
-use crate::client::core::{Action, Core};
+use super::super::core::{Action, Core};
 
 /// The sockets of one thread's client cores.
 pub struct Sockets {

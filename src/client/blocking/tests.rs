@@ -1,10 +1,11 @@
 //! The blocking client over real sockets.
 
+use sunstar_base::Micros;
+use sunstar_fake_cluster::cluster::Faults;
+use sunstar_fake_cluster::serve::Served;
+
 use super::{Client, ConnectError};
-use crate::base::Micros;
-use crate::client::tests::cluster::Faults;
-use crate::client::tests::serve::Served;
-use crate::client::{ClientError, Command, CommandError, Multi, MultiAnswer, Options, Rejection};
+use crate::{ClientError, Command, CommandError, Multi, MultiAnswer, Options, Rejection};
 
 /// With the default seed, each run would take another course.
 fn repeatable() -> Options {

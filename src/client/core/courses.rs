@@ -8,12 +8,13 @@
 //!               └── strays, at the next poll ◀── a lane certainly did not execute it
 //! ```
 
+use sunstar_base::{GroupId, Micros, Slot};
+
+use super::super::command::{Caller, Fields, Stray};
+use super::super::detours::{Turn, take_late};
+use super::super::outcome::{Evidence, Outcome, Rejection};
+use super::super::shared::Misplaced;
 use super::Core;
-use crate::base::{GroupId, Micros, Slot};
-use crate::client::command::{Caller, Fields, Stray};
-use crate::client::detours::{Turn, take_late};
-use crate::client::outcome::{Evidence, Outcome, Rejection};
-use crate::client::shared::Misplaced;
 
 /// More than a round trip to most clusters.
 const LAST_CALL_MAX: Micros = Micros::from_millis(500);

@@ -1,10 +1,11 @@
 //! Connections that come about, break, fall silent or are not needed any more, and the lanes on them.
 
+use sunstar_base::{ConnectionId, Time};
+use sunstar_wire::handshake::ClientHelloReply;
+
+use super::super::link::{LINGER, Phase, Purpose};
 use super::Core;
 use super::map::MapFetch;
-use crate::base::{ConnectionId, Time};
-use crate::client::link::{LINGER, Phase, Purpose};
-use crate::wire::handshake::ClientHelloReply;
 
 impl Core {
     /// The node at the other end said hello: what waited for the connection can be sent.

@@ -1,15 +1,16 @@
 //! Learning the shard map: from any seed or known node, on a connection of its own, when there is
 //! none yet or the one known has proved stale.
 
+use sunstar_base::{ConnectionId, GroupId, Micros, Time};
+use sunstar_wire::client::encode_map_request;
+use sunstar_wire::frame::Frame;
+use sunstar_wire::map::{ClusterView, parse_map_reply};
+
+use super::super::lane::Lane;
+use super::super::link::Purpose;
+use super::super::routing::{Routing, SlotRun};
+use super::super::shared::Shared;
 use super::{Core, Distrust};
-use crate::base::{ConnectionId, GroupId, Micros, Time};
-use crate::client::lane::Lane;
-use crate::client::link::Purpose;
-use crate::client::routing::{Routing, SlotRun};
-use crate::client::shared::Shared;
-use crate::wire::client::encode_map_request;
-use crate::wire::frame::Frame;
-use crate::wire::map::{ClusterView, parse_map_reply};
 
 /// The fetching of shard maps.
 #[derive(Debug)]

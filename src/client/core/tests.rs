@@ -8,10 +8,11 @@ mod sharing;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, Time};
+use sunstar_fake_cluster::cluster::{FakeCluster, Faults};
+
 use super::{Action, Core};
-use crate::base::{ConnectionId, GroupId, Micros, NodeId, Time};
-use crate::client::tests::cluster::{FakeCluster, Faults};
-use crate::client::{Command, CommandError, Doubt, Effect, Options, Outcome, Place, Rejection};
+use crate::{Command, CommandError, Doubt, Effect, Options, Outcome, Place, Rejection};
 
 /// What the network carries.
 enum Event {

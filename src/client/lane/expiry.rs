@@ -1,17 +1,18 @@
 //! What time does to a lane: lost patience, silent nodes, and the end of the client.
 
+use sunstar_base::{ConnectionId, Sequence, Time};
+use sunstar_wire::client::encode_close_session;
+
+use super::super::batch::{Batch, BatchState, Staged};
+use super::super::outcome::{Doubt, Evidence, Outcome, Rejection};
+use super::super::shared::Shared;
 use super::reply::settle;
 use super::{Lane, Session};
-use crate::base::{ConnectionId, Sequence, Time};
-use crate::client::batch::{Batch, BatchState, Staged};
-use crate::client::outcome::{Doubt, Evidence, Outcome, Rejection};
-use crate::client::shared::Shared;
-use crate::wire::client::encode_close_session;
 
 impl Lane {
     /// Settles what ran out of time, asks another node where this one is silent, and says when to look
     /// again. A connection on which others are answered stays theirs.
-    pub(in crate::client) fn expire(&mut self, shared: &mut Shared) {
+    pub(crate) fn expire(&mut self, shared: &mut Shared) {
         self.settle_overdue(shared);
         while let Some(link) = self.silent_link(shared) {
             if shared.is_silent(link) {
@@ -85,10 +86,7 @@ impl Lane {
 
     /// The client ends: settles everything and asks the group to forget the session. The number of that
     /// question, if it was asked, and the connection it was asked on.
-    pub(in crate::client) fn shut_down(
-        &mut self,
-        shared: &mut Shared,
-    ) -> Option<(u64, ConnectionId)> {
+    pub(crate) fn shut_down(&mut self, shared: &mut Shared) -> Option<(u64, ConnectionId)> {
         for batch in std::mem::take(&mut self.in_flight) {
             let outcome = last_word(&batch, Rejection::Closed, Doubt::Closed);
             settle(batch, outcome, shared);

@@ -7,9 +7,10 @@
 //!
 //! Once something has failed, whoever answers is good enough: until the next connection.
 
+use sunstar_base::{ConnectionId, Micros, NodeId};
+
+use super::super::shared::Shared;
 use super::Lane;
-use crate::base::{ConnectionId, Micros, NodeId};
-use crate::client::shared::Shared;
 
 impl Lane {
     /// Turns to the nearest leader that is known, and calls those of which it is not known how near they are.

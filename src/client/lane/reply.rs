@@ -1,22 +1,23 @@
 //! What a lane makes of replies, refusals and lost connections.
 
+use sunstar_base::{ConnectionId, GroupId, Mistake, NodeId, makes};
+use sunstar_wire::client::{Answer, Outcome as Fate, ReplyView, Status};
+
+use super::super::batch::{Batch, BatchState, strays_of};
+use super::super::outcome::{Doubt, Effect, Evidence, Outcome, Place, Rejection};
+use super::super::shared::{Misplaced, Shared};
 use super::{Lane, Session, TRIES_PER_MEMBER};
-use crate::base::{ConnectionId, GroupId, Mistake, NodeId, makes};
-use crate::client::batch::{Batch, BatchState, strays_of};
-use crate::client::outcome::{Doubt, Effect, Evidence, Outcome, Place, Rejection};
-use crate::client::shared::{Misplaced, Shared};
-use crate::wire::client::{Answer, Outcome as Fate, ReplyView, Status};
 
 /// The reply does not match its request: the connection cannot be trusted any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::client) struct Mismatch;
+pub(crate) struct Mismatch;
 
 impl Lane {
     /// A reply came in on `link`.
     ///
     /// # Errors
     /// If it does not match its request.
-    pub(in crate::client) fn on_reply(
+    pub(crate) fn on_reply(
         &mut self,
         link: ConnectionId,
         reply: &ReplyView<'_>,
@@ -223,14 +224,14 @@ impl Lane {
     }
 
     /// Whether a reply to this lane is to come on `link`.
-    pub(in crate::client) fn awaits(&self, link: ConnectionId) -> bool {
+    pub(crate) fn awaits(&self, link: ConnectionId) -> bool {
         let opening = matches!(self.session, Session::Opening { on, .. } if on == link);
         opening || self.in_flight.iter().any(|batch| batch.is_on(link))
     }
 
     /// A connection is gone, or answers this lane no more: what was sent on it is in doubt until it is
     /// answered, here or elsewhere. Whether it was this lane's.
-    pub(in crate::client) fn on_closed(&mut self, link: ConnectionId, shared: &mut Shared) -> bool {
+    pub(crate) fn on_closed(&mut self, link: ConnectionId, shared: &mut Shared) -> bool {
         self.calls.retain(|(_, call)| *call != link);
         if self.link != Some(link) && !self.awaits(link) {
             return false;

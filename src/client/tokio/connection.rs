@@ -4,11 +4,11 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use sunstar_base::{ConnectionId, Time};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, lookup_host};
 
-use crate::base::{ConnectionId, Time};
-use crate::client::core::Core;
+use super::super::core::Core;
 
 pub(super) enum Connection {
     Opening(Pin<Box<dyn Future<Output = io::Result<TcpStream>> + Send>>),

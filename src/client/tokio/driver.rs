@@ -5,16 +5,16 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use sunstar_base::collections::Map;
+use sunstar_base::{ConnectionId, Micros, Time};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, Sleep};
 
+use super::super::blocking::FAREWELL;
+use super::super::command::{Fields, Owned};
+use super::super::core::{Action, Core, Counters};
+use super::super::{Answer, ClientError, Options, Rejection};
 use super::connection::Connection;
-use crate::base::collections::Map;
-use crate::base::{ConnectionId, Micros, Time};
-use crate::client::blocking::FAREWELL;
-use crate::client::command::{Fields, Owned};
-use crate::client::core::{Action, Core, Counters};
-use crate::client::{Answer, ClientError, Options, Rejection};
 
 /// What a client asks of its driver. The client has checked the commands.
 #[derive(Debug)]

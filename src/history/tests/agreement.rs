@@ -1,9 +1,10 @@
 //! Thousands of random histories: right as they were made, wrong once something in them is changed, and
 //! the checks of one mind, also with one that tries every order there is.
 
-use crate::base::Time;
-use crate::history::specification::Execution;
-use crate::history::{
+use sunstar_base::Time;
+
+use crate::specification::Execution;
+use crate::{
     Answer, Finding, Keys, Outcome, Record, Shape, Status, check, check_appends, check_counters,
     check_order, check_replay, check_search, generate,
 };
@@ -248,7 +249,7 @@ impl Orders<'_> {
 fn change_answer(records: &mut [Record], random: &mut fastrand::Rng) -> bool {
     let telling = |record: &Record| {
         let answer = record.answer()?;
-        let blind = matches!(record.operation, crate::history::Operation::Put { .. });
+        let blind = matches!(record.operation, crate::Operation::Put { .. });
         (!blind && answer.status != Status::CompareFailed).then_some(())
     };
     let candidates: Vec<usize> =

@@ -4,8 +4,9 @@
 //! `ok "value"`, another status, `unknown` or `rejected`. One record a line; group 1, unless the place names another, as in `@g2:5.0`;
 //! without a place it is not known.
 
-use crate::base::{GroupId, Index, Sequence, SessionId, Time};
-use crate::history::{Answer, Begun, Operation, Outcome, Place, Record, Status};
+use sunstar_base::{GroupId, Index, Sequence, SessionId, Time};
+
+use crate::{Answer, Begun, Operation, Outcome, Place, Record, Status};
 
 /// Reads a history.
 pub(super) fn history(text: &str) -> Vec<Record> {

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::notation::history;
-use crate::history::{Finding, Keys, check, check_search};
+use crate::{Finding, Keys, check, check_search};
 
 /// The names of the checks that find fault.
 fn objections(text: &str) -> Vec<&'static str> {
@@ -198,8 +198,8 @@ fn two_writes_under_one_sequence_are_wrong() {
     ",
     );
     for record in &mut records {
-        record.session = crate::base::SessionId(9);
-        record.sequence = crate::base::Sequence(4);
+        record.session = sunstar_base::SessionId(9);
+        record.sequence = sunstar_base::Sequence(4);
     }
     assert!(!check(&records)[0].is_clean());
     records[1].sequence.0 = 5;

@@ -1,13 +1,14 @@
 //! All commands: how many arguments each takes, which of them are keys, and whether it changes anything.
 
+use sunstar_base::Slot;
+use sunstar_base::limits::KEY_MAX;
+
 use super::failure::{CROSS_SLOT, Failure, fixed, unknown_command, worded, wrong_arity};
 use super::keyspace::Keyspace;
 use super::reply::Reply;
 use super::{
     bitfield, bits, keys, lcs, lifetimes, numbers, once, slots, strings, transaction, watch,
 };
-use crate::base::Slot;
-use crate::base::limits::KEY_MAX;
 
 /// What carries a command out: the arguments are as many as its row says, the name first and in upper case.
 /// One that fails has changed nothing.

@@ -4,7 +4,7 @@ use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, unknown_subcommand,
 use super::keyspace::Keyspace;
 use super::number;
 use super::reply::Reply;
-use crate::kv::slot_tables::cost_of;
+use crate::slot_tables::cost_of;
 
 /// `DEL` and `UNLINK`.
 pub(super) fn delete(

@@ -1,12 +1,13 @@
 //! The keys of one slot as commands see them: nothing that is due, nothing of another slot.
 
+use sunstar_base::limits::VALUE_MAX;
+use sunstar_base::{ClusterVersion, GroupId, Slot};
+
 use super::failure::Failure;
-use crate::base::limits::VALUE_MAX;
-use crate::base::{ClusterVersion, GroupId, Slot};
-use crate::kv::command::Place;
-use crate::kv::marks::Mark;
-use crate::kv::slot_tables::SlotTables;
-use crate::kv::table::{Entry, Name};
+use crate::command::Place;
+use crate::marks::Mark;
+use crate::slot_tables::SlotTables;
+use crate::table::{Entry, Name};
 
 /// The keys of one slot.
 pub(super) struct Keyspace<'a> {
@@ -25,11 +26,11 @@ enum Tables<'a> {
 
 /// Where a command stands in the order of all.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::kv) struct Origin {
+pub(crate) struct Origin {
     /// Whose log it is.
-    pub(in crate::kv) group: GroupId,
+    pub(crate) group: GroupId,
     /// Its place there; of a read, the last entry applied.
-    pub(in crate::kv) place: Place,
+    pub(crate) place: Place,
 }
 
 impl<'a> Keyspace<'a> {

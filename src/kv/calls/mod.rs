@@ -44,11 +44,11 @@ pub(super) use keyspace::Origin;
 use failure::Failure;
 use keyspace::Keyspace;
 use reply::Reply;
+use sunstar_base::Slot;
+use sunstar_base::call::arguments_of;
 
 use super::command::Status;
 use super::slot_tables::SlotTables;
-use crate::base::Slot;
-use crate::base::call::arguments_of;
 
 /// Carries out a call of the slot `slot`, within an entry. The reply is empty unless the status is `Ok`.
 pub(super) fn execute(

@@ -1,6 +1,6 @@
 //! Numbers as Redis reads them.
 
-pub(super) use crate::base::decimal::read as integer;
+pub(super) use sunstar_base::decimal::read as integer;
 
 /// An integer that is not below 0, in that form.
 pub(super) fn natural(text: &[u8]) -> Option<u64> {

@@ -23,7 +23,7 @@ use super::failure::{Failure, NOT_AN_INTEGER, fixed, unknown_subcommand, worded,
 use super::keyspace::Keyspace;
 use super::number;
 use super::reply::Reply;
-use crate::kv::reader::{CutShort, Reader};
+use crate::reader::{CutShort, Reader};
 
 /// How long a token is good for, in milliseconds of log time.
 const LIFETIME_MS: u64 = 24 * 3_600_000;

@@ -1,13 +1,14 @@
 //! What is asked of a slot as a whole: of these a front door makes what Redis asks of a whole keyspace.
 
+use sunstar_base::Slot;
+use sunstar_base::limits::CALL_REPLY_MAX;
+
 use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed};
 use super::glob;
 use super::keyspace::Keyspace;
 use super::number;
 use super::reply::Reply;
-use crate::base::Slot;
-use crate::base::limits::CALL_REPLY_MAX;
-use crate::kv::slot_tables::SlotTables;
+use crate::slot_tables::SlotTables;
 
 /// Keys that one `FLUSHSLOT` removes, if it cannot drop all of them at once.
 const FLUSHED_MAX: usize = 1_024;

@@ -1,11 +1,12 @@
 //! Whole values and ranges of them.
 
+use sunstar_base::limits::CALL_REPLY_MAX;
+
 use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, wrong_arity};
 use super::keyspace::{Keyspace, check_length};
 use super::lifetimes::{Until, expiry_of};
 use super::number;
 use super::reply::Reply;
-use crate::base::limits::CALL_REPLY_MAX;
 
 pub(super) fn get(
     space: &mut Keyspace<'_>,

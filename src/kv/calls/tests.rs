@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::call::call_of;
-use crate::base::{
+use sunstar_base::call::call_of;
+use sunstar_base::{
     ClusterVersion, GroupId, Index, SLOT_COUNT, Sequence, SessionId, Slot, SlotSet, Term, WallTime,
 };
-use crate::kv::{Answer, Command, Machine, Operation, Place, Restore, Status};
+
+use crate::{Answer, Command, Machine, Operation, Place, Restore, Status};
 
 /// A machine, its clock and its one session.
 struct Host {

@@ -8,15 +8,16 @@
 //! Everything is in one entry of one slot's log, so nothing comes between. A command that fails does not undo
 //! those before it, as in Redis.
 
+use sunstar_base::call::arguments_of;
+use sunstar_base::limits::{CALL_REPLY_MAX, VALUE_MAX};
+use sunstar_base::{Mistake, makes};
+
 use super::commands;
 use super::failure::{Failure, NOT_AN_INTEGER, fixed, wrong_arity};
 use super::keyspace::Keyspace;
 use super::number;
 use super::reply::Reply;
 use super::watch::{forget, is_unchanged};
-use crate::base::call::arguments_of;
-use crate::base::limits::{CALL_REPLY_MAX, VALUE_MAX};
-use crate::base::{Mistake, makes};
 
 /// Bytes of the replies to one transaction's commands: past it, no more of them are executed. The last may
 /// bring a value and the words around it.

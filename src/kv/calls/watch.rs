@@ -14,7 +14,7 @@ use super::failure::{Failure, NOT_AN_INTEGER, wrong_arity};
 use super::keyspace::Keyspace;
 use super::number;
 use super::reply::Reply;
-use crate::kv::marks::Mark;
+use crate::marks::Mark;
 
 /// The sign of a key that was changed while it was being watched: it equals none.
 const CHANGING: &str = "-";

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::limits::{SESSION_WINDOW_MAX, VALUE_MAX};
-use crate::base::{Bytes, GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime};
-use crate::kv::{
+use sunstar_base::limits::{SESSION_WINDOW_MAX, VALUE_MAX};
+use sunstar_base::{Bytes, GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime};
+
+use crate::{
     Answer, Arrival, Command, Machine, Operation, Place, SESSION_IDLE_MAX, SessionError,
     SlotCounts, SlotState, Status,
 };

@@ -1,10 +1,11 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use sunstar_base::limits::SESSIONS_MAX;
+
 use super::model::{Histories, Model, Told, apply};
 use super::*;
-use crate::base::limits::SESSIONS_MAX;
-use crate::kv::{Operation, Restore, SESSION_IDLE_MAX};
+use crate::{Operation, Restore, SESSION_IDLE_MAX};
 
 const GROUP: GroupId = GroupId(3);
 
@@ -241,7 +242,7 @@ fn a_snapshot_has_the_annex_of_its_entry_and_shares_it() {
 #[test]
 #[should_panic(expected = "an annex of 12582913 bytes")]
 fn an_annex_has_a_bound() {
-    let bytes = vec![0; crate::base::limits::ANNEX_MAX + 1];
+    let bytes = vec![0; sunstar_base::limits::ANNEX_MAX + 1];
     Machine::new(GROUP, &owned()).set_annex(Bytes::copy_of(&bytes));
 }
 

@@ -1,8 +1,9 @@
 use std::collections::BTreeMap;
 
+use sunstar_base::{GroupId, Sequence, SessionId, SlotSet, Term, WallTime};
+
 use super::*;
-use crate::base::{GroupId, Sequence, SessionId, SlotSet, Term, WallTime};
-use crate::kv::{Answer, Command, Operation, Place, Restore, SlotPieces, Status, WrongSlot};
+use crate::{Answer, Command, Operation, Place, Restore, SlotPieces, Status, WrongSlot};
 
 /// A group with a session.
 struct Group {

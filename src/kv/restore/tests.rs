@@ -1,8 +1,9 @@
+use sunstar_base::limits::ANNEX_MAX;
+use sunstar_base::{Bytes, ClusterVersion};
+
 use super::*;
-use crate::base::limits::ANNEX_MAX;
-use crate::base::{Bytes, ClusterVersion};
-use crate::kv::annex::PART_BYTES;
-use crate::kv::{Command, Operation, Place};
+use crate::annex::PART_BYTES;
+use crate::{Command, Operation, Place};
 
 const GROUP: GroupId = GroupId(3);
 

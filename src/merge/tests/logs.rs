@@ -4,8 +4,9 @@
 //! before it. A new leader has at least as much as a majority, so nothing committed is lost; anything else may
 //! be.
 
-use crate::base::{GroupId, Index, Term, WallTime};
-use crate::merge::{Content, Entry};
+use sunstar_base::{GroupId, Index, Term, WallTime};
+
+use crate::{Content, Entry};
 
 /// One lane's log on every node.
 #[derive(Debug)]

@@ -11,10 +11,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sunstar_base::{GroupId, Index, Micros, Term, WallTime};
+
 use super::logs::Logs;
 use super::specification::{Command, Tally, Write, specified};
-use crate::base::{GroupId, Index, Micros, Term, WallTime};
-use crate::merge::{Content, Cut, Merge, MergeConfig, Merged};
+use crate::{Content, Cut, Merge, MergeConfig, Merged};
 
 const NODES: usize = 3;
 const CLIENTS: usize = 4;

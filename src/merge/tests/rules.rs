@@ -1,7 +1,8 @@
 //! What the module's documentation says, rule by rule.
 
-use crate::base::{Bytes, GroupId, Index, Micros, Term, WallTime};
-use crate::merge::{Content, Cut, Entry, LaneView, Merge, MergeConfig, Merged, Refusal};
+use sunstar_base::{Bytes, GroupId, Index, Micros, Term, WallTime};
+
+use crate::{Content, Cut, Entry, LaneView, Merge, MergeConfig, Merged, Refusal};
 
 const A: GroupId = GroupId(1);
 const B: GroupId = GroupId(2);

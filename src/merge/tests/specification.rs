@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::{Bytes, GroupId, Index, WallTime};
-use crate::merge::{Content, Entry};
+use sunstar_base::{Bytes, GroupId, Index, WallTime};
+
+use crate::{Content, Entry};
 
 /// A client, and the number of its write; 0 opens a session.
 pub(super) type Write = (usize, u64);

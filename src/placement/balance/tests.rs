@@ -1,5 +1,6 @@
+use sunstar_base::GroupId;
+
 use super::*;
-use crate::base::GroupId;
 
 /// Every way to give `items` items to `holders` holders.
 fn all_ways(items: usize, holders: &[u8]) -> Vec<Vec<u8>> {

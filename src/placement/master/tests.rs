@@ -1,7 +1,8 @@
 use std::collections::BTreeSet;
 
+use sunstar_base::{SLOT_COUNT, SlotSet};
+
 use super::*;
-use crate::base::{SLOT_COUNT, SlotSet};
 
 fn node(id: u64) -> NodeInfo {
     NodeInfo {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::placement::{Command, Master, MasterParts};
+use crate::{Command, Master, MasterParts};
 
 fn master(groups: u32) -> Master {
     let node = |id| {

@@ -1,6 +1,7 @@
+use sunstar_base::Bytes;
+
 use super::*;
-use crate::base::Bytes;
-use crate::raft::EntryKind;
+use crate::EntryKind;
 
 /// A log after a snapshot at `base`, with entries of these terms.
 fn log(base: u64, terms: &[u64]) -> Log {

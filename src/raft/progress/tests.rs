@@ -1,5 +1,6 @@
+use sunstar_base::GroupId;
+
 use super::*;
-use crate::base::GroupId;
 
 const INTERVAL: Micros = Micros(100);
 

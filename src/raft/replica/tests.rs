@@ -1,6 +1,7 @@
+use sunstar_base::{Bytes, GroupId, WallTime};
+
 use super::*;
-use crate::base::{Bytes, GroupId, WallTime};
-use crate::raft::Configuration;
+use crate::Configuration;
 
 /// Three replicas, instant links and disks.
 struct Trio {

@@ -1,5 +1,6 @@
+use sunstar_base::NodeId;
+
 use super::*;
-use crate::base::NodeId;
 
 const REFUSAL: Refusal = Refusal::NotLeader { leader: Some(NodeId(2)) };
 

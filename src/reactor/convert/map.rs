@@ -3,16 +3,16 @@
 //! The wire says what the bytes hold, the placement whether that can be: what these functions give can be
 //! relied on, whoever sent it.
 
-use crate::base::limits::ADDRESS_MAX;
-use crate::base::{GroupId, NodeId};
-use crate::placement::{
+use sunstar_base::limits::ADDRESS_MAX;
+use sunstar_base::{GroupId, NodeId};
+use sunstar_placement::{
     Change, Command, Former, GroupInfo, Handover, MapParts, Master, MasterParts, NodeInfo,
     PlacementError, Reason, Refusal, ShardMap,
 };
-use crate::raft::Configuration;
-use crate::wire::WireError;
-use crate::wire::map::SlotRun;
-use crate::wire::placement::{self as wire, ReasonKind, RefusalReason};
+use sunstar_raft::Configuration;
+use sunstar_wire::WireError;
+use sunstar_wire::map::SlotRun;
+use sunstar_wire::placement::{self as wire, ReasonKind, RefusalReason};
 
 /// Why bytes are no map, and nothing of the shard master's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -89,7 +89,7 @@ pub fn decode_master(bytes: &[u8]) -> Result<Master, MapBytesError> {
 }
 
 /// Of a group that has no log yet.
-pub(in crate::reactor) fn first_configuration(info: &GroupInfo) -> Configuration {
+pub(crate) fn first_configuration(info: &GroupInfo) -> Configuration {
     let founders = Configuration::new(info.founders.iter().copied());
     Configuration { incarnations: info.incarnations.clone(), ..founders }
 }

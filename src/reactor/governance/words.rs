@@ -4,10 +4,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use sunstar_base::{GroupId, Incarnation, NodeId, Slot};
+use sunstar_placement::{Command, NodeInfo, Refusal};
 
 use super::super::admin::{GroupReason, GroupRefusal, refusal};
-use crate::base::{GroupId, Incarnation, NodeId, Slot};
-use crate::placement::{Command, NodeInfo, Refusal};
 
 /// What is asked of the shard master.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,19 +2,20 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use sunstar_base::{Bytes, GroupId, Index, Mistake, Time, WallTime, makes};
+use sunstar_placement::ShardMap;
+use sunstar_wire::client::Outcome;
+
 use super::Merging;
 use super::words::{FromLane, Handed, LaneWord, Role, Standing, ToLane, Word};
-use crate::base::{Bytes, GroupId, Index, Mistake, Time, WallTime, makes};
-use crate::placement::ShardMap;
-use crate::reactor::Reactor;
-use crate::reactor::effects::{CoreMessage, CoreSend};
-use crate::reactor::presence::Presence;
-use crate::reactor::queue::Waiting;
-use crate::wire::client::Outcome;
+use crate::Reactor;
+use crate::effects::{CoreMessage, CoreSend};
+use crate::presence::Presence;
+use crate::queue::Waiting;
 
 /// What the core of a state knows of one lane, and what it has asked of it.
 #[derive(Debug, Default)]
-pub(in crate::reactor) struct Inlet {
+pub(crate) struct Inlet {
     pub standing: Standing,
     wanted: Wanted,
     /// Up to where the lane was told that the state is durable.
@@ -79,12 +80,7 @@ impl Reactor {
     }
 
     /// A lane says something to its group's state.
-    pub(in crate::reactor) fn lane_told(
-        &mut self,
-        now: Time,
-        lane: GroupId,
-        word: FromLane<Bytes>,
-    ) {
+    pub(crate) fn lane_told(&mut self, now: Time, lane: GroupId, word: FromLane<Bytes>) {
         let base = lane.base();
         let inlet = self.merges.inlet(lane);
         match word {

@@ -4,17 +4,18 @@
 //! else. They never say more than a durable snapshot of the state has, wherever that is: what the log lets go, the
 //! state has for good.
 
+use sunstar_base::{Bytes, GroupId, Index, Micros, NodeId, Time, WallTime};
+use sunstar_merge::HybridClock;
+use sunstar_placement::ShardMap;
+use sunstar_raft::{ReadError, SnapshotMeta};
+use sunstar_wire::client::Outcome;
+
 use super::words::{FromLane, Handed, LaneWord, Role, Standing, ToLane, Word};
-use crate::base::{Bytes, GroupId, Index, Micros, NodeId, Time, WallTime};
-use crate::merge::HybridClock;
-use crate::placement::ShardMap;
-use crate::raft::{ReadError, SnapshotMeta};
-use crate::reactor::Reactor;
-use crate::reactor::answers::Context;
-use crate::reactor::effects::{CoreMessage, CoreSend};
-use crate::reactor::queue::{Draft, Waiting};
-use crate::reactor::replica::Replica;
-use crate::wire::client::Outcome;
+use crate::Reactor;
+use crate::answers::Context;
+use crate::effects::{CoreMessage, CoreSend};
+use crate::queue::{Draft, Waiting};
+use crate::replica::Replica;
 
 /// Bytes of entries that are handed on in one turn, about.
 const TURN_BYTES: usize = 4 << 20;
@@ -24,7 +25,7 @@ const PATIENCE: Micros = Micros::from_secs(10);
 
 /// What the replica of a lane has in the place of a state.
 #[derive(Debug)]
-pub(in crate::reactor) struct Outlet {
+pub(crate) struct Outlet {
     wants: Wants,
     /// Up to here the state is durable.
     covered: SnapshotMeta,
@@ -55,7 +56,7 @@ enum Wants {
 }
 
 impl Outlet {
-    pub(in crate::reactor) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             wants: Wants::Unknown,
             covered: SnapshotMeta::default(),
@@ -70,12 +71,12 @@ impl Outlet {
     }
 
     /// What became of a read round.
-    pub(in crate::reactor) fn read(&mut self, round: u64, index: Option<Index>) {
+    pub(crate) fn read(&mut self, round: u64, index: Option<Index>) {
         self.read.push((round, index));
     }
 
     /// The last entry that may leave memory, `applied` being the last one that is committed.
-    pub(in crate::reactor) fn let_go_of(&self, applied: Index) -> Index {
+    pub(crate) fn let_go_of(&self, applied: Index) -> Index {
         match self.wants {
             Wants::Unknown => Index::ZERO,
             Wants::Nothing => applied,
@@ -97,7 +98,7 @@ impl Replica {
     }
 
     /// Begins the read rounds that are wanted of a lane, as far as somebody can be asked.
-    pub(in crate::reactor) fn ask_for_state(&mut self, now: Time) {
+    pub(crate) fn ask_for_state(&mut self, now: Time) {
         let awaits = self.awaits_leader();
         let Some(outlet) = &mut self.outlet else { return };
         for round in std::mem::take(&mut outlet.rounds) {
@@ -123,7 +124,7 @@ impl Replica {
     }
 
     /// Up to where a snapshot of a lane's place would free its log, if that is further than the last one.
-    pub(in crate::reactor) fn place_covered(&self) -> Option<&SnapshotMeta> {
+    pub(crate) fn place_covered(&self) -> Option<&SnapshotMeta> {
         let covered = &self.outlet.as_ref()?.covered;
         // It may be behind a state that came from elsewhere.
         let is_new = self.snapshot_index < covered.index;
@@ -144,7 +145,7 @@ impl Reactor {
     }
 
     /// The state of a lane's group says something to the lane.
-    pub(in crate::reactor) fn state_told(&mut self, now: Time, lane: GroupId, word: ToLane) {
+    pub(crate) fn state_told(&mut self, now: Time, lane: GroupId, word: ToLane) {
         let Some(i) = self.position(lane) else {
             return self.told_in_vain(now, lane, word);
         };
@@ -248,7 +249,7 @@ impl Reactor {
             return self.tell_state_of(now, lane, FromLane::Lacks { asked, first });
         };
         let mut left = TURN_BYTES;
-        let fits = |entry: &&crate::raft::Entry| {
+        let fits = |entry: &&sunstar_raft::Entry| {
             let fits = left > 0;
             left = left.saturating_sub(entry.cost());
             fits
@@ -267,13 +268,13 @@ impl Reactor {
     }
 
     /// What the next entry of a lane's log is to be stamped with.
-    pub(in crate::reactor) fn lane_clock(&self, i: usize, wall: WallTime) -> WallTime {
+    pub(crate) fn lane_clock(&self, i: usize, wall: WallTime) -> WallTime {
         self.replicas[i].outlet.as_ref().map_or(wall, |outlet| outlet.clock.read(wall))
     }
 
     /// Whether a replica's log may go on behind `index`. That of a lane may if the state has what is before it; if
     /// that is not known here, the state is asked, and whoever offered the place will again.
-    pub(in crate::reactor) fn may_skip(&mut self, now: Time, i: usize, index: Index) -> bool {
+    pub(crate) fn may_skip(&mut self, now: Time, i: usize, index: Index) -> bool {
         let lane = self.replicas[i].group;
         let may = self.replicas[i].outlet.as_ref().is_none_or(|outlet| outlet.may_skip >= index);
         if !may {
@@ -284,7 +285,7 @@ impl Reactor {
 
     /// The log has no room for a lane's entries that the state has, but not durably: it is asked for a snapshot.
     /// Returns whether that is to be waited for.
-    pub(in crate::reactor) fn ask_to_cover(&mut self, now: Time, i: usize) -> bool {
+    pub(crate) fn ask_to_cover(&mut self, now: Time, i: usize) -> bool {
         let lane = self.replicas[i].group;
         let Some(outlet) = &mut self.replicas[i].outlet else { return false };
         let is_first = outlet.crowded_at.is_none();
@@ -297,7 +298,7 @@ impl Reactor {
     }
 
     /// A lane's replica goes.
-    pub(in crate::reactor) fn lane_gone(&mut self, now: Time, lane: GroupId) {
+    pub(crate) fn lane_gone(&mut self, now: Time, lane: GroupId) {
         if lane.lane() > 0 {
             self.tell_state_of(now, lane, FromLane::Gone);
         }

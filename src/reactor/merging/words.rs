@@ -1,22 +1,23 @@
 //! What the core of a lane and that of its group's state say to each other. Of one core they say it all the same.
 
-use crate::base::{AlignedBuf, Bytes, CoreId, Index, Term, WallTime};
-use crate::raft::{self, EntryKind, SnapshotMeta};
-use crate::reactor::queue::{Draft, Waiting};
+use sunstar_base::{AlignedBuf, Bytes, CoreId, Index, Term, WallTime};
+use sunstar_raft::{self as raft, EntryKind, SnapshotMeta};
+
+use crate::queue::{Draft, Waiting};
 
 /// What goes from core to core.
 #[derive(Debug)]
-pub struct LaneWord(pub(in crate::reactor) Word);
+pub struct LaneWord(pub(crate) Word);
 
 #[derive(Debug)]
-pub(in crate::reactor) enum Word {
+pub(crate) enum Word {
     FromLane(FromLane),
     ToLane(ToLane),
 }
 
 /// From a lane to its group's state. `P`: the contents of an entry, shared on one core and copied for another.
 #[derive(Debug)]
-pub(in crate::reactor) enum FromLane<P = AlignedBuf> {
+pub(crate) enum FromLane<P = AlignedBuf> {
     /// How it is, whenever that changes.
     Stands(Standing),
     /// The next entries that are committed, of those that were asked for under this number.
@@ -35,7 +36,7 @@ pub(in crate::reactor) enum FromLane<P = AlignedBuf> {
 
 /// From a group's state to a lane.
 #[derive(Debug)]
-pub(in crate::reactor) enum ToLane {
+pub(crate) enum ToLane {
     /// The entries from `next` on are wanted; `None`: there is no state here that could want any.
     Wants { asked: u64, next: Option<Index> },
     /// The state is durable up to this place of the lane.
@@ -53,7 +54,7 @@ pub(in crate::reactor) enum ToLane {
 
 /// How a lane is on its core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::reactor) struct Standing {
+pub(crate) struct Standing {
     /// The time stamp of the last entry in its log, committed or not.
     pub appended: WallTime,
     pub role: Role,
@@ -63,7 +64,7 @@ pub(in crate::reactor) struct Standing {
 
 /// Whether a lane's replica here takes commands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::reactor) enum Role {
+pub(crate) enum Role {
     #[default]
     Follows,
     /// Commands wait here for the next leader.
@@ -73,7 +74,7 @@ pub(in crate::reactor) enum Role {
 
 /// A committed entry, and who awaits it on this node.
 #[derive(Debug)]
-pub(in crate::reactor) struct Handed<P> {
+pub(crate) struct Handed<P> {
     pub index: Index,
     pub term: Term,
     pub timestamp: WallTime,
@@ -132,7 +133,7 @@ impl FromLane<Bytes> {
 
 impl FromLane {
     /// As it is used where it came.
-    pub(in crate::reactor) fn received(self) -> FromLane<Bytes> {
+    pub(crate) fn received(self) -> FromLane<Bytes> {
         self.map(Bytes::from, |_| {})
     }
 }
@@ -156,9 +157,10 @@ fn cross(waiting: &mut [Waiting], from: CoreId, to: CoreId) {
 
 #[cfg(test)]
 mod tests {
+    use sunstar_base::ConnectionId;
+
     use super::*;
-    use crate::base::ConnectionId;
-    use crate::reactor::replies::Origin;
+    use crate::replies::Origin;
 
     #[test]
     fn who_waits_is_found_again_from_every_core() {

@@ -1,11 +1,11 @@
 //! What a step of a movement comes to, before it is done: so that who decides touches nothing else.
 
-use crate::base::{AlignedBuf, GroupId, Time};
-use crate::wire::movement::{Message, Order};
+use sunstar_base::{AlignedBuf, GroupId, Time};
+use sunstar_wire::movement::{Message, Order};
 
 /// What is to be done for one group.
 #[derive(Debug, Default)]
-pub(in crate::reactor) struct Doings {
+pub(crate) struct Doings {
     /// For other groups' leaders.
     pub messages: Vec<Saying>,
     /// For the group's own log: frames; whether each has its place there though the disk is full.
@@ -18,7 +18,7 @@ pub(in crate::reactor) struct Doings {
 
 /// Something to be said to the leader of another group.
 #[derive(Debug)]
-pub(in crate::reactor) struct Saying {
+pub(crate) struct Saying {
     /// Whose leader is told.
     pub to: GroupId,
     /// What it is told.

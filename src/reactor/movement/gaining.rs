@@ -14,17 +14,18 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
+use sunstar_base::{ClusterVersion, GroupId, Index, Mistake, Slot, Time, WallTime, makes};
+use sunstar_kv::{Arrival, Machine, PiecePlace, SlotState};
+use sunstar_wire::map::SlotRun;
+use sunstar_wire::movement::{Message, Order};
+
 use super::doings::Doings;
 use super::pull::{Pull, Step};
 use super::room::Room;
 use super::state::{GroupState, NOBODY, Verdict, runs_of, slots_of};
-use crate::base::{ClusterVersion, GroupId, Index, Mistake, Slot, Time, WallTime, makes};
-use crate::kv::{Arrival, Machine, PiecePlace, SlotState};
-use crate::wire::map::SlotRun;
-use crate::wire::movement::{Message, Order};
 
 /// Slots fetched at a time.
-pub(in crate::reactor) const SLOTS_MAX: usize = 32;
+pub(crate) const SLOTS_MAX: usize = 32;
 
 /// What a leader knows of the slots on their way in.
 #[derive(Debug, Default)]

@@ -19,15 +19,16 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{GroupId, Index, Micros, Mistake, Slot, Time, makes};
+use sunstar_kv::{SlotExport, SlotPieces, SlotState};
+use sunstar_wire::map::SlotRun;
+use sunstar_wire::movement::{Message, Order};
+
 use super::doings::Doings;
 use super::gaining::{Means, View};
 use super::legs::Leg;
 use super::pull::RETRY_AFTER;
 use super::state::{runs_of, slots_of};
-use crate::base::{GroupId, Index, Micros, Mistake, Slot, Time, makes};
-use crate::kv::{SlotExport, SlotPieces, SlotState};
-use crate::wire::map::SlotRun;
-use crate::wire::movement::{Message, Order};
 
 /// After so many rounds the slot is frozen however much there is left: it is written to faster than it is
 /// sent, and that would never end.
@@ -37,7 +38,7 @@ const ROUNDS_MAX: u32 = 8;
 const BYTES_PER_SECOND: u64 = 16 << 20;
 
 /// Slots read out at a time; what is frozen is read out whatever else is.
-pub(in crate::reactor) const EXPORTS_MAX: usize = 64;
+pub(crate) const EXPORTS_MAX: usize = 64;
 
 /// What nobody asks for for so long is let go.
 const KEPT_FOR: Micros = Micros::from_secs(5);

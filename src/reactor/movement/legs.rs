@@ -1,8 +1,9 @@
 //! Slots, each with another group and an epoch: where they come from or go to, and since when.
 
+use sunstar_base::{GroupId, SLOT_COUNT, Slot};
+use sunstar_wire::map::SlotRun;
+
 use super::state::StateError;
-use crate::base::{GroupId, SLOT_COUNT, Slot};
-use crate::wire::map::SlotRun;
 
 /// The other end of a slot's way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

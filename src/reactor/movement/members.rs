@@ -4,13 +4,14 @@
 //! So a member whose disk is full tells the others. The leader then takes in no slot that can stay where it is,
 //! and refuses clients' writes if the shortage lasts (`no_room`).
 
+use sunstar_base::{Micros, NodeId, Term, Time};
+use sunstar_placement::META;
+use sunstar_wire::movement::Message;
+use sunstar_wire::peer::PeerBody;
+
 use super::super::Reactor;
 use super::super::core::Core;
 use super::super::replica::Replica;
-use crate::base::{Micros, NodeId, Term, Time};
-use crate::placement::META;
-use crate::wire::movement::Message;
-use crate::wire::peer::PeerBody;
 
 /// How often a full disk is told of.
 const TELL_EVERY: Micros = Micros::from_millis(300);
@@ -37,7 +38,7 @@ impl Reactor {
 
 impl Replica {
     /// Says something to the other voters: any of them may lead the group, or one of its lanes.
-    pub(in crate::reactor) fn tell_voters(&self, core: &mut Core, message: &Message<'_>) {
+    pub(crate) fn tell_voters(&self, core: &mut Core, message: &Message<'_>) {
         let mut frame = Vec::new();
         message.encode(&mut frame);
         // No other group's leader says it: there is nothing to be learnt of ways.
@@ -59,7 +60,7 @@ impl Replica {
     }
 
     /// Whether the disks of so many members have been full for so long that others alone cannot commit.
-    pub(in crate::reactor) fn has_full_majority(&self, long: Micros, now: Time) -> bool {
+    pub(crate) fn has_full_majority(&self, long: Micros, now: Time) -> bool {
         let told =
             |node: &&NodeId| self.full_since(**node, now).is_some_and(|since| since + long <= now);
         let configuration = self.raft.configuration();

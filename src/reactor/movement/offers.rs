@@ -5,14 +5,15 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{GroupId, Micros, Mistake, Slot, Time, makes};
+use sunstar_placement::ShardMap;
+use sunstar_wire::map::SlotRun;
+use sunstar_wire::movement::{Message, Order};
+
 use super::doings::Doings;
 use super::gaining::View;
 use super::pull::RETRY_AFTER;
 use super::state::{NOBODY, runs_of, slots_of};
-use crate::base::{GroupId, Micros, Mistake, Slot, Time, makes};
-use crate::placement::ShardMap;
-use crate::wire::map::SlotRun;
-use crate::wire::movement::{Message, Order};
 
 /// The pause between two offers doubles so often, from `RETRY_AFTER` on.
 const DOUBLINGS_MAX: u32 = 3;

@@ -4,19 +4,20 @@
 //! is how it ought to be, too: a leader says again what it cannot know to have been done, and one that was
 //! deposed may have said something that has become wrong.
 
+use sunstar_base::{ClusterVersion, GroupId, Slot};
+use sunstar_kv::{Machine, PiecePlace, SlotError, SlotState};
+use sunstar_placement::{META, Master, ShardMap};
+use sunstar_wire::WireError;
+use sunstar_wire::frame::Frame;
+use sunstar_wire::map::SlotRun;
+use sunstar_wire::movement::{Order, parse_order};
+
 use super::super::governance::Governed;
 use super::legs::Legs;
 use super::state::{GroupState, NOBODY, slots_of};
-use crate::base::{ClusterVersion, GroupId, Slot};
-use crate::kv::{Machine, PiecePlace, SlotError, SlotState};
-use crate::placement::{META, Master, ShardMap};
-use crate::wire::WireError;
-use crate::wire::frame::Frame;
-use crate::wire::map::SlotRun;
-use crate::wire::movement::{Order, parse_order};
 
 /// What the entries of a group's log change.
-pub(in crate::reactor) struct Hosted<'a> {
+pub(crate) struct Hosted<'a> {
     /// Whose it is.
     pub group: GroupId,
     /// Keys, sessions, and the states of slots.
@@ -52,7 +53,7 @@ enum Unfit {
 
 impl Hosted<'_> {
     /// Does what an order says, if it fits.
-    pub(in crate::reactor) fn obey(&mut self, frame: &Frame<'_>) {
+    pub(crate) fn obey(&mut self, frame: &Frame<'_>) {
         let order = parse_order(frame).map_err(Unfit::from);
         let order = order.and_then(|order| order.ok_or(Unfit::Unknown));
         if let Err(error) = order.and_then(|order| self.apply(order)) {

@@ -1,13 +1,14 @@
 //! One slot being fetched: what is asked for, what came, and what was promised room.
 
+use sunstar_base::{GroupId, Index, Micros, Mistake, Time, makes};
+use sunstar_kv::Arrival;
+
 use super::doings::Doings;
 use super::gaining::View;
 use super::room::{FIRST_MAX, Room};
-use crate::base::{GroupId, Index, Micros, Mistake, Time, makes};
-use crate::kv::Arrival;
 
 /// After so long without an answer, or without it having come through the log, a slot is asked for again.
-pub(in crate::reactor) const RETRY_AFTER: Micros = Micros::from_millis(100);
+pub(crate) const RETRY_AFTER: Micros = Micros::from_millis(100);
 
 /// Unanswered so often, either group's leader may be another one than the other group knows.
 const TRIES_TO_INQUIRE: u32 = 5;
@@ -20,7 +21,7 @@ const MISFITS_MAX: u32 = 5;
 
 /// A slot being fetched.
 #[derive(Debug)]
-pub(in crate::reactor) struct Pull {
+pub(crate) struct Pull {
     /// Who has it.
     pub from: GroupId,
     /// Whether that one has frozen it: nobody serves it.
@@ -45,7 +46,7 @@ pub(in crate::reactor) struct Pull {
 
 /// What is to be done for a slot next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::reactor) enum Step {
+pub(crate) enum Step {
     /// Nothing now.
     Wait,
     /// To ask for the next piece.
@@ -62,7 +63,7 @@ pub(in crate::reactor) enum Step {
 }
 
 impl Pull {
-    pub(in crate::reactor) const fn new(from: GroupId) -> Self {
+    pub(crate) const fn new(from: GroupId) -> Self {
         Self {
             from,
             frozen: false,
@@ -78,17 +79,17 @@ impl Pull {
     }
 
     /// Bytes that there is room for, whatever else comes.
-    pub(in crate::reactor) const fn promised(&self) -> u64 {
+    pub(crate) const fn promised(&self) -> u64 {
         self.promised
     }
 
     /// Whether others may have its turn.
-    pub(in crate::reactor) const fn is_to_yield(&self) -> bool {
+    pub(crate) const fn is_to_yield(&self) -> bool {
         self.tries > TRIES_TO_YIELD
     }
 
     /// Whether there is room for all that is still to come, as far as that is known.
-    pub(in crate::reactor) fn is_promised(&mut self, room: &mut Room) -> bool {
+    pub(crate) fn is_promised(&mut self, room: &mut Room) -> bool {
         let wanted = self.wanted.max(room.first());
         if self.promised < wanted && room.take(wanted - self.promised) {
             self.promised = wanted;
@@ -98,7 +99,7 @@ impl Pull {
 
     /// There has to be room for so much before more comes. Returns whether there is, which is news: then it is to be
     /// asked for again at once.
-    pub(in crate::reactor) fn is_promised_more(&mut self, bytes: u64, room: &mut Room) -> bool {
+    pub(crate) fn is_promised_more(&mut self, bytes: u64, room: &mut Room) -> bool {
         let known = self.promised >= bytes;
         self.wanted = bytes;
         let news = !known && self.is_promised(room);
@@ -109,7 +110,7 @@ impl Pull {
     }
 
     /// A piece came. Returns whether it is the one that was asked for, which is then given to the log.
-    pub(in crate::reactor) fn comes(&mut self, place: (Index, u64), bytes: u64) -> bool {
+    pub(crate) fn comes(&mut self, place: (Index, u64), bytes: u64) -> bool {
         if self.place != Some(place) || std::mem::replace(&mut self.came, true) {
             return false;
         }
@@ -119,7 +120,7 @@ impl Pull {
     }
 
     /// What is to be done next, the slot having come as far as `arrival` says.
-    pub(in crate::reactor) fn step(
+    pub(crate) fn step(
         &mut self,
         view: View<'_>,
         arrival: Arrival,

@@ -17,11 +17,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sunstar_base::{Bytes, GroupId, Mistake, Slot, makes};
+use sunstar_kv::{Machine, SlotState};
+use sunstar_placement::{META, ShardMap};
+use sunstar_wire::map::SlotRun;
+
 use super::legs::{Leg, Legs, array};
-use crate::base::{Bytes, GroupId, Mistake, Slot, makes};
-use crate::kv::{Machine, SlotState};
-use crate::placement::{META, ShardMap};
-use crate::wire::map::SlotRun;
 
 /// Version of the annex of a group that has taken every epoch in its turn, and bytes before its runs.
 const FIRST_FORMAT: u32 = 1;
@@ -32,11 +33,11 @@ const FORMAT: u32 = 2;
 const HEADER_BYTES: usize = 40;
 
 /// The group that slots come from that nobody had: the meta group, which serves none.
-pub(in crate::reactor) const NOBODY: GroupId = META;
+pub(crate) const NOBODY: GroupId = META;
 
 /// Why an annex says nothing of a group's slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(in crate::reactor) enum StateError {
+pub(crate) enum StateError {
     /// It is shorter or longer than what it says is in it.
     #[error("the annex of a group has {0} bytes, which is not what it says of itself")]
     Length(usize),
@@ -71,7 +72,7 @@ pub(super) enum Verdict {
 /// The fields of the first half are replicated, those of the second half made of them and of the states of
 /// the slots: `arriving` and `leaving` say what is left to do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::reactor) struct GroupState {
+pub(crate) struct GroupState {
     /// The epoch that it has begun: 0 before it was born. Only rises.
     epoch: u64,
     /// The last epoch that it took in its turn, all before it being done. Equals `epoch` until it adopts a map.
@@ -95,12 +96,12 @@ pub(in crate::reactor) struct GroupState {
 impl GroupState {
     /// A group that has what the map of `epoch` gave it.
     #[cfg(test)]
-    pub(in crate::reactor) fn settled(epoch: u64) -> Self {
+    pub(crate) fn settled(epoch: u64) -> Self {
         Self { epoch, stepped_to: epoch, members_epoch: epoch, ..Self::default() }
     }
 
     /// What the annex of `machine` says.
-    pub(in crate::reactor) fn of(machine: &Machine) -> Result<Self, StateError> {
+    pub(crate) fn of(machine: &Machine) -> Result<Self, StateError> {
         if machine.group() == META {
             // Its annex is the shard master's.
             return Ok(Self::default());
@@ -111,17 +112,17 @@ impl GroupState {
     }
 
     /// The epoch that it has begun.
-    pub(in crate::reactor) const fn epoch(&self) -> u64 {
+    pub(crate) const fn epoch(&self) -> u64 {
         self.epoch
     }
 
     /// Whether it has begun the epoch in which it came to be.
-    pub(in crate::reactor) const fn is_born(&self) -> bool {
+    pub(crate) const fn is_born(&self) -> bool {
         self.epoch > 0
     }
 
     /// Whether it may begin that epoch next.
-    pub(in crate::reactor) fn goes_on_to(&self, epoch: u64) -> bool {
+    pub(crate) fn goes_on_to(&self, epoch: u64) -> bool {
         let is_next = !self.has_adopted() && self.epoch.checked_add(1) == Some(epoch);
         !self.is_born() && epoch > 0 || is_next
     }
@@ -137,32 +138,32 @@ impl GroupState {
     }
 
     /// The members of which epoch it has, or had last.
-    pub(in crate::reactor) const fn members_epoch(&self) -> u64 {
+    pub(crate) const fn members_epoch(&self) -> u64 {
         self.members_epoch
     }
 
     /// Slots gained that are not served yet.
-    pub(in crate::reactor) const fn arriving(&self) -> &BTreeSet<Slot> {
+    pub(crate) const fn arriving(&self) -> &BTreeSet<Slot> {
         &self.arriving
     }
 
     /// Slots lost that are not dropped yet.
-    pub(in crate::reactor) const fn leaving(&self) -> &BTreeSet<Slot> {
+    pub(crate) const fn leaving(&self) -> &BTreeSet<Slot> {
         &self.leaving
     }
 
     /// Whether the epoch has more to do.
-    pub(in crate::reactor) fn is_pending(&self) -> bool {
+    pub(crate) fn is_pending(&self) -> bool {
         !self.arriving.is_empty() || !self.leaving.is_empty()
     }
 
     /// Whether the next epoch may begin.
-    pub(in crate::reactor) fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         !self.is_pending() || makes(Mistake::EpochBeginsTooSoon)
     }
 
     /// Counts changes: another number, another state.
-    pub(in crate::reactor) const fn changes(&self) -> u64 {
+    pub(crate) const fn changes(&self) -> u64 {
         self.changes
     }
 
@@ -173,12 +174,12 @@ impl GroupState {
     }
 
     /// Of whom the epoch gives it `slot`.
-    pub(in crate::reactor) fn source_of(&self, slot: Slot) -> Option<GroupId> {
+    pub(crate) fn source_of(&self, slot: Slot) -> Option<GroupId> {
         self.gained.get(slot).map(|leg| leg.group)
     }
 
     /// For whom the epoch takes `slot` from it.
-    pub(in crate::reactor) fn target_of(&self, slot: Slot) -> Option<GroupId> {
+    pub(crate) fn target_of(&self, slot: Slot) -> Option<GroupId> {
         self.lost.get(slot).map(|leg| leg.group)
     }
 
@@ -216,11 +217,7 @@ impl GroupState {
     }
 
     /// Whom to ask for a slot that `group`, whose state this is, does not serve; 0 if that is not known.
-    pub(in crate::reactor) fn whom_to_ask(
-        &self,
-        (group, slot): (GroupId, Slot),
-        map: &ShardMap,
-    ) -> GroupId {
+    pub(crate) fn whom_to_ask(&self, (group, slot): (GroupId, Slot), map: &ShardMap) -> GroupId {
         let source = self.source_of(slot).filter(|_| self.arriving.contains(&slot));
         if self.has_adopted() {
             // From taker to taker numbers rise, so that way ends with who has the slot. Who never had it sends back
@@ -327,7 +324,7 @@ impl GroupState {
     }
 
     /// As the annex has it.
-    pub(in crate::reactor) fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         let has_adopted = self.has_adopted();
         let mut out = Vec::with_capacity(HEADER_BYTES);
         out.extend_from_slice(&if has_adopted { FORMAT } else { FIRST_FORMAT }.to_le_bytes());
@@ -388,9 +385,7 @@ pub(super) fn slots_of(runs: &[SlotRun]) -> impl Iterator<Item = Slot> {
 }
 
 /// Slots, ascending, as runs that are as long as can be.
-pub(in crate::reactor) fn runs_of(
-    slots: impl IntoIterator<Item = (Slot, GroupId)>,
-) -> Vec<SlotRun> {
+pub(crate) fn runs_of(slots: impl IntoIterator<Item = (Slot, GroupId)>) -> Vec<SlotRun> {
     let mut runs: Vec<SlotRun> = Vec::new();
     for (slot, group) in slots {
         let number = slot.number();

@@ -1,8 +1,9 @@
+use sunstar_base::{ClusterId, CoreId, Incarnation, Index, Sequence, SlotSet, Term, WallTime};
+use sunstar_kv::{Command, Machine, Operation, Place};
+use sunstar_raft::Configuration;
+use sunstar_wal as wal;
+
 use super::*;
-use crate::base::{ClusterId, CoreId, Incarnation, Index, Sequence, SlotSet, Term, WallTime};
-use crate::kv::{Command, Machine, Operation, Place};
-use crate::raft::Configuration;
-use crate::wal;
 
 const GROUP: GroupId = GroupId(1);
 const FOLLOWER: (GroupId, NodeId) = (GROUP, NodeId(2));
@@ -174,7 +175,7 @@ fn so_is_the_state_that_they_hold_on_to_but_for_one() {
 /// Bytes of pieces that leave in one turn.
 fn sent_in_a_turn(sendings: &mut Sendings, peers: &mut Peers) -> usize {
     sendings.send(peers);
-    let mut effects = crate::reactor::Effects::default();
+    let mut effects = crate::Effects::default();
     peers.take(&mut effects);
     effects.peer_sends.iter().map(|send| send.bytes.len()).sum()
 }

@@ -1,12 +1,12 @@
 use expect_test::{ExpectFile, expect_file};
-
-use super::*;
-use crate::base::hex_dump;
-use crate::base::{
+use sunstar_base::hex_dump;
+use sunstar_base::{
     Bytes, ClusterId, ClusterVersion, CoreId, Incarnation, Index, Sequence, SlotSet, Term, WallTime,
 };
-use crate::kv::{Command, Operation, Place};
-use crate::reactor::movement::GroupState;
+use sunstar_kv::{Command, Operation, Place};
+
+use super::*;
+use crate::movement::GroupState;
 
 const GROUP: GroupId = GroupId(5);
 

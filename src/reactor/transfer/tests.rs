@@ -1,14 +1,15 @@
-use super::*;
-use crate::base::{
+use sunstar_base::{
     ClusterId, CoreId, GroupId, Incarnation, Micros, PeerCore, Sequence, SlotSet, WallTime,
 };
-use crate::kv::{Command, Machine, Operation, Place};
-use crate::placement::{NodeInfo, ShardMap};
-use crate::raft::Configuration;
-use crate::reactor::snapshots::SnapshotStream;
-use crate::reactor::{Effects, Input, ReactorConfig, Recovered};
-use crate::wal;
-use crate::wire::peer::PeerBatchBuilder;
+use sunstar_kv::{Command, Machine, Operation, Place};
+use sunstar_placement::{NodeInfo, ShardMap};
+use sunstar_raft::Configuration;
+use sunstar_wal as wal;
+use sunstar_wire::peer::PeerBatchBuilder;
+
+use super::*;
+use crate::snapshots::SnapshotStream;
+use crate::{Effects, Input, ReactorConfig, Recovered};
 
 const G1: GroupId = GroupId(1);
 const G2: GroupId = GroupId(2);

@@ -1,7 +1,7 @@
 //! Commands on the cluster.
 
 use super::{Command, Run};
-use crate::resp::cluster;
+use crate::cluster;
 
 pub(super) const ROWS: &[Command] = &[
     Command {

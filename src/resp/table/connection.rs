@@ -1,7 +1,7 @@
 //! Commands on the connection itself.
 
 use super::{Command, Run};
-use crate::resp::{hello, session};
+use crate::{hello, session};
 
 pub(super) const ROWS: &[Command] = &[
     Command {

@@ -1,7 +1,7 @@
 //! Commands on keys, whatever they hold.
 
 use super::{Command, Keys, Native, Run};
-use crate::resp::{object, server, slots};
+use crate::{object, server, slots};
 
 pub(super) const ROWS: &[Command] = &[
     Command {

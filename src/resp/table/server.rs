@@ -1,9 +1,7 @@
 //! Commands on the server, and `FUNCTION`: there are no scripts.
 
 use super::{Command, Run};
-use crate::resp::{
-    access, command, config, info, latency, memory, monitor, server, slots, slow_log,
-};
+use crate::{access, command, config, info, latency, memory, monitor, server, slots, slow_log};
 
 pub(super) const ROWS: &[Command] = &[
     Command {

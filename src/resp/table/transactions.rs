@@ -1,7 +1,7 @@
 //! Commands that are carried out together, or once.
 
 use super::{Command, Keys, Run};
-use crate::resp::{once, transaction, watch};
+use crate::{once, transaction, watch};
 
 pub(super) const ROWS: &[Command] = &[
     Command {

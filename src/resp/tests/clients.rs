@@ -1,8 +1,9 @@
 //! What connections say of themselves and of others.
 
+use sunstar_base::ConnectionId;
+use sunstar_fake_cluster::cluster::Faults;
+
 use super::{Door, view};
-use crate::base::ConnectionId;
-use crate::client::tests::cluster::Faults;
 
 #[test]
 fn errors_of_client_are_those_of_redis() {

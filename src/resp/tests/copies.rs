@@ -1,9 +1,10 @@
 //! Clients that keep copies of values: what they may wish, and what may cross on its way.
 
+use sunstar_base::{Change, GroupId, Index};
+use sunstar_fake_cluster::cluster::Faults;
+
 use super::Door;
 use super::cores::Node;
-use crate::base::{Change, GroupId, Index};
-use crate::client::tests::cluster::Faults;
 
 fn key(key: &[u8]) -> Change {
     Change::Key { key: key.to_vec(), by: None }

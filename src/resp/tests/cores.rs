@@ -1,8 +1,9 @@
 //! What concerns the node is the same whichever core a client has come to.
 
+use sunstar_base::{ConnectionId, Micros};
+use sunstar_fake_cluster::cluster::Faults;
+
 use super::Door;
-use crate::base::{ConnectionId, Micros};
-use crate::client::tests::cluster::Faults;
 
 /// The doors of a node's cores, each with the cluster to itself.
 pub(super) struct Node {

@@ -1,9 +1,10 @@
 //! Limits of what clients may be, hold and leave untaken.
 
+use sunstar_base::Micros;
+use sunstar_fake_cluster::cluster::Faults;
+
 use super::Door;
-use crate::base::Micros;
-use crate::client::tests::cluster::Faults;
-use crate::resp::{QUERY_MAX, REPLIES_MAX};
+use crate::{QUERY_MAX, REPLIES_MAX};
 
 #[test]
 fn a_client_too_many_is_told_so_and_closed() {
@@ -11,7 +12,7 @@ fn a_client_too_many_is_told_so_and_closed() {
     let first = door.connect(1);
     door.say(first, "CONFIG SET maxclients 2\r\n");
     let address = "127.0.0.1:5000".parse().expect("an address");
-    let other = crate::base::ConnectionId(2);
+    let other = sunstar_base::ConnectionId(2);
     // One of another core's counts, too.
     door.gateway.connected(other, (address, address), 1, door.now);
     let heard = door.say(other, "PING\r\n");

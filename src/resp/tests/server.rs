@@ -1,8 +1,9 @@
 //! What the server says of itself and its commands.
 
+use sunstar_base::Micros;
+use sunstar_fake_cluster::cluster::Faults;
+
 use super::{Door, NodeFigures, View};
-use crate::base::Micros;
-use crate::client::tests::cluster::Faults;
 
 #[test]
 fn settings_are_changed_all_or_none() {

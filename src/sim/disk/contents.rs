@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use crate::wal::BLOCK;
+use sunstar_wal::BLOCK;
 
 /// What a disk writes as a whole.
 pub(super) const SECTOR: usize = 512;

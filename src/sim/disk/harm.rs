@@ -1,12 +1,13 @@
 //! What disks do against all promises: bytes that change at rest, writes that go elsewhere or nowhere,
 //! sectors that cannot be read, errors.
 
+use sunstar_base::CoreId;
+use sunstar_reactor::LogWrite;
+use sunstar_wal::{BLOCK, SegmentId};
+
 use super::contents::SECTOR;
 use super::volume::{FileId, FileName, Volume};
 use super::{Disk, Done};
-use crate::base::CoreId;
-use crate::reactor::LogWrite;
-use crate::wal::{BLOCK, SegmentId};
 
 /// What becomes of a log write that is not what should.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

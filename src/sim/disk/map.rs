@@ -3,12 +3,13 @@
 //! One write at a time; of those that come meanwhile only the last matters. Want of room is no failure: it is
 //! tried again.
 
+use sunstar_base::{CoreId, Micros, Time};
+use sunstar_placement::ShardMap;
+use sunstar_reactor::MapWrite;
+use sunstar_reactor::map_bytes::decode_map;
+
 use super::start::Refusal;
 use super::{Disk, Done, FileName, Operation};
-use crate::base::{CoreId, Micros, Time};
-use crate::placement::ShardMap;
-use crate::reactor::MapWrite;
-use crate::reactor::map_bytes::decode_map;
 
 /// After so long it is tried again on a disk that has no room.
 const AGAIN: Micros = Micros::from_millis(300);
@@ -77,11 +78,12 @@ impl Disk {
 mod tests {
     use std::collections::BTreeMap;
 
+    use sunstar_base::{ClusterId, NodeId};
+    use sunstar_placement::NodeInfo;
+    use sunstar_reactor::map_bytes::encode_map;
+
     use super::super::{Settings, Speed};
     use super::*;
-    use crate::base::{ClusterId, NodeId};
-    use crate::placement::NodeInfo;
-    use crate::reactor::map_bytes::encode_map;
 
     fn map(epoch: u64) -> ShardMap {
         let info = NodeInfo {

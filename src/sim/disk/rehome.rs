@@ -3,14 +3,15 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{CoreId, GroupId, Index};
+use sunstar_placement::ShardMap;
+use sunstar_wal::{LogConfig, RecoveredGroup, Superblock, Transcript, TranscriptStep};
+
 use super::contents::Contents;
 use super::snapshots::snapshots_in;
 use super::start::{Refusal, Settings, read_log};
 use super::volume::{FileName, Volume};
 use super::{CoreFiles, Disk};
-use crate::base::{CoreId, GroupId, Index};
-use crate::placement::ShardMap;
-use crate::wal::{LogConfig, RecoveredGroup, Superblock, Transcript, TranscriptStep};
 
 /// What a core is to have.
 #[derive(Default)]

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sunstar_wal::SegmentId;
+
 use super::contents::Contents;
 use super::volume::{FileId, FileName, Volume};
-use crate::wal::SegmentId;
 
 /// The segment files that one core has open, and those it is making.
 #[derive(Debug, Default)]

@@ -3,11 +3,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use sunstar_base::{CoreId, GroupId, Index, Micros, Time};
+use sunstar_reactor::SnapshotWrite;
+
 use super::contents::Contents;
 use super::volume::{FileId, FileName, Volume};
 use super::{CoreFiles, Disk, Done, Operation};
-use crate::base::{CoreId, GroupId, Index, Micros, Time};
-use crate::reactor::SnapshotWrite;
 
 /// The disk is left to others after a piece, at most.
 const REST_MAX: Micros = Micros::from_millis(50);

@@ -1,6 +1,6 @@
 //! How long a disk takes.
 
-use crate::base::Micros;
+use sunstar_base::Micros;
 
 /// How long a disk takes. Each operation takes half as long to half as long again; one in a while, far
 /// longer.

@@ -2,17 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sunstar_base::{ClusterId, CoreId, GroupId, Incarnation, Index, NodeId};
+use sunstar_placement::ShardMap;
+use sunstar_reactor::map_bytes::MapBytesError;
+use sunstar_reactor::{LoadedSnapshot, RecoverError, Recovered};
+use sunstar_wal::{
+    self as wal, BLOCK, LogConfig, LogError, Recovery, SegmentId, Superblock, SuperblockError,
+};
+
 use super::contents::{Contents, Unreadable};
 use super::snapshots::snapshots_in;
 use super::volume::{FileId, FileName, Volume};
 use super::{CoreFiles, Disk};
-use crate::base::{ClusterId, CoreId, GroupId, Incarnation, Index, NodeId};
-use crate::placement::ShardMap;
-use crate::reactor::map_bytes::MapBytesError;
-use crate::reactor::{LoadedSnapshot, RecoverError, Recovered};
-use crate::wal::{
-    self, BLOCK, LogConfig, LogError, Recovery, SegmentId, Superblock, SuperblockError,
-};
 
 /// What a node is started with.
 #[derive(Clone, Copy, Debug)]

@@ -5,11 +5,12 @@
 //! writes only that go missing, or are written over, at or below W; for a single byte anywhere. A disk
 //! that does worse is not simulated: harm that nobody could have found is undone when the process ends.
 
+use sunstar_base::CoreId;
+use sunstar_reactor::LogWrite;
+use sunstar_wal::{BLOCK, BatchNumber, LogView, SegmentId, SegmentView};
+
 use super::volume::FileName;
 use super::{CoreFiles, Disk, Operation, Place, WriteHarm};
-use crate::base::CoreId;
-use crate::reactor::LogWrite;
-use crate::wal::{BLOCK, BatchNumber, LogView, SegmentId, SegmentView};
 
 /// What is known of the end of a core's log.
 #[derive(Debug)]
@@ -43,7 +44,7 @@ impl CoreFiles {
         }
         let durable_upto = medium.durable_upto();
         let above = view.batches().filter(|(_, batch)| batch.number > durable_upto);
-        let place = |(segment, batch): (SegmentId, &crate::wal::BatchView)| {
+        let place = |(segment, batch): (SegmentId, &sunstar_wal::BatchView)| {
             let head = if batch.offset == BLOCK as u64 { 0 } else { batch.offset };
             (segment, head, batch.offset + batch.bytes)
         };

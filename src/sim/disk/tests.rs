@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{AlignedBuf, ClusterId, GroupId, Index, Micros, NodeId, Term};
+use sunstar_placement::{NodeInfo, ShardMap};
+use sunstar_reactor::Recovered;
+use sunstar_wal::{EntryRecord, Log, SegmentId};
+
 use super::*;
-use crate::base::{AlignedBuf, ClusterId, GroupId, Index, Micros, NodeId, Term};
-use crate::placement::{NodeInfo, ShardMap};
-use crate::reactor::Recovered;
-use crate::wal::{EntryRecord, Log, SegmentId};
 
 const CORE: CoreId = CoreId(0);
 const GROUP: GroupId = GroupId(1);
@@ -70,7 +71,7 @@ impl Writer {
         let entry = EntryRecord {
             index: self.last,
             term: Term(1),
-            timestamp: crate::base::WallTime(1),
+            timestamp: sunstar_base::WallTime(1),
             kind: 1,
             payload: AlignedBuf::copy_of(&vec![7; bytes]).into(),
         };
@@ -208,7 +209,7 @@ impl Writer {
         let mut writes = Vec::new();
         self.log.seal_idle(&mut writes);
         for wal in writes {
-            let crate::wal::Write { write, segment, offset, bytes } = wal;
+            let sunstar_wal::Write { write, segment, offset, bytes } = wal;
             self.disk.write(self.now, CORE, LogWrite { write, segment, offset, bytes });
         }
         self.wait(LONG);

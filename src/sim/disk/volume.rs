@@ -6,9 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sunstar_base::{GroupId, Index};
+use sunstar_wal::SegmentId;
+
 use super::contents::Contents;
-use crate::base::{GroupId, Index};
-use crate::wal::SegmentId;
 
 /// What a file is called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

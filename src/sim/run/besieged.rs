@@ -1,10 +1,11 @@
 //! The phase that takes the storm's place in a siege.
 
+use sunstar_base::{Micros, Slot, Time};
+
 use super::super::siege::{Besieger, QUIET_AT_FIRST, Siege};
 use super::super::verdict::Failure;
 use super::super::witness::{Promise, Witness};
 use super::{NEVER, Run};
-use crate::base::{Micros, Slot, Time};
 
 /// The map has stood still for so long when the fault ends, at least: what is frozen for good shows by then.
 const AFTERMATH: Micros = Micros::from_secs(6);

@@ -1,9 +1,10 @@
 //! Damage: what is lost with it, and how a log goes on.
 
+use sunstar_base::checksum::crc32c;
+use sunstar_base::{Index, NodeId, Term};
+
 use super::scenario::{Bench, G1, G2, entry, indices};
-use crate::base::checksum::crc32c;
-use crate::base::{Index, NodeId, Term};
-use crate::wal::{
+use crate::{
     BLOCK, BatchNumber, Damage, DoubtRecord, HardStateRecord, LogError, LogView, RecoveredGroup,
     SegmentId, SegmentView, SnapshotMark,
 };

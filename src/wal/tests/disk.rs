@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::{ClusterId, CoreId, Incarnation, NodeId};
-use crate::wal::{
+use sunstar_base::{ClusterId, CoreId, Incarnation, NodeId};
+
+use crate::{
     BLOCK, Identity, Log, LogConfig, LogError, Recovered, Recovery, SegmentId, Write, WriteId,
 };
 

@@ -2,11 +2,11 @@
 //! there must be read.
 
 use expect_test::expect_file;
+use sunstar_base::hex_dump;
+use sunstar_base::{Bytes, ClusterId, GroupId, Incarnation, Index, NodeId, Term, WallTime};
 
 use super::disk::{Disk, config};
-use crate::base::hex_dump;
-use crate::base::{Bytes, ClusterId, GroupId, Incarnation, Index, NodeId, Term, WallTime};
-use crate::wal::{BLOCK, EntryRecord, HardStateRecord, Log, SegmentId, SnapshotMark, Superblock};
+use crate::{BLOCK, EntryRecord, HardStateRecord, Log, SegmentId, SnapshotMark, Superblock};
 
 #[test]
 fn the_log_is_the_one_written_down() {

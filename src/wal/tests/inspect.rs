@@ -1,8 +1,9 @@
 //! What a look at a log shows, whole and damaged.
 
+use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
+
 use super::disk::{Disk, config};
-use crate::base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
-use crate::wal::{
+use crate::{
     BLOCK, BatchNumber, EntryRecord, HardStateRecord, Log, LogError, LogView, SegmentId,
     SegmentView,
 };

@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use fastrand::Rng;
+use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
 use super::disk::{Disk, config};
 use super::transcript::transcribe;
-use crate::base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
-use crate::wal::record::{GroupRecord, Record};
-use crate::wal::{
+use crate::record::{GroupRecord, Record};
+use crate::{
     BatchNumber, EntryRecord, HardStateRecord, Log, LogConfig, RecoveredGroup, SnapshotMark,
     Stretch, Write,
 };

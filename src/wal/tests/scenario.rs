@@ -1,8 +1,9 @@
 //! Single situations, each for one rule.
 
+use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
+
 use super::disk::{Disk, config};
-use crate::base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
-use crate::wal::{
+use crate::{
     BLOCK, BatchNumber, DoubtRecord, EntryRecord, HardStateRecord, Log, LogConfig, LogError,
     Recovered, RecoveredGroup, SegmentId, SnapshotMark, Write,
 };

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
+
 use super::disk::{Disk, config};
-use crate::base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
-use crate::wal::{
+use crate::{
     BLOCK, DoubtRecord, EntryRecord, HardStateRecord, Log, LogConfig, LogError, RecoveredGroup,
     SegmentId, SnapshotMark, Transcript, TranscriptStep,
 };

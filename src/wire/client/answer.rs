@@ -1,7 +1,8 @@
 //! Fates: of a frame and of one command.
 
-use crate::base::Index;
-use crate::wire::generated::client as schema;
+use sunstar_base::Index;
+
+use crate::generated::client as schema;
 
 macro_rules! fate {
     ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident,)* } else $(#[$other_doc:meta])* $other:ident) => {

@@ -2,16 +2,17 @@
 
 use std::slice;
 
-use super::{Answer, Outcome, Status};
-use crate::base::limits::{
+use sunstar_base::limits::{
     CLIENT_FRAME_BODY_MAX, FRAME_COMMANDS_MAX, FRAME_REPLIES_MAX, VALUE_MAX,
 };
-use crate::base::{GroupId, Index, NodeId, SessionId, Slot};
-use crate::wire::WireError;
-use crate::wire::flat::{Field, FlatTable, append_flat};
-use crate::wire::frame::{Frame, FrameKind};
-use crate::wire::generated::client as schema;
-use crate::wire::map::SlotRun;
+use sunstar_base::{GroupId, Index, NodeId, SessionId, Slot};
+
+use super::{Answer, Outcome, Status};
+use crate::WireError;
+use crate::flat::{Field, FlatTable, append_flat};
+use crate::frame::{Frame, FrameKind};
+use crate::generated::client as schema;
+use crate::map::SlotRun;
 
 /// Bytes of values in one reply, at most; what does not fit is answered by `Status::ReplyFull`.
 pub const REPLY_VALUES_MAX: usize =

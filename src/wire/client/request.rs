@@ -2,12 +2,13 @@
 
 use std::slice;
 
-use crate::base::limits::{CALL_MAX, FRAME_COMMANDS_MAX, KEY_MAX, VALUE_MAX};
-use crate::base::{GroupId, Sequence, SessionId, Slot};
-use crate::wire::WireError;
-use crate::wire::flat::FlatTable;
-use crate::wire::frame::{Frame, FrameKind};
-use crate::wire::generated::client as schema;
+use sunstar_base::limits::{CALL_MAX, FRAME_COMMANDS_MAX, KEY_MAX, VALUE_MAX};
+use sunstar_base::{GroupId, Sequence, SessionId, Slot};
+
+use crate::WireError;
+use crate::flat::FlatTable;
+use crate::frame::{Frame, FrameKind};
+use crate::generated::client as schema;
 
 /// In an operation's flags: `Compare` and `CompareAndSet` want the key to be absent.
 pub const EXPECT_ABSENT: u8 = 1;

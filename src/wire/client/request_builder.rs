@@ -1,14 +1,15 @@
 //! Encoding requests: the client's side.
 
-use super::request::Row;
-use super::{Operation, OperationKind};
-use crate::base::limits::{
+use sunstar_base::limits::{
     CALL_MAX, CLIENT_FRAME_BODY_MAX, FRAME_COMMANDS_MAX, KEY_MAX, VALUE_MAX,
 };
-use crate::base::{GroupId, Sequence, SessionId};
-use crate::wire::flat::{Field, append_flat};
-use crate::wire::frame::FrameKind;
-use crate::wire::generated::client as schema;
+use sunstar_base::{GroupId, Sequence, SessionId};
+
+use super::request::Row;
+use super::{Operation, OperationKind};
+use crate::flat::{Field, append_flat};
+use crate::frame::FrameKind;
+use crate::generated::client as schema;
 
 /// Gathers commands and encodes them as one frame; used again and again, it allocates nothing.
 #[derive(Default)]

@@ -1,10 +1,11 @@
+use sunstar_base::limits::{CLIENT_FRAME_BODY_MAX, FRAME_COMMANDS_MAX, KEY_MAX, VALUE_MAX};
+use sunstar_base::{AlignedBuf, GroupId, Index, NodeId, Sequence, SessionId};
+
 use super::*;
-use crate::base::limits::{CLIENT_FRAME_BODY_MAX, FRAME_COMMANDS_MAX, KEY_MAX, VALUE_MAX};
-use crate::base::{AlignedBuf, GroupId, Index, NodeId, Sequence, SessionId};
-use crate::wire::WireError;
-use crate::wire::frame::{Frame, FrameEncoder, FrameKind};
-use crate::wire::generated::client as schema;
-use crate::wire::tests::{encoded, sole_frame};
+use crate::WireError;
+use crate::frame::{Frame, FrameEncoder, FrameKind};
+use crate::generated::client as schema;
+use crate::tests::{encoded, sole_frame};
 
 const HEAD: ReplyHead = ReplyHead {
     request: 1,

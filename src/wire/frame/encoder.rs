@@ -16,11 +16,7 @@ pub fn append_frame(kind: FrameKind, body: &[u8], out: &mut Vec<u8>) {
 }
 
 /// The same with the body that `write` appends.
-pub(in crate::wire) fn append_written(
-    kind: FrameKind,
-    out: &mut Vec<u8>,
-    write: impl FnOnce(&mut Vec<u8>),
-) {
+pub(crate) fn append_written(kind: FrameKind, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     assert!(start.is_multiple_of(ALIGNMENT), "{start} bytes are not whole frames");
     let body_start = start + HEADER;
@@ -33,7 +29,7 @@ pub(in crate::wire) fn append_written(
 }
 
 /// Builds bodies in storage it keeps, so that encoding allocates nothing once it is warm.
-pub(in crate::wire) struct FrameEncoder {
+pub(crate) struct FrameEncoder {
     /// Empty between frames; its storage grows with the largest of them, `KEPT_MAX` or less.
     body: FlatBufferBuilder<'static>,
 }
@@ -46,29 +42,24 @@ impl Default for FrameEncoder {
 
 impl FrameEncoder {
     /// The builder of the body; `finish` ends it.
-    pub(in crate::wire) fn body(&mut self) -> &mut FlatBufferBuilder<'static> {
+    pub(crate) fn body(&mut self) -> &mut FlatBufferBuilder<'static> {
         &mut self.body
     }
 
     /// A vector of bytes for the body.
-    pub(in crate::wire) fn bytes(&mut self, bytes: &[u8]) -> WIPOffset<Vector<'static, u8>> {
+    pub(crate) fn bytes(&mut self, bytes: &[u8]) -> WIPOffset<Vector<'static, u8>> {
         // `create_vector` copies element by element; this copies all at once. It leaves a zero after
         // the vector, which does no harm.
         WIPOffset::new(self.body.create_byte_string(bytes).value())
     }
 
     /// Bytes of the body so far.
-    pub(in crate::wire) fn body_length(&self) -> usize {
+    pub(crate) fn body_length(&self) -> usize {
         self.body.unfinished_data().len()
     }
 
     /// Appends the frame whose root table is `root` to `out`, and is empty again.
-    pub(in crate::wire) fn finish<T>(
-        &mut self,
-        kind: FrameKind,
-        root: WIPOffset<T>,
-        out: &mut Vec<u8>,
-    ) {
+    pub(crate) fn finish<T>(&mut self, kind: FrameKind, root: WIPOffset<T>, out: &mut Vec<u8>) {
         self.body.finish_minimal(root);
         let body = self.body.finished_data();
         append_frame(kind, body, out);

@@ -1,5 +1,6 @@
+use sunstar_base::AlignedBuf;
+
 use super::*;
-use crate::base::AlignedBuf;
 
 fn frame(kind: FrameKind, body: &[u8]) -> AlignedBuf {
     let mut out = Vec::new();

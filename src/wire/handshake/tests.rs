@@ -1,10 +1,10 @@
 use expect_test::expect_file;
+use sunstar_base::limits::{HANDSHAKE_BODY_MAX, NODES_MAX};
+use sunstar_base::{AlignedBuf, hex_dump};
 
 use super::*;
-use crate::base::limits::{HANDSHAKE_BODY_MAX, NODES_MAX};
-use crate::base::{AlignedBuf, hex_dump};
-use crate::wire::frame::PROTOCOL_VERSION;
-use crate::wire::tests::{encoded, sole_frame};
+use crate::frame::PROTOCOL_VERSION;
+use crate::tests::{encoded, sole_frame};
 
 #[test]
 fn hellos_arrive_as_they_were_sent() {

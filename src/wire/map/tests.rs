@@ -1,5 +1,5 @@
 use super::*;
-use crate::wire::tests::{encoded, sample_map, sole_frame};
+use crate::tests::{encoded, sample_map, sole_frame};
 
 fn through_the_wire(view: &ClusterView) -> Result<(u64, ClusterView), WireError> {
     let buffer = encoded(|out| view.encode(42, out));
@@ -33,7 +33,7 @@ fn the_largest_map_passes() {
         .collect();
     let buffer = encoded(|out| view.encode(42, out));
     let frame = sole_frame(&buffer);
-    assert!(frame.body.len() <= crate::base::limits::CLIENT_FRAME_BODY_MAX);
+    assert!(frame.body.len() <= sunstar_base::limits::CLIENT_FRAME_BODY_MAX);
     assert_eq!(parse_map_reply(&frame), Ok((42, view)));
 }
 

@@ -1,14 +1,14 @@
 //! Building a batch, message by message.
 
 use flatbuffers::{UnionWIPOffset, WIPOffset};
+use sunstar_base::limits::PEER_FRAME_BODY_MAX;
+use sunstar_base::{GroupId, Index, Term};
 
 use super::packed::{AcknowledgementRow, ClockRow, EntriesRow, EntryRow};
 use super::{PeerBody, PeerClock, PeerEntry, StateMessage, Versions};
-use crate::base::limits::PEER_FRAME_BODY_MAX;
-use crate::base::{GroupId, Index, Term};
-use crate::wire::flat::{Field, append_flat};
-use crate::wire::frame::{FrameEncoder, FrameKind};
-use crate::wire::generated::peer as schema;
+use crate::flat::{Field, append_flat};
+use crate::frame::{FrameEncoder, FrameKind};
+use crate::generated::peer as schema;
 
 /// Gathers a turn's messages for one peer core; used again and again, it allocates nothing.
 #[derive(Default)]

@@ -1,15 +1,15 @@
 //! A batch, read in place.
 
 use flatbuffers::{ForwardsUOffset, Vector, VectorIter};
+use sunstar_base::{ClusterVersion, GroupId, Index, Micros, NodeId, Term, Time, WallTime};
 
 use super::packed::{ClockRow, Packed};
 use super::{PeerBody, PeerClock, PeerMessage, PeerRefusal, StateMessage, Versions};
-use crate::base::{ClusterVersion, GroupId, Index, Micros, NodeId, Term, Time, WallTime};
-use crate::wire::WireError;
-use crate::wire::error::verified_root;
-use crate::wire::flat::FlatTable;
-use crate::wire::frame::{Frame, FrameKind};
-use crate::wire::generated::peer as schema;
+use crate::WireError;
+use crate::error::verified_root;
+use crate::flat::FlatTable;
+use crate::frame::{Frame, FrameKind};
+use crate::generated::peer as schema;
 
 type Tables<'a, T> = Vector<'a, ForwardsUOffset<T>>;
 type TablesIter<'a, T> = VectorIter<'a, ForwardsUOffset<T>>;

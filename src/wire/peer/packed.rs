@@ -4,11 +4,12 @@
 use std::fmt;
 use std::slice;
 
+use sunstar_base::{GroupId, Index, Term};
+
 use super::{PeerBody, PeerEntry, PeerMessage};
-use crate::base::{GroupId, Index, Term};
-use crate::wire::WireError;
-use crate::wire::flat::FlatTable;
-use crate::wire::generated::peer as schema;
+use crate::WireError;
+use crate::flat::FlatTable;
+use crate::generated::peer as schema;
 
 /// A `schema::Entries` as it lies in the frame.
 pub(super) type EntriesRow = [u8; size_of::<schema::Entries>()];

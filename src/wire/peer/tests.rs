@@ -1,10 +1,11 @@
+use sunstar_base::limits::{CLIENT_FRAME_BODY_MAX, ENTRY_BYTES_MAX, PEER_FRAME_BODY_MAX};
+
 use super::*;
-use crate::base::limits::{CLIENT_FRAME_BODY_MAX, ENTRY_BYTES_MAX, PEER_FRAME_BODY_MAX};
-use crate::wire::WireError;
-use crate::wire::flat::{Field, append_flat};
-use crate::wire::frame::{FrameEncoder, FrameKind};
-use crate::wire::generated::peer as schema;
-use crate::wire::tests::{encoded, sample_bodies, sole_frame};
+use crate::WireError;
+use crate::flat::{Field, append_flat};
+use crate::frame::{FrameEncoder, FrameKind};
+use crate::generated::peer as schema;
+use crate::tests::{encoded, sample_bodies, sole_frame};
 
 const HEAD: AppendHead =
     AppendHead { previous_index: Index(3), previous_term: Term(1), commit_index: Index(2) };
@@ -129,7 +130,7 @@ fn what_fits_is_accepted_to_the_last_byte() {
 }
 
 /// So many proposals that share one payload.
-fn forged(proposals: usize, payload: &[u8]) -> crate::base::AlignedBuf {
+fn forged(proposals: usize, payload: &[u8]) -> sunstar_base::AlignedBuf {
     let mut encoder = FrameEncoder::default();
     let payload = Some(encoder.bytes(payload));
     let body = encoder.body();

@@ -1,15 +1,15 @@
 //! What is asked of the shard master, and what it answers.
 
 use flatbuffers::{UnionWIPOffset, Vector, WIPOffset};
+use sunstar_base::{GroupId, Incarnation, NodeId, SLOT_COUNT, Slot, SlotSet};
 
 use super::{
     Body, Node, SLOTS_MAX, address_of, aligned, finish, group_ids_built, group_ids_of,
     identities_built, identities_of, node_ids_built, node_ids_of,
 };
-use crate::base::{GroupId, Incarnation, NodeId, SLOT_COUNT, Slot, SlotSet};
-use crate::wire::WireError;
-use crate::wire::error::{check_count, verified_root};
-use crate::wire::generated::map as schema;
+use crate::WireError;
+use crate::error::{check_count, verified_root};
+use crate::generated::map as schema;
 
 /// What an administrator asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]

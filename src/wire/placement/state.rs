@@ -1,17 +1,17 @@
 //! All that the shard master keeps.
 
 use flatbuffers::{Push, Vector, WIPOffset};
+use sunstar_base::limits::EPOCHS_MAX;
+use sunstar_base::{GroupId, NodeId, WallTime};
 
 use super::{
     Body, Group, Map, Node, aligned, finish, group_ids_built, group_ids_of, groups_built,
     groups_of, node_ids_built, node_ids_of, nodes_built, nodes_of, runs_built, runs_of,
 };
-use crate::base::limits::EPOCHS_MAX;
-use crate::base::{GroupId, NodeId, WallTime};
-use crate::wire::WireError;
-use crate::wire::error::{check_count, verified_root};
-use crate::wire::generated::map as schema;
-use crate::wire::map::SlotRun;
+use crate::WireError;
+use crate::error::{check_count, verified_root};
+use crate::generated::map as schema;
+use crate::map::SlotRun;
 
 /// What began an epoch, and how all that changed was before.
 #[derive(Clone, Debug, PartialEq, Eq)]

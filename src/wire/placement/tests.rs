@@ -1,5 +1,6 @@
+use sunstar_base::{Incarnation, Slot, WallTime};
+
 use super::*;
-use crate::base::{Incarnation, Slot, WallTime};
 
 fn node(id: u64) -> Node {
     Node {

@@ -1,8 +1,9 @@
 //! Commands that are too large to be carried out: their bytes are read and thrown away, so that whoever sent
 //! one gets an answer, and the next command is found.
 
+use sunstar_base::decimal;
+
 use super::request::{ARGUMENT_PASSED_MAX, ProtocolError};
-use crate::base::decimal;
 
 /// Bytes of the line that says how long an argument is, at most: any number fits.
 const HEADER_MAX: usize = 32;

@@ -1,6 +1,6 @@
 //! Replies: written as a connection's protocol has them, or turned from RESP3 into RESP2.
 
-use crate::base::decimal::{self, Decimal};
+use sunstar_base::decimal::{self, Decimal};
 
 /// What a connection speaks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

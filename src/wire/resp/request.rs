@@ -2,9 +2,10 @@
 
 use std::ops::Range;
 
+use sunstar_base::decimal;
+
 use super::inline::split_line;
 use super::passing::Passing;
-use crate::base::decimal;
 
 /// Bytes of a line, at most: a command of words, or a length.
 const LINE_MAX: usize = 64 << 10;

@@ -1,7 +1,8 @@
 //! Replies as clients read them, in place: one token after another.
 
+use sunstar_base::decimal;
+
 use super::reply::MalformedReply;
-use crate::base::decimal;
 
 /// A reply of RESP2, or the head of one that others follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

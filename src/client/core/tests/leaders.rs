@@ -1,7 +1,7 @@
 //! Groups with several leaders, some of them nearer than others.
 
 use super::*;
-use crate::client::link::Purpose;
+use crate::link::Purpose;
 
 /// Far from the first node, near the second.
 fn world(seed: u64) -> World {

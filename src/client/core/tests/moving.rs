@@ -1,8 +1,9 @@
 //! Slots that move, there and back, and groups that go.
 
+use sunstar_base::{SLOT_COUNT, Slot};
+
 use super::*;
-use crate::base::{SLOT_COUNT, Slot};
-use crate::client::link::LINGER;
+use crate::link::LINGER;
 
 fn slot_of(key: &[u8]) -> u16 {
     Slot::of_key(key).number()

@@ -1,8 +1,9 @@
 //! One connection for all groups whose leaders are at home on one core.
 
+use sunstar_base::{SLOT_COUNT, Slot};
+
 use super::*;
-use crate::base::{SLOT_COUNT, Slot};
-use crate::client::link::{LINGER, Phase, Purpose};
+use crate::link::{LINGER, Phase, Purpose};
 
 /// So many groups that each node leads four, on two cores.
 const GROUPS: u32 = 12;

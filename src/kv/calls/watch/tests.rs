@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::call::call_of;
-use crate::base::{GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime};
-use crate::kv::{Command, Machine, Operation, Place, Restore, Status};
+use sunstar_base::call::call_of;
+use sunstar_base::{GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime};
+
+use crate::{Command, Machine, Operation, Place, Restore, Status};
 
 fn slot() -> Slot {
     Slot::of_key(b"{t}")
@@ -412,7 +413,7 @@ fn a_key_that_was_absent_before_the_upgrade_is_unchanged_until_it_is_there() {
 
 #[test]
 fn a_read_goes_by_a_new_version_before_the_next_entry() {
-    use crate::base::ClusterVersion;
+    use sunstar_base::ClusterVersion;
     let mut machine = Machine::of_version(ClusterVersion::FIRST, GroupId(7), &SlotSet::full());
     machine.begin_entry(Index(1), Term(1), WallTime(1_000_000));
     machine.raise(ClusterVersion::SECOND);

@@ -1,7 +1,8 @@
+use sunstar_base::limits::{ANNEX_MAX, EPOCHS_MAX};
+use sunstar_base::{Incarnation, Slot, WallTime};
+use sunstar_placement::{GROUPS_MAX, HANDOVER_RUNS_KEPT, HANDOVERS_KEPT, META, PIECES_KEPT};
+
 use super::*;
-use crate::base::limits::{ANNEX_MAX, EPOCHS_MAX};
-use crate::base::{Incarnation, Slot, WallTime};
-use crate::placement::{GROUPS_MAX, HANDOVER_RUNS_KEPT, HANDOVERS_KEPT, META, PIECES_KEPT};
 
 fn node(id: u64) -> NodeInfo {
     let (client_address, peer_address) = (format!("host{id}:1"), format!("host{id}:2"));

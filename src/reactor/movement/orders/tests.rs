@@ -1,7 +1,8 @@
+use sunstar_base::{AlignedBuf, Index, NodeId, SlotSet, Term, WallTime};
+use sunstar_placement::NodeInfo;
+use sunstar_wire::frame::scan_trusted;
+
 use super::*;
-use crate::base::{AlignedBuf, Index, NodeId, SlotSet, Term, WallTime};
-use crate::placement::NodeInfo;
-use crate::wire::frame::scan_trusted;
 
 mod handovers;
 

@@ -1,5 +1,6 @@
+use sunstar_base::{Index, SlotSet, Term, WallTime};
+
 use super::*;
-use crate::base::{Index, SlotSet, Term, WallTime};
 
 const GROUP: GroupId = GroupId(1);
 

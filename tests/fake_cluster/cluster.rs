@@ -3,41 +3,41 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::limits::CLIENT_FRAME_BODY_MAX;
-use crate::base::{
+use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
+use sunstar_base::{
     AlignedBuf, ClusterId, ConnectionId, CoreId, GroupId, Index, NodeId, SLOT_COUNT, SessionId,
     Slot,
 };
-use crate::placement::ShardMap;
-use crate::wire::client::{
+use sunstar_placement::ShardMap;
+use sunstar_wire::client::{
     Answer, EXPECT_ABSENT, Operation, OperationKind, Outcome as Fate, ReplyBuilder, ReplyHead,
     Request, Status, WriteBatch, parse_request,
 };
-use crate::wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scan, scan};
-use crate::wire::handshake::{ClientHello, ClientHelloReply};
-use crate::wire::map::{ClusterView, GroupView, NodeView, SlotRun};
+use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scan, scan};
+use sunstar_wire::handshake::{ClientHello, ClientHelloReply};
+use sunstar_wire::map::{ClusterView, GroupView, NodeView, SlotRun};
 
 /// What goes wrong, in percent of frames.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Faults {
+pub struct Faults {
     /// No node has room for anything but reads.
-    pub(crate) disks_full: bool,
+    pub disks_full: bool,
     /// Refused with a fate that says that nothing happened.
-    pub(crate) refused: u32,
+    pub refused: u32,
     /// Answered `Unknown`; half of them are executed nevertheless.
-    pub(crate) doubtful: u32,
+    pub doubtful: u32,
     /// The leader changes.
-    pub(crate) leader_changes: u32,
+    pub leader_changes: u32,
     /// The group's replicas move to other nodes.
-    pub(crate) members_change: u32,
+    pub members_change: u32,
     /// All sessions of the group end.
-    pub(crate) sessions_end: u32,
+    pub sessions_end: u32,
     /// A slot sets out for another group, or arrives; half of the time the map says so.
-    pub(crate) slots_move: u32,
+    pub slots_move: u32,
     /// Of writes: there is no room for this one's reply, nor for those behind it.
-    pub(crate) replies_full: u32,
+    pub replies_full: u32,
     /// Answers about slots served elsewhere that do not say where.
-    pub(crate) owner_unsaid: u32,
+    pub owner_unsaid: u32,
 }
 
 /// One group.
@@ -60,20 +60,20 @@ struct Connection {
     input: AlignedBuf,
 }
 
-pub(crate) struct FakeCluster {
-    pub(crate) random: fastrand::Rng,
-    pub(crate) faults: Faults,
+pub struct FakeCluster {
+    pub random: fastrand::Rng,
+    pub faults: Faults,
     nodes: u64,
     /// How many cores each node runs.
-    pub(crate) smp: u16,
+    pub smp: u16,
     /// Whether maps say so.
-    pub(crate) smp_unsaid: bool,
+    pub smp_unsaid: bool,
     /// Whether each member of a group is one of its leaders.
-    pub(crate) all_lead: bool,
+    pub all_lead: bool,
     /// Groups whose requests are never answered.
-    pub(crate) mute: BTreeSet<GroupId>,
+    pub mute: BTreeSet<GroupId>,
     /// Each node's address; at first that of node `n` is `node-n`.
-    pub(crate) addresses: Vec<String>,
+    pub addresses: Vec<String>,
     epoch: u64,
     groups: BTreeMap<GroupId, Group>,
     /// Who owns each slot.
@@ -85,20 +85,20 @@ pub(crate) struct FakeCluster {
     /// Slots that were asked for.
     asked: BTreeSet<u16>,
     /// Shared by the groups: what a slot holds is where it is served.
-    pub(crate) store: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub store: BTreeMap<Vec<u8>, Vec<u8>>,
     connections: BTreeMap<ConnectionId, Connection>,
     /// Maps asked for.
-    pub(crate) map_requests: u64,
+    pub map_requests: u64,
     /// Frames of writes seen, repetitions included.
-    pub(crate) write_frames: u64,
+    pub write_frames: u64,
     /// Requests that came on a connection to another core than their group's.
-    pub(crate) forwarded: u64,
+    pub forwarded: u64,
     /// Commands found in their session's results.
-    pub(crate) repetitions: u64,
+    pub repetitions: u64,
 }
 
 impl FakeCluster {
-    pub(crate) fn new(nodes: u64, groups: u32, seed: u64) -> Self {
+    pub fn new(nodes: u64, groups: u32, seed: u64) -> Self {
         let owner = |slot: u16| GroupId(u32::from(slot) * groups / u32::from(SLOT_COUNT) + 1);
         let owners: Vec<GroupId> = (0..SLOT_COUNT).map(owner).collect();
         let group = |number: u32| Group {
@@ -133,37 +133,37 @@ impl FakeCluster {
     }
 
     /// Someone connects to the node at `address`.
-    pub(crate) fn connect(&mut self, connection: ConnectionId, address: &str) {
+    pub fn connect(&mut self, connection: ConnectionId, address: &str) {
         let position = self.addresses.iter().position(|own| own == address);
         let node = NodeId(position.expect("an address of this cluster") as u64 + 1);
         self.connections.insert(connection, Connection { node, ..Connection::default() });
     }
 
-    pub(crate) fn disconnect(&mut self, connection: ConnectionId) {
+    pub fn disconnect(&mut self, connection: ConnectionId) {
         self.connections.remove(&connection);
     }
 
-    pub(crate) fn set_leader(&mut self, group: GroupId, leader: NodeId) {
+    pub fn set_leader(&mut self, group: GroupId, leader: NodeId) {
         self.groups.get_mut(&group).expect("known").leader = leader;
     }
 
     /// The group has replicas on `members` alone; the first leads.
-    pub(crate) fn move_group(&mut self, group: GroupId, members: &[NodeId]) {
+    pub fn move_group(&mut self, group: GroupId, members: &[NodeId]) {
         self.epoch += 1;
         let group = self.groups.get_mut(&group).expect("known");
         (group.leader, group.members) = (members[0], members.to_vec());
     }
 
-    pub(crate) fn end_sessions(&mut self, group: GroupId) {
+    pub fn end_sessions(&mut self, group: GroupId) {
         self.groups.get_mut(&group).expect("known").sessions.clear();
     }
 
-    pub(crate) fn session_count(&self) -> usize {
+    pub fn session_count(&self) -> usize {
         self.groups.values().map(|group| group.sessions.len()).sum()
     }
 
     /// Handles what came in; what goes out.
-    pub(crate) fn receive(&mut self, connection: ConnectionId, bytes: &[u8]) -> Vec<u8> {
+    pub fn receive(&mut self, connection: ConnectionId, bytes: &[u8]) -> Vec<u8> {
         let mut out = Vec::new();
         let Some(state) = self.connections.get_mut(&connection) else { return out };
         state.input.extend_from_slice(bytes);
@@ -323,21 +323,21 @@ impl FakeCluster {
     }
 
     /// The slot is on its way to `group`: neither that nor its owner serves it.
-    pub(crate) fn set_out(&mut self, slot: u16, group: GroupId) {
+    pub fn set_out(&mut self, slot: u16, group: GroupId) {
         if self.owners[usize::from(slot)] != group {
             self.on_their_way.insert(slot, group);
         }
     }
 
     /// The slot arrives where it was on its way to.
-    pub(crate) fn arrive(&mut self, slot: u16) {
+    pub fn arrive(&mut self, slot: u16) {
         if let Some(group) = self.on_their_way.remove(&slot) {
             self.owners[usize::from(slot)] = group;
         }
     }
 
     /// A new map tells of all movements, finished or not.
-    pub(crate) fn publish(&mut self) {
+    pub fn publish(&mut self) {
         self.epoch += 1;
         self.map.clone_from(&self.owners);
         for (&slot, &group) in &self.on_their_way {
@@ -347,7 +347,7 @@ impl FakeCluster {
 
     /// All slots are owned by `group`, at once; the others are not listed any more and have no
     /// replicas.
-    pub(crate) fn merge_into(&mut self, group: GroupId) {
+    pub fn merge_into(&mut self, group: GroupId) {
         self.on_their_way.clear();
         self.owners.fill(group);
         self.groups.retain(|&id, _| id == group);
@@ -355,7 +355,7 @@ impl FakeCluster {
     }
 
     /// All slots are owned by the group that follows, round and round.
-    pub(crate) fn rotate_owners(&mut self) {
+    pub fn rotate_owners(&mut self) {
         let groups: Vec<GroupId> = self.groups.keys().copied().collect();
         for owner in &mut self.owners {
             let at = groups.binary_search(owner).expect("a group");

@@ -7,14 +7,14 @@ use std::os::unix::net::UnixStream;
 use std::thread::JoinHandle;
 
 use rustix::event::{PollFd, PollFlags, poll};
+use sunstar_base::ConnectionId;
 
 use super::cluster::{FakeCluster, Faults};
-use crate::base::ConnectionId;
 
 /// A cluster that serves until it is stopped or dropped.
-pub(crate) struct Served {
+pub struct Served {
     /// Where its nodes listen.
-    pub(crate) addresses: Vec<String>,
+    pub addresses: Vec<String>,
     /// Closed to stop the thread.
     _stop: UnixStream,
     thread: JoinHandle<FakeCluster>,
@@ -23,7 +23,7 @@ pub(crate) struct Served {
 impl Served {
     /// Three nodes with three groups.
     #[expect(clippy::disallowed_methods, reason = "a server of its own beside the test")]
-    pub(crate) fn start(seed: u64, faults: Faults) -> Self {
+    pub fn start(seed: u64, faults: Faults) -> Self {
         let listen = || TcpListener::bind("127.0.0.1:0").expect("a free port");
         let listeners = [listen(), listen(), listen()];
         let address =
@@ -38,7 +38,7 @@ impl Served {
     }
 
     /// Stops and returns the cluster as it is.
-    pub(crate) fn stop(self) -> FakeCluster {
+    pub fn stop(self) -> FakeCluster {
         let Self { thread, _stop: stop, .. } = self;
         drop(stop);
         thread.join().expect("the server does not panic")
