@@ -1,0 +1,186 @@
+//! Failure detection: core 0 keeps a connection to core 0 of each other node, and tells the other cores the result.
+//!
+//! - A node that loses another closes that node's connection too, so both ends learn of it.
+//! - A restarted process needs a new connection, so it is always reported down between two lives.
+//! - Pings name the nodes that were replaced, which spreads an administrator's decision.
+
+use sunstar_base::{Incarnation, NodeId, Time, WallTime};
+use sunstar_wire::frame::{Frame, FrameKind};
+use sunstar_wire::handshake::{PeerHelloReply, Ping};
+
+use super::{PeerNode, Peering, Role};
+use crate::clock_offset::ClockOffset;
+use crate::detector::{Wish, silence_max};
+use crate::incarnations::Known;
+use crate::output::{Dial, Ending, News, Output, Reached};
+use crate::registry::{NoRoom, Store};
+
+impl<S: Copy + Ord> Peering<S> {
+    /// News from core 0.
+    pub fn told(&mut self, now: Time, news: News) {
+        match news {
+            News::Up(reached, resp_address) => {
+                let Reached { node, incarnation, smp, .. } = reached;
+                let peer =
+                    PeerNode { up: true, since: now, incarnation, smp, resp_address, clock: None };
+                self.nodes.insert(node, peer);
+                self.outputs.push_back(Output::NodeUp(reached));
+            }
+            News::Down(node) => {
+                if let Some(peer) = self.nodes.get_mut(&node) {
+                    peer.up = false;
+                }
+                self.drop_links(now, node);
+                self.outputs.push_back(Output::NodeDown(node));
+            }
+            // It has to say again who it is.
+            News::Replaced(node) => {
+                self.close_all(now, |role| role.caller() == Some(node), || Ending::Superseded)
+            }
+        }
+    }
+
+    /// On core 0: accepts `incarnation` in place of the node's earlier one.
+    ///
+    /// # Errors
+    /// If that cannot be stored. The earlier incarnation then stays.
+    pub fn replace(
+        &mut self,
+        (now, wall): (Time, WallTime),
+        node: NodeId,
+        incarnation: Incarnation,
+        store: &mut dyn Store,
+    ) -> Result<(), NoRoom> {
+        if self.registry.replace(wall.0 / 1_000_000, node, incarnation, store)? {
+            self.node_replaced(now, node);
+        }
+        Ok(())
+    }
+
+    pub(super) fn watch_nodes(&mut self, now: Time) {
+        let silence_max = silence_max(self.settings.election_timeout);
+        let wishes = self.detectors.iter_mut().map(|(&node, it)| (node, it.wish(now, silence_max)));
+        for (node, wish) in wishes.filter(|(_, wish)| *wish != Wish::Nothing).collect::<Vec<_>>() {
+            match wish {
+                Wish::Nothing => {}
+                Wish::Call => self.dial(now, Dial::Detector(node)),
+                Wish::GiveUp(socket) => self.close(now, socket, Ending::Lost),
+                Wish::Ask(socket, number) => {
+                    let ping = Ping {
+                        number,
+                        replaced: self.incarnations().replaced(),
+                        ..Ping::default()
+                    };
+                    self.send(socket, |bytes| ping.encode(bytes));
+                }
+            }
+        }
+    }
+
+    pub(super) fn detector_answered(
+        &mut self,
+        now: Time,
+        (socket, node): (S, NodeId),
+        frame: &Frame<'_>,
+        store: &mut dyn Store,
+    ) -> Result<(), Ending> {
+        let mut reply = PeerHelloReply::parse(frame)?;
+        let PeerHelloReply { incarnation, smp, .. } = reply;
+        if let Some((epoch, bytes)) = reply.map.take()
+            && self.local().judge_answer(node, &reply).is_ok()
+            && self.incarnations().known(node).is_some_and(|known| known.incarnation == incarnation)
+        {
+            self.outputs.push_back(Output::MapTold(epoch, bytes));
+        }
+        self.check_answer(node, &reply)?;
+        let admitted = self.registry.admit(now, node, incarnation, store);
+        admitted.map_err(|error| Ending::Refused(error.to_string()))?;
+        self.roles.insert(socket, Role::Answered(Dial::Detector(node)));
+        self.detectors
+            .get_mut(&node)
+            .expect("a detector outlives its socket")
+            .answered(now, socket);
+        tracing::info!(%node, %incarnation, smp, "node up");
+        let first = self.incarnations().is_first(node);
+        self.announce(now, News::Up(Reached { node, incarnation, first, smp }, reply.resp_address));
+        Ok(())
+    }
+
+    pub(super) fn ping(
+        &mut self,
+        (now, clock): (Time, WallTime),
+        (socket, from): (S, NodeId),
+        frame: &Frame<'_>,
+        store: &mut dyn Store,
+    ) -> Result<(), Ending> {
+        let Ping { number, replaced, .. } = parse(FrameKind::Ping, frame)?;
+        self.send(socket, |bytes| Ping { number, clock, ..Ping::default() }.encode_pong(bytes));
+        for told in replaced {
+            if told.node == self.settings.node {
+                if told.incarnation != self.settings.incarnation {
+                    tracing::warn!(%from, incarnation = %told.incarnation, "this node was replaced");
+                }
+            } else if self.nodes.contains_key(&told.node) && self.registry.learn(&told, store) {
+                self.node_replaced(now, told.node);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn pong(
+        &mut self,
+        (now, wall): (Time, WallTime),
+        node: NodeId,
+        frame: &Frame<'_>,
+    ) -> Result<(), Ending> {
+        let pong = parse(FrameKind::Pong, frame)?;
+        let detector = self.detectors.get_mut(&node).expect("a detector outlives its socket");
+        detector.heard(now);
+        if let Some(took) = detector.took(now, pong.number)
+            && let Some(peer) = self.nodes.get_mut(&node)
+        {
+            let newer = ClockOffset::measured(pong.clock, wall, took);
+            peer.clock = Some(peer.clock.map_or(newer, |known| known.or(newer)));
+        }
+        Ok(())
+    }
+
+    pub(super) fn detector_ended(&mut self, now: Time, node: NodeId) {
+        if self.detectors.get_mut(&node).is_some_and(|detector| detector.ended(now)) {
+            tracing::info!(%node, "node down");
+            self.close_all(now, |role| role == Role::DetectorIn(node), || Ending::Lost);
+            self.announce(now, News::Down(node));
+        }
+    }
+
+    fn node_replaced(&mut self, now: Time, node: NodeId) {
+        let Known { incarnation, generation } =
+            self.incarnations().known(node).expect("just stored");
+        tracing::warn!(%node, %incarnation, generation, "another incarnation of the node is let in");
+        if let Some(detector) = self.detectors.get_mut(&node) {
+            detector.call_soon();
+        }
+        self.announce(now, News::Replaced(node));
+        let Some(peer) = self.nodes.get(&node).filter(|peer| peer.up) else { return };
+        if peer.incarnation == incarnation {
+            // This node had taken it for the first.
+            let reached = Reached { node, incarnation, first: false, smp: peer.smp };
+            self.announce(now, News::Up(reached, peer.resp_address.clone()));
+        } else {
+            self.close_all(
+                now,
+                |role| role == Role::Answered(Dial::Detector(node)),
+                || Ending::Superseded,
+            );
+        }
+    }
+
+    fn announce(&mut self, now: Time, news: News) {
+        self.outputs.push_back(Output::Broadcast(news.clone()));
+        self.told(now, news);
+    }
+}
+
+fn parse(kind: FrameKind, frame: &Frame<'_>) -> Result<Ping, Ending> {
+    if frame.kind == kind { Ok(Ping::parse(frame)?) } else { Err(Ending::Unexpected) }
+}

@@ -1,0 +1,142 @@
+//! The first frames of a connection, with a node or a client. Format: `schema/handshake.fbs`.
+
+use sunstar_base::{CoreId, GroupId, NodeId, PeerCore, Time};
+use sunstar_placement::ShardMap;
+use sunstar_wire::frame::{Frame, PROTOCOL_VERSION};
+use sunstar_wire::handshake::{
+    ClientHello, ClientHelloReply, PeerHello, PeerHelloReply, PeerPurpose,
+};
+
+use super::{Peering, Role, Settings};
+use crate::handshake::Local;
+use crate::output::{Dial, Ending, Inbound, Output};
+use crate::registry::Store;
+
+impl<S: Copy + Ord> Peering<S> {
+    /// Judges a client's first frame, and returns the core that is to answer and serve it.
+    ///
+    /// # Errors
+    /// If the client cannot stay. The text of [`Ending::Refused`] is for [`client_reply`](Self::client_reply).
+    pub fn greet_client(&self, frame: &Frame<'_>) -> Result<CoreId, Ending> {
+        let hello = ClientHello::parse(frame)?;
+        self.local().judge_client(&hello)?;
+        Ok(match hello.group {
+            GroupId(0) => self.settings.core,
+            group => ShardMap::home_core(group, self.settings.smp),
+        })
+    }
+
+    /// The answer to a client whose connection ends on `core`.
+    pub fn client_reply(&self, core: CoreId, refusal: Option<String>) -> Vec<u8> {
+        let Settings { cluster, node, smp, .. } = self.settings;
+        let mut bytes = Vec::new();
+        ClientHelloReply { protocol: PROTOCOL_VERSION, cluster, node, core, smp, refusal }
+            .encode(&mut bytes);
+        bytes
+    }
+
+    /// Answers [`Output::Dial`] with a socket that is connecting, or with none if that failed.
+    pub fn dialled(&mut self, now: Time, dial: Dial, socket: Option<S>) {
+        let Some(socket) = socket else { return self.call_ended(now, dial) };
+        let purpose = match dial {
+            Dial::Link(peer) if let Some(link) = self.links.get_mut(&peer) => {
+                link.call.called(socket);
+                PeerPurpose::Link
+            }
+            Dial::Detector(node) if let Some(detector) = self.detectors.get_mut(&node) => {
+                detector.called(now, socket);
+                PeerPurpose::Detector
+            }
+            _ => return self.outputs.push_back(Output::Close(socket, Ending::Removed)),
+        };
+        self.roles.insert(socket, Role::Calling(dial));
+        self.deadlines.begin(now, socket);
+        let Settings { cluster, node, incarnation, core, smp, .. } = self.settings;
+        let hello = PeerHello {
+            protocol: PROTOCOL_VERSION,
+            cluster,
+            node,
+            incarnation,
+            core,
+            smp,
+            purpose,
+            wanted_node: dial.to().node,
+            wanted_core: dial.to().core,
+            epoch: self.map.epoch,
+        };
+        self.send(socket, |bytes| hello.encode(bytes));
+    }
+
+    pub(super) fn dial(&mut self, now: Time, dial: Dial) {
+        match self.map.node(dial.to().node) {
+            Some(node) => self.outputs.push_back(Output::Dial(dial, node.peer_address.clone())),
+            None => self.call_ended(now, dial),
+        }
+    }
+
+    /// Answers a node's first frame.
+    pub(super) fn greet_node(
+        &mut self,
+        now: Time,
+        socket: S,
+        frame: &Frame<'_>,
+        store: &mut dyn Store,
+    ) -> Result<Option<Inbound>, Ending> {
+        let hello = PeerHello::parse(frame)?;
+        let refusal = self.admit(now, &hello, store).err();
+        let Settings { cluster, node, incarnation, smp, .. } = self.settings;
+        let reply = PeerHelloReply {
+            protocol: PROTOCOL_VERSION,
+            cluster,
+            node,
+            incarnation,
+            smp,
+            refusal,
+            map: self.map_for_removed(&hello),
+            resp_address: self.settings.resp_address.clone(),
+        };
+        self.send(socket, |bytes| reply.encode(bytes));
+        if let Some(refusal) = reply.refusal {
+            return Err(Ending::Refused(refusal));
+        }
+        if hello.purpose == PeerPurpose::Detector {
+            self.roles.insert(socket, Role::DetectorIn(hello.node));
+            return Ok(None);
+        }
+        self.roles.remove(&socket);
+        let from = PeerCore { node: hello.node, core: hello.core };
+        Ok(Some(Inbound { from, core: hello.wanted_core }))
+    }
+
+    /// Checks that a call was accepted, by the node that was called.
+    pub(super) fn check_answer(
+        &self,
+        called: NodeId,
+        reply: &PeerHelloReply,
+    ) -> Result<(), Ending> {
+        match &reply.refusal {
+            Some(refusal) => Err(Ending::RefusedThere(refusal.clone())),
+            None => Ok(self.local().judge_answer(called, reply)?),
+        }
+    }
+
+    pub(super) fn local(&self) -> Local<'_> {
+        let Settings { cluster, node, smp, .. } = self.settings;
+        Local { cluster, node, smp, shard_map: &self.map }
+    }
+
+    fn admit(&mut self, now: Time, hello: &PeerHello, store: &mut dyn Store) -> Result<(), String> {
+        self.local().judge_peer(hello).map_err(|refusal| refusal.to_string())?;
+        self.registry
+            .admit(now, hello.node, hello.incarnation, store)
+            .map_err(|error| error.to_string())
+    }
+
+    /// A node that was removed while it was cut off is admitted nowhere, so only a refusal can bring it the new map.
+    fn map_for_removed(&self, hello: &PeerHello) -> Option<(u64, Vec<u8>)> {
+        let is_removed =
+            hello.cluster == self.settings.cluster && self.map.node(hello.node).is_none();
+        let is_behind = (1..self.map.epoch).contains(&hello.epoch);
+        (is_removed && is_behind).then(|| (self.map.epoch, (self.settings.encode_map)(&self.map)))
+    }
+}

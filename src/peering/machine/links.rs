@@ -1,0 +1,99 @@
+//! Links between cores of different nodes: one-way, lossy, and made when first needed.
+//!
+//! Raft tolerates loss, so a link that is down drops what it is given, and reports that once it is up again. No link
+//! is tried while its node is down.
+
+use sunstar_base::{NodeId, PeerCore, Time};
+use sunstar_wire::frame::Frame;
+use sunstar_wire::handshake::PeerHelloReply;
+
+use super::{Peering, Role};
+use crate::call::Call;
+use crate::output::{Dial, Ending, Output};
+
+/// Bytes that may wait for a link's handshake, unless they are one batch.
+pub(super) const QUEUED_MAX: usize = 1 << 20;
+
+#[derive(Debug)]
+pub(super) struct Link<S> {
+    pub(super) call: Call<S>,
+    /// Frames that wait for the handshake.
+    queue: Vec<u8>,
+}
+
+impl<S: Copy + Ord> Peering<S> {
+    /// Returns `bytes` with the socket to send them on, if the link is up. Otherwise queues or drops them.
+    pub fn route(&mut self, now: Time, to: PeerCore, bytes: Vec<u8>) -> Option<(S, Vec<u8>)> {
+        self.nodes.get(&to.node).filter(|peer| peer.up)?;
+        let link = self
+            .links
+            .entry(to)
+            .or_insert_with(|| Link { call: Call::default(), queue: Vec::new() });
+        if let Some(socket) = link.call.up() {
+            return Some((socket, bytes));
+        }
+        let begins = link.call.begin(now);
+        let fits = link.queue.is_empty() || link.queue.len() + bytes.len() <= QUEUED_MAX;
+        if fits && !link.call.is_down() {
+            link.queue.extend(bytes);
+        }
+        if begins {
+            self.dial(now, Dial::Link(to));
+        }
+        None
+    }
+
+    /// An admitted link has arrived on this core. From now on `from` is heard on this socket only.
+    pub fn link_in(&mut self, now: Time, socket: S, from: PeerCore) {
+        tracing::debug!(core = %self.settings.core, %from, "link in");
+        self.close_all(now, |role| role == Role::LinkIn(from), || Ending::Superseded);
+        self.roles.insert(socket, Role::LinkIn(from));
+    }
+
+    /// The number of outgoing links.
+    pub fn links(&self) -> usize {
+        self.links.len()
+    }
+
+    pub(super) fn link_answered(
+        &mut self,
+        socket: S,
+        peer: PeerCore,
+        frame: &Frame<'_>,
+    ) -> Result<(), Ending> {
+        let reply = PeerHelloReply::parse(frame)?;
+        self.check_answer(peer.node, &reply)?;
+        let known = self.nodes.get(&peer.node);
+        if !known.is_some_and(|known| known.up && known.incarnation == reply.incarnation) {
+            return Err(Ending::Refused(
+                "the failure detector has not met this incarnation".to_owned(),
+            ));
+        }
+        tracing::debug!(core = %self.settings.core, %peer, "link out");
+        let link = self.links.get_mut(&peer).expect("a link outlives its socket");
+        link.call.answered(socket);
+        self.roles.insert(socket, Role::Answered(Dial::Link(peer)));
+        self.outputs.push_back(Output::LinkReset(peer));
+        if !link.queue.is_empty() {
+            self.outputs.push_back(Output::Send(socket, std::mem::take(&mut link.queue)));
+        }
+        Ok(())
+    }
+
+    pub(super) fn link_ended(&mut self, now: Time, peer: PeerCore) {
+        if let Some(link) = self.links.get_mut(&peer) {
+            link.call.ended(now);
+            link.queue = Vec::new();
+        }
+    }
+
+    /// Closes the links to a node that is down. They are tried without a pause when it is back.
+    pub(super) fn drop_links(&mut self, now: Time, node: NodeId) {
+        let leads_there =
+            |role: Role| matches!(role.dial(), Some(Dial::Link(peer)) if peer.node == node);
+        self.close_all(now, leads_there, || Ending::Lost);
+        for (_, link) in self.links.iter_mut().filter(|(peer, _)| peer.node == node) {
+            link.call.soon();
+        }
+    }
+}

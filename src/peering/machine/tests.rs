@@ -1,0 +1,143 @@
+//! Two nodes on a network that delivers at once.
+
+use sunstar_base::AlignedBuf;
+use sunstar_placement::NodeInfo;
+use sunstar_wire::frame::trusted_frames;
+
+use super::links::QUEUED_MAX;
+use super::*;
+use crate::registry::tests::Disk;
+
+const N2: PeerCore = PeerCore { node: NodeId(2), core: CoreId(0) };
+
+struct Pair {
+    nodes: [Peering<u32>; 2],
+    now: Time,
+    /// Both ends know a connection by the same number.
+    sockets: u32,
+    is_cut: bool,
+    /// Bytes that arrived on links.
+    carried: usize,
+    /// What the reactors were told.
+    told: Vec<String>,
+}
+
+fn map(nodes: &[u64], epoch: u64) -> Rc<ShardMap> {
+    let info = |&id: &u64| NodeInfo {
+        id: NodeId(id),
+        client_address: format!("n{id}:1"),
+        peer_address: format!("n{id}:2"),
+    };
+    let mut map = ShardMap::initial(nodes.iter().map(info).collect(), 1).unwrap();
+    map.epoch = epoch;
+    Rc::new(map)
+}
+
+fn node(id: u64, incarnation: u64) -> Peering<u32> {
+    let settings = Settings {
+        cluster: ClusterId(7),
+        node: NodeId(id),
+        incarnation: Incarnation(incarnation),
+        core: CoreId(0),
+        smp: 1,
+        election_timeout: Micros::from_secs(1),
+        resp_address: None,
+        encode_map: |_| vec![1],
+    };
+    Peering::new(settings, map(&[1, 2], 1), Incarnations::default())
+}
+
+impl Pair {
+    fn met() -> Self {
+        let nodes = [node(1, 1), node(2, 1)];
+        let mut pair =
+            Self { nodes, now: Time(0), sockets: 0, is_cut: false, carried: 0, told: Vec::new() };
+        assert_eq!(pair.run(5_000), ["n1 up", "n2 up"]);
+        pair
+    }
+
+    fn run(&mut self, millis: u64) -> Vec<String> {
+        for _ in 0..millis / 10 {
+            self.now = self.now + Micros::from_millis(10);
+            self.nodes.iter_mut().for_each(|node| node.tick(self.now));
+            while let Some((from, output)) = (0..2).find_map(|i| Some((i, self.nodes[i].poll()?))) {
+                self.perform(from, output);
+            }
+        }
+        self.told.sort();
+        self.told.dedup();
+        std::mem::take(&mut self.told)
+    }
+
+    fn perform(&mut self, from: usize, output: Output<u32>) {
+        let (now, other) = (self.now, &mut self.nodes[1 - from]);
+        match output {
+            Output::Dial(dial, _) => {
+                self.sockets += 1;
+                other.accepted(now, self.sockets);
+                self.nodes[from].dialled(now, dial, Some(self.sockets));
+            }
+            Output::Send(..) | Output::Close(..) if self.is_cut => {}
+            Output::Send(socket, bytes)
+                if matches!(other.roles.get(&socket), Some(Role::LinkIn(_))) =>
+            {
+                self.carried += bytes.len();
+            }
+            Output::Send(socket, bytes) => {
+                for frame in trusted_frames(&AlignedBuf::copy_of(&bytes)) {
+                    if let Some(link) =
+                        other.frame((now, WallTime(now.0)), socket, &frame, &mut Disk::default())
+                    {
+                        other.link_in(now, socket, link.from);
+                    }
+                }
+            }
+            Output::Close(socket, _) => other.closed(now, socket),
+            Output::Broadcast(_) => {}
+            Output::NodeUp(reached) => self.told.push(format!("{} up", reached.node)),
+            Output::NodeDown(node) => self.told.push(format!("{node} down")),
+            Output::LinkReset(peer) => self.told.push(format!("link to {}", peer.node)),
+            Output::MapTold(epoch, _) => self.told.push(format!("epoch {epoch}")),
+        }
+    }
+}
+
+#[test]
+fn a_bounded_queue_waits_for_a_new_link() {
+    let mut pair = Pair::met();
+    for _ in 0..3 {
+        assert!(pair.nodes[0].route(pair.now, N2, vec![0; QUEUED_MAX / 2]).is_none());
+    }
+    assert_eq!(pair.run(10), ["link to n2"]);
+    assert_eq!(pair.carried, QUEUED_MAX);
+    assert!(pair.nodes[0].route(pair.now, N2, vec![0]).is_some());
+}
+
+#[test]
+fn a_silent_node_is_down_until_it_answers_and_leaves_no_sockets_behind() {
+    let mut pair = Pair::met();
+    pair.is_cut = true;
+    assert_eq!(pair.run(4_000), ["n1 down", "n2 down"]);
+    assert!(pair.nodes[0].route(pair.now, N2, vec![0]).is_none());
+    pair.is_cut = false;
+    assert_eq!(pair.run(6_000), ["n1 up", "n2 up"]);
+    assert_eq!((pair.carried, pair.nodes[0].roles.len()), (0, 2));
+}
+
+#[test]
+fn a_wiped_node_is_refused_until_it_is_replaced() {
+    let mut pair = Pair::met();
+    pair.nodes[1] = node(2, 2);
+    assert_eq!(pair.run(5_000), ["n2 down"]);
+    pair.nodes[0]
+        .replace((pair.now, WallTime(0)), N2.node, Incarnation(2), &mut Disk::default())
+        .unwrap();
+    assert_eq!(pair.run(2_000), ["n1 up", "n2 up"]);
+}
+
+#[test]
+fn a_removed_node_learns_the_map_from_its_refusal() {
+    let mut pair = Pair::met();
+    pair.nodes[0].adopt_map(pair.now, map(&[1], 2));
+    assert_eq!(pair.run(1_000), ["epoch 2", "n1 down", "n2 down"]);
+}

@@ -1,0 +1,100 @@
+//! What a core's peering asks of its driver.
+
+use sunstar_base::{CoreId, Incarnation, NodeId, PeerCore};
+use sunstar_wire::WireError;
+
+/// One thing to do. `S` names a socket.
+#[derive(Debug)]
+pub enum Output<S> {
+    /// Connect to this `host:port`, then call `Peering::dialled`.
+    Dial(Dial, String),
+    /// Send these frames, once the connection is established.
+    Send(S, Vec<u8>),
+    /// Close the socket after what was sent. The peering has forgotten it already.
+    Close(S, Ending),
+    /// Pass this to `Peering::told` on every other core, in order with the reactor's messages.
+    Broadcast(News),
+    /// For the reactor: a node was reached.
+    NodeUp(Reached),
+    /// For the reactor: a node was lost.
+    NodeDown(NodeId),
+    /// For the reactor: a link is new, and what was sent before may be lost.
+    LinkReset(PeerCore),
+    /// For the reactor: the epoch and bytes of a map from which this node was removed.
+    MapTold(u64, Vec<u8>),
+}
+
+/// The purpose of an outgoing connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dial {
+    /// It carries batches to this core.
+    Link(PeerCore),
+    /// It carries the failure detector's pings to this node.
+    Detector(NodeId),
+}
+
+impl Dial {
+    /// The core that is called.
+    pub const fn to(self) -> PeerCore {
+        match self {
+            Self::Link(peer) => peer,
+            Self::Detector(node) => PeerCore { node, core: CoreId(0) },
+        }
+    }
+}
+
+/// An admitted link. The driver moves its socket to `core`, calls `Peering::link_in` there, and passes its frames
+/// to that core's reactor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Inbound {
+    /// The sender.
+    pub from: PeerCore,
+    /// The receiver.
+    pub core: CoreId,
+}
+
+/// A node that answered the failure detector.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reached {
+    /// The node.
+    pub node: NodeId,
+    /// Its data directory.
+    pub incarnation: Incarnation,
+    /// Whether no earlier incarnation is known.
+    pub first: bool,
+    /// Its number of cores.
+    pub smp: u16,
+}
+
+/// What core 0 tells the other cores.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum News {
+    /// A node is up, and serves Redis clients at these addresses.
+    Up(Reached, Option<String>),
+    /// A node is down.
+    Down(NodeId),
+    /// Another incarnation of a node is accepted.
+    Replaced(NodeId),
+}
+
+/// Why a connection is closed.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum Ending {
+    #[error("malformed message: {0}")]
+    Wire(#[from] WireError),
+    #[error("a frame of this kind was not expected here")]
+    Unexpected,
+    #[error("refused: {0}")]
+    Refused(String),
+    #[error("refused by the other side: {0}")]
+    RefusedThere(String),
+    #[error("no handshake in time")]
+    Silent,
+    #[error("nothing heard in time")]
+    Lost,
+    #[error("the node was removed from the cluster")]
+    Removed,
+    #[error("another connection took its place")]
+    Superseded,
+}
