@@ -13,7 +13,7 @@
 //!                        client::core::Core: one session per group, frames, retries
 //!                           │ this node's reactors              │ other nodes
 //!                           ▼                                   ▼
-//!                     virtual connections                 TCP connections       (both: `io`)
+//!                     virtual connections                 TCP connections       (both: `door`)
 //! ```
 //!
 //! **Order.** Redis carries out a connection's commands one after another. Here those of a *burst* are
@@ -53,6 +53,7 @@ mod config;
 mod connection;
 mod copies;
 mod data;
+mod door;
 mod errand;
 mod gateway;
 mod glob;
@@ -90,6 +91,7 @@ mod view;
 mod watch;
 
 pub use connection::{AHEAD_MAX, QUERY_MAX, REPLIES_MAX};
+pub use door::{Door, DoorOutput};
 pub use gateway::{Gateway, Output, Settings};
 pub use inquiry::Message;
 pub use view::{NodeFigures, NodeView, View};
