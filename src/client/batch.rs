@@ -91,6 +91,9 @@ pub(super) struct Batch {
     /// Whether an earlier attempt may have happened: its reply was lost. From then on no refusal of
     /// a later attempt can make it `Rejected`.
     pub(super) in_doubt: bool,
+    /// Whether the staged writes must come after it (`Staged::follows`). They stay staged while it is in flight,
+    /// and are routed again with any of its commands that are.
+    pub(super) is_followed: bool,
 }
 
 /// Where a frame is.

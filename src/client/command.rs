@@ -270,6 +270,8 @@ pub(super) struct Caller {
     pub(super) ticket: u64,
     /// When patience ends; the same on whatever way the command takes.
     pub(super) deadline: Time,
+    /// With `Options::in_order`, counts submissions: strays are routed in this order. Otherwise zero.
+    pub(super) serial: u64,
 }
 
 impl Caller {

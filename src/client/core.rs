@@ -15,11 +15,11 @@ mod map;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use map::MapFetch;
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
-use sunstar_base::{ConnectionId, GroupId, Time};
+use sunstar_base::{ConnectionId, GroupId, Slot, Time};
 use sunstar_wire::client::parse_reply;
 use sunstar_wire::frame::{Frame, FrameKind, Scan, scan};
 
@@ -74,6 +74,10 @@ pub struct Core {
     detours: Detours,
     /// Commands whose slots have no known group: they wait for a map.
     unmapped: Vec<Stray>,
+    /// With `Options::in_order`, their slots: other commands on these wait too, so as not to overtake them.
+    unmapped_slots: BTreeSet<Slot>,
+    /// The last `Caller::serial` given.
+    serial: u64,
     /// Set by `shut_down`: nothing is taken any more.
     closing: bool,
     /// Replies to `CloseSession` still awaited: request, and the connection it was sent on.
@@ -98,6 +102,8 @@ impl Core {
             map,
             detours: Detours::default(),
             unmapped: Vec::new(),
+            unmapped_slots: BTreeSet::new(),
+            serial: 0,
             closing: false,
             farewells: BTreeMap::new(),
         }
@@ -122,8 +128,8 @@ impl Core {
             self.shared.completions.failed(ticket, outcome, Evidence::default());
             return Ok(());
         }
-        let deadline = self.shared.now + self.shared.options.operation_timeout;
-        self.route(&[fields], Caller { ticket, deadline });
+        let caller = self.caller(ticket);
+        self.route(&[fields], caller);
         Ok(())
     }
 
@@ -152,8 +158,7 @@ impl Core {
     /// Takes one command, or an atomic batch, that has passed its checks.
     pub(super) fn submit_checked(&mut self, now: Time, ticket: u64, commands: &[Fields<'_>]) {
         self.shared.advance(now);
-        let deadline = self.shared.now + self.shared.options.operation_timeout;
-        let caller = Caller { ticket, deadline };
+        let caller = self.caller(ticket);
         if self.closing {
             self.reject_all(&[Stray::new(commands, caller)], Rejection::Closed);
         } else {
@@ -287,6 +292,12 @@ impl Core {
     /// Whether nothing more needs to be sent or awaited after `shut_down`.
     pub fn is_closed(&self) -> bool {
         self.closing && self.farewells.is_empty()
+    }
+
+    fn caller(&mut self, ticket: u64) -> Caller {
+        self.serial += u64::from(self.shared.options.in_order);
+        let deadline = self.shared.now + self.shared.options.operation_timeout;
+        Caller { ticket, deadline, serial: self.serial }
     }
 
     fn queue(&mut self, position: usize) {

@@ -287,8 +287,19 @@ impl Lane {
         let Staged { deadline, atomic, .. } = staged;
         shared.recycle_staged(staged);
         let state = BatchState::Waiting;
-        let mut batch =
-            Batch { request, identity, frame, callers, deadline, state, atomic, in_doubt: false };
+        let is_followed =
+            identity.is_some() && self.staged_writes.front().is_some_and(|next| next.follows);
+        let mut batch = Batch {
+            request,
+            identity,
+            frame,
+            callers,
+            deadline,
+            state,
+            atomic,
+            in_doubt: false,
+            is_followed,
+        };
         send(&mut batch, link, shared);
         self.in_flight.push_back(batch);
     }

@@ -24,7 +24,9 @@ impl Core {
     /// that is known. `caller`: of the first.
     pub(super) fn route(&mut self, commands: &[Fields<'_>], caller: Caller) {
         let slot = commands[0].slot();
-        if self.detours.is_paused(slot, self.shared.now) {
+        if self.unmapped_slots.contains(&slot) {
+            self.await_map(Stray::new(commands, caller));
+        } else if self.detours.is_paused(slot, self.shared.now) {
             if caller.deadline <= self.shared.now + self.last_call() {
                 return self.reject(&Stray::new(commands, caller), Rejection::SlotMoving);
             }
@@ -49,7 +51,7 @@ impl Core {
         }
         let mut strays = std::mem::take(&mut self.shared.strays);
         // Commands of about the same age share a frame, which has one deadline.
-        strays.sort_by_key(|stray| stray.caller.deadline);
+        strays.sort_by_key(|stray| (stray.caller.deadline, stray.caller.serial));
         for stray in strays {
             self.route(&stray.fields(), stray.caller);
         }
@@ -89,6 +91,9 @@ impl Core {
         self.reject_all(&late, Rejection::SlotMoving);
         late.clear();
         let mapped_by = take_late(&mut self.unmapped, now, &mut late);
+        if self.unmapped.is_empty() {
+            self.unmapped_slots.clear();
+        }
         self.reject_all(&late, Rejection::Unreachable);
         for time in [resume_at, mapped_by].into_iter().flatten() {
             self.shared.wake_before(time);
@@ -118,6 +123,9 @@ impl Core {
     fn await_map(&mut self, stray: Stray) {
         self.shared.map_stale = true;
         self.shared.wake_before(stray.caller.deadline);
+        if self.shared.options.in_order {
+            self.unmapped_slots.insert(stray.slot());
+        }
         self.unmapped.push(stray);
     }
 

@@ -112,6 +112,7 @@ impl Core {
         }
         self.install(&view);
         self.shared.strays.append(&mut self.unmapped);
+        self.unmapped_slots.clear();
         self.map.done(connection, &mut self.shared);
         Ok(())
     }

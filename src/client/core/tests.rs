@@ -4,6 +4,7 @@
 mod atomic;
 mod leaders;
 mod moving;
+mod order;
 mod sharing;
 
 use std::collections::{BTreeMap, BTreeSet};

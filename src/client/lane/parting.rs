@@ -29,13 +29,15 @@ impl Lane {
         if self.listed {
             return;
         }
-        self.forget_session(shared);
-        for staged in std::mem::take(&mut self.staged_reads) {
-            staged.stray(shared);
-        }
         let harmless = |batch: &Batch| {
             batch.state == BatchState::Waiting && (batch.identity.is_none() || !batch.in_doubt)
         };
+        if self.in_flight.iter().all(|batch| !batch.is_followed || harmless(batch)) {
+            self.forget_session(shared);
+        }
+        for staged in std::mem::take(&mut self.staged_reads) {
+            staged.stray(shared);
+        }
         for batch in std::mem::take(&mut self.in_flight) {
             if harmless(&batch) {
                 batch.stray(shared);

@@ -93,6 +93,9 @@ impl Lane {
                 if reply.is_empty() {
                     settle(batch, Outcome::Rejected(rejection(fate)), shared);
                 } else {
+                    if batch.is_followed {
+                        self.unstage_writes(shared);
+                    }
                     let before = shared.strays.len();
                     batch.stray(shared);
                     self.send_on_or_reject(before, reply, shared);
@@ -135,19 +138,18 @@ impl Lane {
         }
         let batch = self.in_flight.remove(at).expect("found by the caller");
         self.failures = 0;
-        let (mut again, mut is_full) = (false, false);
+        let mut again = false;
         let evidence = batch.evidence();
         for ((caller, evidence), (row, value)) in
             batch.callers.iter().zip(evidence).zip(reply.answers())
         {
             again |= is_to_repeat(row.status);
-            is_full |= row.status == Status::WindowExceeded;
             let place = Place { group: self.group, index: row.index, position: row.position };
             settle_answer(caller.ticket, Evidence { place, ..evidence }, row, value, shared);
         }
         if again {
             self.send_back(&batch, reply, shared);
-            if is_full && shared.options.in_order {
+            if batch.is_followed {
                 // What was to come behind it still does.
                 self.unstage_writes(shared);
             }
@@ -187,7 +189,9 @@ impl Lane {
             settle(batch, Outcome::Rejected(Rejection::Malformed), shared);
             return;
         };
-        if self.session == Session::Open(session) {
+        // Routed again now, staged writes could overtake the frame that they follow. They learn of the expiry later.
+        let must_stay = self.in_flight.iter().any(|other| other.is_followed);
+        if self.session == Session::Open(session) && !must_stay {
             self.forget_session(shared);
         }
         if batch.in_doubt && !makes(Mistake::ExpiryEndsDoubt) {

@@ -1,0 +1,55 @@
+//! `Options::in_order`: writes that are submitted together keep their order when they are sent again or elsewhere.
+
+use sunstar_base::{GroupId, Micros};
+use sunstar_fake_cluster::cluster::Faults;
+
+use super::{Kept, World};
+use crate::{Command, Options};
+
+const BURSTS: u64 = 12;
+const BURST_SIZE: u64 = 6;
+
+/// Submits overlapping bursts of several frames each. `meanwhile` runs halfway.
+fn check_order(faults: Faults, meanwhile: fn(&mut World)) {
+    for seed in 0..20 {
+        let options = Options { in_order: true, frame_commands_max: 4, ..Options::default() };
+        let mut world = World::new(3, seed, options);
+        world.cluster.faults = faults;
+        for burst in 0..BURSTS {
+            let key = format!("{{{}}}{burst}", burst % 2);
+            for ticket in burst * BURST_SIZE..(burst + 1) * BURST_SIZE {
+                world.submit(ticket, Command::Increment { key: key.as_bytes(), delta: 1 });
+            }
+            if burst == BURSTS / 2 {
+                meanwhile(&mut world);
+            }
+            world.wait(Micros::from_millis(4));
+        }
+        world.run_until(BURSTS * BURST_SIZE);
+        for (ticket, kept) in &world.outcomes {
+            let Kept::Applied { number, .. } = kept else { panic!("seed {seed}: {kept:?}") };
+            assert_eq!(number.cast_unsigned(), ticket % BURST_SIZE + 1, "seed {seed}, {ticket}");
+        }
+    }
+}
+
+#[test]
+fn while_slots_move() {
+    check_order(
+        Faults { slots_move: 40, owner_unsaid: 10, replies_full: 5, ..Faults::default() },
+        |_| {},
+    );
+}
+
+#[test]
+fn while_sessions_end() {
+    check_order(
+        Faults { sessions_end: 20, refused: 10, replies_full: 5, ..Faults::default() },
+        |_| {},
+    );
+}
+
+#[test]
+fn when_a_group_is_removed() {
+    check_order(Faults::default(), |world| world.cluster.merge_into(GroupId(1)));
+}
