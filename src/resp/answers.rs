@@ -4,8 +4,10 @@ use sunstar_base::{ConnectionId, Time};
 use sunstar_client::{Applied, Effect, Outcome, Rejection, Reply};
 use sunstar_wire::resp::Writer;
 
+use super::connection::{Connection, ReplyMode};
 use super::data::NOT_AN_INTEGER;
 use super::errand::Step;
+use super::reach::Reach;
 use super::table::Command;
 
 /// A command under way.
@@ -18,8 +20,9 @@ pub(super) struct Pending {
     pub(super) silent: bool,
     pub(super) shape: Shape,
     pub(super) command: &'static Command,
-    /// It may change something.
-    pub(super) writes: bool,
+    pub(super) reach: Reach,
+    /// Where it begins in the bytes of its burst.
+    pub(super) offset: usize,
     pub(super) began: Time,
 }
 
@@ -50,6 +53,18 @@ pub(super) const UNREADABLE: &str =
     "UNCERTAIN carried out, but the reply cannot be read: nodes differ in version";
 
 impl Pending {
+    /// Puts a connection's current command under way.
+    pub(super) fn begin(
+        state: &mut Connection,
+        command: &'static Command,
+        (reach, shape): (Reach, Shape),
+        began: Time,
+    ) -> Self {
+        let (place, silent) = (state.begin(reach), state.reply_mode != ReplyMode::On);
+        let (connection, offset) = (state.id, state.command_offset);
+        Self { connection, place, silent, shape, command, reach, offset, began }
+    }
+
     /// Writes the reply.
     pub(super) fn answer(&self, outcome: &Outcome<'_>, writer: &mut Writer<'_>) {
         match outcome {

@@ -10,7 +10,7 @@ use super::gateway::Gateway;
 use super::table::{Args, Called, Command, Run, Verdict, Word, find};
 
 /// What a command may be made of. An argument is as long as a value may be.
-const LIMITS: Limits = Limits { argument_max: VALUE_MAX, arguments_max: 1 << 20 };
+pub(super) const LIMITS: Limits = Limits { argument_max: VALUE_MAX, arguments_max: 1 << 20 };
 
 /// What requests of HTTP begin with that a web page may have a browser send, and what follows in any: their body
 /// could be commands.
@@ -49,6 +49,7 @@ impl Gateway {
             // An idle connection holds no buffer.
             state.query = Vec::new();
             state.moved.clear();
+            state.logged_reads.end_pipeline();
         } else if state.query.len() > QUERY_MAX && !state.is_waiting() {
             let query = std::mem::take(&mut state.query);
             let parser = std::mem::take(&mut state.parser);
@@ -124,6 +125,7 @@ impl Gateway {
             match parser.step(&bytes[taken..], &LIMITS) {
                 Ok(Step::Incomplete) => break,
                 Ok(Step::Command(length)) => {
+                    state.command_offset = taken;
                     let args = Args::new(&parser, &bytes[taken..]);
                     if !parser.is_empty() && self.execute(state, args) == Verdict::Wait {
                         // Looked at again from its beginning.
@@ -146,6 +148,7 @@ impl Gateway {
             parser.relax();
         }
         state.parser = parser;
+        state.keep_for_fallback(&bytes[..taken]);
         taken
     }
 

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use sunstar_base::{ConnectionId, Slot, Time};
 use sunstar_wire::resp::{Passing, Protocol, RequestParser, Writer};
 
+use super::logged_reads::LoggedReads;
 use super::notes::Notes;
 use super::reach::{Reach, Reached};
 use super::table::{Args, Called};
@@ -55,6 +56,8 @@ pub(super) enum ReplyMode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Way {
     Read,
+    /// A read that travels with the writes, and so keeps its place among them (`logged_reads`).
+    LoggedRead,
     Write,
     /// They concern the node, with all its cores, or all its keys, and are alone.
     Node,
@@ -134,7 +137,10 @@ pub(super) struct Connection {
     /// Commands of the burst that have no outcome.
     pub(super) under_way: usize,
     /// What the commands of the burst read and write.
-    reached: Reached,
+    pub(super) reached: Reached,
+    pub(super) logged_reads: LoggedReads,
+    /// Where the command that is being executed begins in the bytes of its burst.
+    pub(super) command_offset: usize,
     /// Bytes of replies to the burst so far.
     replied: usize,
     /// Bytes of replies that are there, behind one that is awaited.
@@ -199,6 +205,8 @@ impl Connection {
             first: 0,
             under_way: 0,
             reached: Reached::default(),
+            logged_reads: LoggedReads::default(),
+            command_offset: 0,
             replied: 0,
             behind: 0,
             reads_max: READS_FIRST,
@@ -231,7 +239,7 @@ impl Connection {
     /// Bytes of commands, and of replies that wait for their turn.
     fn held_beside(&self) -> usize {
         let queued = self.transaction.as_ref().map_or(0, |transaction| transaction.held());
-        self.query.capacity() + self.behind + queued
+        self.query.capacity() + self.behind + queued + self.logged_reads.held()
     }
 
     /// Bytes held here beside those that were sent, if they have become more or less by a good deal.
@@ -302,8 +310,11 @@ impl Connection {
     /// Whether another command may join those under way.
     pub(super) fn takes(&self, reach: impl Into<Reach>) -> bool {
         let reach = reach.into();
-        let max = if reach.way == Way::Read { self.reads_max } else { self.writes_max };
-        self.under_way == 0 || self.reached.count(reach.way) < max && self.reached.takes(reach)
+        let has_room = match reach.way {
+            Way::Read | Way::LoggedRead => self.reached.reads() < self.reads_max,
+            Way::Write | Way::Node => self.reached.count(Way::Write) < self.writes_max,
+        };
+        self.under_way == 0 || has_room && self.reached.takes(reach)
     }
 
     /// The next command is under way; the place of its reply.
@@ -365,13 +376,17 @@ impl Connection {
     /// theirs, as far as is known.
     fn end_burst(&mut self) {
         self.expected = self.replied.min(RESERVE_MAX);
-        let (count, max, most) = match self.reached.count(Way::Read) {
-            0 => (self.reached.count(Way::Write), &mut self.writes_max, BURST_MAX),
-            reads => (reads, &mut self.reads_max, READS_MAX),
-        };
+        let reads = self.reached.reads();
+        let count = if reads == 0 { self.reached.count(Way::Write) } else { reads };
         let mean = self.replied / count.max(1);
         let fits = BURST_REPLIES / mean.max(1);
-        *max = (*max * 2).min(fits).clamp(1, most);
+        if reads > 0 {
+            self.reads_max = (self.reads_max * 2).min(fits).clamp(1, READS_MAX);
+        }
+        if reads == 0 || self.reached.count(Way::LoggedRead) > 0 {
+            self.writes_max = (self.writes_max * 2).min(fits).clamp(1, BURST_MAX);
+        }
+        self.logged_reads.end_burst((reads > 0).then_some(mean));
         if self.places.is_empty() && self.places.capacity() > BURST_FIRST {
             self.places = VecDeque::new();
             self.reached = Reached::default();

@@ -23,7 +23,7 @@ use sunstar_client::{Outcome, Place};
 use sunstar_wire::resp::Writer;
 
 use super::answers::Pending;
-use super::connection::Connection;
+use super::connection::{Connection, Way};
 use super::gateway::{Gateway, Output};
 use super::inquiry::{Content, Question};
 use super::keys;
@@ -159,7 +159,7 @@ impl Copies {
         }
         let Outcome::Applied(applied) = outcome else { return None };
         let Place { group, index, position } = applied.place;
-        let by = pending.writes.then_some((group, index, position));
+        let by = (pending.reach.way == Way::Write).then_some((group, index, position));
         Some(CarriedOut { by, is_named: self.groups.contains(&group) })
     }
 }

@@ -6,7 +6,7 @@ use sunstar_base::call::push_argument;
 use sunstar_client::{self as client, CommandError};
 
 use super::answers::{Pending, Shape};
-use super::connection::{Connection, ReplyMode, Way};
+use super::connection::{Connection, Way};
 use super::gateway::Gateway;
 use super::keys::{self, Unfit};
 use super::reach::Reach;
@@ -42,34 +42,54 @@ impl Gateway {
         if let Some(moved) = self.moved(state, slot, way) {
             return self.reject(state, command, &moved);
         }
-        let reach = way.on(slot);
-        if !state.takes(reach) {
-            return Verdict::Wait;
-        }
-        match native_command(native, key, args) {
-            Ok(Some((native, shape))) => self.begin(state, command, (reach, shape), native),
-            Ok(None) => self.call(state, (command, reach), key, args),
-            Err(error) => self.reject(state, command, error),
-        }
+        let Some(reach) = self.admit(state, command, way, slot) else { return Verdict::Wait };
+        let native = if reach.way == Way::LoggedRead { Native::Call } else { native };
+        self.begin_keyed(state, (command, native), reach, key, args)
     }
 
-    /// Puts a command under way as a call.
-    fn call(
+    /// Puts a command under way whose keys share the slot of `key`.
+    fn begin_keyed(
         &mut self,
         state: &mut Connection,
-        (command, reach): (&'static Command, Reach),
+        (command, native): (&'static Command, Native),
+        reach: Reach,
         key: &[u8],
         args: Args<'_>,
     ) -> Verdict {
-        let mut call = std::mem::take(&mut self.call);
-        write_call(command, args, &mut call);
-        let native = client::Command::Call { key, call: &call, reads: reach.way == Way::Read };
-        let verdict = self.begin(state, command, (reach, Shape::Reply), native);
-        self.call = call;
-        verdict
+        match self.submit_keyed((command, native), reach.way, key, args) {
+            Ok((ticket, shape)) => {
+                self.put_under_way(
+                    ticket,
+                    Pending::begin(state, command, (reach, shape), self.now),
+                );
+                Verdict::Begun
+            }
+            Err(error) => self.reject(state, command, &error),
+        }
     }
 
-    /// The same of a command of a command (`OBJECT ENCODING`), whose key is the argument behind both names.
+    /// Gives such a command to the client core. Returns its ticket and the shape of its reply, or the error to reply with.
+    pub(super) fn submit_keyed(
+        &mut self,
+        (command, native): (&Command, Native),
+        way: Way,
+        key: &[u8],
+        args: Args<'_>,
+    ) -> Result<(usize, Shape), String> {
+        let (ticket, shape) = if let Some((native, shape)) = native_command(native, key, args)? {
+            (self.submit(native), shape)
+        } else {
+            let mut call = std::mem::take(&mut self.call);
+            write_call(command, args, &mut call);
+            let reads = way == Way::Read;
+            let ticket = self.submit(client::Command::Call { key, call: &call, reads });
+            self.call = call;
+            (ticket, Shape::Reply)
+        };
+        Ok((ticket.map_err(|error| format!("ERR {error}"))?, shape))
+    }
+
+    /// Puts a subcommand (`OBJECT ENCODING`) under way, whose key is the argument behind both names.
     pub(super) fn call_word(
         &mut self,
         state: &mut Connection,
@@ -86,7 +106,7 @@ impl Gateway {
         };
         match self.moved(state, slot, way) {
             Some(moved) => self.reject(state, command, &moved),
-            None => self.call(state, (command, way.on(slot)), key, args),
+            None => self.begin_keyed(state, (command, Native::Call), way.on(slot), key, args),
         }
     }
 
@@ -119,16 +139,7 @@ impl Gateway {
             Ok(ticket) => ticket,
             Err(error) => return self.reject(state, command, &format!("ERR {error}")),
         };
-        let reach = reach.into();
-        let pending = Pending {
-            connection: state.id,
-            place: state.begin(reach),
-            silent: state.reply_mode != ReplyMode::On,
-            shape,
-            command,
-            writes: reach.way == Way::Write,
-            began: self.now,
-        };
+        let pending = Pending::begin(state, command, (reach.into(), shape), self.now);
         self.put_under_way(ticket, pending);
         Verdict::Begun
     }

@@ -14,7 +14,7 @@ use sunstar_client::{self as client, Reply};
 use sunstar_wire::resp::Writer;
 
 use super::answers::{Pending, Shape};
-use super::connection::{Connection, ReplyMode, Way};
+use super::connection::{Connection, Way};
 use super::gateway::Gateway;
 use super::table::{Command, Verdict};
 use super::view::View;
@@ -95,17 +95,14 @@ impl Gateway {
         let mut steps = self.steps();
         ask(&mut steps);
         let requests = steps.requests;
-        let (place, silent) = (state.begin(way), state.reply_mode != ReplyMode::On);
-        let (connection, began, shape) = (state.id, self.now, Shape::Ok);
-        let writes = way == Way::Write;
-        let pending = Pending { connection, place, silent, shape, command, writes, began };
+        let pending = Pending::begin(state, command, (way.into(), Shape::Ok), self.now);
         let number = self.errands_begun;
         self.errands_begun += 1;
         let mut under_way = UnderWay { errand: Box::new(errand), awaited: 0 };
         self.take_steps(&mut under_way, number, requests, pending);
         if under_way.awaited == 0 {
             under_way.errand.leave_with(state);
-            state.settle(place, silent, |writer| under_way.errand.answer(writer));
+            state.settle(pending.place, pending.silent, |writer| under_way.errand.answer(writer));
             return Verdict::Done;
         }
         self.errands.insert(number, under_way);
@@ -130,7 +127,8 @@ impl Gateway {
             match self.submit(native) {
                 Ok(ticket) => {
                     let shape = Shape::Step { errand: number, step };
-                    self.put_under_way(ticket, Pending { shape, writes: !reads, ..pending });
+                    let reach = if reads { Way::Read } else { Way::Write }.on(step.slot);
+                    self.put_under_way(ticket, Pending { shape, reach, ..pending });
                     under_way.awaited += 1;
                 }
                 Err(error) => {

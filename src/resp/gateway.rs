@@ -445,6 +445,9 @@ impl Gateway {
                 }
             }
             let Some(state) = &mut current else { continue };
+            if state.logged_reads.sets_aside(&pending, &completion) {
+                continue;
+            }
             if let (Some(tracking), Some(carried_out)) = (&mut state.tracking, carried_out) {
                 tracking.note(carried_out);
             }
@@ -469,6 +472,10 @@ impl Gateway {
     /// Commands of this connection were answered.
     pub(super) fn go_on(&mut self, connection: ConnectionId) {
         let Some(Some(state)) = self.connections.get_mut(&connection) else { return };
+        if state.logged_reads.is_fallback_due(state.under_way) {
+            self.fall_back(connection);
+            return self.go_on(connection);
+        }
         let is_idle = state.under_way == 0;
         if state.is_gone {
             if is_idle {

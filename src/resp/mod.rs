@@ -17,7 +17,8 @@
 //! ```
 //!
 //! **Order.** Redis carries out a connection's commands one after another. Here those of a *burst* are
-//! under way together: commands that were there together, of which none reads a slot that another writes.
+//! under way together: commands that were there together. A read of a slot that the burst also writes
+//! travels with the writes (`logged_reads`), or else ends the burst.
 //! The next burst begins when every command of the one before has its outcome. Writes of one burst to one
 //! group travel in one frame, or in frames of which each is sent when the one before is settled: they happen
 //! in their order. So do commands on one slot. Others have no order between them, as in Redis Cluster, whose
@@ -66,6 +67,7 @@ mod inquiry;
 mod keys;
 mod latency;
 mod limits;
+mod logged_reads;
 mod memory;
 mod monitor;
 mod notes;

@@ -1,4 +1,7 @@
-//! Which of a connection's commands may be under way together: none that reads what another writes.
+//! Which of a connection's commands may be under way together.
+//!
+//! A group's log orders writes and logged reads. Other reads bypass it, so they cannot share a burst with a
+//! logged command on their slot.
 //!
 //! What counts is the slot: commands on different slots have no order, as in Redis Cluster, where these may be
 //! on different nodes.
@@ -12,7 +15,7 @@ use super::connection::Way;
 pub(super) struct Reach {
     pub(super) way: Way,
     /// `None`: keys of any slots.
-    slot: Option<Slot>,
+    pub(super) slot: Option<Slot>,
 }
 
 impl From<Way> for Reach {
@@ -32,6 +35,7 @@ impl Way {
 #[derive(Debug, Default)]
 pub(super) struct Reached {
     read: Slots,
+    logged: Slots,
     written: Slots,
     /// One that concerns the node, with all its cores, is alone.
     is_alone: bool,
@@ -49,7 +53,7 @@ struct Slots {
 
 impl Reached {
     pub(super) fn clear(&mut self) {
-        for slots in [&mut self.read, &mut self.written] {
+        for slots in [&mut self.read, &mut self.logged, &mut self.written] {
             slots.named.clear();
             (slots.count, slots.any) = (0, false);
         }
@@ -64,16 +68,30 @@ impl Reached {
     pub(super) const fn count(&self, way: Way) -> usize {
         match way {
             Way::Read => self.read.count,
+            Way::LoggedRead => self.logged.count,
             Way::Write => self.written.count,
             Way::Node => 0,
         }
+    }
+
+    /// How many of them read, in the log or not.
+    pub(super) const fn reads(&self) -> usize {
+        self.read.count + self.logged.count
+    }
+
+    /// Whether one of them reads `slot`, in the log or not.
+    pub(super) fn is_read(&self, slot: Slot) -> bool {
+        self.read.meets(Some(slot)) || self.logged.meets(Some(slot))
     }
 
     /// Whether another command may join these.
     pub(super) fn takes(&self, Reach { way, slot }: Reach) -> bool {
         !self.is_alone
             && match way {
-                Way::Read => !self.written.meets(slot),
+                Way::Read => !self.written.meets(slot) && !self.logged.meets(slot),
+                // A write of unnamed slots may take several steps, and has no single place in a log.
+                Way::LoggedRead => !self.read.meets(slot) && !self.written.any,
+                Way::Write if slot.is_none() => self.reads() == 0,
                 Way::Write => !self.read.meets(slot),
                 Way::Node => false,
             }
@@ -82,6 +100,7 @@ impl Reached {
     pub(super) fn add(&mut self, Reach { way, slot }: Reach) {
         let slots = match way {
             Way::Read => &mut self.read,
+            Way::LoggedRead => &mut self.logged,
             Way::Write => &mut self.written,
             Way::Node => return self.is_alone = true,
         };
@@ -102,6 +121,21 @@ impl Slots {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn logged_reads_go_with_writes_of_a_named_slot_only() {
+        let slot = Slot::of_key(b"a");
+        let mut reached = Reached::default();
+        reached.add(Way::LoggedRead.on(slot));
+        assert!(reached.takes(Way::Write.on(slot)) && reached.takes(Way::LoggedRead.on(slot)));
+        assert!(!reached.takes(Way::Read.on(slot)), "it could return an older value");
+        assert!(!reached.takes(Way::Write.into()));
+        for first in [Way::Write.into(), Way::Read.on(slot)] {
+            reached.clear();
+            reached.add(first);
+            assert!(!reached.takes(Way::LoggedRead.on(slot)), "{first:?}");
+        }
+    }
 
     #[test]
     fn reads_and_writes_of_one_slot_do_not_go_together() {

@@ -4,6 +4,7 @@ mod clients;
 mod copies;
 mod cores;
 mod limits;
+mod pipelines;
 mod server;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -206,7 +207,7 @@ fn what_reads_and_what_writes_wait_for_each_other_on_one_slot_only() {
     let said = "SET a 3\r\nGET b\r\nSET c 4\r\nGET d\r\nGET a\r\nSET b 5\r\n";
     assert_eq!(door.say(client, said), "");
     let under_way = door.gateway.pending.iter().flatten().count();
-    assert_eq!(under_way, 4, "all but the read of what is written, and what follows it");
+    assert_eq!(under_way, 5, "all but the write of what is being read");
     door.mend();
     assert_eq!(door.heard(client), "+OK\r\n$1\r\n2\r\n+OK\r\n$-1\r\n$1\r\n3\r\n+OK\r\n");
 }
@@ -261,11 +262,11 @@ fn what_came_together_is_sent_on_together() {
     assert_eq!(door.say(client, "SET hello 1\r\n"), "+OK\r\n", "it is led here");
     door.is_cut = true;
     let moved = format!("-MOVED {} h3:6373\r\n", Slot::of_key(b"foo"));
-    assert_eq!(door.say(client, "SET foo 1\r\nINCR hello\r\nGET hello\r\nGET foo\r\n"), moved);
+    assert_eq!(door.say(client, "SET foo 1\r\nGET hello\r\nINCR hello\r\nGET foo\r\n"), moved);
     // Its leader is lost while the rest waits.
     door.gateway.see(view(|group| (group != 3).then_some(u64::from(group))));
     door.mend();
-    assert_eq!(door.heard(client), format!(":2\r\n$1\r\n2\r\n{moved}"));
+    assert_eq!(door.heard(client), format!("$1\r\n1\r\n:2\r\n{moved}"));
     assert_eq!(door.say(client, "GET foo\r\n"), "$-1\r\n", "nobody else is known to lead");
 }
 

@@ -103,7 +103,8 @@ impl Gateway {
             silent: true,
             shape: Shape::Ok,
             command: find(b"unwatch").expect("of the table"),
-            writes: true,
+            reach: Way::Write.on(slot),
+            offset: 0,
             began: self.now,
         };
         self.put_under_way(ticket, pending);

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sunstar_base::call::arguments_of;
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_base::{
     AlignedBuf, ClusterId, ConnectionId, CoreId, GroupId, Index, NodeId, SLOT_COUNT, SessionId,
@@ -16,6 +17,7 @@ use sunstar_wire::client::{
 use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scan, scan};
 use sunstar_wire::handshake::{ClientHello, ClientHelloReply};
 use sunstar_wire::map::{ClusterView, GroupView, NodeView, SlotRun};
+use sunstar_wire::resp::{Protocol, Writer};
 
 /// What goes wrong, in percent of frames.
 #[derive(Clone, Copy, Debug, Default)]
@@ -48,9 +50,12 @@ struct Group {
     members: Vec<NodeId>,
     next_session: u64,
     /// Results by sequence.
-    sessions: BTreeMap<SessionId, BTreeMap<u64, Answer>>,
+    sessions: BTreeMap<SessionId, BTreeMap<u64, Remembered>>,
     index: u64,
 }
+
+/// A command's answer, with the reply if it is a call.
+type Remembered = (Answer, Option<Vec<u8>>);
 
 #[derive(Debug, Default)]
 struct Connection {
@@ -70,6 +75,8 @@ pub struct FakeCluster {
     pub smp_unsaid: bool,
     /// Whether each member of a group is one of its leaders.
     pub all_lead: bool,
+    /// Whether frames of writes are refused unless they hold only deletes.
+    pub memory_full: bool,
     /// Groups whose requests are never answered.
     pub mute: BTreeSet<GroupId>,
     /// Each node's address; at first that of node `n` is `node-n`.
@@ -91,6 +98,10 @@ pub struct FakeCluster {
     pub map_requests: u64,
     /// Frames of writes seen, repetitions included.
     pub write_frames: u64,
+    /// Frames of reads seen, repetitions included.
+    pub read_frames: u64,
+    /// Reads executed as part of a frame of writes.
+    pub logged_reads: u64,
     /// Requests that came on a connection to another core than their group's.
     pub forwarded: u64,
     /// Commands found in their session's results.
@@ -115,6 +126,7 @@ impl FakeCluster {
             smp: 1,
             smp_unsaid: false,
             all_lead: false,
+            memory_full: false,
             mute: BTreeSet::new(),
             addresses: (1..=nodes).map(|node| format!("node-{node}")).collect(),
             epoch: 1,
@@ -127,6 +139,8 @@ impl FakeCluster {
             connections: BTreeMap::new(),
             map_requests: 0,
             write_frames: 0,
+            read_frames: 0,
+            logged_reads: 0,
             forwarded: 0,
             repetitions: 0,
         }
@@ -231,6 +245,7 @@ impl FakeCluster {
                 });
             }
             Request::Read(batch) => {
+                self.read_frames += 1;
                 self.reply(node, batch.request, batch.group, out, |this, _, builder| {
                     for operation in batch.operations() {
                         this.read(batch.group, &operation, builder);
@@ -382,6 +397,10 @@ impl FakeCluster {
     }
 
     fn write(&mut self, batch: &WriteBatch<'_>, head: &mut ReplyHead, builder: &mut ReplyBuilder) {
+        if self.memory_full && batch.operations().any(|it| it.kind != OperationKind::Delete) {
+            head.outcome = Fate::MemoryFull;
+            return;
+        }
         let id = batch.group;
         let group = self.groups.get_mut(&id).expect("known");
         group.index += 1;
@@ -399,9 +418,9 @@ impl FakeCluster {
         for (position, operation) in (0..).zip(batch.operations()) {
             is_full |= position > 0 && !batch.atomic && self.happens(self.faults.replies_full);
             let sequence = operation.sequence.0;
-            let answer = if let Some(&first) = results.get(&sequence) {
+            let (answer, reply) = if let Some(first) = results.get(&sequence) {
                 self.repetitions += 1;
-                first
+                first.clone()
             } else {
                 let aborted = || (Status::Aborted, 0);
                 let (status, number) = match failure {
@@ -412,12 +431,27 @@ impl FakeCluster {
                     None if is_full => (Status::WindowExceeded, 0),
                     None => self.apply(id, &operation),
                 };
-                Answer { status, number, index, position }
+                let has_reply = operation.kind == OperationKind::Call && status == Status::Ok;
+                let reply = has_reply.then(|| self.reply_to_get(&operation));
+                (Answer { status, number, index, position }, reply)
             };
-            results.insert(sequence, answer);
-            builder.push(answer, None);
+            builder.push(answer, reply.as_deref());
+            results.insert(sequence, (answer, reply));
         }
         self.groups.get_mut(&id).expect("known").sessions.insert(batch.session, results);
+    }
+
+    /// The reply to `GET`, the only call that is known here.
+    fn reply_to_get(&mut self, operation: &Operation<'_>) -> Vec<u8> {
+        assert_eq!(arguments_of(operation.value), Some(vec![b"GET", operation.key]));
+        self.logged_reads += 1;
+        let mut reply = Vec::new();
+        let mut writer = Writer::new(&mut reply, Protocol::Resp3);
+        match self.store.get(operation.key) {
+            Some(value) => writer.bulk(value),
+            None => writer.null(),
+        }
+        reply
     }
 
     /// The first command of an atomic batch that fails, and how; nothing is changed.
@@ -442,6 +476,11 @@ impl FakeCluster {
         match operation.kind {
             OperationKind::Compare if holds => return (Status::Ok, 0),
             OperationKind::Compare => return (Status::CompareFailed, 0),
+            // One hit, or one miss.
+            OperationKind::Call if self.store.contains_key(operation.key) => {
+                return (Status::Ok, 1);
+            }
+            OperationKind::Call => return (Status::Ok, 1 << 32),
             OperationKind::Delete => {
                 let held = self.store.remove(operation.key).is_some();
                 return if held { (Status::Ok, 1) } else { (Status::NotFound, 0) };
