@@ -166,13 +166,13 @@ impl Server {
         self.child.id()
     }
 
-    /// Asks it to stop in order.
+    /// Sends it a signal.
     ///
     /// # Errors
     /// If the system refuses.
-    pub(crate) fn terminate(&self) -> Result<(), BenchError> {
+    pub(crate) fn signal(&self, signal: Signal) -> Result<(), BenchError> {
         let pid = rustix::process::Pid::from_child(&self.child);
-        rustix::process::kill_process(pid, Signal::TERM)
+        rustix::process::kill_process(pid, signal)
             .map_err(|error| BenchError::io(self.name.clone())(error.into()))
     }
 
@@ -198,7 +198,7 @@ impl Drop for Server {
     }
 }
 
-/// One client process, of this very program: says lines on its standard output. Killed when dropped.
+/// A client or a node of the floor, in a process of this very program: says lines on its standard output. Killed when dropped.
 #[derive(Debug)]
 pub(crate) struct Driver {
     child: Child,
@@ -223,6 +223,11 @@ impl Driver {
         Ok(Self { child, lines: BufReader::new(output).lines() })
     }
 
+    /// Its process id.
+    pub(crate) fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Waits for the next line, which must be `wanted`.
     ///
     /// # Errors
@@ -236,7 +241,7 @@ impl Driver {
     ///
     /// # Errors
     /// If the client says something else, or ends instead: then it has said why on stderr.
-    fn result<T: DeserializeOwned>(&mut self) -> Result<T, BenchError> {
+    pub(crate) fn result<T: DeserializeOwned>(&mut self) -> Result<T, BenchError> {
         let line = self.line()?;
         serde_json::from_str(&line).map_err(|error| misunderstood(&line, &error))
     }

@@ -5,6 +5,9 @@
 
 use std::time::Duration;
 
+use nix::time::{ClockId, clock_getcpuclockid};
+use nix::unistd::Pid;
+
 use crate::error::BenchError;
 
 /// Returns the CPU time that this process has used.
@@ -16,7 +19,7 @@ pub(crate) fn own() -> Duration {
     )
 }
 
-/// Returns the CPU time that the processes have used together, in steps of the clock tick (10 ms).
+/// Returns the CPU time that the processes have used together, all threads included.
 ///
 /// # Errors
 /// If one of them is gone: its time would be missing from the sum.
@@ -29,35 +32,30 @@ pub(crate) fn of(processes: &[u32]) -> Result<Duration, BenchError> {
 /// # Errors
 /// If the system does not say.
 pub(crate) fn of_ended_children() -> Result<Duration, BenchError> {
-    read(std::process::id(), CHILDREN)
-}
-
-fn of_one(pid: u32) -> Result<Duration, BenchError> {
-    read(pid, OWN)
-}
-
-/// Where the times lie in `/proc/PID/stat` behind the program's name: user time, and system time behind it
-/// (proc(5), fields 14 and 15).
-const OWN: usize = 11;
-
-/// The same of children (fields 16 and 17).
-const CHILDREN: usize = 13;
-
-fn read(pid: u32, position: usize) -> Result<Duration, BenchError> {
-    let path = format!("/proc/{pid}/stat");
-    let stat = std::fs::read_to_string(&path)
-        .map_err(|error| BenchError::Failed(format!("{path}: {error}: did the process end?")))?;
-    let ticks = ticks(&stat, position)
+    let path = "/proc/self/stat";
+    let stat = std::fs::read_to_string(path).map_err(BenchError::io(path))?;
+    let ticks = ticks(&stat)
         .ok_or_else(|| BenchError::Failed(format!("{path}: not understood: {stat}")))?;
     Ok(Duration::from_millis(ticks * 1_000 / rustix::param::clock_ticks_per_second()))
 }
 
-/// Returns user plus system time, in clock ticks.
+fn of_one(pid: u32) -> Result<Duration, BenchError> {
+    let clock = clock_getcpuclockid(Pid::from_raw(pid.cast_signed()));
+    clock.and_then(ClockId::now).map(Duration::from).map_err(|error| {
+        BenchError::Failed(format!("CPU time of process {pid}: {error}: did it end?"))
+    })
+}
+
+/// Where the children's user time lies in `/proc/PID/stat` behind the program's name; their system time
+/// follows (proc(5), fields 16 and 17).
+const CHILDREN: usize = 13;
+
+/// Returns the children's user plus system time, in clock ticks.
 ///
 /// The second field is the program's name in parentheses and may itself hold spaces and parentheses.
-fn ticks(stat: &str, position: usize) -> Option<u64> {
+fn ticks(stat: &str) -> Option<u64> {
     let (_, after_name) = stat.rsplit_once(')')?;
-    let mut fields = after_name.split_ascii_whitespace().skip(position);
+    let mut fields = after_name.split_ascii_whitespace().skip(CHILDREN);
     let user: u64 = fields.next()?.parse().ok()?;
     let system: u64 = fields.next()?.parse().ok()?;
     Some(user + system)
@@ -70,9 +68,9 @@ mod tests {
     #[test]
     fn ticks_are_user_plus_system_whatever_the_name() {
         let stat = "4711 (a b) c) S 1 4711 4711 0 -1 4194560 1 0 0 0 250 31 7 9 20 0 9 0 1 2 3";
-        assert_eq!((ticks(stat, OWN), ticks(stat, CHILDREN)), (Some(281), Some(16)));
-        assert_eq!(ticks("4711 (etcd) S 1 2", OWN), None);
-        assert_eq!(ticks("", OWN), None);
+        assert_eq!(ticks(stat), Some(16));
+        assert_eq!(ticks("4711 (etcd) S 1 2"), None);
+        assert_eq!(ticks(""), None);
     }
 
     #[test]
@@ -83,12 +81,12 @@ mod tests {
             sum = std::hint::black_box(sum.wrapping_add(1));
         }
         assert!(own() > before);
-        assert!(of(&[std::process::id()]).is_ok());
+        assert!(of(&[std::process::id()]).expect("it runs") > before);
     }
 
     #[test]
     fn a_process_that_is_gone_is_an_error() {
         // Larger than any pid the kernel gives out.
-        assert!(of(&[u32::MAX]).is_err());
+        assert!(of(&[1 << 23]).is_err());
     }
 }

@@ -1,10 +1,14 @@
 //! `sunstar-bench`: benchmarks, most of whole clusters; one command each, JSON lines on stdout,
 //! progress on stderr. `bench/README.md` says how to run them and what the columns mean.
 
+#![cfg_attr(not(feature = "server"), expect(dead_code, reason = "parts that only `floor` uses"))]
+
 mod child;
 mod compare;
 mod cpu;
 mod error;
+#[cfg(feature = "server")]
+mod floor;
 mod groups;
 #[cfg(feature = "server")]
 mod log;
@@ -37,6 +41,9 @@ enum Command {
     /// The same work for Sunstar and for another system, in turns, on the same disk.
     #[command(subcommand)]
     Compare(compare::Against),
+    /// The server beside the floor: three processes that only replicate and make durable.
+    #[cfg(feature = "server")]
+    Floor(floor::Options),
     /// A long load beside busy loops that occupy the cores; fails on errors and on stalls.
     Soak(soak::Options),
     /// Our Raft library beside TiKV's: CPU time per proposal, in memory and in one thread.
@@ -59,6 +66,10 @@ enum Command {
     /// One client of one run, in a process of its own so that its CPU time is counted apart.
     #[command(subcommand, hide = true)]
     Drive(compare::Drive),
+    /// One node of the floor.
+    #[cfg(feature = "server")]
+    #[command(hide = true)]
+    FloorNode(floor::Node),
     /// Occupies a core until it is killed.
     #[command(hide = true)]
     BusyLoop,
@@ -70,6 +81,10 @@ enum Command {
 fn main() -> ExitCode {
     let outcome = match Arguments::parse().command {
         Command::Compare(against) => compare::run(&against),
+        #[cfg(feature = "server")]
+        Command::Floor(options) => floor::run(&options),
+        #[cfg(feature = "server")]
+        Command::FloorNode(node) => node.run(),
         Command::Soak(options) => soak::run(&options),
         Command::Raft(options) => raft::run(&options),
         #[cfg(feature = "server")]

@@ -4,10 +4,12 @@ mod skew;
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use rustix::process::Signal;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -147,8 +149,28 @@ impl Nodes {
         let mut first = self.servers.remove(0);
         self.clients.remove(0);
         self.admins.remove(0);
-        first.terminate()?;
+        first.signal(Signal::TERM)?;
         interrupt.wait_until("the first node stops", PATIENCE, || Ok(first.check_alive().is_err()))
+    }
+
+    /// Stops the nodes' processes, so that they use neither CPU nor disk while something else is measured.
+    ///
+    /// # Errors
+    /// If the system refuses.
+    pub(crate) fn suspend(&mut self) -> Result<(), BenchError> {
+        self.servers.iter().try_for_each(|server| server.signal(Signal::STOP))
+    }
+
+    /// Continues the nodes, and waits until leadership is spread evenly: the pause may cause an election.
+    ///
+    /// # Errors
+    /// If a node has ended, or that does not happen in time.
+    pub(crate) fn resume(&mut self) -> Result<(), BenchError> {
+        self.servers.iter().try_for_each(|server| server.signal(Signal::CONT))?;
+        self.interrupt.clone().wait_until("leaders are spread evenly", PATIENCE, || {
+            self.servers.iter_mut().try_for_each(Server::check_alive)?;
+            Ok(self.cores().is_ok_and(|cores| cores.iter().all(Core::sees_even_leaders)))
+        })
     }
 
     /// Process ids of the nodes.
@@ -236,6 +258,8 @@ impl Nodes {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shape {
     pub(crate) nodes: usize,
+    /// Groups at the first start; `None` for the server's default.
+    pub(crate) groups: Option<NonZeroUsize>,
     /// Bytes of state that each node may hold.
     pub(crate) memory: u64,
     /// Whether they serve clients of Redis.
@@ -249,7 +273,7 @@ pub(crate) struct Shape {
 impl Default for Shape {
     fn default() -> Self {
         let (distance, skew) = (Duration::ZERO, Duration::ZERO);
-        Self { nodes: NODES, memory: 1 << 30, redis: false, distance, skew }
+        Self { nodes: NODES, groups: None, memory: 1 << 30, redis: false, distance, skew }
     }
 }
 
@@ -257,6 +281,12 @@ impl Default for Shape {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Core {
+    /// Passes of the core's loop.
+    pub(crate) turns: u64,
+    /// Durable writes to the log.
+    pub(crate) log_writes: u64,
+    /// System calls of the core's loop; older servers do not report them.
+    pub(crate) system_calls: Option<u64>,
     /// Bytes of state held.
     pub(crate) state_bytes: u64,
     /// Bytes written to the log.
@@ -275,6 +305,17 @@ pub(crate) struct Core {
     pub(crate) stall_max_ms: f64,
     /// The replicas of this core.
     pub(crate) groups: Vec<Group>,
+}
+
+impl Core {
+    /// Whether every group but the shard master has a leader, and no node leads more than its share.
+    fn sees_even_leaders(&self) -> bool {
+        let leaders =
+            self.groups.iter().filter(|group| group.number != 0).map(|group| group.leader);
+        let share = leaders.clone().count().div_ceil(NODES);
+        let led_by = |node| leaders.clone().filter(|&leader| leader == node).count();
+        leaders.clone().all(|leader| leader.is_some() && led_by(leader) <= share)
+    }
 }
 
 /// Where a group is, and what it owns.
@@ -365,7 +406,8 @@ impl Plan<'_> {
             ("memory", self.shape.memory.to_string()),
         ];
         let door = || ("resp-addr", self.address(Role::Redis, node).to_string());
-        let pairs = pairs.into_iter().chain(self.shape.redis.then(door));
+        let groups = self.shape.groups.map(|groups| ("groups", groups.to_string()));
+        let pairs = pairs.into_iter().chain(self.shape.redis.then(door)).chain(groups);
         let flags = pairs.map(|(flag, value)| format!("--{flag}={value}"));
         ["start", "--overprovisioned"].map(str::to_owned).into_iter().chain(flags).collect()
     }

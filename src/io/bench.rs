@@ -1,5 +1,9 @@
 //! Parts of a node by themselves, for benchmarks: the code that serves, without what is around it.
 
+mod floor_ring;
+
+pub use floor_ring::{FloorCounts, FloorRing, Mailbox};
+
 use std::io;
 use std::path::Path;
 use std::rc::Rc;

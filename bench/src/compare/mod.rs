@@ -24,8 +24,13 @@ use serde_json::json;
 pub(crate) use self::drive::Begin;
 use self::etcd::Etcd;
 pub(crate) use self::ours::start_client;
-pub(crate) use self::report::{Drove, Operation, Run, Spread, median, to_f64};
-use self::report::{Pair, Ratio, Work, summarize};
+pub(crate) use self::report::{Drove, Operation, Ratio, Run, Spread, median, to_f64};
+use self::report::{Pair, Work, summarize};
+#[cfg(feature = "server")]
+pub(crate) use self::{
+    ours::run_load,
+    report::{RatioSummary, RunSummary},
+};
 use crate::child::{self, Driver, Interrupt};
 use crate::error::BenchError;
 use crate::nodes::{self, Nodes};

@@ -64,9 +64,9 @@ impl DriveOurs {
             run(&self.load(self.begin.warmup))?;
         }
         say("begin");
-        let report = run(&self.load(self.begin.seconds))?;
+        let drove = run_load(&self.load(self.begin.seconds))?;
         say("end");
-        drove(&report)
+        Ok(drove)
     }
 
     fn load(&self, seconds: f64) -> LoadOptions {
@@ -94,7 +94,12 @@ fn run(options: &LoadOptions) -> Result<Report, BenchError> {
     load::run(options, &mut |_| {}).map_err(|error| BenchError::Failed(error.to_string()))
 }
 
-fn drove(report: &Report) -> Result<Drove, BenchError> {
+/// Runs the load generator in this process.
+///
+/// # Errors
+/// If the cluster cannot be reached, or no operation succeeded.
+pub(crate) fn run_load(options: &LoadOptions) -> Result<Drove, BenchError> {
+    let report = run(options)?;
     if let Some(failure) = &report.first_failure {
         eprintln!("the first operation that failed: {failure}");
     }
