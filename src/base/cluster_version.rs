@@ -5,7 +5,7 @@ use std::fmt;
 /// A version of what entries do, and of the formats that follow from it.
 ///
 /// Replicas execute commands and compare their states: one that knew other rules would differ. So rules change for
-/// a whole cluster, and for each group at one entry of its log (`reactor/versions.rs`); entries before it keep theirs.
+/// a whole cluster, and for each group at one entry of its log (`reactor/master/versions.rs`); entries before it keep theirs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterVersion(pub u8);
 

@@ -5,7 +5,7 @@ use sunstar_placement::ShardMap;
 use sunstar_raft::Lease;
 use sunstar_wal as wal;
 
-use super::snapshots::LoadedSnapshot;
+use crate::snapshots::stream::LoadedSnapshot;
 
 /// The settings of one core's reactor.
 #[derive(Clone, Debug)]
@@ -53,7 +53,7 @@ pub struct ReactorConfig {
 
 impl ReactorConfig {
     /// The wall clock at `now`.
-    pub(super) fn wall(&self, now: Time) -> WallTime {
+    pub(crate) fn wall(&self, now: Time) -> WallTime {
         WallTime(now.0.saturating_add(self.wall_offset))
     }
 
@@ -67,7 +67,7 @@ impl ReactorConfig {
     }
 
     /// Whose log and snapshots these are.
-    pub(super) fn identity(&self) -> wal::Identity {
+    pub(crate) fn identity(&self) -> wal::Identity {
         wal::Identity {
             cluster: self.cluster,
             node: self.node,

@@ -1,8 +1,6 @@
 //! Between the words of the modules below: Raft's entries and messages, the log's records, the
 //! wire's views. The modules do not know each other; here they meet.
 
-pub mod map;
-
 use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, NodeId, WallTime};
 use sunstar_kv as kv;
 use sunstar_raft::{self as raft, Configuration, EntryKind, MessageBody, Refusal, Standing};
@@ -14,16 +12,18 @@ use sunstar_wire::peer::{
     StateMessage,
 };
 
-use super::directory::Whereabouts;
-use super::transfer::{Chunk, ChunkAck};
+use crate::members::directory::Whereabouts;
+use crate::snapshots::chunk::{Chunk, ChunkAck};
 
-pub(super) fn record_of(entry: raft::Entry) -> wal::EntryRecord {
+pub mod map;
+
+pub(crate) fn record_of(entry: raft::Entry) -> wal::EntryRecord {
     let raft::Entry { term, index, timestamp, kind, payload } = entry;
     wal::EntryRecord { term, index, timestamp, kind: entry_kind(kind, &payload), payload }
 }
 
 /// The entry a log record holds; an unknown kind is another version's and is refused by recovery.
-pub(super) fn entry_of(record: wal::EntryRecord) -> Option<raft::Entry> {
+pub(crate) fn entry_of(record: wal::EntryRecord) -> Option<raft::Entry> {
     let wal::EntryRecord { term, index, timestamp, kind, payload } = record;
     Some(raft::Entry { term, index, timestamp, kind: kind_of(kind)?, payload })
 }
@@ -62,7 +62,7 @@ fn kind_of(number: u8) -> Option<EntryKind> {
 }
 
 /// Appends a Raft message to a peer's batch.
-pub(super) fn push_message(batch: &mut PeerBatchBuilder, group: GroupId, message: &raft::Message) {
+pub(crate) fn push_message(batch: &mut PeerBatchBuilder, group: GroupId, message: &raft::Message) {
     let term = message.term;
     let body = match &message.body {
         MessageBody::Append { previous_index, previous_term, commit_index, entries } => {
@@ -146,7 +146,7 @@ fn refusal_received(refusal: PeerRefusal) -> Refusal {
 }
 
 /// What a peer's message is for the reactor.
-pub(super) enum Incoming<'a> {
+pub(crate) enum Incoming<'a> {
     /// For the group's Raft.
     Raft(raft::Message),
     /// A piece of a snapshot.
@@ -169,7 +169,7 @@ pub(super) enum Incoming<'a> {
 
 /// Reads a peer's message; `None` if it, or an entry in it, is of a kind not known here, or an entry of an
 /// index that cannot be.
-pub(super) fn incoming(from: NodeId, to: NodeId, message: PeerMessage<'_>) -> Option<Incoming<'_>> {
+pub(crate) fn incoming(from: NodeId, to: NodeId, message: PeerMessage<'_>) -> Option<Incoming<'_>> {
     let term = message.term;
     let body = match message.body {
         PeerBody::SnapshotChunk { transfer, index, term, offset, last, data } => {
@@ -263,7 +263,7 @@ fn entries_of(previous_index: Index, view: Entries<'_>) -> Option<Vec<raft::Entr
 }
 
 /// The state machine's command for a client's write; `None` if its kind is not known here.
-pub(super) fn command_of<'a>(operation: &wire_client::Operation<'a>) -> Option<kv::Command<'a>> {
+pub(crate) fn command_of<'a>(operation: &wire_client::Operation<'a>) -> Option<kv::Command<'a>> {
     let (key, value) = (operation.key, operation.value);
     let command = match operation.kind {
         OperationKind::Put => kv::Operation::Put { key, value },
@@ -287,7 +287,7 @@ pub(super) fn command_of<'a>(operation: &wire_client::Operation<'a>) -> Option<k
 }
 
 /// A write's answer as the wire says it.
-pub(super) fn row_of(answer: &kv::Answer) -> wire_client::Answer {
+pub(crate) fn row_of(answer: &kv::Answer) -> wire_client::Answer {
     wire_client::Answer {
         status: status_of(answer.status),
         number: answer.number,
@@ -296,7 +296,7 @@ pub(super) fn row_of(answer: &kv::Answer) -> wire_client::Answer {
     }
 }
 
-pub(super) fn status_of(status: kv::Status) -> wire_client::Status {
+pub(crate) fn status_of(status: kv::Status) -> wire_client::Status {
     match status {
         kv::Status::Ok => wire_client::Status::Ok,
         kv::Status::NotFound => wire_client::Status::NotFound,

@@ -5,28 +5,24 @@ use std::rc::Rc;
 
 use sunstar_base::{GroupId, Micros, Mistake, NodeId, Time, WallTime, makes};
 use sunstar_kv::Remains;
-use sunstar_merge::Cut;
 use sunstar_placement::ShardMap;
-use sunstar_raft::{self as raft, SnapshotMeta};
-use sunstar_wal::{self as wal, SegmentId};
-use sunstar_wire::client::Outcome;
+use sunstar_raft::SnapshotMeta;
+use sunstar_wal::SegmentId;
 
-use super::answers::{Answers, Context};
-use super::config::ReactorConfig;
-use super::directory::Directory;
-use super::effects::{Effects, SnapshotWrite};
-use super::holdings::Holdings;
-use super::old_entries::OldEntries;
-use super::peers::Peers;
-use super::persistence::Persistence;
-use super::queue::Waiting;
-use super::replica::Replica;
-use super::replies::Replies;
-use super::rewriting::Rewriting;
-use super::sendings::Sendings;
-use super::snapshots::{Install, Making, Purpose, SnapshotStream};
-use super::trailing::Trailing;
-use super::ways::Ways;
+use crate::clients::answers::Answers;
+use crate::clients::replies::Replies;
+use crate::config::ReactorConfig;
+use crate::effects::{Effects, SnapshotWrite};
+use crate::holdings::Holdings;
+use crate::members::directory::Directory;
+use crate::movement::ways::Ways;
+use crate::peers::Peers;
+use crate::snapshots::sendings::Sendings;
+use crate::snapshots::{Install, Making};
+use crate::storage::Rewriting;
+use crate::storage::old_entries::OldEntries;
+use crate::storage::persistence::Persistence;
+use crate::storage::trailing::Trailing;
 
 /// How long after the disk had no room for a snapshot the next may be begun.
 const SNAPSHOT_RETRY_AFTER: Micros = Micros::from_secs(1);
@@ -38,7 +34,7 @@ const TURN_KEYS: usize = 4_096;
 const HELD_FOR: Micros = Micros::from_secs(1);
 
 /// Everything of a core but its replicas.
-pub(super) struct Core {
+pub(crate) struct Core {
     pub config: ReactorConfig,
     /// The newest shard map known here. Its epoch never falls.
     pub map: Rc<ShardMap>,
@@ -63,9 +59,9 @@ pub(super) struct Core {
     pub rewriting: Option<Rewriting>,
     /// A segment that cannot be read back: only snapshots can free it.
     pub unreadable: Option<SegmentId>,
-    making: Option<Making>,
+    pub(crate) making: Option<Making>,
     /// Whether the piece before is written and the next one is due.
-    piece_due: bool,
+    pub(crate) piece_due: bool,
     /// No snapshot is begun before: the disk had no room for the last one.
     paused_until: Option<Time>,
     /// Received states that wait for their turn to be written.
@@ -85,7 +81,7 @@ pub(super) struct Core {
 }
 
 impl Core {
-    pub(super) fn new(config: ReactorConfig, persistence: Persistence) -> Self {
+    pub(crate) fn new(config: ReactorConfig, persistence: Persistence) -> Self {
         let map = Rc::new(config.shard_map.clone());
         let directory = Directory::new(&map);
         let ways = Ways::new(config.seed);
@@ -119,36 +115,29 @@ impl Core {
     }
 
     /// What the wall clock of a node shows, this one or another, if that is known.
-    pub(super) fn wall_of(&self, node: NodeId, now: Time) -> Option<WallTime> {
+    pub(crate) fn wall_of(&self, node: NodeId, now: Time) -> Option<WallTime> {
         let own = node == self.config.node;
         if own { Some(self.config.wall(now)) } else { self.peers.wall_of(node, now) }
     }
 
     /// Who leads `group`, as far as this core was told.
-    pub(super) fn known_leader(&self, group: GroupId) -> Option<NodeId> {
+    pub(crate) fn known_leader(&self, group: GroupId) -> Option<NodeId> {
         self.directory.find(group).map(|known| known.leader)
     }
 
-    /// Tells all who wait that what they asked for did not happen here, or that nobody can tell.
-    pub(super) fn refuse_all(&mut self, waiting: &[Waiting], outcome: Outcome, context: Context) {
-        for &waiting in waiting {
-            self.answers.refuse(waiting, outcome, None, context, &mut self.replies);
-        }
-    }
-
     /// A number for a transfer, unlike that of any other of this process's life.
-    pub(super) fn next_transfer(&mut self) -> u64 {
+    pub(crate) fn next_transfer(&mut self) -> u64 {
         self.numbered += 1;
         self.numbered
     }
 
     /// When received states are to be restored further, or memory is to be given back.
-    pub(super) fn deadline(&self) -> Option<Time> {
+    pub(crate) fn deadline(&self) -> Option<Time> {
         if self.restoring.is_empty() { self.reclaim_at } else { Some(Time(0)) }
     }
 
     /// Gives back memory of states that are of no use any more, as far as one turn may.
-    pub(super) fn reclaim(&mut self, now: Time) {
+    pub(crate) fn reclaim(&mut self, now: Time) {
         for stream in self.sendings.take_ended() {
             self.remains.add_snapshot(stream.into_contents());
         }
@@ -160,89 +149,45 @@ impl Core {
     }
 
     /// A received state wants to be written and installed.
-    pub(super) fn install_wanted(&mut self, group: GroupId, meta: SnapshotMeta, install: Install) {
+    pub(crate) fn install_wanted(&mut self, group: GroupId, meta: SnapshotMeta, install: Install) {
         self.installs.push_back((group, meta, install));
     }
 
     /// Whether a snapshot of `group` is in the making or about to be.
-    pub(super) fn has_snapshot_under_way(&self, group: GroupId) -> bool {
+    pub(crate) fn has_snapshot_under_way(&self, group: GroupId) -> bool {
         self.making.as_ref().is_some_and(|making| making.group == group)
             || self.installs.iter().any(|install| install.0 == group)
     }
 
     /// Whether a snapshot may be begun: none is in the making, and the disk may have room.
-    pub(super) fn can_make(&mut self, now: Time) -> bool {
+    pub(crate) fn can_make(&mut self, now: Time) -> bool {
         self.paused_until.take_if(|until| *until <= now);
         self.making.is_none() && self.paused_until.is_none()
     }
 
     /// Bytes of state that snapshots under way hold on to, as far as it is written over meanwhile.
-    pub(super) fn frozen_bytes(&self) -> u64 {
+    pub(crate) fn frozen_bytes(&self) -> u64 {
         let making = self.making.as_ref().map_or(0, |making| making.stream.frozen_bytes());
         making + self.sendings.frozen_bytes()
     }
 
     /// Until when no snapshot is begun, if one might be wanted.
-    pub(super) fn snapshots_pause(&self) -> Option<Time> {
+    pub(crate) fn snapshots_pause(&self) -> Option<Time> {
         self.paused_until
     }
 
     /// Whether a snapshot is being written.
-    pub(super) fn makes_snapshot(&self) -> bool {
+    pub(crate) fn makes_snapshot(&self) -> bool {
         self.making.is_some()
     }
 
     /// The received state that has waited longest to be written.
-    pub(super) fn next_install(&mut self) -> Option<(GroupId, SnapshotMeta, Install)> {
+    pub(crate) fn next_install(&mut self) -> Option<(GroupId, SnapshotMeta, Install)> {
         self.installs.pop_front()
     }
 
-    /// Begins to write a received state.
-    pub(super) fn make_install(
-        &mut self,
-        (group, meta, install): (GroupId, SnapshotMeta, Install),
-        effects: &mut Effects,
-    ) {
-        let (identity, place) = (self.config.identity(), (meta, install.cut.clone()));
-        let stream = SnapshotStream::at(identity, group, &install.machine, place);
-        self.make(group, Purpose::Install(Box::new(install)), stream, effects);
-    }
-
-    /// Begins a snapshot of a replica, so that log segments can be freed.
-    pub(super) fn make_trim(&mut self, replica: &Replica, effects: &mut Effects) {
-        let place = match replica.place_covered() {
-            Some(covered) => (covered.clone(), None),
-            None => replica.place(&self.map),
-        };
-        let stream = self.snapshot_of(replica, place);
-        self.make(replica.group, Purpose::Trim, stream, effects);
-    }
-
-    /// A snapshot of a replica's state as it is now, and of where its logs go on.
-    pub(super) fn snapshot_of(
-        &self,
-        replica: &Replica,
-        place: (SnapshotMeta, Option<Cut>),
-    ) -> SnapshotStream {
-        SnapshotStream::at(self.config.identity(), replica.group, &replica.machine, place)
-    }
-
-    fn make(
-        &mut self,
-        group: GroupId,
-        purpose: Purpose,
-        stream: SnapshotStream,
-        effects: &mut Effects,
-    ) {
-        assert!(self.making.is_none(), "one snapshot at a time on a core");
-        let number = self.next_transfer();
-        self.making = Some(Making { number, group, purpose, stream, offset: 0, ended: false });
-        self.piece_due = true;
-        self.write_due_piece(effects);
-    }
-
     /// Hands the next piece of the snapshot in the making to the disk, if the one before is written.
-    pub(super) fn write_due_piece(&mut self, effects: &mut Effects) {
+    pub(crate) fn write_due_piece(&mut self, effects: &mut Effects) {
         let Some(making) = self.making.as_mut().filter(|_| self.piece_due) else { return };
         self.piece_due = false;
         let (bytes, last) = making.stream.next_piece();
@@ -260,7 +205,7 @@ impl Core {
     }
 
     /// A piece was written. Returns the snapshot once it is whole and durable.
-    pub(super) fn piece_written(&mut self, number: u64) -> Option<Making> {
+    pub(crate) fn piece_written(&mut self, number: u64) -> Option<Making> {
         let ended = |making: &Making| making.ended || makes(Mistake::SnapshotDoneTooSoon);
         let making = self.making.take_if(|making| making.number == number && ended(making));
         self.snapshots += u64::from(making.is_some());
@@ -269,58 +214,11 @@ impl Core {
     }
 
     /// A piece found no room on the disk. Returns the snapshot, which will not be.
-    pub(super) fn piece_failed(&mut self, now: Time, number: u64) -> Option<Making> {
+    pub(crate) fn piece_failed(&mut self, now: Time, number: u64) -> Option<Making> {
         let making = self.making.take_if(|making| making.number == number)?;
         self.piece_due = false;
         self.paused_until = Some(now + SNAPSHOT_RETRY_AFTER);
         self.persistence.give_way(making.stream.frozen_bytes());
         Some(making)
-    }
-
-    /// A snapshot found no room on the disk. One for `replica` that was received is given up.
-    pub(super) fn not_made(&mut self, making: Making, replica: &mut Replica) {
-        if let Purpose::Install(install) = making.purpose {
-            self.give_up(*install, replica);
-        }
-    }
-
-    /// A received state is not installed.
-    pub(super) fn give_up(&mut self, install: Install, replica: &mut Replica) {
-        let Install { from, transfer, bytes, machine, .. } = install;
-        self.remains.add_machine(machine);
-        replica.end_receiving(self, (from, transfer, bytes), false);
-    }
-
-    /// Takes a finished snapshot into account for `replica`.
-    pub(super) fn made(&mut self, making: Making, replica: &mut Replica, now: Time) {
-        let SnapshotStream { meta, cut, .. } = making.stream;
-        self.persistence.snapshot_made();
-        match making.purpose {
-            Purpose::Trim => {
-                self.persistence.log_mut().trim(making.group, meta.index);
-                replica.note_covered(cut);
-                replica.compacted(now, meta);
-            }
-            Purpose::Install(install) => self.install(*install, meta, replica, now),
-        }
-    }
-
-    /// Puts a received state in the place of a replica's, unless the replica has caught up by other
-    /// ways meanwhile.
-    fn install(&mut self, install: Install, meta: SnapshotMeta, replica: &mut Replica, now: Time) {
-        let wanted = replica.raft.wants_snapshot(meta.index);
-        if !wanted && replica.wants_state(meta.index) {
-            return replica.heal_with(meta, install);
-        }
-        if !wanted {
-            return self.give_up(install, replica);
-        }
-        let Install { from, transfer, bytes, machine, cut } = install;
-        let mark = wal::SnapshotMark { index: meta.index, term: meta.term };
-        self.persistence.log_mut().stage_reset(replica.group, mark);
-        self.persistence.log_mut().trim(replica.group, meta.index);
-        replica.install((machine, cut), meta.index, self);
-        replica.step(now, raft::Input::SnapshotInstalled { from, snapshot: meta });
-        replica.end_receiving(self, (from, transfer, bytes), true);
     }
 }

@@ -8,9 +8,9 @@ use sunstar_base::{
 use sunstar_placement::ShardMap;
 use sunstar_wal::{SegmentId, WriteId};
 
-use super::admin::AdminAnswer;
-use super::directory::Whereabouts;
-use super::merging::LaneWord;
+use crate::admin::AdminAnswer;
+use crate::members::directory::Whereabouts;
+use crate::merging::words::LaneWord;
 
 /// All that one turn asks of the outside. The order between kinds does not matter: a reply or
 /// message that depends on a write is only handed out once that write's completion came in.

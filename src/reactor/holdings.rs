@@ -22,20 +22,17 @@
 //! What is committed is applied, whatever it takes, or replicas would differ. So the bound on the state
 //! is a leader's, and what was under way when it was reached comes on top.
 
-use super::Reactor;
-use super::config::ReactorConfig;
-use super::replica::Replica;
-use super::transfer::Receiving;
+use crate::Reactor;
+use crate::config::ReactorConfig;
+use crate::replica::Replica;
+use crate::snapshots::receiving::Receiving;
 
 /// Bounds of what may be under way on a core: the smaller one is some of the largest frames.
 const UNDER_WAY_RANGE: (u64, u64) = (16 << 20, 128 << 20);
 
-/// Bytes of values read that one turn answers with, about.
-pub(super) const ANSWER_BYTES_MAX: usize = 16 << 20;
-
 /// Bytes that a replica holds; or all of a core's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Holdings {
+pub(crate) struct Holdings {
     /// Keys, values and sessions.
     pub state: u64,
     /// Log entries in memory, applied or not.
@@ -61,7 +58,7 @@ impl Holdings {
     }
 
     /// A replica that held `before` holds `after`.
-    pub(super) fn replace(&mut self, before: Self, after: Self) {
+    fn replace(&mut self, before: Self, after: Self) {
         let replace = |total: &mut u64, before, after| *total = *total - before + after;
         replace(&mut self.state, before.state, after.state);
         replace(&mut self.entries, before.entries, after.entries);
@@ -73,14 +70,14 @@ impl Holdings {
 
 impl ReactorConfig {
     /// Bytes of commands, reads and entries that may be under way.
-    pub(super) fn under_way_max(&self) -> u64 {
+    pub(crate) fn under_way_max(&self) -> u64 {
         (self.memory_max / 2).clamp(UNDER_WAY_RANGE.0, UNDER_WAY_RANGE.1)
     }
 }
 
 impl Reactor {
     /// Takes note of what a replica holds now.
-    pub(super) fn count(&mut self, i: usize) {
+    pub(crate) fn count(&mut self, i: usize) {
         let replica = &mut self.replicas[i];
         let held = Holdings::of(replica);
         let before = std::mem::replace(&mut replica.counted, held);
@@ -89,17 +86,17 @@ impl Reactor {
 
     /// Whether writes that take memory are refused. Only leaders are asked: what is committed is
     /// applied, whatever it takes.
-    pub(super) fn is_memory_full(&self) -> bool {
+    pub(crate) fn is_memory_full(&self) -> bool {
         self.core.held.state > self.core.config.memory_max
     }
 
     /// Whether a frame of `length` bytes would be too much beside what is under way.
-    pub(super) fn is_crowded(&self, length: usize) -> bool {
+    pub(crate) fn is_crowded(&self, length: usize) -> bool {
         self.under_way() + length as u64 > self.core.config.under_way_max()
     }
 
     /// Bytes of commands, reads and messages about slots that wait, and of entries that are not applied.
-    pub(super) fn under_way(&self) -> u64 {
+    pub(crate) fn under_way(&self) -> u64 {
         let held = &self.core.held;
         // What was let go with a log that began anew still stands among the applied.
         let unapplied = held.entries.saturating_sub(self.core.trailing.bytes());
@@ -107,7 +104,7 @@ impl Reactor {
     }
 
     /// Asserts that what is counted is what there is.
-    pub(super) fn check_holdings(&self) {
+    pub(crate) fn check_holdings(&self) {
         let mut total = Holdings::default();
         for replica in &self.replicas {
             total.replace(Holdings::default(), replica.counted);

@@ -3,7 +3,9 @@
 use sunstar_base::{ClusterVersion, ConnectionId, CoreId, GroupId, Incarnation, NodeId, PeerCore};
 use sunstar_wal::{SegmentId, WriteId};
 
-use super::{CoreMessage, GroupOperation, PlacementOperation};
+use crate::admin::words::GroupOperation;
+use crate::effects::CoreMessage;
+use crate::master::words::PlacementOperation;
 
 /// What can happen to a core.
 #[derive(Debug)]

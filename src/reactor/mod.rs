@@ -31,100 +31,67 @@
 
 mod admin;
 mod agreement;
-mod answers;
-mod broken_links;
-mod changes;
+mod clients;
 mod config;
 mod convert;
 mod core;
-mod dates;
-mod directory;
-mod disk_full;
 mod effects;
-mod expiring;
-mod first_start;
-mod following;
-mod governance;
-mod healing;
 mod holdings;
 mod input;
 mod leadership;
-mod learners;
-mod log_clock;
-mod losses;
-mod lost_quorum;
-mod map;
+mod master;
+mod members;
 mod merging;
 mod movement;
-mod no_room;
-mod old_entries;
+mod orders;
 mod peers;
-mod persistence;
-mod presence;
-mod proposed;
-mod quarantine;
-mod queue;
-mod reads;
 mod recovery;
-mod replacement;
 mod replica;
-mod replies;
-mod rewriting;
-mod routing;
-mod segment_waits;
-mod sendings;
 mod snapshots;
 mod status;
+mod storage;
+mod time;
 mod timers;
-mod trailing;
-mod transfer;
-mod versions;
-mod ways;
 
-pub use admin::{
-    AdminAnswer, AdminOutcome, GroupAnswer, GroupMembers, GroupOperation, GroupReason,
-    GroupRefusal, MemberProgress,
+pub use admin::words::{
+    GroupAnswer, GroupMembers, GroupOperation, GroupReason, GroupRefusal, MemberProgress,
 };
+pub use admin::{AdminAnswer, AdminOutcome};
 pub use config::{ReactorConfig, RecoverError, Recovered};
 /// The bytes of maps, and of the shard master's words.
 pub use convert::map as map_bytes;
-pub use directory::Whereabouts;
 pub use effects::{
     Close, CoreMessage, CoreSend, Effects, LogRead, LogWrite, MapWrite, PeerSend, PrepareSegment,
     Reply, SnapshotWrite,
 };
-pub use governance::{
+pub use input::Input;
+pub use master::words::{
     EpochView, GroupPlacement, GroupProgress, NodePlacement, PlacementAnswer, PlacementOperation,
     PlacementView,
 };
-pub use input::Input;
-pub use lost_quorum::{Offline, Survivor};
-pub use merging::LaneWord;
-pub use snapshots::{LoadedSnapshot, SnapshotLoader};
+pub use members::directory::Whereabouts;
+pub use merging::words::LaneWord;
+pub use recovery::lost_quorum::{Offline, Survivor};
+pub use snapshots::stream::{LoadedSnapshot, SnapshotLoader};
 pub use status::{CoreStatus, DifferenceStatus, GroupStatus, LaneStatus, ReplicaView};
 
 use std::collections::BTreeSet;
 
 use sunstar_base::collections::Map;
-use sunstar_base::{Change, ClusterVersion, GroupId, NodeId, PeerCore, Time};
-use sunstar_placement::META;
+use sunstar_base::{Change, ClusterVersion, GroupId, Time};
 use sunstar_raft as raft;
-use sunstar_wire::frame;
-use sunstar_wire::peer::{self, PeerMessage, Versions};
+use sunstar_wire::peer::Versions;
 
 use self::admin::Administration;
-use self::convert::Incoming;
+use self::agreement::Comparisons;
+use self::clients::queue::Origin;
 use self::core::Core;
-use self::first_start::FirstStart;
-use self::governance::Governance;
-use self::map::Maps;
+use self::master::{Governance, Maps};
 use self::merging::Merges;
 use self::movement::Movement;
-use self::persistence::Release;
-use self::quarantine::Comparisons;
+use self::recovery::first_start::FirstStart;
 use self::replica::Replica;
 use self::timers::Timers;
-use self::ways::Origin;
 
 /// One core's replicas, log, sessions and routing, as one deterministic state machine.
 pub struct Reactor {
@@ -236,7 +203,7 @@ impl Reactor {
     pub fn step(&mut self, now: Time, input: Input<'_>) {
         match input {
             Input::ClientFrame { connection, frame } => {
-                self.client_frame(now, replies::Origin { core: None, connection }, frame);
+                self.client_frame(now, Origin { core: None, connection }, frame);
             }
             Input::PeerFrame { from, frame } => self.peer_frame(now, from, frame),
             Input::CoreMessage { from, message } => self.core_message(now, from, message),
@@ -355,59 +322,10 @@ impl Reactor {
             && self.replicas.iter().all(Replica::is_quiescent)
     }
 
-    /// A summary for the administration port; `with_hash` computes state hashes, O(state).
-    pub fn status(&self, with_hash: bool) -> CoreStatus {
-        let counters = self.core.answers.counters;
-        CoreStatus {
-            core: self.core.config.core,
-            groups: self.statuses(with_hash),
-            state_bytes: self.core.held.state,
-            memory_max: self.core.config.memory_max,
-            disk_full: self.core.persistence.is_full(),
-            turns: self.turns,
-            commands: counters.commands,
-            reads: counters.reads,
-            deduplicated: counters.deduplicated,
-            expired_keys: counters.expired,
-            log_writes: self.core.persistence.batches,
-            log_bytes: self.core.persistence.bytes,
-            log_segment_waits: self.core.persistence.waits.count,
-            log_segment_wait_ms: self.core.persistence.waits.total.0 / 1_000,
-            log_segment_wait_max_ms: self.core.persistence.waits.longest.0 / 1_000,
-            log_reads: self.core.old_entries.count,
-            log_segments: self.core.persistence.log().live_segments() as u64,
-            log_size_bytes: self.core.persistence.log().live_bytes(),
-            entries_in_memory_bytes: self.core.held.entries,
-            under_way_bytes: self.under_way(),
-            under_way_max: self.core.config.under_way_max(),
-            snapshots_frozen_bytes: self.core.frozen_bytes(),
-            snapshots_received_bytes: self.core.held.received,
-            unreclaimed_keys: self.unreclaimed_keys(),
-            snapshots: self.core.snapshots,
-            makes_snapshot: self.core.makes_snapshot(),
-            divergences: self.core.divergences,
-        }
-    }
-
-    /// What its replicas that are here look like from outside, in no order that means anything; cheap.
-    pub fn replicas(&self) -> impl Iterator<Item = ReplicaView> {
-        self.replicas.iter().filter(|replica| replica.is_here()).map(Replica::view)
-    }
-
     /// Asserts what must hold between the parts, after any turn. For tests and simulators.
     pub fn check_invariants(&self) {
         self.replicas.iter().for_each(Replica::check_invariants);
         self.check_holdings();
-    }
-
-    fn statuses(&self, with_hash: bool) -> Vec<GroupStatus> {
-        let here = self.replicas.iter().filter(|replica| replica.is_here());
-        let mut statuses: Vec<_> = here.map(|replica| replica.status(with_hash)).collect();
-        for lane in statuses.iter_mut().flat_map(|status| &mut status.lanes) {
-            lane.leader = self.leader_of(lane.lane);
-        }
-        statuses.sort_by_key(|status| status.group);
-        statuses
     }
 
     /// Puts a replica on the turn's list.
@@ -430,144 +348,6 @@ impl Reactor {
         let replica = &self.replicas[i];
         if !replica.output.is_empty() || replica.raft.deadline() < replica.timer {
             self.touch(i);
-        }
-    }
-
-    fn peer_frame(&mut self, now: Time, from: PeerCore, bytes: &[u8]) {
-        let Some(frame) = frame::scan_trusted(bytes) else { return };
-        let batch = match peer::parse_peer_batch(&frame) {
-            Ok(batch) => batch,
-            Err(error) => {
-                tracing::warn!(%from, %error, "peer batch refused");
-                return;
-            }
-        };
-        self.versions_told(from.node, batch.versions());
-        for message in batch.messages() {
-            self.peer_message(now, from, message);
-        }
-        for clock in batch.clocks() {
-            self.clock_told(now, from.node, clock);
-        }
-    }
-
-    fn peer_message(&mut self, now: Time, from: PeerCore, message: PeerMessage<'_>) {
-        let (group, term) = (message.group, message.term);
-        let i = self.position(group).or_else(|| self.take_in(now, &message));
-        let leads = presence::says_who_leads(&message);
-        let incoming = convert::incoming(from.node, self.core.config.node, message);
-        match (incoming, i) {
-            (Some(Incoming::Whereabouts(told)), _) => {
-                self.whereabouts_told(from.node, group, &told);
-            }
-            (Some(Incoming::AdminRequest { request, body }), _) => {
-                self.admin_requested(now, from.node, group, request, body);
-            }
-            (Some(Incoming::AdminReply { request, body }), _) => {
-                self.admin_replied(request, body);
-            }
-            (Some(Incoming::Map { epoch, body }), _) => {
-                self.map_message(now, from.node, epoch, body);
-            }
-            (Some(Incoming::Movement { body, sender, sent }), _) => {
-                let origin = Origin { sender, node: from.node };
-                self.movement_came(now, group, (origin, sent), body);
-            }
-            (Some(Incoming::Raft(message)), Some(_)) if self.is_declined(&message) => {}
-            (Some(Incoming::Raft(message)), Some(i)) if self.counts(i, &message) => {
-                if matches!(message.body, raft::MessageBody::AppendResponse { .. }) {
-                    self.replicas[i].step(now, raft::Input::Message(message));
-                    return self.touch_if_wanted(i);
-                }
-                self.step_raft(now, i, raft::Input::Message(message));
-                if leads {
-                    self.claimed(now, i, from.node);
-                }
-            }
-            (Some(Incoming::SnapshotChunk(chunk)), Some(i)) => {
-                self.touch(i);
-                self.replicas[i].snapshot_chunk(&mut self.core, from.node, term, &chunk, now);
-            }
-            (Some(Incoming::SnapshotAck(ack)), Some(i)) => {
-                self.touch(i);
-                self.replicas[i].snapshot_acknowledged(&mut self.core, from.node, ack, now);
-            }
-            (Some(Incoming::State(message)), Some(i)) => {
-                let core = &mut self.core;
-                self.replicas[i].state_message(core, now, (from.node, term), message);
-                self.touch(i);
-            }
-            (Some(_), _) => {}
-            (None, _) => tracing::warn!(%from, "entry of an unknown kind refused"),
-        }
-    }
-
-    /// A node came up or went down. Every replica hears of it: one in whose group the node is not
-    /// may have it as a member later.
-    fn node_changed(&mut self, now: Time, node: NodeId) {
-        self.core.sendings.reset(node);
-        if !self.core.map.lanes.is_empty() {
-            self.look_again(now);
-        }
-        let input = self.core.peers.liveness(node);
-        for i in 0..self.replicas.len() {
-            self.step_raft(now, i, input.clone());
-        }
-    }
-
-    /// What was sent to `node` may be lost: replicas that share a group with it send again.
-    fn reset_peer(&mut self, now: Time, node: NodeId) {
-        self.core.sendings.reset(node);
-        self.forget_told(node);
-        self.say_map_again(node);
-        self.report_movements_to(node);
-        for i in 0..self.replicas.len() {
-            let meta = self.replicas[i].group == META;
-            if meta || self.replicas[i].raft.configuration().is_member(node) {
-                self.step_raft(now, i, raft::Input::PeerReset { peer: node });
-            }
-        }
-    }
-
-    /// Where this node leads by preference and nobody is known to, it stands as soon as it can see
-    /// a majority: a cluster that starts need not wait for an election timeout.
-    fn campaign_where_preferred(&mut self, now: Time) {
-        if self.leaving || self.core.persistence.is_full() {
-            return;
-        }
-        for i in 0..self.replicas.len() {
-            let replica = &self.replicas[i];
-            let Some(info) = self.core.map.group(replica.group) else { continue };
-            let node = self.core.config.node;
-            let seen = |member: &&NodeId| **member == node || self.core.peers.is_up(**member);
-            let majority = info.members.iter().filter(seen).count() * 2 > info.members.len();
-            if info.preferred_leader == node && replica.raft.leader().is_none() && majority {
-                self.step_raft(now, i, raft::Input::Campaign);
-            }
-        }
-    }
-
-    /// Delivers what has become durable.
-    fn release(&mut self, now: Time, ready: Vec<Release>) {
-        for release in ready {
-            match release {
-                Release::Appended(group, term, index) => {
-                    let Some(i) = self.position(group) else { continue };
-                    self.replicas[i].appended(now, term, index);
-                    self.touch_if_wanted(i);
-                }
-                Release::Message(group, message) if message.to == self.core.config.node => {
-                    let Some(i) = self.position(group) else { continue };
-                    self.step_raft(now, i, raft::Input::Message(message));
-                }
-                // What a replica vouched for that has gone since, it vouches for no longer.
-                Release::Message(group, message) => {
-                    if let Some(i) = self.position(group) {
-                        self.replicas[i].send(&mut self.core, now, &message);
-                    }
-                }
-                Release::Retired(group) => self.retired(group),
-            }
         }
     }
 
@@ -661,34 +441,22 @@ impl Reactor {
         self.touched = touched;
     }
 
-    fn snapshot_written(&mut self, now: Time, number: u64) {
-        if let Some(making) = self.core.piece_written(number) {
-            let Some(i) = self.position(making.group) else { return };
-            self.touch(i);
-            self.core.made(making, &mut self.replicas[i], now);
-        }
+    /// Where a replica of `group` is in the tables, if it is here.
+    fn position(&self, group: GroupId) -> Option<usize> {
+        self.positions.get(&group).copied().filter(|&i| self.replicas[i].is_here())
     }
 
-    /// The disk had no room for a snapshot: the one in the making is gone. A received one is to be sent
-    /// again, by whoever sent it.
-    fn snapshot_failed(&mut self, now: Time, number: u64) {
-        let Some(making) = self.core.piece_failed(now, number) else { return };
-        if let Some(i) = self.position(making.group) {
-            self.touch(i);
-            self.core.not_made(making, &mut self.replicas[i]);
+    /// Adds a replica to the tables.
+    fn add(&mut self, mut replica: Replica) -> usize {
+        let (i, group) = (self.replicas.len(), replica.group);
+        replica.follow(&self.core.map);
+        self.timers.insert(replica.timer, i);
+        self.positions.insert(group, i);
+        if replica.outlet.is_some() {
+            self.merges.tell(i);
         }
-    }
-
-    /// Applied entries leave memory, the oldest first, where there are too many.
-    fn let_go_of_entries(&mut self, now: Time) {
-        while let Some(oldest) = self.core.trailing.excess(self.core.config.entries_memory_max) {
-            if let Some(i) = self.position(oldest.group) {
-                let stored_from = self.core.persistence.log().first_stored(oldest.group);
-                if !self.replicas[i].evict(now, oldest.upto, stored_from) {
-                    return;
-                }
-            }
-            self.core.trailing.let_go();
-        }
+        self.replicas.push(replica);
+        self.count(i);
+        i
     }
 }

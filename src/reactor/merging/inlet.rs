@@ -1,71 +1,15 @@
 //! Where what a lane hands on comes in, on the core of its group's state.
 
-use std::collections::{BTreeMap, VecDeque};
-
 use sunstar_base::{Bytes, GroupId, Index, Mistake, Time, WallTime, makes};
 use sunstar_placement::ShardMap;
 use sunstar_wire::client::Outcome;
 
 use super::Merging;
-use super::words::{FromLane, Handed, LaneWord, Role, Standing, ToLane, Word};
+use super::ends::{Inlet, Inlets, Wanted};
+use super::words::{FromLane, Handed, LaneWord, Role, ToLane, Word};
 use crate::Reactor;
 use crate::effects::{CoreMessage, CoreSend};
-use crate::presence::Presence;
-use crate::queue::Waiting;
-
-/// What the core of a state knows of one lane, and what it has asked of it.
-#[derive(Debug, Default)]
-pub(crate) struct Inlet {
-    pub standing: Standing,
-    wanted: Wanted,
-    /// Up to where the lane was told that the state is durable.
-    covered: Index,
-    /// As far as it was told that others are.
-    up_to: WallTime,
-    /// Who awaits entries that are not merged yet, in their order.
-    waiting: VecDeque<(Index, Vec<Waiting>)>,
-    /// Read rounds under way there: the number that each has for the lane, and the context that it has here.
-    rounds: Vec<(u64, u64)>,
-}
-
-/// What was asked for of a lane's entries.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Wanted {
-    /// Nothing yet, or of a state that has gone.
-    #[default]
-    Unsaid,
-    /// Nothing: there is no state.
-    Nothing,
-    /// Those behind what is merged, under this number.
-    Entries(u64),
-    /// What is to be merged next is not there, but those from this one on are.
-    Lacking(Index),
-}
-
-/// All other lanes of one group.
-pub(super) type Inlets = BTreeMap<GroupId, Inlet>;
-
-impl Inlet {
-    /// Who awaits the entry at `index`, which is merged now.
-    pub(super) fn settle(&mut self, index: Index) -> Vec<Waiting> {
-        let found = self.waiting.pop_front_if(|(first, _)| *first == index);
-        found.map(|(_, waiting)| waiting).unwrap_or_default()
-    }
-
-    /// Those who await entries up to `index`, which are not merged here.
-    fn give_up(&mut self, index: Index) -> Vec<Waiting> {
-        let mut given_up = Vec::new();
-        while let Some((_, waiting)) = self.waiting.pop_front_if(|(first, _)| *first <= index) {
-            given_up.extend(waiting);
-        }
-        given_up
-    }
-
-    /// Whether nobody waits for anything there.
-    pub(super) fn is_quiescent(&self) -> bool {
-        self.waiting.is_empty() && self.rounds.is_empty()
-    }
-}
+use crate::members::Presence;
 
 impl Reactor {
     /// Says something to another lane of a group whose state is at home here.
@@ -80,7 +24,7 @@ impl Reactor {
     }
 
     /// A lane says something to its group's state.
-    pub(crate) fn lane_told(&mut self, now: Time, lane: GroupId, word: FromLane<Bytes>) {
+    pub(super) fn lane_told(&mut self, now: Time, lane: GroupId, word: FromLane<Bytes>) {
         let base = lane.base();
         let inlet = self.merges.inlet(lane);
         match word {

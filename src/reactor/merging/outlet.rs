@@ -5,16 +5,16 @@
 //! state has for good.
 
 use sunstar_base::{Bytes, GroupId, Index, Micros, NodeId, Time, WallTime};
-use sunstar_merge::HybridClock;
 use sunstar_placement::ShardMap;
 use sunstar_raft::{ReadError, SnapshotMeta};
 use sunstar_wire::client::Outcome;
 
+use super::ends::Wants;
 use super::words::{FromLane, Handed, LaneWord, Role, Standing, ToLane, Word};
 use crate::Reactor;
-use crate::answers::Context;
+use crate::clients::answers::Context;
+use crate::clients::queue::Waiting;
 use crate::effects::{CoreMessage, CoreSend};
-use crate::queue::{Draft, Waiting};
 use crate::replica::Replica;
 
 /// Bytes of entries that are handed on in one turn, about.
@@ -22,68 +22,6 @@ const TURN_BYTES: usize = 4 << 20;
 
 /// How long a lane whose log has no room waits for a snapshot of the state, before its entries are written again.
 const PATIENCE: Micros = Micros::from_secs(10);
-
-/// What the replica of a lane has in the place of a state.
-#[derive(Debug)]
-pub(crate) struct Outlet {
-    wants: Wants,
-    /// Up to here the state is durable.
-    covered: SnapshotMeta,
-    /// The log may go on behind this entry: the state has what is before it.
-    may_skip: Index,
-    /// As far as other lanes are.
-    up_to: WallTime,
-    clock: HybridClock,
-    /// Read rounds that are yet to begin.
-    rounds: Vec<u64>,
-    /// What became of others.
-    read: Vec<(u64, Option<Index>)>,
-    /// What was said last of how the lane is.
-    told: Option<Standing>,
-    /// When the state was asked for a snapshot.
-    crowded_at: Option<Time>,
-}
-
-/// Which entries the state wants.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wants {
-    /// It has not said yet, or wants what is not here: all are kept.
-    Unknown,
-    /// None: it is not here.
-    Nothing,
-    /// Those from `next` on.
-    Entries { asked: u64, next: Index },
-}
-
-impl Outlet {
-    pub(crate) fn new() -> Self {
-        Self {
-            wants: Wants::Unknown,
-            covered: SnapshotMeta::default(),
-            may_skip: Index::ZERO,
-            up_to: WallTime(0),
-            clock: HybridClock::new(super::CLOCK_AHEAD_MAX),
-            rounds: Vec::new(),
-            read: Vec::new(),
-            told: None,
-            crowded_at: None,
-        }
-    }
-
-    /// What became of a read round.
-    pub(crate) fn read(&mut self, round: u64, index: Option<Index>) {
-        self.read.push((round, index));
-    }
-
-    /// The last entry that may leave memory, `applied` being the last one that is committed.
-    pub(crate) fn let_go_of(&self, applied: Index) -> Index {
-        match self.wants {
-            Wants::Unknown => Index::ZERO,
-            Wants::Nothing => applied,
-            Wants::Entries { next, .. } => next.previous(),
-        }
-    }
-}
 
 impl Replica {
     fn standing(&self, own: NodeId) -> Standing {
@@ -98,7 +36,7 @@ impl Replica {
     }
 
     /// Begins the read rounds that are wanted of a lane, as far as somebody can be asked.
-    pub(crate) fn ask_for_state(&mut self, now: Time) {
+    fn ask_for_state(&mut self, now: Time) {
         let awaits = self.awaits_leader();
         let Some(outlet) = &mut self.outlet else { return };
         for round in std::mem::take(&mut outlet.rounds) {
@@ -145,7 +83,7 @@ impl Reactor {
     }
 
     /// The state of a lane's group says something to the lane.
-    pub(crate) fn state_told(&mut self, now: Time, lane: GroupId, word: ToLane) {
+    pub(super) fn state_told(&mut self, now: Time, lane: GroupId, word: ToLane) {
         let Some(i) = self.position(lane) else {
             return self.told_in_vain(now, lane, word);
         };
@@ -184,19 +122,6 @@ impl Reactor {
             }
             _ => {}
         }
-    }
-
-    /// Clients' commands came for a lane here.
-    fn take_commands(&mut self, i: usize, draft: Draft) {
-        let (length, replica) = (draft.payload.len(), &self.replicas[i]);
-        if self.is_crowded(length) || replica.queue.is_full(length) {
-            return replica.refuse_all(&mut self.core, &draft.waiting, Outcome::Overloaded);
-        }
-        if !replica.has_to_propose() {
-            self.queued.push(i);
-        }
-        self.replicas[i].queue.push_draft(draft);
-        self.count(i);
     }
 
     /// Refuses what came for a lane that is not here.
@@ -268,7 +193,7 @@ impl Reactor {
     }
 
     /// What the next entry of a lane's log is to be stamped with.
-    pub(crate) fn lane_clock(&self, i: usize, wall: WallTime) -> WallTime {
+    pub(super) fn lane_clock(&self, i: usize, wall: WallTime) -> WallTime {
         self.replicas[i].outlet.as_ref().map_or(wall, |outlet| outlet.clock.read(wall))
     }
 

@@ -3,7 +3,7 @@
 use sunstar_base::{AlignedBuf, Bytes, CoreId, Index, Term, WallTime};
 use sunstar_raft::{self as raft, EntryKind, SnapshotMeta};
 
-use crate::queue::{Draft, Waiting};
+use crate::clients::queue::{Draft, Waiting};
 
 /// What goes from core to core.
 #[derive(Debug)]
@@ -133,7 +133,7 @@ impl FromLane<Bytes> {
 
 impl FromLane {
     /// As it is used where it came.
-    pub(crate) fn received(self) -> FromLane<Bytes> {
+    pub(super) fn received(self) -> FromLane<Bytes> {
         self.map(Bytes::from, |_| {})
     }
 }
@@ -160,7 +160,7 @@ mod tests {
     use sunstar_base::ConnectionId;
 
     use super::*;
-    use crate::replies::Origin;
+    use crate::clients::queue::Origin;
 
     #[test]
     fn who_waits_is_found_again_from_every_core() {

@@ -5,7 +5,7 @@ use sunstar_wire::movement::{Message, Order};
 
 /// What is to be done for one group.
 #[derive(Debug, Default)]
-pub(crate) struct Doings {
+pub(super) struct Doings {
     /// For other groups' leaders.
     pub messages: Vec<Saying>,
     /// For the group's own log: frames; whether each has its place there though the disk is full.
@@ -18,7 +18,7 @@ pub(crate) struct Doings {
 
 /// Something to be said to the leader of another group.
 #[derive(Debug)]
-pub(crate) struct Saying {
+pub(super) struct Saying {
     /// Whose leader is told.
     pub to: GroupId,
     /// What it is told.

@@ -14,18 +14,19 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-use sunstar_base::{ClusterVersion, GroupId, Index, Mistake, Slot, Time, WallTime, makes};
-use sunstar_kv::{Arrival, Machine, PiecePlace, SlotState};
+use sunstar_base::{ClusterVersion, GroupId, Index, Mistake, Slot, Time, makes};
+use sunstar_kv::{Arrival, PiecePlace, SlotState};
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
 
 use super::doings::Doings;
 use super::pull::{Pull, Step};
 use super::room::Room;
-use super::state::{GroupState, NOBODY, Verdict, runs_of, slots_of};
+use super::state::{NOBODY, Verdict, runs_of, slots_of};
+use super::view::View;
 
 /// Slots fetched at a time.
-pub(crate) const SLOTS_MAX: usize = 32;
+const SLOTS_MAX: usize = 32;
 
 /// What a leader knows of the slots on their way in.
 #[derive(Debug, Default)]
@@ -40,18 +41,6 @@ pub(super) struct Gaining {
     offered: BTreeSet<Slot>,
 }
 
-/// What a leader goes by.
-#[derive(Clone, Copy)]
-pub(super) struct View<'a> {
-    pub group: GroupId,
-    pub machine: &'a Machine,
-    pub slots: &'a GroupState,
-    /// Whether orders are on their way through the log: what they say is about to be so.
-    pub in_flight: bool,
-    /// What the core lets it use.
-    pub means: Means,
-}
-
 impl View<'_> {
     /// Whether the group goes straight to the newest map, as it does from version 2 of the cluster on.
     pub(super) fn skips_epochs(self) -> bool {
@@ -63,19 +52,6 @@ impl View<'_> {
         let has_it = |slot: &Slot| self.slots.verdict(*slot, number, self.machine) == verdict;
         runs_of(slots_of(slots).filter(has_it).map(|slot| (slot, self.group)))
     }
-}
-
-/// What movements may use.
-#[derive(Clone, Copy)]
-pub(super) struct Means {
-    /// What may be promised to slots besides those that were promised some.
-    pub room: Room,
-    /// Whether the disk is full: only what nobody serves comes in.
-    pub disk_full: bool,
-    /// Bytes of a piece, about; and as many may be sent while a slot is served by nobody.
-    pub piece_bytes: usize,
-    /// The group's log time.
-    pub time: WallTime,
 }
 
 impl Gaining {

@@ -25,10 +25,10 @@ use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
 
 use super::doings::Doings;
-use super::gaining::{Means, View};
 use super::legs::Leg;
 use super::pull::RETRY_AFTER;
 use super::state::{runs_of, slots_of};
+use super::view::{Means, View};
 
 /// After so many rounds the slot is frozen however much there is left: it is written to faster than it is
 /// sent, and that would never end.
@@ -38,7 +38,7 @@ const ROUNDS_MAX: u32 = 8;
 const BYTES_PER_SECOND: u64 = 16 << 20;
 
 /// Slots read out at a time; what is frozen is read out whatever else is.
-pub(crate) const EXPORTS_MAX: usize = 64;
+const EXPORTS_MAX: usize = 64;
 
 /// What nobody asks for for so long is let go.
 const KEPT_FOR: Micros = Micros::from_secs(5);
@@ -83,7 +83,7 @@ struct Export {
 }
 
 /// A round of pieces.
-struct Round {
+pub(crate) struct Round {
     /// What it leads to.
     latest: SlotExport,
     /// Where it stood before the piece that was sent last: that may be asked for again.

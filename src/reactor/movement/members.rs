@@ -9,9 +9,9 @@ use sunstar_placement::META;
 use sunstar_wire::movement::Message;
 use sunstar_wire::peer::PeerBody;
 
-use super::super::Reactor;
-use super::super::core::Core;
-use super::super::replica::Replica;
+use crate::Reactor;
+use crate::core::Core;
+use crate::replica::Replica;
 
 /// How often a full disk is told of.
 const TELL_EVERY: Micros = Micros::from_millis(300);

@@ -11,9 +11,9 @@ use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
 
 use super::doings::Doings;
-use super::gaining::View;
 use super::pull::RETRY_AFTER;
 use super::state::{NOBODY, runs_of, slots_of};
+use super::view::View;
 
 /// The pause between two offers doubles so often, from `RETRY_AFTER` on.
 const DOUBLINGS_MAX: u32 = 3;

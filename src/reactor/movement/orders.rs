@@ -12,9 +12,9 @@ use sunstar_wire::frame::Frame;
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Order, parse_order};
 
-use super::super::governance::Governed;
 use super::legs::Legs;
 use super::state::{GroupState, NOBODY, slots_of};
+use crate::master::state::Governed;
 
 /// What the entries of a group's log change.
 pub(crate) struct Hosted<'a> {

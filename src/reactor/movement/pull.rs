@@ -4,11 +4,11 @@ use sunstar_base::{GroupId, Index, Micros, Mistake, Time, makes};
 use sunstar_kv::Arrival;
 
 use super::doings::Doings;
-use super::gaining::View;
 use super::room::{FIRST_MAX, Room};
+use super::view::View;
 
 /// After so long without an answer, or without it having come through the log, a slot is asked for again.
-pub(crate) const RETRY_AFTER: Micros = Micros::from_millis(100);
+pub(super) const RETRY_AFTER: Micros = Micros::from_millis(100);
 
 /// Unanswered so often, either group's leader may be another one than the other group knows.
 const TRIES_TO_INQUIRE: u32 = 5;
@@ -21,7 +21,7 @@ const MISFITS_MAX: u32 = 5;
 
 /// A slot being fetched.
 #[derive(Debug)]
-pub(crate) struct Pull {
+pub(super) struct Pull {
     /// Who has it.
     pub from: GroupId,
     /// Whether that one has frozen it: nobody serves it.
@@ -46,7 +46,7 @@ pub(crate) struct Pull {
 
 /// What is to be done for a slot next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(super) enum Step {
     /// Nothing now.
     Wait,
     /// To ask for the next piece.
@@ -63,7 +63,7 @@ pub(crate) enum Step {
 }
 
 impl Pull {
-    pub(crate) const fn new(from: GroupId) -> Self {
+    pub(super) const fn new(from: GroupId) -> Self {
         Self {
             from,
             frozen: false,
@@ -79,17 +79,17 @@ impl Pull {
     }
 
     /// Bytes that there is room for, whatever else comes.
-    pub(crate) const fn promised(&self) -> u64 {
+    pub(super) const fn promised(&self) -> u64 {
         self.promised
     }
 
     /// Whether others may have its turn.
-    pub(crate) const fn is_to_yield(&self) -> bool {
+    pub(super) const fn is_to_yield(&self) -> bool {
         self.tries > TRIES_TO_YIELD
     }
 
     /// Whether there is room for all that is still to come, as far as that is known.
-    pub(crate) fn is_promised(&mut self, room: &mut Room) -> bool {
+    fn is_promised(&mut self, room: &mut Room) -> bool {
         let wanted = self.wanted.max(room.first());
         if self.promised < wanted && room.take(wanted - self.promised) {
             self.promised = wanted;
@@ -99,7 +99,7 @@ impl Pull {
 
     /// There has to be room for so much before more comes. Returns whether there is, which is news: then it is to be
     /// asked for again at once.
-    pub(crate) fn is_promised_more(&mut self, bytes: u64, room: &mut Room) -> bool {
+    pub(super) fn is_promised_more(&mut self, bytes: u64, room: &mut Room) -> bool {
         let known = self.promised >= bytes;
         self.wanted = bytes;
         let news = !known && self.is_promised(room);
@@ -110,7 +110,7 @@ impl Pull {
     }
 
     /// A piece came. Returns whether it is the one that was asked for, which is then given to the log.
-    pub(crate) fn comes(&mut self, place: (Index, u64), bytes: u64) -> bool {
+    pub(super) fn comes(&mut self, place: (Index, u64), bytes: u64) -> bool {
         if self.place != Some(place) || std::mem::replace(&mut self.came, true) {
             return false;
         }
@@ -120,7 +120,7 @@ impl Pull {
     }
 
     /// What is to be done next, the slot having come as far as `arrival` says.
-    pub(crate) fn step(
+    pub(super) fn step(
         &mut self,
         view: View<'_>,
         arrival: Arrival,

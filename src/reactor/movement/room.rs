@@ -23,7 +23,7 @@ const FIRST_MIN: u64 = 256;
 
 /// Bytes that may be promised.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Room {
+pub(super) struct Room {
     memory: u64,
     log: u64,
     /// What one slot takes of `log` at most.
@@ -34,7 +34,7 @@ pub(crate) struct Room {
 
 impl Room {
     /// `memory`: bytes free; `segment`: those of a log segment, or none if nothing may be promised of the disk.
-    pub(crate) const fn new(memory: u64, segment: u64) -> Self {
+    pub(super) const fn new(memory: u64, segment: u64) -> Self {
         let log = segment / LOG_PART;
         let first = log / SLOTS;
         let first = if first > FIRST_MAX { FIRST_MAX } else { first };
@@ -59,7 +59,7 @@ impl Room {
     }
 
     /// What a slot was promised is kept for it, whatever is left.
-    pub(crate) fn keep(&mut self, bytes: u64) {
+    pub(super) fn keep(&mut self, bytes: u64) {
         self.memory = self.memory.saturating_sub(bytes);
         self.log = self.log.saturating_sub(bytes.min(self.log_each));
     }

@@ -122,7 +122,7 @@ impl GroupState {
     }
 
     /// Whether it may begin that epoch next.
-    pub(crate) fn goes_on_to(&self, epoch: u64) -> bool {
+    pub(super) fn goes_on_to(&self, epoch: u64) -> bool {
         let is_next = !self.has_adopted() && self.epoch.checked_add(1) == Some(epoch);
         !self.is_born() && epoch > 0 || is_next
     }
@@ -153,17 +153,17 @@ impl GroupState {
     }
 
     /// Whether the epoch has more to do.
-    pub(crate) fn is_pending(&self) -> bool {
+    pub(super) fn is_pending(&self) -> bool {
         !self.arriving.is_empty() || !self.leaving.is_empty()
     }
 
     /// Whether the next epoch may begin.
-    pub(crate) fn is_done(&self) -> bool {
+    pub(super) fn is_done(&self) -> bool {
         !self.is_pending() || makes(Mistake::EpochBeginsTooSoon)
     }
 
     /// Counts changes: another number, another state.
-    pub(crate) const fn changes(&self) -> u64 {
+    pub(super) const fn changes(&self) -> u64 {
         self.changes
     }
 
@@ -174,12 +174,12 @@ impl GroupState {
     }
 
     /// Of whom the epoch gives it `slot`.
-    pub(crate) fn source_of(&self, slot: Slot) -> Option<GroupId> {
+    pub(super) fn source_of(&self, slot: Slot) -> Option<GroupId> {
         self.gained.get(slot).map(|leg| leg.group)
     }
 
     /// For whom the epoch takes `slot` from it.
-    pub(crate) fn target_of(&self, slot: Slot) -> Option<GroupId> {
+    pub(super) fn target_of(&self, slot: Slot) -> Option<GroupId> {
         self.lost.get(slot).map(|leg| leg.group)
     }
 

@@ -1,0 +1,75 @@
+//! What an administrator asks of a group: who belongs to it, and to change that.
+//!
+//! ```text
+//!  any node: home core of the group ──AdminRequest──▶ the leader's node: home core of the group
+//!            answers its administrator ◀──AdminReply──┘  decides, by what the group is now
+//! ```
+//!
+//! What is asked for is a step ("add n4") and not a whole configuration, and the leader applies it to
+//! the configuration in force: of two administrators neither undoes what the other has just done.
+//! An answer says that the change has begun; how far it is shows in the members.
+
+mod requests;
+pub(crate) mod words;
+
+use std::collections::BTreeMap;
+
+use sunstar_base::{GroupId, NodeId};
+
+use self::words::GroupAnswer;
+use crate::master::words::PlacementAnswer;
+
+/// The answer to `Input::Administer` or `Input::Govern`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AdminAnswer {
+    /// As in the request.
+    pub ticket: u64,
+    /// What became of it.
+    pub answer: AdminOutcome,
+}
+
+/// What became of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AdminOutcome {
+    /// One to a group.
+    Group(GroupAnswer),
+    /// One to the shard master.
+    Placement(PlacementAnswer),
+}
+
+/// Who asked.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Asker {
+    /// This node's administrator, with a ticket.
+    Here(u64),
+    /// Another node, with its number.
+    Node(NodeId, u64),
+}
+
+/// What kind of thing is asked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Asked {
+    /// A `GroupOperation`.
+    Group,
+    /// A `PlacementOperation`.
+    Placement,
+}
+
+/// Requests on their way, and answers on their way out.
+#[derive(Debug, Default)]
+pub(crate) struct Administration {
+    /// Requests sent to leaders, by number: the ticket of each, and of whom what is asked.
+    waiting: BTreeMap<u64, (u64, (GroupId, Asked))>,
+    /// Numbers requests. An answer may come for one of an earlier life: that has another number.
+    numbered: u64,
+    /// To be handed out at the end of the turn.
+    pub answers: Vec<AdminAnswer>,
+}
+
+impl Administration {
+    /// `seed`: another one in each life of the process.
+    pub(crate) fn new(seed: u64) -> Self {
+        let numbered = u64::from(fastrand::Rng::with_seed(seed).u32(..)) << 31;
+        Self { numbered, ..Self::default() }
+    }
+}

@@ -1,0 +1,149 @@
+//! Takes a request to the leader that decides it, and the answer back.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use sunstar_base::{GroupId, NodeId, Term, Time};
+use sunstar_placement::META;
+use sunstar_wire::peer::PeerBody;
+
+use super::words::{
+    GroupAnswer, GroupOperation, GroupReason, GroupRefusal, refusal, unknown_group,
+};
+use super::{AdminAnswer, AdminOutcome, Asked, Asker};
+use crate::Reactor;
+use crate::master::words::{PlacementAnswer, PlacementOperation};
+
+/// Requests that may wait for another node's answer; whoever asked gives up by himself.
+const WAITING_MAX: usize = 256;
+
+impl Reactor {
+    /// This node's administrator asks.
+    pub(crate) fn administer(
+        &mut self,
+        now: Time,
+        ticket: u64,
+        group: GroupId,
+        operation: &GroupOperation,
+    ) {
+        let leads = self.position(group).is_some_and(|i| self.replicas[i].is_leader());
+        let answer = if leads {
+            self.operate(now, group, operation)
+        } else {
+            match self.ask_leader(ticket, (group, Asked::Group), operation) {
+                Ok(()) => return,
+                Err(refusal) => Err(refusal),
+            }
+        };
+        self.answer_admin(Asker::Here(ticket), group, answer);
+    }
+
+    /// Another node's administrator asks.
+    pub(crate) fn admin_requested(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        group: GroupId,
+        request: u64,
+        body: &[u8],
+    ) {
+        if group == META
+            && let Ok(operation) = serde_json::from_slice::<PlacementOperation>(body)
+        {
+            return self.asked_to_govern(now, Asker::Node(from, request), operation);
+        }
+        let answer = match serde_json::from_slice(body) {
+            Ok(operation) => self.operate(now, group, &operation),
+            Err(error) => Err(refusal(GroupReason::Invalid, error.to_string())),
+        };
+        self.answer_admin(Asker::Node(from, request), group, answer);
+    }
+
+    /// A leader answers.
+    pub(crate) fn admin_replied(&mut self, request: u64, body: &[u8]) {
+        let Some((ticket, (group, asked))) = self.administration.waiting.remove(&request) else {
+            return;
+        };
+        match asked {
+            Asked::Group => self.answer_admin(Asker::Here(ticket), group, answer_of(body)),
+            Asked::Placement => self.placement_answered(ticket, answer_of(body)),
+        }
+    }
+
+    /// Sends a request to whoever leads `group`.
+    pub(crate) fn ask_leader(
+        &mut self,
+        ticket: u64,
+        (group, asked): (GroupId, Asked),
+        operation: &impl Serialize,
+    ) -> Result<(), GroupRefusal> {
+        let known = self.core.known_leader(group).ok_or_else(|| unknown_group(group))?;
+        let replica = self.position(group).and_then(|i| self.replicas[i].raft.leader());
+        let leader = replica.unwrap_or(known);
+        let body = &serde_json::to_vec(operation).expect("an operation is plain data");
+        let administration = &mut self.administration;
+        administration.numbered += 1;
+        let request = administration.numbered;
+        let question = PeerBody::AdminRequest { request, body };
+        let node = self.core.config.node;
+        if leader == node {
+            let message = format!("{node} led {group} last, and leads it no longer");
+            return Err(refusal(GroupReason::NoLeader, message));
+        }
+        if !self.core.peers.send_body(leader, group, Term(0), &question) {
+            let message = format!("{leader} led {group} last and cannot be reached");
+            return Err(refusal(GroupReason::NoLeader, message));
+        }
+        administration.waiting.insert(request, (ticket, (group, asked)));
+        if administration.waiting.len() > WAITING_MAX {
+            administration.waiting.pop_first();
+        }
+        Ok(())
+    }
+
+    fn answer_admin(&mut self, asker: Asker, group: GroupId, answer: GroupAnswer) {
+        match asker {
+            Asker::Here(ticket) => {
+                let lost = |refusal: &GroupRefusal| refusal.reason == GroupReason::NoLeader;
+                if answer.as_ref().is_err_and(lost) {
+                    // For the next time it is asked.
+                    self.inquire(group);
+                }
+                let answer = AdminOutcome::Group(answer);
+                self.administration.answers.push(AdminAnswer { ticket, answer });
+            }
+            Asker::Node(node, request) => {
+                let body = &serde_json::to_vec(&answer).expect("an answer is plain data");
+                let reply = PeerBody::AdminReply { request, body };
+                self.core.peers.send_body(node, group, Term(0), &reply);
+            }
+        }
+    }
+
+    pub(crate) fn answer_governing(&mut self, asker: Asker, answer: PlacementAnswer) {
+        match asker {
+            Asker::Here(ticket) => self.placement_answered(ticket, answer),
+            Asker::Node(node, request) => {
+                let body = &serde_json::to_vec(&answer).expect("an answer is plain data");
+                let reply = PeerBody::AdminReply { request, body };
+                self.core.peers.send_body(node, META, Term(0), &reply);
+            }
+        }
+    }
+
+    /// The shard master's answer, for this node's administrator.
+    fn placement_answered(&mut self, ticket: u64, answer: PlacementAnswer) {
+        if answer.as_ref().is_err_and(|refused| refused.reason == GroupReason::NoLeader) {
+            // For the next time it is asked.
+            self.inquire(META);
+        }
+        let answer = AdminOutcome::Placement(answer);
+        self.administration.answers.push(AdminAnswer { ticket, answer });
+    }
+}
+
+/// What a leader answers.
+fn answer_of<T: DeserializeOwned>(body: &[u8]) -> Result<T, GroupRefusal> {
+    serde_json::from_slice(body).unwrap_or_else(|error| {
+        Err(refusal(GroupReason::Invalid, format!("the leader's answer: {error}")))
+    })
+}

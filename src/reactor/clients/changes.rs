@@ -1,0 +1,68 @@
+//! What changes, for clients that keep copies of values.
+//!
+//! A replica applies all that happens to its group, in order, whoever leads. So what was read of the group,
+//! wherever that was, may be kept as long as the replica here hears of everything:
+//!
+//! ```text
+//!   voter, knows a leader ──▶ keys are named as they change
+//!        │ cut off: knows none within an election timeout; no member any more; its state is wrong
+//!        ▼
+//!   nothing is named: what was read of the group is to be forgotten
+//! ```
+//!
+//! Another state in the place of this one was changed by entries that nobody looked at here: any key may have
+//! changed.
+
+use sunstar_base::{Change, NodeId};
+
+use crate::Reactor;
+use crate::members::Presence;
+use crate::replica::Replica;
+
+impl Replica {
+    /// Whether it hears of everything that happens to its group.
+    pub(crate) fn hears_all(&self, node: NodeId) -> bool {
+        self.presence == Presence::Here
+            && self.raft.leader().is_some()
+            && self.raft.configuration().voters.contains(&node)
+            && !self.is_quarantined()
+    }
+}
+
+impl Reactor {
+    /// Begins to tell what changes, and of which groups; or ends it.
+    pub(crate) fn tell_changes(&mut self, wanted: bool) {
+        self.changes = wanted.then(Vec::new);
+        for i in 0..self.replicas.len() {
+            let replica = &mut self.replicas[i];
+            replica.names_changes = None;
+            if wanted {
+                replica.machine.note_changes();
+                self.touch(i);
+            } else {
+                replica.machine.ignore_changes();
+            }
+        }
+    }
+
+    /// Takes what a replica's entries have changed, and whether it hears of all of them.
+    pub(crate) fn note_changes(&mut self, i: usize) {
+        let Some(changes) = &mut self.changes else { return };
+        let replica = &mut self.replicas[i];
+        // What a lane hears, its group's state comes to.
+        if replica.outlet.is_some() {
+            return;
+        }
+        let lanes_hear = |merging| self.merges.hear_all(merging, replica.group);
+        let is_told = replica.hears_all(self.core.config.node)
+            && replica.merging.as_deref().is_none_or(lanes_hear);
+        if replica.machine.note_changes() {
+            changes.push(Change::Any);
+        }
+        changes.append(&mut replica.machine.take_changes());
+        let group = replica.group;
+        if replica.names_changes.replace(is_told) != Some(is_told) {
+            changes.push(Change::Group { group, is_told });
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Refusals for want of memory or disk.
+//!
+//! A group without room takes no slots over, so the map may name it for slots that another group serves for as long as
+//! the shortage lasts. *Wrong slot* is an answer of the log, which a refused frame never reaches. So the refusal itself
+//! says which slots are elsewhere, and the client takes its commands there.
+
+use sunstar_base::{GroupId, Micros, Mistake, SlotSet, Time, makes};
+use sunstar_placement::ShardMap;
+use sunstar_wire::client::{Outcome, Request, parse_request};
+use sunstar_wire::frame::{Frame, trusted_frames};
+use sunstar_wire::map::SlotRun;
+
+use super::queue::Waiting;
+use crate::core::Core;
+use crate::movement::state::{NOBODY, runs_of};
+use crate::replica::Replica;
+
+/// So long followers take entries into their reserves: their next snapshot may end the shortage.
+const BRIDGED_FOR: Micros = Micros::from_secs(2);
+
+impl Replica {
+    /// Refuses the commands that wait to become entries: the disk has no room for them.
+    pub(super) fn refuse_for_want_of_room(&mut self, core: &mut Core) {
+        while let Some(draft) = self.queue.pop() {
+            for (&waiting, frame) in draft.waiting.iter().zip(trusted_frames(&draft.payload)) {
+                self.refuse_and_send_on(core, (waiting, &frame), Outcome::DiskFull);
+            }
+        }
+    }
+
+    /// Whether a frame is to be refused as it comes. One for a leader whose own disk is full waits for a successor first.
+    pub(super) fn lacks_room_elsewhere(
+        &self,
+        core: &Core,
+        (frame, lane): (&Frame<'_>, Option<GroupId>),
+        now: Time,
+    ) -> bool {
+        if core.persistence.is_full() {
+            // The lane would refuse it without knowing where slots are.
+            lane.is_some() && !self.elsewhere(frame, &core.map).is_empty()
+        } else {
+            self.has_full_majority(BRIDGED_FOR, now)
+        }
+    }
+
+    /// Refuses a frame, and says which of its slots are elsewhere.
+    pub(super) fn refuse_and_send_on(
+        &self,
+        core: &mut Core,
+        (waiting, frame): (Waiting, &Frame<'_>),
+        outcome: Outcome,
+    ) {
+        let (elsewhere, context) = (self.elsewhere(frame, &core.map), self.context(core));
+        core.answers.refuse_and_send_on(waiting, outcome, &elsewhere, context, &mut core.replies);
+    }
+
+    /// The slots of a frame that are not served here, and whom to ask for them.
+    fn elsewhere(&self, frame: &Frame<'_>, map: &ShardMap) -> Vec<SlotRun> {
+        // Lanes have no state.
+        if self.outlet.is_some() || makes(Mistake::FullOwnerHidesSlots) {
+            return Vec::new();
+        }
+        let wanted: SlotSet = match parse_request(frame) {
+            Ok(Request::Write(batch)) => batch.operations().filter_map(|it| it.slot()).collect(),
+            Ok(Request::OpenSession { .. }) => map.owned(self.group),
+            _ => return Vec::new(),
+        };
+        let away = wanted.without(self.machine.served_slots());
+        let named = away.map(|slot| (slot, self.slots.whom_to_ask((self.group, slot), map)));
+        runs_of(named.filter(|&(_, group)| group != NOBODY))
+    }
+}

@@ -1,0 +1,181 @@
+//! How a replica serves its requests: it proposes writes, confirms and answers reads, and refuses what it cannot serve.
+
+use sunstar_base::{Bytes, Index, Mistake, Term, Time, WallTime, makes};
+use sunstar_raft::{ProposeError, ReadError};
+use sunstar_wire::client::Outcome;
+
+use super::answers::{Answered, Context};
+use super::queue::Waiting;
+use super::reads::Round;
+use crate::core::Core;
+use crate::replica::Replica;
+
+impl Replica {
+    /// What all answers of this group have in common.
+    pub(crate) fn context(&self, core: &Core) -> Context {
+        Context {
+            group: self.group.base(),
+            epoch: core.map.epoch,
+            leader: self.raft.leader().or_else(|| core.known_leader(self.group)),
+        }
+    }
+
+    /// Turns gathered orders and commands into entries, stamped with `wall`; commands may wait for a leader.
+    pub(crate) fn propose(&mut self, core: &mut Core, now: Time, wall: WallTime) {
+        self.propose_orders(core, now, wall);
+        // Of lanes only those take commands whose group was born.
+        let unborn = self.is_leader() && !self.slots.is_born() && self.outlet.is_none();
+        if self.awaits_leader() || unborn {
+            return;
+        }
+        if core.persistence.is_full() && self.is_leader() && !makes(Mistake::WritesWhenFull) {
+            return self.refuse_for_want_of_room(core);
+        }
+        while let Some(mut draft) = self.queue.pop() {
+            let payload = Bytes::from(std::mem::take(&mut draft.payload));
+            match self.raft.propose(now, wall, payload, &mut self.output) {
+                Ok((term, index)) => {
+                    self.proposed.push(term, index, draft.waiting);
+                }
+                Err(error) => self.refuse_all(core, &draft.waiting, outcome_of(error)),
+            }
+        }
+    }
+
+    /// Who awaits the entry at a place. Those whose own entry was replaced by it learn that theirs never happens.
+    pub(crate) fn settle(&mut self, core: &mut Core, (term, index): (Term, Index)) -> Vec<Waiting> {
+        let mut waiting = Vec::new();
+        while let Some(awaited) = self.proposed.take_upto(index) {
+            let same_term = awaited.term == term || makes(Mistake::SettledByIndex);
+            if awaited.index == index && same_term {
+                waiting = awaited.by;
+            } else {
+                self.refuse_all(core, &awaited.by, Outcome::Superseded);
+            }
+        }
+        waiting
+    }
+
+    /// Begins a read round, if one is wanted and someone can be asked.
+    pub(crate) fn ask(&mut self, core: &mut Core, now: Time) {
+        // A round confirmed just now makes room for the next.
+        self.confirm_reads(core);
+        let Some(context) = self.reads.wants_round() else { return };
+        if makes(Mistake::ReadsUnasked) {
+            self.reads.begun(context, None);
+            return self.reads.confirmed(context, self.applied_index());
+        }
+        match self.raft.read(now, context, &mut self.output) {
+            Ok(()) => self.reads.begun(context, None),
+            // The leader's first entry is on its way: its commit brings this replica back here.
+            Err(ReadError::NotReady) => {}
+            Err(ReadError::NoLeader) if self.awaits_leader() => {}
+            Err(ReadError::NoLeader) => {
+                let round = self.reads.take_gathering();
+                self.refuse_all(core, &round.waiting, Outcome::NotLeader);
+            }
+        }
+    }
+
+    pub(crate) fn confirm_reads(&mut self, core: &mut Core) {
+        if let Some(outlet) = &mut self.outlet {
+            let failed = self.output.reads_failed.drain(..).map(|round| (round, None));
+            let read = self.output.reads.drain(..).map(|read| (read.context, Some(read.index)));
+            return read.chain(failed).for_each(|(round, index)| outlet.read(round, index));
+        }
+        while let Some(read) = self.output.reads.pop() {
+            self.reads.confirmed(read.context, read.index);
+        }
+        while let Some(context) = self.output.reads_failed.pop() {
+            let Some(round) = self.reads.failed(context) else { continue };
+            if self.awaits_leader() {
+                self.reads.ask_again(round);
+            } else {
+                self.refuse_all(core, &round.waiting, Outcome::NotLeader);
+            }
+        }
+    }
+
+    pub(crate) fn answer_reads(&mut self, core: &mut Core, now: Time) {
+        if self.is_merged() {
+            return;
+        }
+        let context = self.context(core);
+        let early = makes(Mistake::ReadBeforeApplied);
+        let applied = if early { Index(u64::MAX) } else { self.applied_index() };
+        let map = core.map.clone();
+        let (clock, time) = (self.machine.clock(), self.log_time(core, now));
+        let own = (&self.machine, (&self.slots, &*map));
+        while let Some(mut round) = self.reads.pop_applied(applied, clock) {
+            match core.answers.read(own, time, &mut round, context, &mut core.replies) {
+                Answered::Wholly => {}
+                Answered::Partly => return self.reads.put_back(round),
+                Answered::UpTo(due) => {
+                    round.due = due;
+                    self.expiring.is_awaited = true;
+                    self.reads.put_back(round);
+                }
+            }
+        }
+    }
+
+    /// Whether there are more reads to answer than one turn may spend on it.
+    pub(crate) fn has_more_to_answer(&self) -> bool {
+        !self.is_merged() && self.reads.has_applied(self.applied_index(), self.machine.clock())
+    }
+
+    /// Whether what was proposed here up to `index` is part of a state that came from elsewhere cannot be told.
+    pub(crate) fn give_up_awaited(&mut self, core: &mut Core, index: Index) {
+        while let Some(awaited) = self.proposed.take_upto(index) {
+            self.refuse_all(core, &awaited.by, Outcome::Unknown);
+        }
+    }
+
+    /// Whoever waits for anything here waits in vain. What became of commands on their way cannot be
+    /// told; a retry within the session settles it.
+    pub(crate) fn turn_everyone_away(&mut self, core: &mut Core) {
+        while let Some(awaited) = self.proposed.take_first() {
+            self.refuse_all(core, &awaited.by, Outcome::Unknown);
+        }
+        while let Some(draft) = self.queue.pop() {
+            self.refuse_all(core, &draft.waiting, Outcome::NotLeader);
+        }
+        let rounds: Vec<Round> = self.reads.take_all().collect();
+        for round in rounds {
+            self.refuse_all(core, &round.waiting, Outcome::NotLeader);
+        }
+    }
+
+    pub(crate) fn refuse_all(&self, core: &mut Core, waiting: &[Waiting], outcome: Outcome) {
+        core.refuse_all(waiting, outcome, self.context(core));
+    }
+
+    /// Whether nothing of a client's waits here.
+    pub(crate) fn is_quiescent(&self) -> bool {
+        self.queue.is_empty() && self.proposed.is_empty() && self.reads.is_idle()
+    }
+
+    /// Of all replicas that remove a key because it is due, the leader's counts.
+    pub(crate) fn count_expired(&mut self, core: &mut Core) {
+        let expired = self.machine.take_expired();
+        if self.is_leader() {
+            core.answers.counters.expired += expired;
+        }
+    }
+}
+
+impl Core {
+    /// Tells all who wait that what they asked for did not happen here, or that nobody can tell.
+    pub(crate) fn refuse_all(&mut self, waiting: &[Waiting], outcome: Outcome, context: Context) {
+        for &waiting in waiting {
+            self.answers.refuse(waiting, outcome, None, context, &mut self.replies);
+        }
+    }
+}
+
+fn outcome_of(error: ProposeError) -> Outcome {
+    match error {
+        ProposeError::NotLeader { .. } => Outcome::NotLeader,
+        ProposeError::Overloaded => Outcome::Overloaded,
+    }
+}

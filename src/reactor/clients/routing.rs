@@ -1,0 +1,266 @@
+//! Where a client's frame goes: into a group's queue here, to the core that has the group, or back
+//! with the name of the node that has it.
+
+use sunstar_base::call::arguments_of;
+use sunstar_base::{AlignedBuf, ConnectionId, GroupId, Mistake, NodeId, Time, makes};
+use sunstar_placement::{META, ShardMap};
+use sunstar_wire::client::{Operation, OperationKind, Outcome, Request, parse_request};
+use sunstar_wire::frame::{self, Frame};
+use sunstar_wire::map::{ClusterView, GroupView, NodeView, SlotRun};
+
+use super::answers::Context;
+use super::queue::{Draft, Origin, Waiting};
+use crate::Reactor;
+use crate::effects::{CoreMessage, CoreSend};
+use crate::members::directory::Whereabouts;
+
+impl Reactor {
+    /// A frame from a client of this core, or of another core of this node.
+    pub(crate) fn client_frame(&mut self, now: Time, origin: Origin, bytes: &[u8]) {
+        let parsed = frame::scan_trusted(bytes);
+        let request = parsed.as_ref().map(parse_request);
+        match (parsed, request) {
+            (Some(frame), Some(Ok(request))) => self.request(now, origin, &frame, request),
+            (_, Some(Err(error))) => self.malformed(origin, error.to_string()),
+            _ => self.malformed(origin, "not a frame".to_owned()),
+        }
+    }
+
+    fn request(&mut self, now: Time, origin: Origin, frame: &Frame<'_>, request: Request<'_>) {
+        match request {
+            Request::Map { request } => self.map(Waiting { origin, request }),
+            Request::Read(batch) => {
+                let waiting = Waiting { origin, request: batch.request };
+                self.read(waiting, batch.group, frame);
+            }
+            Request::Write(batch) => {
+                let waiting = Waiting { origin, request: batch.request };
+                let grows = || !batch.operations().all(|operation| shrinks(&operation));
+                let refused = self.is_memory_full() && grows();
+                self.write(now, waiting, batch.group, frame, refused);
+            }
+            // Without a session nobody could delete.
+            Request::OpenSession { request, group }
+            | Request::CloseSession { request, group, .. } => {
+                self.write(now, Waiting { origin, request }, group, frame, false);
+            }
+        }
+    }
+
+    /// Where a replica is in the tables that clients may use, if it is here. Lanes are none of their business.
+    fn served_position(&self, group: GroupId) -> Option<usize> {
+        self.position(group).filter(|_| group != META && group.lane() == 0)
+    }
+
+    /// A frame that belongs into the log; `too_much`: there is no memory for it.
+    fn write(
+        &mut self,
+        now: Time,
+        waiting: Waiting,
+        group: GroupId,
+        frame: &Frame<'_>,
+        too_much: bool,
+    ) {
+        let Some(i) = self.served_position(group) else {
+            return self.elsewhere(waiting, group, frame);
+        };
+        let (lane, length) = (self.lane_for(i), frame.bytes.len());
+        let crowded = self.is_crowded(length);
+        if let Err(refusal) = self.admit(i, lane, length) {
+            let (context, detail) = (self.replicas[i].context(&self.core), refusal.to_string());
+            let (answers, replies) = (&mut self.core.answers, &mut self.core.replies);
+            let outcome = Outcome::Overloaded;
+            return answers.refuse(waiting, outcome, Some(&detail), context, replies);
+        }
+        let replica = &mut self.replicas[i];
+        let leads = lane.is_some() || replica.is_leader() || replica.awaits_leader();
+        let refusal = if !leads || replica.is_quarantined() {
+            Some(Outcome::NotLeader)
+        } else if too_much {
+            return replica.refuse_and_send_on(
+                &mut self.core,
+                (waiting, frame),
+                Outcome::MemoryFull,
+            );
+        } else if replica.lacks_room_elsewhere(&self.core, (frame, lane), now) {
+            return replica.refuse_and_send_on(&mut self.core, (waiting, frame), Outcome::DiskFull);
+        } else if crowded || replica.queue.is_full(length) {
+            Some(Outcome::Overloaded)
+        } else {
+            None
+        };
+        if let Some(outcome) = refusal {
+            return replica.refuse_all(&mut self.core, &[waiting], outcome);
+        }
+        if !replica.has_to_propose() {
+            self.queued.push(i);
+        }
+        replica.queue.push(waiting, frame.bytes);
+        self.count(i);
+    }
+
+    /// Reads are served by any replica that can reach its leader.
+    fn read(&mut self, waiting: Waiting, group: GroupId, frame: &Frame<'_>) {
+        let Some(i) = self.served_position(group) else {
+            return self.elsewhere(waiting, group, frame);
+        };
+        let behind = self.core.persistence.is_reserve_low();
+        let crowded = self.is_crowded(frame.bytes.len());
+        let replica = self.touch(i);
+        let wrong = replica.is_quarantined() && !makes(Mistake::QuarantinedServes);
+        // Its log stands still: what the leader has committed by now it may never see.
+        let stands = behind && !replica.is_leader() && !replica.awaits_leader();
+        let refusal = if stands || wrong {
+            Some(Outcome::NotLeader)
+        } else if crowded || replica.reads.is_full(frame.bytes.len()) {
+            Some(Outcome::Overloaded)
+        } else {
+            None
+        };
+        if let Some(outcome) = refusal {
+            return self.replicas[i].refuse_all(&mut self.core, &[waiting], outcome);
+        }
+        replica.reads.push(waiting, frame.bytes);
+        self.count(i);
+    }
+
+    /// The group lives on another core, or on other nodes only.
+    fn elsewhere(&mut self, waiting: Waiting, group: GroupId, frame: &Frame<'_>) {
+        let config = &self.core.config;
+        let home = ShardMap::home_core(group, config.smp);
+        let known = self.core.directory.find(group);
+        let member = known.is_some_and(|known| known.configuration.is_member(config.node));
+        let is_here = member && group != META && group.lane() == 0;
+        if is_here && home != config.core && waiting.origin.core.is_none() {
+            let connection = waiting.origin.connection;
+            let frame = AlignedBuf::copy_of(frame.bytes);
+            let message = CoreMessage::Request { connection, frame };
+            self.forwards.push(CoreSend { to: home, message });
+            return;
+        }
+        let leader = known.map(|known| known.leader);
+        let context = Context { group, epoch: self.core.map.epoch, leader };
+        let (answers, replies) = (&mut self.core.answers, &mut self.core.replies);
+        answers.refuse(waiting, Outcome::WrongGroup, None, context, replies);
+    }
+
+    /// Too much waits for the core that this frame was to go to.
+    pub(crate) fn not_forwarded(&mut self, connection: ConnectionId, bytes: &[u8]) {
+        let frame = frame::scan_trusted(bytes).expect("it was a frame when it left");
+        let (request, group) = match parse_request(&frame) {
+            Ok(Request::Read(batch)) => (batch.request, batch.group),
+            Ok(Request::Write(batch)) => (batch.request, batch.group),
+            Ok(
+                Request::OpenSession { request, group }
+                | Request::CloseSession { request, group, .. },
+            ) => (request, group),
+            Ok(Request::Map { .. }) | Err(_) => unreachable!("nothing else is for another core"),
+        };
+        let waiting = Waiting { origin: Origin { core: None, connection }, request };
+        let leader = self.core.known_leader(group);
+        let context = Context { group, epoch: self.core.map.epoch, leader };
+        let (answers, replies) = (&mut self.core.answers, &mut self.core.replies);
+        answers.refuse(waiting, Outcome::Overloaded, None, context, replies);
+    }
+
+    /// Who leads `group`, as far as is known here; nobody while the replica here knows none.
+    pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
+        match self.position(group) {
+            Some(i) => self.replicas[i].raft.leader(),
+            None => self.core.directory.find(group).map(|known| known.leader),
+        }
+    }
+
+    /// Whom clients of this node are to turn to for `group`. A node that leads one of its lanes names itself:
+    /// whoever asks it is nearer to it than to others.
+    pub fn nearest_leader_of(&self, group: GroupId) -> Option<NodeId> {
+        let own = self.core.config.node;
+        let leads = |lane| self.leader_of(lane) == Some(own);
+        let here = self.core.map.lanes_of(group).any(leads).then_some(own);
+        here.or_else(|| self.leader_of(group))
+    }
+
+    /// Answers with the shard map, and who leads as far as is known here. What belongs to a group of which no
+    /// leader was heard yet, its former owner is told to have: clients would wait for the new one, which
+    /// may not come to be for long. Who asks the former owner too late is sent on by it.
+    fn map(&mut self, waiting: Waiting) {
+        let config = &self.core.config;
+        let map = &self.core.map;
+        let others = |group: GroupId, first: NodeId| -> Vec<NodeId> {
+            let lanes = map.lanes_of(group).skip(1).chain([group]);
+            let mut leaders: Vec<NodeId> = lanes.filter_map(|lane| self.leader_of(lane)).collect();
+            leaders.sort_unstable();
+            leaders.dedup();
+            leaders.retain(|leader| *leader != first);
+            leaders
+        };
+        let is_led = |group| self.core.directory.find(group).is_some_and(Whereabouts::is_led);
+        let smp = |node| {
+            if node == config.node { config.smp } else { self.core.peers.smp(node).unwrap_or(0) }
+        };
+        let view = ClusterView {
+            cluster: config.cluster,
+            epoch: map.epoch,
+            nodes: map
+                .nodes
+                .iter()
+                .map(|node| NodeView {
+                    node: node.id,
+                    client_address: node.client_address.clone(),
+                    smp: smp(node.id),
+                })
+                .collect(),
+            groups: map
+                .groups
+                .iter()
+                .map(|group| {
+                    let known = self.core.directory.find(group.id).expect("a group of the map");
+                    let leader = self.nearest_leader_of(group.id).unwrap_or(known.leader);
+                    GroupView {
+                        group: group.id,
+                        members: known.configuration.members().collect(),
+                        leader,
+                        other_leaders: others(group.id, leader),
+                    }
+                })
+                .collect(),
+            slots: map
+                .ranges_where(is_led)
+                .into_iter()
+                .map(|(first, last, group)| SlotRun { first, last, group })
+                .collect(),
+        };
+        view.encode(waiting.request, self.core.replies.buffer(waiting.origin));
+    }
+
+    /// Bytes that no client of ours sends: the connection is closed.
+    fn malformed(&mut self, origin: Origin, reason: String) {
+        match origin.core {
+            None => self.core.replies.close(origin.connection, reason),
+            Some(core) => tracing::error!(%core, reason, "a core forwarded a malformed frame"),
+        }
+    }
+
+    /// Clients' commands came for a lane here.
+    pub(crate) fn take_commands(&mut self, i: usize, draft: Draft) {
+        let (length, replica) = (draft.payload.len(), &self.replicas[i]);
+        if self.is_crowded(length) || replica.queue.is_full(length) {
+            return replica.refuse_all(&mut self.core, &draft.waiting, Outcome::Overloaded);
+        }
+        if !replica.has_to_propose() {
+            self.queued.push(i);
+        }
+        self.replicas[i].queue.push_draft(draft);
+        self.count(i);
+    }
+}
+
+/// Whether an operation can do nothing but make what is held smaller: such are taken when memory is full.
+fn shrinks(operation: &Operation<'_>) -> bool {
+    match operation.kind {
+        OperationKind::Delete | OperationKind::Compare => true,
+        OperationKind::Call => arguments_of(operation.value)
+            .is_some_and(|args| matches!(args[0], b"DEL" | b"UNLINK" | b"GETDEL" | b"FLUSHSLOT")),
+        _ => false,
+    }
+}

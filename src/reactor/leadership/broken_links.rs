@@ -1,0 +1,65 @@
+//! Groups with several leaders while two of their members do not reach each other.
+//!
+//! A node merges only what it receives from every lane. If two leaders lose the link between them, each lane still commits
+//! through the third member, so Raft sees nothing wrong, but neither leader can answer a client. So a member that misses
+//! another says so to the rest, and hands its lanes to one that misses nobody. When a node is really down all the others
+//! miss it, and leaders stay where they are.
+
+use sunstar_base::{ClusterVersion, Mistake, NodeId, Time, makes};
+use sunstar_wire::movement::Message;
+
+use super::BrokenLinks;
+use crate::Reactor;
+use crate::core::Core;
+use crate::replica::Replica;
+
+impl BrokenLinks {
+    pub(crate) fn tell(&mut self, node: NodeId, now: Time) {
+        self.told.retain(|(other, _)| *other != node);
+        self.told.push((node, now));
+    }
+
+    /// Whether `node` misses a member.
+    pub(super) fn concern(&self, node: NodeId, core: &Core, now: Time) -> bool {
+        self.told
+            .iter()
+            .any(|&(other, at)| other == node && now < at + core.config.election_timeout)
+    }
+}
+
+impl Replica {
+    /// A voter that misses nobody, if this replica has missed one for so long that the others would have said so too.
+    pub(super) fn better_connected(&self, core: &Core, now: Time) -> Option<NodeId> {
+        self.broken_links.since.filter(|&since| since + core.config.election_timeout <= now)?;
+        self.raft.successor(|node| {
+            core.peers.is_up(node)
+                && !self.broken_links.concern(node, core, now)
+                && !self.agreement.distrusts(node)
+        })
+    }
+}
+
+impl Reactor {
+    /// Tells the other members of each lane if one of them is missed here. Returns whether any is.
+    pub(super) fn tell_broken_links(&mut self, now: Time) -> bool {
+        // Programs that know only the first version say nothing, and would pass for well connected.
+        let all_tell = self.cluster_version() > ClusterVersion::FIRST;
+        if self.core.map.lanes.is_empty() || !all_tell || makes(Mistake::LanesStayApart) {
+            return false;
+        }
+        let (core, mut any) = (&mut self.core, false);
+        let node = core.config.node;
+        for replica in self.replicas.iter_mut().filter(|replica| replica.is_here()) {
+            let mut voters = replica.raft.configuration().voters.iter();
+            let misses = core.map.has_lanes(replica.group)
+                && voters.any(|&voter| voter != node && !core.peers.is_up(voter));
+            let since = &mut replica.broken_links.since;
+            *since = misses.then(|| since.unwrap_or(now));
+            if misses {
+                replica.tell_voters(core, &Message::LinkBroken { node });
+            }
+            any |= misses;
+        }
+        any
+    }
+}

@@ -1,0 +1,188 @@
+//! When a replica campaigns early, and when and to whom a leader hands over.
+
+use sunstar_base::{Micros, NodeId, Time};
+use sunstar_raft as raft;
+
+use super::patience;
+use crate::Reactor;
+use crate::core::Core;
+use crate::replica::Replica;
+
+/// How long leadership and the preferred node must have been steady before it goes back there, in
+/// election timeouts: a node that comes and goes is not followed.
+const STEADY_TIMEOUTS: u64 = 5;
+
+/// Entries that the preferred node may lack when it is asked to lead: requests wait until it has
+/// them.
+const LAG_MAX: u64 = 64;
+
+/// Attempts at handing over one group's leadership when the node stops: of nodes that stop at the
+/// same time each would pass it on to the next for ever.
+const LEAVING_ATTEMPTS_MAX: u32 = 2;
+
+/// Between two rounds of asking all voters to take over, at first, in election timeouts.
+const PAUSE_TIMEOUTS: u64 = 5;
+
+impl Reactor {
+    /// Whether, after `Input::HandOver`, every group led here is led elsewhere or cannot be.
+    pub fn has_handed_over(&self) -> bool {
+        self.replicas.iter().all(Replica::has_handed_over)
+    }
+
+    /// The node is about to stop: leadership goes to others now.
+    pub(crate) fn leave(&mut self, now: Time) {
+        if !self.leaving {
+            self.leaving = true;
+            self.look_again(now);
+            for i in 0..self.replicas.len() {
+                self.touch(i);
+                self.replicas[i].hand_over(&self.core, now);
+            }
+        }
+    }
+
+    /// Now and then: hands over what is led here and ought not to be, and ends waits.
+    pub(crate) fn look_at_leadership(&mut self, now: Time) {
+        if now < self.leadership_at {
+            return;
+        }
+        let full = self.core.persistence.is_full();
+        let again = |replica: &Replica| replica.is_to_be_looked_at(full);
+        let again = self.tell_broken_links(now) || self.leaving || self.replicas.iter().any(again);
+        self.leadership_at = Time(u64::MAX);
+        if again {
+            self.look_again(now);
+        }
+        for i in 0..self.replicas.len() {
+            let replica = &mut self.replicas[i];
+            if replica.leadership.expire(now) {
+                self.touch(i);
+            } else if replica.is_leader() && replica.raft.transfer_target().is_none() {
+                self.review(i, now);
+            }
+        }
+    }
+
+    /// Leadership is to be looked at before long: never while all is as it ought to be, so that an
+    /// idle core sleeps.
+    pub(crate) fn look_again(&mut self, now: Time) {
+        let at = now + patience(self.core.config.election_timeout);
+        self.leadership_at = self.leadership_at.min(at);
+    }
+
+    /// Whether the group's leadership ought to be elsewhere; if so, hands it over.
+    fn review(&mut self, i: usize, now: Time) {
+        let (node, group) = (self.core.config.node, self.replicas[i].group);
+        let preferred = self.core.map.group(group).map(|info| info.preferred_leader);
+        if self.leaving {
+            self.touch(i);
+            self.replicas[i].hand_over(&self.core, now);
+        } else if self.core.persistence.is_full() {
+            self.touch(i);
+            self.replicas[i].move_off(&self.core, now);
+        } else if let Some(other) = self.replicas[i].better_connected(&self.core, now) {
+            let pause = Micros(self.core.config.election_timeout.0 * STEADY_TIMEOUTS);
+            let replica = self.touch(i);
+            if replica.leadership.is_due(now) {
+                replica.leadership.attempted(now, pause);
+                replica.transfer(other, now);
+            }
+        } else if let Some(preferred) = preferred.filter(|preferred| *preferred != node) {
+            self.touch(i);
+            self.replicas[i].give_back(&self.core, preferred, now);
+        }
+    }
+
+    /// Where this node leads by preference and nobody is known to, it stands as soon as it can see
+    /// a majority: a cluster that starts need not wait for an election timeout.
+    pub(crate) fn campaign_where_preferred(&mut self, now: Time) {
+        if self.leaving || self.core.persistence.is_full() {
+            return;
+        }
+        for i in 0..self.replicas.len() {
+            let replica = &self.replicas[i];
+            let Some(info) = self.core.map.group(replica.group) else { continue };
+            let node = self.core.config.node;
+            let seen = |member: &&NodeId| **member == node || self.core.peers.is_up(**member);
+            let majority = info.members.iter().filter(seen).count() * 2 > info.members.len();
+            if info.preferred_leader == node && replica.raft.leader().is_none() && majority {
+                self.step_raft(now, i, raft::Input::Campaign);
+            }
+        }
+    }
+}
+
+impl Replica {
+    /// Whether requests wait for the next leader, or for a transfer to fail.
+    pub(crate) fn awaits_leader(&self) -> bool {
+        self.leadership.waits() || self.raft.transfer_target().is_some()
+    }
+
+    /// Whether time may change something: requests wait, or the preferred node may come to lead, or
+    /// any other, the disk here being `full`.
+    pub(crate) fn is_to_be_looked_at(&self, full: bool) -> bool {
+        let config = self.raft.config();
+        let preferred = config.preferred_leader == Some(config.node);
+        self.awaits_leader() || (self.is_leader() && (full || !preferred))
+    }
+
+    /// Hands the leadership to the voter that is up and lacks least, if there is one.
+    pub(crate) fn hand_over(&mut self, core: &Core, now: Time) {
+        if !self.is_leader() || self.leadership.leaving_attempts >= LEAVING_ATTEMPTS_MAX {
+            return;
+        }
+        let may = |node| core.peers.is_up(node) && !self.agreement.distrusts(node);
+        if let Some(successor) = self.raft.successor(may) {
+            self.leadership.leaving_attempts += u32::from(!self.is_quarantined());
+            self.transfer(successor, now);
+        }
+    }
+
+    /// Hands the leadership back to `preferred`, if all is steady and that node is ready.
+    fn give_back(&mut self, core: &Core, preferred: NodeId, now: Time) {
+        let steady = Micros(core.config.election_timeout.0 * STEADY_TIMEOUTS);
+        let ready = self.raft.configuration().is_incoming(preferred)
+            && !self.agreement.distrusts(preferred)
+            && !self.broken_links.concern(preferred, core, now)
+            && self.raft.lag(preferred).is_some_and(|lag| lag <= LAG_MAX)
+            && core.peers.up_since(preferred).is_some_and(|since| now.since(since) >= steady);
+        let due = self.leadership.is_due(now) && self.leadership.is_steady(now, steady);
+        if ready && due {
+            self.leadership.attempted(now, steady);
+            self.transfer(preferred, now);
+        }
+    }
+
+    fn transfer(&mut self, to: NodeId, now: Time) {
+        match self.raft.transfer(now, to, &mut self.output) {
+            Ok(()) => tracing::info!(group = %self.group, %to, "handing the leadership over"),
+            Err(error) => tracing::debug!(group = %self.group, %to, %error, "not handed over"),
+        }
+    }
+
+    /// Whether, on a node that stops, nothing more can be done for the group to have a leader
+    /// elsewhere.
+    fn has_handed_over(&self) -> bool {
+        if self.is_leader() {
+            self.raft.transfer_target().is_none()
+        } else {
+            !self.leadership.waits()
+        }
+    }
+
+    /// Hands the leadership to a voter that was not asked yet; when all were, pauses and begins anew.
+    pub(crate) fn move_off(&mut self, core: &Core, now: Time) {
+        if !self.leadership.is_due(now) {
+            return;
+        }
+        let declined = |node| self.leadership.has_asked(node);
+        let successor = self.raft.successor(|node| core.peers.is_up(node) && !declined(node));
+        if let Some(successor) = successor {
+            self.leadership.asked(successor);
+            self.transfer(successor, now);
+        } else {
+            let pause = Micros(core.config.election_timeout.0 * PAUSE_TIMEOUTS);
+            self.leadership.all_declined(now, pause);
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! What the leader checks before it proposes a command: conditions that the map alone does not show.
+
+use sunstar_base::{ClusterVersion, GroupId, Incarnation, NodeId, WallTime};
+use sunstar_placement::{Command, GroupInfo, META, Master, REPLICAS, ShardMap};
+
+use super::words::{GroupProgress, PlacementOperation};
+use crate::Reactor;
+use crate::admin::words::{GroupReason, GroupRefusal, refusal};
+
+impl Reactor {
+    /// What cannot be told from the map alone.
+    pub(super) fn check_governing(
+        &self,
+        i: usize,
+        operation: &PlacementOperation,
+    ) -> Result<(), GroupRefusal> {
+        let Some(master) = &self.replicas[i].master else {
+            let message = "the shard master is not there yet".to_owned();
+            return Err(refusal(GroupReason::NotReady, message));
+        };
+        let map = master.latest();
+        match operation {
+            PlacementOperation::Join { .. } => self.check_founders(map),
+            PlacementOperation::RemoveNode { node } => {
+                self.check_nothing_pends(i)?;
+                self.check_gone(i, map, *node)
+            }
+            PlacementOperation::Forget { group } => {
+                self.check_nothing_pends(i)?;
+                self.check_left(map, *group)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Which incarnations the nodes of the newest map are, as far as is known here, ascending: a group that
+    /// begins names its founders', so that one which took a lost one's place counts there.
+    pub(super) fn incarnations(&self, i: usize) -> Vec<(NodeId, Incarnation)> {
+        let config = &self.core.config;
+        let of = |node| {
+            let reached = self.core.peers.identity(node).map(|identity| identity.0);
+            if node == config.node { Some(config.incarnation) } else { reached }
+        };
+        let nodes = self.replicas[i].master.iter().flat_map(|master| &master.latest().nodes);
+        nodes.filter_map(|node| Some((node.id, of(node.id)?))).collect()
+    }
+
+    /// That the map is the one that the next command meets: it may give slots or replicas to what goes.
+    fn check_nothing_pends(&self, i: usize) -> Result<(), GroupRefusal> {
+        let replica = &self.replicas[i];
+        if replica.applied_index() == replica.raft.last_index() {
+            return Ok(());
+        }
+        let message = "what was asked of the shard master before is not done yet".to_owned();
+        Err(refusal(GroupReason::NotReady, message))
+    }
+
+    /// That whichever nodes a group begins on, most of them are up: it begins with a majority. And that it is known
+    /// which incarnation each of them is, since the group names it.
+    fn check_founders(&self, map: &ShardMap) -> Result<(), GroupRefusal> {
+        let hosts =
+            map.nodes.iter().map(|node| node.id).filter(|node| !map.draining.contains(node));
+        let others: Vec<NodeId> = hosts.filter(|node| *node != self.core.config.node).collect();
+        let mut spared = (REPLICAS.min(others.len() + 1) - 1) / 2;
+        for node in others.into_iter().filter(|node| !self.core.peers.is_up(*node)) {
+            if spared == 0 || self.core.peers.identity(node).is_none() {
+                return Err(refusal(GroupReason::NodeDown, format!("{node} cannot be reached")));
+            }
+            spared -= 1;
+        }
+        Ok(())
+    }
+
+    /// That a drained node holds no replica any more.
+    ///
+    /// What is known of a group's members may be old. So the group has to have said that it has those which the map
+    /// gives it since, the node not being among them.
+    fn check_gone(&self, i: usize, map: &ShardMap, node: NodeId) -> Result<(), GroupRefusal> {
+        let follows = |info: &GroupInfo| {
+            let progress = self.governance.progress.get(&info.id);
+            progress.is_some_and(|at| at.members_epoch >= info.members_epoch)
+        };
+        let may_hold = |info: &&GroupInfo| {
+            if info.id == META {
+                return self.replicas[i].raft.configuration().is_member(node);
+            }
+            let known = self.core.directory.find(info.id);
+            let holds = known.is_some_and(|known| known.configuration.is_member(node));
+            // Lanes say nothing: their group says it for them.
+            holds || info.id.lane() == 0 && !follows(info)
+        };
+        match map.all_groups().find(may_hold) {
+            Some(info) if map.draining.contains(&node) => {
+                let message = format!("{node} still belongs to {}, or may do so", info.id);
+                let remedy = "wait until others hold it: `sunstar ctl decommission` does";
+                Err(GroupRefusal {
+                    remedy: remedy.to_owned(),
+                    ..refusal(GroupReason::UnderWay, message)
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// That a command pushes no epoch out of the history which a group still has to ask for, as they do in version 1.
+    pub(super) fn check_remembered(&self, i: usize, command: &Command) -> Result<(), GroupRefusal> {
+        let replica = &self.replicas[i];
+        let is_first = replica.machine.version() == ClusterVersion::FIRST;
+        let Some(master) = replica.master.as_deref().filter(|_| is_first) else { return Ok(()) };
+        let oldest = |master: &Master| master.latest().epoch - master.history().len() as u64;
+        let mut after = master.clone();
+        if after.apply(command, WallTime(0)).is_err() || oldest(&after) == oldest(master) {
+            return Ok(());
+        }
+        let needs_it = |info: &&GroupInfo| {
+            let epoch = self.governance.progress.get(&info.id).map_or(0, |at| at.epoch);
+            epoch.max(info.born.saturating_sub(1)) < oldest(&after)
+        };
+        let Some(info) = master.latest().groups.iter().find(needs_it) else { return Ok(()) };
+        let message = format!(
+            "{} may need the oldest epoch, which this change would push out of the history",
+            info.id
+        );
+        let remedy = "wait until it catches up, or finish the upgrade to version 2 of the cluster";
+        Err(GroupRefusal { remedy: remedy.to_owned(), ..refusal(GroupReason::UnderWay, message) })
+    }
+
+    /// That a group which leaves has given all its slots away, and no other has to ask it about a frozen one.
+    fn check_left(&self, map: &ShardMap, group: GroupId) -> Result<(), GroupRefusal> {
+        let rests = |at: &GroupProgress| at.epoch == map.epoch && at.arriving + at.leaving == 0;
+        let mut groups = std::iter::once(group).chain(map.groups.iter().map(|info| info.id));
+        let busy = groups.find(|it| !self.governance.progress.get(it).is_some_and(rests));
+        if let Some(busy) = busy.filter(|_| map.leaving.contains(&group)) {
+            let message = if busy == group {
+                format!("{group} has not given all its slots away, as far as is known")
+            } else {
+                format!("{busy} has slots on their way and may have to ask {group} about them")
+            };
+            let remedy =
+                "wait until its slots are elsewhere: `sunstar ctl groups --watch` shows it";
+            return Err(GroupRefusal {
+                remedy: remedy.to_owned(),
+                ..refusal(GroupReason::UnderWay, message)
+            });
+        }
+        Ok(())
+    }
+}

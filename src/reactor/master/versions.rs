@@ -1,0 +1,151 @@
+//! Which version of the cluster is in force, and how groups come to go by a newer one.
+//!
+//! # The problem
+//! Replicas execute commands and compare their states, so all members of a group must change their rules at the same
+//! entry, and nobody may be among them whose program does not know the new ones. While a cluster is upgraded node by
+//! node, both programs run.
+//!
+//! # The model
+//! ```text
+//!  every core ──"my program knows v"──▶ meta group's leader: all nodes know v
+//!                                         │ Raise v in the meta group's log: v is in force
+//!  every core ◀──────"v is in force"──────┘
+//!     └─ whoever leads a group there has its log say Raise v: the entries behind it go by v
+//! ```
+//! Programs say in each batch what they know and what they heard of. A node that is down has said nothing: it is waited
+//! for. Until `Raise` is in a log, everything on the disk is as the older program wrote it, and it may take its place
+//! again. From there on that program can neither start on the disk (the entry lies in a record of a kind that it
+//! refuses by name) nor take the entry from a leader (likewise), nor a snapshot behind it.
+
+use sunstar_base::{ClusterVersion, CoreId, Micros, NodeId, Time};
+use sunstar_placement::{FIRST_EPOCH, META, ShardMap};
+use sunstar_wire::movement::Order;
+use sunstar_wire::peer::Versions;
+
+use crate::Reactor;
+use crate::effects::{CoreMessage, CoreSend};
+
+/// So soon after the last node has come a version is in force, unless something is wrong.
+const RAISED_WITHIN: Micros = Micros::from_secs(2);
+
+impl Reactor {
+    /// Another node's core says what it knows of versions.
+    pub(crate) fn versions_told(&mut self, from: NodeId, told: Versions) {
+        if self.core.peers.knows(from, told.knows)
+            && let Some(i) = self.position(META)
+        {
+            // Perhaps it was the last one that somebody waited for.
+            self.touch(i);
+        }
+        self.version_in_force(told.in_force, true);
+    }
+
+    /// This node is not to say that its program knows versions after `newest`: so the cluster keeps to that one,
+    /// and the program that ran before can take its place again.
+    pub(crate) fn hold_version(&mut self, newest: ClusterVersion) {
+        let newest = newest.clamp(ClusterVersion::FIRST, ClusterVersion::NEWEST);
+        self.core.peers.versions.knows = newest;
+    }
+
+    /// The version that this core knows to be in force.
+    pub fn cluster_version(&self) -> ClusterVersion {
+        self.core.peers.versions.in_force
+    }
+
+    /// The version that groups take up in a moment if they have not yet. A new cluster begins with the first one, which
+    /// its first clients are not to meet.
+    pub fn version_at_hand(&self, now: Time) -> ClusterVersion {
+        let (peers, map) = (&self.core.peers, &self.core.map);
+        let last_came = map.nodes.iter().filter_map(|node| peers.up_since(node.id)).max();
+        if last_came.is_none_or(|at| now < at + RAISED_WITHIN) {
+            self.known_by_all(map)
+        } else {
+            ClusterVersion::FIRST
+        }
+    }
+
+    fn known_by_all(&self, map: &ShardMap) -> ClusterVersion {
+        let others = map.nodes.iter().filter(|node| node.id != self.core.config.node);
+        let known = others.map(|node| self.core.peers.known_by(node.id));
+        known.fold(self.core.peers.versions.knows, ClusterVersion::min)
+    }
+
+    /// The version that groups which are led here are to go by.
+    pub(crate) fn version_wanted(&self) -> ClusterVersion {
+        self.cluster_version().min(self.core.peers.versions.knows)
+    }
+
+    /// A version is in force. `is_news`: the other cores of this node may not have heard of it.
+    pub(crate) fn version_in_force(&mut self, version: ClusterVersion, is_news: bool) {
+        let known = &mut self.core.peers.versions.in_force;
+        if version <= *known {
+            return;
+        }
+        *known = version;
+        if is_news {
+            let here = self.core.config.core;
+            for to in (0..self.core.config.smp).map(CoreId).filter(|core| *core != here) {
+                let message = CoreMessage::VersionInForce { version };
+                self.forwards.push(CoreSend { to, message });
+            }
+        }
+        // Every batch says it: this is one to each node.
+        for node in self.core.peers.nodes() {
+            self.say_map_again(node);
+        }
+        for i in 0..self.replicas.len() {
+            self.touch(i);
+        }
+    }
+
+    /// Looks whether what was applied concerns versions: then the next turn comes at once.
+    pub(crate) fn note_version(&mut self, i: usize) {
+        let version = self.replicas[i].machine.version();
+        let Versions { knows, in_force } = self.core.peers.versions;
+        if version > in_force || version < knows && self.raise_wanted(i).is_some() {
+            self.raising.insert(i);
+        }
+    }
+
+    /// Has the logs of groups that are led here say from where on they go by a newer version.
+    pub(crate) fn raise_versions(&mut self, now: Time) {
+        for i in std::mem::take(&mut self.raising) {
+            self.version_in_force(self.replicas[i].machine.version(), true);
+            if let Some(order) = self.raise_wanted(i) {
+                let proposed = self.propose_order(now, i, &order).ok().map(|(_, index)| index);
+                // What is refused now is said again once something else was applied.
+                let next = self.replicas[i].log_applied().0.next();
+                self.replicas[i].raised_at = proposed.unwrap_or(next);
+            }
+        }
+    }
+
+    /// What is to be said in the log of a group that does not go by the newest version, if it is led here and nothing
+    /// stands against it.
+    fn raise_wanted(&self, i: usize) -> Option<Order<'static>> {
+        let replica = &self.replicas[i];
+        let (applied, term) = replica.log_applied();
+        let decides = replica.is_leader() && replica.is_here() && term == replica.raft.term();
+        // A lane that is not its group's first has no state.
+        if !decides || replica.group.lane() > 0 || replica.raised_at > applied {
+            return None;
+        }
+        if replica.group == META {
+            return self.raise_of_cluster(i);
+        }
+        // A group of the first start gets its slots from nobody, and only the first rules create them.
+        let joined = || self.core.map.group(replica.group).is_some_and(|it| it.born > FIRST_EPOCH);
+        let version = self.version_wanted();
+        let wanted = version > replica.machine.version() && (replica.slots.is_born() || joined());
+        wanted.then_some(Order::Raise { epoch: 0, version })
+    }
+
+    /// The highest version that all nodes of the newest map know, if it is not in force yet and all slots were created:
+    /// from then on the shard master may forget the first epoch.
+    fn raise_of_cluster(&self, i: usize) -> Option<Order<'static>> {
+        let map = self.replicas[i].master.as_ref()?.latest();
+        let version = self.known_by_all(map);
+        let wanted = version > self.replicas[i].machine.version() && self.all_slots_created(map);
+        wanted.then_some(Order::Raise { epoch: map.epoch, version })
+    }
+}

@@ -1,0 +1,94 @@
+//! The shard master's answers to administrators and to groups.
+
+use sunstar_base::GroupId;
+use sunstar_placement::{FIRST_EPOCH, GroupInfo, META, Master, ShardMap, Transition};
+use sunstar_wire::map::SlotRun;
+
+use super::words::{
+    EpochView, GroupPlacement, NodePlacement, PlacementAnswer, PlacementOperation, PlacementView,
+};
+use crate::Reactor;
+use crate::admin::words::{GroupReason, GroupRefusal, refusal};
+use crate::movement::state::runs_of;
+
+impl Reactor {
+    /// What is asked for, as the shard master sees it.
+    pub(super) fn view(&self, master: &Master, operation: &PlacementOperation) -> PlacementAnswer {
+        let asked = match operation {
+            PlacementOperation::Query { epoch } => epoch.unwrap_or(master.latest().epoch),
+            _ => master.latest().epoch,
+        };
+        let Some(map) = master.query(asked) else {
+            let newest = master.latest().epoch;
+            let message =
+                format!("epoch {asked} never was, or is too long ago; the newest is {newest}");
+            let remedy = "`sunstar ctl epochs` lists them".to_owned();
+            return Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) });
+        };
+        let history = match operation {
+            PlacementOperation::History { last } => {
+                let skipped = master.history().len().saturating_sub(*last);
+                let changes = master.history().skip(skipped);
+                changes
+                    .map(|change| EpochView {
+                        epoch: change.epoch,
+                        at_ms: change.at.0 / 1_000,
+                        what: change.reason.to_string(),
+                    })
+                    .collect()
+            }
+            _ => Vec::new(),
+        };
+        let nodes = map.nodes.iter().map(|node| NodePlacement {
+            node: node.id,
+            client_address: node.client_address.clone(),
+            peer_address: node.peer_address.clone(),
+            draining: map.draining.contains(&node.id),
+        });
+        Ok(PlacementView {
+            epoch: map.epoch,
+            nodes: nodes.collect(),
+            meta: self.group_view(&map, &map.meta),
+            groups: map.groups.iter().map(|info| self.group_view(&map, info)).collect(),
+            history,
+        })
+    }
+
+    fn group_view(&self, map: &ShardMap, info: &GroupInfo) -> GroupPlacement {
+        let ranges = map.ranges();
+        let own = ranges.iter().filter(|range| range.2 == info.id);
+        let slots: Vec<(u16, u16)> = own.map(|range| (range.0, range.1)).collect();
+        let count = |&(first, last): &(u16, u16)| usize::from(last - first) + 1;
+        let others = map.lanes_of(info.id).skip(1).filter_map(|lane| map.group(lane));
+        GroupPlacement {
+            group: info.id,
+            members: info.members.clone(),
+            members_epoch: info.members_epoch,
+            preferred_leader: info.preferred_leader,
+            other_leaders: others.map(|lane| lane.preferred_leader).collect(),
+            leaving: map.leaving.contains(&info.id),
+            slot_count: slots.iter().map(count).sum(),
+            slots,
+            progress: self.governance.progress.get(&info.id).copied(),
+        }
+    }
+}
+
+/// What an epoch gives a group and takes from it; nothing if the epoch has not begun, or is too long ago.
+pub(super) fn transition(
+    master: &Master,
+    group: GroupId,
+    epoch: u64,
+) -> Option<(Vec<SlotRun>, Vec<SlotRun>)> {
+    let after = master.query(epoch)?;
+    if epoch == FIRST_EPOCH {
+        return Some((first_slots(&after, group), Vec::new()));
+    }
+    let Transition { gained, lost } = Transition::between(&master.query(epoch - 1)?, &after, group);
+    Some((runs_of(gained), runs_of(lost)))
+}
+
+/// The slots that the map of the first epoch gives a group: nobody had them.
+pub(crate) fn first_slots(map: &ShardMap, group: GroupId) -> Vec<SlotRun> {
+    runs_of(map.owned(group).iter().map(|slot| (slot, META)))
+}

@@ -1,0 +1,210 @@
+//! How a group's leader carries out an administrator's operation.
+
+use sunstar_base::{GroupId, NodeId, Time};
+use sunstar_placement::{Command, META};
+use sunstar_raft::{Configuration, TransferError};
+
+use crate::Reactor;
+use crate::admin::words::{
+    GroupAnswer, GroupMembers, GroupOperation, GroupReason, GroupRefusal, MemberProgress,
+    not_changed, refusal,
+};
+
+impl Reactor {
+    /// Does what is asked, if the group's leader is here.
+    pub(crate) fn operate(
+        &mut self,
+        now: Time,
+        group: GroupId,
+        operation: &GroupOperation,
+    ) -> GroupAnswer {
+        let leads = |&i: &usize| self.replicas[i].is_leader();
+        let Some(i) = self.position(group).filter(leads) else {
+            let message = format!("{} does not lead {group}", self.core.config.node);
+            return Err(refusal(GroupReason::NoLeader, message));
+        };
+        match operation {
+            GroupOperation::Members {} => {}
+            GroupOperation::Transfer { node } => {
+                self.hand_over(now, i, *node)?;
+                // Else it would go back before long to whom the map prefers. Of lanes that follows from the group's.
+                if group.lane() == 0 {
+                    self.tell_done_by_hand(
+                        now,
+                        group,
+                        &Command::SetLeader { group, leader: *node },
+                    );
+                }
+            }
+            GroupOperation::Replace { node, incarnation } => {
+                self.replace_member(now, i, *node, *incarnation)?;
+            }
+            change => {
+                let target = self.target(i, change)?;
+                self.check_free_to_choose(i, &target)?;
+                self.change_members(now, i, &target)?;
+            }
+        }
+        Ok(self.members(i))
+    }
+
+    fn hand_over(&mut self, now: Time, i: usize, to: NodeId) -> Result<(), GroupRefusal> {
+        if to == self.core.config.node {
+            return Ok(());
+        }
+        self.check_reachable(to)?;
+        let replica = self.touch(i);
+        replica.raft.transfer(now, to, &mut replica.output).map_err(|error| {
+            let reason = match error {
+                TransferError::NotLeader { .. } => GroupReason::NoLeader,
+                TransferError::NotAnotherVoter => GroupReason::NotAVoter,
+                TransferError::UnderWay { .. } => GroupReason::UnderWay,
+            };
+            refusal(reason, format!("{to} cannot lead: {error}"))
+        })
+    }
+
+    pub(super) fn change_members(
+        &mut self,
+        now: Time,
+        i: usize,
+        target: &Configuration,
+    ) -> Result<(), GroupRefusal> {
+        let present = self.replicas[i].raft.configuration();
+        let new: Vec<NodeId> = target.members().filter(|&node| !present.is_member(node)).collect();
+        new.into_iter().try_for_each(|node| self.check_reachable(node))?;
+        let wall = self.log_time(i, now);
+        let replica = self.touch(i);
+        let changed = replica.raft.change_members(now, wall, target, &mut replica.output);
+        changed.map(|_| ()).map_err(|error| not_changed(&error))
+    }
+
+    /// The configuration that a step leads to from the one in force.
+    fn target(&self, i: usize, operation: &GroupOperation) -> Result<Configuration, GroupRefusal> {
+        let replica = &self.replicas[i];
+        let (group, mut target) = (replica.group, replica.raft.configuration().without_staging());
+        let is_learner = |target: &Configuration, node| target.learners.contains(&node);
+        let is_voter = |target: &Configuration, node| target.voters.contains(&node);
+        match *operation {
+            GroupOperation::Members {}
+            | GroupOperation::Transfer { .. }
+            | GroupOperation::Replace { .. } => {}
+            GroupOperation::Add { node, .. } if is_voter(&target, node) => {
+                let message = format!("{node} votes in {group} already");
+                return Err(refusal(GroupReason::NoChange, message));
+            }
+            GroupOperation::Add { node, learner: true } => put(&mut target.learners, node),
+            GroupOperation::Promote { node } if !is_learner(&target, node) => {
+                let message = format!("{node} is no learner of {group}");
+                return Err(refusal(GroupReason::NotALearner, message));
+            }
+            GroupOperation::Add { node, .. } | GroupOperation::Promote { node } => {
+                target.learners.retain(|&learner| learner != node);
+                put(&mut target.voters, node);
+            }
+            GroupOperation::Remove { node } if !replica.raft.configuration().is_member(node) => {
+                let message = format!("{node} does not belong to {group}");
+                return Err(refusal(GroupReason::NotAMember, message));
+            }
+            GroupOperation::Remove { node } => {
+                target.learners.retain(|&learner| learner != node);
+                target.voters.retain(|&voter| voter != node);
+            }
+            GroupOperation::Set { ref voters } => target = self.with_voters(i, voters),
+        }
+        if target.voters.is_empty() {
+            let message = format!("nobody would vote in {group}");
+            return Err(refusal(GroupReason::LastVoter, message));
+        }
+        self.name_incarnations(i, &mut target);
+        Ok(target)
+    }
+
+    /// The configuration in force, but with these voters, in any order.
+    pub(super) fn with_voters(&self, i: usize, voters: &[NodeId]) -> Configuration {
+        let present = self.replicas[i].raft.configuration();
+        let mut target = present.without_staging();
+        target.voters.clear();
+        for &voter in voters {
+            put(&mut target.voters, voter);
+        }
+        // Who was being prepared to vote, and is not to, has no part in this any more.
+        let staged = &present.voters_next;
+        target.learners.retain(|it| !voters.contains(it) && !staged.contains(it));
+        target
+    }
+
+    /// That it is not for the shard master alone to say who votes, nor for the group that this is a lane of.
+    fn check_free_to_choose(&self, i: usize, target: &Configuration) -> Result<(), GroupRefusal> {
+        let replica = &self.replicas[i];
+        let (group, base) = (replica.group, replica.group.base());
+        if group != base {
+            let message = format!("{group} is a lane of {base}, and is where {base} is");
+            let remedy = format!("change the members of {base}");
+            return Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) });
+        }
+        if replica.group != META || replica.raft.configuration().voters == target.voters {
+            return Ok(());
+        }
+        let message = format!("{META} keeps the shard map, which itself says who holds {META}");
+        let remedy = "to have it leave a node: `sunstar ctl drain`".to_owned();
+        Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) })
+    }
+
+    fn check_reachable(&self, node: NodeId) -> Result<(), GroupRefusal> {
+        if self.core.map.node(node).is_none() {
+            return Err(refusal(GroupReason::UnknownNode, format!("there is no {node}")));
+        }
+        if self.core.map.draining.contains(&node) {
+            let message = format!("{node} is to hold nothing");
+            let remedy = "`sunstar ctl undrain` lets it hold and lead groups again".to_owned();
+            return Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) });
+        }
+        if node != self.core.config.node && !self.core.peers.is_up(node) {
+            return Err(refusal(GroupReason::NodeDown, format!("{node} cannot be reached")));
+        }
+        Ok(())
+    }
+
+    /// The groups led here, as whoever asks is told.
+    pub fn groups_led(&self) -> impl Iterator<Item = GroupMembers> {
+        let led = (0..self.replicas.len()).filter(|&i| self.replicas[i].is_leader());
+        led.map(|i| self.members(i))
+    }
+
+    fn members(&self, i: usize) -> GroupMembers {
+        let replica = &self.replicas[i];
+        let (raft, own) = (&replica.raft, self.core.config.node);
+        let (configuration, last_index) = (raft.configuration().clone(), raft.last_index());
+        let progress = |node| {
+            let match_index =
+                if node == own { last_index } else { raft.match_index(node).unwrap_or_default() };
+            MemberProgress {
+                node,
+                up: node == own || self.core.peers.is_up(node),
+                match_index,
+                lag: last_index.0.saturating_sub(match_index.0),
+            }
+        };
+        GroupMembers {
+            group: replica.group,
+            leader: own,
+            term: raft.term(),
+            last_index,
+            commit_index: raft.commit_index(),
+            committed: raft.is_configuration_committed(),
+            incarnations: configuration.incarnations.iter().copied().collect(),
+            replicas: configuration.members().map(progress).collect(),
+            voters: configuration.voters,
+            outgoing: configuration.outgoing,
+            learners: configuration.learners,
+            voters_next: configuration.voters_next,
+        }
+    }
+}
+
+fn put(list: &mut Vec<NodeId>, node: NodeId) {
+    if let Err(at) = list.binary_search(&node) {
+        list.insert(at, node);
+    }
+}

@@ -1,0 +1,230 @@
+//! Replicas come and go with their group's configuration.
+//!
+//! ```text
+//!             leader's message          no member, and that is committed
+//!   Absent ──────────────────▶ Here ◀──────────────────────────────────▶ Leaving
+//!     ▲                                                                     │ a pause
+//!     └──────── snapshots removed ──────── Going ◀──────── log told ────────┘
+//! ```
+//!
+//! - A node that a leader sends a group's log to begins an empty replica. Without a configuration it
+//!   can neither vote nor stand; log or snapshot make it a member.
+//! - A replica that is out has been told so, by its log or by another node (`directory`). After a
+//!   pause, in which those who are behind may still ask it, it gives its state up.
+//! - What is never given up is term and vote: a node that leaves and comes back must not vote twice
+//!   in a term. They stay in the log, and here.
+//! - What it does give up, it may have acknowledged. Should it come back, it is in doubt (`raft::Doubt`)
+//!   until its log is as long as its leader's: the first that it is sent may be older than the change
+//!   that put it out, and by a configuration of then it might win an election without what it knew.
+//! - Nothing of a life before may be mixed up with the next: a replica comes back only when the log
+//!   has it durably that it left, and its snapshot files are gone. Until then it is deaf, as if it
+//!   were down.
+
+use sunstar_base::{GroupId, Micros, NodeId, Time};
+use sunstar_placement::ShardMap;
+use sunstar_raft::{self as raft, HardState, RoleKind};
+use sunstar_wal::SnapshotMark;
+use sunstar_wire::peer::{PeerBody, PeerMessage};
+
+use super::{Grounds, Presence};
+use crate::core::Core;
+use crate::recovery::losses;
+use crate::replica::Replica;
+use crate::{Reactor, recovery};
+
+/// Election timeouts that a replica stays after it has learnt that it is out.
+const PAUSE_TIMEOUTS: u64 = 4;
+
+/// When to look again at a replica that could not go: a snapshot of it was being written.
+const BUSY_FOR: Micros = Micros::from_secs(1);
+
+impl Replica {
+    /// Nothing while the configuration in force may yet be replaced.
+    fn grounds(&self, core: &Core) -> Option<Grounds> {
+        let (leads, directory) = (self.is_leader(), core.directory.revision());
+        let configuration = self.raft.configuration_index();
+        let is_certain = self.raft.is_configuration_committed();
+        is_certain.then_some(Grounds { configuration, leads, directory })
+    }
+
+    /// Whether messages and clients reach it.
+    pub(crate) fn is_here(&self) -> bool {
+        matches!(self.presence, Presence::Here | Presence::Leaving { .. })
+    }
+
+    /// Whether its group goes on without it.
+    fn is_out(&self, node: NodeId, reactor: &Core) -> bool {
+        let raft = &self.raft;
+        let forgotten = reactor.map.group(self.group).is_none();
+        let (_, committed) = raft.committed_configuration();
+        let member = raft.configuration().is_member(node) || committed.is_member(node);
+        let place = raft.configuration_place();
+        let excluded = !member || reactor.directory.excludes(self.group, node, place);
+        forgotten || raft.role() != RoleKind::Leader && excluded
+    }
+}
+
+impl Reactor {
+    /// Makes room for a group that has none here, if it is its leader who says so. Returns where it
+    /// is in the tables.
+    pub(crate) fn take_in(&mut self, now: Time, message: &PeerMessage<'_>) -> Option<usize> {
+        let (group, term) = (message.group, message.term);
+        let config = &self.core.config;
+        let here = ShardMap::home_core(group, config.smp) == config.core;
+        let known = self.core.directory.find(group)?;
+        let stale = term < known.term && !known.configuration.is_member(config.node);
+        if !says_who_leads(message) || !here || stale {
+            return None;
+        }
+        let i = match self.positions.get(&group) {
+            Some(&i) if self.replicas[i].presence == Presence::Going => return None,
+            Some(&i) => i,
+            None => self.add_vacant(now, group),
+        };
+        tracing::info!(%group, core = %self.core.config.core, "a replica begins, empty");
+        self.core.persistence.log_mut().stage_reset(group, SnapshotMark::default());
+        self.replicas[i].presence = Presence::Leaving { since: now };
+        self.replicas[i].judged_on = None;
+        self.replicas[i].tell_state(&self.core, now);
+        for node in self.core.peers.nodes() {
+            let input = self.core.peers.liveness(node);
+            self.step_raft(now, i, input);
+        }
+        self.look_for_departures_at(now + self.pause());
+        Some(i)
+    }
+
+    /// Looks whether a replica still belongs here; it may have learnt something this turn.
+    pub(crate) fn update_presence(&mut self, now: Time, i: usize) {
+        let replica = &mut self.replicas[i];
+        let grounds = replica.grounds(&self.core);
+        if grounds.is_some() && replica.judged_on == grounds {
+            return;
+        }
+        replica.judged_on = grounds;
+        let out = replica.is_here() && replica.is_out(self.core.config.node, &self.core);
+        match replica.presence {
+            Presence::Here if out => {
+                replica.presence = Presence::Leaving { since: now };
+                self.look_for_departures_at(now + self.pause());
+            }
+            Presence::Leaving { .. } if !out => replica.presence = Presence::Here,
+            Presence::Here | Presence::Leaving { .. } | Presence::Going | Presence::Absent => {}
+        }
+    }
+
+    /// The leader wrote to a replica: whatever that has heard, it is counted on.
+    pub(crate) fn claimed(&mut self, now: Time, i: usize, leader: NodeId) {
+        let replica = &mut self.replicas[i];
+        if replica.raft.leader() == Some(leader)
+            && let Presence::Leaving { since } = &mut replica.presence
+        {
+            *since = now;
+        }
+    }
+
+    /// Gives up the replicas whose pause is over.
+    pub(crate) fn retire_departed(&mut self, now: Time) {
+        if self.departures_at.is_none_or(|at| at > now) {
+            return;
+        }
+        self.departures_at = None;
+        for i in 0..self.replicas.len() {
+            let Presence::Leaving { since } = self.replicas[i].presence else { continue };
+            let due = since + self.pause();
+            if due > now {
+                self.look_for_departures_at(due);
+            } else if self.core.has_snapshot_under_way(self.replicas[i].group) {
+                self.look_for_departures_at(now + BUSY_FOR);
+            } else {
+                self.retire(now, i);
+            }
+        }
+    }
+
+    /// The log has it that a group is gone: its snapshots may go too.
+    pub(crate) fn retired(&mut self, group: GroupId) {
+        self.core.snapshot_removals.push(group);
+    }
+
+    /// The snapshots of a group that is gone are gone.
+    pub(crate) fn snapshots_removed(&mut self, group: GroupId) {
+        if let Some(&i) = self.positions.get(&group) {
+            let presence = &mut self.replicas[i].presence;
+            assert_eq!(*presence, Presence::Going, "{group}");
+            *presence = Presence::Absent;
+        }
+    }
+
+    /// Adds an entry to the tables for a group never seen here.
+    fn add_vacant(&mut self, now: Time, group: GroupId) -> usize {
+        let salt = self.core.next_transfer();
+        let hard_state = HardState::default();
+        let replica = recovery::vacant(now, &self.core.config, group, (hard_state, None), salt);
+        self.add(replica)
+    }
+
+    /// Gives a replica up. All that it wanted of this turn was performed.
+    fn retire(&mut self, now: Time, i: usize) {
+        let salt = self.core.next_transfer();
+        let replica = &mut self.replicas[i];
+        let (group, hard_state) = (replica.group, replica.raft.hard_state());
+        let votes = (hard_state, losses::after_leaving(replica.raft.doubt()));
+        assert!(replica.output.hard_state.is_none(), "{group}: term and vote are in the log");
+        replica.turn_everyone_away(&mut self.core);
+        replica.give_up_receiving(&mut self.core);
+        self.core.persistence.stage_retirement(group);
+        let mut vacant = recovery::vacant(now, &self.core.config, group, votes, salt);
+        vacant.follow(&self.core.map);
+        let replaced = std::mem::replace(replica, vacant);
+        // Its places on the turn's list and in the timer table are still the same.
+        (replica.touched, replica.timer) = (replaced.touched, replaced.timer);
+        replica.counted = replaced.counted;
+        replica.presence = Presence::Going;
+        self.core.remains.add_machine(replaced.machine);
+        self.merges.look_at(group);
+        self.lane_gone(now, group);
+        self.count(i);
+        tracing::info!(%group, core = %self.core.config.core, "the replica is out of its group: it goes");
+    }
+
+    fn pause(&self) -> Micros {
+        Micros(PAUSE_TIMEOUTS * self.core.config.election_timeout.0)
+    }
+
+    fn look_for_departures_at(&mut self, at: Time) {
+        self.departures_at = Some(self.departures_at.map_or(at, |known| known.min(at)));
+    }
+
+    /// Begins the replicas of new groups that this node is a founder of.
+    pub(crate) fn found_groups(&mut self, now: Time) {
+        let map = self.core.map.clone();
+        let config = &self.core.config;
+        let (node, core, smp) = (config.node, config.core, config.smp);
+        let ours = map.all_groups().filter(|info| {
+            info.founders.contains(&node) && ShardMap::home_core(info.id, smp) == core
+        });
+        for info in ours.filter(|info| !self.positions.contains_key(&info.id)).collect::<Vec<_>>() {
+            let (replica, doubt) = recovery::founded(now, &self.core.config, info);
+            assert_eq!(replica.presence, Presence::Here, "{}", info.id);
+            let is_certain = doubt.is_none();
+            if let Some(record) = doubt {
+                self.core.persistence.log_mut().stage_doubt(info.id, record);
+            }
+            let i = self.add(replica);
+            for node in self.core.peers.nodes() {
+                let input: raft::Input = self.core.peers.liveness(node);
+                self.step_raft(now, i, input);
+            }
+            if is_certain {
+                self.touch(i).tell_certain();
+            }
+            tracing::info!(group = %info.id, %core, "a replica begins, of a new group");
+        }
+    }
+}
+
+/// Whether only a leader says so.
+pub(crate) fn says_who_leads(message: &PeerMessage<'_>) -> bool {
+    matches!(message.body, PeerBody::Append { .. } | PeerBody::Heartbeat { .. })
+}

@@ -1,0 +1,223 @@
+//! Groups with several leaders: what their lanes' logs hold becomes one order, and that the group's state.
+//!
+//! ```text
+//!      cores of their own      ╎   the group's core
+//!  g5.1  log ─▶ outlet ────────╎─▶ inlet ──┐                              ┌─▶ answers, to whoever asked this node
+//!  g5.2  log ─▶ outlet ────────╎─▶ inlet ──┼─▶ merge, by stamp ─▶ state ──┤
+//!                              ╎   g5  log ┘     │                        └─▶ snapshots, with a place in each log
+//!                              ╎                 └─▶ who leads a lane that is behind writes an entry without contents
+//! ```
+//!
+//! A lane is a Raft group like any other, and the first one is the group itself. The others live on cores of their
+//! own: their replicas have no state, and hand on what is committed (`outlet`). Where the group's state is, that is
+//! merged (`inlet`, and here). What one core says to the other is said in the same way on one core (`words`).
+//!
+//! - The group begins with one lane, and its log says when another takes part (`following` has it say so). From then
+//!   on the state counts entries as they are merged, and goes on counting where it was.
+//! - **Clients** write and read where the state is. Commands and read rounds go on from there to a lane that is led
+//!   on this node, and come back as entries and places in its log.
+//! - **Snapshots** are of the group, and say how far each lane is merged. Lanes are told once one is durable, and
+//!   free their logs up to there. A follower that lacks more of a lane is sent that place alone. It takes it once its
+//!   state is as far, and is set aside until then, to get its leader's (`quarantine`): what a member acknowledges
+//!   must be of use with what it has itself, or two of three could have all entries between them, and no state.
+//! - **Reads** take the read index of a lane, and are answered when all of that moment is merged here.
+
+pub(crate) mod ends;
+mod inlet;
+mod learners;
+mod outlet;
+mod places;
+mod turn;
+pub(crate) mod words;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use sunstar_base::{GroupId, Index, Micros, WallTime};
+use sunstar_merge::{Content, Cut, Entry, LaneView, Merge, MergeConfig, Point};
+use sunstar_placement::GroupInfo;
+use sunstar_raft::{self as raft, Configuration, EntryKind, SnapshotMeta};
+use sunstar_wire::frame::{FrameKind, scan_trusted};
+use sunstar_wire::movement::{Order, parse_order};
+
+use self::ends::{Inlet, Inlets};
+use self::words::ToLane;
+use crate::convert::map::first_configuration;
+use crate::status::LaneStatus;
+
+/// Clocks that are further ahead are not followed. Nothing but waiting depends on it.
+const CLOCK_AHEAD_MAX: Micros = Micros::from_millis(500);
+
+/// Bytes of committed commands that may wait for a lane that has fallen silent.
+const BACKLOG_BYTES_MAX: usize = 32 << 20;
+
+const CONFIG: MergeConfig =
+    MergeConfig { clock_ahead_max: CLOCK_AHEAD_MAX, backlog_bytes_max: BACKLOG_BYTES_MAX };
+
+/// What the replica of a group with several lanes has besides its state.
+#[derive(Debug)]
+pub(crate) struct Merging {
+    merge: Merge,
+    /// How many merged entries the newest durable snapshot covers.
+    covered: Index,
+    /// The place of that snapshot; nothing if it was taken when there was one lane.
+    durable: Option<Cut>,
+    /// The lanes have not heard of it yet.
+    has_covered: bool,
+    /// The state is another one than the lanes heard of last.
+    is_new: bool,
+    /// The last entry applied of the group's own log, and the last stamp in it, when that was looked at last.
+    saw: (Index, WallTime),
+    /// How long entries waited for other lanes, in sixteenths of a microsecond: a mean in which each counts for a
+    /// sixteenth.
+    waits: u64,
+}
+
+/// What this core's lanes and states have to say to each other.
+#[derive(Debug, Default)]
+pub(crate) struct Merges {
+    /// What is known of the lanes, but the first, of the groups whose states are at home here.
+    inlets: BTreeMap<GroupId, Inlets>,
+    /// Groups of whose lanes one has something new.
+    due: BTreeSet<GroupId>,
+    /// Lanes here that have something to say: where they are in the tables.
+    telling: BTreeSet<usize>,
+    /// What states here said to lanes here.
+    said: VecDeque<(GroupId, ToLane)>,
+    /// Groups whose lanes wait for a durable snapshot of the state.
+    pub(super) crowded: BTreeSet<GroupId>,
+}
+
+impl Merges {
+    /// Whether a turn is wanted at once.
+    pub(crate) fn is_due(&self) -> bool {
+        !(self.due.is_empty() && self.telling.is_empty() && self.said.is_empty())
+    }
+
+    /// Whether nobody waits for entries of lanes, or for their read indices.
+    pub(crate) fn is_quiescent(&self) -> bool {
+        self.said.is_empty()
+            && self.inlets.values().flat_map(BTreeMap::values).all(Inlet::is_quiescent)
+    }
+
+    /// The replica of a lane may have something to say.
+    pub(crate) fn tell(&mut self, i: usize) {
+        self.telling.insert(i);
+    }
+
+    /// Something about a group has changed that its lanes do not tell.
+    pub(crate) fn look_at(&mut self, group: GroupId) {
+        if self.inlets.contains_key(&group) {
+            self.due.insert(group);
+        }
+    }
+
+    /// What is known of a lane.
+    fn inlet(&mut self, lane: GroupId) -> &mut Inlet {
+        self.inlets.entry(lane.base()).or_default().entry(lane).or_default()
+    }
+
+    /// A lane is here no more.
+    fn forget(&mut self, lane: GroupId) {
+        if let Some(inlets) = self.inlets.get_mut(&lane.base()) {
+            inlets.remove(&lane);
+        }
+    }
+
+    /// Whether all lanes of a group but the first are heard of, and hear all that happens to them.
+    pub(crate) fn hear_all(&self, merging: &Merging, group: GroupId) -> bool {
+        let inlets = self.inlets.get(&group);
+        let hears =
+            |lane| inlets.and_then(|it| it.get(&lane)).is_some_and(|it| it.standing.hears_all);
+        merging.merge.views().all(|view| view.lane == group || hears(view.lane))
+    }
+}
+
+impl Merging {
+    /// The state is that of `cut`, by a snapshot that is durable.
+    fn restored(cut: Cut) -> Self {
+        let (covered, durable) = (cut.index, Some(cut.clone()));
+        Self { durable, ..Self::new(cut, covered) }
+    }
+
+    fn new(cut: Cut, covered: Index) -> Self {
+        let merge = Merge::new(CONFIG, cut);
+        let saw = Default::default();
+        Self { merge, covered, durable: None, has_covered: false, is_new: true, saw, waits: 0 }
+    }
+
+    /// Another state takes the place of the one before.
+    fn replace(&mut self, cut: Cut) {
+        if self.merge.install(cut.clone()) {
+            (self.covered, self.durable, self.is_new) = (cut.index, Some(cut), true);
+        } else {
+            *self = Self::restored(cut);
+        }
+    }
+
+    /// Whether a state of that moment is older than the snapshot from which the logs go on.
+    fn has_passed(&self, cut: Option<&Cut>) -> bool {
+        cut.is_none_or(|cut| cut.index < self.covered)
+    }
+
+    /// How long entries waited for other lanes of late.
+    pub(crate) const fn wait_us(&self) -> u64 {
+        self.waits / 16
+    }
+
+    /// How the lanes are, for people.
+    pub(crate) fn statuses(&self) -> Vec<LaneStatus> {
+        let status = |view: LaneView| LaneStatus {
+            lane: view.lane,
+            // Whoever has all replicas adds that.
+            leader: None,
+            frontier_us: view.frontier.0,
+            lag_us: view.lag.0,
+            waiting: view.waiting,
+        };
+        self.merge.views().map(status).collect()
+    }
+
+    /// The last entry of the group's own log that it has taken.
+    pub(crate) fn took(&self, group: GroupId) -> Index {
+        self.merge.next_index(group).map_or(Index::ZERO, Index::previous)
+    }
+}
+
+/// What a lane's place says as Raft has it; nothing if it is not known who held the lane there. `info`: who did at
+/// first.
+fn meta_of(point: &Point, info: Option<&GroupInfo>) -> Option<SnapshotMeta> {
+    let Point { index, term, timestamp, ref configuration } = *point;
+    let configuration = if configuration.is_empty() {
+        first_configuration(info?)
+    } else {
+        Configuration::decode(configuration).ok()?
+    };
+    Some(SnapshotMeta { index, term, timestamp, configuration })
+}
+
+/// An entry of a lane's log as the merge knows it.
+fn entry_of(entry: &raft::Entry) -> Entry {
+    let raft::Entry { index, term, timestamp, kind, ref payload } = *entry;
+    let content = match kind {
+        EntryKind::Noop => Content::Nothing,
+        EntryKind::Configuration => Content::Configuration(payload.clone()),
+        EntryKind::Command if payload.is_empty() => Content::Nothing,
+        EntryKind::Command => {
+            lane_added(payload).map_or_else(|| Content::Commands(payload.clone()), Content::AddLane)
+        }
+    };
+    Entry { index, term, timestamp, content }
+}
+
+/// The lane that takes part from an entry on, if that is what it says.
+fn lane_added(payload: &[u8]) -> Option<GroupId> {
+    let frame = scan_trusted(payload)?;
+    // It stands alone. That is looked at first: other orders are long.
+    if frame.kind != FrameKind::Order || frame.bytes.len() < payload.len() {
+        return None;
+    }
+    match parse_order(&frame) {
+        Ok(Some(Order::AddLane { lane })) => Some(lane),
+        _ => None,
+    }
+}

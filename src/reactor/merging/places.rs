@@ -1,0 +1,103 @@
+//! Where a replica's state stands in the logs that it is made of.
+
+use sunstar_base::{Bytes, GroupId, Index, Term};
+use sunstar_merge::{Cut, Point};
+use sunstar_placement::ShardMap;
+use sunstar_raft::{self as raft, EntryKind, SnapshotMeta};
+
+use super::{Merging, lane_added, meta_of};
+use crate::replica::Replica;
+
+impl Replica {
+    /// Whether its log is one of several that a state is made of.
+    pub(crate) fn is_merged(&self) -> bool {
+        self.merging.is_some() || self.outlet.is_some()
+    }
+
+    /// The last entry of its own log that the state has; of a lane that has no state, the last one applied.
+    pub(crate) fn log_applied(&self) -> (Index, Term) {
+        if self.outlet.is_some() {
+            let index = self.raft.applied_index();
+            return (index, self.raft.term_at(index).unwrap_or_default());
+        }
+        let own = self.merging.as_ref().and_then(|merging| merging.merge.point(self.group));
+        let (index, term, _) = self.machine.applied();
+        own.map_or((index, term), |point| (point.index, point.term))
+    }
+
+    /// Up to where the log of `lane` is in this group's state.
+    pub(crate) fn covers(&self, lane: GroupId) -> Index {
+        match &self.merging {
+            Some(merging) => merging.merge.point(lane).map_or(Index::ZERO, |point| point.index),
+            None if lane == self.group => self.applied_index(),
+            None => Index::ZERO,
+        }
+    }
+
+    /// The last entry that the state will come to with what is known here.
+    pub(crate) fn state_end(&self) -> Index {
+        self.merging.as_ref().map_or_else(
+            || self.raft.last_index(),
+            |merging| merging.merge.index().plus(merging.merge.waiting() as u64),
+        )
+    }
+
+    /// How many entries are known here that are not applied, those of other lanes included.
+    pub(crate) fn unapplied(&self) -> u64 {
+        let waiting = self.merging.as_ref().map_or(0, |merging| merging.merge.waiting() as u64);
+        self.raft.last_index().0 - self.raft.applied_index().0 + waiting
+    }
+
+    /// Where its log and those of the other lanes go on behind the present state.
+    pub(crate) fn place(&self, map: &ShardMap) -> (SnapshotMeta, Option<Cut>) {
+        let (mut index, mut term, mut timestamp) = self.machine.applied();
+        let cut = self.merging.as_ref().map(|merging| merging.merge.cut());
+        if let Some(point) = cut.as_ref().and_then(|cut| cut.lanes.get(&self.group)) {
+            if let Some(own) = meta_of(point, map.group(self.group)) {
+                return (own, cut);
+            }
+            (index, term, timestamp) = (point.index, point.term, point.timestamp);
+        }
+        let configuration = self.raft.configuration_at(index).clone();
+        (SnapshotMeta { index, term, timestamp, configuration }, cut)
+    }
+
+    /// Whether the logs here go on behind a later state than a received one is.
+    pub(crate) fn has_passed(&self, cut: Option<&Cut>) -> bool {
+        self.merging.as_ref().is_some_and(|merging| merging.has_passed(cut))
+    }
+
+    /// A snapshot of the state is durable; `cut` says where the lanes go on.
+    pub(crate) fn note_covered(&mut self, cut: Option<Cut>) {
+        if let Some((merging, cut)) = self.merging.as_mut().zip(cut) {
+            (merging.covered, merging.durable) = (cut.index, Some(cut));
+            merging.has_covered = true;
+        }
+    }
+
+    /// The state is another one, of a group with lanes if there is a `cut`.
+    pub(crate) fn take_place(&mut self, cut: Option<Cut>) {
+        match (&mut self.merging, cut) {
+            (Some(merging), Some(cut)) => merging.replace(cut),
+            (merging, cut) => *merging = cut.map(|cut| Box::new(Merging::restored(cut))),
+        }
+    }
+
+    /// If the next entry says that another lane takes part, the group is one with lanes from there on.
+    pub(crate) fn begins_to_merge(&mut self, entry: &raft::Entry) -> bool {
+        if entry.kind != EntryKind::Command || lane_added(&entry.payload).is_none() {
+            return false;
+        }
+        let (index, term, timestamp) = self.machine.applied();
+        // One that came later may not have been told yet who held the group at first.
+        let configuration = self.raft.configuration_at(index);
+        let is_known = !configuration.voters.is_empty();
+        let configuration = if is_known { configuration.encode() } else { Bytes::default() };
+        let point = Point { index, term, timestamp, configuration };
+        let lanes = [(self.group, point)].into();
+        let cut = Cut { index, newest: self.group, lanes };
+        self.merging = Some(Box::new(Merging::new(cut, self.snapshot_index)));
+        tracing::info!(group = %self.group, %index, "several lanes are merged from here on");
+        true
+    }
+}

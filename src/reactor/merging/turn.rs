@@ -1,0 +1,362 @@
+//! Merging's part of a turn: passes requests to lanes, and applies their entries in the merged order.
+
+use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, Time, WallTime};
+use sunstar_merge::{Content, Entry, Merged, Refusal};
+use sunstar_placement::ShardMap;
+use sunstar_raft::{self as raft, EntryKind};
+
+use super::ends::{Inlet, Inlets};
+use super::words::{LaneWord, Role, ToLane, Word};
+use super::{Merging, entry_of};
+use crate::Reactor;
+use crate::clients::answers::{Answered, Context};
+use crate::clients::queue::Waiting;
+use crate::core::Core;
+use crate::effects::Effects;
+use crate::movement::orders::Hosted;
+use crate::replica::Replica;
+
+/// Bytes of entries that a group applies at once, about: as many as one with one lane does in a turn.
+const TURN_BYTES: usize = 1 << 20;
+
+/// How often lanes and states of one core answer each other within a turn: what a state wants of a lane, and what
+/// comes of it.
+const EXCHANGES: usize = 3;
+
+impl Reactor {
+    /// Looks whether a replica has something new for the merge of its group.
+    pub(crate) fn note_merging(&mut self, i: usize) {
+        let replica = &self.replicas[i];
+        if replica.outlet.is_some() {
+            if replica.has_to_tell(self.core.config.node) {
+                self.merges.tell(i);
+            }
+        } else if (replica.merging.is_some() || self.merges.inlets.contains_key(&replica.group))
+            && replica.is_news()
+        {
+            self.merges.due.insert(replica.group);
+        }
+    }
+
+    /// Another core of this node says something of a lane, or to one.
+    pub(crate) fn lane_word(&mut self, now: Time, lane: GroupId, word: LaneWord) {
+        match word.0 {
+            Word::FromLane(word) => self.lane_told(now, lane, word.received()),
+            Word::ToLane(word) => self.state_told(now, lane, word),
+        }
+    }
+
+    /// Lanes here say what is new, and states here go on with what they heard. Returns whether there is more to
+    /// perform.
+    pub(crate) fn merge_lanes(&mut self, now: Time) -> bool {
+        let mut touched = false;
+        for _ in 0..EXCHANGES {
+            if !self.merges.is_due() {
+                break;
+            }
+            for i in std::mem::take(&mut self.merges.telling) {
+                if self.let_out(now, i) {
+                    self.touch(i);
+                    touched = true;
+                }
+                self.count(i);
+            }
+            for base in std::mem::take(&mut self.merges.due) {
+                let mut inlets = self.merges.inlets.remove(&base).unwrap_or_default();
+                if let Some(i) = self.position(base).filter(|&i| self.replicas[i].merging.is_some())
+                {
+                    touched |= self.merge_group(now, i, &mut inlets);
+                    self.count(i);
+                } else {
+                    self.tell_lanes_without_state(base, &mut inlets);
+                }
+                if !inlets.is_empty() {
+                    self.merges.inlets.insert(base, inlets);
+                }
+            }
+            self.deliver(now);
+        }
+        touched
+    }
+
+    /// Lanes here hear what states here have said to them.
+    fn deliver(&mut self, now: Time) {
+        while let Some((lane, word)) = self.merges.said.pop_front() {
+            self.state_told(now, lane, word);
+        }
+    }
+
+    /// The lane through which a client's command or read goes that came to this node, unless that is the first one.
+    /// One that is led here, the lowest, so that what a client sends one after the other stays in order.
+    pub(crate) fn lane_for(&self, base: usize) -> Option<GroupId> {
+        let replica = &self.replicas[base];
+        let merging = replica.merging.as_ref()?;
+        let inlets = self.merges.inlets.get(&replica.group)?;
+        merging.lane_for(replica, inlets)
+    }
+
+    /// Whether a group may take `bytes` more of commands, through `lane` unless that is its first one.
+    ///
+    /// # Errors
+    /// If too much waits for another lane, which has fallen silent.
+    pub(crate) fn admit(
+        &self,
+        base: usize,
+        lane: Option<GroupId>,
+        bytes: usize,
+    ) -> Result<(), Refusal> {
+        let Replica { merging, group, .. } = &self.replicas[base];
+        let lane = lane.unwrap_or(*group);
+        merging.as_ref().map_or(Ok(()), |merging| merging.merge.admit(lane, bytes))
+    }
+
+    /// Commands that came where their group's state is go on to the lane that takes them.
+    pub(crate) fn pass_commands_on(&mut self, now: Time) {
+        if self.merges.inlets.is_empty() {
+            return;
+        }
+        for i in std::mem::take(&mut self.queued) {
+            if let Some(lane) = self.lane_for(i) {
+                let time = self.log_time(i, now);
+                while let Some(draft) = self.replicas[i].queue.pop() {
+                    self.tell_lane(lane, ToLane::Commands(draft, time));
+                }
+                self.count(i);
+            }
+            if self.replicas[i].has_to_propose() {
+                self.queued.push(i);
+            }
+        }
+        self.deliver(now);
+    }
+
+    /// What the next entry of a replica's log is to be stamped with.
+    pub(crate) fn stamp(&mut self, i: usize, now: Time) -> WallTime {
+        let (wall, replica) = (self.log_time(i, now), &self.replicas[i]);
+        match &replica.merging {
+            Some(merging) => merging.merge.stamp(wall, replica.raft.last_timestamp()),
+            None => self.lane_clock(i, wall),
+        }
+    }
+
+    /// The next lane that the map gives a group and its log has not named, once it has a leader: without one all
+    /// would wait for it.
+    pub(crate) fn missing_lane(&self, i: usize) -> Option<GroupId> {
+        let (replica, map) = (&self.replicas[i], &self.core.map);
+        if map.lanes.is_empty() || replica.group.lane() > 0 || !replica.slots.is_born() {
+            return None;
+        }
+        let merge = replica.merging.as_ref().map(|merging| &merging.merge);
+        let is_new = |lane: &GroupId| match merge {
+            Some(merge) => merge.next_index(*lane).is_some() && !merge.takes_part(*lane),
+            None => *lane != replica.group,
+        };
+        map.lanes_of(replica.group).find(is_new)
+    }
+
+    /// Merges what is new, and does what follows from it. Returns whether the replica has something to perform.
+    fn merge_group(&mut self, now: Time, base: usize, inlets: &mut Inlets) -> bool {
+        let wall = self.log_time(base, now);
+        let mut merging = self.replicas[base].merging.take().expect("looked at before");
+        let whole = merging.take_from(wall, &self.replicas[base]);
+        for (&lane, inlet) in &*inlets {
+            merging.merge.appended(wall, lane, inlet.standing.appended);
+        }
+        // What is part of a state that came from elsewhere is not merged here.
+        let replica = &mut self.replicas[base];
+        let (group, is_quarantined) = (replica.group, replica.is_quarantined());
+        let merged = merging.merge.point(group).map_or(Index::ZERO, |point| point.index);
+        replica.give_up_awaited(&mut self.core, merged);
+        self.give_up_unmerged(&merging, inlets, is_quarantined);
+        let before = merging.merge.index();
+        let was_awaited = self.replicas[base].expiring.is_awaited;
+        if self.apply_merged(base, &mut merging, inlets, wall)
+            | self.answer_merged(base, &merging, wall)
+        {
+            self.merges.due.insert(group);
+        }
+        let lacks = self.tell_lanes(&mut merging, inlets) || !whole;
+        self.ask_for_reads(now, base, &merging, inlets);
+        let last = self.replicas[base].raft.last_timestamp();
+        if let Some(stamp) = merging.merge.wanted(group, last) {
+            self.write_up_to(now, base, stamp);
+        }
+        let replica = &mut self.replicas[base];
+        let mut touched = merging.merge.index() > before
+            || !replica.output.is_empty()
+            || replica.expiring.is_awaited && !was_awaited;
+        replica.merging = Some(merging);
+        if lacks && !is_quarantined {
+            replica.lack_entries(&mut self.core, now);
+            touched = true;
+        }
+        if touched {
+            self.touch(base);
+        }
+        touched
+    }
+
+    /// Applies what is merged, as far as one turn may. Returns whether there may be more.
+    fn apply_merged(
+        &mut self,
+        base: usize,
+        merging: &mut Merging,
+        inlets: &mut Inlets,
+        wall: WallTime,
+    ) -> bool {
+        let replica = &mut self.replicas[base];
+        let (context, map) = (replica.context(&self.core), self.core.map.clone());
+        let mut left = TURN_BYTES;
+        while left > 0 {
+            let Some(merged) = merging.merge.take_merged(wall) else { return false };
+            merging.waits = merging.waits - merging.waits / 16 + merged.waited.0;
+            let Entry { index, term, .. } = merged.entry;
+            left = left.saturating_sub(merged.entry.cost());
+            let waiting = match inlets.get_mut(&merged.lane) {
+                Some(inlet) => inlet.settle(index),
+                None => replica.settle(&mut self.core, (term, index)),
+            };
+            replica.apply_merged(&mut self.core, merged, &waiting, (context, &map));
+        }
+        true
+    }
+
+    /// Answers reads of which all that they must see is merged, as far as one turn may. Returns whether there are
+    /// more.
+    fn answer_merged(&mut self, base: usize, merging: &Merging, now: WallTime) -> bool {
+        let replica = &mut self.replicas[base];
+        let (context, map, own) =
+            (replica.context(&self.core), self.core.map.clone(), replica.group);
+        let sees = |lane: Option<GroupId>, index| {
+            matches!(merging.merge.read_index(lane.unwrap_or(own), index), Ok(Some(_)))
+        };
+        let clock = replica.machine.clock();
+        while let Some(mut round) = replica.reads.pop_confirmed(clock, sees) {
+            let Replica { machine, slots, .. } = &*replica;
+            let Core { answers, replies, .. } = &mut self.core;
+            match answers.read((machine, (slots, &*map)), now, &mut round, context, replies) {
+                Answered::Wholly => {}
+                Answered::Partly => {
+                    replica.reads.put_back(round);
+                    return true;
+                }
+                Answered::UpTo(due) => {
+                    round.due = due;
+                    replica.expiring.is_awaited = true;
+                    replica.reads.put_back(round);
+                }
+            }
+        }
+        false
+    }
+
+    /// Begins a read round, if one is wanted, at the lane that is led here or at the group's own.
+    fn ask_for_reads(&mut self, now: Time, base: usize, merging: &Merging, inlets: &mut Inlets) {
+        let replica = &mut self.replicas[base];
+        let lane = merging.lane_for(replica, inlets);
+        let Some((lane, inlet)) = lane.and_then(|lane| Some((lane, inlets.get_mut(&lane)?))) else {
+            return replica.ask(&mut self.core, now);
+        };
+        if let Some(context) = replica.reads.wants_round() {
+            replica.reads.begun(context, Some(lane));
+            self.ask_lane(lane, inlet, context);
+        }
+    }
+
+    /// Whoever leads a lane writes as far as others have, who wait for it.
+    pub(super) fn write_up_to(&mut self, now: Time, i: usize, stamp: WallTime) {
+        // Without it the whole group stands still: only what no group can do without comes first.
+        let may_write = !self.core.persistence.is_reserve_low();
+        let Replica { raft, output, .. } = &mut self.replicas[i];
+        if may_write && stamp > raft.last_timestamp() {
+            // One that does not lead, or hands over, leaves it to the leader.
+            let _ = raft.propose(now, stamp, Bytes::default(), output);
+        }
+    }
+
+    /// Begins a snapshot of a state that other cores' logs wait for.
+    pub(crate) fn cover_lanes(&mut self, effects: &mut Effects) {
+        for group in self.merges.crowded.clone() {
+            let state = self.position(group);
+            if state.is_some_and(|i| !self.may_cover(i)) {
+                continue;
+            }
+            self.merges.crowded.remove(&group);
+            if let Some(i) = state {
+                return self.core.make_trim(&self.replicas[i], effects);
+            }
+        }
+    }
+}
+
+impl Merging {
+    /// Takes from the group's own log what is new. Returns whether all of it that is needed was still there.
+    fn take_from(&mut self, wall: WallTime, own: &Replica) -> bool {
+        let (group, upto) = (own.group, own.raft.applied_index());
+        self.saw = (upto, own.raft.last_timestamp());
+        self.merge.appended(wall, group, own.raft.last_timestamp());
+        let next = self.merge.next_index(group).filter(|&next| next <= upto);
+        let Some(next) = next else { return true };
+        let Some(entries) = own.raft.entries_between(next.previous(), upto) else {
+            return !self.merge.needs(group);
+        };
+        for entry in entries {
+            self.merge.committed(wall, group, entry_of(entry));
+        }
+        true
+    }
+
+    /// See [`Reactor::lane_for`].
+    fn lane_for(&self, own: &Replica, inlets: &Inlets) -> Option<GroupId> {
+        // After an outage only the first lane's leader knows what time it is. A key that was stamped before it has said
+        // so would lose the outage from its life.
+        let lacks_time =
+            !own.log_clock.has_counted() && own.machine.version() > ClusterVersion::FIRST;
+        if own.is_leader() || lacks_time {
+            return None;
+        }
+        let taking = |role| {
+            let of = |(lane, inlet): (&GroupId, &Inlet)| {
+                (inlet.standing.role == role && self.merge.takes_part(*lane)).then_some(*lane)
+            };
+            inlets.iter().find_map(of)
+        };
+        let awaits = || taking(Role::Awaits).filter(|_| !own.awaits_leader());
+        taking(Role::Leads).or_else(awaits)
+    }
+}
+
+impl Replica {
+    /// Whether the merge has not seen all there is of its log, or has something else to do.
+    fn is_news(&self) -> bool {
+        let Some(merging) = &self.merging else { return true };
+        merging.saw != (self.raft.applied_index(), self.raft.last_timestamp())
+            || merging.is_new
+            || merging.has_covered
+            || self.reads.has_confirmed()
+            || self.reads.wants_round().is_some()
+    }
+
+    /// Applies an entry in its place in the merged order.
+    fn apply_merged(
+        &mut self,
+        core: &mut Core,
+        merged: Merged,
+        waiting: &[Waiting],
+        (context, map): (Context, &ShardMap),
+    ) {
+        let Merged { index, entry: Entry { term, timestamp, content, .. }, .. } = merged;
+        // Terms are a lane's own. The state wants them in order, and makes nothing else of them.
+        let term = term.max(self.machine.applied().1);
+        if let Content::Commands(payload) = content {
+            let Self { group, machine, slots, master, governed, .. } = self;
+            let hosted = Hosted { group: *group, machine, slots, master, governed, map };
+            let entry = raft::Entry { term, index, timestamp, kind: EntryKind::Command, payload };
+            core.answers.apply(hosted, &entry, waiting, context, &mut core.replies);
+        } else {
+            self.machine.begin_entry(index, term, timestamp);
+        }
+        self.count_expired(core);
+        self.note_applied(index);
+    }
+}

@@ -1,0 +1,135 @@
+//! Slots on their way between groups.
+//!
+//! # The problem
+//! The shard master says in each epoch which group is to have which slot. Getting there takes time: a slot may
+//! hold gigabytes, it is written to meanwhile, and every leader concerned may fail at any moment. At no moment
+//! may two groups serve it, or what was acknowledged be missing where it is served next.
+//!
+//! # The model
+//! What is decided stands in the logs of the two groups concerned, and nowhere else:
+//!
+//! ```text
+//!  old owner's log   Adopt(loses s) ──────────────────── Freeze s ──────────────────── Drop s
+//!                                │ content   │ changes │    │ the last changes            ▲
+//!                                ▼           ▼         ▼    ▼                             │ Taken
+//!  new owner's log   Adopt(gains s) ────── pieces ─ pieces ─ piece, Serve s ──────────────┘
+//! ```
+//!
+//! The new owner serves only what a frozen old owner gave it the last piece of, and the old one drops only
+//! what the new one serves: both are committed before the other's leader hears of it.
+//!
+//! **The map says where a slot should be; logs say where it is.** A group adopts the newest map at once, and offers
+//! what it holds to that map's owners (`offers`). So nobody remembers epochs for a group that was away, and that group
+//! holds up only its own slots. If a later map takes a slot from its new owner before it has come, the new owner
+//! refuses the freeze for good and the old one thaws it (`state`). A taker that cannot be asked may serve the slot
+//! already: then the old owner waits.
+//!
+//! In version 1 of the cluster a group takes the epochs one after the other (`BeginEpoch`), each when the one before is
+//! done, and asks the shard master what they mean. That is a special case of the above, so a group may change to
+//! version 2 in the middle of a move, or when the shard master has forgotten its next epoch.
+//!
+//! Leaders drive this (`gaining`, `giving`). They go by the state that their logs gave them, and say again what
+//! is not answered: whatever they hold in memory may be lost. `orders` says what the entries do, `state` what
+//! they leave behind. **A group that is where the map has it costs nothing**: no timer, no message.
+//!
+//! A message that comes is kept for the end of the turn: pieces are made and taken by a bounded number of
+//! bytes a turn, so that clients are served beside them.
+
+mod doings;
+mod gaining;
+mod giving;
+mod leading;
+mod legs;
+mod members;
+mod offers;
+pub(crate) mod orders;
+mod pull;
+mod report;
+mod room;
+pub(crate) mod state;
+mod turn;
+mod view;
+pub(crate) mod ways;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use sunstar_base::{AlignedBuf, GroupId, NodeId, Term, Time};
+
+use self::gaining::Gaining;
+use self::giving::Giving;
+use self::offers::Offers;
+use self::report::Report;
+use self::ways::Origin;
+
+/// What a core knows of movements beside its replicas.
+#[derive(Debug, Default)]
+pub(crate) struct Movement {
+    /// Messages that are to be looked at, oldest first: each with the group that it is for, and where it came from if
+    /// that was another node.
+    inbox: VecDeque<(GroupId, Option<Origin>, AlignedBuf)>,
+    /// Bytes of them.
+    inbox_bytes: usize,
+    /// Replicas to be looked at in the next turn.
+    ready: BTreeSet<usize>,
+    /// When others are: `replicas[i].moves.due`.
+    due: BTreeSet<(Time, usize)>,
+    /// Replicas that lead groups which have promised room to slots.
+    promising: BTreeSet<usize>,
+    /// Replicas that have dropped slots whose memory is not given back yet.
+    reclaiming: BTreeSet<usize>,
+    /// When to give it back.
+    reclaim_at: Option<Time>,
+    /// When to tell leaders elsewhere that the disk is full.
+    full_told_at: Option<Time>,
+}
+
+impl Movement {
+    /// When a turn is wanted.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        if !self.inbox.is_empty() || !self.ready.is_empty() {
+            return Some(Time(0));
+        }
+        let due = self.due.first().map(|(at, _)| *at);
+        due.into_iter().chain(self.reclaim_at).chain(self.full_told_at).min()
+    }
+
+    /// Bytes of messages held.
+    pub(crate) const fn bytes(&self) -> usize {
+        self.inbox_bytes
+    }
+
+    fn pop(&mut self) -> Option<(GroupId, Option<Origin>, AlignedBuf)> {
+        let (group, origin, frame) = self.inbox.pop_front()?;
+        self.inbox_bytes -= frame.len();
+        Some((group, origin, frame))
+    }
+}
+
+/// What a leader does about its group's slots. Ends with its leadership.
+#[derive(Default)]
+pub(crate) struct Moves {
+    /// The last term in which this replica led, and had reported how far its group is.
+    reported_in: Term,
+    /// In which term; nothing while there is nothing to do.
+    term: Option<Term>,
+    /// The state's count of changes when it was looked at last.
+    seen: u64,
+    /// When to look again, as it stands in `Movement::due`.
+    due: Option<Time>,
+    gaining: Gaining,
+    giving: Giving,
+    offers: Offers,
+    /// Members whose disks are full, and when they said so first and last.
+    full: BTreeMap<NodeId, (Time, Time)>,
+    /// In which epoch it last tried to begin a later one, and when.
+    advanced: Option<(u64, Time)>,
+    report: Report,
+}
+
+impl Moves {
+    /// Nothing is to be done, or the state that this went by is another one.
+    pub(crate) fn forget(&mut self) {
+        let Self { due, reported_in, full, .. } = std::mem::take(self);
+        *self = Self { reported_in, due, full, ..Self::default() };
+    }
+}

@@ -1,0 +1,78 @@
+//! Orders: entries that a group's leader writes for the cluster, and not for a client.
+//!
+//! Any topic may give one. `movement::orders` says what they do when they are applied.
+
+use sunstar_base::{Bytes, Index, Term, Time, WallTime};
+use sunstar_wire::movement::Order;
+
+use crate::Reactor;
+use crate::admin::words::{GroupReason, GroupRefusal, refusal};
+use crate::core::Core;
+use crate::replica::Replica;
+
+impl Reactor {
+    /// Has a replica's log say something, if it leads. It is not known whether it will: whoever orders
+    /// something orders it again.
+    pub(crate) fn order(&mut self, i: usize, order: &Order<'_>) {
+        let mut frame = Vec::new();
+        order.encode(&mut frame);
+        self.order_frame(i, &frame, false);
+    }
+
+    /// `promised`: there is room for it though the disk is full.
+    pub(crate) fn order_frame(&mut self, i: usize, frame: &[u8], promised: bool) {
+        let has_room = promised || !self.core.persistence.is_full();
+        let replica = &mut self.replicas[i];
+        if !replica.is_leader() || !has_room || replica.orders.is_full(frame.len()) {
+            return;
+        }
+        if !replica.has_to_propose() {
+            self.queued.push(i);
+        }
+        replica.orders.push_unawaited(frame);
+        self.count(i);
+    }
+
+    /// Puts an order into the log of a group that is led here, in an entry of its own.
+    pub(crate) fn propose_order(
+        &mut self,
+        now: Time,
+        i: usize,
+        order: &Order<'_>,
+    ) -> Result<(Term, Index), GroupRefusal> {
+        if self.core.persistence.is_full() {
+            let message = "the disk of the group's leader is full".to_owned();
+            return Err(refusal(GroupReason::NoRoom, message));
+        }
+        let mut payload = Vec::new();
+        order.encode(&mut payload);
+        let wall = self.log_time(i, now);
+        let replica = self.touch(i);
+        let payload = Bytes::copy_of(&payload);
+        replica.raft.propose(now, wall, payload, &mut replica.output).map_err(|error| {
+            let message = format!("the group takes nothing now: {error}");
+            refusal(GroupReason::NoLeader, message)
+        })
+    }
+}
+
+impl Replica {
+    /// Whether orders are on their way through the log, or about to be.
+    pub(crate) fn has_orders_in_flight(&self) -> bool {
+        !self.orders.is_empty() || self.ordered > self.log_applied().0
+    }
+
+    /// Each entry has orders only, or commands only.
+    pub(crate) fn propose_orders(&mut self, core: &Core, now: Time, wall: WallTime) {
+        // While the disk is full nothing was given but what there is room for.
+        let waits = self.awaits_leader() || core.persistence.is_reserve_low();
+        while let Some(draft) = self.orders.pop() {
+            let payload = Bytes::from(draft.payload);
+            if !waits
+                && let Ok((_, index)) = self.raft.propose(now, wall, payload, &mut self.output)
+            {
+                self.ordered = index;
+            }
+        }
+    }
+}

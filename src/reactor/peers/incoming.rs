@@ -1,0 +1,131 @@
+//! Passes each message from another node or core to the topic that handles it.
+
+use sunstar_base::{CoreId, NodeId, PeerCore, Time};
+use sunstar_placement::META;
+use sunstar_raft as raft;
+use sunstar_wire::frame;
+use sunstar_wire::peer::{self, PeerMessage};
+
+use crate::clients::queue;
+use crate::convert::Incoming;
+use crate::effects::CoreMessage;
+use crate::members::presence::says_who_leads;
+use crate::movement::ways::Origin;
+use crate::{Reactor, convert};
+
+impl Reactor {
+    pub(crate) fn peer_frame(&mut self, now: Time, from: PeerCore, bytes: &[u8]) {
+        let Some(frame) = frame::scan_trusted(bytes) else { return };
+        let batch = match peer::parse_peer_batch(&frame) {
+            Ok(batch) => batch,
+            Err(error) => {
+                tracing::warn!(%from, %error, "peer batch refused");
+                return;
+            }
+        };
+        self.versions_told(from.node, batch.versions());
+        for message in batch.messages() {
+            self.peer_message(now, from, message);
+        }
+        for clock in batch.clocks() {
+            self.clock_told(now, from.node, clock);
+        }
+    }
+
+    fn peer_message(&mut self, now: Time, from: PeerCore, message: PeerMessage<'_>) {
+        let (group, term) = (message.group, message.term);
+        let i = self.position(group).or_else(|| self.take_in(now, &message));
+        let leads = says_who_leads(&message);
+        let incoming = convert::incoming(from.node, self.core.config.node, message);
+        match (incoming, i) {
+            (Some(Incoming::Whereabouts(told)), _) => {
+                self.whereabouts_told(from.node, group, &told);
+            }
+            (Some(Incoming::AdminRequest { request, body }), _) => {
+                self.admin_requested(now, from.node, group, request, body);
+            }
+            (Some(Incoming::AdminReply { request, body }), _) => {
+                self.admin_replied(request, body);
+            }
+            (Some(Incoming::Map { epoch, body }), _) => {
+                self.map_message(now, from.node, epoch, body);
+            }
+            (Some(Incoming::Movement { body, sender, sent }), _) => {
+                let origin = Origin { sender, node: from.node };
+                self.movement_came(now, group, (origin, sent), body);
+            }
+            (Some(Incoming::Raft(message)), Some(_)) if self.is_declined(&message) => {}
+            (Some(Incoming::Raft(message)), Some(i)) if self.counts(i, &message) => {
+                if matches!(message.body, raft::MessageBody::AppendResponse { .. }) {
+                    self.replicas[i].step(now, raft::Input::Message(message));
+                    return self.touch_if_wanted(i);
+                }
+                self.step_raft(now, i, raft::Input::Message(message));
+                if leads {
+                    self.claimed(now, i, from.node);
+                }
+            }
+            (Some(Incoming::SnapshotChunk(chunk)), Some(i)) => {
+                self.touch(i);
+                self.replicas[i].snapshot_chunk(&mut self.core, from.node, term, &chunk, now);
+            }
+            (Some(Incoming::SnapshotAck(ack)), Some(i)) => {
+                self.touch(i);
+                self.replicas[i].snapshot_acknowledged(&mut self.core, from.node, ack, now);
+            }
+            (Some(Incoming::State(message)), Some(i)) => {
+                let core = &mut self.core;
+                self.replicas[i].state_message(core, now, (from.node, term), message);
+                self.touch(i);
+            }
+            (Some(_), _) => {}
+            (None, _) => tracing::warn!(%from, "entry of an unknown kind refused"),
+        }
+    }
+
+    /// A node came up or went down. Every replica hears of it: one in whose group the node is not
+    /// may have it as a member later.
+    pub(crate) fn node_changed(&mut self, now: Time, node: NodeId) {
+        self.core.sendings.reset(node);
+        if !self.core.map.lanes.is_empty() {
+            self.look_again(now);
+        }
+        let input = self.core.peers.liveness(node);
+        for i in 0..self.replicas.len() {
+            self.step_raft(now, i, input.clone());
+        }
+    }
+
+    /// What was sent to `node` may be lost: replicas that share a group with it send again.
+    pub(crate) fn reset_peer(&mut self, now: Time, node: NodeId) {
+        self.core.sendings.reset(node);
+        self.forget_told(node);
+        self.say_map_again(node);
+        self.report_movements_to(node);
+        for i in 0..self.replicas.len() {
+            let meta = self.replicas[i].group == META;
+            if meta || self.replicas[i].raft.configuration().is_member(node) {
+                self.step_raft(now, i, raft::Input::PeerReset { peer: node });
+            }
+        }
+    }
+
+    /// A message from another core of this node.
+    pub(crate) fn core_message(&mut self, now: Time, from: CoreId, message: CoreMessage) {
+        match message {
+            CoreMessage::Request { connection, frame } => {
+                self.client_frame(now, queue::Origin { core: Some(from), connection }, &frame);
+            }
+            CoreMessage::Reply { connection, bytes } => {
+                let origin = queue::Origin { core: None, connection };
+                self.core.replies.buffer(origin).extend_from_slice(&bytes);
+            }
+            CoreMessage::Whereabouts { group, told } => _ = self.learn(group, &told),
+            CoreMessage::Map { bytes } => self.adopt_map(now, &bytes),
+            CoreMessage::MapOverdue { bytes } => self.map_overdue(&bytes),
+            CoreMessage::VersionInForce { version } => self.version_in_force(version, false),
+            CoreMessage::Lane { lane, word } => self.lane_word(now, lane, *word),
+            CoreMessage::Movement { group, bytes } => self.movement_told(group, None, &bytes),
+        }
+    }
+}

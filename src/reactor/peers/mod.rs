@@ -1,0 +1,203 @@
+//! Other nodes as this core sees them: which are up, how many cores they run, and one batch of
+//! messages per peer core and turn.
+
+mod incoming;
+
+use std::collections::BTreeMap;
+
+use sunstar_base::{ClusterVersion, GroupId, Incarnation, NodeId, PeerCore, Term, Time, WallTime};
+use sunstar_placement::ShardMap;
+use sunstar_raft as raft;
+use sunstar_wire::peer::{PeerBatchBuilder, PeerBody, PeerClock, Versions};
+
+use crate::convert;
+use crate::effects::{Effects, PeerSend};
+
+/// Bytes of messages after which a batch is closed and the next begun: far below the frame limit,
+/// so that one more largest entry still fits.
+const BATCH_BYTES: usize = 4 << 20;
+
+/// What the failure detector says of a node that is up.
+#[derive(Clone, Copy, Debug)]
+struct Peer {
+    incarnation: Incarnation,
+    smp: u16,
+    /// Since when it is up as this process.
+    since: Time,
+    /// The newest version that its program knows, as far as it said.
+    knows: ClusterVersion,
+}
+
+/// Another node's clocks.
+#[derive(Clone, Copy, Debug)]
+struct NodeClock {
+    /// What the monotonic one showed at a moment of this node's. Of what was told that counts which shows most: it was
+    /// the shortest time on its way.
+    shown: Time,
+    at: Time,
+    /// What to add to that one for the wall clock. It changes when that is set, however long messages take.
+    wall_offset: u64,
+}
+
+/// The other nodes, and what this turn says to them.
+#[derive(Default)]
+pub(crate) struct Peers {
+    /// Which incarnation each node was when it was last reached, and whether none was known before.
+    identities: BTreeMap<NodeId, (Incarnation, bool)>,
+    up: BTreeMap<NodeId, Peer>,
+    /// What this core says of versions in each batch.
+    pub versions: Versions,
+    /// What is known of the clocks of nodes that are up.
+    clocks: BTreeMap<NodeId, NodeClock>,
+    batches: BTreeMap<PeerCore, Outgoing>,
+}
+
+/// One peer core's batch in the making; its builder is reused from turn to turn.
+#[derive(Default)]
+struct Outgoing {
+    builder: PeerBatchBuilder,
+    /// Whole frames of this turn, closed already.
+    frames: Vec<u8>,
+}
+
+impl Peers {
+    /// A node was reached. Returns whether it was down before, or came back as another process.
+    pub(crate) fn up(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        (incarnation, smp): (Incarnation, u16),
+    ) -> bool {
+        let same = |peer: &Peer| peer.incarnation == incarnation && peer.smp == smp;
+        if self.up.get(&node).is_some_and(same) {
+            return false;
+        }
+        let knows = ClusterVersion::FIRST;
+        self.up.insert(node, Peer { incarnation, smp, since: now, knows });
+        true
+    }
+
+    /// A node's program knows versions up to `newest`. Returns whether that is news.
+    pub(crate) fn knows(&mut self, node: NodeId, newest: ClusterVersion) -> bool {
+        let peer = self.up.get_mut(&node);
+        peer.is_some_and(|peer| std::mem::replace(&mut peer.knows, newest) != newest)
+    }
+
+    /// The newest version that a node's program is known to know: the first one of a node that is down.
+    pub(crate) fn known_by(&self, node: NodeId) -> ClusterVersion {
+        self.up.get(&node).map_or(ClusterVersion::FIRST, |peer| peer.knows)
+    }
+
+    /// A node is reached as this incarnation.
+    pub(crate) fn identified(&mut self, node: NodeId, incarnation: Incarnation, first: bool) {
+        self.identities.insert(node, (incarnation, first));
+    }
+
+    /// Which incarnation a node was when it was last reached, and whether none was known before.
+    pub(crate) fn identity(&self, node: NodeId) -> Option<(Incarnation, bool)> {
+        self.identities.get(&node).copied()
+    }
+
+    /// What replicas are to know of a node. A process that came back was down meanwhile, so that
+    /// the time of its coming tells its lives apart.
+    pub(crate) fn liveness(&self, node: NodeId) -> raft::Input {
+        self.up.get(&node).map_or(raft::Input::PeerDown { peer: node }, |peer| {
+            raft::Input::PeerUp { peer: node, incarnation: peer.since.0 }
+        })
+    }
+
+    pub(crate) fn down(&mut self, node: NodeId) {
+        self.up.remove(&node);
+        self.clocks.remove(&node);
+    }
+
+    /// A node says what its clocks show. Returns whether its wall clock is another one than was known.
+    pub(crate) fn note_clock(&mut self, now: Time, node: NodeId, clock: &PeerClock) -> bool {
+        let wall_offset = clock.wall.0.saturating_sub(clock.clock.0);
+        let told = NodeClock { shown: clock.clock, at: now, wall_offset };
+        let known = self.clocks.insert(node, told);
+        let Some(known) = known else { return true };
+        if known.shown + now.since(known.at) > told.shown {
+            self.clocks.insert(node, NodeClock { wall_offset, ..known });
+        }
+        known.wall_offset != wall_offset
+    }
+
+    /// What a node's wall clock shows, if it said so since it is up.
+    pub(crate) fn wall_of(&self, node: NodeId, now: Time) -> Option<WallTime> {
+        let &NodeClock { shown, at, wall_offset } = self.clocks.get(&node)?;
+        Some(WallTime((shown + now.since(at)).0.saturating_add(wall_offset)))
+    }
+
+    pub(crate) fn is_up(&self, node: NodeId) -> bool {
+        self.up.contains_key(&node)
+    }
+
+    /// The nodes that are up, in order.
+    pub(crate) fn nodes(&self) -> Vec<NodeId> {
+        self.up.keys().copied().collect()
+    }
+
+    /// Since when a node is up, if it is.
+    pub(crate) fn up_since(&self, node: NodeId) -> Option<Time> {
+        self.up.get(&node).map(|peer| peer.since)
+    }
+
+    /// How many cores a node runs, if it is up.
+    pub(crate) fn smp(&self, node: NodeId) -> Option<u16> {
+        self.up.get(&node).map(|peer| peer.smp)
+    }
+
+    /// Queues a Raft message. One to a node that is not up is dropped: Raft sends again.
+    pub(crate) fn send(&mut self, group: GroupId, message: &raft::Message) {
+        if let Some(outgoing) = self.outgoing(message.to, group) {
+            convert::push_message(&mut outgoing.builder, group, message);
+        }
+    }
+
+    /// Queues what this node knows of the time, for the core that has the group it names.
+    pub(crate) fn tell_clock(&mut self, to: NodeId, clock: PeerClock) {
+        if let Some(outgoing) = self.outgoing(to, clock.group) {
+            outgoing.builder.push_clock(clock);
+        }
+    }
+
+    /// Queues a piece of a snapshot or its answer. Returns whether the node is up.
+    pub(crate) fn send_body(
+        &mut self,
+        to: NodeId,
+        group: GroupId,
+        term: Term,
+        body: &PeerBody<'_>,
+    ) -> bool {
+        self.outgoing(to, group).is_some_and(|outgoing| {
+            outgoing.builder.push(group, term, body);
+            true
+        })
+    }
+
+    /// Hands the turn's batches out.
+    pub(crate) fn take(&mut self, effects: &mut Effects) {
+        for (&to, outgoing) in &mut self.batches {
+            if !outgoing.builder.is_empty() {
+                outgoing.builder.set_versions(self.versions);
+                outgoing.builder.finish(&mut outgoing.frames);
+            }
+            if !outgoing.frames.is_empty() {
+                let bytes = std::mem::take(&mut outgoing.frames);
+                effects.peer_sends.push(PeerSend { to, bytes });
+            }
+        }
+    }
+
+    fn outgoing(&mut self, node: NodeId, group: GroupId) -> Option<&mut Outgoing> {
+        let smp = self.up.get(&node)?.smp;
+        let to = PeerCore { node, core: ShardMap::home_core(group, smp) };
+        let outgoing = self.batches.entry(to).or_default();
+        if outgoing.builder.len_bytes() > BATCH_BYTES {
+            outgoing.builder.set_versions(self.versions);
+            outgoing.builder.finish(&mut outgoing.frames);
+        }
+        Some(outgoing)
+    }
+}

@@ -1,0 +1,24 @@
+//! The two messages of a snapshot transfer.
+
+use sunstar_base::{Index, Term};
+
+/// A piece of a snapshot. Pieces come in order.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Chunk<'a> {
+    /// Names the sending.
+    pub transfer: u64,
+    /// The last entry the snapshot covers, and its term.
+    pub index: Index,
+    pub term: Term,
+    pub offset: u64,
+    pub last: bool,
+    pub data: &'a [u8],
+}
+
+/// Everything below `next_offset` arrived; `failed`: the sending is of no use.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ChunkAck {
+    pub transfer: u64,
+    pub next_offset: u64,
+    pub failed: bool,
+}

@@ -1,0 +1,220 @@
+//! Snapshots between replicas: sent by a leader whose follower needs entries that are gone, received
+//! in order, verified whole, made durable here, and only then put in the place of our state.
+//!
+//! ```text
+//!  piece ──▶ arrived ──a piece a turn, of all groups──▶ restored ──the last──▶ whole: written, installed
+//!                                              └──── acknowledged ────┘              └─ acknowledged ─┘
+//! ```
+//!
+//! A state of millions of keys takes long to restore: that is done piece by piece as they come, and other
+//! groups of the core are served in between. Nobody looks at a state in the making, and nothing of it is on
+//! the disk before it is whole: if the process ends halfway, the leader sends it again.
+//!
+//! A piece is acknowledged when it is restored, so that no more of them wait here than are sent without
+//! an answer. A repetition or one after a gap is answered with how much there is; the sender goes on from
+//! there (`sendings`). The last piece is acknowledged when the state is installed: until then nobody need
+//! send the same again.
+
+use sunstar_base::{NodeId, Term, Time};
+use sunstar_raft as raft;
+use sunstar_wire::peer::PeerBody;
+
+use super::Install;
+use super::chunk::{Chunk, ChunkAck};
+use super::receiving::{Receiving, Sender, Taken};
+use super::sendings::{FrozenMax, Progress};
+use super::stream::PIECE_BYTES;
+use crate::Reactor;
+use crate::core::Core;
+use crate::replica::Replica;
+
+/// Bytes of snapshots that a core takes in, at most, beyond what it may hold anyway.
+const RECEIVED_SLACK: u64 = 64 << 20;
+
+/// Bytes of snapshots that one turn of a core restores, about: a millisecond or two, where keys are small.
+const TURN_BYTES: usize = PIECE_BYTES;
+
+impl Replica {
+    /// Raft asks for a snapshot to be sent: begins, unless one is on its way already.
+    pub(crate) fn begin_sending(&mut self, core: &mut Core, to: NodeId, now: Time) {
+        if core.sendings.contains(self.group, to) {
+            return;
+        }
+        let frozen_max = FrozenMax(core.config.memory_max);
+        if !core.peers.is_up(to) || core.sendings.is_full(self.machine.bytes(), frozen_max) {
+            self.step(now, raft::Input::SnapshotFailed { to });
+            return;
+        }
+        let place = if self.outlet.is_some() {
+            // Little, but of no use without a state that is as far: what others have need not reach further.
+            (self.raft.place_for(to), None)
+        } else {
+            self.place(&core.map)
+        };
+        let stream = core.snapshot_of(self, place);
+        let name = (core.next_transfer(), self.raft.term());
+        core.sendings.begin(now, (self.group, to), name, stream);
+    }
+
+    /// A follower acknowledged pieces, or gave up.
+    pub(crate) fn snapshot_acknowledged(
+        &mut self,
+        core: &mut Core,
+        from: NodeId,
+        ack: ChunkAck,
+        now: Time,
+    ) {
+        match core.sendings.acknowledged(now, (self.group, from), ack) {
+            // Whether it is installed, the follower's Raft says.
+            Progress::Continues | Progress::Finished => {}
+            Progress::Failed => self.step(now, raft::Input::SnapshotFailed { to: from }),
+        }
+    }
+
+    /// Ends transfers of another term: their sender leads no more.
+    pub(crate) fn end_transfers_of_other_terms(&mut self, core: &mut Core) {
+        let term = self.raft.term();
+        core.sendings.end_but_of(self.group, self.is_leader().then_some(term));
+        if let Some(receiving) = self.receiving.take_if(|receiving| receiving.sender.term != term) {
+            receiving.discard(&mut core.remains);
+        }
+    }
+
+    /// A piece of a snapshot came in.
+    pub(crate) fn snapshot_chunk(
+        &mut self,
+        core: &mut Core,
+        from: NodeId,
+        term: Term,
+        chunk: &Chunk<'_>,
+        now: Time,
+    ) {
+        let sender = Sender { node: from, term, transfer: chunk.transfer };
+        let current = term == self.raft.term();
+        let wanted = self.wants_state(chunk.index);
+        if current && !wanted {
+            self.step(now, raft::Input::SnapshotRefused { from });
+        }
+        if !current || !wanted || self.is_past(sender) {
+            return self.acknowledge(core, sender, 0, true);
+        }
+        let begins = self.receiving.as_ref().is_none_or(|receiving| receiving.sender != sender);
+        if begins && chunk.offset > 0 {
+            // What came before is gone, here or on its way.
+            return self.acknowledge(core, sender, 0, false);
+        } else if begins {
+            self.give_up_receiving(core);
+        }
+        let covers = (chunk.index, chunk.term);
+        let receiving =
+            self.receiving.get_or_insert_with(|| Box::new(Receiving::new(sender, covers)));
+        let others = core.held.received - self.counted.received;
+        let bytes_max = core.config.memory_max.saturating_add(RECEIVED_SLACK);
+        match receiving.take(chunk, bytes_max.saturating_sub(others)) {
+            Taken::Waits if core.restoring.contains(&self.group) => {}
+            Taken::Waits => core.restoring.push_back(self.group),
+            Taken::Has(next_offset) => self.acknowledge(core, sender, next_offset, false),
+            Taken::Useless => {
+                self.give_up_receiving(core);
+                self.acknowledge(core, sender, 0, true);
+            }
+        }
+    }
+
+    /// Restores the next piece that waits, if one does. Returns how long it was, and whether another waits.
+    fn restore_piece(&mut self, core: &mut Core) -> Option<(usize, bool)> {
+        let receiving = self.receiving.as_mut()?;
+        let bytes = receiving.restore_piece()?;
+        let (sender, restored) = (receiving.sender, receiving.restored);
+        let more = !receiving.arrived.is_empty();
+        if more || !receiving.whole {
+            self.acknowledge(core, sender, restored, false);
+        } else if !self.install_received(core) {
+            self.give_up_receiving(core);
+            self.acknowledge(core, sender, 0, true);
+        }
+        Some((bytes, more))
+    }
+
+    /// What was received so far is of no use.
+    pub(crate) fn give_up_receiving(&mut self, core: &mut Core) {
+        if let Some(receiving) = self.receiving.take() {
+            receiving.discard(&mut core.remains);
+        }
+    }
+
+    /// A received snapshot is in the place of our state, or is not needed any more.
+    pub(crate) fn end_receiving(
+        &mut self,
+        core: &mut Core,
+        (from, transfer, bytes): (NodeId, u64, u64),
+        installed: bool,
+    ) {
+        let ended = |Sender { node, transfer: its, .. }| (node, its) == (from, transfer);
+        if let Some(ended) = self.receiving.take_if(|receiving| ended(receiving.sender)) {
+            self.acknowledge(core, ended.sender, bytes, !installed);
+        }
+    }
+
+    /// Whether its sender has begun another since.
+    fn is_past(&self, sender: Sender) -> bool {
+        self.receiving.as_deref().is_some_and(|Receiving { sender: newest, .. }| {
+            (newest.node, newest.term) == (sender.node, sender.term)
+                && newest.transfer > sender.transfer
+        })
+    }
+
+    /// The last piece is restored: verifies the whole and has it written. Returns whether it was good.
+    fn install_received(&mut self, core: &mut Core) -> bool {
+        let Some(receiving) = &mut self.receiving else { return false };
+        let Sender { node: from, transfer, .. } = receiving.sender;
+        let (group, bytes) = (self.group, receiving.restored);
+        match std::mem::take(&mut receiving.loader).finish() {
+            Ok(loaded)
+                if loaded.group == group
+                    && (loaded.meta.index, loaded.meta.term) == receiving.covers =>
+            {
+                let (machine, cut) = (loaded.machine, loaded.cut);
+                receiving.state_bytes = machine.bytes();
+                let install = Install { from, transfer, bytes, machine, cut };
+                core.install_wanted(group, loaded.meta, install);
+                true
+            }
+            Ok(loaded) => {
+                tracing::warn!(%group, %from, sent = %loaded.group, "a snapshot other than announced is refused");
+                core.remains.add_machine(loaded.machine);
+                false
+            }
+            Err(error) => {
+                tracing::warn!(%group, %from, %error, "snapshot refused");
+                false
+            }
+        }
+    }
+
+    fn acknowledge(&self, core: &mut Core, to: Sender, next_offset: u64, failed: bool) {
+        let ack = PeerBody::SnapshotAck { transfer: to.transfer, next_offset, failed };
+        core.peers.send_body(to.node, self.group, self.raft.term(), &ack);
+    }
+}
+
+impl Reactor {
+    /// Goes on with the states that are received, a piece of each in turn, as far as one turn may.
+    pub(crate) fn restore_received(&mut self) {
+        let mut left = TURN_BYTES;
+        while left > 0 {
+            let Some(group) = self.core.restoring.pop_front() else { break };
+            let Some(i) = self.position(group) else { continue };
+            self.touch(i);
+            let restored = self.replicas[i].restore_piece(&mut self.core);
+            let (bytes, more) = restored.unwrap_or_default();
+            left = left.saturating_sub(bytes);
+            if more {
+                self.core.restoring.push_back(group);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

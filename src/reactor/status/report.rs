@@ -1,0 +1,119 @@
+//! Collects the status from all topics.
+
+use sunstar_raft::RoleKind;
+
+use super::{CoreStatus, DifferenceStatus, GroupStatus, ReplicaView};
+use crate::Reactor;
+use crate::recovery::losses;
+use crate::replica::Replica;
+
+impl Reactor {
+    /// A summary for the administration port; `with_hash` computes state hashes, O(state).
+    pub fn status(&self, with_hash: bool) -> CoreStatus {
+        let counters = self.core.answers.counters;
+        CoreStatus {
+            core: self.core.config.core,
+            groups: self.statuses(with_hash),
+            state_bytes: self.core.held.state,
+            memory_max: self.core.config.memory_max,
+            disk_full: self.core.persistence.is_full(),
+            turns: self.turns,
+            commands: counters.commands,
+            reads: counters.reads,
+            deduplicated: counters.deduplicated,
+            expired_keys: counters.expired,
+            log_writes: self.core.persistence.batches,
+            log_bytes: self.core.persistence.bytes,
+            log_segment_waits: self.core.persistence.waits.count,
+            log_segment_wait_ms: self.core.persistence.waits.total.0 / 1_000,
+            log_segment_wait_max_ms: self.core.persistence.waits.longest.0 / 1_000,
+            log_reads: self.core.old_entries.count,
+            log_segments: self.core.persistence.log().live_segments() as u64,
+            log_size_bytes: self.core.persistence.log().live_bytes(),
+            entries_in_memory_bytes: self.core.held.entries,
+            under_way_bytes: self.under_way(),
+            under_way_max: self.core.config.under_way_max(),
+            snapshots_frozen_bytes: self.core.frozen_bytes(),
+            snapshots_received_bytes: self.core.held.received,
+            unreclaimed_keys: self.unreclaimed_keys(),
+            snapshots: self.core.snapshots,
+            makes_snapshot: self.core.makes_snapshot(),
+            divergences: self.core.divergences,
+        }
+    }
+
+    /// What its replicas that are here look like from outside, in no order that means anything; cheap.
+    pub fn replicas(&self) -> impl Iterator<Item = ReplicaView> {
+        self.replicas.iter().filter(|replica| replica.is_here()).map(Replica::view)
+    }
+
+    fn statuses(&self, with_hash: bool) -> Vec<GroupStatus> {
+        let here = self.replicas.iter().filter(|replica| replica.is_here());
+        let mut statuses: Vec<_> = here.map(|replica| replica.status(with_hash)).collect();
+        for lane in statuses.iter_mut().flat_map(|status| &mut status.lanes) {
+            lane.leader = self.leader_of(lane.lane);
+        }
+        statuses.sort_by_key(|status| status.group);
+        statuses
+    }
+}
+
+impl Replica {
+    fn status(&self, with_hash: bool) -> GroupStatus {
+        GroupStatus {
+            group: self.group,
+            role: match self.raft.role() {
+                RoleKind::Follower => "follower",
+                RoleKind::PreCandidate => "pre-candidate",
+                RoleKind::Candidate => "candidate",
+                RoleKind::Leader => "leader",
+            },
+            term: self.raft.term(),
+            leader: self.raft.leader(),
+            doubt: self.raft.doubt().map(losses::word),
+            awaits: self.raft.unheard().collect(),
+            commit_index: self.raft.commit_index(),
+            applied_index: self.applied_index(),
+            last_index: self.raft.last_index(),
+            snapshot_index: self.snapshot_index,
+            unapplied: self.unapplied(),
+            merge_wait_us: self.merging.as_ref().map(|merging| merging.wait_us()),
+            lanes: self.merging.as_ref().map(|merging| merging.statuses()).unwrap_or_default(),
+            slots: self.machine.slots(),
+            keys: self.machine.keys(),
+            expiring_keys: self.machine.expiring_keys(),
+            expiring_in_ms: self.machine.mean_lifetime().unwrap_or(0),
+            sessions: self.machine.sessions() as u64,
+            quarantined: self.is_quarantined(),
+            heal_attempts: self.healing.attempts(),
+            agreed_index: self.agreement.agreed(),
+            difference: self.agreement.difference().map(DifferenceStatus::of),
+            epoch: self.slots.epoch(),
+            version: self.machine.version().0,
+            arriving: self.slots.arriving().len(),
+            leaving: self.slots.leaving().len(),
+            state_hash: (with_hash && self.outlet.is_none())
+                .then(|| format!("{:016x}", self.machine.recomputed_state_hash())),
+        }
+    }
+
+    fn view(&self) -> ReplicaView {
+        ReplicaView {
+            group: self.group,
+            term: self.raft.term(),
+            leads: self.is_leader(),
+            leader: self.raft.leader(),
+            certain: self.raft.doubt().is_none(),
+            votes: self.raft.configuration().voters.contains(&self.raft.config().node),
+            commit_index: self.raft.commit_index(),
+            applied_index: self.applied_index(),
+            last_index: self.raft.last_index(),
+            unapplied: self.unapplied(),
+            epoch: self.slots.epoch(),
+            members_epoch: self.slots.members_epoch(),
+            arriving: self.slots.arriving().len(),
+            leaving: self.slots.leaving().len(),
+            state_hash: if self.outlet.is_some() { 0 } else { self.machine.state_hash() },
+        }
+    }
+}

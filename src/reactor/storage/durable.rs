@@ -1,0 +1,86 @@
+//! What follows once entries are durable: votes and acknowledgements leave, and old entries leave memory.
+
+use sunstar_base::{Index, Term, Time};
+use sunstar_raft as raft;
+
+use super::persistence::Release;
+use crate::Reactor;
+use crate::replica::Replica;
+
+impl Reactor {
+    /// Delivers what has become durable.
+    pub(crate) fn release(&mut self, now: Time, ready: Vec<Release>) {
+        for release in ready {
+            match release {
+                Release::Appended(group, term, index) => {
+                    let Some(i) = self.position(group) else { continue };
+                    self.replicas[i].appended(now, term, index);
+                    self.touch_if_wanted(i);
+                }
+                Release::Message(group, message) if message.to == self.core.config.node => {
+                    let Some(i) = self.position(group) else { continue };
+                    self.step_raft(now, i, raft::Input::Message(message));
+                }
+                // What a replica vouched for that has gone since, it vouches for no longer.
+                Release::Message(group, message) => {
+                    if let Some(i) = self.position(group) {
+                        self.replicas[i].send(&mut self.core, now, &message);
+                    }
+                }
+                Release::Retired(group) => self.retired(group),
+            }
+        }
+    }
+
+    /// Applied entries leave memory, the oldest first, where there are too many.
+    pub(crate) fn let_go_of_entries(&mut self, now: Time) {
+        while let Some(oldest) = self.core.trailing.excess(self.core.config.entries_memory_max) {
+            if let Some(i) = self.position(oldest.group) {
+                let stored_from = self.core.persistence.log().first_stored(oldest.group);
+                if !self.replicas[i].evict(now, oldest.upto, stored_from) {
+                    return;
+                }
+            }
+            self.core.trailing.let_go();
+        }
+    }
+}
+
+impl Replica {
+    /// The entry at `index` of that term, and all before it, are durable here.
+    fn appended(&mut self, now: Time, term: Term, index: Index) {
+        if self.raft.term_at(index) == Some(term) {
+            self.durable_index = self.durable_index.max(index);
+        }
+        self.step(now, raft::Input::Appended { term, index });
+    }
+
+    /// A snapshot up to `snapshot` is durable: the log on the disk before it may go. What is in memory
+    /// goes when it is old.
+    pub(crate) fn compacted(&mut self, now: Time, snapshot: raft::SnapshotMeta) {
+        self.snapshot_index = self.snapshot_index.max(snapshot.index);
+        let keep_from = self.raft.first_index().min(snapshot.index.next());
+        self.step(now, raft::Input::Compacted { snapshot, keep_from });
+    }
+
+    /// The applied entries up to `upto` leave memory, if they can be read back by then. Returns whether
+    /// they could; `stored_from`: the first entry in the log.
+    pub(crate) fn evict(&mut self, now: Time, upto: Index, stored_from: Option<Index>) -> bool {
+        // A replica that began anew may not have come so far yet.
+        let mut upto = upto.min(self.raft.applied_index());
+        if upto > self.durable_index.max(self.snapshot_index) {
+            return false;
+        }
+        let taken = match (&self.merging, &self.outlet) {
+            (Some(merging), _) => merging.took(self.group),
+            (None, Some(outlet)) => outlet.let_go_of(upto),
+            (None, None) => upto,
+        };
+        // The rest goes with what comes behind it. Others do not wait for this group.
+        upto = upto.min(taken.max(self.snapshot_index));
+        let keep_from = upto.next();
+        let stored_from = stored_from.unwrap_or(keep_from);
+        self.step(now, raft::Input::Evicted { keep_from, stored_from });
+        true
+    }
+}

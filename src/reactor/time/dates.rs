@@ -1,0 +1,87 @@
+//! The time of day, as a group's log has it.
+//!
+//! What lasts goes by log time, which nobody sets (`log_clock`). A date does not: people mean the time that their
+//! clocks show, and set them when they are wrong. So the log says what is to be added to log time for the time of day
+//! (`Order::SetDate`), whoever leads has it say so, and goes by all members' wall clocks: the middle one counts, so one
+//! that is wrong is outvoted. Where two in the middle disagree, what was said last stays if it lies between them.
+//!
+//! By the rules of the cluster's first version dates are log time.
+
+use sunstar_base::{ClusterVersion, Micros, NodeId, Time, WallTime};
+use sunstar_raft::Configuration;
+use sunstar_wire::movement::Order;
+
+use crate::Reactor;
+
+/// By so much a date may be off before the log corrects it: clocks that are set by NTP are never apart by as much, and
+/// messages seldom take so long.
+const OFF_MAX: Micros = Micros::from_millis(50);
+
+/// When what could not be decided is looked at again.
+const AGAIN_AFTER: Micros = Micros::from_millis(500);
+
+impl Reactor {
+    /// Whoever begins to lead a group, or to go by rules that know dates, looks at them; and again when the log has set
+    /// the date, since clocks may have changed while that entry was on its way.
+    pub(crate) fn note_dates(&mut self, now: Time, i: usize) {
+        let replica = &mut self.replicas[i];
+        let version = replica.machine.version();
+        if replica.is_leader() && version > ClusterVersion::FIRST {
+            let leads = Some((replica.raft.term(), replica.machine.date_ahead()));
+            if std::mem::replace(&mut replica.dated, leads) != leads {
+                self.dates_at = Some(now);
+            }
+        }
+    }
+
+    /// Compares the dates of the groups led here with the members' clocks, if one of those has changed.
+    pub(crate) fn correct_dates(&mut self, now: Time) {
+        if self.dates_at.is_none_or(|at| at > now) {
+            return;
+        }
+        self.dates_at = None;
+        for i in 0..self.replicas.len() {
+            let replica = &self.replicas[i];
+            let has_dates = replica.machine.version() > ClusterVersion::FIRST;
+            if !has_dates || !replica.is_leader() || !replica.is_here() || replica.outlet.is_some()
+            {
+                continue;
+            }
+            let log_time = self.log_time(i, now);
+            let replica = &self.replicas[i];
+            let present = replica.machine.date_ahead();
+            let Some(ahead) = self.date_ahead(replica.raft.configuration(), log_time, present, now)
+            else {
+                self.dates_at = Some(now + AGAIN_AFTER);
+                continue;
+            };
+            if ahead.abs_diff(present) > OFF_MAX.0 {
+                tracing::info!(group = %replica.group, ahead_us = ahead, "the date is set anew");
+                // Whether it comes to that is seen when it is looked at again.
+                self.dates_at = Some(now + AGAIN_AFTER);
+                let _ = self.propose_order(now, i, &Order::SetDate { ahead });
+            }
+        }
+    }
+
+    /// What is to be added to log time for the time of day, `present` being what is; nothing while somebody who is up
+    /// has not said what time it is.
+    fn date_ahead(
+        &self,
+        members: &Configuration,
+        log_time: WallTime,
+        present: i64,
+        now: Time,
+    ) -> Option<i64> {
+        let is_there =
+            |node: &&NodeId| **node == self.core.config.node || self.core.peers.is_up(**node);
+        let walls =
+            members.voters.iter().filter(is_there).map(|&node| self.core.wall_of(node, now));
+        let mut ahead = walls
+            .map(|wall| Some(wall?.0.wrapping_sub(log_time.0).cast_signed()))
+            .collect::<Option<Vec<i64>>>()?;
+        ahead.sort_unstable();
+        let last = ahead.len().checked_sub(1)?;
+        Some(present.clamp(ahead[last / 2], ahead[last.div_ceil(2)]))
+    }
+}

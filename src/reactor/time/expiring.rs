@@ -1,0 +1,94 @@
+//! Keys that expire while nobody writes: the log's time stands still then, and somebody has to let it pass.
+//!
+//! ```text
+//! machine: next expiry ──▶ timer of the leader ──▶ entry without commands ──▶ every replica: the key is gone
+//! ```
+//!
+//! No clock but the log's decides whether a key is there, so that replicas agree; the leader's count of it
+//! (`log_clock`) only decides when to propose an entry, which carries the time like any other. One without commands
+//! is enough. A group in which nothing is due proposes none, and one in which something always is no more than ten a
+//! second: a key may outlive its expiry by so much when nothing else is written. But nobody reads it then: a read
+//! that meets it waits, and the leader lets time pass at once. It does so too while entries have left something that
+//! is due: what nobody can read is not to fill the memory.
+
+use sunstar_base::{Bytes, Index, Micros, Mistake, Time, WallTime, makes};
+
+use super::Expiring;
+use crate::Reactor;
+use crate::core::Core;
+use crate::replica::Replica;
+
+/// Between two entries proposed for keys that nobody asks for, at least.
+const PAUSE: Micros = Micros::from_millis(100);
+
+/// When it is tried again, if an entry could not be proposed.
+const RETRY_AFTER: Micros = Micros::from_millis(20);
+
+impl Reactor {
+    /// Sees to it that a turn comes when the first key of a replica is due.
+    pub(crate) fn note_expiry(&mut self, now: Time, i: usize) {
+        let replica = &mut self.replicas[i];
+        if makes(Mistake::ExpiresByOwnClock) {
+            replica.machine.expire_by_own_clock(self.core.config.wall(now));
+        }
+        let wanted = replica.next_expiry(&self.core, now);
+        let before = replica.expiring.at;
+        if before == wanted {
+            return;
+        }
+        replica.expiring.at = wanted;
+        if let Some(at) = before {
+            self.expiries.remove(at, i);
+        }
+        if let Some(at) = wanted {
+            self.expiries.insert(at, i);
+        }
+    }
+
+    /// Lets time pass in the groups in which a key is due.
+    pub(crate) fn expire(&mut self, now: Time) {
+        while let Some(i) = self.expiries.pop_reached(now) {
+            self.replicas[i].expiring.at = None;
+            self.replicas[i].let_time_pass(&mut self.core, now);
+            self.touch(i);
+        }
+    }
+}
+
+impl Replica {
+    /// When log time reaches the expiry of the first key, or a pause is over.
+    fn next_expiry(&mut self, core: &Core, now: Time) -> Option<Time> {
+        if !self.is_leader() || !self.slots.is_born() {
+            (self.expiring.proposed, self.expiring.is_awaited) = (Index::ZERO, false);
+            return None;
+        }
+        if self.expiring.proposed > self.log_applied().0 {
+            return None;
+        }
+        let due = WallTime(self.machine.next_expiry()?.saturating_mul(1_000));
+        self.log_time(core, now);
+        let at = self.log_clock.when(due);
+        let Expiring { proposed_at, failed_at, is_awaited, .. } = self.expiring;
+        let is_left = due <= self.machine.clock() && !makes(Mistake::DueKeysPileUp);
+        let paused_until = proposed_at.filter(|_| !is_awaited && !is_left).map(|at| at + PAUSE);
+        let at = at.max(paused_until.unwrap_or_default());
+        Some(at.max(failed_at.map(|at| at + RETRY_AFTER).unwrap_or_default()))
+    }
+
+    /// Proposes an entry without commands.
+    fn let_time_pass(&mut self, core: &mut Core, now: Time) {
+        self.expiring.failed_at = Some(now);
+        // On a full disk it can wait, unless somebody does; what clients wrote is an entry in itself.
+        let persistence = &core.persistence;
+        let has_room =
+            !persistence.is_full() || self.expiring.is_awaited && !persistence.is_reserve_low();
+        if !has_room || !persistence.accepts() || !self.queue.is_empty() {
+            return;
+        }
+        let wall = self.log_time(core, now);
+        if let Ok((_, index)) = self.raft.propose(now, wall, Bytes::default(), &mut self.output) {
+            let (at, proposed_at) = (self.expiring.at, Some(now));
+            self.expiring = Expiring { at, proposed_at, proposed: index, ..Expiring::default() };
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Keeps each replica's `log_clock` current from its log and its peers, and tells the peers the time.
+
+use sunstar_base::{GroupId, Index, Mistake, NodeId, Time, WallTime, makes};
+use sunstar_raft::{EntryKind, Message, MessageBody};
+use sunstar_wire::movement::Order;
+use sunstar_wire::peer::PeerClock;
+
+use crate::Reactor;
+use crate::core::Core;
+use crate::replica::Replica;
+
+impl Replica {
+    /// The group's log time, as far as it is known here: what the next entry is stamped with if this replica leads.
+    pub(crate) fn log_time(&mut self, core: &Core, now: Time) -> WallTime {
+        self.note_log_time(now);
+        let term = self.raft.term();
+        if self.is_leader() && self.log_clock.led != term {
+            let has_state = self.outlet.is_none();
+            let configuration = self.raft.configuration();
+            let (raft, machine) = (&self.raft, &self.machine);
+            let walls = || {
+                // After a start the log is not applied before somebody leads.
+                let log = (raft.first_index().0..=raft.last_index().0).rev();
+                let log = log.filter_map(|index| raft.entry(Index(index)));
+                let mut log = log.filter(|entry| entry.kind == EntryKind::Command);
+                let ahead = log.find_map(|entry| Order::sets_date(&entry.payload));
+                let ahead = ahead.unwrap_or(machine.date_ahead());
+                let ahead = if makes(Mistake::OutageSetsClock) { 0 } else { ahead };
+                let voters = configuration.voters.iter().chain(&configuration.outgoing);
+                let walls = voters.filter_map(|&voter| core.wall_of(voter, now));
+                let walls = walls.map(|wall| WallTime(wall.0.saturating_sub_signed(ahead)));
+                if has_state { walls.collect() } else { Vec::new() }
+            };
+            self.log_clock.lead(now, term, walls);
+            if makes(Mistake::StampsWallClock) {
+                self.log_clock.observe(now, core.config.wall(now));
+            }
+            // The log may have the last word.
+            self.note_log_time(now);
+        }
+        self.log_clock.read(now)
+    }
+
+    /// Takes note of what the log says.
+    pub(crate) fn note_log_time(&mut self, now: Time) {
+        let last = self.raft.last_timestamp().max(self.machine.clock());
+        // A busy leader sends no heartbeats: its entries say what time it is.
+        let is_new = std::mem::replace(&mut self.log_clock.stamp, last) < last;
+        if is_new && !self.is_leader() {
+            self.log_clock.approach(now, last);
+        } else {
+            self.log_clock.observe(now, last);
+        }
+    }
+
+    /// Another member says what log time it is.
+    fn log_time_told(&mut self, now: Time, from: NodeId, time: WallTime) {
+        if self.is_leader() {
+            if self.log_clock.led != self.raft.term() {
+                self.log_clock.hear(now, from, time);
+            }
+        } else if self.raft.leader() == Some(from) {
+            self.log_clock.follow(now, time);
+        } else {
+            self.log_clock.hear(now, from, time);
+        }
+    }
+
+    /// Sends a message of Raft's, and the time with it where somebody may need that.
+    pub(crate) fn send(&mut self, core: &mut Core, now: Time, message: &Message) {
+        core.peers.send(self.group, message);
+        if tells_time(&message.body) {
+            let time = self.log_time(core, now);
+            let log_time = self.log_clock.has_counted.then_some(time);
+            let wall = core.config.wall(now);
+            let clock = PeerClock { group: self.group, log_time, wall, clock: now };
+            core.peers.tell_clock(message.to, clock);
+        }
+    }
+}
+
+impl Reactor {
+    /// See [`Replica::log_time`].
+    pub(crate) fn log_time(&mut self, i: usize, now: Time) -> WallTime {
+        self.replicas[i].log_time(&self.core, now)
+    }
+
+    /// Another node says what time it is.
+    pub(crate) fn clock_told(&mut self, now: Time, from: NodeId, clock: PeerClock) {
+        let PeerClock { group, log_time, .. } = clock;
+        if self.core.peers.note_clock(now, from, &clock) {
+            self.dates_at = Some(now);
+        }
+        if let Some((i, time)) = self.position(group).zip(log_time) {
+            self.replicas[i].log_time_told(now, from, time);
+        }
+    }
+
+    /// This node's wall clock was set, or has moved away from the monotonic one.
+    pub(crate) fn wall_clock_set(&mut self, now: Time, offset: u64) {
+        self.core.config.wall_offset = offset;
+        self.dates_at = Some(now);
+        if self.core.config.core.0 > 0 {
+            return;
+        }
+        let wall = self.core.config.wall(now);
+        for node in self.core.peers.nodes() {
+            // Any group of each core: nothing is said of its log time.
+            for core in 0..self.core.peers.smp(node).unwrap_or_default() {
+                let group = GroupId(core.into());
+                let clock = PeerClock { group, log_time: None, wall, clock: now };
+                self.core.peers.tell_clock(node, clock);
+            }
+        }
+    }
+}
+
+/// Whether the time goes with it. Not with what replicas say all the time; what begins a conversation, or decides who
+/// leads, is not that.
+fn tells_time(body: &MessageBody) -> bool {
+    match body {
+        MessageBody::Append { entries, .. } => {
+            // A new leader's first entry is no command.
+            entries.last().is_none_or(|entry| entry.kind != EntryKind::Command)
+        }
+        MessageBody::Heartbeat { .. }
+        | MessageBody::HeartbeatResponse { .. }
+        | MessageBody::PreVote { .. }
+        | MessageBody::PreVoteResponse { .. }
+        | MessageBody::Vote { .. }
+        | MessageBody::VoteResponse { .. }
+        | MessageBody::Survey { .. }
+        | MessageBody::SurveyResponse { .. } => true,
+        _ => false,
+    }
+}
