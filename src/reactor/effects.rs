@@ -8,7 +8,8 @@ use sunstar_base::{
 use sunstar_placement::ShardMap;
 use sunstar_wal::{SegmentId, WriteId};
 
-use crate::admin::AdminAnswer;
+use crate::admin::words::GroupAnswer;
+use crate::master::words::PlacementAnswer;
 use crate::members::directory::Whereabouts;
 use crate::merging::words::LaneWord;
 
@@ -222,4 +223,22 @@ pub struct SnapshotWrite {
     pub bytes: Vec<u8>,
     /// Whether it is the last: then sync, rename, sync the directory, and remove older snapshots of the group.
     pub last: bool,
+}
+
+/// The answer to `Input::Administer` or `Input::Govern`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AdminAnswer {
+    /// As in the request.
+    pub ticket: u64,
+    /// What became of it.
+    pub answer: AdminOutcome,
+}
+
+/// What became of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AdminOutcome {
+    /// One to a group.
+    Group(GroupAnswer),
+    /// One to the shard master.
+    Placement(PlacementAnswer),
 }

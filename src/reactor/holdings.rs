@@ -24,8 +24,6 @@
 
 use crate::Reactor;
 use crate::config::ReactorConfig;
-use crate::replica::Replica;
-use crate::snapshots::receiving::Receiving;
 
 /// Bounds of what may be under way on a core: the smaller one is some of the largest frames.
 const UNDER_WAY_RANGE: (u64, u64) = (16 << 20, 128 << 20);
@@ -46,17 +44,6 @@ pub(crate) struct Holdings {
 }
 
 impl Holdings {
-    /// What a replica holds now.
-    fn of(replica: &Replica) -> Self {
-        Self {
-            state: replica.machine.bytes(),
-            entries: replica.raft.entries_bytes() as u64,
-            commands: (replica.queue.bytes() + replica.orders.bytes()) as u64,
-            reads: replica.reads.bytes() as u64,
-            received: replica.receiving.as_deref().map_or(0, Receiving::held),
-        }
-    }
-
     /// A replica that held `before` holds `after`.
     fn replace(&mut self, before: Self, after: Self) {
         let replace = |total: &mut u64, before, after| *total = *total - before + after;
@@ -79,7 +66,7 @@ impl Reactor {
     /// Takes note of what a replica holds now.
     pub(crate) fn count(&mut self, i: usize) {
         let replica = &mut self.replicas[i];
-        let held = Holdings::of(replica);
+        let held = replica.holdings();
         let before = std::mem::replace(&mut replica.counted, held);
         self.core.held.replace(before, held);
     }
@@ -99,7 +86,7 @@ impl Reactor {
     pub(crate) fn under_way(&self) -> u64 {
         let held = &self.core.held;
         // What was let go with a log that began anew still stands among the applied.
-        let unapplied = held.entries.saturating_sub(self.core.trailing.bytes());
+        let unapplied = held.entries.saturating_sub(self.core.retention.applied_bytes());
         held.commands + held.reads + unapplied + self.movement.bytes() as u64
     }
 

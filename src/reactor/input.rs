@@ -95,7 +95,7 @@ pub enum Input<'a> {
     },
     /// An administrator asks something of the shard master. On core 0 only.
     Govern {
-        /// Returned with the answer; none if the meta group's leader does not answer.
+        /// Returned with the answer; none if group 0's leader does not answer.
         ticket: u64,
         /// What is asked.
         operation: PlacementOperation,

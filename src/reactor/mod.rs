@@ -27,7 +27,9 @@
 //! Same configuration, same recovered state, same inputs at the same times: same effects, byte for
 //! byte. Nothing iterates a hash map, nothing reads a clock; what is random comes from the seed.
 //!
-//! Slots move between groups beside all that: `movement` has it.
+//! # Layout
+//! Each folder but `convert` is a topic, and its `mod.rs` says what it owns and offers. A topic keeps its state in
+//! structs within `Replica`, `Core` and [`Reactor`], whose fields are private to its folder.
 
 mod admin;
 mod agreement;
@@ -56,13 +58,12 @@ mod timers;
 pub use admin::words::{
     GroupAnswer, GroupMembers, GroupOperation, GroupReason, GroupRefusal, MemberProgress,
 };
-pub use admin::{AdminAnswer, AdminOutcome};
 pub use config::{ReactorConfig, RecoverError, Recovered};
 /// The bytes of maps, and of the shard master's words.
 pub use convert::map as map_bytes;
 pub use effects::{
-    Close, CoreMessage, CoreSend, Effects, LogRead, LogWrite, MapWrite, PeerSend, PrepareSegment,
-    Reply, SnapshotWrite,
+    AdminAnswer, AdminOutcome, Close, CoreMessage, CoreSend, Effects, LogRead, LogWrite, MapWrite,
+    PeerSend, PrepareSegment, Reply, SnapshotWrite,
 };
 pub use input::Input;
 pub use master::words::{
@@ -75,22 +76,24 @@ pub use recovery::lost_quorum::{Offline, Survivor};
 pub use snapshots::stream::{LoadedSnapshot, SnapshotLoader};
 pub use status::{CoreStatus, DifferenceStatus, GroupStatus, LaneStatus, ReplicaView};
 
-use std::collections::BTreeSet;
-
 use sunstar_base::collections::Map;
-use sunstar_base::{Change, ClusterVersion, GroupId, Time};
+use sunstar_base::{ClusterVersion, GroupId, Time};
 use sunstar_raft as raft;
 use sunstar_wire::peer::Versions;
 
-use self::admin::Administration;
+use self::admin::{Administration, Asker};
 use self::agreement::Comparisons;
+use self::clients::Changes;
 use self::clients::queue::Origin;
 use self::core::Core;
-use self::master::{Governance, Maps};
+use self::leadership::Handovers;
+use self::master::Placement;
+use self::members::Reviews;
 use self::merging::Merges;
 use self::movement::Movement;
 use self::recovery::first_start::FirstStart;
 use self::replica::Replica;
+use self::time::Alarms;
 use self::timers::Timers;
 
 /// One core's replicas, log, sessions and routing, as one deterministic state machine.
@@ -106,99 +109,24 @@ pub struct Reactor {
     queued: Vec<usize>,
     /// When each replica wants a tick.
     timers: Timers,
-    /// When each replica's first key is due.
-    expiries: Timers,
-    /// When to compare the groups' dates with the members' wall clocks; never while those are as they were.
-    dates_at: Option<Time>,
-    /// When to look for replicas that are to go.
-    departures_at: Option<Time>,
-    /// What administrators ask.
-    administration: Administration,
-    /// Replicas whose states are to be compared.
-    comparisons: Comparisons,
-    /// Slots on their way.
-    movement: Movement,
-    /// Lanes of groups with several.
-    merges: Merges,
     /// What is to be told to other cores of this node.
     forwards: Vec<CoreSend>,
-    /// When leadership is looked at next; never while all is as it ought to be.
-    leadership_at: Time,
-    /// Whether somebody is awaited, and when that is told next.
-    first_start: FirstStart,
-    /// Shard maps on their way.
-    maps: Maps,
-    /// What the shard master was asked, and what is told of it.
-    governance: Governance,
-    /// When members are compared with the map's; never while all are as they ought to be.
-    members_at: Option<Time>,
-    /// The node is about to stop: nothing is to be led here.
-    leaving: bool,
-    /// Replicas that go by a newer version than is known here, or are to.
-    raising: BTreeSet<usize>,
-    /// What changed this turn, if clients keep copies of values.
-    changes: Option<Vec<Change>>,
     turns: u64,
+
+    // The topics' own state.
+    changes: Changes,
+    administration: Administration,
+    first_start: FirstStart,
+    handovers: Handovers,
+    reviews: Reviews,
+    alarms: Alarms,
+    comparisons: Comparisons,
+    merges: Merges,
+    movement: Movement,
+    placement: Placement,
 }
 
 impl Reactor {
-    /// A core as it was when its process ended.
-    ///
-    /// # Errors
-    /// If a snapshot is damaged, or entries are missing between a group's snapshot and its log.
-    pub fn new(
-        now: Time,
-        config: ReactorConfig,
-        recovered: Recovered,
-    ) -> Result<Self, RecoverError> {
-        let (core, replicas) = recovery::recover(now, config, recovered)?;
-        let administration = Administration::new(core.config.seed);
-        let positions = replicas.iter().enumerate().map(|(i, r)| (r.group, i)).collect();
-        let (mut timers, mut merges) = (Timers::default(), Merges::default());
-        for (i, replica) in replicas.iter().enumerate() {
-            timers.insert(replica.timer, i);
-            if replica.outlet.is_some() {
-                merges.tell(i);
-            }
-        }
-        let mut reactor = Self {
-            core,
-            replicas,
-            positions,
-            touched: Vec::new(),
-            queued: Vec::new(),
-            timers,
-            expiries: Timers::default(),
-            dates_at: None,
-            departures_at: None,
-            administration,
-            comparisons: Comparisons::default(),
-            movement: Movement::default(),
-            merges,
-            forwards: Vec::new(),
-            leadership_at: now,
-            first_start: FirstStart::new(now),
-            maps: Maps::default(),
-            governance: Governance::default(),
-            members_at: Some(now),
-            leaving: false,
-            raising: BTreeSet::new(),
-            changes: None,
-            turns: 0,
-        };
-        (0..reactor.replicas.len()).for_each(|i| reactor.count(i));
-        let Self { replicas, core, .. } = &mut reactor;
-        for replica in replicas {
-            replica.note_log_time(now);
-            replica.tell_state(core, now);
-        }
-        let versions = reactor.replicas.iter().map(|replica| replica.machine.version());
-        let in_force = versions.max().unwrap_or_default();
-        reactor.core.peers.versions = Versions { knows: ClusterVersion::NEWEST, in_force };
-        reactor.campaign_where_preferred(now);
-        Ok(reactor)
-    }
-
     /// Takes one input in. Cheap: the work of a turn is done in [`Reactor::finish_turn`].
     pub fn step(&mut self, now: Time, input: Input<'_>) {
         match input {
@@ -221,26 +149,15 @@ impl Reactor {
             Input::Administer { ticket, group, operation } => {
                 self.administer(now, ticket, group, &operation);
             }
-            Input::Govern { ticket, operation } => self.govern(now, ticket, operation),
+            Input::Govern { ticket, operation } => {
+                self.ask_master(now, Asker::Here(ticket), operation);
+            }
             Input::MapWritten { epoch } => self.map_written(now, epoch),
             Input::MapTold { epoch, bytes } => self.map_told(now, epoch, bytes),
             Input::NodeUp { node, incarnation, first, smp } => {
-                self.core.peers.identified(node, incarnation, first);
-                if self.core.peers.up(now, node, (incarnation, smp)) {
-                    self.forget_told(node);
-                    self.say_map_again(node);
-                    self.report_movements_to(node);
-                    self.node_changed(now, node);
-                    self.campaign_where_preferred(now);
-                    self.tell_all_whereabouts(node);
-                    self.compare_with(now, node);
-                }
+                self.node_up(now, node, (incarnation, first), smp);
             }
-            Input::NodeDown { node } => {
-                self.core.peers.down(node);
-                self.report_movements_to(node);
-                self.node_changed(now, node);
-            }
+            Input::NodeDown { node } => self.node_down(now, node),
             Input::PeerLinkReset { peer } => self.reset_peer(now, peer.node),
             Input::HandOver => self.leave(now),
             Input::TellChanges { wanted } => self.tell_changes(wanted),
@@ -259,7 +176,7 @@ impl Reactor {
         self.expire(now);
         self.move_slots(now);
         self.compare_states(now);
-        self.found_meta_group(now);
+        self.found_master(now);
         self.raise_versions(now);
         self.correct_dates(now);
         self.propose(now);
@@ -281,33 +198,85 @@ impl Reactor {
         self.reclaim(now);
         self.let_go_of_entries(now);
         self.read_old_entries(now, effects);
-        self.core.sendings.send(&mut self.core.peers);
+        self.core.snapshots.send(&mut self.core.peers);
         self.core.peers.take(effects);
-        self.core.replies.take(effects);
+        self.core.outbox.take(effects);
         effects.core_sends.append(&mut self.forwards);
-        effects.admin_answers.append(&mut self.administration.answers);
-        effects.map_write = self.maps.write.take().or(effects.map_write.take());
-        effects.map_adopted = self.maps.adopted.take().or(effects.map_adopted.take());
-        effects.snapshot_removals.append(&mut self.core.snapshot_removals);
-        if let Some(changes) = &mut self.changes {
-            effects.changes.append(changes);
-        }
+        self.administration.take(effects);
+        self.placement.take(effects);
+        self.core.snapshots.take(effects);
+        self.changes.take(effects);
     }
 
     /// When a turn is wanted next even if nothing arrives: at once, while entries wait to be
     /// applied.
     pub fn deadline(&self) -> Time {
-        if !self.touched.is_empty() || !self.raising.is_empty() || self.merges.is_due() {
+        if !self.touched.is_empty() || self.merges.is_due() {
             return Time(0);
         }
-        let timers = self.timers.next().unwrap_or(Time(u64::MAX)).min(self.leadership_at);
-        let others = self.core.persistence.deadline().into_iter();
-        let others = others.chain(self.core.sendings.deadline()).chain(self.departures_at);
-        let others = others.chain(self.core.deadline()).chain(self.dates_at);
-        let others = others.chain(self.members_at).chain(self.governance.tell_at);
-        let others = others.chain(self.core.snapshots_pause()).chain(self.comparisons.deadline());
-        let others = others.chain(self.movement.deadline()).chain(self.expiries.next());
-        others.fold(timers, Time::min)
+        let deadlines = [
+            self.timers.next(),
+            self.core.deadline(),
+            self.alarms.deadline(),
+            self.reviews.deadline(),
+            self.placement.deadline(),
+            self.comparisons.deadline(),
+            self.movement.deadline(),
+        ];
+        deadlines.into_iter().flatten().fold(self.handovers.deadline(), Time::min)
+    }
+
+    /// A core as it was when its process ended.
+    ///
+    /// # Errors
+    /// If a snapshot is damaged, or entries are missing between a group's snapshot and its log.
+    pub fn new(
+        now: Time,
+        config: ReactorConfig,
+        recovered: Recovered,
+    ) -> Result<Self, RecoverError> {
+        let (core, replicas) = recovery::recover(now, config, recovered)?;
+        let movement = Movement::new(core.config.seed);
+        let administration = Administration::new(core.config.seed);
+        let positions = replicas.iter().enumerate().map(|(i, r)| (r.group, i)).collect();
+        let (mut timers, mut merges) = (Timers::default(), Merges::default());
+        for (i, replica) in replicas.iter().enumerate() {
+            timers.insert(replica.timer, i);
+            if replica.lanes.is_stateless() {
+                merges.tell(i);
+            }
+        }
+        let mut reactor = Self {
+            core,
+            replicas,
+            positions,
+            touched: Vec::new(),
+            queued: Vec::new(),
+            timers,
+            alarms: Alarms::default(),
+            administration,
+            comparisons: Comparisons::default(),
+            movement,
+            merges,
+            forwards: Vec::new(),
+            first_start: FirstStart::new(now),
+            placement: Placement::default(),
+            reviews: Reviews::new(now),
+            handovers: Handovers::new(now),
+            changes: Changes::default(),
+            turns: 0,
+        };
+        (0..reactor.replicas.len()).for_each(|i| reactor.count(i));
+        let Self { replicas, core, .. } = &mut reactor;
+        for replica in replicas {
+            replica.note_log_time(now);
+            replica.tell_state(core, now);
+        }
+        let versions = reactor.replicas.iter().map(|replica| replica.machine.version());
+        let in_force = versions.max().unwrap_or_default();
+        reactor.core.peers.versions = Versions { knows: ClusterVersion::NEWEST, in_force };
+        reactor.campaign_where_preferred(now);
+        Ok(reactor)
     }
 
     /// Whether nothing is in flight: no log bytes, no command or read that awaits its outcome.
@@ -317,7 +286,7 @@ impl Reactor {
 
     /// Whether no command or read awaits its outcome here. The log may be busy with what others lead.
     pub fn owes_nothing(&self) -> bool {
-        self.core.replies.is_empty()
+        self.core.outbox.is_empty()
             && self.merges.is_quiescent()
             && self.replicas.iter().all(Replica::is_quiescent)
     }
@@ -362,7 +331,7 @@ impl Reactor {
             }
             self.rearm(i);
         }
-        for (group, to) in self.core.sendings.check(now) {
+        for (group, to) in self.core.snapshots.check_transfers(now) {
             let Some(i) = self.position(group) else { continue };
             self.step_raft(now, i, raft::Input::SnapshotFailed { to });
         }
@@ -419,15 +388,15 @@ impl Reactor {
             self.note_movement(i);
             self.note_expiry(now, i);
             self.note_dates(now, i);
-            self.note_governing(now, i);
+            self.note_master(now, i);
             self.note_members(now, i);
             self.note_version(i);
-            if self.changes.is_some() {
+            if self.changes.is_wanted() {
                 self.note_changes(i);
             }
         }
         if looks {
-            self.look_again(now);
+            self.review_leadership_soon(now);
         }
         assert!(self.touched.is_empty(), "performing touches no other replica");
         touched.retain(|&i| {
@@ -452,7 +421,7 @@ impl Reactor {
         replica.follow(&self.core.map);
         self.timers.insert(replica.timer, i);
         self.positions.insert(group, i);
-        if replica.outlet.is_some() {
+        if replica.lanes.is_stateless() {
             self.merges.tell(i);
         }
         self.replicas.push(replica);

@@ -1,5 +1,8 @@
 //! What an administrator asks of a group: who belongs to it, and to change that.
 //!
+//! Owns the requests that await another node ([`Administration`]). Offers to forward and answer them (`requests`), and the
+//! refusals (`words`). `members` and `master` decide them.
+//!
 //! ```text
 //!  any node: home core of the group ──AdminRequest──▶ the leader's node: home core of the group
 //!            answers its administrator ◀──AdminReply──┘  decides, by what the group is now
@@ -16,26 +19,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{GroupId, NodeId};
 
-use self::words::GroupAnswer;
-use crate::master::words::PlacementAnswer;
-
-/// The answer to `Input::Administer` or `Input::Govern`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AdminAnswer {
-    /// As in the request.
-    pub ticket: u64,
-    /// What became of it.
-    pub answer: AdminOutcome,
-}
-
-/// What became of a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum AdminOutcome {
-    /// One to a group.
-    Group(GroupAnswer),
-    /// One to the shard master.
-    Placement(PlacementAnswer),
-}
+use crate::effects::{AdminAnswer, Effects};
 
 /// Who asked.
 #[derive(Clone, Copy, Debug)]
@@ -63,7 +47,7 @@ pub(crate) struct Administration {
     /// Numbers requests. An answer may come for one of an earlier life: that has another number.
     numbered: u64,
     /// To be handed out at the end of the turn.
-    pub answers: Vec<AdminAnswer>,
+    answers: Vec<AdminAnswer>,
 }
 
 impl Administration {
@@ -71,5 +55,10 @@ impl Administration {
     pub(crate) fn new(seed: u64) -> Self {
         let numbered = u64::from(fastrand::Rng::with_seed(seed).u32(..)) << 31;
         Self { numbered, ..Self::default() }
+    }
+
+    /// Hands the turn's answers out.
+    pub(crate) fn take(&mut self, effects: &mut Effects) {
+        effects.admin_answers.append(&mut self.answers);
     }
 }

@@ -9,8 +9,9 @@ use sunstar_wire::peer::PeerBody;
 use super::words::{
     GroupAnswer, GroupOperation, GroupReason, GroupRefusal, refusal, unknown_group,
 };
-use super::{AdminAnswer, AdminOutcome, Asked, Asker};
+use super::{Asked, Asker};
 use crate::Reactor;
+use crate::effects::{AdminAnswer, AdminOutcome};
 use crate::master::words::{PlacementAnswer, PlacementOperation};
 
 /// Requests that may wait for another node's answer; whoever asked gives up by himself.
@@ -49,7 +50,7 @@ impl Reactor {
         if group == META
             && let Ok(operation) = serde_json::from_slice::<PlacementOperation>(body)
         {
-            return self.asked_to_govern(now, Asker::Node(from, request), operation);
+            return self.ask_master(now, Asker::Node(from, request), operation);
         }
         let answer = match serde_json::from_slice(body) {
             Ok(operation) => self.operate(now, group, &operation),
@@ -119,7 +120,7 @@ impl Reactor {
         }
     }
 
-    pub(crate) fn answer_governing(&mut self, asker: Asker, answer: PlacementAnswer) {
+    pub(crate) fn answer_placement(&mut self, asker: Asker, answer: PlacementAnswer) {
         match asker {
             Asker::Here(ticket) => self.placement_answered(ticket, answer),
             Asker::Node(node, request) => {

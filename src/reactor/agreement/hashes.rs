@@ -39,7 +39,7 @@ const ROUNDS_MAX: u32 = 10;
 
 /// One group's comparisons, as one replica sees them.
 #[derive(Debug, Default)]
-pub(crate) struct Agreement {
+pub(super) struct Hashes {
     /// What this replica asks while it leads.
     question: Option<Question>,
     /// The entry whose hash is to be noted, if it is yet to be applied. Of several asked for the last.
@@ -98,7 +98,7 @@ pub(super) enum Judgement {
     Undecided,
 }
 
-impl Agreement {
+impl Hashes {
     /// A round of a leader: what to ask, and whom; nothing if there is nothing to compare.
     pub(super) fn ask(
         &mut self,
@@ -213,17 +213,17 @@ impl Agreement {
     }
 
     /// Whether `member` is known to hold another state than the majority.
-    pub(crate) fn distrusts(&self, member: NodeId) -> bool {
+    pub(super) fn distrusts(&self, member: NodeId) -> bool {
         self.distrusted.contains(&member)
     }
 
     /// The last difference.
-    pub(crate) fn difference(&self) -> Option<&Difference> {
+    pub(super) fn difference(&self) -> Option<&Difference> {
         self.difference.as_ref()
     }
 
     /// See the field.
-    pub(crate) fn agreed(&self) -> Index {
+    pub(super) fn agreed(&self) -> Index {
         self.agreed
     }
 }

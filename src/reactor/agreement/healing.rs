@@ -19,7 +19,7 @@ const ATTEMPTS_EXPECTED: u32 = 3;
 
 /// One replica's attempts to take over its leader's state.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Healing {
+pub(super) struct Healing {
     /// How often it asked, in this quarantine and in those shortly before.
     attempts: u32,
     /// It is not to ask again before: the end of the pause. Put off while an attempt is under way.
@@ -50,7 +50,7 @@ impl Healing {
     }
 
     /// See the field.
-    pub(crate) fn attempts(&self) -> u32 {
+    pub(super) fn attempts(&self) -> u32 {
         self.attempts
     }
 

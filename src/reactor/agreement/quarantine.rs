@@ -29,7 +29,7 @@ use sunstar_wire::peer::{PeerBody, StateMessage};
 use super::hashes::Judgement;
 use crate::Reactor;
 use crate::core::Core;
-use crate::master::state::master_of;
+use crate::master::state::MasterState;
 use crate::movement::orders::Hosted;
 use crate::movement::state::GroupState;
 use crate::replica::Replica;
@@ -37,13 +37,13 @@ use crate::snapshots::Install;
 
 impl Replica {
     pub(crate) fn is_quarantined(&self) -> bool {
-        self.quarantine.is_some()
+        self.agreement.quarantine.is_some()
     }
 
     /// Whether a state at `index` is wanted in the place of this one. Not one before the newest snapshot
     /// here: that would count again after a restart.
     pub(crate) fn wants_state(&self, index: Index) -> bool {
-        let heals = self.is_quarantined() && index >= self.snapshot_index;
+        let heals = self.is_quarantined() && index >= self.durable.snapshot_index();
         self.raft.wants_snapshot(index) || heals
     }
 
@@ -53,7 +53,7 @@ impl Replica {
             return false;
         }
         let (term, last) = (self.raft.term(), self.state_end());
-        let news = self.is_leader() && self.agreement.has_news(term, last);
+        let news = self.is_leader() && self.agreement.hashes.has_news(term, last);
         self.is_here() && (news || self.is_quarantined())
     }
 
@@ -71,7 +71,9 @@ impl Replica {
         let others: Vec<NodeId> =
             members.filter(|&node| node != own && core.peers.is_up(node)).collect();
         let (term, last) = (self.raft.term(), self.state_end());
-        let Some((index, unheard)) = self.agreement.ask(term, last, &others) else { return false };
+        let Some((index, unheard)) = self.agreement.hashes.ask(term, last, &others) else {
+            return false;
+        };
         for member in unheard {
             self.say(core, member, StateMessage::Ask { index });
         }
@@ -82,7 +84,7 @@ impl Replica {
     /// The hash after `index` is wanted of this replica.
     fn note_own(&mut self, core: &mut Core, now: Time, index: Index) {
         let applied = (self.applied_index(), self.machine.state_hash());
-        if let Some(hash) = self.agreement.want(index, applied) {
+        if let Some(hash) = self.agreement.hashes.want(index, applied) {
             self.give(core, now, index, hash);
         }
     }
@@ -90,16 +92,16 @@ impl Replica {
     /// Notes the hash if it is wanted after this entry, which was just applied.
     #[inline]
     pub(crate) fn note_applied(&mut self, index: Index) {
-        if self.agreement.is_wanted(index) {
-            self.agreement.note(index, self.machine.state_hash());
-            self.noted = Some(index);
+        if self.agreement.hashes.is_wanted(index) {
+            self.agreement.hashes.note(index, self.machine.state_hash());
+            self.agreement.noted = Some(index);
         }
     }
 
     /// Tells the leader what was noted this turn.
     pub(crate) fn tell_noted(&mut self, core: &mut Core, now: Time) {
-        let Some(index) = self.noted.take() else { return };
-        if let Some(hash) = self.agreement.noted(index) {
+        let Some(index) = self.agreement.noted.take() else { return };
+        if let Some(hash) = self.agreement.hashes.noted(index) {
             self.give(core, now, index, hash);
         }
     }
@@ -155,7 +157,8 @@ impl Replica {
         }
         let is_up = |node| node == own || core.peers.is_up(node);
         let configuration = self.raft.configuration();
-        let Some(judgement) = self.agreement.hear(from, index, hash, configuration, is_up) else {
+        let Some(judgement) = self.agreement.hashes.hear(from, index, hash, configuration, is_up)
+        else {
             return;
         };
         self.report(&judgement);
@@ -170,8 +173,8 @@ impl Replica {
                 }
             }
             Judgement::Undecided => {
-                core.divergences += 1;
-                let Some(hash) = self.agreement.noted(index) else { return };
+                core.divergences.0 += 1;
+                let Some(hash) = self.agreement.hashes.noted(index) else { return };
                 let members: Vec<NodeId> = self.raft.configuration().members().collect();
                 for member in members.into_iter().filter(|&member| member != own) {
                     self.say(core, member, StateMessage::Undecided { index, hash });
@@ -182,7 +185,7 @@ impl Replica {
 
     /// Says loudly that replicas differ.
     fn report(&self, judgement: &Judgement) {
-        let Some(difference) = self.agreement.difference() else { return };
+        let Some(difference) = self.agreement.hashes.difference() else { return };
         let (group, index) = (self.group, difference.index);
         let hashes = difference.to_string();
         match judgement {
@@ -206,9 +209,11 @@ impl Replica {
 
     /// The leader says what a majority of the voters holds.
     fn judged(&mut self, core: &mut Core, now: Time, leader: NodeId, index: Index, right: u64) {
-        let Some(own) = self.agreement.noted(index).filter(|own| *own != right) else { return };
+        let Some(own) = self.agreement.hashes.noted(index).filter(|own| *own != right) else {
+            return;
+        };
         let hashes = BTreeMap::from([(core.config.node, own), (leader, right)]);
-        self.agreement.told(index, hashes);
+        self.agreement.hashes.told(index, hashes);
         if !self.is_quarantined() {
             self.quarantine(core, now);
         }
@@ -216,15 +221,16 @@ impl Replica {
 
     /// The leader says that nobody can tell who is right.
     fn undecided(&mut self, core: &mut Core, leader: NodeId, index: Index, hash: u64) {
-        let Some(own) = self.agreement.noted(index) else { return };
+        let Some(own) = self.agreement.hashes.noted(index) else { return };
         let hashes = BTreeMap::from([(core.config.node, own), (leader, hash)]);
-        self.agreement.told(index, hashes);
-        core.divergences += 1;
+        self.agreement.hashes.told(index, hashes);
+        core.divergences.0 += 1;
         self.report(&Judgement::Undecided);
     }
 
     fn quarantine(&mut self, core: &mut Core, now: Time) {
-        let difference = self.agreement.difference().map(ToString::to_string).unwrap_or_default();
+        let difference =
+            self.agreement.hashes.difference().map(ToString::to_string).unwrap_or_default();
         tracing::error!(
             group = %self.group,
             core = %core.config.core,
@@ -232,7 +238,7 @@ impl Replica {
             "the state of this replica is not that of the majority: it serves nothing until it has \
              the leader's. If this comes again, replace this node, and check its memory"
         );
-        core.divergences += 1;
+        core.divergences.0 += 1;
         self.set_aside(core, now);
     }
 
@@ -247,8 +253,8 @@ impl Replica {
     }
 
     fn set_aside(&mut self, core: &mut Core, now: Time) {
-        self.quarantine = Some(Box::default());
-        self.healing.begin(now, core.config.election_timeout);
+        self.agreement.quarantine = Some(Box::default());
+        self.agreement.healing.begin(now, core.config.election_timeout);
         self.raft.bar(true);
         self.turn_everyone_away(core);
         self.hand_over(core, now);
@@ -259,15 +265,15 @@ impl Replica {
         if self.is_leader() {
             return self.hand_over(core, now);
         }
-        let waits = self.receiving.is_some()
-            || core.has_snapshot_under_way(self.group)
-            || self.quarantine.as_ref().is_some_and(|it| it.healing.is_some());
+        let waits = self.reception.is_active()
+            || core.snapshots.is_under_way(self.group)
+            || self.agreement.quarantine.as_ref().is_some_and(|it| it.healing.is_some());
         let timeout = core.config.election_timeout;
         if waits {
-            return self.healing.put_off(now, timeout);
+            return self.agreement.healing.put_off(now, timeout);
         }
         if let Some(leader) = self.raft.leader()
-            && self.healing.ask(now, timeout)
+            && self.agreement.healing.ask(now, timeout)
         {
             self.report_attempt(leader);
             self.say(core, leader, StateMessage::Wants);
@@ -275,8 +281,8 @@ impl Replica {
     }
 
     fn report_attempt(&self, leader: NodeId) {
-        let (group, attempts) = (self.group, self.healing.attempts());
-        if self.healing.is_hopeless() {
+        let (group, attempts) = (self.group, self.agreement.healing.attempts());
+        if self.agreement.healing.is_hopeless() {
             tracing::error!(
                 %group,
                 %leader,
@@ -292,7 +298,7 @@ impl Replica {
 
     /// The right state is durable here.
     pub(crate) fn heal_with(&mut self, meta: SnapshotMeta, install: Install) {
-        if let Some(quarantine) = &mut self.quarantine {
+        if let Some(quarantine) = &mut self.agreement.quarantine {
             quarantine.healing = Some((meta, install));
         }
     }
@@ -300,16 +306,16 @@ impl Replica {
     /// Puts the right state in the place of the wrong one, once that has come as far.
     pub(crate) fn heal(&mut self, core: &mut Core, now: Time) {
         let applied = self.raft.applied_index();
-        let healing = self
-            .quarantine
-            .as_mut()
-            .and_then(|quarantine| quarantine.healing.take_if(|(meta, _)| meta.index <= applied));
+        let healing =
+            self.agreement.quarantine.as_mut().and_then(|quarantine| {
+                quarantine.healing.take_if(|(meta, _)| meta.index <= applied)
+            });
         let Some((meta, install)) = healing else { return };
         let Install { from, transfer, bytes, machine, cut } = install;
         let healed = match cut {
             // What comes behind it is merged anew.
             Some(cut) => Some((machine, Some(cut))),
-            None if self.merging.is_some() => None,
+            None if self.lanes.merges() => None,
             None => self.caught_up(core, machine).map(|machine| (machine, None)),
         };
         if let Some(healed) = healed {
@@ -328,17 +334,15 @@ impl Replica {
     fn caught_up(&self, core: &mut Core, mut machine: Machine) -> Option<Machine> {
         let (context, map, group) = (self.context(core), core.map.clone(), self.group);
         let mut slots = GroupState::of(&machine).expect("an annex is read where it is taken in");
-        let mut master = master_of(&machine).expect("an annex is read where it is taken in");
-        let governed = &mut Vec::new();
+        let mut shard_master = MasterState::of(&machine);
         let entries = self.raft.entries_between(machine.applied().0, self.applied_index())?;
         for entry in entries {
             match entry.kind {
                 EntryKind::Command => {
-                    let (answers, replies) = (&mut core.answers, &mut core.replies);
                     let (machine, slots, map) = (&mut machine, &mut slots, &*map);
-                    let (master, governed) = (&mut master, &mut *governed);
-                    let hosted = Hosted { group, machine, slots, master, governed, map };
-                    answers.apply(hosted, entry, &[], context, replies);
+                    let shard_master = &mut shard_master;
+                    let hosted = Hosted { group, machine, slots, shard_master, map };
+                    core.outbox.apply(hosted, entry, &[], context);
                 }
                 EntryKind::Noop | EntryKind::Configuration => {
                     machine.begin_entry(entry.index, entry.term, entry.timestamp);
@@ -351,9 +355,9 @@ impl Replica {
 
     /// The state is the leader's now.
     pub(crate) fn end_quarantine(&mut self) {
-        self.agreement.begin_anew();
-        self.noted = None;
-        if self.quarantine.take().is_some() {
+        self.agreement.hashes.begin_anew();
+        self.agreement.noted = None;
+        if self.agreement.quarantine.take().is_some() {
             self.raft.bar(false);
             tracing::warn!(
                 group = %self.group,
@@ -373,8 +377,8 @@ impl Reactor {
     /// Puts a replica on the list of those with something to compare, if it has.
     pub(crate) fn note_comparison(&mut self, now: Time, i: usize) {
         let replica = &mut self.replicas[i];
-        if !replica.compares && replica.has_to_compare() {
-            replica.compares = true;
+        if !replica.agreement.compares && replica.has_to_compare() {
+            replica.agreement.compares = true;
             self.comparisons.pending.push(i);
             let due = now + self.core.config.election_timeout;
             self.comparisons.due.get_or_insert(due);
@@ -389,9 +393,9 @@ impl Reactor {
         self.comparisons.due = None;
         for i in std::mem::take(&mut self.comparisons.pending) {
             let replica = self.touch(i);
-            replica.compares = false;
+            replica.agreement.compares = false;
             if self.replicas[i].compare(&mut self.core, now) {
-                self.replicas[i].compares = true;
+                self.replicas[i].agreement.compares = true;
                 self.comparisons.pending.push(i);
             }
         }
@@ -405,7 +409,7 @@ impl Reactor {
         for i in 0..self.replicas.len() {
             let replica = &mut self.replicas[i];
             if replica.is_leader() && replica.raft.configuration().is_member(node) {
-                replica.agreement.forget_question();
+                replica.agreement.hashes.forget_question();
                 self.note_comparison(now, i);
             }
         }

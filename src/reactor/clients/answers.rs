@@ -30,9 +30,9 @@ pub(crate) struct Counters {
 
 /// Builds answers; its buffers are reused, so that an answer costs no allocation.
 #[derive(Default)]
-pub(crate) struct Answers {
+pub(super) struct Answers {
     builder: ReplyBuilder,
-    pub(crate) counters: Counters,
+    pub(super) counters: Counters,
 }
 
 /// Where in an entry a frame stands.
@@ -48,7 +48,7 @@ struct At {
 
 /// How far a round of reads is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Answered {
+pub(super) enum Answered {
     /// To its end.
     Wholly,
     /// As far as one turn may.
@@ -81,7 +81,7 @@ impl Context {
 impl Answers {
     /// Applies a command entry to what is `hosted`. `waiting`, if someone here awaits the outcome: one per
     /// frame of the entry; else empty.
-    pub(crate) fn apply(
+    pub(super) fn apply(
         &mut self,
         mut hosted: Hosted<'_>,
         entry: &raft::Entry,
@@ -110,7 +110,7 @@ impl Answers {
     }
 
     /// Answers a round of reads from `machine` as of the log time `now`, everything they must see being applied.
-    pub(crate) fn read(
+    pub(super) fn read(
         &mut self,
         (machine, signpost): (&Machine, Signpost<'_>),
         now: WallTime,

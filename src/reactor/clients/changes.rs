@@ -16,13 +16,12 @@
 use sunstar_base::{Change, NodeId};
 
 use crate::Reactor;
-use crate::members::Presence;
 use crate::replica::Replica;
 
 impl Replica {
     /// Whether it hears of everything that happens to its group.
     pub(crate) fn hears_all(&self, node: NodeId) -> bool {
-        self.presence == Presence::Here
+        self.membership.stays()
             && self.raft.leader().is_some()
             && self.raft.configuration().voters.contains(&node)
             && !self.is_quarantined()
@@ -32,10 +31,10 @@ impl Replica {
 impl Reactor {
     /// Begins to tell what changes, and of which groups; or ends it.
     pub(crate) fn tell_changes(&mut self, wanted: bool) {
-        self.changes = wanted.then(Vec::new);
+        self.changes.noted = wanted.then(Vec::new);
         for i in 0..self.replicas.len() {
             let replica = &mut self.replicas[i];
-            replica.names_changes = None;
+            replica.requests.names_changes = None;
             if wanted {
                 replica.machine.note_changes();
                 self.touch(i);
@@ -47,21 +46,20 @@ impl Reactor {
 
     /// Takes what a replica's entries have changed, and whether it hears of all of them.
     pub(crate) fn note_changes(&mut self, i: usize) {
-        let Some(changes) = &mut self.changes else { return };
+        let Some(changes) = &mut self.changes.noted else { return };
         let replica = &mut self.replicas[i];
         // What a lane hears, its group's state comes to.
-        if replica.outlet.is_some() {
+        if replica.lanes.is_stateless() {
             return;
         }
-        let lanes_hear = |merging| self.merges.hear_all(merging, replica.group);
         let is_told = replica.hears_all(self.core.config.node)
-            && replica.merging.as_deref().is_none_or(lanes_hear);
+            && self.merges.hear_all(&replica.lanes, replica.group);
         if replica.machine.note_changes() {
             changes.push(Change::Any);
         }
         changes.append(&mut replica.machine.take_changes());
         let group = replica.group;
-        if replica.names_changes.replace(is_told) != Some(is_told) {
+        if replica.requests.names_changes.replace(is_told) != Some(is_told) {
             changes.push(Change::Group { group, is_told });
         }
     }

@@ -1,11 +1,147 @@
 //! Clients' requests, from the frame that arrives to the reply that leaves.
+//!
+//! Owns each replica's [`Requests`], and the core's [`Outbox`] and [`Changes`]. Offers to accept a frame (`routing`), to
+//! propose, answer or refuse what waits (`requests`), and to apply an entry and reply (`answers`).
+//!
+//! A follower refuses a write with `NotLeader` and serves a read: see `write` and `read` in `routing`.
 
 pub(crate) mod answers;
 mod changes;
 mod no_room;
 pub(crate) mod proposed;
 pub(crate) mod queue;
-pub(crate) mod reads;
-pub(crate) mod replies;
+mod reads;
+mod replies;
 mod requests;
 mod routing;
+
+use sunstar_base::{Change, ConnectionId, GroupId, Index};
+use sunstar_raft as raft;
+use sunstar_wire::client::Outcome;
+
+use self::answers::{Answers, Context, Counters};
+use self::proposed::Proposed;
+use self::queue::{Draft, Origin, Queue, Waiting};
+use self::reads::Reads;
+use self::replies::Replies;
+use crate::effects::Effects;
+use crate::movement::orders::Hosted;
+
+/// The writes and reads that wait at one replica.
+#[derive(Default)]
+pub(crate) struct Requests {
+    /// Whether clients were told that its changes are named; `None`: nothing was said.
+    names_changes: Option<bool>,
+    /// Commands not yet in the log.
+    queue: Queue,
+    /// Proposed entries whose outcome is awaited here.
+    proposed: Proposed<Vec<Waiting>>,
+    reads: Reads,
+}
+
+impl Requests {
+    /// Whether commands wait to be proposed.
+    pub(crate) fn has_commands(&self) -> bool {
+        !self.queue.is_empty()
+    }
+
+    /// Takes the oldest commands out, for another lane to propose.
+    pub(crate) fn take_draft(&mut self) -> Option<Draft> {
+        self.queue.pop()
+    }
+
+    /// Whether a read round is to begin, or waits for the state to reach its index.
+    pub(crate) fn has_reads_due(&self) -> bool {
+        self.reads.has_confirmed() || self.reads.wants_round().is_some()
+    }
+
+    /// Begins a read round that another lane is to confirm, if one is wanted. Returns its context.
+    pub(crate) fn begin_round_at(&mut self, lane: GroupId) -> Option<u64> {
+        let context = self.reads.wants_round()?;
+        self.reads.begun(context, Some(lane));
+        Some(context)
+    }
+
+    /// Another lane has confirmed a round at `index`, or has failed to.
+    pub(crate) fn round_ended(&mut self, context: u64, index: Option<Index>) {
+        if let Some(index) = index {
+            self.reads.confirmed(context, index);
+        } else if let Some(round) = self.reads.failed(context) {
+            // No client has had a reply, so the next round can take these reads.
+            self.reads.ask_again(round);
+        }
+    }
+
+    pub(crate) fn command_bytes(&self) -> usize {
+        self.queue.bytes()
+    }
+
+    pub(crate) fn read_bytes(&self) -> usize {
+        self.reads.bytes()
+    }
+}
+
+/// The core's replies of this turn.
+#[derive(Default)]
+pub(crate) struct Outbox {
+    answers: Answers,
+    replies: Replies,
+}
+
+impl Outbox {
+    /// Applies a command entry, and replies to those `waiting`: one for each of its frames, or nobody.
+    pub(crate) fn apply(
+        &mut self,
+        hosted: Hosted<'_>,
+        entry: &raft::Entry,
+        waiting: &[Waiting],
+        context: Context,
+    ) {
+        self.answers.apply(hosted, entry, waiting, context, &mut self.replies);
+    }
+
+    /// Passes another core's reply on to a connection of this one.
+    pub(crate) fn relay(&mut self, connection: ConnectionId, bytes: &[u8]) {
+        self.replies.buffer(Origin { core: None, connection }).extend_from_slice(bytes);
+    }
+
+    /// Hands the turn's replies out.
+    pub(crate) fn take(&mut self, effects: &mut Effects) {
+        self.replies.take(effects);
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.replies.is_empty()
+    }
+
+    pub(crate) fn counters(&self) -> Counters {
+        self.answers.counters
+    }
+
+    /// Tells all who wait that what they asked for did not happen here, or that nobody can tell.
+    pub(crate) fn refuse_all(&mut self, waiting: &[Waiting], outcome: Outcome, context: Context) {
+        for &waiting in waiting {
+            self.answers.refuse(waiting, outcome, None, context, &mut self.replies);
+        }
+    }
+}
+
+/// Invalidations for clients that cache values.
+#[derive(Default)]
+pub(crate) struct Changes {
+    /// What changed this turn, if clients keep copies of values.
+    noted: Option<Vec<Change>>,
+}
+
+impl Changes {
+    pub(crate) fn is_wanted(&self) -> bool {
+        self.noted.is_some()
+    }
+
+    /// Hands the turn's changes out.
+    pub(crate) fn take(&mut self, effects: &mut Effects) {
+        if let Some(noted) = &mut self.noted {
+            effects.changes.append(noted);
+        }
+    }
+}

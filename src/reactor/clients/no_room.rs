@@ -21,7 +21,7 @@ const BRIDGED_FOR: Micros = Micros::from_secs(2);
 impl Replica {
     /// Refuses the commands that wait to become entries: the disk has no room for them.
     pub(super) fn refuse_for_want_of_room(&mut self, core: &mut Core) {
-        while let Some(draft) = self.queue.pop() {
+        while let Some(draft) = self.requests.queue.pop() {
             for (&waiting, frame) in draft.waiting.iter().zip(trusted_frames(&draft.payload)) {
                 self.refuse_and_send_on(core, (waiting, &frame), Outcome::DiskFull);
             }
@@ -51,13 +51,19 @@ impl Replica {
         outcome: Outcome,
     ) {
         let (elsewhere, context) = (self.elsewhere(frame, &core.map), self.context(core));
-        core.answers.refuse_and_send_on(waiting, outcome, &elsewhere, context, &mut core.replies);
+        core.outbox.answers.refuse_and_send_on(
+            waiting,
+            outcome,
+            &elsewhere,
+            context,
+            &mut core.outbox.replies,
+        );
     }
 
     /// The slots of a frame that are not served here, and whom to ask for them.
     fn elsewhere(&self, frame: &Frame<'_>, map: &ShardMap) -> Vec<SlotRun> {
         // Lanes have no state.
-        if self.outlet.is_some() || makes(Mistake::FullOwnerHidesSlots) {
+        if self.lanes.is_stateless() || makes(Mistake::FullOwnerHidesSlots) {
             return Vec::new();
         }
         let wanted: SlotSet = match parse_request(frame) {

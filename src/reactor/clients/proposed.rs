@@ -50,7 +50,7 @@ impl<T> Proposed<T> {
     }
 
     /// Takes out the first one.
-    pub(crate) fn take_first(&mut self) -> Option<Awaited<T>> {
+    pub(super) fn take_first(&mut self) -> Option<Awaited<T>> {
         self.awaited.pop_front()
     }
 }

@@ -24,7 +24,7 @@ const BYTES_MAX: usize = 8 << 20;
 
 /// Reads that share a round: `waiting[i]` awaits the answer to the i-th frame.
 #[derive(Debug, Default)]
-pub(crate) struct Round {
+pub(super) struct Round {
     pub frames: AlignedBuf,
     pub waiting: Vec<Waiting>,
     /// How many of `waiting` were answered, the first ones.
@@ -39,7 +39,7 @@ pub(crate) struct Round {
 
 /// One group's reads.
 #[derive(Debug, Default)]
-pub(crate) struct Reads {
+pub(super) struct Reads {
     gathering: Round,
     /// Rounds under way, by context, oldest first.
     asked: VecDeque<(u64, Round)>,
@@ -57,7 +57,7 @@ impl Reads {
     }
 
     /// Bytes of all frames held.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
@@ -68,13 +68,13 @@ impl Reads {
     }
 
     /// Whether a round ought to begin: its context, if so.
-    pub(crate) fn wants_round(&self) -> Option<u64> {
+    pub(super) fn wants_round(&self) -> Option<u64> {
         let wanted = !self.gathering.waiting.is_empty() && self.asked.len() < ROUNDS_MAX;
         wanted.then_some(self.context + 1)
     }
 
     /// The round `context` has begun with all reads gathered so far; `through`: another lane than the group's own.
-    pub(crate) fn begun(&mut self, context: u64, through: Option<GroupId>) {
+    pub(super) fn begun(&mut self, context: u64, through: Option<GroupId>) {
         assert_eq!(context, self.context + 1, "rounds begin in order");
         self.context = context;
         let round = Round { through, ..std::mem::take(&mut self.gathering) };
@@ -82,34 +82,29 @@ impl Reads {
     }
 
     /// The round `context` is confirmed: its reads must see everything up to `index`.
-    pub(crate) fn confirmed(&mut self, context: u64, index: Index) {
+    pub(super) fn confirmed(&mut self, context: u64, index: Index) {
         if let Some(round) = self.remove(context) {
             self.confirmed.push_back((index, round));
         }
     }
 
     /// The round `context` failed: its reads.
-    pub(crate) fn failed(&mut self, context: u64) -> Option<Round> {
+    pub(super) fn failed(&mut self, context: u64) -> Option<Round> {
         let round = self.remove(context)?;
         self.bytes -= round.frames.len();
         Some(round)
     }
 
     /// A failed round's reads wait for the next: nobody was told anything of them.
-    pub(crate) fn ask_again(&mut self, round: Round) {
+    pub(super) fn ask_again(&mut self, round: Round) {
         self.bytes += round.frames.len();
         self.gathering.frames.extend_from_slice(&round.frames);
         self.gathering.waiting.extend(round.waiting);
     }
 
-    /// A round whose index is applied, if there is one.
-    pub(super) fn pop_applied(&mut self, applied: Index, clock: WallTime) -> Option<Round> {
-        self.pop_confirmed(clock, |_, index| index <= applied)
-    }
-
     /// A round that may be answered, if there is one; `sees`: whether all up to an index of the lane that was asked
     /// is part of the state. `clock`: the log's time in that state.
-    pub(crate) fn pop_confirmed(
+    pub(super) fn pop_confirmed(
         &mut self,
         clock: WallTime,
         sees: impl Fn(Option<GroupId>, Index) -> bool,
@@ -123,13 +118,13 @@ impl Reads {
     }
 
     /// A round whose index is applied was not answered to its end.
-    pub(crate) fn put_back(&mut self, round: Round) {
+    pub(super) fn put_back(&mut self, round: Round) {
         self.bytes += round.frames.len();
         self.confirmed.push_front((Index::ZERO, round));
     }
 
     /// Whether a round waits for its index to be applied.
-    pub(crate) fn has_confirmed(&self) -> bool {
+    pub(super) fn has_confirmed(&self) -> bool {
         !self.confirmed.is_empty()
     }
 
@@ -188,9 +183,7 @@ mod tests {
         reads.confirmed(first, Index(7));
         assert!(!reads.has_confirmed(), "it saw what was committed before the second read came");
         reads.confirmed(second, Index(9));
-        assert_eq!(
-            reads.pop_applied(Index(9), WallTime(0)).expect("confirmed").waiting[0].request,
-            2
-        );
+        let round = reads.pop_confirmed(WallTime(0), |_, index| index <= Index(9));
+        assert_eq!(round.expect("confirmed").waiting[0].request, 2);
     }
 }

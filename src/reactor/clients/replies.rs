@@ -12,7 +12,7 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 
 /// The answers of the turn in progress.
 #[derive(Debug, Default)]
-pub(crate) struct Replies {
+pub(super) struct Replies {
     buffers: BTreeMap<Origin, Vec<u8>>,
     closes: Vec<Close>,
     /// Bytes of replies with values read.
@@ -21,7 +21,7 @@ pub(crate) struct Replies {
 
 impl Replies {
     /// The buffer to append whole frames to.
-    pub(crate) fn buffer(&mut self, origin: Origin) -> &mut Vec<u8> {
+    pub(super) fn buffer(&mut self, origin: Origin) -> &mut Vec<u8> {
         self.buffers.entry(origin).or_default()
     }
 
@@ -44,12 +44,12 @@ impl Replies {
         self.closes.push(Close { connection, reason });
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.buffers.is_empty() && self.closes.is_empty()
     }
 
     /// Hands the turn's answers out.
-    pub(crate) fn take(&mut self, effects: &mut Effects) {
+    pub(super) fn take(&mut self, effects: &mut Effects) {
         while let Some((Origin { core, connection }, bytes)) = self.buffers.pop_first() {
             match core {
                 None => effects.replies.push(Reply { connection, bytes }),

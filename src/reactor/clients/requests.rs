@@ -1,6 +1,6 @@
 //! How a replica serves its requests: it proposes writes, confirms and answers reads, and refuses what it cannot serve.
 
-use sunstar_base::{Bytes, Index, Mistake, Term, Time, WallTime, makes};
+use sunstar_base::{Bytes, GroupId, Index, Mistake, Term, Time, WallTime, makes};
 use sunstar_raft::{ProposeError, ReadError};
 use sunstar_wire::client::Outcome;
 
@@ -24,18 +24,18 @@ impl Replica {
     pub(crate) fn propose(&mut self, core: &mut Core, now: Time, wall: WallTime) {
         self.propose_orders(core, now, wall);
         // Of lanes only those take commands whose group was born.
-        let unborn = self.is_leader() && !self.slots.is_born() && self.outlet.is_none();
+        let unborn = self.is_leader() && !self.slots.is_born() && !self.lanes.is_stateless();
         if self.awaits_leader() || unborn {
             return;
         }
         if core.persistence.is_full() && self.is_leader() && !makes(Mistake::WritesWhenFull) {
             return self.refuse_for_want_of_room(core);
         }
-        while let Some(mut draft) = self.queue.pop() {
+        while let Some(mut draft) = self.requests.queue.pop() {
             let payload = Bytes::from(std::mem::take(&mut draft.payload));
             match self.raft.propose(now, wall, payload, &mut self.output) {
                 Ok((term, index)) => {
-                    self.proposed.push(term, index, draft.waiting);
+                    self.requests.proposed.push(term, index, draft.waiting);
                 }
                 Err(error) => self.refuse_all(core, &draft.waiting, outcome_of(error)),
             }
@@ -45,7 +45,7 @@ impl Replica {
     /// Who awaits the entry at a place. Those whose own entry was replaced by it learn that theirs never happens.
     pub(crate) fn settle(&mut self, core: &mut Core, (term, index): (Term, Index)) -> Vec<Waiting> {
         let mut waiting = Vec::new();
-        while let Some(awaited) = self.proposed.take_upto(index) {
+        while let Some(awaited) = self.requests.proposed.take_upto(index) {
             let same_term = awaited.term == term || makes(Mistake::SettledByIndex);
             if awaited.index == index && same_term {
                 waiting = awaited.by;
@@ -60,36 +60,34 @@ impl Replica {
     pub(crate) fn ask(&mut self, core: &mut Core, now: Time) {
         // A round confirmed just now makes room for the next.
         self.confirm_reads(core);
-        let Some(context) = self.reads.wants_round() else { return };
+        let Some(context) = self.requests.reads.wants_round() else { return };
         if makes(Mistake::ReadsUnasked) {
-            self.reads.begun(context, None);
-            return self.reads.confirmed(context, self.applied_index());
+            self.requests.reads.begun(context, None);
+            return self.requests.reads.confirmed(context, self.applied_index());
         }
         match self.raft.read(now, context, &mut self.output) {
-            Ok(()) => self.reads.begun(context, None),
+            Ok(()) => self.requests.reads.begun(context, None),
             // The leader's first entry is on its way: its commit brings this replica back here.
             Err(ReadError::NotReady) => {}
             Err(ReadError::NoLeader) if self.awaits_leader() => {}
             Err(ReadError::NoLeader) => {
-                let round = self.reads.take_gathering();
+                let round = self.requests.reads.take_gathering();
                 self.refuse_all(core, &round.waiting, Outcome::NotLeader);
             }
         }
     }
 
     pub(crate) fn confirm_reads(&mut self, core: &mut Core) {
-        if let Some(outlet) = &mut self.outlet {
-            let failed = self.output.reads_failed.drain(..).map(|round| (round, None));
-            let read = self.output.reads.drain(..).map(|read| (read.context, Some(read.index)));
-            return read.chain(failed).for_each(|(round, index)| outlet.read(round, index));
+        if self.lanes.take_reads(&mut self.output) {
+            return;
         }
         while let Some(read) = self.output.reads.pop() {
-            self.reads.confirmed(read.context, read.index);
+            self.requests.reads.confirmed(read.context, read.index);
         }
         while let Some(context) = self.output.reads_failed.pop() {
-            let Some(round) = self.reads.failed(context) else { continue };
+            let Some(round) = self.requests.reads.failed(context) else { continue };
             if self.awaits_leader() {
-                self.reads.ask_again(round);
+                self.requests.reads.ask_again(round);
             } else {
                 self.refuse_all(core, &round.waiting, Outcome::NotLeader);
             }
@@ -100,33 +98,49 @@ impl Replica {
         if self.is_merged() {
             return;
         }
-        let context = self.context(core);
         let early = makes(Mistake::ReadBeforeApplied);
         let applied = if early { Index(u64::MAX) } else { self.applied_index() };
-        let map = core.map.clone();
-        let (clock, time) = (self.machine.clock(), self.log_time(core, now));
-        let own = (&self.machine, (&self.slots, &*map));
-        while let Some(mut round) = self.reads.pop_applied(applied, clock) {
-            match core.answers.read(own, time, &mut round, context, &mut core.replies) {
+        let time = self.log_time(core, now);
+        self.answer_confirmed(core, time, |_, index| index <= applied);
+    }
+
+    /// Answers the confirmed rounds whose read index the state `sees`, as far as one turn may. Returns whether there
+    /// are more.
+    pub(crate) fn answer_confirmed(
+        &mut self,
+        core: &mut Core,
+        time: WallTime,
+        sees: impl Fn(Option<GroupId>, Index) -> bool,
+    ) -> bool {
+        let (context, clock) = (self.context(core), self.machine.clock());
+        let own = (&self.machine, (&self.slots, &*core.map));
+        while let Some(mut round) = self.requests.reads.pop_confirmed(clock, &sees) {
+            match core.outbox.answers.read(own, time, &mut round, context, &mut core.outbox.replies)
+            {
                 Answered::Wholly => {}
-                Answered::Partly => return self.reads.put_back(round),
+                Answered::Partly => {
+                    self.requests.reads.put_back(round);
+                    return true;
+                }
                 Answered::UpTo(due) => {
                     round.due = due;
-                    self.expiring.is_awaited = true;
-                    self.reads.put_back(round);
+                    self.time.await_expiry();
+                    self.requests.reads.put_back(round);
                 }
             }
         }
+        false
     }
 
     /// Whether there are more reads to answer than one turn may spend on it.
     pub(crate) fn has_more_to_answer(&self) -> bool {
-        !self.is_merged() && self.reads.has_applied(self.applied_index(), self.machine.clock())
+        !self.is_merged()
+            && self.requests.reads.has_applied(self.applied_index(), self.machine.clock())
     }
 
     /// Whether what was proposed here up to `index` is part of a state that came from elsewhere cannot be told.
     pub(crate) fn give_up_awaited(&mut self, core: &mut Core, index: Index) {
-        while let Some(awaited) = self.proposed.take_upto(index) {
+        while let Some(awaited) = self.requests.proposed.take_upto(index) {
             self.refuse_all(core, &awaited.by, Outcome::Unknown);
         }
     }
@@ -134,41 +148,40 @@ impl Replica {
     /// Whoever waits for anything here waits in vain. What became of commands on their way cannot be
     /// told; a retry within the session settles it.
     pub(crate) fn turn_everyone_away(&mut self, core: &mut Core) {
-        while let Some(awaited) = self.proposed.take_first() {
-            self.refuse_all(core, &awaited.by, Outcome::Unknown);
-        }
-        while let Some(draft) = self.queue.pop() {
+        self.refuse_proposed(core, Outcome::Unknown);
+        while let Some(draft) = self.requests.queue.pop() {
             self.refuse_all(core, &draft.waiting, Outcome::NotLeader);
         }
-        let rounds: Vec<Round> = self.reads.take_all().collect();
+        let rounds: Vec<Round> = self.requests.reads.take_all().collect();
         for round in rounds {
             self.refuse_all(core, &round.waiting, Outcome::NotLeader);
         }
     }
 
-    pub(crate) fn refuse_all(&self, core: &mut Core, waiting: &[Waiting], outcome: Outcome) {
-        core.refuse_all(waiting, outcome, self.context(core));
+    pub(super) fn refuse_all(&self, core: &mut Core, waiting: &[Waiting], outcome: Outcome) {
+        let context = self.context(core);
+        core.outbox.refuse_all(waiting, outcome, context);
     }
 
     /// Whether nothing of a client's waits here.
     pub(crate) fn is_quiescent(&self) -> bool {
-        self.queue.is_empty() && self.proposed.is_empty() && self.reads.is_idle()
+        self.requests.queue.is_empty()
+            && self.requests.proposed.is_empty()
+            && self.requests.reads.is_idle()
     }
 
     /// Of all replicas that remove a key because it is due, the leader's counts.
     pub(crate) fn count_expired(&mut self, core: &mut Core) {
         let expired = self.machine.take_expired();
         if self.is_leader() {
-            core.answers.counters.expired += expired;
+            core.outbox.answers.counters.expired += expired;
         }
     }
-}
 
-impl Core {
-    /// Tells all who wait that what they asked for did not happen here, or that nobody can tell.
-    pub(crate) fn refuse_all(&mut self, waiting: &[Waiting], outcome: Outcome, context: Context) {
-        for &waiting in waiting {
-            self.answers.refuse(waiting, outcome, None, context, &mut self.replies);
+    /// Gives `outcome` to all who await entries that were proposed here.
+    pub(crate) fn refuse_proposed(&mut self, core: &mut Core, outcome: Outcome) {
+        while let Some(awaited) = self.requests.proposed.take_first() {
+            self.refuse_all(core, &awaited.by, outcome);
         }
     }
 }

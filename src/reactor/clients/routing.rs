@@ -8,6 +8,7 @@ use sunstar_wire::client::{Operation, OperationKind, Outcome, Request, parse_req
 use sunstar_wire::frame::{self, Frame};
 use sunstar_wire::map::{ClusterView, GroupView, NodeView, SlotRun};
 
+use super::Outbox;
 use super::answers::Context;
 use super::queue::{Draft, Origin, Waiting};
 use crate::Reactor;
@@ -68,7 +69,7 @@ impl Reactor {
         let crowded = self.is_crowded(length);
         if let Err(refusal) = self.admit(i, lane, length) {
             let (context, detail) = (self.replicas[i].context(&self.core), refusal.to_string());
-            let (answers, replies) = (&mut self.core.answers, &mut self.core.replies);
+            let Outbox { answers, replies } = &mut self.core.outbox;
             let outcome = Outcome::Overloaded;
             return answers.refuse(waiting, outcome, Some(&detail), context, replies);
         }
@@ -84,7 +85,7 @@ impl Reactor {
             );
         } else if replica.lacks_room_elsewhere(&self.core, (frame, lane), now) {
             return replica.refuse_and_send_on(&mut self.core, (waiting, frame), Outcome::DiskFull);
-        } else if crowded || replica.queue.is_full(length) {
+        } else if crowded || replica.requests.queue.is_full(length) {
             Some(Outcome::Overloaded)
         } else {
             None
@@ -95,7 +96,7 @@ impl Reactor {
         if !replica.has_to_propose() {
             self.queued.push(i);
         }
-        replica.queue.push(waiting, frame.bytes);
+        replica.requests.queue.push(waiting, frame.bytes);
         self.count(i);
     }
 
@@ -112,7 +113,7 @@ impl Reactor {
         let stands = behind && !replica.is_leader() && !replica.awaits_leader();
         let refusal = if stands || wrong {
             Some(Outcome::NotLeader)
-        } else if crowded || replica.reads.is_full(frame.bytes.len()) {
+        } else if crowded || replica.requests.reads.is_full(frame.bytes.len()) {
             Some(Outcome::Overloaded)
         } else {
             None
@@ -120,7 +121,7 @@ impl Reactor {
         if let Some(outcome) = refusal {
             return self.replicas[i].refuse_all(&mut self.core, &[waiting], outcome);
         }
-        replica.reads.push(waiting, frame.bytes);
+        replica.requests.reads.push(waiting, frame.bytes);
         self.count(i);
     }
 
@@ -140,7 +141,7 @@ impl Reactor {
         }
         let leader = known.map(|known| known.leader);
         let context = Context { group, epoch: self.core.map.epoch, leader };
-        let (answers, replies) = (&mut self.core.answers, &mut self.core.replies);
+        let Outbox { answers, replies } = &mut self.core.outbox;
         answers.refuse(waiting, Outcome::WrongGroup, None, context, replies);
     }
 
@@ -159,7 +160,7 @@ impl Reactor {
         let waiting = Waiting { origin: Origin { core: None, connection }, request };
         let leader = self.core.known_leader(group);
         let context = Context { group, epoch: self.core.map.epoch, leader };
-        let (answers, replies) = (&mut self.core.answers, &mut self.core.replies);
+        let Outbox { answers, replies } = &mut self.core.outbox;
         answers.refuse(waiting, Outcome::Overloaded, None, context, replies);
     }
 
@@ -230,13 +231,13 @@ impl Reactor {
                 .map(|(first, last, group)| SlotRun { first, last, group })
                 .collect(),
         };
-        view.encode(waiting.request, self.core.replies.buffer(waiting.origin));
+        view.encode(waiting.request, self.core.outbox.replies.buffer(waiting.origin));
     }
 
     /// Bytes that no client of ours sends: the connection is closed.
     fn malformed(&mut self, origin: Origin, reason: String) {
         match origin.core {
-            None => self.core.replies.close(origin.connection, reason),
+            None => self.core.outbox.replies.close(origin.connection, reason),
             Some(core) => tracing::error!(%core, reason, "a core forwarded a malformed frame"),
         }
     }
@@ -244,13 +245,13 @@ impl Reactor {
     /// Clients' commands came for a lane here.
     pub(crate) fn take_commands(&mut self, i: usize, draft: Draft) {
         let (length, replica) = (draft.payload.len(), &self.replicas[i]);
-        if self.is_crowded(length) || replica.queue.is_full(length) {
+        if self.is_crowded(length) || replica.requests.queue.is_full(length) {
             return replica.refuse_all(&mut self.core, &draft.waiting, Outcome::Overloaded);
         }
         if !replica.has_to_propose() {
             self.queued.push(i);
         }
-        self.replicas[i].queue.push_draft(draft);
+        self.replicas[i].requests.queue.push_draft(draft);
         self.count(i);
     }
 }

@@ -14,7 +14,7 @@ use crate::core::Core;
 use crate::replica::Replica;
 
 impl BrokenLinks {
-    pub(crate) fn tell(&mut self, node: NodeId, now: Time) {
+    pub(super) fn tell(&mut self, node: NodeId, now: Time) {
         self.told.retain(|(other, _)| *other != node);
         self.told.push((node, now));
     }
@@ -30,10 +30,13 @@ impl BrokenLinks {
 impl Replica {
     /// A voter that misses nobody, if this replica has missed one for so long that the others would have said so too.
     pub(super) fn better_connected(&self, core: &Core, now: Time) -> Option<NodeId> {
-        self.broken_links.since.filter(|&since| since + core.config.election_timeout <= now)?;
+        self.leadership
+            .broken_links
+            .since
+            .filter(|&since| since + core.config.election_timeout <= now)?;
         self.raft.successor(|node| {
             core.peers.is_up(node)
-                && !self.broken_links.concern(node, core, now)
+                && !self.leadership.broken_links.concern(node, core, now)
                 && !self.agreement.distrusts(node)
         })
     }
@@ -53,7 +56,7 @@ impl Reactor {
             let mut voters = replica.raft.configuration().voters.iter();
             let misses = core.map.has_lanes(replica.group)
                 && voters.any(|&voter| voter != node && !core.peers.is_up(voter));
-            let since = &mut replica.broken_links.since;
+            let since = &mut replica.leadership.broken_links.since;
             *since = misses.then(|| since.unwrap_or(now));
             if misses {
                 replica.tell_voters(core, &Message::LinkBroken { node });

@@ -31,9 +31,9 @@ impl Reactor {
 
     /// The node is about to stop: leadership goes to others now.
     pub(crate) fn leave(&mut self, now: Time) {
-        if !self.leaving {
-            self.leaving = true;
-            self.look_again(now);
+        if !self.handovers.leaving {
+            self.handovers.leaving = true;
+            self.review_leadership_soon(now);
             for i in 0..self.replicas.len() {
                 self.touch(i);
                 self.replicas[i].hand_over(&self.core, now);
@@ -43,15 +43,17 @@ impl Reactor {
 
     /// Now and then: hands over what is led here and ought not to be, and ends waits.
     pub(crate) fn look_at_leadership(&mut self, now: Time) {
-        if now < self.leadership_at {
+        if now < self.handovers.look_at {
             return;
         }
         let full = self.core.persistence.is_full();
         let again = |replica: &Replica| replica.is_to_be_looked_at(full);
-        let again = self.tell_broken_links(now) || self.leaving || self.replicas.iter().any(again);
-        self.leadership_at = Time(u64::MAX);
+        let again = self.tell_broken_links(now)
+            || self.handovers.leaving
+            || self.replicas.iter().any(again);
+        self.handovers.look_at = Time(u64::MAX);
         if again {
-            self.look_again(now);
+            self.review_leadership_soon(now);
         }
         for i in 0..self.replicas.len() {
             let replica = &mut self.replicas[i];
@@ -65,16 +67,16 @@ impl Reactor {
 
     /// Leadership is to be looked at before long: never while all is as it ought to be, so that an
     /// idle core sleeps.
-    pub(crate) fn look_again(&mut self, now: Time) {
+    pub(crate) fn review_leadership_soon(&mut self, now: Time) {
         let at = now + patience(self.core.config.election_timeout);
-        self.leadership_at = self.leadership_at.min(at);
+        self.handovers.look_at = self.handovers.look_at.min(at);
     }
 
     /// Whether the group's leadership ought to be elsewhere; if so, hands it over.
     fn review(&mut self, i: usize, now: Time) {
         let (node, group) = (self.core.config.node, self.replicas[i].group);
         let preferred = self.core.map.group(group).map(|info| info.preferred_leader);
-        if self.leaving {
+        if self.handovers.leaving {
             self.touch(i);
             self.replicas[i].hand_over(&self.core, now);
         } else if self.core.persistence.is_full() {
@@ -96,7 +98,7 @@ impl Reactor {
     /// Where this node leads by preference and nobody is known to, it stands as soon as it can see
     /// a majority: a cluster that starts need not wait for an election timeout.
     pub(crate) fn campaign_where_preferred(&mut self, now: Time) {
-        if self.leaving || self.core.persistence.is_full() {
+        if self.handovers.leaving || self.core.persistence.is_full() {
             return;
         }
         for i in 0..self.replicas.len() {
@@ -143,7 +145,7 @@ impl Replica {
         let steady = Micros(core.config.election_timeout.0 * STEADY_TIMEOUTS);
         let ready = self.raft.configuration().is_incoming(preferred)
             && !self.agreement.distrusts(preferred)
-            && !self.broken_links.concern(preferred, core, now)
+            && !self.leadership.broken_links.concern(preferred, core, now)
             && self.raft.lag(preferred).is_some_and(|lag| lag <= LAG_MAX)
             && core.peers.up_since(preferred).is_some_and(|since| now.since(since) >= steady);
         let due = self.leadership.is_due(now) && self.leadership.is_steady(now, steady);

@@ -1,6 +1,8 @@
 //! Leadership as the host of a replica sees it: to whom it goes when the node stops, how it comes
 //! back to the node that leads by preference, and what clients' requests do in between.
 //!
+//! Owns each replica's [`Leadership`] and the core's [`Handovers`]. Offers `awaits_leader`, and transfers (`handover`).
+//!
 //! ```text
 //!   leads ──hand over──▶ transfer under way ──successor stands──▶ nobody known ──▶ successor known
 //!                        └──────────── requests wait ───────────────────────────┘   they are sent there
@@ -25,6 +27,24 @@ const LOOKS_PER_TIMEOUT: u64 = 4;
 /// After so many failed attempts the pause before the next grows no longer.
 const PAUSE_DOUBLINGS_MAX: u32 = 6;
 
+/// When the core reviews who leads its groups.
+pub(crate) struct Handovers {
+    /// When leadership is looked at next; never while all is as it ought to be.
+    look_at: Time,
+    /// The node is about to stop: nothing is to be led here.
+    leaving: bool,
+}
+
+impl Handovers {
+    pub(crate) fn new(now: Time) -> Self {
+        Self { look_at: now, leaving: false }
+    }
+
+    pub(crate) fn deadline(&self) -> Time {
+        self.look_at
+    }
+}
+
 /// What a replica remembers of who leads. Advanced with every step of its Raft.
 #[derive(Debug, Default)]
 pub(crate) struct Leadership {
@@ -42,6 +62,8 @@ pub(crate) struct Leadership {
     next_attempt_at: Time,
     /// Whom this leader has asked to take over since its disk is full.
     asked: Vec<NodeId>,
+    /// Of a group with several leaders: which members miss another.
+    broken_links: BrokenLinks,
 }
 
 impl Leadership {
@@ -104,6 +126,11 @@ impl Leadership {
         self.next_attempt_at = now + Micros(pause.0 << self.attempts.min(PAUSE_DOUBLINGS_MAX));
         self.attempts += 1;
     }
+
+    /// `node` says that it cannot reach another member.
+    pub(crate) fn link_broken(&mut self, node: NodeId, now: Time) {
+        self.broken_links.tell(node, now);
+    }
 }
 
 fn patience(election_timeout: Micros) -> Micros {
@@ -112,7 +139,7 @@ fn patience(election_timeout: Micros) -> Micros {
 
 /// Which members of a lane miss another one.
 #[derive(Debug, Default)]
-pub(crate) struct BrokenLinks {
+struct BrokenLinks {
     /// Since when this one does.
     since: Option<Time>,
     /// Who else said so, and when last. It is believed for an election timeout, and said four times as often.

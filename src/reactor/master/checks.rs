@@ -1,20 +1,43 @@
 //! What the leader checks before it proposes a command: conditions that the map alone does not show.
 
+use std::collections::BTreeMap;
+
 use sunstar_base::{ClusterVersion, GroupId, Incarnation, NodeId, WallTime};
 use sunstar_placement::{Command, GroupInfo, META, Master, REPLICAS, ShardMap};
 
-use super::words::{GroupProgress, PlacementOperation};
-use crate::Reactor;
+use super::words::{GroupProgress, PlacementOperation, command_of};
 use crate::admin::words::{GroupReason, GroupRefusal, refusal};
+use crate::config::ReactorConfig;
+use crate::members::directory::Directory;
+use crate::peers::Peers;
+use crate::replica::Replica;
 
-impl Reactor {
-    /// What cannot be told from the map alone.
-    pub(super) fn check_governing(
+/// All that the checks read.
+pub(super) struct Checks<'a> {
+    /// The leader of group 0.
+    pub replica: &'a Replica,
+    pub config: &'a ReactorConfig,
+    pub peers: &'a Peers,
+    pub directory: &'a Directory,
+    /// How far each group is, as its leader said last.
+    pub progress: &'a BTreeMap<GroupId, GroupProgress>,
+}
+
+impl Checks<'_> {
+    /// The command to propose for an operation, unless it is refused; nothing for a question.
+    pub(super) fn command(
         &self,
-        i: usize,
         operation: &PlacementOperation,
-    ) -> Result<(), GroupRefusal> {
-        let Some(master) = &self.replicas[i].master else {
+    ) -> Result<Option<Command>, GroupRefusal> {
+        self.check_operation(operation)?;
+        let command = command_of(operation, &self.incarnations())?;
+        command.iter().try_for_each(|command| self.check_remembered(command))?;
+        Ok(command)
+    }
+
+    /// What cannot be told from the map alone.
+    fn check_operation(&self, operation: &PlacementOperation) -> Result<(), GroupRefusal> {
+        let Some(master) = &self.replica.shard_master.master else {
             let message = "the shard master is not there yet".to_owned();
             return Err(refusal(GroupReason::NotReady, message));
         };
@@ -22,11 +45,11 @@ impl Reactor {
         match operation {
             PlacementOperation::Join { .. } => self.check_founders(map),
             PlacementOperation::RemoveNode { node } => {
-                self.check_nothing_pends(i)?;
-                self.check_gone(i, map, *node)
+                self.check_nothing_pends()?;
+                self.check_gone(map, *node)
             }
             PlacementOperation::Forget { group } => {
-                self.check_nothing_pends(i)?;
+                self.check_nothing_pends()?;
                 self.check_left(map, *group)
             }
             _ => Ok(()),
@@ -35,19 +58,20 @@ impl Reactor {
 
     /// Which incarnations the nodes of the newest map are, as far as is known here, ascending: a group that
     /// begins names its founders', so that one which took a lost one's place counts there.
-    pub(super) fn incarnations(&self, i: usize) -> Vec<(NodeId, Incarnation)> {
-        let config = &self.core.config;
+    fn incarnations(&self) -> Vec<(NodeId, Incarnation)> {
+        let config = self.config;
         let of = |node| {
-            let reached = self.core.peers.identity(node).map(|identity| identity.0);
+            let reached = self.peers.identity(node).map(|identity| identity.0);
             if node == config.node { Some(config.incarnation) } else { reached }
         };
-        let nodes = self.replicas[i].master.iter().flat_map(|master| &master.latest().nodes);
+        let nodes =
+            self.replica.shard_master.master.iter().flat_map(|master| &master.latest().nodes);
         nodes.filter_map(|node| Some((node.id, of(node.id)?))).collect()
     }
 
     /// That the map is the one that the next command meets: it may give slots or replicas to what goes.
-    fn check_nothing_pends(&self, i: usize) -> Result<(), GroupRefusal> {
-        let replica = &self.replicas[i];
+    fn check_nothing_pends(&self) -> Result<(), GroupRefusal> {
+        let replica = self.replica;
         if replica.applied_index() == replica.raft.last_index() {
             return Ok(());
         }
@@ -60,10 +84,10 @@ impl Reactor {
     fn check_founders(&self, map: &ShardMap) -> Result<(), GroupRefusal> {
         let hosts =
             map.nodes.iter().map(|node| node.id).filter(|node| !map.draining.contains(node));
-        let others: Vec<NodeId> = hosts.filter(|node| *node != self.core.config.node).collect();
+        let others: Vec<NodeId> = hosts.filter(|node| *node != self.config.node).collect();
         let mut spared = (REPLICAS.min(others.len() + 1) - 1) / 2;
-        for node in others.into_iter().filter(|node| !self.core.peers.is_up(*node)) {
-            if spared == 0 || self.core.peers.identity(node).is_none() {
+        for node in others.into_iter().filter(|node| !self.peers.is_up(*node)) {
+            if spared == 0 || self.peers.identity(node).is_none() {
                 return Err(refusal(GroupReason::NodeDown, format!("{node} cannot be reached")));
             }
             spared -= 1;
@@ -75,16 +99,16 @@ impl Reactor {
     ///
     /// What is known of a group's members may be old. So the group has to have said that it has those which the map
     /// gives it since, the node not being among them.
-    fn check_gone(&self, i: usize, map: &ShardMap, node: NodeId) -> Result<(), GroupRefusal> {
+    fn check_gone(&self, map: &ShardMap, node: NodeId) -> Result<(), GroupRefusal> {
         let follows = |info: &GroupInfo| {
-            let progress = self.governance.progress.get(&info.id);
+            let progress = self.progress.get(&info.id);
             progress.is_some_and(|at| at.members_epoch >= info.members_epoch)
         };
         let may_hold = |info: &&GroupInfo| {
             if info.id == META {
-                return self.replicas[i].raft.configuration().is_member(node);
+                return self.replica.raft.configuration().is_member(node);
             }
-            let known = self.core.directory.find(info.id);
+            let known = self.directory.find(info.id);
             let holds = known.is_some_and(|known| known.configuration.is_member(node));
             // Lanes say nothing: their group says it for them.
             holds || info.id.lane() == 0 && !follows(info)
@@ -103,17 +127,19 @@ impl Reactor {
     }
 
     /// That a command pushes no epoch out of the history which a group still has to ask for, as they do in version 1.
-    pub(super) fn check_remembered(&self, i: usize, command: &Command) -> Result<(), GroupRefusal> {
-        let replica = &self.replicas[i];
+    fn check_remembered(&self, command: &Command) -> Result<(), GroupRefusal> {
+        let replica = self.replica;
         let is_first = replica.machine.version() == ClusterVersion::FIRST;
-        let Some(master) = replica.master.as_deref().filter(|_| is_first) else { return Ok(()) };
+        let Some(master) = replica.shard_master.master.as_deref().filter(|_| is_first) else {
+            return Ok(());
+        };
         let oldest = |master: &Master| master.latest().epoch - master.history().len() as u64;
         let mut after = master.clone();
         if after.apply(command, WallTime(0)).is_err() || oldest(&after) == oldest(master) {
             return Ok(());
         }
         let needs_it = |info: &&GroupInfo| {
-            let epoch = self.governance.progress.get(&info.id).map_or(0, |at| at.epoch);
+            let epoch = self.progress.get(&info.id).map_or(0, |at| at.epoch);
             epoch.max(info.born.saturating_sub(1)) < oldest(&after)
         };
         let Some(info) = master.latest().groups.iter().find(needs_it) else { return Ok(()) };
@@ -129,7 +155,7 @@ impl Reactor {
     fn check_left(&self, map: &ShardMap, group: GroupId) -> Result<(), GroupRefusal> {
         let rests = |at: &GroupProgress| at.epoch == map.epoch && at.arriving + at.leaving == 0;
         let mut groups = std::iter::once(group).chain(map.groups.iter().map(|info| info.id));
-        let busy = groups.find(|it| !self.governance.progress.get(it).is_some_and(rests));
+        let busy = groups.find(|it| !self.progress.get(it).is_some_and(rests));
         if let Some(busy) = busy.filter(|_| map.leaving.contains(&group)) {
             let message = if busy == group {
                 format!("{group} has not given all its slots away, as far as is known")

@@ -1,12 +1,12 @@
 //! The shard map as this node knows it: a newer one is kept before anybody goes by it.
 //!
 //! ```text
-//!  meta group's leader ──Map──▶ core 0 ──map_write──▶ disk ──MapWritten──▶ core 0 ──Map──▶ the other cores
+//!  leader of group 0 ────Map──▶ core 0 ──map_write──▶ disk ──MapWritten──▶ core 0 ──Map──▶ the other cores
 //! ```
 //!
-//! The leader of the meta group tells all nodes that it reaches. That need not be all: a node whose map is old,
-//! since it was away or lost its disk, lets nobody in whom its map does not name, and those who hold the meta
-//! group by now may all be such. So nodes say to each other which epoch they have, when one comes up and when
+//! The leader of group 0 tells all nodes that it reaches. That need not be all: a node whose map is old,
+//! since it was away or lost its disk, lets nobody in whom its map does not name, and those who hold
+//! group 0 by now may all be such. So nodes say to each other which epoch they have, when one comes up and when
 //! one goes by a newer map, and whoever has a newer one tells it.
 //!
 //! So what a disk holds of a group, it holds because a map that is on the disk named that group: a group
@@ -40,10 +40,10 @@ impl Reactor {
 
     /// The epoch of the newest map that came here.
     pub(super) fn newest_map(&self) -> u64 {
-        self.maps.writing.as_ref().map_or(self.core.map.epoch, |write| write.epoch)
+        self.placement.maps.writing.as_ref().map_or(self.core.map.epoch, |write| write.epoch)
     }
 
-    /// Another node, or the meta group's replica here, tells the map of an epoch.
+    /// Another node, or group 0's replica here, tells the map of an epoch.
     pub(crate) fn map_told(&mut self, now: Time, epoch: u64, bytes: &[u8]) {
         // A map is told again and again until this node says that it has it.
         self.pass_overdue_map_on(now);
@@ -58,10 +58,10 @@ impl Reactor {
             Err(error) => return tracing::warn!(epoch, %error, "a shard map is refused"),
         }
         let write = MapWrite { epoch, bytes: bytes.to_vec() };
-        if self.maps.writing.replace(write.clone()).is_none() {
-            self.maps.writing_since = now;
+        if self.placement.maps.writing.replace(write.clone()).is_none() {
+            self.placement.maps.writing_since = now;
         }
-        self.maps.write = Some(write);
+        self.placement.maps.write = Some(write);
         if makes(Mistake::MapUnkept) {
             self.map_written(now, epoch);
         }
@@ -69,13 +69,14 @@ impl Reactor {
 
     /// The map that slots move by.
     pub(crate) fn map_for_slots(&self) -> &Rc<ShardMap> {
-        self.maps.overdue.as_ref().unwrap_or(&self.core.map)
+        self.placement.maps.overdue.as_ref().unwrap_or(&self.core.map)
     }
 
     fn pass_overdue_map_on(&mut self, now: Time) {
-        let is_overdue = self.maps.writing_since + WRITTEN_WITHIN <= now;
+        let is_overdue = self.placement.maps.writing_since + WRITTEN_WITHIN <= now;
         let is_news = |write: &&MapWrite| is_overdue && write.epoch > self.map_for_slots().epoch;
-        let Some(MapWrite { bytes, .. }) = self.maps.writing.as_ref().filter(is_news).cloned()
+        let Some(MapWrite { bytes, .. }) =
+            self.placement.maps.writing.as_ref().filter(is_news).cloned()
         else {
             return;
         };
@@ -90,7 +91,7 @@ impl Reactor {
     pub(crate) fn map_overdue(&mut self, bytes: &[u8]) {
         let map = decode_map(bytes).expect("core 0 has read it");
         if map.epoch > self.map_for_slots().epoch {
-            self.maps.overdue = Some(Rc::new(map));
+            self.placement.maps.overdue = Some(Rc::new(map));
             self.report_movements();
         }
     }
@@ -98,7 +99,7 @@ impl Reactor {
     /// Another node tells a map, or that it has it.
     pub(crate) fn map_message(&mut self, now: Time, from: NodeId, epoch: u64, bytes: &[u8]) {
         if bytes.is_empty() {
-            self.map_known(from, epoch);
+            self.placement.leader.map_known(from, epoch);
             return self.compare_maps(from, epoch);
         }
         self.map_told(now, epoch, bytes);
@@ -108,7 +109,7 @@ impl Reactor {
         }
     }
 
-    /// Whoever leads the meta group now may not know how far the groups are that are led on this node.
+    /// Whoever leads group 0 now may not know how far the groups are that are led on this node.
     pub(super) fn say_progress_again(&mut self) {
         let bytes = encode_map(&self.core.map);
         self.pass_map_on(&bytes);
@@ -126,7 +127,7 @@ impl Reactor {
     fn compare_maps(&mut self, with: NodeId, epoch: u64) {
         if epoch > self.newest_map() {
             self.say_map_known(with);
-        } else if epoch < self.core.map.epoch && !self.tells_maps() {
+        } else if epoch < self.core.map.epoch && !self.placement.leader.tells_maps() {
             let (epoch, bytes) = (self.core.map.epoch, encode_map(&self.core.map));
             let body = PeerBody::Map { epoch, body: &bytes };
             self.core.peers.send_body(with, META, Term(0), &body);
@@ -134,7 +135,7 @@ impl Reactor {
     }
 
     /// A node came up, or may have missed what it was told: it hears which epoch this one has.
-    pub(crate) fn say_map_again(&mut self, to: NodeId) {
+    pub(super) fn say_map_again(&mut self, to: NodeId) {
         if self.core.config.core == CoreId(0) {
             self.say_map_known(to);
         }
@@ -147,7 +148,9 @@ impl Reactor {
 
     /// The map that was to be kept is.
     pub(crate) fn map_written(&mut self, now: Time, epoch: u64) {
-        let Some(write) = self.maps.writing.take_if(|write| write.epoch == epoch) else { return };
+        let Some(write) = self.placement.maps.writing.take_if(|write| write.epoch == epoch) else {
+            return;
+        };
         self.pass_map_on(&write.bytes);
         self.adopt_map(now, &write.bytes);
         for node in self.core.peers.nodes() {
@@ -155,8 +158,8 @@ impl Reactor {
         }
     }
 
-    /// Goes by this map from now on, unless that or a newer one is known: then it is told to have the meta
-    /// group's leader know how far the groups are. `bytes`: looked at before.
+    /// Goes by this map from now on, unless that or a newer one is known: then it is told to have
+    /// group 0's leader know how far the groups are. `bytes`: looked at before.
     pub(crate) fn adopt_map(&mut self, now: Time, bytes: &[u8]) {
         let map = decode_map(bytes).expect("core 0 has read it");
         if map.epoch <= self.core.map.epoch {
@@ -164,10 +167,10 @@ impl Reactor {
         }
         tracing::info!(epoch = map.epoch, core = %self.core.config.core, "a new shard map");
         let before = self.core.map.epoch;
-        self.maps.overdue.take_if(|overdue| overdue.epoch <= map.epoch);
+        self.placement.maps.overdue.take_if(|overdue| overdue.epoch <= map.epoch);
         self.core.map = Rc::new(map);
         self.core.directory.follow(&self.core.map);
-        self.maps.adopted = Some(self.core.map.clone());
+        self.placement.maps.adopted = Some(self.core.map.clone());
         for i in 0..self.replicas.len() {
             self.touch(i);
             self.replicas[i].follow(&self.core.map);
@@ -176,7 +179,13 @@ impl Reactor {
         self.found_groups(now);
         self.ask_for_groups_born_after(before);
         self.campaign_where_preferred(now);
-        self.look_again(now);
+        self.review_leadership_soon(now);
         self.look_at_members_at(now);
+    }
+
+    /// A node came up, or its link was reset: it may have missed a map.
+    pub(crate) fn resume_maps_with(&mut self, node: NodeId) {
+        self.placement.leader.forget_told(node);
+        self.say_map_again(node);
     }
 }

@@ -1,15 +1,19 @@
 //! What an administrator asks of the shard master: nodes, groups, and who owns which slots.
 //!
+//! Owns the replicated shard master (`state`) and the core's [`Placement`]. Offers to decide `requests`, to store and
+//! spread each new `map`, and to raise the cluster's version (`versions`).
+//!
 //! ```text
-//!  any node ──▶ meta group's leader: Order::Govern in its log ──applied──▶ Master: the next epoch, or a refusal
+//!  any node ────▶ leader of group 0: Order::Govern in its log ──applied──▶ Master: the next epoch, or a refusal
 //!      ◀──────────── answer ──────────────────────────────────────────────────┘ └──▶ the map, to all nodes
 //! ```
 //!
-//! Whatever is asked goes through the meta group's log, questions too: so an answer is that of the newest
-//! epoch there was when it was asked for. The meta group begins without a shard master: its first leader
+//! Whatever is asked goes through group 0's log, questions too: so an answer is that of the newest
+//! epoch there was when it was asked for. Group 0 begins without a shard master: its first leader
 //! has the log say which map it was started with.
 
 mod checks;
+mod leader;
 mod map;
 mod requests;
 pub(crate) mod state;
@@ -17,50 +21,41 @@ mod versions;
 pub(crate) mod views;
 pub(crate) mod words;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
+use sunstar_base::{Index, Time};
 use sunstar_placement::ShardMap;
 
-use self::words::{GroupProgress, PlacementOperation};
-use crate::admin::Asker;
-use crate::clients::proposed::Proposed;
-use crate::effects::MapWrite;
+use self::leader::Leader;
+use crate::effects::{Effects, MapWrite};
 
-/// How often a node is told the map that has not said to have it.
-const TELL_EVERY: Micros = Micros::from_millis(200);
-
-/// What the core that has the meta group's replica remembers of it. Nothing of it is durable.
-#[derive(Debug, Default)]
-pub(crate) struct Governance {
-    /// What was proposed here and not applied yet.
-    proposed: Proposed<Request>,
-    /// How far each group is, as its leader said last. Forgotten with the leadership of the meta group.
-    progress: BTreeMap<GroupId, GroupProgress>,
-    /// Which epoch's map each node was told last, and when. Forgotten with the leadership of the meta
-    /// group, and when the node comes up or its link was lost.
-    told: BTreeMap<NodeId, (u64, Time)>,
-    /// Which epoch's map each node said to have. Forgotten like `told`.
-    known: BTreeMap<NodeId, u64>,
-    /// When nodes that have not said so are told again.
-    pub tell_at: Option<Time>,
-    /// The term in which this replica leads the meta group, if it does.
-    leads: Option<Term>,
-    /// The term in which it had the log say which map the shard master begins with.
-    founded_in: Option<Term>,
+/// The core's dealings with the shard master: requests, maps and versions.
+#[derive(Default)]
+pub(crate) struct Placement {
+    /// Shard maps on their way.
+    maps: Maps,
+    /// Replicas that go by a newer version than is known here, or are to.
+    raising: BTreeSet<usize>,
+    /// What the shard master was asked, and what is told of it.
+    leader: Leader,
 }
 
-/// A request in the meta group's log.
-#[derive(Debug)]
-struct Request {
-    asker: Asker,
-    operation: PlacementOperation,
+impl Placement {
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        if self.raising.is_empty() { self.leader.tell_at } else { Some(Time(0)) }
+    }
+
+    /// Hands out the map that is to be written, and the one that was adopted.
+    pub(crate) fn take(&mut self, effects: &mut Effects) {
+        effects.map_write = self.maps.write.take().or(effects.map_write.take());
+        effects.map_adopted = self.maps.adopted.take().or(effects.map_adopted.take());
+    }
 }
 
 /// Maps on their way, on core 0, and what is to be handed out of them.
 #[derive(Debug, Default)]
-pub(crate) struct Maps {
+struct Maps {
     /// The newest one told, until it is durable.
     writing: Option<MapWrite>,
     /// Since when there has been such a one.
@@ -68,7 +63,11 @@ pub(crate) struct Maps {
     /// On every core: a map that is newer than the one it goes by, and overdue.
     overdue: Option<Rc<ShardMap>>,
     /// To be handed out at the end of the turn.
-    pub write: Option<MapWrite>,
+    write: Option<MapWrite>,
     /// To be handed out at the end of the turn.
-    pub adopted: Option<Rc<ShardMap>>,
+    adopted: Option<Rc<ShardMap>>,
 }
+
+/// The entry in which a leader last proposed a newer version. It proposes no other until that index is applied.
+#[derive(Default)]
+pub(crate) struct RaisedAt(Index);

@@ -7,49 +7,52 @@ use sunstar_placement::{META, Master, Refusal};
 use crate::convert::map::{
     MapBytesError, decode_command, decode_map, decode_master, encode_master,
 };
-use crate::movement::orders::Hosted;
 
-/// What became of an entry that asked something of the shard master.
-#[derive(Debug)]
-pub(crate) struct Governed {
-    pub(super) term: Term,
-    pub(super) index: Index,
-    /// Nothing was to change, or the epoch that began, or why none did.
-    pub(super) result: Result<Option<u64>, Refusal>,
+/// The shard master, in a replica of group 0; empty in any other.
+#[derive(Default)]
+pub(crate) struct MasterState {
+    /// The shard master, of group 0: as of `machine.applied()`, and in its annex.
+    pub(super) master: Option<Box<Master>>,
+    /// What became of requests to the shard master that were applied this turn.
+    pub(super) decisions: Vec<Decision>,
 }
 
-/// The shard master that the state of the meta group holds; none of any other group, and before it began.
-///
-/// # Errors
-/// If the annex is none of this version's.
-pub(crate) fn master_of(machine: &Machine) -> Result<Option<Box<Master>>, MapBytesError> {
-    let annex = machine.annex();
-    if machine.group() != META || annex.is_empty() {
-        return Ok(None);
+impl MasterState {
+    /// As the annex of `machine` has it.
+    pub(crate) fn of(machine: &Machine) -> Self {
+        let mut state = Self::default();
+        state.reload(machine);
+        state
     }
-    Ok(Some(Box::new(decode_master(annex)?)))
-}
 
-/// Applying what the meta group's log says.
-impl Hosted<'_> {
+    /// Another machine takes the place of the replica's. Decisions that are not answered yet remain.
+    pub(crate) fn reload(&mut self, machine: &Machine) {
+        self.master = master_of(machine).expect("an annex is read where it is taken in");
+    }
+
+    /// The newest epoch, once the shard master has begun.
+    pub(crate) fn epoch(&self) -> Option<u64> {
+        self.master.as_ref().map(|master| master.latest().epoch)
+    }
+
     /// The shard master begins with this map, unless there is one.
-    pub(crate) fn found_master(&mut self, map: &[u8]) {
+    pub(crate) fn found(&mut self, machine: &mut Machine, map: &[u8]) {
         if self.master.is_some() {
             return;
         }
         match decode_map(map) {
             Ok(map) => {
-                *self.master = Some(Box::new(Master::new(map)));
-                self.keep_master();
+                self.master = Some(Box::new(Master::new(map)));
+                self.keep(machine);
             }
             Err(error) => tracing::error!(%error, "a first shard map that is none is passed over"),
         }
     }
 
     /// The shard master obeys a command, or refuses. An empty one is a question.
-    pub(crate) fn govern(&mut self, command: &[u8]) {
+    pub(crate) fn obey(&mut self, machine: &mut Machine, command: &[u8]) {
         let Some(master) = self.master.as_mut() else { return };
-        let (index, term, at) = self.machine.applied();
+        let (index, term, at) = machine.applied();
         let result = if command.is_empty() {
             Ok(None)
         } else {
@@ -61,14 +64,35 @@ impl Hosted<'_> {
             }
         };
         if result.as_ref().is_ok_and(Option::is_some) {
-            self.keep_master();
+            self.keep(machine);
         }
-        self.governed.push(Governed { term, index, result });
+        self.decisions.push(Decision { term, index, result });
     }
 
-    fn keep_master(&mut self) {
+    fn keep(&self, machine: &mut Machine) {
         let master = self.master.as_ref().expect("there is one");
         let bytes = encode_master(master);
-        self.machine.set_annex(Bytes::copy_of(&bytes));
+        machine.set_annex(Bytes::copy_of(&bytes));
     }
+}
+
+/// What became of an entry that asked something of the shard master.
+#[derive(Debug)]
+pub(super) struct Decision {
+    pub(super) term: Term,
+    pub(super) index: Index,
+    /// Nothing was to change, or the epoch that began, or why none did.
+    pub(super) result: Result<Option<u64>, Refusal>,
+}
+
+/// The shard master that the state of group 0 holds; none of any other group, and before it began.
+///
+/// # Errors
+/// If the annex is none of this version's.
+pub(crate) fn master_of(machine: &Machine) -> Result<Option<Box<Master>>, MapBytesError> {
+    let annex = machine.annex();
+    if machine.group() != META || annex.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(Box::new(decode_master(annex)?)))
 }

@@ -7,8 +7,8 @@
 //!
 //! # The model
 //! ```text
-//!  every core ──"my program knows v"──▶ meta group's leader: all nodes know v
-//!                                         │ Raise v in the meta group's log: v is in force
+//!  every core ──"my program knows v"────▶ leader of group 0: all nodes know v
+//!                                         │ Raise v in group 0's log: v is in force
 //!  every core ◀──────"v is in force"──────┘
 //!     └─ whoever leads a group there has its log say Raise v: the entries behind it go by v
 //! ```
@@ -103,19 +103,19 @@ impl Reactor {
         let version = self.replicas[i].machine.version();
         let Versions { knows, in_force } = self.core.peers.versions;
         if version > in_force || version < knows && self.raise_wanted(i).is_some() {
-            self.raising.insert(i);
+            self.placement.raising.insert(i);
         }
     }
 
     /// Has the logs of groups that are led here say from where on they go by a newer version.
     pub(crate) fn raise_versions(&mut self, now: Time) {
-        for i in std::mem::take(&mut self.raising) {
+        for i in std::mem::take(&mut self.placement.raising) {
             self.version_in_force(self.replicas[i].machine.version(), true);
             if let Some(order) = self.raise_wanted(i) {
                 let proposed = self.propose_order(now, i, &order).ok().map(|(_, index)| index);
                 // What is refused now is said again once something else was applied.
                 let next = self.replicas[i].log_applied().0.next();
-                self.replicas[i].raised_at = proposed.unwrap_or(next);
+                self.replicas[i].raised_at.0 = proposed.unwrap_or(next);
             }
         }
     }
@@ -127,7 +127,7 @@ impl Reactor {
         let (applied, term) = replica.log_applied();
         let decides = replica.is_leader() && replica.is_here() && term == replica.raft.term();
         // A lane that is not its group's first has no state.
-        if !decides || replica.group.lane() > 0 || replica.raised_at > applied {
+        if !decides || replica.group.lane() > 0 || replica.raised_at.0 > applied {
             return None;
         }
         if replica.group == META {
@@ -143,9 +143,10 @@ impl Reactor {
     /// The highest version that all nodes of the newest map know, if it is not in force yet and all slots were created:
     /// from then on the shard master may forget the first epoch.
     fn raise_of_cluster(&self, i: usize) -> Option<Order<'static>> {
-        let map = self.replicas[i].master.as_ref()?.latest();
+        let map = self.replicas[i].shard_master.master.as_ref()?.latest();
         let version = self.known_by_all(map);
-        let wanted = version > self.replicas[i].machine.version() && self.all_slots_created(map);
+        let wanted = version > self.replicas[i].machine.version()
+            && self.placement.leader.all_slots_created(map);
         wanted.then_some(Order::Raise { epoch: map.epoch, version })
     }
 }

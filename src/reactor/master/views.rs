@@ -4,14 +4,14 @@ use sunstar_base::GroupId;
 use sunstar_placement::{FIRST_EPOCH, GroupInfo, META, Master, ShardMap, Transition};
 use sunstar_wire::map::SlotRun;
 
+use super::leader::Leader;
 use super::words::{
     EpochView, GroupPlacement, NodePlacement, PlacementAnswer, PlacementOperation, PlacementView,
 };
-use crate::Reactor;
 use crate::admin::words::{GroupReason, GroupRefusal, refusal};
 use crate::movement::state::runs_of;
 
-impl Reactor {
+impl Leader {
     /// What is asked for, as the shard master sees it.
     pub(super) fn view(&self, master: &Master, operation: &PlacementOperation) -> PlacementAnswer {
         let asked = match operation {
@@ -69,7 +69,7 @@ impl Reactor {
             leaving: map.leaving.contains(&info.id),
             slot_count: slots.iter().map(count).sum(),
             slots,
-            progress: self.governance.progress.get(&info.id).copied(),
+            progress: self.progress.get(&info.id).copied(),
         }
     }
 }

@@ -82,7 +82,7 @@ pub struct PlacementView {
     pub epoch: u64,
     /// Its nodes, ascending.
     pub nodes: Vec<NodePlacement>,
-    /// The meta group: it owns no slots.
+    /// Group 0: it owns no slots.
     pub meta: GroupPlacement,
     /// The groups that own slots or have left, ascending.
     pub groups: Vec<GroupPlacement>,
@@ -124,8 +124,8 @@ pub struct GroupPlacement {
     pub slot_count: usize,
     /// Which: runs, both ends included.
     pub slots: Vec<(u16, u16)>,
-    /// How far it is, as its leader said last; nothing if it has not said so to this leader of the meta
-    /// group.
+    /// How far it is, as its leader said last; nothing if it has not said so to this leader of
+    /// group 0.
     pub progress: Option<GroupProgress>,
 }
 

@@ -8,7 +8,7 @@
 //!
 //! The map is followed once for each time that it gives a group other members. What an administrator does to
 //! a single group afterwards stays until the map says otherwise again, and the shard master is told of it: so the
-//! map names who holds what, whoever saw to it, and a node that is drained gives all away. Only the meta group,
+//! map names who holds what, whoever saw to it, and a node that is drained gives all away. Only group 0,
 //! which has no such note in its log, always has the members that the map names.
 //!
 //! A map knows no learners. They stay until their group follows the map again, or their node is to hold nothing. So
@@ -25,7 +25,8 @@ use sunstar_placement::{Command, GroupInfo, META, ShardMap};
 use sunstar_raft::Configuration;
 use sunstar_wire::movement::Order;
 
-use super::directory::Whereabouts;
+use super::directory::{Directory, Whereabouts};
+use super::operations::with_voters;
 use crate::Reactor;
 use crate::admin::words::GroupReason;
 use crate::replica::Replica;
@@ -33,133 +34,176 @@ use crate::replica::Replica;
 /// How often members that are not as the map says are looked at.
 const LOOK_EVERY: Micros = Micros::from_millis(100);
 
-impl Reactor {
-    /// Members are to be compared with the map's before long.
-    pub(crate) fn look_at_members_at(&mut self, at: Time) {
-        self.members_at = Some(self.members_at.map_or(at, |known| known.min(at)));
-    }
+/// All that a leader reads to decide about its group's members.
+struct View<'a> {
+    replica: &'a Replica,
+    map: &'a ShardMap,
+    directory: &'a Directory,
+}
 
-    /// Looks whether the members of a group are to be compared with the map's: its leader may be another.
-    pub(crate) fn note_members(&mut self, now: Time, i: usize) {
-        if self.members_at.is_none() && self.is_unsettled(i) {
-            self.look_at_members_at(now + LOOK_EVERY);
-        }
-    }
+/// What brings a group and the map closer together.
+enum Step {
+    /// Begin a change to these members.
+    Change { voters: Vec<NodeId>, learners: Vec<NodeId> },
+    /// Log that the group has the members of this epoch.
+    Settle { epoch: u64 },
+    /// Have the map name the members that the group has.
+    TellMaster(Command),
+}
 
-    /// Now and then: takes groups led here that are not as the map says, or the map, a step further.
-    pub(crate) fn look_at_members(&mut self, now: Time) {
-        if self.members_at.is_none_or(|at| at > now) {
-            return;
-        }
-        self.members_at = None;
-        let map = self.core.map.clone();
-        for i in 0..self.replicas.len() {
-            let Some(info) = map.group(self.replicas[i].group) else { continue };
-            if !self.is_unsettled(i) {
-                continue;
-            }
-            self.look_at_members_at(now + LOOK_EVERY);
-            if info.id.lane() > 0 {
-                self.follow_group(now, i);
-            } else if self.is_to_follow(i) {
-                self.follow_map(now, i, info);
-            } else if self.has_other_members(i) {
-                self.lead_map(now, i, info);
-            }
-            if let Some(lane) = self.missing_lane(i) {
-                self.add_lane(now, i, lane);
-            }
+impl View<'_> {
+    /// What an unsettled group does next; nothing while it has to wait.
+    fn next_step(&self, info: &GroupInfo) -> Option<Step> {
+        if info.id.lane() > 0 {
+            self.follow_group()
+        } else if self.is_to_follow() {
+            self.follow_map(info)
+        } else if self.has_other_members() {
+            self.lead_map(info)
+        } else {
+            None
         }
     }
 
     /// Whether a group led here has other members than the map names, or fewer lanes.
-    fn is_unsettled(&self, i: usize) -> bool {
-        self.replicas[i].is_leader()
-            && (self.has_other_members(i) || self.missing_lane(i).is_some())
+    fn is_unsettled(&self) -> bool {
+        self.replica.is_leader()
+            && (self.has_other_members() || self.replica.missing_lane(self.map).is_some())
     }
 
     /// Whether a group has other members than the map names; a lane: than its group.
-    fn has_other_members(&self, i: usize) -> bool {
-        let replica = &self.replicas[i];
+    fn has_other_members(&self) -> bool {
+        let replica = self.replica;
         let configuration = replica.raft.configuration();
         if replica.group.lane() > 0 {
-            let Some(wanted) = self.members_of_group(i) else { return false };
+            let Some(wanted) = self.members_of_group() else { return false };
             let differs = configuration.voters != wanted.voters;
             return differs || configuration.learners != wanted.learners;
         }
         if replica.group == META {
             let has_more = configuration.is_staged() || !configuration.learners.is_empty();
-            return configuration.voters != replica.placed || has_more;
+            return configuration.voters != replica.membership.placed || has_more;
         }
-        let known = replica.slots.is_born() && !replica.placed.is_empty();
-        known && (configuration.voters != replica.placed || self.is_to_follow(i))
+        let known = replica.slots.is_born() && !replica.membership.placed.is_empty();
+        known && (configuration.voters != replica.membership.placed || self.is_to_follow())
     }
 
     /// Who holds the group that a replica's is a lane of, as far as is known here; nothing while others come to vote.
-    fn members_of_group(&self, i: usize) -> Option<&Configuration> {
-        let known = &self.core.directory.find(self.replicas[i].group.base())?.configuration;
+    fn members_of_group(&self) -> Option<&Configuration> {
+        let known = &self.directory.find(self.replica.group.base())?.configuration;
         (!known.is_joint() && !known.voters.is_empty()).then_some(known)
     }
 
     /// Whether it is for the group to follow, and not for the map.
-    fn is_to_follow(&self, i: usize) -> bool {
-        let configuration = self.replicas[i].raft.configuration();
-        let is_to_go = |learner: &NodeId| self.core.map.draining.contains(learner);
+    fn is_to_follow(&self) -> bool {
+        let configuration = self.replica.raft.configuration();
+        let is_to_go = |learner: &NodeId| self.map.draining.contains(learner);
         // While a change waits, some are to vote.
         let has_to_drop = !configuration.is_staged() && configuration.learners.iter().any(is_to_go);
-        self.map_decides(i) || has_to_drop
+        self.map_decides() || has_to_drop
     }
 
     /// Whether it is for the map to say who votes, and not for whoever chose them by hand.
-    fn map_decides(&self, i: usize) -> bool {
-        let replica = &self.replicas[i];
-        replica.group == META || replica.slots.members_epoch() < replica.members_epoch
+    fn map_decides(&self) -> bool {
+        let replica = self.replica;
+        replica.group == META || replica.slots.members_epoch() < replica.membership.epoch
     }
 
     /// Takes a group one step nearer to the members that the map gave it.
-    fn follow_map(&mut self, now: Time, i: usize, info: &GroupInfo) {
-        let raft = &self.replicas[i].raft;
+    fn follow_map(&self, info: &GroupInfo) -> Option<Step> {
+        let raft = &self.replica.raft;
         let configuration = raft.configuration();
         // What is staged comes to other voters by itself, unless it is undone.
         let changes = !configuration.outgoing.is_empty() || configuration.is_staged();
         let has_them = configuration.voters == info.members && configuration.learners.is_empty();
         let is_settled = !changes && has_them && raft.is_configuration_committed();
         if is_settled {
-            if self.has_lanes_with(&info.members, info.id) {
-                let epoch = info.members_epoch;
-                self.order(i, &Order::MembersSettled { epoch });
-            }
-            return;
+            let settle = Step::Settle { epoch: info.members_epoch };
+            return self.has_lanes_with(&info.members, info.id).then_some(settle);
         }
         // It may wait for a node for ever that the map has given up meanwhile: that is undone first.
         let to_others = configuration.is_staged() && configuration.voters_next != info.members;
-        let stay = to_others || !self.map_decides(i);
+        let stay = to_others || !self.map_decides();
         let voters = if stay { configuration.voters.clone() } else { info.members.clone() };
-        self.bring_members(now, i, (&voters, &[]));
+        Some(Step::Change { voters, learners: Vec::new() })
     }
 
     /// Whether the other lanes of a group have these members too, as far as is known here: whoever waits for the
     /// group waits for all of it.
     fn has_lanes_with(&self, members: &[NodeId], group: GroupId) -> bool {
-        self.core.map.lanes_of(group).skip(1).all(|lane| {
-            let known = self.core.directory.find(lane).map(|known| &known.configuration);
+        self.map.lanes_of(group).skip(1).all(|lane| {
+            let known = self.directory.find(lane).map(|known| &known.configuration);
             known.is_some_and(|it| it.voters == members && !it.is_joint() && it.learners.is_empty())
         })
     }
 
     /// Takes a lane one step nearer to the members that its group has.
-    fn follow_group(&mut self, now: Time, i: usize) {
-        let Some(wanted) = self.members_of_group(i) else { return };
+    fn follow_group(&self) -> Option<Step> {
+        let wanted = self.members_of_group()?;
         let (voters, learners) = (wanted.voters.clone(), wanted.learners.clone());
-        let present = self.replicas[i].raft.configuration();
+        let present = self.replica.raft.configuration();
         // As above: what waits for others is undone first.
         let to_others = present.is_staged() && present.voters_next != voters;
         let voters = if to_others { present.voters.clone() } else { voters };
-        self.bring_members(now, i, (&voters, &learners));
+        Some(Step::Change { voters, learners })
+    }
+
+    /// Has the map name the members that somebody gave a group, once it has them.
+    fn lead_map(&self, info: &GroupInfo) -> Option<Step> {
+        let raft = &self.replica.raft;
+        let configuration = raft.configuration();
+        let changes = !configuration.outgoing.is_empty() || configuration.is_staged();
+        (!changes && raft.is_configuration_committed()).then(|| {
+            let (group, members) = (info.id, configuration.voters.clone());
+            let since = info.members_epoch;
+            Step::TellMaster(Command::SetMembers { group, members, since })
+        })
+    }
+}
+
+impl Reactor {
+    /// Members are to be compared with the map's before long.
+    pub(crate) fn look_at_members_at(&mut self, at: Time) {
+        self.reviews.members_at = Some(self.reviews.members_at.map_or(at, |known| known.min(at)));
+    }
+
+    /// Looks whether the members of a group are to be compared with the map's: its leader may be another.
+    pub(crate) fn note_members(&mut self, now: Time, i: usize) {
+        if self.reviews.members_at.is_none() && self.members_view(i).is_unsettled() {
+            self.look_at_members_at(now + LOOK_EVERY);
+        }
+    }
+
+    /// Now and then: takes groups led here that are not as the map says, or the map, a step further.
+    pub(crate) fn look_at_members(&mut self, now: Time) {
+        if self.reviews.members_at.is_none_or(|at| at > now) {
+            return;
+        }
+        self.reviews.members_at = None;
+        let map = self.core.map.clone();
+        for i in 0..self.replicas.len() {
+            let Some(info) = map.group(self.replicas[i].group) else { continue };
+            if !self.members_view(i).is_unsettled() {
+                continue;
+            }
+            self.look_at_members_at(now + LOOK_EVERY);
+            match self.members_view(i).next_step(info) {
+                Some(Step::Change { voters, learners }) => {
+                    self.bring_members(now, i, (&voters, &learners));
+                }
+                Some(Step::Settle { epoch }) => self.order(i, &Order::MembersSettled { epoch }),
+                Some(Step::TellMaster(command)) => self.tell_done_by_hand(now, info.id, &command),
+                None => {}
+            }
+            if let Some(lane) = self.replicas[i].missing_lane(&self.core.map) {
+                self.add_lane(now, i, lane);
+            }
+        }
     }
 
     fn bring_members(&mut self, now: Time, i: usize, (voters, learners): (&[NodeId], &[NodeId])) {
-        let (group, mut target) = (self.replicas[i].group, self.with_voters(i, voters));
+        let group = self.replicas[i].group;
+        let mut target = with_voters(self.replicas[i].raft.configuration(), voters);
         target.learners = learners.iter().copied().filter(|it| !voters.contains(it)).collect();
         self.name_incarnations(i, &mut target);
         match self.change_members(now, i, &target) {
@@ -183,16 +227,8 @@ impl Reactor {
         }
     }
 
-    /// Has the map name the members that somebody gave a group, once it has them.
-    fn lead_map(&mut self, now: Time, i: usize, info: &GroupInfo) {
-        let raft = &self.replicas[i].raft;
-        let configuration = raft.configuration();
-        let changes = !configuration.outgoing.is_empty() || configuration.is_staged();
-        if !changes && raft.is_configuration_committed() {
-            let (group, members) = (info.id, configuration.voters.clone());
-            let since = info.members_epoch;
-            self.tell_done_by_hand(now, group, &Command::SetMembers { group, members, since });
-        }
+    fn members_view(&self, i: usize) -> View<'_> {
+        View { replica: &self.replicas[i], map: &self.core.map, directory: &self.core.directory }
     }
 }
 
@@ -202,8 +238,8 @@ impl Replica {
     pub(crate) fn follow(&mut self, map: &ShardMap) {
         let info = map.group(self.group);
         self.raft.set_preferred_leader(info.map(|info| info.preferred_leader));
-        self.members_epoch = info.map_or(0, |info| info.members_epoch);
-        self.placed = info.map(|info| info.members.clone()).unwrap_or_default();
+        self.membership.epoch = info.map_or(0, |info| info.members_epoch);
+        self.membership.placed = info.map(|info| info.members.clone()).unwrap_or_default();
         if map.has_lanes(self.group) {
             self.raft.count_everywhere();
         }

@@ -40,8 +40,10 @@ impl Reactor {
                 self.replace_member(now, i, *node, *incarnation)?;
             }
             change => {
-                let target = self.target(i, change)?;
-                self.check_free_to_choose(i, &target)?;
+                let present = self.replicas[i].raft.configuration();
+                let mut target = target(group, present, change)?;
+                self.name_incarnations(i, &mut target);
+                check_free_to_choose(group, present, &target)?;
                 self.change_members(now, i, &target)?;
             }
         }
@@ -77,78 +79,6 @@ impl Reactor {
         let replica = self.touch(i);
         let changed = replica.raft.change_members(now, wall, target, &mut replica.output);
         changed.map(|_| ()).map_err(|error| not_changed(&error))
-    }
-
-    /// The configuration that a step leads to from the one in force.
-    fn target(&self, i: usize, operation: &GroupOperation) -> Result<Configuration, GroupRefusal> {
-        let replica = &self.replicas[i];
-        let (group, mut target) = (replica.group, replica.raft.configuration().without_staging());
-        let is_learner = |target: &Configuration, node| target.learners.contains(&node);
-        let is_voter = |target: &Configuration, node| target.voters.contains(&node);
-        match *operation {
-            GroupOperation::Members {}
-            | GroupOperation::Transfer { .. }
-            | GroupOperation::Replace { .. } => {}
-            GroupOperation::Add { node, .. } if is_voter(&target, node) => {
-                let message = format!("{node} votes in {group} already");
-                return Err(refusal(GroupReason::NoChange, message));
-            }
-            GroupOperation::Add { node, learner: true } => put(&mut target.learners, node),
-            GroupOperation::Promote { node } if !is_learner(&target, node) => {
-                let message = format!("{node} is no learner of {group}");
-                return Err(refusal(GroupReason::NotALearner, message));
-            }
-            GroupOperation::Add { node, .. } | GroupOperation::Promote { node } => {
-                target.learners.retain(|&learner| learner != node);
-                put(&mut target.voters, node);
-            }
-            GroupOperation::Remove { node } if !replica.raft.configuration().is_member(node) => {
-                let message = format!("{node} does not belong to {group}");
-                return Err(refusal(GroupReason::NotAMember, message));
-            }
-            GroupOperation::Remove { node } => {
-                target.learners.retain(|&learner| learner != node);
-                target.voters.retain(|&voter| voter != node);
-            }
-            GroupOperation::Set { ref voters } => target = self.with_voters(i, voters),
-        }
-        if target.voters.is_empty() {
-            let message = format!("nobody would vote in {group}");
-            return Err(refusal(GroupReason::LastVoter, message));
-        }
-        self.name_incarnations(i, &mut target);
-        Ok(target)
-    }
-
-    /// The configuration in force, but with these voters, in any order.
-    pub(super) fn with_voters(&self, i: usize, voters: &[NodeId]) -> Configuration {
-        let present = self.replicas[i].raft.configuration();
-        let mut target = present.without_staging();
-        target.voters.clear();
-        for &voter in voters {
-            put(&mut target.voters, voter);
-        }
-        // Who was being prepared to vote, and is not to, has no part in this any more.
-        let staged = &present.voters_next;
-        target.learners.retain(|it| !voters.contains(it) && !staged.contains(it));
-        target
-    }
-
-    /// That it is not for the shard master alone to say who votes, nor for the group that this is a lane of.
-    fn check_free_to_choose(&self, i: usize, target: &Configuration) -> Result<(), GroupRefusal> {
-        let replica = &self.replicas[i];
-        let (group, base) = (replica.group, replica.group.base());
-        if group != base {
-            let message = format!("{group} is a lane of {base}, and is where {base} is");
-            let remedy = format!("change the members of {base}");
-            return Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) });
-        }
-        if replica.group != META || replica.raft.configuration().voters == target.voters {
-            return Ok(());
-        }
-        let message = format!("{META} keeps the shard map, which itself says who holds {META}");
-        let remedy = "to have it leave a node: `sunstar ctl drain`".to_owned();
-        Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) })
     }
 
     fn check_reachable(&self, node: NodeId) -> Result<(), GroupRefusal> {
@@ -201,6 +131,82 @@ impl Reactor {
             voters_next: configuration.voters_next,
         }
     }
+}
+
+/// The configuration that a step leads to from the one in force.
+fn target(
+    group: GroupId,
+    present: &Configuration,
+    operation: &GroupOperation,
+) -> Result<Configuration, GroupRefusal> {
+    let mut target = present.without_staging();
+    let is_learner = |target: &Configuration, node| target.learners.contains(&node);
+    let is_voter = |target: &Configuration, node| target.voters.contains(&node);
+    match *operation {
+        GroupOperation::Members {}
+        | GroupOperation::Transfer { .. }
+        | GroupOperation::Replace { .. } => {}
+        GroupOperation::Add { node, .. } if is_voter(&target, node) => {
+            let message = format!("{node} votes in {group} already");
+            return Err(refusal(GroupReason::NoChange, message));
+        }
+        GroupOperation::Add { node, learner: true } => put(&mut target.learners, node),
+        GroupOperation::Promote { node } if !is_learner(&target, node) => {
+            let message = format!("{node} is no learner of {group}");
+            return Err(refusal(GroupReason::NotALearner, message));
+        }
+        GroupOperation::Add { node, .. } | GroupOperation::Promote { node } => {
+            target.learners.retain(|&learner| learner != node);
+            put(&mut target.voters, node);
+        }
+        GroupOperation::Remove { node } if !present.is_member(node) => {
+            let message = format!("{node} does not belong to {group}");
+            return Err(refusal(GroupReason::NotAMember, message));
+        }
+        GroupOperation::Remove { node } => {
+            target.learners.retain(|&learner| learner != node);
+            target.voters.retain(|&voter| voter != node);
+        }
+        GroupOperation::Set { ref voters } => target = with_voters(present, voters),
+    }
+    if target.voters.is_empty() {
+        let message = format!("nobody would vote in {group}");
+        return Err(refusal(GroupReason::LastVoter, message));
+    }
+    Ok(target)
+}
+
+/// The configuration in force, but with these voters, in any order.
+pub(super) fn with_voters(present: &Configuration, voters: &[NodeId]) -> Configuration {
+    let mut target = present.without_staging();
+    target.voters.clear();
+    for &voter in voters {
+        put(&mut target.voters, voter);
+    }
+    // Who was being prepared to vote, and is not to, has no part in this any more.
+    let staged = &present.voters_next;
+    target.learners.retain(|it| !voters.contains(it) && !staged.contains(it));
+    target
+}
+
+/// That it is not for the shard master alone to say who votes, nor for the group that this is a lane of.
+fn check_free_to_choose(
+    group: GroupId,
+    present: &Configuration,
+    target: &Configuration,
+) -> Result<(), GroupRefusal> {
+    let base = group.base();
+    if group != base {
+        let message = format!("{group} is a lane of {base}, and is where {base} is");
+        let remedy = format!("change the members of {base}");
+        return Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) });
+    }
+    if group != META || present.voters == target.voters {
+        return Ok(());
+    }
+    let message = format!("{META} keeps the shard map, which itself says who holds {META}");
+    let remedy = "to have it leave a node: `sunstar ctl drain`".to_owned();
+    Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) })
 }
 
 fn put(list: &mut Vec<NodeId>, node: NodeId) {

@@ -49,7 +49,7 @@ impl Replica {
 
     /// Whether messages and clients reach it.
     pub(crate) fn is_here(&self) -> bool {
-        matches!(self.presence, Presence::Here | Presence::Leaving { .. })
+        matches!(self.membership.presence, Presence::Here | Presence::Leaving { .. })
     }
 
     /// Whether its group goes on without it.
@@ -77,14 +77,14 @@ impl Reactor {
             return None;
         }
         let i = match self.positions.get(&group) {
-            Some(&i) if self.replicas[i].presence == Presence::Going => return None,
+            Some(&i) if self.replicas[i].membership.presence == Presence::Going => return None,
             Some(&i) => i,
             None => self.add_vacant(now, group),
         };
         tracing::info!(%group, core = %self.core.config.core, "a replica begins, empty");
         self.core.persistence.log_mut().stage_reset(group, SnapshotMark::default());
-        self.replicas[i].presence = Presence::Leaving { since: now };
-        self.replicas[i].judged_on = None;
+        self.replicas[i].membership.presence = Presence::Leaving { since: now };
+        self.replicas[i].membership.judged_on = None;
         self.replicas[i].tell_state(&self.core, now);
         for node in self.core.peers.nodes() {
             let input = self.core.peers.liveness(node);
@@ -98,17 +98,17 @@ impl Reactor {
     pub(crate) fn update_presence(&mut self, now: Time, i: usize) {
         let replica = &mut self.replicas[i];
         let grounds = replica.grounds(&self.core);
-        if grounds.is_some() && replica.judged_on == grounds {
+        if grounds.is_some() && replica.membership.judged_on == grounds {
             return;
         }
-        replica.judged_on = grounds;
+        replica.membership.judged_on = grounds;
         let out = replica.is_here() && replica.is_out(self.core.config.node, &self.core);
-        match replica.presence {
+        match replica.membership.presence {
             Presence::Here if out => {
-                replica.presence = Presence::Leaving { since: now };
+                replica.membership.presence = Presence::Leaving { since: now };
                 self.look_for_departures_at(now + self.pause());
             }
-            Presence::Leaving { .. } if !out => replica.presence = Presence::Here,
+            Presence::Leaving { .. } if !out => replica.membership.presence = Presence::Here,
             Presence::Here | Presence::Leaving { .. } | Presence::Going | Presence::Absent => {}
         }
     }
@@ -117,7 +117,7 @@ impl Reactor {
     pub(crate) fn claimed(&mut self, now: Time, i: usize, leader: NodeId) {
         let replica = &mut self.replicas[i];
         if replica.raft.leader() == Some(leader)
-            && let Presence::Leaving { since } = &mut replica.presence
+            && let Presence::Leaving { since } = &mut replica.membership.presence
         {
             *since = now;
         }
@@ -125,16 +125,18 @@ impl Reactor {
 
     /// Gives up the replicas whose pause is over.
     pub(crate) fn retire_departed(&mut self, now: Time) {
-        if self.departures_at.is_none_or(|at| at > now) {
+        if self.reviews.departures_at.is_none_or(|at| at > now) {
             return;
         }
-        self.departures_at = None;
+        self.reviews.departures_at = None;
         for i in 0..self.replicas.len() {
-            let Presence::Leaving { since } = self.replicas[i].presence else { continue };
+            let Presence::Leaving { since } = self.replicas[i].membership.presence else {
+                continue;
+            };
             let due = since + self.pause();
             if due > now {
                 self.look_for_departures_at(due);
-            } else if self.core.has_snapshot_under_way(self.replicas[i].group) {
+            } else if self.core.snapshots.is_under_way(self.replicas[i].group) {
                 self.look_for_departures_at(now + BUSY_FOR);
             } else {
                 self.retire(now, i);
@@ -144,13 +146,13 @@ impl Reactor {
 
     /// The log has it that a group is gone: its snapshots may go too.
     pub(crate) fn retired(&mut self, group: GroupId) {
-        self.core.snapshot_removals.push(group);
+        self.core.snapshots.remove(&[group]);
     }
 
     /// The snapshots of a group that is gone are gone.
     pub(crate) fn snapshots_removed(&mut self, group: GroupId) {
         if let Some(&i) = self.positions.get(&group) {
-            let presence = &mut self.replicas[i].presence;
+            let presence = &mut self.replicas[i].membership.presence;
             assert_eq!(*presence, Presence::Going, "{group}");
             *presence = Presence::Absent;
         }
@@ -158,7 +160,7 @@ impl Reactor {
 
     /// Adds an entry to the tables for a group never seen here.
     fn add_vacant(&mut self, now: Time, group: GroupId) -> usize {
-        let salt = self.core.next_transfer();
+        let salt = self.core.next_number();
         let hard_state = HardState::default();
         let replica = recovery::vacant(now, &self.core.config, group, (hard_state, None), salt);
         self.add(replica)
@@ -166,7 +168,7 @@ impl Reactor {
 
     /// Gives a replica up. All that it wanted of this turn was performed.
     fn retire(&mut self, now: Time, i: usize) {
-        let salt = self.core.next_transfer();
+        let salt = self.core.next_number();
         let replica = &mut self.replicas[i];
         let (group, hard_state) = (replica.group, replica.raft.hard_state());
         let votes = (hard_state, losses::after_leaving(replica.raft.doubt()));
@@ -180,7 +182,7 @@ impl Reactor {
         // Its places on the turn's list and in the timer table are still the same.
         (replica.touched, replica.timer) = (replaced.touched, replaced.timer);
         replica.counted = replaced.counted;
-        replica.presence = Presence::Going;
+        replica.membership.presence = Presence::Going;
         self.core.remains.add_machine(replaced.machine);
         self.merges.look_at(group);
         self.lane_gone(now, group);
@@ -193,7 +195,8 @@ impl Reactor {
     }
 
     fn look_for_departures_at(&mut self, at: Time) {
-        self.departures_at = Some(self.departures_at.map_or(at, |known| known.min(at)));
+        self.reviews.departures_at =
+            Some(self.reviews.departures_at.map_or(at, |known| known.min(at)));
     }
 
     /// Begins the replicas of new groups that this node is a founder of.
@@ -206,7 +209,7 @@ impl Reactor {
         });
         for info in ours.filter(|info| !self.positions.contains_key(&info.id)).collect::<Vec<_>>() {
             let (replica, doubt) = recovery::founded(now, &self.core.config, info);
-            assert_eq!(replica.presence, Presence::Here, "{}", info.id);
+            assert_eq!(replica.membership.presence, Presence::Here, "{}", info.id);
             let is_certain = doubt.is_none();
             if let Some(record) = doubt {
                 self.core.persistence.log_mut().stage_doubt(info.id, record);

@@ -22,10 +22,11 @@ impl Reactor {
         let committed = replica.raft.commit_place();
         // Told again once something of the term is committed: that settles more.
         let story = (index, replica.raft.term(), committed.0);
-        if replica.told == story || configuration.voters.is_empty() || !replica.is_here() {
+        if replica.membership.told == story || configuration.voters.is_empty() || !replica.is_here()
+        {
             return;
         }
-        replica.told = story;
+        replica.membership.told = story;
         let (configuration, group) = (configuration.clone(), replica.group);
         let told = Whereabouts { committed, configuration, term: story.1, leader };
         self.learn(group, &told);
@@ -58,10 +59,10 @@ impl Reactor {
         let (replica, timeout) = (&mut self.replicas[i], self.core.config.election_timeout);
         let doubts = replica.raft.leader().is_none() && replica.raft.doubt().is_some();
         let seeks = doubts || replica.raft.role() == RoleKind::PreCandidate;
-        if !seeks || !replica.is_here() || now < replica.asked_at + timeout {
+        if !seeks || !replica.is_here() || now < replica.membership.asked_at + timeout {
             return;
         }
-        replica.asked_at = now;
+        replica.membership.asked_at = now;
         let group = replica.group;
         self.inquire(group);
     }
@@ -97,7 +98,7 @@ impl Reactor {
             self.look_at_members_at(Time(0));
         }
         if news && group == META {
-            // Another leader of the meta group knows nothing of what was reported to the last one.
+            // Another leader of group 0 knows nothing of what was reported to the last one.
             self.report_movements();
         }
         news
@@ -144,7 +145,7 @@ impl Replica {
     /// Whether nothing can have changed of what was told last of where the group is: something of this term was
     /// committed by then.
     fn has_told_all(&self) -> bool {
-        let (raft, (configuration, term, committed)) = (&self.raft, self.told);
+        let (raft, (configuration, term, committed)) = (&self.raft, self.membership.told);
         (term, committed) == (raft.term(), raft.term())
             && configuration == raft.configuration_index()
             && raft.is_configuration_committed()

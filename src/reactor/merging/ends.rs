@@ -11,7 +11,7 @@ use crate::clients::queue::Waiting;
 
 /// What the replica of a lane has in the place of a state.
 #[derive(Debug)]
-pub(crate) struct Outlet {
+pub(super) struct Outlet {
     pub(super) wants: Wants,
     /// Up to here the state is durable.
     pub(super) covered: SnapshotMeta,
@@ -42,7 +42,7 @@ pub(super) enum Wants {
 }
 
 impl Outlet {
-    pub(crate) fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self {
             wants: Wants::Unknown,
             covered: SnapshotMeta::default(),
@@ -57,12 +57,12 @@ impl Outlet {
     }
 
     /// What became of a read round.
-    pub(crate) fn read(&mut self, round: u64, index: Option<Index>) {
+    pub(super) fn read(&mut self, round: u64, index: Option<Index>) {
         self.read.push((round, index));
     }
 
     /// The last entry that may leave memory, `applied` being the last one that is committed.
-    pub(crate) fn let_go_of(&self, applied: Index) -> Index {
+    pub(super) fn let_go_of(&self, applied: Index) -> Index {
         match self.wants {
             Wants::Unknown => Index::ZERO,
             Wants::Nothing => applied,
@@ -88,7 +88,7 @@ pub(super) struct Inlet {
 
 /// What was asked for of a lane's entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub(super) enum Wanted {
     /// Nothing yet, or of a state that has gone.
     #[default]
     Unsaid,

@@ -9,7 +9,6 @@ use super::ends::{Inlet, Inlets, Wanted};
 use super::words::{FromLane, Handed, LaneWord, Role, ToLane, Word};
 use crate::Reactor;
 use crate::effects::{CoreMessage, CoreSend};
-use crate::members::Presence;
 
 impl Reactor {
     /// Says something to another lane of a group whose state is at home here.
@@ -64,7 +63,7 @@ impl Reactor {
         let wall = state.map(|i| self.log_time(i, now)).unwrap_or_default();
         let replica = state.map(|i| &mut self.replicas[i]);
         let answers = replica.as_ref().is_some_and(|replica| !replica.is_quarantined());
-        let merging = replica.and_then(|replica| replica.merging.as_mut());
+        let merging = replica.and_then(|replica| replica.lanes.merging.as_mut());
         let inlet = self.merges.inlet(lane);
         // Those of an earlier question come again.
         let mut merging = merging.filter(|it| !it.is_new && inlet.wanted == Wanted::Entries(asked));
@@ -89,20 +88,14 @@ impl Reactor {
         let Some(at) = inlet.rounds.iter().position(|(known, _)| *known == round) else { return };
         let (_, context) = inlet.rounds.swap_remove(at);
         let Some(i) = self.position(lane.base()) else { return };
-        let replica = &mut self.replicas[i];
-        if let Some(index) = index {
-            replica.reads.confirmed(context, index);
-        } else if let Some(round) = replica.reads.failed(context) {
-            // Somebody else is asked: nobody was told anything of them.
-            replica.reads.ask_again(round);
-        }
+        self.replicas[i].requests.round_ended(context, index);
     }
 
     /// Whether a lane's log may go on behind `upto`: as far must the state be, for good. If it is not, that is to come
     /// first. A state that is not to stay, or is not here, says nothing.
     fn answer_skip(&mut self, now: Time, lane: GroupId, upto: Index) {
         let state = self.position(lane.base());
-        let stays = |&i: &usize| self.replicas[i].presence == Presence::Here;
+        let stays = |&i: &usize| self.replicas[i].membership.stays();
         if let Some(i) = state.filter(stays) {
             let replica = &mut self.replicas[i];
             if replica.covers(lane) >= upto {
@@ -135,7 +128,7 @@ impl Reactor {
                 _ => false,
             };
             if is_there {
-                let asked = self.core.next_transfer();
+                let asked = self.core.next_number();
                 inlet.wanted = Wanted::Entries(asked);
                 self.tell_lane(lane, ToLane::Wants { asked, next });
             }
@@ -166,7 +159,7 @@ impl Reactor {
                 inlet.wanted = Wanted::Nothing;
                 // Who asked for them went with the state. One that comes numbers its rounds anew.
                 inlet.rounds.clear();
-                let asked = self.core.next_transfer();
+                let asked = self.core.next_number();
                 self.tell_lane(lane, ToLane::Wants { asked, next: None });
             }
             let behind = inlet.standing.appended < highest;
@@ -194,7 +187,7 @@ impl Reactor {
 
     /// Has a read round begin at a lane.
     pub(super) fn ask_lane(&mut self, lane: GroupId, inlet: &mut Inlet, context: u64) {
-        let round = self.core.next_transfer();
+        let round = self.core.next_number();
         inlet.rounds.push((round, context));
         self.tell_lane(lane, ToLane::Read { round });
     }

@@ -20,9 +20,9 @@ impl Replica {
     /// that does not vote it never is: it may not have heard yet that its group has lanes.
     pub(crate) fn tell_state(&mut self, core: &Core, now: Time) {
         let group = self.group;
-        let is_merged = self.merging.is_some() || core.map.has_lanes(group);
+        let is_merged = self.lanes.merging.is_some() || core.map.has_lanes(group);
         let learns = || !self.raft.configuration().is_voter(core.config.node);
-        let index = if self.outlet.is_some() || !(is_merged || learns()) {
+        let index = if self.lanes.is_stateless() || !(is_merged || learns()) {
             None
         } else if self.is_quarantined() {
             Some(Index::ZERO)

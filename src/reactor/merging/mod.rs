@@ -10,7 +10,7 @@
 //!
 //! A lane is a Raft group like any other, and the first one is the group itself. The others live on cores of their
 //! own: their replicas have no state, and hand on what is committed (`outlet`). Where the group's state is, that is
-//! merged (`inlet`, and here). What one core says to the other is said in the same way on one core (`words`).
+//! merged (`inlet`, `turn`). What one core says to the other is said in the same way on one core (`words`).
 //!
 //! - The group begins with one lane, and its log says when another takes part (`following` has it say so). From then
 //!   on the state counts entries as they are merged, and goes on counting where it was.
@@ -21,8 +21,11 @@
 //!   state is as far, and is set aside until then, to get its leader's (`quarantine`): what a member acknowledges
 //!   must be of use with what it has itself, or two of three could have all entries between them, and no state.
 //! - **Reads** take the read index of a lane, and are answered when all of that moment is merged here.
+//!
+//! Owns each replica's [`Lanes`] and the core's [`Merges`]. Offers the lane and the stamp for a request, the merge itself
+//! (`turn`), and the state's place in each log (`places`).
 
-pub(crate) mod ends;
+mod ends;
 mod inlet;
 mod learners;
 mod outlet;
@@ -39,7 +42,7 @@ use sunstar_raft::{self as raft, Configuration, EntryKind, SnapshotMeta};
 use sunstar_wire::frame::{FrameKind, scan_trusted};
 use sunstar_wire::movement::{Order, parse_order};
 
-use self::ends::{Inlet, Inlets};
+use self::ends::{Inlet, Inlets, Outlet};
 use self::words::ToLane;
 use crate::convert::map::first_configuration;
 use crate::status::LaneStatus;
@@ -53,9 +56,59 @@ const BACKLOG_BYTES_MAX: usize = 32 << 20;
 const CONFIG: MergeConfig =
     MergeConfig { clock_ahead_max: CLOCK_AHEAD_MAX, backlog_bytes_max: BACKLOG_BYTES_MAX };
 
+/// A replica's part in a group with several lanes; empty in a group with one.
+pub(crate) struct Lanes {
+    /// Of a group with several lanes: what makes one order of their logs, and where the state is in it.
+    merging: Option<Box<Merging>>,
+    /// Of a lane that is not its group's first: what it has in the place of a state.
+    outlet: Option<Box<Outlet>>,
+}
+
+impl Lanes {
+    pub(crate) fn new(group: GroupId) -> Self {
+        Self { merging: None, outlet: (group.lane() > 0).then(|| Box::new(Outlet::new())) }
+    }
+
+    /// Whether this is a lane other than its group's first: it has a log, but no state.
+    pub(crate) fn is_stateless(&self) -> bool {
+        self.outlet.is_some()
+    }
+
+    /// Whether the state here is merged from several logs.
+    pub(crate) fn merges(&self) -> bool {
+        self.merging.is_some()
+    }
+
+    /// The last entry that the state has taken from this log, given that Raft has handed out all up to `applied`.
+    pub(crate) fn taken(&self, group: GroupId, applied: Index) -> Index {
+        match (&self.merging, &self.outlet) {
+            (Some(merging), _) => merging.took(group),
+            (None, Some(outlet)) => outlet.let_go_of(applied),
+            (None, None) => applied,
+        }
+    }
+
+    /// A stateless lane takes the outcomes of its read rounds, to pass them to the state. Returns whether this is one.
+    pub(crate) fn take_reads(&mut self, output: &mut raft::Output) -> bool {
+        let Some(outlet) = &mut self.outlet else { return false };
+        let failed = output.reads_failed.drain(..).map(|round| (round, None));
+        let read = output.reads.drain(..).map(|read| (read.context, Some(read.index)));
+        read.chain(failed).for_each(|(round, index)| outlet.read(round, index));
+        true
+    }
+
+    pub(crate) fn wait_us(&self) -> Option<u64> {
+        self.merging.as_deref().map(Merging::wait_us)
+    }
+
+    pub(crate) fn statuses(&self) -> Vec<LaneStatus> {
+        self.merging.as_deref().map(Merging::statuses).unwrap_or_default()
+    }
+}
+
 /// What the replica of a group with several lanes has besides its state.
 #[derive(Debug)]
-pub(crate) struct Merging {
+struct Merging {
     merge: Merge,
     /// How many merged entries the newest durable snapshot covers.
     covered: Index,
@@ -84,7 +137,7 @@ pub(crate) struct Merges {
     /// What states here said to lanes here.
     said: VecDeque<(GroupId, ToLane)>,
     /// Groups whose lanes wait for a durable snapshot of the state.
-    pub(super) crowded: BTreeSet<GroupId>,
+    crowded: BTreeSet<GroupId>,
 }
 
 impl Merges {
@@ -124,7 +177,8 @@ impl Merges {
     }
 
     /// Whether all lanes of a group but the first are heard of, and hear all that happens to them.
-    pub(crate) fn hear_all(&self, merging: &Merging, group: GroupId) -> bool {
+    pub(crate) fn hear_all(&self, lanes: &Lanes, group: GroupId) -> bool {
+        let Some(merging) = &lanes.merging else { return true };
         let inlets = self.inlets.get(&group);
         let hears =
             |lane| inlets.and_then(|it| it.get(&lane)).is_some_and(|it| it.standing.hears_all);
@@ -160,12 +214,12 @@ impl Merging {
     }
 
     /// How long entries waited for other lanes of late.
-    pub(crate) const fn wait_us(&self) -> u64 {
+    const fn wait_us(&self) -> u64 {
         self.waits / 16
     }
 
     /// How the lanes are, for people.
-    pub(crate) fn statuses(&self) -> Vec<LaneStatus> {
+    fn statuses(&self) -> Vec<LaneStatus> {
         let status = |view: LaneView| LaneStatus {
             lane: view.lane,
             // Whoever has all replicas adds that.
@@ -178,7 +232,7 @@ impl Merging {
     }
 
     /// The last entry of the group's own log that it has taken.
-    pub(crate) fn took(&self, group: GroupId) -> Index {
+    fn took(&self, group: GroupId) -> Index {
         self.merge.next_index(group).map_or(Index::ZERO, Index::previous)
     }
 }

@@ -38,7 +38,7 @@ impl Replica {
     /// Begins the read rounds that are wanted of a lane, as far as somebody can be asked.
     fn ask_for_state(&mut self, now: Time) {
         let awaits = self.awaits_leader();
-        let Some(outlet) = &mut self.outlet else { return };
+        let Some(outlet) = &mut self.lanes.outlet else { return };
         for round in std::mem::take(&mut outlet.rounds) {
             match self.raft.read(now, round, &mut self.output) {
                 Ok(()) => {}
@@ -51,7 +51,7 @@ impl Replica {
 
     /// Whether a lane's replica has something to say to the state.
     pub(super) fn has_to_tell(&self, own: NodeId) -> bool {
-        let Some(outlet) = &self.outlet else { return false };
+        let Some(outlet) = &self.lanes.outlet else { return false };
         let behind = match outlet.wants {
             Wants::Entries { next, .. } => next <= self.raft.applied_index(),
             Wants::Nothing => !self.is_quiescent(),
@@ -63,9 +63,9 @@ impl Replica {
 
     /// Up to where a snapshot of a lane's place would free its log, if that is further than the last one.
     pub(crate) fn place_covered(&self) -> Option<&SnapshotMeta> {
-        let covered = &self.outlet.as_ref()?.covered;
+        let covered = &self.lanes.outlet.as_ref()?.covered;
         // It may be behind a state that came from elsewhere.
-        let is_new = self.snapshot_index < covered.index;
+        let is_new = self.durable.snapshot_index() < covered.index;
         (is_new && covered.index <= self.raft.applied_index()).then_some(covered)
     }
 }
@@ -88,10 +88,10 @@ impl Reactor {
             return self.told_in_vain(now, lane, word);
         };
         if let ToLane::Commands(_, time) = word {
-            self.replicas[i].log_clock.observe(now, time);
+            self.replicas[i].time.observe(now, time);
         }
         let wall = self.log_time(i, now);
-        let outlet = self.replicas[i].outlet.as_mut().expect("only lanes are told");
+        let outlet = self.replicas[i].lanes.outlet.as_mut().expect("only lanes are told");
         match word {
             ToLane::Wants { asked, next } => {
                 let entries = |next| Wants::Entries { asked, next };
@@ -128,7 +128,7 @@ impl Reactor {
     pub(super) fn refuse_for(&mut self, lane: GroupId, waiting: &[Waiting], outcome: Outcome) {
         let (group, epoch) = (lane.base(), self.core.map.epoch);
         let context = Context { group, epoch, leader: self.core.known_leader(lane) };
-        self.core.refuse_all(waiting, outcome, context);
+        self.core.outbox.refuse_all(waiting, outcome, context);
     }
 
     /// A lane goes on as far as others are, and says what is new. Returns whether its replica has something to
@@ -138,12 +138,12 @@ impl Reactor {
         if !self.replicas[i].is_here() {
             return false;
         }
-        let up_to = self.replicas[i].outlet.as_ref().expect("a lane has one").up_to;
+        let up_to = self.replicas[i].lanes.outlet.as_ref().expect("a lane has one").up_to;
         self.write_up_to(now, i, up_to);
         self.replicas[i].ask_for_state(now);
         self.hand_on(now, i);
         let replica = &mut self.replicas[i];
-        let (standing, outlet) = (replica.standing(own), replica.outlet.as_mut());
+        let (standing, outlet) = (replica.standing(own), replica.lanes.outlet.as_mut());
         let outlet = outlet.expect("a lane has one");
         let is_new = outlet.told.replace(standing) != Some(standing);
         for (round, index) in std::mem::take(&mut outlet.read) {
@@ -159,7 +159,7 @@ impl Reactor {
     fn hand_on(&mut self, now: Time, i: usize) {
         let replica = &mut self.replicas[i];
         let (lane, applied) = (replica.group, replica.raft.applied_index());
-        let outlet = replica.outlet.as_mut().expect("a lane has one");
+        let outlet = replica.lanes.outlet.as_mut().expect("a lane has one");
         if outlet.wants == Wants::Nothing {
             // There is no state here that could answer.
             return replica.turn_everyone_away(&mut self.core);
@@ -185,7 +185,8 @@ impl Reactor {
             entry.waiting = replica.settle(&mut self.core, (entry.term, entry.index));
         }
         let next = next.plus(entries.len() as u64);
-        replica.outlet.as_mut().expect("a lane has one").wants = Wants::Entries { asked, next };
+        replica.lanes.outlet.as_mut().expect("a lane has one").wants =
+            Wants::Entries { asked, next };
         self.tell_state_of(now, lane, FromLane::Entries { asked, entries });
         if next <= applied {
             self.merges.tell(i);
@@ -194,14 +195,15 @@ impl Reactor {
 
     /// What the next entry of a lane's log is to be stamped with.
     pub(super) fn lane_clock(&self, i: usize, wall: WallTime) -> WallTime {
-        self.replicas[i].outlet.as_ref().map_or(wall, |outlet| outlet.clock.read(wall))
+        self.replicas[i].lanes.outlet.as_ref().map_or(wall, |outlet| outlet.clock.read(wall))
     }
 
     /// Whether a replica's log may go on behind `index`. That of a lane may if the state has what is before it; if
     /// that is not known here, the state is asked, and whoever offered the place will again.
     pub(crate) fn may_skip(&mut self, now: Time, i: usize, index: Index) -> bool {
         let lane = self.replicas[i].group;
-        let may = self.replicas[i].outlet.as_ref().is_none_or(|outlet| outlet.may_skip >= index);
+        let may =
+            self.replicas[i].lanes.outlet.as_ref().is_none_or(|outlet| outlet.may_skip >= index);
         if !may {
             self.tell_state_of(now, lane, FromLane::Skips { upto: index });
         }
@@ -212,7 +214,7 @@ impl Reactor {
     /// Returns whether that is to be waited for.
     pub(crate) fn ask_to_cover(&mut self, now: Time, i: usize) -> bool {
         let lane = self.replicas[i].group;
-        let Some(outlet) = &mut self.replicas[i].outlet else { return false };
+        let Some(outlet) = &mut self.replicas[i].lanes.outlet else { return false };
         let is_first = outlet.crowded_at.is_none();
         if outlet.crowded_at.is_some_and(|at| now < at + PATIENCE) {
             return true;

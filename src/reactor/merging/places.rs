@@ -11,23 +11,23 @@ use crate::replica::Replica;
 impl Replica {
     /// Whether its log is one of several that a state is made of.
     pub(crate) fn is_merged(&self) -> bool {
-        self.merging.is_some() || self.outlet.is_some()
+        self.lanes.merging.is_some() || self.lanes.is_stateless()
     }
 
     /// The last entry of its own log that the state has; of a lane that has no state, the last one applied.
     pub(crate) fn log_applied(&self) -> (Index, Term) {
-        if self.outlet.is_some() {
+        if self.lanes.is_stateless() {
             let index = self.raft.applied_index();
             return (index, self.raft.term_at(index).unwrap_or_default());
         }
-        let own = self.merging.as_ref().and_then(|merging| merging.merge.point(self.group));
+        let own = self.lanes.merging.as_ref().and_then(|merging| merging.merge.point(self.group));
         let (index, term, _) = self.machine.applied();
         own.map_or((index, term), |point| (point.index, point.term))
     }
 
     /// Up to where the log of `lane` is in this group's state.
     pub(crate) fn covers(&self, lane: GroupId) -> Index {
-        match &self.merging {
+        match &self.lanes.merging {
             Some(merging) => merging.merge.point(lane).map_or(Index::ZERO, |point| point.index),
             None if lane == self.group => self.applied_index(),
             None => Index::ZERO,
@@ -36,7 +36,7 @@ impl Replica {
 
     /// The last entry that the state will come to with what is known here.
     pub(crate) fn state_end(&self) -> Index {
-        self.merging.as_ref().map_or_else(
+        self.lanes.merging.as_ref().map_or_else(
             || self.raft.last_index(),
             |merging| merging.merge.index().plus(merging.merge.waiting() as u64),
         )
@@ -44,14 +44,15 @@ impl Replica {
 
     /// How many entries are known here that are not applied, those of other lanes included.
     pub(crate) fn unapplied(&self) -> u64 {
-        let waiting = self.merging.as_ref().map_or(0, |merging| merging.merge.waiting() as u64);
+        let waiting =
+            self.lanes.merging.as_ref().map_or(0, |merging| merging.merge.waiting() as u64);
         self.raft.last_index().0 - self.raft.applied_index().0 + waiting
     }
 
     /// Where its log and those of the other lanes go on behind the present state.
     pub(crate) fn place(&self, map: &ShardMap) -> (SnapshotMeta, Option<Cut>) {
         let (mut index, mut term, mut timestamp) = self.machine.applied();
-        let cut = self.merging.as_ref().map(|merging| merging.merge.cut());
+        let cut = self.lanes.merging.as_ref().map(|merging| merging.merge.cut());
         if let Some(point) = cut.as_ref().and_then(|cut| cut.lanes.get(&self.group)) {
             if let Some(own) = meta_of(point, map.group(self.group)) {
                 return (own, cut);
@@ -64,12 +65,12 @@ impl Replica {
 
     /// Whether the logs here go on behind a later state than a received one is.
     pub(crate) fn has_passed(&self, cut: Option<&Cut>) -> bool {
-        self.merging.as_ref().is_some_and(|merging| merging.has_passed(cut))
+        self.lanes.merging.as_ref().is_some_and(|merging| merging.has_passed(cut))
     }
 
     /// A snapshot of the state is durable; `cut` says where the lanes go on.
     pub(crate) fn note_covered(&mut self, cut: Option<Cut>) {
-        if let Some((merging, cut)) = self.merging.as_mut().zip(cut) {
+        if let Some((merging, cut)) = self.lanes.merging.as_mut().zip(cut) {
             (merging.covered, merging.durable) = (cut.index, Some(cut));
             merging.has_covered = true;
         }
@@ -77,7 +78,7 @@ impl Replica {
 
     /// The state is another one, of a group with lanes if there is a `cut`.
     pub(crate) fn take_place(&mut self, cut: Option<Cut>) {
-        match (&mut self.merging, cut) {
+        match (&mut self.lanes.merging, cut) {
             (Some(merging), Some(cut)) => merging.replace(cut),
             (merging, cut) => *merging = cut.map(|cut| Box::new(Merging::restored(cut))),
         }
@@ -96,8 +97,22 @@ impl Replica {
         let point = Point { index, term, timestamp, configuration };
         let lanes = [(self.group, point)].into();
         let cut = Cut { index, newest: self.group, lanes };
-        self.merging = Some(Box::new(Merging::new(cut, self.snapshot_index)));
+        self.lanes.merging = Some(Box::new(Merging::new(cut, self.durable.snapshot_index())));
         tracing::info!(group = %self.group, %index, "several lanes are merged from here on");
         true
+    }
+
+    /// The next lane that the map gives a group and its log has not named, once it has a leader: without one all
+    /// would wait for it.
+    pub(crate) fn missing_lane(&self, map: &ShardMap) -> Option<GroupId> {
+        if map.lanes.is_empty() || self.group.lane() > 0 || !self.slots.is_born() {
+            return None;
+        }
+        let merge = self.lanes.merging.as_ref().map(|merging| &merging.merge);
+        let is_new = |lane: &GroupId| match merge {
+            Some(merge) => merge.next_index(*lane).is_some() && !merge.takes_part(*lane),
+            None => *lane != self.group,
+        };
+        map.lanes_of(self.group).find(is_new)
     }
 }

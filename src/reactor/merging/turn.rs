@@ -7,9 +7,9 @@ use sunstar_raft::{self as raft, EntryKind};
 
 use super::ends::{Inlet, Inlets};
 use super::words::{LaneWord, Role, ToLane, Word};
-use super::{Merging, entry_of};
+use super::{Lanes, Merging, entry_of};
 use crate::Reactor;
-use crate::clients::answers::{Answered, Context};
+use crate::clients::answers::Context;
 use crate::clients::queue::Waiting;
 use crate::core::Core;
 use crate::effects::Effects;
@@ -27,11 +27,12 @@ impl Reactor {
     /// Looks whether a replica has something new for the merge of its group.
     pub(crate) fn note_merging(&mut self, i: usize) {
         let replica = &self.replicas[i];
-        if replica.outlet.is_some() {
+        if replica.lanes.is_stateless() {
             if replica.has_to_tell(self.core.config.node) {
                 self.merges.tell(i);
             }
-        } else if (replica.merging.is_some() || self.merges.inlets.contains_key(&replica.group))
+        } else if (replica.lanes.merging.is_some()
+            || self.merges.inlets.contains_key(&replica.group))
             && replica.is_news()
         {
             self.merges.due.insert(replica.group);
@@ -63,7 +64,8 @@ impl Reactor {
             }
             for base in std::mem::take(&mut self.merges.due) {
                 let mut inlets = self.merges.inlets.remove(&base).unwrap_or_default();
-                if let Some(i) = self.position(base).filter(|&i| self.replicas[i].merging.is_some())
+                if let Some(i) =
+                    self.position(base).filter(|&i| self.replicas[i].lanes.merging.is_some())
                 {
                     touched |= self.merge_group(now, i, &mut inlets);
                     self.count(i);
@@ -90,7 +92,7 @@ impl Reactor {
     /// One that is led here, the lowest, so that what a client sends one after the other stays in order.
     pub(crate) fn lane_for(&self, base: usize) -> Option<GroupId> {
         let replica = &self.replicas[base];
-        let merging = replica.merging.as_ref()?;
+        let merging = replica.lanes.merging.as_ref()?;
         let inlets = self.merges.inlets.get(&replica.group)?;
         merging.lane_for(replica, inlets)
     }
@@ -105,7 +107,7 @@ impl Reactor {
         lane: Option<GroupId>,
         bytes: usize,
     ) -> Result<(), Refusal> {
-        let Replica { merging, group, .. } = &self.replicas[base];
+        let Replica { lanes: Lanes { merging, .. }, group, .. } = &self.replicas[base];
         let lane = lane.unwrap_or(*group);
         merging.as_ref().map_or(Ok(()), |merging| merging.merge.admit(lane, bytes))
     }
@@ -118,7 +120,7 @@ impl Reactor {
         for i in std::mem::take(&mut self.queued) {
             if let Some(lane) = self.lane_for(i) {
                 let time = self.log_time(i, now);
-                while let Some(draft) = self.replicas[i].queue.pop() {
+                while let Some(draft) = self.replicas[i].requests.take_draft() {
                     self.tell_lane(lane, ToLane::Commands(draft, time));
                 }
                 self.count(i);
@@ -133,31 +135,16 @@ impl Reactor {
     /// What the next entry of a replica's log is to be stamped with.
     pub(crate) fn stamp(&mut self, i: usize, now: Time) -> WallTime {
         let (wall, replica) = (self.log_time(i, now), &self.replicas[i]);
-        match &replica.merging {
+        match &replica.lanes.merging {
             Some(merging) => merging.merge.stamp(wall, replica.raft.last_timestamp()),
             None => self.lane_clock(i, wall),
         }
     }
 
-    /// The next lane that the map gives a group and its log has not named, once it has a leader: without one all
-    /// would wait for it.
-    pub(crate) fn missing_lane(&self, i: usize) -> Option<GroupId> {
-        let (replica, map) = (&self.replicas[i], &self.core.map);
-        if map.lanes.is_empty() || replica.group.lane() > 0 || !replica.slots.is_born() {
-            return None;
-        }
-        let merge = replica.merging.as_ref().map(|merging| &merging.merge);
-        let is_new = |lane: &GroupId| match merge {
-            Some(merge) => merge.next_index(*lane).is_some() && !merge.takes_part(*lane),
-            None => *lane != replica.group,
-        };
-        map.lanes_of(replica.group).find(is_new)
-    }
-
     /// Merges what is new, and does what follows from it. Returns whether the replica has something to perform.
     fn merge_group(&mut self, now: Time, base: usize, inlets: &mut Inlets) -> bool {
         let wall = self.log_time(base, now);
-        let mut merging = self.replicas[base].merging.take().expect("looked at before");
+        let mut merging = self.replicas[base].lanes.merging.take().expect("looked at before");
         let whole = merging.take_from(wall, &self.replicas[base]);
         for (&lane, inlet) in &*inlets {
             merging.merge.appended(wall, lane, inlet.standing.appended);
@@ -169,10 +156,12 @@ impl Reactor {
         replica.give_up_awaited(&mut self.core, merged);
         self.give_up_unmerged(&merging, inlets, is_quarantined);
         let before = merging.merge.index();
-        let was_awaited = self.replicas[base].expiring.is_awaited;
-        if self.apply_merged(base, &mut merging, inlets, wall)
-            | self.answer_merged(base, &merging, wall)
-        {
+        let was_awaited = self.replicas[base].time.is_expiry_awaited();
+        let has_more = self.apply_merged(base, &mut merging, inlets, wall);
+        let sees = |lane: Option<GroupId>, index| {
+            matches!(merging.merge.read_index(lane.unwrap_or(group), index), Ok(Some(_)))
+        };
+        if self.replicas[base].answer_confirmed(&mut self.core, wall, sees) || has_more {
             self.merges.due.insert(group);
         }
         let lacks = self.tell_lanes(&mut merging, inlets) || !whole;
@@ -184,8 +173,8 @@ impl Reactor {
         let replica = &mut self.replicas[base];
         let mut touched = merging.merge.index() > before
             || !replica.output.is_empty()
-            || replica.expiring.is_awaited && !was_awaited;
-        replica.merging = Some(merging);
+            || replica.time.is_expiry_awaited() && !was_awaited;
+        replica.lanes.merging = Some(merging);
         if lacks && !is_quarantined {
             replica.lack_entries(&mut self.core, now);
             touched = true;
@@ -221,35 +210,6 @@ impl Reactor {
         true
     }
 
-    /// Answers reads of which all that they must see is merged, as far as one turn may. Returns whether there are
-    /// more.
-    fn answer_merged(&mut self, base: usize, merging: &Merging, now: WallTime) -> bool {
-        let replica = &mut self.replicas[base];
-        let (context, map, own) =
-            (replica.context(&self.core), self.core.map.clone(), replica.group);
-        let sees = |lane: Option<GroupId>, index| {
-            matches!(merging.merge.read_index(lane.unwrap_or(own), index), Ok(Some(_)))
-        };
-        let clock = replica.machine.clock();
-        while let Some(mut round) = replica.reads.pop_confirmed(clock, sees) {
-            let Replica { machine, slots, .. } = &*replica;
-            let Core { answers, replies, .. } = &mut self.core;
-            match answers.read((machine, (slots, &*map)), now, &mut round, context, replies) {
-                Answered::Wholly => {}
-                Answered::Partly => {
-                    replica.reads.put_back(round);
-                    return true;
-                }
-                Answered::UpTo(due) => {
-                    round.due = due;
-                    replica.expiring.is_awaited = true;
-                    replica.reads.put_back(round);
-                }
-            }
-        }
-        false
-    }
-
     /// Begins a read round, if one is wanted, at the lane that is led here or at the group's own.
     fn ask_for_reads(&mut self, now: Time, base: usize, merging: &Merging, inlets: &mut Inlets) {
         let replica = &mut self.replicas[base];
@@ -257,8 +217,7 @@ impl Reactor {
         let Some((lane, inlet)) = lane.and_then(|lane| Some((lane, inlets.get_mut(&lane)?))) else {
             return replica.ask(&mut self.core, now);
         };
-        if let Some(context) = replica.reads.wants_round() {
-            replica.reads.begun(context, Some(lane));
+        if let Some(context) = replica.requests.begin_round_at(lane) {
             self.ask_lane(lane, inlet, context);
         }
     }
@@ -310,8 +269,7 @@ impl Merging {
     fn lane_for(&self, own: &Replica, inlets: &Inlets) -> Option<GroupId> {
         // After an outage only the first lane's leader knows what time it is. A key that was stamped before it has said
         // so would lose the outage from its life.
-        let lacks_time =
-            !own.log_clock.has_counted() && own.machine.version() > ClusterVersion::FIRST;
+        let lacks_time = !own.time.has_counted() && own.machine.version() > ClusterVersion::FIRST;
         if own.is_leader() || lacks_time {
             return None;
         }
@@ -329,12 +287,11 @@ impl Merging {
 impl Replica {
     /// Whether the merge has not seen all there is of its log, or has something else to do.
     fn is_news(&self) -> bool {
-        let Some(merging) = &self.merging else { return true };
+        let Some(merging) = &self.lanes.merging else { return true };
         merging.saw != (self.raft.applied_index(), self.raft.last_timestamp())
             || merging.is_new
             || merging.has_covered
-            || self.reads.has_confirmed()
-            || self.reads.wants_round().is_some()
+            || self.requests.has_reads_due()
     }
 
     /// Applies an entry in its place in the merged order.
@@ -349,10 +306,10 @@ impl Replica {
         // Terms are a lane's own. The state wants them in order, and makes nothing else of them.
         let term = term.max(self.machine.applied().1);
         if let Content::Commands(payload) = content {
-            let Self { group, machine, slots, master, governed, .. } = self;
-            let hosted = Hosted { group: *group, machine, slots, master, governed, map };
+            let Self { group, machine, slots, shard_master, .. } = self;
+            let hosted = Hosted { group: *group, machine, slots, shard_master, map };
             let entry = raft::Entry { term, index, timestamp, kind: EntryKind::Command, payload };
-            core.answers.apply(hosted, &entry, waiting, context, &mut core.replies);
+            core.outbox.apply(hosted, &entry, waiting, context);
         } else {
             self.machine.begin_entry(index, term, timestamp);
         }

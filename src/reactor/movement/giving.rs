@@ -83,7 +83,7 @@ struct Export {
 }
 
 /// A round of pieces.
-pub(crate) struct Round {
+struct Round {
     /// What it leads to.
     latest: SlotExport,
     /// Where it stood before the piece that was sent last: that may be asked for again.

@@ -30,7 +30,7 @@ impl Replica {
         self.slots.is_pending()
             || self.slots.epoch() < newest
             // Members on their way come late, and that is to be told then.
-            || self.slots.members_epoch() < self.members_epoch
+            || self.slots.members_epoch() < self.membership.epoch()
             || self.moves.report.left > 0
             // What was said last was said often enough, and then came the end.
             || self.moves.report.said.is_some_and(|(said, _)| said != progress_of(&self.slots))
@@ -71,7 +71,7 @@ impl Replica {
         doings
     }
 
-    /// The leader of another group, or of the meta group, says something to this one.
+    /// The leader of another group, or of group 0, says something to this one.
     pub(super) fn moves_told(&mut self, message: Message<'_>, means: Means, now: Time) -> Doings {
         let mut doings = Doings::default();
         if !self.leads_movement() {

@@ -1,5 +1,8 @@
 //! Slots on their way between groups.
 //!
+//! Owns each group's `state`, each leader's [`Moves`] and the core's [`Movement`]. Decisions (`leading`) read a `view` and
+//! return `doings`, which `turn` carries out. Offers to apply `orders`, and to reach another group's leader (`ways`).
+//!
 //! # The problem
 //! The shard master says in each epoch which group is to have which slot. Getting there takes time: a slot may
 //! hold gigabytes, it is written to meanwhile, and every leader concerned may fail at any moment. At no moment
@@ -59,10 +62,10 @@ use self::gaining::Gaining;
 use self::giving::Giving;
 use self::offers::Offers;
 use self::report::Report;
-use self::ways::Origin;
+use self::ways::{Origin, Ways};
 
 /// What a core knows of movements beside its replicas.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Movement {
     /// Messages that are to be looked at, oldest first: each with the group that it is for, and where it came from if
     /// that was another node.
@@ -81,9 +84,25 @@ pub(crate) struct Movement {
     reclaim_at: Option<Time>,
     /// When to tell leaders elsewhere that the disk is full.
     full_told_at: Option<Time>,
+    /// By which way other groups' leaders are reached.
+    ways: Ways,
 }
 
 impl Movement {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self {
+            inbox: VecDeque::new(),
+            inbox_bytes: 0,
+            ready: BTreeSet::new(),
+            due: BTreeSet::new(),
+            promising: BTreeSet::new(),
+            reclaiming: BTreeSet::new(),
+            reclaim_at: None,
+            full_told_at: None,
+            ways: Ways::new(seed),
+        }
+    }
+
     /// When a turn is wanted.
     pub(crate) fn deadline(&self) -> Option<Time> {
         if !self.inbox.is_empty() || !self.ready.is_empty() {

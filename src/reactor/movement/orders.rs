@@ -6,7 +6,7 @@
 
 use sunstar_base::{ClusterVersion, GroupId, Slot};
 use sunstar_kv::{Machine, PiecePlace, SlotError, SlotState};
-use sunstar_placement::{META, Master, ShardMap};
+use sunstar_placement::{META, ShardMap};
 use sunstar_wire::WireError;
 use sunstar_wire::frame::Frame;
 use sunstar_wire::map::SlotRun;
@@ -14,7 +14,7 @@ use sunstar_wire::movement::{Order, parse_order};
 
 use super::legs::Legs;
 use super::state::{GroupState, NOBODY, slots_of};
-use crate::master::state::Governed;
+use crate::master::state::MasterState;
 
 /// What the entries of a group's log change.
 pub(crate) struct Hosted<'a> {
@@ -24,10 +24,8 @@ pub(crate) struct Hosted<'a> {
     pub machine: &'a mut Machine,
     /// How far the group is; the machine's annex says the same.
     pub slots: &'a mut GroupState,
-    /// Of the meta group: the shard master; the machine's annex says the same.
-    pub master: &'a mut Option<Box<Master>>,
-    /// What became of requests to it.
-    pub governed: &'a mut Vec<Governed>,
+    /// Of group 0: the shard master; the machine's annex says the same.
+    pub shard_master: &'a mut MasterState,
     /// The newest map known here. For answers; the state must not depend on it.
     pub map: &'a ShardMap,
 }
@@ -130,11 +128,11 @@ impl Hosted<'_> {
                 Ok(())
             }
             Order::Govern { command } if self.group == META => {
-                self.govern(command);
+                self.shard_master.obey(self.machine, command);
                 Ok(())
             }
             Order::FoundMaster { map } if self.group == META => {
-                self.found_master(map);
+                self.shard_master.found(self.machine, map);
                 Ok(())
             }
             Order::Raise { epoch, version } => self.raise(epoch, version),
@@ -223,7 +221,7 @@ impl Hosted<'_> {
             return Err(Unfit::Known);
         }
         // A node may have been added since, whose program nobody has asked.
-        let master = self.master.as_ref().map(|master| master.latest().epoch);
+        let master = self.shard_master.epoch();
         if let Some(present) = master.filter(|&present| present != epoch) {
             return Err(Unfit::OtherEpoch { ordered: epoch, present });
         }

@@ -8,7 +8,7 @@ use super::doings::Doings;
 use super::state::GroupState;
 use super::view::View;
 
-/// How often the meta group's leader is told how far a group is, while that changes.
+/// How often group 0's leader is told how far a group is, while that changes.
 const REPORT_EVERY: Micros = Micros::from_millis(500);
 
 /// How often it is told the last word, which might be lost.
@@ -17,7 +17,7 @@ pub(super) const LAST_WORDS: u32 = 3;
 /// How far a group is: its epoch, that of its members, slots arriving and leaving.
 type Progress = (u64, u64, usize, usize);
 
-/// What the meta group's leader was told.
+/// What group 0's leader was told.
 #[derive(Debug, Default)]
 pub(super) struct Report {
     /// The last of it, and when that was said.

@@ -32,7 +32,7 @@ const FIRST_HEADER_BYTES: usize = 28;
 const FORMAT: u32 = 2;
 const HEADER_BYTES: usize = 40;
 
-/// The group that slots come from that nobody had: the meta group, which serves none.
+/// The group that slots come from that nobody had: group 0, which serves none.
 pub(crate) const NOBODY: GroupId = META;
 
 /// Why an annex says nothing of a group's slots.

@@ -39,7 +39,7 @@ impl Reactor {
         self.position(group).map(|i| self.replicas[i].machine.served_slots())
     }
 
-    /// Tells the leader of the meta group again how far the groups are that are led here: it is another one,
+    /// Tells the leader of group 0 again how far the groups are that are led here: it is another one,
     /// or there is another map.
     pub(crate) fn report_movements(&mut self) {
         for i in 0..self.replicas.len() {
@@ -49,7 +49,7 @@ impl Reactor {
         }
     }
 
-    /// A node may have missed what it was told: if that leads the meta group, it hears again how far the groups
+    /// A node may have missed what it was told: if that leads group 0, it hears again how far the groups
     /// are that are led here.
     pub(crate) fn report_movements_to(&mut self, node: NodeId) {
         if self.core.known_leader(META) == Some(node) {
@@ -157,7 +157,7 @@ impl Reactor {
             return 0;
         }
         match message {
-            Message::LinkBroken { node } => self.replicas[i].broken_links.tell(node, now),
+            Message::LinkBroken { node } => self.replicas[i].leadership.link_broken(node, now),
             Message::DiskFull { node } => self.replicas[i].note_full(node, now),
             Message::DiskHasRoom { node } => _ = self.replicas[i].moves.full.remove(&node),
             message => {
@@ -181,7 +181,7 @@ impl Reactor {
         let mut room = Room::new(memory, segment);
         let promised = self.movement.promising.iter().flat_map(|&i| self.replicas[i].promised());
         promised.for_each(|bytes| room.keep(bytes));
-        let time = self.replicas[i].log_clock.read(now);
+        let time = self.replicas[i].time.read(now);
         Means { room, disk_full, piece_bytes: config.piece_bytes, time }
     }
 

@@ -72,7 +72,7 @@ struct Way {
 
 /// What a core knows of ways to the leaders of other groups.
 #[derive(Debug)]
-pub(crate) struct Ways {
+pub(super) struct Ways {
     /// Of the groups whose leaders spoke to one here.
     heard: BTreeMap<GroupId, Way>,
     /// Chooses who is asked to pass something on.
@@ -80,7 +80,7 @@ pub(crate) struct Ways {
 }
 
 impl Ways {
-    pub(crate) fn new(seed: u64) -> Self {
+    pub(super) fn new(seed: u64) -> Self {
         Self { heard: BTreeMap::new(), random: fastrand::Rng::with_seed(seed) }
     }
 
@@ -121,7 +121,7 @@ impl Reactor {
         if sent == 0 {
             return self.movement_told(group, None, frame);
         }
-        self.core.ways.heard(now, origin, sent > 1);
+        self.movement.ways.heard(now, origin, sent > 1);
         if self.position(group).is_some_and(|i| self.replicas[i].is_leader()) {
             return self.movement_told(group, Some(origin), frame);
         }
@@ -161,7 +161,7 @@ impl Reactor {
             return self.forwards.push(CoreSend { to: home, message });
         }
         let is_up = self.core.peers.is_up(leader);
-        let to = match (by, self.core.ways.to(now, group)) {
+        let to = match (by, self.movement.ways.to(now, group)) {
             (By::Node(node), _) => vec![node],
             (By::Usual, Some(node)) if self.core.peers.is_up(node) => vec![node],
             (By::Usual, _) if is_up => vec![leader],
@@ -185,7 +185,7 @@ impl Reactor {
         let known = self.core.directory.find(group).map(|known| &known.configuration);
         let is_member = |node: &NodeId| known.is_some_and(|known| known.is_member(*node));
         let (members, others): (Vec<_>, Vec<_>) = up.partition(is_member);
-        let ways = &mut self.core.ways;
+        let ways = &mut self.movement.ways;
         let mut chosen = ways.some_of(members, MEMBERS_MAX);
         chosen.extend(ways.some_of(others, OTHERS_MAX));
         if length > SHORT {

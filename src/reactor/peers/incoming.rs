@@ -1,6 +1,6 @@
 //! Passes each message from another node or core to the topic that handles it.
 
-use sunstar_base::{CoreId, NodeId, PeerCore, Time};
+use sunstar_base::{CoreId, Incarnation, NodeId, PeerCore, Time};
 use sunstar_placement::META;
 use sunstar_raft as raft;
 use sunstar_wire::frame;
@@ -83,12 +83,55 @@ impl Reactor {
         }
     }
 
+    /// A message from another core of this node.
+    pub(crate) fn core_message(&mut self, now: Time, from: CoreId, message: CoreMessage) {
+        match message {
+            CoreMessage::Request { connection, frame } => {
+                self.client_frame(now, queue::Origin { core: Some(from), connection }, &frame);
+            }
+            CoreMessage::Reply { connection, bytes } => {
+                self.core.outbox.relay(connection, &bytes);
+            }
+            CoreMessage::Whereabouts { group, told } => _ = self.learn(group, &told),
+            CoreMessage::Map { bytes } => self.adopt_map(now, &bytes),
+            CoreMessage::MapOverdue { bytes } => self.map_overdue(&bytes),
+            CoreMessage::VersionInForce { version } => self.version_in_force(version, false),
+            CoreMessage::Lane { lane, word } => self.lane_word(now, lane, *word),
+            CoreMessage::Movement { group, bytes } => self.movement_told(group, None, &bytes),
+        }
+    }
+
+    /// The failure detector has reached a node; `first`: no other incarnation of it was ever known.
+    pub(crate) fn node_up(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        (incarnation, first): (Incarnation, bool),
+        smp: u16,
+    ) {
+        self.core.peers.identified(node, incarnation, first);
+        if self.core.peers.up(now, node, (incarnation, smp)) {
+            self.resume_maps_with(node);
+            self.report_movements_to(node);
+            self.node_changed(now, node);
+            self.campaign_where_preferred(now);
+            self.tell_all_whereabouts(node);
+            self.compare_with(now, node);
+        }
+    }
+
+    pub(crate) fn node_down(&mut self, now: Time, node: NodeId) {
+        self.core.peers.down(node);
+        self.report_movements_to(node);
+        self.node_changed(now, node);
+    }
+
     /// A node came up or went down. Every replica hears of it: one in whose group the node is not
     /// may have it as a member later.
-    pub(crate) fn node_changed(&mut self, now: Time, node: NodeId) {
-        self.core.sendings.reset(node);
+    fn node_changed(&mut self, now: Time, node: NodeId) {
+        self.core.snapshots.link_reset(node);
         if !self.core.map.lanes.is_empty() {
-            self.look_again(now);
+            self.review_leadership_soon(now);
         }
         let input = self.core.peers.liveness(node);
         for i in 0..self.replicas.len() {
@@ -98,34 +141,14 @@ impl Reactor {
 
     /// What was sent to `node` may be lost: replicas that share a group with it send again.
     pub(crate) fn reset_peer(&mut self, now: Time, node: NodeId) {
-        self.core.sendings.reset(node);
-        self.forget_told(node);
-        self.say_map_again(node);
+        self.core.snapshots.link_reset(node);
+        self.resume_maps_with(node);
         self.report_movements_to(node);
         for i in 0..self.replicas.len() {
             let meta = self.replicas[i].group == META;
             if meta || self.replicas[i].raft.configuration().is_member(node) {
                 self.step_raft(now, i, raft::Input::PeerReset { peer: node });
             }
-        }
-    }
-
-    /// A message from another core of this node.
-    pub(crate) fn core_message(&mut self, now: Time, from: CoreId, message: CoreMessage) {
-        match message {
-            CoreMessage::Request { connection, frame } => {
-                self.client_frame(now, queue::Origin { core: Some(from), connection }, &frame);
-            }
-            CoreMessage::Reply { connection, bytes } => {
-                let origin = queue::Origin { core: None, connection };
-                self.core.replies.buffer(origin).extend_from_slice(&bytes);
-            }
-            CoreMessage::Whereabouts { group, told } => _ = self.learn(group, &told),
-            CoreMessage::Map { bytes } => self.adopt_map(now, &bytes),
-            CoreMessage::MapOverdue { bytes } => self.map_overdue(&bytes),
-            CoreMessage::VersionInForce { version } => self.version_in_force(version, false),
-            CoreMessage::Lane { lane, word } => self.lane_word(now, lane, *word),
-            CoreMessage::Movement { group, bytes } => self.movement_told(group, None, &bytes),
         }
     }
 }

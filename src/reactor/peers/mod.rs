@@ -1,5 +1,7 @@
 //! Other nodes as this core sees them: which are up, how many cores they run, and one batch of
 //! messages per peer core and turn.
+//!
+//! Owns [`Peers`]. Offers each node's liveness, incarnation, version and clock, and sends to it. `incoming` receives.
 
 mod incoming;
 
@@ -89,7 +91,7 @@ impl Peers {
     }
 
     /// A node is reached as this incarnation.
-    pub(crate) fn identified(&mut self, node: NodeId, incarnation: Incarnation, first: bool) {
+    fn identified(&mut self, node: NodeId, incarnation: Incarnation, first: bool) {
         self.identities.insert(node, (incarnation, first));
     }
 
@@ -106,7 +108,7 @@ impl Peers {
         })
     }
 
-    pub(crate) fn down(&mut self, node: NodeId) {
+    fn down(&mut self, node: NodeId) {
         self.up.remove(&node);
         self.clocks.remove(&node);
     }

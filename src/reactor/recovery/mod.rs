@@ -1,4 +1,7 @@
 //! From what a disk holds to replicas: the newest snapshot of each group, then its log.
+//!
+//! Owns only the timer of `first_start`. Offers recovered, founded and vacant replicas with their doubts (`losses`), and
+//! the offline repair of a group (`lost_quorum`).
 
 pub(crate) mod first_start;
 pub(crate) mod losses;
@@ -19,7 +22,6 @@ use crate::config::{ReactorConfig, RecoverError, Recovered};
 use crate::convert;
 use crate::convert::map::first_configuration;
 use crate::core::Core;
-use crate::members::Presence;
 use crate::replica::Replica;
 use crate::snapshots::stream::{LoadError, Loaded, LoadedSnapshot};
 use crate::storage::persistence::Persistence;
@@ -91,12 +93,12 @@ pub(crate) fn recover(
     let persistence = Persistence::new(log, config.log_writes_in_flight_max);
     let mut core = Core::new(config, persistence);
     for replica in &replicas {
-        core.persistence.log_mut().trim(replica.group, replica.snapshot_index);
+        core.persistence.log_mut().trim(replica.group, replica.durable.snapshot_index());
     }
     for replica in &mut replicas {
         // What the snapshot covers is not in memory, but the log may have it.
         let stored_from = core.persistence.log().first_stored(replica.group);
-        replica.evict(now, replica.snapshot_index, stored_from);
+        replica.evict(now, replica.durable.snapshot_index(), stored_from);
     }
     for (group, mark) in resets {
         core.persistence.log_mut().stage_reset(group, mark);
@@ -109,13 +111,13 @@ pub(crate) fn recover(
     }
     for replica in &mut replicas {
         if removals.contains(&replica.group) {
-            replica.presence = Presence::Going;
+            replica.membership.become_going();
         }
     }
     for replica in &mut replicas {
         replica.follow(&core.map);
     }
-    core.snapshot_removals = removals;
+    core.snapshots.remove(&removals);
     Ok((core, replicas))
 }
 
@@ -211,7 +213,7 @@ pub(crate) fn vacant(
     let raft = Raft::new(now, raft_config, Stored { hard_state, doubt, ..Stored::default() });
     let machine = first_state(group);
     let mut replica = Replica::new(group, raft, machine);
-    replica.presence = Presence::Absent;
+    replica.membership.become_absent();
     replica
 }
 

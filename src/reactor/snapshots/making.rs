@@ -14,7 +14,7 @@ use crate::replica::Replica;
 
 impl Reactor {
     pub(crate) fn snapshot_written(&mut self, now: Time, number: u64) {
-        if let Some(making) = self.core.piece_written(number) {
+        if let Some(making) = self.core.snapshots.piece_written(number) {
             let Some(i) = self.position(making.group) else { return };
             self.touch(i);
             self.core.made(making, &mut self.replicas[i], now);
@@ -24,7 +24,8 @@ impl Reactor {
     /// The disk had no room for a snapshot: the one in the making is gone. A received one is to be sent
     /// again, by whoever sent it.
     pub(crate) fn snapshot_failed(&mut self, now: Time, number: u64) {
-        let Some(making) = self.core.piece_failed(now, number) else { return };
+        let Some(making) = self.core.snapshots.piece_failed(now, number) else { return };
+        self.core.persistence.give_way(making.stream.frozen_bytes());
         if let Some(i) = self.position(making.group) {
             self.touch(i);
             self.core.not_made(making, &mut self.replicas[i]);
@@ -34,7 +35,7 @@ impl Reactor {
     /// Begins to write the received state that has waited longest and is still wanted. One that is not must not
     /// be written: its file would take the place of a later one's, from which the log goes on.
     pub(crate) fn begin_install(&mut self, now: Time, effects: &mut Effects) {
-        while let Some((group, meta, install)) = self.core.next_install() {
+        while let Some((group, meta, install)) = self.core.snapshots.next_install() {
             let Some(i) = self.position(group) else {
                 self.core.remains.add_machine(install.machine);
                 continue;
@@ -88,11 +89,12 @@ impl Core {
         stream: SnapshotStream,
         effects: &mut Effects,
     ) {
-        assert!(self.making.is_none(), "one snapshot at a time on a core");
-        let number = self.next_transfer();
-        self.making = Some(Making { number, group, purpose, stream, offset: 0, ended: false });
-        self.piece_due = true;
-        self.write_due_piece(effects);
+        assert!(self.snapshots.making.is_none(), "one snapshot at a time on a core");
+        let number = self.next_number();
+        self.snapshots.making =
+            Some(Making { number, group, purpose, stream, offset: 0, ended: false });
+        self.snapshots.piece_due = true;
+        self.snapshots.write_due_piece(effects);
     }
 
     /// A snapshot found no room on the disk. One for `replica` that was received is given up.

@@ -9,7 +9,7 @@ use super::chunk::Chunk;
 use super::stream::Loader;
 
 /// A snapshot on its way in, from the leader of a term. Ends with that term.
-pub(crate) struct Receiving {
+pub(super) struct Receiving {
     pub(super) sender: Sender,
     /// The last entry it is said to cover, and its term.
     pub(super) covers: (Index, Term),
@@ -60,7 +60,7 @@ impl Receiving {
     }
 
     /// Bytes held of it.
-    pub(crate) fn held(&self) -> u64 {
+    pub(super) fn held(&self) -> u64 {
         let arrived: usize = self.arrived.iter().map(Vec::len).sum();
         arrived as u64 + self.loader.state_bytes() + self.state_bytes
     }

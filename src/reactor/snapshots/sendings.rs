@@ -150,7 +150,7 @@ impl Sending {
 
 /// All transfers of a core's replicas to their followers.
 #[derive(Default)]
-pub(crate) struct Sendings {
+pub(super) struct Sendings {
     /// At most `SENDINGS_MAX`.
     under_way: BTreeMap<(GroupId, NodeId), Sending>,
     /// When silent followers are looked for next; set while there are transfers.
@@ -179,7 +179,7 @@ impl Sendings {
     }
 
     /// Bytes of state that the transfers hold on to, at most.
-    pub(crate) fn frozen_bytes(&self) -> u64 {
+    pub(super) fn frozen_bytes(&self) -> u64 {
         self.under_way.values().map(|sending| sending.stream.frozen_bytes()).sum()
     }
 
@@ -213,7 +213,7 @@ impl Sendings {
     }
 
     /// Sends as many pieces as the windows and one turn allow, of each transfer in turn.
-    pub(crate) fn send(&mut self, peers: &mut Peers) {
+    pub(super) fn send(&mut self, peers: &mut Peers) {
         let mut left = TURN_BYTES;
         self.more = false;
         while let Some(key) = self.next_to_send(peers) {
@@ -280,7 +280,7 @@ impl Sendings {
     }
 
     /// The link to a node was reset: what was on its way goes again.
-    pub(crate) fn reset(&mut self, node: NodeId) {
+    pub(super) fn reset(&mut self, node: NodeId) {
         for (_, sending) in self.under_way.iter_mut().filter(|((_, to), _)| *to == node) {
             sending.sent = 0;
         }
@@ -305,12 +305,12 @@ impl Sendings {
     }
 
     /// What is left of transfers that are over: it is to be freed.
-    pub(crate) fn take_ended(&mut self) -> Vec<SnapshotStream> {
+    pub(super) fn take_ended(&mut self) -> Vec<SnapshotStream> {
         std::mem::take(&mut self.ended)
     }
 
     /// Sends again to followers that are silent; gives up those that are for long, and names them.
-    pub(crate) fn check(&mut self, now: Time) -> Vec<(GroupId, NodeId)> {
+    pub(super) fn check(&mut self, now: Time) -> Vec<(GroupId, NodeId)> {
         if self.check_at.is_none_or(|at| now < at) {
             return Vec::new();
         }
@@ -326,7 +326,7 @@ impl Sendings {
     }
 
     /// When `send` or `check` has something to do.
-    pub(crate) fn deadline(&self) -> Option<Time> {
+    pub(super) fn deadline(&self) -> Option<Time> {
         if self.more { Some(Time(0)) } else { self.check_at }
     }
 }

@@ -20,7 +20,7 @@ use crate::movement::state::GroupState;
 pub(super) const PIECE_BYTES: usize = 256 << 10;
 
 /// A snapshot as a stream of file bytes.
-pub(crate) struct SnapshotStream {
+pub(super) struct SnapshotStream {
     /// Where its group's own log goes on.
     pub meta: SnapshotMeta,
     /// Of a group with several lanes: where all of their logs do.
@@ -60,17 +60,17 @@ impl SnapshotStream {
     }
 
     /// What it still holds of the state, to be freed.
-    pub(crate) fn into_contents(self) -> kv::Snapshot {
+    pub(super) fn into_contents(self) -> kv::Snapshot {
         self.contents
     }
 
     /// Bytes of state that it may hold on to.
-    pub(crate) fn frozen_bytes(&self) -> u64 {
+    pub(super) fn frozen_bytes(&self) -> u64 {
         self.frozen_bytes
     }
 
     /// The next piece, and whether it is the last.
-    pub(crate) fn next_piece(&mut self) -> (Vec<u8>, bool) {
+    pub(super) fn next_piece(&mut self) -> (Vec<u8>, bool) {
         if !self.begun {
             self.begun = true;
             return (self.writer.header(), false);

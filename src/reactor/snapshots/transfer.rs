@@ -37,23 +37,25 @@ const TURN_BYTES: usize = PIECE_BYTES;
 impl Replica {
     /// Raft asks for a snapshot to be sent: begins, unless one is on its way already.
     pub(crate) fn begin_sending(&mut self, core: &mut Core, to: NodeId, now: Time) {
-        if core.sendings.contains(self.group, to) {
+        if core.snapshots.sendings.contains(self.group, to) {
             return;
         }
         let frozen_max = FrozenMax(core.config.memory_max);
-        if !core.peers.is_up(to) || core.sendings.is_full(self.machine.bytes(), frozen_max) {
+        if !core.peers.is_up(to)
+            || core.snapshots.sendings.is_full(self.machine.bytes(), frozen_max)
+        {
             self.step(now, raft::Input::SnapshotFailed { to });
             return;
         }
-        let place = if self.outlet.is_some() {
+        let place = if self.lanes.is_stateless() {
             // Little, but of no use without a state that is as far: what others have need not reach further.
             (self.raft.place_for(to), None)
         } else {
             self.place(&core.map)
         };
         let stream = core.snapshot_of(self, place);
-        let name = (core.next_transfer(), self.raft.term());
-        core.sendings.begin(now, (self.group, to), name, stream);
+        let name = (core.next_number(), self.raft.term());
+        core.snapshots.sendings.begin(now, (self.group, to), name, stream);
     }
 
     /// A follower acknowledged pieces, or gave up.
@@ -64,7 +66,7 @@ impl Replica {
         ack: ChunkAck,
         now: Time,
     ) {
-        match core.sendings.acknowledged(now, (self.group, from), ack) {
+        match core.snapshots.sendings.acknowledged(now, (self.group, from), ack) {
             // Whether it is installed, the follower's Raft says.
             Progress::Continues | Progress::Finished => {}
             Progress::Failed => self.step(now, raft::Input::SnapshotFailed { to: from }),
@@ -74,8 +76,10 @@ impl Replica {
     /// Ends transfers of another term: their sender leads no more.
     pub(crate) fn end_transfers_of_other_terms(&mut self, core: &mut Core) {
         let term = self.raft.term();
-        core.sendings.end_but_of(self.group, self.is_leader().then_some(term));
-        if let Some(receiving) = self.receiving.take_if(|receiving| receiving.sender.term != term) {
+        core.snapshots.sendings.end_but_of(self.group, self.is_leader().then_some(term));
+        if let Some(receiving) =
+            self.reception.receiving.take_if(|receiving| receiving.sender.term != term)
+        {
             receiving.discard(&mut core.remains);
         }
     }
@@ -98,7 +102,8 @@ impl Replica {
         if !current || !wanted || self.is_past(sender) {
             return self.acknowledge(core, sender, 0, true);
         }
-        let begins = self.receiving.as_ref().is_none_or(|receiving| receiving.sender != sender);
+        let begins =
+            self.reception.receiving.as_ref().is_none_or(|receiving| receiving.sender != sender);
         if begins && chunk.offset > 0 {
             // What came before is gone, here or on its way.
             return self.acknowledge(core, sender, 0, false);
@@ -106,13 +111,15 @@ impl Replica {
             self.give_up_receiving(core);
         }
         let covers = (chunk.index, chunk.term);
-        let receiving =
-            self.receiving.get_or_insert_with(|| Box::new(Receiving::new(sender, covers)));
+        let receiving = self
+            .reception
+            .receiving
+            .get_or_insert_with(|| Box::new(Receiving::new(sender, covers)));
         let others = core.held.received - self.counted.received;
         let bytes_max = core.config.memory_max.saturating_add(RECEIVED_SLACK);
         match receiving.take(chunk, bytes_max.saturating_sub(others)) {
-            Taken::Waits if core.restoring.contains(&self.group) => {}
-            Taken::Waits => core.restoring.push_back(self.group),
+            Taken::Waits if core.snapshots.restoring.contains(&self.group) => {}
+            Taken::Waits => core.snapshots.restoring.push_back(self.group),
             Taken::Has(next_offset) => self.acknowledge(core, sender, next_offset, false),
             Taken::Useless => {
                 self.give_up_receiving(core);
@@ -123,7 +130,7 @@ impl Replica {
 
     /// Restores the next piece that waits, if one does. Returns how long it was, and whether another waits.
     fn restore_piece(&mut self, core: &mut Core) -> Option<(usize, bool)> {
-        let receiving = self.receiving.as_mut()?;
+        let receiving = self.reception.receiving.as_mut()?;
         let bytes = receiving.restore_piece()?;
         let (sender, restored) = (receiving.sender, receiving.restored);
         let more = !receiving.arrived.is_empty();
@@ -138,7 +145,7 @@ impl Replica {
 
     /// What was received so far is of no use.
     pub(crate) fn give_up_receiving(&mut self, core: &mut Core) {
-        if let Some(receiving) = self.receiving.take() {
+        if let Some(receiving) = self.reception.receiving.take() {
             receiving.discard(&mut core.remains);
         }
     }
@@ -151,14 +158,14 @@ impl Replica {
         installed: bool,
     ) {
         let ended = |Sender { node, transfer: its, .. }| (node, its) == (from, transfer);
-        if let Some(ended) = self.receiving.take_if(|receiving| ended(receiving.sender)) {
+        if let Some(ended) = self.reception.receiving.take_if(|receiving| ended(receiving.sender)) {
             self.acknowledge(core, ended.sender, bytes, !installed);
         }
     }
 
     /// Whether its sender has begun another since.
     fn is_past(&self, sender: Sender) -> bool {
-        self.receiving.as_deref().is_some_and(|Receiving { sender: newest, .. }| {
+        self.reception.receiving.as_deref().is_some_and(|Receiving { sender: newest, .. }| {
             (newest.node, newest.term) == (sender.node, sender.term)
                 && newest.transfer > sender.transfer
         })
@@ -166,7 +173,7 @@ impl Replica {
 
     /// The last piece is restored: verifies the whole and has it written. Returns whether it was good.
     fn install_received(&mut self, core: &mut Core) -> bool {
-        let Some(receiving) = &mut self.receiving else { return false };
+        let Some(receiving) = &mut self.reception.receiving else { return false };
         let Sender { node: from, transfer, .. } = receiving.sender;
         let (group, bytes) = (self.group, receiving.restored);
         match std::mem::take(&mut receiving.loader).finish() {
@@ -177,7 +184,7 @@ impl Replica {
                 let (machine, cut) = (loaded.machine, loaded.cut);
                 receiving.state_bytes = machine.bytes();
                 let install = Install { from, transfer, bytes, machine, cut };
-                core.install_wanted(group, loaded.meta, install);
+                core.snapshots.install_wanted(group, loaded.meta, install);
                 true
             }
             Ok(loaded) => {
@@ -203,14 +210,14 @@ impl Reactor {
     pub(crate) fn restore_received(&mut self) {
         let mut left = TURN_BYTES;
         while left > 0 {
-            let Some(group) = self.core.restoring.pop_front() else { break };
+            let Some(group) = self.core.snapshots.restoring.pop_front() else { break };
             let Some(i) = self.position(group) else { continue };
             self.touch(i);
             let restored = self.replicas[i].restore_piece(&mut self.core);
             let (bytes, more) = restored.unwrap_or_default();
             left = left.saturating_sub(bytes);
             if more {
-                self.core.restoring.push_back(group);
+                self.core.snapshots.restoring.push_back(group);
             }
         }
     }

@@ -1,4 +1,6 @@
 //! What a core says of itself.
+//!
+//! Owns no state. Offers the types here, which `report` fills in.
 
 mod report;
 

@@ -10,7 +10,8 @@ use crate::replica::Replica;
 impl Reactor {
     /// A summary for the administration port; `with_hash` computes state hashes, O(state).
     pub fn status(&self, with_hash: bool) -> CoreStatus {
-        let counters = self.core.answers.counters;
+        let counters = self.core.outbox.counters();
+        let (log_writes, log_bytes, waits) = self.core.persistence.totals();
         CoreStatus {
             core: self.core.config.core,
             groups: self.statuses(with_hash),
@@ -22,23 +23,23 @@ impl Reactor {
             reads: counters.reads,
             deduplicated: counters.deduplicated,
             expired_keys: counters.expired,
-            log_writes: self.core.persistence.batches,
-            log_bytes: self.core.persistence.bytes,
-            log_segment_waits: self.core.persistence.waits.count,
-            log_segment_wait_ms: self.core.persistence.waits.total.0 / 1_000,
-            log_segment_wait_max_ms: self.core.persistence.waits.longest.0 / 1_000,
-            log_reads: self.core.old_entries.count,
+            log_writes,
+            log_bytes,
+            log_segment_waits: waits.count,
+            log_segment_wait_ms: waits.total.0 / 1_000,
+            log_segment_wait_max_ms: waits.longest.0 / 1_000,
+            log_reads: self.core.retention.reads(),
             log_segments: self.core.persistence.log().live_segments() as u64,
             log_size_bytes: self.core.persistence.log().live_bytes(),
             entries_in_memory_bytes: self.core.held.entries,
             under_way_bytes: self.under_way(),
             under_way_max: self.core.config.under_way_max(),
-            snapshots_frozen_bytes: self.core.frozen_bytes(),
+            snapshots_frozen_bytes: self.core.snapshots.frozen_bytes(),
             snapshots_received_bytes: self.core.held.received,
             unreclaimed_keys: self.unreclaimed_keys(),
-            snapshots: self.core.snapshots,
-            makes_snapshot: self.core.makes_snapshot(),
-            divergences: self.core.divergences,
+            snapshots: self.core.snapshots.finished(),
+            makes_snapshot: self.core.snapshots.is_making(),
+            divergences: self.core.divergences.count(),
         }
     }
 
@@ -75,24 +76,24 @@ impl Replica {
             commit_index: self.raft.commit_index(),
             applied_index: self.applied_index(),
             last_index: self.raft.last_index(),
-            snapshot_index: self.snapshot_index,
+            snapshot_index: self.durable.snapshot_index(),
             unapplied: self.unapplied(),
-            merge_wait_us: self.merging.as_ref().map(|merging| merging.wait_us()),
-            lanes: self.merging.as_ref().map(|merging| merging.statuses()).unwrap_or_default(),
+            merge_wait_us: self.lanes.wait_us(),
+            lanes: self.lanes.statuses(),
             slots: self.machine.slots(),
             keys: self.machine.keys(),
             expiring_keys: self.machine.expiring_keys(),
             expiring_in_ms: self.machine.mean_lifetime().unwrap_or(0),
             sessions: self.machine.sessions() as u64,
             quarantined: self.is_quarantined(),
-            heal_attempts: self.healing.attempts(),
+            heal_attempts: self.agreement.heal_attempts(),
             agreed_index: self.agreement.agreed(),
             difference: self.agreement.difference().map(DifferenceStatus::of),
             epoch: self.slots.epoch(),
             version: self.machine.version().0,
             arriving: self.slots.arriving().len(),
             leaving: self.slots.leaving().len(),
-            state_hash: (with_hash && self.outlet.is_none())
+            state_hash: (with_hash && !self.lanes.is_stateless())
                 .then(|| format!("{:016x}", self.machine.recomputed_state_hash())),
         }
     }
@@ -113,7 +114,7 @@ impl Replica {
             members_epoch: self.slots.members_epoch(),
             arriving: self.slots.arriving().len(),
             leaving: self.slots.leaving().len(),
-            state_hash: if self.outlet.is_some() { 0 } else { self.machine.state_hash() },
+            state_hash: if self.lanes.is_stateless() { 0 } else { self.machine.state_hash() },
         }
     }
 }

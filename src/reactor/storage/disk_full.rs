@@ -44,7 +44,7 @@ impl Reactor {
                     self.replicas[i].move_off(&self.core, now);
                 }
             }
-            self.look_again(now);
+            self.review_leadership_soon(now);
         }
     }
 

@@ -34,14 +34,16 @@ impl Reactor {
 
     /// Applied entries leave memory, the oldest first, where there are too many.
     pub(crate) fn let_go_of_entries(&mut self, now: Time) {
-        while let Some(oldest) = self.core.trailing.excess(self.core.config.entries_memory_max) {
+        while let Some(oldest) =
+            self.core.retention.trailing.excess(self.core.config.entries_memory_max)
+        {
             if let Some(i) = self.position(oldest.group) {
                 let stored_from = self.core.persistence.log().first_stored(oldest.group);
                 if !self.replicas[i].evict(now, oldest.upto, stored_from) {
                     return;
                 }
             }
-            self.core.trailing.let_go();
+            self.core.retention.trailing.let_go();
         }
     }
 }
@@ -50,7 +52,7 @@ impl Replica {
     /// The entry at `index` of that term, and all before it, are durable here.
     fn appended(&mut self, now: Time, term: Term, index: Index) {
         if self.raft.term_at(index) == Some(term) {
-            self.durable_index = self.durable_index.max(index);
+            self.durable.index = self.durable.index.max(index);
         }
         self.step(now, raft::Input::Appended { term, index });
     }
@@ -58,7 +60,7 @@ impl Replica {
     /// A snapshot up to `snapshot` is durable: the log on the disk before it may go. What is in memory
     /// goes when it is old.
     pub(crate) fn compacted(&mut self, now: Time, snapshot: raft::SnapshotMeta) {
-        self.snapshot_index = self.snapshot_index.max(snapshot.index);
+        self.durable.snapshot_index = self.durable.snapshot_index.max(snapshot.index);
         let keep_from = self.raft.first_index().min(snapshot.index.next());
         self.step(now, raft::Input::Compacted { snapshot, keep_from });
     }
@@ -68,16 +70,12 @@ impl Replica {
     pub(crate) fn evict(&mut self, now: Time, upto: Index, stored_from: Option<Index>) -> bool {
         // A replica that began anew may not have come so far yet.
         let mut upto = upto.min(self.raft.applied_index());
-        if upto > self.durable_index.max(self.snapshot_index) {
+        if upto > self.durable.index.max(self.durable.snapshot_index) {
             return false;
         }
-        let taken = match (&self.merging, &self.outlet) {
-            (Some(merging), _) => merging.took(self.group),
-            (None, Some(outlet)) => outlet.let_go_of(upto),
-            (None, None) => upto,
-        };
+        let taken = self.lanes.taken(self.group, upto);
         // The rest goes with what comes behind it. Others do not wait for this group.
-        upto = upto.min(taken.max(self.snapshot_index));
+        upto = upto.min(taken.max(self.durable.snapshot_index));
         let keep_from = upto.next();
         let stored_from = stored_from.unwrap_or(keep_from);
         self.step(now, raft::Input::Evicted { keep_from, stored_from });

@@ -30,7 +30,7 @@ const READ_BYTES_MAX: usize = 256 << 10;
 
 /// What is to be read.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Wanted {
+pub(super) enum Wanted {
     /// Entries of a group from one on, for a follower.
     Entries { group: GroupId, from: Index, to: NodeId },
     /// Entries to be written again, from this batch of the oldest segment on.
@@ -39,7 +39,7 @@ pub(crate) enum Wanted {
 
 /// What waits to be read and what is being read.
 #[derive(Debug, Default)]
-pub(crate) struct OldEntries {
+pub(super) struct OldEntries {
     waiting: VecDeque<Wanted>,
     /// By the number of the read.
     reading: BTreeMap<u64, (Wanted, Stretch)>,
@@ -48,7 +48,7 @@ pub(crate) struct OldEntries {
 }
 
 impl OldEntries {
-    pub(crate) fn want(&mut self, wanted: Wanted) {
+    pub(super) fn want(&mut self, wanted: Wanted) {
         self.waiting.push_back(wanted);
     }
 
@@ -67,8 +67,8 @@ impl OldEntries {
 impl Reactor {
     /// Begins reads that wait, a few at a time.
     pub(crate) fn read_old_entries(&mut self, now: Time, effects: &mut Effects) {
-        while self.core.old_entries.reading.len() < READS_MAX
-            && let Some(wanted) = self.core.old_entries.waiting.pop_front()
+        while self.core.retention.old_entries.reading.len() < READS_MAX
+            && let Some(wanted) = self.core.retention.old_entries.waiting.pop_front()
         {
             let cheaper = self.is_snapshot_cheaper(wanted);
             let log = self.core.persistence.log_mut();
@@ -79,7 +79,7 @@ impl Reactor {
             };
             match (stretch, wanted) {
                 (Some(stretch), _) => {
-                    effects.log_reads.push(self.core.old_entries.begin(wanted, stretch));
+                    effects.log_reads.push(self.core.retention.old_entries.begin(wanted, stretch));
                 }
                 (None, Wanted::Entries { group, from, to }) => {
                     self.entries_read(now, group, (to, from), Vec::new());
@@ -108,7 +108,7 @@ impl Reactor {
 
     /// A read is done.
     pub(crate) fn log_read(&mut self, now: Time, read: u64, bytes: &[u8]) {
-        let (wanted, stretch) = self.core.old_entries.end(read);
+        let (wanted, stretch) = self.core.retention.old_entries.end(read);
         self.core.persistence.log_mut().end_read(&stretch);
         let found = stretch.decode(bytes);
         match wanted {

@@ -59,10 +59,10 @@ pub(crate) struct Persistence {
     scratch: Vec<wal::Write>,
     wanted: Vec<wal::SegmentId>,
     /// Batches and bytes issued since start, for the status.
-    pub(crate) batches: u64,
-    pub(crate) bytes: u64,
+    batches: u64,
+    bytes: u64,
     /// Waits for segments since start, for the status.
-    pub(crate) waits: SegmentWaits,
+    waits: SegmentWaits,
     /// The segment that was said to be waited for.
     hurried: Option<wal::SegmentId>,
 }
@@ -298,5 +298,10 @@ impl Persistence {
             }
         }
         ready
+    }
+
+    /// Batches and bytes issued since start, and the waits for segments.
+    pub(crate) fn totals(&self) -> (u64, u64, SegmentWaits) {
+        (self.batches, self.bytes, self.waits)
     }
 }

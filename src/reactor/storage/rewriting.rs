@@ -37,17 +37,17 @@ const SNAPSHOT_PART: u64 = 64;
 impl Reactor {
     /// Goes on with the snapshot in the making. Frees the oldest segment where there are too many.
     pub(crate) fn free_segments(&mut self, now: Time, effects: &mut Effects) {
-        self.core.write_due_piece(effects);
-        if self.core.can_make(now) {
+        self.core.snapshots.write_due_piece(effects);
+        if self.core.snapshots.can_make(now) {
             self.begin_install(now, effects);
         }
-        if self.core.can_make(now) {
+        if self.core.snapshots.can_make(now) {
             self.cover_lanes(effects);
         }
-        let can_make = self.core.can_make(now);
+        let can_make = self.core.snapshots.can_make(now);
         let log = self.core.persistence.log();
         let enough = log.live_segments() <= self.core.config.live_segments_max;
-        if self.core.rewriting.is_some() {
+        if self.core.retention.rewriting.is_some() {
             self.go_on_rewriting();
         } else if let Some(oldest) = log.oldest_segment()
             && can_make
@@ -66,7 +66,7 @@ impl Reactor {
         let bytes: u64 = holders.iter().map(|holder| holder.bytes as u64).sum();
         let little = bytes <= self.core.config.segment_bytes / REWRITTEN_PART
             && !self.core.persistence.is_reserve_low();
-        let readable = self.core.unreadable != Some(segment);
+        let readable = self.core.retention.unreadable != Some(segment);
         let heaviest = holders.iter().filter_map(|holder| self.weight(holder)).max();
         let is_better_covered = |(bytes, i): (usize, usize)| bytes as u64 > self.snapshot_cost(i);
         if little && readable && !heaviest.is_some_and(is_better_covered) {
@@ -82,7 +82,7 @@ impl Reactor {
 
     fn begin_rewriting(&mut self, segment: SegmentId) {
         let (next, found) = (BatchNumber::default(), Vec::new());
-        self.core.rewriting = Some(Rewriting { segment, next, reads: false, found });
+        self.core.retention.rewriting = Some(Rewriting { segment, next, reads: false, found });
         self.go_on_rewriting();
     }
 
@@ -91,10 +91,10 @@ impl Reactor {
     fn weight(&self, holder: &Holder) -> Option<(usize, usize)> {
         let i = self.position(holder.group)?;
         let replica = &self.replicas[i];
-        let frees = if replica.outlet.is_some() {
+        let frees = if replica.lanes.is_stateless() {
             replica.place_covered().is_some()
         } else {
-            replica.snapshot_index < replica.covers(holder.group) && self.may_cover(i)
+            replica.durable.snapshot_index < replica.covers(holder.group) && self.may_cover(i)
         };
         frees.then_some((holder.bytes, i))
     }
@@ -121,17 +121,17 @@ impl Reactor {
         let low = self.core.persistence.is_reserve_low();
         let log = self.core.persistence.log();
         let (oldest, busy) = (log.oldest_segment(), log.has_staged_copies());
-        let Some(rewriting) = &mut self.core.rewriting else { return };
+        let Some(rewriting) = &mut self.core.retention.rewriting else { return };
         let found = std::mem::take(&mut rewriting.found);
         if low || oldest != Some(rewriting.segment) {
-            self.core.rewriting = None;
+            self.core.retention.rewriting = None;
         } else if !found.is_empty() {
             for (group, record) in found {
                 self.copy(group, record);
             }
         } else if !rewriting.reads && !busy {
             rewriting.reads = true;
-            self.core.old_entries.want(Wanted::Copies(rewriting.next));
+            self.core.retention.old_entries.want(Wanted::Copies(rewriting.next));
         }
     }
 
@@ -146,7 +146,7 @@ impl Reactor {
     /// A part of the segment was read; nothing of it is needed any more, or it cannot be read: then
     /// snapshots must free it.
     pub(super) fn rewrite_read(&mut self, read: Option<(&Stretch, Result<Found, LogError>)>) {
-        let Some(rewriting) = &mut self.core.rewriting else { return };
+        let Some(rewriting) = &mut self.core.retention.rewriting else { return };
         rewriting.reads = false;
         match read {
             Some((stretch, Ok(found))) if stretch.segment == rewriting.segment => {
@@ -156,10 +156,10 @@ impl Reactor {
             Some((stretch, Err(error))) => {
                 let segment = stretch.segment;
                 tracing::warn!(%segment, %error, "a segment cannot be written again: it is damaged");
-                self.core.unreadable = Some(segment);
-                self.core.rewriting = None;
+                self.core.retention.unreadable = Some(segment);
+                self.core.retention.rewriting = None;
             }
-            _ => self.core.rewriting = None,
+            _ => self.core.retention.rewriting = None,
         }
     }
 }

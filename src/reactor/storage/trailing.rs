@@ -14,7 +14,7 @@ const STRETCH_BYTES: u64 = 256 << 10;
 
 /// Applied entries in memory, in the order they were applied.
 #[derive(Debug, Default)]
-pub(crate) struct Trailing {
+pub(super) struct Trailing {
     stretches: VecDeque<Stretch>,
     /// The sum of their bytes.
     bytes: u64,
@@ -31,7 +31,7 @@ pub(super) struct Stretch {
 
 impl Trailing {
     /// Entries of `group` up to `upto` were applied, which cost `bytes`.
-    pub(crate) fn applied(&mut self, group: GroupId, upto: Index, bytes: u64) {
+    pub(super) fn applied(&mut self, group: GroupId, upto: Index, bytes: u64) {
         self.bytes += bytes;
         match self.stretches.back_mut() {
             Some(last) if last.group == group && last.bytes < STRETCH_BYTES => {
@@ -43,7 +43,7 @@ impl Trailing {
     }
 
     /// Bytes of all of them.
-    pub(crate) fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 

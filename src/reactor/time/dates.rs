@@ -28,22 +28,25 @@ impl Reactor {
         let version = replica.machine.version();
         if replica.is_leader() && version > ClusterVersion::FIRST {
             let leads = Some((replica.raft.term(), replica.machine.date_ahead()));
-            if std::mem::replace(&mut replica.dated, leads) != leads {
-                self.dates_at = Some(now);
+            if std::mem::replace(&mut replica.time.dated, leads) != leads {
+                self.alarms.dates_at = Some(now);
             }
         }
     }
 
     /// Compares the dates of the groups led here with the members' clocks, if one of those has changed.
     pub(crate) fn correct_dates(&mut self, now: Time) {
-        if self.dates_at.is_none_or(|at| at > now) {
+        if self.alarms.dates_at.is_none_or(|at| at > now) {
             return;
         }
-        self.dates_at = None;
+        self.alarms.dates_at = None;
         for i in 0..self.replicas.len() {
             let replica = &self.replicas[i];
             let has_dates = replica.machine.version() > ClusterVersion::FIRST;
-            if !has_dates || !replica.is_leader() || !replica.is_here() || replica.outlet.is_some()
+            if !has_dates
+                || !replica.is_leader()
+                || !replica.is_here()
+                || replica.lanes.is_stateless()
             {
                 continue;
             }
@@ -52,13 +55,13 @@ impl Reactor {
             let present = replica.machine.date_ahead();
             let Some(ahead) = self.date_ahead(replica.raft.configuration(), log_time, present, now)
             else {
-                self.dates_at = Some(now + AGAIN_AFTER);
+                self.alarms.dates_at = Some(now + AGAIN_AFTER);
                 continue;
             };
             if ahead.abs_diff(present) > OFF_MAX.0 {
                 tracing::info!(group = %replica.group, ahead_us = ahead, "the date is set anew");
                 // Whether it comes to that is seen when it is looked at again.
-                self.dates_at = Some(now + AGAIN_AFTER);
+                self.alarms.dates_at = Some(now + AGAIN_AFTER);
                 let _ = self.propose_order(now, i, &Order::SetDate { ahead });
             }
         }

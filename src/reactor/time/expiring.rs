@@ -32,23 +32,23 @@ impl Reactor {
             replica.machine.expire_by_own_clock(self.core.config.wall(now));
         }
         let wanted = replica.next_expiry(&self.core, now);
-        let before = replica.expiring.at;
+        let before = replica.time.expiring.at;
         if before == wanted {
             return;
         }
-        replica.expiring.at = wanted;
+        replica.time.expiring.at = wanted;
         if let Some(at) = before {
-            self.expiries.remove(at, i);
+            self.alarms.expiries.remove(at, i);
         }
         if let Some(at) = wanted {
-            self.expiries.insert(at, i);
+            self.alarms.expiries.insert(at, i);
         }
     }
 
     /// Lets time pass in the groups in which a key is due.
     pub(crate) fn expire(&mut self, now: Time) {
-        while let Some(i) = self.expiries.pop_reached(now) {
-            self.replicas[i].expiring.at = None;
+        while let Some(i) = self.alarms.expiries.pop_reached(now) {
+            self.replicas[i].time.expiring.at = None;
             self.replicas[i].let_time_pass(&mut self.core, now);
             self.touch(i);
         }
@@ -59,16 +59,16 @@ impl Replica {
     /// When log time reaches the expiry of the first key, or a pause is over.
     fn next_expiry(&mut self, core: &Core, now: Time) -> Option<Time> {
         if !self.is_leader() || !self.slots.is_born() {
-            (self.expiring.proposed, self.expiring.is_awaited) = (Index::ZERO, false);
+            (self.time.expiring.proposed, self.time.expiring.is_awaited) = (Index::ZERO, false);
             return None;
         }
-        if self.expiring.proposed > self.log_applied().0 {
+        if self.time.expiring.proposed > self.log_applied().0 {
             return None;
         }
         let due = WallTime(self.machine.next_expiry()?.saturating_mul(1_000));
         self.log_time(core, now);
-        let at = self.log_clock.when(due);
-        let Expiring { proposed_at, failed_at, is_awaited, .. } = self.expiring;
+        let at = self.time.log_clock.when(due);
+        let Expiring { proposed_at, failed_at, is_awaited, .. } = self.time.expiring;
         let is_left = due <= self.machine.clock() && !makes(Mistake::DueKeysPileUp);
         let paused_until = proposed_at.filter(|_| !is_awaited && !is_left).map(|at| at + PAUSE);
         let at = at.max(paused_until.unwrap_or_default());
@@ -77,18 +77,19 @@ impl Replica {
 
     /// Proposes an entry without commands.
     fn let_time_pass(&mut self, core: &mut Core, now: Time) {
-        self.expiring.failed_at = Some(now);
+        self.time.expiring.failed_at = Some(now);
         // On a full disk it can wait, unless somebody does; what clients wrote is an entry in itself.
         let persistence = &core.persistence;
-        let has_room =
-            !persistence.is_full() || self.expiring.is_awaited && !persistence.is_reserve_low();
-        if !has_room || !persistence.accepts() || !self.queue.is_empty() {
+        let has_room = !persistence.is_full()
+            || self.time.expiring.is_awaited && !persistence.is_reserve_low();
+        if !has_room || !persistence.accepts() || self.requests.has_commands() {
             return;
         }
         let wall = self.log_time(core, now);
         if let Ok((_, index)) = self.raft.propose(now, wall, Bytes::default(), &mut self.output) {
-            let (at, proposed_at) = (self.expiring.at, Some(now));
-            self.expiring = Expiring { at, proposed_at, proposed: index, ..Expiring::default() };
+            let (at, proposed_at) = (self.time.expiring.at, Some(now));
+            self.time.expiring =
+                Expiring { at, proposed_at, proposed: index, ..Expiring::default() };
         }
     }
 }

@@ -29,7 +29,7 @@ const SLEW_PART: u64 = 200;
 
 /// What a replica knows of its group's log time.
 #[derive(Debug, Default)]
-pub(crate) struct LogClock {
+pub(super) struct LogClock {
     /// Log time at the moment `at`: later than that it is as much more as this node's clock has advanced.
     shown: WallTime,
     at: Time,
@@ -45,12 +45,12 @@ pub(crate) struct LogClock {
 
 impl LogClock {
     /// What it shows.
-    pub(crate) fn read(&self, now: Time) -> WallTime {
+    pub(super) fn read(&self, now: Time) -> WallTime {
         WallTime(self.shown.0.saturating_add(now.since(self.at).0))
     }
 
     /// Whether no outage is missing in that.
-    pub(crate) const fn has_counted(&self) -> bool {
+    pub(super) const fn has_counted(&self) -> bool {
         self.has_counted
     }
 
@@ -60,7 +60,7 @@ impl LogClock {
     }
 
     /// It is at least `time`.
-    pub(crate) fn observe(&mut self, now: Time, time: WallTime) {
+    pub(super) fn observe(&mut self, now: Time, time: WallTime) {
         if time > self.read(now) {
             (self.shown, self.at) = (time, now);
         }

@@ -14,8 +14,8 @@ impl Replica {
     pub(crate) fn log_time(&mut self, core: &Core, now: Time) -> WallTime {
         self.note_log_time(now);
         let term = self.raft.term();
-        if self.is_leader() && self.log_clock.led != term {
-            let has_state = self.outlet.is_none();
+        if self.is_leader() && self.time.log_clock.led != term {
+            let has_state = !self.lanes.is_stateless();
             let configuration = self.raft.configuration();
             let (raft, machine) = (&self.raft, &self.machine);
             let walls = || {
@@ -31,38 +31,38 @@ impl Replica {
                 let walls = walls.map(|wall| WallTime(wall.0.saturating_sub_signed(ahead)));
                 if has_state { walls.collect() } else { Vec::new() }
             };
-            self.log_clock.lead(now, term, walls);
+            self.time.log_clock.lead(now, term, walls);
             if makes(Mistake::StampsWallClock) {
-                self.log_clock.observe(now, core.config.wall(now));
+                self.time.log_clock.observe(now, core.config.wall(now));
             }
             // The log may have the last word.
             self.note_log_time(now);
         }
-        self.log_clock.read(now)
+        self.time.log_clock.read(now)
     }
 
     /// Takes note of what the log says.
     pub(crate) fn note_log_time(&mut self, now: Time) {
         let last = self.raft.last_timestamp().max(self.machine.clock());
         // A busy leader sends no heartbeats: its entries say what time it is.
-        let is_new = std::mem::replace(&mut self.log_clock.stamp, last) < last;
+        let is_new = std::mem::replace(&mut self.time.log_clock.stamp, last) < last;
         if is_new && !self.is_leader() {
-            self.log_clock.approach(now, last);
+            self.time.log_clock.approach(now, last);
         } else {
-            self.log_clock.observe(now, last);
+            self.time.log_clock.observe(now, last);
         }
     }
 
     /// Another member says what log time it is.
     fn log_time_told(&mut self, now: Time, from: NodeId, time: WallTime) {
         if self.is_leader() {
-            if self.log_clock.led != self.raft.term() {
-                self.log_clock.hear(now, from, time);
+            if self.time.log_clock.led != self.raft.term() {
+                self.time.log_clock.hear(now, from, time);
             }
         } else if self.raft.leader() == Some(from) {
-            self.log_clock.follow(now, time);
+            self.time.log_clock.follow(now, time);
         } else {
-            self.log_clock.hear(now, from, time);
+            self.time.log_clock.hear(now, from, time);
         }
     }
 
@@ -71,7 +71,7 @@ impl Replica {
         core.peers.send(self.group, message);
         if tells_time(&message.body) {
             let time = self.log_time(core, now);
-            let log_time = self.log_clock.has_counted.then_some(time);
+            let log_time = self.time.log_clock.has_counted.then_some(time);
             let wall = core.config.wall(now);
             let clock = PeerClock { group: self.group, log_time, wall, clock: now };
             core.peers.tell_clock(message.to, clock);
@@ -89,7 +89,7 @@ impl Reactor {
     pub(crate) fn clock_told(&mut self, now: Time, from: NodeId, clock: PeerClock) {
         let PeerClock { group, log_time, .. } = clock;
         if self.core.peers.note_clock(now, from, &clock) {
-            self.dates_at = Some(now);
+            self.alarms.dates_at = Some(now);
         }
         if let Some((i, time)) = self.position(group).zip(log_time) {
             self.replicas[i].log_time_told(now, from, time);
@@ -99,7 +99,7 @@ impl Reactor {
     /// This node's wall clock was set, or has moved away from the monotonic one.
     pub(crate) fn wall_clock_set(&mut self, now: Time, offset: u64) {
         self.core.config.wall_offset = offset;
-        self.dates_at = Some(now);
+        self.alarms.dates_at = Some(now);
         if self.core.config.core.0 > 0 {
             return;
         }

@@ -10,14 +10,14 @@ fn configuration() -> Configuration {
 }
 
 /// A leader that has asked after `AT`.
-fn asked() -> Agreement {
-    let mut agreement = Agreement::default();
+fn asked() -> Hashes {
+    let mut agreement = Hashes::default();
     assert_eq!(agreement.ask(TERM, AT, &OTHERS), Some((AT, OTHERS.to_vec())));
     agreement
 }
 
 /// What comes of these hashes, the last of them.
-fn heard(agreement: &mut Agreement, hashes: &[(u64, Option<u64>)]) -> Option<Judgement> {
+fn heard(agreement: &mut Hashes, hashes: &[(u64, Option<u64>)]) -> Option<Judgement> {
     let all_up = |_| true;
     let mut last = None;
     for &(node, hash) in hashes {
@@ -63,7 +63,7 @@ fn without_a_majority_nobody_is_chosen() {
 
     let mut agreement = asked();
     let third_is_down = |node| node != NodeId(3);
-    let hear = |agreement: &mut Agreement, node, hash| {
+    let hear = |agreement: &mut Hashes, node, hash| {
         agreement.hear(node, AT, Some(hash), &configuration(), third_is_down)
     };
     assert_eq!(hear(&mut agreement, OWN, 7), None);
@@ -79,7 +79,7 @@ fn without_a_majority_nobody_is_chosen() {
 
 #[test]
 fn a_learner_is_judged_and_does_not_judge() {
-    let mut agreement = Agreement::default();
+    let mut agreement = Hashes::default();
     let members = [NodeId(2), NodeId(4), NodeId(5)];
     agreement.ask(TERM, AT, &members);
     let configuration = Configuration {
@@ -129,7 +129,7 @@ fn answers_to_other_questions_do_not_count() {
 
 #[test]
 fn a_hash_is_noted_after_its_entry_alone() {
-    let mut agreement = Agreement::default();
+    let mut agreement = Hashes::default();
     assert_eq!(agreement.want(AT, (Index(38), 5)), None);
     assert!(!agreement.is_wanted(Index(39)) && agreement.is_wanted(AT));
     agreement.note(AT, 6);

@@ -38,8 +38,8 @@ impl Host {
         let frame = AlignedBuf::copy_of(&frame);
         let frame = scan_trusted(&frame).expect("of our own making");
         let Self { machine, slots, map } = self;
-        let (master, governed) = (&mut None, &mut Vec::new());
-        Hosted { group: GROUP, machine, slots, master, governed, map }.obey(&frame);
+        let shard_master = &mut MasterState::default();
+        Hosted { group: GROUP, machine, slots, shard_master, map }.obey(&frame);
         let mut read = GroupState::of(&self.machine).expect("of our own making");
         read.same_count(&self.slots);
         assert_eq!(read, self.slots, "what is kept and what is worked with are the same");

@@ -101,7 +101,7 @@ impl Follower {
 
     fn receiving(&self, group: GroupId) -> &Receiving {
         let i = self.reactor.position(group).expect("it is here");
-        self.reactor.replicas[i].receiving.as_ref().expect("a snapshot is on its way")
+        self.reactor.replicas[i].reception.receiving.as_ref().expect("a snapshot is on its way")
     }
 
     fn restored(&self, group: GroupId) -> u64 {
@@ -211,5 +211,5 @@ fn what_was_restored_of_a_snapshot_given_up_is_freed_little_by_little() {
     let falls = steps.windows(2).map(|pair| pair[0] - pair[1]);
     assert!(steps[0] > 10_000 && falls.max() <= Some(4_096 + 8), "{steps:?}");
     let i = follower.reactor.position(G1).expect("it is here");
-    assert!(follower.reactor.replicas[i].receiving.is_none());
+    assert!(follower.reactor.replicas[i].reception.receiving.is_none());
 }

@@ -1,0 +1,91 @@
+//! What the leader of group 0 keeps in memory: open requests, the groups' progress, and which nodes have the map.
+
+use std::collections::BTreeMap;
+
+use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
+use sunstar_placement::{FIRST_EPOCH, ShardMap};
+
+use super::words::{GroupProgress, PlacementOperation};
+use crate::admin::Asker;
+use crate::clients::proposed::Proposed;
+use crate::peers::Peers;
+
+/// How often a node is told the map that has not said to have it.
+const TELL_EVERY: Micros = Micros::from_millis(200);
+
+/// What the core that has group 0's replica remembers of it. Nothing of it is durable.
+#[derive(Debug, Default)]
+pub(super) struct Leader {
+    /// What was proposed here and not applied yet.
+    pub(super) proposed: Proposed<Request>,
+    /// How far each group is, as its leader said last. Forgotten with the leadership of group 0.
+    pub(super) progress: BTreeMap<GroupId, GroupProgress>,
+    /// Which epoch's map each node was told last, and when. Forgotten with the leadership of
+    /// group 0, and when the node comes up or its link was lost.
+    pub(super) told: BTreeMap<NodeId, (u64, Time)>,
+    /// Which epoch's map each node said to have. Forgotten like `told`.
+    known: BTreeMap<NodeId, u64>,
+    /// When nodes that have not said so are told again.
+    pub(super) tell_at: Option<Time>,
+    /// The term in which this replica leads group 0, if it does.
+    pub(super) leads: Option<Term>,
+    /// The term in which it had the log say which map the shard master begins with.
+    pub(super) founded_in: Option<Term>,
+}
+
+/// A request in group 0's log.
+#[derive(Debug)]
+pub(super) struct Request {
+    pub(super) asker: Asker,
+    pub(super) operation: PlacementOperation,
+}
+
+impl Leader {
+    /// Takes note of the term in which this replica leads, if it does. Returns whether it has just begun to.
+    pub(super) fn observe(&mut self, leads: Option<Term>) -> bool {
+        if self.leads == leads {
+            return false;
+        }
+        self.progress.clear();
+        self.told.clear();
+        self.known.clear();
+        self.leads = leads;
+        leads.is_some()
+    }
+
+    /// The nodes that are to be sent the map of `epoch` now. Sets the timer while any node lacks it.
+    pub(super) fn nodes_to_tell(&mut self, now: Time, epoch: u64, peers: &Peers) -> Vec<NodeId> {
+        let mut nodes = if self.tells_maps() { peers.nodes() } else { Vec::new() };
+        nodes.retain(|node| self.known.get(node).is_none_or(|known| *known < epoch));
+        if !nodes.is_empty() {
+            self.tell_at = Some(now + TELL_EVERY);
+        }
+        let due = |&(told, at): &(u64, Time)| told < epoch || at + TELL_EVERY <= now;
+        nodes.retain(|node| self.told.get(node).is_none_or(due));
+        nodes
+    }
+
+    /// Whether every group of the first start has said that it was born.
+    pub(super) fn all_slots_created(&self, map: &ShardMap) -> bool {
+        let mut first = map.groups.iter().filter(|info| info.born == FIRST_EPOCH);
+        first.all(|info| self.progress.get(&info.id).is_some_and(|at| at.epoch > 0))
+    }
+
+    /// Whether it is for this node to tell every other one the newest map, again and again.
+    pub(super) fn tells_maps(&self) -> bool {
+        self.leads.is_some()
+    }
+
+    /// A node may have missed what it was told.
+    pub(super) fn forget_told(&mut self, node: NodeId) {
+        self.told.remove(&node);
+        self.known.remove(&node);
+    }
+
+    /// A node says the map of which epoch it has.
+    pub(super) fn map_known(&mut self, node: NodeId, epoch: u64) {
+        if self.leads.is_some() {
+            self.known.insert(node, epoch);
+        }
+    }
+}
