@@ -58,6 +58,7 @@ impl Completions {
     }
 
     /// Takes the oldest.
+    #[inline]
     pub(super) fn take(&mut self) -> Option<Completion<'_>> {
         let Row { ticket, outcome, evidence, length } = self.rows.pop_front()?;
         let start = self.taken;
@@ -70,6 +71,7 @@ impl Completions {
         Some(Completion { ticket, outcome, evidence })
     }
 
+    #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }

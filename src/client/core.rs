@@ -119,6 +119,21 @@ impl Core {
         ticket: u64,
         command: Command<'_>,
     ) -> Result<(), CommandError> {
+        self.submit_with_slot(now, ticket, command, None)
+    }
+
+    /// [`submit`](Self::submit) for a caller that may have hashed the key already: `slot` is the command's.
+    ///
+    /// # Errors
+    /// As `submit`.
+    #[doc(hidden)]
+    pub fn submit_with_slot(
+        &mut self,
+        now: Time,
+        ticket: u64,
+        command: Command<'_>,
+        slot: Option<Slot>,
+    ) -> Result<(), CommandError> {
         let mut delta = [0; 8];
         let fields = command.fields(&mut delta);
         fields.check()?;
@@ -129,7 +144,7 @@ impl Core {
             return Ok(());
         }
         let caller = self.caller(ticket);
-        self.route(&[fields], caller);
+        self.route(slot.unwrap_or_else(|| fields.slot()), &[fields], caller);
         Ok(())
     }
 
@@ -162,7 +177,7 @@ impl Core {
         if self.closing {
             self.reject_all(&[Stray::new(commands, caller)], Rejection::Closed);
         } else {
-            self.route(commands, caller);
+            self.route(commands[0].slot(), commands, caller);
         }
     }
 
@@ -240,7 +255,17 @@ impl Core {
     }
 
     /// The next thing to do, if any.
+    #[inline]
     pub fn poll_action(&mut self) -> Option<Action> {
+        let is_idle = self.shared.actions.is_empty()
+            && self.to_pump.is_empty()
+            && self.shared.strays.is_empty()
+            && !self.shared.map_stale
+            && !self.detours.has_waiting();
+        if is_idle { None } else { self.next_action() }
+    }
+
+    fn next_action(&mut self) -> Option<Action> {
         if self.shared.actions.is_empty() {
             self.pump();
         }
@@ -254,11 +279,13 @@ impl Core {
     }
 
     /// The next outcome, if any; its value is to be read before the next call.
+    #[inline]
     pub fn poll_completion(&mut self) -> Option<Completion<'_>> {
         self.shared.completions.take()
     }
 
     /// Whether outcomes are waiting to be taken.
+    #[inline]
     pub fn has_completions(&self) -> bool {
         !self.shared.completions.is_empty()
     }

@@ -71,6 +71,12 @@ impl Detours {
         self.by_slot.get(&slot.number()).map(|detour| detour.lane)
     }
 
+    /// Whether commands may be waiting for a pause to end.
+    #[inline]
+    pub(super) const fn has_waiting(&self) -> bool {
+        self.release_at.is_some()
+    }
+
     /// Whether nobody is to be asked for `slot` just now.
     pub(super) fn is_paused(&self, slot: Slot, now: Time) -> bool {
         self.by_slot.get(&slot.number()).is_some_and(|detour| now < detour.resume_at)

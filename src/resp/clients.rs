@@ -152,14 +152,14 @@ pub(super) fn kill(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
 impl Gateway {
     /// A line for each client of this core that is meant.
     pub(super) fn lines_of(&self, filter: &Filter) -> Vec<(u64, String)> {
-        let clients = self.connections.values().filter_map(Option::as_deref);
+        let clients = self.connections.iter();
         let meant = clients.filter(|client| filter.takes(client, self.age_of(client)));
         meant.map(|client| (client.client, self.line_of(client))).collect()
     }
 
     /// Closes the clients of this core that are meant, each once it has the answers to what it sent.
     pub(super) fn kill(&mut self, filter: &Filter) -> usize {
-        let clients = self.connections.values().filter_map(Option::as_deref);
+        let clients = self.connections.iter();
         let meant = clients.filter(|client| filter.takes(client, self.age_of(client)));
         let doomed: Vec<_> = meant.map(|client| client.id).collect();
         for &client in &doomed {

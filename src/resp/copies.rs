@@ -167,6 +167,9 @@ impl Copies {
 impl Gateway {
     /// This core's reactor says what has changed. To be told once the answers of the same turn are.
     pub fn changed(&mut self, changes: Vec<Change>) {
+        if changes.is_empty() {
+            return;
+        }
         let own = self.settings.core;
         for core in self.copies.cores.clone().into_iter().filter(|&core| core != own) {
             self.tell(core, Content::Changed(changes.clone()));
@@ -250,10 +253,17 @@ impl Gateway {
     }
 
     /// Tells clients what changed; whether there was anything to be told.
+    #[inline]
     pub(super) fn tell_changes(&mut self) -> bool {
-        if self.copies.due.is_empty() && self.copies.owed.is_empty() {
-            return false;
+        let is_due = !self.copies.due.is_empty() || !self.copies.owed.is_empty();
+        if is_due {
+            self.invalidate_copies();
         }
+        is_due
+    }
+
+    #[inline(never)]
+    fn invalidate_copies(&mut self) {
         let mut is_any = false;
         for change in std::mem::take(&mut self.copies.due) {
             match change {
@@ -271,17 +281,16 @@ impl Gateway {
             owed = self.copies.clients.iter().map(|&client| (client, BTreeSet::new())).collect();
         }
         for (client, keys) in owed {
-            let Some(Some(state)) = self.connections.get_mut(&client) else { continue };
+            let Some(state) = self.connections.get_mut(client) else { continue };
             state.tell_stale((!is_any).then_some(keys));
             self.touched.push(client);
         }
-        true
     }
 
     /// Takes note of what became of a part of a client's command.
     pub(super) fn note_carried_out(&mut self, client: ConnectionId, outcome: Option<CarriedOut>) {
         if let Some(outcome) = outcome
-            && let Some(Some(state)) = self.connections.get_mut(&client)
+            && let Some(state) = self.connections.get_mut(client)
             && let Some(tracking) = &mut state.tracking
         {
             tracking.note(outcome);
@@ -291,7 +300,7 @@ impl Gateway {
     /// Finds out who is to be told of a key.
     fn key_changed(&mut self, key: &[u8], by: Option<(GroupId, Index, u32)>) {
         let tracking_of =
-            |client: &ConnectionId| self.connections.get(client)?.as_deref()?.tracking.as_deref();
+            |client: &ConnectionId| self.connections.get(*client)?.tracking.as_deref();
         for reader in self.copies.readers.take(key) {
             match tracking_of(&reader) {
                 Some(tracking) if tracking.did(by) => self.copies.readers.add(key, reader),
@@ -311,7 +320,7 @@ impl Gateway {
     pub(super) fn count_copies(&self) -> Counts {
         let readers = &self.copies.readers.by_key;
         let listeners = self.copies.listeners.iter();
-        let state = |client| self.connections.get(client)?.as_deref()?.tracking.as_deref();
+        let state = |&client| self.connections.get(client)?.tracking.as_deref();
         Counts {
             clients: self.copies.clients.len(),
             keys: readers.len(),

@@ -56,7 +56,7 @@ impl Gateway {
         key: &[u8],
         args: Args<'_>,
     ) -> Verdict {
-        match self.submit_keyed((command, native), reach.way, key, args) {
+        match self.submit_keyed((command, native), reach, key, args) {
             Ok((ticket, shape)) => {
                 self.put_under_way(
                     ticket,
@@ -72,17 +72,17 @@ impl Gateway {
     pub(super) fn submit_keyed(
         &mut self,
         (command, native): (&Command, Native),
-        way: Way,
+        reach: Reach,
         key: &[u8],
         args: Args<'_>,
     ) -> Result<(usize, Shape), String> {
         let (ticket, shape) = if let Some((native, shape)) = native_command(native, key, args)? {
-            (self.submit(native), shape)
+            (self.submit(native, reach.slot), shape)
         } else {
             let mut call = std::mem::take(&mut self.call);
             write_call(command, args, &mut call);
-            let reads = way == Way::Read;
-            let ticket = self.submit(client::Command::Call { key, call: &call, reads });
+            let reads = reach.way == Way::Read;
+            let ticket = self.submit(client::Command::Call { key, call: &call, reads }, reach.slot);
             self.call = call;
             (ticket, Shape::Reply)
         };
@@ -135,7 +135,7 @@ impl Gateway {
         (reach, shape): (impl Into<Reach>, Shape),
         native: client::Command<'_>,
     ) -> Verdict {
-        let ticket = match self.submit(native) {
+        let ticket = match self.submit(native, None) {
             Ok(ticket) => ticket,
             Err(error) => return self.reject(state, command, &format!("ERR {error}")),
         };
@@ -144,10 +144,15 @@ impl Gateway {
         Verdict::Begun
     }
 
-    /// Gives a command to the client core; the ticket that its outcome will come with.
-    pub(super) fn submit(&mut self, native: client::Command<'_>) -> Result<usize, CommandError> {
+    /// Gives a command to the client core; the ticket that its outcome will come with. `slot`, if known,
+    /// saves hashing the key again.
+    pub(super) fn submit(
+        &mut self,
+        native: client::Command<'_>,
+        slot: Option<Slot>,
+    ) -> Result<usize, CommandError> {
         let ticket = self.free_tickets.pop().unwrap_or(self.pending.len());
-        let taken = self.core.submit(self.now, ticket as u64, native);
+        let taken = self.core.submit_with_slot(self.now, ticket as u64, native, slot);
         if taken.is_err() && ticket < self.pending.len() {
             self.free_tickets.push(ticket);
         }

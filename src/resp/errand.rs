@@ -124,7 +124,7 @@ impl Gateway {
     ) {
         while let Some(Request { step, call, reads }) = requests.pop() {
             let native = client::Command::CallSlot { slot: step.slot, call: &call, reads };
-            match self.submit(native) {
+            match self.submit(native, Some(step.slot)) {
                 Ok(ticket) => {
                     let shape = Shape::Step { errand: number, step };
                     let reach = if reads { Way::Read } else { Way::Write }.on(step.slot);
@@ -158,8 +158,7 @@ impl Gateway {
             return;
         }
         let (at, took) = (self.wall_time(), self.now.since(pending.began));
-        let state = self.connections.get_mut(&pending.connection).and_then(Option::as_mut);
-        let Some(state) = state else { return };
+        let Some(state) = self.connections.get_mut(pending.connection) else { return };
         under_way.errand.leave_with(state);
         state.settle(pending.place, pending.silent, |writer| under_way.errand.answer(writer));
         self.books.settled(state, pending.place, pending.command.into(), (at, took));

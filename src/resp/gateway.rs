@@ -4,18 +4,19 @@
 //! - **Events**: `connected`, `received`, `unsent`, `closed` for clients; `core_*` for the connections that the
 //!   gateway asked for; `heard` for the node's other cores; `tick`; `see` when the view of the cluster changed;
 //!   `changed` behind the replies of a turn of the reactor's, and `end_turn` behind that of every core.
-//! - **Outputs**, after any of these: `poll` until `None`.
+//! - **Outputs**, after any of these: `poll` until `None`. Then wait for events, until `deadline` at most.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
 use sunstar_base::{ConnectionId, Micros, Time, WallTime};
+use sunstar_client::Options;
 use sunstar_client::core::{Action, Core};
-use sunstar_client::{Options, Outcome};
 
-use super::answers::{Pending, Shape, reply_of};
+use super::answers::Pending;
 use super::books::Books;
 use super::connection::{AHEAD_MAX, Connection};
+use super::connections::Connections;
 use super::copies::Copies;
 use super::errand::UnderWay;
 use super::inquiry::{Inquiry, Message, Question};
@@ -135,8 +136,7 @@ pub struct Gateway {
     pub(super) view: View,
     pub(super) core: Core,
     pub(super) now: Time,
-    /// `None`: it is being served just now.
-    pub(super) connections: BTreeMap<ConnectionId, Option<Box<Connection>>>,
+    pub(super) connections: Connections,
     /// Commands under way, by ticket; `None`: the ticket is free.
     pub(super) pending: Vec<Option<Pending>>,
     pub(super) free_tickets: Vec<usize>,
@@ -152,7 +152,9 @@ pub struct Gateway {
     /// Connections that may have something to send or to close.
     pub(super) touched: Vec<ConnectionId>,
     /// Connections that were just answered; empty between calls.
-    answered: Vec<ConnectionId>,
+    pub(super) answered: Vec<ConnectionId>,
+    /// Empty buffers for replies, from `recycle`.
+    pub(super) spare_buffers: Vec<Vec<u8>>,
     pub(super) outputs: VecDeque<Output>,
     /// Clients so far.
     pub(super) accepted: u64,
@@ -199,7 +201,7 @@ impl Gateway {
             view,
             core,
             now: Time(0),
-            connections: BTreeMap::new(),
+            connections: Connections::default(),
             pending: Vec::new(),
             free_tickets: Vec::new(),
             errands: BTreeMap::new(),
@@ -209,6 +211,7 @@ impl Gateway {
             ready: VecDeque::new(),
             touched: Vec::new(),
             answered: Vec::new(),
+            spare_buffers: Vec::new(),
             outputs: VecDeque::new(),
             accepted: 0,
             gone: 0,
@@ -256,7 +259,7 @@ impl Gateway {
         self.accepted += 1;
         let mut state = Connection::new(connection, client, (from, to), self.now);
         state.door = self.settings.door_of(to);
-        self.connections.insert(connection, Some(Box::new(state)));
+        self.connections.insert(state);
     }
 
     /// A client sent bytes.
@@ -271,8 +274,8 @@ impl Gateway {
     pub fn closed(&mut self, connection: ConnectionId) {
         self.end_monitor(connection);
         self.end_tracking(connection);
-        match self.connections.get_mut(&connection) {
-            Some(Some(state)) if state.under_way > 0 => {
+        match self.connections.get_mut(connection) {
+            Some(state) if state.under_way > 0 => {
                 state.leave();
                 self.gone += 1;
             }
@@ -287,6 +290,17 @@ impl Gateway {
         self.core.handle_timeout(self.now);
         self.maybe_resume();
         self.watch_clients();
+    }
+
+    /// When `tick` is due if nothing else happens; `None`: never. Valid once `poll` has returned `None`.
+    ///
+    /// It may be in the past, and may be earlier than necessary.
+    pub fn deadline(&self) -> Option<Time> {
+        let pause = self.pause.map(|pause| pause.until);
+        [self.core.deadline(), pause, self.next_watch(), self.books.statistics.next_sample()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Where native clients reach this node, as it was told at first.
@@ -357,11 +371,16 @@ impl Gateway {
 
     /// The same. `figures` looks at what this core holds now: it is asked for whoever wants to know it.
     pub fn poll_with(&mut self, figures: &dyn Fn() -> NodeFigures) -> Option<Output> {
+        // Most polls find nothing, so each step begins with an inlined test for an empty queue.
         loop {
             if let Some(action) = self.core.poll_action() {
                 return Some(Output::Core(action));
             }
-            if self.settle() || self.inquire(figures) || self.tell_changes() {
+            if self.core.has_completions() {
+                self.settle();
+                continue;
+            }
+            if self.inquire(figures) || self.tell_changes() {
                 continue;
             }
             // Before more is carried out for a client, it is known what it has not taken.
@@ -376,13 +395,15 @@ impl Gateway {
                 continue;
             }
             let connection = self.touched.pop()?;
-            self.put_out(connection);
+            if let Some(output) = self.put_out(connection) {
+                return Some(output);
+            }
         }
     }
 
     /// Carries out what a client sent before and `bytes`, as far as that is possible now.
     fn serve(&mut self, connection: ConnectionId, bytes: &[u8]) {
-        let Some(mut state) = self.take_out(connection) else { return };
+        let Some(mut state) = self.connections.take_out(connection) else { return };
         self.take_commands(&mut state, bytes);
         let ahead = state.query.len() >= AHEAD_MAX && state.is_waiting();
         if ahead != state.is_paused {
@@ -396,130 +417,22 @@ impl Gateway {
         if let Some(bytes) = state.take_held() {
             self.outputs.push_back(Output::Hold { connection, bytes });
         }
-        self.touched.push(connection);
-        self.put_back(state);
-    }
-
-    /// Takes a connection to serve it.
-    pub(super) fn take_out(&mut self, connection: ConnectionId) -> Option<Box<Connection>> {
-        self.connections.get_mut(&connection).and_then(Option::take)
-    }
-
-    /// What was taken to be served is in its place again.
-    pub(super) fn put_back(&mut self, state: Box<Connection>) {
-        let place = self.connections.get_mut(&state.id).expect("a place is kept for it");
-        *place = Some(state);
-    }
-
-    /// Hands out outcomes; whether there were any.
-    fn settle(&mut self) -> bool {
-        let mut any = false;
-        let at = self.wall_time();
-        // Commands that came together mostly end together: for as long, their connection stays out.
-        let mut current: Option<Box<Connection>> = None;
-        while let Some(completion) = self.core.poll_completion() {
-            any = true;
-            let ticket = usize::try_from(completion.ticket).expect("tickets are positions");
-            let pending = self.pending[ticket].take().expect("an outcome comes once");
-            self.free_tickets.push(ticket);
-            if let Outcome::Applied(applied) = &completion.outcome {
-                self.books.statistics.looked_up(pending.shape, applied);
-            }
-            let carried_out = self.copies.carried_out(&pending, &completion.outcome);
-            if let Shape::Step { errand, step } = pending.shape {
-                let outcome = reply_of(&completion.outcome);
-                if let Some(state) = current.take() {
-                    self.answered.push(state.id);
-                    self.put_back(state);
-                }
-                self.note_carried_out(pending.connection, carried_out);
-                self.advance((errand, step), outcome, pending);
-                continue;
-            }
-            let took = self.now.since(pending.began);
-            if current.as_ref().is_none_or(|state| state.id != pending.connection) {
-                let next = self.connections.get_mut(&pending.connection).and_then(Option::take);
-                if let Some(state) = std::mem::replace(&mut current, next) {
-                    self.answered.push(state.id);
-                    self.connections.insert(state.id, Some(state));
-                }
-            }
-            let Some(state) = &mut current else { continue };
-            if state.logged_reads.sets_aside(&pending, &completion) {
-                continue;
-            }
-            if let (Some(tracking), Some(carried_out)) = (&mut state.tracking, carried_out) {
-                tracking.note(carried_out);
-            }
-            let said = (pending.shape == Shape::Queued)
-                .then(|| state.learn_replies(reply_of(&completion.outcome)));
-            state.settle(pending.place, pending.silent, |writer| match said {
-                Some(said) => said.tell(writer),
-                None => pending.answer(&completion.outcome, writer),
-            });
-            self.books.settled(state, pending.place, pending.command.into(), (at, took));
+        if !state.out.is_empty() || state.is_closing {
+            self.touched.push(connection);
         }
-        if let Some(state) = current {
-            self.answered.push(state.id);
-            self.put_back(state);
-        }
-        while let Some(connection) = self.answered.pop() {
-            self.go_on(connection);
-        }
-        any
-    }
-
-    /// Commands of this connection were answered.
-    pub(super) fn go_on(&mut self, connection: ConnectionId) {
-        let Some(Some(state)) = self.connections.get_mut(&connection) else { return };
-        if state.logged_reads.is_fallback_due(state.under_way) {
-            self.fall_back(connection);
-            return self.go_on(connection);
-        }
-        let is_idle = state.under_way == 0;
-        if state.is_gone {
-            if is_idle {
-                self.forget(connection);
-                self.gone -= 1;
-            }
-            return;
-        }
-        if is_idle {
-            state.end_reads();
-        }
-        self.touched.push(connection);
-        if is_idle && (state.is_paused || !state.query.is_empty() || state.script.is_some()) {
-            self.ready.push_back(connection);
-        }
+        self.connections.put_back(state);
     }
 
     /// Nothing comes of a connection any more.
-    fn forget(&mut self, connection: ConnectionId) {
-        if let Some(Some(state)) = self.connections.remove(&connection) {
+    pub(super) fn forget(&mut self, connection: ConnectionId) {
+        if let Some(state) = self.connections.remove(connection) {
             self.let_go(&state.watched);
-        }
-    }
-
-    /// What a connection has to send, and whether it is to be closed.
-    fn put_out(&mut self, connection: ConnectionId) {
-        let Some(Some(state)) = self.connections.get_mut(&connection) else { return };
-        if !state.out.is_empty() {
-            let bytes = std::mem::take(&mut state.out);
-            self.books.statistics.bytes_out += bytes.len() as u64;
-            self.books.statistics.sendings += 1;
-            self.outputs.push_back(Output::Send { connection, bytes });
-            if state.is_full {
-                self.ready.push_back(connection);
-            }
-        }
-        if state.is_closing && state.is_settled() && !state.is_gone {
-            self.outputs.push_back(Output::Close { connection });
         }
     }
 
     /// Closes a connection once what it was answered is sent.
     pub(super) fn close_other(&mut self, connection: ConnectionId) {
-        if let Some(Some(state)) = self.connections.get_mut(&connection) {
+        if let Some(state) = self.connections.get_mut(connection) {
             state.is_closing = true;
             self.touched.push(connection);
         }

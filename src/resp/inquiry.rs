@@ -154,7 +154,13 @@ impl Gateway {
 
     /// Answers another core, or begins an inquiry; whether there was anything to do. The connection that asks is in
     /// its place again: it is among those that are asked about. `figures`: what this core holds.
+    #[inline]
     pub(super) fn inquire(&mut self, figures: &dyn Fn() -> NodeFigures) -> bool {
+        (!self.questions.is_empty() || !self.asked.is_empty()) && self.inquire_next(figures)
+    }
+
+    #[cold]
+    fn inquire_next(&mut self, figures: &dyn Fn() -> NodeFigures) -> bool {
         if let Some((from, ticket, question)) = self.questions.pop_front() {
             let part = self.answer(&question, figures);
             self.tell(from, Content::Part { ticket, part });
@@ -206,12 +212,12 @@ impl Gateway {
             return;
         }
         let inquiry = self.inquiries.remove(&ticket).expect("looked up just now");
-        let Some(mut state) = self.take_out(inquiry.connection) else { return };
+        let Some(mut state) = self.connections.take_out(inquiry.connection) else { return };
         let when = (self.wall_time(), self.now.since(inquiry.began));
         let Inquiry { connection, place, silent, called, parts, compose, .. } = inquiry;
         state.settle(place, silent, |writer| compose(self, parts, writer));
         self.books.settled(&mut state, place, called, when);
-        self.put_back(state);
+        self.connections.put_back(state);
         self.go_on(connection);
     }
 
@@ -252,7 +258,7 @@ impl Gateway {
     }
 
     fn report(&self, figures: NodeFigures) -> Report {
-        let clients = || self.connections.values().filter_map(Option::as_deref);
+        let clients = || self.connections.iter();
         let watched = || clients().map(|client| client.watched.len()).filter(|&keys| keys > 0);
         let mut statistics = self.books.statistics.clone();
         statistics.expired = figures.expired_keys.saturating_sub(statistics.expired);

@@ -42,10 +42,13 @@ impl Gateway {
     /// Of what was sent to a client, so many bytes are not taken. To be told whenever that changes.
     pub fn unsent(&mut self, connection: ConnectionId, bytes: usize, now: Time) {
         self.now = self.now.max(now);
-        let Some(Some(state)) = self.connections.get(&connection) else { return };
+        let Some(state) = self.connections.get(connection) else { return };
+        if bytes == 0 && state.unsent == 0 && !state.is_full {
+            return;
+        }
         let replies_max = self.replies_max(state);
         let [hard, soft, _] = limits_of(state).map(|limit| self.books.parameters.amount(limit));
-        let Some(Some(state)) = self.connections.get_mut(&connection) else { return };
+        let Some(state) = self.connections.get_mut(connection) else { return };
         state.unsent = bytes;
         let bytes = bytes as u64;
         let is_above_soft = soft > 0 && bytes > soft;
@@ -57,6 +60,11 @@ impl Gateway {
         }
     }
 
+    /// When `watch_clients` is due. With clients it always is: that also keeps the time fresh for `closed`.
+    pub(super) fn next_watch(&self) -> Option<Time> {
+        (self.clients() > 0).then(|| self.watched + WATCH_INTERVAL)
+    }
+
     /// Closes clients that said or took nothing for too long.
     pub(super) fn watch_clients(&mut self) {
         if self.now.since(self.watched) < WATCH_INTERVAL {
@@ -65,7 +73,7 @@ impl Gateway {
         self.watched = self.now;
         let parameters = &self.books.parameters;
         let idle = Micros::from_secs(parameters.amount(Parameter::IdleSeconds));
-        for state in self.connections.values().filter_map(Option::as_deref) {
+        for state in self.connections.iter() {
             let [_, _, seconds] = limits_of(state).map(|limit| parameters.amount(limit));
             let is_slow = state
                 .slow_since

@@ -177,7 +177,7 @@ impl Gateway {
     /// Repeats the next commands that were set aside: as many as can go together without logged reads.
     #[cold]
     pub(super) fn fall_back(&mut self, connection: ConnectionId) {
-        let mut state = self.take_out(connection).expect("the caller found it");
+        let mut state = self.connections.take_out(connection).expect("the caller found it");
         let mut fallback = state.logged_reads.fallback.take().expect("it is due");
         fallback.has_begun = true;
         let mut reached = Reached::default();
@@ -201,7 +201,7 @@ impl Gateway {
             }
             fallback.failed.pop_front();
         }
-        self.put_back(state);
+        self.connections.put_back(state);
     }
 
     /// Submits the command that `bytes` begin with again.
@@ -212,7 +212,7 @@ impl Gateway {
         parser.step(bytes, &LIMITS).expect("it was parsed before");
         let args = Args::new(&parser, bytes);
         let key = keys::of(command, args).next().expect("it was routed by a key");
-        let submitted = self.submit_keyed((command, native), pending.reach.way, key, args);
+        let submitted = self.submit_keyed((command, native), pending.reach, key, args);
         let (ticket, shape) = submitted.expect("it was accepted before");
         self.put_under_way(ticket, Pending { shape, ..pending });
     }

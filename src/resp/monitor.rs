@@ -85,6 +85,7 @@ impl Gateway {
     }
 
     /// Hands over the lines that were written; whether there were any.
+    #[inline]
     pub(super) fn tell_monitors(&mut self) -> bool {
         if self.monitors.lines.is_empty() {
             return false;
@@ -100,7 +101,7 @@ impl Gateway {
     /// Sends lines to who watches on this core.
     pub(super) fn show(&mut self, lines: &[u8]) {
         for &connection in &self.monitors.own {
-            if let Some(Some(state)) = self.connections.get_mut(&connection) {
+            if let Some(state) = self.connections.get_mut(connection) {
                 state.out.extend_from_slice(lines);
                 self.touched.push(connection);
             }

@@ -66,8 +66,9 @@ pub(super) fn told(args: Args<'_>) -> Vec<Vec<u8>> {
 fn shorten(args: Args<'_>, count: usize, mut take: impl FnMut(&[u8])) {
     let is_whole = args.len() <= count;
     let shown = if is_whole { args.len() } else { count - 1 };
+    let has_secrets = args.is(0, "auth") || args.is(0, "hello");
     for (at, argument) in args.from(0).take(shown).enumerate() {
-        if is_secret(args, at) {
+        if has_secrets && is_secret(args, at) {
             take(b"(redacted)");
         } else if argument.len() <= BYTES_MAX {
             take(argument);

@@ -12,7 +12,7 @@ use super::table::{Args, Verdict};
 /// Until when commands are held back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Pause {
-    until: Time,
+    pub(super) until: Time,
     /// Those only that may change something.
     writes_only: bool,
 }
@@ -70,7 +70,7 @@ impl Gateway {
         }
         self.pause = None;
         for connection in std::mem::take(&mut self.postponed) {
-            if let Some(Some(state)) = self.connections.get_mut(&connection) {
+            if let Some(state) = self.connections.get_mut(connection) {
                 state.is_postponed = false;
                 self.ready.push_back(connection);
             }

@@ -12,6 +12,9 @@ use super::table::{COMMANDS, Called};
 /// Codes of errors that are told apart, at most.
 const CODES_MAX: usize = 128;
 
+/// How often rates are computed.
+const SAMPLE_INTERVAL: Micros = Micros::from_secs(1);
+
 /// Of one command.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Figures {
@@ -57,7 +60,7 @@ pub(super) struct Statistics {
 }
 
 /// What is counted by the second.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Sample {
     pub(super) commands: u64,
     pub(super) bytes_in: u64,
@@ -108,10 +111,17 @@ impl Statistics {
         }
     }
 
+    /// When `tick` is due; `None` while the rates are zero and stay so.
+    pub(super) fn next_sample(&self) -> Option<Time> {
+        let Self { commands, bytes_in, bytes_out, sampled: (before, at), .. } = *self;
+        let is_quiet = before == Sample { commands, bytes_in, bytes_out };
+        (!is_quiet || self.per_second != Sample::default()).then(|| at + SAMPLE_INTERVAL)
+    }
+
     pub(super) fn tick(&mut self, now: Time) {
         let (before, at) = self.sampled;
         let passed = now.since(at).0;
-        if passed >= 1_000_000 {
+        if passed >= SAMPLE_INTERVAL.0 {
             let per_second = |now: u64, before: u64| (now - before) * 1_000_000 / passed;
             let Self { commands, bytes_in, bytes_out, .. } = *self;
             self.per_second = Sample {

@@ -3,6 +3,7 @@
 mod clients;
 mod copies;
 mod cores;
+mod deadlines;
 mod limits;
 mod pipelines;
 mod server;
@@ -154,7 +155,8 @@ impl Door {
                         *untaken += bytes.len();
                         self.gateway.unsent(connection, *untaken, self.now);
                     }
-                    self.sent.entry(connection).or_default().extend(bytes);
+                    self.sent.entry(connection).or_default().extend(&bytes);
+                    self.gateway.recycle(bytes);
                 }
                 Output::Pause { connection } => self.paused.push(connection),
                 Output::Resume { connection } => self.paused.retain(|own| *own != connection),

@@ -125,7 +125,10 @@ impl View {
 
     /// Where the key's slot is served, if that is certainly elsewhere and can be reached.
     pub(super) fn elsewhere(&self, slot: Slot, door: usize) -> Option<(&str, u16)> {
-        let leader = self.leader(self.group_of(slot))?;
-        if leader == self.node { None } else { self.address(leader, door) }
+        let group = self.group_of(slot);
+        if self.leaders.get(&group) == Some(&self.node) {
+            return None;
+        }
+        self.address(self.leader(group)?, door)
     }
 }

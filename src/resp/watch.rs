@@ -96,7 +96,7 @@ impl Gateway {
         let signs = absent.flat_map(|Watched { key, sign }| [&key[..], sign]);
         let call = call_of(iter::once(&b"UNWATCH"[..]).chain(signs));
         let native = client::Command::CallSlot { slot, call: &call, reads: false };
-        let Ok(ticket) = self.submit(native) else { return };
+        let Ok(ticket) = self.submit(native, Some(slot)) else { return };
         let pending = Pending {
             connection: NOBODY,
             place: 0,

@@ -22,8 +22,7 @@ const LAST_CALL_MAX: Micros = Micros::from_millis(500);
 impl Core {
     /// Stages a command, or an atomic batch of several, with the lane of its slot, or keeps it until
     /// that is known. `caller`: of the first.
-    pub(super) fn route(&mut self, commands: &[Fields<'_>], caller: Caller) {
-        let slot = commands[0].slot();
+    pub(super) fn route(&mut self, slot: Slot, commands: &[Fields<'_>], caller: Caller) {
         if self.unmapped_slots.contains(&slot) {
             self.await_map(Stray::new(commands, caller));
         } else if self.detours.is_paused(slot, self.shared.now) {
@@ -53,7 +52,7 @@ impl Core {
         // Commands of about the same age share a frame, which has one deadline.
         strays.sort_by_key(|stray| (stray.caller.deadline, stray.caller.serial));
         for stray in strays {
-            self.route(&stray.fields(), stray.caller);
+            self.route(stray.slot(), &stray.fields(), stray.caller);
         }
     }
 

@@ -146,7 +146,7 @@ fn a_command_that_is_too_long_is_refused_at_its_end() {
     assert_eq!(door.say(client, "*12\r\n"), "");
     for _ in 0..11 {
         assert_eq!(door.say(client, &argument), "");
-        let state = door.gateway.connections[&client].as_ref().expect("nobody serves it");
+        let state = door.gateway.connections.get(client).expect("nobody serves it");
         assert!(state.query.len() <= QUERY_MAX, "{} bytes are kept", state.query.len());
     }
     let heard = door.say(client, &format!("{argument}PING\r\n"));

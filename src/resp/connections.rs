@@ -1,0 +1,58 @@
+//! A core's connections by ID.
+
+use std::collections::BTreeSet;
+
+use sunstar_base::ConnectionId;
+use sunstar_base::collections::Map;
+
+use super::connection::Connection;
+
+/// Each command looks its connection up several times, hence a hash map. Listing them is rare.
+#[derive(Debug, Default)]
+pub(super) struct Connections {
+    /// `None` while the connection is taken out.
+    by_id: Map<ConnectionId, Option<Box<Connection>>>,
+    /// The keys of `by_id`, for a deterministic order.
+    ids: BTreeSet<ConnectionId>,
+}
+
+impl Connections {
+    pub(super) fn insert(&mut self, state: Connection) {
+        self.ids.insert(state.id);
+        self.by_id.insert(state.id, Some(Box::new(state)));
+    }
+
+    pub(super) fn remove(&mut self, id: ConnectionId) -> Option<Box<Connection>> {
+        self.ids.remove(&id);
+        self.by_id.remove(&id)?
+    }
+
+    /// How many there are, including any that is taken out.
+    pub(super) fn len(&self) -> usize {
+        self.ids.len()
+    }
+
+    pub(super) fn get(&self, id: ConnectionId) -> Option<&Connection> {
+        self.by_id.get(&id)?.as_deref()
+    }
+
+    pub(super) fn get_mut(&mut self, id: ConnectionId) -> Option<&mut Connection> {
+        self.by_id.get_mut(&id)?.as_deref_mut()
+    }
+
+    /// Those that are not taken out, by ascending ID.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Connection> {
+        self.ids.iter().filter_map(|&id| self.get(id))
+    }
+
+    /// Takes a connection out, so that a command can borrow it and the whole gateway at once.
+    pub(super) fn take_out(&mut self, id: ConnectionId) -> Option<Box<Connection>> {
+        self.by_id.get_mut(&id)?.take()
+    }
+
+    /// Undoes `take_out`.
+    pub(super) fn put_back(&mut self, state: Box<Connection>) {
+        let place = self.by_id.get_mut(&state.id).expect("a place is kept for it");
+        *place = Some(state);
+    }
+}

@@ -1,0 +1,37 @@
+//! A gateway that is ticked only at its deadlines.
+
+use sunstar_base::{Micros, Time};
+use sunstar_fake_cluster::cluster::Faults;
+
+use super::Door;
+
+/// Ticks at each deadline until `is_done`, and returns the time that passed.
+fn sleep_until(door: &mut Door, is_done: fn(&Door) -> bool) -> Micros {
+    let began: Time = door.now;
+    for _ in 0..100 {
+        door.pump();
+        if is_done(door) {
+            return door.now.since(began);
+        }
+        door.now = door.now.max(door.gateway.deadline().expect("something is due"));
+        door.gateway.tick(door.now);
+    }
+    panic!("the deadlines do not advance");
+}
+
+#[test]
+fn pauses_commands_and_idle_clients_time_out_and_then_nothing_is_due() {
+    let mut door = Door::new(Faults::default());
+    let client = door.connect(1);
+    door.say(client, "SET k 1\r\nCONFIG SET timeout 10\r\nCLIENT PAUSE 250\r\n");
+    door.gateway.received(client, b"PING\r\n", door.now);
+    assert_eq!(sleep_until(&mut door, |door| !door.sent.is_empty()), Micros::from_millis(250));
+    assert_eq!(door.heard(client), "+PONG\r\n");
+
+    door.is_cut = true;
+    door.say(client, "INCR k\r\n");
+    assert_eq!(sleep_until(&mut door, |door| !door.sent.is_empty()), Micros::from_secs(5));
+    door.mend();
+    assert!(sleep_until(&mut door, |door| !door.closed.is_empty()) <= Micros::from_secs(6));
+    sleep_until(&mut door, |door| door.gateway.deadline().is_none());
+}
