@@ -13,6 +13,8 @@ pub mod collections;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod decimal;
 #[cfg_attr(not(clippy), doc(hidden))]
+pub mod glob;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod hex_dump;
 pub mod ids;
 mod incarnation;

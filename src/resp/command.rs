@@ -1,10 +1,10 @@
 //! `COMMAND`: what commands there are, from the table.
 
+use sunstar_base::glob;
 use sunstar_wire::resp::Writer;
 
 use super::connection::Connection;
 use super::gateway::Gateway;
-use super::glob;
 use super::keys;
 use super::synopsis::Synopsis;
 use super::table::{Args, COMMANDS, Called, Keys, Verdict, Word, accepts, find, find_called};
@@ -278,7 +278,9 @@ fn list(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdic
                 let category = format!("@{}", args.text(4).to_ascii_lowercase());
                 Box::new(move |called| called.categories().contains(&category.as_str()))
             } else if args.is(3, "pattern") {
-                Box::new(move |called| glob::matches(&value, called.to_string().as_bytes()))
+                Box::new(move |called| {
+                    glob::matches_ignoring_case(&value, called.to_string().as_bytes())
+                })
             } else {
                 return gateway.refuse(state, "ERR syntax error");
             }

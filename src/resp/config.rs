@@ -1,11 +1,11 @@
 //! `CONFIG`: settings of Redis that mean something here. What cannot be otherwise cannot be set, unless to
 //! what it is.
 
+use sunstar_base::glob;
 use sunstar_base::limits::VALUE_MAX;
 
 use super::connection::{Connection, QUERY_MAX};
 use super::gateway::Gateway;
-use super::glob;
 use super::inquiry::Question;
 use super::parameters::{Change, Class, Parameter, Stamp};
 use super::table::{Args, Verdict, Word};
@@ -159,7 +159,9 @@ fn bytes(text: &str) -> Option<i64> {
 }
 
 fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let is_wanted = |name: &str| args.from(2).any(|wanted| glob::matches(wanted, name.as_bytes()));
+    let is_wanted = |name: &str| {
+        args.from(2).any(|wanted| glob::matches_ignoring_case(wanted, name.as_bytes()))
+    };
     let found: Vec<_> = SETTINGS.iter().filter(|(name, _)| is_wanted(name)).collect();
     state.reply(|writer| {
         writer.map(found.len());

@@ -59,7 +59,6 @@ mod delivery;
 mod door;
 mod errand;
 mod gateway;
-mod glob;
 mod graph;
 mod hello;
 mod help;

@@ -25,7 +25,6 @@ mod bitfield;
 mod bits;
 mod commands;
 mod failure;
-mod glob;
 mod keys;
 mod keyspace;
 mod lcs;

@@ -1,10 +1,10 @@
 //! What is asked of a slot as a whole: of these a front door makes what Redis asks of a whole keyspace.
 
 use sunstar_base::Slot;
+use sunstar_base::glob;
 use sunstar_base::limits::CALL_REPLY_MAX;
 
 use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed};
-use super::glob;
 use super::keyspace::Keyspace;
 use super::number;
 use super::reply::Reply;
@@ -70,7 +70,7 @@ impl<'a> Met<'a> {
                 self.steps += 1;
                 let is_meant = !entry.is_record()
                     && search.fits_type
-                    && search.pattern.is_none_or(|pattern| glob::fits(pattern, entry.key()))
+                    && search.pattern.is_none_or(|pattern| glob::matches(pattern, entry.key()))
                     && !tables.is_gone(slot, entry);
                 if is_meant {
                     self.bytes += entry.key().len() + 16;

@@ -1,7 +1,7 @@
-//! Patterns of keys, as in Redis' `MATCH`: `*`, `?`, `[a-c]`, `[^x]` and `\` before what stands for itself.
+//! Glob patterns, as in Redis' `MATCH`: `*`, `?`, `[a-c]`, `[^x]` and `\` before what stands for itself.
 
 /// Whether all of `text` fits the pattern. Takes time in proportion to the product of both lengths at most.
-pub(super) fn fits(pattern: &[u8], text: &[u8]) -> bool {
+pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut at, mut read) = (0, 0);
     // Behind the last star, and how much of the text it has taken.
     let mut star: Option<(usize, usize)> = None;
@@ -19,6 +19,11 @@ pub(super) fn fits(pattern: &[u8], text: &[u8]) -> bool {
         }
     }
     pattern[at..].iter().all(|&byte| byte == b'*')
+}
+
+/// The same, whatever the case of ASCII letters.
+pub fn matches_ignoring_case(pattern: &[u8], text: &[u8]) -> bool {
+    matches(&pattern.to_ascii_lowercase(), &text.to_ascii_lowercase())
 }
 
 /// Where the pattern goes on if its next part, at `at`, fits `byte`.
@@ -65,6 +70,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn case_matters_unless_it_is_ignored() {
+        for (pattern, text) in
+            [("save", "SAVE"), ("*MEM*y", "maxmemory-policy"), ("h[A-E]y", "hey")]
+        {
+            assert!(!matches(pattern.as_bytes(), text.as_bytes()), "{pattern}");
+            assert!(matches_ignoring_case(pattern.as_bytes(), text.as_bytes()), "{pattern}");
+        }
+        assert!(!matches_ignoring_case(b"h[^E]y", b"hey"));
+    }
+
+    #[test]
     fn patterns_fit_what_they_do_in_redis() {
         let fitting = [
             ("*", ""),
@@ -89,9 +105,9 @@ mod tests {
             ("a*b", "a"),
             ("[a", "b"),
         ];
-        assert!(fitting.iter().all(|(pattern, text)| fits(pattern.as_bytes(), text.as_bytes())));
-        assert!(others.iter().all(|(pattern, text)| !fits(pattern.as_bytes(), text.as_bytes())));
+        assert!(fitting.iter().all(|(pattern, text)| matches(pattern.as_bytes(), text.as_bytes())));
+        assert!(others.iter().all(|(pattern, text)| !matches(pattern.as_bytes(), text.as_bytes())));
         let long = [b'a'; 2_000];
-        assert!(!fits(&[&b"*a".repeat(50)[..], b"b"].concat(), &long));
+        assert!(!matches(&[&b"*a".repeat(50)[..], b"b"].concat(), &long));
     }
 }
