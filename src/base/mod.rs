@@ -22,6 +22,8 @@ pub mod limits;
 mod planted;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod runs;
+#[cfg_attr(not(clippy), doc(hidden))]
+pub mod signature;
 pub mod slot;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod slot_runs;

@@ -3,6 +3,7 @@
 
 use sunstar_base::Slot;
 use sunstar_base::call::push_argument;
+pub(super) use sunstar_base::decimal::read as integer;
 use sunstar_client::{self as client, CommandError};
 
 use super::answers::{Pending, Shape};
@@ -198,13 +199,4 @@ fn native_command<'a>(
         Native::Delete if args.len() == 2 => (client::Command::Delete { key }, Shape::Number),
         Native::Set | Native::Delete | Native::Call => return Ok(None),
     }))
-}
-
-/// A number as Redis reads it: a minus sign perhaps, no leading zeros, nothing else.
-pub(super) fn integer(text: &[u8]) -> Option<i64> {
-    let digits = text.strip_prefix(b"-").unwrap_or(text);
-    let is_plain = !digits.is_empty()
-        && digits.iter().all(u8::is_ascii_digit)
-        && (digits[0] != b'0' || text == b"0");
-    if is_plain { std::str::from_utf8(text).ok()?.parse().ok() } else { None }
 }

@@ -17,12 +17,7 @@ pub(super) fn named_by<'a>(
     keys: &'static [Keys],
     args: Args<'a>,
 ) -> impl Iterator<Item = (&'a [u8], &'static Keys)> + Clone {
-    let count = i32::try_from(args.len()).unwrap_or(i32::MAX);
-    keys.iter().flat_map(move |keys| {
-        let last = if keys.last < 0 { count + keys.last } else { keys.last.min(count - 1) };
-        let positions = (keys.first..=last).step_by(usize::try_from(keys.step).expect("from 1 on"));
-        positions.map(move |at| (args.at(usize::try_from(at).expect("from 1 on")), keys))
-    })
+    keys.iter().flat_map(move |keys| keys.positions(args.len()).map(move |at| (args.at(at), keys)))
 }
 
 /// Why keys cannot be those of one command.

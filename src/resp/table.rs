@@ -1,7 +1,7 @@
 //! The commands there are: from this table they are carried out, and told by `COMMAND`.
 //!
 //! Each group of commands has a file of rows. Summaries, flags, versions and the access to keys are those of
-//! Redis 7.2.
+//! Redis 7.2. Commands that groups execute take their arity, flags and keys from `base::signature`.
 
 mod bitmaps;
 mod cluster;
@@ -13,6 +13,8 @@ mod transactions;
 
 use std::fmt;
 
+pub(super) use sunstar_base::signature::{Keys, accepts};
+use sunstar_base::signature::{Signature, is_readonly};
 use sunstar_wire::resp::{Protocol, RequestParser, Writer};
 
 use super::connection::Connection;
@@ -176,33 +178,6 @@ pub(super) struct Called {
     pub(super) word: Option<&'static Word>,
 }
 
-/// Which arguments are keys: from the first to the last (negative: counted from the end) in steps.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Keys {
-    /// What is done to them, separated by blanks, as `COMMAND` tells it.
-    pub(super) access: &'static str,
-    pub(super) first: i32,
-    pub(super) last: i32,
-    pub(super) step: i32,
-}
-
-impl Keys {
-    /// The first argument.
-    const fn one(access: &'static str) -> Self {
-        Self { access, first: 1, last: 1, step: 1 }
-    }
-
-    /// The argument behind the names of a command and its word.
-    pub(super) const fn second(access: &'static str) -> Self {
-        Self { access, first: 2, last: 2, step: 1 }
-    }
-
-    /// All arguments.
-    const fn all(access: &'static str) -> Self {
-        Self { access, first: 1, last: -1, step: 1 }
-    }
-}
-
 impl fmt::Debug for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name)
@@ -299,14 +274,26 @@ impl Called {
 }
 
 impl Command {
+    /// A command that the state machine knows by the same [`Signature`].
+    const fn shared(
+        name: &str,
+        group: &'static str,
+        since: &'static str,
+        summary: &'static str,
+        run: Run,
+    ) -> Self {
+        let Signature { name, arity, flags, keys } = Signature::of(name);
+        Self { name, arity, flags, keys, group, since, summary, run }
+    }
+
     /// Whether `name`, in any case, is its name.
     pub(super) const fn is_called(&self, name: &[u8]) -> bool {
         name.eq_ignore_ascii_case(self.name.as_bytes())
     }
 
-    /// Whether it changes nothing. Where it is told, that is the first flag.
+    /// Whether it changes nothing.
     pub(super) fn reads(&self) -> bool {
-        self.flags.starts_with("readonly")
+        is_readonly(self.flags)
     }
 
     /// The commands of this command.
@@ -346,12 +333,6 @@ impl Word {
 /// Whether `flag` is among these, which blanks separate.
 fn has(flags: &str, flag: &str) -> bool {
     flags.split(' ').any(|own| own == flag)
-}
-
-/// Whether so many arguments are as many as `arity` says.
-pub(super) fn accepts(arity: i32, count: usize) -> bool {
-    let count = i32::try_from(count).unwrap_or(i32::MAX);
-    if arity < 0 { count >= -arity } else { count == arity }
 }
 
 const COUNT: usize = {
@@ -430,10 +411,5 @@ mod tests {
     #[test]
     fn what_reads_says_so_first() {
         assert!(COMMANDS.iter().all(|command| command.reads() == has(command.flags, "readonly")));
-    }
-
-    #[test]
-    fn arity_counts_the_name() {
-        assert!(accepts(2, 2) && !accepts(2, 3) && accepts(-2, 3) && !accepts(-2, 1));
     }
 }

@@ -1,7 +1,8 @@
-//! All commands: how many arguments each takes, which of them are keys, and whether it changes anything.
+//! All calls: what executes each, after its arity and keys are checked.
 
 use sunstar_base::Slot;
 use sunstar_base::limits::KEY_MAX;
+use sunstar_base::signature::{Keys, Signature, accepts, is_readonly};
 
 use super::failure::{CROSS_SLOT, Failure, fixed, unknown_command, worded, wrong_arity};
 use super::keyspace::Keyspace;
@@ -21,100 +22,97 @@ pub(super) const MALFORMED: Failure = fixed("ERR Protocol error: malformed call"
 struct Row {
     /// In upper case.
     name: &'static str,
-    /// How many arguments there are, the name included; if it is below 0, so many or more.
-    arity: i8,
-    /// Whether it changes nothing, so that it may be carried out between entries.
-    reads: bool,
-    /// Which arguments are keys.
-    keys: Keys,
+    /// These three are as in [`Signature`].
+    arity: i32,
+    flags: &'static str,
+    keys: &'static [Keys],
     run: Run,
 }
 
-/// Which arguments are keys.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Keys {
-    /// None; or the command looks after them itself.
-    None,
-    /// The one at this place, if there is one.
-    At(usize),
-    /// The first two.
-    Two,
-    /// Those from this place on, one in so many.
-    From(usize, usize),
+/// A command that arrives as a Redis client sent it.
+const fn shared(name: &'static str, run: Run) -> Row {
+    let Signature { arity, flags, keys, .. } = Signature::of(name);
+    Row { name, arity, flags, keys, run }
 }
 
-const fn row(name: &'static str, arity: i8, reads: bool, keys: Keys, run: Run) -> Row {
-    Row { name, arity, reads, keys, run }
+/// A call that gateways compose, or that has subcommands. Redis' command of the same name has another signature.
+const fn own(
+    name: &'static str,
+    arity: i32,
+    flags: &'static str,
+    keys: &'static [Keys],
+    run: Run,
+) -> Row {
+    Row { name, arity, flags, keys, run }
 }
 
-const ONE: Keys = Keys::At(1);
-const ALL: Keys = Keys::From(1, 1);
-const R: bool = true;
-const W: bool = false;
+const SECOND: &[Keys] = &[Keys::second("")];
+const ALL: &[Keys] = &[Keys::all("")];
+const PAIRS: &[Keys] = &[Keys::pairs("")];
 
 /// By name.
 const ROWS: &[Row] = &[
-    row("APPEND", 3, W, ONE, strings::append),
-    row("BITCOUNT", -2, R, ONE, bits::bitcount),
-    row("BITFIELD", -2, W, ONE, bitfield::bitfield),
-    row("BITFIELD_RO", -2, R, ONE, bitfield::bitfield),
-    row("BITOP", -4, W, Keys::From(2, 1), bits::bitop),
-    row("BITPOS", -3, R, ONE, bits::bitpos),
-    row("COPY", -3, W, Keys::Two, keys::copy),
-    row("COUNTSLOT", 1, R, Keys::None, slots::count),
-    row("COUNTSLOTS", 2, R, Keys::None, slots::count_on),
-    row("DECR", 2, W, ONE, numbers::count),
-    row("DECRBY", 3, W, ONE, numbers::count),
-    row("DEL", -2, W, ALL, keys::delete),
-    row("EXEC", -2, W, Keys::None, transaction::exec),
-    row("EXISTS", -2, R, ALL, keys::exist),
-    row("EXPIRE", -3, W, ONE, lifetimes::expire),
-    row("EXPIREAT", -3, W, ONE, lifetimes::expire),
-    row("EXPIRETIME", 2, R, ONE, lifetimes::remaining),
-    row("FLUSHSLOT", 1, W, Keys::None, slots::flush),
-    row("GET", 2, R, ONE, strings::get),
-    row("GETBIT", 3, R, ONE, bits::getbit),
-    row("GETDEL", 2, W, ONE, strings::getdel),
-    row("GETEX", -2, W, ONE, strings::getex),
-    row("GETRANGE", 4, R, ONE, strings::getrange),
-    row("GETSET", 3, W, ONE, strings::getset),
-    row("INCR", 2, W, ONE, numbers::count),
-    row("INCRBY", 3, W, ONE, numbers::count),
-    row("INCRBYFLOAT", 3, W, ONE, numbers::count_decimal),
-    row("KEYSSLOT", 2, R, Keys::None, slots::keys),
-    row("LCS", -3, R, Keys::Two, lcs::lcs),
-    row("MEMORY", -2, R, Keys::At(2), keys::memory),
-    row("MGET", -2, R, ALL, strings::mget),
-    row("MSET", -3, W, Keys::From(1, 2), strings::mset),
-    row("MSETNX", -3, W, Keys::From(1, 2), strings::mset),
-    row("OBJECT", -2, R, Keys::At(2), keys::object),
-    row("ONCE", -5, W, ONE, once::once),
-    row("PERSIST", 2, W, ONE, lifetimes::persist),
-    row("PEXPIRE", -3, W, ONE, lifetimes::expire),
-    row("PEXPIREAT", -3, W, ONE, lifetimes::expire),
-    row("PEXPIRETIME", 2, R, ONE, lifetimes::remaining),
-    row("PSETEX", 4, W, ONE, strings::setex),
-    row("PTTL", 2, R, ONE, lifetimes::remaining),
-    row("RANDOMSLOT", -1, R, Keys::None, slots::random),
-    row("RENAME", 3, W, Keys::Two, keys::rename),
-    row("RENAMENX", 3, W, Keys::Two, keys::rename),
-    row("SCANSLOT", -2, R, Keys::None, slots::scan),
-    row("SCANSLOTS", -2, R, Keys::None, slots::scan_on),
-    row("SESSION", -2, W, Keys::At(2), once::session),
-    row("SET", -3, W, ONE, strings::set),
-    row("SETBIT", 4, W, ONE, bits::setbit),
-    row("SETEX", 4, W, ONE, strings::setex),
-    row("SETNX", 3, W, ONE, strings::setnx),
-    row("SETRANGE", 4, W, ONE, strings::setrange),
-    row("STRLEN", 2, R, ONE, strings::strlen),
-    row("SUBSTR", 4, R, ONE, strings::getrange),
-    row("TOUCH", -2, R, ALL, keys::exist),
-    row("TTL", 2, R, ONE, lifetimes::remaining),
-    row("TYPE", 2, R, ONE, keys::kind),
-    row("UNLINK", -2, W, ALL, keys::delete),
-    row("UNWATCH", -3, W, Keys::From(1, 2), watch::unwatch),
-    row("VERSION", -2, R, ALL, watch::version),
-    row("WATCH", -2, W, ALL, watch::watch),
+    shared("APPEND", strings::append),
+    shared("BITCOUNT", bits::bitcount),
+    shared("BITFIELD", bitfield::bitfield),
+    shared("BITFIELD_RO", bitfield::bitfield),
+    shared("BITOP", bits::bitop),
+    shared("BITPOS", bits::bitpos),
+    shared("COPY", keys::copy),
+    own("COUNTSLOT", 1, "readonly", &[], slots::count),
+    own("COUNTSLOTS", 2, "readonly", &[], slots::count_on),
+    shared("DECR", numbers::count),
+    shared("DECRBY", numbers::count),
+    shared("DEL", keys::delete),
+    own("EXEC", -2, "write", &[], transaction::exec),
+    shared("EXISTS", keys::exist),
+    shared("EXPIRE", lifetimes::expire),
+    shared("EXPIREAT", lifetimes::expire),
+    shared("EXPIRETIME", lifetimes::remaining),
+    own("FLUSHSLOT", 1, "write", &[], slots::flush),
+    shared("GET", strings::get),
+    shared("GETBIT", bits::getbit),
+    shared("GETDEL", strings::getdel),
+    shared("GETEX", strings::getex),
+    shared("GETRANGE", strings::getrange),
+    shared("GETSET", strings::getset),
+    shared("INCR", numbers::count),
+    shared("INCRBY", numbers::count),
+    shared("INCRBYFLOAT", numbers::count_decimal),
+    own("KEYSSLOT", 2, "readonly", &[], slots::keys),
+    shared("LCS", lcs::lcs),
+    own("MEMORY", -2, "readonly", SECOND, keys::memory),
+    shared("MGET", strings::mget),
+    shared("MSET", strings::mset),
+    shared("MSETNX", strings::mset),
+    own("OBJECT", -2, "readonly", SECOND, keys::object),
+    shared("ONCE", once::once),
+    shared("PERSIST", lifetimes::persist),
+    shared("PEXPIRE", lifetimes::expire),
+    shared("PEXPIREAT", lifetimes::expire),
+    shared("PEXPIRETIME", lifetimes::remaining),
+    shared("PSETEX", strings::setex),
+    shared("PTTL", lifetimes::remaining),
+    own("RANDOMSLOT", -1, "readonly", &[], slots::random),
+    shared("RENAME", keys::rename),
+    shared("RENAMENX", keys::rename),
+    own("SCANSLOT", -2, "readonly", &[], slots::scan),
+    own("SCANSLOTS", -2, "readonly", &[], slots::scan_on),
+    own("SESSION", -2, "write", SECOND, once::session),
+    shared("SET", strings::set),
+    shared("SETBIT", bits::setbit),
+    shared("SETEX", strings::setex),
+    shared("SETNX", strings::setnx),
+    shared("SETRANGE", strings::setrange),
+    shared("STRLEN", strings::strlen),
+    shared("SUBSTR", strings::getrange),
+    shared("TOUCH", keys::exist),
+    shared("TTL", lifetimes::remaining),
+    shared("TYPE", keys::kind),
+    shared("UNLINK", keys::delete),
+    own("UNWATCH", -3, "write", PAIRS, watch::unwatch),
+    own("VERSION", -2, "readonly", ALL, watch::version),
+    own("WATCH", -2, "write", ALL, watch::watch),
 ];
 
 impl Row {
@@ -123,20 +121,8 @@ impl Row {
         Some(&ROWS[at])
     }
 
-    fn takes(&self, arguments: usize) -> bool {
-        let least = usize::from(self.arity.unsigned_abs());
-        if self.arity < 0 { arguments >= least } else { arguments == least }
-    }
-
     fn keys<'a>(&self, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> {
-        let (from, to, step) = match self.keys {
-            Keys::None => (0, 0, 1),
-            Keys::At(at) => (at, at + 1, 1),
-            Keys::Two => (1, 3, 1),
-            Keys::From(from, step) => (from, args.len(), step),
-        };
-        let to = to.min(args.len());
-        args[from.min(to)..to].iter().step_by(step).copied()
+        self.keys.iter().flat_map(|keys| keys.positions(args.len())).map(|at| args[at])
     }
 }
 
@@ -148,7 +134,7 @@ pub(super) fn run(
 ) -> Result<(), Failure> {
     let row = Row::of(args[0]).filter(|row| !row.name.ends_with("WATCH") || space.has_marks());
     let row = row.ok_or_else(|| unknown_command(args))?;
-    if !row.takes(args.len()) {
+    if !accepts(row.arity, args.len()) {
         return Err(wrong_arity(args[0]));
     }
     row.keys(args).try_for_each(|key| check_key(space, key))?;
@@ -159,7 +145,7 @@ pub(super) fn run(
 pub(super) fn reads(args: &[&[u8]]) -> bool {
     match args {
         [b"SESSION", sub, ..] => sub.eq_ignore_ascii_case(b"INFO"),
-        [name, ..] => Row::of(name).is_some_and(|row| row.reads),
+        [name, ..] => Row::of(name).is_some_and(|row| is_readonly(row.flags)),
         [] => false,
     }
 }

@@ -34,16 +34,13 @@ pub(super) const ROWS: &[Command] = &[
         summary: "Starts a transaction.",
         run: Run::Here(transaction::multi),
     },
-    Command {
-        name: "once",
-        arity: -5,
-        flags: "write denyoom",
-        keys: &[Keys::one("RW access update")],
-        group: "transactions",
-        since: "7.2.0",
-        summary: "Executes a command unless that was done in this session under this sequence; then tells its first result.",
-        run: Run::Here(once::once),
-    },
+    Command::shared(
+        "once",
+        "transactions",
+        "7.2.0",
+        "Executes a command unless that was done in this session under this sequence; then tells its first result.",
+        Run::Here(once::once),
+    ),
     Command {
         name: "session",
         arity: -2,
