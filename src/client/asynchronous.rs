@@ -7,6 +7,7 @@
 //!
 //! Client and driver share one thread (`!Send`): a thread-per-core program has a client per core.
 
+pub(super) mod operations;
 #[cfg(test)]
 mod tests;
 
@@ -19,6 +20,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use futures_io::{AsyncRead, AsyncWrite};
+use operations::operations;
 use sunstar_base::call::call_of;
 use sunstar_base::collections::Map;
 use sunstar_base::{ConnectionId, Micros, Time};
@@ -165,91 +167,7 @@ impl<R: Runtime> Client<R> {
         Ok(tickets.map(execution).collect())
     }
 
-    /// Reads a value, linearizably.
-    ///
-    /// # Errors
-    /// If the command was not executed.
-    pub async fn get(&self, key: &[u8]) -> Result<At<Option<Vec<u8>>>, ClientError> {
-        Ok(self.execute(Command::Get { key }).await?.into_value())
-    }
-
-    /// Reads the values of many keys, of any slots: one answer per key, in the order of `keys`. The
-    /// reads are submitted at once, and travel together.
-    ///
-    /// Each key is read linearizably, by itself: all writes acknowledged before the call are seen. It is
-    /// no picture of one moment: between the reads of two keys others may write.
-    pub async fn mget(&self, keys: &[&[u8]]) -> Vec<Result<At<Option<Vec<u8>>>, ClientError>> {
-        let reads: Vec<_> = keys.iter().map(|key| self.execute(Command::Get { key })).collect();
-        let mut answers = Vec::with_capacity(reads.len());
-        for read in reads {
-            answers.push(read.await.map(Answer::into_value));
-        }
-        answers
-    }
-
-    /// Sets a value.
-    ///
-    /// # Errors
-    /// If the command was not, or not certainly, executed.
-    pub async fn put(&self, key: &[u8], value: &[u8]) -> Result<At<()>, ClientError> {
-        Ok(self.execute(Command::Put { key, value }).await?.into_unit())
-    }
-
-    /// Adds to a value's end; the new length.
-    ///
-    /// # Errors
-    /// If the command was not, or not certainly, executed.
-    pub async fn append(&self, key: &[u8], value: &[u8]) -> Result<At<i64>, ClientError> {
-        Ok(self.execute(Command::Append { key, value }).await?.into_number())
-    }
-
-    /// Removes a key; whether it was there.
-    ///
-    /// # Errors
-    /// If the command was not, or not certainly, executed.
-    pub async fn delete(&self, key: &[u8]) -> Result<At<bool>, ClientError> {
-        Ok(self.execute(Command::Delete { key }).await?.into_success())
-    }
-
-    /// Sets a value if the key holds `expected` (`None`: is absent); whether it did.
-    ///
-    /// # Errors
-    /// If the command was not, or not certainly, executed.
-    pub async fn compare_and_set(
-        &self,
-        key: &[u8],
-        expected: Option<&[u8]>,
-        value: &[u8],
-    ) -> Result<At<bool>, ClientError> {
-        Ok(self.execute(Command::CompareAndSet { key, expected, value }).await?.into_success())
-    }
-
-    /// Adds to a decimal integer value; the sum.
-    ///
-    /// # Errors
-    /// If the command was not, or not certainly, executed.
-    pub async fn increment(&self, key: &[u8], delta: i64) -> Result<At<i64>, ClientError> {
-        Ok(self.execute(Command::Increment { key, delta }).await?.into_number())
-    }
-
-    /// Carries out one of Redis' commands, exactly once, on keys that share the slot of `key`: the name in upper
-    /// case and the arguments as Redis has them. An error that the command gives is a [`Reply::Error`].
-    ///
-    /// # Errors
-    /// If the command was not, or not certainly, executed.
-    pub async fn call(&self, key: &[u8], arguments: &[&[u8]]) -> Result<At<Reply>, ClientError> {
-        let call = call_of(arguments);
-        self.execute(Command::Call { key, call: &call, reads: false }).await?.into_reply()
-    }
-
-    /// Carries out one of Redis' commands that change nothing, linearizably, on keys that share the slot of `key`.
-    ///
-    /// # Errors
-    /// If the command was not executed, because it may change something too.
-    pub async fn query(&self, key: &[u8], arguments: &[&[u8]]) -> Result<At<Reply>, ClientError> {
-        let call = call_of(arguments);
-        self.execute(Command::Call { key, call: &call, reads: true }).await?.into_reply()
-    }
+    operations!();
 
     /// Executes commands on keys of one slot, all of them or none.
     ///
