@@ -6,6 +6,8 @@
 //! the one that is written (`table`); nothing else pays.
 //! A group that owns few slots, or whose slots are empty, holds no pages for them.
 
+mod cursor;
+
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -13,13 +15,14 @@ use sunstar_base::{ClusterVersion, Mistake, SLOT_COUNT, Slot, makes};
 
 use super::ahead::Located;
 use super::changes::Changes;
-use super::content_hash::{of_value_end, of_value_range};
 use super::discarded::Discarded;
 use super::expiries::{EXPIRY_OVERHEAD, Expiries};
 use super::lookups::Lookups;
 use super::offsets::Offsets;
 use super::ownership::Ownership;
-use super::table::{Entry, Meta, Name, Sums, Table};
+use super::table::{Entry, Name, Sums, Table};
+
+pub(super) use cursor::KeyCursor;
 
 /// Slots of one page.
 pub(super) const PAGE_SLOTS: usize = 64;
@@ -423,41 +426,6 @@ impl SlotTables {
         (!self.is_gone(at.slot, entry)).then_some(entry)
     }
 
-    /// Looks up `key`, whose slot is `slot` and served, to read or change it. If it is due it is removed.
-    #[inline]
-    pub(super) fn cursor<'a>(&'a mut self, slot: Slot, key: &'a [u8]) -> KeyCursor<'a> {
-        self.live_cursor(slot, Name::of_key(key))
-    }
-
-    /// The same for any name.
-    #[inline]
-    pub(super) fn live_cursor<'a>(&'a mut self, slot: Slot, name: Name<'a>) -> KeyCursor<'a> {
-        self.cursor_at(Located { slot, hash: name.hash() }, name)
-    }
-
-    /// The same where it is known where to look.
-    #[inline]
-    pub(super) fn cursor_at<'a>(&'a mut self, at: Located, name: Name<'a>) -> KeyCursor<'a> {
-        let mut cursor = self.raw_cursor_at(at, name);
-        if cursor.entry().is_some_and(|entry| cursor.tables.is_gone(at.slot, entry)) {
-            cursor.remove_due();
-        }
-        cursor
-    }
-
-    /// Looks up what is there under that name, be it due.
-    #[inline]
-    pub(super) fn raw_cursor<'a>(&'a mut self, slot: Slot, name: Name<'a>) -> KeyCursor<'a> {
-        self.raw_cursor_at(Located { slot, hash: name.hash() }, name)
-    }
-
-    #[inline]
-    fn raw_cursor_at<'a>(&'a mut self, at: Located, name: Name<'a>) -> KeyCursor<'a> {
-        let Located { slot, hash } = at;
-        let position = self.table(slot).and_then(|table| table.find(hash, name));
-        KeyCursor { tables: self, slot, name, hash, position }
-    }
-
     /// The keys of a slot, if there ever were any.
     #[inline]
     pub(super) fn table(&self, slot: Slot) -> Option<&Table> {
@@ -485,198 +453,6 @@ impl SlotTables {
         self.table_place(slot).get_or_insert_with(Table::new)
     }
 }
-
-/// One key, found or not, on its way to be read or changed. Reading copies nothing.
-///
-/// Every change but those that say otherwise has the entry that is being applied as its version.
-pub(super) struct KeyCursor<'a> {
-    tables: &'a mut SlotTables,
-    slot: Slot,
-    name: Name<'a>,
-    /// The name's hash.
-    hash: u64,
-    /// Where the key stands in its slot's table.
-    position: Option<usize>,
-}
-
-impl KeyCursor<'_> {
-    /// What is there.
-    #[inline]
-    pub(super) fn entry(&self) -> Option<&Entry> {
-        let position = self.position?;
-        let table = self.tables.table(self.slot).expect("the key was found in it");
-        Some(table.entry(position).expect("the key was found there"))
-    }
-
-    /// The key's value.
-    #[inline]
-    pub(super) fn value(&self) -> Option<&[u8]> {
-        self.entry().map(Entry::value)
-    }
-
-    /// Sets the value; the key has no expiry then.
-    #[inline]
-    pub(super) fn put(&mut self, value: &[u8]) {
-        let version = self.tables.moment.version;
-        self.put_as(value, Meta { version, expiry: 0 });
-    }
-
-    /// Sets the value; the expiry stays.
-    pub(super) fn put_keeping(&mut self, value: &[u8]) {
-        let expiry = self.expiry();
-        self.put_until(value, expiry);
-    }
-
-    /// Sets value and expiry.
-    pub(super) fn put_until(&mut self, value: &[u8], expiry: u64) {
-        let version = self.tables.moment.version;
-        self.put_as(value, Meta { version, expiry });
-    }
-
-    /// Sets value, version and expiry.
-    #[inline]
-    pub(super) fn put_as(&mut self, value: &[u8], meta: Meta) {
-        if self.position.is_none() {
-            return self.insert(value, meta);
-        }
-        self.change(|entry, hash| {
-            let before = (cost_of(entry), entry.content_hash_under(hash), entry.expiry());
-            entry.set(value, meta);
-            (before, (cost_of(entry), entry.content_hash_under(hash), entry.expiry()))
-        });
-    }
-
-    /// Puts `tail` behind the value; an absent key counts as an empty value. The expiry stays.
-    pub(super) fn append(&mut self, tail: &[u8]) {
-        let version = self.tables.moment.version;
-        if self.position.is_none() {
-            return self.insert(tail, Meta { version, expiry: 0 });
-        }
-        self.change(|entry, hash| {
-            let (old, expiry) = (entry.value().len(), entry.expiry());
-            let part = |entry: &Entry| {
-                let end = of_value_end(hash, entry.value(), old);
-                (cost_of(entry), end.wrapping_add(entry.stamp_hash(hash)), expiry)
-            };
-            let before = part(entry);
-            entry.append(tail, version);
-            (before, part(entry))
-        });
-    }
-
-    /// Writes over the value from byte `at` on; a value that ends before is filled up with zeros. The
-    /// expiry stays.
-    pub(super) fn write_at(&mut self, at: usize, bytes: &[u8]) {
-        let held = self.value().map_or(0, <[u8]>::len);
-        let end = at + bytes.len();
-        if end > held || self.position.is_none() {
-            self.append(&vec![0; end.saturating_sub(held)]);
-        }
-        let version = self.tables.moment.version;
-        self.change(|entry, hash| {
-            let part = |entry: &Entry| {
-                let words = of_value_range(hash, entry.value(), (at, end));
-                (cost_of(entry), words.wrapping_add(entry.stamp_hash(hash)), entry.expiry())
-            };
-            let before = part(entry);
-            entry.value_mut()[at..end].copy_from_slice(bytes);
-            entry.set_version(version);
-            (before, part(entry))
-        });
-    }
-
-    /// Removes the key, which is due.
-    fn remove_due(&mut self) {
-        self.tables.expired += u64::from(!self.name.is_record);
-        self.remove();
-    }
-
-    /// Removes the key, if it is there.
-    pub(super) fn remove(&mut self) {
-        if self.position.is_none() {
-            return;
-        }
-        let entry = self.entry().expect("the key was found there");
-        let (cost, hash) = (cost_of(entry), entry.content_hash_under(self.hash));
-        let expiry = entry.expiry();
-        let position = self.position.take().expect("looked at above");
-        let table = self.tables.table_mut(self.slot);
-        table.remove(position);
-        let sums = table.sums_mut();
-        sums.bytes -= cost;
-        sums.content = sums.content.wrapping_sub(hash);
-        let (records, marks) = (u64::from(self.name.is_record), u64::from(self.name.is_mark()));
-        sums.records -= records;
-        sums.marks -= marks;
-        if table.len() == 0 {
-            *self.tables.table_place(self.slot) = None;
-        }
-        self.note_change();
-        self.tables.keys -= 1;
-        self.tables.records -= records;
-        self.tables.marks -= marks;
-        self.tables.bytes -= cost;
-        self.tables.replace_hash(hash, 0);
-        self.tables.expiries.replace(self.slot, self.hash, (expiry, 0));
-    }
-
-    /// Tells who wants to know it that the key changes. What is on its way in or out is read by nobody.
-    #[inline]
-    fn note_change(&mut self) {
-        if let Some(changes) = &mut self.tables.changes
-            && !self.name.is_record
-            && self.tables.ownership.serves(self.slot)
-        {
-            changes.add_key(self.name.key);
-        }
-    }
-
-    fn expiry(&self) -> u64 {
-        self.entry().map_or(0, Entry::expiry)
-    }
-
-    /// Has `change` change the entry, which gives what it comes to before and after: cost, the part of its
-    /// hash that may differ, and expiry.
-    #[inline]
-    fn change(&mut self, change: impl FnOnce(&mut Entry, u64) -> (Part, Part)) {
-        let position = self.position.expect("there is an entry to change");
-        let (entry, sums) = self.tables.table_mut(self.slot).entry_mut(position);
-        let ((old_cost, old_hash, old), (cost, hash, new)) = change(entry, self.hash);
-        sums.replace((old_cost, cost), (old_hash, hash));
-        self.note_change();
-        self.tables.bytes = self.tables.bytes - old_cost + cost;
-        self.tables.replace_hash(old_hash, hash);
-        self.tables.expiries.replace(self.slot, self.hash, (old, new));
-    }
-
-    fn insert(&mut self, value: &[u8], meta: Meta) {
-        let mut table = self.tables.table_mut(self.slot);
-        if table.sums().marks > 0 && !self.name.is_record {
-            self.tables.unmark(self.slot, self.hash);
-            table = self.tables.table_mut(self.slot);
-        }
-        let position = table.push(self.name, value, meta);
-        let entry = table.entry(position).expect("pushed just now");
-        let (cost, hash) = (cost_of(entry), entry.content_hash_under(self.hash));
-        let (records, marks) = (u64::from(self.name.is_record), u64::from(self.name.is_mark()));
-        self.position = Some(position);
-        let sums = table.sums_mut();
-        sums.bytes += cost;
-        sums.content = sums.content.wrapping_add(hash);
-        sums.records += records;
-        sums.marks += marks;
-        self.note_change();
-        self.tables.keys += 1;
-        self.tables.records += records;
-        self.tables.marks += marks;
-        self.tables.bytes += cost;
-        self.tables.replace_hash(0, hash);
-        self.tables.expiries.replace(self.slot, self.hash, (0, meta.expiry));
-    }
-}
-
-/// Cost, hash or a part of it, expiry.
-type Part = (u64, u64, u64);
 
 /// Bytes that an entry takes, about.
 #[inline]

@@ -1,11 +1,12 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use sunstar_base::Sequence;
 use sunstar_base::limits::SESSIONS_MAX;
 
 use super::model::{Histories, Model, Told, apply};
 use super::*;
-use crate::{Operation, Restore, SESSION_IDLE_MAX};
+use crate::{Answer, Command, Operation, Restore, SESSION_IDLE_MAX};
 
 const GROUP: GroupId = GroupId(3);
 

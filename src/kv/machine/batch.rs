@@ -1,0 +1,168 @@
+//! Applying one session's commands exactly once: execute and remember, or answer from the session.
+
+use std::rc::Rc;
+
+use sunstar_base::limits::{CALL_REPLY_MAX, FRAME_REPLIES_MAX, SESSION_REPLIES_MAX};
+use sunstar_base::{ClusterVersion, GroupId, Index, Mistake, Sequence, SessionId, makes};
+
+use super::{Applied, Machine};
+use crate::ahead::{AHEAD, Located, fetch};
+use crate::calls::{self, Origin};
+use crate::command::{Answer, Command, Operation, Place, SessionError, Status};
+use crate::execute::{execute, execute_at};
+use crate::session::{Recall, Remembered, Session, Sums};
+use crate::slot_tables::SlotTables;
+
+/// Due keys that each command removes, beyond those that its entry does. A command sets one key, as a rule, so
+/// due keys cannot pile up.
+const DUE_PER_COMMAND: usize = 2;
+
+/// Commands of one session within one entry.
+pub struct Batch<'a> {
+    pub(crate) tables: &'a mut SlotTables,
+    pub(crate) session: &'a mut Session,
+    /// Of all sessions, kept up to date.
+    pub(crate) sums: &'a mut Sums,
+    /// The entry.
+    pub(crate) index: Index,
+    /// Whose log it is in.
+    group: GroupId,
+    /// By whose rules it goes.
+    version: ClusterVersion,
+    /// Bytes of replies that its calls were given: one frame is to hold them.
+    replied: usize,
+    /// A call had to be refused for want of room, so what follows it is not executed either.
+    is_full: bool,
+}
+
+impl Machine {
+    /// Begins a batch of commands of one session, all of whose results below `lowest_awaited` are
+    /// forgotten.
+    ///
+    /// # Errors
+    /// [`SessionError::Expired`] if the session is not, or no longer, open.
+    pub fn begin_batch(
+        &mut self,
+        session: SessionId,
+        lowest_awaited: Sequence,
+    ) -> Result<Batch<'_>, SessionError> {
+        let (Applied { index, timestamp, version, .. }, group) = (self.applied, self.group);
+        let (session, sums) = self.sessions.begin_batch(session, lowest_awaited, timestamp)?;
+        let tables = &mut self.tables;
+        Ok(Batch { tables, session, sums, index, group, version, replied: 0, is_full: false })
+    }
+}
+
+impl Batch<'_> {
+    /// Executes commands, as [`apply`](Self::apply) does each, and gives every one's answer to `tell`. `first`: the
+    /// place of the first.
+    ///
+    /// # Panics
+    /// If `first` is not in the entry that was begun.
+    pub fn apply_all<'c>(
+        &mut self,
+        first: Place,
+        commands: impl Iterator<Item = Option<Command<'c>>>,
+        mut tell: impl FnMut(Option<Command<'c>>, Answer),
+    ) {
+        let (mut commands, mut place) = (commands.fuse(), first);
+        let (mut next, mut located) = ([None; AHEAD], [Located::default(); AHEAD]);
+        loop {
+            // Most frames of a busy client with many groups have a command or two: no more is done for them.
+            let mut count = 0;
+            for ((next, at), command) in next.iter_mut().zip(&mut located).zip(&mut commands) {
+                *next = command;
+                *at = command.map_or_else(Located::default, |it| Located::of(&it.operation));
+                count += 1;
+            }
+            if count > 1 {
+                let keys = next[..count].iter().zip(&located);
+                let keys = keys.filter_map(|(next, at)| Some((*at, (*next)?.operation.key())));
+                fetch(self.tables, &keys);
+            }
+            for (command, at) in next[..count].iter().zip(&located) {
+                tell(*command, self.apply_at(place, *command, *at));
+                place.position += 1;
+            }
+            if count < AHEAD {
+                return;
+            }
+        }
+    }
+
+    /// Executes a command, unless the session has seen its sequence: then the answer is what the
+    /// session remembers. `None` stands for a command of unknown kind.
+    ///
+    /// # Panics
+    /// If `place` is not in the entry that was begun.
+    pub fn apply(&mut self, place: Place, command: Option<Command<'_>>) -> Answer {
+        let at = command.map_or_else(Located::default, |it| Located::of(&it.operation));
+        self.apply_at(place, command, at)
+    }
+
+    /// `at`: where the command's key is.
+    fn apply_at(&mut self, place: Place, command: Option<Command<'_>>, at: Located) -> Answer {
+        assert!(place.index == self.index, "{place:?} applied in entry {}", self.index);
+        let refused = |status| Answer::refused(status, place);
+        let Some(command) = command else { return refused(Status::UnknownCommand) };
+        match self.session.recall(command.sequence) {
+            Recall::New => self.execute(place, &command, at),
+            Recall::Known(_) if makes(Mistake::RetryExecuted) => {
+                let (status, number) = execute(self.tables, &command.operation);
+                Answer { number, ..Answer::refused(status, place) }
+            }
+            Recall::Known(result) if makes(Mistake::RepeatedElsewhere) => {
+                Answer { place, ..result.answer(true) }
+            }
+            Recall::Known(result) => {
+                let reply = self.session.reply(command.sequence).cloned();
+                self.replied += reply.as_ref().map_or(0, |reply| reply.len());
+                Answer { reply, ..result.answer(true) }
+            }
+            Recall::Forgotten if makes(Mistake::ForgottenExecuted) => {
+                let (status, number) = execute(self.tables, &command.operation);
+                Answer { number, ..Answer::refused(status, place) }
+            }
+            Recall::Forgotten => refused(Status::Forgotten),
+            Recall::WindowExceeded => refused(Status::WindowExceeded),
+        }
+    }
+
+    fn execute(&mut self, place: Place, command: &Command<'_>, at: Located) -> Answer {
+        let is_call = matches!(command.operation, Operation::Call { .. });
+        self.is_full |= is_call && !self.has_room();
+        let noted = self.tables.changes.as_ref().map_or(0, |changes| changes.len());
+        let (outcome, reply) = match command.operation {
+            // Remembered: a copy that comes late, when there is room, must not be executed either.
+            _ if self.is_full => ((Status::WindowExceeded, 0), None),
+            Operation::Call { slot, call } => {
+                let origin = Origin { group: self.group, place };
+                let (status, reply) = calls::execute(self.tables, slot, call, origin);
+                ((status, 0), (status == Status::Ok).then(|| Rc::<[u8]>::from(reply)))
+            }
+            _ => (execute_at(self.tables, &command.operation, at), None),
+        };
+        let looked_up = if is_call { self.tables.lookups.take().number() } else { 0 };
+        let (Place { index, position }, (status, number)) = (place, outcome);
+        if let Some(changes) = &mut self.tables.changes {
+            changes.made_by((self.group, index, position), noted);
+        }
+        if self.version > ClusterVersion::FIRST && !makes(Mistake::DueKeysPileUp) {
+            self.tables.remove_due(DUE_PER_COMMAND);
+        }
+        let result = Remembered { number, index, position, status };
+        self.sums.remember(self.session, command.sequence, result);
+        if let Some(reply) = &reply {
+            self.replied += reply.len();
+            self.sums.remember_reply(self.session, command.sequence, reply.clone());
+        }
+        // What was looked up is told once, and not remembered.
+        Answer { reply, number: number | looked_up, ..result.answer(false) }
+    }
+
+    /// Whether another call's reply can be remembered, and sent with those before it.
+    const fn has_room(&self) -> bool {
+        self.replied + CALL_REPLY_MAX <= FRAME_REPLIES_MAX
+            && self.session.replies_bytes() <= SESSION_REPLIES_MAX as u64
+    }
+}
