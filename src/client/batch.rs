@@ -46,7 +46,7 @@ impl Staged {
         self.builder.push(&Operation { sequence, kind, flags, key, value, expected });
     }
 
-    /// Its commands go to other lanes: none was sent.
+    /// Its commands go to other channels: none was sent.
     pub(super) fn stray(self, shared: &mut Shared) {
         let (group, mut frame) = (GroupId::default(), Vec::new());
         if self.first_sequence == Sequence(0) {
@@ -127,7 +127,7 @@ impl Batch {
         })
     }
 
-    /// Its commands go to other lanes, or to the same in another session: none did or will happen.
+    /// Its commands go to other channels, or to the same in another session: none did or will happen.
     pub(super) fn stray(self, shared: &mut Shared) {
         strays_of(&self.frame, &self.callers, &mut shared.strays);
         shared.recycle_batch(self.frame, self.callers);

@@ -240,8 +240,8 @@ pub(super) fn check_batch(commands: &[Fields<'_>]) -> Result<(), CommandError> {
     Err(CommandError::BatchTooLarge { commands: commands.len(), bytes })
 }
 
-/// One command, or several that happen all or not at all, on the way to a lane: before the shard map is
-/// known, or again because their first lane certainly did not execute them. Off the steady path, so they
+/// One command, or several that happen all or not at all, on the way to a channel: before the shard map is
+/// known, or again because their first channel certainly did not execute them. Off the steady path, so they
 /// may own their bytes.
 #[derive(Clone, Debug)]
 pub(super) struct Stray {

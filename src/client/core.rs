@@ -23,10 +23,10 @@ use sunstar_base::{ConnectionId, GroupId, Slot, Time};
 use sunstar_wire::client::parse_reply;
 use sunstar_wire::frame::{Frame, FrameKind, Scan, scan};
 
+use super::channel::Channel;
 use super::command::{Caller, Command, CommandError, Fields, Stray, check_batch};
 use super::completions::Completion;
 use super::detours::Detours;
-use super::lane::Lane;
 use super::link::{Phase, Purpose};
 use super::options::Options;
 use super::outcome::{Evidence, Outcome, Rejection};
@@ -62,12 +62,12 @@ pub struct Core {
     shared: Shared,
     /// One per group that the newest map lists or that has a command in doubt; a group keeps its
     /// position as long as it has one.
-    lanes: Vec<Lane>,
-    /// Positions in `lanes` without a group, to be given to the next ones.
+    channels: Vec<Channel>,
+    /// Positions in `channels` without a group, to be given to the next ones.
     vacant: Vec<usize>,
-    /// A group's position in `lanes`.
+    /// A group's position in `channels`.
     by_group: BTreeMap<GroupId, usize>,
-    /// Lanes that may have something to send; each at most once, marked by `Lane::queued`.
+    /// Channels that may have something to send; each at most once, marked by `Channel::queued`.
     to_pump: Vec<usize>,
     map: MapFetch,
     /// Slots for which groups named another group than the map does.
@@ -95,7 +95,7 @@ impl Core {
         let map = MapFetch::new(seeds, &mut shared.random);
         Self {
             shared,
-            lanes: Vec::new(),
+            channels: Vec::new(),
             vacant: Vec::new(),
             by_group: BTreeMap::new(),
             to_pump: Vec::new(),
@@ -247,8 +247,8 @@ impl Core {
         self.shared.wake_at = None;
         self.expire_links();
         self.expire_strays();
-        for position in 0..self.lanes.len() {
-            self.lanes[position].expire(&mut self.shared);
+        for position in 0..self.channels.len() {
+            self.channels[position].expire(&mut self.shared);
             self.queue(position);
         }
         self.give_up_silent();
@@ -311,8 +311,8 @@ impl Core {
         self.shared.advance(now);
         self.closing = true;
         self.reject_strays();
-        for lane in &mut self.lanes {
-            self.farewells.extend(lane.shut_down(&mut self.shared));
+        for channel in &mut self.channels {
+            self.farewells.extend(channel.shut_down(&mut self.shared));
         }
     }
 
@@ -328,10 +328,10 @@ impl Core {
     }
 
     fn queue(&mut self, position: usize) {
-        let lane = &mut self.lanes[position];
-        lane.hand_back(&mut self.shared);
-        if !lane.queued {
-            lane.queued = true;
+        let channel = &mut self.channels[position];
+        channel.hand_back(&mut self.shared);
+        if !channel.queued {
+            channel.queued = true;
             self.to_pump.push(position);
         }
     }
@@ -340,10 +340,10 @@ impl Core {
         self.route_strays();
         for at in 0..self.to_pump.len() {
             let position = self.to_pump[at];
-            let lane = &mut self.lanes[position];
-            lane.queued = false;
-            lane.pump(&mut self.shared);
-            if lane.is_over() {
+            let channel = &mut self.channels[position];
+            channel.queued = false;
+            channel.pump(&mut self.shared);
+            if channel.is_over() {
                 self.vacate(position);
             }
         }
@@ -400,10 +400,10 @@ impl Core {
             self.farewells.remove(&reply.head.request);
             return Ok(());
         }
-        // Nothing is in doubt in a group that has no lane: the answer comes too late.
+        // Nothing is in doubt in a group that has no channel: the answer comes too late.
         let Some(&position) = self.by_group.get(&reply.head.group) else { return Ok(()) };
-        let lane = &mut self.lanes[position];
-        lane.on_reply(connection, &reply, &mut self.shared).map_err(|_| Distrust)?;
+        let channel = &mut self.channels[position];
+        channel.on_reply(connection, &reply, &mut self.shared).map_err(|_| Distrust)?;
         self.queue(position);
         self.send_on();
         let known = self.shared.routing.as_ref().map_or(0, |routing| routing.epoch);

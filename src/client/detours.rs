@@ -30,9 +30,9 @@ pub(super) struct Detours {
 /// Whom to ask for one slot.
 #[derive(Debug)]
 struct Detour {
-    /// The lane of the group named last.
-    lane: usize,
-    /// The lane of the group that named it.
+    /// The channel of the group named last.
+    channel: usize,
+    /// The channel of the group that named it.
     named_by: usize,
     /// When it was named.
     named_at: Time,
@@ -49,9 +49,9 @@ struct Detour {
 /// One group's answer that another is to be asked.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Turn {
-    /// The lane that answered.
+    /// The channel that answered.
     pub(super) asked: usize,
-    /// The lane of the group that it named.
+    /// The channel of the group that it named.
     pub(super) named: usize,
 }
 
@@ -66,9 +66,9 @@ const PAUSE_MIN: Micros = Micros::from_millis(1);
 const PAUSE_MAX: Micros = Micros::from_millis(5);
 
 impl Detours {
-    /// The lane to ask for `slot`, if it is another matter than the map's.
-    pub(super) fn lane_of(&self, slot: Slot) -> Option<usize> {
-        self.by_slot.get(&slot.number()).map(|detour| detour.lane)
+    /// The channel to ask for `slot`, if it is another matter than the map's.
+    pub(super) fn channel_of(&self, slot: Slot) -> Option<usize> {
+        self.by_slot.get(&slot.number()).map(|detour| detour.channel)
     }
 
     /// Whether commands may be waiting for a pause to end.
@@ -82,11 +82,11 @@ impl Detours {
         self.by_slot.get(&slot.number()).is_some_and(|detour| now < detour.resume_at)
     }
 
-    /// The lane that was asked for `slot`, as it should have been, named another one.
+    /// The channel that was asked for `slot`, as it should have been, named another one.
     pub(super) fn turn(&mut self, slot: Slot, turn: Turn, now: Time, random: &mut fastrand::Rng) {
         let Turn { asked, named } = turn;
         let detour = self.by_slot.entry(slot.number()).or_insert_with(|| Detour {
-            lane: asked,
+            channel: asked,
             named_by: asked,
             named_at: now,
             turns: 0,
@@ -103,7 +103,7 @@ impl Detours {
             detour.pauses = detour.pauses.saturating_add(1);
             detour.resume_at = now + pause(detour.pauses, random);
         }
-        (detour.lane, detour.named_by, detour.named_at) = (named, asked, now);
+        (detour.channel, detour.named_by, detour.named_at) = (named, asked, now);
     }
 
     /// The group asked for `slot` names none: what the map says holds again.
@@ -173,7 +173,7 @@ mod tests {
 
     const SLOT: Slot = Slot::new(7).expect("below SLOT_COUNT");
 
-    /// Turns the slot at each of `moments` (ms) from one lane to another; the lane to ask then, and
+    /// Turns the slot at each of `moments` (ms) from one channel to another; the channel to ask then, and
     /// whether that has to wait.
     fn turned(moments: &[(u64, usize, usize)]) -> (Option<usize>, bool) {
         let mut detours = Detours::default();
@@ -183,7 +183,7 @@ mod tests {
             now = Time(0) + Micros::from_millis(at);
             detours.turn(SLOT, Turn { asked, named }, now, &mut random);
         }
-        (detours.lane_of(SLOT), detours.is_paused(SLOT, now))
+        (detours.channel_of(SLOT), detours.is_paused(SLOT, now))
     }
 
     #[test]

@@ -9,7 +9,7 @@ use sunstar_wire::handshake::{ClientHello, ClientHelloReply};
 pub(super) enum Purpose {
     /// Asking for the shard map.
     Map,
-    /// The commands of all lanes whose groups are at home on this core of the node they ask.
+    /// The commands of all channels whose groups are at home on this core of the node they ask.
     Commands(PeerCore),
 }
 
@@ -24,7 +24,7 @@ pub(super) enum Phase {
     Ready,
 }
 
-/// A connection that no lane uses is kept for so long: leaders come back, and answers come late.
+/// A connection that no channel uses is kept for so long: leaders come back, and answers come late.
 pub(super) const LINGER: Micros = Micros::from_secs(1);
 
 /// One connection.
@@ -37,9 +37,9 @@ pub(super) struct Link {
     /// When it was begun.
     pub(super) begun_at: Time,
     /// When patience with the current phase, or with a map request, ends. For commands, once ready:
-    /// when it is closed if no lane uses it; each frame has a deadline of its own.
+    /// when it is closed if no channel uses it; each frame has a deadline of its own.
     pub(super) deadline: Time,
-    /// Lanes that send on it.
+    /// Channels that send on it.
     pub(super) users: usize,
     /// When bytes came last.
     pub(super) heard_at: Time,
@@ -98,7 +98,7 @@ impl Link {
         Some(hello)
     }
 
-    /// Whether it stands and lanes send on it: then it has no deadline.
+    /// Whether it stands and channels send on it: then it has no deadline.
     pub(super) fn is_used(&self) -> bool {
         self.phase == Phase::Ready && self.purpose != Purpose::Map && self.users > 0
     }

@@ -11,7 +11,7 @@
 //!        │                                                        ▲
 //!        ▼                                                        │
 //!  ┌ core::Core ───────────────────────────────────────────────────────────┐
-//!  │ Routing: slot → group      Lane, one per group:                        │
+//!  │ Routing: slot → group      Channel, one per group:                     │
 //!  │                              staged ─seal→ in flight ─reply→ settled   │
 //!  │                              session, sequences, target, back-off      │
 //!  │ Link, one per core that leads groups: frames out, frames in            │
@@ -43,11 +43,11 @@ mod answer;
 pub mod asynchronous;
 mod batch;
 pub mod blocking;
+mod channel;
 mod command;
 mod completions;
 pub mod core;
 mod detours;
-mod lane;
 mod link;
 mod multi;
 mod options;

@@ -1,4 +1,4 @@
-//! Where commands go: slot → lane, node → address, as the newest shard map says.
+//! Where commands go: slot → channel, node → address, as the newest shard map says.
 
 use std::collections::BTreeMap;
 
@@ -23,16 +23,16 @@ pub(super) struct SlotRun {
     pub(super) first: u16,
     /// Inclusive.
     pub(super) last: u16,
-    /// The position of the group's lane.
-    pub(super) lane: usize,
+    /// The position of the group's channel.
+    pub(super) channel: usize,
 }
 
 impl Routing {
-    /// The lane of the group that owns `slot`, if any does.
-    pub(super) fn lane_of(&self, slot: Slot) -> Option<usize> {
+    /// The channel of the group that owns `slot`, if any does.
+    pub(super) fn channel_of(&self, slot: Slot) -> Option<usize> {
         let number = slot.number();
         let run = self.runs.get(self.runs.partition_point(|run| run.last < number))?;
-        (run.first <= number).then_some(run.lane)
+        (run.first <= number).then_some(run.channel)
     }
 }
 
@@ -43,17 +43,17 @@ mod tests {
     #[test]
     fn a_slot_belongs_to_its_run_or_to_nobody() {
         let runs = vec![
-            SlotRun { first: 0, last: 99, lane: 2 },
-            SlotRun { first: 100, last: 100, lane: 0 },
-            SlotRun { first: 200, last: 16_383, lane: 1 },
+            SlotRun { first: 0, last: 99, channel: 2 },
+            SlotRun { first: 100, last: 100, channel: 0 },
+            SlotRun { first: 200, last: 16_383, channel: 1 },
         ];
         let routing = Routing { runs, ..Routing::default() };
-        let lane = |number| routing.lane_of(Slot::new(number).expect("below SLOT_COUNT"));
-        assert_eq!(lane(0), Some(2));
-        assert_eq!(lane(99), Some(2));
-        assert_eq!(lane(100), Some(0));
-        assert_eq!(lane(101), None);
-        assert_eq!(lane(200), Some(1));
-        assert_eq!(lane(16_383), Some(1));
+        let channel = |number| routing.channel_of(Slot::new(number).expect("below SLOT_COUNT"));
+        assert_eq!(channel(0), Some(2));
+        assert_eq!(channel(99), Some(2));
+        assert_eq!(channel(100), Some(0));
+        assert_eq!(channel(101), None);
+        assert_eq!(channel(200), Some(1));
+        assert_eq!(channel(16_383), Some(1));
     }
 }

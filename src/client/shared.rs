@@ -1,4 +1,4 @@
-//! What the lanes of one client share: connections, actions, completions, time and chance.
+//! What the channels of one client share: connections, actions, completions, time and chance.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,7 +14,7 @@ use super::options::Options;
 use super::outcome::{Evidence, Outcome};
 use super::routing::Routing;
 
-/// What the lanes of one client share.
+/// What the channels of one client share.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) options: Options,
@@ -32,13 +32,13 @@ pub(super) struct Shared {
     smp: BTreeMap<NodeId, u16>,
     /// How long each node took to answer a call, the last time: so far away it is.
     distances: BTreeMap<NodeId, Micros>,
-    /// Connections on which lanes heard nothing for too long, for the core to give up: taken at once.
+    /// Connections on which channels heard nothing for too long, for the core to give up: taken at once.
     pub(super) silent: Vec<ConnectionId>,
     pub(super) actions: VecDeque<Action>,
     pub(super) completions: Completions,
-    /// Commands that find their lanes at the next poll.
+    /// Commands that find their channels at the next poll.
     pub(super) strays: Vec<Stray>,
-    /// Commands of slots that the lane asked does not serve, for the core to send on: taken at once.
+    /// Commands of slots that the channel asked does not serve, for the core to send on: taken at once.
     pub(super) misplaced: Vec<Misplaced>,
     /// The number of the next frame; each is used once.
     pub(super) next_request: u64,
@@ -55,7 +55,7 @@ pub(super) struct Shared {
 #[derive(Debug)]
 pub(super) struct Misplaced {
     pub(super) stray: Stray,
-    /// The lane asked.
+    /// The channel asked.
     pub(super) asked: usize,
     /// The group to ask instead; zero: not known.
     pub(super) named: GroupId,
@@ -167,7 +167,7 @@ impl Shared {
         connection
     }
 
-    /// A lane uses the connection to the core of `node` that has `group` from now on; it is begun if
+    /// A channel uses the connection to the core of `node` that has `group` from now on; it is begun if
     /// there is none.
     pub(super) fn join(&mut self, node: NodeId, group: GroupId, address: String) -> ConnectionId {
         let purpose = Purpose::Commands(self.home(node, group));
@@ -180,11 +180,11 @@ impl Shared {
         connection
     }
 
-    /// A lane does not use the connection any more, which may be gone already.
+    /// A channel does not use the connection any more, which may be gone already.
     pub(super) fn leave(&mut self, connection: ConnectionId) {
         let lingers_until = self.now + LINGER;
         let Some(link) = self.links.get_mut(&connection) else { return };
-        assert!(link.users > 0, "{connection} is left by a lane that does not use it");
+        assert!(link.users > 0, "{connection} is left by a channel that does not use it");
         link.users -= 1;
         if link.users == 0 && link.phase == Phase::Ready {
             link.deadline = lingers_until;

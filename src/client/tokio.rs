@@ -14,7 +14,7 @@
 //! ```
 //!
 //! A [`Client`] is a handle to one background task, which owns the connections and sessions. Clones
-//! send their commands to that task through a channel, so commands of many tasks share frames.
+//! send their commands to that task through a queue, so commands of many tasks share frames.
 //!
 //! # Cancellation
 //! Any future may be dropped at any time without affecting other commands. That discards the outcome,

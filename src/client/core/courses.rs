@@ -1,11 +1,11 @@
-//! Which lane a command takes, and where it waits while there is none.
+//! Which channel a command takes, and where it waits while there is none.
 //!
 //! ```text
-//!   submit ─▶ slot ─▶ detour, else map ─▶ lane ─────▶ …
+//!   submit ─▶ slot ─▶ detour, else map ─▶ channel ─────▶ …
 //!               ▲          │
 //!               │          ├ slot on its way: waits in its detour for a pause to end
 //!               │          └ no group known:  waits in `unmapped` for a map
-//!               └── strays, at the next poll ◀── a lane certainly did not execute it
+//!               └── strays, at the next poll ◀── a channel certainly did not execute it
 //! ```
 
 use sunstar_base::{GroupId, Micros, Slot};
@@ -20,7 +20,7 @@ use super::Core;
 const LAST_CALL_MAX: Micros = Micros::from_millis(500);
 
 impl Core {
-    /// Stages a command, or an atomic batch of several, with the lane of its slot, or keeps it until
+    /// Stages a command, or an atomic batch of several, with the channel of its slot, or keeps it until
     /// that is known. `caller`: of the first.
     pub(super) fn route(&mut self, slot: Slot, commands: &[Fields<'_>], caller: Caller) {
         if self.unmapped_slots.contains(&slot) {
@@ -31,15 +31,15 @@ impl Core {
             }
             let resume_at = self.detours.hold(slot, Stray::new(commands, caller));
             self.shared.wake_before(resume_at.min(caller.deadline));
-        } else if let Some(position) = self.lane_of(slot) {
-            self.lanes[position].stage(commands, caller, &mut self.shared);
+        } else if let Some(position) = self.channel_of(slot) {
+            self.channels[position].stage(commands, caller, &mut self.shared);
             self.queue(position);
         } else {
             self.await_map(Stray::new(commands, caller));
         }
     }
 
-    /// Routes what came back from a lane, and what waited for the end of a pause.
+    /// Routes what came back from a channel, and what waited for the end of a pause.
     pub(super) fn route_strays(&mut self) {
         let resume_at = self.detours.release(self.shared.now, &mut self.shared.strays);
         if let Some(time) = resume_at {
@@ -62,9 +62,9 @@ impl Core {
         for Misplaced { stray, asked, named } in std::mem::take(&mut self.shared.misplaced) {
             let slot = stray.slot();
             self.shared.counters.rerouted += stray.len() as u64;
-            if self.lane_of(slot) != Some(asked) {
+            if self.channel_of(slot) != Some(asked) {
                 self.shared.strays.push(stray);
-            } else if let Some(named) = self.listed_lane(named) {
+            } else if let Some(named) = self.listed_channel(named) {
                 let turn = Turn { asked, named };
                 self.detours.turn(slot, turn, self.shared.now, &mut self.shared.random);
                 self.shared.strays.push(stray);
@@ -82,7 +82,7 @@ impl Core {
         self.shared.strays.extend(waiting);
     }
 
-    /// Settles what waits for a lane and ran out of time.
+    /// Settles what waits for a channel and ran out of time.
     pub(super) fn expire_strays(&mut self) {
         let now = self.shared.now;
         let mut late = Vec::new();
@@ -99,7 +99,7 @@ impl Core {
         }
     }
 
-    /// Settles what waits for a lane: the client ends.
+    /// Settles what waits for a channel: the client ends.
     pub(super) fn reject_strays(&mut self) {
         self.forget_detours();
         let mut strays = std::mem::take(&mut self.shared.strays);
@@ -107,16 +107,16 @@ impl Core {
         self.reject_all(&strays, Rejection::Closed);
     }
 
-    /// The lane of the group to be asked for `slot`, as far as is known.
-    fn lane_of(&self, slot: Slot) -> Option<usize> {
-        let mapped = || self.shared.routing.as_ref()?.lane_of(slot);
-        self.detours.lane_of(slot).or_else(mapped)
+    /// The channel of the group to be asked for `slot`, as far as is known.
+    fn channel_of(&self, slot: Slot) -> Option<usize> {
+        let mapped = || self.shared.routing.as_ref()?.channel_of(slot);
+        self.detours.channel_of(slot).or_else(mapped)
     }
 
-    /// The lane of a group that the newest map lists.
-    fn listed_lane(&self, group: GroupId) -> Option<usize> {
+    /// The channel of a group that the newest map lists.
+    fn listed_channel(&self, group: GroupId) -> Option<usize> {
         let position = *self.by_group.get(&group)?;
-        self.lanes[position].is_listed().then_some(position)
+        self.channels[position].is_listed().then_some(position)
     }
 
     fn await_map(&mut self, stray: Stray) {

@@ -1,4 +1,4 @@
-//! Connections that come about, break, fall silent or are not needed any more, and the lanes on them.
+//! Connections that come about, break, fall silent or are not needed any more, and the channels on them.
 
 use sunstar_base::{ConnectionId, Time};
 use sunstar_wire::handshake::ClientHelloReply;
@@ -21,8 +21,8 @@ impl Core {
             return MapFetch::ask(connection, &mut self.shared);
         }
         self.keep(connection);
-        for position in 0..self.lanes.len() {
-            if self.lanes[position].on_ready(connection, &mut self.shared) {
+        for position in 0..self.channels.len() {
+            if self.channels[position].on_ready(connection, &mut self.shared) {
                 self.queue(position);
             }
         }
@@ -37,7 +37,7 @@ impl Core {
         self.after_loss(connection, purpose);
     }
 
-    /// Gives up the connections on which lanes have waited in vain, for all lanes.
+    /// Gives up the connections on which channels have waited in vain, for all channels.
     pub(super) fn give_up_silent(&mut self) {
         for connection in std::mem::take(&mut self.shared.silent) {
             self.give_up(connection);
@@ -50,8 +50,8 @@ impl Core {
             return self.map.on_closed(connection, &mut self.shared);
         }
         self.farewells.retain(|_, on| *on != connection);
-        for position in 0..self.lanes.len() {
-            if self.lanes[position].on_closed(connection, &mut self.shared) {
+        for position in 0..self.channels.len() {
+            if self.channels[position].on_closed(connection, &mut self.shared) {
                 self.queue(position);
             }
         }
@@ -79,7 +79,7 @@ impl Core {
         for (connection, phase, purpose) in late {
             if phase != Phase::Ready || purpose == Purpose::Map {
                 self.give_up(connection);
-            } else if self.lanes.iter().any(|lane| lane.awaits(connection)) {
+            } else if self.channels.iter().any(|channel| channel.awaits(connection)) {
                 self.keep(connection);
             } else {
                 self.shared.close(connection);
@@ -87,7 +87,7 @@ impl Core {
         }
     }
 
-    /// The connection is kept for a while, whether a lane uses it or not.
+    /// The connection is kept for a while, whether a channel uses it or not.
     fn keep(&mut self, connection: ConnectionId) {
         let until = self.shared.now + LINGER;
         if let Some(link) = self.shared.links.get_mut(&connection) {

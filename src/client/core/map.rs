@@ -6,7 +6,7 @@ use sunstar_wire::client::encode_map_request;
 use sunstar_wire::frame::Frame;
 use sunstar_wire::map::{ClusterView, parse_map_reply};
 
-use super::super::lane::Lane;
+use super::super::channel::Channel;
 use super::super::link::Purpose;
 use super::super::routing::{Routing, SlotRun};
 use super::super::shared::Shared;
@@ -89,7 +89,7 @@ impl MapFetch {
 }
 
 impl Core {
-    /// A map came: lanes learn their members, slots their lanes. An older one than is known only
+    /// A map came: channels learn their members, slots their channels. An older one than is known only
     /// ends the asking, to be begun again later.
     pub(super) fn on_map(
         &mut self,
@@ -125,44 +125,45 @@ impl Core {
             self.shared.learn_smp(node.node, node.smp);
         }
         for &position in self.by_group.values() {
-            self.lanes[position].unlist();
+            self.channels[position].unlist();
         }
         for group in &view.groups {
-            let position = self.lane_for(group.group);
+            let position = self.channel_for(group.group);
             let leaders = (group.leader, &group.other_leaders[..]);
-            self.lanes[position].update(&group.members, leaders);
+            self.channels[position].update(&group.members, leaders);
         }
         for run in &view.slots {
-            let lane = self.by_group[&run.group];
-            routing.runs.push(SlotRun { first: run.first, last: run.last, lane });
+            let channel = self.by_group[&run.group];
+            routing.runs.push(SlotRun { first: run.first, last: run.last, channel });
         }
         self.shared.routing = Some(routing);
-        for position in 0..self.lanes.len() {
+        for position in 0..self.channels.len() {
             self.queue(position);
         }
     }
 
-    /// The position of the group's lane, which is made if there is none.
-    fn lane_for(&mut self, group: GroupId) -> usize {
+    /// The position of the group's channel, which is made if there is none.
+    fn channel_for(&mut self, group: GroupId) -> usize {
         if let Some(&position) = self.by_group.get(&group) {
             return position;
         }
-        let position = self.vacant.pop().unwrap_or(self.lanes.len());
-        let lane = Lane::new(group, position);
-        if position < self.lanes.len() {
-            self.lanes[position] = lane;
+        let position = self.vacant.pop().unwrap_or(self.channels.len());
+        let channel = Channel::new(group, position);
+        if position < self.channels.len() {
+            self.channels[position] = channel;
         } else {
-            self.lanes.push(lane);
+            self.channels.push(channel);
         }
         self.by_group.insert(group, position);
         position
     }
 
-    /// The group is gone and nothing of it is in doubt any more: its lane makes room.
+    /// The group is gone and nothing of it is in doubt any more: its channel makes room.
     pub(super) fn vacate(&mut self, position: usize) {
-        self.lanes[position].leave(&mut self.shared);
-        let group = std::mem::replace(&mut self.lanes[position], Lane::vacant(position)).group;
-        assert_eq!(self.by_group.remove(&group), Some(position), "the lane of {group}");
+        self.channels[position].leave(&mut self.shared);
+        let group =
+            std::mem::replace(&mut self.channels[position], Channel::vacant(position)).group;
+        assert_eq!(self.by_group.remove(&group), Some(position), "the channel of {group}");
         self.vacant.push(position);
     }
 }

@@ -149,7 +149,7 @@ fn increments_happen_once_while_slots_move_and_replies_are_lost() {
 }
 
 #[test]
-fn a_group_that_is_gone_leaves_no_lane() {
+fn a_group_that_is_gone_leaves_no_channel() {
     let mut world = World::new(3, 4, Options::default());
     submit_appends(&mut world, 0);
     assert_eq!(world.core.by_group.len(), 3);
@@ -176,7 +176,7 @@ fn what_is_in_doubt_in_a_group_that_is_gone_stays_so() {
     world.weather = Weather::default();
     world.cluster.merge_into(GroupId(2));
     world.run_until(100);
-    assert_eq!(world.core.vacant.len(), 2, "in the end their lanes are gone");
+    assert_eq!(world.core.vacant.len(), 2, "in the end their channels are gone");
     for number in 0..50 {
         let done = world.cluster.store[&key(number)].contains(&b'y');
         match &world.outcomes[&(50 + number)] {

@@ -1,7 +1,7 @@
 //! Of a group with several leaders any takes any command, and the nearest answers first.
 //!
 //! How far away a node is, the time tells that it took to answer a call. Leaders that were never called are called
-//! when the lane needs a connection. Meanwhile it goes on with the one that it has, and changes over to a nearer one
+//! when the channel needs a connection. Meanwhile it goes on with the one that it has, and changes over to a nearer one
 //! that answers: frames that are on their way are answered where they were sent. Of nodes equally near the least busy
 //! answers first.
 //!
@@ -10,9 +10,9 @@
 use sunstar_base::{ConnectionId, Micros, NodeId};
 
 use super::super::shared::Shared;
-use super::Lane;
+use super::Channel;
 
-impl Lane {
+impl Channel {
     /// Turns to the nearest leader that is known, and calls those of which it is not known how near they are.
     pub(super) fn choose_nearest(&mut self, shared: &mut Shared) {
         if self.leaders.is_empty() || self.failures > 0 {

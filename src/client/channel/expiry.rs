@@ -1,4 +1,4 @@
-//! What time does to a lane: lost patience, silent nodes, and the end of the client.
+//! What time does to a channel: lost patience, silent nodes, and the end of the client.
 
 use sunstar_base::{ConnectionId, Sequence, Time};
 use sunstar_wire::client::encode_close_session;
@@ -7,9 +7,9 @@ use super::super::batch::{Batch, BatchState, Staged};
 use super::super::outcome::{Doubt, Evidence, Outcome, Rejection};
 use super::super::shared::Shared;
 use super::reply::settle;
-use super::{Lane, Session};
+use super::{Channel, Session};
 
-impl Lane {
+impl Channel {
     /// Settles what ran out of time, asks another node where this one is silent, and says when to look
     /// again. A connection on which others are answered stays theirs.
     pub(crate) fn expire(&mut self, shared: &mut Shared) {
@@ -37,7 +37,7 @@ impl Lane {
             settle(batch, outcome, shared);
         }
         for queue in [&mut self.staged_writes, &mut self.staged_reads] {
-            // Not in the order of their deadlines: commands from other lanes have waited there.
+            // Not in the order of their deadlines: commands from other channels have waited there.
             if queue.iter().all(|staged| staged.deadline > now) {
                 continue;
             }

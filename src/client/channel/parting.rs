@@ -1,10 +1,10 @@
-//! The lane of a group that is gone: it settles what is in doubt there, and is over.
+//! The channel of a group that is gone: it settles what is in doubt there, and is over.
 
 use super::super::batch::{Batch, BatchState};
 use super::super::shared::Shared;
-use super::Lane;
+use super::Channel;
 
-impl Lane {
+impl Channel {
     /// A newer map does not list the group, unless `update` follows.
     pub(crate) const fn unlist(&mut self) {
         self.listed = false;

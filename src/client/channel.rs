@@ -1,4 +1,4 @@
-//! One group's lane: its session, the commands on their way to it, and whom to send them to.
+//! One group's channel: its session, the commands on their way to it, and whom to send them to.
 //!
 //! ```text
 //! stage ──▶ staged ──seal──▶ in flight: Waiting ⇄ Sent ──reply──▶ settled
@@ -30,11 +30,11 @@ use super::shared::Shared;
 
 /// The way to one group.
 #[derive(Debug)]
-pub(super) struct Lane {
+pub(super) struct Channel {
     pub(super) group: GroupId,
-    /// Where this lane stands among its client's.
+    /// Where this channel stands among its client's.
     position: usize,
-    /// Whether the newest map lists the group. If not, nothing new is sent, and the lane goes away
+    /// Whether the newest map lists the group. If not, nothing new is sent, and the channel goes away
     /// once nothing is in doubt.
     listed: bool,
     /// The group's nodes, as the last map that lists it says.
@@ -45,7 +45,7 @@ pub(super) struct Lane {
     leaders: Vec<NodeId>,
     /// Connections to some of these, begun to learn how far away they are.
     calls: Vec<(NodeId, ConnectionId)>,
-    /// The connection to `target`, shared with all lanes at home on the same core there. Frames sent on an
+    /// The connection to `target`, shared with all channels at home on the same core there. Frames sent on an
     /// older connection may still be answered there.
     link: Option<ConnectionId>,
     session: Session,
@@ -61,11 +61,11 @@ pub(super) struct Lane {
     failures: u32,
     /// Why the group could last not be served: what callers learn who lose patience.
     refusal: Rejection,
-    /// Whether the lane is in the list of those to pump.
+    /// Whether the channel is in the list of those to pump.
     pub(super) queued: bool,
 }
 
-/// The lane's session with its group.
+/// The channel's session with its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Session {
     Closed,
@@ -85,7 +85,7 @@ const STAGING_SPAN: Micros = Micros::from_millis(500);
 /// Without a hint of who leads, the same node is asked this often before the next one is.
 const TRIES_PER_MEMBER: u32 = 4;
 
-impl Lane {
+impl Channel {
     pub(super) fn new(group: GroupId, position: usize) -> Self {
         Self {
             group,
@@ -201,7 +201,7 @@ impl Lane {
         shared.is_ready(link).then_some(link)
     }
 
-    /// Another connection, or none, is for this lane from now on.
+    /// Another connection, or none, is for this channel from now on.
     pub(super) fn leave(&mut self, shared: &mut Shared) {
         let calls = std::mem::take(&mut self.calls).into_iter().map(|(_, link)| link);
         for link in self.link.take().into_iter().chain(calls) {
@@ -209,7 +209,7 @@ impl Lane {
         }
     }
 
-    /// A connection stands; whether this lane waited for it.
+    /// A connection stands; whether this channel waited for it.
     pub(super) fn on_ready(&mut self, link: ConnectionId, shared: &mut Shared) -> bool {
         self.call_answered(link, shared);
         let waited = self.link == Some(link);

@@ -1,4 +1,4 @@
-//! What a lane makes of replies, refusals and lost connections.
+//! What a channel makes of replies, refusals and lost connections.
 
 use sunstar_base::{ConnectionId, GroupId, Mistake, NodeId, makes};
 use sunstar_wire::client::{Answer, Outcome as Fate, ReplyView, Status};
@@ -6,13 +6,13 @@ use sunstar_wire::client::{Answer, Outcome as Fate, ReplyView, Status};
 use super::super::batch::{Batch, BatchState, strays_of};
 use super::super::outcome::{Doubt, Effect, Evidence, Outcome, Place, Rejection};
 use super::super::shared::{Misplaced, Shared};
-use super::{Lane, Session, TRIES_PER_MEMBER};
+use super::{Channel, Session, TRIES_PER_MEMBER};
 
 /// The reply does not match its request: the connection cannot be trusted any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mismatch;
 
-impl Lane {
+impl Channel {
     /// A reply came in on `link`.
     ///
     /// # Errors
@@ -227,14 +227,14 @@ impl Lane {
         self.leave(shared);
     }
 
-    /// Whether a reply to this lane is to come on `link`.
+    /// Whether a reply to this channel is to come on `link`.
     pub(crate) fn awaits(&self, link: ConnectionId) -> bool {
         let opening = matches!(self.session, Session::Opening { on, .. } if on == link);
         opening || self.in_flight.iter().any(|batch| batch.is_on(link))
     }
 
-    /// A connection is gone, or answers this lane no more: what was sent on it is in doubt until it is
-    /// answered, here or elsewhere. Whether it was this lane's.
+    /// A connection is gone, or answers this channel no more: what was sent on it is in doubt until it is
+    /// answered, here or elsewhere. Whether it was this channel's.
     pub(crate) fn on_closed(&mut self, link: ConnectionId, shared: &mut Shared) -> bool {
         self.calls.retain(|(_, call)| *call != link);
         if self.link != Some(link) && !self.awaits(link) {
