@@ -11,20 +11,18 @@
 //! - Time jumps from event to event ([`World::step`]): there are no rounds, and what sleeps costs nothing.
 //! - Everything random comes from the seed; a run is the same every time, which [`World::trace_hash`]
 //!   shows.
-//! - What `io` decides is decided here as there: turns, links and their handshakes, the failure detector,
-//!   which incarnation counts, what is durable when.
+//! - Handshakes, links and failure detection are the server's own code (`sunstar_peering`). The simulator supplies
+//!   what `io` does: turns, sockets, and what is durable when.
 //!
 //! Sources: "`FoundationDB`: A Distributed Unbundled Transactional Key Value Store" (SIGMOD 2021), section
 //! 4; `TigerBeetle`'s simulator.
 
-mod admission;
 pub mod atlas;
 mod calls;
 mod churn;
 mod client;
 mod clock;
 mod cuts;
-mod detector;
 pub mod disk;
 mod event;
 mod faults;
@@ -33,21 +31,20 @@ mod harm;
 mod illness;
 mod invariants;
 mod letter;
-mod links;
 mod network;
 mod node;
 mod owners;
 mod packet;
+mod peers;
 mod plan;
 mod process;
-mod registry;
 mod replacement;
 mod run;
 mod schedule;
-mod serving;
 mod shape;
 mod shrink;
 mod siege;
+mod sockets;
 mod steady;
 mod surroundings;
 mod swarm;

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use sunstar_base::{NodeId, Time};
 
-use super::packet::Packet;
+use super::packet::{Packet, Port};
 use super::schedule::Schedule;
 use super::weather::{Weather, befalls};
 
@@ -116,7 +116,7 @@ impl Network {
     }
 
     /// Begins a connection: `Packet::Call` is on its way.
-    pub(super) fn open(&mut self, now: Time, from: NodeId, to: NodeId) -> Wire {
+    pub(super) fn open(&mut self, now: Time, from: NodeId, to: NodeId, port: Port) -> Wire {
         self.made += 1;
         let wire = Wire(self.made);
         let lanes = [Lane::default(), Lane::default()];
@@ -124,7 +124,7 @@ impl Network {
             wire,
             Connection { hosts: [from, to], closed: [false; 2], dark: [false; 2], lanes },
         );
-        self.send(now, wire, Side::Caller, Packet::Call);
+        self.send(now, wire, Side::Caller, Packet::Call(port));
         wire
     }
 
@@ -352,7 +352,7 @@ mod tests {
     }
 
     fn send_ten(network: &mut Network, now: u64) -> Wire {
-        let wire = network.open(Time(now), A, B);
+        let wire = network.open(Time(now), A, B, Port::Peer);
         for number in 0..10 {
             network.send(Time(now), wire, Side::Caller, Packet::Batch(vec![number]));
         }
@@ -392,7 +392,7 @@ mod tests {
     fn the_other_way_is_not_cut() {
         let mut network = network(false);
         network.cut((A, B));
-        let wire = network.open(Time(0), A, B);
+        let wire = network.open(Time(0), A, B, Port::Peer);
         network.send(Time(0), wire, Side::Callee, Packet::Batch(vec![77]));
         assert_eq!(arrived(&mut network, 5_000_000, Side::Caller), [77]);
     }

@@ -1,8 +1,11 @@
 //! A node: a machine with a clock and a disk, and a process that runs on it or does not.
 
+use std::rc::Rc;
+
 use sunstar_base::{ClusterId, CoreId, Incarnation, Micros, NodeId, Time};
-use sunstar_peering::{Incarnations, Known};
+use sunstar_peering::{Known, Peering};
 use sunstar_placement::ShardMap;
+use sunstar_reactor::map_bytes::encode_map;
 use sunstar_reactor::{AdminAnswer, Input, Reactor, ReactorConfig, RecoverError};
 use sunstar_wal::Superblock;
 
@@ -10,13 +13,13 @@ use super::clock::NodeClock;
 use super::disk::{Disk, Done, Lost, Refusal, Settings, Speed, Start};
 use super::event::{Event, Life};
 use super::letter::Letter;
-use super::network::{Delivery, Side};
+use super::network::Delivery;
 use super::packet::Packet;
-use super::process::Process;
-use super::registry::{Registry, noted};
+use super::peers::stored;
+use super::process::{Core, Process};
 use super::shape::Shape;
 use super::surroundings::Surroundings;
-use super::turn::Reach;
+use super::turn::{Reach, Turned};
 
 /// The cluster's name.
 const CLUSTER: ClusterId = ClusterId(0x5075_a235);
@@ -30,8 +33,6 @@ pub(super) struct Node {
     /// What it goes by as long as its disk keeps no later one: of the first start, or what it was told when
     /// it joined.
     first_map: ShardMap,
-    /// Which incarnations of the others its process has seen, or noted before.
-    incarnations: Incarnations,
     /// Cores that its processes are started with.
     smp: u16,
     /// Whether the next one dies while it moves the groups to other cores, if it does that.
@@ -58,17 +59,6 @@ pub(super) enum Standing {
     Retired,
 }
 
-/// What became of a turn.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Turned {
-    /// It was not taken: the process is gone, or stands still.
-    Nothing,
-    /// It was taken.
-    Done,
-    /// The process dies before all is done that the turn asked: it is to be killed.
-    Died,
-}
-
 /// Why a process does not start.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
@@ -92,7 +82,6 @@ impl Node {
             clock,
             disk: Disk::new(Speed::default(), random.fork()),
             first_map,
-            incarnations: Incarnations::default(),
             smp,
             dies_on_the_way: false,
             powered: true,
@@ -124,21 +113,19 @@ impl Node {
             dies_on_the_way: std::mem::take(&mut self.dies_on_the_way),
         };
         let Start { superblock, map, cores, .. } = self.disk.start(&settings)?;
-        let mut reactors = Vec::new();
+        let (map, mut started) = (Rc::new(map), Vec::new());
         for (core, recovered) in (0..).map(CoreId).zip(cores) {
             let config = self.config(core, now, (shape, &map), &superblock);
+            let peering = Peering::new(peering_settings(&config), map.clone(), stored(&self.disk));
             let mut reactor = Reactor::new(now, config, recovered)?;
             reactor.step(now, Input::HoldVersion { newest: out.version_max });
-            reactors.push(reactor);
+            started.push(Core::new(reactor, peering));
         }
         if !std::mem::replace(&mut self.powered, true) {
             out.network.lighten(out.now, self.id);
         }
-        self.incarnations = noted(&self.disk);
         let life = out.next_life();
-        let others = map.nodes.iter().map(|node| node.id).filter(|&other| other != self.id);
-        let (identity, timeout) = ((self.id, superblock.incarnation), shape.election_timeout);
-        self.process = Some(Process::new(identity, (CLUSTER, timeout), life, others, reactors));
+        self.process = Some(Process::new(self.id, superblock.incarnation, life, started));
         out.trace.say(out.now, || format!("{} starts", self.id));
         out.plan_in(Micros(1), Event::Tick { node: self.id, life });
         Ok(())
@@ -184,11 +171,15 @@ impl Node {
         (self.smp, self.dies_on_the_way) = (smp, dies_on_the_way);
     }
 
-    /// Its process and what that knows of others, if it runs and does not stand still.
-    fn attentive(&mut self) -> Option<(&mut Process, &mut Incarnations, &mut Disk)> {
-        let Self { process, incarnations, disk, .. } = self;
+    /// Its process and what that acts on, if it runs and does not stand still.
+    fn attentive<'a>(
+        &'a mut self,
+        out: &'a mut Surroundings,
+    ) -> Option<(&'a mut Process, Reach<'a>)> {
+        let (now, wall_offset) = (self.time(out), self.clock.wall_offset());
+        let Self { process, disk, answers, .. } = self;
         let process = process.as_mut().filter(|process| !process.stands_still())?;
-        Some((process, incarnations, disk))
+        Some((process, Reach { out, disk, answers, now, wall_offset }))
     }
 
     /// Whether it runs, and none of its replicas doubts anything.
@@ -218,21 +209,18 @@ impl Node {
         node: NodeId,
         incarnation: Incarnation,
     ) -> bool {
-        let now = self.time(out);
-        let second = self.clock.wall_seconds(out.now);
-        let Some((process, incarnations, disk)) = self.attentive() else { return false };
-        let mut registry = Registry { now, incarnations, disk };
-        let (counts, changed) = registry.replace(second, node, incarnation);
-        if changed {
-            process.node_replaced(out, &registry, node);
-        }
-        counts
+        let Some((process, mut reach)) = self.attentive(out) else { return false };
+        let peering = &mut process.core(CoreId(0)).peering;
+        let stored = peering.replace(reach.clocks(), node, incarnation, reach.disk);
+        process.pump_peering(CoreId(0), &mut reach);
+        process.wake(reach.out, CoreId(0));
+        stored.is_ok()
     }
 
     /// Whether its process, or the next one, knows that this disk of another node counts.
     pub(super) fn counts(&self, node: NodeId, incarnation: Incarnation) -> bool {
         let known = |known: Known| known.incarnation == incarnation && known.generation > 0;
-        self.incarnations.known(node).is_some_and(known)
+        stored(&self.disk).known(node).is_some_and(known)
     }
 
     /// It joins: this is what it is told before its first start.
@@ -281,10 +269,9 @@ impl Node {
 
     /// The process of that life goes on.
     pub(super) fn resume(&mut self, out: &mut Surroundings, life: Option<Life>) {
-        let now = self.time(out);
-        let Self { process: Some(process), incarnations, disk, id, .. } = self else { return };
+        let Self { process: Some(process), id, .. } = self else { return };
         let meant = life.is_none_or(|life| process.life == life);
-        if meant && process.resume(out, &mut Registry { now, incarnations, disk }) {
+        if meant && process.resume(out) {
             out.trace.say(out.now, || format!("{id} goes on"));
             let life = process.life;
             out.plan_in(Micros(1), Event::Tick { node: *id, life });
@@ -299,21 +286,15 @@ impl Node {
 
     /// A core takes a turn. Returns what became of it.
     pub(super) fn turn(&mut self, out: &mut Surroundings, life: Life, core: CoreId) -> Turned {
-        let now = self.time(out);
-        let Self { process: Some(process), disk, answers, id, .. } = self else {
-            return Turned::Nothing;
-        };
         // An earlier life's turn: this one may not even have such a core.
-        if process.life != life {
-            return Turned::Nothing;
+        let Some(process) = self.alive(life) else { return Turned::Nothing };
+        process.core(core).waking = false;
+        let Some((process, mut reach)) = self.attentive(out) else { return Turned::Nothing };
+        let turned = process.turn(core, &mut reach);
+        if turned != Turned::Nothing {
+            plan_disk(self.id, &self.disk, out);
         }
-        if process.stands_still() {
-            process.core(core).waking = false;
-            return Turned::Nothing;
-        }
-        let lives = process.turn(core, &mut Reach { out, disk, answers, now });
-        plan_disk(*id, disk, out);
-        if lives { Turned::Done } else { Turned::Died }
+        turned
     }
 
     /// A letter from another core arrives.
@@ -330,12 +311,9 @@ impl Node {
 
     /// The process looks at its clock.
     pub(super) fn tick(&mut self, out: &mut Surroundings, life: Life) {
-        let now = self.time(out);
-        let Self { process: Some(process), incarnations, .. } = self else { return };
-        if process.life != life || process.stands_still() {
-            return;
-        }
-        let next = process.tick(out, incarnations, now);
+        let attentive = self.attentive(out).filter(|(process, _)| process.life == life);
+        let Some((process, mut reach)) = attentive else { return };
+        let next = process.tick(&mut reach);
         let at = self.clock.when(next).max(out.now + Micros(1));
         out.schedule.plan(at, Event::Tick { node: self.id, life });
     }
@@ -360,22 +338,30 @@ impl Node {
     /// Something arrives from the network.
     pub(super) fn deliver(&mut self, out: &mut Surroundings, delivery: Delivery) {
         let Delivery { wire, side, packet, .. } = delivery;
-        let now = self.time(out);
         if !self.powered {
             return out.network.darken(wire, side);
         }
-        let Self { process, incarnations, disk, .. } = self;
-        match process {
-            Some(process) if matches!(packet, Packet::Call) => process.accept(out, now, wire),
-            Some(process) if process.has(wire) => {
-                process.take(out, &mut Registry { now, incarnations, disk }, wire, packet);
-            }
-            // No process knows this connection.
-            _ => {
-                assert!(side == Side::Callee || !matches!(packet, Packet::Call));
-                out.close(wire, side);
-            }
+        let Some(process) = &mut self.process else { return out.close(wire, side) };
+        if let Packet::Call(port) = packet {
+            process.accept(out, wire, port);
+        } else if !process.receive(out, wire, &packet) {
+            out.close(wire, side);
         }
+    }
+}
+
+fn peering_settings(config: &ReactorConfig) -> sunstar_peering::Settings {
+    let ReactorConfig { cluster, node, incarnation, core, smp, election_timeout, .. } = *config;
+    let resp_address = None;
+    sunstar_peering::Settings {
+        cluster,
+        node,
+        incarnation,
+        core,
+        smp,
+        election_timeout,
+        resp_address,
+        encode_map,
     }
 }
 

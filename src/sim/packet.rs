@@ -1,73 +1,53 @@
 //! What travels between processes.
 //!
-//! Clients' connections carry the very bytes that clients and servers exchange, in pieces of any length.
-//! Between nodes handshakes and the failure detector's questions travel as what they say, and what
-//! reactors send as the whole frames of one turn: a link is a stream of those.
+//! Connections carry the bytes that the real programs exchange, in pieces of any length.
 
-use sunstar_base::{Incarnation, NodeId, PeerCore};
-use sunstar_wire::handshake::Replaced;
+use sunstar_base::NodeId;
 
 /// What travels on a connection, in order.
 #[derive(Clone, Debug)]
 pub(super) enum Packet {
     /// The first to the one who is called.
-    Call,
+    Call(Port),
     /// The system at the other end has accepted the call.
     Accepted,
-    /// Of a client's connection, either way.
+    /// Any part of the stream.
     Bytes(Vec<u8>),
-    /// First from the node that calls.
-    Hello(Hello),
-    /// The answer to that.
-    Welcome(Welcome),
-    /// What a reactor sends in one turn.
+    /// What a reactor sends to a peer in one turn: whole frames, so a harsh link can lose them.
     Batch(Vec<u8>),
-    /// The failure detector's question.
-    Ping(Vec<Replaced>),
-    /// Its answer.
-    Pong,
     /// Nothing follows: the connection is closed or broken.
     End,
 }
 
-/// Who calls, and whom.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Hello {
-    pub(super) from: PeerCore,
-    pub(super) incarnation: Incarnation,
-    pub(super) wanted: PeerCore,
-    pub(super) purpose: Purpose,
-}
-
-/// What a connection between nodes is for.
+/// Where a node listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
-    Link,
-    Detector,
+pub(super) enum Port {
+    Client = 7000,
+    Peer = 7001,
 }
 
-/// Who answers.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Welcome {
-    pub(super) node: NodeId,
-    pub(super) incarnation: Incarnation,
-    pub(super) smp: u16,
-    /// The caller is not let in.
-    pub(super) refused: bool,
+impl Port {
+    /// The address of this port of `node`.
+    pub(super) fn of(self, node: NodeId) -> String {
+        format!("{node}:{}", self as u16)
+    }
+
+    /// The inverse of [`of`](Self::of).
+    pub(super) fn resolve(address: &str) -> Option<(NodeId, Self)> {
+        let (host, number) = address.split_once(':')?;
+        let mut ports = [Self::Client, Self::Peer].into_iter();
+        Some((host.parse().ok()?, ports.find(|&port| number.parse() == Ok(port as u16))?))
+    }
 }
 
 impl Packet {
     /// A few words, for traces.
     pub(super) fn name(&self) -> &'static str {
         match self {
-            Self::Call => "call",
+            Self::Call(_) => "call",
             Self::Accepted => "accepted",
             Self::Bytes(_) => "bytes",
-            Self::Hello(_) => "hello",
-            Self::Welcome(_) => "welcome",
             Self::Batch(_) => "batch",
-            Self::Ping(_) => "ping",
-            Self::Pong => "pong",
             Self::End => "end",
         }
     }

@@ -4,6 +4,7 @@ use sunstar_base::{Micros, NodeId};
 use sunstar_placement::{GroupInfo, NodeInfo, ShardMap};
 use sunstar_raft::Lease;
 
+use super::packet::Port;
 use super::weather::Weather;
 
 /// What a simulated cluster consists of; what is not said here is as in production.
@@ -90,7 +91,5 @@ impl Shape {
 
 /// Where a node listens, whenever it comes.
 pub(super) fn node_info(id: NodeId) -> NodeInfo {
-    let NodeId(number) = id;
-    let (client_address, peer_address) = (format!("n{number}:7000"), format!("n{number}:7001"));
-    NodeInfo { id, client_address, peer_address }
+    NodeInfo { id, client_address: Port::Client.of(id), peer_address: Port::Peer.of(id) }
 }

@@ -8,7 +8,7 @@ use sunstar_placement::ShardMap;
 use super::event::{Event, Life, Place};
 use super::letter::Letter;
 use super::network::{Network, Side, Wire};
-use super::packet::Packet;
+use super::packet::{Packet, Port};
 use super::schedule::Schedule;
 use super::trace::Trace;
 
@@ -76,7 +76,7 @@ impl Surroundings {
         self.network.send(self.now, wire, from, packet);
     }
 
-    /// Sends bytes of a client's connection, perhaps in two pieces.
+    /// Sends bytes, perhaps in two pieces.
     pub(super) fn send_bytes(&mut self, wire: Wire, from: Side, bytes: &[u8]) {
         let split = self.random.u32(0..8) == 0;
         let at = if split { self.random.usize(0..=bytes.len()) } else { bytes.len() };
@@ -93,8 +93,9 @@ impl Surroundings {
     }
 
     /// Begins a connection.
-    pub(super) fn open(&mut self, from: NodeId, to: NodeId) -> Wire {
-        self.network.open(self.now, from, to)
+    pub(super) fn open(&mut self, from: NodeId, address: &str) -> Wire {
+        let (to, port) = Port::resolve(address).unwrap_or_else(|| panic!("no address: {address}"));
+        self.network.open(self.now, from, to, port)
     }
 
     /// Sends a letter from core to core.

@@ -21,12 +21,13 @@ use super::illness::Ward;
 use super::invariants::Invariants;
 use super::letter::Letter;
 use super::network::{CLIENTS, Delivery, Network, Side, Wire};
-use super::node::{Node, Standing, Turned};
+use super::node::{Node, Standing};
 use super::packet::Packet;
-use super::shape::{Shape, node_info};
+use super::shape::Shape;
 use super::siege::Victims;
 use super::surroundings::Surroundings;
 use super::swarm::Swarm;
+use super::turn::Turned;
 
 /// A simulated cluster with its clients' connections.
 #[derive(Debug)]
@@ -148,10 +149,7 @@ impl World {
     /// # Panics
     /// If no node has that address, or the name is in use.
     pub fn connect(&mut self, connection: ConnectionId, address: &str) {
-        let mut ids = self.nodes.keys();
-        let node = ids.find(|&&node| node_info(node).client_address == address);
-        let node = *node.unwrap_or_else(|| panic!("nobody has the address {address}"));
-        let wire = self.out.open(CLIENTS, node);
+        let wire = self.out.open(CLIENTS, address);
         let before = self.wires.insert(connection, wire);
         assert!(before.is_none(), "{connection} is in use");
         self.connections.insert(wire, connection);
