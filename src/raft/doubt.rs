@@ -57,8 +57,8 @@
 use sunstar_base::{Index, NodeId, Term, Time};
 
 use super::planted::Bug;
-use super::replica::NEVER;
 use super::role::Role;
+use super::timers::NEVER;
 use super::{MessageBody, Output, Raft};
 
 /// What a replica that starts may have forgotten.

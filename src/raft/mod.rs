@@ -104,6 +104,7 @@ mod progress;
 mod quiet;
 mod quorum;
 mod read_index;
+mod receiving;
 mod reconfiguration;
 mod replacement;
 mod replica;
@@ -111,6 +112,7 @@ mod replication;
 mod role;
 mod snapshot;
 mod staging;
+mod timers;
 mod transfer;
 mod waiters;
 

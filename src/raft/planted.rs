@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Without the feature [`RaftConfig::has`] is a constant `false`, and nothing of this is compiled.
-//! The feature builds in no release profile. What counts the wrong voters is computed here, so that
+//! The feature builds in no release profile. What only a bug needs is computed here, so that
 //! the places where a bug is planted stay one line each.
 //!
 //! Not planted, since the shape of this library leaves no place for them: an out-of-date leader's
@@ -18,9 +18,10 @@
 
 use std::borrow::Cow;
 
-use sunstar_base::NodeId;
+use sunstar_base::{NodeId, Time};
 
-use super::{Configuration, RaftConfig};
+use super::lease::Promise;
+use super::{Configuration, Doubt, Message, MessageBody, Raft, RaftConfig};
 
 #[cfg(all(feature = "planted-bugs", not(debug_assertions)))]
 compile_error!("planted-bugs makes a replica lose data: never in a release");
@@ -266,6 +267,18 @@ impl Bug {
     ];
 }
 
+impl Raft {
+    /// Makes the mistakes of a replica that has just started.
+    pub(super) fn plant_at_start(&mut self, now: Time) {
+        if self.config.has(Bug::RestartedVoterVotesAtOnce) {
+            self.promise = Promise::at_start(now, None, self.config.election_timeout);
+        }
+        if self.config.has(Bug::BlankReplicaVotesAtOnce) && self.doubt() == Some(Doubt::Blank) {
+            self.doubting = None;
+        }
+    }
+}
+
 impl RaftConfig {
     /// Whether this mistake is to be made.
     #[cfg(feature = "planted-bugs")]
@@ -278,6 +291,36 @@ impl RaftConfig {
     #[expect(clippy::unused_self, reason = "the same call with and without the feature")]
     pub(super) const fn has(&self, _: Bug) -> bool {
         false
+    }
+
+    /// Whether a message's later term is adopted: as its kind says, unless a bug says otherwise.
+    pub(super) fn adopts_term_of(&self, body: &MessageBody) -> bool {
+        match body {
+            MessageBody::PreVote { .. } if self.has(Bug::PreVoteRaisesTerms) => true,
+            MessageBody::PreVoteResponse { .. } if self.has(Bug::PreVoteRefusalTeachesNothing) => {
+                false
+            }
+            _ => body.moves_term(),
+        }
+    }
+
+    /// Whether a bug counts this message of an earlier term.
+    pub(super) fn counts_stale(&self, message: &Message) -> bool {
+        match message.body {
+            MessageBody::VoteResponse { .. } => {
+                self.has(Bug::OwnVoteOfAnyTerm) && message.from == self.node
+            }
+            MessageBody::AppendResponse { .. } => self.has(Bug::AckOfAnyTerm),
+            _ => false,
+        }
+    }
+
+    /// Whether a bug leaves this message of an earlier term unanswered.
+    pub(super) fn ignores_stale(&self, body: &MessageBody) -> bool {
+        match body {
+            MessageBody::PreVote { .. } => self.has(Bug::LowerTermPreVoteUnanswered),
+            _ => body.is_from_leader() && self.has(Bug::LowerTermLeaderUnanswered),
+        }
     }
 
     /// Whose votes count: those of `members`, unless a bug says otherwise.

@@ -26,6 +26,7 @@ use sunstar_base::{Index, NodeId, Time};
 use super::planted::Bug;
 use super::progress::Progress;
 use super::role::Role;
+use super::timers::NEVER;
 use super::{MessageBody, Output, Raft, ReadError, ReadState, quorum};
 
 /// A leader's reads that wait for a quorum.
@@ -191,7 +192,9 @@ impl Raft {
         let Role::Follower(follower) = &mut self.role else { return Err(ReadError::NoLeader) };
         self.read_requests += 1;
         let request = self.read_requests;
-        follower.reads.push(request, context, now + self.config.election_timeout);
+        let hangs = self.config.has(Bug::LostForwardedReadHangs);
+        let deadline = if hangs { NEVER } else { now + self.config.election_timeout };
+        follower.reads.push(request, context, deadline);
         self.answer(leader, MessageBody::ReadIndex { request }, output);
         Ok(())
     }

@@ -1,13 +1,14 @@
-//! What a replica is, and what it only knows while it is that.
+//! A replica's roles, the state of each, and the way back to follower. `election` has the other transitions.
 
-use sunstar_base::{Index, NodeId, Time};
+use sunstar_base::{Index, NodeId, Term, Time};
 
-use super::RoleKind;
 use super::counting::Copies;
 use super::lease::Hold;
+use super::planted::Bug;
 use super::progress::Progress;
 use super::read_index::{ForwardedReads, ReadRounds};
 use super::transfer::Transfer;
+use super::{HardState, Output, Raft, RoleKind};
 
 /// A replica's role in its current term. What a role knows ends with it.
 #[derive(Debug)]
@@ -106,5 +107,66 @@ impl Leader {
 
     pub(super) fn peer_mut(&mut self, node: NodeId) -> Option<&mut Progress> {
         self.peers.iter_mut().find(|peer| peer.node == node)
+    }
+}
+
+impl Raft {
+    /// After a start: whoever ought to lead does not wait for long.
+    pub(super) fn wait_for_leader(&mut self, now: Time) {
+        let preferred = self.config.preferred_leader == Some(self.config.node);
+        let soon = preferred.then_some(self.config.heartbeat_interval);
+        let election_at = now + soon.unwrap_or_else(|| self.random_election_timeout());
+        self.role = Role::Follower(Follower { election_at, ..Follower::new(now) });
+    }
+
+    /// Becomes a follower in a later term.
+    pub(super) fn adopt_term(
+        &mut self,
+        now: Time,
+        term: Term,
+        leader: Option<NodeId>,
+        output: &mut Output,
+    ) {
+        self.leave_role(now, output);
+        self.hard_state = HardState { term, vote: None };
+        if !self.config.has(Bug::TermNotStored) {
+            output.hard_state = Some(self.hard_state);
+        }
+        self.enter_follower(now, leader);
+    }
+
+    /// Becomes a follower in the current term.
+    pub(super) fn become_follower(
+        &mut self,
+        now: Time,
+        leader: Option<NodeId>,
+        output: &mut Output,
+    ) {
+        self.leave_role(now, output);
+        self.enter_follower(now, leader);
+    }
+
+    /// A follower without a leader keeps the election it already waits for: were it put off by
+    /// every candidate's term, one that cannot win could keep all others from standing.
+    fn enter_follower(&mut self, now: Time, leader: Option<NodeId>) {
+        let election_at = match &self.role {
+            Role::Follower(follower) if leader.is_none() => follower.election_at,
+            _ => now + self.election_timeout_after(leader),
+        };
+        let leader_life = leader.and_then(|leader| self.liveness.life(leader));
+        let follower = Follower::new(now);
+        self.role = Role::Follower(Follower { leader, leader_life, election_at, ..follower });
+    }
+
+    /// Ends what depends on the role. Everything that waits gets its answer now, in this term.
+    pub(super) fn leave_role(&mut self, now: Time, output: &mut Output) {
+        match &mut self.role {
+            Role::Follower(follower) => follower.reads.fail_all(output),
+            Role::PreCandidate(_) | Role::Candidate(_) => {}
+            Role::Leader(_) => {
+                self.fail_read_rounds(output);
+                self.waiters_lose_their_leader(now, output);
+            }
+        }
     }
 }

@@ -14,8 +14,8 @@
 use sunstar_base::{NodeId, Time};
 
 use super::planted::Bug;
-use super::replica::NEVER;
 use super::role::{Leader, Role};
+use super::timers::NEVER;
 use super::{MessageBody, Output, Raft, TransferError};
 
 /// A transfer under way. Lives in the leader's role: it ends with it.
