@@ -14,6 +14,7 @@
 
 mod balance;
 mod command;
+mod error;
 mod handovers;
 mod initial;
 mod master;
@@ -22,10 +23,11 @@ mod shard_map;
 mod transition;
 
 pub use command::{Command, Reason, Refusal};
+pub use error::PlacementError;
 pub use handovers::{HANDOVER_RUNS_KEPT, HANDOVERS_KEPT, Handover};
 pub use master::{GROUPS_MAX, Master, MasterParts};
 pub use past::{Change, Former, PIECES_KEPT};
-pub use shard_map::{GroupInfo, MapParts, NodeInfo, PlacementError, ShardMap, SlotRange};
+pub use shard_map::{GroupInfo, MapParts, NodeInfo, ShardMap, SlotRange};
 pub use transition::Transition;
 
 use sunstar_base::GroupId;

@@ -1,5 +1,7 @@
 //! The writing side of a core's log.
 
+mod reading;
+
 use sunstar_base::{GroupId, Index, Mistake, makes};
 
 use super::batch::{self, BatchHeader};
@@ -7,42 +9,13 @@ use super::damage::Loss;
 use super::ledger::{Holder, Ledger};
 use super::pool::{Pool, Position};
 use super::record::{GroupRecord, Record};
-use super::segment::{self, SegmentHeader};
-use super::stretch::{Extent, Stretch};
+use super::segment::SegmentHeader;
+use super::stretch::Extent;
 use super::window::Window;
 use super::{
-    BATCH_BYTES_MAX, BLOCK, BatchNumber, DoubtRecord, EntryRecord, HardStateRecord, Identity,
+    BATCH_BYTES_MAX, BLOCK, BatchNumber, DoubtRecord, EntryRecord, HardStateRecord, LogConfig,
     LogState, SegmentId, SnapshotMark, WriteId,
 };
-
-/// The settings of a log.
-#[derive(Clone, Copy, Debug)]
-pub struct LogConfig {
-    /// Whose log.
-    pub identity: Identity,
-    /// Bytes of each segment file: whole blocks, at least 8; [`super::SEGMENT_BYTES_MIN`] in service.
-    pub segment_bytes: u64,
-    /// Where the salts of a node's logs come from: always the same for one log, and known to nobody
-    /// else, so that no payload is taken for a batch.
-    pub seed: u64,
-}
-
-impl LogConfig {
-    /// The salt of the segment of this order, begun in this life of the process.
-    pub(super) fn salt(&self, order: u64, run: u32) -> u64 {
-        let (order, run) = if makes(Mistake::SaltReused) { (0, 0) } else { (order, run) };
-        segment::salt(self.seed_of_core(), order, run)
-    }
-
-    /// The order of the segment that has this salt; nothing if none of this log has.
-    pub(super) fn order_of(&self, salt: u64, run: u32) -> Option<u64> {
-        segment::order_of(self.seed_of_core(), salt, run)
-    }
-
-    fn seed_of_core(&self) -> u64 {
-        self.seed ^ u64::from(self.identity.core.0) << 48
-    }
-}
 
 /// A write to perform durably.
 #[derive(Debug, PartialEq, Eq)]
@@ -385,46 +358,6 @@ impl Log {
     #[cfg(test)]
     pub(super) fn head_segment(&self) -> Option<SegmentId> {
         self.head.map(|head| head.segment)
-    }
-
-    /// The first entry of `group` that can be read back, if any can.
-    pub fn first_stored(&self, group: GroupId) -> Option<Index> {
-        self.ledger.first_stored(group)
-    }
-
-    /// Bytes of this log, about, that are to be read to send all entries of `group` from `from` on,
-    /// whatever groups they are of; nothing if the first is not there any more.
-    pub fn span_from(&self, group: GroupId, from: Index) -> Option<u64> {
-        self.ledger.span_from(group, from)
-    }
-
-    /// Where to read the entries of `group` from `from` on: as many durable ones as lie together in
-    /// about `bytes_max`, at least one; nothing if that is not there any more, or not durable yet.
-    /// Until [`Self::end_read`] the segment is not used again.
-    pub fn begin_read(&mut self, group: GroupId, from: Index, bytes_max: usize) -> Option<Stretch> {
-        let stretch = self.ledger.locate(group, from, self.window.durable(), bytes_max)?;
-        self.ledger.count_reader(stretch.segment, 1);
-        Some(stretch)
-    }
-
-    /// Where to read entries that are to be written again ([`Self::stage_copy`]) to free the oldest
-    /// segment, from batch `from` on: as many as lie together in about `bytes_max`; nothing if there are
-    /// none. Until [`Self::end_read`] the segment is not used again.
-    pub fn begin_rewrite(&mut self, from: BatchNumber, bytes_max: usize) -> Option<Stretch> {
-        let oldest = self.oldest_segment()?;
-        let stretch = self.ledger.locate_needed(from, bytes_max)?;
-        // Writes into two segments may be in flight.
-        if stretch.last_batch() > self.window.durable() {
-            return None;
-        }
-        self.ledger.count_reader(oldest, 1);
-        Some(stretch)
-    }
-
-    /// A read is over, whatever came of it.
-    pub fn end_read(&mut self, stretch: &Stretch) {
-        self.ledger.count_reader(stretch.segment, -1);
-        self.release();
     }
 
     /// How many of the staged records go into the next batch: at least one, if there is any.

@@ -46,6 +46,7 @@
 //! unfinished writes; "Can Applications Recover from fsync Failures?" (ATC '20).
 
 mod batch;
+mod config;
 mod copies;
 mod damage;
 mod error;
@@ -69,11 +70,12 @@ mod window;
 #[cfg(test)]
 mod tests;
 
+pub use config::LogConfig;
 pub use damage::Damage;
 pub use error::LogError;
 pub use inspect::{BatchView, HeaderView, LogView, RecordView, SegmentView};
 pub use ledger::Holder;
-pub use log::{Log, LogConfig, Write};
+pub use log::{Log, Write};
 pub use map_file::{MapFile, MapFileError};
 pub use record::{DoubtRecord, EntryRecord, HardStateRecord, SnapshotMark};
 pub use recovery::{LogState, Recovered, RecoveredGroup, Recovery};

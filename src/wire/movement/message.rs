@@ -1,0 +1,242 @@
+//! Messages between groups.
+
+use sunstar_base::{GroupId, Index, NodeId, Slot};
+
+use super::{Fields, runs_of, slot_of};
+use crate::WireError;
+use crate::error::verified_root;
+use crate::frame::{Frame, FrameKind};
+use crate::generated::movement as schema;
+use crate::map::SlotRun;
+
+/// What the leader of one group says to that of another.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Message<'a> {
+    /// To the meta group: what does this epoch mean for my group?
+    TransitionWanted {
+        /// Who asks.
+        group: GroupId,
+        /// Which.
+        epoch: u64,
+    },
+    /// The answer.
+    Transition {
+        /// Which.
+        epoch: u64,
+        /// The slots that the group is to have, and of whom.
+        gained: Vec<SlotRun>,
+        /// The slots that it is to give up, and to whom.
+        lost: Vec<SlotRun>,
+    },
+    /// To the new owner: these slots are served here.
+    Offer {
+        /// The epoch of the map that names the new owner.
+        epoch: u64,
+        /// Who holds them.
+        group: GroupId,
+        /// Which.
+        slots: Vec<SlotRun>,
+    },
+    /// To the old owner: what it froze of these slots will never be served by the group that the runs name.
+    Refused {
+        /// In which epoch they were frozen.
+        epoch: u64,
+        /// Which.
+        slots: Vec<SlotRun>,
+    },
+    /// To the old owner: the next piece of a slot, please.
+    Pull {
+        /// In which epoch.
+        epoch: u64,
+        /// The new owner, who asks.
+        group: GroupId,
+        /// The slot.
+        slot: Slot,
+        /// The arrival's name.
+        arrival: Index,
+        /// The piece's number.
+        next: u64,
+        /// For so many bytes more of the slot there is room, in memory and on disk, whatever else comes. 0: an older
+        /// program, which does not say.
+        room: u64,
+    },
+    /// To the new owner: before more of the slot can come, there has to be room for so much.
+    RoomWanted {
+        /// In which epoch.
+        epoch: u64,
+        /// The slot.
+        slot: Slot,
+        /// The arrival's name.
+        arrival: Index,
+        /// Bytes, about.
+        bytes: u64,
+    },
+    /// The piece.
+    PieceSent {
+        /// In which epoch.
+        epoch: u64,
+        /// The slot.
+        slot: Slot,
+        /// The arrival's name.
+        arrival: Index,
+        /// See `schema/slot.md`.
+        bytes: &'a [u8],
+    },
+    /// Nothing is known any more of what that arrival has: it has to begin anew.
+    ArrivalUnknown {
+        /// In which epoch.
+        epoch: u64,
+        /// The slot.
+        slot: Slot,
+        /// The arrival's name.
+        arrival: Index,
+    },
+    /// To the new owner: are these slots served?
+    TakenAsked {
+        /// In which epoch.
+        epoch: u64,
+        /// The old owner, who asks.
+        group: GroupId,
+        /// Which.
+        slots: Vec<SlotRun>,
+    },
+    /// To the group's other voters: a member's disk is full no longer.
+    DiskHasRoom {
+        /// The member.
+        node: NodeId,
+    },
+    /// To a lane's other voters: a member does not reach one of them.
+    LinkBroken {
+        /// The member.
+        node: NodeId,
+    },
+    /// To the group's other voters: a member has no room for entries but those that nobody can do without.
+    DiskFull {
+        /// The member.
+        node: NodeId,
+    },
+    /// These slots are served by the new owner.
+    Taken {
+        /// In which epoch.
+        epoch: u64,
+        /// Which.
+        slots: Vec<SlotRun>,
+    },
+    /// To the meta group: how far a group is.
+    Progress {
+        /// Which.
+        group: GroupId,
+        /// Its epoch.
+        epoch: u64,
+        /// The members of which epoch it has.
+        members_epoch: u64,
+        /// Slots on their way in.
+        arriving: u32,
+        /// Slots not given up yet.
+        leaving: u32,
+    },
+    /// To the meta group: somebody did this to a group by hand, and the map is to say so, too.
+    DoneByHand {
+        /// See `schema/map.fbs`.
+        command: &'a [u8],
+    },
+}
+
+impl Message<'_> {
+    /// Appends the message's frame to `out`, which holds whole frames only.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        self.fields().encode(FrameKind::Movement, out);
+    }
+
+    fn fields(&self) -> Fields<'_> {
+        use schema::Kind;
+        let none = Fields::default();
+        match *self {
+            Message::TransitionWanted { group, epoch } => {
+                Fields { kind: Kind::TransitionWanted, epoch, group, ..none }
+            }
+            Message::Transition { epoch, ref gained, ref lost } => {
+                Fields { kind: Kind::Transition, epoch, gained, lost, ..none }
+            }
+            Message::Pull { epoch, group, slot, arrival: name, next, room } => {
+                Fields { kind: Kind::Pull, epoch, group, slot, name, next, room, ..none }
+            }
+            Message::RoomWanted { epoch, slot, arrival: name, bytes: room } => {
+                Fields { kind: Kind::RoomWanted, epoch, slot, name, room, ..none }
+            }
+            Message::PieceSent { epoch, slot, arrival, bytes } => {
+                Fields { kind: Kind::PieceSent, epoch, slot, name: arrival, data: bytes, ..none }
+            }
+            Message::ArrivalUnknown { epoch, slot, arrival } => {
+                Fields { kind: Kind::ArrivalUnknown, epoch, slot, name: arrival, ..none }
+            }
+            Message::TakenAsked { epoch, group, ref slots } => {
+                Fields { kind: Kind::TakenAsked, epoch, group, lost: slots, ..none }
+            }
+            Message::Offer { epoch, group, ref slots } => {
+                Fields { kind: Kind::Offer, epoch, group, lost: slots, ..none }
+            }
+            Message::Refused { epoch, ref slots } => {
+                Fields { kind: Kind::Refused, epoch, gained: slots, ..none }
+            }
+            Message::LinkBroken { node } => {
+                Fields { kind: Kind::LinkBroken, name: Index(node.0), ..none }
+            }
+            Message::DiskHasRoom { node } => {
+                Fields { kind: Kind::DiskHasRoom, name: Index(node.0), ..none }
+            }
+            Message::DiskFull { node } => {
+                Fields { kind: Kind::DiskFull, name: Index(node.0), ..none }
+            }
+            Message::Taken { epoch, ref slots } => {
+                Fields { kind: Kind::Taken, epoch, gained: slots, ..none }
+            }
+            Message::Progress { group, epoch, members_epoch, arriving, leaving } => {
+                let (kind, name) = (Kind::Progress, Index(members_epoch));
+                Fields { kind, epoch, group, name, arriving, leaving, ..none }
+            }
+            Message::DoneByHand { command } => {
+                Fields { kind: Kind::DoneByHand, data: command, ..none }
+            }
+        }
+    }
+}
+
+/// Reads a message; nothing if it is of a kind that is not known here.
+///
+/// # Errors
+/// As for [`parse_order`](super::parse_order).
+pub fn parse_message<'a>(frame: &Frame<'a>) -> Result<Option<Message<'a>>, WireError> {
+    use schema::Kind;
+    let step = verified_root::<schema::Step<'_>>(frame.body_of(FrameKind::Movement)?)?;
+    let (epoch, name, slot) = (step.epoch(), Index(step.name()), slot_of(&step)?);
+    let (group, next) = (GroupId(step.group()), step.next());
+    let data = step.data().map_or(&[][..], |data| data.bytes());
+    Ok(Some(match step.kind() {
+        Kind::TransitionWanted => Message::TransitionWanted { group, epoch },
+        Kind::Transition => {
+            let (gained, lost) = (runs_of(step.gained())?, runs_of(step.lost())?);
+            Message::Transition { epoch, gained, lost }
+        }
+        Kind::Pull => Message::Pull { epoch, group, slot, arrival: name, next, room: step.room() },
+        Kind::RoomWanted => Message::RoomWanted { epoch, slot, arrival: name, bytes: step.room() },
+        Kind::PieceSent => Message::PieceSent { epoch, slot, arrival: name, bytes: data },
+        Kind::ArrivalUnknown => Message::ArrivalUnknown { epoch, slot, arrival: name },
+        Kind::TakenAsked => Message::TakenAsked { epoch, group, slots: runs_of(step.lost())? },
+        Kind::Offer => Message::Offer { epoch, group, slots: runs_of(step.lost())? },
+        Kind::Refused => Message::Refused { epoch, slots: runs_of(step.gained())? },
+        Kind::Taken => Message::Taken { epoch, slots: runs_of(step.gained())? },
+        Kind::Progress => Message::Progress {
+            group,
+            epoch,
+            members_epoch: name.0,
+            arriving: step.arriving(),
+            leaving: step.leaving(),
+        },
+        Kind::LinkBroken => Message::LinkBroken { node: NodeId(name.0) },
+        Kind::DiskHasRoom => Message::DiskHasRoom { node: NodeId(name.0) },
+        Kind::DiskFull => Message::DiskFull { node: NodeId(name.0) },
+        Kind::DoneByHand => Message::DoneByHand { command: data },
+        _ => return Ok(None),
+    }))
+}
