@@ -49,6 +49,8 @@ impl Raft {
         if !self.append_new(entries, output) {
             return;
         }
+        let (term, last_term) = (self.hard_state.term, self.log.last_term());
+        assert!(last_term <= term, "stores an entry of term {last_term} in {term}");
         // Not up to the log's end: beyond what this message proves, the rest of the log may be
         // another leader's (scylla#9965).
         let tail = self.config.has(Bug::FollowerCommitsItsTail);
@@ -131,6 +133,8 @@ impl Raft {
     }
 
     pub(super) fn acknowledge(&self, to: NodeId, match_index: Index, output: &mut Output) {
+        let last = self.log.last_index();
+        assert!(match_index <= last, "acknowledges {match_index}, but the log ends at {last}");
         let response = self.message(to, self.acknowledgement(match_index));
         if self.config.has(Bug::AckBeforeDurable) {
             return output.messages.push(response);
@@ -151,6 +155,9 @@ impl Raft {
         let hint_index = rejected_index.min(self.log.last_index());
         let hint_index = self.log.last_place_within(hint_index, term);
         let hint_term = self.log.term_at(hint_index).expect("at the base or after it");
+        // A hint of a later term would be probed and refused again, for ever.
+        let at_base = hint_index == self.log.base_index();
+        assert!(hint_term <= term || at_base, "hints at term {hint_term}, asked for {term}");
         let provisional = self.is_provisional();
         let body = MessageBody::AppendReject { rejected_index, hint_index, hint_term, provisional };
         if self.config.has(Bug::RejectBeforeDurable) {

@@ -72,6 +72,7 @@ impl Configuration {
             buffer.extend_from_slice(&node.0.to_le_bytes());
             buffer.extend_from_slice(&incarnation.0.to_le_bytes());
         }
+        debug_assert_eq!(Self::decode(&buffer).as_ref(), Ok(self), "does not read back");
         buffer.into()
     }
 

@@ -83,6 +83,7 @@ impl Raft {
     }
 
     fn become_candidate(&mut self, now: Time, transfer: bool, output: &mut Output) {
+        assert_eq!(self.doubt(), None, "stands although it may have voted in the next term");
         self.leave_role(now, output);
         let own = self.config.node;
         self.hard_state = HardState { term: self.hard_state.term.next(), vote: Some(own) };
@@ -112,6 +113,7 @@ impl Raft {
 
     fn ask_for_vote(&self, to: NodeId, output: &mut Output) {
         let (last_index, last_term) = (self.log.last_index(), self.log.last_term());
+        assert!(last_term <= self.term(), "claims an entry of {last_term} in {}", self.term());
         match &self.role {
             Role::PreCandidate(_) => output.messages.push(Message {
                 from: self.config.node,
@@ -275,6 +277,7 @@ impl Raft {
     /// Takes office. The empty entry commits what earlier terms left, which counting may not do
     /// (Raft, section 5.4.2), and tells how far the log is committed (section 8).
     fn become_leader(&mut self, now: Time, output: &mut Output) {
+        assert_eq!(self.hard_state.vote, Some(self.config.node), "leads without its own vote");
         let last_index = self.log.last_index();
         let members = self.membership.current();
         let peer = |node| {

@@ -36,6 +36,7 @@ impl Sender<'_> {
         let bytes = self.log.read(peer.next_index, room, entries_max, entries);
         let added = entries.len() - count;
         if added > 0 {
+            assert_eq!(entries[count].index, peer.next_index, "a gap in a joined append");
             peer.append_extended(previous.plus(added as u64), bytes);
         }
     }

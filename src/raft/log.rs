@@ -283,6 +283,9 @@ impl Log {
         let (applied, before) = (self.applied_index, self.handed_out_index);
         let at_least = before.max(applied.next()).min(self.commit_index);
         let upto = self.last_within_bytes(applied, bytes_max, at_least, self.commit_index);
+        if let Some(waiting) = output.committed.last() {
+            assert_eq!(waiting.index, before, "entries to apply are skipped or repeated");
+        }
         output.committed.extend(self.between(before, upto).cloned());
         self.handed_out_index = upto;
     }

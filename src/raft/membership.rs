@@ -67,6 +67,8 @@ impl Membership {
         if entry.kind == EntryKind::Configuration {
             let configuration = Configuration::decode(&entry.payload);
             let configuration = configuration.expect("checked where it came in");
+            let (index, current) = (entry.index, self.current_index);
+            assert!(index > current, "a configuration at {index} after one at {current}");
             self.history.push((entry.index, configuration));
             self.current_index = entry.index;
         }

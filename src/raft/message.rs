@@ -65,6 +65,18 @@ impl MessageBody {
         )
     }
 
+    /// Whether it states a vote or the contents of a log, which a crash must not take back.
+    pub(super) fn needs_durability(&self) -> bool {
+        matches!(
+            self,
+            Self::Vote { .. }
+                | Self::VoteResponse { .. }
+                | Self::AppendResponse { .. }
+                | Self::AppendReject { .. }
+                | Self::SurveyResponse { .. }
+        )
+    }
+
     /// Whether only the leader of the message's term says so.
     pub(super) fn is_from_leader(&self) -> bool {
         matches!(self, Self::Append { .. } | Self::Heartbeat { .. })

@@ -69,6 +69,11 @@
 //! [`Time`]: sunstar_base::Time
 //! [`WallTime`]: sunstar_base::WallTime
 //!
+//! # Assertions
+//! Rules are checked on both sides of the network and of the disk. What a replica sends or hands out is
+//! asserted, in constant time. A message that breaks the same rule is dropped on arrival, silently, so without
+//! the sender's assertion the bug would show only as a follower that never catches up.
+//!
 //! # Sources
 //! Ongaro and Ousterhout, *In Search of an Understandable Consensus Algorithm* (extended version):
 //! "Raft". Ongaro, *Consensus: Bridging Theory and Practice*: "thesis". Numbers such as etcd#7331

@@ -73,7 +73,7 @@ impl Raft {
     /// The host has read entries, consecutive ones from `from` on; none if they are gone.
     ///
     /// # Panics
-    /// If the entries do not follow each other from `from` on.
+    /// If the entries do not follow each other from `from` on, or their terms cannot be this log's.
     pub(super) fn entries_read(
         &mut self,
         now: Time,
@@ -94,6 +94,10 @@ impl Raft {
         }
         // What is in memory may have been replaced since it was read.
         entries.retain(|entry| entry.index <= sender.log.base_index());
+        if let Some(Entry { index, term, .. }) = entries.last() {
+            let base = sender.log.base_term();
+            assert!(*term <= base, "read {index} of term {term}, but the log goes on in {base}");
+        }
         if !sender.send_read(peer, &entries, now, output) {
             sender.send_appends(peer, now, output);
         }

@@ -188,7 +188,7 @@ impl Progress {
                 window.push(last_index, bytes);
                 self.next_index = last_index.next();
             }
-            ProgressState::Snapshot { .. } => {}
+            ProgressState::Snapshot { .. } => unreachable!("entries beside a snapshot"),
         }
     }
 
@@ -365,6 +365,7 @@ impl Progress {
     }
 
     fn become_probe(&mut self, next_index: Index) {
+        assert!(next_index > self.match_index, "probes {next_index}, has {}", self.match_index);
         self.next_index = next_index;
         self.state = ProgressState::Probe { asked_at: None };
     }
@@ -386,12 +387,16 @@ impl Window {
     }
 
     fn push(&mut self, last_index: Index, bytes: usize) {
+        if let Some(&(before, _)) = self.appends.back() {
+            assert!(last_index > before, "an append up to {last_index} after one up to {before}");
+        }
         self.appends.push_back((last_index, bytes));
         self.bytes += bytes;
     }
 
     fn extend_last(&mut self, last_index: Index, bytes: usize) {
         let last = self.appends.back_mut().expect("an append is under way");
+        assert!(last_index > last.0, "an append up to {} extended to {last_index}", last.0);
         *last = (last_index, last.1 + bytes);
         self.bytes += bytes;
     }
@@ -401,6 +406,8 @@ impl Window {
         while let Some((_, bytes)) = self.appends.pop_front_if(|append| append.0 <= index) {
             self.bytes -= bytes;
         }
+        // Leaked bytes would close the window for good.
+        assert!(!self.is_empty() || self.bytes == 0, "{} bytes in an empty window", self.bytes);
     }
 }
 

@@ -145,6 +145,7 @@ impl Raft {
             quorum::reached(&self.config.witnesses(self.membership.current()), of)
         };
         let Some(confirmed) = reached(|peer| peer.round_acknowledged) else { return };
+        assert!(confirmed <= current, "round {confirmed} confirmed, {current} begun");
         let promised = reached(|peer| peer.round_promised);
         let committed = self.log.commit_index();
         let is_known = |read: &PendingRead| read.round <= confirmed && read.index <= committed;
@@ -260,6 +261,9 @@ impl ReadRounds {
     }
 
     fn begin(&mut self, begun_at: Time, index: Index, origin: Origin) -> u64 {
+        if let Some(before) = self.pending.back() {
+            assert!(index >= before.index, "a read at {index} after one at {}", before.index);
+        }
         self.round += 1;
         self.pending.push_back(PendingRead { round: self.round, begun_at, index, origin });
         self.round

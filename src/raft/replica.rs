@@ -128,6 +128,9 @@ impl Raft {
         if self.is_provisional() {
             self.reconsider_doubt(now, output);
         }
+        if let Some(stored) = output.hard_state {
+            assert_eq!(stored, self.hard_state, "the hard state to store is out of date");
+        }
     }
 
     /// Keeps this replica from standing for election, or no longer does, for a reason that only the
@@ -281,6 +284,7 @@ impl Raft {
     /// Sends an answer that says nothing of log or vote: it need not wait for the disk, unless the
     /// term it carries is new.
     pub(super) fn answer(&self, to: NodeId, body: MessageBody, output: &mut Output) {
+        assert!(!body.needs_durability(), "{body:?} must wait for the disk");
         let message = self.message(to, body);
         if output.hard_state.is_some() {
             output.messages_after_durable.push(message);

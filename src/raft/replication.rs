@@ -83,6 +83,9 @@ impl Raft {
     /// Appends an entry of this leader's own.
     pub(super) fn append_own(&mut self, entry: Entry, output: &mut Output) {
         let Role::Leader(leader) = &mut self.role else { unreachable!("only a leader appends") };
+        assert_eq!(entry.term, self.hard_state.term, "a leader appends in its own term");
+        // Followers drop such an entry, and all that follow it.
+        assert!(entry.timestamp >= self.log.last_timestamp(), "log time falls at {}", entry.index);
         self.membership.append(&entry);
         if self.config.has(Bug::LeaderCountsUnwritten) {
             leader.durable_index = entry.index;
@@ -345,6 +348,10 @@ impl Sender<'_> {
         round: u64,
         output: &mut Output,
     ) {
+        let (matched, last) = (peer.match_index, self.log.last_index());
+        assert!(matched <= last, "{} matches {matched}, but the log ends at {last}", peer.node);
+        let answered = peer.round_acknowledged;
+        assert!(answered <= round, "{} answered round {answered} before {round}", peer.node);
         peer.heartbeat_sent(now);
         let unproven = self.config.has(Bug::HeartbeatCommitsUnproven);
         let proven = if unproven { self.log.last_index() } else { peer.match_index };
@@ -359,8 +366,20 @@ impl Sender<'_> {
         previous_term: Term,
         entries: Vec<Entry>,
     ) -> MessageBody {
+        self.assert_well_formed((previous_index, previous_term), &entries);
         let commit_index = self.log.commit_index();
         MessageBody::Append { previous_index, previous_term, commit_index, entries }
+    }
+
+    /// The sender's side of `is_well_formed`. Looks at both ends only: the entries between were checked when they
+    /// entered the log.
+    fn assert_well_formed(&self, (index, term): (Index, Term), entries: &[Entry]) {
+        assert!(term <= self.term, "an append after term {term} in {}", self.term);
+        let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
+        assert_eq!(first.index, index.next(), "a gap before an append");
+        assert_eq!(last.index, index.plus(entries.len() as u64), "a gap in an append");
+        assert!(first.term >= term, "sends term {} after {term}", first.term);
+        assert!(last.term <= self.term, "sends term {} in {}", last.term, self.term);
     }
 
     pub(super) fn request_snapshot(peer: &mut Progress, now: Time, output: &mut Output) {
@@ -369,6 +388,7 @@ impl Sender<'_> {
     }
 
     pub(super) fn message(&self, to: NodeId, body: MessageBody) -> Message {
+        assert_ne!(to, self.config.node, "a leader replicates to itself");
         Message { from: self.config.node, to, term: self.term, body }
     }
 }
@@ -376,5 +396,10 @@ impl Sender<'_> {
 /// Hands an entry to the host to be made durable. What it replaces, in this output, is taken back.
 pub(super) fn hand_out(entry: &Entry, output: &mut Output) {
     while output.entries.pop_if(|waiting| waiting.index >= entry.index).is_some() {}
+    if let Some(before) = output.entries.last() {
+        // `Log::new` would find these only at the next start.
+        assert_eq!(entry.index, before.index.next(), "a gap in the entries to store");
+        assert!(entry.term >= before.term, "stores term {} after {}", entry.term, before.term);
+    }
     output.entries.push(entry.clone());
 }

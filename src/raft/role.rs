@@ -127,6 +127,8 @@ impl Raft {
         leader: Option<NodeId>,
         output: &mut Output,
     ) {
+        // Adopting the current term again would free its vote.
+        assert!(term > self.hard_state.term, "adopts term {term} in {}", self.hard_state.term);
         self.leave_role(now, output);
         self.hard_state = HardState { term, vote: None };
         if !self.config.has(Bug::TermNotStored) {
@@ -149,6 +151,7 @@ impl Raft {
     /// A follower without a leader keeps the election it already waits for: were it put off by
     /// every candidate's term, one that cannot win could keep all others from standing.
     fn enter_follower(&mut self, now: Time, leader: Option<NodeId>) {
+        assert_ne!(leader, Some(self.config.node), "follows itself");
         let election_at = match &self.role {
             Role::Follower(follower) if leader.is_none() => follower.election_at,
             _ => now + self.election_timeout_after(leader),

@@ -69,6 +69,8 @@ impl Raft {
             self.log.restore(snapshot);
         }
         self.log.after(index).for_each(|entry| self.membership.append(entry));
+        let (term, last_term) = (self.hard_state.term, self.log.last_term());
+        assert!(last_term <= term, "a snapshot leaves an entry of term {last_term} in {term}");
         // Entries given out before are no longer wanted; those that stay are given out again,
         // so that a host may simply begin its log anew.
         output.entries.clear();

@@ -66,6 +66,12 @@ pub(super) fn encode(out: &mut Vec<u8>, header: &BatchHeader, records: &[GroupRe
     put(bytes, AT_PAYLOAD_CRC, &payload_crc.to_le_bytes());
     let crc = crc32c(&bytes[CHECKED_FROM..]);
     put(bytes, AT_CRC, &crc.to_le_bytes());
+    assert_eq!(claimed_table_end(bytes), bytes.len(), "the header miscounts its records");
+    debug_assert_eq!(
+        Batch::parse(&out[start..], header.salt).map(|read| (read.header, read.extent())),
+        Some((*header, out.len() - start)),
+        "a batch does not read back"
+    );
     crc
 }
 
@@ -232,3 +238,4 @@ const AT_RECORDS: usize = 48;
 pub(super) const COUNT_BYTES: std::ops::Range<usize> = AT_RECORDS..AT_RECORDS + 4;
 const AT_PAYLOAD_BYTES: usize = 52;
 const AT_PAYLOAD_CRC: usize = 56;
+const _: () = assert!(AT_PAYLOAD_CRC + size_of::<u32>() <= HEADER_BYTES);

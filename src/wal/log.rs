@@ -208,12 +208,18 @@ impl Log {
         let mut staged = std::mem::take(&mut self.staged);
         self.note(&staged[..count], length);
         let number = self.issue(Vec::with_capacity(length), &staged[..count], writes);
+        // Entries are read back from the extent that was noted.
+        let written = writes.last().map(|write| write.bytes.len());
+        assert_eq!(written, Some(length), "batch {number} differs from its extent");
         self.last_filled = number;
         for record in staged.drain(..count) {
             self.staged_bytes -= record.length();
             self.staged_copies -= usize::from(record.is_copy());
         }
         self.staged = staged;
+        if self.staged.is_empty() {
+            assert_eq!((self.staged_bytes, self.staged_copies), (0, 0), "counted, but not staged");
+        }
         Some(number)
     }
 
@@ -387,6 +393,7 @@ impl Log {
 
     fn begin_segment(&mut self, length: usize, writes: &mut Vec<Write>) -> bool {
         let Some(segment) = self.pool.take() else { return false };
+        assert_ne!(Some(segment), self.head.map(|head| head.segment), "overwrites the log's end");
         let header = SegmentHeader {
             identity: self.config.identity,
             order: self.next_order,
@@ -403,7 +410,8 @@ impl Log {
 
         let mut bytes = Vec::with_capacity(BLOCK + batch::length(&records));
         header.encode(&mut bytes);
-        self.issue(bytes, &records, writes);
+        let preamble = self.issue(bytes, &records, writes);
+        assert_eq!(preamble, header.first_batch, "a segment's header names another batch");
         records.clear();
         self.preamble = records;
         assert!(length <= self.room(), "{length} bytes do not fit an empty segment");
@@ -441,6 +449,8 @@ impl Log {
         self.told = durable_upto;
         let write =
             Write { write: WriteId(number.0), segment: head.segment, offset: head.offset, bytes };
+        // Recovery looks for batches at block boundaries only.
+        assert!(write.offset.is_multiple_of(BLOCK as u64), "batch {number} at {}", write.offset);
         head.offset += write.bytes.len() as u64;
         assert!(head.offset <= self.config.segment_bytes, "{write:?} reaches past its segment");
         writes.push(write);

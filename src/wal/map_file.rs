@@ -61,6 +61,7 @@ impl MapFile {
         put(&mut bytes, AT_LENGTH, &(self.map.len() as u64).to_le_bytes());
         let crc = crc32c(&bytes[CHECKED_FROM..]);
         put(&mut bytes, AT_CRC, &crc.to_le_bytes());
+        debug_assert_eq!(Self::decode(&bytes).as_ref(), Ok(self), "does not read back");
         bytes
     }
 

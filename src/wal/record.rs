@@ -156,6 +156,8 @@ impl GroupRecord {
             put(&mut bytes, AT_TIMESTAMP, &entry.timestamp.0.to_le_bytes());
             put(&mut bytes, AT_LENGTH, &length.to_le_bytes());
         }
+        // A wrong length would shift the payloads of all later records, under a valid checksum.
+        assert_eq!(Descriptor(&bytes).payload_length(), self.payload().len(), "kind {kind}");
         bytes
     }
 }
@@ -273,6 +275,7 @@ const AT_TERM: usize = 8;
 const AT_INDEX: usize = 16;
 const AT_TIMESTAMP: usize = 24;
 const AT_LENGTH: usize = 32;
+const _: () = assert!(AT_LENGTH + size_of::<u32>() <= DESCRIPTOR_BYTES);
 
 const KIND_ENTRY: u8 = 1;
 const KIND_HARD_STATE: u8 = 2;

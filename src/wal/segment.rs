@@ -42,6 +42,7 @@ impl SegmentHeader {
         put(&mut bytes, AT_DURABLE_UPTO, &self.durable_upto.0.to_le_bytes());
         let crc = crc32c(&bytes[CHECKED_FROM..]);
         put(&mut bytes, AT_CRC, &crc.to_le_bytes());
+        assert_eq!(Self::read(&bytes), *self, "a segment's header does not read back");
         out.extend_from_slice(&bytes);
         out.resize(out.len() + BLOCK - SECTOR, 0);
     }

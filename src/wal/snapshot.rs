@@ -55,6 +55,8 @@ pub struct SnapshotWriter {
     total: u64,
     /// Over the checksums of the parts so far, in order.
     crc: u32,
+    /// Whether the footer was made: readers refuse anything behind it.
+    finished: bool,
 }
 
 impl SnapshotWriter {
@@ -62,7 +64,7 @@ impl SnapshotWriter {
     pub fn new(header: &SnapshotHeader) -> Self {
         let header = encode_header(header);
         let crc = crc32c(&header[AT_CRC..CHECKED_FROM]);
-        Self { header, chunks: 0, total: 0, crc }
+        Self { header, chunks: 0, total: 0, crc, finished: false }
     }
 
     /// The first part.
@@ -73,8 +75,9 @@ impl SnapshotWriter {
     /// The part that holds `bytes`.
     ///
     /// # Panics
-    /// If there are [`u32::MAX`] bytes or more.
+    /// If there are [`u32::MAX`] bytes or more, or the footer was made.
     pub fn chunk(&mut self, bytes: &[u8]) -> Vec<u8> {
+        assert!(!self.finished, "a chunk behind the footer");
         let length = u32::try_from(bytes.len()).ok().filter(|&length| length != FOOTER_TAG);
         let length = length.expect("a chunk is of moderate size").to_le_bytes();
         let crc = crc32c_append(crc32c(&length), bytes).to_le_bytes();
@@ -92,6 +95,7 @@ impl SnapshotWriter {
 
     /// The last part.
     pub fn footer(&mut self) -> Vec<u8> {
+        self.finished = true;
         let mut part = vec![0; FOOTER_BYTES];
         put(&mut part, AT_FOOTER_TAG, &FOOTER_TAG.to_le_bytes());
         put(&mut part, AT_FOOTER_CHUNKS, &self.chunks.to_le_bytes());
@@ -230,6 +234,7 @@ impl Parts {
     /// Reads the next part, with which `bytes` begin.
     fn next<'a>(&mut self, bytes: &'a [u8]) -> Result<Part<'a>, SnapshotError> {
         let offset = self.offset;
+        assert!(offset.is_multiple_of(WORD), "a part at {offset}");
         let part = bytes.get(..PART_BYTES).ok_or(SnapshotError::Truncated { offset })?;
         let tag = u32_at(part, 0);
         if tag == FOOTER_TAG {

@@ -102,6 +102,7 @@ impl Superblock {
         (bytes[AT_SLOT], bytes[AT_HOMES]) = (slot, self.homes);
         let crc = crc32c(&bytes[CHECKED_FROM..]);
         put(&mut bytes, AT_CRC, &crc.to_le_bytes());
+        assert_eq!(Self::decode_slot(&bytes, slot), Ok(Some(*self)), "does not read back");
         bytes
     }
 

@@ -233,6 +233,7 @@ impl Header {
     /// The header of a frame whose padded body is `padded` and whose body has `length` bytes.
     fn of(kind: FrameKind, length: usize, padded: &[u8]) -> [u8; HEADER] {
         let length = u32::try_from(length).expect("bodies are limited to megabytes");
+        assert_eq!(FrameKind::from_number(kind as u8), Some(kind), "no receiver knows this kind");
         let mut bytes = [0; HEADER];
         bytes[..4].copy_from_slice(&length.to_le_bytes());
         bytes[4] = kind as u8;

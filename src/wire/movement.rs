@@ -114,7 +114,7 @@ mod tests {
             Order::Govern { command: b"" },
             Order::FoundMaster { map: b"map" },
             Order::AddLane { lane: GroupId(5).with_lane(1) },
-            Order::Raise { epoch: 3, version: ClusterVersion::SECOND },
+            Order::Raise { epoch: u64::MAX, version: ClusterVersion::SECOND },
             Order::SetDate { ahead: -7 },
         ];
         for order in orders {

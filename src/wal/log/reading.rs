@@ -23,6 +23,8 @@ impl Log {
     /// Until [`Self::end_read`] the segment is not used again.
     pub fn begin_read(&mut self, group: GroupId, from: Index, bytes_max: usize) -> Option<Stretch> {
         let stretch = self.ledger.locate(group, from, self.window.durable(), bytes_max)?;
+        let (last, durable) = (stretch.last_batch(), self.window.durable());
+        assert!(last <= durable, "reads batch {last}, durable up to {durable}");
         self.ledger.count_reader(stretch.segment, 1);
         Some(stretch)
     }
@@ -37,6 +39,8 @@ impl Log {
         if stretch.last_batch() > self.window.durable() {
             return None;
         }
+        // `end_read` releases the stretch's segment.
+        assert_eq!(stretch.segment, oldest, "a rewrite reads another segment than it holds");
         self.ledger.count_reader(oldest, 1);
         Some(stretch)
     }

@@ -37,6 +37,8 @@ pub struct SnapshotHeader {
 }
 
 pub(super) fn encode_header(header: &SnapshotHeader) -> Vec<u8> {
+    // The log is trimmed once a snapshot is written, long before anybody reads it.
+    assert!(header.cut.len() <= CUT_BYTES_MAX, "a cut of {} bytes", header.cut.len());
     let members = [&header.voters, &header.outgoing, &header.learners, &header.voters_next];
     let count: usize = members.iter().map(|list| list.len()).sum();
     let mut bytes = vec![0; HEADER_BYTES + (count + 2 * header.incarnations.len()) * WORD];
@@ -72,6 +74,7 @@ pub(super) fn encode_header(header: &SnapshotHeader) -> Vec<u8> {
     }
     let crc = crc32c(&bytes[CHECKED_FROM..]);
     put(&mut bytes, AT_CRC, &crc.to_le_bytes());
+    debug_assert_eq!(decode_header(&bytes), Ok((header.clone(), bytes.len())));
     bytes
 }
 

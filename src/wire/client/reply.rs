@@ -9,8 +9,9 @@ use sunstar_base::{GroupId, Index, NodeId, SessionId, Slot};
 
 use super::{Answer, Outcome, Status};
 use crate::WireError;
+use crate::error::check_count;
 use crate::flat::{Field, FlatTable, append_flat};
-use crate::frame::{Frame, FrameKind};
+use crate::frame::{Frame, FrameKind, HEADER};
 use crate::generated::client as schema;
 use crate::map::SlotRun;
 
@@ -129,7 +130,11 @@ impl ReplyBuilder {
             unless_empty(self.data.is_empty(), Field::bytes(&self.data)),
             detail,
         ];
+        let body_start = out.len() + HEADER;
         append_flat(FrameKind::Reply, &fields, out);
+        // The client would drop the connection, retry, and get the same reply.
+        let length = out.len() - body_start;
+        assert!(length <= CLIENT_FRAME_BODY_MAX, "a reply of {length} bytes");
         self.clear();
     }
 }
@@ -235,10 +240,7 @@ pub fn parse_reply<'a>(frame: &Frame<'a>) -> Result<ReplyView<'a>, WireError> {
 }
 
 fn check_answers(answers: &[Row], data: &[u8]) -> Result<(), WireError> {
-    let (count, max) = (answers.len(), FRAME_COMMANDS_MAX);
-    if count > max {
-        return Err(WireError::TooMany { what: "answers", count, max });
-    }
+    check_count("answers", answers.len(), FRAME_COMMANDS_MAX)?;
     let lengths = answers.iter().map(|&row| schema::Answer(row).value_length() as usize);
     let (claimed, present) = (lengths.sum(), data.len());
     if claimed == present { Ok(()) } else { Err(WireError::DataLength { claimed, present }) }

@@ -8,7 +8,7 @@ use sunstar_base::{GroupId, Sequence, SessionId};
 use super::request::Row;
 use super::{Operation, OperationKind};
 use crate::flat::{Field, append_flat};
-use crate::frame::FrameKind;
+use crate::frame::{FrameKind, HEADER};
 use crate::generated::client as schema;
 
 /// Gathers commands and encodes them as one frame; used again and again, it allocates nothing.
@@ -115,14 +115,14 @@ impl RequestBuilder {
             Field::bytes(&self.data),
             if self.atomic { Field::U8(1) } else { Field::Absent },
         ];
-        append_flat(FrameKind::Write, &fields, out);
+        self.append(FrameKind::Write, &fields, out);
     }
 
     /// Appends a `Read` frame of the commands to `out`. They stay, to be sent again or cleared.
     pub fn encode_read(&self, request: u64, group: GroupId, out: &mut Vec<u8>) {
         let (rows, data) = (Field::structs(&self.rows), Field::bytes(&self.data));
         let fields = [Field::U64(request), Field::U32(group.0), rows, data];
-        append_flat(FrameKind::Read, &fields, out);
+        self.append(FrameKind::Read, &fields, out);
     }
 
     /// Drops the commands; the storage stays.
@@ -130,6 +130,15 @@ impl RequestBuilder {
         self.rows.clear();
         self.data.clear();
         self.atomic = false;
+    }
+
+    #[inline]
+    fn append<const N: usize>(&self, kind: FrameKind, fields: &[Field<'_>; N], out: &mut Vec<u8>) {
+        let body_start = out.len() + HEADER;
+        append_flat(kind, fields, out);
+        // `holds` relies on it: a server closes the connection of a frame that is too large.
+        let overhead = out.len() - body_start - size_of_val(&self.rows[..]) - self.data.len();
+        assert!(overhead <= BODY_OVERHEAD, "{overhead} bytes beside the commands of a {kind:?}");
     }
 }
 

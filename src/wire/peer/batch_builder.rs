@@ -7,7 +7,7 @@ use sunstar_base::{GroupId, Index, Term};
 use super::packed::{AcknowledgementRow, ClockRow, EntriesRow, EntryRow};
 use super::{PeerBody, PeerClock, PeerEntry, StateMessage, Versions};
 use crate::flat::{Field, append_flat};
-use crate::frame::{FrameEncoder, FrameKind};
+use crate::frame::{FrameEncoder, FrameKind, HEADER};
 use crate::generated::peer as schema;
 
 /// Gathers a turn's messages for one peer core; used again and again, it allocates nothing.
@@ -143,11 +143,15 @@ impl PeerBatchBuilder {
         }
         let length = self.len_bytes();
         assert!(length <= PEER_FRAME_BODY_MAX, "a batch of {length} bytes");
+        let body_start = out.len() + HEADER;
         if self.messages.is_empty() {
             self.finish_flat(out);
         } else {
             self.finish_with_tables(out);
         }
+        // An estimate that is too low would show only in a full frame, as a link that the peer closes.
+        let written = out.len() - body_start;
+        assert!(written <= length, "a batch of {written} bytes was estimated at {length}");
         self.appends.clear();
         self.entries.clear();
         self.payloads.clear();

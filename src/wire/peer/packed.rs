@@ -80,6 +80,10 @@ impl<'a> Packed<'a> {
         let (rows, entries) = self.entries.split_at(row.count() as usize);
         let (own, payloads) = self.payloads.split_at(length_of(rows));
         (self.entries, self.payloads) = (entries, payloads);
+        if self.appends.is_empty() {
+            // `of` has checked the sums.
+            assert_eq!((entries.len(), payloads.len()), (0, 0), "entries of no append");
+        }
         let body = PeerBody::Append {
             previous_index: Index(row.previous_index()),
             previous_term: Term(row.previous_term()),
