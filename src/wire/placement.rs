@@ -1,152 +1,111 @@
 //! The shard master's words: maps, commands, answers, and all that it keeps. Format: `schema/map.fbs`.
 //!
-//! Each `encode` gives the bytes of one `FlatBuffer`, the same for the same value, and each `decode` takes
-//! them back, wherever they lie in memory. In which frame, entry or annex they travel is their user's choice.
-//! The types mirror the placement's but are not the placement's: `wire` and `placement` do not know each
-//! other. What is checked here is that the bytes hold what they claim, in numbers that can be; whether that
-//! is a map is for the placement to say.
+//! Each `encode_*` gives the bytes of one `FlatBuffer`, the same for the same value, and each `decode_*` reads
+//! them at any alignment. The caller chooses the frame, entry or annex that carries them. This module checks
+//! structure and limits, and `placement` checks the meaning, so a decoded map is valid whoever sent it.
 
+mod answer;
 mod command;
 mod state;
 
-pub use command::{Answer, Command, Refusal, RefusalReason};
-pub use state::{Change, Master, Reason, ReasonKind};
+pub use answer::{Answer, decode_answer, encode_answer};
+pub use command::{decode_command, encode_command};
+pub use state::{decode_master, encode_master};
+// What is encoded, under the names of the schema's tables.
+pub use sunstar_placement::{
+    Change, Command, GroupInfo as Group, Handover, MapParts as Map, MasterParts as Master,
+    NodeInfo as Node, Reason, Refusal,
+};
 
 use flatbuffers::{FlatBufferBuilder, ForwardsUOffset, Vector, WIPOffset};
 use sunstar_base::limits::{ADDRESS_MAX, EPOCHS_MAX, NODES_MAX};
 use sunstar_base::{AlignedBuf, GroupId, Incarnation, NodeId, SLOT_COUNT};
+use sunstar_placement::{PlacementError, ShardMap, SlotRange};
 
 use super::WireError;
 use super::error::{check_count, verified_root};
 use super::generated::map as schema;
-use super::map::SlotRun;
 
-/// A node and where it listens.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Node {
-    /// The node.
-    pub id: NodeId,
-    /// Where clients reach it.
-    pub client_address: String,
-    /// Where other nodes reach it.
-    pub peer_address: String,
-}
-
-/// A group and who holds it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Group {
-    /// The group.
-    pub id: GroupId,
-    /// The nodes with a replica.
-    pub members: Vec<NodeId>,
-    /// Who is to lead while all is well.
-    pub leader: NodeId,
-    /// Who held it at first.
-    pub founders: Vec<NodeId>,
-    /// The epoch in which it began.
-    pub born: u64,
-    /// The epoch in which it was given other members last.
-    pub members_epoch: u64,
-    /// Which disks its founders had when it began.
-    pub incarnations: Vec<(NodeId, Incarnation)>,
-}
-
-/// One epoch.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Map {
-    /// Which.
-    pub epoch: u64,
-    /// The nodes.
-    pub nodes: Vec<Node>,
-    /// The group that keeps the map.
-    pub meta: Group,
-    /// The groups that may own slots.
-    pub groups: Vec<Group>,
-    /// Which group owns which slots.
-    pub slots: Vec<SlotRun>,
-    /// Nodes that are to hold nothing.
-    pub draining: Vec<NodeId>,
-    /// Groups that are to own nothing.
-    pub leaving: Vec<GroupId>,
-    /// What changed hands of late.
-    pub handovers: Vec<Handover>,
-}
-
-/// What changed hands when an epoch began.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Handover {
-    /// The epoch.
-    pub epoch: u64,
-    /// Slots, and whose they were.
-    pub slots: Vec<SlotRun>,
+/// Why bytes are no map, and nothing of the shard master's.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum MapBytesError {
+    /// They are not what they should be.
+    #[error("the bytes of the shard map are not of this version, or damaged: {0}")]
+    Wire(#[from] WireError),
+    /// They are, but what they say cannot be.
+    #[error("a shard map that cannot be: {0}")]
+    Placement(#[from] PlacementError),
 }
 
 /// Groups and runs of slots in one list, at most.
 const SLOTS_MAX: usize = SLOT_COUNT as usize;
 
-impl Map {
-    /// The bytes of this map.
-    pub fn encode(&self) -> Vec<u8> {
-        let mut body = Body::new();
-        let root = self.build(&mut body);
-        finish(body, root)
-    }
-
-    /// Reads a map.
-    ///
-    /// # Errors
-    /// If the bytes break the schema or a limit.
-    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        let bytes = aligned(bytes);
-        Self::of(&verified_root::<schema::Map<'_>>(&bytes)?)
-    }
-
-    fn build(&self, body: &mut Body) -> WIPOffset<schema::Map<'static>> {
-        let nodes = nodes_built(&self.nodes, body);
-        let groups = groups_built(&self.groups, body);
-        let meta = self.meta.build(body);
-        let handovers = (!self.handovers.is_empty()).then(|| {
-            let built: Vec<_> = self.handovers.iter().map(|it| it.build(body)).collect();
-            body.create_vector(&built)
-        });
-        let args = schema::MapArgs {
-            epoch: self.epoch,
-            nodes: Some(nodes),
-            meta: Some(meta),
-            groups: Some(groups),
-            slots: Some(runs_built(&self.slots, body)),
-            draining: Some(node_ids_built(&self.draining, body)),
-            leaving: Some(group_ids_built(&self.leaving, body)),
-            handovers,
-        };
-        schema::Map::create(body, &args)
-    }
-
-    fn of(map: &schema::Map<'_>) -> Result<Self, WireError> {
-        Ok(Self {
-            epoch: map.epoch(),
-            nodes: nodes_of(Some(map.nodes()))?,
-            meta: Group::of(&map.meta())?,
-            groups: groups_of(Some(map.groups()))?,
-            slots: runs_of(Some(map.slots()))?,
-            draining: node_ids_of(Some(map.draining()))?,
-            leaving: group_ids_of(Some(map.leaving()))?,
-            handovers: handovers_of(map.handovers())?,
-        })
-    }
+/// The bytes of a map.
+pub fn encode_map(map: &ShardMap) -> Vec<u8> {
+    encode_map_parts(&map.parts())
 }
 
-impl Handover {
-    fn build(&self, body: &mut Body) -> WIPOffset<schema::Handover<'static>> {
-        let slots = Some(runs_built(&self.slots, body));
-        schema::Handover::create(body, &schema::HandoverArgs { epoch: self.epoch, slots })
-    }
+/// Reads a map.
+///
+/// # Errors
+/// If the bytes break the schema or a limit, or hold no valid map.
+pub fn decode_map(bytes: &[u8]) -> Result<ShardMap, MapBytesError> {
+    Ok(ShardMap::from_parts(decode_map_parts(bytes)?)?)
+}
+
+fn encode_map_parts(map: &Map) -> Vec<u8> {
+    let mut body = Body::new();
+    let root = map_built(map, &mut body);
+    finish(body, root)
+}
+
+fn decode_map_parts(bytes: &[u8]) -> Result<Map, WireError> {
+    map_of(&verified_root::<schema::Map<'_>>(&aligned(bytes))?)
+}
+
+fn map_built(map: &Map, body: &mut Body) -> WIPOffset<schema::Map<'static>> {
+    let nodes = nodes_built(&map.nodes, body);
+    let groups = groups_built(&map.groups, body);
+    let meta = group_built(&map.meta, body);
+    let handovers = (!map.handovers.is_empty()).then(|| {
+        let built: Vec<_> = map.handovers.iter().map(|it| handover_built(it, body)).collect();
+        body.create_vector(&built)
+    });
+    let args = schema::MapArgs {
+        epoch: map.epoch,
+        nodes: Some(nodes),
+        meta: Some(meta),
+        groups: Some(groups),
+        slots: Some(runs_built(&map.ranges, body)),
+        draining: Some(node_ids_built(&map.draining, body)),
+        leaving: Some(group_ids_built(&map.leaving, body)),
+        handovers,
+    };
+    schema::Map::create(body, &args)
+}
+
+fn map_of(map: &schema::Map<'_>) -> Result<Map, WireError> {
+    Ok(Map {
+        epoch: map.epoch(),
+        nodes: nodes_of(Some(map.nodes()))?,
+        meta: group_of(&map.meta())?,
+        groups: groups_of(Some(map.groups()))?,
+        ranges: runs_of(Some(map.slots()))?,
+        draining: node_ids_of(Some(map.draining()))?,
+        leaving: group_ids_of(Some(map.leaving()))?,
+        handovers: handovers_of(map.handovers())?,
+    })
+}
+
+fn handover_built(handover: &Handover, body: &mut Body) -> WIPOffset<schema::Handover<'static>> {
+    let slots = Some(runs_built(&handover.ranges, body));
+    schema::Handover::create(body, &schema::HandoverArgs { epoch: handover.epoch, slots })
 }
 
 fn handovers_of(all: Tables<'_, schema::Handover<'_>>) -> Result<Vec<Handover>, WireError> {
     check_count("epochs", all.map_or(0, |all| all.len()), EPOCHS_MAX)?;
     let handover = |it: schema::Handover<'_>| {
-        Ok(Handover { epoch: it.epoch(), slots: runs_of(Some(it.slots()))? })
+        Ok(Handover { epoch: it.epoch(), ranges: runs_of(Some(it.slots()))? })
     };
     all.into_iter().flatten().map(handover).collect()
 }
@@ -166,23 +125,18 @@ fn aligned(bytes: &[u8]) -> AlignedBuf {
     AlignedBuf::copy_of(bytes)
 }
 
-impl Node {
-    fn build(&self, body: &mut Body) -> WIPOffset<schema::Node<'static>> {
-        let client_address = Some(body.create_string(&self.client_address));
-        let peer_address = Some(body.create_string(&self.peer_address));
-        schema::Node::create(
-            body,
-            &schema::NodeArgs { id: self.id.0, client_address, peer_address },
-        )
-    }
+fn node_built(node: &Node, body: &mut Body) -> WIPOffset<schema::Node<'static>> {
+    let client_address = Some(body.create_string(&node.client_address));
+    let peer_address = Some(body.create_string(&node.peer_address));
+    schema::Node::create(body, &schema::NodeArgs { id: node.id.0, client_address, peer_address })
+}
 
-    fn of(node: &schema::Node<'_>) -> Result<Self, WireError> {
-        Ok(Self {
-            id: NodeId(node.id()),
-            client_address: address_of(node.client_address())?,
-            peer_address: address_of(node.peer_address())?,
-        })
-    }
+fn node_of(node: &schema::Node<'_>) -> Result<Node, WireError> {
+    Ok(Node {
+        id: NodeId(node.id()),
+        client_address: address_of(node.client_address())?,
+        peer_address: address_of(node.peer_address())?,
+    })
 }
 
 fn address_of(address: &str) -> Result<String, WireError> {
@@ -194,67 +148,61 @@ fn address_of(address: &str) -> Result<String, WireError> {
     }
 }
 
-impl Group {
-    fn build(&self, body: &mut Body) -> WIPOffset<schema::Group<'static>> {
-        let have_changed = self.founders != self.members;
-        let args = schema::GroupArgs {
-            id: self.id.0,
-            members: Some(node_ids_built(&self.members, body)),
-            leader: self.leader.0,
-            founders: have_changed.then(|| node_ids_built(&self.founders, body)),
-            born: self.born,
-            members_epoch: self.members_epoch,
-            incarnations: identities_built(&self.incarnations, body),
-        };
-        schema::Group::create(body, &args)
-    }
+fn group_built(group: &Group, body: &mut Body) -> WIPOffset<schema::Group<'static>> {
+    let have_changed = group.founders != group.members;
+    let args = schema::GroupArgs {
+        id: group.id.0,
+        members: Some(node_ids_built(&group.members, body)),
+        leader: group.preferred_leader.0,
+        founders: have_changed.then(|| node_ids_built(&group.founders, body)),
+        born: group.born,
+        members_epoch: group.members_epoch,
+        incarnations: identities_built(&group.incarnations, body),
+    };
+    schema::Group::create(body, &args)
+}
 
-    fn of(group: &schema::Group<'_>) -> Result<Self, WireError> {
-        Ok(Self {
-            id: GroupId(group.id()),
-            members: node_ids_of(Some(group.members()))?,
-            leader: NodeId(group.leader()),
-            founders: node_ids_of(Some(group.founders().unwrap_or(group.members())))?,
-            born: group.born(),
-            members_epoch: group.members_epoch(),
-            incarnations: identities_of(group.incarnations())?,
-        })
-    }
+fn group_of(group: &schema::Group<'_>) -> Result<Group, WireError> {
+    Ok(Group {
+        id: GroupId(group.id()),
+        members: node_ids_of(Some(group.members()))?,
+        preferred_leader: NodeId(group.leader()),
+        founders: node_ids_of(Some(group.founders().unwrap_or(group.members())))?,
+        born: group.born(),
+        members_epoch: group.members_epoch(),
+        incarnations: identities_of(group.incarnations())?,
+    })
 }
 
 fn nodes_built(nodes: &[Node], body: &mut Body) -> BuiltTables<schema::Node<'static>> {
-    let nodes: Vec<_> = nodes.iter().map(|node| node.build(body)).collect();
+    let nodes: Vec<_> = nodes.iter().map(|node| node_built(node, body)).collect();
     body.create_vector(&nodes)
 }
 
 fn nodes_of(nodes: Tables<'_, schema::Node<'_>>) -> Result<Vec<Node>, WireError> {
     check_count("nodes", nodes.map_or(0, |nodes| nodes.len()), NODES_MAX)?;
-    nodes.into_iter().flatten().map(|node| Node::of(&node)).collect()
+    nodes.into_iter().flatten().map(|node| node_of(&node)).collect()
 }
 
 fn groups_built(groups: &[Group], body: &mut Body) -> BuiltTables<schema::Group<'static>> {
-    let groups: Vec<_> = groups.iter().map(|group| group.build(body)).collect();
+    let groups: Vec<_> = groups.iter().map(|group| group_built(group, body)).collect();
     body.create_vector(&groups)
 }
 
 fn groups_of(groups: Tables<'_, schema::Group<'_>>) -> Result<Vec<Group>, WireError> {
     check_count("groups", groups.map_or(0, |groups| groups.len()), SLOTS_MAX)?;
-    groups.into_iter().flatten().map(|group| Group::of(&group)).collect()
+    groups.into_iter().flatten().map(|group| group_of(&group)).collect()
 }
 
-fn runs_built(runs: &[SlotRun], body: &mut Body) -> Built<schema::SlotRun> {
-    let runs = runs.iter().map(|run| schema::SlotRun::new(run.first, run.last, run.group.0));
+fn runs_built(runs: &[SlotRange], body: &mut Body) -> Built<schema::SlotRun> {
+    let runs = runs.iter().map(|&(first, last, group)| schema::SlotRun::new(first, last, group.0));
     let runs: Vec<_> = runs.collect();
     body.create_vector(&runs)
 }
 
-fn runs_of(runs: Option<Vector<'_, schema::SlotRun>>) -> Result<Vec<SlotRun>, WireError> {
+fn runs_of(runs: Option<Vector<'_, schema::SlotRun>>) -> Result<Vec<SlotRange>, WireError> {
     check_count("runs of slots", runs.map_or(0, |runs| runs.len()), SLOTS_MAX)?;
-    let run = |run: &schema::SlotRun| SlotRun {
-        first: run.first(),
-        last: run.last(),
-        group: GroupId(run.group()),
-    };
+    let run = |run: &schema::SlotRun| (run.first(), run.last(), GroupId(run.group()));
     Ok(runs.into_iter().flatten().map(run).collect())
 }
 

@@ -1,5 +1,9 @@
-use sunstar_base::{Incarnation, Slot, WallTime};
+mod master;
 
+use sunstar_base::{Incarnation, Slot, WallTime};
+use sunstar_placement::Former;
+
+use super::state::{decode_master_parts, encode_master_parts};
 use super::*;
 
 fn node(id: u64) -> Node {
@@ -11,42 +15,39 @@ fn node(id: u64) -> Node {
 }
 
 fn group(id: u32) -> Group {
-    let (members, leader) = ([1, 2].map(NodeId).to_vec(), NodeId(2));
+    let (members, preferred_leader) = ([1, 2].map(NodeId).to_vec(), NodeId(2));
     // Some have had other members at first.
     let founders = if id.is_multiple_of(2) { members.clone() } else { vec![] };
     let incarnations = founders.iter().map(|&node| (node, Incarnation(node.0 << 40))).collect();
     let (id, born, members_epoch) = (GroupId(id), 3, 5);
-    Group { id, members, leader, founders, born, members_epoch, incarnations }
+    Group { id, members, preferred_leader, founders, born, members_epoch, incarnations }
 }
 
 fn map() -> Map {
-    let run = |first, last, group| SlotRun { first, last, group: GroupId(group) };
+    let run = |first, last, group| (first, last, GroupId(group));
     Map {
         epoch: 7,
         nodes: vec![node(1), node(2)],
         meta: group(0),
         groups: vec![group(1), group(4)],
-        slots: vec![run(0, 99, 4), run(100, SLOT_COUNT - 1, 1)],
+        ranges: vec![run(0, 99, 4), run(100, SLOT_COUNT - 1, 1)],
         draining: vec![NodeId(2)],
         leaving: vec![GroupId(4)],
         handovers: vec![
-            Handover { epoch: 3, slots: vec![run(7, 9, 5), run(20, 20, 4)] },
-            Handover { epoch: 7, slots: vec![run(0, 50, 1)] },
+            Handover { epoch: 3, ranges: vec![run(7, 9, 5), run(20, 20, 4)] },
+            Handover { epoch: 7, ranges: vec![run(0, 50, 1)] },
         ],
     }
 }
 
-fn change(kind: ReasonKind) -> Change {
-    let left = vec![GroupId(4)];
+fn change() -> Change {
     Change {
         epoch: 7,
         at: WallTime(1 << 50),
-        reason: Reason { kind, count: 3, group: GroupId(4), node: NodeId(2), left },
-        slots: map().slots,
-        new_nodes: vec![NodeId(2)],
-        old_nodes: vec![node(1), node(3)],
-        new_groups: vec![GroupId(4)],
-        old_groups: vec![group(1), group(2)],
+        reason: Reason::Leave { groups: vec![GroupId(4)] },
+        ranges: map().ranges,
+        nodes: Former { new: vec![NodeId(2)], old: vec![node(1), node(3)] },
+        groups: Former { new: vec![GroupId(4)], old: vec![group(1), group(2)] },
         meta: Some(group(0)),
         draining: vec![NodeId(1)],
         leaving: vec![GroupId(1)],
@@ -54,22 +55,13 @@ fn change(kind: ReasonKind) -> Change {
 }
 
 fn empty_change() -> Change {
-    let reason = Reason {
-        kind: ReasonKind::Drain,
-        count: 0,
-        group: GroupId(0),
-        node: NodeId(0),
-        left: vec![],
-    };
     Change {
         epoch: 2,
         at: WallTime(0),
-        reason,
-        slots: vec![],
-        new_nodes: vec![],
-        old_nodes: vec![],
-        new_groups: vec![],
-        old_groups: vec![],
+        reason: Reason::Drain(NodeId(0)),
+        ranges: vec![],
+        nodes: Former { new: vec![], old: vec![] },
+        groups: Former { new: vec![], old: vec![] },
         meta: None,
         draining: vec![],
         leaving: vec![],
@@ -77,9 +69,11 @@ fn empty_change() -> Change {
 }
 
 fn master() -> Master {
-    let mut history = vec![empty_change()];
-    history.extend(ReasonKind::ALL.map(change));
-    Master { map: map(), history, next_group: GroupId(9) }
+    Master { map: map(), history: vec![empty_change(), change()], next_group: GroupId(9) }
+}
+
+fn encoded(master: &Master) -> Vec<u8> {
+    encode_master_parts(&master.map, master.history.iter(), master.next_group)
 }
 
 fn commands() -> Vec<Command> {
@@ -105,26 +99,14 @@ fn commands() -> Vec<Command> {
     ]
 }
 
-fn refusal(reason: RefusalReason) -> Answer {
-    let (group, node, address) = (GroupId(1), NodeId(2), "host:1".to_owned());
-    Answer::Refused(Refusal { reason, group, node, count: 3, left: 2, address })
-}
-
-fn answers() -> Vec<Answer> {
-    RefusalReason::ALL.into_iter().map(refusal).chain([Answer::Epoch(8)]).collect()
-}
-
 #[test]
 fn what_is_written_is_read_wherever_it_lies() {
     let shifted = |bytes: Vec<u8>| [&[0][..], &bytes].concat();
-    assert_eq!(Map::decode(&map().encode()), Ok(map()));
-    assert_eq!(Master::decode(&master().encode()), Ok(master()));
-    assert_eq!(Master::decode(&shifted(master().encode())[1..]), Ok(master()));
+    assert_eq!(decode_map_parts(&encode_map_parts(&map())), Ok(map()));
+    assert_eq!(decode_master_parts(&encoded(&master())), Ok(master()));
+    assert_eq!(decode_master_parts(&shifted(encoded(&master()))[1..]), Ok(master()));
     for command in commands() {
-        assert_eq!(Command::decode(&command.encode()), Ok(command));
-    }
-    for answer in answers() {
-        assert_eq!(Answer::decode(&answer.encode()), Ok(answer));
+        assert_eq!(decode_command(&encode_command(&command)), Ok(command));
     }
 }
 
@@ -132,7 +114,7 @@ fn what_is_written_is_read_wherever_it_lies() {
 fn slots_are_asked_for_once_each_and_in_order() {
     let slots: Vec<Slot> = [9, 2, 3, 9].into_iter().filter_map(Slot::new).collect();
     let (ascending, to) = ([2, 3, 9].into_iter().filter_map(Slot::new).collect(), GroupId(1));
-    let read = Command::decode(&Command::Move { slots, to }.encode());
+    let read = decode_command(&encode_command(&Command::Move { slots, to }));
     assert_eq!(read, Ok(Command::Move { slots: ascending, to }));
 }
 
@@ -147,8 +129,11 @@ fn runs_of_slots_that_cannot_be_are_refused() {
         let (order_type, order) = (schema::Order::Move, Some(order.as_union_value()));
         let args = schema::CommandArgs { order_type, order };
         let root = schema::Command::create(&mut body, &args);
-        let refused = Command::decode(&finish(body, root));
-        assert!(matches!(refused, Err(WireError::SlotRange { .. })), "{runs:?}: {refused:?}");
+        let refused = decode_command(&finish(body, root));
+        assert!(
+            matches!(refused, Err(MapBytesError::Wire(WireError::SlotRange { .. }))),
+            "{runs:?}: {refused:?}"
+        );
     }
 }
 
@@ -157,15 +142,18 @@ fn more_than_can_be_is_refused_by_name() {
     let too_many = |what, count, max| WireError::TooMany { what, count, max };
     let long = Node { client_address: "h".repeat(263), ..node(1) };
     assert_eq!(
-        Command::decode(&Command::AddNode(long).encode()),
-        Err(WireError::LongAddress { length: 263 })
+        decode_command(&encode_command(&Command::AddNode(long))),
+        Err(MapBytesError::Wire(WireError::LongAddress { length: 263 }))
     );
     let crowded = Map { nodes: vec![node(1); 65], ..map() };
-    assert_eq!(Map::decode(&crowded.encode()), Err(too_many("nodes", 65, 64)));
+    assert_eq!(decode_map_parts(&encode_map_parts(&crowded)), Err(too_many("nodes", 65, 64)));
     let split = Map { groups: vec![group(1); 16_385], ..map() };
-    assert_eq!(Map::decode(&split.encode()), Err(too_many("groups", 16_385, 16_384)));
+    assert_eq!(
+        decode_map_parts(&encode_map_parts(&split)),
+        Err(too_many("groups", 16_385, 16_384))
+    );
     let old = Master { history: vec![empty_change(); 4_097], ..master() };
-    assert_eq!(Master::decode(&old.encode()), Err(too_many("epochs", 4_097, 4_096)));
+    assert_eq!(decode_master_parts(&encoded(&old)), Err(too_many("epochs", 4_097, 4_096)));
 }
 
 #[test]
@@ -175,31 +163,37 @@ fn what_is_not_known_here_is_refused_by_name() {
     let (order_type, order) = (schema::Order(77), Some(order.as_union_value()));
     let root = schema::Command::create(&mut body, &schema::CommandArgs { order_type, order });
     let what = "the shard master's command";
-    assert_eq!(Command::decode(&finish(body, root)), Err(WireError::Unknown { what, number: 77 }));
+    assert_eq!(
+        decode_command(&finish(body, root)),
+        Err(MapBytesError::Wire(WireError::Unknown { what, number: 77 }))
+    );
     let mut body = Body::new();
     let args = schema::AnswerArgs { refusal: schema::Refusal(78), ..Default::default() };
     let root = schema::Answer::create(&mut body, &args);
     let what = "the shard master's refusal";
-    assert_eq!(Answer::decode(&finish(body, root)), Err(WireError::Unknown { what, number: 78 }));
+    assert_eq!(
+        decode_answer(&finish(body, root)),
+        Err(MapBytesError::Wire(WireError::Unknown { what, number: 78 }))
+    );
 }
 
 #[test]
 fn no_part_of_a_state_is_taken_for_one() {
-    let bytes = master().encode();
+    let bytes = encoded(&master());
     // The last few may be padding.
     for length in 0..bytes.len() - 8 {
-        let read = Master::decode(&bytes[..length]);
+        let read = decode_master_parts(&bytes[..length]);
         assert!(read != Ok(master()), "{length} of {} bytes", bytes.len());
     }
-    assert!(Map::decode(&[]).is_err() && Command::decode(&[]).is_err());
+    assert!(decode_map_parts(&[]).is_err() && decode_command(&[]).is_err());
 }
 
 /// The largest state there can be: verified as any other.
 #[test]
 fn many_epochs_are_read() {
-    let change = Change { slots: vec![map().slots[0]; 8_192], ..change(ReasonKind::Move) };
+    let change = Change { ranges: vec![map().ranges[0]; 8_192], ..change() };
     let scattered = Master { history: vec![change; 32], ..master() };
-    assert_eq!(Master::decode(&scattered.encode()), Ok(scattered));
+    assert_eq!(decode_master_parts(&encoded(&scattered)), Ok(scattered));
     let many = Master { history: vec![empty_change(); 4_095], ..master() };
-    assert_eq!(Master::decode(&many.encode()), Ok(many));
+    assert_eq!(decode_master_parts(&encoded(&many)), Ok(many));
 }

@@ -1,6 +1,11 @@
-use sunstar_base::limits::{ANNEX_MAX, EPOCHS_MAX};
-use sunstar_base::{Incarnation, Slot, WallTime};
-use sunstar_placement::{GROUPS_MAX, HANDOVER_RUNS_KEPT, HANDOVERS_KEPT, META, PIECES_KEPT};
+//! With the states, commands and answers of a real shard master.
+
+use sunstar_base::checksum::crc32c;
+use sunstar_base::limits::ANNEX_MAX;
+use sunstar_placement::{
+    GROUPS_MAX, GroupInfo, HANDOVER_RUNS_KEPT, HANDOVERS_KEPT, META, MapParts, Master, NodeInfo,
+    PIECES_KEPT,
+};
 
 use super::*;
 
@@ -44,6 +49,46 @@ fn master() -> Master {
     master
 }
 
+fn answers() -> Vec<Answer> {
+    let (group, node, address) = (GroupId(3), NodeId(4), "host:1".to_owned());
+    let refusals = [
+        Refusal::NoChange,
+        Refusal::MetaGroup,
+        Refusal::UnknownGroup(group),
+        Refusal::Leaving(group),
+        Refusal::NotLeaving(group),
+        Refusal::LastGroup,
+        Refusal::TooManyGroups,
+        Refusal::TooManyLanes { lanes: 4, replicas: 3 },
+        Refusal::UnknownNode(node),
+        Refusal::TooManyNodes,
+        Refusal::ZeroNode,
+        Refusal::LongAddress { length: 900 },
+        Refusal::AddressTaken { node, address },
+        Refusal::TooFewNodes { group, replicas: 3, left: 2 },
+        Refusal::NotDrained(node),
+    ];
+    let next = schema::Refusal(u8::try_from(refusals.len() + 1).expect("few"));
+    assert_eq!(next.variant_name(), None, "a refusal of the schema is missing");
+    refusals.map(Err).into_iter().chain([Ok(9)]).collect()
+}
+
+/// State hashes cover these bytes, so old and new nodes of one cluster must write the same.
+#[test]
+fn the_bytes_never_change() {
+    let master = master();
+    let all = [
+        encode_master(&master),
+        encode_map(master.latest()),
+        commands().iter().flat_map(encode_command).collect(),
+        answers().iter().flat_map(encode_answer).collect(),
+    ];
+    assert_eq!(
+        all.map(|bytes| crc32c(&bytes)),
+        [0xa19e_a69a, 0xfae3_2967, 0xbc69_0aa5, 0x493a_6c3c]
+    );
+}
+
 #[test]
 fn a_master_is_read_as_it_was_written() {
     let master = master();
@@ -63,36 +108,16 @@ fn commands_and_answers_are_read_as_they_were_written() {
     for command in commands() {
         assert_eq!(decode_command(&encode_command(&command)), Ok(command));
     }
-    let (group, node, address) = (GroupId(3), NodeId(4), "host:1".to_owned());
-    let refusals = [
-        Refusal::NoChange,
-        Refusal::MetaGroup,
-        Refusal::UnknownGroup(group),
-        Refusal::Leaving(group),
-        Refusal::NotLeaving(group),
-        Refusal::LastGroup,
-        Refusal::TooManyGroups,
-        Refusal::TooManyLanes { lanes: 4, replicas: 3 },
-        Refusal::UnknownNode(node),
-        Refusal::TooManyNodes,
-        Refusal::ZeroNode,
-        Refusal::LongAddress { length: 900 },
-        Refusal::AddressTaken { node, address },
-        Refusal::TooFewNodes { group, replicas: 3, left: 2 },
-        Refusal::NotDrained(node),
-    ];
-    assert_eq!(refusals.len(), RefusalReason::ALL.len());
-    for answer in refusals.map(Err).into_iter().chain([Ok(9)]) {
+    for answer in answers() {
         assert_eq!(decode_answer(&encode_answer(&answer)), Ok(answer));
     }
 }
 
 #[test]
 fn bytes_of_what_cannot_be_are_refused_by_name() {
-    let parts = master().latest().parts();
-    let mut wrong = wire_map(parts.clone());
-    wrong.slots[0].group = META;
-    let refused = decode_map(&wrong.encode());
+    let mut wrong = master().latest().parts();
+    wrong.ranges[0].2 = META;
+    let refused = decode_map(&encode_map_parts(&wrong));
     assert_eq!(refused, Err(MapBytesError::Placement(PlacementError::SlotOwners(0))));
     let refused = decode_map(&encode_map(&master().latest().clone())[8..]);
     assert!(matches!(refused, Err(MapBytesError::Wire(_))), "{refused:?}");
@@ -163,8 +188,7 @@ fn the_largest_state_fits_where_it_is_kept() {
         ranges: ranges.collect(),
         handovers: (2..HANDOVERS_KEPT as u64 + 2).map(handover).collect(),
     };
-    let history = (0..changes as u64).map(|epoch| wire_change(change(epoch))).collect();
-    let bytes =
-        wire::Master { map: wire_map(map), history, next_group: GroupId(most + 1) }.encode();
+    let history: Vec<_> = (0..changes as u64).map(change).collect();
+    let bytes = encode_master_parts(&map, history.iter(), GroupId(most + 1));
     assert!(bytes.len() < ANNEX_MAX, "{} bytes, and {ANNEX_MAX} fit", bytes.len());
 }

@@ -1,0 +1,102 @@
+//! What the shard master answers.
+
+use sunstar_base::limits::ADDRESS_MAX;
+use sunstar_base::{GroupId, NodeId};
+
+use super::{Body, MapBytesError, Refusal, address_of, aligned, finish};
+use crate::WireError;
+use crate::error::verified_root;
+use crate::generated::map::{self as schema, AnswerArgs, Refusal as Code};
+
+/// The epoch that a command began, or why it changed nothing.
+pub type Answer = Result<u64, Refusal>;
+
+/// The bytes of an answer.
+pub fn encode_answer(answer: &Answer) -> Vec<u8> {
+    let mut body = Body::new();
+    let args = match answer {
+        &Ok(epoch) => AnswerArgs { epoch, ..AnswerArgs::default() },
+        Err(refusal) => refusal_args(refusal, &mut body),
+    };
+    let root = schema::Answer::create(&mut body, &args);
+    finish(body, root)
+}
+
+/// Reads an answer.
+///
+/// # Errors
+/// If the bytes break the schema or a limit, or refuse for a reason that is not known here.
+pub fn decode_answer(bytes: &[u8]) -> Result<Answer, MapBytesError> {
+    let bytes = aligned(bytes);
+    let answer = verified_root::<schema::Answer<'_>>(&bytes)?;
+    Ok(if answer.refusal() == Code::None { Ok(answer.epoch()) } else { Err(refusal_of(&answer)?) })
+}
+
+fn refusal_args(refusal: &Refusal, body: &mut Body) -> AnswerArgs<'static> {
+    let address = if let Refusal::AddressTaken { address, .. } = refusal { address } else { "" };
+    let address = Some(body.create_string(address));
+    let plain = |refusal| AnswerArgs { refusal, address, ..AnswerArgs::default() };
+    let of_group = |code, GroupId(group)| AnswerArgs { group, ..plain(code) };
+    let of_node = |code, NodeId(node)| AnswerArgs { node, ..plain(code) };
+    match *refusal {
+        Refusal::NoChange => plain(Code::NoChange),
+        Refusal::MetaGroup => plain(Code::MetaGroup),
+        Refusal::UnknownGroup(group) => of_group(Code::UnknownGroup, group),
+        Refusal::Leaving(group) => of_group(Code::Leaving, group),
+        Refusal::NotLeaving(group) => of_group(Code::NotLeaving, group),
+        Refusal::LastGroup => plain(Code::LastGroup),
+        Refusal::TooManyGroups => plain(Code::TooManyGroups),
+        Refusal::TooManyLanes { lanes, replicas } => AnswerArgs {
+            count: count_of(lanes),
+            left: count_of(replicas),
+            ..plain(Code::TooManyLanes)
+        },
+        Refusal::UnknownNode(node) => of_node(Code::UnknownNode, node),
+        Refusal::TooManyNodes => plain(Code::TooManyNodes),
+        Refusal::ZeroNode => plain(Code::ZeroNode),
+        Refusal::LongAddress { length } => {
+            AnswerArgs { count: count_of(length), ..plain(Code::LongAddress) }
+        }
+        Refusal::AddressTaken { node, ref address } => {
+            assert!(address.len() <= ADDRESS_MAX, "{} bytes were refused", address.len());
+            of_node(Code::AddressTaken, node)
+        }
+        Refusal::TooFewNodes { group, replicas, left } => AnswerArgs {
+            count: count_of(replicas),
+            left: count_of(left),
+            ..of_group(Code::TooFewNodes, group)
+        },
+        Refusal::NotDrained(node) => of_node(Code::NotDrained, node),
+    }
+}
+
+/// Far below the largest there is, but for what a stranger's command claims.
+fn count_of(count: usize) -> u32 {
+    u32::try_from(count).unwrap_or(u32::MAX)
+}
+
+fn refusal_of(answer: &schema::Answer<'_>) -> Result<Refusal, WireError> {
+    let (group, node) = (GroupId(answer.group()), NodeId(answer.node()));
+    let (count, left) = (answer.count() as usize, answer.left() as usize);
+    let address = address_of(answer.address().unwrap_or_default())?;
+    Ok(match answer.refusal() {
+        Code::NoChange => Refusal::NoChange,
+        Code::MetaGroup => Refusal::MetaGroup,
+        Code::UnknownGroup => Refusal::UnknownGroup(group),
+        Code::Leaving => Refusal::Leaving(group),
+        Code::NotLeaving => Refusal::NotLeaving(group),
+        Code::LastGroup => Refusal::LastGroup,
+        Code::TooManyGroups => Refusal::TooManyGroups,
+        Code::TooManyLanes => Refusal::TooManyLanes { lanes: count, replicas: left },
+        Code::UnknownNode => Refusal::UnknownNode(node),
+        Code::TooManyNodes => Refusal::TooManyNodes,
+        Code::ZeroNode => Refusal::ZeroNode,
+        Code::LongAddress => Refusal::LongAddress { length: count },
+        Code::AddressTaken => Refusal::AddressTaken { node, address },
+        Code::TooFewNodes => Refusal::TooFewNodes { group, replicas: count, left },
+        Code::NotDrained => Refusal::NotDrained(node),
+        Code(number) => {
+            return Err(WireError::Unknown { what: "the shard master's refusal", number });
+        }
+    })
+}
