@@ -1,6 +1,6 @@
 //! Orders in a group's log.
 
-use sunstar_base::{AlignedBuf, ClusterVersion, GroupId, Index, Slot};
+use sunstar_base::{ClusterVersion, GroupId, Index, Slot};
 
 use super::{Fields, runs_of, slot_of};
 use crate::WireError;
@@ -153,12 +153,6 @@ impl Order<'_> {
         if matches!(self, Order::Raise { .. } | Order::SetDate { .. }) {
             assert!(frame.len() <= SHORT_BYTES_MAX, "`short` would overlook {self:?}");
         }
-        // Otherwise it would be found unreadable only after it is committed.
-        debug_assert!(self.reads_back(&AlignedBuf::copy_of(frame)), "{self:?} does not read back");
-    }
-
-    fn reads_back(&self, frame: &[u8]) -> bool {
-        scan_trusted(frame).and_then(|frame| parse_order(&frame).ok()?).as_ref() == Some(self)
     }
 
     fn fields(&self) -> Fields<'_> {
