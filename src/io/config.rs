@@ -44,14 +44,25 @@ pub struct NodeConfig {
     pub lease_drift_percent: u64,
     /// Bytes of one log segment.
     pub segment_bytes: u64,
-    /// How long an idle core polls before it sleeps, µs; 0 sleeps at once, as does `overprovisioned`.
+    /// How long a core polls after work before it sleeps, µs; 0 sleeps at once, as does `overprovisioned`.
     pub idle_poll_time_us: u64,
-    /// Without effect: the executor looks at its rings as soon as its tasks have run.
+    /// How cores use the kernel.
+    pub reactor_backend: ReactorBackend,
+    /// Has no effect.
     pub task_quota_ms: u64,
     /// A turn longer than this is logged, ms; 0 never.
     pub blocked_reactor_notify_ms: u64,
     /// The door for clients of Redis, if there is one.
     pub resp: Option<RespConfig>,
+}
+
+/// How cores use the kernel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReactorBackend {
+    /// One ring per core, with every feature that the kernel offers.
+    IoUring,
+    /// The same, with the features of Linux 5.11 only.
+    IoUringBasic,
 }
 
 /// The door for clients of Redis.

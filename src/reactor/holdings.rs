@@ -14,7 +14,7 @@
 //! | states being received | `memory_max` and 64 MiB | refused, and sent again later |
 //! | values read, in one turn | 16 MiB and one reply | answered in the next turn |
 //!
-//! What connections hold is bounded beside the reactor: `io/buffers.rs`. The status of a core has all
+//! What connections hold is bounded beside the reactor: `io/ring/buffers.rs`. The status of a core has all
 //! that grows with load.
 //!
 //! A slot that nobody serves is taken in although memory is full: there was room when it was promised some.

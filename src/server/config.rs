@@ -14,6 +14,7 @@ use super::setting::SETTINGS;
 use super::{byte_size, cpu_list};
 use crate::base::limits::CORES_MAX;
 use crate::base::{ClusterVersion, Micros, NodeId};
+use crate::io::ReactorBackend;
 use crate::placement::NodeInfo;
 use crate::wal::SEGMENT_BYTES_MIN;
 
@@ -52,6 +53,8 @@ pub(crate) struct Config {
     pub(crate) overprovisioned: bool,
     /// How long an idle core polls, µs.
     pub(crate) idle_poll_time_us: u64,
+    /// How cores use the kernel.
+    pub(crate) reactor_backend: ReactorBackend,
     /// Accepted, without effect.
     pub(crate) task_quota_ms: u64,
     /// A core that did not get round for longer than this is logged, ms.
@@ -122,6 +125,7 @@ impl Config {
             memory: reader.memory(machine)?,
             overprovisioned,
             idle_poll_time_us: reader.idle_poll_time(overprovisioned)?,
+            reactor_backend: reader.reactor_backend()?,
             task_quota_ms: reader.number("reactor.task_quota_ms", 10, 1_000)?,
             blocked_reactor_notify_ms: reader.number(
                 "reactor.blocked_reactor_notify_ms",
@@ -171,6 +175,10 @@ impl Config {
             "reactor.memory" => byte_size::format(self.memory),
             "reactor.overprovisioned" => self.overprovisioned.to_string(),
             "reactor.idle_poll_time_us" => self.idle_poll_time_us.to_string(),
+            "reactor.backend" => match self.reactor_backend {
+                ReactorBackend::IoUring => "io_uring".to_owned(),
+                ReactorBackend::IoUringBasic => "io_uring-basic".to_owned(),
+            },
             "reactor.task_quota_ms" => self.task_quota_ms.to_string(),
             "reactor.blocked_reactor_notify_ms" => self.blocked_reactor_notify_ms.to_string(),
             "raft.election_timeout_ms" => (self.election_timeout.0 / 1_000).to_string(),
@@ -407,6 +415,15 @@ impl Reader<'_> {
                 Err(self.error(name, "polling and --overprovisioned exclude each other: drop one"))
             }
             _ => Ok(asked),
+        }
+    }
+
+    fn reactor_backend(&self) -> Result<ReactorBackend, ConfigError> {
+        match self.text("reactor.backend").replace('-', "_").as_str() {
+            // `glommio` names the loop that this one replaced.
+            "io_uring" | "ring" | "glommio" => Ok(ReactorBackend::IoUring),
+            "io_uring_basic" => Ok(ReactorBackend::IoUringBasic),
+            _ => Err(self.error("reactor.backend", "write io_uring or io_uring-basic")),
         }
     }
 

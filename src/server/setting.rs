@@ -242,7 +242,16 @@ pub(crate) const SETTINGS: &[Setting] = &[
         placeholder: "US",
         kind: Kind::Integer,
         default: "200",
-        help: "How long an idle core polls before it sleeps; 0 with --overprovisioned",
+        help: "How long a core polls for more work before it sleeps; 0 with --overprovisioned",
+    },
+    Setting {
+        section: "reactor",
+        key: "backend",
+        flag: "reactor-backend",
+        placeholder: "NAME",
+        kind: Kind::Text,
+        default: "io_uring",
+        help: "io_uring, or io_uring-basic to use only the features of Linux 5.11",
     },
     Setting {
         section: "reactor",

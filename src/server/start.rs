@@ -36,11 +36,7 @@ pub(crate) fn start(
     .map_err(Failure::failed)?;
     let config = &first_contact::agreed(config)?;
     let node = match &config.membership {
-        Membership::First(_) => {
-            let node = node_config(config)?;
-            io::preflight(&node).map_err(Failure::failed)?;
-            node
-        }
+        Membership::First(_) => node_config(config)?,
         Membership::Joining(joining) => joining::join(config, joining)?,
     };
     io::run(node).map_err(Failure::failed)?;
@@ -91,7 +87,6 @@ pub(crate) struct Home {
 /// # Errors
 /// If there is no such path.
 pub(crate) fn node_of(config: &Config, home: Home) -> Result<NodeConfig, String> {
-    // The runtime opens files relative to no directory at all.
     let data_dir = std::path::absolute(&config.data_dir)
         .map_err(|error| format!("node.data_dir = `{}`: {error}", config.data_dir.display()))?;
     let doors = config.resp_addr.iter().enumerate().map(|(number, &addr)| {
@@ -120,6 +115,7 @@ pub(crate) fn node_of(config: &Config, home: Home) -> Result<NodeConfig, String>
         lease_drift_percent: config.lease_drift_percent,
         segment_bytes: config.segment_bytes,
         idle_poll_time_us: config.idle_poll_time_us,
+        reactor_backend: config.reactor_backend,
         task_quota_ms: config.task_quota_ms,
         blocked_reactor_notify_ms: config.blocked_reactor_notify_ms,
         resp,

@@ -21,6 +21,7 @@ mod parting;
 mod quorum;
 mod replacement;
 mod resp;
+mod ring;
 mod rot;
 mod routing;
 mod starts;

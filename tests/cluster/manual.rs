@@ -54,7 +54,7 @@ fn command_lines_use_real_subcommands_and_flags() {
 
 #[test]
 fn the_table_of_routes_is_that_of_the_code() {
-    let (page, source) = (read("docs/admin-http.md"), read("src/io/admin.rs"));
+    let (page, source) = (read("docs/admin-http.md"), read("src/io/admin/routes.rs"));
     let routes = rows(&page, "Route").flat_map(|row| between(row[0], "`/", "`"));
     let documented = routes.filter_map(|route| route.split('<').next());
     assert_same(documented, between(&source, "\"/", "\""));

@@ -95,7 +95,7 @@ fn start_with_limit(limit: &str) -> Option<String> {
 
 #[test]
 fn what_a_limit_forbids_is_named_and_not_tried_for_ever() {
-    // Who is privileged raises it.
+    // It is enough for a node, but some kernels count the rings of all processes of a user against it.
     if let Some(said) = start_with_limit("ulimit -l 64") {
         assert!(said.contains("ulimit -l") && said.lines().count() < 5, "{said}");
     }

@@ -16,23 +16,20 @@
 //! Before a core's first segment is there nobody is served, and there is no log to hold up: its zeros do not rest, and
 //! after [`FIRST_TIME_MAX`] it is taken into use as it is ([`create_first_segment`]).
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
-use std::future::poll_fn;
+use std::collections::VecDeque;
+use std::fs::{self, File};
 use std::io;
 use std::path::Path;
-use std::rc::Rc;
-use std::task::{Poll, Waker};
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::Receiver;
 
-use futures_lite::FutureExt;
-use glommio::io::DmaFile;
-use glommio::timer::sleep;
+use rustix::fs::{FallocateFlags, fallocate};
 
-use super::{die, open_segment, segment_name, sync_directory};
-use crate::base::{Micros, Time};
-use crate::io::clock::Clock;
-use crate::wal::{BLOCK, SegmentId};
+use super::files::{create_direct, open_segment, segment_name, sync_directory, write_blocks};
+use crate::base::Micros;
+use crate::io::system::{Bell, BlockMemory, Clock, Flag, Mailbox, Worker, die, is_disk_full};
+use crate::wal::SegmentId;
 
 /// Bytes zeroed at a time: a log write that comes meanwhile waits for them.
 pub(super) const ZEROES: usize = 64 << 10;
@@ -41,7 +38,7 @@ pub(super) const ZEROES: usize = 64 << 10;
 const RESTS: u64 = 16;
 
 /// But no longer than this: after a slow write the log may be faster again.
-const REST_MAX: Duration = Duration::from_millis(50);
+const REST_MAX: Micros = Micros::from_millis(50);
 
 /// Bytes zeroed at a time while there is no log yet: as fast as the disk goes.
 const FIRST_ZEROES: usize = 1 << 20;
@@ -50,198 +47,158 @@ const FIRST_ZEROES: usize = 1 << 20;
 /// rest of the segment is allocated only.
 const FIRST_TIME_MAX: Micros = Micros::from_millis(300);
 
-/// What the log wants of a segment that is being created.
-#[derive(Debug)]
-pub(super) struct Demand {
-    clock: Clock,
-    /// There is no log before this segment: no zeros are written after this time.
-    first_until: Option<Time>,
-    /// Bytes that the log wrote since the core started.
-    written: Cell<u64>,
-    /// The segment that the log waits for: what is left of it is not zeroed.
-    hurried: Cell<Option<SegmentId>>,
-    /// Who is to be told of that, while a segment's zeros rest.
-    resting: RefCell<BTreeMap<SegmentId, Waker>>,
+/// Creates a core's segments in the background, in the order they were asked for.
+pub(super) struct Creator {
+    /// Bytes that the log has written. Shared because the worker paces each write by it; only the core changes it.
+    written: Arc<AtomicU64>,
+    /// The unfinished segments, each with the flag that ends its zeroing.
+    ordered: VecDeque<(SegmentId, Flag)>,
+    worker: Worker<(SegmentId, Pace)>,
+    /// No file if the disk is full.
+    done: Receiver<Option<File>>,
 }
 
-impl Demand {
-    /// Nothing is written, nothing waited for.
-    pub(super) fn new(clock: Clock) -> Self {
-        let (written, hurried) = (Cell::new(0), Cell::new(None));
-        Self { clock, first_until: None, written, hurried, resting: RefCell::default() }
-    }
+/// How fast a segment is zeroed beside a running log.
+struct Pace {
+    written: Arc<AtomicU64>,
+    /// `written` when the segment was asked for.
+    written_before: u64,
+    hurry: Flag,
+}
 
-    /// Everybody waits for the first segment.
-    fn of_the_first(clock: Clock) -> Self {
-        Self { first_until: Some(clock.now() + FIRST_TIME_MAX), ..Self::new(clock) }
+impl Creator {
+    pub(super) fn start(directory: &Path, length: u64, bell: &Arc<Bell>) -> io::Result<Self> {
+        let ((mailbox, done), directory) = (Mailbox::new(bell), directory.to_owned());
+        let worker = Worker::start("segments", move |(segment, pace): (SegmentId, Pace), stop| {
+            let go_on = |zeroed, took| {
+                pace.hurry.rest(pace.rest_after(zeroed, took));
+                // A segment that is not zeroed would slow the log down after the next start.
+                if stop.is_raised() {
+                    Err(io::ErrorKind::Interrupted.into())
+                } else {
+                    Ok(!pace.hurry.is_raised())
+                }
+            };
+            match create_segment(&directory, segment, (length, ZEROES), go_on) {
+                Ok(file) => mailbox.post(Some(file)),
+                Err(_) if stop.is_raised() => {}
+                Err(error) if is_disk_full(&error) => {
+                    // It is tried every second, and the status reports it.
+                    tracing::debug!(%segment, %error, "no room for a log segment");
+                    mailbox.post(None);
+                }
+                Err(error) => die("creating a log segment", &error),
+            }
+        })?;
+        Ok(Self { written: Arc::default(), ordered: VecDeque::new(), worker, done })
     }
 
     pub(super) fn note_written(&self, bytes: usize) {
-        self.written.set(self.written.get() + bytes as u64);
+        self.written.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
+    pub(super) fn order(&mut self, segment: SegmentId) {
+        let (written, hurry) = (self.written.clone(), Flag::default());
+        let written_before = written.load(Ordering::Relaxed);
+        self.ordered.push_back((segment, hurry.clone()));
+        self.worker.give((segment, Pace { written, written_before, hurry }));
+    }
+
+    /// Ends the zeroing of `segment`, and of those that it waits behind.
     pub(super) fn hurry(&self, segment: SegmentId) {
-        self.hurried.set(Some(segment));
-        if let Some(resting) = self.resting.borrow_mut().remove(&segment) {
-            resting.wake();
-        }
+        let ahead = self.ordered.iter().rev().skip_while(|(other, _)| *other != segment);
+        ahead.for_each(|(_, hurry)| hurry.raise());
     }
 
-    fn is_hurried(&self, segment: SegmentId) -> bool {
-        self.hurried.get() == Some(segment)
+    pub(super) fn poll(&mut self) -> Option<(SegmentId, Option<File>)> {
+        let file = self.done.try_recv().ok()?;
+        let (segment, _) = self.ordered.pop_front().expect("it was ordered");
+        Some((segment, file))
     }
+}
 
-    /// Whether what is left of the segment is not zeroed.
-    fn is_over(&self, segment: SegmentId) -> bool {
-        self.is_hurried(segment) || self.first_until.is_some_and(|until| self.clock.now() >= until)
-    }
-
-    /// Bytes to zero at a time.
-    fn slice(&self) -> usize {
-        if self.first_until.is_some() { FIRST_ZEROES } else { ZEROES }
-    }
-
-    /// Whether zeros are to follow without a rest: a file is asked for when the log has room for one and a half
-    /// others, so at the log's own pace it is there in time.
-    fn is_pressing(&self, zeroed: u64, written_before: u64) -> bool {
-        self.first_until.is_some() || zeroed < self.written.get() - written_before
-    }
-
-    /// Leaves the disk to others for so long, or until the log waits for the segment.
-    async fn rest(&self, segment: SegmentId, time: Duration) {
-        let hurried = poll_fn(|context| {
-            if self.is_hurried(segment) {
-                return Poll::Ready(());
-            }
-            self.resting.borrow_mut().insert(segment, context.waker().clone());
-            Poll::Pending
-        });
-        hurried.or(sleep(time)).await;
-        self.resting.borrow_mut().remove(&segment);
+impl Pace {
+    /// A file is asked for when the log has room for one and a half others, so at the log's own pace it is there in time.
+    fn rest_after(&self, zeroed: u64, took: Micros) -> Micros {
+        let is_behind = zeroed < self.written.load(Ordering::Relaxed) - self.written_before;
+        if is_behind { Micros(0) } else { Micros(took.0 * RESTS).min(REST_MAX) }
     }
 }
 
 /// Creates the segment that a core's log begins with, before anything runs that it could hold up.
-///
-/// # Errors
-/// As [`create_segment`].
-pub(in crate::io) async fn create_first_segment(
+pub(crate) fn create_first_segment(
     directory: &Path,
     segment: SegmentId,
     length: u64,
-    clock: Clock,
 ) -> io::Result<()> {
-    let demand = Demand::of_the_first(clock);
-    let file = create_segment(directory, segment, length, &demand).await?;
-    Ok(file.close().await?)
+    let clock = Clock::start();
+    let until = clock.now() + FIRST_TIME_MAX;
+    create_segment(directory, segment, (length, FIRST_ZEROES), |_, _| Ok(clock.now() < until))
+        .map(drop)
 }
 
-/// Creates a segment of zeros, durable with its name.
-///
-/// # Errors
-/// If the file system fails, for want of room perhaps; then nothing is left of it.
-pub(super) async fn create_segment(
+/// Creates a segment durably, or leaves nothing of it. After each slice of zeros `go_on` is told how many bytes are
+/// zeroed and how long the slice took.
+fn create_segment(
     directory: &Path,
     segment: SegmentId,
-    length: u64,
-    demand: &Demand,
-) -> io::Result<DmaFile> {
+    sizes: (u64, usize),
+    go_on: impl Fn(u64, Micros) -> io::Result<bool>,
+) -> io::Result<File> {
     let path = directory.join(segment_name(segment));
-    let temporary = directory.join(format!("{}.tmp", segment_name(segment)));
-    if let Err(error) = write_zeroes(&temporary, segment, length, demand).await {
+    let temporary = path.with_extension("log.tmp");
+    if let Err(error) = write_zeroes(&temporary, sizes, go_on) {
         // The room is wanted back; that the file may stay does no harm.
-        let _ = glommio::io::remove(&temporary).await;
+        let _ = fs::remove_file(&temporary);
         return Err(error);
     }
-    glommio::io::rename(&temporary, &path).await?;
-    if let Err(error) = sync_directory(directory).await {
+    fs::rename(&temporary, &path)?;
+    if let Err(error) = sync_directory(directory) {
         die("syncing the log's directory", &error);
     }
-    open_segment(&path).await
+    open_segment(directory, segment)
 }
 
-async fn write_zeroes(
+fn write_zeroes(
     path: &Path,
-    segment: SegmentId,
-    length: u64,
-    demand: &Demand,
+    (length, slice): (u64, usize),
+    go_on: impl Fn(u64, Micros) -> io::Result<bool>,
 ) -> io::Result<()> {
-    let file = DmaFile::create(path).await?;
-    file.pre_allocate(length, false).await?;
-    let slice = demand.slice();
-    let mut zeroes = file.alloc_dma_buffer(slice);
-    zeroes.as_bytes_mut().fill(0);
-    let zeroes = Rc::new(zeroes);
-    let written_before = demand.written.get();
-    let mut offset = 0;
-    while offset < length && !demand.is_over(segment) {
-        let began = demand.clock.now();
-        let rest = length - offset;
-        let written = if rest >= slice as u64 {
-            file.write_rc_at(zeroes.clone(), offset).await?
-        } else {
-            let mut tail = file.alloc_dma_buffer(usize::try_from(rest).expect("below a slice"));
-            tail.as_bytes_mut().fill(0);
-            file.write_at(tail, offset).await?
-        };
-        if written == 0 || written % BLOCK != 0 {
-            return Err(io::Error::from(io::ErrorKind::StorageFull));
-        }
-        offset += written as u64;
-        if !demand.is_pressing(offset, written_before) {
-            let took = demand.clock.now().since(began);
-            demand.rest(segment, Duration::from_micros(took.0 * RESTS).min(REST_MAX)).await;
+    let file = create_direct(path)?;
+    fallocate(&file, FallocateFlags::empty(), 0, length)?;
+    let (clock, mut zeroes) = (Clock::start(), BlockMemory::default());
+    zeroes.make_room(slice);
+    for offset in (0..length).step_by(slice) {
+        let count = usize::try_from(length - offset).map_or(slice, |left| left.min(slice));
+        let began = clock.now();
+        write_blocks(&file, &zeroes[..count], offset)?;
+        if !go_on(offset + count as u64, clock.now().since(began))? {
+            break;
         }
     }
-    file.fdatasync().await?;
-    file.close().await?;
-    Ok(())
+    file.sync_data()
 }
 
 #[cfg(test)]
 mod tests {
-    use glommio::LocalExecutor;
-
     use super::*;
 
     #[test]
     fn zeros_rest_unless_the_log_catches_up_with_them() {
-        let demand = Demand::new(Clock::start());
-        demand.note_written(1_000);
-        let before = demand.written.get();
-        assert!(!demand.is_pressing(ZEROES as u64, before), "nothing was written meanwhile");
-        demand.note_written(ZEROES);
-        assert!(!demand.is_pressing(ZEROES as u64, before), "as much is zeroed");
-        demand.note_written(1);
-        assert!(demand.is_pressing(ZEROES as u64, before));
+        let pace =
+            Pace { written: Arc::new(1_500.into()), written_before: 1_000, hurry: Flag::default() };
+        assert_eq!(pace.rest_after(500, Micros(10)), Micros(10 * RESTS));
+        assert_eq!(pace.rest_after(500, REST_MAX), REST_MAX);
+        assert_eq!(pace.rest_after(499, Micros(10)), Micros(0));
     }
 
     #[test]
-    fn the_zeros_of_a_first_segment_do_not_rest_and_keep_nobody_waiting_for_long() {
-        let first = Demand::of_the_first(Clock::start());
-        assert!(first.is_pressing(u64::MAX, 0) && !first.is_over(SegmentId(0)));
-        let late = Demand { first_until: Some(Time(0)), ..first };
-        assert!(late.is_over(SegmentId(0)), "what is left is allocated only");
-    }
-
-    /// After a slow write a rest is long, and the log once stood still for all of it.
-    #[test]
-    fn a_rest_ends_when_the_log_waits_for_the_segment() {
-        const HOUR: Duration = Duration::from_hours(1);
-        LocalExecutor::default().run(async {
-            let demand = Rc::new(Demand::new(Clock::start()));
-            let rests = [1, 2].map(|segment| {
-                let demand = demand.clone();
-                glommio::spawn_local(async move { demand.rest(SegmentId(segment), HOUR).await })
-            });
-            while demand.resting.borrow().len() < rests.len() {
-                sleep(Duration::from_millis(1)).await;
-            }
-            let [first, second] = rests;
-            demand.hurry(SegmentId(2));
-            second.await;
-            assert!(demand.resting.borrow().contains_key(&SegmentId(1)), "it rests on");
-            first.cancel().await;
-        });
+    fn a_hurried_segment_does_not_wait_for_the_zeros_of_those_before_it() {
+        let directory = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).unwrap();
+        let mut creator =
+            Creator::start(directory.path(), ZEROES as u64, &Bell::new().unwrap()).unwrap();
+        (1..=3).for_each(|segment| creator.order(SegmentId(segment)));
+        creator.hurry(SegmentId(2));
+        assert!(creator.ordered.iter().map(|(_, hurry)| hurry.is_raised()).eq([true, true, false]));
     }
 }

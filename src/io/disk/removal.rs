@@ -3,15 +3,13 @@
 //! A disk that is told which blocks are free (`discard`, mount(8)) may serve nobody meanwhile. With the 64 MiB of
 //! a log segment that took 40 ms on a virtual disk, in which nothing became durable; with one MiB, 1 to 2 ms.
 
+use std::fs::{self, File};
 use std::io;
 use std::path::Path;
-use std::time::Duration;
 
-use glommio::io::OpenOptions;
-use glommio::timer::sleep;
-
-use super::sync_directory;
-use crate::io::clock::Clock;
+use super::files::sync_directory;
+use crate::base::Micros;
+use crate::io::system::{Clock, Flag};
 
 /// Bytes given back at a time.
 pub(super) const STEP: u64 = 1 << 20;
@@ -23,31 +21,31 @@ const RESTS: u64 = 4;
 ///
 /// # Errors
 /// If the file system fails; then the file may be there under another name until the next start.
-pub(in crate::io) async fn remove_gently(directory: &Path, name: &str) -> io::Result<()> {
+pub(super) fn remove_gently(directory: &Path, name: &str, stop: &Flag) -> io::Result<()> {
     // Under its own name it must not be found without its end.
     let (path, leaving) = (directory.join(name), directory.join(format!("{name}.gone.tmp")));
-    if glommio::io::rename(&path, &leaving).await.is_err() {
+    if fs::rename(&path, &leaving).is_err() {
         // A full disk may have no room for a longer name.
-        return Ok(glommio::io::remove(&path).await?);
+        return fs::remove_file(&path);
     }
-    sync_directory(directory).await?;
-    if let Err(error) = shrink(&leaving).await {
+    sync_directory(directory)?;
+    if let Err(error) = shrink(&leaving, stop) {
         tracing::debug!(name, %error, "a file that goes could not be shortened before");
     }
-    Ok(glommio::io::remove(&leaving).await?)
+    fs::remove_file(&leaving)
 }
 
 /// Leaves one step of the file at most.
-async fn shrink(path: &Path) -> io::Result<()> {
-    let file = OpenOptions::new().write(true).dma_open(path).await?;
-    let mut length = file.file_size().await?;
+fn shrink(path: &Path, stop: &Flag) -> io::Result<()> {
+    let file = File::options().write(true).open(path)?;
+    let mut length = file.metadata()?.len();
     let clock = Clock::start();
-    while length > STEP {
+    while length > STEP && !stop.is_raised() {
         length -= STEP;
         let began = clock.now();
-        file.truncate(length).await?;
+        file.set_len(length)?;
         let took = clock.now().since(began);
-        sleep(Duration::from_micros(took.0 * RESTS)).await;
+        stop.rest(Micros(took.0 * RESTS));
     }
-    Ok(file.close().await?)
+    Ok(())
 }

@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::path::PathBuf;
 use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 
@@ -11,6 +12,7 @@ use crate::base::limits::HANDSHAKE_BODY_MAX;
 use crate::base::{AlignedBuf, ClusterId, GroupId, Incarnation, Micros};
 use crate::placement::{NodeInfo, ShardMap};
 use crate::wal::SEGMENT_BYTES_MIN;
+use crate::wire::client::encode_open_session;
 use crate::wire::frame::{FrameKind, PROTOCOL_VERSION, Scan, append_frame, scan};
 use crate::wire::handshake::{
     ClientHello, ClientHelloReply, PeerHello, PeerHelloReply, PeerPurpose, Ping,
@@ -101,6 +103,7 @@ fn config(data_dir: PathBuf) -> NodeConfig {
         version_max: crate::base::ClusterVersion::NEWEST,
         segment_bytes: SEGMENT_BYTES_MIN,
         idle_poll_time_us: 0,
+        reactor_backend: crate::io::ReactorBackend::IoUring,
         task_quota_ms: 10,
         blocked_reactor_notify_ms: 0,
         resp: None,
@@ -207,6 +210,22 @@ fn a_client_is_served_by_the_core_of_the_group_it_names() {
     assert_eq!(served.client().greet_client(0, 0).refusal, None, "any cluster, any core");
     let refused = served.client().greet_client(8, 1).refusal.expect("another cluster");
     assert!(refused.contains("cluster"), "{refused}");
+    served.stop();
+}
+
+#[test]
+fn frames_are_found_whatever_the_pieces_they_arrive_in() {
+    let served = Served::start();
+    let mut stream = Vec::new();
+    ClientHello { protocol: PROTOCOL_VERSION, cluster: ClusterId(7), group: GroupId(1) }
+        .encode(&mut stream);
+    (0..1_000).for_each(|request| encode_open_session(request, GroupId(99), &mut stream));
+    for piece in [1, 7, 1_000, 20_001, stream.len()] {
+        let mut line = served.client();
+        line.stream.set_nodelay(true).unwrap();
+        stream.chunks(piece).for_each(|part| line.send(part));
+        assert!((0..=1_000).all(|_| line.receive().is_some()), "in pieces of {piece}");
+    }
     served.stop();
 }
 

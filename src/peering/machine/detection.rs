@@ -35,7 +35,7 @@ impl<S: Copy + Ord> Peering<S> {
             }
             // It has to say again who it is.
             News::Replaced(node) => {
-                self.close_all(now, |role| role.caller() == Some(node), || Ending::Superseded)
+                self.close_all(now, |role| role.caller() == Some(node), || Ending::Superseded);
             }
         }
     }

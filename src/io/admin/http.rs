@@ -1,0 +1,75 @@
+//! Bodies of requests and responses.
+
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::{Bytes, Incoming};
+use hyper::header::CONTENT_TYPE;
+use hyper::{Request, Response, StatusCode};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::reactor::{GroupReason, GroupRefusal};
+
+/// Bytes of an operation, at most: a move that names every slot by itself fits, however it is indented.
+const BODY_BYTES_MAX: usize = 1 << 20;
+
+pub(super) const SILENT: &str = "a core does not answer";
+
+pub(super) type Answer = Response<Full<Bytes>>;
+
+/// What a request's body says, which is to be `what`.
+pub(super) async fn body_of<T: DeserializeOwned>(
+    request: Request<Incoming>,
+    what: &str,
+) -> Result<T, String> {
+    let body = Limited::new(request.into_body(), BODY_BYTES_MAX);
+    let body = body.collect().await.map_err(|error| format!("{error}\n"))?.to_bytes();
+    serde_json::from_slice(&body).map_err(|error| format!("no {what}: {error}\n"))
+}
+
+/// What was asked for, or why not.
+pub(super) fn respond<T: Serialize>(answer: &Result<T, GroupRefusal>) -> Answer {
+    match answer {
+        Ok(value) => json(StatusCode::OK, Some(value)),
+        Err(refusal) => json(code_of(refusal.reason), Some(refusal)),
+    }
+}
+
+/// What says to programs whether asking again may help.
+fn code_of(reason: GroupReason) -> StatusCode {
+    match reason {
+        GroupReason::UnknownGroup => StatusCode::NOT_FOUND,
+        GroupReason::UnknownNode | GroupReason::Invalid => StatusCode::BAD_REQUEST,
+        GroupReason::NoLeader | GroupReason::NotReady => StatusCode::SERVICE_UNAVAILABLE,
+        GroupReason::NoRoom => StatusCode::INSUFFICIENT_STORAGE,
+        GroupReason::NodeDown
+        | GroupReason::NodeUp
+        | GroupReason::UnderWay
+        | GroupReason::NoChange
+        | GroupReason::NotAMember
+        | GroupReason::NotALearner
+        | GroupReason::NotAVoter
+        | GroupReason::LastVoter
+        | GroupReason::Refused => StatusCode::CONFLICT,
+    }
+}
+
+pub(super) fn text(code: StatusCode, body: impl Into<Bytes>) -> Answer {
+    response(code, "text/plain; charset=utf-8", body.into())
+}
+
+/// What is for programs only.
+pub(super) fn bytes(body: Vec<u8>) -> Answer {
+    response(StatusCode::OK, "application/octet-stream", body.into())
+}
+
+pub(super) fn json<T: Serialize>(code: StatusCode, value: Option<&T>) -> Answer {
+    match value.map(serde_json::to_vec) {
+        Some(Ok(body)) => response(code, "application/json", body.into()),
+        _ => text(StatusCode::SERVICE_UNAVAILABLE, SILENT),
+    }
+}
+
+fn response(code: StatusCode, kind: &'static str, body: Bytes) -> Answer {
+    let response = Response::builder().status(code).header(CONTENT_TYPE, kind);
+    response.body(Full::new(body)).expect("a status and one header are valid")
+}

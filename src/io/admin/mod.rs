@@ -1,0 +1,22 @@
+//! The administration port: HTTP, off the cores' threads.
+//!
+//! Core 0 accepts a connection and passes it to `server`. A request (`routes`) puts its questions to core 0 (`query`).
+
+mod cluster;
+mod http;
+mod pages;
+mod query;
+mod replacement;
+mod report;
+mod routes;
+mod server;
+mod starting;
+mod timeout;
+
+pub(super) use pages::Names;
+pub use query::MemberIdentity;
+pub(super) use query::{Asker, Identified, Query};
+pub use replacement::{GroupReplacement, Replacement, ReplacementStep};
+pub(super) use report::{CoreReport, NodeReport, PeerReport, REMOVED, RefusedReport};
+pub(super) use server::{EXECUTOR_MEMLOCK, Server};
+pub(super) use starting::Starting;

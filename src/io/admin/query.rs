@@ -1,0 +1,78 @@
+//! What requests ask of core 0.
+
+use serde::{Deserialize, Serialize};
+
+use super::report::NodeReport;
+use super::timeout::within;
+use crate::base::{GroupId, Incarnation, Micros, NodeId};
+use crate::io::data_dir::KeptMap;
+use crate::io::system::Mailbox;
+use crate::peering::NoRoom;
+use crate::reactor::{AdminOutcome, GroupOperation, PlacementOperation};
+
+/// How long the cores, or another node, may take to answer.
+const ANSWER_TIME: Micros = Micros::from_secs(10);
+
+/// Where core 0 finds its questions.
+pub(super) type Inbox = Mailbox<Query>;
+
+pub(crate) enum Query {
+    Status {
+        with_hash: bool,
+        asker: Asker<NodeReport>,
+    },
+    Group {
+        group: GroupId,
+        operation: GroupOperation,
+        asker: Asker<AdminOutcome>,
+    },
+    Master {
+        operation: PlacementOperation,
+        asker: Asker<AdminOutcome>,
+    },
+    Map(Asker<KeptMap>),
+    /// Who `node` is, after `accept` is let in. Nothing if it is no other node of the cluster.
+    Member {
+        node: NodeId,
+        accept: Option<Incarnation>,
+        asker: Asker<Option<Identified>>,
+    },
+}
+
+/// Who a node is, and all groups; or nobody new can be let in.
+pub(crate) type Identified = Result<(MemberIdentity, Vec<GroupId>), NoRoom>;
+
+/// A node, as this one knows it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberIdentity {
+    /// The node.
+    pub node: NodeId,
+    /// Whether it is up, as the incarnation that counts.
+    pub up: bool,
+    /// The incarnation that counts; none if it was never met.
+    pub incarnation: Option<Incarnation>,
+    /// When it took the place of the one before, in seconds since 1970; 0 for the first one met.
+    pub generation: u64,
+    /// Those that try to connect and are refused.
+    pub refused: Vec<Incarnation>,
+}
+
+/// Whoever waits for an answer.
+pub(crate) struct Asker<T>(flume::Sender<T>);
+
+impl<T> Asker<T> {
+    pub(crate) fn answer(self, answer: T) {
+        // The request may have been given up.
+        let _ = self.0.try_send(answer);
+    }
+}
+
+/// Asks now. The answer can be awaited later, and is nothing if it does not come in time.
+pub(super) fn query<T, Q: FnOnce(Asker<T>) -> Query>(
+    inbox: &Inbox,
+    question: Q,
+) -> impl Future<Output = Option<T>> + use<T, Q> {
+    let (sender, receiver) = flume::bounded(1);
+    inbox.post(question(Asker(sender)));
+    async move { within(ANSWER_TIME, receiver.recv_async()).await?.ok() }
+}

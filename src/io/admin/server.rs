@@ -1,0 +1,250 @@
+//! Runs the administration port's connections, as tasks of one glommio executor per node.
+//!
+//! glommio does not start with less than 512 KiB of lockable memory. There each connection gets a plain thread instead.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::os::fd::{FromRawFd, IntoRawFd};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::thread;
+use std::time::Duration;
+
+use futures_lite::{AsyncRead, AsyncWrite};
+use glommio::{LocalExecutorBuilder, Placement};
+use hyper::rt::ReadBufCursor;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use rustix::event::{PollFd, PollFlags, poll};
+
+use super::pages::Names;
+use super::query::Inbox;
+use super::routes::answer;
+use super::timeout::within;
+use crate::base::Micros;
+use crate::io::system::Bell;
+
+/// Bytes of lockable memory that the executor demands.
+pub(crate) const EXECUTOR_MEMLOCK: u64 = 512 << 10;
+/// Connections served at once, at most.
+const CONNECTIONS_MAX: usize = 64;
+/// How long a connection may live.
+const CONNECTION_TIME: Micros = Micros::from_secs(30);
+/// How often an open connection looks at its time limits.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The executor's time slice: never over. If a slice ends before the first task has run, the executor parks for ever
+/// although tasks are runnable. No task here runs for long.
+const TIME_SLICE: Duration = Duration::from_hours(24 * 365);
+
+/// Serves connections until it is dropped.
+pub(crate) struct Server {
+    connections: flume::Sender<(TcpStream, Visit)>,
+    /// Each open connection holds a reference.
+    inbox: Arc<Inbox>,
+}
+
+struct Visit {
+    address: String,
+    names: Names,
+    inbox: Arc<Inbox>,
+}
+
+impl Server {
+    /// Returns without waiting for the executor.
+    pub(crate) fn start(inbox: Inbox) -> io::Result<Self> {
+        let (connections, arrivals) = flume::unbounded();
+        thread::Builder::new().name("admin".to_owned()).spawn(move || run(&arrivals))?;
+        Ok(Self { connections, inbox: Arc::new(inbox) })
+    }
+
+    pub(crate) fn serve(&self, stream: TcpStream, names: Names) {
+        if Arc::strong_count(&self.inbox) > CONNECTIONS_MAX {
+            return tracing::warn!("too many connections to the administration port");
+        }
+        let address =
+            stream.peer_addr().map_or_else(|_| "gone".to_owned(), |peer| peer.to_string());
+        let visit = Visit { address, names, inbox: self.inbox.clone() };
+        self.connections.send((stream, visit)).expect("its thread ends after this is dropped");
+    }
+}
+
+fn run(arrivals: &flume::Receiver<(TcpStream, Visit)>) {
+    let builder =
+        LocalExecutorBuilder::new(Placement::Unbound).preempt_timer(TIME_SLICE).io_memory(0);
+    match builder.make() {
+        Ok(executor) => executor.run(async {
+            while let Ok((stream, visit)) = arrivals.recv_async().await {
+                glommio::spawn_local(as_task(stream, visit)).detach();
+            }
+        }),
+        Err(error) => {
+            tracing::info!(%error, "the administration port uses a thread per connection");
+            for (stream, visit) in arrivals {
+                if let Err(error) = as_thread(stream, visit) {
+                    tracing::warn!(%error, "administration connection not accepted");
+                }
+            }
+        }
+    }
+}
+
+#[expect(unsafe_code, reason = "the runtime takes a socket that others accepted only by number")]
+async fn as_task(stream: TcpStream, visit: Visit) {
+    // SAFETY: the descriptor was just given up by its owner, and it is a connected socket.
+    let stream = unsafe { glommio::net::TcpStream::from_raw_fd(stream.into_raw_fd()) };
+    let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
+    // A task of its own, because the runtime adds a timer each time a sleep is polled.
+    let _pulse = glommio::spawn_local(async move {
+        loop {
+            glommio::timer::sleep(POLL_INTERVAL).await;
+            waker.wake_by_ref();
+        }
+    });
+    converse(stream, visit).await;
+}
+
+fn as_thread(stream: TcpStream, visit: Visit) -> io::Result<()> {
+    stream.set_nonblocking(true)?;
+    let bell = Bell::new()?;
+    let serve = move || {
+        let (waker, awaited) = (Waker::from(bell.clone()), Cell::new(PollFlags::empty()));
+        let mut conversation = pin!(converse(Polled { stream: &stream, awaited: &awaited }, visit));
+        while conversation.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {
+            let awaited = awaited.replace(PollFlags::empty());
+            let mut watched = vec![PollFd::new(&*bell, PollFlags::IN)];
+            watched.extend((!awaited.is_empty()).then(|| PollFd::new(&stream, awaited)));
+            // Waking too early does no harm.
+            let _ = poll(&mut watched, POLL_INTERVAL.try_into().ok().as_ref());
+            bell.silence();
+        }
+    };
+    thread::Builder::new().name("admin".to_owned()).spawn(serve).map(drop)
+}
+
+async fn converse(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    Visit { address, names, inbox }: Visit,
+) {
+    let service = service_fn(move |request| answer(request, names.clone(), Inbox::clone(&inbox)));
+    let served = http1::Builder::new().serve_connection(Stream(stream), service);
+    if let Some(Err(error)) = within(CONNECTION_TIME, served).await {
+        tracing::warn!(%address, reason = %error, "administration connection closed");
+    }
+}
+
+/// A non-blocking socket that notes what its thread has to wait for.
+struct Polled<'a> {
+    stream: &'a TcpStream,
+    awaited: &'a Cell<PollFlags>,
+}
+
+impl Polled<'_> {
+    fn attempt(
+        &self,
+        event: PollFlags,
+        call: impl FnOnce(&TcpStream) -> io::Result<usize>,
+    ) -> Poll<io::Result<usize>> {
+        match call(self.stream) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                self.awaited.update(|awaited| awaited | event);
+                Poll::Pending
+            }
+            result => Poll::Ready(result),
+        }
+    }
+}
+
+impl AsyncRead for Polled<'_> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        room: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        self.attempt(PollFlags::IN, |mut stream| stream.read(room))
+    }
+}
+
+impl AsyncWrite for Polled<'_> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.attempt(PollFlags::OUT, |mut stream| stream.write(bytes))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_close(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// A stream as hyper wants it.
+struct Stream<S>(S);
+
+impl<S: AsyncRead + Unpin> hyper::rt::Read for Stream<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        mut buffer: ReadBufCursor<'_>,
+    ) -> Poll<io::Result<()>> {
+        let mut bytes = [0; 4096];
+        let room = bytes.len().min(buffer.remaining());
+        let read = Pin::new(&mut self.0).poll_read(context, &mut bytes[..room]);
+        read.map_ok(|count| buffer.put_slice(&bytes[..count]))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> hyper::rt::Write for Stream<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_close(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_connection_is_served_without_the_executor() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (inbox, queries) = Inbox::new(&Bell::new().unwrap());
+        let visit = Visit {
+            address: String::new(),
+            names: Names::new([].into_iter()),
+            inbox: Arc::new(inbox),
+        };
+        as_thread(listener.accept().unwrap().0, visit).unwrap();
+        client
+            .write_all(b"GET /livez HTTP/1.1\r\n\r\nGET /map HTTP/1.1\r\nconnection: close\r\n\r\n")
+            .unwrap();
+        drop(queries.recv().unwrap());
+        let mut answers = String::new();
+        client.read_to_string(&mut answers).unwrap();
+        assert!(
+            answers.starts_with("HTTP/1.1 200") && answers.ends_with("core 0 does not answer\n"),
+            "{answers}"
+        );
+    }
+}

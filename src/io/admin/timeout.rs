@@ -1,0 +1,34 @@
+//! Waiting for something, but not for ever.
+
+use std::future::poll_fn;
+use std::task::Poll;
+
+use futures_lite::FutureExt;
+
+use crate::base::Micros;
+use crate::io::system::Clock;
+
+/// What `awaited` comes to if it does so within `span`, else nothing. It sets no timer: `server` polls every
+/// connection at intervals.
+pub(super) async fn within<T>(span: Micros, awaited: impl Future<Output = T>) -> Option<T> {
+    let clock = Clock::start();
+    let until = clock.now() + span;
+    let late = poll_fn(|_| if clock.now() >= until { Poll::Ready(None) } else { Poll::Pending });
+    async { Some(awaited.await) }.or(late).await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use futures_lite::future::{block_on, poll_once};
+
+    use super::*;
+
+    #[test]
+    fn what_comes_in_time_is_had_and_what_does_not_is_given_up() {
+        assert_eq!(block_on(within(Micros(0), ready(7))), Some(7));
+        assert_eq!(block_on(within(Micros(0), pending::<()>())), None);
+        assert_eq!(block_on(poll_once(within(Micros::from_secs(3_600), pending::<()>()))), None);
+    }
+}

@@ -1,0 +1,260 @@
+//! Why a data directory cannot be used, with cause and remedy.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::base::{ClusterId, CoreId, GroupId, NodeId};
+use crate::reactor::RecoverError;
+use crate::reactor::map_bytes::MapBytesError;
+use crate::wal::{LogError, MapFileError, SuperblockError};
+
+/// Why a data directory cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum DataDirError {
+    /// The file system said no.
+    #[error("cannot {action} `{}`: {source}", path.display())]
+    Io {
+        /// What was attempted.
+        action: &'static str,
+        /// On what.
+        path: PathBuf,
+        /// What the system said.
+        source: io::Error,
+    },
+    /// Another process works in it.
+    #[error(
+        "the data directory `{}` is in use by another process: stop that one, or give this node a \
+         directory of its own with --data-dir", path.display()
+    )]
+    Locked {
+        /// The directory.
+        path: PathBuf,
+    },
+    /// There is nothing in it.
+    #[error("`{}` holds no node's data: check --data-dir", path.display())]
+    Blank {
+        /// The directory.
+        path: PathBuf,
+    },
+    /// A formatted directory without its superblock.
+    #[error(
+        "`{}` holds a log but no superblock: its identity is lost. Restore the file `superblock` \
+         from a copy (not older than the last change of --smp), or keep the directory aside, start the \
+         node without it, and let it in anew with `sunstar ctl member replace`",
+        path.display()
+    )]
+    SuperblockMissing {
+        /// The directory.
+        path: PathBuf,
+    },
+    /// Neither slot of the superblock can be read.
+    #[error(
+        "the superblock of `{}` cannot be used: {source}. If both copies are damaged, this \
+         node's data is lost: keep the directory aside, start the node without it, and let it in anew \
+         with `sunstar ctl member replace`",
+        path.display()
+    )]
+    Superblock {
+        /// The directory.
+        path: PathBuf,
+        /// What is wrong with it.
+        source: SuperblockError,
+    },
+    /// Lanes whose logs are where they were kept before.
+    #[error(
+        "the data directory `{}` was written when all lanes of a group were kept on one core, and has some of \
+         {group}: start the version that wrote it, have {group} give its slots away (`sunstar ctl leave {group} \
+         --wait`, `sunstar ctl forget {group}`), and come back", path.display()
+    )]
+    LanesTogether {
+        /// The directory.
+        path: PathBuf,
+        /// The group with several lanes.
+        group: GroupId,
+    },
+    /// Data of another cluster.
+    #[error(
+        "the data directory `{}` belongs to cluster {found:016x}, not to {expected:016x}: check \
+         --data-dir, --cluster-name, --groups and --initial-nodes (they name the cluster and must \
+         stay as they were at the first start)",
+        path.display()
+    )]
+    OtherCluster {
+        /// The directory.
+        path: PathBuf,
+        /// Whose data it is.
+        found: u64,
+        /// Who we are.
+        expected: u64,
+    },
+    /// Data of another node.
+    #[error(
+        "the data directory `{}` belongs to node {found}, not to {expected}: check --data-dir and \
+         --node-id", path.display()
+    )]
+    OtherNode {
+        /// The directory.
+        path: PathBuf,
+        /// Whose data it is.
+        found: NodeId,
+        /// Who we are.
+        expected: NodeId,
+    },
+    /// Data of a node that joined a cluster, which is now to be one of its first.
+    #[error(
+        "the data directory `{}` belongs to a node that joined its cluster: start it with --join \
+         HOST:PORT, the administration address of any other node, and without --initial-nodes and \
+         --groups; or check --data-dir", path.display()
+    )]
+    Joined {
+        /// The directory.
+        path: PathBuf,
+    },
+    /// Data of one of a cluster's first nodes, which is now to join.
+    #[error(
+        "the data directory `{}` belongs to one of its cluster's first nodes: start it as at its first \
+         start, with the same --initial-nodes and without --join; or check --data-dir", path.display()
+    )]
+    DidNotJoin {
+        /// The directory.
+        path: PathBuf,
+    },
+    /// The cluster has taken the node out.
+    #[error(
+        "{node} was removed from the cluster, says the shard map of epoch {epoch} in `{}`. To add it \
+         again keep the directory aside, start it without and with --join HOST:PORT, the administration \
+         address of another node, and let it in with `sunstar ctl member replace {node}`", path.display()
+    )]
+    Removed {
+        /// The directory.
+        path: PathBuf,
+        /// This node.
+        node: NodeId,
+        /// Since this epoch at least.
+        epoch: u64,
+    },
+    /// The shard map cannot be used.
+    #[error(
+        "the shard map `{}` cannot be used: {source}. Move the file aside and start again: the other nodes \
+         tell the map anew", path.display()
+    )]
+    Map {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        source: KeptMapError,
+    },
+    /// The directory of a core is not there.
+    #[error(
+        "`{}` is missing, with a part of this node's log: restore it from a copy, or keep the whole data \
+         directory aside, start the node without it, and let it in anew with `sunstar ctl member \
+         replace`", path.display()
+    )]
+    CoreMissing {
+        /// The core's directory.
+        path: PathBuf,
+    },
+    /// The logs cannot be written anew beside the old ones.
+    #[error(
+        "the data directory `{}` holds logs for --smp {smp} and --log-segment-bytes {segment_bytes}. To \
+         write them anew for other values takes {needed} bytes more on its disk, and {available} are \
+         free: make room, or start with the values above", path.display()
+    )]
+    NoRoom {
+        /// The directory.
+        path: PathBuf,
+        /// Bytes that the new logs take.
+        needed: u64,
+        /// Bytes that are free.
+        available: u64,
+        /// Cores that there are logs of.
+        smp: u16,
+        /// Bytes of their segments.
+        segment_bytes: u64,
+    },
+    /// A setting that is fixed at the first start has changed.
+    #[error(
+        "the data directory `{}` was formatted with {setting} {found}, but {expected} is asked \
+         for: start with {setting} {found}, which is fixed at the first start",
+        path.display()
+    )]
+    Changed {
+        /// The directory.
+        path: PathBuf,
+        /// The flag.
+        setting: &'static str,
+        /// What it was.
+        found: u64,
+        /// What it is.
+        expected: u64,
+    },
+}
+
+/// Why bytes are no shard map that is kept.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum KeptMapError {
+    /// The file is not whole.
+    #[error(transparent)]
+    File(#[from] MapFileError),
+    /// What is in it is no map.
+    #[error(transparent)]
+    Map(#[from] MapBytesError),
+    /// It is another cluster's.
+    #[error("it belongs to cluster {:016x}, not to {:016x}", found.0, expected.0)]
+    Cluster {
+        /// Whose it is.
+        found: ClusterId,
+        /// Who we are.
+        expected: ClusterId,
+    },
+    /// It says to be of another epoch than the map in it is.
+    #[error("it is of epoch {said}, and the map in it of {found}")]
+    Epoch {
+        /// What the file says.
+        said: u64,
+        /// What the map says.
+        found: u64,
+    },
+}
+
+/// Why a core cannot read its own data.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoverFilesError {
+    /// The file system said no.
+    #[error("cannot read `{}`: {source}", path.display())]
+    Io {
+        /// What was read.
+        path: PathBuf,
+        /// What the system said.
+        source: io::Error,
+    },
+    /// The log is damaged or another's.
+    #[error(
+        "the log in `{}` cannot be used: {source}. The other replicas have this data; keep the \
+         directory aside and the node stopped: from a damaged log it could forget its votes",
+        directory.display()
+    )]
+    Log {
+        /// The core's directory.
+        directory: PathBuf,
+        /// What is wrong.
+        source: LogError,
+    },
+}
+
+/// Why the cores' data cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LoadError {
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    #[error("core {core}: {source}")]
+    RecoverFiles { core: CoreId, source: RecoverFilesError },
+    #[error("core {core}: {source}")]
+    Recover { core: CoreId, directory: PathBuf, source: RecoverError },
+}
+
+/// Names what was attempted when the system says no.
+pub(super) fn at(action: &'static str, path: &Path) -> impl Fn(io::Error) -> DataDirError {
+    let path = path.to_path_buf();
+    move |source| DataDirError::Io { action, path: path.clone(), source }
+}

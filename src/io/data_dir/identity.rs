@@ -1,0 +1,233 @@
+//! The data directory's lock, formatting and superblock.
+//!
+//! Formatting creates the superblock last, under a temporary name, and makes every directory entry
+//! durable before it: a crash at any point leaves a directory that is formatted again or one that is
+//! whole. Once a core directory holds a segment, a missing superblock means a lost node, not a blank one.
+
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use super::error::{DataDirError, at};
+use super::files::{create_directory, replace_file, sync_directory};
+use super::layout::{Layout, holds_log};
+use crate::base::{ClusterId, Incarnation};
+use crate::io::config::NodeConfig;
+use crate::wal::{BLOCK, Superblock};
+
+/// An open, locked, formatted data directory.
+#[derive(Debug)]
+pub(crate) struct DataDir {
+    /// Dropping it unlocks.
+    _lock: File,
+    path: PathBuf,
+    /// As it is on the disk; changed by `move_to` alone.
+    superblock: Superblock,
+    /// Whether this start formatted it.
+    pub(crate) formatted: bool,
+}
+
+const SUPERBLOCK: &str = "superblock";
+
+impl DataDir {
+    /// Locks the directory and reads its superblock, formatting it at the first start. Removes what an
+    /// interrupted change of layout left behind.
+    ///
+    /// # Errors
+    /// If the directory is another's, in use, damaged, or the file system fails.
+    pub(crate) fn open(config: &NodeConfig) -> Result<Self, DataDirError> {
+        create_directory(&config.data_dir)?;
+        let lock = lock(&config.data_dir)?;
+        let found = read_superblock(config)?;
+        let formatted = found.is_none();
+        let superblock = found.map_or_else(|| format(config), Ok)?;
+        let path = config.data_dir.clone();
+        // A process that died may have left names that only the cache knows: the superblock's, that of
+        // what is known of other nodes. They count from now on, so they must stay.
+        sync_directory(&path)?;
+        let data_dir = Self { _lock: lock, path, superblock, formatted };
+        data_dir.discard_other_layouts()?;
+        Ok(data_dir)
+    }
+
+    /// Locks a directory that was formatted before, and reads its superblock.
+    ///
+    /// # Errors
+    /// As `open`; and if it is blank.
+    pub(crate) fn open_formatted(config: &NodeConfig) -> Result<Self, DataDirError> {
+        let path = config.data_dir.clone();
+        let blank = || DataDirError::Blank { path: path.clone() };
+        if !path.exists() {
+            return Err(blank());
+        }
+        let lock = lock(&path)?;
+        let superblock = read_superblock(config)?.ok_or_else(blank)?;
+        Ok(Self { _lock: lock, path, superblock, formatted: false })
+    }
+
+    /// Whether `open` would succeed on what is there now; changes nothing but the lock file.
+    ///
+    /// # Errors
+    /// As `open`.
+    pub(crate) fn check(config: &NodeConfig) -> Result<(), DataDirError> {
+        if !config.data_dir.exists() {
+            return Ok(());
+        }
+        lock(&config.data_dir)?;
+        read_superblock(config).map(drop)
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Whose it is, and what is in it.
+    pub(crate) fn superblock(&self) -> Superblock {
+        self.superblock
+    }
+
+    /// Cores that it holds logs of.
+    pub(crate) fn cores(&self) -> u16 {
+        self.superblock.smp
+    }
+
+    /// Bytes of their segments.
+    pub(crate) fn segment_bytes(&self) -> u64 {
+        self.superblock.segment_bytes
+    }
+
+    /// Where their directories are.
+    pub(crate) fn layout(&self) -> Layout {
+        Layout::new(&self.path, self.superblock.layout)
+    }
+
+    /// From now on `superblock` counts, but for its sequence, and the layout it names, which is there and
+    /// durable. Both slots say so, lest damage to one bring back a layout that is no more.
+    ///
+    /// # Errors
+    /// If the file system fails; either layout may count then, at the next start.
+    pub(crate) fn move_to(&mut self, superblock: Superblock) -> Result<(), DataDirError> {
+        let sequence = self.superblock.sequence;
+        self.superblock = write_superblock(&self.path, Superblock { sequence, ..superblock })?;
+        Ok(())
+    }
+
+    /// Removes the layouts that do not count.
+    ///
+    /// # Errors
+    /// If the one that counts is not whole, or the file system fails.
+    pub(crate) fn discard_other_layouts(&self) -> Result<(), DataDirError> {
+        let layout = self.layout();
+        layout.check(self.cores())?;
+        layout.discard_others()
+    }
+}
+
+fn lock(data_dir: &Path) -> Result<File, DataDirError> {
+    let path = data_dir.join("lock");
+    let file = OpenOptions::new()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .open(&path)
+        .map_err(at("open", &path))?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => Err(DataDirError::Locked { path: data_dir.into() }),
+        Err(TryLockError::Error(error)) => Err(at("lock", &path)(error)),
+    }
+}
+
+/// The superblock, verified to be this node's; nothing if the directory is blank.
+fn read_superblock(config: &NodeConfig) -> Result<Option<Superblock>, DataDirError> {
+    let path = config.data_dir.join(SUPERBLOCK);
+    let mut bytes = Vec::new();
+    match File::open(&path).and_then(|mut file| file.read_to_end(&mut bytes)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return if holds_log(&config.data_dir)? {
+                Err(DataDirError::SuperblockMissing { path: config.data_dir.clone() })
+            } else {
+                Ok(None)
+            };
+        }
+        Err(error) => return Err(at("read", &path)(error)),
+        Ok(_) => {}
+    }
+    bytes.resize(2 * BLOCK, 0);
+    let (superblock, _) = Superblock::decode([&bytes[..BLOCK], &bytes[BLOCK..]])
+        .map_err(|source| DataDirError::Superblock { path: config.data_dir.clone(), source })?;
+    verify(config, &superblock)?;
+    Ok(Some(superblock))
+}
+
+/// Whose data `data_dir` holds; nothing if it has none that can be read.
+pub fn identity_of(data_dir: &Path) -> Option<Superblock> {
+    let mut bytes = fs::read(data_dir.join(SUPERBLOCK)).ok()?;
+    bytes.resize(2 * BLOCK, 0);
+    let (superblock, _) = Superblock::decode([&bytes[..BLOCK], &bytes[BLOCK..]]).ok()?;
+    Some(superblock)
+}
+
+fn verify(config: &NodeConfig, found: &Superblock) -> Result<(), DataDirError> {
+    let path = || config.data_dir.clone();
+    if found.node != config.node {
+        let (found, expected) = (found.node, config.node);
+        return Err(DataDirError::OtherNode { path: path(), found, expected });
+    }
+    match (found.groups, config.groups) {
+        (found, expected) if found == expected => {}
+        (0, _) => return Err(DataDirError::Joined { path: path() }),
+        (_, 0) => return Err(DataDirError::DidNotJoin { path: path() }),
+        (found, expected) => {
+            let (setting, found, expected) = ("--groups", found.into(), expected.into());
+            return Err(DataDirError::Changed { path: path(), setting, found, expected });
+        }
+    }
+    let (ClusterId(found), ClusterId(expected)) = (found.cluster, config.cluster);
+    if found != expected {
+        return Err(DataDirError::OtherCluster { path: path(), found, expected });
+    }
+    Ok(())
+}
+
+fn format(config: &NodeConfig) -> Result<Superblock, DataDirError> {
+    let layout = Layout::new(&config.data_dir, 0);
+    for core in 0..config.cores() {
+        create_directory(&layout.core_dir(core))?;
+    }
+    sync_directory(&config.data_dir)?;
+    let superblock = Superblock {
+        sequence: 0,
+        cluster: config.cluster,
+        node: config.node,
+        incarnation: Incarnation(random()?),
+        smp: config.cores(),
+        groups: config.groups,
+        segment_bytes: config.segment_bytes,
+        layout: layout.number(),
+        log_seed: random()?,
+        homes: Superblock::HOMES,
+    };
+    write_superblock(&config.data_dir, superblock)
+}
+
+/// Replaces both slots, the second being the newer one. Returns that.
+fn write_superblock(data_dir: &Path, before: Superblock) -> Result<Superblock, DataDirError> {
+    let first = Superblock { sequence: before.sequence + 1, ..before };
+    let second = Superblock { sequence: before.sequence + 2, ..before };
+    let mut bytes = first.encode(0);
+    bytes.extend(second.encode(1));
+    replace_file(data_dir, SUPERBLOCK, &bytes)?;
+    Ok(second)
+}
+
+/// A number that no other formatting has, not zero.
+pub(crate) fn random() -> Result<u64, DataDirError> {
+    let path = Path::new("/dev/urandom");
+    let mut bytes = [0; 8];
+    File::open(path).and_then(|mut file| file.read_exact(&mut bytes)).map_err(at("read", path))?;
+    Ok(u64::from_le_bytes(bytes).max(1))
+}
+
+#[cfg(test)]
+mod tests;

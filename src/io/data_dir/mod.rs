@@ -1,0 +1,35 @@
+//! The data directory, as a node finds it and changes it outside its turns. Everything here blocks.
+//!
+//! ```text
+//! <data>/lock          held for the life of the process
+//! <data>/superblock    two slots of 4096 bytes; its presence means "formatted"
+//! <data>/peers         which incarnation of each other node was seen (`peers_file`)
+//! <data>/map           the newest shard map (`kept_map`)
+//! <data>/core-<c>/     one core's segments and snapshots (or elsewhere: `layout`)
+//! ```
+
+mod error;
+mod files;
+mod identity;
+mod kept_map;
+mod layout;
+mod offline_log;
+mod peers_file;
+mod progress;
+mod read_ahead;
+mod recover;
+mod rehoming;
+
+pub(super) use error::LoadError;
+pub use error::{DataDirError, KeptMapError, RecoverFilesError};
+pub(super) use files::{create_directory, overwrite_in_place};
+pub(super) use identity::DataDir;
+pub use identity::identity_of;
+pub use kept_map::KeptMap;
+pub(super) use kept_map::{kept_map, newer, write_map};
+pub use layout::core_root;
+pub(super) use offline_log::{create_segment, write_durably};
+pub(super) use peers_file::PeersFile;
+pub(super) use progress::Progress;
+pub(super) use recover::{Found, recover};
+pub(super) use rehoming::rehome;

@@ -1,0 +1,56 @@
+//! `<data>/peers`: the accepted incarnation of each other node, one line each.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use super::error::{DataDirError, at};
+use super::files::{put_file, sync_directory};
+use crate::io::system::{die, is_disk_full};
+use crate::peering::{Incarnations, Store};
+
+const FILE: &str = "peers";
+
+/// The file in this data directory.
+pub(crate) struct PeersFile<'a>(pub(crate) &'a Path);
+
+impl PeersFile<'_> {
+    pub(crate) fn read(&self) -> Result<Incarnations, DataDirError> {
+        let path = self.0.join(FILE);
+        let text = match fs::read_to_string(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+            read => read.map_err(at("read", &path))?,
+        };
+        Incarnations::parse(&text)
+            .ok_or_else(|| at("make sense of", &path)(io::ErrorKind::InvalidData.into()))
+    }
+}
+
+impl Store for PeersFile<'_> {
+    fn store(&mut self, text: &str) -> bool {
+        let written = match put_file(self.0, FILE, text.as_bytes()) {
+            // Until the new file has the name, the old one is unchanged.
+            Err(DataDirError::Io { source, .. }) if is_disk_full(&source) => return false,
+            put => put.and_then(|()| sync_directory(self.0)),
+        };
+        written.unwrap_or_else(|error| die("remembering a node's incarnation", &error));
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_disk_changes_nothing_and_a_damaged_file_is_an_error() {
+        const LINE: &str = "n2 00c0ffee00c0ffee 0\n";
+        let directory = tempfile::tempdir().unwrap();
+        let mut file = PeersFile(directory.path());
+        assert!(file.store(LINE));
+        std::os::unix::fs::symlink("/dev/full", directory.path().join("peers.tmp")).unwrap();
+        assert!(!file.store("n2 zzz 0\n"));
+        assert_eq!(file.read().unwrap().to_string(), LINE);
+        assert!(file.store("n2 zzz 0\n") && file.read().is_err());
+    }
+}

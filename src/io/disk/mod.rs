@@ -1,0 +1,174 @@
+//! A running core's files. Log writes and reads go through the core's ring. Segments are created and removed, and
+//! snapshots written, by three threads that mostly sleep, so that none of these waits for another.
+//!
+//! After a failed write or flush nothing about the file is known, and the next flush may claim
+//! success: the process dies at once and recovers from what is on disk.
+
+mod creation;
+mod files;
+mod removal;
+mod snapshots;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::mpsc::Receiver;
+
+use self::creation::Creator;
+pub(super) use self::creation::create_first_segment;
+use self::files::open_segment;
+pub(super) use self::files::{segment_name, snapshot_name};
+pub use self::files::{segment_of, snapshot_of};
+use self::removal::remove_gently;
+use self::snapshots::{SnapshotFiles, Task};
+use super::system::{Bell, BlockMemory, Mailbox, Ring, Transfer, Worker, die};
+use crate::base::GroupId;
+use crate::reactor::{Input, LogRead, LogWrite, SnapshotWrite};
+use crate::wal::{BLOCK, SegmentId, WriteId};
+
+/// Buffers of finished transfers that are kept for the next ones, and the size of each, at most.
+const SPARES_MAX: usize = 16;
+const SPARE_BYTES_MAX: usize = 1 << 20;
+
+/// One core's files.
+pub(super) struct Disk {
+    segment_bytes: u64,
+    /// Segments ready to be written.
+    files: BTreeMap<SegmentId, Rc<File>>,
+    /// What the next `submit` gives the ring.
+    queued: Vec<Transfer>,
+    spares: Vec<BlockMemory>,
+    creator: Creator,
+    remover: Worker<SegmentId>,
+    snapshots: Worker<Task>,
+    snapshots_done: Receiver<Input<'static>>,
+}
+
+impl Disk {
+    /// Opens the `segments` in `directory`. `bell` rings when there is something to [`poll`](Self::poll).
+    pub(super) fn open(
+        directory: &Path,
+        segment_bytes: u64,
+        segments: &[SegmentId],
+        bell: &Arc<Bell>,
+    ) -> io::Result<Self> {
+        let open = |&segment| Ok((segment, Rc::new(open_segment(directory, segment)?)));
+        let (done, snapshots_done) = Mailbox::new(bell);
+        let mut snapshots = SnapshotFiles::new(directory);
+        let place = directory.to_owned();
+        Ok(Self {
+            segment_bytes,
+            files: segments.iter().map(open).collect::<io::Result<_>>()?,
+            queued: Vec::new(),
+            spares: Vec::new(),
+            creator: Creator::start(directory, segment_bytes, bell)?,
+            remover: Worker::start("removal", move |segment, stop| {
+                if let Err(error) = remove_gently(&place, &segment_name(segment), stop) {
+                    tracing::debug!(%segment, %error, "a spare log segment could not be removed");
+                }
+            })?,
+            snapshots: Worker::start("snapshots", move |task, stop| {
+                done.post(snapshots.run(task, stop));
+            })?,
+            snapshots_done,
+        })
+    }
+
+    /// Queues a log write, which is durable when it completes.
+    pub(super) fn write(&mut self, LogWrite { write, segment, offset, bytes }: LogWrite) {
+        let mut transfer = self.transfer(write.0, segment, offset, bytes.len());
+        transfer.is_write = true;
+        transfer.memory[..bytes.len()].copy_from_slice(&bytes);
+        self.creator.note_written(bytes.len());
+        self.queued.push(transfer);
+    }
+
+    /// Queues a read of the log.
+    pub(super) fn read(&mut self, LogRead { read, segment, offset, length }: LogRead) {
+        let transfer = self.transfer(read, segment, offset, length);
+        self.queued.push(transfer);
+    }
+
+    pub(super) fn submit(&mut self, ring: &mut Ring) {
+        self.queued.drain(..).for_each(|transfer| ring.transfer(transfer));
+    }
+
+    /// Passes the result of a write or read to `take`.
+    pub(super) fn complete(
+        &mut self,
+        transfer: Transfer,
+        result: io::Result<usize>,
+        take: impl FnOnce(Input<'_>),
+    ) {
+        let Transfer { tag, is_write, offset, memory, length, .. } = transfer;
+        take(match (is_write, result) {
+            (true, Ok(count)) if count == length => Input::LogWritten { write: WriteId(tag) },
+            (true, Ok(count)) => {
+                die("writing the log", &format!("{count} of {length} bytes written"))
+            }
+            (true, Err(error)) => die("writing the log", &error),
+            (false, Ok(count)) => Input::LogReadDone { read: tag, bytes: &memory[..count] },
+            // That says nothing about what was written, and other replicas have the entries.
+            (false, Err(error)) => {
+                tracing::warn!(offset, %error, "reading the log back failed");
+                Input::LogReadDone { read: tag, bytes: &[] }
+            }
+        });
+        if self.spares.len() < SPARES_MAX && memory.capacity() <= SPARE_BYTES_MAX {
+            self.spares.push(memory);
+        }
+    }
+
+    /// The next result of background work.
+    pub(super) fn poll(&mut self) -> Option<Input<'static>> {
+        match self.creator.poll() {
+            Some((segment, Some(file))) => {
+                self.files.insert(segment, Rc::new(file));
+                Some(Input::SegmentReady { segment })
+            }
+            Some((segment, None)) => Some(Input::SegmentFailed { segment }),
+            None => self.snapshots_done.try_recv().ok(),
+        }
+    }
+
+    /// Begins to create a segment.
+    pub(super) fn prepare(&mut self, segment: SegmentId) {
+        self.creator.order(segment);
+    }
+
+    /// The log waits for a segment that is being created.
+    pub(super) fn hurry(&self, segment: SegmentId) {
+        self.creator.hurry(segment);
+    }
+
+    /// Begins to remove a segment that nobody uses. If that fails, the next start finds it as a spare.
+    pub(super) fn remove_segment(&mut self, segment: SegmentId) {
+        self.files.remove(&segment).expect("only segments that are ready are removed");
+        self.remover.give(segment);
+    }
+
+    /// Begins to write a piece of a snapshot.
+    pub(super) fn snapshot(&self, write: SnapshotWrite) {
+        self.snapshots.give(Task::Write(write));
+    }
+
+    /// Begins to remove a group's snapshots.
+    pub(super) fn remove_snapshots(&self, group: GroupId) {
+        self.snapshots.give(Task::Remove(group));
+    }
+
+    fn transfer(&mut self, tag: u64, segment: SegmentId, offset: u64, length: usize) -> Transfer {
+        let file = self.files.get(&segment).expect("only segments that are ready are used").clone();
+        let is_aligned = offset.is_multiple_of(BLOCK as u64) && length.is_multiple_of(BLOCK);
+        let fits = offset + length as u64 <= self.segment_bytes;
+        assert!(is_aligned && fits, "{length} bytes at {offset} of {segment}");
+        let mut memory = self.spares.pop().unwrap_or_default();
+        memory.make_room(length);
+        Transfer { tag, is_write: false, file, offset, memory, length }
+    }
+}

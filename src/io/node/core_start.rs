@@ -1,0 +1,170 @@
+//! A core's thread: it recovers its data, then runs its loop.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::error::RunError;
+use super::preflight::{open_ring, ring_entries};
+use crate::base::{CoreId, Time};
+use crate::io::config::{NodeConfig, ReactorBackend};
+use crate::io::data_dir::{Found, recover};
+use crate::io::disk::{Disk, create_first_segment};
+use crate::io::ring::{Core, Listeners, Mesh, Node, Parts};
+use crate::io::system::scheduling::{finish_turns_undisturbed, pin_to};
+use crate::io::system::{Clock, Features, Ring, is_disk_full};
+use crate::peering::Incarnations;
+use crate::raft::Lease;
+use crate::reactor::{Input, Reactor, ReactorConfig};
+use crate::wal::{SegmentId, Superblock};
+
+/// Log writes of a core in flight at once, at most.
+const LOG_WRITES_IN_FLIGHT_MAX: usize = 4;
+/// Log segments of a core past which its groups are made to take snapshots.
+const LIVE_SEGMENTS_MAX: usize = 4;
+/// Bytes of applied entries that a core keeps in memory for followers a little behind.
+const ENTRIES_MEMORY_MAX: u64 = 32 << 20;
+/// See `ReactorConfig::piece_bytes`. All that comes behind a piece waits for it, on three cores and their disks: with
+/// four times as much, clients of other slots waited up to twice as long.
+const PIECE_BYTES: usize = 64 << 10;
+
+/// What a core starts from, on its way to its thread.
+pub(super) struct Start {
+    pub(super) id: CoreId,
+    pub(super) node: Arc<Node>,
+    pub(super) directory: PathBuf,
+    pub(super) mesh: Mesh,
+    pub(super) listeners: Listeners,
+    pub(super) incarnations: Incarnations,
+}
+
+impl Start {
+    pub(super) fn run(self) -> Result<(), RunError> {
+        let node = self.node.clone();
+        self.into_core().map(Core::run).inspect_err(|_| node.core_failed())
+    }
+
+    fn into_core(self) -> Result<Core, RunError> {
+        let (core, config) = (self.id, &self.node.config);
+        let system = |source| RunError::Core { core, source };
+        if !config.overprovisioned {
+            pin_to(config.cpuset[usize::from(core.0)]).map_err(system)?;
+        } else if let Err(error) = finish_turns_undisturbed() {
+            tracing::debug!(%core, %error, "no batch scheduling");
+        }
+        let ring = self.ring()?;
+        let began = self.node.clock.now();
+        let mut found = self.read_log()?;
+        if found.segments.is_empty() {
+            self.begin_log(&mut found).map_err(system)?;
+        }
+        let reactor = self.recover(&mut found, began)?;
+        let disk = Disk::open(
+            &self.directory,
+            config.segment_bytes,
+            &found.segments,
+            self.node.bell(core),
+        )
+        .map_err(system)?;
+        let Self { node, mesh, listeners, incarnations, .. } = self;
+        Core::new(core, node, Parts { reactor, ring, mesh, disk, listeners, incarnations })
+            .map_err(system)
+    }
+
+    fn ring(&self) -> Result<Ring, RunError> {
+        let config = &self.node.config;
+        let wanted = match config.reactor_backend {
+            ReactorBackend::IoUring => Features::ALL,
+            ReactorBackend::IoUringBasic => Features::NONE,
+        };
+        let ring = open_ring(ring_entries(config.smp), wanted)?;
+        let Features { messages, multishot, deferred } = ring.features();
+        tracing::debug!(core = %self.id, messages, multishot, deferred, "io_uring");
+        Ok(ring)
+    }
+
+    fn read_log(&self) -> Result<Found, RunError> {
+        let (node, core) = (&self.node, self.id);
+        let progress = &node.starting.progress;
+        recover(&self.directory, node.superblock.log_config(core), progress)
+            .map_err(|source| RunError::RecoverFiles { core, source })
+    }
+
+    /// Makes the first segment of a log that has none. Nothing could be served without; until it is there the
+    /// node says so, and clients wait.
+    fn begin_log(&self, found: &mut Found) -> io::Result<()> {
+        let node = &self.node;
+        let progress = &node.starting.progress;
+        progress.log_begins();
+        let segment = SegmentId(0);
+        let made = create_first_segment(&self.directory, segment, node.config.segment_bytes);
+        progress.log_begun();
+        match made {
+            // The reactor asks for one until there is room, and says so meanwhile.
+            Err(error) if is_disk_full(&error) => Ok(()),
+            made => made.map(|()| found.begin_with(segment)),
+        }
+    }
+
+    /// What the core goes on from.
+    fn recover(&self, found: &mut Found, began: Time) -> Result<Reactor, RunError> {
+        let (node, core) = (&self.node, self.id);
+        let progress = &node.starting.progress;
+        let config = reactor_config(&node.config, &node.superblock, &node.clock, core);
+        let recovered = found.restore(core, progress)?;
+        let (batches, torn_bytes) = (recovered.log.batches, recovered.log.torn_bytes);
+        let snapshots = recovered.snapshots.len();
+        let mut reactor = Reactor::new(node.clock.now(), config, recovered).map_err(|source| {
+            RunError::Recover { core, directory: self.directory.clone(), source }
+        })?;
+        let newest = node.config.version_max;
+        reactor.step(node.clock.now(), Input::HoldVersion { newest });
+        tracing::info!(
+            %core,
+            segments = found.segments.len(),
+            snapshots,
+            batches,
+            torn_bytes,
+            read_bytes = found.spent.bytes,
+            waited_for_disk_ms = found.spent.waited.0 / 1_000,
+            log_ms = found.spent.log.0 / 1_000,
+            snapshots_ms = found.spent.snapshots.0 / 1_000,
+            took_ms = node.clock.now().since(began).0 / 1_000,
+            "recovered"
+        );
+        node.starting.core_recovered(node.config.node);
+        Ok(reactor)
+    }
+}
+
+/// The settings of a core's reactor.
+pub(super) fn reactor_config(
+    config: &NodeConfig,
+    superblock: &Superblock,
+    clock: &Clock,
+    core: CoreId,
+) -> ReactorConfig {
+    let incarnation = superblock.incarnation;
+    ReactorConfig {
+        cluster: config.cluster,
+        node: config.node,
+        incarnation,
+        core,
+        smp: config.cores(),
+        shard_map: config.shard_map.clone(),
+        // Another in every run, so that nodes do not go on colliding.
+        seed: clock.wall_offset() ^ incarnation.0.rotate_left(u32::from(core.0)),
+        wall_offset: clock.wall_offset(),
+        election_timeout: config.election_timeout,
+        heartbeat_interval: config.heartbeat_interval,
+        lease: (config.lease_drift_percent > 0)
+            .then_some(Lease { drift_percent: config.lease_drift_percent }),
+        segment_bytes: config.segment_bytes,
+        log_seed: superblock.log_seed,
+        log_writes_in_flight_max: LOG_WRITES_IN_FLIGHT_MAX,
+        live_segments_max: LIVE_SEGMENTS_MAX,
+        entries_memory_max: ENTRIES_MEMORY_MAX,
+        memory_max: config.core_memory(),
+        piece_bytes: PIECE_BYTES,
+    }
+}

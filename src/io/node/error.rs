@@ -1,0 +1,64 @@
+//! Why a node did not start.
+
+use std::io;
+use std::path::PathBuf;
+
+use super::preflight::PreflightError;
+use crate::base::CoreId;
+use crate::io::data_dir::{DataDirError, LoadError, RecoverFilesError};
+use crate::reactor::RecoverError;
+
+/// Why a node did not start, or did not go on.
+#[derive(Debug, thiserror::Error)]
+pub enum RunError {
+    /// It cannot start here.
+    #[error(transparent)]
+    Preflight(#[from] PreflightError),
+    /// A core cannot read its data.
+    #[error("core {core}: {source}")]
+    RecoverFiles {
+        /// The core.
+        core: CoreId,
+        /// Why.
+        source: RecoverFilesError,
+    },
+    /// A core's reactor cannot start from its data.
+    #[error("core {core} cannot go on from what is in `{}`: {source}", directory.display())]
+    Recover {
+        /// The core.
+        core: CoreId,
+        /// Its directory.
+        directory: PathBuf,
+        /// Why.
+        source: RecoverError,
+    },
+    /// The system refused something a core needs.
+    #[error("core {core} cannot start: {source}")]
+    Core {
+        /// The core.
+        core: CoreId,
+        /// What it said.
+        source: io::Error,
+    },
+    /// The system refused something the process needs.
+    #[error("cannot start: {0}")]
+    System(#[from] io::Error),
+}
+
+impl From<DataDirError> for RunError {
+    fn from(error: DataDirError) -> Self {
+        Self::Preflight(error.into())
+    }
+}
+
+impl From<LoadError> for RunError {
+    fn from(error: LoadError) -> Self {
+        match error {
+            LoadError::DataDir(error) => error.into(),
+            LoadError::RecoverFiles { core, source } => Self::RecoverFiles { core, source },
+            LoadError::Recover { core, directory, source } => {
+                Self::Recover { core, directory, source }
+            }
+        }
+    }
+}

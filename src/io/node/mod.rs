@@ -1,0 +1,143 @@
+//! Launches a node: checks, opens, recovers, runs its cores, and stops them in order.
+
+mod core_start;
+mod error;
+mod last_resort;
+mod lost_quorum;
+mod preflight;
+mod signals;
+
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::{io, panic, thread};
+
+use self::core_start::Start;
+pub use self::error::RunError;
+pub use self::lost_quorum::{OfflineNode, RecoverQuorumError};
+pub use self::preflight::{PreflightError, preflight};
+use self::preflight::{bind, check_disk, check_settings, check_system};
+pub use self::signals::on_hangup;
+use super::admin::Starting;
+use super::config::NodeConfig;
+use super::data_dir::{
+    DataDir, DataDirError, KeptMap, PeersFile, create_directory, kept_map, newer, rehome,
+};
+use super::ring::{Listeners, Node, Sleeper, mesh};
+use super::system::{Clock, is_disk_full};
+use crate::base::CoreId;
+
+/// Runs a node until SIGTERM or SIGINT: formats its data directory at the first start, recovers,
+/// serves, and stops in order.
+///
+/// Any panic ends the process: the state of a core that panicked is not to be trusted.
+///
+/// # Errors
+/// If the node cannot start, with cause and remedy.
+pub fn run(config: NodeConfig) -> Result<(), RunError> {
+    abort_on_panic();
+    serve(config, |node| signals::watch(node).map(|handle| move || handle.close()))
+}
+
+/// Runs a node until it is told to stop. `started` is given the means to, and returns what is to be
+/// called at the end.
+fn serve<F: FnOnce()>(
+    config: NodeConfig,
+    started: impl FnOnce(Arc<Node>) -> io::Result<F>,
+) -> Result<(), RunError> {
+    check_settings(&config)?;
+    check_system(&config)?;
+    create_directory(&config.data_dir)?;
+    check_disk(&config.data_dir).map_err(RunError::from)?;
+    let data_dir = DataDir::open(&config)?;
+    let config = with_kept_map(config)?;
+    let mut incarnations = PeersFile(&config.data_dir).read()?;
+    let mut listeners = bind(&config)?;
+    let clock = Clock::start();
+    let admin = listeners.admin.as_ref().map(TcpListener::try_clone).transpose()?;
+    let starting = Starting::begin(config.node, config.smp, clock, admin)?;
+    let data_dir = rehome(&config, data_dir, &starting.progress)?;
+    let sleepers =
+        (0..config.smp).map(|_| Sleeper::new()).collect::<io::Result<Arc<[Sleeper]>>>()?;
+    let meshes = mesh(&sleepers);
+    let node = Arc::new(Node::new(config, data_dir.superblock(), clock, starting, sleepers));
+    announce(&node, &listeners, data_dir.formatted);
+    let finished = started(node.clone())?;
+    let mut cores = Vec::new();
+    for (id, mesh) in (0..).map(CoreId).zip(meshes) {
+        let start = Start {
+            id,
+            node: node.clone(),
+            directory: data_dir.layout().core_dir(id.0),
+            mesh,
+            listeners: listeners.share()?,
+            incarnations: std::mem::take(&mut incarnations),
+        };
+        let thread = thread::Builder::new().name(format!("core-{}", id.0)).spawn(|| start.run());
+        cores.push(thread.map_err(|source| RunError::Core { core: id, source })?);
+    }
+    drop(listeners);
+    let mut result = Ok(());
+    for thread in cores {
+        result = result.and(thread.join().expect("a panic ends the process"));
+    }
+    finished();
+    tracing::info!(node = %node.config.node, "stopped");
+    result
+}
+
+/// Goes by the map that is in force. The one that a node was told when it joined is kept from then on:
+/// nothing else leads it back to its cluster.
+fn with_kept_map(config: NodeConfig) -> Result<NodeConfig, DataDirError> {
+    let directory = &config.data_dir;
+    let kept = kept_map(directory, config.cluster)?;
+    let is_kept = kept.as_ref().is_some_and(|kept| kept.epoch >= config.shard_map.epoch);
+    let mut shard_map = newer(kept.clone(), &config.shard_map);
+    if config.groups == 0 && !is_kept {
+        let written = KeptMap { cluster: config.cluster, map: shard_map.clone() }.write(directory);
+        match (written, kept) {
+            // Nobody goes by a map that is not kept. Others tell it again, until there is room.
+            (Err(DataDirError::Io { source, .. }), Some(kept)) if is_disk_full(&source) => {
+                shard_map = kept;
+            }
+            (written, _) => written?,
+        }
+    }
+    if shard_map.node(config.node).is_none() {
+        let (path, node, epoch) = (directory.clone(), config.node, shard_map.epoch);
+        return Err(DataDirError::Removed { path, node, epoch });
+    }
+    Ok(NodeConfig { shard_map, ..config })
+}
+
+fn announce(node: &Node, listeners: &Listeners, formatted: bool) {
+    let address = |listener: &TcpListener| {
+        listener.local_addr().map_or_else(|error| error.to_string(), |address| address.to_string())
+    };
+    tracing::info!(
+        node = %node.config.node,
+        cluster = format!("{:016x}", node.config.cluster.0),
+        incarnation = %node.superblock.incarnation,
+        epoch = node.config.shard_map.epoch,
+        cores = node.config.smp,
+        client = listeners.client.as_ref().map(address),
+        resp = listeners.resp.iter().map(address).collect::<Vec<_>>().join(","),
+        peer = listeners.peer.as_ref().map(address),
+        admin = listeners.admin.as_ref().map_or_else(String::new, address),
+        data_dir = %node.config.data_dir.display(),
+        formatted,
+        "starting"
+    );
+}
+
+/// A panic anywhere is logged and ends the process: a dead core would leave its groups in doubt.
+fn abort_on_panic() {
+    let before = panic::take_hook();
+    panic::set_hook(Box::new(move |info| {
+        tracing::error!(panic = %info, "bug: the process stops");
+        before(info);
+        std::process::abort();
+    }));
+}
+
+#[cfg(test)]
+mod tests;

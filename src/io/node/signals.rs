@@ -1,0 +1,49 @@
+//! SIGTERM and SIGINT: the first stops the node in order, the second at once. SIGHUP ends nothing.
+
+use std::io;
+use std::process;
+use std::sync::Arc;
+use std::thread;
+
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::iterator::{Handle, Signals};
+
+use super::last_resort;
+use crate::io::ring::Node;
+
+/// What a process that was interrupted twice exits with.
+const EXIT_INTERRUPTED: i32 = 130;
+
+/// Watches for signals until closed.
+///
+/// # Errors
+/// If the system refuses a thread or a handler.
+pub(super) fn watch(node: Arc<Node>) -> io::Result<Handle> {
+    let mut signals = Signals::new([SIGTERM, SIGINT])?;
+    let handle = signals.handle();
+    thread::Builder::new().name("signals".to_owned()).spawn(move || {
+        for signal in signals.forever() {
+            if node.is_stopping() {
+                process::exit(EXIT_INTERRUPTED);
+            }
+            tracing::info!(signal, "stopping; a second signal stops at once");
+            node.stop();
+            if let Err(error) = last_resort::begin(node.clone()) {
+                tracing::warn!(%error, "nobody sees to it that the node stops in time");
+            }
+        }
+    })?;
+    Ok(handle)
+}
+
+/// Has `read_anew` called at every SIGHUP from now on. Without this it would end the process, and with it
+/// the answers of all who wait for one.
+///
+/// # Errors
+/// If the system refuses a thread or a handler.
+pub fn on_hangup(read_anew: impl Fn() + Send + 'static) -> io::Result<()> {
+    let mut signals = Signals::new([SIGHUP])?;
+    let take = move || signals.forever().for_each(|_| read_anew());
+    thread::Builder::new().name("hangups".to_owned()).spawn(take)?;
+    Ok(())
+}

@@ -1,0 +1,153 @@
+//! How cores answer the administration port. Every question arrives on core 0.
+
+use std::net::TcpStream;
+
+use super::core::Core;
+use super::letter::Letter;
+use super::questions::Questions;
+use crate::base::{CoreId, Incarnation, NodeId};
+use crate::io::admin::{
+    CoreReport, Identified, MemberIdentity, Names, NodeReport, PeerReport, Query, RefusedReport,
+};
+use crate::io::data_dir::{KeptMap, PeersFile};
+use crate::io::system::calls;
+use crate::peering::PeerNode;
+use crate::placement::ShardMap;
+use crate::reactor::{AdminAnswer, Input};
+
+impl Core {
+    pub(super) fn admit_administrator(&mut self, stream: TcpStream) {
+        let own = self.peering.map().node(self.node.config.node);
+        let own = own.into_iter().flat_map(|node| [&node.client_address, &node.peer_address]);
+        let names = Names::new(own.map(String::as_str));
+        self.questions().server.serve(stream, names);
+    }
+
+    pub(super) fn take_query(&mut self, query: Query) {
+        match query {
+            Query::Status { with_hash, asker } => {
+                let ticket = self.questions().reports.issue((asker, Vec::new()));
+                self.mesh.broadcast(|| Letter::StatusRequest { ticket, with_hash });
+                self.take_report(ticket, self.report(with_hash));
+            }
+            Query::Group { group, operation, asker } => {
+                let ticket = self.questions().operations.issue(asker);
+                match ShardMap::home_core(group, self.node.config.cores()) {
+                    home if home == self.id => {
+                        self.step(Input::Administer { ticket, group, operation });
+                    }
+                    home => self.mesh.send(home, Letter::Administer { ticket, group, operation }),
+                }
+            }
+            Query::Master { operation, asker } => {
+                let ticket = self.questions().operations.issue(asker);
+                self.step(Input::Govern { ticket, operation });
+            }
+            Query::Map(asker) => {
+                let map = ShardMap::clone(self.peering.map());
+                asker.answer(KeptMap { cluster: self.node.config.cluster, map });
+            }
+            Query::Member { node, accept, asker } => {
+                let is_other = self.peering.nodes().contains_key(&node);
+                asker.answer(is_other.then(|| self.identify(node, accept)));
+            }
+        }
+    }
+
+    /// Passes a reactor's answer on to whoever asked.
+    pub(super) fn answer_administrator(&mut self, answer: AdminAnswer) {
+        if self.id != CoreId(0) {
+            self.mesh.send(CoreId(0), Letter::AdminAnswer(Box::new(answer)));
+        } else if let Some(asker) = self.questions().operations.pending.remove(&answer.ticket) {
+            asker.answer(answer.answer);
+        }
+    }
+
+    /// Takes a core's report, and answers once all are there.
+    pub(super) fn take_report(&mut self, ticket: u64, report: CoreReport) {
+        let cores = self.mesh.cores();
+        let pending = &mut self.questions().reports.pending;
+        let Some((asker, mut reports)) = pending.remove(&ticket) else { return };
+        reports.push(report);
+        if reports.len() < cores {
+            pending.insert(ticket, (asker, reports));
+        } else {
+            reports.sort_by_key(|report| report.status.core);
+            asker.answer(self.node_report(reports));
+        }
+    }
+
+    /// How this core is.
+    pub(super) fn report(&self, with_hash: bool) -> CoreReport {
+        CoreReport {
+            status: self.reactor.status(with_hash),
+            system_calls: calls::so_far(),
+            connections: self.sockets.len(),
+            client_buffers_bytes: self.sockets.buffers.clients(),
+            client_buffers_max: self.buffers_max,
+            link_buffers_bytes: self.sockets.buffers.peers(),
+            stalls: self.ticks.stalls(),
+            stall_max_ms: self.ticks.longest_millis(),
+        }
+    }
+
+    fn node_report(&self, cores: Vec<CoreReport>) -> NodeReport {
+        let peer = |(&node, peer): (&NodeId, &PeerNode)| PeerReport {
+            node,
+            up: peer.up,
+            incarnation: peer.incarnation,
+            clock: peer.clock,
+        };
+        let refused = |(node, incarnation)| RefusedReport {
+            node,
+            incarnation,
+            remedy: format!("if its old data is lost: sunstar ctl member replace {node}"),
+        };
+        let (config, map) = (&self.node.config, self.peering.map());
+        NodeReport {
+            node: config.node,
+            cluster: format!("{:016x}", config.cluster.0),
+            incarnation: self.node.superblock.incarnation,
+            version: env!("CARGO_PKG_VERSION"),
+            smp: config.cores(),
+            version_at_hand: self.reactor.version_at_hand(self.node.clock.now()),
+            uptime_s: self.node.clock.uptime_seconds(),
+            epoch: map.epoch,
+            removed: map.node(config.node).is_none(),
+            stalls: cores.iter().map(|core| core.stalls).sum(),
+            stall_max_ms: cores.iter().map(|core| core.stall_max_ms).max().unwrap_or(0),
+            peers: self.peering.nodes().iter().map(peer).collect(),
+            refused: self.peering.incarnations().refused(self.now).map(refused).collect(),
+            cores,
+        }
+    }
+
+    /// Says who a node is, after accepting another incarnation of it if that is asked.
+    fn identify(&mut self, node: NodeId, accept: Option<Incarnation>) -> Identified {
+        if let Some(incarnation) = accept {
+            let time = (self.now, self.node.clock.wall(self.now));
+            self.peering.replace(
+                time,
+                node,
+                incarnation,
+                &mut PeersFile(&self.node.config.data_dir),
+            )?;
+            self.pump_peering();
+        }
+        let known = self.peering.incarnations().known(node);
+        let refused =
+            self.peering.incarnations().refused(self.now).filter(|refused| refused.0 == node);
+        let identity = MemberIdentity {
+            node,
+            up: self.peering.nodes().get(&node).is_some_and(|peer| peer.up),
+            refused: refused.map(|refused| refused.1).collect(),
+            incarnation: known.map(|known| known.incarnation),
+            generation: known.map_or(0, |known| known.generation),
+        };
+        Ok((identity, self.peering.map().all_groups().map(|info| info.id).collect()))
+    }
+
+    fn questions(&mut self) -> &mut Questions {
+        self.questions.as_mut().expect("only the administration port asks")
+    }
+}

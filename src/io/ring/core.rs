@@ -1,0 +1,144 @@
+//! Everything one core owns.
+
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::buffers::clients_max;
+use super::dialling::Dialler;
+use super::front::Front;
+use super::gather::Gather;
+use super::listeners::{Listeners, Listening};
+use super::map_keeper::MapKeeper;
+use super::mesh::Mesh;
+use super::parting::Parting;
+use super::questions::Questions;
+use super::role::Role;
+use super::shared::Node;
+use super::sockets::{Sockets, Token};
+use super::ticks::Ticks;
+use crate::base::{AlignedBuf, CoreId, Time};
+use crate::io::config::RespConfig;
+use crate::io::disk::Disk;
+use crate::io::system::{Completion, Ring};
+use crate::peering::{Deadlines, Incarnations, Peering, Settings};
+use crate::reactor::map_bytes::encode_map;
+use crate::reactor::{Effects, Input, Reactor};
+
+/// Bytes that one plain read of a socket takes, at most.
+const READ_BYTES: usize = 1 << 20;
+
+pub(crate) struct Core {
+    pub(super) id: CoreId,
+    pub(super) node: Arc<Node>,
+    /// No earlier than the arrival of anything that was taken in.
+    pub(super) now: Time,
+    /// What is to be added to that for the wall clock, as this core knows it.
+    pub(super) wall_offset: u64,
+    pub(super) ticks: Ticks,
+
+    pub(super) reactor: Reactor,
+    /// The reactor was given something since its last turn ended.
+    pub(super) stepped: bool,
+    pub(super) peering: Peering<Token>,
+    /// For Redis clients, if the node serves them.
+    pub(super) front: Option<Box<Front>>,
+    pub(super) gather: Gather<(Token, Role)>,
+    pub(super) parting: Parting,
+
+    pub(super) ring: Ring,
+    pub(super) mesh: Mesh,
+    pub(super) disk: Disk,
+    pub(super) listening: Listening,
+    pub(super) dialler: Dialler,
+    pub(super) sockets: Sockets,
+    /// Bytes that clients' sockets may hold.
+    pub(super) buffers_max: usize,
+    /// Clients that have to greet, or to leave.
+    pub(super) deadlines: Deadlines<Token>,
+    /// On core 0.
+    pub(super) map_keeper: Option<MapKeeper>,
+    /// On core 0, if the node has an administration port.
+    pub(super) questions: Option<Questions>,
+
+    // Storage that is reused from turn to turn.
+    pub(super) effects: Option<Box<Effects>>,
+    pub(super) completions: Vec<Completion>,
+    pub(super) read_buffer: AlignedBuf,
+}
+
+/// What a core is made of.
+pub(crate) struct Parts {
+    pub(crate) reactor: Reactor,
+    pub(crate) ring: Ring,
+    pub(crate) mesh: Mesh,
+    pub(crate) disk: Disk,
+    pub(crate) listeners: Listeners,
+    pub(crate) incarnations: Incarnations,
+}
+
+impl Core {
+    /// # Errors
+    /// If the system refuses a descriptor or a thread.
+    pub(crate) fn new(id: CoreId, node: Arc<Node>, parts: Parts) -> io::Result<Self> {
+        let Parts { reactor, mut ring, mesh, disk, listeners, incarnations } = parts;
+        let (config, bell) = (&node.config, node.bell(id));
+        let map = Rc::new(config.shard_map.clone());
+        let settings = Settings {
+            cluster: config.cluster,
+            node: config.node,
+            incarnation: node.superblock.incarnation,
+            core: id,
+            smp: config.cores(),
+            election_timeout: config.election_timeout,
+            resp_address: config.resp.as_ref().map(RespConfig::advertised),
+            encode_map,
+        };
+        mesh.listen_on(&ring)?;
+        let mut read_buffer = AlignedBuf::new();
+        read_buffer.resize(READ_BYTES);
+        Ok(Self {
+            id,
+            now: node.clock.now(),
+            wall_offset: node.clock.wall_offset(),
+            ticks: Ticks::default(),
+            reactor,
+            stepped: true,
+            front: Front::new(&node, id.0, map.clone()).map(Box::new),
+            peering: Peering::new(settings, map, incarnations),
+            gather: Gather::new(),
+            parting: Parting::default(),
+            map_keeper: (id == CoreId(0)).then(|| MapKeeper::start(config, bell)).transpose()?,
+            questions: listeners.admin.is_some().then(|| Questions::start(bell)).transpose()?,
+            listening: Listening::new(listeners, bell, &mut ring)?,
+            ring,
+            mesh,
+            disk,
+            dialler: Dialler::new(bell),
+            sockets: Sockets::default(),
+            buffers_max: clients_max(config.core_memory()),
+            deadlines: Deadlines::default(),
+            effects: None,
+            completions: Vec::new(),
+            read_buffer,
+            node,
+        })
+    }
+
+    /// Takes turns until the node has stopped.
+    pub(crate) fn run(mut self) {
+        loop {
+            let has_worked = self.turn();
+            if self.is_finished() {
+                return self.sockets.close_all(&mut self.ring);
+            }
+            self.wait(has_worked);
+        }
+    }
+
+    /// Gives the reactor something.
+    pub(super) fn step(&mut self, input: Input<'_>) {
+        self.stepped = true;
+        self.reactor.step(self.now, input);
+    }
+}

@@ -1,0 +1,188 @@
+//! A core's door for Redis clients, and what it is told about the node and the cluster.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::shared::{CoreFigures, Node};
+use super::sockets::Token;
+use crate::base::{GroupId, Micros, NodeId, Time};
+use crate::io::config::RespConfig;
+use crate::io::system::process;
+use crate::peering::Peering;
+use crate::placement::ShardMap;
+use crate::reactor::Reactor;
+use crate::resp::{Door, Gateway, NodeFigures, NodeView, Settings, View};
+
+/// How long a command may take before its outcome is called unknown: shorter than most clients wait
+/// for a reply.
+const PATIENCE: Micros = Micros::from_secs(4);
+
+/// After how many seconds of silence it is asked whether a client is still there: what Redis does.
+pub(super) const KEEPALIVE_SECONDS: u32 = 300;
+
+/// How often the figures of `INFO` are taken.
+const FIGURES_INTERVAL: Micros = Micros::from_millis(500);
+
+pub(super) struct Front {
+    pub(super) door: Door<Token>,
+    core: usize,
+    /// When the node's figures were last added up.
+    figures_at: Time,
+    /// The reactor has worked since the view, or this core's figures, were made. Both take time for every group.
+    is_view_stale: bool,
+    are_figures_stale: bool,
+}
+
+impl Front {
+    pub(super) fn new(node: &Node, core: u16, map: Rc<ShardMap>) -> Option<Self> {
+        let config = &node.config;
+        let resp = config.resp.as_ref()?;
+        let client_address =
+            config.shard_map.node(config.node).map(|node| node.client_address.clone());
+        let settings = Settings {
+            core,
+            smp: config.cores(),
+            client_address: client_address.unwrap_or_default(),
+            doors: resp.doors.iter().map(|door| door.addr).collect(),
+            forward: resp.forward,
+            patience: PATIENCE,
+            seed: node.clock.wall_offset() ^ u64::from(core).rotate_left(32),
+            started: node.clock.now(),
+            wall_offset: node.clock.wall_offset(),
+            memory: config.memory,
+            process: std::process::id(),
+            run: format!("{:016x}{:024x}", node.superblock.incarnation.0, node.clock.wall_offset()),
+            directory: config.data_dir.display().to_string(),
+            keepalive_seconds: KEEPALIVE_SECONDS,
+            unguessable: process::fill_unguessable,
+        };
+        let view = View {
+            cluster: config.cluster,
+            node: config.node,
+            map,
+            leaders: BTreeMap::new(),
+            nodes: BTreeMap::new(),
+            figures: NodeFigures::default(),
+        };
+        let door = Door::new(Gateway::new(settings, view));
+        Some(Self {
+            door,
+            core: core.into(),
+            figures_at: Time(0),
+            is_view_stale: true,
+            are_figures_stale: true,
+        })
+    }
+
+    pub(super) const fn reactor_worked(&mut self) {
+        (self.is_view_stale, self.are_figures_stale) = (true, true);
+    }
+
+    pub(super) fn tick(
+        &mut self,
+        now: Time,
+        node: &Node,
+        reactor: &Reactor,
+        peering: &Peering<Token>,
+    ) {
+        let gateway = &mut self.door.gateway;
+        if std::mem::take(&mut self.is_view_stale) {
+            gateway.see(view(node, reactor, peering, gateway.view().figures));
+        }
+        if now.since(self.figures_at) >= FIGURES_INTERVAL {
+            self.figures_at = now;
+            if std::mem::take(&mut self.are_figures_stale) {
+                tell_figures(&node.figures[self.core], &figures_of(reactor));
+            }
+            gateway.see(View { figures: node_figures(node), ..gateway.view().clone() });
+        }
+        gateway.tick(now);
+    }
+
+    /// Tells the other cores how many Redis clients this one has.
+    pub(super) fn tell_clients(&self, node: &Node) {
+        node.figures[self.core].clients.store(self.door.gateway.clients(), Ordering::Relaxed);
+    }
+
+    pub(super) fn clients_elsewhere(&self, node: &Node) -> usize {
+        let others = node.figures.iter().enumerate().filter(|&(core, _)| core != self.core);
+        others.map(|(_, core)| core.clients.load(Ordering::Relaxed)).sum()
+    }
+}
+
+fn view(node: &Node, reactor: &Reactor, peering: &Peering<Token>, figures: NodeFigures) -> View {
+    let (config, map) = (&node.config, peering.map());
+    let node_view = |id: NodeId| {
+        if id == config.node {
+            return NodeView {
+                resp_address: config.resp.as_ref().map(RespConfig::advertised),
+                is_up: true,
+                since: Time(0),
+            };
+        }
+        let peer = peering.nodes().get(&id).cloned().unwrap_or_default();
+        NodeView { resp_address: peer.resp_address, is_up: peer.up, since: peer.since }
+    };
+    let leader = |group: GroupId| Some((group, reactor.nearest_leader_of(group)?));
+    View {
+        cluster: config.cluster,
+        node: config.node,
+        map: map.clone(),
+        leaders: map.groups.iter().filter_map(|group| leader(group.id)).collect(),
+        nodes: map.nodes.iter().map(|node| (node.id, node_view(node.id))).collect(),
+        figures,
+    }
+}
+
+/// Tells the other cores what this one holds.
+fn tell_figures(own: &CoreFigures, figures: &NodeFigures) {
+    for (cell, figure) in [
+        (&own.keys, figures.keys),
+        (&own.expiring_keys, figures.expiring_keys),
+        (&own.held_keys, figures.held_keys),
+        (&own.state_bytes, figures.state_bytes),
+        (&own.disk_full, figures.full_cores),
+    ] {
+        cell.store(figure, Ordering::Relaxed);
+    }
+}
+
+/// What all cores told, and what the process takes.
+fn node_figures(node: &Node) -> NodeFigures {
+    let sum = |figure: fn(&CoreFigures) -> &AtomicU64| {
+        node.figures.iter().map(|core| figure(core).load(Ordering::Relaxed)).sum()
+    };
+    let process::Usage { cpu_user, cpu_system, resident_bytes } = process::usage();
+    NodeFigures {
+        keys: sum(|core| &core.keys),
+        expiring_keys: sum(|core| &core.expiring_keys),
+        held_keys: sum(|core| &core.held_keys),
+        state_bytes: sum(|core| &core.state_bytes),
+        full_cores: sum(|core| &core.disk_full),
+        resident_bytes,
+        cpu_user,
+        cpu_system,
+        ..NodeFigures::default()
+    }
+}
+
+/// What a core holds now.
+pub(super) fn figures_of(reactor: &Reactor) -> NodeFigures {
+    let status = reactor.status(false);
+    let led = || status.groups.iter().filter(|group| group.role == "leader");
+    NodeFigures {
+        keys: led().map(|group| group.keys).sum(),
+        expiring_keys: led().map(|group| group.expiring_keys).sum(),
+        expiring_in_ms: led()
+            .map(|group| group.expiring_keys.saturating_mul(group.expiring_in_ms))
+            .fold(0, u64::saturating_add),
+        expired_keys: status.expired_keys,
+        held_keys: status.groups.iter().map(|group| group.keys).sum(),
+        state_bytes: status.state_bytes,
+        full_cores: u64::from(status.disk_full),
+        log_bytes: status.log_size_bytes,
+        unreclaimed_keys: status.unreclaimed_keys,
+        ..NodeFigures::default()
+    }
+}

@@ -1,0 +1,46 @@
+//! A core's loop: one thread, one `io_uring`, and one system call per turn.
+//!
+//! ```text
+//!   ┌─▶ submit sends, log writes and wake-ups, and wait                     waiting.rs
+//!   │   take received bytes, durable writes, other cores' letters, the tick  turn.rs, receiving.rs
+//!   │   reactor.step × n, reactor.finish_turn
+//!   └── queue its effects                                                    sending.rs
+//! ```
+//!
+//! The thread waits in one place only, and never while it has work. Connections are plain state in a table
+//! (`sockets.rs`). Rare events, such as new connections, come through one epoll that the ring polls (`listeners.rs`).
+//!
+//! Any core accepts a client; its handshake names a group, and the socket moves to that group's core. Core 0 accepts
+//! nodes and administrators.
+
+mod administration;
+mod buffers;
+mod clients;
+mod core;
+mod dialling;
+mod front;
+mod gather;
+mod letter;
+mod listeners;
+mod map_keeper;
+mod mesh;
+mod parting;
+mod peers;
+mod questions;
+mod receiving;
+mod resp;
+mod role;
+mod sending;
+mod shared;
+mod socket;
+mod sockets;
+mod stopping;
+mod ticks;
+mod turn;
+mod waiting;
+
+pub(super) use self::core::{Core, Parts};
+pub(super) use listeners::Listeners;
+pub(super) use mesh::{Mesh, Sleeper, mesh};
+pub(super) use shared::Node;
+pub(super) use stopping::STOP_TIME;

@@ -1,0 +1,112 @@
+//! Connections with other nodes: carries out what `peering` decides.
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use super::core::Core;
+use super::dialling::Caller;
+use super::letter::Letter;
+use super::role::Role;
+use super::socket::Handed;
+use super::sockets::Token;
+use crate::base::{CoreId, PeerCore};
+use crate::io::admin::REMOVED;
+use crate::io::data_dir::PeersFile;
+use crate::peering::{Inbound, Output, Reached};
+use crate::placement::ShardMap;
+use crate::reactor::{Input, PeerSend};
+use crate::wire::frame::Frame;
+
+/// Bytes that wait for a link, at most; what exceeds it is dropped.
+const WAITING_MAX: usize = 64 << 20;
+
+impl Core {
+    pub(super) fn pump_peering(&mut self) {
+        while let Some(output) = self.peering.poll() {
+            match output {
+                Output::Dial(dial, name) => self.dialler.look_up(Caller::Peering(dial), name),
+                Output::Send(token, bytes) => self.send(token, bytes),
+                Output::Close(token, ending) => self.close(token, &ending.into()),
+                Output::Broadcast(news) => self.mesh.broadcast(|| Letter::News(news.clone())),
+                Output::NodeUp(Reached { node, incarnation, first, smp }) => {
+                    self.step(Input::NodeUp { node, incarnation, first, smp });
+                }
+                Output::NodeDown(node) => self.step(Input::NodeDown { node }),
+                Output::LinkReset(peer) => self.step(Input::PeerLinkReset { peer }),
+                Output::MapTold(epoch, bytes) => self.step(Input::MapTold { epoch, bytes: &bytes }),
+            }
+        }
+    }
+
+    /// Sends to another node's core: now, once its link is up, or never.
+    pub(super) fn send_to_peer(&mut self, PeerSend { to, bytes }: PeerSend) {
+        let Some((token, bytes)) = self.peering.route(self.now, to, bytes) else {
+            return self.pump_peering();
+        };
+        let waiting = self.sockets.get(token).map_or(0, super::socket::Socket::unsent);
+        let is_full = self.sockets.buffers.is_link_full(waiting, self.peering.links());
+        if waiting + bytes.len() <= WAITING_MAX && !is_full {
+            self.send(token, bytes);
+        }
+    }
+
+    /// A greeting, its answer, a ping or a pong. `rest` is what was read behind it.
+    pub(super) fn take_peer_frame(&mut self, token: Token, frame: &Frame<'_>, rest: &[u8]) {
+        let time = (self.now, self.node.clock.wall(self.now));
+        let inbound =
+            self.peering.frame(time, token, frame, &mut PeersFile(&self.node.config.data_dir));
+        if self.peering.is_answered(token) {
+            self.sockets.set_role(token, Role::Peer);
+        }
+        self.pump_peering();
+        if let Some(Inbound { from, core }) = inbound
+            && let Some(handed) = self.sockets.hand_over(token, rest)
+        {
+            if core == self.id {
+                self.adopt_link(handed, from);
+            } else {
+                self.mesh.send(core, Letter::Link(handed, from));
+            }
+        }
+    }
+
+    pub(super) fn adopt_link(&mut self, handed: Handed, from: PeerCore) {
+        if let Some(token) = self.sockets.insert(handed, Role::LinkIn(from)) {
+            self.peering.link_in(self.now, token, from);
+            self.pump_peering();
+        }
+    }
+
+    /// Begins to connect, if an address was found.
+    pub(super) fn call(&mut self, caller: Caller, address: Option<SocketAddr>) {
+        let mut connect = |role| {
+            let token = self.sockets.connect(address?, role);
+            if token.is_none() {
+                self.dialler.failed(address?);
+            }
+            token
+        };
+        match (caller, &mut self.front) {
+            (Caller::Peering(dial), _) => {
+                self.peering.dialled(self.now, dial, connect(Role::Calling));
+            }
+            (Caller::Door(connection), Some(front)) if front.door.is_dialling(connection) => {
+                front.door.dialled(connection, connect(Role::Forward(connection)), self.now);
+            }
+            (Caller::Door(_), _) => {}
+        }
+        self.pump_peering();
+    }
+
+    pub(super) fn adopt_map(&mut self, map: Rc<ShardMap>) {
+        if self.id == CoreId(0) {
+            let (epoch, me) = (map.epoch, self.node.config.node);
+            tracing::info!(epoch, nodes = map.nodes.len(), "goes by a new shard map");
+            if map.node(me).is_none() && self.peering.map().node(me).is_some() {
+                tracing::warn!(epoch, "this node {REMOVED}");
+            }
+        }
+        self.peering.adopt_map(self.now, map);
+        self.pump_peering();
+    }
+}

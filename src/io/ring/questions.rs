@@ -1,0 +1,58 @@
+//! On core 0: administrators' questions that wait for their answers.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::Receiver;
+
+use crate::io::admin::{Asker, CoreReport, NodeReport, Query, Server};
+use crate::io::system::{Bell, Mailbox};
+use crate::reactor::AdminOutcome;
+
+/// Questions of one kind that are kept, at most. The oldest goes first: a group's leader may never answer.
+const PENDING_MAX: usize = 256;
+
+pub(super) struct Questions {
+    pub(super) server: Server,
+    queries: Receiver<Query>,
+    /// Put to groups and the shard master.
+    pub(super) operations: Tickets<Asker<AdminOutcome>>,
+    /// Put to all cores, with the answers so far.
+    pub(super) reports: Tickets<(Asker<NodeReport>, Vec<CoreReport>)>,
+}
+
+pub(super) struct Tickets<T> {
+    pub(super) pending: BTreeMap<u64, T>,
+    last: u64,
+}
+
+impl Questions {
+    pub(super) fn start(bell: &Arc<Bell>) -> io::Result<Self> {
+        let (mailbox, queries) = Mailbox::new(bell);
+        Ok(Self {
+            server: Server::start(mailbox)?,
+            queries,
+            operations: Tickets::new(),
+            reports: Tickets::new(),
+        })
+    }
+
+    pub(super) fn poll(&self) -> Option<Query> {
+        self.queries.try_recv().ok()
+    }
+}
+
+impl<T> Tickets<T> {
+    const fn new() -> Self {
+        Self { pending: BTreeMap::new(), last: 0 }
+    }
+
+    pub(super) fn issue(&mut self, question: T) -> u64 {
+        self.last += 1;
+        self.pending.insert(self.last, question);
+        if self.pending.len() > PENDING_MAX {
+            self.pending.pop_first();
+        }
+        self.last
+    }
+}

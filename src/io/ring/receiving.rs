@@ -1,0 +1,143 @@
+//! From received bytes to frames and commands. They are consumed where the kernel put them, whenever possible.
+
+use super::core::Core;
+use super::role::{CloseReason, Role};
+use super::sockets::Token;
+use crate::base::ConnectionId;
+use crate::base::limits::{CLIENT_FRAME_BODY_MAX, HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
+use crate::peering::{check_batch, check_request};
+use crate::reactor::Input;
+use crate::wire::frame::{Frame, Scan, scan};
+
+impl Core {
+    /// The ring has left the reading of a socket to us.
+    pub(super) fn read(&mut self, token: Token) {
+        let Some(socket) = self.sockets.get_mut(token) else { return };
+        let mut buffer = std::mem::take(&mut self.read_buffer);
+        let bytes = socket.read(buffer.as_mut_slice());
+        // A promise to a leader begins when its message was read, not when the turn began.
+        self.now = self.node.clock.now();
+        if !bytes.is_empty() {
+            self.received(token, bytes, false);
+            // Now, or many sockets could hold a whole read each.
+            self.take_input(token);
+        }
+        self.read_buffer = buffer;
+    }
+
+    /// `continues`: more probably follows in this turn. A pipeline of commands is cheaper when it is seen whole.
+    pub(super) fn received(&mut self, token: Token, bytes: &[u8], continues: bool) {
+        let Some(socket) = self.sockets.get(token) else { return };
+        if continues || socket.has_input() || !socket.takes_input() {
+            self.sockets.append_input(token, bytes);
+        } else {
+            self.consume(token, bytes);
+        }
+    }
+
+    /// Consumes what a socket has kept, or closes it at its end.
+    pub(super) fn take_input(&mut self, token: Token) {
+        let Some(socket) = self.sockets.get_mut(token).filter(|socket| socket.is_unread()) else {
+            return;
+        };
+        match socket.take_input() {
+            Ok(input) => self.consume(token, &input),
+            Err(reason) => self.close(token, &reason),
+        }
+    }
+
+    fn consume(&mut self, token: Token, bytes: &[u8]) {
+        let Some(socket) = self.sockets.get_mut(token) else { return };
+        let role = socket.role;
+        if !self.parting.hears(role) {
+            socket.is_paused = true;
+            return socket.append_input(bytes);
+        }
+        self.parting.heard(role, self.now);
+        match role {
+            Role::Parted => {}
+            Role::Resp => self.take_request(token, bytes),
+            _ => {
+                if let Err(reason) = self.take_frames(token, bytes) {
+                    self.close(token, &reason);
+                }
+            }
+        }
+    }
+
+    /// Handles the frames that `rest` begins with, and keeps an incomplete one with the socket.
+    fn take_frames(&mut self, token: Token, mut rest: &[u8]) -> Result<(), CloseReason> {
+        while !rest.is_empty()
+            && let Some(socket) = self.sockets.get_mut(token)
+        {
+            let role = socket.role;
+            let body_max = match role {
+                Role::Client | Role::Forward(_) => CLIENT_FRAME_BODY_MAX,
+                Role::LinkIn(_) => PEER_FRAME_BODY_MAX,
+                Role::Peer | Role::Calling => self.peering.body_max(token),
+                Role::ClientGreeting | Role::Resp | Role::Parted => HANDSHAKE_BODY_MAX,
+            };
+            match scan(rest, body_max)? {
+                Scan::Incomplete { needed } => socket.keep(std::mem::take(&mut rest), needed),
+                Scan::Frame(frame) => {
+                    rest = &rest[frame.bytes.len()..];
+                    self.take_frame(token, role, &frame, rest)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn take_frame(
+        &mut self,
+        token: Token,
+        role: Role,
+        frame: &Frame<'_>,
+        rest: &[u8],
+    ) -> Result<(), CloseReason> {
+        match role {
+            Role::Client => {
+                check_request(frame)?;
+                self.take_request(token, frame.bytes);
+            }
+            Role::LinkIn(from) => {
+                check_batch(frame)?;
+                self.step(Input::PeerFrame { from, frame: frame.bytes });
+            }
+            Role::ClientGreeting => self.greet_client(token, frame, rest)?,
+            Role::Peer | Role::Calling => self.take_peer_frame(token, frame, rest),
+            Role::Forward(connection) => {
+                let front = self.front.as_mut().expect("it made the connection");
+                front.door.replied(connection, frame.bytes, self.now);
+            }
+            Role::Resp | Role::Parted => unreachable!("these send no frames"),
+        }
+        Ok(())
+    }
+
+    /// A native client's frame, or any bytes of a Redis client.
+    fn take_request(&mut self, token: Token, request: &[u8]) {
+        let socket = self.sockets.get_mut(token).expect("it was just read");
+        let client = (token, socket.role);
+        if !self.gather.hold(self.now, (client, &mut socket.habit), request) {
+            self.serve_held();
+            self.serve(client, request);
+        }
+    }
+
+    pub(super) fn serve_held(&mut self) {
+        if !self.gather.held().is_empty() {
+            let mut held = std::mem::take(self.gather.held());
+            held.drain(|client, request| self.serve(client, request));
+            *self.gather.held() = held;
+        }
+    }
+
+    fn serve(&mut self, (token, role): (Token, Role), request: &[u8]) {
+        let connection = ConnectionId(token.0);
+        match (role, &mut self.front) {
+            (Role::Resp, Some(front)) => front.door.gateway.received(connection, request, self.now),
+            _ => self.step(Input::ClientFrame { connection, frame: request }),
+        }
+    }
+}

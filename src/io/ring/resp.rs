@@ -1,0 +1,86 @@
+//! Redis clients: carries out what their door asks for.
+
+use super::core::Core;
+use super::dialling::Caller;
+use super::front::{KEEPALIVE_SECONDS, figures_of};
+use super::letter::Letter;
+use super::role::CloseReason;
+use super::sockets::Token;
+use crate::base::{ConnectionId, CoreId};
+use crate::peering::Ending;
+use crate::reactor::Input;
+use crate::resp::{DoorOutput, Output};
+use crate::wire::frame::trusted_frames;
+
+impl Core {
+    pub(super) fn resp_connected(&mut self, token: Token) {
+        let (Some(socket), Some(front)) = (self.sockets.get(token), &mut self.front) else {
+            return;
+        };
+        let address = socket.address;
+        if let Err(error) = socket.keep_alive(KEEPALIVE_SECONDS) {
+            tracing::warn!(core = %self.id, %address, %error, "a client may be gone unnoticed");
+        }
+        let (local, elsewhere) =
+            (socket.local_address().unwrap_or(address), front.clients_elsewhere(&self.node));
+        front.door.gateway.connected(ConnectionId(token.0), (address, local), elsewhere, self.now);
+        front.tell_clients(&self.node);
+    }
+
+    pub(super) fn resp_closed(&mut self, token: Token) {
+        if let Some(front) = &mut self.front {
+            front.door.gateway.closed(ConnectionId(token.0));
+            front.tell_clients(&self.node);
+        }
+    }
+
+    pub(super) fn pump_front(&mut self) {
+        while let Some(front) = &mut self.front
+            && let Some(output) = front.door.poll(self.now, &|| figures_of(&self.reactor))
+        {
+            match output {
+                DoorOutput::Gateway(output) => self.obey_gateway(output),
+                DoorOutput::Local(connection, frames) => {
+                    for frame in trusted_frames(&frames) {
+                        self.step(Input::ClientFrame { connection, frame: frame.bytes });
+                    }
+                }
+                DoorOutput::LocalClosed(connection) => {
+                    self.step(Input::ClientClosed { connection });
+                }
+                DoorOutput::Dial(connection, name) => {
+                    self.dialler.look_up(Caller::Door(connection), name);
+                }
+                DoorOutput::Forward(token, bytes) => self.send(token, bytes),
+                DoorOutput::HangUp(token) => self.close(token, &Ending::Superseded.into()),
+            }
+        }
+    }
+
+    fn obey_gateway(&mut self, output: Output) {
+        match output {
+            Output::Send { connection, bytes } => self.reply(connection, bytes),
+            Output::Pause { connection } | Output::Resume { connection } => {
+                if let Some(socket) = self.sockets.get_mut(Token(connection.0)) {
+                    socket.is_paused = matches!(output, Output::Pause { .. });
+                }
+            }
+            Output::Close { connection } => {
+                self.close_when_sent(Token(connection.0), "as agreed".to_owned());
+            }
+            Output::Cut { connection, reason } => {
+                self.close(Token(connection.0), &CloseReason::Gateway(reason));
+            }
+            Output::Hold { connection, bytes } => {
+                if let Some(socket) = self.sockets.get_mut(Token(connection.0)) {
+                    socket.hold_aside(bytes);
+                }
+            }
+            Output::Tell { core, message } => {
+                self.mesh.send(CoreId(core), Letter::Resp(Box::new(message)));
+            }
+            Output::TellChanges { wanted } => self.step(Input::TellChanges { wanted }),
+            Output::Core(_) => unreachable!("the door routes the client core"),
+        }
+    }
+}

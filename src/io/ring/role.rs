@@ -1,0 +1,93 @@
+//! What a socket is for, and why it is closed.
+
+use std::io;
+
+use crate::base::{ConnectionId, PeerCore};
+use crate::peering::Ending;
+use crate::wire::frame::FrameError;
+
+/// What a socket is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    /// Accepted from a client, which has not introduced itself.
+    ClientGreeting,
+    /// A client's.
+    Client,
+    /// A client's that speaks as Redis does.
+    Resp,
+    /// Was one of these: it was answered and told that nothing follows. What it still sends is passed over.
+    Parted,
+    /// Carries commands of such clients to another node: a connection of the gateway's client core.
+    Forward(ConnectionId),
+    /// Carries batches from another node's core to this one.
+    LinkIn(PeerCore),
+    /// A call to another node that is not answered yet.
+    Calling,
+    /// Any other connection with a node; `peering` knows its purpose.
+    Peer,
+}
+
+impl Role {
+    pub(super) const fn is_client(self) -> bool {
+        matches!(self, Self::ClientGreeting | Self::Client | Self::Resp | Self::Parted)
+    }
+
+    /// Whether this core connects, and the other side may be down.
+    pub(super) const fn is_call(self) -> bool {
+        matches!(self, Self::Calling | Self::Forward(_))
+    }
+
+    /// Whether a greeting may send the socket to another core.
+    pub(super) const fn may_move(self) -> bool {
+        matches!(self, Self::ClientGreeting | Self::Peer)
+    }
+}
+
+/// Why a socket is closed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CloseReason {
+    #[error("closed by the other side")]
+    Ended,
+    #[error("ended in the middle of a frame, after {0} bytes of it")]
+    Truncated(usize),
+    #[error("{0}")]
+    Io(#[from] io::Error),
+    #[error("malformed bytes: {0}")]
+    Frame(#[from] FrameError),
+    #[error(transparent)]
+    Protocol(#[from] Ending),
+    #[error("{0} bytes of replies were not taken")]
+    TooSlow(usize),
+    #[error(
+        "it held {0} bytes, more than any other, when clients' connections held more than they may \
+         together: take replies sooner, or raise --memory"
+    )]
+    Crowded(usize),
+    #[error("{0}")]
+    Gateway(&'static str),
+    #[error("{0}")]
+    Reactor(String),
+}
+
+impl CloseReason {
+    /// The same, seen after the first `kept` bytes of a frame.
+    pub(super) fn after(self, kept: usize) -> Self {
+        match self {
+            Self::Ended if kept > 0 => Self::Truncated(kept),
+            other => other,
+        }
+    }
+
+    /// Whether this happens in normal operation to a socket with such a role: connections end, and
+    /// nodes that are down do not answer calls.
+    pub(super) fn is_ordinary(&self, role: Role) -> bool {
+        match self {
+            _ if role == Role::Parted => true,
+            Self::Ended | Self::Protocol(Ending::Removed | Ending::Superseded) => true,
+            // Clients of Redis say that they leave, and are answered first.
+            Self::Reactor(_) => role == Role::Resp,
+            Self::Io(_) | Self::Protocol(Ending::Silent | Ending::Lost) => role.is_call(),
+            _ => false,
+        }
+    }
+}

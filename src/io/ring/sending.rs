@@ -1,0 +1,131 @@
+//! Sending on a connection, and closing it.
+
+use std::io;
+
+use super::core::Core;
+use super::role::{CloseReason, Role};
+use super::socket::Socket;
+use super::sockets::Token;
+use crate::base::ConnectionId;
+use crate::reactor::Input;
+
+/// A native client that has not taken so many bytes of replies is closed.
+const UNSENT_MAX: usize = 16 << 20;
+
+impl Core {
+    pub(super) fn send(&mut self, token: Token, bytes: Vec<u8>) {
+        self.write(token, |socket| socket.send(bytes));
+        self.relieve_buffers();
+    }
+
+    /// Sends a client its answers.
+    pub(super) fn reply(&mut self, connection: ConnectionId, bytes: Vec<u8>) {
+        let token = Token(connection.0);
+        let Some(socket) = self.sockets.get_mut(token) else { return };
+        self.parting.heard(socket.role, self.now);
+        self.gather.answered(self.now, &mut socket.habit);
+        self.send(token, bytes);
+    }
+
+    /// The ring has sent some or all of `bytes`.
+    pub(super) fn sent(&mut self, token: Token, bytes: Vec<u8>, result: io::Result<usize>) {
+        let mut spare = None;
+        self.write(token, |socket| {
+            spare = socket.sent(bytes, result)?.filter(|_| socket.role == Role::Resp);
+            Ok(())
+        });
+        if let (Some(spare), Some(front)) = (spare, &mut self.front) {
+            front.door.gateway.recycle(spare);
+        }
+    }
+
+    /// Changes a socket's output, and acts on what is left of it.
+    pub(super) fn write(
+        &mut self,
+        token: Token,
+        change: impl FnOnce(&mut Socket) -> io::Result<()>,
+    ) {
+        let Some(socket) = self.sockets.get_mut(token) else { return };
+        let before = socket.backlog();
+        if let Err(error) = change(socket) {
+            return self.close(token, &error.into());
+        }
+        let backlog = socket.backlog();
+        match (socket.role, &mut self.front) {
+            (Role::Resp, Some(front)) if backlog != before => {
+                front.door.gateway.unsent(ConnectionId(token.0), backlog, self.now);
+            }
+            (Role::Client, _) if backlog > UNSENT_MAX => {
+                return self.close(token, &CloseReason::TooSlow(backlog));
+            }
+            _ => {}
+        }
+        if socket.unsent() == 0
+            && let Some(reason) = socket.closing.take()
+        {
+            self.take_leave_of(token, reason);
+        }
+    }
+
+    /// Closes the clients that hold most until all together hold no more than they may.
+    pub(super) fn relieve_buffers(&mut self) {
+        while self.sockets.buffers.clients() > self.buffers_max
+            && let Some((token, held)) = self.sockets.heaviest_client()
+        {
+            self.close(token, &CloseReason::Crowded(held));
+        }
+    }
+
+    pub(super) fn close_when_sent(&mut self, token: Token, reason: String) {
+        self.write(token, |socket| {
+            socket.closing = Some(reason);
+            socket.flush()
+        });
+    }
+
+    /// Ends a connection that has all its answers. A client of Redis may go on sending: were it closed with that
+    /// unread, the system would reset it, and the last answer, which says why, might not be seen.
+    fn take_leave_of(&mut self, token: Token, reason: String) {
+        match self.sockets.get_mut(token) {
+            Some(socket) if socket.role == Role::Resp => {
+                tracing::debug!(core = %self.id, address = %socket.address, reason, "parting");
+                (socket.role, socket.is_paused) = (Role::Parted, false);
+                socket.finish();
+                self.resp_closed(token);
+                self.deadlines.begin(self.now, token);
+            }
+            Some(socket) if socket.role == Role::Parted => {}
+            _ => self.close(token, &CloseReason::Reactor(reason)),
+        }
+    }
+
+    /// Closes a socket and tells whom it concerns.
+    pub(super) fn close(&mut self, token: Token, reason: &CloseReason) {
+        let Some(socket) = self.sockets.remove(token) else { return };
+        let (core, address, role) = (self.id, socket.address, socket.role);
+        socket.close(token.0, &mut self.ring);
+        if reason.is_ordinary(role) {
+            tracing::debug!(%core, %address, ?role, %reason, "connection closed");
+        } else {
+            tracing::warn!(%core, %address, ?role, %reason, "connection closed");
+        }
+        // A client may leave without waiting for its last answer.
+        self.serve_held();
+        if role.is_call() {
+            self.dialler.failed(address);
+        }
+        match role {
+            Role::Client => self.step(Input::ClientClosed { connection: ConnectionId(token.0) }),
+            Role::Resp => self.resp_closed(token),
+            Role::Forward(connection) => {
+                let front = self.front.as_mut().expect("it made the connection");
+                front.door.route_closed(connection, self.now);
+            }
+            Role::Peer | Role::Calling | Role::LinkIn(_) => {
+                self.peering.closed(self.now, token);
+                self.pump_peering();
+            }
+            Role::ClientGreeting | Role::Parted => {}
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! What all cores of a node share. Only the signals to stop and the figures of `INFO` change: a signal handler
+//! has no place in the mesh, and a figure is not worth waking a core for.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+
+use super::mesh::Sleeper;
+use crate::base::CoreId;
+use crate::io::admin::Starting;
+use crate::io::config::NodeConfig;
+use crate::io::system::{Bell, Clock};
+use crate::wal::Superblock;
+
+pub(crate) struct Node {
+    pub(crate) config: NodeConfig,
+    /// Whose data it has.
+    pub(crate) superblock: Superblock,
+    pub(crate) clock: Clock,
+    /// How far the start is.
+    pub(crate) starting: Starting,
+    sleepers: Arc<[Sleeper]>,
+    stopping: AtomicBool,
+    /// Cores that have nothing in flight any more.
+    pub(super) quiescent_cores: AtomicUsize,
+    pub(super) figures: Vec<CoreFigures>,
+}
+
+/// What one core holds, for the others to add up.
+#[derive(Debug, Default)]
+pub(super) struct CoreFigures {
+    /// Clients of Redis.
+    pub(super) clients: AtomicUsize,
+    /// Keys in the groups led here, and those of them that have an expiry.
+    pub(super) keys: AtomicU64,
+    pub(super) expiring_keys: AtomicU64,
+    /// Keys in all groups.
+    pub(super) held_keys: AtomicU64,
+    pub(super) state_bytes: AtomicU64,
+    /// 1 while writes are refused for want of room on the disk.
+    pub(super) disk_full: AtomicU64,
+}
+
+impl Node {
+    pub(crate) fn new(
+        config: NodeConfig,
+        superblock: Superblock,
+        clock: Clock,
+        starting: Starting,
+        sleepers: Arc<[Sleeper]>,
+    ) -> Self {
+        let figures = sleepers.iter().map(|_| CoreFigures::default()).collect();
+        let (stopping, quiescent_cores) = Default::default();
+        Self { config, superblock, clock, starting, sleepers, stopping, quiescent_cores, figures }
+    }
+
+    pub(crate) fn bell(&self, core: CoreId) -> &Arc<Bell> {
+        &self.sleepers[usize::from(core.0)].bell
+    }
+
+    /// Asks all cores to finish.
+    pub(crate) fn stop(&self) {
+        self.stopping.store(true, Ordering::SeqCst);
+        self.ring_all();
+    }
+
+    /// A core could not start: the others stop without waiting for it.
+    pub(crate) fn core_failed(&self) {
+        self.quiescent_cores.fetch_add(1, Ordering::SeqCst);
+        self.stop();
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stopping.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn ring_all(&self) {
+        self.sleepers.iter().for_each(|sleeper| sleeper.bell.ring());
+    }
+}

@@ -1,0 +1,354 @@
+//! One connection: the bytes that wait in either direction, and what the ring is doing for it.
+//!
+//! Small output waits for the end of the turn and is submitted with everything else. Large output is written at once,
+//! since one more system call hardly adds to its cost, and whoever produces it has to know how much the socket took.
+
+use std::collections::VecDeque;
+use std::io::{self, IoSlice, Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::time::Duration;
+
+use super::buffers::Held;
+use super::gather::Habit;
+use super::role::{CloseReason, Role};
+use crate::base::AlignedBuf;
+use crate::io::system::{Interest, Ring, calls};
+
+/// Output of up to this many bytes goes through the ring.
+const SMALL_BYTES: usize = 32 << 10;
+/// A socket with more unsent bytes than this is not read until it has less.
+pub(super) const PAUSE_BYTES: usize = 1 << 20;
+/// Unanswered probes after which a silent connection is given up.
+const KEEPALIVE_QUESTIONS: u32 = 3;
+/// Reads that discard a client's last bytes when the node stops, at most.
+const GOODBYE_READS_MAX: usize = 1_024;
+/// Buffers handed to the system in one call.
+const SLICES_MAX: usize = 16;
+
+/// A connection that belongs to no ring.
+pub(super) struct Handed {
+    pub(super) stream: TcpStream,
+    pub(super) address: SocketAddr,
+    /// What was read behind its greeting.
+    pub(super) rest: AlignedBuf,
+}
+
+pub(super) struct Socket {
+    stream: TcpStream,
+    /// The other end.
+    pub(super) address: SocketAddr,
+    pub(super) role: Role,
+    pub(super) habit: Habit,
+
+    /// Received and not consumed. It grows as bytes arrive, never by the length that a header claims.
+    input: AlignedBuf,
+    /// Bytes that `input` needs before it is worth looking at.
+    needed: usize,
+    /// Why nothing follows `input`.
+    ended: Option<CloseReason>,
+    reading: Reading,
+    /// Its consumer takes no input for now.
+    pub(super) is_paused: bool,
+
+    /// Oldest first.
+    output: VecDeque<Vec<u8>>,
+    /// Bytes of the first of `output` already sent.
+    sent: usize,
+    /// Bytes in `output` or in the ring.
+    unsent: usize,
+    writing: Writing,
+    /// To be closed once all is sent, and why.
+    pub(super) closing: Option<String>,
+
+    /// Bytes that are held for it elsewhere.
+    aside: usize,
+    held: Held,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reading {
+    Unwatched,
+    Watched(Interest),
+    /// The watch's last completion is still to come.
+    Cancelled,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Writing {
+    Open,
+    /// The ring has the oldest output.
+    InRing,
+    /// The socket is full, or not connected yet.
+    Blocked,
+    /// The same, and the ring will tell when that changes.
+    Watched,
+}
+
+impl Socket {
+    pub(super) fn new(
+        Handed { stream, address, rest }: Handed,
+        role: Role,
+        held: Held,
+    ) -> io::Result<Self> {
+        stream.set_nonblocking(true)?;
+        stream.set_nodelay(true)?;
+        Ok(Self {
+            stream,
+            address,
+            role,
+            habit: Habit::default(),
+            input: rest,
+            needed: 1,
+            ended: None,
+            reading: Reading::Unwatched,
+            is_paused: false,
+            output: VecDeque::new(),
+            sent: 0,
+            unsent: 0,
+            writing: if role.is_call() { Writing::Blocked } else { Writing::Open },
+            closing: None,
+            aside: 0,
+            held,
+        })
+    }
+
+    /// Gives the ring what this socket needs of it now.
+    pub(super) fn submit(&mut self, tag: u64, ring: &mut Ring) {
+        match self.writing {
+            Writing::Open if let Some(bytes) = self.output.pop_front() => {
+                assert!(self.output.is_empty() && self.sent == 0, "small output is one buffer");
+                ring.send(tag, &self.stream, bytes);
+                self.writing = Writing::InRing;
+            }
+            Writing::Blocked => {
+                ring.watch(tag, &self.stream, Interest::Writable);
+                self.writing = Writing::Watched;
+            }
+            _ => {}
+        }
+        match (self.reading, self.takes_input() && self.ended.is_none()) {
+            (Reading::Unwatched, true) => {
+                // Bytes that this ring has received could not follow the socket to another core.
+                let streams = ring.features().multishot && !self.role.may_move();
+                let interest = if streams { Interest::Bytes } else { Interest::Readable };
+                ring.watch(tag, &self.stream, interest);
+                self.reading = Reading::Watched(interest);
+            }
+            (Reading::Watched(Interest::Bytes), false) => {
+                ring.cancel(tag, Interest::Bytes);
+                self.reading = Reading::Cancelled;
+            }
+            _ => {}
+        }
+    }
+
+    /// Closes it, after sending what it takes at once.
+    pub(super) fn close(mut self, tag: u64, ring: &mut Ring) {
+        if self.writing == Writing::Watched {
+            ring.cancel(tag, Interest::Writable);
+        }
+        if let Reading::Watched(interest) = self.reading {
+            ring.cancel(tag, interest);
+        }
+        // Whoever has left need not hear it.
+        let _ = self.flush();
+        ring.close(self.stream.into());
+    }
+
+    /// Gives up a socket whose greeting was just read, or drops it if it does not take its answer.
+    pub(super) fn hand_over(mut self, rest: &[u8]) -> Option<Handed> {
+        assert_eq!((self.reading, self.writing), (Reading::Unwatched, Writing::Open));
+        self.flush().ok().filter(|()| self.unsent == 0)?;
+        Some(Handed { stream: self.stream, address: self.address, rest: AlignedBuf::copy_of(rest) })
+    }
+
+    /// Whether received bytes may be consumed. The gateway itself limits what Redis clients leave untaken.
+    pub(super) fn takes_input(&self) -> bool {
+        !self.is_paused && (self.unsent <= PAUSE_BYTES || self.role == Role::Resp)
+    }
+
+    /// Whether new bytes have to wait behind others.
+    pub(super) fn has_input(&self) -> bool {
+        !self.input.is_empty()
+    }
+
+    /// Whether there is something to take: bytes, or the connection's end.
+    pub(super) fn is_unread(&self) -> bool {
+        (self.input.len() >= self.needed || self.ended.is_some()) && self.takes_input()
+    }
+
+    /// After `Completion::Readable`: reads what has arrived, unless input is not wanted.
+    pub(super) fn read<'a>(&mut self, buffer: &'a mut [u8]) -> &'a [u8] {
+        self.reading = Reading::Unwatched;
+        if self.takes_input() {
+            calls::count();
+            match self.stream.read(buffer) {
+                Ok(0) => self.end(CloseReason::Ended),
+                Ok(count) => return &buffer[..count],
+                Err(error) if passes(&error) => {}
+                Err(error) => self.end(error.into()),
+            }
+        }
+        &[]
+    }
+
+    /// The watch for input is over, and nothing more will arrive.
+    pub(super) fn end(&mut self, reason: CloseReason) {
+        (self.reading, self.ended) = (Reading::Unwatched, Some(reason));
+    }
+
+    pub(super) fn append_input(&mut self, bytes: &[u8]) {
+        self.input.extend_from_slice(bytes);
+        self.count();
+    }
+
+    /// Keeps the beginning of a frame that needs `needed` bytes.
+    pub(super) fn keep(&mut self, rest: &[u8], needed: usize) {
+        self.needed = needed;
+        self.append_input(rest);
+    }
+
+    /// What [`is_unread`](Self::is_unread) announces. The end comes after the last whole frame.
+    pub(super) fn take_input(&mut self) -> Result<AlignedBuf, CloseReason> {
+        if self.input.len() < self.needed
+            && let Some(reason) = self.ended.take()
+        {
+            return Err(reason.after(self.input.len()));
+        }
+        let input = std::mem::take(&mut self.input);
+        self.keep(&[], 1);
+        Ok(input)
+    }
+
+    pub(super) const fn unsent(&self) -> usize {
+        self.unsent
+    }
+
+    /// Bytes that wait because the other side does not take them.
+    pub(super) const fn backlog(&self) -> usize {
+        if matches!(self.writing, Writing::Blocked | Writing::Watched) { self.unsent } else { 0 }
+    }
+
+    pub(super) fn send(&mut self, bytes: Vec<u8>) -> io::Result<()> {
+        self.unsent += bytes.len();
+        match self.output.back_mut() {
+            Some(last) if last.len() + bytes.len() <= SMALL_BYTES => last.extend_from_slice(&bytes),
+            _ => self.output.push_back(bytes),
+        }
+        self.count();
+        if self.unsent > SMALL_BYTES { self.flush() } else { Ok(()) }
+    }
+
+    /// After `Completion::Sent`. Returns the buffer if all of it was taken.
+    pub(super) fn sent(
+        &mut self,
+        mut bytes: Vec<u8>,
+        result: io::Result<usize>,
+    ) -> io::Result<Option<Vec<u8>>> {
+        let taken = result.or_else(|error| if passes(&error) { Ok(0) } else { Err(error) })?;
+        self.unsent -= taken;
+        let is_whole = taken == bytes.len();
+        if !is_whole {
+            self.sent = taken;
+            self.output.push_front(std::mem::take(&mut bytes));
+        }
+        self.writable().map(|()| is_whole.then_some(bytes))
+    }
+
+    /// After `Completion::Writable`.
+    pub(super) fn writable(&mut self) -> io::Result<()> {
+        self.writing = Writing::Open;
+        self.flush()
+    }
+
+    /// Writes what waits now, as far as the socket takes it.
+    pub(super) fn flush(&mut self) -> io::Result<()> {
+        while self.unsent > 0 && self.writing == Writing::Open {
+            let mut slices = [IoSlice::new(&[]); SLICES_MAX];
+            let mut offset = self.sent;
+            for (slice, bytes) in slices.iter_mut().zip(&self.output) {
+                *slice = IoSlice::new(&bytes[std::mem::take(&mut offset)..]);
+            }
+            calls::count();
+            match self.stream.write_vectored(&slices[..self.output.len().min(SLICES_MAX)]) {
+                Ok(taken) => self.forget_sent(taken),
+                Err(error) if passes(&error) => self.writing = Writing::Blocked,
+                Err(error) => return Err(error),
+            }
+        }
+        self.count();
+        Ok(())
+    }
+
+    /// Says that nothing follows.
+    pub(super) fn finish(&self) {
+        // Whoever has left need not hear it.
+        let _ = self.stream.shutdown(Shutdown::Write);
+    }
+
+    /// The same, and discards what has arrived. Unread bytes would make the system reset the connection, and answers
+    /// on their way would be lost.
+    pub(super) fn say_goodbye(&mut self) {
+        self.finish();
+        for _ in 0..GOODBYE_READS_MAX {
+            if !matches!(self.stream.read(&mut [0; 4096]), Ok(1..)) {
+                return;
+            }
+        }
+    }
+
+    /// Bytes of memory that are held for it.
+    pub(super) fn held(&self) -> usize {
+        self.held.bytes()
+    }
+
+    /// So many bytes are held for it elsewhere.
+    pub(super) fn hold_aside(&mut self, bytes: usize) {
+        self.aside = bytes;
+        self.count();
+    }
+
+    /// This end's address.
+    pub(super) fn local_address(&self) -> io::Result<SocketAddr> {
+        self.stream.local_addr()
+    }
+
+    /// Has the system ask the other side, after so many seconds of silence, whether it is still there.
+    ///
+    /// # Errors
+    /// If the system refuses.
+    pub(super) fn keep_alive(&self, seconds: u32) -> io::Result<()> {
+        use rustix::net::sockopt::{
+            set_socket_keepalive, set_tcp_keepcnt, set_tcp_keepidle, set_tcp_keepintvl,
+        };
+        let silence = Duration::from_secs(u64::from(seconds));
+        set_socket_keepalive(&self.stream, true)?;
+        set_tcp_keepidle(&self.stream, silence)?;
+        set_tcp_keepintvl(&self.stream, silence / KEEPALIVE_QUESTIONS)?;
+        set_tcp_keepcnt(&self.stream, KEEPALIVE_QUESTIONS)?;
+        Ok(())
+    }
+
+    fn forget_sent(&mut self, mut taken: usize) {
+        self.unsent -= taken;
+        while let Some(first) = self.output.front() {
+            let left = first.len() - self.sent;
+            if taken < left {
+                self.sent += taken;
+                return;
+            }
+            taken -= left;
+            self.sent = 0;
+            self.output.pop_front();
+        }
+    }
+
+    fn count(&mut self) {
+        self.held.set(self.input.len() + self.unsent + self.aside);
+    }
+}
+
+/// Whether the call is to be repeated when the socket is ready.
+fn passes(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
+}

@@ -1,0 +1,212 @@
+//! The table of a core's sockets. It remembers which were changed, so that a turn costs nothing for the others.
+
+use std::io;
+use std::net::SocketAddr;
+
+use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with};
+
+use super::buffers::Buffers;
+use super::role::Role;
+use super::socket::{Handed, Socket};
+use crate::base::AlignedBuf;
+use crate::io::system::{Ring, Wait};
+
+/// A socket's name, and its tag in the ring: unique on its core for the life of the process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Token(pub(super) u64);
+
+/// Low bits of a token: the place in the table. The rest counts the uses of that place.
+const PLACE_BITS: u32 = 16;
+/// Sockets of one core, at most.
+const SOCKETS_MAX: usize = 1 << PLACE_BITS;
+
+impl Token {
+    fn place(self) -> usize {
+        usize::try_from(self.0 % SOCKETS_MAX as u64).expect("16 bits fit")
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Sockets {
+    places: Vec<Place>,
+    /// Places not in use.
+    free: Vec<usize>,
+    /// Sockets that were borrowed mutably since the last submission, each once.
+    changed_nodes: Vec<Token>,
+    changed_clients: Vec<Token>,
+    /// Sockets that may have input to take.
+    unread: Vec<Token>,
+    /// What all sockets hold.
+    pub(super) buffers: Buffers,
+}
+
+struct Place {
+    /// Of its present or last socket.
+    token: Token,
+    is_changed: bool,
+    socket: Option<Socket>,
+}
+
+impl Sockets {
+    /// Takes in a connection, or logs why not.
+    pub(super) fn insert(&mut self, handed: Handed, role: Role) -> Option<Token> {
+        let address = handed.address;
+        let inserted = self.try_insert(handed, role);
+        inserted
+            .inspect_err(|error| tracing::warn!(%address, ?role, %error, "connection not accepted"))
+            .ok()
+    }
+
+    /// Begins to connect. Bytes sent meanwhile wait.
+    pub(super) fn connect(&mut self, address: SocketAddr, role: Role) -> Option<Token> {
+        let inserted = connect(address).and_then(|handed| self.try_insert(handed, role));
+        inserted
+            .inspect_err(|error| tracing::debug!(%address, ?role, %error, "cannot connect"))
+            .ok()
+    }
+
+    pub(super) fn get(&self, token: Token) -> Option<&Socket> {
+        self.places.get(token.place()).filter(|place| place.token == token)?.socket.as_ref()
+    }
+
+    /// The next submission acts on whatever the caller changes.
+    pub(super) fn get_mut(&mut self, token: Token) -> Option<&mut Socket> {
+        let place = self.places.get_mut(token.place()).filter(|place| place.token == token)?;
+        let socket = place.socket.as_mut()?;
+        if !std::mem::replace(&mut place.is_changed, true) {
+            let list = if socket.role.is_client() {
+                &mut self.changed_clients
+            } else {
+                &mut self.changed_nodes
+            };
+            list.push(token);
+        }
+        Some(socket)
+    }
+
+    pub(super) fn set_role(&mut self, token: Token, role: Role) {
+        if let Some(socket) = self.get_mut(token) {
+            socket.role = role;
+        }
+    }
+
+    /// The caller is to [`close`](Socket::close) it.
+    pub(super) fn remove(&mut self, token: Token) -> Option<Socket> {
+        self.get(token)?;
+        self.free.push(token.place());
+        self.places[token.place()].socket.take()
+    }
+
+    /// Takes out a socket whose greeting was just read, with the `rest` of what was read.
+    pub(super) fn hand_over(&mut self, token: Token, rest: &[u8]) -> Option<Handed> {
+        self.remove(token)?.hand_over(rest)
+    }
+
+    pub(super) fn submit_to_nodes(&mut self, ring: &mut Ring) {
+        submit(&mut self.changed_nodes, &mut self.places, &mut self.unread, ring);
+    }
+
+    pub(super) fn submit_to_clients(&mut self, ring: &mut Ring) {
+        submit(&mut self.changed_clients, &mut self.places, &mut self.unread, ring);
+    }
+
+    /// Keeps bytes that cannot be consumed yet.
+    pub(super) fn append_input(&mut self, token: Token, bytes: &[u8]) {
+        let Some(socket) = self.get_mut(token) else { return };
+        let was_unread = socket.is_unread();
+        socket.append_input(bytes);
+        if socket.is_unread() && !was_unread {
+            self.unread.push(token);
+        }
+    }
+
+    pub(super) fn has_unread(&self) -> bool {
+        !self.unread.is_empty()
+    }
+
+    pub(super) fn pop_unread(&mut self) -> Option<Token> {
+        self.unread.pop()
+    }
+
+    /// Whether no client waits for bytes that were not sent.
+    pub(super) fn all_sent(&self) -> bool {
+        self.clients().all(|(_, socket)| socket.unsent() == 0)
+    }
+
+    /// The client's socket that holds most, and how many bytes that is.
+    pub(super) fn heaviest_client(&self) -> Option<(Token, usize)> {
+        self.clients().map(|(token, socket)| (token, socket.held())).max_by_key(|&(_, held)| held)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.places.len() - self.free.len()
+    }
+
+    /// Ends all connections, when the core stops.
+    pub(super) fn close_all(self, ring: &mut Ring) {
+        for Place { token, socket, .. } in self.places {
+            let Some(mut socket) = socket else { continue };
+            if socket.role.is_client() && socket.flush().is_ok() {
+                socket.say_goodbye();
+            }
+            socket.close(token.0, ring);
+        }
+        ring.wait(Wait::NOT);
+    }
+
+    fn clients(&self) -> impl Iterator<Item = (Token, &Socket)> {
+        let sockets =
+            self.places.iter().filter_map(|place| Some((place.token, place.socket.as_ref()?)));
+        sockets.filter(|(_, socket)| socket.role.is_client())
+    }
+
+    fn try_insert(&mut self, handed: Handed, role: Role) -> io::Result<Token> {
+        if self.len() == SOCKETS_MAX {
+            return Err(io::Error::other(format!("{SOCKETS_MAX} connections on this core")));
+        }
+        let socket = Some(Socket::new(handed, role, self.buffers.begin(role))?);
+        let number = self.free.pop().unwrap_or_else(|| {
+            let token = Token(self.places.len() as u64);
+            self.places.push(Place { token, is_changed: false, socket: None });
+            token.place()
+        });
+        let token = Token(self.places[number].token.0 + SOCKETS_MAX as u64);
+        self.places[number] = Place { token, is_changed: false, socket };
+        // Has it watched from the next submission on.
+        self.get_mut(token);
+        Ok(token)
+    }
+}
+
+fn submit(
+    changed: &mut Vec<Token>,
+    places: &mut [Place],
+    unread: &mut Vec<Token>,
+    ring: &mut Ring,
+) {
+    for token in changed.drain(..) {
+        let place = &mut places[token.place()];
+        if let Some(socket) = place.socket.as_mut().filter(|_| place.token == token) {
+            place.is_changed = false;
+            socket.submit(token.0, ring);
+            if socket.is_unread() {
+                unread.push(token);
+            }
+        }
+    }
+}
+
+fn connect(address: SocketAddr) -> io::Result<Handed> {
+    let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+    let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
+    let socket = socket_with(family, SocketType::STREAM, flags, Some(ipproto::TCP))?;
+    match rustix::net::connect(&socket, &address) {
+        Ok(()) | Err(rustix::io::Errno::INPROGRESS) => {
+            Ok(Handed { stream: socket.into(), address, rest: AlignedBuf::new() })
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,268 @@
+//! A turn: everything that waits is taken in, the reactor does its work, and what it asks for is queued.
+
+use super::core::Core;
+use super::letter::Letter;
+use super::listeners::EPOLL;
+use super::questions::Questions;
+use super::socket::Socket;
+use super::sockets::Token;
+use crate::base::{CoreId, Time};
+use crate::io::system::Completion;
+use crate::reactor::{Close, CoreMessage, CoreSend, Effects, Input, Reply};
+
+/// Letters taken from one core in one turn, at most.
+const LETTERS_MAX: usize = 1_024;
+
+impl Core {
+    /// One turn. Returns whether the reactor had anything to do.
+    pub(super) fn turn(&mut self) -> bool {
+        let began = self.node.clock.now();
+        self.now = began;
+        self.part();
+        if began >= self.ticks.next() {
+            self.on_tick();
+        }
+        self.take_letters();
+        self.take_completions();
+        if self.gather.begins_round(self.now) {
+            self.serve_held();
+        }
+        self.pump_front();
+        let has_worked = self.finish_turn();
+        if let Some(front) = &mut self.front {
+            front.door.gateway.end_turn();
+        }
+        // What was answered may let others begin: theirs is the next turn.
+        self.pump_front();
+        self.now = self.node.clock.now();
+        self.complain_of_long_turn(began);
+        has_worked
+    }
+
+    fn take_completions(&mut self) {
+        let mut completions = std::mem::take(&mut self.completions);
+        self.ring.take_completions(&mut completions);
+        for completion in completions.drain(..) {
+            self.take_completion(completion);
+        }
+        self.completions = completions;
+        while let Some(token) = self.sockets.pop_unread() {
+            self.take_input(token);
+        }
+        self.relieve_buffers();
+    }
+
+    fn take_completion(&mut self, completion: Completion) {
+        match completion {
+            Completion::Received(tag, buffer) => {
+                self.received(Token(tag), &buffer, buffer.is_full());
+                self.ring.recycle(buffer);
+            }
+            Completion::Sent(tag, bytes, result) => self.sent(Token(tag), bytes, result),
+            Completion::Transferred(transfer, result) => {
+                self.stepped = true;
+                self.disk.complete(transfer, result, |input| self.reactor.step(self.now, input));
+            }
+            Completion::Readable(EPOLL) => {
+                self.listening.acknowledge(&mut self.ring);
+                self.take_rare_events();
+            }
+            Completion::Readable(tag) => self.read(Token(tag)),
+            Completion::Writable(tag) => self.write(Token(tag), Socket::writable),
+            Completion::Broken(tag, error) => {
+                if let Some(socket) = self.sockets.get_mut(Token(tag)) {
+                    socket.end(error.into());
+                }
+            }
+            Completion::NotWoken(core) => {
+                self.node.bell(CoreId(core.try_into().expect("it was a core"))).ring();
+            }
+        }
+    }
+
+    /// New connections, and what background threads have left.
+    fn take_rare_events(&mut self) {
+        if self.listening.is_due() {
+            self.accept();
+        }
+        while let Some(input) = self.disk.poll() {
+            self.step(input);
+        }
+        while let Some((caller, address)) = self.dialler.poll() {
+            self.call(caller, address);
+        }
+        if let Some(epoch) = self.map_keeper.as_mut().and_then(|keeper| keeper.poll(self.now)) {
+            self.step(Input::MapWritten { epoch });
+        }
+        while let Some(query) = self.questions.as_ref().and_then(Questions::poll) {
+            self.take_query(query);
+        }
+    }
+
+    fn finish_turn(&mut self) -> bool {
+        // Not before anything that came in this turn: a read may not be answered by a lease that
+        // had run out when it was sent.
+        self.now = self.node.clock.now();
+        if self.reactor.deadline() <= self.now {
+            self.step(Input::Tick);
+        }
+        if !std::mem::take(&mut self.stepped) {
+            return false;
+        }
+        self.ticks.keep_busy();
+        if let Some(front) = &mut self.front {
+            front.reactor_worked();
+        }
+        let mut effects = self.effects.take().unwrap_or_default();
+        self.reactor.finish_turn(self.now, &mut effects);
+        self.perform(&mut effects);
+        self.effects = Some(effects);
+        true
+    }
+
+    /// Performs and empties `effects`. The map comes first, since it says who the other nodes are.
+    fn perform(&mut self, effects: &mut Effects) {
+        if let Some(map) = effects.map_adopted.take() {
+            self.adopt_map(map);
+        }
+        for send in effects.peer_sends.drain(..) {
+            self.send_to_peer(send);
+        }
+        for write in effects.log_writes.drain(..) {
+            self.disk.write(write);
+        }
+        for read in effects.log_reads.drain(..) {
+            self.disk.read(read);
+        }
+        for CoreSend { to, message } in effects.core_sends.drain(..) {
+            self.send_to_core(to, message);
+        }
+        for Reply { connection, bytes } in effects.replies.drain(..) {
+            match &mut self.front {
+                Some(front) if front.door.owns(connection) => {
+                    front.door.replied(connection, &bytes, self.now);
+                }
+                _ => self.reply(connection, bytes),
+            }
+        }
+        if let Some(front) = &mut self.front
+            && !effects.changes.is_empty()
+        {
+            front.door.gateway.changed(std::mem::take(&mut effects.changes));
+        }
+        for Close { connection, reason } in effects.closes.drain(..) {
+            match &mut self.front {
+                Some(front) if front.door.owns(connection) => {
+                    tracing::error!(core = %self.id, reason, "the reactor could not read a frame of the gateway's");
+                    front.door.route_closed(connection, self.now);
+                }
+                _ => self.close_when_sent(Token(connection.0), reason),
+            }
+        }
+        for prepare in effects.prepare_segments.drain(..) {
+            self.disk.prepare(prepare.segment);
+        }
+        if let Some(segment) = effects.hurried_segment.take() {
+            self.disk.hurry(segment);
+        }
+        for segment in effects.segment_removals.drain(..) {
+            self.disk.remove_segment(segment);
+        }
+        for write in effects.snapshot_writes.drain(..) {
+            self.disk.snapshot(write);
+        }
+        for group in effects.snapshot_removals.drain(..) {
+            self.disk.remove_snapshots(group);
+        }
+        if let Some(write) = effects.map_write.take() {
+            self.map_keeper.as_mut().expect("only core 0 writes maps").keep(self.now, write);
+        }
+        for answer in effects.admin_answers.drain(..) {
+            self.answer_administrator(answer);
+        }
+    }
+
+    /// Sends to another core of this node, unless too much waits there already.
+    fn send_to_core(&mut self, to: CoreId, message: CoreMessage) {
+        match message {
+            CoreMessage::Request { connection, frame } if self.mesh.is_full(to, frame.len()) => {
+                self.step(Input::NotForwarded { connection, frame: &frame });
+            }
+            message => self.mesh.send(to, Letter::Core(message)),
+        }
+    }
+
+    fn on_tick(&mut self) {
+        if let Some(gap) = self.ticks.tick(self.now) {
+            tracing::warn!(core = %self.id, gap_ms = gap.0 / 1_000, "the core stalled");
+        }
+        self.look_at_wall_clock();
+        self.expire_clients();
+        self.peering.tick(self.now);
+        self.pump_peering();
+        // What failed for want of descriptors or disk space is tried again.
+        self.take_rare_events();
+        if let Some(front) = &mut self.front {
+            front.tick(self.now, &self.node, &self.reactor, &self.peering);
+            if front.door.gateway.is_busy() {
+                self.ticks.keep_busy();
+            }
+        }
+    }
+
+    /// Whoever sets the wall clock, or corrects it little by little, tells nobody.
+    fn look_at_wall_clock(&mut self) {
+        let Some(offset) = self.node.clock.moved_from(self.wall_offset) else { return };
+        self.wall_offset = offset;
+        self.step(Input::WallClock { offset });
+        if let Some(front) = &mut self.front {
+            front.door.gateway.wall_clock_set(offset);
+        }
+    }
+
+    fn take_letters(&mut self) {
+        for from in 0..self.mesh.cores() {
+            for _ in 0..LETTERS_MAX {
+                let Some(letter) = self.mesh.receive(from) else { break };
+                let from = CoreId(u16::try_from(from).expect("cores are numbered by u16"));
+                self.take_letter(from, letter);
+            }
+        }
+    }
+
+    fn take_letter(&mut self, from: CoreId, letter: Letter) {
+        match letter {
+            Letter::Core(message) => self.step(Input::CoreMessage { from, message }),
+            Letter::Client(handed) => self.adopt_client(handed),
+            Letter::Link(handed, from) => self.adopt_link(handed, from),
+            Letter::News(news) => {
+                self.peering.told(self.now, news);
+                self.pump_peering();
+            }
+            Letter::Resp(message) => {
+                let front = self.front.as_mut().expect("all cores have one, or none");
+                front.door.gateway.heard(from.0, *message, self.now);
+            }
+            Letter::StatusRequest { ticket, with_hash } => {
+                let report = Box::new(self.report(with_hash));
+                self.mesh.send(from, Letter::Status { ticket, report });
+            }
+            Letter::Status { ticket, report } => self.take_report(ticket, *report),
+            Letter::Administer { ticket, group, operation } => {
+                self.step(Input::Administer { ticket, group, operation });
+            }
+            Letter::AdminAnswer(answer) => self.answer_administrator(*answer),
+        }
+    }
+
+    fn complain_of_long_turn(&self, began: Time) {
+        let limit = self.node.config.blocked_reactor_notify_ms;
+        if limit == 0 {
+            return;
+        }
+        let took = self.now.since(began);
+        if took.0 > limit * 1_000 {
+            tracing::warn!(core = %self.id, took_ms = took.0 / 1_000, "a turn was long");
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! Between two turns: submit what the last one asked for, and wait for a reason to take the next.
+
+use super::core::Core;
+use crate::base::Micros;
+use crate::io::system::Wait;
+
+impl Core {
+    /// `has_worked`: the last turn ran the reactor.
+    pub(super) fn wait(&mut self, has_worked: bool) {
+        // The kernel works in this order. Other nodes come first, so that their disks start along with ours.
+        self.sockets.submit_to_nodes(&mut self.ring);
+        self.disk.submit(&mut self.ring);
+        self.mesh.publish(&mut self.ring);
+        self.sockets.submit_to_clients(&mut self.ring);
+
+        let until_tick = Wait { events: 1, at_most: self.ticks.next().since(self.now) };
+        let wait = self.gather.wait(self.now).unwrap_or(until_tick);
+        let has_work =
+            self.stepped || self.sockets.has_unread() || self.reactor.deadline() <= self.now;
+        if has_work {
+            self.ring.wait(Wait::NOT);
+            return;
+        }
+        // A tick or a ping is no sign that more will come, so an idle core does not poll.
+        let expects_more = has_worked || wait != until_tick;
+        if expects_more && self.poll(wait.at_most) {
+            return;
+        }
+        let may_sleep = self.mesh.fall_asleep();
+        self.ring.wait(if may_sleep { wait } else { Wait::NOT });
+        self.mesh.wake_up();
+    }
+
+    /// Spins, if the core has a CPU of its own: waking takes longer than a short turn. Returns whether the wait is over.
+    fn poll(&mut self, at_most: Micros) -> bool {
+        let config = &self.node.config;
+        let span = Micros(config.idle_poll_time_us);
+        if config.overprovisioned || span == Micros(0) {
+            return false;
+        }
+        if self.ring.wait(Wait::NOT) {
+            return true;
+        }
+        let until = self.node.clock.now() + span.min(at_most);
+        while self.node.clock.now() < until {
+            if self.mesh.has_letters() || self.ring.is_ready() && self.ring.wait(Wait::NOT) {
+                return true;
+            }
+            std::hint::spin_loop();
+        }
+        at_most <= span
+    }
+}

@@ -1,0 +1,17 @@
+//! Which failures pass, and which end the process.
+
+use std::fmt::Display;
+use std::io;
+
+/// Ends the process: the environment failed in a way that nothing can be promised after.
+pub(crate) fn die(what: &str, error: &dyn Display) -> ! {
+    tracing::error!(%error, "{what} failed: the process stops at once; restart it once the cause is removed");
+    std::process::abort();
+}
+
+/// Whether what failed may succeed later, once there is room.
+pub(crate) fn is_disk_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+        || error.raw_os_error() == Some(rustix::io::Errno::NOSPC.raw_os_error())
+        || error.raw_os_error() == Some(rustix::io::Errno::DQUOT.raw_os_error())
+}

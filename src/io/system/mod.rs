@@ -1,0 +1,19 @@
+//! Safe wrappers of the kernel's interfaces. Nothing here knows about the server.
+
+mod bell;
+mod block_memory;
+pub(super) mod calls;
+mod clock;
+mod failure;
+pub(super) mod process;
+mod receive_buffers;
+pub(super) mod scheduling;
+mod uring;
+mod worker;
+
+pub(super) use bell::{Bell, Mailbox};
+pub(super) use block_memory::BlockMemory;
+pub(super) use clock::Clock;
+pub(super) use failure::{die, is_disk_full};
+pub(super) use uring::{Completion, Features, Interest, Ring, Transfer, Wait};
+pub(super) use worker::{Flag, Worker};

@@ -1,0 +1,58 @@
+//! What the process takes of its machine, and what it needs of its system to keep a secret.
+
+use std::fs::{File, read_to_string};
+use std::io::Read;
+
+use crate::base::Micros;
+
+/// What the process has taken so far, and has now.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Usage {
+    /// Time of processors, for itself.
+    pub(crate) cpu_user: Micros,
+    /// Time of processors, of the system for it.
+    pub(crate) cpu_system: Micros,
+    /// Memory.
+    pub(crate) resident_bytes: u64,
+}
+
+/// What the process takes; zeros where the system does not tell.
+pub(crate) fn usage() -> Usage {
+    let text = read_to_string("/proc/self/stat").unwrap_or_default();
+    usage_in(&text).unwrap_or_default()
+}
+
+/// Source: `proc_pid_stat(5)`.
+fn usage_in(text: &str) -> Option<Usage> {
+    // The name, which is in brackets, may hold anything.
+    let (_, after_name) = text.rsplit_once(')')?;
+    let field = |number: usize| after_name.split_whitespace().nth(number - 3)?.parse::<u64>().ok();
+    let time = |ticks: u64| Micros(ticks * 1_000_000 / rustix::param::clock_ticks_per_second());
+    Some(Usage {
+        cpu_user: time(field(14)?),
+        cpu_system: time(field(15)?),
+        resident_bytes: field(24)? * rustix::param::page_size() as u64,
+    })
+}
+
+/// Fills `bytes` with what nobody can guess.
+pub(crate) fn fill_unguessable(bytes: &mut [u8]) {
+    let filled = File::open("/dev/urandom").and_then(|mut file| file.read_exact(bytes));
+    filled.expect("the node would not have been formatted without this file");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn this_process_has_some_memory_and_its_name_may_be_anything() {
+        assert!(usage().resident_bytes > 100_000, "{:?}", usage());
+        let text = "7 (a) b) S 1 7 7 0 -1 4194560 90 0 0 0 300 200 0 0 20 0 1 0 5 9999 25 1 1";
+        let ticks = rustix::param::clock_ticks_per_second();
+        let usage = usage_in(text).expect("all fields");
+        assert_eq!(usage.cpu_user.0 * ticks, 300_000_000);
+        assert_eq!(usage.cpu_system.0 * ticks, 200_000_000);
+        assert_eq!(usage.resident_bytes, 25 * rustix::param::page_size() as u64);
+    }
+}

@@ -1,0 +1,97 @@
+//! The buffers that the kernel receives into, shared by all sockets of a core, so that an idle connection holds none.
+//!
+//! The memory is never freed: the kernel tears a ring down in the background, and a core lives as long as its process.
+//!
+//! Source: `io_uring_register_buf_ring(3)`.
+#![expect(unsafe_code, reason = "the kernel and this thread take turns owning each buffer")]
+
+use std::io;
+use std::ops::Deref;
+use std::sync::atomic::{AtomicU16, Ordering};
+
+use io_uring::IoUring;
+use io_uring::types::BufRingEntry;
+use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous};
+
+/// The name of the buffers in their ring.
+pub(super) const GROUP: u16 = 0;
+/// Their list fills one page, which is all of them that is locked.
+const COUNT: u16 = 256;
+/// Not a power of two, or the starts of all buffers would compete for the same cache sets.
+const BYTES: u16 = (16 << 10) + 192;
+
+pub(super) struct ReceiveBuffers {
+    list: *mut BufRingEntry,
+    memory: *mut u8,
+    tail: u16,
+}
+
+/// Received bytes, aligned for frames. To be given back by `Ring::recycle`.
+pub(crate) struct Buffer {
+    start: *mut u8,
+    length: usize,
+    id: u16,
+}
+
+impl ReceiveBuffers {
+    pub(super) fn register(ring: &IoUring) -> io::Result<Self> {
+        let list = map(usize::from(COUNT) * size_of::<BufRingEntry>())?;
+        let memory = map(usize::from(COUNT) * usize::from(BYTES))?;
+        // SAFETY: the list is page-aligned, has COUNT entries and is never freed.
+        unsafe { ring.submitter().register_buf_ring_with_flags(list as u64, COUNT, GROUP, 0) }?;
+        let mut buffers = Self { list, memory, tail: 0 };
+        (0..COUNT).for_each(|id| buffers.provide(id));
+        Ok(buffers)
+    }
+
+    /// # Safety
+    /// A completion must just have reported `length` bytes in buffer `id`.
+    pub(super) unsafe fn take(&self, id: u16, length: usize) -> Buffer {
+        assert!(id < COUNT && length <= BYTES.into(), "{length} bytes in buffer {id}");
+        Buffer { start: self.start_of(id), length, id }
+    }
+
+    #[expect(clippy::needless_pass_by_value, reason = "the kernel overwrites it from now on")]
+    pub(super) fn recycle(&mut self, buffer: Buffer) {
+        assert_eq!(buffer.start, self.start_of(buffer.id), "a buffer of another ring");
+        self.provide(buffer.id);
+    }
+
+    fn provide(&mut self, id: u16) {
+        // SAFETY: the index is within the list. Fewer than COUNT buffers are listed, so this entry is free.
+        let entry = unsafe { &mut *self.list.add(usize::from(self.tail % COUNT)) };
+        entry.set_addr(self.start_of(id) as u64);
+        entry.set_len(BYTES.into());
+        entry.set_bid(id);
+        self.tail = self.tail.wrapping_add(1);
+        // SAFETY: the tail is an aligned field of the first entry, which the kernel reads atomically.
+        let tail = unsafe { AtomicU16::from_ptr(BufRingEntry::tail(self.list).cast_mut()) };
+        tail.store(self.tail, Ordering::Release);
+    }
+
+    fn start_of(&self, id: u16) -> *mut u8 {
+        self.memory.wrapping_add(usize::from(id) * usize::from(BYTES))
+    }
+}
+
+impl Buffer {
+    /// Whether more of the same message probably follows in another buffer.
+    pub(crate) fn is_full(&self) -> bool {
+        self.length == usize::from(BYTES)
+    }
+}
+
+impl Deref for Buffer {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        // SAFETY: the memory is never freed, and the kernel leaves it alone until `recycle` consumes `self`.
+        unsafe { std::slice::from_raw_parts(self.start, self.length) }
+    }
+}
+
+fn map<T>(bytes: usize) -> io::Result<*mut T> {
+    let access = ProtFlags::READ | ProtFlags::WRITE;
+    // SAFETY: the kernel chooses the address, so no existing mapping changes.
+    Ok(unsafe { mmap_anonymous(std::ptr::null_mut(), bytes, access, MapFlags::PRIVATE) }?.cast())
+}

@@ -1,0 +1,96 @@
+//! A thread that does a core's blocking file work, one job after another.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Sender, channel};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use crate::base::Micros;
+
+/// How often a resting thread looks at its flag, µs.
+const REST_SLICE: u64 = 4_000;
+
+/// A signal to a job that is running, and so takes no messages.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Flag(Arc<AtomicBool>);
+
+impl Flag {
+    pub(crate) fn raise(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_raised(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    /// Sleeps for `span`, or until the flag is raised.
+    #[expect(clippy::disallowed_methods, reason = "it leaves the disk to others")]
+    pub(crate) fn rest(&self, Micros(mut left): Micros) {
+        while left > 0 && !self.is_raised() {
+            let slice = left.min(REST_SLICE);
+            thread::sleep(Duration::from_micros(slice));
+            left -= slice;
+        }
+    }
+}
+
+/// Dropping it discards the jobs that wait and joins the thread, so nothing touches a data directory after its lock
+/// is released.
+pub(crate) struct Worker<J> {
+    running: Option<(Sender<J>, JoinHandle<()>)>,
+    stop: Flag,
+}
+
+impl<J: Send + 'static> Worker<J> {
+    /// `work` should return soon once its flag is raised.
+    pub(crate) fn start(
+        name: &str,
+        mut work: impl FnMut(J, &Flag) + Send + 'static,
+    ) -> io::Result<Self> {
+        let (sender, jobs) = channel();
+        let stop = Flag::default();
+        let flag = stop.clone();
+        let run =
+            move || jobs.iter().take_while(|_| !flag.is_raised()).for_each(|job| work(job, &flag));
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(run)?;
+        Ok(Self { running: Some((sender, thread)), stop })
+    }
+
+    pub(crate) fn give(&self, job: J) {
+        let (jobs, _) = self.running.as_ref().expect("it runs until it is dropped");
+        jobs.send(job).expect("a worker's panic ends the process");
+    }
+}
+
+impl<J> Drop for Worker<J> {
+    fn drop(&mut self) {
+        self.stop.raise();
+        if let Some((jobs, thread)) = self.running.take() {
+            drop(jobs);
+            // Its panic was reported when it happened.
+            let _ = thread.join();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dropping_a_worker_ends_its_rest_and_discards_what_waits() {
+        let (report, begun) = channel();
+        let work = move |job: u32, stop: &Flag| {
+            report.send(job).unwrap();
+            stop.rest(Micros::from_secs(3_600));
+        };
+        let worker = Worker::start("test", work).unwrap();
+        worker.give(1);
+        worker.give(2);
+        assert_eq!(begun.recv(), Ok(1));
+        drop(worker);
+        assert!(begun.recv().is_err());
+    }
+}
