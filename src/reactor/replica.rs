@@ -26,6 +26,9 @@ use crate::time::GroupTime;
 /// Committed entries that a replica keeps room for between turns.
 const COMMITTED_KEPT_MAX: usize = 16;
 
+/// Fewer bytes of entries are applied faster than another turn is taken.
+const DEFERRED_BYTES_MIN: usize = 2 << 10;
+
 /// One group's replica.
 pub(crate) struct Replica {
     pub group: GroupId,
@@ -45,6 +48,8 @@ pub(crate) struct Replica {
     pub ordered: Index,
     /// Whether this replica is on the turn's list.
     pub touched: bool,
+    /// The last turn left committed entries to this one, which must not do the same.
+    apply_deferred: bool,
     /// The deadline as it stands in the core's timer table.
     pub timer: Time,
 
@@ -82,6 +87,7 @@ impl Replica {
             raised_at: RaisedAt::default(),
             requests: Requests::default(),
             touched: false,
+            apply_deferred: false,
             timer,
             reception: Reception::default(),
             time: GroupTime::default(),
@@ -134,6 +140,7 @@ impl Replica {
         }
         self.tell_certainty();
         self.tell_state(core, now);
+        self.apply_deferred = !self.apply_deferred && self.writes_before_applying();
         core.persistence.stage(self.group, &mut self.output);
         let mut messages = std::mem::take(&mut self.output.messages);
         for message in messages.drain(..) {
@@ -141,7 +148,9 @@ impl Replica {
         }
         // Kept for its storage.
         self.output.messages = messages;
-        self.apply_committed(core, now);
+        if !self.apply_deferred {
+            self.apply_committed(core, now);
+        }
         self.tell_noted(core, now);
         self.heal(core, now);
         self.confirm_reads(core);
@@ -151,6 +160,16 @@ impl Replica {
         for request in std::mem::take(&mut self.output.snapshots) {
             self.begin_sending(core, request.to, now);
         }
+    }
+
+    /// An append also commits the entries before it. A follower applies those in the next turn, while its disk works:
+    /// the leader waits for the write, and nobody for the result.
+    fn writes_before_applying(&self) -> bool {
+        let cost = || self.output.committed.iter().map(raft::Entry::cost).sum::<usize>();
+        !self.output.entries.is_empty()
+            && !self.is_leader()
+            && !self.is_merged()
+            && cost() >= DEFERRED_BYTES_MIN
     }
 
     /// Puts a newer state in the place of ours. Whether commands proposed here are part of it cannot
