@@ -232,6 +232,9 @@ fn dev() -> Command {
              6379, or free ports if any of the three is taken",
         ))
         .arg(number("smp", "CORES").default_value("1").help("Cores per node"))
+        .arg(number("groups", "COUNT").value_parser(clap::value_parser!(u64).range(1..=16_384)).help(
+"Raft groups [default: one per core]. One is fastest on few CPUs, but `redis-benchmark \
+             --cluster` needs several"))
         .arg(
             Arg::new("once")
                 .long("once")

@@ -40,6 +40,8 @@ pub(crate) struct Options {
     pub(crate) resp_port: Option<u16>,
     /// Cores of each node.
     pub(crate) smp: u64,
+    /// Raft groups; else one for each core.
+    pub(crate) groups: Option<u64>,
     /// Exit after the load.
     pub(crate) once: bool,
     /// How long the load lasts, seconds; 0: no load.
@@ -64,6 +66,7 @@ impl Default for Options {
             base_port: None,
             resp_port: None,
             smp: 1,
+            groups: None,
             once: false,
             duration_s: 5,
             in_flight: 256,
@@ -93,6 +96,7 @@ impl Options {
             base_port: port("base-port")?,
             resp_port: port("resp-port")?,
             smp: number("smp"),
+            groups: matches.get_one("groups").copied(),
             once: matches.get_flag("once"),
             duration_s: number("duration"),
             in_flight: number("in-flight"),

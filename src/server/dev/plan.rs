@@ -52,6 +52,13 @@ fn read(folder: &Path, id: NodeId, options: &Options) -> Result<Plan, Failure> {
             config.smp
         )));
     }
+    let groups = &layers.get("cluster.groups").text;
+    if options.groups.is_some_and(|wanted| wanted.to_string() != *groups) {
+        let path = path.display();
+        return Err(Failure::usage(format!(
+            "{path} was made for --groups {groups}: give that, or another --dir"
+        )));
+    }
     let admin = config.admin_addr.ok_or_else(|| {
         Failure::usage(format!("{}: network.admin_addr is needed here", path.display()))
     })?;
@@ -88,7 +95,7 @@ fn write_all(folder: &Path, ids: &[NodeId], options: &Options) -> Result<(), Fai
     for (position, node) in (0..).zip(&nodes) {
         let admin = format!("127.0.0.1:{}", addresses(position) + 2);
         let resp = format!("127.0.0.1:{}", resp + position);
-        let text = file_text(folder, node, (&admin, &resp), &nodes, options.smp, memory);
+        let text = file_text(folder, node, (&admin, &resp), &nodes, options, memory);
         let path = config_path(folder, node.id);
         fs::write(&path, text)
             .map_err(|error| Failure::failed(format!("{}: {error}", path.display())))?;
@@ -117,11 +124,11 @@ fn file_text(
     node: &NodeInfo,
     (admin, resp): (&str, &str),
     nodes: &[NodeInfo],
-    smp: u64,
+    &Options { smp, groups, .. }: &Options,
     memory: u64,
 ) -> String {
     // Said, they need not ask each other for it.
-    let groups = smp * nodes.len() as u64;
+    let groups = groups.unwrap_or(smp * nodes.len() as u64);
     let data_dir = toml::Value::String(folder.join(node.id.to_string()).display().to_string());
     format!(
         "# Written by `sunstar dev`.\n\
@@ -157,6 +164,14 @@ mod tests {
         let elsewhere = Options { base_port: Some(30_000), ..options(2) };
         let again = plan(folder.path(), &elsewhere).expect("read");
         assert_eq!(again[0].client_address, first[0].client_address);
+    }
+
+    #[test]
+    fn the_number_of_groups_is_that_of_the_first_run() {
+        let folder = tempfile::tempdir().expect("made");
+        let with = |groups| plan(folder.path(), &Options { groups, ..options(1) });
+        assert!(with(Some(1)).is_ok() && with(None).is_ok());
+        assert!(with(Some(3)).is_err_and(|error| error.text.contains("was made for --groups 1")));
     }
 
     #[test]
