@@ -17,6 +17,7 @@ mod protobuf;
 mod redis;
 mod report;
 
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use serde_json::json;
@@ -33,7 +34,7 @@ pub(crate) use self::{
 };
 use crate::child::{self, Driver, Interrupt};
 use crate::error::BenchError;
-use crate::nodes::{self, Nodes};
+use crate::nodes::{self, Nodes, Shape};
 use crate::probe;
 
 /// The other system.
@@ -92,6 +93,9 @@ pub(crate) struct Options {
     /// Connections of the client of Sunstar, at most one for each outstanding request.
     #[arg(long, default_value_t = 4)]
     sunstar_connections: usize,
+    /// Raft groups of Sunstar; by default each node leads one. etcd has one in all.
+    #[arg(long)]
+    sunstar_groups: Option<NonZeroUsize>,
     /// Measures only one of the two, for work on it; then there are no ratios.
     #[arg(long, value_enum)]
     only: Option<System>,
@@ -243,7 +247,13 @@ impl<'a> Bench<'a> {
                 Cluster::Etcd(Etcd::start(&self.etcd, directory.path(), &self.interrupt)?)
             }
             System::Sunstar => {
-                Cluster::Ours(Nodes::start(&self.sunstar, directory.path(), &self.interrupt)?)
+                let shape = Shape { groups: self.options.sunstar_groups, ..Shape::default() };
+                Cluster::Ours(Nodes::start_shaped(
+                    &self.sunstar,
+                    directory.path(),
+                    shape,
+                    &self.interrupt,
+                )?)
             }
         };
         let works = self.options.operation.iter();
