@@ -35,17 +35,14 @@ impl Located {
 
 /// Has the processor fetch what is there of these keys.
 #[inline]
-pub(super) fn fetch<'k>(
-    tables: &SlotTables,
-    keys: &(impl Iterator<Item = (Located, &'k [u8])> + Clone),
-) {
-    let found = || keys.clone().filter_map(|(at, key)| Some((tables.table(at.slot)?, at, key)));
-    // Sums, so that no read is left out.
+pub(super) fn fetch(tables: &SlotTables, keys: &(impl Iterator<Item = Located> + Clone)) {
+    let found = || keys.clone().filter_map(|at| Some((tables.table(at.slot)?, at.hash)));
+    // Sums, so that no read is left out. No key is compared: a branch on what is read would wait for it.
     let mut read = found().count();
-    read ^= found().map(|(table, ..)| table.len()).fold(0, |all, one| all ^ one);
-    read ^= found().map(|(table, at, _)| table.first_place(at.hash)).fold(0, |all, one| all ^ one);
-    for (table, at, key) in found() {
-        read ^= table.find(at.hash, Name::of_key(key)).map_or(0, |position| table.touch(position));
+    read ^= found().map(|(table, _)| table.len()).fold(0, |all, one| all ^ one);
+    read ^= found().map(|(table, hash)| table.first_place(hash)).fold(0, |all, one| all ^ one);
+    for (entry, references) in found().filter_map(|(table, hash)| table.candidate(hash)) {
+        read ^= references ^ entry.len() ^ usize::from(entry.is_record());
     }
     black_box(read);
 }

@@ -265,7 +265,7 @@ impl Machine {
             let located = next.iter_mut().zip(&mut keys);
             let count = located.map(|(at, key)| *at = (Located::of_key(key), key)).count();
             if count > 1 {
-                fetch(&self.tables, &next[..count].iter().copied());
+                fetch(&self.tables, &next[..count].iter().map(|(at, _)| *at));
             }
             next[..count].iter().for_each(|(at, key)| tell(self.get_at(*at, key)));
             if count < AHEAD {

@@ -48,8 +48,9 @@ pub(super) struct Sums {
     pub(super) marks: u64,
 }
 
-/// One block of keys.
+/// One block of keys. The order of its fields puts the reference count and all but the entries in one cache line.
 #[derive(Clone)]
+#[repr(C)]
 pub(super) struct Few {
     /// The last byte of each key's hash. Those past `count` are stale.
     tags: [u8; FEW],
@@ -189,15 +190,17 @@ impl Table {
         }
     }
 
-    /// Something of all that a change of the entry at `position` looks at.
+    /// The entry that a key of this hash probably has, and its block's reference count. Reads no entry.
     #[inline]
-    pub(super) fn touch(&self, position: usize) -> usize {
-        let stamp = self.entry(position).map_or(0, |entry| entry.stamp);
-        let references = match self {
-            Self::Few(few) => Rc::strong_count(few),
-            Self::Many(many) => many.entries.references(position),
-        };
-        references ^ usize::from(stamp == 0)
+    pub(super) fn candidate(&self, hash: u64) -> Option<(&Entry, usize)> {
+        let hash = found_by(hash);
+        match self {
+            Self::Few(few) => Some((few.entries.get(few.first_match(hash))?, 0)),
+            Self::Many(many) => {
+                let position = many.index.find(hash, |_| true)?;
+                Some((many.entries.get(position)?, many.entries.references(position)))
+            }
+        }
     }
 
     /// An entry of this `hash` that has this `expiry`.
@@ -290,6 +293,13 @@ impl Few {
         let tag = tag(hash);
         let tags = self.tags[..usize::from(self.count)].iter().zip(&self.entries);
         tags.into_iter().position(|(&found, entry)| found == tag && entry.is(name))
+    }
+
+    /// The first place with the tag of `hash`, or `FEW`. Without a branch, which would be mispredicted.
+    #[inline]
+    fn first_match(&self, hash: u32) -> usize {
+        let matches = self.tags.map(|found| u8::from(found == tag(hash)));
+        u64::from_le_bytes(matches).trailing_zeros() as usize / 8
     }
 
     fn push(&mut self, entry: Entry) {

@@ -76,9 +76,7 @@ impl Batch<'_> {
                 count += 1;
             }
             if count > 1 {
-                let keys = next[..count].iter().zip(&located);
-                let keys = keys.filter_map(|(next, at)| Some((*at, (*next)?.operation.key())));
-                fetch(self.tables, &keys);
+                fetch(self.tables, &located[..count].iter().copied());
             }
             for (command, at) in next[..count].iter().zip(&located) {
                 tell(*command, self.apply_at(place, *command, *at));
