@@ -351,14 +351,15 @@ impl Reactor {
     fn propose(&mut self, now: Time) {
         self.pass_commands_on(now);
         if self.core.persistence.accepts() || self.core.persistence.is_full() {
-            for i in std::mem::take(&mut self.queued) {
+            let mut queued = std::mem::take(&mut self.queued);
+            queued.retain(|&i| {
                 self.touch(i);
                 let wall = self.stamp(i, now);
                 self.replicas[i].propose(&mut self.core, now, wall);
-                if self.replicas[i].has_to_propose() {
-                    self.queued.push(i);
-                }
-            }
+                self.replicas[i].has_to_propose()
+            });
+            assert!(self.queued.is_empty(), "proposing queues no other replica");
+            self.queued = queued;
         }
     }
 

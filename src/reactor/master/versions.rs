@@ -109,6 +109,9 @@ impl Reactor {
 
     /// Has the logs of groups that are led here say from where on they go by a newer version.
     pub(crate) fn raise_versions(&mut self, now: Time) {
+        if self.placement.raising.is_empty() {
+            return;
+        }
         for i in std::mem::take(&mut self.placement.raising) {
             self.version_in_force(self.replicas[i].machine.version(), true);
             if let Some(order) = self.raise_wanted(i) {

@@ -78,6 +78,9 @@ impl Reactor {
             self.replicas[i].moves.due = None;
             self.movement.ready.insert(i);
         }
+        if self.movement.ready.is_empty() {
+            return;
+        }
         for i in std::mem::take(&mut self.movement.ready) {
             if let Some(due) = self.replicas[i].moves.due.take() {
                 self.movement.due.remove(&(due, i));

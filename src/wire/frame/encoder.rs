@@ -20,6 +20,8 @@ pub(crate) fn append_written(kind: FrameKind, out: &mut Vec<u8>, write: impl FnO
     let start = out.len();
     assert!(start.is_multiple_of(ALIGNMENT), "{start} bytes are not whole frames");
     let body_start = start + HEADER;
+    // Most frames are the only one of their buffer, and fit this.
+    out.reserve(512);
     out.extend_from_slice(&[0; HEADER]);
     write(out);
     let length = out.len() - body_start;
