@@ -23,6 +23,7 @@ impl Channel {
         self.set_wake(shared);
     }
 
+    /// A timeout also asks for a new map, because a group that is down cannot redirect to its slots' new owners.
     fn settle_overdue(&mut self, shared: &mut Shared) {
         let now = shared.now;
         let refusal = self.refusal;
@@ -34,6 +35,7 @@ impl Channel {
             }
             let batch = self.in_flight.remove(at).expect("at is in range");
             let outcome = last_word(&batch, refusal, Doubt::TimedOut);
+            shared.map_stale = true;
             settle(batch, outcome, shared);
         }
         for queue in [&mut self.staged_writes, &mut self.staged_reads] {
@@ -43,6 +45,7 @@ impl Channel {
             }
             for staged in std::mem::take(queue) {
                 if staged.deadline <= now {
+                    shared.map_stale = true;
                     reject_staged(staged, refusal, shared);
                 } else {
                     queue.push_back(staged);

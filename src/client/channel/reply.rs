@@ -267,6 +267,8 @@ impl Channel {
             self.failures = 1;
         } else {
             self.fail(shared);
+            // Every member has been tried. If the group has left them all, only a new map can say where it is.
+            shared.map_stale |= (self.failures as usize).is_multiple_of(self.members.len());
         }
     }
 }

@@ -190,3 +190,35 @@ fn what_is_in_doubt_in_a_group_that_is_gone_stays_so() {
     let unknown = |kept: &&Kept| matches!(kept, Kept::Unknown(_));
     assert!(world.outcomes.values().filter(unknown).count() > 0, "nothing was in doubt");
 }
+
+#[test]
+fn slots_that_left_a_dead_group_are_found() {
+    let options = Options { operation_timeout: Micros::from_millis(500), ..Options::default() };
+    let mut world = World::new(2, 4, options);
+    submit_appends(&mut world, 0);
+    // Only this key of group 2 is used from now on: a reply of the other group would tell the new epoch.
+    let key = &key(2);
+    world.cluster.mute.insert(GroupId(2));
+    world.cluster.merge_into(GroupId(1));
+    for ticket in [50, 51] {
+        world.submit(ticket, Command::Get { key });
+        world.wait(Micros::from_secs(1));
+    }
+    assert_eq!(world.outcomes[&50], Kept::Rejected(Rejection::TimedOut));
+    assert_eq!(world.applied(51).2, b"x");
+}
+
+#[test]
+fn a_group_whose_former_nodes_are_switched_off_is_found() {
+    let mut world = World::new(1, 4, Options::default());
+    world.cluster.move_group(GroupId(1), &[NodeId(1)]);
+    submit_appends(&mut world, 0);
+    world.cluster.move_group(GroupId(1), &[NodeId(2)]);
+    world.far.insert("node-1".to_owned(), Micros::from_secs(3_600));
+    world.weather.lost = 100;
+    world.submit(50, Command::Get { key: &key(0) });
+    world.perform();
+    world.weather.lost = 0;
+    world.run_until(51);
+    assert_eq!(world.applied(50).2, b"x");
+}
