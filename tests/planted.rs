@@ -33,6 +33,9 @@ const FOR_THE_SIMULATOR: &[Mistake] = &[
     Mistake::OutageSetsClock,
     Mistake::SlotSetsClock,
     Mistake::ReadsWhatIsDue,
+    Mistake::UncertainInvitesRetry,
+    Mistake::ReadOvertakesWrite,
+    Mistake::ChangesStayOnCore,
 ];
 
 /// Mistakes whose tests come late in the alphabet, and which those are: they run first.

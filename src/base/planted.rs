@@ -1,5 +1,5 @@
-//! Mistakes to be made on purpose in the log, the reactor, the merge, the state machine and the client; those of
-//! Raft are in `raft::planted`.
+//! Mistakes to be made on purpose in the log, the reactor, the merge, the state machine, the client and the gateway;
+//! those of Raft are in `raft::planted`.
 //!
 //! A test suite that has never failed shows little. With the Cargo feature `planted-bugs` the environment
 //! variable `SUNSTAR_MISTAKE` names one of these, and the whole process makes it; the tests must find
@@ -195,6 +195,14 @@ pub enum Mistake {
     ReplyToAnyFrame,
     /// Groups may forget what is still awaited.
     AwaitedForgotten,
+
+    // --- resp ---
+    /// A command that may have run gets an error after which clients retry.
+    UncertainInvitesRetry,
+    /// A pipelined read does not wait for the write before it.
+    ReadOvertakesWrite,
+    /// Changes that another core applied do not invalidate this core's cached copies.
+    ChangesStayOnCore,
 }
 
 #[cfg(feature = "planted-bugs")]
@@ -284,6 +292,9 @@ impl Mistake {
         Self::RetriedAsNew,
         Self::ReplyToAnyFrame,
         Self::AwaitedForgotten,
+        Self::UncertainInvitesRetry,
+        Self::ReadOvertakesWrite,
+        Self::ChangesStayOnCore,
     ];
 }
 

@@ -1,6 +1,6 @@
 //! From the outcome of a command to its reply.
 
-use sunstar_base::{ConnectionId, Time};
+use sunstar_base::{ConnectionId, Mistake, Time, makes};
 use sunstar_client::{Applied, Effect, Outcome, Rejection, Reply};
 use sunstar_wire::resp::Writer;
 
@@ -70,6 +70,9 @@ impl Pending {
         match outcome {
             Outcome::Applied(applied) => self.success(applied, writer),
             Outcome::Rejected(rejection) => writer.error(&refusal(*rejection)),
+            Outcome::Unknown(_) if makes(Mistake::UncertainInvitesRetry) => {
+                writer.error(&refusal(Rejection::TimedOut));
+            }
             Outcome::Unknown(_) => writer.error(UNCERTAIN),
         }
     }

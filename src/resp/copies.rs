@@ -18,7 +18,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
-use sunstar_base::{Change, ConnectionId, GroupId, Index};
+use sunstar_base::{Change, ConnectionId, GroupId, Index, Mistake, makes};
 use sunstar_client::{Outcome, Place};
 use sunstar_wire::resp::Writer;
 
@@ -172,7 +172,11 @@ impl Gateway {
         }
         let own = self.settings.core;
         for core in self.copies.cores.clone().into_iter().filter(|&core| core != own) {
-            self.tell(core, Content::Changed(changes.clone()));
+            let mut changes = changes.clone();
+            if makes(Mistake::ChangesStayOnCore) {
+                changes.retain(|change| !matches!(change, Change::Key { .. }));
+            }
+            self.tell(core, Content::Changed(changes));
         }
         self.hear_changes(changes);
     }

@@ -6,7 +6,7 @@
 //! What counts is the slot: commands on different slots have no order, as in Redis Cluster, where these may be
 //! on different nodes.
 
-use sunstar_base::Slot;
+use sunstar_base::{Mistake, Slot, makes};
 
 use super::connection::Way;
 
@@ -88,6 +88,7 @@ impl Reached {
     pub(super) fn takes(&self, Reach { way, slot }: Reach) -> bool {
         !self.is_alone
             && match way {
+                Way::Read if makes(Mistake::ReadOvertakesWrite) => true,
                 Way::Read => !self.written.meets(slot) && !self.logged.meets(slot),
                 // A write of unnamed slots may take several steps, and has no single place in a log.
                 Way::LoggedRead => !self.read.meets(slot) && !self.written.any,

@@ -10,12 +10,14 @@
 //! nobody else writes. It may end in the middle of everything, as processes do; then nobody ever hears
 //! of what it had outstanding, and another client takes its place.
 
+mod outcomes;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::call::call_of;
 use sunstar_base::{ConnectionId, Micros, Time};
 use sunstar_client::core::{Action, Core};
-use sunstar_client::{Command, Completion, Doubt, Options, Outcome, Reply};
+use sunstar_client::{Command, Options};
 use sunstar_history::{Begun, Operation, Record};
 
 use super::calls::{self, Aside, Guise, Repeat, Watching};
@@ -67,7 +69,7 @@ pub(super) struct Client {
 pub(super) type Records = Vec<Record>;
 
 /// A connection's number in the world has its client's above this, and the core's own below.
-const OWN_BITS: u32 = 32;
+pub(super) const OWN_BITS: u32 = 32;
 
 /// The number of the client whose connection this is.
 pub(super) const fn owner(connection: ConnectionId) -> u64 {
@@ -355,83 +357,6 @@ impl Client {
         }
     }
 
-    /// Whether there were any.
-    fn take_outcomes(&mut self, world: &World, records: &mut Records) -> Result<bool, Failure> {
-        let (now, mut any) = (world.now(), false);
-        while let Some(completion) = self.core.poll_completion() {
-            any = true;
-            let ticket = completion.ticket;
-            if let Some(aside) = self.asides.remove(&ticket) {
-                let token = told_aside(self.number, &aside, &completion, now)?;
-                self.token = token.or(self.token.take());
-                let reply = match completion.outcome {
-                    Outcome::Applied(applied) => Reply::read(applied.value),
-                    _ => None,
-                };
-                self.go_on_after(aside, reply, world)?;
-                continue;
-            }
-            let Some(begun) = self.begun.remove(&ticket) else {
-                return Err(told_twice(self.number, &completion, now));
-            };
-            match completion.outcome {
-                Outcome::Unknown(Doubt::Forgotten) => return Err(forgotten(&begun, now)),
-                Outcome::Unknown(_) if begun.operation.is_read() => {
-                    return Err(unknown_read(&begun, now));
-                }
-                _ => {}
-            }
-            let guise = self.guises.remove(&ticket);
-            let record = match (guise, completion.outcome) {
-                (Some(guise), Outcome::Applied(applied)) => {
-                    let reply = Reply::read(applied.value);
-                    let outcome = reply.as_ref().and_then(|reply| guise.unmask(reply, &applied));
-                    let Some(outcome) = outcome else {
-                        return Err(no_reply_to(&begun, applied.value, now));
-                    };
-                    if let Some((call, number)) = guise.once
-                        && self.random.u32(0..4) == 0
-                    {
-                        let (at, key) = (Repeat::time(now, &mut self.random), begun.key.clone());
-                        let told = applied.value.to_vec();
-                        self.repeats.push(Repeat { at, key, call, number, told });
-                    }
-                    Completion { ticket, outcome, ..completion }.record(begun, now)
-                }
-                _ => completion.record(begun, now),
-            };
-            if let Some(answer) = record.answer() {
-                self.chooser.learn(&record.key, &record.operation, answer);
-            }
-            records.push(record);
-        }
-        Ok(any)
-    }
-
-    /// A call that others follow has its reply, or will have none.
-    fn go_on_after(
-        &mut self,
-        aside: Aside,
-        reply: Option<Reply>,
-        world: &World,
-    ) -> Result<(), Failure> {
-        let now = world.now();
-        match (aside, reply, &mut self.witness) {
-            (Aside::Witness, reply, Some(witness)) => {
-                witness.told(reply, world).map_err(|(what, detail)| {
-                    let place = format!("client {}", self.number);
-                    Failure { what: what.to_owned(), place, at: Micros(now.0), detail }
-                })
-            }
-            (Aside::Watching(watching), Some(reply), _) => {
-                let at = now + Micros(1 << self.random.u32(12..22));
-                self.watchings.extend(watching.told(reply, at));
-                Ok(())
-            }
-            _ => Ok(()),
-        }
-    }
-
     fn outer(&self, own: ConnectionId) -> ConnectionId {
         assert!(own.0 >> OWN_BITS == 0, "{own:?}: more connections than can be numbered");
         ConnectionId((self.number << OWN_BITS) | own.0)
@@ -453,72 +378,5 @@ fn command<'a>(key: &'a [u8], operation: &'a Operation) -> Command<'a> {
         }
         Operation::Increment { delta } => Command::Increment { key, delta: *delta },
         Operation::Compare { expected } => Command::Compare { key, expected: expected.as_deref() },
-    }
-}
-
-fn told_twice(client: u64, completion: &Completion<'_>, now: Time) -> Failure {
-    Failure {
-        what: "a command has two outcomes".to_owned(),
-        place: format!("client {client}"),
-        at: Micros(now.0),
-        detail: format!("{completion:?}"),
-    }
-}
-
-/// The reply to a call that stands in no history; the token, if it asked for one.
-fn told_aside(
-    client: u64,
-    aside: &Aside,
-    completion: &Completion<'_>,
-    now: Time,
-) -> Result<Option<Vec<u8>>, Failure> {
-    let Outcome::Applied(applied) = completion.outcome else { return Ok(None) };
-    let failure = |what: &str| Failure {
-        what: what.to_owned(),
-        place: format!("client {client}"),
-        at: Micros(now.0),
-        detail: format!("{aside:?}: {:?}", String::from_utf8_lossy(applied.value)),
-    };
-    let Some(reply) = Reply::read(applied.value) else {
-        return Err(failure("the reply to a call cannot be read"));
-    };
-    match (aside, reply) {
-        (Aside::Open, Reply::Bulk(token)) => Ok(Some(token)),
-        (Aside::Open, _) => Err(failure("a token was not given")),
-        (Aside::Again(told), _) if told != applied.value => {
-            Err(failure("a command that is to happen once was told something else the second time"))
-        }
-        _ => Ok(None),
-    }
-}
-
-/// An operation was told what it cannot be told.
-fn no_reply_to(begun: &Begun, reply: &[u8], now: Time) -> Failure {
-    let reply = String::from_utf8_lossy(reply);
-    Failure {
-        what: "an operation has a reply that is none to it".to_owned(),
-        place: format!("client {}", begun.client),
-        at: Micros(now.0),
-        detail: format!("{begun:?}: {reply:?}"),
-    }
-}
-
-/// A read that was not answered did not happen: it changes nothing.
-fn unknown_read(begun: &Begun, now: Time) -> Failure {
-    Failure {
-        what: "the outcome of a read is unknown".to_owned(),
-        place: format!("client {}", begun.client),
-        at: Micros(now.0),
-        detail: format!("{begun:?}"),
-    }
-}
-
-/// A group forgets the result of a command only when its client says that it has it.
-fn forgotten(begun: &Begun, now: Time) -> Failure {
-    Failure {
-        what: "a group forgot a result that was still awaited".to_owned(),
-        place: format!("client {}", begun.client),
-        at: Micros(now.0),
-        detail: format!("{begun:?}"),
     }
 }

@@ -118,10 +118,20 @@ faults! {
     BatchOvertaken = "batch-overtaken",
     /// A packet waited for a way to be mended.
     PacketStalled = "packet-stalled",
+    /// A bit changes in what a client sends.
+    FlippedBit = "flipped-bit",
+    /// All machines are suspended for longer than an idle session lasts.
+    Suspend = "suspend",
+    /// A group has as many sessions as it may.
+    SessionsFull = "sessions-full",
+    /// A majority of the nodes is lost, and an operator runs `recover-quorum`.
+    QuorumLost = "quorum-lost",
+    /// A group is lost for good.
+    GroupLost = "group-lost",
 }
 
 impl Fault {
-    /// Whether it only comes of others.
+    /// Whether it only comes of others, or of a siege.
     pub const fn follows(self) -> bool {
         matches!(
             self,
@@ -136,6 +146,9 @@ impl Fault {
                 | Self::BatchDoubled
                 | Self::BatchOvertaken
                 | Self::PacketStalled
+                | Self::SessionsFull
+                | Self::QuorumLost
+                | Self::GroupLost
         )
     }
 }

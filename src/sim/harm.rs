@@ -32,6 +32,9 @@ const DISK_ILL: (Micros, Micros) = (Micros::from_millis(50), Micros::from_secs(8
 /// How far a clock jumps.
 const JUMP: (Micros, Micros) = (Micros::from_millis(1), Micros::from_secs(20));
 
+/// How long machines are suspended: a session may be idle for an hour.
+const SUSPENDED: Micros = Micros::from_secs(3_700);
+
 /// What happens while the shard map changes all the time, and how often.
 const UPHEAVAL: &[(Fault, Micros)] = &[
     (Fault::Move, Micros::from_millis(500)),
@@ -84,6 +87,7 @@ impl World {
     /// No fault happens from now on, and what can be mended is: every process runs before long.
     pub fn heal(&mut self) {
         self.swarm.storms = false;
+        self.out.flips_bit = false;
         self.mend_all();
         self.relieve(Relief::Fair);
         let ids: Vec<NodeId> = self.nodes.keys().copied().collect();
@@ -198,6 +202,8 @@ impl World {
             Fault::PowerLoss => self.lose_power(id),
             Fault::PowerLossAll => self.all_at_once(fault, Self::lose_power),
             Fault::Pause => self.pause(id),
+            Fault::Suspend => self.suspend(),
+            Fault::FlippedBit => self.out.flips_bit = true,
             Fault::Stall => self.stall(id),
             Fault::Stop => self.stop(id),
             Fault::Partition | Fault::Bridge | Fault::OneWayCut | Fault::Flap => {
@@ -288,6 +294,15 @@ impl World {
             self.tally.count(Fault::Pause);
             self.out.trace.say(self.out.now, || format!("{id} stands still for {long}"));
             self.out.plan_in(long, Event::Relief(Relief::Resume(id, life)));
+        }
+    }
+
+    /// All machines are suspended together. Their clocks count that time, so leases and sessions run out.
+    pub(super) fn suspend(&mut self) {
+        self.tally.count(Fault::Suspend);
+        self.out.trace.say(self.out.now, || "all machines are suspended".to_owned());
+        for node in self.nodes.values_mut() {
+            node.clock.jump(self.out.now, SUSPENDED);
         }
     }
 

@@ -124,7 +124,7 @@ impl World {
     }
 
     /// A node's disk, whose process does not run, is gone; it has a blank one.
-    fn lose_disk(&mut self, id: NodeId) {
+    pub(super) fn lose_disk(&mut self, id: NodeId) {
         self.node_mut(id).disk.wipe();
         self.ward.atlas.lost(id);
         self.ward.replacements.forget();

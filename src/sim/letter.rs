@@ -1,7 +1,9 @@
 //! What waits for a core's next turn.
 
+use sunstar_base::CoreId;
 use sunstar_peering::News;
 use sunstar_reactor::Input;
+use sunstar_resp::Message;
 
 use super::disk::Done;
 use super::network::Wire;
@@ -15,6 +17,8 @@ pub(super) enum Letter {
     Disk(Done),
     /// From the peering of core 0.
     News(News),
+    /// From another core's gateway.
+    Gateway(CoreId, Box<Message>),
     /// This socket is the core's from now on.
     Socket(Wire),
     /// Something has arrived on a socket.

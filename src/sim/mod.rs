@@ -11,7 +11,7 @@
 //! - Time jumps from event to event ([`World::step`]): there are no rounds, and what sleeps costs nothing.
 //! - Everything random comes from the seed; a run is the same every time, which [`World::trace_hash`]
 //!   shows.
-//! - Handshakes, links and failure detection are the server's own code (`sunstar_peering`). The simulator supplies
+//! - Handshakes, links, failure detection and the Redis gateway are the server's own code. The simulator supplies
 //!   what `io` does: turns, sockets, and what is durable when.
 //!
 //! Sources: "`FoundationDB`: A Distributed Unbundled Transactional Key Value Store" (SIGMOD 2021), section
@@ -24,6 +24,8 @@ mod client;
 mod clock;
 mod cuts;
 pub mod disk;
+mod door;
+mod emergency;
 mod event;
 mod faults;
 mod governor;
@@ -38,6 +40,7 @@ mod packet;
 mod peers;
 mod plan;
 mod process;
+mod redis;
 mod replacement;
 mod run;
 mod schedule;

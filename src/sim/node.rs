@@ -6,7 +6,7 @@ use sunstar_base::{ClusterId, CoreId, Incarnation, Micros, NodeId, Time};
 use sunstar_peering::{Known, Peering};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::map_bytes::encode_map;
-use sunstar_reactor::{AdminAnswer, Input, Reactor, ReactorConfig, RecoverError};
+use sunstar_reactor::{AdminAnswer, Input, Offline, Reactor, ReactorConfig, RecoverError};
 use sunstar_wal::Superblock;
 
 use super::clock::NodeClock;
@@ -14,7 +14,7 @@ use super::disk::{Disk, Done, Lost, Refusal, Settings, Speed, Start};
 use super::event::{Event, Life};
 use super::letter::Letter;
 use super::network::Delivery;
-use super::packet::Packet;
+use super::packet::{Packet, Port};
 use super::peers::stored;
 use super::process::{Core, Process};
 use super::shape::Shape;
@@ -104,22 +104,15 @@ impl Node {
     pub(super) fn start(&mut self, out: &mut Surroundings, shape: &Shape) -> Result<(), Failure> {
         assert!(self.process.is_none(), "{} runs", self.id);
         let now = self.time(out);
-        let settings = Settings {
-            cluster: CLUSTER,
-            node: self.id,
-            map: &self.first_map,
-            smp: self.smp,
-            segment_bytes: shape.segment_bytes,
-            dies_on_the_way: std::mem::take(&mut self.dies_on_the_way),
-        };
-        let Start { superblock, map, cores, .. } = self.disk.start(&settings)?;
+        let Start { superblock, map, cores, .. } = self.open_disk(shape)?;
         let (map, mut started) = (Rc::new(map), Vec::new());
         for (core, recovered) in (0..).map(CoreId).zip(cores) {
             let config = self.config(core, now, (shape, &map), &superblock);
             let peering = Peering::new(peering_settings(&config), map.clone(), stored(&self.disk));
+            let door = out.doors.map(|doors| doors.open(&config, map.clone(), now));
             let mut reactor = Reactor::new(now, config, recovered)?;
             reactor.step(now, Input::HoldVersion { newest: out.version_max });
-            started.push(Core::new(reactor, peering));
+            started.push(Core::new(reactor, peering, door));
         }
         if !std::mem::replace(&mut self.powered, true) {
             out.network.lighten(out.now, self.id);
@@ -129,6 +122,29 @@ impl Node {
         out.trace.say(out.now, || format!("{} starts", self.id));
         out.plan_in(Micros(1), Event::Tick { node: self.id, life });
         Ok(())
+    }
+
+    /// Its cores as `recover-quorum` finds them while no process runs.
+    pub(super) fn open_offline(
+        &mut self,
+        out: &Surroundings,
+        shape: &Shape,
+    ) -> Result<Vec<Offline>, Failure> {
+        let Start { superblock, map, cores, .. } = self.open_disk(shape)?;
+        let config = |core| self.config(CoreId(core), self.time(out), (shape, &map), &superblock);
+        (0..).zip(cores).map(|(core, found)| Ok(Offline::recover(config(core), found)?)).collect()
+    }
+
+    fn open_disk(&mut self, shape: &Shape) -> Result<Start, Refusal> {
+        let settings = Settings {
+            cluster: CLUSTER,
+            node: self.id,
+            map: &self.first_map,
+            smp: self.smp,
+            segment_bytes: shape.segment_bytes,
+            dies_on_the_way: std::mem::take(&mut self.dies_on_the_way),
+        };
+        self.disk.start(&settings)
     }
 
     fn config(
@@ -352,7 +368,7 @@ impl Node {
 
 fn peering_settings(config: &ReactorConfig) -> sunstar_peering::Settings {
     let ReactorConfig { cluster, node, incarnation, core, smp, election_timeout, .. } = *config;
-    let resp_address = None;
+    let resp_address = Some(Port::Redis.of(node));
     sunstar_peering::Settings {
         cluster,
         node,

@@ -24,6 +24,7 @@ pub(super) enum Packet {
 pub(super) enum Port {
     Client = 7000,
     Peer = 7001,
+    Redis = 6379,
 }
 
 impl Port {
@@ -35,7 +36,7 @@ impl Port {
     /// The inverse of [`of`](Self::of).
     pub(super) fn resolve(address: &str) -> Option<(NodeId, Self)> {
         let (host, number) = address.split_once(':')?;
-        let mut ports = [Self::Client, Self::Peer].into_iter();
+        let mut ports = [Self::Client, Self::Peer, Self::Redis].into_iter();
         Some((host.parse().ok()?, ports.find(|&port| number.parse() == Ok(port as u16))?))
     }
 }

@@ -10,6 +10,7 @@ use sunstar_base::Micros;
 use sunstar_client::Options;
 use sunstar_raft::Lease;
 
+use super::door::Doors;
 use super::shape::Shape;
 use super::siege::Siege;
 use super::workload::Habits;
@@ -19,6 +20,9 @@ use super::workload::Habits;
 pub(super) struct Plan {
     pub(super) shape: Shape,
     pub(super) habits: Habits,
+    /// Without clients, unless there are `doors`.
+    pub(super) redis_habits: Habits,
+    pub(super) doors: Option<Doors>,
     /// How clients behave; each has a seed of its own.
     pub(super) options: Options,
     /// So long there are faults.
@@ -31,6 +35,9 @@ pub(super) struct Plan {
 
 /// Commands of a run, about: what its time is spent on.
 const COMMANDS: std::ops::Range<u64> = 300..2_500;
+
+/// Pauses between the pipelines of all Redis clients of a run, about.
+const PIPELINE_PAUSES: u64 = 100;
 
 /// How long a change of the shard map takes in a long run of them, about and at most.
 const CHANGE: Micros = Micros::from_millis(400);
@@ -49,7 +56,8 @@ impl Plan {
         let lifetime = Micros::from_secs(random.u64(5..60));
         let options = options(&mut random, shape.election_timeout);
         let upgrade_after = (random.u32(..4) == 0).then(|| Micros(random.u64(..2 * stormy.0)));
-        Self { shape, habits, options, stormy, lifetime, upgrade_after }
+        let (redis_habits, doors) = redis(&mut random, &habits, stormy);
+        Self { shape, habits, redis_habits, doors, options, stormy, lifetime, upgrade_after }
     }
 
     /// What `seed` chooses for a siege: enough nodes for a fault to spare some groups.
@@ -58,7 +66,8 @@ impl Plan {
         let mut shape = shape(&mut random);
         let (nodes, groups) = match kind {
             Siege::Laggard if random.u32(..4) == 0 => (20, 60),
-            Siege::Laggard => (8, 8),
+            Siege::Laggard | Siege::Loss => (8, 8),
+            Siege::Quorum | Siege::Sessions => (3, random.u32(2..=3)),
             Siege::Link | Siege::Clocks => (random.usize(3..=6), random.u32(2..=5)),
             _ => (7, 7),
         };
@@ -73,7 +82,17 @@ impl Plan {
             (shape.election_timeout, shape.election_timeout);
         // A write in doubt stays with the group that was asked, whatever becomes of that one.
         options.operation_timeout = Micros::from_secs(4);
-        Self { shape, habits, options, stormy, lifetime: stormy, upgrade_after: None }
+        let (redis_habits, doors) = redis(&mut random, &habits, stormy);
+        Self {
+            shape,
+            habits,
+            redis_habits,
+            doors,
+            options,
+            stormy,
+            lifetime: stormy,
+            upgrade_after: None,
+        }
     }
 
     /// Makes it long enough for so many changes of the shard map, and as large as they need it.
@@ -82,6 +101,8 @@ impl Plan {
         self.stormy = Micros(changes * CHANGE_MAX.0);
         let expected = changes * CHANGE.0;
         self.habits.pause_us = expected * self.habits.clients as u64 / (COMMANDS.end + 3 * changes);
+        self.redis_habits.pause_us =
+            expected * self.redis_habits.clients as u64 / (PIPELINE_PAUSES + changes);
     }
 }
 
@@ -100,6 +121,16 @@ fn shape(random: &mut fastrand::Rng) -> Shape {
     shape.harsh_links = random.u32(0..4) == 0;
     shape.piece_bytes = 64 << random.u32(0..13);
     shape
+}
+
+/// Half of the runs have Redis clients.
+fn redis(random: &mut fastrand::Rng, habits: &Habits, stormy: Micros) -> (Habits, Option<Doors>) {
+    let clients = if random.bool() { random.usize(2..=4) } else { 0 };
+    let doors = Doors { forward: random.bool(), patience: Micros::from_secs(random.u64(1..=4)) };
+    (
+        habits.for_redis(clients, stormy.0 * clients as u64 / PIPELINE_PAUSES),
+        (clients > 0).then_some(doors),
+    )
 }
 
 /// One of three runs has groups with several leaders.
@@ -134,7 +165,7 @@ impl fmt::Display for Plan {
         write!(
             f,
             "{} nodes of {} cores, {} groups with {}, election timeout {} ms, {}, segments of {} KiB, {} keys, \
-             {} clients with {} commands each at a time and {} ms of patience, {} s of faults{}",
+             {} clients with {} commands each at a time and {} ms of patience, {} s of faults{}{}",
             shape.cores.len(),
             cores.join("+"),
             shape.groups,
@@ -152,6 +183,11 @@ impl fmt::Display for Plan {
             options.operation_timeout.0 / 1_000,
             stormy.0 / 1_000_000,
             if shape.harsh_links { ", harsh links" } else { "" },
+            match self.doors {
+                Some(Doors { forward: true, .. }) => ", forwarded Redis clients",
+                Some(_) => ", redirected Redis clients",
+                None => "",
+            },
         )
     }
 }
@@ -168,7 +204,16 @@ mod tests {
         assert_eq!(plans.len(), 50);
         assert!((0..50).all(|seed| plans.contains(&Plan::of(seed).to_string())));
         let some = |word: &str| plans.iter().filter(|plan| plan.contains(word)).count();
-        for word in ["3 nodes", "5 nodes", "no leases", "harsh", "1+1+1", "3 lanes"] {
+        for word in [
+            "3 nodes",
+            "5 nodes",
+            "no leases",
+            "harsh",
+            "1+1+1",
+            "3 lanes",
+            "forwarded",
+            "redirected",
+        ] {
             assert!((1..50).contains(&some(word)), "{word}: {}", some(word));
         }
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use sunstar_base::{CoreId, Incarnation, Micros, NodeId, Time};
 use sunstar_peering::{Deadlines, Peering};
 use sunstar_reactor::{Input, Reactor};
+use sunstar_resp::Door;
 
 use super::event::{Event, Life, Place};
 use super::letter::Letter;
@@ -37,7 +38,7 @@ pub(super) struct Process {
     /// It dies before it has done so many things more.
     doom: Option<u32>,
     /// It was told to stop.
-    leaving: bool,
+    pub(super) leaving: bool,
     /// Too much waits between its cores: none is given a client's command for another.
     pub(super) mesh_full: bool,
 }
@@ -56,6 +57,8 @@ pub(super) struct Core {
     /// A tick came while it was busy.
     pub(super) tick_is_due: bool,
     pub(super) peering: Peering<Wire>,
+    /// In runs with Redis clients.
+    pub(super) door: Option<Door<Wire>>,
     /// Of native clients' handshakes.
     pub(super) greetings: Deadlines<Wire>,
 }
@@ -130,6 +133,7 @@ impl Process {
             let is_busy = self.core(core).busy_until > reach.out.now;
             if !is_busy {
                 self.on_tick(core, reach);
+                self.pump_door(core, reach);
             }
             let own = self.core(core);
             own.tick_is_due = is_busy;
@@ -191,7 +195,7 @@ impl Process {
 }
 
 impl Core {
-    pub(super) fn new(reactor: Reactor, peering: Peering<Wire>) -> Self {
+    pub(super) fn new(reactor: Reactor, peering: Peering<Wire>, door: Option<Door<Wire>>) -> Self {
         Self {
             reactor,
             inbox: Vec::new(),
@@ -200,6 +204,7 @@ impl Core {
             busy_until: Time(0),
             tick_is_due: false,
             peering,
+            door,
             greetings: Deadlines::default(),
         }
     }

@@ -100,7 +100,7 @@ impl World {
     }
 
     /// Asks something of a group at any node that runs.
-    fn ask(&mut self, group: GroupId, operation: GroupOperation) {
+    pub(super) fn ask(&mut self, group: GroupId, operation: GroupOperation) {
         let running: Vec<NodeId> =
             self.nodes.values().filter(|node| node.process.is_some()).map(|node| node.id).collect();
         let Some(asked) = self.ward.random.choice(running) else { return };

@@ -13,19 +13,22 @@
 //! replicas hold the same, and every slot is where the newest shard map has it.
 
 mod besieged;
+mod ending;
+mod redis;
 
 use std::collections::BTreeMap;
 
 use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Options;
-use sunstar_history::{self as history, Operation, Outcome};
+use sunstar_history::Outcome;
 
 use super::client::{Client, Records, owner};
 use super::faults::Tally;
 use super::plan::Plan;
-use super::siege::Besieger;
+use super::redis::{Ledger, RedisClient};
+use super::siege::{Besieger, Siege};
 use super::verdict::{Commands, Failure, Limits, Report};
-use super::workload::{OPEN_WRITES_MAX, key_in, parted};
+use super::workload::OPEN_WRITES_MAX;
 use super::world::{Happened, World};
 
 /// What a run tells while it goes on.
@@ -66,6 +69,8 @@ struct Run<'a, 'b> {
     watch: &'a mut Watch<'b>,
     world: World,
     clients: BTreeMap<u64, Client>,
+    redis_clients: BTreeMap<u64, RedisClient>,
+    ledger: Ledger,
     /// Of the next client; zero is the run itself.
     next_client: u64,
     /// Whether clients begin commands by themselves, and new ones come for those that went.
@@ -92,24 +97,14 @@ const NEVER: Time = Time(u64::MAX / 2);
 /// How often the run looks after its clients.
 const ROUND: Micros = Micros::from_millis(200);
 
-/// Clients go on for so long when the faults have stopped.
-const CALM: Micros = Micros::from_secs(2);
-
-/// All replicas hold the same after so many election timeouts without commands.
-const SETTLED_WITHIN: u64 = 60;
-
-/// Slots are where the newest map has them so much later, however many epochs there were.
-const MOVED_WITHIN: Micros = Micros::from_secs(120);
-/// How often that may pass while slots move.
-const SETTLING_MAX: u32 = 5;
-
 /// A group with a healthy majority takes a write within so many election timeouts of the last fault.
 const LIVE_WITHIN: u64 = 10;
 
 impl<'a, 'b> Run<'a, 'b> {
     fn new(seed: u64, plan: Plan, limits: &'a Limits, watch: &'a mut Watch<'b>) -> Self {
         let mut world = World::new(seed, plan.shape.clone());
-        world.name_slots(plan.habits.keys().map(Slot::of_key));
+        world.out.doors = plan.doors;
+        world.name_slots(plan.habits.keys().chain(plan.redis_habits.keys()).map(Slot::of_key));
         if let Some(after) = plan.upgrade_after {
             world.upgrade_in(after);
         }
@@ -122,6 +117,8 @@ impl<'a, 'b> Run<'a, 'b> {
             watch,
             world,
             clients: BTreeMap::new(),
+            redis_clients: BTreeMap::new(),
+            ledger: Ledger::default(),
             next_client: RUN + 1,
             busy: false,
             records: Records::new(),
@@ -138,9 +135,14 @@ impl<'a, 'b> Run<'a, 'b> {
             Some(kind) => self.siege(kind)?,
             None => self.storm()?,
         }
+        if self.limits.siege == Some(Siege::Loss) {
+            self.drain()?;
+            return self.judge();
+        }
         self.probe()?;
         self.drain()?;
         self.settle()?;
+        self.probe_redis()?;
         self.judge()
     }
 
@@ -163,121 +165,6 @@ impl<'a, 'b> Run<'a, 'b> {
             return Ok(());
         }
         self.go_on_until(stormy)
-    }
-
-    /// Each group takes a write in time.
-    fn probe(&mut self) -> Result<(), Failure> {
-        let bound = self.times_election_timeout(LIVE_WITHIN);
-        let map = self.world.map().clone();
-        let patience = Options {
-            operation_timeout: Micros(2 * bound.0),
-            request_timeout: self.plan.shape.election_timeout,
-            connect_timeout: self.plan.shape.election_timeout,
-            ..self.plan.options
-        };
-        let now = self.world.now();
-        let mut probes = Vec::new();
-        for group in map.groups.iter().map(|group| group.id) {
-            let (owned, served) = (map.owned(group), self.world.serves(group));
-            // Whoever has them now is to be found, too.
-            let elsewhere = owned.iter().filter(|&slot| !served.contains(slot)).collect();
-            for key in [&owned, &elsewhere].into_iter().filter_map(|slots| key_in(slots, "probe")) {
-                let number = self.add_client(patience, NEVER);
-                probes.push(number);
-                let operation = Operation::Append { value: format!("<{number}.p>").into_bytes() };
-                self.client(number).begin(key, operation, now);
-                self.serve(number)?;
-            }
-        }
-        let waiting =
-            |run: &Self| probes.iter().any(|number| run.clients[number].outstanding().len() > 0);
-        self.go_on_while(now + bound, waiting)?;
-        for number in probes {
-            let late = self.clients[&number].outstanding().next().map(|begun| format!("{begun:?}"));
-            if let Some(late) = late {
-                let detail = format!("{late}\n{}", self.world.describe());
-                return Err(
-                    self.failure("a group takes no write long after the last fault", detail)
-                );
-            }
-            self.end_client(number);
-        }
-        let calm = self.world.now() + CALM;
-        self.go_on_until(calm)
-    }
-
-    /// Every command gets its outcome.
-    fn drain(&mut self) -> Result<(), Failure> {
-        self.busy = false;
-        let until = self.world.now() + self.patience();
-        let waiting =
-            |run: &Self| run.clients.values().any(|client| client.outstanding().len() > 0);
-        self.go_on_while(until, waiting)?;
-        let numbers: Vec<u64> = self.clients.keys().copied().collect();
-        for number in numbers {
-            self.end_client(number);
-        }
-        Ok(())
-    }
-
-    /// All replicas come to hold the same.
-    fn settle(&mut self) -> Result<(), Failure> {
-        let (patience, mut moved) = (self.times_election_timeout(SETTLED_WITHIN), 0);
-        // While slots get to where they belong it goes on; there are only so many.
-        for _ in 0..SETTLING_MAX {
-            let until = self.world.now() + patience + MOVED_WITHIN;
-            self.go_on_while(until, |run| !run.world.is_steady())?;
-            if self.world.is_steady() {
-                return Ok(());
-            }
-            if std::mem::replace(&mut moved, self.world.slots_moved()) == self.world.slots_moved() {
-                break;
-            }
-        }
-        let detail = self.world.describe();
-        Err(self.failure("replicas do not come to hold the same", detail))
-    }
-
-    /// Every key is read once more, and all that was said is checked.
-    fn judge(&mut self) -> Result<(), Failure> {
-        let keys: Vec<Vec<u8>> = self.plan.habits.keys().map(<[u8]>::to_vec).collect();
-        let options = Options { operation_timeout: Micros::from_secs(60), ..self.plan.options };
-        let reader = self.add_client(options, NEVER);
-        let now = self.world.now();
-        for key in keys {
-            self.client(reader).begin(key, Operation::Get, now);
-        }
-        self.serve(reader)?;
-        let until = now + options.operation_timeout;
-        self.go_on_while(until, |run| run.clients[&reader].outstanding().len() > 0)?;
-        let unanswered =
-            self.records.iter().find(|record| record.client == reader && record.answer().is_none());
-        if let Some(record) = unanswered {
-            let detail = record.to_string();
-            return Err(self.failure("a key cannot be read in the end", detail));
-        }
-        self.end_client(reader);
-        let read = self.records.iter().filter(|record| record.client == reader);
-        let held = read.filter_map(|record| {
-            Some((record.key.as_slice(), record.answer()?.value.clone().unwrap_or_default()))
-        });
-        if let Some((token, missing)) = parted(&self.records, &held.collect()) {
-            let (token, missing) =
-                (token.escape_ascii(), missing.iter().map(|it| it.escape_ascii()));
-            let missing: Vec<String> = missing.map(|key| key.to_string()).collect();
-            let detail = format!("{token} is not in {}", missing.join(", "));
-            return Err(self.failure("an atomic batch happened in part", detail));
-        }
-        let findings = history::check(&self.records);
-        let contradicted = findings.iter().find(|finding| !finding.contradictions.is_empty());
-        let objection =
-            contradicted.or_else(|| findings.iter().find(|finding| !finding.is_clean()));
-        let Some(finding) = objection else { return Ok(()) };
-        let what = match contradicted {
-            Some(_) => format!("the history cannot be: {}", finding.check),
-            None => format!("undecided whether the history can be: {}", finding.check),
-        };
-        Err(self.failure(&what, finding.to_string()))
     }
 
     fn go_on_until(&mut self, until: Time) -> Result<(), Failure> {
@@ -319,8 +206,9 @@ impl<'a, 'b> Run<'a, 'b> {
             | Happened::Received { connection, .. }
             | Happened::Closed { connection } => owner(*connection),
         };
-        // One that is no more hears nothing.
-        let Some(client) = self.clients.get_mut(&number) else { return Ok(()) };
+        let Some(client) = self.clients.get_mut(&number) else {
+            return self.handle_redis(number, &happened);
+        };
         match happened {
             Happened::Timer { .. } => client.on_timer(now),
             Happened::Connected { connection } => client.on_connected(connection, now),
@@ -353,6 +241,7 @@ impl<'a, 'b> Run<'a, 'b> {
         }
         let until = self.limits.commands_until.map_or(NEVER, |until| Time(until.0));
         self.busy &= now < until;
+        self.look_after_redis_clients();
         while self.busy && self.clients.len() < self.plan.habits.clients {
             let lifetime = self.random.u64(0..=2 * self.plan.lifetime.0);
             let number = self.add_client(self.plan.options, now + Micros(lifetime));
@@ -373,6 +262,7 @@ impl<'a, 'b> Run<'a, 'b> {
             *count += 1;
             if *count == OPEN_WRITES_MAX {
                 self.plan.habits.renew(&record.key);
+                self.plan.redis_habits.renew(&record.key);
             }
         }
         self.counted = self.records.len();
@@ -462,6 +352,12 @@ impl<'a, 'b> Run<'a, 'b> {
             map_changes: self.world.map_changes(),
             slots_moved: self.world.slots_moved(),
             commands,
+            redis: self
+                .ledger
+                .events
+                .iter()
+                .map(|(&kind, &count)| (kind.to_owned(), count))
+                .collect(),
             trace_hash: self.world.trace_hash(),
             failure,
         }
@@ -493,14 +389,29 @@ mod tests {
     }
 
     #[test]
+    fn redis_clients_meet_all_that_is_checked() {
+        let mut missing = vec!["aborted", "committed", "invalidation", "moved", "repeated"];
+        let found = (0..30).filter(|&seed| Plan::of(seed).doors.is_some()).any(|seed| {
+            let report = run_once(seed);
+            assert_eq!(report.failure, None, "seed {seed}");
+            missing.retain(|&event| !report.redis.contains_key(event));
+            missing.is_empty()
+        });
+        assert!(found, "{missing:?}");
+    }
+
+    #[test]
     fn service_goes_on_while_a_fault_lasts() {
-        use crate::Siege::{Clocks, Disk, Laggard, Link, Memory};
+        use crate::Siege::{Clocks, Disk, Laggard, Link, Loss, Memory, Quorum, Sessions};
         let kinds = [
             (Link, "bridge"),
             (Memory, "crash"),
             (Disk, "disk-full"),
             (Laggard, "partition"),
             (Clocks, "clock-set"),
+            (Sessions, "sessions-full"),
+            (Quorum, "quorum-lost"),
+            (Loss, "group-lost"),
         ];
         for (kind, fault) in kinds {
             let limits = Limits { siege: Some(kind), ..Limits::default() };

@@ -54,6 +54,12 @@ pub enum Siege {
     Laggard,
     /// Wall clocks are wrong and are corrected, while processes pause and start anew.
     Clocks,
+    /// A taker's session table is full, until the sessions expire.
+    Sessions,
+    /// Two of three nodes are lost, and an operator recovers the cluster from the third.
+    Quorum,
+    /// A giver or a taker is lost for good. The run ends without it.
+    Loss,
 }
 
 impl Siege {
@@ -61,6 +67,9 @@ impl Siege {
     pub(super) fn of(self, seed: u64) -> Self {
         match (self, seed % 4) {
             (Self::Any, _) if seed % 51 == 4 => Self::Laggard,
+            (Self::Any, _) if seed % 51 == 21 => Self::Sessions,
+            (Self::Any, _) if seed % 17 == 5 => Self::Quorum,
+            (Self::Any, _) if seed % 17 == 6 => Self::Loss,
             (Self::Any, 0) => Self::Link,
             (Self::Any, 1) => Self::Memory,
             (Self::Any, 2) => Self::Disk,
@@ -97,6 +106,8 @@ pub(super) struct Victims {
     short_of_memory: BTreeSet<NodeId>,
     /// Their disks are full.
     full: BTreeSet<NodeId>,
+    /// The group whose session table is full, or is being filled.
+    crowded: Option<GroupId>,
     /// Nobody reaches them.
     cut_off: BTreeSet<NodeId>,
     /// Slots that may have been frozen for a group on those: it cannot be asked, so they wait.
@@ -183,6 +194,12 @@ impl Besieger {
             self.strike_at = Some(world.now() + Micros(self.random.u64(BETWEEN_FAULTS)));
             return self.confuse_clocks(world);
         }
+        if let Some(group) = world.victims.crowded {
+            let is_full = world.leak_sessions(group);
+            world.tally.add(Fault::SessionsFull, u64::from(is_full));
+            self.strike_at = (!is_full).then_some(world.now() + Micros::from_millis(50));
+            return;
+        }
         let Some((slot, giver, _)) = world.invariants.owners.unserved().next() else { return };
         let map = world.out.map.clone();
         let members = |group| map.group(group).map(|info| info.members.clone()).unwrap_or_default();
@@ -196,6 +213,9 @@ impl Besieger {
                 }
                 world.cut_ways(Fault::Bridge, &[(one, other), (other, one)]);
             }
+            Siege::Sessions => return world.victims.crowded = Some(taker),
+            Siege::Quorum if world.lose_quorum() => {}
+            Siege::Quorum => return self.strike_at = Some(world.now() + UNSERVED_MAX),
             Siege::Memory => {
                 for node in members(taker) {
                     world.victims.short_of_memory.insert(node);
@@ -216,7 +236,11 @@ impl Besieger {
                     return;
                 }
                 world.cut_off(nodes);
-                self.scatterings = if self.random.bool() { SCATTERINGS } else { 0 };
+                if self.kind == Siege::Loss {
+                    world.destroy_cut_off();
+                } else if self.random.bool() {
+                    self.scatterings = SCATTERINGS;
+                }
             }
         }
         self.strike_at = None;
@@ -290,8 +314,16 @@ impl World {
         holder.is_some_and(|it| !self.is_victim(it)) && !self.is_cut_off(self.map().group_of(slot))
     }
 
+    /// Whether a slot is out of reach because of a group that is cut off.
+    pub(super) fn is_lost(&self, slot: Slot) -> bool {
+        !self.victims.cut_off.is_empty() && !self.owes_service(slot)
+    }
+
     /// The lasting fault ends, as far as healing does not see to that.
     pub(super) fn lift_siege(&mut self) {
+        if self.victims.crowded.is_some() {
+            self.suspend();
+        }
         for node in std::mem::take(&mut self.victims).short_of_memory {
             self.restart_with_memory(node, None);
         }
@@ -303,6 +335,7 @@ impl World {
             info.members.iter().any(|node| short_of_memory.contains(node))
                 || has_most_in(info, full)
         }) || self.is_cut_off(group)
+            || self.victims.crowded == Some(group)
     }
 
     fn is_cut_off(&self, group: GroupId) -> bool {
@@ -322,6 +355,14 @@ impl World {
             owners.take(3).any(|owner| self.is_cut_off(owner))
         };
         self.victims.stranded = Slot::all().filter(was_theirs).collect();
+    }
+
+    /// The nodes that are cut off never come back.
+    fn destroy_cut_off(&mut self) {
+        self.tally.count(Fault::GroupLost);
+        for node in self.nodes.values_mut().filter(|node| self.victims.cut_off.contains(&node.id)) {
+            node.retire(&mut self.out);
+        }
     }
 
     fn restart_with_memory(&mut self, node: NodeId, memory_max: Option<u64>) {

@@ -3,11 +3,12 @@
 //! A socket moves to another core by letter. What arrives meanwhile stays in the socket, so nothing overtakes it.
 
 use sunstar_base::limits::{CLIENT_FRAME_BODY_MAX, HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
-use sunstar_base::{AlignedBuf, CoreId, PeerCore};
+use sunstar_base::{AlignedBuf, ConnectionId, CoreId, PeerCore};
 use sunstar_peering::{Ending, Inbound, check_batch, check_request};
 use sunstar_reactor::Input;
 use sunstar_wire::frame::{Frame, Scan, scan};
 
+use super::door::ADDRESS;
 use super::letter::Letter;
 use super::network::{Side, Wire};
 use super::packet::{Packet, Port};
@@ -37,6 +38,9 @@ pub(super) enum Role {
     /// Any connection with a node, other than an admitted inbound link.
     Peering,
     LinkIn(PeerCore),
+    Redis,
+    /// The gateway's connection to another node.
+    Forward(ConnectionId),
 }
 
 impl Socket {
@@ -51,6 +55,7 @@ impl Process {
         let any = CoreId(out.random.u16(0..self.smp()));
         let (core, role) = match port {
             Port::Client => (any, Role::Greeting),
+            Port::Redis => (any, Role::Redis),
             Port::Peer => (CoreId(0), Role::Peering),
         };
         self.sockets.insert(wire, Socket::new(Side::Callee, role, None));
@@ -97,6 +102,10 @@ impl Process {
                 let reply = own.peering.client_reply(core, None);
                 self.send_bytes(reach.out, wire, &reply);
             }
+            Role::Redis => {
+                own.door().gateway.connected(token(wire), (ADDRESS, ADDRESS), 0, reach.now);
+            }
+            Role::Forward(_) => unreachable!("it stays on the core that dialled"),
             Role::Peering => own.peering.accepted(reach.now, wire),
             Role::LinkIn(from) => own.peering.link_in(reach.now, wire, from),
         }
@@ -130,7 +139,7 @@ impl Process {
         }
     }
 
-    /// Handles the first frame of `bytes` and returns its length; zero if it is incomplete.
+    /// Returns how many bytes were handled: all by the door, otherwise one whole frame or none.
     fn take_bytes(
         &mut self,
         core: CoreId,
@@ -140,6 +149,14 @@ impl Process {
     ) -> Result<usize, Ending> {
         let own = self.core(core);
         let body_max = match role {
+            Role::Redis => {
+                own.door().gateway.received(token(wire), bytes, reach.now);
+                return Ok(bytes.len());
+            }
+            Role::Forward(connection) => {
+                own.door().replied(connection, bytes, reach.now);
+                return Ok(bytes.len());
+            }
             Role::Greeting => HANDSHAKE_BODY_MAX,
             Role::Client => CLIENT_FRAME_BODY_MAX,
             Role::Peering => own.peering.body_max(wire),
@@ -148,6 +165,7 @@ impl Process {
         let scanned = scan(bytes, body_max).map_err(|_| Ending::Unexpected)?;
         let Scan::Frame(frame) = scanned else { return Ok(0) };
         match role {
+            Role::Redis | Role::Forward(_) => unreachable!("handled above"),
             Role::Greeting => self.greet_client(core, reach, wire, &frame)?,
             Role::Client => {
                 check_request(&frame)?;
@@ -209,6 +227,8 @@ impl Process {
         let own = self.core(core);
         match role {
             Role::Greeting => {}
+            Role::Redis => own.door().gateway.closed(token(wire)),
+            Role::Forward(connection) => own.door().route_closed(connection, reach.now),
             Role::Client => own.step(reach.now, Input::ClientClosed { connection: token(wire) }),
             Role::Peering | Role::LinkIn(_) => {
                 own.peering.closed(reach.now, wire);

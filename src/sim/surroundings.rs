@@ -5,6 +5,7 @@ use std::rc::Rc;
 use sunstar_base::{ClusterVersion, ConnectionId, Micros, NodeId, Time};
 use sunstar_placement::ShardMap;
 
+use super::door::Doors;
 use super::event::{Event, Life, Place};
 use super::letter::Letter;
 use super::network::{Network, Side, Wire};
@@ -28,6 +29,10 @@ pub(super) struct Surroundings {
     pub(super) random: fastrand::Rng,
     /// The newest version that nodes say they know.
     pub(super) version_max: ClusterVersion,
+    /// How nodes serve Redis clients, if they do.
+    pub(super) doors: Option<Doors>,
+    /// The next bytes of a native client are damaged on their way.
+    pub(super) flips_bit: bool,
     /// Processes started so far.
     lives: u64,
 }
@@ -48,6 +53,8 @@ impl Surroundings {
             mesh_delay,
             random,
             version_max: ClusterVersion::NEWEST,
+            doors: None,
+            flips_bit: false,
             lives: 0,
         }
     }
@@ -102,6 +109,10 @@ impl Surroundings {
     pub(super) fn post(&mut self, to: Place, letter: Letter) {
         self.plan_in(self.mesh_delay, Event::Letter(to, Box::new(letter)));
     }
+}
+
+pub(super) fn flip_bit(bytes: &mut [u8], random: &mut fastrand::Rng) {
+    bytes[random.usize(..bytes.len())] ^= 1 << random.u32(..8);
 }
 
 /// The name by which a reactor knows a client's connection.

@@ -66,6 +66,8 @@ const CALENDAR: &[(Fault, Micros)] = &[
     (Fault::WriteMisdirected, Micros::from_secs(2)),
     (Fault::DiskForgot, Micros::from_secs(6)),
     (Fault::DiskLost, Micros::from_secs(8)),
+    (Fault::FlippedBit, Micros::from_secs(1)),
+    (Fault::Suspend, Micros::from_secs(8)),
 ];
 
 /// What takes away from a disk what was promised to be there.

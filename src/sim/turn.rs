@@ -1,7 +1,7 @@
 //! A turn of one core: it takes in what waits, its reactor works, and what that asks is done, one thing
 //! after the other.
 
-use sunstar_base::{CoreId, GroupId, Micros, Time, WallTime};
+use sunstar_base::{Change, CoreId, GroupId, Micros, Time, WallTime};
 use sunstar_reactor::{
     AdminAnswer, Close, CoreMessage, CoreSend, Effects, Input, LogRead, LogWrite, MapWrite,
     PeerSend, Reply, SnapshotWrite,
@@ -24,6 +24,7 @@ enum Effect {
     Read(LogRead),
     Core(CoreSend),
     Reply(Reply),
+    Changes(Vec<Change>),
     Close(Close),
     Prepare(SegmentId),
     Hurry(SegmentId),
@@ -71,7 +72,14 @@ impl Process {
         for letter in std::mem::take(&mut self.core(core).inbox) {
             self.open_letter(core, reach, letter);
         }
+        self.pump_door(core, reach);
         let turned = self.finish_turn(core, reach);
+        if turned != Turned::Died
+            && let Some(door) = &mut self.core(core).door
+        {
+            door.gateway.end_turn();
+            self.pump_door(core, reach);
+        }
         let own = self.core(core);
         if own.stepped || own.reactor.deadline() == Time(0) {
             self.wake(reach.out, core);
@@ -83,6 +91,7 @@ impl Process {
         self.expire_greetings(core, reach);
         self.core(core).peering.tick(reach.now);
         self.pump_peering(core, reach);
+        self.tick_door(core, reach);
     }
 
     fn open_letter(&mut self, core: CoreId, reach: &mut Reach<'_>, letter: Letter) {
@@ -96,6 +105,7 @@ impl Process {
                 own.peering.told(now, news);
                 self.pump_peering(core, reach);
             }
+            Letter::Gateway(from, message) => own.door().gateway.heard(from.0, *message, now),
             Letter::Socket(wire) => self.adopt(core, reach, wire),
             Letter::Readable(wire) => self.read(core, reach, wire),
         }
@@ -139,10 +149,14 @@ impl Process {
         match effect {
             Effect::Peer(send) => self.send_to_peer(core, reach, send),
             Effect::Core(CoreSend { to, message }) => self.send_to_core(core, reach, to, message),
-            Effect::Reply(Reply { connection, bytes }) => {
-                self.send_bytes(reach.out, wire_of(connection), &bytes);
-            }
-            Effect::Close(Close { connection, .. }) => {
+            Effect::Reply(Reply { connection, bytes }) => match &mut self.core(core).door {
+                Some(door) if door.owns(connection) => door.replied(connection, &bytes, reach.now),
+                _ => self.send_bytes(reach.out, wire_of(connection), &bytes),
+            },
+            Effect::Changes(changes) => self.core(core).door().gateway.changed(changes),
+            Effect::Close(Close { connection, reason }) => {
+                let is_local = self.core(core).door.as_ref().is_some_and(|it| it.owns(connection));
+                assert!(!is_local, "the reactor cannot read its own gateway: {reason}");
                 self.close(core, reach, wire_of(connection));
             }
             Effect::Answer(answer) => reach.answers.push(answer),
@@ -188,12 +202,13 @@ impl Process {
 fn in_some_order(effects: Effects, random: &mut fastrand::Rng) -> Vec<Effect> {
     // A connection is closed after what is still to be said on it.
     let replies = effects.replies.into_iter().map(Effect::Reply);
+    let changes = Some(effects.changes).filter(|it| !it.is_empty()).map(Effect::Changes);
     let mut kinds: [Vec<Effect>; 12] = [
         effects.peer_sends.into_iter().map(Effect::Peer).collect(),
         effects.log_writes.into_iter().map(Effect::Write).collect(),
         effects.log_reads.into_iter().map(Effect::Read).collect(),
         effects.core_sends.into_iter().map(Effect::Core).collect(),
-        replies.chain(effects.closes.into_iter().map(Effect::Close)).collect(),
+        replies.chain(changes).chain(effects.closes.into_iter().map(Effect::Close)).collect(),
         effects.prepare_segments.into_iter().map(|it| Effect::Prepare(it.segment)).collect(),
         effects.hurried_segment.into_iter().map(Effect::Hurry).collect(),
         effects.segment_removals.into_iter().map(Effect::RemoveSegment).collect(),

@@ -51,6 +51,9 @@ pub(super) struct Habits {
 /// answer might need one.
 pub(super) const OPEN_WRITES_MAX: usize = 12;
 
+/// What the names of Redis clients' lists begin with.
+pub(super) const REDIS_LIST: &str = "redis-list";
+
 /// So many keys are hot.
 const HOT_KEYS: usize = 3;
 
@@ -96,6 +99,28 @@ impl Habits {
             value_max,
             keys: keys_of_every_group(keys, random, map),
             given_up: Vec::new(),
+        }
+    }
+
+    /// The habits of so many Redis clients beside these. They have keys of their own, in three of the same slots.
+    pub(super) fn for_redis(&self, clients: usize, pause_us: u64) -> Self {
+        let mut keys = Vec::new();
+        for Key { name, .. } in self.keys.iter().take(if clients == 0 { 0 } else { 3 }) {
+            for family in [Family::List, Family::List, Family::Register, Family::Counter] {
+                let prefix = if family == Family::List { REDIS_LIST } else { "redis" };
+                let name =
+                    [format!("{prefix}{}", keys.len()).into_bytes(), successor(name)].concat();
+                keys.push(Key { name, family });
+            }
+        }
+        Self {
+            clients,
+            outstanding_max: 8,
+            pause_us,
+            value_max: 40,
+            keys,
+            given_up: Vec::new(),
+            ..*self
         }
     }
 

@@ -25,7 +25,7 @@ use super::node::{Node, Standing};
 use super::packet::Packet;
 use super::shape::Shape;
 use super::siege::Victims;
-use super::surroundings::Surroundings;
+use super::surroundings::{Surroundings, flip_bit};
 use super::swarm::Swarm;
 use super::turn::Turned;
 
@@ -79,6 +79,17 @@ pub enum Happened {
         /// Whose.
         client: u64,
     },
+}
+
+impl Happened {
+    pub(super) const fn connection(&self) -> Option<ConnectionId> {
+        match *self {
+            Self::Connected { connection }
+            | Self::Received { connection, .. }
+            | Self::Closed { connection } => Some(connection),
+            Self::Timer { .. } => None,
+        }
+    }
 }
 
 impl World {
@@ -157,6 +168,17 @@ impl World {
 
     /// Sends on a connection; nothing if that is no more.
     pub fn send(&mut self, connection: ConnectionId, bytes: &[u8]) {
+        if bytes.is_empty() || !std::mem::take(&mut self.out.flips_bit) {
+            return self.send_intact(connection, bytes);
+        }
+        let mut bytes = bytes.to_vec();
+        flip_bit(&mut bytes, self.swarm.random(Fault::FlippedBit));
+        self.tally.count(Fault::FlippedBit);
+        self.send_intact(connection, &bytes);
+    }
+
+    /// The same for a protocol without checksums, in which damage would make another command.
+    pub(super) fn send_intact(&mut self, connection: ConnectionId, bytes: &[u8]) {
         if let Some(&wire) = self.wires.get(&connection) {
             self.out.send_bytes(wire, Side::Caller, bytes);
         }

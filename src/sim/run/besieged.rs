@@ -10,6 +10,9 @@ use super::{NEVER, Run};
 /// The map has stood still for so long when the fault ends, at least: what is frozen for good shows by then.
 const AFTERMATH: Micros = Micros::from_secs(6);
 
+/// So long it may take to bring wiped nodes back into all groups.
+const RESTORED_WITHIN: Micros = Micros::from_secs(60);
+
 impl Run<'_, '_> {
     /// Clients, slots that move, and a fault that lasts.
     pub(super) fn siege(&mut self, kind: Siege) -> Result<(), Failure> {
@@ -31,6 +34,9 @@ impl Run<'_, '_> {
         let (slots, until) = (keys.iter().map(|key| Slot::of_key(key)), Time(self.plan.stormy.0));
         self.besieger = Some(Besieger::new(kind, slots.collect(), until, self.random.fork()));
         self.busy = true;
+        if kind == Siege::Quorum {
+            self.restore_voters(until)?;
+        }
         self.go_on_until(until + AFTERMATH)?;
         while let Some(slot) = self.world.stranded_slot() {
             let moved = self.world.slots_moved();
@@ -47,8 +53,10 @@ impl Run<'_, '_> {
             self.end_client(number);
         }
         self.besieger = None;
-        self.world.lift_siege();
-        self.world.heal();
+        if kind != Siege::Loss {
+            self.world.lift_siege();
+            self.world.heal();
+        }
         self.healed = self.world.now();
         Ok(())
     }
@@ -62,6 +70,20 @@ impl Run<'_, '_> {
         let mut witnesses = self.clients.values_mut().filter_map(|client| client.witness.as_mut());
         let looked = witnesses.try_for_each(|witness| witness.look(&self.world));
         looked.map_err(|(what, detail)| self.failure(what, detail))
+    }
+
+    /// Acts as the operator until then, and after that until all nodes vote again.
+    fn restore_voters(&mut self, until: Time) -> Result<(), Failure> {
+        while !self.world.restore_voters() || self.world.now() < until {
+            if self.world.now() > until + RESTORED_WITHIN {
+                return Err(self.failure(
+                    "a recovered group does not get its voters back",
+                    self.world.describe(),
+                ));
+            }
+            self.go_on_until(self.world.now() + Micros::from_secs(1))?;
+        }
+        Ok(())
     }
 
     fn add_witness(&mut self, promise: Promise, keys: Vec<Vec<u8>>) -> Result<u64, Failure> {

@@ -48,8 +48,8 @@ pub(crate) struct Arguments {
     /// crashes, partitions, other leaders.
     #[arg(long, value_name = "N")]
     pub(crate) map_changes: Option<u64>,
-    /// Instead of a storm one fault lasts, and service is demanded meanwhile: link, memory, disk, laggard, clocks, or
-    /// any (the seed chooses).
+    /// Instead of a storm one fault lasts, and service is demanded meanwhile: link, memory, disk, laggard, clocks,
+    /// sessions, quorum, loss, or any (the seed chooses).
     #[arg(long, value_name = "FAULT", value_parser = siege, conflicts_with = "map_changes")]
     siege: Option<Siege>,
     /// Runs each seed once instead of twice: without checking that both runs are the same.

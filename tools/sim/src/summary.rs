@@ -23,6 +23,8 @@ pub(crate) struct Summary {
     pub(crate) faults: BTreeMap<String, u64>,
     pub(crate) faults_in_all: u64,
     pub(crate) commands: Commands,
+    /// What Redis clients met, by kind.
+    redis: BTreeMap<String, u64>,
     pub(crate) map_changes: u64,
     pub(crate) slots_moved: u64,
     /// Time that passed in all runs together, counted once for each seed.
@@ -51,6 +53,9 @@ impl Summary {
         for (kind, count) in &report.faults {
             *self.faults.entry(kind.clone()).or_default() += count;
             self.faults_in_all += count;
+        }
+        for (kind, count) in &report.redis {
+            *self.redis.entry(kind.clone()).or_default() += count;
         }
         self.map_changes += report.map_changes;
         self.slots_moved += report.slots_moved;
@@ -98,6 +103,10 @@ impl fmt::Display for Summary {
             grouped(rejected),
             grouped(unknown)
         )?;
+        let redis = self.redis.iter().map(|(kind, &count)| format!("{kind} {}", grouped(count)));
+        if let Some(events) = redis.reduce(|all, next| all + ", " + &next) {
+            writeln!(f, "Redis clients: {events}")?;
+        }
         writeln!(
             f,
             "{} changes of the shard map, {} slots served by another group than before",

@@ -1,0 +1,159 @@
+//! Drives a core's [`Door`] for Redis clients.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::rc::Rc;
+
+use sunstar_base::{CoreId, Micros, Time};
+use sunstar_placement::ShardMap;
+use sunstar_reactor::{Input, ReactorConfig};
+use sunstar_resp::{Door, DoorOutput, Gateway, NodeFigures, NodeView, Output, Settings, View};
+use sunstar_wire::frame::trusted_frames;
+
+use super::letter::Letter;
+use super::network::Wire;
+use super::packet::Port;
+use super::process::{Core, Process};
+use super::sockets::Role;
+use super::surroundings::wire_of;
+use super::turn::Reach;
+
+/// Stands for both ends of every connection. The gateway only displays it.
+pub(super) const ADDRESS: SocketAddr =
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), Port::Redis as u16);
+
+/// How all nodes of a run serve Redis clients.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Doors {
+    /// See [`Settings::forward`].
+    pub(super) forward: bool,
+    /// See [`Settings::patience`].
+    pub(super) patience: Micros,
+}
+
+impl Doors {
+    /// The door of the core with this configuration.
+    pub(super) fn open(self, config: &ReactorConfig, map: Rc<ShardMap>, now: Time) -> Door<Wire> {
+        let ReactorConfig { cluster, node, core, smp, seed, wall_offset, .. } = *config;
+        let settings = Settings {
+            core: core.0,
+            smp,
+            client_address: Port::Client.of(node),
+            doors: vec![ADDRESS],
+            forward: self.forward,
+            patience: self.patience,
+            seed,
+            started: now,
+            wall_offset,
+            memory: config.memory_max,
+            process: 1,
+            run: format!("{wall_offset:040x}"),
+            directory: String::new(),
+            keepalive_seconds: 0,
+            unguessable: |bytes| bytes.fill(0),
+        };
+        let (leaders, nodes, figures) = Default::default();
+        Door::new(Gateway::new(settings, View { cluster, node, map, leaders, nodes, figures }))
+    }
+}
+
+impl Process {
+    /// Performs the door's outputs.
+    pub(super) fn pump_door(&mut self, core: CoreId, reach: &mut Reach<'_>) {
+        let now = reach.now;
+        while let Some(door) = &mut self.core(core).door
+            && let Some(output) = door.poll(now, &NodeFigures::default)
+        {
+            match output {
+                DoorOutput::Gateway(output) => self.perform_for_gateway(core, reach, output),
+                DoorOutput::Local(connection, frames) => {
+                    for frame in trusted_frames(&frames) {
+                        self.core(core)
+                            .step(now, Input::ClientFrame { connection, frame: frame.bytes });
+                    }
+                }
+                DoorOutput::LocalClosed(connection) => {
+                    self.core(core).step(now, Input::ClientClosed { connection });
+                }
+                DoorOutput::Dial(connection, address) => {
+                    let wire = self.dial(reach.out, core, &address, Role::Forward(connection));
+                    self.core(core).door().dialled(connection, Some(wire), now);
+                }
+                DoorOutput::Forward(wire, bytes) => self.send_bytes(reach.out, wire, &bytes),
+                DoorOutput::HangUp(wire) => _ = self.hang_up(reach.out, wire),
+            }
+        }
+    }
+
+    fn perform_for_gateway(&mut self, core: CoreId, reach: &mut Reach<'_>, output: Output) {
+        match output {
+            Output::Send { connection, bytes } => {
+                self.send_bytes(reach.out, wire_of(connection), &bytes);
+            }
+            // A simulated socket takes all bytes at once, so none are left to wait for.
+            Output::Close { connection } | Output::Cut { connection, .. } => {
+                self.close(core, reach, wire_of(connection));
+            }
+            Output::Tell { core: to, message } => {
+                reach.out.post(self.place(CoreId(to)), Letter::Gateway(core, Box::new(message)));
+            }
+            Output::TellChanges { wanted } => {
+                self.core(core).step(reach.now, Input::TellChanges { wanted });
+            }
+            // These only bound the memory of sockets, which is not simulated.
+            Output::Pause { .. } | Output::Resume { .. } | Output::Hold { .. } => {}
+            Output::Core(action) => unreachable!("the door routes {action:?} itself"),
+        }
+    }
+
+    /// Time has passed for the gateway, and its view of the cluster is renewed.
+    pub(super) fn tick_door(&mut self, core: CoreId, reach: &Reach<'_>) {
+        let is_leaving = self.leaving;
+        let own = self.core(core);
+        let view = own.newer_view();
+        let Some(Door { gateway, .. }) = &mut own.door else { return };
+        if let Some(view) = view {
+            gateway.see(view);
+        }
+        if is_leaving && own.reactor.has_handed_over() {
+            gateway.part();
+        }
+        gateway.wall_clock_set(reach.wall_offset);
+        gateway.tick(reach.now);
+        if gateway.is_busy() {
+            self.keep_busy();
+        }
+    }
+}
+
+impl Core {
+    pub(super) fn door(&mut self) -> &mut Door<Wire> {
+        self.door.as_mut().expect("this run has Redis clients")
+    }
+
+    /// The view, if it has changed: building one at every tick would take much of a run's time.
+    fn newer_view(&self) -> Option<View> {
+        let old = self.door.as_ref()?.gateway.view();
+        let (map, peers) = (self.peering.map(), self.peering.nodes());
+        let leaders = map
+            .groups
+            .iter()
+            .filter_map(|group| Some((group.id, self.reactor.nearest_leader_of(group.id)?)));
+        let is_same = old.map.epoch == map.epoch
+            && leaders.clone().eq(old.leaders.iter().map(|(&group, &node)| (group, node)))
+            && peers.iter().all(|(id, peer)| {
+                old.nodes.get(id).is_some_and(|it| (it.is_up, it.since) == (peer.up, peer.since))
+            });
+        if is_same {
+            return None;
+        }
+        let me =
+            NodeView { resp_address: Some(Port::Redis.of(old.node)), is_up: true, since: Time(0) };
+        let mut nodes = BTreeMap::from([(old.node, me)]);
+        for (&id, peer) in peers {
+            let resp_address = peer.resp_address.clone();
+            nodes.insert(id, NodeView { resp_address, is_up: peer.up, since: peer.since });
+        }
+        Some(View { map: map.clone(), leaders: leaders.collect(), nodes, ..*old })
+    }
+}

@@ -1,0 +1,23 @@
+//! Redis clients, which behave like cluster libraries: they pipeline, follow `MOVED` and retry when invited to.
+//!
+//! | promise | check |
+//! |---|---|
+//! | commands are linearizable and run at most once | the history |
+//! | an error that invites a retry means that the command did not run | all attempts are one command of the history |
+//! | `ONCE` makes any retry safe | the same, across broken connections and `UNCERTAIN` |
+//! | `EXEC` is atomic, and aborts if a watched key changed | a batch or a compare-and-set of the history |
+//! | pipelined commands on one slot run in order | `order` |
+//! | a cached value is invalidated | `cache` |
+//! | every command gets a reply | clients have no timeout, and the run waits for them |
+//!
+//! They use keys of their own, because RESP replies lack the log positions that the replay of a key needs.
+
+mod cache;
+mod client;
+mod connection;
+mod ledger;
+mod order;
+mod request;
+
+pub(super) use client::RedisClient;
+pub(super) use ledger::Ledger;

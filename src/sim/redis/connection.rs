@@ -1,0 +1,115 @@
+//! A Redis client's connection to one node: it matches replies to what was sent.
+
+use std::collections::VecDeque;
+
+use sunstar_base::ConnectionId;
+use sunstar_client::Reply;
+use sunstar_wire::resp::Token;
+
+use super::cache::Cache;
+use super::ledger::Ledger;
+use super::request::{Form, Request, encode};
+
+/// A connection to one node.
+#[derive(Debug, Default)]
+pub(super) struct Connection {
+    pub(super) id: ConnectionId,
+    /// Until then `output` is held back, so nothing on it is in doubt.
+    pub(super) is_established: bool,
+    pub(super) output: Vec<u8>,
+    pub(super) input: Vec<u8>,
+    /// What was sent, each with its number of replies.
+    pub(super) awaited: VecDeque<(Awaited, usize)>,
+    /// Those that the first has so far.
+    replies: Vec<Reply>,
+    /// A compare-and-set between its halves.
+    pub(super) watched: Option<Request>,
+    /// Present once the node has agreed to track.
+    pub(super) cache: Option<Cache>,
+}
+
+/// Why a reply is awaited.
+#[derive(Debug)]
+pub(super) enum Awaited {
+    Request(Request),
+    Session,
+    Tracking,
+    Pong,
+    Ignored,
+}
+
+impl Connection {
+    pub(super) fn new(id: ConnectionId) -> Self {
+        Self { id, ..Self::default() }
+    }
+
+    pub(super) fn ask(&mut self, words: &str, awaited: Awaited) {
+        encode(&words.split(' ').map(str::as_bytes).collect::<Vec<_>>(), &mut self.output);
+        self.awaited.push_back((awaited, 1));
+    }
+
+    pub(super) fn send(&mut self, request: Request) {
+        let count = request.encode(&mut self.output);
+        self.awaited.push_back((Awaited::Request(request), count));
+    }
+
+    /// Whether a key is watched. Another transaction would end that.
+    pub(super) fn is_watching(&self) -> bool {
+        self.watched.is_some()
+            || self
+                .awaited
+                .iter()
+                .any(|(it, _)| matches!(it, Awaited::Request(Request { form: Form::Watch, .. })))
+    }
+
+    /// The next thing that has all its replies. Invalidations before it are applied.
+    ///
+    /// # Panics
+    /// If the node sends what is not RESP, or what nobody asked for.
+    pub(super) fn poll(&mut self, ledger: &mut Ledger) -> Option<(Awaited, Vec<Reply>)> {
+        loop {
+            let mut rest = &self.input[..];
+            let reply = read(&mut rest)?;
+            let (is_push, length) = (self.input[0] == b'>', self.input.len() - rest.len());
+            self.input.drain(..length);
+            if let (true, Reply::Array(message)) = (is_push, &reply) {
+                ledger.count("invalidation");
+                if let Some(cache) = &mut self.cache {
+                    cache.invalidate(&message[1]);
+                }
+                continue;
+            }
+            assert!(!self.awaited.is_empty(), "a reply to no command: {reply:?}");
+            self.replies.push(reply);
+            if let Some((awaited, _)) =
+                self.awaited.pop_front_if(|(_, count)| *count == self.replies.len())
+            {
+                return Some((awaited, std::mem::take(&mut self.replies)));
+            }
+        }
+    }
+}
+
+/// Takes a whole value of RESP2 or RESP3 from `bytes`. Maps and pushes become arrays.
+fn read(bytes: &mut &[u8]) -> Option<Reply> {
+    let line = bytes.iter().position(|&byte| byte == b'\n')? + 1;
+    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+    let count = || text(&bytes[1..line - 2]).parse::<usize>().expect("a count");
+    let (token, length) = match bytes[0] {
+        b'_' => (Token::Null, line),
+        b'>' => (Token::Array(count()), line),
+        b'%' => (Token::Array(2 * count()), line),
+        _ => Token::read(bytes).expect("nodes speak RESP")?,
+    };
+    *bytes = &bytes[length..];
+    Some(match token {
+        Token::Simple(words) => Reply::Simple(text(words)),
+        Token::Error(words) => Reply::Error(text(words)),
+        Token::Integer(number) => Reply::Integer(number),
+        Token::Bulk(value) => Reply::Bulk(value.to_vec()),
+        Token::Null => Reply::Null,
+        Token::Array(count) => {
+            Reply::Array((0..count).map(|_| read(bytes)).collect::<Option<_>>()?)
+        }
+    })
+}

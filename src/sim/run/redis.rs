@@ -1,0 +1,75 @@
+//! The part of a run that concerns its Redis clients.
+
+use sunstar_base::Micros;
+use sunstar_history::Operation;
+
+use super::Run;
+use crate::redis::RedisClient;
+use crate::verdict::Failure;
+use crate::workload::REDIS_LIST;
+use crate::world::Happened;
+
+/// Enough for every attempt of every outstanding request to use up the gateway's patience, one after another.
+const ANSWERED_WITHIN: Micros = Micros::from_secs(600);
+
+impl Run<'_, '_> {
+    /// Creates the Redis clients at the first call, and serves them all.
+    pub(super) fn look_after_redis_clients(&mut self) {
+        while self.redis_clients.len() < self.plan.redis_habits.clients {
+            self.redis_clients
+                .insert(self.next_client, RedisClient::new(self.next_client, self.random.fork()));
+            self.next_client += 1;
+        }
+        self.serve_redis_clients();
+    }
+
+    pub(super) fn handle_redis(&mut self, number: u64, happened: &Happened) -> Result<(), Failure> {
+        let Some(client) = self.redis_clients.get_mut(&number) else { return Ok(()) };
+        let handled = client.handle(happened, &mut self.world, &mut self.ledger);
+        handled.map_err(|(what, detail)| self.failure(what, detail))?;
+        // All of them: one's reply can begin the audit of another's cache.
+        self.serve_redis_clients();
+        Ok(())
+    }
+
+    /// Every command gets a reply, or its connection is closed.
+    pub(super) fn drain_redis(&mut self) -> Result<(), Failure> {
+        let waits = |client: &&RedisClient| client.outstanding() > 0;
+        let until = self.world.now() + ANSWERED_WITHIN;
+        self.go_on_while(until, |run| run.redis_clients.values().any(|it| waits(&it)))?;
+        match self.redis_clients.values().find(waits) {
+            Some(client) => {
+                Err(self.failure("a Redis command gets no reply", format!("{client:?}")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// The gateways of a settled cluster execute every write.
+    pub(super) fn probe_redis(&mut self) -> Result<(), Failure> {
+        let before = self.records.len();
+        for (number, client) in &mut self.redis_clients {
+            for key in
+                self.plan.redis_habits.keys().filter(|key| key.starts_with(REDIS_LIST.as_bytes()))
+            {
+                let operation = Operation::Append { value: format!("<{number}.p>").into_bytes() };
+                client.begin(vec![(key.to_vec(), operation)], self.world.now());
+            }
+        }
+        self.drain_redis()?;
+        match self.records[before..].iter().find(|record| record.answer().is_none()) {
+            Some(record) => {
+                Err(self.failure("a settled cluster fails a Redis command", record.to_string()))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn serve_redis_clients(&mut self) {
+        let habits = self.busy.then_some(&self.plan.redis_habits);
+        for client in self.redis_clients.values_mut() {
+            client.serve(habits, &mut self.world, &self.ledger);
+            self.records.append(&mut client.records);
+        }
+    }
+}
