@@ -4,7 +4,7 @@
 //!   effects ──▶ operations under way, each with the time it is due ──▶ poll: completions, in any order
 //!                        │ kill: each write is there, or is not
 //!                        ▼ power loss: any sectors of it are
-//!               volumes: root, one for each core ──▶ start: what `io::recover` would find
+//!               volumes: root, one for each core ──▶ start: what `io::data_dir` would find
 //! ```
 //! A log write is on the medium when it completes, as with `O_DSYNC`; a segment and a snapshot bear
 //! their names only once they are whole, and count once the directory was synced; all of a core's

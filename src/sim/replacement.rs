@@ -5,7 +5,7 @@
 //!   any other node: the new incarnation is let in, which the others are told by its failure detector
 //!   each group: it has caught up and votes
 //! ```
-//! The order is the safety: `io::replacement` says why.
+//! The order is the safety: `io::admin::replacement` says why.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! A node's groups move to other cores, as `io::rehoming` has it: the next layout is written whole beside the
+//! A node's groups move to other cores, as `io::data_dir::rehoming` has it: the next layout is written whole beside the
 //! one that counts, then the superblock names it.
 
 use std::collections::BTreeMap;

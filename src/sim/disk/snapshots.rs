@@ -1,5 +1,5 @@
 //! One core's snapshot files, written by one task that does one thing after the other, as
-//! `io::snapshots` does.
+//! `io::disk` does.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,4 @@
-//! What a start finds on a simulated disk: `io::data_dir` and `io::recover`, but for files and threads.
+//! What a start finds on a simulated disk: `io::data_dir`, but for files and threads.
 
 use std::collections::{BTreeMap, BTreeSet};
 
