@@ -4,6 +4,7 @@
 //! cores after the map that names the node.
 
 mod detection;
+mod dormancy;
 mod greetings;
 mod links;
 #[cfg(test)]
@@ -17,6 +18,7 @@ use sunstar_base::{ClusterId, CoreId, Incarnation, Micros, NodeId, PeerCore, Tim
 use sunstar_placement::ShardMap;
 use sunstar_wire::frame::Frame;
 
+use self::dormancy::Dormancy;
 use self::links::Link;
 use crate::clock_offset::ClockOffset;
 use crate::deadlines::Deadlines;
@@ -51,6 +53,8 @@ pub struct Settings {
 pub struct PeerNode {
     /// It was reached and not lost since.
     pub up: bool,
+    /// It is not watched, and only presumed to be still up.
+    pub dormant: bool,
     /// When it was last reached.
     pub since: Time,
     /// Zero until it is first reached.
@@ -77,8 +81,9 @@ pub struct Peering<S> {
     deadlines: Deadlines<S>,
     /// Outgoing links, made when first needed.
     links: BTreeMap<PeerCore, Link<S>>,
-    /// On core 0: one for each of `nodes`.
+    /// On core 0: one for each of `nodes` that is watched.
     detectors: BTreeMap<NodeId, Detector<S>>,
+    dormancy: Dormancy,
     /// Used on core 0.
     registry: Registry,
     outputs: VecDeque<Output<S>>,
@@ -96,6 +101,10 @@ enum Role {
 }
 
 impl Role {
+    fn is_link_to(self, node: NodeId) -> bool {
+        matches!(self.dial(), Some(Dial::Link(peer)) if peer.node == node)
+    }
+
     const fn caller(self) -> Option<NodeId> {
         match self {
             Self::LinkIn(PeerCore { node, .. }) | Self::DetectorIn(node) => Some(node),
@@ -122,6 +131,7 @@ impl<S: Copy + Ord> Peering<S> {
             deadlines: Deadlines::default(),
             links: BTreeMap::new(),
             detectors: BTreeMap::new(),
+            dormancy: Dormancy::default(),
             registry: Registry::new(incarnations),
             outputs: VecDeque::new(),
         };
@@ -142,6 +152,7 @@ impl<S: Copy + Ord> Peering<S> {
             }
         }
         self.watch_nodes(now);
+        self.release_idle(now);
     }
 
     /// Core 0 has accepted a connection at the peer port.
@@ -194,8 +205,8 @@ impl<S: Copy + Ord> Peering<S> {
             self.forget(now, node);
         }
         for node in map.nodes.iter().filter(|node| is_member && node.id != me) {
-            self.nodes.entry(node.id).or_default();
-            if self.settings.core == CoreId(0) {
+            let peer = self.nodes.entry(node.id).or_default();
+            if self.settings.core == CoreId(0) && !peer.dormant {
                 self.detectors.entry(node.id).or_default();
             }
         }

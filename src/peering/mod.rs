@@ -8,6 +8,7 @@
 //! | `machine/greetings.rs` | what greetings hold, and how they are answered |
 //! | `machine/links.rs` | when the one-way links between cores are made, and what waits for them |
 //! | `machine/detection.rs`, `detector.rs` | when a node is up or down |
+//! | `machine/dormancy.rs` | when a node of a large cluster is not watched |
 //! | `registry.rs`, `incarnations.rs` | which incarnation of a node is accepted |
 
 mod call;

@@ -66,7 +66,7 @@ pub struct Reached {
     pub smp: u16,
 }
 
-/// What core 0 tells the other cores.
+/// What core 0 tells the other cores, unless noted otherwise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum News {
     /// A node is up, and serves Redis clients at these addresses.
@@ -75,6 +75,12 @@ pub enum News {
     Down(NodeId),
     /// Another incarnation of a node is accepted.
     Replaced(NodeId),
+    /// A node is no longer watched.
+    Dormant(NodeId),
+    /// For core 0: the sender does not need a node watched.
+    Released(NodeId),
+    /// For core 0: the sender takes its release back.
+    Needed(NodeId),
 }
 
 /// Why a connection is closed.
@@ -97,4 +103,6 @@ pub enum Ending {
     Removed,
     #[error("another connection took its place")]
     Superseded,
+    #[error("not used for a while")]
+    Idle,
 }

@@ -4,7 +4,7 @@
 //! - A restarted process needs a new connection, so it is always reported down between two lives.
 //! - Pings name the nodes that were replaced, which spreads an administrator's decision.
 
-use sunstar_base::{Incarnation, NodeId, Time, WallTime};
+use sunstar_base::{CoreId, Incarnation, NodeId, Time, WallTime};
 use sunstar_wire::frame::{Frame, FrameKind};
 use sunstar_wire::handshake::{PeerHelloReply, Ping};
 
@@ -16,23 +16,43 @@ use crate::output::{Dial, Ending, News, Output, Reached};
 use crate::registry::{NoRoom, Store};
 
 impl<S: Copy + Ord> Peering<S> {
-    /// News from core 0.
+    /// News from another core.
     pub fn told(&mut self, now: Time, news: News) {
         match news {
             News::Up(reached, resp_address) => {
                 let Reached { node, incarnation, smp, .. } = reached;
-                let peer =
-                    PeerNode { up: true, since: now, incarnation, smp, resp_address, clock: None };
-                self.nodes.insert(node, peer);
+                let peer = PeerNode {
+                    up: true,
+                    dormant: false,
+                    since: now,
+                    incarnation,
+                    smp,
+                    resp_address,
+                    clock: None,
+                };
+                if self.nodes.insert(node, peer).is_some_and(|before| before.dormant) {
+                    // It may have restarted unnoticed.
+                    self.outputs.push_back(Output::NodeDown(node));
+                }
+                self.note_use(now, node);
                 self.outputs.push_back(Output::NodeUp(reached));
             }
             News::Down(node) => {
                 if let Some(peer) = self.nodes.get_mut(&node) {
-                    peer.up = false;
+                    (peer.up, peer.dormant) = (false, false);
                 }
+                self.note_use(now, node);
                 self.drop_links(now, node);
                 self.outputs.push_back(Output::NodeDown(node));
             }
+            News::Dormant(node) => {
+                if let Some(peer) = self.nodes.get_mut(&node) {
+                    (peer.dormant, peer.clock) = (true, None);
+                }
+            }
+            News::Released(_) | News::Needed(_) if self.settings.core != CoreId(0) => {}
+            News::Released(node) => self.node_released(now, node),
+            News::Needed(node) => self.node_needed(now, node),
             // It has to say again who it is.
             News::Replaced(node) => {
                 self.close_all(now, |role| role.caller() == Some(node), || Ending::Superseded);
@@ -146,7 +166,8 @@ impl<S: Copy + Ord> Peering<S> {
     }
 
     pub(super) fn detector_ended(&mut self, now: Time, node: NodeId) {
-        if self.detectors.get_mut(&node).is_some_and(|detector| detector.ended(now)) {
+        let Some(detector) = self.detectors.get_mut(&node) else { return };
+        if detector.ended(now) || self.is_dormant(node) {
             tracing::info!(%node, "node down");
             self.close_all(now, |role| role == Role::DetectorIn(node), || Ending::Lost);
             self.announce(now, News::Down(node));
@@ -157,6 +178,10 @@ impl<S: Copy + Ord> Peering<S> {
         let Known { incarnation, generation } =
             self.incarnations().known(node).expect("just stored");
         tracing::warn!(%node, %incarnation, generation, "another incarnation of the node is let in");
+        if self.is_dormant(node) {
+            self.note_use(now, node);
+            self.announce(now, News::Down(node));
+        }
         if let Some(detector) = self.detectors.get_mut(&node) {
             detector.call_soon();
         }
@@ -175,7 +200,7 @@ impl<S: Copy + Ord> Peering<S> {
         }
     }
 
-    fn announce(&mut self, now: Time, news: News) {
+    pub(super) fn announce(&mut self, now: Time, news: News) {
         self.outputs.push_back(Output::Broadcast(news.clone()));
         self.told(now, news);
     }

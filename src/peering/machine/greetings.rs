@@ -127,6 +127,8 @@ impl<S: Copy + Ord> Peering<S> {
 
     fn admit(&mut self, now: Time, hello: &PeerHello, store: &mut dyn Store) -> Result<(), String> {
         self.local().judge_peer(hello).map_err(|refusal| refusal.to_string())?;
+        // It may have restarted, even with another disk.
+        self.note_use(now, hello.node);
         self.registry
             .admit(now, hello.node, hello.incarnation, store)
             .map_err(|error| error.to_string())

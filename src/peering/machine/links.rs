@@ -25,6 +25,7 @@ impl<S: Copy + Ord> Peering<S> {
     /// Returns `bytes` with the socket to send them on, if the link is up. Otherwise queues or drops them.
     pub fn route(&mut self, now: Time, to: PeerCore, bytes: Vec<u8>) -> Option<(S, Vec<u8>)> {
         self.nodes.get(&to.node).filter(|peer| peer.up)?;
+        self.note_use(now, to.node);
         let link = self
             .links
             .entry(to)
@@ -89,9 +90,7 @@ impl<S: Copy + Ord> Peering<S> {
 
     /// Closes the links to a node that is down. They are tried without a pause when it is back.
     pub(super) fn drop_links(&mut self, now: Time, node: NodeId) {
-        let leads_there =
-            |role: Role| matches!(role.dial(), Some(Dial::Link(peer)) if peer.node == node);
-        self.close_all(now, leads_there, || Ending::Lost);
+        self.close_all(now, |role| role.is_link_to(node), || Ending::Lost);
         for (_, link) in self.links.iter_mut().filter(|(peer, _)| peer.node == node) {
             link.call.soon();
         }

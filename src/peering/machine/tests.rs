@@ -141,3 +141,54 @@ fn a_removed_node_learns_the_map_from_its_refusal() {
     pair.nodes[0].adopt_map(pair.now, map(&[1], 2));
     assert_eq!(pair.run(1_000), ["epoch 2", "n1 down", "n2 down"]);
 }
+
+/// n1 has let n2 become dormant, while n2 goes on watching n1.
+fn with_dormant_n2() -> Pair {
+    let mut pair = Pair::met();
+    pair.nodes[0].set_strangers(pair.now, &[N2.node].into());
+    assert_eq!(pair.run(10_000), [""; 0]);
+    assert!(pair.nodes[0].is_dormant(N2.node) && pair.nodes[0].nodes()[&N2.node].up);
+    pair
+}
+
+#[test]
+fn strangers_are_connected_only_while_they_talk() {
+    let mut pair = with_dormant_n2();
+    pair.nodes[1].set_strangers(pair.now, &[NodeId(1)].into());
+    pair.run(4_000);
+    pair.nodes[0].route(pair.now, N2, vec![0; 5]);
+    assert_eq!(pair.run(100), ["link to n2", "n1 down", "n1 up", "n2 down", "n2 up"]);
+    assert_eq!(pair.carried, 5);
+    assert_eq!(pair.run(4_000), [""; 0]);
+    pair.nodes[0].adopt_map(pair.now, map(&[1, 2], 2));
+    assert!(pair.nodes.iter().all(|it| it.roles.is_empty() && it.detectors.is_empty()));
+}
+
+#[test]
+fn a_dormant_node_that_does_not_answer_is_down_and_stays_watched() {
+    let mut pair = with_dormant_n2();
+    pair.is_cut = true;
+    pair.nodes[0].route(pair.now, N2, vec![0]);
+    assert_eq!(pair.run(10_000), ["n1 down", "n2 down"]);
+    pair.is_cut = false;
+    assert_eq!(pair.run(3_000), ["n1 up", "n2 up"]);
+}
+
+#[test]
+fn a_stranger_that_becomes_a_neighbour_is_watched_for_good() {
+    let mut pair = with_dormant_n2();
+    pair.nodes[0].set_strangers(pair.now, &[].into());
+    assert_eq!(pair.run(10_000), ["n2 down", "n2 up"]);
+    assert!(!pair.nodes[0].is_dormant(N2.node));
+}
+
+#[test]
+fn a_dormant_node_that_restarts_is_met_again() {
+    let mut pair = with_dormant_n2();
+    pair.nodes[1] = node(2, 1);
+    pair.nodes[1].settings.resp_address = Some("new:1".to_owned());
+    pair.run(10_000);
+    assert_eq!(pair.nodes[0].nodes()[&N2.node].resp_address.as_deref(), Some("new:1"));
+    pair.nodes[1] = node(2, 2);
+    assert_eq!(pair.run(1_000), ["n2 down"], "it was wiped");
+}
