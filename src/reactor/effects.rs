@@ -1,9 +1,10 @@
 //! What a turn asks of the outside.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use sunstar_base::{
-    AlignedBuf, Change, ClusterVersion, ConnectionId, CoreId, GroupId, Index, PeerCore,
+    AlignedBuf, Change, ClusterVersion, ConnectionId, CoreId, GroupId, Index, NodeId, PeerCore,
 };
 use sunstar_placement::ShardMap;
 use sunstar_wal::{SegmentId, WriteId};
@@ -46,6 +47,8 @@ pub struct Effects {
     pub map_write: Option<MapWrite>,
     /// The core goes by this shard map from now on: nodes may have come, gone, or moved elsewhere.
     pub map_adopted: Option<Rc<ShardMap>>,
+    /// From now on these nodes need watching only while this core sends to them (`Input::LimitMesh`).
+    pub strangers: Option<BTreeSet<NodeId>>,
     /// Groups whose snapshot files are to be removed, durably, finished or not: they left this node.
     /// `Input::SnapshotsRemoved` tells when it is done.
     pub snapshot_removals: Vec<GroupId>,
@@ -70,6 +73,7 @@ impl Effects {
             && self.admin_answers.is_empty()
             && self.map_write.is_none()
             && self.map_adopted.is_none()
+            && self.strangers.is_none()
             && self.snapshot_removals.is_empty()
             && self.changes.is_empty()
     }

@@ -150,6 +150,12 @@ pub enum Input<'a> {
         /// Which.
         newest: ClusterVersion,
     },
+    /// In a larger cluster, nodes that share nothing stop watching each other (`Effects::strangers`). Without this
+    /// input there is no limit. The nodes that hold group 0 must have it if any node has.
+    LimitMesh {
+        /// The most nodes of a full mesh.
+        nodes: usize,
+    },
     /// The wall clock was set, or does not run as the monotonic one does. What `ReactorConfig::wall_offset` said
     /// holds no longer.
     WallClock {

@@ -162,6 +162,7 @@ impl Reactor {
             Input::HandOver => self.leave(now),
             Input::TellChanges { wanted } => self.tell_changes(wanted),
             Input::HoldVersion { newest } => self.hold_version(newest),
+            Input::LimitMesh { nodes } => self.core.peers.limit_mesh(nodes),
             Input::WallClock { offset } => self.wall_clock_set(now, offset),
             // What a closed connection still awaits runs its course: a hang-up undoes no command.
             Input::ClientClosed { .. } | Input::Tick => {}
@@ -198,6 +199,7 @@ impl Reactor {
         self.reclaim(now);
         self.let_go_of_entries(now);
         self.read_old_entries(now, effects);
+        self.review_strangers(effects);
         self.core.snapshots.send(&mut self.core.peers);
         self.core.peers.take(effects);
         self.core.outbox.take(effects);
@@ -392,6 +394,7 @@ impl Reactor {
             self.note_master(now, i);
             self.note_members(now, i);
             self.note_version(i);
+            self.core.peers.note_partners(&self.replicas[i]);
             if self.changes.is_wanted() {
                 self.note_changes(i);
             }

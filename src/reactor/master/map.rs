@@ -153,7 +153,7 @@ impl Reactor {
         };
         self.pass_map_on(&write.bytes);
         self.adopt_map(now, &write.bytes);
-        for node in self.core.peers.nodes() {
+        for node in self.core.peers.audience() {
             self.say_map_known(node);
         }
     }
@@ -170,6 +170,7 @@ impl Reactor {
         self.placement.maps.overdue.take_if(|overdue| overdue.epoch <= map.epoch);
         self.core.map = Rc::new(map);
         self.core.directory.follow(&self.core.map);
+        self.core.peers.review_strangers_soon();
         self.placement.maps.adopted = Some(self.core.map.clone());
         for i in 0..self.replicas.len() {
             self.touch(i);

@@ -90,7 +90,7 @@ impl Reactor {
             }
         }
         // Every batch says it: this is one to each node.
-        for node in self.core.peers.nodes() {
+        for node in self.core.peers.audience() {
             self.say_map_again(node);
         }
         for i in 0..self.replicas.len() {

@@ -9,6 +9,8 @@
 //!  any replica ──────────────────▶ the other cores of its node ◀─────────────┘
 //! ```
 //!
+//! In a large cluster the hubs relay this between strangers (`peers::strangers`).
+//!
 //! Only what is committed is told, and of two stories the newer one counts: of the members the one told
 //! when more was committed, of the leader the one of the later term. So stories may come late, twice
 //! and in any order. One that is lost is asked for by whoever suffers from it: a replica that stands

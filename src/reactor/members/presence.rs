@@ -186,6 +186,7 @@ impl Reactor {
         self.core.remains.add_machine(replaced.machine);
         self.merges.look_at(group);
         self.lane_gone(now, group);
+        self.core.peers.review_strangers_soon();
         self.count(i);
         tracing::info!(%group, core = %self.core.config.core, "the replica is out of its group: it goes");
     }

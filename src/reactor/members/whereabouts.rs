@@ -27,20 +27,21 @@ impl Reactor {
             return;
         }
         replica.membership.told = story;
+        self.core.peers.review_strangers_soon();
         let (configuration, group) = (configuration.clone(), replica.group);
         let told = Whereabouts { committed, configuration, term: story.1, leader };
         self.learn(group, &told);
-        if leader == self.core.config.node {
-            let others = self.core.peers.nodes();
-            for node in others {
-                self.tell_node(node, group, &told);
-            }
+        if leader == self.core.config.node || self.core.peers.is_hub() {
+            self.tell_nodes(group, &told);
         }
         self.tell_cores(group, &told);
     }
 
-    /// Tells a node that came up where the groups are that this one leads.
+    /// Tells a node that came up where the groups are that this one leads. A hub tells it of all groups.
     pub(crate) fn tell_all_whereabouts(&mut self, node: NodeId) {
+        if self.core.peers.is_hub() {
+            return self.tell_directory(node);
+        }
         for i in 0..self.replicas.len() {
             let replica = &self.replicas[i];
             let (group, told) = (replica.group, self.core.directory.find(replica.group));
@@ -67,10 +68,10 @@ impl Reactor {
         self.inquire(group);
     }
 
-    /// Asks all nodes where a group is, by telling them what is known here.
+    /// Asks all nodes but strangers where a group is, by telling them what is known here.
     pub(crate) fn inquire(&mut self, group: GroupId) {
         let Some(known) = self.core.directory.find(group).cloned() else { return };
-        for node in self.core.peers.nodes() {
+        for node in self.core.peers.audience() {
             self.send_whereabouts(node, group, &known);
         }
     }
@@ -79,6 +80,9 @@ impl Reactor {
     pub(crate) fn whereabouts_told(&mut self, from: NodeId, group: GroupId, told: &Whereabouts) {
         if self.learn(group, told) {
             self.tell_cores(group, told);
+            if self.core.peers.is_hub() {
+                self.tell_nodes(group, told);
+            }
             if let Some(i) = self.position(group) {
                 self.touch(i);
             }
@@ -100,8 +104,25 @@ impl Reactor {
         if news && group == META {
             // Another leader of group 0 knows nothing of what was reported to the last one.
             self.report_movements();
+            self.core.peers.review_strangers_soon();
         }
         news
+    }
+
+    fn tell_nodes(&mut self, group: GroupId, told: &Whereabouts) {
+        for node in self.core.peers.audience() {
+            self.tell_node(node, group, told);
+        }
+    }
+
+    fn tell_directory(&mut self, node: NodeId) {
+        let (map, core, smp) = (self.core.map.clone(), self.core.config.core, self.core.config.smp);
+        for info in map.all_groups().filter(|info| ShardMap::home_core(info.id, smp) == core) {
+            if let Some(known) = self.core.directory.find(info.id).filter(|it| it.is_led()).cloned()
+            {
+                self.tell_node(node, info.id, &known);
+            }
+        }
     }
 
     /// Members know by themselves.

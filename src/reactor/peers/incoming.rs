@@ -129,6 +129,9 @@ impl Reactor {
     /// A node came up or went down. Every replica hears of it: one in whose group the node is not
     /// may have it as a member later.
     fn node_changed(&mut self, now: Time, node: NodeId) {
+        if self.hubs().any(|hub| hub == node) {
+            self.core.peers.review_strangers_soon();
+        }
         self.core.snapshots.link_reset(node);
         if !self.core.map.lanes.is_empty() {
             self.review_leadership_soon(now);

@@ -2,8 +2,10 @@
 //! messages per peer core and turn.
 //!
 //! Owns [`Peers`]. Offers each node's liveness, incarnation, version and clock, and sends to it. `incoming` receives.
+//! `strangers` decides whom a large cluster leaves unwatched.
 
 mod incoming;
+mod strangers;
 
 use std::collections::BTreeMap;
 
@@ -12,6 +14,7 @@ use sunstar_placement::ShardMap;
 use sunstar_raft as raft;
 use sunstar_wire::peer::{PeerBatchBuilder, PeerBody, PeerClock, Versions};
 
+use self::strangers::Strangers;
 use crate::convert;
 use crate::effects::{Effects, PeerSend};
 
@@ -52,6 +55,9 @@ pub(crate) struct Peers {
     /// What is known of the clocks of nodes that are up.
     clocks: BTreeMap<NodeId, NodeClock>,
     batches: BTreeMap<PeerCore, Outgoing>,
+    strangers: Strangers,
+    /// A hub has sent a shard map in this turn. Its builders are not kept: each would hold on to the size of a map.
+    sent_map: bool,
 }
 
 /// One peer core's batch in the making; its builder is reused from turn to turn.
@@ -172,6 +178,8 @@ impl Peers {
         term: Term,
         body: &PeerBody<'_>,
     ) -> bool {
+        self.sent_map |=
+            self.is_hub() && matches!(body, PeerBody::Map { body, .. } if !body.is_empty());
         self.outgoing(to, group).is_some_and(|outgoing| {
             outgoing.builder.push(group, term, body);
             true
@@ -189,6 +197,11 @@ impl Peers {
                 let bytes = std::mem::take(&mut outgoing.frames);
                 effects.peer_sends.push(PeerSend { to, bytes });
             }
+        }
+        if std::mem::take(&mut self.sent_map) {
+            self.batches.clear();
+        } else if !self.strangers.nodes.is_empty() {
+            self.batches.retain(|to, _| !self.strangers.nodes.contains(&to.node));
         }
     }
 

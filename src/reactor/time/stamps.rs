@@ -104,7 +104,7 @@ impl Reactor {
             return;
         }
         let wall = self.core.config.wall(now);
-        for node in self.core.peers.nodes() {
+        for node in self.core.peers.audience() {
             // Any group of each core: nothing is said of its log time.
             for core in 0..self.core.peers.smp(node).unwrap_or_default() {
                 let group = GroupId(core.into());
