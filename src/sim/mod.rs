@@ -22,6 +22,7 @@ mod calls;
 mod churn;
 mod client;
 mod clock;
+mod costs;
 mod cuts;
 pub mod disk;
 mod door;
@@ -59,6 +60,7 @@ mod witness;
 mod workload;
 mod world;
 
+pub use costs::{NodeCosts, Traffic, costs};
 pub use faults::{Fault, Tally};
 pub use run::{Seen, Watch, run};
 pub use shape::Shape;

@@ -22,7 +22,10 @@ impl Process {
                     let wire = self.dial(out, core, &address, Role::Peering);
                     self.core(core).peering.dialled(now, dial, Some(wire));
                 }
-                Output::Send(wire, bytes) => self.send_bytes(out, wire, &bytes),
+                Output::Send(wire, bytes) => {
+                    self.sent.peering.add(&bytes);
+                    self.send_bytes(out, wire, &bytes);
+                }
                 Output::Close(wire, ending) => {
                     out.trace.say(out.now, || format!("{me} closes {wire:?}: {ending}"));
                     self.hang_up(out, wire);
@@ -46,6 +49,7 @@ impl Process {
     }
 
     pub(super) fn send_to_peer(&mut self, core: CoreId, reach: &mut Reach<'_>, send: PeerSend) {
+        self.sent.batches.add(&send.bytes);
         if let Some((wire, bytes)) = self.core(core).peering.route(reach.now, send.to, send.bytes) {
             self.send(reach.out, wire, Packet::Batch(bytes));
         }

@@ -9,6 +9,7 @@ use sunstar_peering::{Deadlines, Peering};
 use sunstar_reactor::{Input, Reactor};
 use sunstar_resp::Door;
 
+use super::costs::Sent;
 use super::event::{Event, Life, Place};
 use super::letter::Letter;
 use super::network::Wire;
@@ -41,6 +42,7 @@ pub(super) struct Process {
     pub(super) leaving: bool,
     /// Too much waits between its cores: none is given a client's command for another.
     pub(super) mesh_full: bool,
+    pub(super) sent: Sent,
 }
 
 /// One core.
@@ -82,6 +84,7 @@ impl Process {
             doom: None,
             leaving: false,
             mesh_full: false,
+            sent: Sent::default(),
         }
     }
 

@@ -58,6 +58,9 @@ pub fn run(seed: u64, limits: &Limits, watch: &mut Watch<'_>) -> Report {
     if let Some(changes) = limits.map_changes {
         plan.stretch(changes);
     }
+    if limits.sparse {
+        plan.shape.make_sparse();
+    }
     let mut run = Run::new(seed, plan, limits, watch);
     let failure = run.all_phases().err();
     run.report(seed, failure)

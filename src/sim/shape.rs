@@ -32,6 +32,8 @@ pub struct Shape {
     pub memory_max: u64,
     /// See `reactor::ReactorConfig`. Small ones have slots that hold little moved in many rounds.
     pub piece_bytes: usize,
+    /// See `reactor::Input::LimitMesh`.
+    pub mesh_max: usize,
     /// Whether single batches between nodes may be lost, doubled and overtaken by later ones, which no
     /// link of `io` does: there whole connections are.
     pub harsh_links: bool,
@@ -55,6 +57,7 @@ impl Shape {
             entries_memory_max: 64 << 10,
             memory_max: 1 << 30,
             piece_bytes: 256 << 10,
+            mesh_max: usize::MAX,
             harsh_links: false,
             weather: Weather::fair(),
         }

@@ -134,6 +134,10 @@ impl Process {
             own.peering.adopt_map(now, map);
             self.pump_peering(core, reach);
         }
+        if let Some(strangers) = effects.strangers.take() {
+            self.core(core).peering.set_strangers(now, &strangers);
+            self.pump_peering(core, reach);
+        }
         self.keep_busy();
         for effect in in_some_order(effects, &mut reach.out.random) {
             if self.meets_its_doom() {

@@ -22,6 +22,9 @@ pub struct Limits {
     /// No command is begun later than this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commands_until: Option<Micros>,
+    /// The cluster has at least seven nodes, and those that share nothing do not watch each other.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sparse: bool,
     /// Faults go on until so many changes of the shard map are made, and are those that matter to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub map_changes: Option<u64>,
@@ -105,6 +108,9 @@ impl fmt::Display for Limits {
         }
         if let Some(until) = self.commands_until {
             parts.push(format!("no command after {}", Moment(until)));
+        }
+        if self.sparse {
+            parts.push("sparse".to_owned());
         }
         if let Some(changes) = self.map_changes {
             parts.push(format!("{changes} changes of the shard map"));

@@ -1,5 +1,7 @@
 //! Whole worlds: that what ships works in them, and that faults happen and matter.
 
+mod large;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar::base::{ConnectionId, Micros, NodeId, Time};

@@ -1,0 +1,147 @@
+//! Counts what a cluster costs its nodes: at rest, for one change of the shard map, and for one crash.
+
+use std::collections::BTreeMap;
+
+use sunstar_base::{CoreId, GroupId, Micros, NodeId, Slot};
+use sunstar_placement::META;
+use sunstar_reactor::{Input, PlacementOperation};
+
+use super::letter::Letter;
+use super::process::Core;
+use super::shape::Shape;
+use super::world::World;
+
+/// Long enough for a cluster to come to rest, and for strangers to close their connections.
+const SETTLING: Micros = Micros::from_secs(8);
+
+/// What a node sent to other nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    /// Handshakes, pings, pongs and batches.
+    pub messages: u64,
+    /// Their size.
+    pub bytes: u64,
+}
+
+/// What a process has sent.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Sent {
+    /// Handshakes, pings and pongs.
+    pub(super) peering: Traffic,
+    pub(super) batches: Traffic,
+}
+
+/// What one node spends.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct NodeCosts {
+    /// Open connections at rest.
+    pub sockets: usize,
+    /// Messages sent in a second at rest.
+    pub idle_messages: u64,
+    /// Batches sent because one slot moves between two groups elsewhere.
+    pub change: Traffic,
+    /// Batches sent because a node elsewhere crashes.
+    pub crash: Traffic,
+    /// Heap bytes of its process afterwards.
+    pub memory: usize,
+}
+
+/// The costs of an ordinary node, and of the shard master's leader. `heap` returns the bytes allocated now.
+///
+/// # Panics
+/// If the slot does not move, or a node does not learn every group's leader. The shape needs at least eight nodes,
+/// and a group for each.
+pub fn costs(seed: u64, shape: Shape, heap: &dyn Fn() -> usize) -> [NodeCosts; 2] {
+    let (count, last) = (shape.cores.len() as u64, GroupId(shape.groups));
+    let mut world = World::new(seed, shape);
+    world.pass(SETTLING);
+    let master = world.invariants.leader_of(META).expect("the cluster has started");
+    let nodes = [NodeId(count / 2), master];
+    let mut costs = [NodeCosts::default(); 2];
+
+    let seconds = 2;
+    let idle = world.count_sent(nodes, Micros::from_secs(seconds));
+    let sockets = nodes.map(|id| world.nodes[&id].process.as_ref().expect("it runs").sockets.len());
+
+    let slot = world.map().owned(GroupId(last.0 * 3 / 4)).iter().next().expect("it has slots");
+    world.order_move(master, slot, last);
+    let change = world.count_sent(nodes, SETTLING);
+    assert!(world.serves(last).contains(slot), "{slot:?} has not moved");
+
+    world.nodes.get_mut(&NodeId(count)).expect("the last one").kill(&mut world.out);
+    let crash = world.count_sent(nodes, Micros::from_secs(2));
+    world.check_leaders_known();
+
+    for (i, id) in nodes.iter().enumerate() {
+        let before = heap();
+        world.nodes.get_mut(id).expect("it was measured").process = None;
+        costs[i] = NodeCosts {
+            sockets: sockets[i],
+            idle_messages: (idle[i].peering.messages + idle[i].batches.messages) / seconds,
+            change: change[i].batches,
+            crash: crash[i].batches,
+            memory: before - heap(),
+        };
+    }
+    costs
+}
+
+impl Traffic {
+    pub(super) const fn add(&mut self, message: &[u8]) {
+        self.messages += 1;
+        self.bytes += message.len() as u64;
+    }
+}
+
+impl Shape {
+    /// Lets nodes be strangers, and adds enough nodes for some to be.
+    pub(super) fn make_sparse(&mut self) {
+        let nodes = self.cores.len().max(7);
+        self.cores = self.cores.iter().copied().cycle().take(nodes).collect();
+        self.mesh_max = 0;
+    }
+}
+
+impl World {
+    fn pass(&mut self, span: Micros) {
+        let end = self.now() + span;
+        while self.now() < end {
+            self.step();
+        }
+    }
+
+    fn count_sent(&mut self, nodes: [NodeId; 2], span: Micros) -> [Sent; 2] {
+        let take = |world: &mut Self| {
+            nodes.map(|id| {
+                let process = world.nodes.get_mut(&id).and_then(|node| node.process.as_mut());
+                std::mem::take(&mut process.expect("it runs").sent)
+            })
+        };
+        take(self);
+        self.pass(span);
+        take(self)
+    }
+
+    fn order_move(&mut self, at: NodeId, slot: Slot, to: GroupId) {
+        let slot = u16::try_from(slot.position()).expect("slots are numbered by u16");
+        let operation = PlacementOperation::Move { slots: vec![(slot, slot)], to };
+        let letter = Letter::Input(Input::Govern { ticket: 0, operation });
+        let process = self.nodes.get_mut(&at).and_then(|node| node.process.as_mut());
+        process.expect("it runs").give(&mut self.out, CoreId(0), letter);
+    }
+
+    /// Every core can redirect a client: it knows each group's leader, and takes it for up.
+    fn check_leaders_known(&self) {
+        let leader = |group| (group, self.invariants.leader_of(group).expect("it was led"));
+        let leaders: BTreeMap<_, _> = self.map().groups.iter().map(|it| leader(it.id)).collect();
+        for process in self.nodes.values().filter_map(|node| node.process.as_ref()) {
+            let id = process.node;
+            for Core { reactor, peering, .. } in process.cores() {
+                for (&group, &leader) in &leaders {
+                    assert_eq!(reactor.leader_of(group), Some(leader), "{group} at {id}");
+                    assert!(leader == id || peering.nodes()[&leader].up, "{leader} at {id}");
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,22 @@
+//! Clusters in which most pairs of nodes share nothing.
+
+use sunstar::sim::{NodeCosts, Shape, costs};
+
+fn ordinary_node(nodes: u16, mesh_max: usize) -> NodeCosts {
+    let cores = vec![2; nodes.into()];
+    costs(1, Shape { cores, mesh_max, ..Shape::small(1, nodes.into()) }, &|| 0)[0]
+}
+
+#[test]
+fn strangers_cost_an_idle_node_no_messages_or_sockets() {
+    let (small, large) = (ordinary_node(12, 11), ordinary_node(24, 11));
+    // Four neighbours and three hubs get five pings and five pongs a second.
+    assert_eq!((small.idle_messages, large.idle_messages), (70, 70));
+    // Each way: the detector, and at most one link for each of the two cores.
+    assert!(large.sockets <= 7 * 2 * 3, "{large:?}");
+}
+
+#[test]
+fn up_to_the_limit_every_node_watches_every_other() {
+    assert_eq!(ordinary_node(12, 12).idle_messages, 110);
+}
