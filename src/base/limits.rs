@@ -9,6 +9,9 @@ pub const PEER_FRAME_BODY_MAX: usize = 16 << 20;
 /// Bytes of a handshake frame's body, at most: before it a peer has proved nothing.
 pub const HANDSHAKE_BODY_MAX: usize = 4 << 10;
 
+/// Bytes of a ping's body, at most: it names every node that was ever replaced.
+pub const PING_BODY_MAX: usize = 64 << 10;
+
 /// Bytes of a key, at most.
 pub const KEY_MAX: usize = 16 << 10;
 
@@ -44,7 +47,10 @@ pub const ENTRY_BYTES_MAX: usize = 1 << 20;
 pub const ANNEX_MAX: usize = 12 << 20;
 
 /// Nodes in a cluster, at most.
-pub const NODES_MAX: usize = 64;
+pub const NODES_MAX: usize = 256;
+
+/// The same under cluster version 1. Only larger clusters use the sparse mesh, which older programs do not know.
+pub const FIRST_NODES_MAX: usize = 64;
 
 /// Epochs of the shard map that are remembered, at most, the latest included.
 pub const EPOCHS_MAX: usize = 4_096;

@@ -13,7 +13,7 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
-use sunstar_base::limits::{HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
+use sunstar_base::limits::{HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX, PING_BODY_MAX};
 use sunstar_base::{ClusterId, CoreId, Incarnation, Micros, NodeId, PeerCore, Time, WallTime};
 use sunstar_placement::ShardMap;
 use sunstar_wire::frame::Frame;
@@ -233,6 +233,7 @@ impl<S: Copy + Ord> Peering<S> {
         match self.roles.get(&socket) {
             // A refusal may carry a whole shard map.
             Some(Role::Calling(_)) => PEER_FRAME_BODY_MAX,
+            Some(Role::DetectorIn(_)) => PING_BODY_MAX,
             _ => HANDSHAKE_BODY_MAX,
         }
     }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use sunstar_base::limits::{ADDRESS_MAX, NODES_MAX};
+use sunstar_base::limits::{ADDRESS_MAX, FIRST_NODES_MAX, NODES_MAX};
 use sunstar_base::{GroupId, Incarnation, NodeId, Slot};
 
 use super::{GROUPS_MAX, NodeInfo};
@@ -98,7 +98,9 @@ pub enum Refusal {
     #[error("there is no {0}")]
     UnknownNode(NodeId),
     /// More nodes than a cluster may have.
-    #[error("a cluster has at most {NODES_MAX} nodes")]
+    #[error(
+        "a cluster has at most {NODES_MAX} nodes, and {FIRST_NODES_MAX} under cluster version 1"
+    )]
     TooManyNodes,
     /// Zero is never a node.
     #[error("0 is no node's id")]

@@ -68,7 +68,7 @@ const RESTRICTIONS: &[Restriction] = &[
     },
     Restriction {
         prefixes: &["std::net", "std::os", "std::fs", "rustix", "polling"],
-        harmless: &["std::net::SocketAddr", "std::net::IpAddr"],
+        harmless: &["std::net::SocketAddr", "std::net::IpAddr", "std::net::Ipv4Addr"],
         allowed: &[
             "io",
             "server",

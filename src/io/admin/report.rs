@@ -37,6 +37,8 @@ pub(crate) struct CoreReport {
 pub(crate) struct PeerReport {
     pub(crate) node: NodeId,
     pub(crate) up: bool,
+    /// If not, it is only presumed to be up.
+    pub(crate) watched: bool,
     pub(crate) incarnation: Incarnation,
     /// How far its clock is ahead of this node's.
     #[serde(skip_serializing_if = "Option::is_none")]

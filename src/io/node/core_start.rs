@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::error::RunError;
 use super::preflight::{open_ring, ring_entries};
+use crate::base::limits::FIRST_NODES_MAX;
 use crate::base::{CoreId, Time};
 use crate::io::config::{NodeConfig, ReactorBackend};
 use crate::io::data_dir::{Found, recover};
@@ -119,6 +120,7 @@ impl Start {
         })?;
         let newest = node.config.version_max;
         reactor.step(node.clock.now(), Input::HoldVersion { newest });
+        reactor.step(node.clock.now(), Input::LimitMesh { nodes: FIRST_NODES_MAX });
         tracing::info!(
             %core,
             segments = found.segments.len(),

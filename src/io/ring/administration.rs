@@ -95,6 +95,7 @@ impl Core {
         let peer = |(&node, peer): (&NodeId, &PeerNode)| PeerReport {
             node,
             up: peer.up,
+            watched: !peer.dormant,
             incarnation: peer.incarnation,
             clock: peer.clock,
         };

@@ -83,7 +83,9 @@ impl CloseReason {
     pub(super) fn is_ordinary(&self, role: Role) -> bool {
         match self {
             _ if role == Role::Parted => true,
-            Self::Ended | Self::Protocol(Ending::Removed | Ending::Superseded) => true,
+            Self::Ended | Self::Protocol(Ending::Idle | Ending::Removed | Ending::Superseded) => {
+                true
+            }
             // Clients of Redis say that they leave, and are answered first.
             Self::Reactor(_) => role == Role::Resp,
             Self::Io(_) | Self::Protocol(Ending::Silent | Ending::Lost) => role.is_call(),

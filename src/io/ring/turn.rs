@@ -125,6 +125,10 @@ impl Core {
         if let Some(map) = effects.map_adopted.take() {
             self.adopt_map(map);
         }
+        if let Some(strangers) = effects.strangers.take() {
+            self.peering.set_strangers(self.now, &strangers);
+            self.pump_peering();
+        }
         for send in effects.peer_sends.drain(..) {
             self.send_to_peer(send);
         }

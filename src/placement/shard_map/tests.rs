@@ -132,7 +132,7 @@ fn a_bad_list_is_refused_by_name() {
         refused(vec![node(2), node(1), node(2)], 1),
         PlacementError::DuplicateNode(NodeId(2))
     );
-    assert_eq!(refused((1..=65).map(node).collect(), 1), PlacementError::TooManyNodes(65));
+    assert_eq!(refused((1..=257).map(node).collect(), 1), PlacementError::TooManyNodes(257));
     assert_eq!(refused(vec![node(1)], 0), PlacementError::NoGroups);
     assert_eq!(
         refused(vec![node(1)], 16_385).to_string(),

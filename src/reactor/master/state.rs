@@ -1,8 +1,9 @@
 //! The shard master as replicated state: what the entries of group 0 do to it.
 
-use sunstar_base::{Bytes, Index, Term};
+use sunstar_base::limits::FIRST_NODES_MAX;
+use sunstar_base::{Bytes, ClusterVersion, Index, Term};
 use sunstar_kv::Machine;
-use sunstar_placement::{META, Master, Refusal};
+use sunstar_placement::{Command, META, Master, Refusal};
 
 use crate::convert::map::{
     MapBytesError, decode_command, decode_map, decode_master, encode_master,
@@ -57,6 +58,9 @@ impl MasterState {
             Ok(None)
         } else {
             match decode_command(command) {
+                Ok(command) if exceeds_version(master, &command, machine.version()) => {
+                    Err(Refusal::TooManyNodes)
+                }
                 Ok(command) => master.apply(&command, at).map(Some),
                 Err(error) => {
                     return tracing::error!(%index, %error, "a command that is none is passed over");
@@ -74,6 +78,13 @@ impl MasterState {
         let bytes = encode_master(master);
         machine.set_annex(Bytes::copy_of(&bytes));
     }
+}
+
+/// Whether a command adds a node that older programs have no room for.
+fn exceeds_version(master: &Master, command: &Command, version: ClusterVersion) -> bool {
+    let map = master.latest();
+    let is_full = version == ClusterVersion::FIRST && map.nodes.len() >= FIRST_NODES_MAX;
+    is_full && matches!(command, Command::AddNode(node) if map.node(node.id).is_none())
 }
 
 /// What became of an entry that asked something of the shard master.
@@ -95,4 +106,28 @@ pub(crate) fn master_of(machine: &Machine) -> Result<Option<Box<Master>>, MapByt
         return Ok(None);
     }
     Ok(Some(Box::new(decode_master(annex)?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use sunstar_base::NodeId;
+    use sunstar_placement::{NodeInfo, ShardMap};
+
+    use super::*;
+
+    #[test]
+    fn the_65th_node_waits_for_cluster_version_2() {
+        let node = |id| NodeInfo {
+            id: NodeId(id),
+            client_address: format!("n{id}:1"),
+            peer_address: format!("n{id}:2"),
+        };
+        let refuses = |nodes, id, version| {
+            let master =
+                Master::new(ShardMap::initial((1..=nodes).map(node).collect(), 1).unwrap());
+            exceeds_version(&master, &Command::AddNode(node(id)), ClusterVersion(version))
+        };
+        assert!(refuses(64, 65, 1));
+        assert!(!refuses(64, 65, 2) && !refuses(63, 64, 1) && !refuses(64, 7, 1));
+    }
 }

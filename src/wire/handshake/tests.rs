@@ -1,5 +1,5 @@
 use expect_test::expect_file;
-use sunstar_base::limits::{HANDSHAKE_BODY_MAX, NODES_MAX};
+use sunstar_base::limits::{NODES_MAX, PING_BODY_MAX};
 use sunstar_base::{AlignedBuf, hex_dump};
 
 use super::*;
@@ -60,7 +60,7 @@ fn a_ping_and_its_pong_differ_in_kind_alone() {
     let answer = encoded(|out| ping.encode_pong(out));
     assert_eq!(sole_frame(&question).kind, FrameKind::Ping);
     assert_eq!(sole_frame(&answer).kind, FrameKind::Pong);
-    assert!(question.len() < HANDSHAKE_BODY_MAX, "however many were replaced");
+    assert!(question.len() < PING_BODY_MAX, "however many were replaced");
     assert_eq!(Ping::parse(&sole_frame(&question)).as_ref(), Ok(&ping));
     assert_eq!(Ping::parse(&sole_frame(&answer)), Ok(ping));
 }

@@ -62,7 +62,7 @@ fn more_nodes_or_members_than_a_cluster_has_are_refused() {
     let mut view = sample_map();
     view.groups[0].members = vec![NodeId(1); NODES_MAX + 1];
     let error = through_the_wire(&view).expect_err("too many");
-    assert_eq!(error.to_string(), "65 members of a group in one frame; at most 64 are accepted");
+    assert_eq!(error.to_string(), "257 members of a group in one frame; at most 256 are accepted");
     let mut view = sample_map();
     view.nodes = vec![view.nodes[0].clone(); NODES_MAX + 1];
     assert!(through_the_wire(&view).is_err());

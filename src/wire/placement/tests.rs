@@ -145,8 +145,8 @@ fn more_than_can_be_is_refused_by_name() {
         decode_command(&encode_command(&Command::AddNode(long))),
         Err(MapBytesError::Wire(WireError::LongAddress { length: 263 }))
     );
-    let crowded = Map { nodes: vec![node(1); 65], ..map() };
-    assert_eq!(decode_map_parts(&encode_map_parts(&crowded)), Err(too_many("nodes", 65, 64)));
+    let crowded = Map { nodes: vec![node(1); 257], ..map() };
+    assert_eq!(decode_map_parts(&encode_map_parts(&crowded)), Err(too_many("nodes", 257, 256)));
     let split = Map { groups: vec![group(1); 16_385], ..map() };
     assert_eq!(
         decode_map_parts(&encode_map_parts(&split)),

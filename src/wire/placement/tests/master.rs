@@ -180,10 +180,10 @@ fn the_largest_state_fits_where_it_is_kept() {
     };
     let map = MapParts {
         epoch: 1 << 20,
-        nodes: (1..=64).map(|id| old_node(NodeId(id))).collect(),
+        nodes: (1..=256).map(|id| old_node(NodeId(id))).collect(),
         meta: old_group(0),
         groups: (1..=most).map(old_group).collect(),
-        draining: (1..=60).map(NodeId).collect(),
+        draining: (1..=253).map(NodeId).collect(),
         leaving: (2..=most).map(GroupId).collect(),
         ranges: ranges.collect(),
         handovers: (2..HANDOVERS_KEPT as u64 + 2).map(handover).collect(),
