@@ -19,7 +19,7 @@ fn started(nodes: u64, groups: u32, seed: u64) -> Cluster {
     cluster
 }
 
-fn add_node(id: u64) -> PlacementOperation {
+pub(super) fn add_node(id: u64) -> PlacementOperation {
     PlacementOperation::AddNode {
         node: NodeId(id),
         client_address: format!("127.0.0.1:{}", 7_000 + id),

@@ -1,12 +1,16 @@
 //! A group with several leaders: each takes writes, and all of them make one order.
 
-use sunstar::base::{GroupId, NodeId, Slot};
-use sunstar::reactor::{GroupOperation, GroupStatus, PlacementOperation};
+use sunstar::base::{CoreId, GroupId, Index, NodeId, Slot, Term};
+use sunstar::raft::Configuration;
+use sunstar::reactor::{
+    CoreMessage, GroupOperation, GroupStatus, Input, PlacementOperation, Whereabouts,
+};
 use sunstar::wire::client::{Answer, OperationKind, Outcome, Status};
 
 use super::birth::map_told;
 use super::client::Client;
 use super::cluster::{Cluster, Faults};
+use super::governance::add_node;
 
 const G1: GroupId = GroupId(1);
 /// The group with three lanes.
@@ -372,4 +376,48 @@ fn a_key_that_another_lane_takes_after_an_outage_lives_its_time() {
     for (_, key) in asked {
         assert_eq!(client.get(&mut cluster, &key), Some(b"v".to_vec()), "{key}");
     }
+}
+
+/// Tells `node` that the group has `voters` as of an entry of term `committed`, and a leader in `term`.
+fn tell_members(cluster: &mut Cluster, node: NodeId, voters: &[NodeId], committed: u64, term: u64) {
+    let (committed, configuration) =
+        ((Term(committed), Index(1)), Configuration::new(voters.to_vec()));
+    let told = Whereabouts { committed, configuration, term: Term(term), leader: node };
+    let message = CoreMessage::Whereabouts { group: G2, told };
+    cluster.step(node, Input::CoreMessage { from: CoreId(1), message });
+    (0..300).for_each(|_| cluster.round());
+}
+
+fn voters_of(cluster: &mut Cluster, lane: GroupId) -> Vec<NodeId> {
+    let leader = cluster.leader(lane).expect("it is led");
+    cluster
+        .administer(leader, lane, GroupOperation::Members {})
+        .expect("answered")
+        .expect("led")
+        .voters
+}
+
+/// A restarted replica knows only its snapshot to be committed, with the members of that time.
+#[test]
+fn a_lane_does_not_follow_members_of_an_earlier_term() {
+    let (mut cluster, lane) = (started(48 << 20, 23), G2.with_lane(1));
+    let leader = cluster.leader(lane).expect("started");
+    tell_members(&mut cluster, leader, &[leader], 50, 51);
+    assert_eq!(voters_of(&mut cluster, lane), NODES);
+}
+
+/// The group cannot leave that node until its members have all lanes.
+#[test]
+fn a_lane_follows_its_group_to_a_node_that_is_being_drained() {
+    let (mut cluster, lane) = (started(48 << 20, 24), G2.with_lane(1));
+    let leader = cluster.leader(lane).expect("started");
+    tell_members(&mut cluster, leader, &[leader], 50, 50);
+    assert_eq!(voters_of(&mut cluster, lane), [leader]);
+    let node = NODES.into_iter().find(|&node| node != leader).expect("there are three");
+    cluster.governed(leader, &add_node(4));
+    cluster.join(NodeId(4), leader);
+    cluster.governed(leader, &PlacementOperation::Drain { node });
+    (0..100).for_each(|_| cluster.round());
+    tell_members(&mut cluster, leader, &NODES, 51, 51);
+    assert!(cluster.holders(lane).contains(&node), "{:?}", cluster.holders(lane));
 }

@@ -49,6 +49,8 @@ enum Step {
     Settle { epoch: u64 },
     /// Have the map name the members that the group has.
     TellMaster(Command),
+    /// Ask other nodes which members the group has.
+    Inquire,
 }
 
 impl View<'_> {
@@ -140,6 +142,11 @@ impl View<'_> {
     /// Takes a lane one step nearer to the members that its group has.
     fn follow_group(&self) -> Option<Step> {
         let wanted = self.members_of_group()?;
+        // After a restart this core knows the founders, or the members of a snapshot. They may have left long ago.
+        let known = self.directory.find(self.replica.group.base())?;
+        if !known.is_led() || known.committed.0 < known.term {
+            return Some(Step::Inquire);
+        }
         let (voters, learners) = (wanted.voters.clone(), wanted.learners.clone());
         let present = self.replica.raft.configuration();
         // As above: what waits for others is undone first.
@@ -193,6 +200,7 @@ impl Reactor {
                 }
                 Some(Step::Settle { epoch }) => self.order(i, &Order::MembersSettled { epoch }),
                 Some(Step::TellMaster(command)) => self.tell_done_by_hand(now, info.id, &command),
+                Some(Step::Inquire) => self.inquire(info.id.base()),
                 None => {}
             }
             if let Some(lane) = self.replicas[i].missing_lane(&self.core.map) {

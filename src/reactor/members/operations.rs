@@ -54,7 +54,7 @@ impl Reactor {
         if to == self.core.config.node {
             return Ok(());
         }
-        self.check_reachable(to)?;
+        self.check_reachable(to, false)?;
         let replica = self.touch(i);
         replica.raft.transfer(now, to, &mut replica.output).map_err(|error| {
             let reason = match error {
@@ -74,18 +74,20 @@ impl Reactor {
     ) -> Result<(), GroupRefusal> {
         let present = self.replicas[i].raft.configuration();
         let new: Vec<NodeId> = target.members().filter(|&node| !present.is_member(node)).collect();
-        new.into_iter().try_for_each(|node| self.check_reachable(node))?;
+        // A group cannot leave a draining node until its lanes have caught up with its members.
+        let is_lane = self.replicas[i].group.lane() > 0;
+        new.into_iter().try_for_each(|node| self.check_reachable(node, is_lane))?;
         let wall = self.log_time(i, now);
         let replica = self.touch(i);
         let changed = replica.raft.change_members(now, wall, target, &mut replica.output);
         changed.map(|_| ()).map_err(|error| not_changed(&error))
     }
 
-    fn check_reachable(&self, node: NodeId) -> Result<(), GroupRefusal> {
+    fn check_reachable(&self, node: NodeId, may_be_draining: bool) -> Result<(), GroupRefusal> {
         if self.core.map.node(node).is_none() {
             return Err(refusal(GroupReason::UnknownNode, format!("there is no {node}")));
         }
-        if self.core.map.draining.contains(&node) {
+        if !may_be_draining && self.core.map.draining.contains(&node) {
             let message = format!("{node} is to hold nothing");
             let remedy = "`sunstar ctl undrain` lets it hold and lead groups again".to_owned();
             return Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) });
