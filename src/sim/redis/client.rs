@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::{ConnectionId, Micros, NodeId, Sequence, SessionId, Slot, Time};
+use sunstar_base::{ClusterVersion, ConnectionId, Micros, NodeId, Sequence, SessionId, Slot, Time};
 use sunstar_client::Reply;
 use sunstar_history::{Begun, Operation, Outcome, Record};
 
@@ -13,6 +13,7 @@ use super::request::{Form, Request, encode, is_refusal};
 use crate::client::{OWN_BITS, Records};
 use crate::node::Standing;
 use crate::packet::Port;
+use crate::process::Process;
 use crate::surroundings::flip_bit;
 use crate::witness::Broken;
 use crate::workload::{Chooser, Habits};
@@ -221,6 +222,12 @@ impl RedisClient {
         if matches!(request.form, Form::Watch | Form::Transaction) && connection.is_watching() {
             return self.backlog.push(request);
         }
+        // Under the first cluster version `WATCH` misses a key that comes and goes, so only the write is judged.
+        if let Operation::CompareAndSet { value, .. } = &request.commands[0].operation
+            && !is_upgraded(request.slot(), world)
+        {
+            request.commands[0].operation = Operation::Put { value: value.clone() };
+        }
         if !request.is_in_doubt {
             for command in &mut request.commands {
                 command.invoked = world.now();
@@ -391,6 +398,15 @@ impl RedisClient {
     fn connection(&mut self, node: NodeId) -> &mut Connection {
         self.connections.get_mut(&node).expect("it is connected")
     }
+}
+
+/// Whether the group that owns `slot` has left the first cluster version.
+fn is_upgraded(slot: Slot, world: &World) -> bool {
+    let owner = world.map().group_of(slot);
+    let processes = world.nodes.values().filter_map(|node| node.process.as_ref());
+    let mut groups =
+        processes.flat_map(Process::cores).flat_map(|core| core.reactor.status(false).groups);
+    groups.any(|it| it.group == owner && ClusterVersion(it.version) > ClusterVersion::FIRST)
 }
 
 fn record(command: Begun, outcome: Outcome, now: Time) -> Record {
