@@ -16,8 +16,11 @@ impl ClusterVersion {
     /// Since then: `schema/README.md` says what is different.
     pub const SECOND: Self = Self(2);
 
+    /// Users, cuts for backups, and `DUMP` and `RESTORE`.
+    pub const THIRD: Self = Self(3);
+
     /// The highest one that this program knows.
-    pub const NEWEST: Self = Self::SECOND;
+    pub const NEWEST: Self = Self::THIRD;
 }
 
 impl Default for ClusterVersion {

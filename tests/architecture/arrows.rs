@@ -7,9 +7,41 @@ use crate::source::{Named, SourceFile, named_paths};
 
 /// A module and the modules it may import. Whatever is absent is forbidden.
 const ARROWS: &[(&str, &[&str])] = &[
-    ("io", &["base", "raft", "wal", "wire", "peering", "placement", "reactor", "client", "resp"]),
+    (
+        "io",
+        &[
+            "acl",
+            "backup",
+            "metrics",
+            "base",
+            "raft",
+            "wal",
+            "wire",
+            "peering",
+            "placement",
+            "reactor",
+            "client",
+            "resp",
+        ],
+    ),
     ("load", &["base", "wire", "placement", "client", "history"]),
-    ("server", &["base", "wal", "wire", "kv", "placement", "io", "client", "load"]),
+    (
+        "server",
+        &[
+            "acl",
+            "backup",
+            "metrics",
+            "rdb",
+            "base",
+            "wal",
+            "wire",
+            "kv",
+            "placement",
+            "io",
+            "client",
+            "load",
+        ],
+    ),
 ];
 
 fn is_crate(module: &str) -> bool {
