@@ -28,6 +28,7 @@ pub use data_dir::{
     DataDirError, KeptMap, KeptMapError, RecoverFilesError, core_root, identity_of,
 };
 pub use disk::{segment_of, snapshot_of};
+pub(crate) use node::{Finding, Grade, check_machine};
 pub use node::{
     OfflineNode, PreflightError, RecoverQuorumError, RunError, on_hangup, preflight, run,
 };

@@ -9,8 +9,9 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use super::layers::Layers;
 use super::setting::{Kind, SETTINGS, Setting};
-use crate::base::{GroupId, NodeId};
+use crate::base::{ClusterVersion, GroupId, NodeId};
 use crate::load;
+use crate::wire::frame::PROTOCOL_VERSION;
 
 /// The version, and the commit if whoever built it said which (`SUNSTAR_COMMIT`).
 pub(crate) static VERSION: LazyLock<String> = LazyLock::new(|| {
@@ -21,10 +22,17 @@ pub(crate) static VERSION: LazyLock<String> = LazyLock::new(|| {
     }
 });
 
+/// What `--version` prints. The disk formats belong to the cluster version.
+static LONG_VERSION: LazyLock<String> = LazyLock::new(|| {
+    let (version, first, newest) = (&*VERSION, ClusterVersion::FIRST, ClusterVersion::NEWEST);
+    format!("{version}\nwire protocol: {PROTOCOL_VERSION}\ncluster versions: {first} to {newest}")
+});
+
 /// The whole command line.
 pub(crate) fn command() -> Command {
     Command::new("sunstar")
         .version(VERSION.as_str())
+        .long_version(LONG_VERSION.as_str())
         .about("A linearizable, durable, sharded key-value server: thread-per-core, io_uring, Raft")
         .after_help(EXAMPLES)
         .subcommand_required(true)
@@ -37,6 +45,8 @@ pub(crate) fn command() -> Command {
         .subcommand(config())
         .subcommand(inspect())
         .subcommand(recover_quorum())
+        .subcommand(super::check::command().args(settings()))
+        .subcommand(super::generate::command())
         .subcommand(Command::new("version").about("Show the version"))
 }
 
@@ -271,7 +281,7 @@ fn number(name: &'static str, placeholder: &'static str) -> Arg {
     Arg::new(name).long(name).value_name(placeholder).value_parser(clap::value_parser!(u64))
 }
 
-fn output() -> Arg {
+pub(super) fn output() -> Arg {
     Arg::new("output").long("output").value_parser(["text", "json"]).default_value("text").help(
         "Output format; json prints one object to standard output, the rest to standard \
              error",

@@ -45,7 +45,7 @@ pub(crate) fn join(config: &Config, joining: &Joining) -> Result<NodeConfig, Fai
         Some(kept) if is_settled(&kept.map, &joining.node) => kept,
         kept => {
             let cluster = kept.as_ref().map(|kept| kept.cluster);
-            check_here(config, joining, cluster)?;
+            io::preflight(&before_joining(config, joining, cluster)?).map_err(Failure::failed)?;
             let may_move = kept.is_some();
             Asking { joining, may_move, is_added: false }.carry_out()?
         }
@@ -72,17 +72,16 @@ fn is_same(one: &NodeInfo, other: &NodeInfo) -> bool {
     (&one.client_address, &one.peer_address) == (&other.client_address, &other.peer_address)
 }
 
-/// That the node could start here, before the cluster hears of it.
-fn check_here(
+/// Enough of the node to check that it could start here, before the cluster hears of it.
+pub(super) fn before_joining(
     config: &Config,
     joining: &Joining,
     cluster: Option<ClusterId>,
-) -> Result<(), Failure> {
+) -> Result<NodeConfig, Failure> {
     let found = io::identity_of(&config.data_dir).map(|superblock| superblock.cluster);
     let shard_map = ShardMap::initial(vec![joining.node.clone()], 1).map_err(Failure::usage)?;
     let cluster = cluster.or(found).unwrap_or(ClusterId(1));
-    let node = node_of(config, Home { cluster, groups: 0, shard_map }).map_err(Failure::usage)?;
-    io::preflight(&node).map_err(Failure::failed)
+    node_of(config, Home { cluster, groups: 0, shard_map }).map_err(Failure::usage)
 }
 
 /// A node that asks to be taken in.

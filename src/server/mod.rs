@@ -16,6 +16,7 @@
 mod asking;
 mod byte_size;
 mod change;
+mod check;
 mod cluster;
 mod command_line;
 mod config;
@@ -25,6 +26,7 @@ mod ctl;
 mod dev;
 mod failure;
 mod first_contact;
+mod generate;
 mod group;
 mod health;
 mod http;
@@ -70,7 +72,8 @@ pub fn main() -> ExitCode {
     let all = command_line::command().get_matches();
     let file = command_line::file_of(&all);
     let (name, matches) = all.subcommand().expect("a command is required");
-    if all.contains_id("config") && !["start", "config", "recover-quorum"].contains(&name) {
+    if all.contains_id("config") && !["start", "check", "config", "recover-quorum"].contains(&name)
+    {
         let cause = format!("--config is for settings of a node, and `{name}` has none: drop it");
         return Failure::usage(cause).report();
     }
@@ -83,6 +86,8 @@ pub fn main() -> ExitCode {
         ("config", Some(("print", matches))) => config_print(file.as_deref(), matches),
         ("inspect", Some((name, matches))) => inspect::inspect(name, matches),
         ("recover-quorum", _) => recover_quorum(file.as_deref(), matches),
+        ("check", _) => check::run(file.as_deref(), matches),
+        ("generate", _) => generate::run(command_line::command(), matches),
         ("version", _) => Ok(version()),
         _ => unreachable!("every command is matched above"),
     };

@@ -12,6 +12,7 @@ mod history;
 mod inspect;
 mod kill;
 mod lifecycle;
+mod machine;
 mod manual;
 mod membership;
 mod memory;

@@ -1,4 +1,4 @@
-//! A node that does not serve yet: tells how far it is, each second in the log and, at the
+//! A node that does not serve yet: tells how far it is, each second to the log and systemd and, at the
 //! administration port, whenever asked.
 //!
 //! Cores block while they recover, so a plain thread does it. Orchestrators take a port that accepts and
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use crate::base::{Micros, NodeId, Time};
 use crate::io::data_dir::Progress;
-use crate::io::system::Clock;
+use crate::io::system::{Clock, service_manager};
 
 /// How often the port is looked at.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -82,6 +82,7 @@ struct Teller {
 impl Teller {
     fn tell(self, ended: &Receiver<()>) {
         let mut next_line = self.began + LINE_INTERVAL;
+        service_manager::recovering(&self.standing());
         while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout)
             && !self.progress.is_done()
         {
@@ -89,8 +90,12 @@ impl Teller {
             if now >= next_line {
                 next_line = now + LINE_INTERVAL;
                 tracing::info!(node = %self.node, "{}", self.standing());
+                service_manager::recovering(&self.standing());
             }
             self.answer_all();
+        }
+        if self.progress.is_done() {
+            service_manager::ready();
         }
     }
 

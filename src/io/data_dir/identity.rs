@@ -27,6 +27,7 @@ pub(crate) struct DataDir {
     pub(crate) formatted: bool,
 }
 
+const LOCK: &str = "lock";
 const SUPERBLOCK: &str = "superblock";
 
 impl DataDir {
@@ -65,7 +66,7 @@ impl DataDir {
         Ok(Self { _lock: lock, path, superblock, formatted: false })
     }
 
-    /// Whether `open` would succeed on what is there now; changes nothing but the lock file.
+    /// Whether `open` would succeed on what is there now; changes nothing.
     ///
     /// # Errors
     /// As `open`.
@@ -73,7 +74,9 @@ impl DataDir {
         if !config.data_dir.exists() {
             return Ok(());
         }
-        lock(&config.data_dir)?;
+        if config.data_dir.join(LOCK).exists() {
+            lock(&config.data_dir)?;
+        }
         read_superblock(config).map(drop)
     }
 
@@ -124,7 +127,7 @@ impl DataDir {
 }
 
 fn lock(data_dir: &Path) -> Result<File, DataDirError> {
-    let path = data_dir.join("lock");
+    let path = data_dir.join(LOCK);
     let file = OpenOptions::new()
         .create(true)
         .truncate(false)

@@ -5,6 +5,7 @@
 //! <data>/superblock    two slots of 4096 bytes; its presence means "formatted"
 //! <data>/peers         which incarnation of each other node was seen (`peers_file`)
 //! <data>/map           the newest shard map (`kept_map`)
+//! <data>/disk.json     optional: the speed of the disk, from `sunstar check --save`
 //! <data>/core-<c>/     one core's segments and snapshots (or elsewhere: `layout`)
 //! ```
 
@@ -22,7 +23,7 @@ mod rehoming;
 
 pub(super) use error::LoadError;
 pub use error::{DataDirError, KeptMapError, RecoverFilesError};
-pub(super) use files::{create_directory, overwrite_in_place};
+pub(super) use files::{create_directory, overwrite_in_place, replace_file};
 pub(super) use identity::DataDir;
 pub use identity::identity_of;
 pub use kept_map::KeptMap;

@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use super::disk_profile::LOG_WRITES_IN_FLIGHT_MAX;
 use super::error::RunError;
 use super::preflight::{open_ring, ring_entries};
 use crate::base::limits::FIRST_NODES_MAX;
@@ -19,10 +20,8 @@ use crate::raft::Lease;
 use crate::reactor::{Input, Reactor, ReactorConfig};
 use crate::wal::{SegmentId, Superblock};
 
-/// Log writes of a core in flight at once, at most.
-const LOG_WRITES_IN_FLIGHT_MAX: usize = 4;
 /// Log segments of a core past which its groups are made to take snapshots.
-const LIVE_SEGMENTS_MAX: usize = 4;
+pub(super) const LIVE_SEGMENTS_MAX: usize = 4;
 /// Bytes of applied entries that a core keeps in memory for followers a little behind.
 const ENTRIES_MEMORY_MAX: u64 = 32 << 20;
 /// See `ReactorConfig::piece_bytes`. All that comes behind a piece waits for it, on three cores and their disks: with
@@ -34,6 +33,8 @@ pub(super) struct Start {
     pub(super) id: CoreId,
     pub(super) node: Arc<Node>,
     pub(super) directory: PathBuf,
+    /// Log writes in flight at once, at most.
+    pub(super) writes_in_flight: usize,
     pub(super) mesh: Mesh,
     pub(super) listeners: Listeners,
     pub(super) incarnations: Incarnations,
@@ -111,7 +112,11 @@ impl Start {
     fn recover(&self, found: &mut Found, began: Time) -> Result<Reactor, RunError> {
         let (node, core) = (&self.node, self.id);
         let progress = &node.starting.progress;
-        let config = reactor_config(&node.config, &node.superblock, &node.clock, core);
+        let config = ReactorConfig {
+            log_writes_in_flight_max: self.writes_in_flight,
+            ..reactor_config(&node.config, &node.superblock, &node.clock, core)
+        };
+        let writes_in_flight = config.log_writes_in_flight_max;
         let recovered = found.restore(core, progress)?;
         let (batches, torn_bytes) = (recovered.log.batches, recovered.log.torn_bytes);
         let snapshots = recovered.snapshots.len();
@@ -132,6 +137,7 @@ impl Start {
             log_ms = found.spent.log.0 / 1_000,
             snapshots_ms = found.spent.snapshots.0 / 1_000,
             took_ms = node.clock.now().since(began).0 / 1_000,
+            writes_in_flight,
             "recovered"
         );
         node.starting.core_recovered(node.config.node);

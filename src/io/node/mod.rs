@@ -1,6 +1,8 @@
 //! Launches a node: checks, opens, recovers, runs its cores, and stops them in order.
 
+mod check;
 mod core_start;
+mod disk_profile;
 mod error;
 mod last_resort;
 mod lost_quorum;
@@ -11,6 +13,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::{io, panic, thread};
 
+pub(crate) use self::check::{Finding, Grade, check_machine};
 use self::core_start::Start;
 pub use self::error::RunError;
 pub use self::lost_quorum::{OfflineNode, RecoverQuorumError};
@@ -62,12 +65,14 @@ fn serve<F: FnOnce()>(
     let node = Arc::new(Node::new(config, data_dir.superblock(), clock, starting, sleepers));
     announce(&node, &listeners, data_dir.formatted);
     let finished = started(node.clone())?;
+    let writes_in_flight = disk_profile::log_writes_in_flight(&node.config.data_dir);
     let mut cores = Vec::new();
     for (id, mesh) in (0..).map(CoreId).zip(meshes) {
         let start = Start {
             id,
             node: node.clone(),
             directory: data_dir.layout().core_dir(id.0),
+            writes_in_flight,
             mesh,
             listeners: listeners.share()?,
             incarnations: std::mem::take(&mut incarnations),

@@ -36,7 +36,7 @@ pub enum PreflightError {
     #[error(
         "io_uring is forbidden here. In a container: Docker's and containerd's default seccomp \
          profiles block it; run with `--security-opt seccomp=unconfined` or a profile that allows \
-         io_uring_setup, io_uring_enter and io_uring_register. On the host: check `sysctl \
+         io_uring_setup, io_uring_enter and io_uring_register, such as Sunstar's seccomp.json. On the host: check `sysctl \
          kernel.io_uring_disabled`, it must be 0 (or 1 for members of kernel.io_uring_group)"
     )]
     IoUringForbidden,
@@ -288,7 +288,7 @@ fn why_no_ring(error: io::Error) -> PreflightError {
 }
 
 /// Tries the other calls that profiles of containers are known to block, as the cores make them.
-fn check_calls(overprovisioned: bool) -> Result<(), PreflightError> {
+pub(super) fn check_calls(overprovisioned: bool) -> Result<(), PreflightError> {
     let forbidden = |call, instead| {
         move |error: Errno| PreflightError::CallForbidden { call, instead, source: error.into() }
     };
@@ -307,13 +307,13 @@ fn check_calls(overprovisioned: bool) -> Result<(), PreflightError> {
 }
 
 /// Bytes that may be locked; `u64::MAX` without a limit.
-fn memlock() -> u64 {
+pub(super) fn memlock() -> u64 {
     getrlimit(Resource::Memlock).current.unwrap_or(u64::MAX)
 }
 
 /// Raises a low limit of locked memory as far as is allowed: anybody may go up to the hard limit, and who is
 /// privileged beyond it. A node can do with less.
-fn raise_memlock() {
+pub(super) fn raise_memlock() {
     if memlock() < EXECUTOR_MEMLOCK {
         let hard = getrlimit(Resource::Memlock).maximum;
         let set = |limit| setrlimit(Resource::Memlock, Rlimit { current: limit, maximum: limit });
@@ -326,8 +326,8 @@ const DESCRIPTORS: u64 = 64;
 /// Descriptors that a core takes before anybody connects: its rings, its log, its share of the listeners.
 const DESCRIPTORS_OF_CORE: u64 = 32;
 
-/// Raises the number of descriptors to what is allowed, which must be enough to serve somebody.
-fn raise_descriptor_limit(cores: usize) -> Result<(), PreflightError> {
+/// Raises the number of descriptors to what is allowed, which must be enough to serve somebody, and returns it.
+pub(super) fn raise_descriptor_limit(cores: usize) -> Result<u64, PreflightError> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     if let Err(error) = raised {
@@ -338,7 +338,7 @@ fn raise_descriptor_limit(cores: usize) -> Result<(), PreflightError> {
     if limit < needed {
         return Err(PreflightError::Descriptors { cores, needed, limit });
     }
-    Ok(())
+    Ok(limit)
 }
 
 /// Whether `directory` lies on a disk that does what it is told.
@@ -346,7 +346,7 @@ pub(super) fn check_disk(directory: &Path) -> Result<(), PreflightError> {
     refuse_memory(directory)?;
     let path = directory.join("direct-io-check.tmp");
     let checked = try_disk(&path);
-    // Left behind, it would only be overwritten by the next check.
+    // Left behind, it would only be replaced by the next check.
     let _ = std::fs::remove_file(&path);
     let path = directory.to_path_buf();
     match checked {
@@ -388,16 +388,19 @@ fn refuse_memory(directory: &Path) -> Result<(), PreflightError> {
     }
 }
 
+/// An empty file whose writes are direct and durable, like those to a log segment.
+pub(super) fn create_durable(path: &Path) -> io::Result<File> {
+    let flags = libc::O_DIRECT | libc::O_DSYNC;
+    let file = OpenOptions::new().create_new(true).write(true).custom_flags(flags).open(path)?;
+    overwrite_in_place(&file);
+    Ok(file)
+}
+
 /// Does with a small file what is done with the log's segments.
 fn try_disk(path: &Path) -> Result<(), Refused> {
-    let mut file: File = OpenOptions::new()
-        .create(true)
-        .truncate(true)
-        .write(true)
-        .custom_flags(libc::O_DIRECT | libc::O_DSYNC)
-        .open(path)
-        .map_err(Refused::DirectIo)?;
-    overwrite_in_place(&file);
+    // A crash may have left one behind.
+    let _ = std::fs::remove_file(path);
+    let mut file = create_durable(path).map_err(Refused::DirectIo)?;
     fallocate(&file, FallocateFlags::empty(), 0, 2 * BLOCK as u64)
         .map_err(|error| Refused::Room(error.into()))?;
     let memory = vec![0; 2 * BLOCK];

@@ -10,6 +10,7 @@ use signal_hook::iterator::{Handle, Signals};
 
 use super::last_resort;
 use crate::io::ring::Node;
+use crate::io::system::service_manager;
 
 /// What a process that was interrupted twice exits with.
 const EXIT_INTERRUPTED: i32 = 130;
@@ -27,6 +28,7 @@ pub(super) fn watch(node: Arc<Node>) -> io::Result<Handle> {
                 process::exit(EXIT_INTERRUPTED);
             }
             tracing::info!(signal, "stopping; a second signal stops at once");
+            service_manager::stopping();
             node.stop();
             if let Err(error) = last_resort::begin(node.clone()) {
                 tracing::warn!(%error, "nobody sees to it that the node stops in time");

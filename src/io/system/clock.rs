@@ -1,5 +1,6 @@
 //! The clocks of the process.
 
+use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::base::{Time, WallTime};
@@ -69,6 +70,20 @@ fn since_boot() -> Duration {
     let seconds = u64::try_from(time.tv_sec).expect("a machine runs for positive times");
     let nanos = u32::try_from(time.tv_nsec).expect("less than a second");
     Duration::new(seconds, nanos)
+}
+
+/// Whether a time daemon keeps the wall clock right. Source: adjtimex(2).
+#[expect(unsafe_code, reason = "no safe wrapper among our libraries has this call")]
+pub(crate) fn is_clock_synchronized() -> io::Result<bool> {
+    /// The kernel's bound on the error when nobody corrects the clock, µs.
+    const UNKNOWN_ERROR: libc::c_long = 16_000_000;
+    // SAFETY: `timex` consists of integers.
+    let mut state: libc::timex = unsafe { std::mem::zeroed() };
+    // SAFETY: with `modes` zero the call sets nothing, and writes only to `state`, which outlives it.
+    if unsafe { libc::adjtimex(&raw mut state) } < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(state.maxerror < UNKNOWN_ERROR)
 }
 
 fn micros(span: Duration) -> u64 {

@@ -8,12 +8,13 @@ mod failure;
 pub(super) mod process;
 mod receive_buffers;
 pub(super) mod scheduling;
+pub(super) mod service_manager;
 mod uring;
 mod worker;
 
 pub(super) use bell::{Bell, Mailbox};
 pub(super) use block_memory::BlockMemory;
-pub(super) use clock::Clock;
+pub(super) use clock::{Clock, is_clock_synchronized};
 pub(super) use failure::{die, is_disk_full};
 pub(super) use uring::{Completion, Features, Interest, Ring, Transfer, Wait};
 pub(super) use worker::{Flag, Worker};

@@ -36,6 +36,10 @@ impl NodePlan {
     /// # Panics
     /// If it cannot be started; what happens to it then is the caller's to see.
     pub(crate) fn spawn(&self) -> Child {
+        self.spawn_with(&[])
+    }
+
+    fn spawn_with(&self, environment: &[(&str, &str)]) -> Child {
         let log = File::options().create(true).append(true).open(&self.log).expect("the log");
         let errors = log.try_clone().expect("a second handle");
         Command::new(place::server())
@@ -43,6 +47,7 @@ impl NodePlan {
             .arg(format!("--exit-with-parent={}", std::process::id()))
             .args(self.arguments())
             .args(&self.further)
+            .envs(environment.iter().copied())
             .stdin(Stdio::null())
             .stdout(log)
             .stderr(errors)
@@ -118,9 +123,14 @@ impl Node {
 
     /// Starts its process, on the directory that the last one left.
     pub(crate) fn start(&mut self) {
+        self.start_with(&[]);
+    }
+
+    /// Starts it with these environment variables.
+    pub(crate) fn start_with(&mut self, environment: &[(&str, &str)]) {
         assert!(self.process.is_none(), "node {} runs already", self.plan.id);
         self.log_before = self.log().len();
-        self.process = Some(self.plan.spawn());
+        self.process = Some(self.plan.spawn_with(environment));
     }
 
     /// SIGKILL: as if the power of this node failed, but for what the kernel holds.

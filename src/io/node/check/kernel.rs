@@ -1,0 +1,90 @@
+//! Checks of `io_uring`, the limits of the process, and the clocks.
+
+use std::fs;
+
+use super::Finding;
+use crate::io::admin::EXECUTOR_MEMLOCK;
+use crate::io::config::NodeConfig;
+use crate::io::node::preflight::{
+    check_calls, check_io_uring, memlock, open_ring, raise_descriptor_limit, raise_memlock,
+    ring_entries,
+};
+use crate::io::system::{Features, is_clock_synchronized};
+
+/// Below this limit, ordinary connection pools can use up the descriptors.
+const DESCRIPTORS_ADVISED: u64 = 10_000;
+const CLOCK_SOURCE: &str = "/sys/devices/system/clocksource/clocksource0/current_clocksource";
+
+pub(super) fn findings(config: &NodeConfig) -> Vec<Finding> {
+    let calls = check_calls(config.overprovisioned).map(|()| "allowed");
+    vec![
+        // These two raise the limits as a start does, so they come first.
+        open_files(config.smp),
+        locked_memory(),
+        io_uring(config.smp),
+        Finding::of("system_calls", calls),
+        clock(fs::read_to_string(CLOCK_SOURCE).ok().as_deref(), is_clock_synchronized().ok()),
+    ]
+}
+
+fn open_files(cores: usize) -> Finding {
+    let limit = raise_descriptor_limit(cores);
+    Finding::of("open_files", limit.as_ref()).warn_if(
+        limit.is_ok_and(|limit| limit < DESCRIPTORS_ADVISED),
+        "Each connection takes one: raise the limit with `ulimit -n` or LimitNOFILE=",
+    )
+}
+
+fn locked_memory() -> Finding {
+    raise_memlock();
+    let found = match memlock() {
+        u64::MAX => "unlimited".to_owned(),
+        bytes => format!("{} KiB", bytes >> 10),
+    };
+    Finding::ok("locked_memory", found).warn_if(
+        memlock() < EXECUTOR_MEMLOCK,
+        "Rings may not fit: raise the limit with `ulimit -l` or LimitMEMLOCK=",
+    )
+}
+
+fn io_uring(cores: usize) -> Finding {
+    let ring = check_io_uring().and_then(|()| open_ring(ring_entries(cores), Features::ALL));
+    let release = rustix::system::uname().release().to_string_lossy().into_owned();
+    Finding::of("io_uring", ring.as_ref().map(|_| format!("available in Linux {release}"))).warn_if(
+        ring.is_ok_and(|ring| ring.features() != Features::ALL),
+        "Some features are missing, so requests cost more CPU time: use Linux 6.1 or later",
+    )
+}
+
+/// A container may hide both facts.
+fn clock(source: Option<&str>, is_synchronized: Option<bool>) -> Finding {
+    let source = source.map_or("unknown", str::trim);
+    let state = match is_synchronized {
+        Some(true) => "synchronized",
+        Some(false) => "not synchronized",
+        None => "synchronization unknown",
+    };
+    Finding::ok("clock", format!("source {source}, {state}"))
+        .warn_if(
+            is_synchronized == Some(false),
+            "EXPIREAT and certificates need the right date: run chrony or systemd-timesyncd",
+        )
+        .warn_if(
+            ["hpet", "acpi_pm", "jiffies", "refined-jiffies"].contains(&source),
+            "This source is slow or coarse: boot with clocksource=tsc if the CPU supports it",
+        )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Grade;
+    use super::*;
+
+    #[test]
+    fn only_a_clock_known_to_be_bad_draws_a_warning() {
+        assert_eq!(clock(Some("tsc\n"), Some(true)).grade, Grade::Ok);
+        assert_eq!(clock(None, None).grade, Grade::Ok);
+        assert_eq!(clock(Some("hpet\n"), Some(true)).grade, Grade::Warn);
+        assert_eq!(clock(Some("tsc\n"), Some(false)).grade, Grade::Warn);
+    }
+}

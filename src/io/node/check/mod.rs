@@ -1,0 +1,76 @@
+//! Whether a machine is fit for a node. A start stops at the first unmet requirement (`preflight`); this reports all of
+//! them, and also what would only make the node slow.
+
+mod kernel;
+mod storage;
+
+use std::fmt::Display;
+
+use serde::Serialize;
+
+use super::disk_profile::DiskProfile;
+use super::preflight::bind;
+use crate::base::Micros;
+use crate::io::config::NodeConfig;
+use crate::io::data_dir::{DataDir, DataDirError};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Grade {
+    Ok,
+    /// The node starts, but something needs attention.
+    Warn,
+    /// The node cannot start, or cannot take writes.
+    Fail,
+}
+
+/// The result of one check.
+#[derive(Debug, Serialize)]
+pub(crate) struct Finding {
+    pub(crate) name: &'static str,
+    pub(crate) grade: Grade,
+    /// What was found and, unless it is fine, the remedy.
+    pub(crate) message: String,
+}
+
+impl Finding {
+    pub(crate) fn ok(name: &'static str, found: impl Display) -> Self {
+        Self { name, grade: Grade::Ok, message: found.to_string() }
+    }
+
+    fn failed(name: &'static str, error: impl Display) -> Self {
+        Self { grade: Grade::Fail, ..Self::ok(name, error) }
+    }
+
+    fn of(name: &'static str, result: Result<impl Display, impl Display>) -> Self {
+        result.map_or_else(|error| Self::failed(name, error), |found| Self::ok(name, found))
+    }
+
+    /// Adds `advice` as a warning if it `applies`, unless the check has failed already.
+    pub(crate) fn warn_if(self, applies: bool, advice: &str) -> Self {
+        if !applies || self.grade == Grade::Fail {
+            return self;
+        }
+        Self { grade: Grade::Warn, message: format!("{}. {advice}", self.message), ..self }
+    }
+}
+
+/// Checks the machine and, if it can, measures the disk for `duration`. Leaves no file behind: one owned by root
+/// could lock the service's user out.
+pub(crate) fn check_machine(
+    config: &NodeConfig,
+    duration: Micros,
+) -> (Vec<Finding>, Option<DiskProfile>) {
+    let mut findings = kernel::findings(config);
+    let identity = DataDir::check(config);
+    if matches!(identity, Err(DataDirError::Locked { .. })) {
+        let advice = "A node is using it: stop the node to check the ports and the disk";
+        findings.push(Finding::ok("data_dir", config.data_dir.display()).warn_if(true, advice));
+        return (findings, None);
+    }
+    findings.push(Finding::of("ports", bind(config).map(|_| "all listen addresses are free")));
+    findings.push(Finding::of("data_dir", identity.map(|()| config.data_dir.display())));
+    let (of_storage, profile) = storage::findings(config, duration);
+    findings.extend(of_storage);
+    (findings, profile)
+}

@@ -1,0 +1,108 @@
+//! Checks of the file system and the disk under the data directory.
+
+use std::path::Path;
+
+use super::Finding;
+use crate::base::Micros;
+use crate::io::config::NodeConfig;
+use crate::io::node::core_start::LIVE_SEGMENTS_MAX;
+use crate::io::node::disk_profile::DiskProfile;
+use crate::io::node::preflight::check_disk;
+
+/// Segments that a core prepares ahead of its log.
+const SPARE_SEGMENTS: u64 = 2;
+/// A slower 99th percentile of durable writes draws a warning.
+const P99_ADVISED: Micros = Micros::from_millis(10);
+/// Durable writes that should fit into an election timeout. An election takes several in a row.
+const WRITES_PER_ELECTION: u64 = 10;
+
+pub(super) fn findings(
+    config: &NodeConfig,
+    duration: Micros,
+) -> (Vec<Finding>, Option<DiskProfile>) {
+    // A start would create the rest of the path on this file system.
+    let directory = config.data_dir.ancestors().find(|path| path.exists());
+    let directory = directory.unwrap_or(&config.data_dir);
+    if let Err(error) = file_system(directory) {
+        return (vec![Finding::failed("file_system", error)], None);
+    }
+    let profile = DiskProfile::measure(directory, duration);
+    let findings = vec![
+        Finding::ok("file_system", "supports O_DIRECT and fallocate"),
+        match rustix::fs::statvfs(directory) {
+            Ok(status) => space(config, status.f_bavail.saturating_mul(status.f_frsize)),
+            Err(error) => Finding::failed("disk_space", error),
+        },
+        match &profile {
+            Ok(profile) => speed(profile, config.election_timeout),
+            Err(error) => {
+                Finding::failed("disk_speed", format!("{error}: free space, or use another disk"))
+            }
+        },
+    ];
+    (findings, profile.ok())
+}
+
+fn file_system(directory: &Path) -> Result<(), String> {
+    tempfile::tempfile_in(directory).map_err(|error| {
+        format!(
+            "cannot create a file in `{}` ({}): run as the node's user, or choose another --data-dir",
+            directory.display(),
+            error.kind()
+        )
+    })?;
+    check_disk(directory).map_err(|error| error.to_string())
+}
+
+fn space(config: &NodeConfig, free: u64) -> Finding {
+    let found = format!("{} MiB free", free >> 20);
+    let one_segment_each = config.smp as u64 * config.segment_bytes;
+    let remedy = |bytes: u64| format!("{} MiB: free space, or use a larger disk", bytes >> 20);
+    let needed = SPARE_SEGMENTS * one_segment_each;
+    if free < needed {
+        return Finding::failed("disk_space", format!("{found}. The logs need {}", remedy(needed)));
+    }
+    // A snapshot is deleted only when its successor is complete.
+    let advised = needed + LIVE_SEGMENTS_MAX as u64 * one_segment_each + 2 * config.memory;
+    let advice = format!("With --memory used up, logs and snapshots take {}", remedy(advised));
+    Finding::ok("disk_space", found).warn_if(free < advised, &advice)
+}
+
+fn speed(profile: &DiskProfile, election_timeout: Micros) -> Finding {
+    let [one, .., most] = profile.durable_writes;
+    let found = format!(
+        "{} durable writes/s (p50 {} µs, p99 {} µs), {}/s with {} in flight; {} in flight advised",
+        one.per_second,
+        one.p50_us,
+        one.p99_us,
+        most.per_second,
+        most.in_flight,
+        profile.writes_in_flight(),
+    );
+    let advised_us = one.p99_us * WRITES_PER_ELECTION;
+    let timeout_ms = advised_us.div_ceil(1_000);
+    Finding::ok("disk_speed", found)
+        .warn_if(one.p99_us > P99_ADVISED.0, "Every write waits for the disk: use a dedicated SSD")
+        .warn_if(
+            advised_us > election_timeout.0,
+            &format!("Elections may time out: set --election-timeout-ms {timeout_ms} on all nodes"),
+        )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Grade;
+    use super::*;
+    use crate::io::node::disk_profile::Sample;
+
+    #[test]
+    fn a_slow_disk_draws_a_warning_and_a_very_slow_one_a_longer_timeout() {
+        let with = |p99_us| {
+            let sample = Sample { in_flight: 1, per_second: 9, p50_us: 1, p99_us };
+            speed(&DiskProfile { durable_writes: [sample; 3] }, Micros::from_secs(1))
+        };
+        assert_eq!((with(900).grade, with(20_000).grade), (Grade::Ok, Grade::Warn));
+        assert!(!with(20_000).message.contains("--election-timeout-ms"));
+        assert!(with(250_000).message.contains("--election-timeout-ms 2500 "));
+    }
+}

@@ -1,0 +1,149 @@
+//! The measured speed of a node's disk, which `sunstar check --save` keeps in the data directory.
+//!
+//! A disk that serves durable writes one at a time, or only so many a second, gains nothing from several in flight:
+//! each waits behind the others. On such a disk a core issues fewer and larger writes.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::{io, thread};
+
+use serde::{Deserialize, Serialize};
+
+use super::preflight::create_durable;
+use crate::base::Micros;
+use crate::io::data_dir::{DataDirError, create_directory, replace_file};
+use crate::io::system::{BlockMemory, Clock};
+use crate::wal::BLOCK;
+
+/// Log writes of a core in flight at once, unless the profile says that fewer are enough.
+pub(super) const LOG_WRITES_IN_FLIGHT_MAX: usize = 4;
+
+const FILE: &str = "disk.json";
+/// Bytes of the scratch file that each writer overwrites.
+const REGION: usize = 1 << 20;
+/// Fewer writes in flight are preferred if they reach this percentage of the best rate.
+const ENOUGH_PERCENT: u64 = 80;
+/// From this rate on, a full queue delays a write by at most a millisecond, and what limited the measurement may
+/// have been the CPUs.
+const FAST_PER_SECOND: u64 = 4_000;
+
+/// How fast a disk makes single blocks durable.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct DiskProfile {
+    /// In ascending order of `in_flight`, from 1.
+    pub(super) durable_writes: [Sample; 3],
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Sample {
+    pub(super) in_flight: usize,
+    pub(super) per_second: u64,
+    pub(super) p50_us: u64,
+    pub(super) p99_us: u64,
+}
+
+impl DiskProfile {
+    /// Overwrites blocks of a nameless file in `directory` as the log does, for `duration` in all.
+    pub(super) fn measure(directory: &Path, duration: Micros) -> io::Result<Self> {
+        let file = tempfile::Builder::new().make_in(directory, create_durable)?.into_file();
+        let (mut memory, length) = (BlockMemory::default(), REGION * LOG_WRITES_IN_FLIGHT_MAX);
+        memory.make_room(length);
+        // Some virtual disks skip zeros.
+        fastrand::fill(&mut memory[..length]);
+        file.write_all_at(&memory[..length], 0)?;
+        let with = |writers| sample(&file, &memory[..BLOCK], writers, Micros(duration.0 / 3));
+        Ok(Self { durable_writes: [with(1)?, with(2)?, with(LOG_WRITES_IN_FLIGHT_MAX)?] })
+    }
+
+    /// Writes the profile where the node reads it, and returns that path.
+    pub(crate) fn save(&self, data_dir: &Path) -> Result<PathBuf, DataDirError> {
+        let text = serde_json::to_string_pretty(self).expect("numbers only") + "\n";
+        create_directory(data_dir)?;
+        replace_file(data_dir, FILE, text.as_bytes())?;
+        Ok(data_dir.join(FILE))
+    }
+
+    /// The fewest writes in flight that saturate a slow disk.
+    pub(super) fn writes_in_flight(&self) -> usize {
+        let samples = self.durable_writes.iter();
+        let best = samples.clone().map(|sample| sample.per_second).max().unwrap_or(0);
+        if best >= FAST_PER_SECOND {
+            return LOG_WRITES_IN_FLIGHT_MAX;
+        }
+        let enough = best * ENOUGH_PERCENT / 100;
+        let saturating = samples.filter(|sample| sample.per_second >= enough);
+        saturating.map(|sample| sample.in_flight.max(1)).fold(LOG_WRITES_IN_FLIGHT_MAX, usize::min)
+    }
+}
+
+/// How many log writes each core may have in flight. The profile only tunes, so a bad one does not stop the node.
+pub(super) fn log_writes_in_flight(data_dir: &Path) -> usize {
+    let path = data_dir.join(FILE);
+    match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<DiskProfile>(&bytes)?)) {
+        Ok(profile) => return profile.writes_in_flight(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(error) => tracing::warn!(
+            path = %path.display(),
+            %error,
+            "ignoring the disk profile: delete it, or run `sunstar check --save` again"
+        ),
+    }
+    LOG_WRITES_IN_FLIGHT_MAX
+}
+
+fn sample(file: &File, block: &[u8], in_flight: usize, duration: Micros) -> io::Result<Sample> {
+    let clock = Clock::start();
+    let began = clock.now();
+    let of_writers = thread::scope(|scope| {
+        let start = |region| scope.spawn(move || overwrite(file, block, region, duration));
+        let writers: Vec<_> = (0..in_flight).map(start).collect();
+        let results = writers.into_iter().map(|writer| writer.join().expect("it does not panic"));
+        results.collect::<io::Result<Vec<_>>>()
+    })?;
+    let elapsed = clock.now().since(began);
+    let mut latencies = of_writers.concat();
+    latencies.sort_unstable();
+    Ok(Sample {
+        in_flight,
+        per_second: latencies.len() as u64 * 1_000_000 / elapsed.0.max(1),
+        p50_us: latencies[latencies.len() / 2],
+        p99_us: latencies[latencies.len() * 99 / 100],
+    })
+}
+
+/// Writes at least one block, and returns the latency of each in µs.
+fn overwrite(file: &File, block: &[u8], region: usize, duration: Micros) -> io::Result<Vec<u64>> {
+    let (clock, mut latencies) = (Clock::start(), Vec::new());
+    let end = clock.now() + duration;
+    while latencies.is_empty() || clock.now() < end {
+        let offset = region * REGION + latencies.len() * BLOCK % REGION;
+        let began = clock.now();
+        file.write_all_at(block, offset as u64)?;
+        latencies.push(clock.now().since(began).0);
+    }
+    Ok(latencies)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_core_uses_the_fewest_writes_that_saturate_the_disk() {
+        let sample =
+            |(in_flight, per_second)| Sample { in_flight, per_second, p50_us: 1, p99_us: 1 };
+        for (samples, expected) in [
+            ([(1, 9_000), (2, 9_000), (4, 9_000)], 4),
+            ([(1, 900), (2, 1_700), (4, 3_000)], 4),
+            ([(1, 1_600), (2, 2_900), (4, 3_000)], 2),
+            ([(1, 118), (2, 120), (4, 121)], 1),
+            // Edited files.
+            ([(0, 0); 3], 1),
+            ([(99, 100); 3], 4),
+        ] {
+            let profile = DiskProfile { durable_writes: samples.map(sample) };
+            assert_eq!(profile.writes_in_flight(), expected, "{samples:?}");
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! `sunstar generate`: shell completions and man pages, from the definition of the command line.
+
+use std::fs;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::{Arg, ArgMatches, Command, value_parser};
+use clap_complete::Shell;
+
+use super::failure::Failure;
+
+pub(super) fn command() -> Command {
+    let shell = Arg::new("SHELL").required(true).value_parser(value_parser!(Shell));
+    let directory = Arg::new("DIR").required(true).value_parser(value_parser!(PathBuf));
+    Command::new("generate")
+        .about("Generate shell completions or man pages")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommand(
+            Command::new("completions")
+                .about("Print a completion script")
+                .arg(shell.help("The shell that will load the script")),
+        )
+        .subcommand(
+            Command::new("man")
+                .about("Write a man page for each command")
+                .arg(directory.help("Directory for the pages; created if missing")),
+        )
+}
+
+pub(super) fn run(program: Command, matches: &ArgMatches) -> Result<ExitCode, Failure> {
+    match matches.subcommand().expect("a command is required") {
+        ("man", matches) => man(program, matches.get_one::<PathBuf>("DIR").expect("required"))?,
+        (_, matches) => completions(program, *matches.get_one("SHELL").expect("required"))?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn completions(mut program: Command, shell: Shell) -> Result<(), Failure> {
+    // The generator panics if a write fails.
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut program, "sunstar", &mut script);
+    match io::stdout().write_all(&script) {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        written => written.map_err(Failure::failed),
+    }
+}
+
+fn man(program: Command, directory: &Path) -> Result<(), Failure> {
+    fs::create_dir_all(directory)
+        .and_then(|()| clap_mangen::generate_to(program, directory))
+        .map_err(|error| {
+            Failure::failed(format!("cannot write to `{}`: {error}", directory.display()))
+        })
+}
