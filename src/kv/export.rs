@@ -128,6 +128,11 @@ impl SlotPieces {
         self.header.number
     }
 
+    /// Whether the last piece has been given out.
+    pub const fn is_finished(&self) -> bool {
+        self.next.is_none()
+    }
+
     /// The next piece: of at least `about_bytes` unless it is the last one, and longer than that by one
     /// key with its value at most. `None` after the last one; every round has at least one.
     pub fn next_piece(&mut self, about_bytes: usize) -> Option<Vec<u8>> {

@@ -13,7 +13,7 @@ use std::rc::Rc;
 use super::discarded::Discarded;
 use super::session::SessionList;
 use super::slot_tables::{Page, Pages};
-use super::{Machine, Restore, Snapshot};
+use super::{Image, Machine, Restore, Snapshot};
 
 /// What is left of states that are of no use any more.
 #[derive(Default)]
@@ -43,6 +43,11 @@ impl Remains {
     /// Has what a snapshot still holds freed, if nobody else does.
     pub fn add_snapshot(&mut self, snapshot: Snapshot) {
         self.add(snapshot.into_parts());
+    }
+
+    /// Has what an image still holds freed, if nobody else does.
+    pub fn add_image(&mut self, image: Image) {
+        self.add((SessionList::default(), image.pages));
     }
 
     fn add(&mut self, (sessions, pages): (SessionList, Pages)) {

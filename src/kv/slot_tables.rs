@@ -53,6 +53,11 @@ impl Page {
         self.tables[place].as_ref()?.entry(position)
     }
 
+    /// The table of the slot at `place` in this page.
+    pub(super) const fn table(&self, place: usize) -> Option<&Table> {
+        self.tables[place].as_ref()
+    }
+
     /// Its tables that hold keys.
     pub(super) fn into_tables(self) -> impl Iterator<Item = Table> {
         self.tables.into_iter().flatten()

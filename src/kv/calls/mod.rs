@@ -29,6 +29,7 @@ mod keys;
 mod keyspace;
 mod lcs;
 mod lifetimes;
+mod load;
 mod number;
 mod numbers;
 mod once;

@@ -142,6 +142,11 @@ fn info(space: &Keyspace<'_>, token: &[u8], reply: &mut Reply) -> Result<(), Fai
     Ok(())
 }
 
+/// Whether bytes from outside can be read as a record.
+pub(super) fn is_record(bytes: &[u8]) -> bool {
+    Record::decode(bytes).is_ok()
+}
+
 /// When a token ends, if it has not.
 fn end_of(space: &Keyspace<'_>, token: &[u8]) -> Result<u64, Failure> {
     let mut parts = token.split(|&byte| byte == b'-');

@@ -1,0 +1,149 @@
+//! A slot outside any group, rebuilt from the pieces in a backup.
+
+use sunstar_base::{Slot, WallTime};
+
+use super::content_hash;
+use super::export::SlotExport;
+use super::movement::SlotError;
+use super::piece::{Change, Header, Piece, PieceError};
+use super::table::{Entry, Meta, Name, Table};
+
+/// Versions below this name no group, so no write under cluster version 2 or later gives one of them.
+const UNNAMED_VERSIONS: u64 = 1 << 42;
+
+/// What can be told of a piece without the slot's earlier content.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PieceSummary {
+    /// The slot.
+    pub slot: Slot,
+    /// The piece's number.
+    pub number: u64,
+    /// Whether its round ends with it.
+    pub is_last: bool,
+    /// The content hash that its round begins with; 0 for an empty slot.
+    pub from: u64,
+    /// The content hash that its round leads to.
+    pub to: u64,
+    /// The wrapping sum of the hashes of the entries that it puts.
+    pub puts: u64,
+}
+
+impl PieceSummary {
+    /// Checks and summarises a piece.
+    ///
+    /// # Errors
+    /// If the bytes are not a piece.
+    pub fn of(bytes: &[u8]) -> Result<Self, PieceError> {
+        let piece = Piece::parse(bytes)?;
+        let hashes = piece.changes().map(|change| match change {
+            Change::Put { name, meta, value } => hash_of(name, value, meta),
+            Change::Remove { .. } => 0,
+        });
+        let Header { slot, number, is_last, from, to, .. } = piece.header;
+        Ok(Self { slot, number, is_last, from, to, puts: hashes.fold(0, u64::wrapping_add) })
+    }
+}
+
+/// The keys and records of one slot.
+pub struct SlotContent {
+    slot: Slot,
+    /// Of its sums, only the content hash is kept up to date.
+    table: Table,
+}
+
+impl SlotContent {
+    /// An empty slot.
+    pub fn new(slot: Slot) -> Self {
+        Self { slot, table: Table::new() }
+    }
+
+    /// The slot.
+    pub const fn slot(&self) -> Slot {
+        self.slot
+    }
+
+    /// Applies the slot's next piece. A round that begins with nothing replaces the content.
+    ///
+    /// # Errors
+    /// If the bytes are not a piece, or its round ends with other content than the source had.
+    pub fn apply(&mut self, bytes: &[u8]) -> Result<(), SlotError> {
+        let piece = Piece::parse(bytes)?;
+        if (piece.header.number, piece.header.from) == (0, 0) {
+            self.table = Table::new();
+        }
+        for change in piece.changes() {
+            match change {
+                Change::Put { name, meta, value } => self.put(name, value, meta),
+                Change::Remove { name } => self.remove(name),
+            }
+        }
+        let (expected, found) = (piece.header.to, self.content_hash());
+        if piece.header.is_last && found != expected {
+            return Err(SlotError::WrongContent { slot: self.slot, expected, found });
+        }
+        Ok(())
+    }
+
+    /// The hash that a group has for this content.
+    pub fn content_hash(&self) -> u64 {
+        self.table.sums().content
+    }
+
+    /// A hash of what a restore preserves: keys, values, expiries and the results of `ONCE`.
+    pub fn digest(&self) -> u64 {
+        let hash = |it: &Entry| hash_of(it.name(), it.value(), Meta { version: 0, ..it.meta() });
+        self.lasting().map(hash).fold(0, u64::wrapping_add)
+    }
+
+    /// Clients' keys, each with its value and its expiry in the slot's time, or 0.
+    pub fn keys(&self) -> impl Iterator<Item = (&[u8], &[u8], u64)> {
+        let keys = self.table.entries().filter(|entry| !entry.is_record());
+        keys.map(|entry| (entry.key(), entry.value(), entry.expiry()))
+    }
+
+    /// The earliest expiry of any key or record, in the slot's time.
+    pub fn first_expiry(&self) -> Option<u64> {
+        self.lasting().map(Entry::expiry).filter(|&expiry| expiry != 0).min()
+    }
+
+    /// The content to load into a cluster. It begins with the key and value `first`.
+    ///
+    /// All entries get one version, derived from `salt`. Their old versions could equal those of later writes in
+    /// the new cluster, and `WATCH` would miss such a write.
+    pub fn to_restore(&self, salt: u64, first: Option<(&[u8], &[u8])>) -> SlotExport {
+        let version = (salt % UNNAMED_VERSIONS).max(1);
+        let first = first.map(|(key, value)| (Name::of_key(key), value));
+        let mut restored = Self::new(self.slot);
+        if let Some((name, value)) = first {
+            restored.put(name, value, Meta { version, expiry: 0 });
+        }
+        for entry in self.lasting().filter(|it| first.is_none_or(|(name, _)| name != it.name())) {
+            restored.put(entry.name(), entry.value(), Meta { version, ..entry.meta() });
+        }
+        SlotExport::new(self.slot, restored.table, (false, WallTime(0)))
+    }
+
+    /// Everything but the marks of `WATCH`, which belong to connections.
+    fn lasting(&self) -> impl Iterator<Item = &Entry> {
+        self.table.entries().filter(|entry| !entry.name().is_mark())
+    }
+
+    fn put(&mut self, name: Name<'_>, value: &[u8], meta: Meta) {
+        self.remove(name);
+        self.table.push(name, value, meta);
+        self.table.sums_mut().replace((0, 0), (0, hash_of(name, value, meta)));
+    }
+
+    fn remove(&mut self, name: Name<'_>) {
+        let Some(position) = self.table.find(name.hash(), name) else { return };
+        let (entry, sums) = self.table.entry_mut(position);
+        sums.replace((0, 0), (entry.content_hash(), 0));
+        self.table.remove(position);
+    }
+}
+
+/// [`Entry::content_hash`], without making the entry.
+fn hash_of(name: Name<'_>, value: &[u8], Meta { version, expiry }: Meta) -> u64 {
+    let key = name.hash();
+    content_hash::of_value(key, value).wrapping_add(content_hash::of_stamp(key, version, expiry))
+}
