@@ -108,9 +108,9 @@ impl Local<'_> {
 /// If clients do not send it.
 #[inline]
 pub fn check_request(frame: &Frame<'_>) -> Result<(), Ending> {
-    use FrameKind::{CloseSession, MapRequest, OpenSession, Read, Write};
+    use FrameKind::{Backup, CloseSession, MapRequest, OpenSession, Read, Write};
     match frame.kind {
-        MapRequest | Write | Read | OpenSession | CloseSession => Ok(()),
+        MapRequest | Write | Read | OpenSession | CloseSession | Backup => Ok(()),
         _ => Err(Ending::Unexpected),
     }
 }

@@ -7,6 +7,7 @@ use sunstar_kv::Remains;
 use sunstar_placement::ShardMap;
 
 use crate::agreement::Divergences;
+use crate::backups::Backups;
 use crate::clients::Outbox;
 use crate::config::ReactorConfig;
 use crate::holdings::Holdings;
@@ -42,6 +43,7 @@ pub(crate) struct Core {
     pub persistence: Persistence,
     pub retention: Retention,
     pub snapshots: Snapshots,
+    pub backups: Backups,
     pub directory: Directory,
     pub divergences: Divergences,
 }
@@ -63,6 +65,7 @@ impl Core {
             reclaim_at: None,
             numbered: 0,
             snapshots: Snapshots::default(),
+            backups: Backups::default(),
             divergences: Divergences::default(),
         }
     }

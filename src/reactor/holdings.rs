@@ -10,6 +10,7 @@
 //! | entries applied, for followers a little behind | `entries_memory_max` | let go, read back from the disk |
 //! | entries read back | 4 reads of 1 MiB or of one batch | they wait |
 //! | state that snapshots freeze, as far as it was written over since | the largest group's for the one being written; those being sent: `memory_max`, or one | followers ask again |
+//! | images for backups, as far as they were written over since | of a group: 3 cuts and an attempt for each of 4 backups, for 2 minutes after the last request | another backup is refused |
 //! | pieces of snapshots on their way to followers | 1 MiB to a node, and a piece of each of 8 | they wait |
 //! | states being received | `memory_max` and 64 MiB | refused, and sent again later |
 //! | values read, in one turn | 16 MiB and one reply | answered in the next turn |

@@ -33,6 +33,7 @@
 
 mod admin;
 mod agreement;
+mod backups;
 mod clients;
 mod config;
 mod convert;
@@ -174,6 +175,7 @@ impl Reactor {
     pub fn finish_turn(&mut self, now: Time, effects: &mut Effects) {
         self.turns += 1;
         self.tick(now);
+        self.review_backups(now);
         self.expire(now);
         self.move_slots(now);
         self.compare_states(now);
@@ -196,6 +198,7 @@ impl Reactor {
             self.perform(now);
             self.core.persistence.issue(now, effects);
         }
+        self.pin_images();
         self.reclaim(now);
         self.let_go_of_entries(now);
         self.read_old_entries(now, effects);
@@ -224,6 +227,7 @@ impl Reactor {
             self.placement.deadline(),
             self.comparisons.deadline(),
             self.movement.deadline(),
+            self.core.backups.deadline(),
         ];
         deadlines.into_iter().flatten().fold(self.handovers.deadline(), Time::min)
     }
@@ -351,6 +355,9 @@ impl Reactor {
 
     /// Turns what clients asked into entries and read rounds.
     fn propose(&mut self, now: Time) {
+        if self.core.backups.is_paused() {
+            return;
+        }
         self.pass_commands_on(now);
         if self.core.persistence.accepts() || self.core.persistence.is_full() {
             let mut queued = std::mem::take(&mut self.queued);

@@ -52,6 +52,8 @@ pub enum FrameKind {
     OpenSession = 8,
     /// Closes a session.
     CloseSession = 9,
+    /// A step of a backup.
+    Backup = 16,
     /// First from the node that connects.
     PeerHello = 32,
     /// First from the node that accepts.
@@ -82,6 +84,7 @@ impl FrameKind {
             7 => Self::Reply,
             8 => Self::OpenSession,
             9 => Self::CloseSession,
+            16 => Self::Backup,
             32 => Self::PeerHello,
             33 => Self::PeerHelloReply,
             34 => Self::PeerBatch,

@@ -6,6 +6,7 @@ use sunstar_base::{
     SessionId, Slot, Term, Time,
 };
 
+use super::backup::{BackupRequest, BackupStep, Fetch};
 use super::client::{
     self, Answer, Operation, OperationKind, Outcome, ReplyBuilder, ReplyHead, Request,
     RequestBuilder, Status,
@@ -273,6 +274,9 @@ fn sample_frames() -> Vec<AlignedBuf> {
     let (slot, arrival) = (Slot::default(), Index(8));
     let message = movement::Message::PieceSent { epoch: 3, slot, arrival, bytes: b"piece" };
     frames.push(encoded(|out| message.encode(out)));
+    let fetch = Fetch { index: Index(8), bytes: 9, piece: 1, slots: vec![(slot, 7)] };
+    let (group, step) = (run.group, BackupStep::Fetch(fetch));
+    frames.push(encoded(|out| BackupRequest { request: 1, group, backup: 2, step }.encode(out)));
     frames
 }
 
@@ -307,6 +311,7 @@ fn read_all(frame: &Frame<'_>) -> Result<String, super::WireError> {
             assert_eq!(answers.len(), reply.len());
             format!("{reply:?} {answers:?}")
         }
+        FrameKind::Backup => format!("{:?}", BackupRequest::parse(frame)?),
         FrameKind::Order => format!("{:?}", movement::parse_order(frame)?),
         FrameKind::Movement => format!("{:?}", movement::parse_message(frame)?),
         FrameKind::MapReply => format!("{:?}", parse_map_reply(frame)?),

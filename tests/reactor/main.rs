@@ -4,6 +4,7 @@
 
 mod agreement;
 mod atomic;
+mod backup;
 mod birth;
 mod bit_rot;
 mod client;

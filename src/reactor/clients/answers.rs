@@ -164,6 +164,20 @@ impl Answers {
         }
     }
 
+    /// Answers a waiter with one value that was not read from a key.
+    pub(super) fn give(
+        &mut self,
+        waiting: Waiting,
+        value: &[u8],
+        context: Context,
+        replies: &mut Replies,
+    ) {
+        let answer = Answer { status: Status::Ok, number: 0, index: Index::ZERO, position: 0 };
+        self.builder.push(answer, Some(value));
+        let head = context.head(waiting.request, Outcome::Ok);
+        replies.append_values(waiting.origin, |out| self.builder.encode(&head, out));
+    }
+
     /// Tells a waiter that its frame did not and will not happen.
     pub(super) fn refuse(
         &mut self,

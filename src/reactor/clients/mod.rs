@@ -100,6 +100,25 @@ impl Outbox {
         self.answers.apply(hosted, entry, waiting, context, &mut self.replies);
     }
 
+    /// Replies with one value, or with a refusal and its reason.
+    pub(crate) fn answer(
+        &mut self,
+        waiting: Waiting,
+        result: Result<Vec<u8>, (Outcome, &str)>,
+        context: Context,
+    ) {
+        let Self { answers, replies } = self;
+        match result {
+            Ok(value) => answers.give(waiting, &value, context, replies),
+            Err((outcome, why)) => answers.refuse(waiting, outcome, Some(why), context, replies),
+        }
+    }
+
+    /// Whether the turn has answered with as many values as it may.
+    pub(crate) fn is_full(&self) -> bool {
+        self.replies.is_full()
+    }
+
     /// Passes another core's reply on to a connection of this one.
     pub(crate) fn relay(&mut self, connection: ConnectionId, bytes: &[u8]) {
         self.replies.buffer(Origin { core: None, connection }).extend_from_slice(bytes);

@@ -4,8 +4,9 @@
 use sunstar_base::call::arguments_of;
 use sunstar_base::{AlignedBuf, ConnectionId, GroupId, Mistake, NodeId, Time, makes};
 use sunstar_placement::{META, ShardMap};
+use sunstar_wire::backup::BackupRequest;
 use sunstar_wire::client::{Operation, OperationKind, Outcome, Request, parse_request};
-use sunstar_wire::frame::{self, Frame};
+use sunstar_wire::frame::{self, Frame, FrameKind};
 use sunstar_wire::map::{ClusterView, GroupView, NodeView, SlotRun};
 
 use super::Outbox;
@@ -19,6 +20,12 @@ impl Reactor {
     /// A frame from a client of this core, or of another core of this node.
     pub(crate) fn client_frame(&mut self, now: Time, origin: Origin, bytes: &[u8]) {
         let parsed = frame::scan_trusted(bytes);
+        if let Some(frame) = parsed.filter(|frame| frame.kind == FrameKind::Backup) {
+            return match BackupRequest::parse(&frame) {
+                Ok(request) => self.backup_request(now, origin, request),
+                Err(error) => self.malformed(origin, error.to_string()),
+            };
+        }
         let request = parsed.as_ref().map(parse_request);
         match (parsed, request) {
             (Some(frame), Some(Ok(request))) => self.request(now, origin, &frame, request),
@@ -49,7 +56,7 @@ impl Reactor {
     }
 
     /// Where a replica is in the tables that clients may use, if it is here. Lanes are none of their business.
-    fn served_position(&self, group: GroupId) -> Option<usize> {
+    pub(crate) fn served_position(&self, group: GroupId) -> Option<usize> {
         self.position(group).filter(|_| group != META && group.lane() == 0)
     }
 

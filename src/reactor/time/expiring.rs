@@ -82,7 +82,8 @@ impl Replica {
         let persistence = &core.persistence;
         let has_room = !persistence.is_full()
             || self.time.expiring.is_awaited && !persistence.is_reserve_low();
-        if !has_room || !persistence.accepts() || self.requests.has_commands() {
+        let may_write = has_room && persistence.accepts() && !core.backups.is_paused();
+        if !may_write || self.requests.has_commands() {
             return;
         }
         let wall = self.log_time(core, now);

@@ -1,0 +1,144 @@
+//! Bringing a backup up to a new cut.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use sunstar_base::{Slot, WallTime};
+use sunstar_wire::backup::{BackupStep, FETCH_SLOTS_MAX, Fetch, Fetched, IMAGE_LIFETIME};
+
+use crate::chain::{Chain, Cut, Identity, PART_BYTES, Writer};
+use crate::cut::{Cutter, Moment};
+use crate::host::{BackupError, Host, Progress, Question, Replica, ask};
+
+/// Groups that are asked at once.
+const GROUPS_MAX: usize = 16;
+
+/// Bytes asked of those together. A core serves no client while it encodes its share.
+const EXCHANGE_BYTES: usize = 512 << 10;
+
+/// A backup that cuts are added to.
+pub struct Backup {
+    id: u64,
+    writer: Writer,
+    cutter: Cutter,
+}
+
+/// What is still to be copied from one source.
+#[derive(Default)]
+struct Task {
+    slots: VecDeque<Slot>,
+    /// The next piece of the first slot.
+    piece: u64,
+}
+
+impl Backup {
+    /// Begins a backup. Its first part is empty, and makes the identity durable before any replica hears it.
+    ///
+    /// # Errors
+    /// If the part cannot be stored.
+    pub fn create(host: &mut dyn Host, identity: Identity) -> Result<Self, BackupError> {
+        let mut backup = Self::resume(Chain::of(identity));
+        backup.flush(host)?;
+        Ok(backup)
+    }
+
+    /// Continues a backup whose parts have all been read into `chain`.
+    pub fn resume(chain: Chain) -> Self {
+        let id = chain.identity().backup;
+        Self { id, writer: Writer::new(chain), cutter: Cutter::new(id) }
+    }
+
+    /// Finds a moment of the cluster, and stores what has changed up to it.
+    ///
+    /// # Errors
+    /// If the cluster or the store fails.
+    pub fn add_cut(&mut self, host: &mut dyn Host) -> Result<Cut, BackupError> {
+        let moment = self.cutter.cut(host)?;
+        self.copy(host, &moment)?;
+        let dates = Slot::all().zip(&moment.holders).map(|(slot, holder)| (slot, holder.1));
+        let cut = self.writer.push_cut(moment.time, dates.collect());
+        let cut = cut.map_err(|damage| BackupError::Transient(damage.to_string()))?;
+        self.flush(host)?;
+        self.cutter.keep(host, 1);
+        Ok(cut)
+    }
+
+    /// Lets the replicas free their images now. A later cut must copy every changed slot whole.
+    pub fn finish(self, host: &mut dyn Host) {
+        self.cutter.keep(host, 0);
+    }
+
+    fn copy(&mut self, host: &mut dyn Host, moment: &Moment) -> Result<(), BackupError> {
+        let mut tasks = self.tasks(moment);
+        let mut turns: VecDeque<Replica> = tasks.keys().copied().collect();
+        let mut renewed = moment.time;
+        while !turns.is_empty() {
+            let sources: Vec<_> = turns.drain(..turns.len().min(GROUPS_MAX)).collect();
+            let bytes = u32::try_from(EXCHANGE_BYTES / sources.len()).expect("a small constant");
+            let responses = ask(host, &sources, |source| {
+                let (Task { slots, piece }, index) =
+                    (&tasks[&source], moment.images[&source].index);
+                let stored = |&slot| (slot, self.writer.chain().content_hash(slot));
+                let slots = slots.iter().take(FETCH_SLOTS_MAX).map(stored).collect();
+                let fetch = Fetch { index, bytes, piece: *piece, slots };
+                Question::Step(self.id, BackupStep::Fetch(fetch))
+            });
+            let mut whole_bytes = 0;
+            for (source, response) in sources.into_iter().zip(responses) {
+                let task = tasks.get_mut(&source).expect("each turn has its task");
+                whole_bytes += self.accept(host, (source, task), &response?.value)?;
+                turns.extend((!task.slots.is_empty()).then_some(source));
+            }
+            let slots_left = tasks.values().map(|task| task.slots.len()).sum();
+            host.progress(Progress { slots_left, whole_bytes })?;
+            self.renew(host, &mut renewed);
+        }
+        Ok(())
+    }
+
+    /// Leaves out the groups whose content the backup has already.
+    fn tasks(&self, moment: &Moment) -> BTreeMap<Replica, Task> {
+        let mut tasks: BTreeMap<Replica, Task> = BTreeMap::new();
+        for (slot, (source, _)) in Slot::all().zip(&moment.holders) {
+            tasks.entry(*source).or_default().slots.push_back(slot);
+        }
+        tasks.retain(|source, task| {
+            let stored = task.slots.iter().map(|&slot| self.writer.chain().content_hash(slot));
+            stored.fold(0, u64::wrapping_add) != moment.images[source].content
+        });
+        tasks
+    }
+
+    /// Stores the pieces of one response. Returns the bytes of those that belong to whole slots.
+    fn accept(
+        &mut self,
+        host: &mut dyn Host,
+        (source, task): (Replica, &mut Task),
+        response: &[u8],
+    ) -> Result<usize, BackupError> {
+        let fetched = Fetched::parse(response).map_err(|error| source.failed(error))?;
+        let mut whole_bytes = 0;
+        for bytes in fetched.pieces {
+            let piece = self.writer.push_piece(bytes).map_err(|damage| source.failed(damage))?;
+            task.piece = if piece.is_last { 0 } else { piece.number + 1 };
+            whole_bytes += if piece.from == 0 { bytes.len() } else { 0 };
+            if self.writer.buffered() >= PART_BYTES {
+                self.flush(host)?;
+            }
+        }
+        task.slots.drain(..task.slots.len().min(fetched.complete.into()));
+        Ok(whole_bytes)
+    }
+
+    /// Keeps the images of groups that were copied early alive through a long copy.
+    fn renew(&self, host: &mut dyn Host, renewed: &mut WallTime) {
+        if host.now().0.abs_diff(renewed.0) > IMAGE_LIFETIME.0 / 8 {
+            *renewed = host.now();
+            self.cutter.keep(host, u8::MAX);
+        }
+    }
+
+    fn flush(&mut self, host: &mut dyn Host) -> Result<(), BackupError> {
+        let (number, bytes) = self.writer.seal();
+        host.store(number, bytes)
+    }
+}

@@ -1,0 +1,193 @@
+//! A core's part in backups: it pauses briefly, takes images of groups, and sends their slots.
+//!
+//! Owns [`Backups`]. Nothing here is logged or replicated, and nothing is trusted for consistency: the backup
+//! program proves each cut with linearizable reads (`src/backup/cut.rs`). The pause only lets that proof succeed
+//! under load. A core that serves no backup has an empty map to look at.
+
+mod images;
+
+use std::collections::BTreeMap;
+
+use sunstar_base::{GroupId, Micros, Time};
+use sunstar_kv::SlotState;
+use sunstar_wire::backup::{BackupRequest, BackupStep, IMAGE_LIFETIME, PAUSE_MAX, Pinned};
+use sunstar_wire::client::Outcome;
+
+use self::images::Images;
+use crate::Reactor;
+use crate::clients::answers::Context;
+use crate::clients::queue::{Origin, Waiting};
+use crate::replica::Replica;
+
+/// Backups of one group at a time.
+const BACKUPS_MAX: usize = 4;
+
+type Refusal = (Outcome, &'static str);
+
+const NO_REPLICA: Refusal = (Outcome::WrongGroup, "the node has no replica of the group");
+const NO_IMAGE: Refusal = (Outcome::SessionExpired, "the node no longer has the state at the cut");
+const BUSY: Refusal = (Outcome::Overloaded, "the node has too much to send");
+const TOO_MANY: Refusal = (
+    Outcome::Overloaded,
+    "four other backups are running, or were interrupted in the last two minutes",
+);
+
+/// The backups that a core serves.
+#[derive(Default)]
+pub(crate) struct Backups {
+    /// By group and backup ID.
+    sessions: BTreeMap<(GroupId, u64), Session>,
+    /// No later than the end of any pause or session.
+    deadline: Option<Time>,
+    /// Whether any session has a pause, as of the start of this turn's work.
+    is_paused: bool,
+    /// Requests for images that wait for a leader to apply what it has proposed.
+    pins: BTreeMap<(GroupId, u64), Waiting>,
+}
+
+/// One backup of one group.
+#[derive(Default)]
+struct Session {
+    paused_until: Option<Time>,
+    ends: Time,
+    images: Images,
+}
+
+impl Backups {
+    /// Whether the core is to propose nothing.
+    pub(crate) const fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+
+    pub(crate) const fn deadline(&self) -> Option<Time> {
+        self.deadline
+    }
+}
+
+impl Reactor {
+    pub(crate) fn backup_request(&mut self, now: Time, origin: Origin, request: BackupRequest) {
+        let BackupRequest { request, group, backup, step } = request;
+        let (waiting, key) = (Waiting { origin, request }, (group, backup));
+        let core = &mut self.core;
+        core.backups.deadline = Some(now);
+        let mut session = core.backups.sessions.get_mut(&key);
+        if let Some(session) = &mut session {
+            session.ends = now + IMAGE_LIFETIME;
+        }
+        let result = match (step, session) {
+            (BackupStep::Pin { pause }, _) => match self.begin_pin(now, key, pause, waiting) {
+                Ok(()) => return,
+                Err(refusal) => Err(refusal),
+            },
+            (_, None) => Err(NO_IMAGE),
+            (BackupStep::Resume { keep }, Some(session)) => {
+                session.paused_until = None;
+                session.images.decide(keep, &mut core.remains);
+                Ok(Vec::new())
+            }
+            (BackupStep::Fetch(_), _) if core.outbox.is_full() => Err(BUSY),
+            (BackupStep::Fetch(fetch), Some(session)) => {
+                session.images.fetch(&fetch).map(|fetched| fetched.encode()).ok_or(NO_IMAGE)
+            }
+            (BackupStep::Keep { images }, Some(session)) => {
+                session.images.keep(images.into(), &mut core.remains);
+                Ok(Vec::new())
+            }
+        };
+        self.answer_backup(waiting, group, result);
+    }
+
+    fn begin_pin(
+        &mut self,
+        now: Time,
+        key @ (group, _): (GroupId, u64),
+        pause: Micros,
+        waiting: Waiting,
+    ) -> Result<(), Refusal> {
+        self.served_position(group).ok_or(NO_REPLICA)?;
+        let Backups { sessions, pins, .. } = &mut self.core.backups;
+        let others = sessions.range((group, 0)..=(group, u64::MAX)).filter(|it| *it.0 != key);
+        if others.count() >= BACKUPS_MAX {
+            return Err(TOO_MANY);
+        }
+        let session = sessions.entry(key).or_default();
+        session.ends = now + IMAGE_LIFETIME;
+        if pause > Micros(0) {
+            session.paused_until = Some(now + pause.min(PAUSE_MAX));
+        }
+        pins.insert(key, waiting);
+        Ok(())
+    }
+
+    /// Ends the pauses and sessions whose time is up. Runs before anything is proposed.
+    pub(crate) fn review_backups(&mut self, now: Time) {
+        let Backups { sessions, deadline, is_paused, pins } = &mut self.core.backups;
+        if deadline.is_none_or(|deadline| now < deadline) {
+            return;
+        }
+        sessions.retain(|key, session| {
+            session.paused_until.take_if(|until| *until <= now);
+            if session.ends <= now {
+                session.images.decide(None, &mut self.core.remains);
+                session.images.keep(0, &mut self.core.remains);
+            }
+            !session.images.is_empty() || pins.contains_key(key)
+        });
+        *is_paused = sessions.values().any(|session| session.paused_until.is_some());
+        *deadline = sessions.values().map(|it| it.paused_until.unwrap_or(it.ends)).min();
+    }
+
+    /// Takes the images that need wait no longer. Runs after entries are applied.
+    pub(crate) fn pin_images(&mut self) {
+        if self.core.backups.pins.is_empty() {
+            return;
+        }
+        for (key @ (group, _), waiting) in std::mem::take(&mut self.core.backups.pins) {
+            let Some(i) = self.position(group) else {
+                self.answer_backup(waiting, group, Err(NO_REPLICA));
+                continue;
+            };
+            let (replica, backups) = (&self.replicas[i], &mut self.core.backups);
+            let session = backups.sessions.get_mut(&key).expect("kept while a request waits");
+            let is_paused = session.paused_until.is_some();
+            if is_paused && replica.is_draining() {
+                backups.pins.insert(key, waiting);
+                continue;
+            }
+            session.images.pin(replica.machine.image(), &mut self.core.remains);
+            let pinned = replica.describe_image(is_paused);
+            self.answer_backup(waiting, group, Ok(pinned.encode()));
+        }
+    }
+
+    fn answer_backup(
+        &mut self,
+        waiting: Waiting,
+        group: GroupId,
+        result: Result<Vec<u8>, Refusal>,
+    ) {
+        let context = Context { group, epoch: self.core.map.epoch, leader: self.leader_of(group) };
+        self.core.outbox.answer(waiting, result, context);
+    }
+}
+
+impl Replica {
+    /// Whether an image taken now would soon be outdated by entries that were proposed here.
+    fn is_draining(&self) -> bool {
+        self.is_leader() && self.log_applied().0 < self.raft.last_index()
+    }
+
+    fn describe_image(&self, is_paused: bool) -> Pinned {
+        let machine = &self.machine;
+        let timed = |slot| (slot, machine.date_ahead_ms(slot));
+        let frozen = machine.moving_slots().filter(|it| matches!(it.1, SlotState::Frozen { .. }));
+        Pinned {
+            index: machine.applied().0,
+            epoch: self.slots.epoch(),
+            content: machine.content_hash(),
+            is_paused,
+            served: machine.served_slots().iter().map(timed).collect(),
+            frozen: frozen.map(|(slot, _)| timed(slot)).collect(),
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Backups of reactors under faults. Every cut is checked against what the clients saw.
+
+mod clients;
+mod world;
+
+use sunstar::base::{GroupId, Micros};
+use sunstar::wire::backup::{BackupStep, IMAGE_LIFETIME};
+use sunstar_backup::{Host, Question, Replica};
+
+use self::world::World;
+
+fn seeds() -> std::ops::Range<u64> {
+    let range = std::env::var("SUNSTAR_BACKUPS").unwrap_or_else(|_| "0..2".to_owned());
+    let (first, last) = range.split_once("..").expect("SUNSTAR_BACKUPS is FIRST..LAST");
+    first.parse().expect("a seed")..last.parse().expect("a seed")
+}
+
+/// Takes cuts amid faults and changes of the map, and one more after the faults.
+fn storm(mut world: World) -> Result<(), String> {
+    let mut backup = world.open_backup();
+    world.is_stormy = true;
+    for _ in 0..25 {
+        // After a failure the program is sometimes restarted.
+        if backup.add_cut(&mut world).is_err() && world.random.bool() {
+            backup = world.open_backup();
+        }
+        world.run(20);
+    }
+    world.calm();
+    world.insist(&mut backup);
+    world.check_cuts()
+}
+
+#[test]
+fn every_cut_is_one_moment_of_the_clients_history() {
+    for seed in seeds() {
+        println!("seed {seed}");
+        assert_eq!(storm(World::new(seed)), Ok(()), "seed {seed}");
+    }
+}
+
+#[test]
+fn the_check_finds_cuts_that_no_read_has_confirmed() {
+    let is_found = (0..8).any(|seed| {
+        let mut world = World::new(seed);
+        world.forges_reads = true;
+        storm(world).is_err()
+    });
+    assert!(is_found);
+}
+
+#[test]
+fn a_restarted_backup_copies_only_the_keys_that_changed() {
+    let mut world = World::new(1);
+    // Several replies long, in a slot that clients keep changing.
+    world.fill(1_200_000);
+    for (least, most) in [(1_200_000, 1_300_000), (1, 10_000)] {
+        let (mut backup, before) = (world.open_backup(), world.stored_bytes());
+        world.run(200);
+        world.insist(&mut backup);
+        let copied = world.stored_bytes() - before;
+        assert!((least..most).contains(&copied), "{copied} bytes");
+    }
+    assert_eq!(world.check_cuts(), Ok(()));
+}
+
+#[test]
+fn pauses_and_images_of_abandoned_backups_end_by_themselves() {
+    let mut world = World::new(2);
+    let group = GroupId(1);
+    let replica = Replica { group, node: world.cluster.leader(group).expect("settled") };
+    let pin = |world: &mut World, backup| {
+        let step = BackupStep::Pin { pause: Micros(u64::MAX) };
+        world.exchange(&[(replica, Question::Step(backup, step))])[0].is_ok()
+    };
+    assert_eq!(
+        [1, 2, 3, 4, 5].map(|backup| pin(&mut world, backup)),
+        [true, true, true, true, false]
+    );
+    let applied = |world: &mut World, rounds| {
+        world.run(rounds);
+        world.exchange(&[(replica, Question::Read)]).remove(0).expect("reads go on").index
+    };
+    let paused = applied(&mut world, 0);
+    assert_eq!(applied(&mut world, 500), paused);
+    assert!(applied(&mut world, 600) > paused);
+    world.cluster.now = world.cluster.now + IMAGE_LIFETIME;
+    world.run(1);
+    assert!(pin(&mut world, 5));
+}

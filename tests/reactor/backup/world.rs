@@ -1,0 +1,276 @@
+//! A cluster with clients and faults, as the host of the real backup program.
+
+use std::collections::BTreeMap;
+
+use sunstar::base::{AlignedBuf, ConnectionId, GroupId, Index, NodeId, Slot, Time, WallTime};
+use sunstar::kv::SlotContent;
+use sunstar::raft::Lease;
+use sunstar::reactor::{GroupOperation, Input, PlacementOperation};
+use sunstar::wire::backup::{BackupStep, Pinned};
+use sunstar::wire::client::{encode_map_request, parse_reply};
+use sunstar::wire::frame::scan_trusted;
+use sunstar::wire::map::{ClusterView, parse_map_reply};
+use sunstar_backup::{
+    Backup, BackupError, Chain, Host, Identity, Progress, Question, Replica, Response,
+};
+
+use super::clients::{Counter, number};
+use crate::client::Client;
+use crate::cluster::{Cluster, Faults};
+
+const NODES: u64 = 4;
+
+/// Rounds that the backup waits for replies.
+const PATIENCE: u64 = 250;
+
+pub(super) struct World {
+    pub(super) cluster: Cluster,
+    pub(super) random: fastrand::Rng,
+    pub(super) is_stormy: bool,
+    /// The planted mistake: every read seems to confirm its image.
+    pub(super) forges_reads: bool,
+    pinned: BTreeMap<Replica, Index>,
+    counters: Vec<Counter>,
+    parts: Vec<Vec<u8>>,
+    connections: u64,
+}
+
+impl World {
+    pub(super) fn new(seed: u64) -> Self {
+        let lease = (seed % 2 == 1).then_some(Lease { drift_percent: 10 });
+        let mut cluster = Cluster::with_leases(NODES, 2, 8 << 20, seed, lease);
+        cluster.run_until(2_000, |cluster| {
+            (1..=2).all(|group| cluster.leader(GroupId(group)).is_some()) && cluster.is_settled()
+        });
+        Self {
+            cluster,
+            random: fastrand::Rng::with_seed(seed),
+            is_stormy: false,
+            forges_reads: false,
+            pinned: BTreeMap::new(),
+            counters: (1..=8).map(Counter::new).collect(),
+            parts: Vec::new(),
+            connections: 0,
+        }
+    }
+
+    /// Starts the backup program on what is stored.
+    pub(super) fn open_backup(&mut self) -> Backup {
+        if self.parts.is_empty() {
+            return Backup::create(self, Identity::default()).expect("storing cannot fail");
+        }
+        let mut chain = Chain::default();
+        for part in &self.parts {
+            chain.read(part).expect("as written");
+        }
+        Backup::resume(chain)
+    }
+
+    /// Adds a cut, which must be possible soon.
+    pub(super) fn insist(&mut self, backup: &mut Backup) {
+        let mut errors = Vec::new();
+        while let Err(error) = backup.add_cut(self) {
+            errors.push(error);
+            assert!(errors.len() < 50, "{errors:?}");
+            self.run(100);
+        }
+    }
+
+    /// Writes about so many bytes into the first counter's slot.
+    pub(super) fn fill(&mut self, bytes: usize) {
+        let tag = &self.counters[0].key;
+        let group = self.cluster.map().group_of(Slot::of_key(tag.as_bytes()));
+        let keys: Vec<_> = (0..100).map(|number| format!("{{{tag}}}{number}")).collect();
+        let mut client = Client::open(&mut self.cluster, 1, group);
+        client.write_all(&mut self.cluster, &keys, &vec![7; bytes / keys.len()]);
+    }
+
+    pub(super) fn stored_bytes(&self) -> usize {
+        self.parts.iter().map(Vec::len).sum()
+    }
+
+    /// At each cut, all counters must have values that they can have had at the cut's one moment.
+    pub(super) fn check_cuts(&self) -> Result<(), String> {
+        let (mut chain, mut slots, mut cuts) = (Chain::default(), BTreeMap::new(), 0);
+        for bytes in &self.parts {
+            let part = chain.read(bytes).expect("as written");
+            for (slot, piece) in part.pieces {
+                let content = slots.entry(slot).or_insert_with(|| SlotContent::new(slot));
+                content.apply(piece).expect("it leads to the source's hash");
+            }
+            let Some(cut) = part.cut else { continue };
+            cuts = cut.number;
+            for counter @ Counter { key, .. } in &self.counters {
+                let found =
+                    slots.values().flat_map(SlotContent::keys).find(|it| it.0 == key.as_bytes());
+                let value = found.and_then(|it| number(it.1)).unwrap_or(0);
+                let possible = counter.possible_at(Time(cut.time.0));
+                if !possible.contains(&value) {
+                    return Err(format!("cut {cuts}: {key} is {value}, not in {possible:?}"));
+                }
+            }
+        }
+        let writes: usize =
+            self.counters.iter().map(|it| *it.possible_at(self.cluster.now).start()).sum();
+        println!("{cuts} cuts, {writes} writes, epoch {}", self.cluster.map_of(NodeId(1)).epoch);
+        assert!(writes > 0, "the clients did nothing");
+        Ok(())
+    }
+
+    pub(super) fn run(&mut self, rounds: usize) {
+        for _ in 0..rounds {
+            self.cluster.round();
+            for counter in &mut self.counters {
+                counter.step(&mut self.cluster, &mut self.random);
+            }
+            if self.is_stormy {
+                match self.random.u8(..120) {
+                    0 => self.harm(),
+                    1 | 2 => self.govern(),
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    pub(super) fn calm(&mut self) {
+        self.is_stormy = false;
+        self.heal();
+    }
+
+    fn heal(&mut self) {
+        self.cluster.faults = Faults::default();
+        for node in (1..=NODES).map(NodeId) {
+            if !self.cluster.is_up(node) {
+                self.cluster.start(node);
+            }
+        }
+        for (from, to) in std::mem::take(&mut self.cluster.cuts) {
+            self.cluster.reset_link(from, to);
+        }
+    }
+
+    /// Replaces the present fault with another.
+    fn harm(&mut self) {
+        self.heal();
+        let (node, group) = self.pick();
+        match self.random.u8(..7) {
+            0 => self.cluster.crash(node),
+            1 => {
+                let others = (1..=NODES).map(NodeId).filter(|&other| other != node);
+                self.cluster.cuts.extend(others.flat_map(|other| [(node, other), (other, node)]));
+            }
+            2 | 3 => {
+                self.cluster.faults = Faults { lost_percent: 2, doubled_percent: 5, delay_max: 3 }
+            }
+            _ => {
+                let operation = GroupOperation::Transfer { node };
+                self.cluster.step(node, Input::Administer { ticket: 0, group, operation });
+            }
+        }
+    }
+
+    fn govern(&mut self) {
+        let (node, group) = self.pick();
+        let operation = match self.random.u8(..12) {
+            0 | 1 if self.cluster.map_of(node).groups.len() < 3 => {
+                PlacementOperation::Join { groups: 1, lanes: self.random.u16(1..=3) }
+            }
+            2 if group != GroupId(1) => PlacementOperation::Leave { groups: vec![group] },
+            3 | 4 => PlacementOperation::Forget { group },
+            _ => {
+                let some = self.counters.iter().filter(|_| self.random.u8(..4) == 0);
+                let slots = some.map(|counter| Slot::of_key(counter.key.as_bytes()).number());
+                PlacementOperation::Move {
+                    slots: slots.map(|slot| (slot, slot)).collect(),
+                    to: group,
+                }
+            }
+        };
+        self.cluster.step(node, Input::Govern { ticket: 0, operation });
+    }
+
+    /// A node that is up, and a group.
+    fn pick(&mut self) -> (NodeId, GroupId) {
+        let node = self.random.choice(self.cluster.ids()).expect("some node is up");
+        (node, self.random.choice(self.cluster.map_of(node).groups).expect("some group").id)
+    }
+
+    /// Delivers each frame after a delay of its own, which may outlast a pause, and collects the replies.
+    fn deliver(&mut self, frames: &[(NodeId, Vec<u8>)]) -> Vec<Option<AlignedBuf>> {
+        let delay_max = if self.is_stormy && self.random.u8(..24) == 0 { 150 } else { 2 };
+        let mut plan = || {
+            self.connections += 1;
+            (ConnectionId(self.connections), self.random.u64(..delay_max))
+        };
+        let plans: Vec<_> = frames.iter().map(|_| plan()).collect();
+        for round in 0..PATIENCE {
+            let mut is_waiting = false;
+            for ((node, frame), &(connection, delay)) in frames.iter().zip(&plans) {
+                if delay == round {
+                    self.cluster.send(*node, connection, frame.clone());
+                }
+                is_waiting |=
+                    self.cluster.is_up(*node) && !self.cluster.replies.contains_key(&connection);
+            }
+            if !is_waiting {
+                break;
+            }
+            self.run(1);
+        }
+        let replies = plans.iter().map(|(connection, _)| self.cluster.replies.remove(connection));
+        replies.map(|reply| reply.map(|bytes| AlignedBuf::copy_of(&bytes))).collect()
+    }
+
+    fn forge(&mut self, (replica, question): &(Replica, Question), response: &mut Response) {
+        if let Question::Step(_, BackupStep::Pin { .. }) = question {
+            self.pinned
+                .insert(*replica, Pinned::parse(&response.value).expect("well formed").index);
+        }
+        response.index = self.pinned.get(replica).copied().unwrap_or_default();
+    }
+}
+
+impl Host for World {
+    fn now(&self) -> WallTime {
+        WallTime(self.cluster.now.0)
+    }
+
+    fn map(&mut self) -> Result<ClusterView, BackupError> {
+        let (node, mut frame) = (self.pick().0, Vec::new());
+        encode_map_request(0, &mut frame);
+        let reply = self.deliver(&[(node, frame)]).remove(0);
+        let reply = reply.ok_or_else(|| BackupError::Transient("no map".to_owned()))?;
+        Ok(parse_map_reply(&scan_trusted(&reply).expect("a frame")).expect("a map").1)
+    }
+
+    fn exchange(&mut self, questions: &[(Replica, Question)]) -> Vec<Result<Response, String>> {
+        let encode = |(replica, question): &(Replica, Question)| {
+            let mut frame = Vec::new();
+            question.encode(0, replica.group, &mut frame);
+            (replica.node, frame)
+        };
+        let replies = self.deliver(&questions.iter().map(encode).collect::<Vec<_>>());
+        let decode = |(reply, question): (Option<AlignedBuf>, _)| {
+            let reply =
+                reply.filter(|_| !self.is_stormy || self.random.u8(..) > 0).ok_or("no reply")?;
+            let frame = scan_trusted(&reply).expect("a frame");
+            let mut response = Response::of(&parse_reply(&frame).expect("a reply"))?;
+            if self.forges_reads {
+                self.forge(question, &mut response);
+            }
+            Ok(response)
+        };
+        replies.into_iter().zip(questions).map(decode).collect()
+    }
+
+    fn store(&mut self, number: u64, bytes: Vec<u8>) -> Result<(), BackupError> {
+        assert_eq!(number, self.parts.len() as u64);
+        self.parts.push(bytes);
+        Ok(())
+    }
+
+    fn progress(&mut self, _: Progress) -> Result<(), BackupError> {
+        Ok(())
+    }
+}
