@@ -165,6 +165,7 @@ fn inspect() -> Command {
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(part("superblock", "Show both superblock slots and which is current"))
+        .subcommand(super::backup::inspect_command().arg(output()))
         .subcommand(part("map", "Show the node's shard map: nodes, groups, slots"))
         .subcommand(
             of_cores("log", "Show log segments, batches, and each group's entries in them")

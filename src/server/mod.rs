@@ -14,6 +14,7 @@
 //! not done in time.
 
 mod asking;
+mod backup;
 mod byte_size;
 mod change;
 mod check;
@@ -84,6 +85,7 @@ pub fn main() -> ExitCode {
         ("ctl", Some((name, matches))) => ctl(name, matches),
         ("config", Some(("check", matches))) => config_check(file, matches),
         ("config", Some(("print", matches))) => config_print(file.as_deref(), matches),
+        ("inspect", Some(("backup", matches))) => backup::inspect(matches),
         ("inspect", Some((name, matches))) => inspect::inspect(name, matches),
         ("recover-quorum", _) => recover_quorum(file.as_deref(), matches),
         ("check", _) => check::run(file.as_deref(), matches),
@@ -110,6 +112,8 @@ fn recover_quorum(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode,
 fn ctl(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     match (name, matches.subcommand()) {
         ("status", _) => Ok(ctl::status(matches)),
+        ("backup", _) => backup::backup(matches),
+        ("restore", _) => backup::restore(matches),
         ("health", _) => Ok(HealthCommand::read(matches).run()),
         ("nodes" | "groups" | "shards" | "epochs", _) => Ok(ViewCommand::read(name, matches).run()),
         ("move-leader", _) => GroupCommand::read("transfer", matches).map(|command| command.run()),

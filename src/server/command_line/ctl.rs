@@ -3,6 +3,7 @@
 use clap::{Arg, ArgAction, ArgGroup, Command};
 
 use super::{number, output};
+use crate::server::backup;
 
 /// All that can be asked.
 pub(super) fn ctl() -> Command {
@@ -71,6 +72,8 @@ pub(super) fn ctl() -> Command {
         )
         .subcommand(group())
         .subcommand(member())
+        .subcommand(backup::backup_arguments(governing("backup", "Back up one moment of the whole cluster while it serves")))
+        .subcommand(backup::restore_arguments(governing("restore", "Load a backup into a cluster of any shape")))
 }
 
 const CTL_HELP: &str = "\

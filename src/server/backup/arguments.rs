@@ -1,0 +1,102 @@
+//! The command lines of backups.
+
+use chrono::DateTime;
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+
+use super::reading::Choice;
+use crate::base::WallTime;
+use crate::server::byte_size;
+
+const BACKUP_HELP: &str = "\
+Examples:
+  sunstar ctl backup /var/backups/sunstar/monday
+  sunstar ctl backup s3://bucket/sunstar/monday --follow
+
+A cut is one moment of the whole cluster. Given an existing backup, the command continues it and
+adds a cut. It must be able to reach the client port of every node.";
+
+const RESTORE_HELP: &str = "\
+Examples:
+  sunstar ctl restore /var/backups/sunstar/monday
+  sunstar ctl restore s3://bucket/sunstar/monday --at 2026-03-02T14:30:00Z
+
+The backup is checked and unpacked into TMPDIR before the cluster is changed. Keep clients away until
+the command ends. If it is interrupted, run it again to continue.";
+
+pub(crate) fn backup_arguments(command: Command) -> Command {
+    let rate = Arg::new("max-rate")
+        .long("max-rate")
+        .value_name("SIZE")
+        .value_parser(byte_size::parse)
+        .default_value("32MiB")
+        .help("Bytes per second for copying whole slots, or 0 for no limit");
+    let timeout = Arg::new("timeout")
+        .long("timeout")
+        .value_name("SECONDS")
+        .value_parser(value_parser!(u64))
+        .default_value("60")
+        .conflicts_with("follow")
+        .help("Give up after this long without progress");
+    let follow = flag("follow", "Keep running and add a cut every second, until interrupted");
+    command.args([location_argument(), follow, rate, timeout]).after_help(BACKUP_HELP)
+}
+
+pub(crate) fn restore_arguments(command: Command) -> Command {
+    command
+        .arg(location_argument())
+        .args(choice_arguments())
+        .arg(flag(
+            "replace",
+            "Delete all keys that the cluster holds; without it, it must be empty",
+        ))
+        .after_help(RESTORE_HELP)
+}
+
+pub(crate) fn inspect_command() -> Command {
+    Command::new("backup")
+        .about("Verify a backup by rebuilding its slots in TMPDIR, and show what it holds")
+        .arg(location_argument())
+        .args(choice_arguments())
+        .arg(flag("list", "List every cut"))
+}
+
+pub(super) fn location(matches: &ArgMatches) -> &str {
+    matches.get_one::<String>("location").expect("required")
+}
+
+pub(super) fn choice(matches: &ArgMatches) -> Choice {
+    let number = matches.get_one("cut").copied().map(Choice::Number);
+    number.or(matches.get_one("at").copied().map(Choice::At)).unwrap_or(Choice::Newest)
+}
+
+fn location_argument() -> Arg {
+    Arg::new("location").value_name("DIR|URL").required(true).help(
+        "A directory, or an s3://, gs:// or az:// URL configured by AWS_*, GOOGLE_* or AZURE_* variables",
+    )
+}
+
+fn choice_arguments() -> [Arg; 2] {
+    [
+        Arg::new("at")
+            .long("at")
+            .value_name("TIME")
+            .value_parser(parse_time)
+            .help("Use the last cut at or before this RFC 3339 time; default: the newest cut"),
+        Arg::new("cut")
+            .long("cut")
+            .value_name("NUMBER")
+            .value_parser(value_parser!(u64).range(1..))
+            .conflicts_with("at")
+            .help("Use this cut, and ignore everything after it"),
+    ]
+}
+
+fn flag(name: &'static str, help: &'static str) -> Arg {
+    Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
+}
+
+fn parse_time(text: &str) -> Result<WallTime, &'static str> {
+    let time = DateTime::parse_from_rfc3339(text).ok();
+    let micros = time.and_then(|time| u64::try_from(time.timestamp_micros()).ok());
+    micros.map(WallTime).ok_or("write a time with its zone, such as 2026-03-02T14:30:00Z")
+}

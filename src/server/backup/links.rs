@@ -1,0 +1,222 @@
+//! Connections to the cluster's client ports.
+//!
+//! A backup talks to particular replicas and must not be redirected, so it cannot use the native client.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::time::Duration;
+
+use clap::ArgMatches;
+use sunstar_backup::{Question, Replica, Response};
+
+use crate::base::limits::CLIENT_FRAME_BODY_MAX;
+use crate::base::{AlignedBuf, ClusterId, CoreId, GroupId, NodeId};
+use crate::client::{Options, blocking::Client};
+use crate::placement::ShardMap;
+use crate::server::failure::Failure;
+use crate::server::master::Master;
+use crate::wire::WireError;
+use crate::wire::client::{encode_map_request, parse_reply};
+use crate::wire::frame::{Frame, PROTOCOL_VERSION, Scan, scan};
+use crate::wire::handshake::{ClientHello, ClientHelloReply};
+use crate::wire::map::{ClusterView, parse_map_reply};
+
+/// For connecting, and for each read and write.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A native client of the cluster that the command line names.
+pub(super) fn client(matches: &ArgMatches) -> Result<Client, Failure> {
+    let addresses: Vec<_> = client_addresses(matches)?.into_values().collect();
+    Client::connect(&addresses, Options::default()).map_err(Failure::unreachable)
+}
+
+fn client_addresses(matches: &ArgMatches) -> Result<BTreeMap<NodeId, String>, Failure> {
+    let view = Master::read(matches).view();
+    let view = view.map_err(|why| Failure { text: why.text(), code: why.code() })?;
+    Ok(view.nodes.into_iter().map(|node| (node.node, node.client_address)).collect())
+}
+
+/// One connection to each core that is needed.
+#[derive(Default)]
+pub(super) struct Links {
+    /// Once it is known, nodes of other clusters refuse the connection.
+    cluster: ClusterId,
+    addresses: BTreeMap<NodeId, String>,
+    /// How many cores each node said it has.
+    cores: BTreeMap<NodeId, u16>,
+    open: BTreeMap<(NodeId, CoreId), Link>,
+    /// The position of the node that is asked for the map.
+    informant: usize,
+}
+
+impl Links {
+    pub(super) fn new(matches: &ArgMatches) -> Result<Self, Failure> {
+        Ok(Self { addresses: client_addresses(matches)?, ..Self::default() })
+    }
+
+    /// Asks another node for the next map: this one may be cut off from the others.
+    pub(super) const fn distrust_map(&mut self) {
+        self.informant += 1;
+    }
+
+    pub(super) fn map(&mut self) -> Result<ClusterView, String> {
+        let nodes: Vec<_> = self.addresses.keys().copied().collect();
+        let mut failures = Vec::new();
+        for _ in &nodes {
+            let node = nodes[self.informant % nodes.len()];
+            match self.link(Replica { node, group: GroupId(1) }).and_then(Link::map) {
+                Ok(map) => {
+                    self.cluster = map.cluster;
+                    let nodes = map.nodes.iter().map(|it| (it.node, it.client_address.clone()));
+                    self.addresses = nodes.collect();
+                    return Ok(map);
+                }
+                Err(error) => failures.push(self.lose(node, &error)),
+            }
+            self.distrust_map();
+        }
+        Err(format!("no client port answers: {}", failures.join(", ")))
+    }
+
+    /// See [`Host::exchange`](sunstar_backup::Host::exchange).
+    pub(super) fn exchange(
+        &mut self,
+        questions: &[(Replica, Question)],
+    ) -> Vec<Result<Response, String>> {
+        let mut failures = BTreeMap::new();
+        for ((replica, question), request) in questions.iter().zip(0..) {
+            let Entry::Vacant(failure) = failures.entry(replica.node) else { continue };
+            match self.link(*replica) {
+                Ok(link) => {
+                    question.encode(request, replica.group, &mut link.unsent);
+                    link.awaited += 1;
+                }
+                Err(error) => drop(failure.insert(error)),
+            }
+        }
+        let mut responses = BTreeMap::new();
+        self.on_each(&mut failures, Link::flush);
+        self.on_each(&mut failures, |link| link.receive_responses(&mut responses));
+        let failures: BTreeMap<_, _> =
+            failures.iter().map(|(&node, error)| (node, self.lose(node, error))).collect();
+        let failure = |node| failures.get(&node).cloned().unwrap_or_else(|| "no reply".to_owned());
+        let nodes = questions.iter().map(|(replica, _)| replica.node).zip(0..);
+        nodes
+            .map(|(node, request)| responses.remove(&request).ok_or_else(|| failure(node))?)
+            .collect()
+    }
+
+    /// Skips the nodes that have failed, so that each costs one timeout at most.
+    fn on_each(
+        &mut self,
+        failures: &mut BTreeMap<NodeId, io::Error>,
+        mut work: impl FnMut(&mut Link) -> io::Result<()>,
+    ) {
+        for (&(node, _), link) in &mut self.open {
+            if let Entry::Vacant(failure) = failures.entry(node)
+                && let Err(error) = work(link)
+            {
+                failure.insert(error);
+            }
+        }
+    }
+
+    fn link(&mut self, Replica { group, node }: Replica) -> io::Result<&mut Link> {
+        let known = self.cores.get(&node).map(|&smp| (node, ShardMap::home_core(group, smp)));
+        if let Some(key) = known.filter(|key| self.open.contains_key(key)) {
+            return Ok(self.open.get_mut(&key).expect("looked at above"));
+        }
+        let address = self.addresses.get(&node).ok_or(ErrorKind::AddrNotAvailable)?;
+        let (link, hello) = Link::open(address, self.cluster, group)?;
+        self.cores.insert(node, hello.smp.max(1));
+        Ok(self.open.entry((node, hello.core)).or_insert(link))
+    }
+
+    /// Closes all connections to a node, so that no late reply is taken for a new one. Returns the reason in words.
+    fn lose(&mut self, node: NodeId, error: &io::Error) -> String {
+        self.open.retain(|key, _| key.0 != node);
+        let address = self.addresses.get(&node).map_or("its address", String::as_str);
+        match error.kind() {
+            ErrorKind::WouldBlock => format!("{address} did not answer in time"),
+            ErrorKind::UnexpectedEof => format!(
+                "{address} closed the connection (the node has stopped, or is too old for backups)"
+            ),
+            _ => format!("{address}: {error}"),
+        }
+    }
+}
+
+struct Link {
+    stream: TcpStream,
+    unsent: Vec<u8>,
+    /// Replies that are still to come.
+    awaited: usize,
+}
+
+impl Link {
+    /// Connects to the core that has `group`.
+    fn open(
+        address: &str,
+        cluster: ClusterId,
+        group: GroupId,
+    ) -> io::Result<(Self, ClientHelloReply)> {
+        let mut stream = Err(ErrorKind::AddrNotAvailable.into());
+        for address in address.to_socket_addrs()? {
+            stream = stream.or_else(|_: io::Error| TcpStream::connect_timeout(&address, TIMEOUT));
+        }
+        let stream = stream?;
+        stream.set_nodelay(true)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.set_write_timeout(Some(TIMEOUT))?;
+        let mut link = Self { stream, unsent: Vec::new(), awaited: 0 };
+        ClientHello { protocol: PROTOCOL_VERSION, cluster, group }.encode(&mut link.unsent);
+        link.flush()?;
+        match link.receive(ClientHelloReply::parse)? {
+            ClientHelloReply { refusal: Some(refusal), .. } => Err(io::Error::other(refusal)),
+            hello => Ok((link, hello)),
+        }
+    }
+
+    fn map(&mut self) -> io::Result<ClusterView> {
+        encode_map_request(0, &mut self.unsent);
+        self.flush()?;
+        Ok(self.receive(parse_map_reply)?.1)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.stream.write_all(&std::mem::take(&mut self.unsent))
+    }
+
+    fn receive_responses(
+        &mut self,
+        responses: &mut BTreeMap<u64, Result<Response, String>>,
+    ) -> io::Result<()> {
+        for _ in 0..std::mem::take(&mut self.awaited) {
+            self.receive(|frame| {
+                let reply = parse_reply(frame)?;
+                responses.insert(reply.head.request, Response::of(&reply));
+                Ok(())
+            })?;
+        }
+        Ok(())
+    }
+
+    fn receive<T>(
+        &mut self,
+        parse: impl FnOnce(&Frame<'_>) -> Result<T, WireError>,
+    ) -> io::Result<T> {
+        let mut buffer = AlignedBuf::new();
+        loop {
+            match scan(&buffer, CLIENT_FRAME_BODY_MAX).map_err(io::Error::other)? {
+                Scan::Frame(frame) => return parse(&frame).map_err(io::Error::other),
+                Scan::Incomplete { needed } => {
+                    let filled = buffer.len();
+                    buffer.resize(needed);
+                    self.stream.read_exact(&mut buffer.as_mut_slice()[filled..])?;
+                }
+            }
+        }
+    }
+}

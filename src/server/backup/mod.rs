@@ -1,0 +1,96 @@
+//! `sunstar ctl backup`, `sunstar ctl restore` and `sunstar inspect backup`.
+//!
+//! ```text
+//! cluster ──links──▶ taking ──▶ store ──reading──▶ spool ──▶ restoring ──native client──▶ cluster
+//! ```
+//!
+//! The crate `sunstar_backup` has the protocol and the format. Here are the sockets, files and clocks.
+
+mod arguments;
+mod links;
+mod progress;
+mod reading;
+mod restoring;
+mod spool;
+mod store;
+mod taking;
+
+use std::process::ExitCode;
+
+use clap::ArgMatches;
+use serde_json::{Value, json};
+use sunstar_backup::Cut;
+
+pub(super) use self::arguments::{backup_arguments, inspect_command, restore_arguments};
+use self::progress::{date, size};
+use self::reading::Unpacked;
+use self::store::Store;
+use super::failure::Failure;
+
+/// What a command has done, for people and for programs.
+struct Summary {
+    text: String,
+    json: Value,
+}
+
+/// `sunstar ctl backup`.
+pub(super) fn backup(matches: &ArgMatches) -> Result<ExitCode, Failure> {
+    report(matches, taking::take(matches))
+}
+
+/// `sunstar ctl restore`.
+pub(super) fn restore(matches: &ArgMatches) -> Result<ExitCode, Failure> {
+    report(matches, restoring::restore(matches))
+}
+
+/// `sunstar inspect backup`.
+pub(super) fn inspect(matches: &ArgMatches) -> Result<ExitCode, Failure> {
+    report(matches, verify(matches))
+}
+
+fn verify(matches: &ArgMatches) -> Result<Summary, Failure> {
+    let store = Store::open(arguments::location(matches))?;
+    let mut backup = Unpacked::read(&store, arguments::choice(matches))?;
+    let totals = backup.for_each_slot("verifying", |_| Ok(()))?;
+    let Unpacked { identity, cut, times, bytes, .. } = backup;
+    let gap = times.windows(2).map(|pair| pair[1].0 - pair[0].0).max().unwrap_or(0) / 1_000;
+    let mut lines = vec![
+        format!(
+            "backup  {:016x} of cluster {:016x}, {}",
+            identity.backup,
+            identity.cluster.0,
+            size(bytes)
+        ),
+        format!("cuts    {} since {}, at most {gap} ms apart", times.len(), date(times[0])),
+        format!("sound   {}: {totals}", describe(&cut)),
+    ];
+    let mut json = totals.json(&cut);
+    json["sound"] = true.into();
+    json["bytes"] = bytes.into();
+    json["gap_max_ms"] = gap.into();
+    if matches.get_flag("list") {
+        let cuts = times.iter().zip(1_u64..).map(|(&time, number)| (number, date(time)));
+        lines.extend(cuts.clone().map(|(number, time)| format!("cut {number} of {time}")));
+        json["cuts"] = cuts.map(|(number, time)| json!({ "cut": number, "time": time })).collect();
+    }
+    Ok(Summary { text: lines.join("\n"), json })
+}
+
+fn describe(cut: &Cut) -> String {
+    format!("cut {} of {}", cut.number, date(cut.time))
+}
+
+fn report(matches: &ArgMatches, result: Result<Summary, Failure>) -> Result<ExitCode, Failure> {
+    let as_json = matches.get_one::<String>("output").is_some_and(|output| output == "json");
+    match &result {
+        Ok(summary) if as_json => println!("{}", summary.json),
+        Ok(summary) => println!("{}", summary.text),
+        Err(Failure { text, code }) if as_json => {
+            let (message, remedy) = text.rsplit_once("; ").unwrap_or((text, ""));
+            let reason = if *code == 3 { "silent" } else { "failed" };
+            println!("{}", json!({ "reason": reason, "message": message, "remedy": remedy }));
+        }
+        Err(_) => {}
+    }
+    result.map(|_| ExitCode::SUCCESS)
+}

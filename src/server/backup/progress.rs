@@ -1,0 +1,61 @@
+//! Clocks, and progress for people to read.
+
+#![expect(clippy::disallowed_methods, reason = "cuts have dates, and copies are paced")]
+
+use std::io::Write;
+use std::time::{Duration, Instant, SystemTime};
+
+use chrono::{DateTime, SecondsFormat};
+
+use crate::base::WallTime;
+
+/// Between two lines of progress.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Prints progress to standard error, once the work has taken a while.
+pub(super) struct Ticker(Instant);
+
+impl Ticker {
+    pub(super) fn new() -> Self {
+        Self(now())
+    }
+
+    pub(super) fn tick(&mut self, line: impl FnOnce() -> String) {
+        if self.0.elapsed() >= INTERVAL {
+            self.0 = now();
+            note(&line());
+        }
+    }
+}
+
+/// Prints a line to standard error. A closed terminal does not end a backup.
+pub(super) fn note(line: &str) {
+    let _ = writeln!(std::io::stderr(), "{line}");
+}
+
+pub(super) fn now() -> Instant {
+    Instant::now()
+}
+
+pub(super) fn sleep_until(time: Instant) {
+    std::thread::sleep(time.saturating_duration_since(now()));
+}
+
+pub(super) fn wall() -> WallTime {
+    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    WallTime(u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
+}
+
+/// In a form that `--at` takes.
+pub(super) fn date(time: WallTime) -> String {
+    let date = DateTime::from_timestamp_micros(time.0.cast_signed()).unwrap_or_default();
+    date.to_rfc3339_opts(SecondsFormat::Micros, true)
+}
+
+pub(super) fn size(bytes: u64) -> String {
+    if bytes < 10 << 20 {
+        format!("{} KiB", bytes.div_ceil(1 << 10))
+    } else {
+        format!("{} MiB", bytes >> 20)
+    }
+}

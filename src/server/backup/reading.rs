@@ -1,0 +1,138 @@
+//! Reading a backup: checks its parts, chooses a cut, and rebuilds the slots at that cut.
+
+use std::fmt::{self, Display};
+
+use serde_json::{Value, json};
+use sunstar_backup::{Chain, Cut, Identity, Part};
+
+use super::describe;
+use super::progress::{Ticker, date, size};
+use super::spool::{BUCKETS, Spool};
+use super::store::Store;
+use crate::base::{SLOT_COUNT, WallTime};
+use crate::kv::SlotContent;
+use crate::server::failure::Failure;
+
+/// Parts that are read at once.
+const READ_AHEAD: u8 = 8;
+
+/// Which cut is wanted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Choice {
+    Newest,
+    Number(u64),
+    /// The last one that is not later.
+    At(WallTime),
+}
+
+/// Checks all parts, for adding more; `None` if there are none.
+pub(super) fn read_chain(store: &Store) -> Result<Option<Chain>, Failure> {
+    let (chain, bytes) = read_parts(store, |_| Ok(true))?;
+    Ok((bytes > 0).then_some(chain))
+}
+
+/// Gives `visit` each part in order, while it returns true. Returns the chain and the bytes read.
+fn read_parts(
+    store: &Store,
+    mut visit: impl FnMut(Part<'_>) -> Result<bool, Failure>,
+) -> Result<(Chain, u64), Failure> {
+    let count = store.parts()?;
+    let (mut chain, mut total, mut ticker) = (Chain::default(), 0, Ticker::new());
+    let mut remedy = "no cut before it is complete, so use another backup".to_owned();
+    let batch = |first: u64| store.get_all(first..count.min(first + u64::from(READ_AHEAD)));
+    for (bytes, number) in (0..count).step_by(READ_AHEAD.into()).flat_map(batch).zip(0..) {
+        let refuse = |cause| Failure::failed(format!("{cause}; {remedy}"));
+        let bytes = bytes.map_err(refuse)?;
+        let damaged = |damage| refuse(format!("{} is damaged: {damage}", store.name(number)));
+        let part = chain.read(&bytes).map_err(damaged)?;
+        if let Some(cut) = &part.cut {
+            remedy = format!("{} can still be restored, with --cut {}", describe(cut), cut.number);
+        }
+        total += bytes.len() as u64;
+        ticker.tick(|| format!("reading: {number} of {count} parts, {}", size(total)));
+        if !visit(part)? {
+            break;
+        }
+    }
+    Ok((chain, total))
+}
+
+/// A backup that has been checked up to a cut.
+pub(super) struct Unpacked {
+    pub(super) identity: Identity,
+    pub(super) cut: Cut,
+    /// Of all cuts up to that one.
+    pub(super) times: Vec<WallTime>,
+    /// Bytes read from the store.
+    pub(super) bytes: u64,
+    spool: Spool,
+}
+
+impl Unpacked {
+    pub(super) fn read(store: &Store, choice: Choice) -> Result<Self, Failure> {
+        let mut spool = Spool::new()?;
+        let (mut chosen, mut too_late, mut times) = (None, None, Vec::new());
+        let (chain, bytes) = read_parts(store, |part| {
+            part.pieces.iter().try_for_each(|&(slot, piece)| spool.push(slot, piece))?;
+            let Some(cut) = part.cut else { return Ok(true) };
+            if matches!(choice, Choice::At(time) if time < cut.time) {
+                too_late = Some(cut.time);
+                return Ok(false);
+            }
+            spool.commit();
+            times.push(cut.time);
+            Ok(choice != Choice::Number(chosen.insert(cut).number))
+        })?;
+        let problem = match (chosen, choice, too_late) {
+            (Some(cut), Choice::Number(number), _) if cut.number != number => {
+                format!("has no cut {number}; its last is {}", describe(&cut))
+            }
+            (Some(cut), ..) => {
+                return Ok(Self { identity: chain.identity(), cut, times, bytes, spool });
+            }
+            (None, _, Some(time)) => format!("begins at {}; use an earlier backup", date(time)),
+            _ if bytes == 0 => "holds no backup; check the location".to_owned(),
+            _ => "is incomplete: it has no cut; run `sunstar ctl backup` on it again".to_owned(),
+        };
+        Err(Failure::failed(format!("{store} {problem}")))
+    }
+
+    /// Rebuilds all slots in order. `doing` names the work in progress lines.
+    pub(super) fn for_each_slot(
+        &mut self,
+        doing: &str,
+        mut visit: impl FnMut(&SlotContent) -> Result<(), Failure>,
+    ) -> Result<Totals, Failure> {
+        let (mut totals, mut ticker) = (Totals { keys: 0, digest: 0 }, Ticker::new());
+        for bucket in 0..BUCKETS {
+            for content in self.spool.rebuild(bucket)? {
+                visit(&content)?;
+                totals.keys += content.keys().count();
+                totals.digest = totals.digest.wrapping_add(content.digest());
+                let (slots, keys) = (content.slot().number(), totals.keys);
+                ticker.tick(|| format!("{doing}: {slots} of {SLOT_COUNT} slots, {keys} keys"));
+            }
+        }
+        Ok(totals)
+    }
+}
+
+/// What a cut holds.
+pub(super) struct Totals {
+    keys: usize,
+    /// The same for the same data in any cluster.
+    digest: u64,
+}
+
+impl Totals {
+    pub(super) fn json(&self, cut: &Cut) -> Value {
+        let digest = format!("{:016x}", self.digest);
+        json!({ "cut": cut.number, "time": date(cut.time), "keys": self.keys, "digest": digest })
+    }
+}
+
+impl Display for Totals {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} keys, digest {:016x}", self.keys, self.digest)
+    }
+}

@@ -1,0 +1,182 @@
+//! Loading a backup into a running cluster, slot by slot, through the native client.
+//!
+//! The client finds each slot's group, so the cluster's shape does not matter. A slot that already has the right
+//! hash is skipped, which is how an interrupted restore continues.
+
+use std::collections::VecDeque;
+use std::fmt::Display;
+use std::time::Duration;
+
+use clap::ArgMatches;
+use sunstar_backup::Cut;
+
+use super::reading::Unpacked;
+use super::store::Store;
+use super::{Summary, arguments, describe, links};
+use crate::base::call::call_of;
+use crate::base::{Index, Slot};
+use crate::client::blocking::{Client, Ticket};
+use crate::client::{Command, Reply};
+use crate::kv::SlotContent;
+use crate::server::asking::Pauses;
+use crate::server::failure::Failure;
+
+/// Holds the backup's ID while a restore is unfinished. It tells a partly restored cluster from one in use.
+const MARKER: &[u8] = b"sunstar:restoring";
+
+const PIECE_BYTES: usize = 512 << 10;
+const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
+
+/// How long a new cluster may take to reach the newest cluster version.
+const UPGRADE_TIME: Duration = Duration::from_secs(10);
+
+pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
+    let store = Store::open(arguments::location(matches))?;
+    let replaces = matches.get_flag("replace");
+    if !replaces {
+        // Reading the backup may take long.
+        Target::survey(matches)?.check_unused(None)?;
+    }
+    let mut backup = Unpacked::read(&store, arguments::choice(matches))?;
+    let (id, cut) = (format!("{:016x}", backup.identity.backup), backup.cut.clone());
+    let mut target = Target::survey(matches)?;
+    if !replaces {
+        target.check_unused(Some(&id))?;
+    }
+    target.client.put(MARKER, id.as_bytes()).map_err(Failure::failed)?;
+    let totals = backup.for_each_slot("restoring", |content| target.load(content, &cut, &id))?;
+    target.settle(0)?;
+    target.client.delete(MARKER).map_err(unfinished)?;
+    Ok(Summary { text: format!("restored {}: {totals}", describe(&cut)), json: totals.json(&cut) })
+}
+
+/// The cluster that is restored into.
+struct Target {
+    client: Client,
+    /// Each slot before the restore.
+    slots: Vec<SlotState>,
+    in_flight: VecDeque<Load>,
+    in_flight_bytes: usize,
+}
+
+/// The reply to `SLOTHASH` and `LOADSLOT`.
+struct SlotState {
+    hash: u64,
+    keys: u64,
+    /// The slot's time, in milliseconds.
+    now: u64,
+}
+
+/// A piece on its way.
+struct Load {
+    ticket: Ticket,
+    slot: Slot,
+    bytes: usize,
+    /// After the last piece: the hash that the slot must have.
+    hash: Option<u64>,
+    /// From this time on, the group may have removed keys of earlier pieces, and the hash says nothing.
+    first_expiry: Option<u64>,
+}
+
+impl Target {
+    fn survey(matches: &ArgMatches) -> Result<Self, Failure> {
+        let (mut client, call) = (links::client(matches)?, call_of(["SLOTHASH"]));
+        let mut pauses = Pauses::within(UPGRADE_TIME);
+        loop {
+            let submit = |slot| client.submit(Command::CallSlot { slot, call: &call, reads: true });
+            let tickets: Result<Vec<_>, _> = Slot::all().map(submit).collect();
+            let tickets = tickets.map_err(Failure::failed)?;
+            let states: Vec<_> =
+                tickets.into_iter().map(|it| await_state(&mut client, it)).collect();
+            match states.into_iter().collect() {
+                Ok(slots) => {
+                    return Ok(Self {
+                        client,
+                        slots,
+                        in_flight: VecDeque::new(),
+                        in_flight_bytes: 0,
+                    });
+                }
+                Err(_) if pauses.take_one() => {}
+                Err(cause) => {
+                    return Err(Failure::failed(format!(
+                        "cannot look at the cluster's slots: {cause}; a restore needs a healthy cluster at cluster version 3"
+                    )));
+                }
+            }
+        }
+    }
+
+    /// Accepts a cluster that is empty, or holds an unfinished restore of the backup `id`; `None`: of any.
+    fn check_unused(&mut self, id: Option<&str>) -> Result<(), Failure> {
+        let keys: u64 = self.slots.iter().map(|slot| slot.keys).sum();
+        let marker = self.client.get(MARKER).map_err(Failure::failed)?.value;
+        if keys == 0 || marker.is_some_and(|marker| id.is_none_or(|id| marker == id.as_bytes())) {
+            return Ok(());
+        }
+        Err(Failure::failed(format!(
+            "the cluster holds {keys} keys; restore into an empty cluster, or delete them with --replace"
+        )))
+    }
+
+    fn load(&mut self, content: &SlotContent, cut: &Cut, id: &str) -> Result<(), Failure> {
+        let slot = content.slot();
+        // The first piece empties the slot, so it must bring the marker back.
+        let marker = (slot == Slot::of_key(MARKER)).then_some((MARKER, id.as_bytes()));
+        let export = content.to_restore(cut.time.0, marker);
+        if export.content_hash() == self.slots[slot.position()].hash {
+            return Ok(());
+        }
+        let (mut pieces, date_ahead) =
+            (export.contents(Index::ZERO), cut.dates.of(slot).to_string());
+        while let Some(piece) = pieces.next_piece(PIECE_BYTES) {
+            let call = call_of([b"LOADSLOT", date_ahead.as_bytes(), &piece]);
+            let command = Command::CallSlot { slot, call: &call, reads: false };
+            let ticket = self.client.submit(command).map_err(unfinished)?;
+            let hash = pieces.is_finished().then(|| export.content_hash());
+            let first_expiry =
+                hash.filter(|_| pieces.number() > 1).and_then(|_| content.first_expiry());
+            self.in_flight.push_back(Load { ticket, slot, bytes: call.len(), hash, first_expiry });
+            self.in_flight_bytes += call.len();
+            // Commands that are in flight together have no order, and the pieces of one slot need it.
+            self.settle(if pieces.is_finished() { IN_FLIGHT_BYTES_MAX } else { 0 })?;
+        }
+        Ok(())
+    }
+
+    /// Waits until at most `bytes` are in flight.
+    fn settle(&mut self, bytes: usize) -> Result<(), Failure> {
+        while self.in_flight_bytes > bytes {
+            let load = self.in_flight.pop_front().expect("its bytes are counted");
+            self.in_flight_bytes -= load.bytes;
+            let failed = |cause: &str| unfinished(format!("slot {}: {cause}", load.slot));
+            let state =
+                await_state(&mut self.client, load.ticket).map_err(|cause| failed(&cause))?;
+            let has_expired = load.first_expiry.is_some_and(|expiry| expiry <= state.now);
+            if load.hash.is_some_and(|hash| hash != state.hash) && !has_expired {
+                return Err(failed("it differs from the backup (is a client writing?)"));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn await_state(client: &mut Client, ticket: Ticket) -> Result<SlotState, String> {
+    let answer = client.wait(ticket).map_err(|error| error.to_string())?;
+    let fields = match Reply::read(&answer.value) {
+        Some(Reply::Error(error)) => return Err(error),
+        Some(Reply::Array(fields)) => fields,
+        _ => Vec::new(),
+    };
+    let [Reply::Integer(hash), Reply::Integer(keys), Reply::Integer(now)] = fields[..] else {
+        return Err("the reply is malformed".to_owned());
+    };
+    let [hash, keys, now] = [hash, keys, now].map(i64::cast_unsigned);
+    Ok(SlotState { hash, keys, now })
+}
+
+fn unfinished(cause: impl Display) -> Failure {
+    Failure::failed(format!(
+        "the restore is unfinished: {cause}; run the command again to continue"
+    ))
+}

@@ -1,0 +1,163 @@
+//! Taking a backup: retries, pacing and following.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use clap::ArgMatches;
+use serde_json::json;
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::flag;
+use sunstar_backup::{
+    Backup, BackupError, Cut, Host, Identity, Progress, Question, Replica, Response,
+};
+
+use super::links::Links;
+use super::progress::{Ticker, date, note, now, size, sleep_until, wall};
+use super::store::Store;
+use super::{Summary, arguments, describe, reading};
+use crate::base::{SLOT_COUNT, WallTime};
+use crate::server::failure::Failure;
+use crate::wire::map::ClusterView;
+
+/// From one cut to the next while following.
+const CUT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The least rest after an attempt. One whose pause was long gets more, so that clients keep most of the time.
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(4);
+
+pub(super) fn take(matches: &ArgMatches) -> Result<Summary, Failure> {
+    let links = Links::new(matches)?;
+    let mut run = Run {
+        store: Store::create(arguments::location(matches))?,
+        links,
+        rate: *matches.get_one("max-rate").expect("it has a default"),
+        written: 0,
+        progressed: now(),
+        ticker: Ticker::new(),
+        is_stopped: Arc::default(),
+    };
+    let mut backup = run.open()?;
+    let cut = if matches.get_flag("follow") {
+        run.follow(&mut backup)?
+    } else {
+        let timeout = Duration::from_secs(*matches.get_one("timeout").expect("it has a default"));
+        let cut = run.add_cut(&mut backup, timeout)?;
+        backup.finish(&mut run);
+        cut
+    };
+    Ok(Summary {
+        text: format!("{} is in {}; {} written", describe(&cut), run.store, size(run.written)),
+        json: json!({ "cut": cut.number, "time": date(cut.time), "written_bytes": run.written }),
+    })
+}
+
+/// One run of the command.
+struct Run {
+    store: Store,
+    links: Links,
+    /// Bytes per second; 0 is no limit.
+    rate: u64,
+    written: u64,
+    /// When data last came.
+    progressed: Instant,
+    ticker: Ticker,
+    /// Set by a signal.
+    is_stopped: Arc<AtomicBool>,
+}
+
+impl Run {
+    fn open(&mut self) -> Result<Backup, Failure> {
+        let cluster = self.links.map().map_err(Failure::unreachable)?.cluster;
+        let Some(chain) = reading::read_chain(&self.store)? else {
+            let identity = Identity { backup: fastrand::u64(..), cluster };
+            return Backup::create(self, identity).map_err(Failure::failed);
+        };
+        let (store, other) = (&self.store, chain.identity().cluster);
+        if other != cluster {
+            return Err(Failure::failed(format!(
+                "{store} holds a backup of cluster {:016x}, but this is {:016x}; choose a new location",
+                other.0, cluster.0
+            )));
+        }
+        note(&format!("continuing the backup in {store}"));
+        Ok(Backup::resume(chain))
+    }
+
+    /// Adds cuts until a signal comes. The replicas keep their images, for a restart to continue from.
+    fn follow(&mut self, backup: &mut Backup) -> Result<Cut, Failure> {
+        let (mut begun, mut written) = (now(), 0);
+        let mut cut = self.add_cut(backup, Duration::MAX)?;
+        for signal in [SIGINT, SIGTERM] {
+            flag::register_conditional_default(signal, self.is_stopped.clone())
+                .and_then(|_| flag::register(signal, self.is_stopped.clone()))
+                .map_err(Failure::failed)?;
+        }
+        loop {
+            note(&format!("{}: {}", describe(&cut), size(self.written - written)));
+            sleep_until(begun + CUT_INTERVAL);
+            (begun, written) = (now(), self.written);
+            match self.add_cut(backup, Duration::MAX) {
+                Err(_) if self.check_signals().is_err() => return Ok(cut),
+                next => cut = next?,
+            }
+        }
+    }
+
+    /// Tries until `timeout` has passed without progress.
+    fn add_cut(&mut self, backup: &mut Backup, timeout: Duration) -> Result<Cut, Failure> {
+        (self.progressed, self.ticker) = (now(), Ticker::new());
+        loop {
+            let begun = now();
+            let cause = match self.check_signals().and_then(|()| backup.add_cut(self)) {
+                Ok(cut) => return Ok(cut),
+                Err(BackupError::Fatal(cause)) => return Err(Failure::failed(cause)),
+                Err(BackupError::Transient(cause)) => cause,
+            };
+            if self.progressed.elapsed() >= timeout {
+                return Err(Failure::unreachable(format!(
+                    "no progress for {} s: {cause}; see `sunstar ctl health`, then run the command again",
+                    timeout.as_secs()
+                )));
+            }
+            self.ticker.tick(|| format!("retrying: {cause}"));
+            self.links.distrust_map();
+            let spent = begun.max(self.progressed).elapsed();
+            sleep_until(now() + (4 * spent).clamp(RETRY_AFTER, RETRY_AFTER_MAX));
+        }
+    }
+
+    fn check_signals(&self) -> Result<(), BackupError> {
+        let is_stopped = self.is_stopped.load(Ordering::Relaxed);
+        if is_stopped { Err(BackupError::Fatal("interrupted".to_owned())) } else { Ok(()) }
+    }
+}
+
+impl Host for Run {
+    fn now(&self) -> WallTime {
+        wall()
+    }
+
+    fn map(&mut self) -> Result<ClusterView, BackupError> {
+        self.links.map().map_err(BackupError::Transient)
+    }
+
+    fn exchange(&mut self, questions: &[(Replica, Question)]) -> Vec<Result<Response, String>> {
+        self.links.exchange(questions)
+    }
+
+    fn store(&mut self, number: u64, bytes: Vec<u8>) -> Result<(), BackupError> {
+        self.written += bytes.len() as u64;
+        self.store.put(number, bytes).map_err(BackupError::Fatal)
+    }
+
+    fn progress(&mut self, progress: Progress) -> Result<(), BackupError> {
+        let micros = (progress.whole_bytes as u64 * 1_000_000).checked_div(self.rate);
+        sleep_until(self.progressed + Duration::from_micros(micros.unwrap_or(0)));
+        self.progressed = now();
+        let (done, written) = (usize::from(SLOT_COUNT) - progress.slots_left, self.written);
+        self.ticker.tick(|| format!("copying: {done} of {SLOT_COUNT} slots, {}", size(written)));
+        self.check_signals()
+    }
+}
