@@ -38,8 +38,8 @@ pub mod raft;
 #[doc(hidden)]
 pub use {
     sunstar_history as history, sunstar_kv as kv, sunstar_peering as peering,
-    sunstar_placement as placement, sunstar_reactor as reactor, sunstar_resp as resp,
-    sunstar_simulation as sim, sunstar_wal as wal, sunstar_wire as wire,
+    sunstar_placement as placement, sunstar_rdb as rdb, sunstar_reactor as reactor,
+    sunstar_resp as resp, sunstar_simulation as sim, sunstar_wal as wal, sunstar_wire as wire,
 };
 // Not hidden from clippy, because the lints that require documentation skip hidden modules.
 #[cfg(feature = "server")]

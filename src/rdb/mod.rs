@@ -1,1 +1,56 @@
-//! Redis' RDB format.
+//! Redis' RDB format: snapshot files, and the payloads of `DUMP` and `RESTORE`.
+//!
+//! ```text
+//! file:     "REDIS0011" | "VALKEY080"   (opcode … | [expiry] type key value)*   0xFF   CRC-64
+//! payload:  type value   version (2 bytes)   CRC-64
+//! ```
+//!
+//! [`Reader`] and [`Writer`] stream, and hold one key at a time. Strings are decoded. Values of other types carry no
+//! total length, so `value.rs` walks their structure to skip them. To support such a type, give [`Value`] a variant and
+//! decode it there; the compiler then points at `RESTORE` and the importer.
+//!
+//! Source: `rdb.h` of Redis 7.4 and Valkey 9, and the files in `fixtures`, which those servers wrote.
+
+mod error;
+mod input;
+pub mod payload;
+mod reader;
+mod value;
+mod writer;
+
+pub use error::Error;
+pub use reader::{Item, Reader, Record};
+pub use value::{Kind, Value};
+pub use writer::Writer;
+
+/// The newest version of Redis' own numbering that is read: Redis 7.4.
+const REDIS_VERSION_MAX: u16 = 12;
+
+/// The version of Valkey 9. It extends version 11, and gives the codes that Redis added later other meanings.
+const VALKEY_VERSION: u16 = 80;
+
+static CRC: crc::Crc<u64, crc::Table<16>> =
+    crc::Crc::<u64, crc::Table<16>>::new(&crc::CRC_64_REDIS);
+
+type Digest = crc::Digest<'static, u64, crc::Table<16>>;
+
+/// The first byte of each part of a file. `value.rs` has the types other than strings.
+mod code {
+    pub(crate) const STRING: u8 = 0;
+    pub(crate) const SLOT_IMPORT: u8 = 243;
+    pub(crate) const SLOT_INFO: u8 = 244;
+    pub(crate) const FUNCTIONS: u8 = 245;
+    pub(crate) const FUNCTIONS_PRERELEASE: u8 = 246;
+    pub(crate) const MODULE_DATA: u8 = 247;
+    pub(crate) const IDLE_TIME: u8 = 248;
+    pub(crate) const FREQUENCY: u8 = 249;
+    pub(crate) const PROPERTY: u8 = 250;
+    pub(crate) const TABLE_SIZES: u8 = 251;
+    pub(crate) const EXPIRY_MS: u8 = 252;
+    pub(crate) const EXPIRY_SECONDS: u8 = 253;
+    pub(crate) const DATABASE: u8 = 254;
+    pub(crate) const END: u8 = 255;
+}
+
+#[cfg(test)]
+mod tests;

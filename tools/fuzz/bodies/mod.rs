@@ -18,6 +18,7 @@ mod log;
 mod maps;
 mod pieces;
 mod raft;
+mod rdb;
 mod reactor;
 mod resp;
 mod snapshot;
@@ -34,7 +35,7 @@ pub(crate) struct Target {
 }
 
 /// All targets.
-pub(crate) const TARGETS: [Target; 13] = [
+pub(crate) const TARGETS: [Target; 14] = [
     Target { name: "client_frames", body: frames::client, seeds: frames::client_seeds },
     Target { name: "peer_frames", body: frames::peer, seeds: frames::peer_seeds },
     Target { name: "log_recovery", body: log::recover, seeds: log::seeds },
@@ -47,5 +48,6 @@ pub(crate) const TARGETS: [Target; 13] = [
     Target { name: "raft_step", body: raft::step, seeds: raft::seeds },
     Target { name: "shard_map", body: maps::read, seeds: maps::seeds },
     Target { name: "reactor", body: reactor::turns, seeds: reactor::seeds },
+    Target { name: "rdb", body: rdb::read, seeds: rdb::seeds },
     Target { name: "resp", body: resp::read, seeds: resp::seeds },
 ];

@@ -1,0 +1,40 @@
+//! Why bytes cannot be read as RDB.
+
+use std::io;
+
+use crate::{REDIS_VERSION_MAX, VALKEY_VERSION};
+
+/// Why a file or payload cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The source of the bytes failed.
+    #[error(transparent)]
+    Io(io::Error),
+    /// The header is missing.
+    #[error("not an RDB file: it does not begin with REDIS or VALKEY and a version")]
+    NotRdb,
+    /// The version is unknown.
+    #[error(
+        "RDB version {0} is not supported, only 1 to {REDIS_VERSION_MAX} (Redis 7.4) and \
+         {VALKEY_VERSION} (Valkey 9)"
+    )]
+    Version(u16),
+    /// The bytes end early.
+    #[error("the data ends early: it is truncated or damaged")]
+    Truncated,
+    /// The bytes differ from those that were written.
+    #[error("the checksum is wrong: the data is damaged")]
+    Checksum,
+    /// A type or opcode whose length cannot be known.
+    #[error("unknown type {0}: the data is damaged, or from an unsupported server")]
+    UnknownType(u8),
+    /// A field has an impossible value.
+    #[error("invalid {0}: the data is damaged")]
+    Invalid(&'static str),
+}
+
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Self {
+        if error.kind() == io::ErrorKind::UnexpectedEof { Self::Truncated } else { Self::Io(error) }
+    }
+}

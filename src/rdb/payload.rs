@@ -1,0 +1,43 @@
+//! One value, as `DUMP` returns it and `RESTORE` takes it.
+//!
+//! Replicas call these functions while they apply entries. A change to any result, such as accepting a newer RDB
+//! version or another type, needs a new cluster version.
+
+use crate::input::Input;
+use crate::writer::push_string;
+use crate::{CRC, Error, REDIS_VERSION_MAX, VALKEY_VERSION, Value, code, value};
+
+/// Bytes by which a payload is longer than its string, at most: type, length, version and checksum.
+const OVERHEAD_MAX: usize = 1 + 5 + 2 + 8;
+
+/// That of Redis 7.2, the last that both Redis and Valkey accept.
+const VERSION: u16 = 11;
+
+/// The payload of a string.
+pub fn of_string(value: &[u8]) -> Vec<u8> {
+    let mut payload = Vec::with_capacity(value.len() + OVERHEAD_MAX);
+    payload.push(code::STRING);
+    push_string(&mut payload, value);
+    payload.extend(VERSION.to_le_bytes());
+    payload.extend(CRC.checksum(&payload).to_le_bytes());
+    payload
+}
+
+/// The value in a payload. As in Redis, bytes between the value and the version are ignored.
+///
+/// # Errors
+/// [`Error::Checksum`] or [`Error::Version`] if the last ten bytes are wrong, others if the value is malformed.
+pub fn read(payload: &[u8]) -> Result<Value, Error> {
+    let (covered, checksum) = payload.split_last_chunk().ok_or(Error::Checksum)?;
+    let (body, version) = covered.split_last_chunk().ok_or(Error::Checksum)?;
+    let version = u16::from_le_bytes(*version);
+    if version > REDIS_VERSION_MAX && version != VALKEY_VERSION {
+        return Err(Error::Version(version));
+    }
+    if CRC.checksum(covered) != u64::from_le_bytes(*checksum) {
+        return Err(Error::Checksum);
+    }
+    let mut input = Input::new(body);
+    let code = input.byte()?;
+    value::read(&mut input, code, version)
+}

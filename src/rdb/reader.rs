@@ -1,0 +1,119 @@
+//! Reads a snapshot, key by key.
+
+use std::io::Read;
+
+use crate::input::Input;
+use crate::value::Field::{Bytes, Lengths, Repeated, Text};
+use crate::value::{self, Kind, Value, skip, skip_module};
+use crate::{Error, REDIS_VERSION_MAX, VALKEY_VERSION, code};
+
+/// Reads a snapshot in small steps, so give it a buffered source. It consumes nothing after the checksum.
+pub struct Reader<R> {
+    input: Input<R>,
+    version: u16,
+    /// The database of the keys that follow.
+    database: u64,
+}
+
+/// Something that a snapshot holds. Size hints, eviction statistics and properties of the server are passed over.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Item {
+    /// A key.
+    Key(Record),
+    /// A library of functions, named by its first line.
+    Functions(Vec<u8>),
+    /// A module's data outside of keys.
+    ModuleData(Kind),
+    /// Valkey was receiving slots from another node. Their keys in this snapshot are incomplete copies.
+    SlotImport,
+}
+
+/// A key and what it holds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Record {
+    /// As in `SELECT`.
+    pub database: u64,
+    /// `None` if it exceeds even the limit for values.
+    pub key: Option<Vec<u8>>,
+    /// The value.
+    pub value: Value,
+    /// When the key expires, in milliseconds since the Unix epoch.
+    pub expiry_ms: Option<i64>,
+}
+
+impl<R: Read> Reader<R> {
+    /// Reads the header.
+    ///
+    /// # Errors
+    /// If there is none, or its version is unknown.
+    pub fn new(source: R) -> Result<Self, Error> {
+        let mut input = Input::new(source);
+        let header: [u8; 9] = input.array()?;
+        let (digits, known) = match header.strip_prefix(b"VALKEY") {
+            Some(digits) => (Some(digits), VALKEY_VERSION..=VALKEY_VERSION),
+            None => (header.strip_prefix(b"REDIS"), 1..=REDIS_VERSION_MAX),
+        };
+        let version = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
+        match version.ok_or(Error::NotRdb)? {
+            version if known.contains(&version) => Ok(Self { input, version, database: 0 }),
+            version => Err(Error::Version(version)),
+        }
+    }
+
+    /// Bytes read so far.
+    pub const fn position(&self) -> u64 {
+        self.input.position
+    }
+
+    /// The next item, or `None` at the end. Only then has the checksum been verified.
+    ///
+    /// # Errors
+    /// If the source fails or the snapshot is damaged. Do not call again after an error or the end.
+    pub fn next_item(&mut self) -> Result<Option<Item>, Error> {
+        let (input, mut expiry_ms) = (&mut self.input, None);
+        let item = loop {
+            match input.byte()? {
+                code::END => return self.verify().map(|()| None),
+                code::DATABASE => self.database = input.length()?,
+                code::EXPIRY_MS => expiry_ms = Some(i64::from_le_bytes(input.array()?)),
+                code::EXPIRY_SECONDS => {
+                    expiry_ms = Some(i64::from(i32::from_le_bytes(input.array()?)) * 1_000);
+                }
+                code::TABLE_SIZES => skip(input, &[Lengths(2)])?,
+                code::PROPERTY => skip(input, &[Text, Text])?,
+                code::FREQUENCY => skip(input, &[Bytes(1)])?,
+                code::IDLE_TIME => skip(input, &[Lengths(1)])?,
+                code::SLOT_INFO => skip(input, &[Lengths(3)])?,
+                code::MODULE_DATA => break Item::ModuleData(skip_module(input)?),
+                code::FUNCTIONS => break Item::Functions(first_line(input)?),
+                code::FUNCTIONS_PRERELEASE => {
+                    let name = first_line(input)?;
+                    // The engine, an optional description and the code.
+                    skip(input, &[Text, Repeated(&[Text]), Text])?;
+                    break Item::Functions(name);
+                }
+                code::SLOT_IMPORT if self.version == VALKEY_VERSION => {
+                    skip(input, &[Text, Repeated(&[Lengths(2)])])?;
+                    break Item::SlotImport;
+                }
+                code => {
+                    let key = input.string()?;
+                    let value = value::read(input, code, self.version)?;
+                    break Item::Key(Record { database: self.database, key, value, expiry_ms });
+                }
+            }
+        };
+        Ok(Some(item))
+    }
+
+    /// Checksums came with version 5, and `rdbchecksum no` writes zero.
+    fn verify(&mut self) -> Result<(), Error> {
+        let computed = self.input.checksum();
+        let stored = if self.version < 5 { 0 } else { u64::from_le_bytes(self.input.array()?) };
+        if stored == 0 || stored == computed { Ok(()) } else { Err(Error::Checksum) }
+    }
+}
+
+fn first_line(input: &mut Input<impl Read>) -> Result<Vec<u8>, Error> {
+    Ok(input.string()?.into_iter().flatten().take_while(|&byte| byte != b'\n').collect())
+}

@@ -1,0 +1,112 @@
+//! The fixtures were written by real servers, through `tools/migration/fixtures.py`.
+
+use sunstar_base::limits::VALUE_MAX;
+
+use super::*;
+
+const FIXTURES: [&[u8]; 4] = [
+    include_bytes!("fixtures/redis-6.2.rdb"),
+    include_bytes!("fixtures/redis-7.0.rdb"),
+    include_bytes!("fixtures/redis-7.4.rdb"),
+    include_bytes!("fixtures/valkey-9.rdb"),
+];
+
+fn items(mut bytes: &[u8]) -> Result<Vec<Item>, Error> {
+    let mut reader = Reader::new(&mut bytes)?;
+    let items = std::iter::from_fn(|| reader.next_item().transpose()).collect::<Result<_, _>>()?;
+    assert!(bytes.is_empty(), "{} bytes are left", bytes.len());
+    Ok(items)
+}
+
+fn key(name: &str, value: Value, expiry_ms: Option<i64>) -> Item {
+    Item::Key(Record { database: 0, key: Some(name.into()), value, expiry_ms })
+}
+
+fn other(name: &str, kind: &str) -> Item {
+    key(name, Value::Unsupported(Kind(kind.into())), None)
+}
+
+/// A snapshot of version 12 without a checksum.
+fn snapshot(body: &[u8]) -> Vec<u8> {
+    [b"REDIS0012", body, b"\xff\0\0\0\0\0\0\0\0"].concat()
+}
+
+#[test]
+fn real_snapshots_give_their_strings_and_name_all_else() {
+    let string = |name, value: &str, expiry| key(name, Value::String(value.into()), expiry);
+    let mut expected = vec![
+        string("string:plain", "hello", None),
+        string("string:8", "-7", None),
+        string("string:16", "3000", None),
+        string("string:32", "-70000", None),
+        string("string:lzf", &"abc".repeat(100), None),
+        string("string:expires", "soon", Some(4_102_444_800_123)),
+    ];
+    let others = "list:a set:numbers set:small set:large zset:small zset:large hash:small hash:large \
+                  hash:small-expiring hash:large-expiring stream:a";
+    expected.extend(others.split(' ').map(|name| other(name, name.split(':').next().unwrap())));
+    for (fixture, (libraries, database)) in FIXTURES.iter().zip([(0, 3), (1, 3), (1, 0), (1, 3)]) {
+        let mut found = items(fixture).unwrap();
+        assert!(expected.iter().all(|item| found.contains(item)), "{found:?}");
+        found.retain(|item| !expected.contains(item));
+        assert!(matches!(found.pop(), Some(Item::Key(last)) if last.database == database));
+        assert_eq!(found, vec![Item::Functions(b"#!lua name=library".into()); libraries]);
+    }
+}
+
+#[test]
+fn encodings_that_the_fixtures_lack_are_skipped() {
+    const MODULE: &[u8] =
+        b"\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x02\x02\x01\x05\x03four\x04eight...\x05\x01s\0";
+    let cases: [(&[u8], Item); 10] = [
+        (b"\x01\x01k\x02\x01a\xc0\x01", other("k", "list")),
+        (b"\x03\x01k\x02\x01a\x031.5\x01b\xfe", other("k", "zset")),
+        (b"\x09\x01k\x02..", other("k", "hash")),
+        (b"\x0a\x01k\x02..", other("k", "list")),
+        (b"\x16\x01k\x01\0\x01f\x01v", other("k", "hash")),
+        (b"\x17\x01k\x02..", other("k", "hash")),
+        (&[b"\x07\x01k", MODULE].concat(), other("k", "ReJSON-RL")),
+        (&[b"\xf7", MODULE].concat(), Item::ModuleData(Kind("ReJSON-RL".into()))),
+        (b"\xf6\x01n\x03LUA\x01\x01d\x01c", Item::Functions(b"n".into())),
+        (b"\xfd\x02\0\0\0\0\x01k\0", key("k", Value::String(Vec::new()), Some(2_000))),
+    ];
+    for (body, item) in cases {
+        assert_eq!(items(&snapshot(body)).unwrap(), [item]);
+    }
+    let importing = [b"VALKEY080", &snapshot(b"\xf3\x01j\x01\0\x09")[9..]].concat();
+    assert_eq!(items(&importing).unwrap(), [Item::SlotImport]);
+    assert_eq!(items(b"REDIS0004\xff").unwrap(), []);
+}
+
+#[test]
+fn damage_is_refused_wherever_it_is() {
+    let fixture = FIXTURES[2];
+    for at in 0..fixture.len() {
+        assert!(matches!(items(&fixture[..at]), Err(Error::Truncated)), "cut at {at}");
+        let mut flipped = fixture.to_vec();
+        flipped[at] ^= 0x10;
+        assert!(items(&flipped).is_err(), "flipped at {at}");
+    }
+    assert!(matches!(items(b"REDIS0013"), Err(Error::Version(13))));
+    assert!(matches!(items(&snapshot(b"\x06\x01k")), Err(Error::UnknownType(6))));
+    assert!(matches!(items(&snapshot(b"\0\x01k\x81exabytes")), Err(Error::Truncated)));
+    assert!(matches!(items(&snapshot(b"\0\x01k\xc3\x81exabytes\x01")), Err(Error::Invalid(_))));
+}
+
+#[test]
+fn what_is_written_is_read_at_every_boundary() {
+    let numbers = "0 -0 01 127 128 -128 -129 32767 32768 -32769 2147483647 2147483648";
+    let lengths = [0, 63, 64, 16_383, 16_384, VALUE_MAX, VALUE_MAX + 1];
+    let (mut writer, mut expected) = (Writer::new(Vec::new()), Vec::new());
+    for text in
+        lengths.map(|length| vec![7; length]).into_iter().chain(numbers.split(' ').map(Vec::from))
+    {
+        let value =
+            if text.len() > VALUE_MAX { Value::TooLarge } else { Value::String(text.clone()) };
+        assert_eq!(payload::read(&payload::of_string(&text)).unwrap(), value);
+        let expiry_ms = (text.len() % 2 == 0).then_some(5);
+        writer.string(b"k", &text, expiry_ms).unwrap();
+        expected.push(key("k", value, expiry_ms));
+    }
+    assert!(items(&writer.finish().unwrap()).unwrap() == expected);
+}

@@ -1,0 +1,141 @@
+//! The types of values, and the layout of each of their encodings.
+
+use std::fmt;
+use std::io::Read;
+
+use crate::input::Input;
+use crate::{Error, VALKEY_VERSION, code};
+use Field::{Bytes, Lengths, Repeated, Score, Text};
+
+/// What a key holds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Value {
+    /// A string, which includes counters and bitmaps.
+    String(Vec<u8>),
+    /// A string above the limit for values. It was skipped.
+    TooLarge,
+    /// A type that is not decoded. It was skipped.
+    Unsupported(Kind),
+}
+
+/// The name of a type, as Redis' command `TYPE` gives it: `hash`, `zset`, or a module's, such as `ReJSON-RL`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Kind(pub String);
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// A part of an encoding.
+#[derive(Clone, Copy)]
+pub(crate) enum Field {
+    /// So many raw bytes.
+    Bytes(u64),
+    /// So many numbers, each encoded as a length.
+    Lengths(u8),
+    /// A string, which may hold a packed collection.
+    Text,
+    /// A floating-point number in decimal.
+    Score,
+    /// A count, and so many times these fields.
+    Repeated(&'static [Self]),
+}
+
+const MODULE: u8 = 7;
+const DATE: Field = Bytes(8);
+const STREAM_ID: Field = Bytes(16);
+const STREAM_NODES: Field = Repeated(&[Text, Text]);
+const PENDING: Field = Repeated(&[STREAM_ID, DATE, Lengths(1)]);
+const CONSUMERS: Field = Repeated(&[Text, DATE, Repeated(&[STREAM_ID])]);
+const ACTIVE_CONSUMERS: Field = Repeated(&[Text, DATE, DATE, Repeated(&[STREAM_ID])]);
+const EXPIRING_FIELDS: Field = Repeated(&[Lengths(1), Text, Text]);
+
+/// Reads a value whose type has this code in this version of the format.
+pub(crate) fn read(input: &mut Input<impl Read>, code: u8, version: u16) -> Result<Value, Error> {
+    match code {
+        code::STRING => Ok(input.string()?.map_or(Value::TooLarge, Value::String)),
+        MODULE => skip_module(input).map(Value::Unsupported),
+        _ => {
+            let (name, fields) = layout(code, version).ok_or(Error::UnknownType(code))?;
+            skip(input, fields)?;
+            Ok(Value::Unsupported(Kind(name.to_owned())))
+        }
+    }
+}
+
+/// Type 6 is absent: only the module that wrote such a value, in a release candidate of Redis 4, knows its length.
+#[expect(clippy::match_same_arms, reason = "equal layouts hold different contents")]
+fn layout(code: u8, version: u16) -> Option<(&'static str, &'static [Field])> {
+    Some(match code {
+        // Element by element.
+        1 => ("list", &[Repeated(&[Text])]),
+        2 => ("set", &[Repeated(&[Text])]),
+        3 => ("zset", &[Repeated(&[Text, Score])]),
+        4 => ("hash", &[Repeated(&[Text, Text])]),
+        5 => ("zset", &[Repeated(&[Text, Bytes(8)])]),
+        // One zipmap, ziplist, intset or listpack.
+        9 | 13 | 16 => ("hash", &[Text]),
+        10 => ("list", &[Text]),
+        11 | 20 => ("set", &[Text]),
+        12 | 17 => ("zset", &[Text]),
+        // Quicklists.
+        14 => ("list", &[Repeated(&[Text])]),
+        18 => ("list", &[Repeated(&[Lengths(1), Text])]),
+        // Entries, counters and consumer groups.
+        15 => (
+            "stream",
+            &[STREAM_NODES, Lengths(3), Repeated(&[Text, Lengths(2), PENDING, CONSUMERS])],
+        ),
+        19 => (
+            "stream",
+            &[STREAM_NODES, Lengths(8), Repeated(&[Text, Lengths(3), PENDING, CONSUMERS])],
+        ),
+        21 => (
+            "stream",
+            &[STREAM_NODES, Lengths(8), Repeated(&[Text, Lengths(3), PENDING, ACTIVE_CONSUMERS])],
+        ),
+        // Hashes whose fields expire.
+        22 if version == VALKEY_VERSION => ("hash", &[Repeated(&[Text, Text, DATE])]),
+        _ if version == VALKEY_VERSION => return None,
+        22 => ("hash", &[EXPIRING_FIELDS]),
+        23 => ("hash", &[Text]),
+        24 => ("hash", &[DATE, EXPIRING_FIELDS]),
+        25 => ("hash", &[DATE, Text]),
+        _ => return None,
+    })
+}
+
+/// Every field takes at least a byte, so a damaged count ends with the input.
+pub(crate) fn skip(input: &mut Input<impl Read>, fields: &[Field]) -> Result<(), Error> {
+    fields.iter().try_for_each(|field| match *field {
+        Bytes(count) => input.skip(count),
+        Lengths(count) => (0..count).try_for_each(|_| input.length().map(drop)),
+        Text => input.skip_string(),
+        Score => match input.byte()? {
+            // Not a number, and the infinities.
+            253.. => Ok(()),
+            digits => input.skip(digits.into()),
+        },
+        Repeated(fields) => (0..input.length()?).try_for_each(|_| skip(input, fields)),
+    })
+}
+
+/// Skips what a module saved: its ID, which is nine 6-bit letters and a 10-bit version, and tagged fields.
+pub(crate) fn skip_module(input: &mut Input<impl Read>) -> Result<Kind, Error> {
+    const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+    let id = input.length()?;
+    let name = (0..9).map(|at| char::from(LETTERS[(id >> (58 - 6 * at) & 63) as usize]));
+    loop {
+        let field = match input.length()? {
+            0 => return Ok(Kind(name.collect())),
+            1 | 2 => Lengths(1),
+            3 => Bytes(4),
+            4 => Bytes(8),
+            5 => Text,
+            _ => return Err(Error::Invalid("field of a module")),
+        };
+        skip(input, &[field])?;
+    }
+}

@@ -1,0 +1,80 @@
+//! Writes a snapshot, key by key.
+
+use std::io::{self, Write};
+
+use sunstar_base::decimal;
+
+use crate::{CRC, Digest, code};
+
+/// Writes database 0 in version 9, which Redis 5 and later and every Valkey load. It buffers its output.
+pub struct Writer<W> {
+    sink: W,
+    /// Of the bytes that have left `buffer`.
+    digest: Digest,
+    buffer: Vec<u8>,
+}
+
+const BUFFER_BYTES: usize = 256 << 10;
+
+impl<W: Write> Writer<W> {
+    /// Begins a snapshot.
+    pub fn new(sink: W) -> Self {
+        let buffer = [&b"REDIS0009"[..], &[code::DATABASE, 0]].concat();
+        Self { sink, digest: CRC.digest(), buffer }
+    }
+
+    /// Adds a string, with its expiry in milliseconds since the Unix epoch. Redis refuses a file that repeats a key.
+    ///
+    /// # Errors
+    /// If the sink fails.
+    pub fn string(&mut self, key: &[u8], value: &[u8], expiry_ms: Option<i64>) -> io::Result<()> {
+        if let Some(expiry_ms) = expiry_ms {
+            self.buffer.push(code::EXPIRY_MS);
+            self.buffer.extend(expiry_ms.to_le_bytes());
+        }
+        self.buffer.push(code::STRING);
+        push_string(&mut self.buffer, key);
+        push_string(&mut self.buffer, value);
+        if self.buffer.len() < BUFFER_BYTES { Ok(()) } else { self.drain() }
+    }
+
+    /// Ends the snapshot and returns the sink.
+    ///
+    /// # Errors
+    /// If the sink fails.
+    pub fn finish(mut self) -> io::Result<W> {
+        self.buffer.push(code::END);
+        self.drain()?;
+        self.sink.write_all(&self.digest.finalize().to_le_bytes())?;
+        Ok(self.sink)
+    }
+
+    fn drain(&mut self) -> io::Result<()> {
+        self.digest.update(&self.buffer);
+        self.sink.write_all(&self.buffer)?;
+        self.buffer.clear();
+        Ok(())
+    }
+}
+
+/// Encodes as Redis does with `rdbcompression no`. Sessions remember the replies to `DUMP`, so these bytes are
+/// replicated state and must not depend on a compressor's version.
+pub(crate) fn push_string(out: &mut Vec<u8>, text: &[u8]) {
+    if let Some(number) = decimal::read(text).and_then(|number| i32::try_from(number).ok()) {
+        let (tag, width) = match number {
+            -0x80..0x80 => (0xC0, 1),
+            _ if i16::try_from(number).is_ok() => (0xC1, 2),
+            _ => (0xC2, 4),
+        };
+        out.push(tag);
+        out.extend(&number.to_le_bytes()[..width]);
+        return;
+    }
+    let length = u32::try_from(text.len()).expect("values are far below 4 GiB");
+    match length.to_be_bytes() {
+        [0, 0, 0, low @ ..0x40] => out.push(low),
+        [0, 0, high @ ..0x40, low] => out.extend([0x40 | high, low]),
+        bytes => out.extend([0x80].into_iter().chain(bytes)),
+    }
+    out.extend_from_slice(text);
+}
