@@ -9,8 +9,8 @@ use super::connection::{Connection, QUERY_MAX, ReplyMode};
 use super::gateway::Gateway;
 use super::table::{Args, Called, Command, Run, Verdict, Word, find};
 
-/// What a command may be made of. An argument is as long as a value may be.
-pub(super) const LIMITS: Limits = Limits { argument_max: VALUE_MAX, arguments_max: 1 << 20 };
+/// What a command may be made of. The payload of `RESTORE` is up to 16 bytes longer than its value.
+pub(super) const LIMITS: Limits = Limits { argument_max: VALUE_MAX + 16, arguments_max: 1 << 20 };
 
 /// What requests of HTTP begin with that a web page may have a browser send, and what follows in any: their body
 /// could be commands.
@@ -122,7 +122,7 @@ impl Gateway {
                     _ => continue,
                 }
             }
-            match parser.step(&bytes[taken..], &LIMITS) {
+            match parse(&mut parser, &bytes[taken..]) {
                 Ok(Step::Incomplete) => break,
                 Ok(Step::Command(length)) => {
                     state.command_offset = taken;
@@ -340,4 +340,15 @@ fn told(bytes: &[u8], length: usize) -> String {
     let bytes = &bytes[..bytes.len().min(length)];
     let bytes = bytes.split(|&byte| byte == 0).next().unwrap_or_default();
     String::from_utf8_lossy(bytes).into_owned()
+}
+
+/// Only `RESTORE` may have an argument that is longer than a value.
+#[inline]
+fn parse(parser: &mut RequestParser, bytes: &[u8]) -> Result<Step, ProtocolError> {
+    let step = parser.step(bytes, &Limits { argument_max: VALUE_MAX, ..LIMITS });
+    let is_payload = matches!(step, Err(ProtocolError::Length))
+        && parser.pass_over().is_some()
+        && parser.len() == 3
+        && parser.argument(bytes, 0).eq_ignore_ascii_case(b"restore");
+    if is_payload { parser.step(bytes, &LIMITS) } else { step }
 }

@@ -72,6 +72,7 @@ const LINES: &[(&str, &str)] = &[
     ("decr", "key"),
     ("decrby", "key decrement"),
     ("del", "key ..."),
+    ("dump", "key"),
     ("echo", "message"),
     ("exists", "key ..."),
     ("expire", LIFETIME),
@@ -120,6 +121,7 @@ const LINES: &[(&str, &str)] = &[
     ("pttl", "key"),
     ("rename", "key newkey"),
     ("renamenx", "key newkey"),
+    ("restore", "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]"),
     ("scan", "cursor [MATCH pattern] [COUNT count] [TYPE type]"),
     ("select", "index"),
     ("session|close", "key session"),
@@ -157,6 +159,7 @@ const INTEGERS: &[&str] = &[
     "decrement",
     "destination-db",
     "end",
+    "frequency",
     "increment",
     "index",
     "milliseconds",
@@ -169,6 +172,7 @@ const INTEGERS: &[&str] = &[
     "slot",
     "start",
     "timeout",
+    "ttl",
     "version",
 ];
 

@@ -249,7 +249,7 @@ impl Called {
         if matches!(name, "lastsave" | "role") {
             categories.push("@admin");
         }
-        let is_dangerous = matches!(name, "flushall" | "flushdb" | "info" | "keys");
+        let is_dangerous = matches!(name, "flushall" | "flushdb" | "info" | "keys" | "restore");
         if is_dangerous || categories.contains(&"@admin") {
             categories.push("@dangerous");
         }

@@ -21,6 +21,7 @@ const TIPS: &[(&str, &[&str])] = &[
             "cluster|shards",
             "cluster|slaves",
             "cluster|slots",
+            "dump",
             "lastsave",
             "object|encoding",
             "object|freq",

@@ -1,14 +1,14 @@
 //! All calls: what executes each, after its arity and keys are checked.
 
-use sunstar_base::Slot;
 use sunstar_base::limits::KEY_MAX;
 use sunstar_base::signature::{Keys, Signature, accepts, is_readonly};
+use sunstar_base::{ClusterVersion, Slot};
 
 use super::failure::{CROSS_SLOT, Failure, fixed, unknown_command, worded, wrong_arity};
 use super::keyspace::Keyspace;
 use super::reply::Reply;
 use super::{
-    bitfield, bits, keys, lcs, lifetimes, numbers, once, slots, strings, transaction, watch,
+    bitfield, bits, dump, keys, lcs, lifetimes, numbers, once, slots, strings, transaction, watch,
 };
 
 /// What carries a command out: the arguments are as many as its row says, the name first and in upper case.
@@ -27,12 +27,14 @@ struct Row {
     flags: &'static str,
     keys: &'static [Keys],
     run: Run,
+    /// Under earlier rules the command is unknown, as it is to the programs of that time.
+    since: ClusterVersion,
 }
 
 /// A command that arrives as a Redis client sent it.
 const fn shared(name: &'static str, run: Run) -> Row {
     let Signature { arity, flags, keys, .. } = Signature::of(name);
-    Row { name, arity, flags, keys, run }
+    own(name, arity, flags, keys, run)
 }
 
 /// A call that gateways compose, or that has subcommands. Redis' command of the same name has another signature.
@@ -43,7 +45,7 @@ const fn own(
     keys: &'static [Keys],
     run: Run,
 ) -> Row {
-    Row { name, arity, flags, keys, run }
+    Row { name, arity, flags, keys, run, since: ClusterVersion::FIRST }
 }
 
 const SECOND: &[Keys] = &[Keys::second("")];
@@ -64,6 +66,7 @@ const ROWS: &[Row] = &[
     shared("DECR", numbers::count),
     shared("DECRBY", numbers::count),
     shared("DEL", keys::delete),
+    shared("DUMP", dump::dump).since(ClusterVersion::THIRD),
     own("EXEC", -2, "write", &[], transaction::exec),
     shared("EXISTS", keys::exist),
     shared("EXPIRE", lifetimes::expire),
@@ -97,6 +100,7 @@ const ROWS: &[Row] = &[
     own("RANDOMSLOT", -1, "readonly", &[], slots::random),
     shared("RENAME", keys::rename),
     shared("RENAMENX", keys::rename),
+    shared("RESTORE", dump::restore).since(ClusterVersion::THIRD),
     own("SCANSLOT", -2, "readonly", &[], slots::scan),
     own("SCANSLOTS", -2, "readonly", &[], slots::scan_on),
     own("SESSION", -2, "write", SECOND, once::session),
@@ -112,12 +116,16 @@ const ROWS: &[Row] = &[
     shared("TTL", lifetimes::remaining),
     shared("TYPE", keys::kind),
     shared("UNLINK", keys::delete),
-    own("UNWATCH", -3, "write", PAIRS, watch::unwatch),
+    own("UNWATCH", -3, "write", PAIRS, watch::unwatch).since(ClusterVersion::SECOND),
     own("VERSION", -2, "readonly", ALL, watch::version),
-    own("WATCH", -2, "write", ALL, watch::watch),
+    own("WATCH", -2, "write", ALL, watch::watch).since(ClusterVersion::SECOND),
 ];
 
 impl Row {
+    const fn since(self, since: ClusterVersion) -> Self {
+        Self { since, ..self }
+    }
+
     fn of(name: &[u8]) -> Option<&'static Self> {
         let at = ROWS.binary_search_by(|row| row.name.as_bytes().cmp(name)).ok()?;
         Some(&ROWS[at])
@@ -134,7 +142,7 @@ pub(super) fn run(
     args: &[&[u8]],
     reply: &mut Reply,
 ) -> Result<(), Failure> {
-    let row = Row::of(args[0]).filter(|row| !row.name.ends_with("WATCH") || space.has_marks());
+    let row = Row::of(args[0]).filter(|row| row.since <= space.tables().moment().rules);
     let row = row.ok_or_else(|| unknown_command(args))?;
     if !accepts(row.arity, args.len()) {
         return Err(wrong_arity(args[0]));

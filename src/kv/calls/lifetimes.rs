@@ -37,7 +37,7 @@ impl Until {
     }
 
     /// The moment meant, in milliseconds of log time; `None` if there is no such number.
-    fn moment(self, number: i64, space: &Keyspace<'_>) -> Option<i64> {
+    pub(super) fn moment(self, number: i64, space: &Keyspace<'_>) -> Option<i64> {
         let millis = if self.in_seconds() { number.checked_mul(1_000)? } else { number };
         if self.is_relative() {
             millis.checked_add(space.now())

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! call ──arguments──▶ commands: arity, keys ──▶ strings · numbers · bits · bitfield · lcs
-//!                                               lifetimes · keys · slots
+//!                                               lifetimes · keys · dump · slots
 //!                                               transaction (calls again) · once (calls again) · watch
 //!                          ◀── reply in RESP3 ──┘      all by way of keyspace
 //! ```
@@ -24,6 +24,7 @@
 mod bitfield;
 mod bits;
 mod commands;
+mod dump;
 mod failure;
 mod keys;
 mod keyspace;

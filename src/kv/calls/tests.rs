@@ -674,3 +674,24 @@ fn random_commands_do_what_they_do_to_a_plain_map_and_copies_stay_alike() {
         }
     }
 }
+
+#[test]
+fn dump_and_restore_exist_from_the_third_version_on() {
+    let payload = sunstar_rdb::payload::of_string(b"value");
+    let restore = [&b"RESTORE"[..], b"{t}a", b"500", &payload];
+    let mut old = Host::of_version(ClusterVersion::SECOND);
+    assert!(old.call(&restore).starts_with("-ERR unknown command 'RESTORE'"));
+    assert!(old.say("DUMP {t}a").starts_with("-ERR unknown command 'DUMP'"));
+    let mut host = Host::new();
+    assert_eq!(host.call(&restore), "+OK");
+    assert_eq!(host.read("DUMP {t}a").1, format!("$17 {}", text(&payload)));
+    host.script(
+        "PTTL {t}a => :500
+         RESTORE {t}a 0 x => -BUSYKEY Target key name already exists.
+         RESTORE {t}a 0 x REPLACE => -ERR DUMP payload version or checksum are wrong
+         RESTORE {t}a 0 x FREQ 1 IDLETIME 1 => -ERR syntax error
+         GET {t}a => $5 value",
+    );
+    assert_eq!(host.call(&[&restore[..], &[b"REPLACE", b"ABSTTL"]].concat()), "+OK");
+    assert_eq!(host.say("DUMP {t}a"), "_");
+}

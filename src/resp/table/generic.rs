@@ -19,6 +19,13 @@ pub(super) const ROWS: &[Command] = &[
         Run::Keys(Native::Delete),
     ),
     Command::shared(
+        "dump",
+        "generic",
+        "2.6.0",
+        "Serializes the value of a key.",
+        Run::Keys(Native::Call),
+    ),
+    Command::shared(
         "exists",
         "generic",
         "1.0.0",
@@ -123,6 +130,13 @@ pub(super) const ROWS: &[Command] = &[
         "generic",
         "1.0.0",
         "Renames a key only when the target key name doesn't exist.",
+        Run::Keys(Native::Call),
+    ),
+    Command::shared(
+        "restore",
+        "generic",
+        "2.6.0",
+        "Creates a key from a serialized value.",
         Run::Keys(Native::Call),
     ),
     Command {

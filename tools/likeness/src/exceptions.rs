@@ -18,6 +18,12 @@ pub(crate) fn reason(line: &[Vec<u8>], ours: &[u8], theirs: &[u8]) -> Option<&'s
         {
             "other commands are served"
         }
+        ("command", "info") if ours.ends_with(b"*-1\r\n") && theirs.ends_with(b"$-1\r\n") => {
+            "an unknown command is a null array, as in the first release"
+        }
+        ("function", "list") if theirs == b"-ERR Unknown argument WITHCODE\r\n" => {
+            "an option may be repeated"
+        }
         ("hello", _) if !says("-") => "another server",
         ("incrbyfloat", _) if says("-ERR value is not a valid float") || theirs.len() > 25 => {
             "numbers are exact decimals, below 10²¹, and not hexadecimal"

@@ -4,6 +4,7 @@
 //! absent, `kind*` comes up to three times, `kind+` at least once.
 
 use fastrand::Rng;
+use sunstar::rdb::payload;
 
 const LINES: &str = "
 APPEND key value
@@ -45,6 +46,7 @@ DBSIZE
 DECR key
 DECRBY key integer
 DEL key+
+DUMP key
 ECHO value
 EXISTS key+
 EXPIRE key lifetime condition*
@@ -103,6 +105,8 @@ READONLY
 READWRITE
 RENAME key key
 RENAMENX key key
+RESTORE key ttl payload restoring*
+RESTORE key date payload ABSTTL ABSTTL restoring*
 ROLE
 SCAN 0 scanning*
 SCAN integer scanning*
@@ -274,6 +278,8 @@ const FLOATS: &[&str] = &[
     "1e5.0",
 ];
 
+const RESTORING: &[&str] = &["REPLACE", "replace", "IDLETIME integer", "freq integer", "FREQ", "x"];
+
 const WORDS: &[&str] = &[
     "foo", "HELP", "GET", "default", "ON", "no", "", "2", "3", "a b", "COUNT", "event", "WITHCODE",
     "RESET",
@@ -358,6 +364,11 @@ impl Grammar {
             "key" => self.one_of(KEYS),
             "absent" => b"{t}absent".to_vec(),
             "value" => VALUES[self.rng.usize(..VALUES.len())].to_vec(),
+            "payload" if self.rng.u8(..8) == 0 => self.one_of(WORDS),
+            "payload" => payload::of_string(VALUES[self.rng.usize(..VALUES.len())]),
+            // None that overflows: Redis then reports a negative expiry.
+            "ttl" => self.one_of(&["0", "0", "100000", "-1", "x"]),
+            "restoring" => return self.words_of(RESTORING, words),
             "integer" => self.one_of(INTEGERS),
             "number" => self.rng.i32(-20..20_000).to_string().into_bytes(),
             "float" => self.one_of(FLOATS),

@@ -63,7 +63,7 @@ impl Servers {
         let mut cluster = Cluster::prepare(Shape { nodes: 1, smp: 1 });
         let redis = Command::new(program)
             .args(["--port", &redis_address.port().to_string(), "--bind", "127.0.0.1"])
-            .args(["--save", "", "--databases", "1", "--dir"])
+            .args(["--save", "", "--rdbcompression", "no", "--databases", "1", "--dir"])
             .arg(cluster.directory())
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -77,9 +77,9 @@ impl Servers {
         wait_until("the redis-server listens", || servers.redis().is_ok());
         // Some answers depend on it: see `schema/README.md`.
         wait_until("the node goes by the newest version of the cluster", || {
-            let line = ["INCRBYFLOAT", "none", "inf"].map(|word| word.as_bytes().to_vec());
+            let line = ["DUMP", "none"].map(|word| word.as_bytes().to_vec());
             let told = servers.node().and_then(|mut node| node.ask(&[line.to_vec()]));
-            told.is_ok_and(|told| told[0].ends_with(b"NaN or Infinity\r\n"))
+            told.is_ok_and(|told| told[0] == b"$-1\r\n")
         });
         Ok(servers)
     }
