@@ -41,6 +41,7 @@ pub(crate) fn command() -> Command {
         .subcommand(start())
         .subcommand(dev())
         .subcommand(load::command_line::command("bench"))
+        .subcommand(super::migration::import_command())
         .subcommand(ctl::ctl())
         .subcommand(config())
         .subcommand(inspect())

@@ -39,6 +39,7 @@ mod machine;
 mod master;
 mod member;
 mod membership;
+mod migration;
 mod nearest;
 mod ports;
 mod recover_quorum;
@@ -81,6 +82,7 @@ pub fn main() -> ExitCode {
     let done = match (name, matches.subcommand()) {
         ("start", _) => start(file, matches),
         ("dev", _) => dev::Options::read(matches).and_then(|options| dev::run(&options)),
+        ("import", _) => migration::import(matches),
         ("bench", _) => Ok(load::command_line::run("sunstar", matches)),
         ("ctl", Some((name, matches))) => ctl(name, matches),
         ("config", Some(("check", matches))) => config_check(file, matches),

@@ -10,6 +10,7 @@ mod exactly_once;
 mod first_start;
 mod garbage;
 mod history;
+mod importing;
 mod inspect;
 mod kill;
 mod lifecycle;

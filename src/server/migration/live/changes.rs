@@ -1,0 +1,171 @@
+//! Reduces a stretch of the replication stream to the last change of each key.
+
+use std::collections::BTreeMap;
+
+use sunstar_rdb::Value;
+
+use super::connection::Trouble;
+use crate::base::decimal;
+use crate::server::migration::skipped::{Reason, Skip};
+use crate::server::migration::target::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
+
+/// What a key of the source holds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    Absent,
+    Present { value: Value, expiry_ms: Option<i64> },
+}
+
+/// Changes that have not reached the target. They outlive a connection, since the stream resumes after them.
+#[derive(Default)]
+pub(super) struct Changes {
+    /// The imported database.
+    database: u64,
+    /// The database that the stream has selected.
+    selected: u64,
+    /// Whether all keys were deleted before those below changed.
+    pub(super) is_flushed: bool,
+    /// `None`: the state has to be read from the source.
+    pub(super) keys: BTreeMap<Vec<u8>, Option<State>>,
+    pub(super) skips: Vec<Skip>,
+    /// Of all commands since the last `clear`.
+    bytes: usize,
+}
+
+impl Changes {
+    pub(super) fn new(database: u64) -> Self {
+        Self { database, ..Self::default() }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.keys.len() >= BATCH_KEYS_MAX || self.bytes >= BATCH_BYTES_MAX
+    }
+
+    pub(super) fn clear(&mut self) {
+        *self = Self { selected: self.selected, ..Self::new(self.database) };
+    }
+
+    /// Adds a command, and returns whether it is a write. `keys` finds its keys, if they are needed.
+    pub(super) fn add(
+        &mut self,
+        command: &[Vec<u8>],
+        keys: impl FnOnce() -> Result<Vec<Vec<u8>>, Trouble>,
+    ) -> Result<bool, Trouble> {
+        self.bytes += command.iter().map(Vec::len).sum::<usize>();
+        let words: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+        let unfollowable = || {
+            Trouble::changed(&format!(
+                "it ran {}, which cannot be followed",
+                words[0].escape_ascii()
+            ))
+        };
+        let number = |text| decimal::read(text).ok_or_else(unfollowable);
+        let database = |text| number(text).map(i64::cast_unsigned);
+        let here = self.selected;
+        match words[..] {
+            [
+                b"PING" | b"REPLCONF" | b"MULTI" | b"EXEC" | b"PUBLISH" | b"SPUBLISH" | b"SCRIPT",
+                ..,
+            ] => return Ok(false),
+            [b"SELECT", selected] => {
+                self.selected = database(selected)?;
+                return Ok(false);
+            }
+            [b"SET", key, value] => self.set(key, value, None),
+            [b"SET", key, value, b"PXAT", date] => self.set(key, value, Some(number(date)?)),
+            [b"MSET", ref pairs @ ..] => {
+                pairs.as_chunks().0.iter().for_each(|[key, value]| self.set(key, value, None));
+            }
+            [b"DEL" | b"UNLINK", ref keys @ ..] => {
+                for key in keys {
+                    self.note(here, key, Some(State::Absent));
+                }
+            }
+            [b"MOVE", key, to, ..] => {
+                self.note(here, key, Some(State::Absent));
+                self.note(database(to)?, key, None);
+            }
+            [b"COPY", _, key, ref options @ ..] => {
+                let to = options.windows(2).rfind(|pair| pair[0].eq_ignore_ascii_case(b"DB"));
+                self.note(to.map_or(Ok(here), |pair| database(pair[1]))?, key, None);
+            }
+            [b"FLUSHDB", ..] if here != self.database => {}
+            [b"FLUSHDB" | b"FLUSHALL", ..] => {
+                (self.is_flushed, self.keys) = (true, BTreeMap::new());
+            }
+            [b"SWAPDB", one, other]
+                if ![database(one)?, database(other)?].contains(&self.database) => {}
+            [b"FUNCTION", action, ..] => {
+                self.skips.push(Skip {
+                    reason: Reason::Functions,
+                    name: [b"FUNCTION ", action].concat(),
+                });
+            }
+            [b"RESTORE-ASKING", ..] => return Err(Trouble::resharded()),
+            // A script that is replicated verbatim may write keys that it does not declare.
+            [b"SWAPDB" | b"EVAL" | b"EVALSHA", ..] => return Err(unfollowable()),
+            _ => match &keys()?[..] {
+                [] => return Err(unfollowable()),
+                keys => keys.iter().for_each(|key| self.note(here, key, None)),
+            },
+        }
+        Ok(true)
+    }
+
+    fn set(&mut self, key: &[u8], value: &[u8], expiry_ms: Option<i64>) {
+        let value = Value::String(value.to_vec());
+        self.note(self.selected, key, Some(State::Present { value, expiry_ms }));
+    }
+
+    fn note(&mut self, database: u64, key: &[u8], state: Option<State>) {
+        if database == self.database {
+            self.keys.insert(key.to_vec(), state);
+        } else if state != Some(State::Absent) {
+            self.skips.push(Skip { reason: Reason::Database(database), name: key.to_vec() });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn after(stream: &str) -> Result<Changes, Trouble> {
+        let mut changes = Changes::new(0);
+        for line in stream.split("; ") {
+            let command: Vec<Vec<u8>> = line.split(' ').map(Into::into).collect();
+            changes.add(&command, || Ok(command.get(1).cloned().into_iter().collect()))?;
+        }
+        Ok(changes)
+    }
+
+    #[test]
+    fn the_last_change_of_a_key_counts() {
+        let changes =
+            after("SET z 0; FLUSHALL; MSET a 1 b 2; INCR a; DEL b; INCR c; SET c 3 PXAT 9")
+                .unwrap();
+        let present = State::Present { value: Value::String(b"3".into()), expiry_ms: Some(9) };
+        assert!(changes.is_flushed);
+        assert_eq!(
+            changes.keys.into_values().collect::<Vec<_>>(),
+            [None, Some(State::Absent), Some(present)]
+        );
+    }
+
+    #[test]
+    fn other_databases_matter_only_where_keys_cross_over() {
+        let changes =
+            after("SELECT 1; SET a 1; DEL b; MOVE c 0; COPY a d db 0; FLUSHDB; SWAPDB 1 2")
+                .unwrap();
+        assert!(!changes.is_flushed);
+        assert_eq!(changes.keys.into_keys().collect::<Vec<_>>(), [b"c", b"d"]);
+        assert_eq!(changes.skips, [Skip { reason: Reason::Database(1), name: b"a".into() }]);
+    }
+
+    #[test]
+    fn a_write_to_unknown_keys_stops_the_import() {
+        for stream in ["SWAPDB 1 0", "EVAL script 0", "KEYLESS", "RESTORE-ASKING a 0 payload"] {
+            assert!(matches!(after(stream), Err(Trouble::Source(_))), "{stream}");
+        }
+    }
+}

@@ -1,0 +1,255 @@
+//! A blocking RESP2 connection to Redis. It counts the bytes it reads, which is what replication offsets are.
+
+use std::fmt::Display;
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::{ClientConnection, StreamOwned};
+
+use super::endpoint::Endpoint;
+use crate::base::limits::VALUE_MAX;
+use crate::client::Reply;
+use crate::server::failure::Failure;
+use crate::wire::resp::{Protocol, Writer};
+
+/// Why talking to Redis ended.
+#[derive(Debug)]
+pub(super) enum Trouble {
+    /// A new connection may help.
+    Passing(String),
+    /// The source cannot be followed.
+    Source(String),
+    /// The fault lies elsewhere.
+    Other(Failure),
+}
+
+pub(super) struct Connection {
+    stream: BufReader<Box<dyn Stream>>,
+    /// The same socket, to set its timeout.
+    socket: TcpStream,
+    unsent: Vec<u8>,
+    /// Bytes of all lines and values read so far.
+    pub(super) consumed: u64,
+}
+
+trait Stream: Read + Write {}
+impl<T: Read + Write> Stream for T {}
+
+/// Redis' default `repl-timeout`.
+pub(super) const PATIENCE: Duration = Duration::from_mins(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const LINE_MAX: u64 = 64 << 10;
+const DEPTH_MAX: usize = 16;
+
+impl Connection {
+    pub(super) fn open(endpoint: &Endpoint) -> Result<Self, Trouble> {
+        let socket = connect(endpoint)?;
+        socket.set_nodelay(true)?;
+        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_write_timeout(Some(PATIENCE))?;
+        let stream: Box<dyn Stream> = match &endpoint.tls {
+            None => Box::new(socket.try_clone()?),
+            Some(config) => {
+                let name = endpoint.host.clone().try_into().map_err(Trouble::source)?;
+                let tls =
+                    ClientConnection::new(Arc::clone(config), name).map_err(Trouble::source)?;
+                Box::new(StreamOwned::new(tls, socket.try_clone()?))
+            }
+        };
+        let stream = BufReader::with_capacity(256 << 10, stream);
+        let mut connection = Self { stream, socket, unsent: Vec::new(), consumed: 0 };
+        if !endpoint.credentials.is_empty() {
+            let command = [&[b"AUTH".to_vec()], &endpoint.credentials[..]].concat();
+            // Not Redis' own words: they may quote the arguments.
+            if let Reply::Error(_) = connection.try_call(&command)? {
+                return Err(Trouble::source("it refuses the user or password"));
+            }
+        }
+        Ok(connection)
+    }
+
+    /// Runs a command that must succeed.
+    pub(super) fn call(&mut self, command: &[&str]) -> Result<Reply, Trouble> {
+        match self.try_call(command)? {
+            error @ Reply::Error(_) => Err(Trouble::reply(command[0], &error)),
+            reply => Ok(reply),
+        }
+    }
+
+    /// Runs a command that returns text.
+    pub(super) fn text(&mut self, command: &[&str]) -> Result<String, Trouble> {
+        match self.call(command)? {
+            Reply::Bulk(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+            other => Err(Trouble::reply(command[0], &other)),
+        }
+    }
+
+    pub(super) fn try_call(&mut self, command: &[impl AsRef<[u8]>]) -> Result<Reply, Trouble> {
+        self.queue(command);
+        self.send()?;
+        self.receive()
+    }
+
+    pub(super) fn queue(&mut self, command: &[impl AsRef<[u8]>]) {
+        let mut writer = Writer::new(&mut self.unsent, Protocol::Resp2);
+        writer.array(command.len());
+        for argument in command {
+            writer.bulk(argument.as_ref());
+        }
+    }
+
+    pub(super) fn send(&mut self) -> Result<(), Trouble> {
+        self.stream.get_mut().write_all(&self.unsent)?;
+        self.unsent.clear();
+        Ok(self.stream.get_mut().flush()?)
+    }
+
+    /// Reads a value. A string above [`VALUE_MAX`] is cut to one byte more than that, so it is still too large.
+    pub(super) fn receive(&mut self) -> Result<Reply, Trouble> {
+        self.value(DEPTH_MAX)
+    }
+
+    /// Whether there is something to read within `timeout`.
+    pub(super) fn has_input(&mut self, timeout: Duration) -> Result<bool, Trouble> {
+        use ErrorKind::{Interrupted, WouldBlock};
+        if !self.stream.buffer().is_empty() {
+            return Ok(true);
+        }
+        self.socket.set_read_timeout(Some(timeout))?;
+        let filled = self.stream.fill_buf().map(|_| true);
+        self.socket.set_read_timeout(Some(PATIENCE))?;
+        match filled {
+            Err(error) if matches!(error.kind(), WouldBlock | Interrupted) => Ok(false),
+            filled => Ok(filled?),
+        }
+    }
+
+    /// The bytes as they come, for a snapshot.
+    pub(super) fn raw(&mut self) -> impl Read {
+        &mut self.stream
+    }
+
+    /// The next line that is not empty. Redis sends empty ones while it prepares a snapshot.
+    pub(super) fn line(&mut self) -> Result<String, Trouble> {
+        let mut line = Vec::new();
+        while line.trim_ascii().is_empty() {
+            line.clear();
+            self.consumed += (&mut self.stream).take(LINE_MAX).read_until(b'\n', &mut line)? as u64;
+            if !line.ends_with(b"\n") {
+                return Err(io::Error::from(ErrorKind::UnexpectedEof).into());
+            }
+        }
+        Ok(String::from_utf8_lossy(line.trim_ascii()).into_owned())
+    }
+
+    fn value(&mut self, depth: usize) -> Result<Reply, Trouble> {
+        let malformed = || Trouble::source("it does not speak Redis' protocol: check the port");
+        let depth = depth.checked_sub(1).ok_or_else(malformed)?;
+        Ok(match self.line()?.split_at_checked(1).ok_or_else(malformed)? {
+            ("+", text) => Reply::Simple(text.to_owned()),
+            ("-", text) => Reply::Error(text.to_owned()),
+            (":", number) => Reply::Integer(number.parse().map_err(|_| malformed())?),
+            ("$" | "*", "-1") => Reply::Null,
+            ("$", length) => Reply::Bulk(self.bulk(length.parse().map_err(|_| malformed())?)?),
+            ("*", count) => {
+                let count: u32 = count.parse().map_err(|_| malformed())?;
+                Reply::Array((0..count).map(|_| self.value(depth)).collect::<Result<_, _>>()?)
+            }
+            _ => return Err(malformed()),
+        })
+    }
+
+    fn bulk(&mut self, length: usize) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; length.min(VALUE_MAX + 1)];
+        self.stream.read_exact(&mut bytes)?;
+        if length > bytes.len() {
+            io::copy(&mut self.raw().take((length - bytes.len()) as u64), &mut io::sink())?;
+        }
+        self.stream.read_exact(&mut [0; 2])?;
+        self.consumed += length as u64 + 2;
+        Ok(bytes)
+    }
+}
+
+fn connect(endpoint: &Endpoint) -> io::Result<TcpStream> {
+    let addresses = (endpoint.host.as_str(), endpoint.port).to_socket_addrs()?;
+    let mut socket = Err(io::Error::other("the name has no address"));
+    for address in addresses {
+        socket = socket.or_else(|_| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT));
+    }
+    socket
+}
+
+impl Trouble {
+    pub(super) fn source(cause: impl Display) -> Self {
+        Self::Source(cause.to_string())
+    }
+
+    /// The source is no longer the one that was copied.
+    pub(super) fn changed(how: &str) -> Self {
+        Self::Source(format!(
+            "{how}, so the target is incomplete: once the source is stable, import again with --flush"
+        ))
+    }
+
+    pub(super) fn resharded() -> Self {
+        Self::changed("slots are moving or a primary was replaced")
+    }
+
+    /// A reply to `command` that is an error or has the wrong shape.
+    pub(super) fn reply(command: &str, reply: &Reply) -> Self {
+        let Reply::Error(error) = reply else {
+            return Self::Source(format!("its reply to {command} is not what Redis sends"));
+        };
+        match error.split(' ').next().unwrap_or_default() {
+            "LOADING" | "BUSY" | "CLUSTERDOWN" => Self::Passing(error.clone()),
+            "MOVED" | "ASK" | "TRYAGAIN" => Self::resharded(),
+            "NOAUTH" => Self::source("it needs a password: put it in REDISCLI_AUTH or in the URL"),
+            _ => Self::Source(format!(
+                "it refuses {command} ({error}): allow the command, or import an RDB file"
+            )),
+        }
+    }
+
+    /// Ends the import.
+    pub(super) fn at(self, endpoint: &Endpoint) -> Failure {
+        match self {
+            Self::Passing(cause) => Failure::unreachable(format!(
+                "Redis at {endpoint}: {cause}; check that it runs, its address, and whether it uses TLS (rediss://)"
+            )),
+            Self::Source(cause) => Failure::failed(format!("Redis at {endpoint}: {cause}")),
+            Self::Other(failure) => failure,
+        }
+    }
+}
+
+impl From<io::Error> for Trouble {
+    fn from(error: io::Error) -> Self {
+        match error.kind() {
+            ErrorKind::InvalidData => Self::Source(format!(
+                "TLS failed ({error}): check --source-cacert and --source-cert"
+            )),
+            ErrorKind::UnexpectedEof => Self::Passing("the connection was closed".to_owned()),
+            ErrorKind::WouldBlock => Self::Passing("no answer in time".to_owned()),
+            _ => Self::Passing(error.to_string()),
+        }
+    }
+}
+
+impl From<sunstar_rdb::Error> for Trouble {
+    fn from(error: sunstar_rdb::Error) -> Self {
+        match error {
+            sunstar_rdb::Error::Io(error) => error.into(),
+            sunstar_rdb::Error::Truncated => io::Error::from(ErrorKind::UnexpectedEof).into(),
+            error => Self::Source(format!("its snapshot cannot be read: {error}")),
+        }
+    }
+}
+
+impl From<Failure> for Trouble {
+    fn from(failure: Failure) -> Self {
+        Self::Other(failure)
+    }
+}

@@ -1,0 +1,97 @@
+//! Where a Redis is, and how to log in.
+
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+
+use percent_encoding::percent_decode_str;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, RootCertStore};
+use url::Url;
+
+use crate::server::failure::Failure;
+use crate::server::migration::options::Options;
+
+/// Displayed as `host:port`. It has no `Debug`, which would show the password.
+#[derive(Clone)]
+pub(super) struct Endpoint {
+    pub(super) host: String,
+    pub(super) port: u16,
+    /// The arguments of `AUTH`; none if there is no need to log in.
+    pub(super) credentials: Vec<Vec<u8>>,
+    pub(super) tls: Option<Arc<ClientConfig>>,
+}
+
+const MALFORMED: &str = "the source is neither a file nor a URL of the form \
+    redis[s]://[USER[:PASSWORD]@]HOST[:PORT][/DATABASE]; percent-encode special characters in a \
+    password, or put it in REDISCLI_AUTH";
+
+impl Endpoint {
+    /// The endpoint, and the database to import. No error repeats any part of the URL.
+    pub(super) fn parse(text: &str, options: &Options) -> Result<(Self, u64), Failure> {
+        let malformed = || Failure::usage(MALFORMED);
+        let url = Url::parse(text).ok().filter(|url| url.query().or(url.fragment()).is_none());
+        let url = url.ok_or_else(malformed)?;
+        let host = url.host_str().ok_or_else(malformed)?.trim_matches(['[', ']']).to_owned();
+        let database = match url.path().trim_matches('/') {
+            "" => 0,
+            number => number.parse().map_err(|_| malformed())?,
+        };
+        let tls = match url.scheme() {
+            "rediss" | "valkeys" => Some(Arc::new(tls_config(options)?)),
+            _ if options.source_cacert.is_some() || options.source_cert.is_some() => {
+                return Err(Failure::usage("certificates need a URL that begins with rediss://"));
+            }
+            "redis" | "valkey" => None,
+            _ => return Err(malformed()),
+        };
+        let endpoint =
+            Self { host, port: url.port().unwrap_or(6379), credentials: credentials(&url), tls };
+        Ok((endpoint, options.database.unwrap_or(database)))
+    }
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { host, port, .. } = self;
+        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
+    }
+}
+
+/// As for `redis-cli`, a single word is a password.
+fn credentials(url: &Url) -> Vec<Vec<u8>> {
+    let decode = |text| percent_decode_str(text).collect::<Vec<u8>>();
+    let inherited = || Some(std::env::var_os("REDISCLI_AUTH")?.into_encoded_bytes());
+    let password = url.password().map(decode).or_else(inherited).unwrap_or_default();
+    [decode(url.username()), password].into_iter().filter(|word| !word.is_empty()).collect()
+}
+
+#[expect(deprecated, reason = "`ring` is our provider, although it has no post-quantum algorithms")]
+fn tls_config(options: &Options) -> Result<ClientConfig, Failure> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(match &options.source_cacert {
+        Some(path) => certificates(path)?,
+        None => rustls_native_certs::load_native_certs().certs,
+    });
+    let builder =
+        ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
+            .with_safe_default_protocol_versions()
+            .map_err(Failure::failed)?
+            .with_root_certificates(roots);
+    let (Some(chain), Some(path)) = (&options.source_cert, &options.source_key) else {
+        return Ok(builder.with_no_client_auth());
+    };
+    let key = PrivateKeyDer::from_pem_file(path).map_err(|error| unusable(path, error))?;
+    builder.with_client_auth_cert(certificates(chain)?, key).map_err(|error| unusable(chain, error))
+}
+
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Failure> {
+    let found = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
+    let found: Vec<_> = found.map_err(|error| unusable(path, error))?;
+    if found.is_empty() { Err(unusable(path, "it holds no certificate in PEM")) } else { Ok(found) }
+}
+
+fn unusable(path: &Path, cause: impl fmt::Display) -> Failure {
+    Failure::usage(format!("cannot use {}: {cause}", path.display()))
+}

@@ -1,0 +1,129 @@
+//! Reads the current state of keys from the source.
+//!
+//! The reads of one key are not atomic and need not be: a write between them comes later in the stream, and has the
+//! key copied again.
+
+use sunstar_rdb::{Kind, Value};
+
+use super::changes::State;
+use super::connection::{Connection, Trouble};
+use crate::base::limits::VALUE_MAX;
+use crate::client::Reply;
+use crate::server::migration::report::date_ms;
+use crate::server::migration::target::BATCH_BYTES_MAX;
+
+pub(super) struct Fetcher {
+    pub(super) source: Connection,
+    /// Whether the source has `PEXPIRETIME`, as Redis 7 does.
+    has_dates: bool,
+}
+
+/// What `STRLEN` reveals. It is asked first, so that the source never has to buffer much more than a batch.
+#[derive(Clone, Copy)]
+enum Probe {
+    String(usize),
+    TooLarge,
+    OtherType,
+}
+
+impl Fetcher {
+    pub(super) fn new(mut source: Connection, database: u64) -> Result<Self, Trouble> {
+        if database != 0 {
+            source.call(&["SELECT", &database.to_string()])?;
+        }
+        let has_dates =
+            source.call(&["COMMAND", "INFO", "PEXPIRETIME"])? != Reply::Array(vec![Reply::Null]);
+        Ok(Self { source, has_dates })
+    }
+
+    pub(super) fn fetch(
+        &mut self,
+        keys: &[&[u8]],
+        mut take: impl FnMut(&[u8], State) -> Result<(), Trouble>,
+    ) -> Result<(), Trouble> {
+        let probes = self.probe(keys)?;
+        let (mut first, mut bytes) = (0, 0);
+        for last in 0..keys.len() {
+            bytes += self.ask(keys[last], probes[last]);
+            if bytes >= BATCH_BYTES_MAX || last + 1 == keys.len() {
+                self.source.send()?;
+                let asked_ms = date_ms();
+                for at in first..=last {
+                    take(keys[at], self.answer(probes[at], asked_ms)?)?;
+                }
+                (first, bytes) = (last + 1, 0);
+            }
+        }
+        Ok(())
+    }
+
+    fn probe(&mut self, keys: &[&[u8]]) -> Result<Vec<Probe>, Trouble> {
+        for key in keys {
+            self.source.queue(&[b"STRLEN", *key]);
+        }
+        self.source.send()?;
+        let probe = |_| match self.source.receive()? {
+            Reply::Integer(length) => match usize::try_from(length) {
+                Ok(length @ ..=VALUE_MAX) => Ok(Probe::String(length)),
+                _ => Ok(Probe::TooLarge),
+            },
+            reply if is_wrong_type(&reply) => Ok(Probe::OtherType),
+            reply => Err(Trouble::reply("STRLEN", &reply)),
+        };
+        keys.iter().map(probe).collect()
+    }
+
+    /// Queues the commands for a key, and returns the size of the value to expect.
+    fn ask(&mut self, key: &[u8], probe: Probe) -> usize {
+        match probe {
+            Probe::String(length) => {
+                self.source.queue(&[b"GET", key]);
+                self.source.queue(&[self.expiry_command().as_bytes(), key]);
+                return length;
+            }
+            Probe::OtherType => self.source.queue(&[b"TYPE", key]),
+            Probe::TooLarge => {}
+        }
+        0
+    }
+
+    fn answer(&mut self, probe: Probe, asked_ms: i64) -> Result<State, Trouble> {
+        let value = match probe {
+            Probe::String(_) => return self.string(asked_ms),
+            Probe::TooLarge => Value::TooLarge,
+            Probe::OtherType => match self.source.receive()? {
+                // It has changed again since the probe.
+                Reply::Simple(name) if name == "none" || name == "string" => {
+                    return Ok(State::Absent);
+                }
+                Reply::Simple(name) => Value::Unsupported(Kind(name)),
+                reply => return Err(Trouble::reply("TYPE", &reply)),
+            },
+        };
+        Ok(State::Present { value, expiry_ms: None })
+    }
+
+    fn string(&mut self, asked_ms: i64) -> Result<State, Trouble> {
+        let value = self.source.receive()?;
+        let expiry_ms = match self.source.receive()? {
+            Reply::Integer(-2) => return Ok(State::Absent),
+            Reply::Integer(-1) => None,
+            Reply::Integer(date) if self.has_dates => Some(date),
+            Reply::Integer(left) => Some(asked_ms.saturating_add(left)),
+            reply => return Err(Trouble::reply(self.expiry_command(), &reply)),
+        };
+        match value {
+            Reply::Bulk(value) => Ok(State::Present { value: Value::String(value), expiry_ms }),
+            reply if reply == Reply::Null || is_wrong_type(&reply) => Ok(State::Absent),
+            reply => Err(Trouble::reply("GET", &reply)),
+        }
+    }
+
+    const fn expiry_command(&self) -> &'static str {
+        if self.has_dates { "PEXPIRETIME" } else { "PTTL" }
+    }
+}
+
+fn is_wrong_type(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(error) if error.starts_with("WRONGTYPE"))
+}

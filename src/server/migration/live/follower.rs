@@ -1,0 +1,362 @@
+//! Copies one primary's keys to the target and keeps them current, across broken connections.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::SyncSender;
+use std::time::Duration;
+
+use super::changes::{Changes, State};
+use super::connection::{Connection, PATIENCE, Trouble};
+use super::fetch::Fetcher;
+use super::key_positions::KeyPositions;
+use super::replication::{Link, Position, strings};
+use super::topology::{Shard, Topology, field};
+use crate::base::{Slot, Time, decimal};
+use crate::client::Reply;
+use crate::client::blocking::Clock;
+use crate::server::failure::Failure;
+use crate::server::migration::options::Options;
+use crate::server::migration::selection::{Selected, key_fault, select, select_item};
+use crate::server::migration::skipped::{Origin, Reason, Skip};
+use crate::server::migration::target::{Target, Write};
+
+/// A primary is *fenced* when `min-replicas-to-write` is at least this: it serves reads and refuses writes.
+/// No real setup has so many replicas, so an outage is never mistaken for the switch.
+pub(super) const FENCE: i64 = 999;
+
+/// How long changes are gathered before they are applied.
+const GATHERING: Duration = Duration::from_millis(50);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// A follower that is less than this behind has caught up.
+const CAUGHT_UP: Duration = Duration::from_secs(1);
+
+/// Snapshots in a row without catching up, at most. Each makes the source fork.
+const SNAPSHOTS_MAX: u32 = 3;
+
+/// What all followers share.
+pub(super) struct Job {
+    pub(super) options: Options,
+    pub(super) database: u64,
+    pub(super) topology: Topology,
+    /// Set by the user: finish without a fence.
+    pub(super) finish: Arc<AtomicBool>,
+    /// Set by the supervisor once all followers have finished.
+    pub(super) stop: AtomicBool,
+}
+
+/// What a follower tells the supervisor.
+pub(super) enum Event {
+    /// A snapshot begins, and replaces any earlier one.
+    Snapshot,
+    Skipped(Skip, Origin),
+    Status(Status),
+    Failed(Failure),
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Status {
+    pub(super) phase: Phase,
+    pub(super) keys: u64,
+    pub(super) keys_expected: u64,
+    pub(super) changes: u64,
+    pub(super) lag_bytes: u64,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Phase {
+    #[default]
+    Connecting,
+    Copying,
+    CatchingUp,
+    /// Caught up.
+    Following,
+    /// Everything written before the user asked to finish is applied.
+    Finished,
+    /// The primary is fenced, and everything written before is applied.
+    Fenced,
+}
+
+pub(super) struct Follower<'a> {
+    job: &'a Job,
+    number: usize,
+    shard: &'a Shard,
+    events: &'a SyncSender<(usize, Event)>,
+    target: Target,
+    status: Status,
+    /// The replication ID of the first snapshot.
+    history: Option<String>,
+    /// Everything before this offset is in the target or among the pending changes. `None` until a snapshot is loaded.
+    offset: Option<u64>,
+    /// Snapshots begun since the follower last caught up.
+    snapshots: u32,
+    clock: Clock,
+    /// When data last came from the primary, or none was due.
+    heard_at: Time,
+}
+
+impl Follower<'_> {
+    /// Follows the shard with this number until the job stops or fails.
+    pub(super) fn run(job: &Job, number: usize, events: &SyncSender<(usize, Event)>) {
+        let outcome = Target::connect(&job.options).and_then(|target| {
+            let (shard, clock) = (&job.topology.shards[number], Clock::new());
+            let mut follower = Follower {
+                job,
+                number,
+                shard,
+                events,
+                target,
+                status: Status::default(),
+                history: None,
+                offset: None,
+                snapshots: 0,
+                heard_at: clock.now(),
+                clock,
+            };
+            follower.persist().map_err(|trouble| trouble.at(&shard.primary))
+        });
+        if let Err(failure) = outcome {
+            let _ = events.send((number, Event::Failed(failure)));
+        }
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "a pause between attempts to connect")]
+    fn persist(&mut self) -> Result<(), Trouble> {
+        let (mut changes, mut last_cause) = (Changes::new(self.job.database), String::new());
+        loop {
+            let cause = match self.replicate(&mut changes) {
+                Err(Trouble::Passing(cause)) if !self.is_silent_for(2 * PATIENCE) => cause,
+                outcome => return outcome,
+            };
+            if self.status.phase != Phase::Connecting || cause != last_cause {
+                eprintln!("Redis at {}: {cause}; reconnecting", self.shard.primary);
+            }
+            last_cause = cause;
+            self.enter(Phase::Connecting);
+            // The interrupted round will write its keys again.
+            self.target.flush()?;
+            std::thread::sleep(RETRY_PAUSE);
+        }
+    }
+
+    fn replicate(&mut self, changes: &mut Changes) -> Result<(), Trouble> {
+        self.survey()?;
+        let resume = self
+            .history
+            .clone()
+            .zip(self.offset)
+            .map(|(history, offset)| Position { history, offset });
+        let mut link = Link::open(&self.shard.primary, resume.as_ref())?;
+        // Even if a successor could continue the stream: values read from its predecessor may have been lost.
+        if *self.history.get_or_insert_with(|| link.position.history.clone())
+            != link.position.history
+        {
+            return Err(replaced());
+        }
+        if link.has_snapshot {
+            *changes = Changes::new(self.job.database);
+            self.copy(&mut link)?;
+        }
+        if self.job.options.dry_run {
+            self.enter(Phase::Finished);
+            return Ok(());
+        }
+        self.follow(&mut link, changes)
+    }
+
+    /// Checks the primary before it is asked for a snapshot, and estimates its keys.
+    fn survey(&mut self) -> Result<(), Trouble> {
+        let mut source = self.open_fetcher()?.source;
+        self.primary_offset(&mut source)?;
+        if is_fenced(&mut source)?.is_none() && self.history.is_none() {
+            let (primary, process) = (&self.shard.primary, std::process::id());
+            eprintln!(
+                "warning: Redis at {primary} refuses CONFIG GET, so a fence cannot be seen. To \
+                 switch, stop all writers and run `kill -USR1 {process}`"
+            );
+        }
+        if let Reply::Integer(keys) = source.try_call(&["DBSIZE"])? {
+            self.status.keys_expected = keys.unsigned_abs();
+        }
+        Ok(())
+    }
+
+    fn copy(&mut self, link: &mut Link) -> Result<(), Trouble> {
+        if self.snapshots == SNAPSHOTS_MAX {
+            return Err(Trouble::source(
+                "it keeps dropping the import before it has caught up: raise its \
+                 client-output-buffer-limit for replicas, and import again with --flush",
+            ));
+        }
+        eprintln!("Redis at {}: reading a snapshot", self.shard.primary);
+        (self.offset, self.status.keys, self.snapshots) = (None, 0, self.snapshots + 1);
+        self.tell(Event::Snapshot);
+        self.target.clear(&self.shard.slots)?;
+        let mut reported_at = self.clock.now();
+        link.read_snapshot(|item| {
+            self.heard_at = self.clock.now();
+            if self.heard_at.since(reported_at) > GATHERING.into() {
+                reported_at = self.heard_at;
+                self.enter(Phase::Copying);
+            }
+            let skip = match select_item(item, self.job.database)? {
+                Selected::Write(write) if self.owns(write.key()) => {
+                    self.status.keys += 1;
+                    return Ok(self.target.push(write)?);
+                }
+                Selected::Write(write) => {
+                    Skip { reason: Reason::ForeignSlot, name: write.key().to_vec() }
+                }
+                Selected::Skip(skip) => skip,
+            };
+            self.tell(Event::Skipped(skip, Origin::Snapshot(self.number)));
+            Ok(())
+        })?;
+        self.target.flush()?;
+        self.offset = Some(link.position.offset);
+        Ok(())
+    }
+
+    /// Each round first looks at the fence and then at the primary's offset. A round that reaches that offset has
+    /// therefore applied every write from before the fence.
+    fn follow(&mut self, link: &mut Link, changes: &mut Changes) -> Result<(), Trouble> {
+        let (mut fetcher, mut positions) = (self.open_fetcher()?, KeyPositions::default());
+        while !self.job.stop.load(Ordering::Relaxed) {
+            let goal = match is_fenced(&mut fetcher.source)? {
+                Some(true) => Phase::Fenced,
+                _ if self.job.finish.load(Ordering::Relaxed) => Phase::Finished,
+                _ => Phase::Following,
+            };
+            let (end, started) = (self.primary_offset(&mut fetcher.source)?, self.clock.now());
+            loop {
+                link.keep_alive()?;
+                self.gather(link, changes, |command| positions.keys(&mut fetcher.source, command))?;
+                self.apply(changes, &mut fetcher)?;
+                self.status.lag_bytes = end.saturating_sub(link.position.offset);
+                if self.status.lag_bytes == 0 {
+                    break;
+                }
+                if self.is_silent_for(PATIENCE) && self.clock.now().since(started) > PATIENCE.into()
+                {
+                    return Err(Trouble::Passing("its stream of writes has stalled".to_owned()));
+                }
+                // Expiring keys move the offset even behind a fence, and do not undo a goal that was reached.
+                self.enter(self.status.phase.clamp(Phase::CatchingUp, goal));
+            }
+            self.heard_at = self.clock.now();
+            if goal > Phase::Following || self.heard_at.since(started) < CAUGHT_UP.into() {
+                self.snapshots = 0;
+                self.enter(goal);
+            } else {
+                self.enter(Phase::CatchingUp);
+            }
+        }
+        Ok(())
+    }
+
+    fn gather(
+        &mut self,
+        link: &mut Link,
+        changes: &mut Changes,
+        mut keys_of: impl FnMut(&[Vec<u8>]) -> Result<Vec<Vec<u8>>, Trouble>,
+    ) -> Result<(), Trouble> {
+        let started = self.clock.now();
+        while !changes.is_full()
+            && let Some(command) = link.next_command(GATHERING)?
+        {
+            self.status.changes += u64::from(changes.add(&command, || keys_of(&command))?);
+            (self.offset, self.heard_at) = (Some(link.position.offset), self.clock.now());
+            if self.heard_at.since(started) > GATHERING.into() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// If this fails, `changes` stay pending. Applying them again does no harm.
+    fn apply(&mut self, changes: &mut Changes, fetcher: &mut Fetcher) -> Result<(), Trouble> {
+        if changes.is_flushed {
+            eprintln!(
+                "Redis at {} was flushed: deleting its keys from the target",
+                self.shard.primary
+            );
+            self.target.clear(&self.shard.slots)?;
+        }
+        let mut unknown = Vec::new();
+        for (key, state) in &changes.keys {
+            match (key_fault(key), state) {
+                (Some(_), Some(State::Absent)) => {}
+                (Some(reason), _) => changes.skips.push(Skip { reason, name: key.clone() }),
+                _ if !self.owns(key) => return Err(Trouble::resharded()),
+                (None, Some(state)) => self.write(key, state.clone())?,
+                (None, None) => unknown.push(key.as_slice()),
+            }
+        }
+        fetcher.fetch(&unknown, |key, state| self.write(key, state))?;
+        self.target.flush()?;
+        for skip in changes.skips.drain(..) {
+            self.tell(Event::Skipped(skip, Origin::Stream));
+        }
+        changes.clear();
+        Ok(())
+    }
+
+    /// A key that can no longer be imported is deleted, or the target would keep its old value.
+    fn write(&mut self, key: &[u8], state: State) -> Result<(), Trouble> {
+        if let State::Present { value, expiry_ms } = state {
+            match select(key.to_vec(), value, expiry_ms) {
+                Selected::Write(write) => return Ok(self.target.push(write)?),
+                Selected::Skip(skip) => self.tell(Event::Skipped(skip, Origin::Stream)),
+            }
+        }
+        Ok(self.target.push(Write::Delete { key: key.to_vec() })?)
+    }
+
+    /// The end of the primary's stream. Fails if it is no longer the same primary of the same slots.
+    fn primary_offset(&self, source: &mut Connection) -> Result<u64, Trouble> {
+        let info = source.text(&["INFO", "replication"])?;
+        self.job.topology.verify(source)?;
+        let is_same =
+            self.history.as_deref().is_none_or(|id| field(&info, "master_replid") == Some(id));
+        let offset = field(&info, "master_repl_offset").and_then(|offset| offset.parse().ok());
+        offset.filter(|_| is_same && field(&info, "role") == Some("master")).ok_or_else(replaced)
+    }
+
+    fn open_fetcher(&self) -> Result<Fetcher, Trouble> {
+        Fetcher::new(Connection::open(&self.shard.primary)?, self.job.database)
+    }
+
+    fn owns(&self, key: &[u8]) -> bool {
+        self.shard.slots.contains(Slot::of_key(key))
+    }
+
+    fn is_silent_for(&self, time: Duration) -> bool {
+        self.clock.now().since(self.heard_at) > time.into()
+    }
+
+    fn enter(&mut self, phase: Phase) {
+        self.status.phase = phase;
+        self.tell(Event::Status(self.status));
+    }
+
+    fn tell(&self, event: Event) {
+        // Without a supervisor, the process is about to exit.
+        let _ = self.events.send((self.number, event));
+    }
+}
+
+/// `None` if the source does not say. A `min-replicas-max-lag` of 0 turns the fence off.
+fn is_fenced(source: &mut Connection) -> Result<Option<bool>, Trouble> {
+    let settings =
+        strings(source.try_call(&["CONFIG", "GET", "min-replicas-*"])?).unwrap_or_default();
+    let setting = |name: &[u8]| {
+        let [_, value] = settings.as_chunks().0.iter().find(|[own, _]| own == name)?;
+        decimal::read(value)
+    };
+    let both = setting(b"min-replicas-to-write").zip(setting(b"min-replicas-max-lag"));
+    Ok(both.map(|(replicas, lag)| replicas >= FENCE && lag > 0))
+}
+
+fn replaced() -> Trouble {
+    Trouble::changed("it has restarted or failed over")
+}

@@ -1,0 +1,124 @@
+//! Imports from a running Redis or Redis Cluster: one thread replicates each primary, and this one supervises them.
+//!
+//! A follower loads its primary's snapshot and then reads the replication stream. It does not replay the commands.
+//! Unlike a Redis replica, the target expires keys by itself, so a delayed `PEXPIREAT` or `INCR` could find its key gone.
+//! Commands may also span slots or be unknown to Sunstar. The stream therefore only says which keys changed
+//! (`changes.rs`). Unless a command gives a key's whole new state, that state is read from the primary (`fetch.rs`).
+//!
+//! **Invariant:** a key that has not changed since the applied offset is equal on both sides. Its last command
+//! either gave its state, or was followed by a read. So once the primary refuses writes and its offset is reached,
+//! all keys are equal. Before that, the target is not a snapshot of any one moment.
+//!
+//! Source: "Redis replication" and the pages of `PSYNC` and `CLUSTER NODES` in Redis' documentation.
+
+mod changes;
+mod connection;
+mod endpoint;
+mod fetch;
+mod follower;
+mod key_positions;
+mod replication;
+mod topology;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::thread;
+
+use signal_hook::consts::SIGUSR1;
+
+use super::options::Options;
+use super::report::Report;
+use super::target::Target;
+use crate::server::failure::Failure;
+use endpoint::Endpoint;
+use follower::{Event, FENCE, Follower, Job, Phase, Status};
+use topology::Topology;
+
+/// Events that may wait for the supervisor, at most.
+const EVENTS_MAX: usize = 64;
+
+pub(super) fn import(url: &str, options: &Options, report: &mut Report) -> Result<(), Failure> {
+    if options.merge {
+        return Err(Failure::usage(
+            "--merge is for files: following Redis may delete any key of the target",
+        ));
+    }
+    let (seed, database) = Endpoint::parse(url, options)?;
+    let topology = Topology::discover(&seed).map_err(|trouble| trouble.at(&seed))?;
+    Target::connect(options)?.check_empty(options)?;
+    let finish = Arc::new(AtomicBool::new(options.once));
+    signal_hook::flag::register(SIGUSR1, Arc::clone(&finish)).map_err(Failure::failed)?;
+    let job =
+        Arc::new(Job { options: options.clone(), database, topology, finish, stop: false.into() });
+    let (sender, events) = sync_channel(EVENTS_MAX);
+    for number in 0..job.topology.shards.len() {
+        let (job, sender) = (Arc::clone(&job), sender.clone());
+        let follow = move || Follower::run(&job, number, &sender);
+        thread::Builder::new().spawn(follow).map_err(Failure::failed)?;
+    }
+    drop(sender);
+    supervise(&job, events, report)
+}
+
+/// Succeeds only after all followers have ended, so that no write of theirs can overwrite a client's.
+fn supervise(
+    job: &Job,
+    events: Receiver<(usize, Event)>,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let mut statuses = vec![Status::default(); job.topology.shards.len()];
+    let mut has_invited = job.options.once || job.options.dry_run;
+    for (number, event) in events {
+        match event {
+            Event::Failed(failure) => return Err(failure),
+            Event::Skipped(skip, origin) => report.skipped.add(skip, origin)?,
+            Event::Snapshot => report.skipped.forget(number),
+            Event::Status(status) => statuses[number] = status,
+        }
+        report.keys = statuses.iter().map(|status| status.keys).sum();
+        report.changes = statuses.iter().map(|status| status.changes).sum();
+        report.progress.show(|| describe(&statuses));
+        let phase = slowest(&statuses);
+        if phase >= Phase::CatchingUp {
+            report.skipped.check()?;
+        }
+        if phase >= Phase::Finished {
+            job.stop.store(true, Ordering::Relaxed);
+        } else if phase == Phase::Following && !std::mem::replace(&mut has_invited, true) {
+            report.skipped.flush()?;
+            eprintln!(
+                "{}caught up. To switch, run this on every Redis node: CONFIG SET min-replicas-to-write {FENCE}",
+                report.skipped
+            );
+        }
+    }
+    if slowest(&statuses) < Phase::Finished {
+        return Err(Failure::failed(
+            "the source changed during the switch: import again with --flush",
+        ));
+    }
+    report.fenced = Some(slowest(&statuses) == Phase::Fenced);
+    Ok(())
+}
+
+fn slowest(statuses: &[Status]) -> Phase {
+    statuses.iter().map(|status| status.phase).min().unwrap_or_default()
+}
+
+fn describe(statuses: &[Status]) -> String {
+    let sum = |field: fn(&Status) -> u64| statuses.iter().map(field).sum::<u64>();
+    match slowest(statuses) {
+        Phase::Connecting => "waiting for Redis".to_owned(),
+        Phase::Copying => {
+            format!("copying: {} of about {} keys", sum(|it| it.keys), sum(|it| it.keys_expected))
+        }
+        _ => format!(
+            "following: {} writes, {} bytes behind, {} of {} primaries fenced",
+            sum(|it| it.changes),
+            sum(|it| it.lag_bytes),
+            sum(|it| (it.phase == Phase::Fenced).into()),
+            statuses.len()
+        ),
+    }
+}

@@ -1,0 +1,115 @@
+//! The replica's side of Redis' replication protocol.
+
+use std::io::Read;
+use std::time::Duration;
+
+use sunstar_rdb::{Item, Reader};
+
+use super::connection::{Connection, Trouble};
+use super::endpoint::Endpoint;
+use crate::client::Reply;
+
+/// A place in a primary's stream of writes.
+#[derive(Clone)]
+pub(super) struct Position {
+    /// The replication ID. It changes when the primary restarts or is replaced.
+    pub(super) history: String,
+    /// Bytes of the stream before this place.
+    pub(super) offset: u64,
+}
+
+pub(super) struct Link {
+    connection: Connection,
+    /// After the last command returned, or at the snapshot.
+    pub(super) position: Position,
+    /// Whether a snapshot comes before the stream.
+    pub(super) has_snapshot: bool,
+}
+
+impl Link {
+    /// Asks for the stream from `resume` on. The primary decides whether to start over instead.
+    pub(super) fn open(primary: &Endpoint, resume: Option<&Position>) -> Result<Self, Trouble> {
+        let mut connection = Connection::open(primary)?;
+        connection.call(&["REPLCONF", "capa", "eof", "capa", "psync2"])?;
+        // Valkey sends hashes with expiring fields only to replicas that can read them. Redis refuses the option.
+        connection.try_call(&["REPLCONF", "version", "9.0.0"])?;
+        let reply = match resume {
+            Some(at) => connection.call(&["PSYNC", &at.history, &(at.offset + 1).to_string()])?,
+            None => connection.call(&["PSYNC", "?", "-1"])?,
+        };
+        let unexpected = || Trouble::reply("PSYNC", &reply);
+        let Reply::Simple(line) = &reply else { return Err(unexpected()) };
+        let (history, offset, has_snapshot) =
+            match (&line.split(' ').collect::<Vec<_>>()[..], resume) {
+                (&["FULLRESYNC", history, offset], _) => {
+                    (history, offset.parse().map_err(|_| unexpected())?, true)
+                }
+                (&["CONTINUE", history], Some(at)) => (history, at.offset, false),
+                _ => return Err(unexpected()),
+            };
+        Ok(Self {
+            connection,
+            position: Position { history: history.to_owned(), offset },
+            has_snapshot,
+        })
+    }
+
+    /// Reads the snapshot, which either follows its length or stands between two copies of a marker.
+    pub(super) fn read_snapshot(
+        &mut self,
+        mut take: impl FnMut(Item) -> Result<(), Trouble>,
+    ) -> Result<(), Trouble> {
+        let header = self.connection.line()?;
+        if let Some(error) = header.strip_prefix('-') {
+            return Err(Trouble::Source(format!("it cannot take a snapshot: {error}")));
+        }
+        let mut input = self.connection.raw();
+        let mut reader = Reader::new(&mut input)?;
+        while let Some(item) = reader.next_item()? {
+            take(item)?;
+        }
+        let is_whole = if let Some(marker) = header.strip_prefix("$EOF:") {
+            let mut end = vec![0; marker.len()];
+            input.read_exact(&mut end)?;
+            end == marker.as_bytes()
+        } else {
+            header == format!("${}", reader.position())
+        };
+        if is_whole {
+            Ok(())
+        } else {
+            Err(Trouble::source("its snapshot does not end where announced"))
+        }
+    }
+
+    /// The next command, with its name in upper case, if one begins within `timeout`.
+    pub(super) fn next_command(
+        &mut self,
+        timeout: Duration,
+    ) -> Result<Option<Vec<Vec<u8>>>, Trouble> {
+        if !self.connection.has_input(timeout)? {
+            return Ok(None);
+        }
+        let before = self.connection.consumed;
+        let command = strings(self.connection.receive()?).filter(|words| !words.is_empty());
+        let mut command =
+            command.ok_or_else(|| Trouble::source("its stream of writes is malformed"))?;
+        command[0].make_ascii_uppercase();
+        self.position.offset += self.connection.consumed - before;
+        Ok(Some(command))
+    }
+
+    /// Keeps the link alive, and starts the stream after a diskless snapshot. The offset is always 0: the target
+    /// cannot be promoted, so neither `WAIT` nor `FAILOVER` may count on it.
+    pub(super) fn keep_alive(&mut self) -> Result<(), Trouble> {
+        self.connection.queue(&["REPLCONF", "ACK", "0"]);
+        self.connection.send()
+    }
+}
+
+/// The elements of an array of strings.
+pub(super) fn strings(reply: Reply) -> Option<Vec<Vec<u8>>> {
+    let Reply::Array(elements) = reply else { return None };
+    let string = |element| if let Reply::Bulk(bytes) = element { Some(bytes) } else { None };
+    elements.into_iter().map(string).collect()
+}

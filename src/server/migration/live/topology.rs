@@ -1,0 +1,117 @@
+//! The primaries of the source and their slots, which must stay the same throughout an import.
+
+use std::collections::BTreeMap;
+
+use super::connection::{Connection, Trouble};
+use super::endpoint::Endpoint;
+use crate::base::{SLOT_COUNT, Slot, SlotSet};
+
+pub(super) struct Topology {
+    /// Together they have every slot.
+    pub(super) shards: Vec<Shard>,
+    /// `None` for a single server.
+    owners: Option<Owners>,
+}
+
+pub(super) struct Shard {
+    pub(super) primary: Endpoint,
+    pub(super) slots: SlotSet,
+}
+
+/// The ranges of slots, as `CLUSTER NODES` writes them, by node ID.
+type Owners = BTreeMap<String, String>;
+
+impl Topology {
+    pub(super) fn discover(seed: &Endpoint) -> Result<Self, Trouble> {
+        let mut connection = Connection::open(seed)?;
+        let info = connection.text(&["INFO"])?;
+        if field(&info, "cluster_enabled") == Some("1") {
+            return Self::of_cluster(&connection.text(&["CLUSTER", "NODES"])?, seed);
+        }
+        if field(&info, "role") != Some("master") {
+            return Err(Trouble::source("it is a replica or a sentinel: import from the primary"));
+        }
+        Ok(Self {
+            shards: vec![Shard { primary: seed.clone(), slots: SlotSet::full() }],
+            owners: None,
+        })
+    }
+
+    /// Fails if the node at the other end sees other primaries or slots, or is migrating one.
+    pub(super) fn verify(&self, connection: &mut Connection) -> Result<(), Trouble> {
+        let Some(expected) = &self.owners else { return Ok(()) };
+        let nodes = connection.text(&["CLUSTER", "NODES"])?;
+        if owners(&nodes) == *expected { Ok(()) } else { Err(Trouble::resharded()) }
+    }
+
+    fn of_cluster(nodes: &str, seed: &Endpoint) -> Result<Self, Trouble> {
+        let shard = |[_, address, ranges]: [&str; 3]| {
+            Some(Shard { primary: endpoint(address, seed)?, slots: slots(ranges)? })
+        };
+        let shards: Vec<_> = primaries(nodes).map(shard).collect::<Option<_>>().unwrap_or_default();
+        if shards.iter().map(|shard| shard.slots.len()).sum::<u32>() != u32::from(SLOT_COUNT) {
+            return Err(Trouble::source(
+                "slots are moving or unassigned: see `redis-cli --cluster check`",
+            ));
+        }
+        Ok(Self { shards, owners: Some(owners(nodes)) })
+    }
+}
+
+/// A field of the reply to `INFO`.
+pub(super) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+}
+
+/// ID, address and ranges of each node that has slots.
+fn primaries(nodes: &str) -> impl Iterator<Item = [&str; 3]> {
+    nodes.lines().filter_map(|line| {
+        let mut words = line.trim_end().splitn(9, ' ');
+        Some([words.next()?, words.next()?, words.nth(6)?])
+    })
+}
+
+fn owners(nodes: &str) -> Owners {
+    primaries(nodes).map(|[id, _, ranges]| (id.to_owned(), ranges.to_owned())).collect()
+}
+
+/// Reads `ip:port@bus[,hostname]`. A node that never met another does not know its own IP address.
+fn endpoint(address: &str, seed: &Endpoint) -> Option<Endpoint> {
+    let (ip, port) = address.split('@').next()?.rsplit_once(':')?;
+    let hostname = address.split(',').nth(1).unwrap_or_default();
+    let host = [hostname, ip, &seed.host].into_iter().find(|host| !host.is_empty())?;
+    Some(Endpoint { host: host.to_owned(), port: port.parse().ok()?, ..seed.clone() })
+}
+
+/// `None` also for a slot in migration, which is written in brackets.
+fn slots(ranges: &str) -> Option<SlotSet> {
+    let mut slots = SlotSet::new();
+    for range in ranges.split(' ') {
+        let (first, last) = range.split_once('-').unwrap_or((range, range));
+        for number in first.parse().ok()?..=last.parse().ok()? {
+            slots.insert(Slot::new(number)?);
+        }
+    }
+    Some(slots)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_needs_a_settled_owner_for_every_slot() {
+        let seed = Endpoint { host: "seed".into(), port: 1, credentials: Vec::new(), tls: None };
+        let nodes = "a :1@11 myself,master - 0 0 1 connected 0-9 11\n\
+                     b ::1:2@12 master - 0 0 2 connected 10\n\
+                     c ::1:3@13 slave a 0 0 1 connected\n\
+                     d ::1:4@14,named master - 0 0 3 connected 12-16383\n";
+        let shards = Topology::of_cluster(nodes, &seed).unwrap().shards;
+        let found: Vec<_> =
+            shards.iter().map(|it| format!("{} {}", it.primary, it.slots.len())).collect();
+        assert_eq!(found, ["seed:1 11", "[::1]:2 1", "named:4 16372"]);
+        for ranges in ["0-9", "0-9 11 [11->-b]"] {
+            assert!(Topology::of_cluster(&nodes.replace("0-9 11", ranges), &seed).is_err());
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! The command line of `sunstar import`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Command};
+
+// No `Debug`: a source may hold a password.
+#[derive(Args, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
+pub(super) struct Options {
+    #[arg(required = true, value_name = "SOURCE", help = SOURCE_HELP)]
+    pub(super) sources: Vec<PathBuf>,
+    /// Client addresses (--client-addr) of Sunstar nodes; one is enough
+    #[arg(
+        long,
+        value_name = "HOST:PORT,…",
+        value_delimiter = ',',
+        required_unless_present = "dry_run"
+    )]
+    pub(super) target: Vec<String>,
+    /// Count what would be imported and skipped, and write nothing
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    /// The Redis database to import [default: the one in the URL, or 0]
+    #[arg(long, value_name = "NUMBER")]
+    pub(super) database: Option<u64>,
+    /// Go on without what Sunstar cannot hold: other types and databases, oversized keys and values
+    #[arg(long)]
+    pub(super) skip_unsupported: bool,
+    /// List everything that is skipped in this new file
+    #[arg(long, value_name = "FILE")]
+    pub(super) skipped_file: Option<PathBuf>,
+    /// Delete all keys of the target first
+    #[arg(long)]
+    pub(super) flush: bool,
+    /// Import files into a target that has keys, overwriting those of the same name
+    #[arg(long, conflicts_with = "flush")]
+    pub(super) merge: bool,
+    /// Copy a running Redis and exit, without waiting for the switch
+    #[arg(long)]
+    pub(super) once: bool,
+    /// Authorities for the certificate of Redis, in PEM [default: those of the system]
+    #[arg(long, value_name = "FILE")]
+    pub(super) source_cacert: Option<PathBuf>,
+    /// Client certificate to present to Redis, in PEM
+    #[arg(long, value_name = "FILE", requires = "source_key")]
+    pub(super) source_cert: Option<PathBuf>,
+    /// Private key of that certificate, in PEM
+    #[arg(long, value_name = "FILE", requires = "source_cert")]
+    pub(super) source_key: Option<PathBuf>,
+    /// Format of the final report; progress goes to standard error
+    #[arg(long, value_parser = ["text", "json"], default_value = "text")]
+    pub(super) output: String,
+}
+
+pub(crate) fn import_command() -> Command {
+    Options::augment_args(Command::new("import"))
+        .about("Import from RDB files, or from a running Redis or Redis Cluster until the switch")
+        .after_help(EXAMPLES)
+}
+
+const SOURCE_HELP: &str = "RDB files (- is standard input), or one URL: \
+    redis://[USER[:PASSWORD]@]HOST[:PORT][/DATABASE], or rediss:// for TLS. The password may also \
+    be in REDISCLI_AUTH";
+
+const EXAMPLES: &str = "\
+Examples:
+  sunstar import dump.rdb --dry-run
+  sunstar import dump.rdb --target 10.0.0.1:7400
+  sunstar import redis://10.0.0.9:6379 --target 10.0.0.1:7400
+
+A running Redis keeps serving. Once the import has caught up, switch:
+  1. Make every Redis node refuse writes: CONFIG SET min-replicas-to-write 999
+  2. Wait until the import exits with 0.
+  3. Point the clients at Sunstar.";

@@ -1,0 +1,162 @@
+//! Counts and names what an import leaves behind. Only a few names stay in memory; a file gets all.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::fs::File;
+use std::io::{self, BufWriter, Write};
+use std::path::Path;
+
+use serde_json::{Value, json};
+use sunstar_rdb::Kind;
+
+use crate::base::limits::{KEY_MAX, VALUE_MAX};
+use crate::server::failure::Failure;
+
+/// Something that is not imported.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Skip {
+    pub(super) reason: Reason,
+    pub(super) name: Vec<u8>,
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Reason {
+    Type(Kind),
+    Database(u64),
+    EmptyKey,
+    KeyTooLong,
+    ValueTooLarge,
+    /// A node of a Redis Cluster holds the key but not its slot, so no client sees it.
+    ForeignSlot,
+    Functions,
+    ModuleData,
+}
+
+/// Where a skip was found.
+#[derive(Clone, Copy)]
+pub(super) enum Origin {
+    /// In the snapshot of the file or primary with this number.
+    Snapshot(usize),
+    /// In a later write. A key can be counted many times here.
+    Stream,
+}
+
+pub(super) struct Skipped {
+    rows: BTreeMap<Reason, Row>,
+    list: Option<BufWriter<File>>,
+    is_allowed: bool,
+}
+
+#[derive(Default)]
+struct Row {
+    by_snapshot: BTreeMap<usize, u64>,
+    changes: u64,
+    examples: Vec<String>,
+}
+
+const EXAMPLES_MAX: usize = 3;
+const EXAMPLE_BYTES_MAX: usize = 60;
+
+impl Skipped {
+    pub(super) fn new(list: Option<&Path>, is_allowed: bool) -> Result<Self, Failure> {
+        let list = list.map(File::create_new).transpose().map_err(|error| unwritable(&error))?;
+        Ok(Self { rows: BTreeMap::new(), list: list.map(BufWriter::new), is_allowed })
+    }
+
+    pub(super) fn add(&mut self, skip: Skip, origin: Origin) -> Result<(), Failure> {
+        let Skip { reason, name } = skip;
+        if let Some(list) = &mut self.list {
+            writeln!(list, "{reason}\t{}", quoted(&name)).map_err(|error| unwritable(&error))?;
+        }
+        let row = self.rows.entry(reason).or_default();
+        match origin {
+            Origin::Snapshot(number) => *row.by_snapshot.entry(number).or_default() += 1,
+            Origin::Stream => row.changes += 1,
+        }
+        if row.examples.len() < EXAMPLES_MAX {
+            let (shown, rest) = name.split_at(name.len().min(EXAMPLE_BYTES_MAX));
+            let example = quoted(shown) + if rest.is_empty() { "" } else { "…" };
+            if !row.examples.contains(&example) {
+                row.examples.push(example);
+            }
+        }
+        Ok(())
+    }
+
+    /// Resets the counts of a snapshot that is about to be replaced.
+    pub(super) fn forget(&mut self, snapshot: usize) {
+        for row in self.rows.values_mut() {
+            row.by_snapshot.remove(&snapshot);
+        }
+    }
+
+    /// Fails if anything was skipped without the user's consent.
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        if self.is_allowed || self.rows.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::failed(
+            "the source holds data that cannot be imported: add --skip-unsupported to go on \
+             without it, and --skipped-file FILE to list all of it",
+        ))
+    }
+
+    pub(super) fn flush(&mut self) -> Result<(), Failure> {
+        self.list.as_mut().map_or(Ok(()), Write::flush).map_err(|error| unwritable(&error))
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        let rows = self.rows.iter().map(|(reason, row)| {
+            json!({
+                "reason": reason.to_string(),
+                "count": row.count(),
+                "changes": row.changes,
+                "examples": row.examples,
+            })
+        });
+        rows.collect()
+    }
+}
+
+impl Row {
+    fn count(&self) -> u64 {
+        self.by_snapshot.values().sum()
+    }
+}
+
+impl fmt::Display for Skipped {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (reason, row) in &self.rows {
+            write!(f, "skipped, {reason}: {}", row.count())?;
+            if row.changes > 0 {
+                write!(f, ", and {} later changes", row.changes)?;
+            }
+            writeln!(f, " (such as {})", row.examples.join(", "))?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Type(kind) => write!(f, "type {kind}"),
+            Self::Database(number) => write!(f, "database {number}"),
+            Self::EmptyKey => f.write_str("empty key"),
+            Self::KeyTooLong => write!(f, "key above {} KiB", KEY_MAX >> 10),
+            Self::ValueTooLarge => write!(f, "value above {} MiB", VALUE_MAX >> 20),
+            Self::ForeignSlot => f.write_str("slot of another node"),
+            Self::Functions => f.write_str("function library"),
+            Self::ModuleData => f.write_str("module data"),
+        }
+    }
+}
+
+/// A key as `redis-cli` reads it, and safe for a terminal.
+pub(super) fn quoted(name: &[u8]) -> String {
+    format!("\"{}\"", name.escape_ascii())
+}
+
+fn unwritable(error: &io::Error) -> Failure {
+    Failure::failed(format!("cannot write --skipped-file: {error}"))
+}

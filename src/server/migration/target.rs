@@ -1,0 +1,135 @@
+//! Writes to the cluster in batches, through the native client, which retries them exactly once.
+
+use super::options::Options;
+use super::skipped::quoted;
+use crate::base::call::call_of;
+use crate::base::decimal::Decimal;
+use crate::base::{Slot, SlotSet};
+use crate::client::blocking::{Client, Ticket};
+use crate::client::{self, Answer, ClientError, Command, Reply};
+use crate::server::failure::Failure;
+
+/// The new state of a key.
+pub(super) enum Write {
+    Set { key: Vec<u8>, value: Vec<u8>, expiry_ms: Option<i64> },
+    Delete { key: Vec<u8> },
+}
+
+/// The writes of a batch have no order, so call [`Target::flush`] before writing a key again.
+pub(super) struct Target {
+    /// `None` in a dry run.
+    client: Option<Client>,
+    /// Submitted only when complete: a command's timeout must not run while the source is awaited.
+    batch: Vec<Write>,
+    batch_bytes: usize,
+}
+
+pub(super) const BATCH_KEYS_MAX: usize = 16 << 10;
+pub(super) const BATCH_BYTES_MAX: usize = 4 << 20;
+
+impl Target {
+    pub(super) fn connect(options: &Options) -> Result<Self, Failure> {
+        let connect = || Client::connect(&options.target, client::Options::default());
+        let client = (!options.dry_run).then(connect).transpose().map_err(Failure::unreachable)?;
+        Ok(Self { client, batch: Vec::new(), batch_bytes: 0 })
+    }
+
+    /// Refuses a cluster that has keys, unless the options say what to do with them.
+    pub(super) fn check_empty(&mut self, options: &Options) -> Result<(), Failure> {
+        if options.flush || options.merge || self.occupied(&SlotSet::full())?.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::failed(
+            "the target already has keys: add --flush to delete all of them first or, for files, \
+             --merge to keep them",
+        ))
+    }
+
+    /// Deletes all keys of these slots, and drops the batch.
+    pub(super) fn clear(&mut self, slots: &SlotSet) -> Result<(), Failure> {
+        (self.batch, self.batch_bytes) = (Vec::new(), 0);
+        let mut occupied = self.occupied(slots)?;
+        while !occupied.is_empty() {
+            occupied = self.call_slots(&occupied, "FLUSHSLOT", false)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn push(&mut self, write: Write) -> Result<(), Failure> {
+        self.batch_bytes += match &write {
+            Write::Set { key, value, .. } => key.len() + value.len(),
+            Write::Delete { key } => key.len(),
+        };
+        self.batch.push(write);
+        let is_full = self.batch.len() >= BATCH_KEYS_MAX || self.batch_bytes >= BATCH_BYTES_MAX;
+        if is_full { self.flush() } else { Ok(()) }
+    }
+
+    /// Returns once everything pushed so far is durable.
+    pub(super) fn flush(&mut self) -> Result<(), Failure> {
+        let batch = std::mem::take(&mut self.batch);
+        self.batch_bytes = 0;
+        let Some(client) = &mut self.client else { return Ok(()) };
+        let tickets: Vec<_> = batch.iter().map(|write| write.submit(client)).collect();
+        for (write, ticket) in batch.iter().zip(tickets) {
+            let cause = match ticket.and_then(|ticket| client.wait(ticket)) {
+                Ok(answer) if !answer.value.starts_with(b"-") => continue,
+                Ok(answer) => answer.value.trim_ascii().escape_ascii().to_string(),
+                Err(error) => error.to_string(),
+            };
+            let key = quoted(write.key());
+            return Err(Failure::failed(format!(
+                "the import is incomplete; cannot write {key}: {cause}"
+            )));
+        }
+        Ok(())
+    }
+
+    fn occupied(&mut self, slots: &SlotSet) -> Result<Vec<Slot>, Failure> {
+        self.call_slots(&slots.iter().collect::<Vec<_>>(), "COUNTSLOT", true)
+    }
+
+    /// Sends each slot a call that replies with its number of keys, and returns the slots that have any.
+    fn call_slots(
+        &mut self,
+        slots: &[Slot],
+        name: &str,
+        reads: bool,
+    ) -> Result<Vec<Slot>, Failure> {
+        let Some(client) = &mut self.client else { return Ok(Vec::new()) };
+        let call = &call_of([name]);
+        let submit = |&slot| client.submit(Command::CallSlot { slot, call, reads });
+        let tickets: Result<Vec<_>, _> = slots.iter().map(submit).collect();
+        let mut occupied = Vec::new();
+        for (&slot, ticket) in slots.iter().zip(tickets.map_err(Failure::failed)?) {
+            let failed = |cause| Failure::failed(format!("slot {slot} of the target: {cause}"));
+            match client.wait(ticket).and_then(Answer::into_reply).map(|reply| reply.value) {
+                Ok(Reply::Integer(0)) => {}
+                Ok(Reply::Integer(_)) => occupied.push(slot),
+                Ok(other) => return Err(failed(format!("{other:?}"))),
+                Err(error) => return Err(failed(error.to_string())),
+            }
+        }
+        Ok(occupied)
+    }
+}
+
+impl Write {
+    pub(super) fn key(&self) -> &[u8] {
+        let (Self::Set { key, .. } | Self::Delete { key }) = self;
+        key
+    }
+
+    fn submit(&self, client: &mut Client) -> Result<Ticket, ClientError> {
+        Ok(match self {
+            Self::Delete { key } => client.submit(Command::Delete { key }),
+            Self::Set { key, value, expiry_ms: None } => client.submit(Command::Put { key, value }),
+            Self::Set { key, value, expiry_ms: Some(date) } => {
+                // `SET` refuses dates below 1, which is just as much in the past.
+                let date = Decimal::new(*date.max(&1));
+                let call = &call_of([&b"SET"[..], key, value, b"PXAT", date.as_slice()]);
+                client.submit(Command::Call { key, call, reads: false })
+            }
+        }?)
+    }
+}

@@ -1,0 +1,56 @@
+//! `sunstar import` and `sunstar export` with files. `tools/migration` tests them against running Redis servers.
+
+use std::fs;
+use std::process::Command;
+
+use serde_json::{Value, json};
+use sunstar::client::{Options, Reply, blocking::Client};
+
+use crate::support::{Cluster, Shape, server};
+
+const FIXTURE: &[u8] = include_bytes!("../../src/rdb/fixtures/valkey-9.rdb");
+
+/// The report of an import of these bytes.
+fn import(cluster: &Cluster, bytes: &[u8], flags: &[&str]) -> Value {
+    fs::write(cluster.directory().join("in.rdb"), bytes).expect("room");
+    let output = Command::new(server())
+        .current_dir(cluster.directory())
+        .args(["import", "in.rdb", "--output", "json", "--target", &cluster.targets()[0]])
+        .args(flags)
+        .output()
+        .expect("it runs");
+    let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    assert_eq!(output.status.success(), report["error"].is_null(), "{report}");
+    report
+}
+
+#[test]
+fn a_file_is_imported_only_when_it_is_sound_and_losses_are_accepted() {
+    let cluster = Cluster::start(Shape { nodes: 1, smp: 1 });
+    let mut client = Client::connect(&cluster.targets(), Options::default()).unwrap();
+    client.put(b"earlier", b"1").unwrap();
+    let refused: [(&[u8], &str, &str); 5] = [
+        (FIXTURE, "--skip-unsupported", "already has keys"),
+        (FIXTURE, "--flush", "add --skip-unsupported"),
+        (&FIXTURE[..FIXTURE.len() - 1], "--flush", "truncated"),
+        (&[FIXTURE, b"*1\r\n"].concat(), "--flush", "append-only"),
+        (b"\x1f\x8b", "--flush", "gzip -dc"),
+    ];
+    for (bytes, flag, error) in refused {
+        let report = import(&cluster, bytes, &[flag]);
+        assert!(report["error"].to_string().contains(error), "{report}");
+    }
+    assert_eq!(client.get(b"string:plain").unwrap().value, None);
+
+    let report =
+        import(&cluster, FIXTURE, &["--merge", "--skip-unsupported", "--skipped-file=list"]);
+    let lists =
+        json!({"reason": "type list", "count": 1, "changes": 0, "examples": ["\"list:a\""]});
+    assert_eq!((&report["keys"], &report["skipped"][1]), (&json!(6), &lists));
+    assert_eq!(fs::read_to_string(cluster.directory().join("list")).unwrap().lines().count(), 13);
+    assert_eq!(client.get(b"earlier").unwrap().value.unwrap(), b"1");
+
+    assert_eq!(client.get(b"string:lzf").unwrap().value.unwrap(), b"abc".repeat(100));
+    let expiry = client.query(b"string:expires", &[b"EXPIRETIME", b"string:expires"]).unwrap();
+    assert!(matches!(expiry.value, Reply::Integer(date) if date.abs_diff(4_102_444_800) < 60));
+}
