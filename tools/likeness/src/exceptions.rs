@@ -32,6 +32,13 @@ pub(crate) fn reason(line: &[Vec<u8>], ours: &[u8], theirs: &[u8]) -> Option<&'s
         ("scan", cursor) if cursor != "0" && !says("-") => {
             "cursors mean something to their server only"
         }
+        ("scan", _)
+            if says("*2")
+                && theirs.starts_with(b"*2")
+                && !(ends_scan(ours) && ends_scan(theirs)) =>
+        {
+            "where a scan pauses depends on the server's hash table"
+        }
         ("slowlog", "get" | "len") => "other commands were slow",
         ("keys" | "scan", _) if are_same_but_for_order(ours, theirs) => "keys have no order",
         ("object", "encoding") => "it follows from the value, not from how it came to be",
@@ -57,6 +64,10 @@ pub(crate) fn is_in_transaction(lines: &[Vec<Vec<u8>>], ours: &[Vec<u8>]) -> boo
 /// Whether keys may hold something else from there on: one server did what the other refused, or wrote another number.
 pub(crate) fn part_ways(line: &[Vec<u8>], ours: &[u8]) -> bool {
     ours.starts_with(b"-") || line[0].eq_ignore_ascii_case(b"incrbyfloat")
+}
+
+fn ends_scan(reply: &[u8]) -> bool {
+    reply.starts_with(b"*2\r\n$1\r\n0\r\n")
 }
 
 fn are_same_but_for_order(ours: &[u8], theirs: &[u8]) -> bool {
