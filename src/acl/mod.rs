@@ -1,1 +1,36 @@
 //! Users and their rights, as Redis defines them.
+//!
+//! ```text
+//!  ACL SETUSER ─▶ Editor ──whole table──▶ shard master ──▶ every core's Guard ──▶ Login of each connection
+//! ```
+//!
+//! A [`User`] has passwords and selectors; a selector permits commands and keys. [`Users`] is the cluster's table of
+//! them. Everything outside this crate treats the table as bytes (`schema/users.md`). This crate knows no command:
+//! callers describe each one by a [`Demand`].
+//!
+//! Source: "ACL" and "ACL SETUSER" in the documentation of Redis 7.2.
+
+mod audit;
+mod category;
+mod editor;
+mod guard;
+mod log;
+mod password;
+mod selector;
+mod session_cipher;
+#[cfg(test)]
+mod tests;
+mod throttle;
+mod user;
+mod users;
+
+pub use audit::audit;
+pub use category::Categories;
+pub use editor::{EditAnswer, Editor, EditorOutput};
+pub use guard::{Guard, Login, LoginError, Policy};
+pub use log::{Event, Log, LogEntry, Reason};
+pub use password::Digest;
+pub use selector::{Catalogue, Demand, Denial, KeyAccess, Selector};
+pub use session_cipher::SessionCipher;
+pub use user::{DEFAULT_USER, User};
+pub use users::{Edit, Users};

@@ -30,6 +30,7 @@ pub mod slot_runs;
 pub mod slot_set;
 pub mod time;
 mod unreachable;
+mod user_table;
 
 pub use bytes::{AlignedBuf, Bytes};
 pub use change::Change;
@@ -44,3 +45,4 @@ pub use slot::{SLOT_COUNT, Slot};
 pub use slot_set::SlotSet;
 pub use time::{Micros, Time, WallTime};
 pub use unreachable::Unreachable;
+pub use user_table::{Freshness, UserTable};

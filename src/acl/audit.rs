@@ -1,0 +1,6 @@
+//! The log lines that say who changed what.
+
+/// Logs that `author` has asked for `action`, which must hold no secret.
+pub fn audit(author: &str, action: &str, outcome: &str) {
+    tracing::info!(target: "sunstar::audit", by = author, action, outcome, "audit");
+}

@@ -1,0 +1,50 @@
+//! Passwords, which are kept only as their SHA-256.
+
+use std::fmt;
+
+use sha2::{Digest as _, Sha256};
+use subtle::ConstantTimeEq;
+
+/// The SHA-256 of a secret. Comparing two takes constant time, and `Debug` shows nothing.
+#[derive(Clone, Copy, Eq)]
+pub struct Digest(pub(crate) [u8; 32]);
+
+impl Digest {
+    /// The digest of `secret`.
+    pub fn of(secret: &[u8]) -> Self {
+        Self(Sha256::digest(secret).into())
+    }
+
+    /// A secret derived from this one, for `purpose`.
+    pub(crate) fn derive(&self, purpose: &[u8]) -> Self {
+        Self(Sha256::new().chain_update(self.0).chain_update(purpose).finalize().into())
+    }
+
+    /// Reads 64 lower-case hexadecimal digits.
+    pub(crate) fn from_hex(text: &[u8]) -> Option<Self> {
+        let value = |digit| (0..16).zip(HEX_DIGITS).find(|(_, own)| **own == digit).map(|it| it.0);
+        let (pairs, []) = text.as_chunks::<2>() else { return None };
+        let bytes = pairs.iter().map(|&[high, low]| Some(value(high)? << 4 | value(low)?));
+        bytes.collect::<Option<Vec<u8>>>()?.try_into().ok().map(Self)
+    }
+
+    /// As 64 lower-case hexadecimal digits.
+    pub fn to_hex(self) -> Vec<u8> {
+        let halves = self.0.into_iter().flat_map(|byte| [byte >> 4, byte & 15]);
+        halves.map(|half| HEX_DIGITS[usize::from(half)]).collect()
+    }
+}
+
+impl PartialEq for Digest {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.ct_eq(&other.0).into()
+    }
+}
+
+impl fmt::Debug for Digest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("(redacted)")
+    }
+}
+
+const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";

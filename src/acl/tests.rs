@@ -1,0 +1,167 @@
+//! Rules are compared with a real Redis by `tools/likeness`; these tests cover what Redis does not have.
+
+use std::net::IpAddr;
+
+use sunstar_base::Freshness::{Current, Outdated, Unconfirmed};
+use sunstar_base::{GroupId, Micros, SessionId, Time, UserTable};
+
+use super::*;
+
+const CATALOGUE: Catalogue = |name| (name != b"nosuch").then_some(false);
+const NOW: Time = Time(0);
+
+fn host(last: u8) -> IpAddr {
+    [10, 0, 0, last].into()
+}
+
+fn set(line: &str) -> Edit {
+    let mut words = line.split(' ').map(Vec::from);
+    Edit::Set(words.next().unwrap(), words.collect())
+}
+
+fn edit(guard: &mut Guard, edit: &Edit) {
+    let (bytes, _) = guard.users().edited(edit, CATALOGUE, [7; 32]).unwrap();
+    guard.update(&UserTable { version: guard.users().version() + 1, bytes }, Current);
+}
+
+fn guard_with(lines: &[&str]) -> Guard {
+    let mut guard = Guard::new(Policy::default(), Current);
+    for line in lines {
+        edit(&mut guard, &set(line));
+    }
+    guard
+}
+
+#[test]
+fn one_selector_must_permit_the_command_and_all_keys() {
+    let guard = guard_with(&["u +@write -del %R~a* %W~b* (+copy ~c)"]);
+    let check = |command, from: &'static str, to: &'static str| {
+        let demand =
+            Demand { command, first_argument: None, categories: Categories::of(&["@write"]) };
+        let keys = [(from.as_bytes(), KeyAccess::READ), (to.as_bytes(), KeyAccess::WRITE)];
+        guard.users().get(b"u").unwrap().check(demand, &keys.into_iter())
+    };
+    assert_eq!((check("copy", "a1", "b1"), check("copy", "c", "c")), (Ok(()), Ok(())));
+    assert_eq!(check("del", "a1", "b1"), Err(Denial::Command));
+    assert_eq!(check("copy", "b1", "a1"), Err(Denial::Key(0, b"b1")));
+    assert_eq!(check("copy", "c", "b1"), Err(Denial::Key(1, b"b1")));
+}
+
+#[test]
+fn the_table_has_the_documented_bytes() {
+    let (bytes, _) = Users::first(None).edited(&set("default"), CATALOGUE, [b'k'; 32]).unwrap();
+    let expected = b"\x01\0\0\x001\x20\0\0\0kkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkk\x50\0\0\0\
+        \x07\0\0\0default\x08\0\0\0\0\0\0\0\0\0\0\0\x02\0\0\0on\x06\0\0\0nopass\x10\0\0\0sanitize-payload\
+        \x02\0\0\0~*\x02\0\0\0&*\x05\0\0\0+@all";
+    assert_eq!(bytes, expected);
+    assert!((0..bytes.len()).all(|cut| Users::decode(1, &bytes[..cut]).is_none()));
+}
+
+#[test]
+fn a_table_that_cannot_be_read_lets_nobody_in() {
+    let mut guard = guard_with(&[]);
+    guard.update(&UserTable { version: 1, bytes: vec![1] }, Current);
+    assert_eq!(guard.admit(None, host(1), NOW).err(), Some(LoginError::Outdated));
+}
+
+#[test]
+fn a_login_outlives_its_password_but_not_its_user() {
+    let mut guard = guard_with(&["u on >old ~* +@all"]);
+    let login = guard.log_in((b"u", b"old"), host(1), NOW).unwrap();
+    edit(&mut guard, &set("u <old >new -get"));
+    assert!(login.is_unrestricted() && !guard.renew(&login).unwrap().is_unrestricted());
+    edit(&mut guard, &Edit::Delete(vec![b"u".to_vec()]));
+    edit(&mut guard, &set("u on >old"));
+    assert!(guard.renew(&login).is_none());
+}
+
+#[test]
+fn a_login_at_a_node_that_was_cut_off_is_checked_again() {
+    let mut guard = guard_with(&[]);
+    let earlier = guard.anonymous().unwrap();
+    guard.update(&UserTable::default(), Unconfirmed);
+    let later = guard.anonymous().unwrap();
+    edit(&mut guard, &set("default >secret"));
+    assert!(guard.renew(&earlier).is_some() && guard.renew(&later).is_none());
+}
+
+#[test]
+fn the_node_key_of_an_open_cluster_ends_with_the_first_edit() {
+    let (open, mut guard) = (guard_with(&[]), guard_with(&[]));
+    let login = guard.log_in(open.node_credentials(), host(1), NOW).unwrap();
+    edit(&mut guard, &set("default >secret"));
+    assert!(guard.renew(&login).is_none());
+    assert_eq!(guard.log_in(open.node_credentials(), host(1), NOW).err(), Some(LoginError::Wrong));
+}
+
+#[test]
+fn guessing_is_slowed_for_one_address_and_user() {
+    let mut guard = guard_with(&["u on >right", "v on >right"]);
+    let attempts = (0..10_000)
+        .map(|millis| guard.log_in((b"u", b"wrong"), host(1), Time(millis * 1_000)).err());
+    assert_eq!(attempts.filter(|&error| error == Some(LoginError::Wrong)).count(), 110);
+    let mut attempt = |name, from, at| guard.log_in((name, b"right"), host(from), Time(at)).err();
+    assert_eq!(attempt(b"u", 1, 9_999_000), Some(LoginError::Throttled));
+    assert_eq!(
+        [attempt(b"u", 2, 9_999_000), attempt(b"v", 1, 9_999_000), attempt(b"u", 1, 10_100_000)],
+        [None; 3]
+    );
+}
+
+#[test]
+fn protected_mode_ends_with_a_password() {
+    let mut guard = Guard::new(Policy { protected_mode: true, ..Policy::default() }, Current);
+    assert!(guard.shuts_out(host(1)) && !guard.shuts_out("::ffff:127.0.0.1".parse().unwrap()));
+    edit(&mut guard, &set("default >secret"));
+    assert!(guard.admit(Some((DEFAULT_USER, b"secret")), host(1), NOW).is_ok());
+}
+
+#[test]
+fn a_session_number_serves_one_user_in_one_group() {
+    let guard = guard_with(&["u", "v"]);
+    let [own, other] =
+        [b"u", b"v"].map(|name| guard.session_cipher(guard.users().get(name).unwrap()));
+    let mut random = fastrand::Rng::with_seed(1);
+    for _ in 0..100 {
+        let session = SessionId(random.u64(..1 << 32));
+        let shown = own.encrypt(GroupId(1), session);
+        assert_eq!(own.decrypt(GroupId(1), shown), session);
+        let misused = [
+            other.decrypt(GroupId(1), shown),
+            own.decrypt(GroupId(2), shown),
+            own.decrypt(GroupId(1), session),
+        ];
+        assert!(misused.iter().all(|it| it.0 >> 32 != 0), "{misused:?}");
+    }
+}
+
+#[test]
+fn an_edit_that_loses_a_race_is_applied_to_the_winners_table() {
+    let (mut guard, mut editor) = (guard_with(&[]), Editor::new(CATALOGUE, [7; 32]));
+    editor.request((), String::new(), set("loser"), NOW);
+    assert!(matches!(editor.poll(&guard, NOW), Some(EditorOutput::Propose(1, _))));
+    editor.answered(1, Err("too late".to_owned()), NOW);
+    let later = NOW + Micros::from_secs(1);
+    guard.update(&UserTable::default(), Outdated);
+    assert_eq!(editor.poll(&guard, later), None);
+    edit(&mut guard, &set("winner"));
+    let Some(EditorOutput::Propose(2, table)) = editor.poll(&guard, later) else {
+        panic!("no retry")
+    };
+    assert_eq!((table.version, Users::decode(2, &table.bytes).unwrap().iter().len()), (2, 3));
+    editor.answered(1, Ok(()), later);
+    assert_eq!(editor.poll(&guard, later), None, "the answer to another attempt");
+    let Some(EditorOutput::Answer((), Err(error))) = editor.poll(&guard, Time(9_000_000)) else {
+        panic!("no end")
+    };
+    assert!(error.starts_with("UNCERTAIN"), "{error}");
+}
+
+#[test]
+fn limits_are_named_and_passwords_are_not() {
+    let error = |line: &str| Users::first(None).edited(&set(line), CATALOGUE, [0; 32]).unwrap_err();
+    assert!(error(&"n".repeat(1_025)).contains("1024 bytes"));
+    assert!(error(&format!("u{}", " ~k".repeat(4_097))).contains("4096 rules"));
+    assert!(error(&format!("u ~{}", "k".repeat(1 << 20))).contains("delete some"));
+    assert_eq!(set("u on >secret +get").without_passwords(), "acl setuser u on >(redacted) +get");
+}
