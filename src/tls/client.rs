@@ -1,0 +1,88 @@
+//! The side that connects.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use rustls::client::Resumption;
+use rustls::pki_types::ServerName;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, ClientConnection, RootCertStore};
+
+use crate::error::{TlsError, refused};
+use crate::pem::{authorities, identity, provider};
+use crate::tunnel::Tunnel;
+
+/// Whom a client trusts, and its own certificate if it has one. Cheap to clone.
+#[derive(Clone)]
+pub struct ClientTls(Arc<ClientConfig>);
+
+impl ClientTls {
+    /// Trusts the authorities in the PEM file `ca`. `own` names a certificate's file and its key's.
+    ///
+    /// # Errors
+    /// If a file cannot be used.
+    pub fn from_files(ca: &Path, own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
+        Self::trusting(authorities(&[ca])?, own)
+    }
+
+    /// The same, trusting the system's authorities.
+    ///
+    /// # Errors
+    /// If a file of `own` cannot be used.
+    pub fn from_system(own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        Self::trusting(Arc::new(roots), own)
+    }
+
+    fn trusting(roots: Arc<RootCertStore>, own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
+        Ok(Self::new(roots, own.map(|(chain, key)| identity(chain, key)).transpose()?))
+    }
+
+    pub(crate) fn new(roots: Arc<RootCertStore>, own: Option<Arc<CertifiedKey>>) -> Self {
+        let builder =
+            ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+        let builder = builder.expect("ring has both versions").with_root_certificates(roots);
+        let mut config = match own {
+            Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
+            None => builder.with_no_client_auth(),
+        };
+        config.resumption = Resumption::disabled();
+        config.into()
+    }
+
+    /// Begins a session with the server at `address` (`host:port`), whose certificate must name that host.
+    ///
+    /// # Errors
+    /// If no certificate can name such a host.
+    pub fn connect(&self, address: &str) -> io::Result<Tunnel> {
+        let connection =
+            name_of(address).and_then(|name| ClientConnection::new(self.0.clone(), name));
+        Ok(Tunnel::new(connection.map_err(|error| refused(&error))?.into()))
+    }
+}
+
+impl From<ClientConfig> for ClientTls {
+    fn from(config: ClientConfig) -> Self {
+        Self(Arc::new(config))
+    }
+}
+
+impl fmt::Debug for ClientTls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ClientTls")
+    }
+}
+
+/// The host of `host:port` or of a host alone, without the brackets of IPv6.
+pub fn host_of(address: &str) -> &str {
+    let parts =
+        address.rsplit_once(':').filter(|(_, port)| port.bytes().all(|byte| byte.is_ascii_digit()));
+    parts.map_or(address, |(host, _)| host).trim_matches(['[', ']'])
+}
+
+pub(crate) fn name_of(address: &str) -> Result<ServerName<'static>, rustls::Error> {
+    let name = ServerName::try_from(host_of(address).to_owned());
+    name.map_err(|_| rustls::Error::General(format!("`{address}` has no valid host name")))
+}

@@ -1,0 +1,49 @@
+//! A certificate authority for tests and benchmarks. It panics if a file cannot be written.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, KeyUsagePurpose,
+    date_time_ymd,
+};
+
+/// An authority with a new key.
+pub struct Authority {
+    issuer: CertifiedIssuer<'static, KeyPair>,
+    /// Its certificate.
+    pub file: PathBuf,
+}
+
+impl Authority {
+    /// Writes its certificate to `directory/name.pem`.
+    pub fn new(directory: &Path, name: &str) -> Self {
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+        params.distinguished_name.push(DnType::CommonName, name);
+        let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key"))
+            .expect("valid");
+        let file = directory.join(name).with_extension("pem");
+        fs::write(&file, issuer.pem()).expect("a writable directory");
+        Self { issuer, file }
+    }
+
+    /// Writes a certificate for `hosts` and its key to one file, `name.pem`, beside the authority's.
+    pub fn issue(&self, name: &str, hosts: &[&str]) -> PathBuf {
+        self.issue_until(name, hosts, 2100)
+    }
+
+    /// The same, valid until the beginning of `year`.
+    pub fn issue_until(&self, name: &str, hosts: &[&str], year: i32) -> PathBuf {
+        let hosts: Vec<String> = hosts.iter().map(|&host| host.to_owned()).collect();
+        let mut params = CertificateParams::new(hosts).expect("host names");
+        params.not_after = date_time_ymd(year, 1, 1);
+        params.use_authority_key_identifier_extension = true;
+        let key = KeyPair::generate().expect("a key");
+        let certificate = params.signed_by(&key, &self.issuer).expect("valid");
+        let file = self.file.with_file_name(name).with_extension("pem");
+        fs::write(&file, certificate.pem() + &key.serialize_pem()).expect("a writable directory");
+        file
+    }
+}
