@@ -19,6 +19,7 @@
 //! - `server` (default): the `sunstar` program and its runtime. The modules above do not need it, so
 //!   depend on the library with `default-features = false`.
 //! - `tokio`: `client::tokio`, the client for tokio programs.
+//! - `tls` (part of `load`): `client::ClientTls`.
 //! - `load` (part of `server`): the load engine behind `sunstar bench`.
 
 #[doc(inline)]
@@ -35,9 +36,12 @@ pub mod merge;
 pub mod raft;
 
 // The server's internals, public for its tools and tests; ARCHITECTURE.md has their map.
+#[cfg(feature = "tls")]
+#[doc(hidden)]
+pub use sunstar_tls as tls;
 #[doc(hidden)]
 pub use {
-    sunstar_history as history, sunstar_kv as kv, sunstar_peering as peering,
+    sunstar_acl as acl, sunstar_history as history, sunstar_kv as kv, sunstar_peering as peering,
     sunstar_placement as placement, sunstar_rdb as rdb, sunstar_reactor as reactor,
     sunstar_resp as resp, sunstar_simulation as sim, sunstar_wal as wal, sunstar_wire as wire,
 };

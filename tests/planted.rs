@@ -43,6 +43,8 @@ const FIRST_LOOKS: &[(Mistake, &[&str])] = &[
     (Mistake::ReadBeforeApplied, &["storm::"]),
     (Mistake::LostSnapshotIgnored, &["rot::", "--skip", "every_"]),
     (Mistake::AnyIncarnationCounts, &["replacement::"]),
+    (Mistake::UsersTrustedAlone, &["users::"]),
+    (Mistake::UsersAnsweredEarly, &["users::"]),
     (Mistake::SkipsLastRound, &["movement::"]),
     (Mistake::LaneForgetsTooSoon, &["merged::"]),
 ];

@@ -114,6 +114,9 @@ impl Response {
             }
             _ if !reply.detail.is_empty() => Err(reply.detail.to_owned()),
             (Outcome::NotLeader, _) => Err("the group has no leader".to_owned()),
+            (Outcome::Denied, _) => {
+                Err("the user needs the rights `+@admin` and `%R~*`".to_owned())
+            }
             (outcome, _) => Err(format!("refused as {outcome:?}")),
         }
     }

@@ -44,7 +44,13 @@ pub const SESSIONS_MAX: usize = 16 << 10;
 pub const ENTRY_BYTES_MAX: usize = 1 << 20;
 
 /// Bytes that the host of a state machine keeps in its state, at most.
-pub const ANNEX_MAX: usize = 12 << 20;
+pub const ANNEX_MAX: usize = 14 << 20;
+
+/// Bytes of the table of users, at most: about 5,000 users with one password and a few rules each.
+pub const USER_TABLE_MAX: usize = 1 << 20;
+
+/// Bytes that the history of epochs keeps of who asked for a change.
+pub const AUTHOR_MAX: usize = 128;
 
 /// Nodes in a cluster, at most.
 pub const NODES_MAX: usize = 256;

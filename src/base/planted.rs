@@ -95,6 +95,10 @@ pub enum Mistake {
     ReadsUnasked,
     /// A shard map is gone by before it is durable.
     MapUnkept,
+    /// A change of users is answered before a majority of every group has stored it.
+    UsersAnsweredEarly,
+    /// A node that reaches no majority trusts its table of users.
+    UsersTrustedAlone,
     /// A new leader goes on from what its own wall clock shows.
     StampsWallClock,
     /// After an outage of all members log time is what the wall clocks show.
@@ -245,6 +249,8 @@ impl Mistake {
         Self::StepDownSettles,
         Self::ReadsUnasked,
         Self::MapUnkept,
+        Self::UsersAnsweredEarly,
+        Self::UsersTrustedAlone,
         Self::StampsWallClock,
         Self::OutageSetsClock,
         Self::EpochBeginsTooSoon,

@@ -25,6 +25,7 @@ use sunstar_base::call::call_of;
 use sunstar_base::collections::Map;
 use sunstar_base::{ConnectionId, Micros, Time};
 
+use super::access::Credentials;
 use super::answer::{Answer, At, ClientError};
 use super::command::{Command, CommandError};
 use super::core::{Action, Core, Counters};
@@ -133,6 +134,12 @@ pub fn connect<R: Runtime>(
 }
 
 impl<R: Runtime> Client<R> {
+    /// Presents these credentials on new connections; call it before the driver runs. For TLS, have
+    /// [`Runtime::connect`] return an encrypted stream.
+    pub fn set_credentials(&self, credentials: Credentials) {
+        self.shared.state.borrow_mut().core.set_credentials(Some(credentials));
+    }
+
     /// Submits a command at once; the future is its outcome. Commands submitted before the driver
     /// runs again travel together.
     ///

@@ -24,6 +24,7 @@ use sunstar_base::call::call_of;
 use sunstar_base::collections::Map;
 use sunstar_base::{Micros, Time};
 
+use super::access::Access;
 use super::answer::{Answer, At, ClientError};
 use super::command::{Command, CommandError};
 use super::core::{Core, Counters};
@@ -32,8 +33,9 @@ use super::options::Options;
 use super::reply::Reply;
 use super::seed::seeded;
 
+pub use super::machine::Machine;
 pub use clock::Clock;
-pub use sockets::{Machine, Readiness, Sockets};
+pub use sockets::{Readiness, Sockets};
 
 /// A client whose calls wait for their outcomes.
 #[derive(Debug)]
@@ -71,6 +73,9 @@ pub enum ConnectError {
         /// For how long.
         seconds: u64,
     },
+    /// The credentials or a certificate are missing or wrong.
+    #[error("the connection is refused: {0}")]
+    Refused(String),
 }
 
 /// How long a client that is dropped waits for its sessions to be closed.
@@ -83,19 +88,35 @@ impl Client {
     /// # Errors
     /// If none answers within `options.operation_timeout`.
     pub fn connect<A: AsRef<str>>(addresses: &[A], options: Options) -> Result<Self, ConnectError> {
+        Self::connect_with(addresses, options, &Access::default())
+    }
+
+    /// The same, as a user or over TLS.
+    ///
+    /// # Errors
+    /// As [`connect`](Self::connect), and at once if the nodes refuse the client.
+    pub fn connect_with<A: AsRef<str>>(
+        addresses: &[A],
+        options: Options,
+        access: &Access,
+    ) -> Result<Self, ConnectError> {
         let addresses: Vec<String> = addresses.iter().map(|text| text.as_ref().into()).collect();
         if addresses.is_empty() {
             return Err(ConnectError::NoAddress);
         }
         let mut client = Self {
             core: Core::new(&addresses, seeded(options)),
-            sockets: Sockets::new()?,
+            sockets: Sockets::with_access(access.clone())?,
             clock: Clock::new(),
             outcomes: Map::default(),
             next_ticket: 1,
         };
+        client.core.set_credentials(access.credentials.clone());
         let until = client.clock.now() + options.operation_timeout;
         while !client.core.is_ready() {
+            if let Some(reason) = client.core.refusal() {
+                return Err(ConnectError::Refused(reason.to_owned()));
+            }
             if client.clock.now() >= until {
                 let seconds = options.operation_timeout.0 / 1_000_000;
                 return Err(ConnectError::Unreachable { addresses: addresses.join(", "), seconds });

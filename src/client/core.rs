@@ -22,7 +22,9 @@ use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_base::{ConnectionId, GroupId, Slot, Time};
 use sunstar_wire::client::parse_reply;
 use sunstar_wire::frame::{Frame, FrameKind, Scan, scan};
+use sunstar_wire::handshake::{ClientHelloReply, is_lasting_refusal};
 
+use super::access::Credentials;
 use super::channel::Channel;
 use super::command::{Caller, Command, CommandError, Fields, Stray, check_batch};
 use super::completions::Completion;
@@ -60,6 +62,9 @@ pub enum Action {
 #[derive(Debug)]
 pub struct Core {
     shared: Shared,
+    credentials: Option<Credentials>,
+    /// How often nodes have refused the client since one last let it in, and the last reason.
+    refusals: Option<(usize, String)>,
     /// One per group that the newest map lists or that has a command in doubt; a group keeps its
     /// position as long as it has one.
     channels: Vec<Channel>,
@@ -95,6 +100,8 @@ impl Core {
         let map = MapFetch::new(seeds, &mut shared.random);
         Self {
             shared,
+            credentials: None,
+            refusals: None,
             channels: Vec::new(),
             vacant: Vec::new(),
             by_group: BTreeMap::new(),
@@ -186,6 +193,26 @@ impl Core {
         self.shared.routing.is_some()
     }
 
+    /// Presents these credentials on new connections.
+    pub fn set_credentials(&mut self, credentials: Option<Credentials>) {
+        self.credentials = credentials;
+    }
+
+    /// Why the client is not let in, once it was refused as often as it has seeds.
+    pub fn refusal(&self) -> Option<&str> {
+        let (count, reason) = self.refusals.as_ref()?;
+        (*count >= self.map.seed_count()).then_some(reason)
+    }
+
+    /// A node has refused the client, or the driver a node's certificate.
+    pub fn handle_refusal(&mut self, reason: &str) {
+        let before = self.refusals.take().map_or(0, |(count, _)| count);
+        if before == 0 {
+            tracing::warn!(reason, "a connection to a node is refused");
+        }
+        self.refusals = Some((before + 1, reason.to_owned()));
+    }
+
     /// How many nodes the shard map names.
     pub fn node_count(&self) -> usize {
         self.shared.routing.as_ref().map_or(0, |routing| routing.addresses.len())
@@ -206,7 +233,7 @@ impl Core {
         self.shared.advance(now);
         let cluster = self.shared.routing.as_ref().map(|routing| routing.cluster);
         let Some(link) = self.shared.links.get_mut(&connection) else { return };
-        link.greet(cluster.unwrap_or_default());
+        link.greet(cluster.unwrap_or_default(), self.credentials.as_ref());
         self.shared.output(connection);
     }
 
@@ -380,7 +407,13 @@ impl Core {
         let Some(link) = self.shared.links.get_mut(&connection) else { return Ok(()) };
         match (link.phase, link.purpose) {
             (Phase::Greeting, purpose) => {
-                let hello = link.welcome(frame).ok_or(Distrust)?;
+                let hello = ClientHelloReply::parse(frame).map_err(|_| Distrust)?;
+                if let Some(reason) = hello.refusal.as_deref().filter(|it| is_lasting_refusal(it)) {
+                    self.handle_refusal(reason);
+                    return Err(Distrust);
+                }
+                let hello = link.welcome(hello).ok_or(Distrust)?;
+                self.refusals = None;
                 self.on_ready(connection, purpose, &hello);
                 Ok(())
             }

@@ -1,8 +1,10 @@
 //! One connection to one node: its handshake, the bytes to send and the bytes received.
 
 use sunstar_base::{AlignedBuf, ClusterId, GroupId, Micros, PeerCore, Time};
-use sunstar_wire::frame::{Frame, PROTOCOL_VERSION};
+use sunstar_wire::frame::PROTOCOL_VERSION;
 use sunstar_wire::handshake::{ClientHello, ClientHelloReply};
+
+use super::access::Credentials;
 
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,16 +77,16 @@ impl Link {
     }
 
     /// The connection stands: says hello.
-    pub(super) fn greet(&mut self, cluster: ClusterId) {
+    pub(super) fn greet(&mut self, cluster: ClusterId, credentials: Option<&Credentials>) {
         self.phase = Phase::Greeting;
         let group = self.group;
-        ClientHello { protocol: PROTOCOL_VERSION, cluster, group }.encode(&mut self.output);
+        ClientHello { protocol: PROTOCOL_VERSION, cluster, group }
+            .encode_with(credentials.map(Credentials::parts), &mut self.output);
     }
 
     /// Takes the node's hello, and returns it if it is welcome. On which core the connection ended, the
     /// node knows better than whoever began it.
-    pub(super) fn welcome(&mut self, frame: &Frame<'_>) -> Option<ClientHelloReply> {
-        let hello = ClientHelloReply::parse(frame).ok()?;
+    pub(super) fn welcome(&mut self, hello: ClientHelloReply) -> Option<ClientHelloReply> {
         if hello.refusal.is_some() || hello.protocol != PROTOCOL_VERSION {
             return None;
         }

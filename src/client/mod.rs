@@ -39,6 +39,7 @@
 //!
 //! [`core`] sees no socket, clock or thread: the same calls give the same actions.
 
+mod access;
 mod answer;
 pub mod asynchronous;
 mod batch;
@@ -49,6 +50,7 @@ mod completions;
 pub mod core;
 mod detours;
 mod link;
+mod machine;
 mod multi;
 mod options;
 mod outcome;
@@ -59,7 +61,9 @@ mod seed;
 mod shared;
 #[cfg(feature = "tokio")]
 pub mod tokio;
+mod transport;
 
+pub use access::{Access, Credentials};
 pub use answer::{Answer, At, ClientError};
 pub use command::{Command, CommandError};
 pub use completions::Completion;
@@ -67,3 +71,6 @@ pub use multi::{Multi, MultiAnswer};
 pub use options::Options;
 pub use outcome::{Applied, Doubt, Effect, Evidence, Outcome, Place, Rejection};
 pub use reply::Reply;
+#[cfg(feature = "tls")]
+#[doc(inline)]
+pub use sunstar_tls::{ClientTls, TlsError};

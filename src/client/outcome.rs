@@ -121,6 +121,9 @@ pub enum Rejection {
     /// The client was closed first.
     #[error("the client was closed")]
     Closed,
+    /// The user may not run the command, or not on this key.
+    #[error("the user has no permission for this command or key: see ACL LOG")]
+    Denied,
 }
 
 /// Why the outcome of a command is unknown.

@@ -31,6 +31,7 @@ use driver::{Driver, Request, Status, Waiter};
 use sunstar_base::call::call_of;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::access::Access;
 use super::answer::{Answer, At, ClientError};
 use super::asynchronous::operations::operations;
 use super::command::{Command, Owned, check_batch};
@@ -74,17 +75,31 @@ impl Client {
         addresses: &[A],
         options: Options,
     ) -> Result<Self, ConnectError> {
+        Self::connect_with(addresses, options, &Access::default()).await
+    }
+
+    /// The same, as a user or over TLS.
+    ///
+    /// # Errors
+    /// As [`connect`](Self::connect), and at once if the nodes refuse the client.
+    pub async fn connect_with<A: AsRef<str>>(
+        addresses: &[A],
+        options: Options,
+        access: &Access,
+    ) -> Result<Self, ConnectError> {
         let addresses: Vec<String> = addresses.iter().map(|text| text.as_ref().into()).collect();
         if addresses.is_empty() {
             return Err(ConnectError::NoAddress);
         }
-        let (requests, mut status) = Driver::spawn(&addresses, seeded(options));
-        let ready = status.wait_for(|status| status.is_ready);
+        let (requests, mut status) = Driver::spawn(&addresses, seeded(options), access);
+        let ready = status.wait_for(|status| status.start.is_some());
         let timeout = options.operation_timeout.into();
         if !matches!(tokio::time::timeout(timeout, ready).await, Ok(Ok(_))) {
             let seconds = timeout.as_secs();
             return Err(ConnectError::Unreachable { addresses: addresses.join(", "), seconds });
         }
+        let start = status.borrow().start.clone();
+        start.transpose().map_err(ConnectError::Refused)?;
         Ok(Self { requests, status })
     }
 

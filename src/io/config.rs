@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use super::security::{Reloader, Security};
 use crate::base::{ClusterId, ClusterVersion, Micros, NodeId};
 use crate::placement::ShardMap;
 
@@ -54,6 +55,10 @@ pub struct NodeConfig {
     pub blocked_reactor_notify_ms: u64,
     /// The door for clients of Redis, if there is one.
     pub resp: Option<RespConfig>,
+    /// Who may connect, at the start.
+    pub security: Security,
+    /// Where later versions of that come from.
+    pub reloader: Reloader,
 }
 
 /// How cores use the kernel.

@@ -20,9 +20,10 @@ mod data_dir;
 mod disk;
 mod node;
 mod ring;
+mod security;
 mod system;
 
-pub use admin::{GroupReplacement, MemberIdentity, Replacement, ReplacementStep};
+pub use admin::{GroupReplacement, MemberIdentity, Replacement, ReplacementStep, UserOperation};
 pub use config::{NodeConfig, ReactorBackend, RespConfig, RespDoor};
 pub use data_dir::{
     DataDirError, KeptMap, KeptMapError, RecoverFilesError, core_root, identity_of,
@@ -30,8 +31,10 @@ pub use data_dir::{
 pub use disk::{segment_of, snapshot_of};
 pub(crate) use node::{Finding, Grade, check_machine};
 pub use node::{
-    OfflineNode, PreflightError, RecoverQuorumError, RunError, on_hangup, preflight, run,
+    OfflineNode, PreflightError, RecoverQuorumError, RunError, on_hangup, preflight,
+    reset_default_user, run,
 };
+pub use security::{Port, Reloader, Security, TlsMode};
 
 // What is said on the administration port.
 pub use crate::reactor::{

@@ -18,6 +18,9 @@ pub(super) trait Client: Machine {
     /// Why it is not ready, as far as a server said so.
     fn complaint(&self) -> Option<&str>;
 
+    /// Why waiting will not make it ready.
+    fn refusal(&self) -> Option<&str>;
+
     /// Takes a command; its end will be told with `ticket`.
     fn submit(&mut self, now: Time, ticket: u64, command: Command<'_>);
 
@@ -84,7 +87,9 @@ impl Ended<'_> {
 impl Client for Core {
     fn new(options: &LoadOptions, number: usize) -> Self {
         let seed = options.seed.wrapping_mul(1_000_003).wrapping_add(number as u64);
-        Self::new(&options.targets, Options { seed, ..options.client })
+        let mut core = Self::new(&options.targets, Options { seed, ..options.client });
+        core.set_credentials(options.access.credentials.clone());
+        core
     }
 
     fn is_ready(&self) -> bool {
@@ -93,6 +98,10 @@ impl Client for Core {
 
     fn complaint(&self) -> Option<&str> {
         None
+    }
+
+    fn refusal(&self) -> Option<&str> {
+        self.refusal()
     }
 
     fn submit(&mut self, now: Time, ticket: u64, command: Command<'_>) {

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 
+use super::access::AccessFlags;
 use super::{Distribution, LoadOptions, Protocol, Report, Workload};
 use crate::base::slot_runs;
-use crate::client::Options;
+use crate::client::{Access, Options};
 
 /// One value of a flag, not several.
 type SlotRuns = Vec<slot_runs::Run>;
@@ -76,6 +77,8 @@ struct Arguments {
     /// Also write the latencies to this file, as a percentile distribution (.hgrm).
     #[arg(long, value_name = "FILE")]
     hgrm: Option<PathBuf>,
+    #[command(flatten)]
+    access: AccessFlags,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -145,7 +148,7 @@ pub fn run(program: &str, matches: &ArgMatches) -> ExitCode {
 }
 
 fn measure(arguments: &Arguments) -> Result<Report, String> {
-    let options = options(arguments);
+    let options = options(arguments, arguments.access.read()?);
     let report = super::run(&options, &mut |progress| eprintln!("{progress}"))
         .map_err(|error| error.to_string())?;
     match arguments.output {
@@ -165,7 +168,7 @@ fn write_hgrm(path: &Path, report: &Report) -> Result<(), String> {
         .map_err(|error| format!("cannot write {}: {error}", path.display()))
 }
 
-fn options(arguments: &Arguments) -> LoadOptions {
+fn options(arguments: &Arguments, access: Access) -> LoadOptions {
     LoadOptions {
         targets: arguments.target.clone(),
         protocol: match arguments.protocol {
@@ -194,6 +197,7 @@ fn options(arguments: &Arguments) -> LoadOptions {
         value_size: arguments.value_size,
         preload: !arguments.no_preload,
         seed: arguments.seed,
+        access,
         history: arguments.history.clone(),
         client: Options::default().with_operation_timeout(arguments.timeout),
     }

@@ -86,7 +86,7 @@ impl<'a, C: Client> Engine<'a, C> {
         let mut engine = Self {
             options,
             clock,
-            sockets: Sockets::new()?,
+            sockets: Sockets::with_access(options.access.clone())?,
             clients,
             mix: Mix::new(options),
             slots: vec![unused; options.in_flight],
@@ -105,6 +105,9 @@ impl<'a, C: Client> Engine<'a, C> {
         let patience = self.options.client.operation_timeout;
         let until = self.clock.now() + patience;
         while let Some(waiting) = self.clients.iter().find(|driven| !driven.client.is_ready()) {
+            if let Some(reason) = waiting.client.refusal() {
+                return Err(LoadError::Refused(reason.to_owned()));
+            }
             if self.clock.now() >= until {
                 let complaint = waiting.client.complaint().map(|words| format!(" ({words})"));
                 return Err(LoadError::Unreachable {

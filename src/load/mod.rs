@@ -13,6 +13,7 @@
 //!
 //! What started within the measured time is counted to its end: nothing is cut off.
 
+pub mod access;
 mod client;
 pub mod command_line;
 mod engine;

@@ -6,7 +6,7 @@ use super::keys::Distribution;
 use crate::base::Micros;
 use crate::base::limits::VALUE_MAX;
 use crate::base::slot_runs;
-use crate::client::Options;
+use crate::client::{Access, Options};
 
 /// What load to make. `LoadOptions::default()` with `targets` set is a sound beginning.
 #[derive(Clone, Debug)]
@@ -45,6 +45,8 @@ pub struct LoadOptions {
     pub history: Option<PathBuf>,
     /// How the clients behave.
     pub client: Options,
+    /// Their user and TLS.
+    pub access: Access,
 }
 
 /// Keys of chosen slots are looked for before the load begins, and kept.
@@ -101,6 +103,9 @@ pub enum LoadError {
         /// Why not.
         cause: std::io::Error,
     },
+    /// The credentials or a certificate are missing or wrong.
+    #[error("the connection is refused ({0}): check --user, --password-file and --cacert")]
+    Refused(String),
     /// No server answered.
     #[error(
         "none of {targets} answered as {} within {seconds} s{complaint}: {}",
@@ -139,6 +144,7 @@ impl Default for LoadOptions {
             seed: 1,
             history: None,
             client: Options::default(),
+            access: Access::default(),
         }
     }
 }

@@ -24,8 +24,9 @@ use crate::base::{ConnectionId, Micros, SLOT_COUNT, Slot, Time};
 use crate::client::blocking::Machine;
 use crate::client::core::{Action, Counters};
 use crate::client::{
-    Applied, Command, Completion, Doubt, Effect, Evidence, Outcome, Place, Rejection,
+    Applied, Command, Completion, Credentials, Doubt, Effect, Evidence, Outcome, Place, Rejection,
 };
+use crate::wire::handshake::is_lasting_refusal;
 use crate::wire::resp::Token;
 use link::{Asks, Awaited, Link, Reply, Stray};
 use slots::{Run, read_moved, read_runs};
@@ -65,6 +66,9 @@ pub(super) struct RespClient {
     next_connection: u64,
     /// What a server said instead of being ready.
     complaint: Option<String>,
+    credentials: Option<Credentials>,
+    /// Why a server did not let it in.
+    refusal: Option<String>,
     counters: Counters,
 }
 
@@ -98,6 +102,8 @@ impl Client for RespClient {
             actions: VecDeque::new(),
             next_connection: 1,
             complaint: None,
+            credentials: options.access.credentials.clone(),
+            refusal: None,
             counters: Counters::default(),
         }
     }
@@ -108,6 +114,10 @@ impl Client for RespClient {
 
     fn complaint(&self) -> Option<&str> {
         self.complaint.as_deref()
+    }
+
+    fn refusal(&self) -> Option<&str> {
+        self.refusal.as_deref()
     }
 
     fn submit(&mut self, now: Time, ticket: u64, command: Command<'_>) {
@@ -203,6 +213,10 @@ impl Machine for RespClient {
         }
     }
 
+    fn handle_refusal(&mut self, reason: &str) {
+        self.refusal = Some(reason.to_owned());
+    }
+
     fn handle_closed(&mut self, connection: ConnectionId, now: Time) {
         self.now = self.now.max(now);
         if let Some(at) = self.position(connection) {
@@ -220,8 +234,8 @@ impl RespClient {
     fn ask(&mut self, awaited: Awaited, arguments: &[&[u8]]) {
         match self.owner(awaited.asks) {
             Some(at) => {
-                self.links[at].ask(awaited, arguments);
                 self.announce(at);
+                self.links[at].ask(awaited, arguments);
             }
             None => self.strays.push(Stray::new(awaited, arguments)),
         }
@@ -229,8 +243,8 @@ impl RespClient {
 
     fn ask_again(&mut self, at: usize, stray: &Stray) {
         self.counters.frames_repeated += 1;
-        self.links[at].ask_again(stray);
         self.announce(at);
+        self.links[at].ask_again(stray);
     }
 
     /// The link that a command goes to.
@@ -244,7 +258,7 @@ impl RespClient {
         }
     }
 
-    /// There is something to be sent on a link, and a connection for it, begun if need be.
+    /// Something is about to be sent on a link, and there is a connection for it, begun if need be.
     fn announce(&mut self, at: usize) {
         let link = &mut self.links[at];
         let connection = if let Some(connection) = link.connection {
@@ -254,6 +268,11 @@ impl RespClient {
             self.next_connection += 1;
             self.counters.connections += 1;
             link.connection = Some(connection);
+            if let Some((user, password)) = self.credentials.as_ref().map(Credentials::parts) {
+                let awaited =
+                    Awaited { asks: Asks::Login, deadline: self.now + self.patience, moves: 0 };
+                link.ask(awaited, &[b"AUTH", user, password]);
+            }
             let address = link.address.clone();
             self.actions.push_back(Action::Connect { connection, address });
             connection
@@ -309,6 +328,7 @@ impl RespClient {
         self.counters.connections_lost += 1;
         for (stray, was_sent) in self.links[at].lose() {
             match stray.awaited.asks {
+                Asks::Login => {}
                 Asks::Question => self.question = Question::Due,
                 Asks::Command { ticket, reads: false, .. } if was_sent => {
                     self.end(ticket, Outcome::Unknown(Doubt::TimedOut));
@@ -386,9 +406,16 @@ impl RespClient {
 
     /// What was asked of a server before it was given commands, or since a slot moved.
     fn on_answer(&mut self, at: usize, reply: &Reply) {
-        self.question = Question::Due;
         let link = &self.links[at];
         let bytes = link.bytes(reply);
+        let text = String::from_utf8_lossy(bytes);
+        if let Some(error) = text.strip_prefix('-').filter(|error| is_lasting_refusal(error)) {
+            self.refusal.get_or_insert_with(|| error.trim_end().to_owned());
+        }
+        if reply.awaited.asks == Asks::Login {
+            return;
+        }
+        self.question = Question::Due;
         let runs = match Token::read(bytes) {
             Ok(Some((Token::Error(error), _))) => {
                 Err(format!("{} said: {}", link.address, String::from_utf8_lossy(error)))

@@ -47,6 +47,11 @@ impl<S: Copy> Call<S> {
         begins
     }
 
+    /// Its socket is given up, and the address is looked up at once.
+    pub fn begin_again(&mut self) {
+        self.state = State::LookingUp;
+    }
+
     /// The other side is called on this socket.
     pub fn called(&mut self, token: S) {
         self.state = State::Calling(token);

@@ -74,6 +74,11 @@ impl<S: Copy> Detector<S> {
         self.call.soon();
     }
 
+    /// The socket is given up for another call; `called` or `ended` follows.
+    pub fn call_again(&mut self) {
+        self.call.begin_again();
+    }
+
     /// The node is called on this socket.
     pub fn called(&mut self, now: Time, socket: S) {
         self.call.called(socket);

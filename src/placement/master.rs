@@ -14,8 +14,8 @@
 //! clients ask it what became of commands that they sent before. Ids are never given twice, so a group that
 //! was forgotten is known from one that never was.
 
-use sunstar_base::limits::{ADDRESS_MAX, NODES_MAX};
-use sunstar_base::{GroupId, Incarnation, NodeId, Slot, WallTime};
+use sunstar_base::limits::{ADDRESS_MAX, AUTHOR_MAX, NODES_MAX};
+use sunstar_base::{GroupId, Incarnation, NodeId, Slot, UserTable, WallTime};
 
 use super::balance::{even_out, keep_meta, place_lanes, spread_leaders, spread_replicas};
 use super::past::Past;
@@ -36,6 +36,8 @@ pub struct Master {
     past: Past,
     /// No group ever had this id or a higher one.
     next_group: GroupId,
+    /// Beside the map and not in it, because clients fetch the map.
+    users: UserTable,
 }
 
 /// What a master is made of, as another node told it: nothing of it is checked.
@@ -47,13 +49,15 @@ pub struct MasterParts {
     pub history: Vec<Change>,
     /// See [`Master::next_group`].
     pub next_group: GroupId,
+    /// See [`Master::users`].
+    pub users: UserTable,
 }
 
 impl Master {
     /// Begins with the map of a first start.
     pub fn new(map: ShardMap) -> Self {
         let next_group = map.groups.last().map_or(GroupId(1), |group| GroupId(group.id.0 + 1));
-        Self { map, past: Past::default(), next_group }
+        Self { map, past: Past::default(), next_group, users: UserTable::default() }
     }
 
     /// A master as another node told it.
@@ -61,7 +65,7 @@ impl Master {
     /// # Errors
     /// If the map is none, the history does not lead to it, or the next group's id was given before.
     pub fn from_parts(parts: MasterParts) -> Result<Self, PlacementError> {
-        let MasterParts { map, history, next_group: next } = parts;
+        let MasterParts { map, history, next_group: next, users } = parts;
         let map = ShardMap::from_parts(map)?;
         if let Some(&GroupInfo { id: group, .. }) = map.groups.last()
             && group >= next
@@ -69,7 +73,7 @@ impl Master {
             return Err(PlacementError::NextGroup { next, group });
         }
         let past = Past::leading_to(&map, history)?;
-        Ok(Self { map, past, next_group: next })
+        Ok(Self { map, past, next_group: next, users })
     }
 
     /// The latest epoch.
@@ -93,18 +97,50 @@ impl Master {
         self.next_group
     }
 
+    /// The cluster's users.
+    pub fn users(&self) -> &UserTable {
+        &self.users
+    }
+
+    /// Replaces the users and returns their version. It may skip some: after `recover-quorum`, nodes can hold a newer
+    /// table than the shard master.
+    ///
+    /// # Errors
+    /// If the table was made from an outdated one.
+    pub fn set_users(&mut self, users: UserTable) -> Result<u64, Refusal> {
+        if users.version <= self.users.version {
+            return Err(Refusal::NoChange);
+        }
+        self.users = users;
+        Ok(self.users.version)
+    }
+
     /// Applies a command at `at`, the time in the log; returns the epoch that it begins.
     ///
     /// # Errors
     /// If it cannot be, or would change nothing: then nothing changes.
     pub fn apply(&mut self, command: &Command, at: WallTime) -> Result<u64, Refusal> {
+        self.apply_by(command, at, None)
+    }
+
+    /// The same, and records who asked.
+    ///
+    /// # Errors
+    /// As [`apply`](Self::apply).
+    pub fn apply_by(
+        &mut self,
+        command: &Command,
+        at: WallTime,
+        author: Option<&str>,
+    ) -> Result<u64, Refusal> {
         // Made of a copy, so that a refusal half-way leaves no trace.
         let (map, next_group) = (self.map.clone(), self.next_group);
         let mut draft = Draft { map, next_group, noted: None };
         let reason = draft.apply(command)?;
         draft.map.epoch += 1;
         draft.date_members(&self.map);
-        let change = Change::between(&self.map, &draft.map, reason, at);
+        let author = author.map(|it| it[..it.floor_char_boundary(AUTHOR_MAX)].to_owned());
+        let change = Change { author, ..Change::between(&self.map, &draft.map, reason, at) };
         draft.map.handovers.push(change.epoch, &change.ranges);
         self.past.push(change);
         Draft { map: self.map, next_group: self.next_group, .. } = draft;

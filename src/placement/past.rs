@@ -30,6 +30,8 @@ pub struct Change {
     pub at: WallTime,
     /// By which command.
     pub reason: Reason,
+    /// Who asked for it, if that is known; `AUTHOR_MAX` bytes at most.
+    pub author: Option<String>,
     /// The slots that changed hands, and whose they were; ascending.
     pub ranges: Vec<SlotRange>,
     /// The nodes that are new, went, or listened elsewhere.
@@ -64,6 +66,7 @@ impl Change {
             epoch: after.epoch,
             at,
             reason,
+            author: None,
             ranges: former_owners(before, after),
             nodes: Former::between(&before.nodes, &after.nodes, |node| node.id),
             groups: Former::between(&before.listed(), &after.listed(), |group| group.id),

@@ -9,7 +9,7 @@ use sunstar_wire::client::{self as wire_client, EXPECT_ABSENT, OperationKind};
 use sunstar_wire::movement::Order;
 use sunstar_wire::peer::{
     AppendHead, Entries, PeerBatchBuilder, PeerBody, PeerEntry, PeerMessage, PeerRefusal,
-    StateMessage,
+    StateMessage, UsersMessage,
 };
 
 use crate::members::directory::Whereabouts;
@@ -161,6 +161,8 @@ pub(crate) enum Incoming<'a> {
     AdminReply { request: u64, body: &'a [u8] },
     /// About the state that replicas hold.
     State(StateMessage),
+    /// About the table of users.
+    Users(UsersMessage<'a>),
     /// The shard map of an epoch.
     Map { epoch: u64, body: &'a [u8] },
     /// From the leader of another group.
@@ -191,6 +193,7 @@ pub(crate) fn incoming(from: NodeId, to: NodeId, message: PeerMessage<'_>) -> Op
             return Some(Incoming::AdminReply { request, body });
         }
         PeerBody::State(message) => return Some(Incoming::State(message)),
+        PeerBody::Users(message) => return Some(Incoming::Users(message)),
         PeerBody::Map { epoch, body } => return Some(Incoming::Map { epoch, body }),
         PeerBody::Movement { body, sender, sent } => {
             return Some(Incoming::Movement { body, sender, sent });

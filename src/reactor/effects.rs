@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use sunstar_base::{
-    AlignedBuf, Change, ClusterVersion, ConnectionId, CoreId, GroupId, Index, NodeId, PeerCore,
+    AlignedBuf, Change, ClusterVersion, ConnectionId, CoreId, Freshness, GroupId, Index, NodeId,
+    PeerCore, UserTable,
 };
 use sunstar_placement::ShardMap;
 use sunstar_wal::{SegmentId, WriteId};
@@ -13,6 +14,7 @@ use crate::admin::words::GroupAnswer;
 use crate::master::words::PlacementAnswer;
 use crate::members::directory::Whereabouts;
 use crate::merging::words::LaneWord;
+use crate::users::UsersWord;
 
 /// All that one turn asks of the outside. The order between kinds does not matter: a reply or
 /// message that depends on a write is only handed out once that write's completion came in.
@@ -47,6 +49,10 @@ pub struct Effects {
     pub map_write: Option<MapWrite>,
     /// The core goes by this shard map from now on: nodes may have come, gone, or moved elsewhere.
     pub map_adopted: Option<Rc<ShardMap>>,
+    /// Clients are to be judged by these users from now on.
+    pub users: Option<(UserTable, Freshness)>,
+    /// The users to store, like `map_write`; `Input::UsersWritten` tells when it is done.
+    pub users_write: Option<UserTable>,
     /// From now on these nodes need watching only while this core sends to them (`Input::LimitMesh`).
     pub strangers: Option<BTreeSet<NodeId>>,
     /// Groups whose snapshot files are to be removed, durably, finished or not: they left this node.
@@ -73,6 +79,8 @@ impl Effects {
             && self.admin_answers.is_empty()
             && self.map_write.is_none()
             && self.map_adopted.is_none()
+            && self.users.is_none()
+            && self.users_write.is_none()
             && self.strangers.is_none()
             && self.snapshot_removals.is_empty()
             && self.changes.is_empty()
@@ -173,6 +181,8 @@ pub enum CoreMessage {
         /// See `schema/map.fbs`.
         bytes: Vec<u8>,
     },
+    /// About the table of users.
+    Users(Box<UsersWord>),
     /// This version of the cluster is in force.
     VersionInForce {
         /// Which.

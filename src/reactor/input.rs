@@ -1,11 +1,13 @@
 //! What can happen to a core.
 
-use sunstar_base::{ClusterVersion, ConnectionId, CoreId, GroupId, Incarnation, NodeId, PeerCore};
+use sunstar_base::{
+    ClusterVersion, ConnectionId, CoreId, GroupId, Incarnation, NodeId, PeerCore, UserTable,
+};
 use sunstar_wal::{SegmentId, WriteId};
 
 use crate::admin::words::GroupOperation;
 use crate::effects::CoreMessage;
-use crate::master::words::PlacementOperation;
+use crate::master::words::{MasterRequest, PlacementOperation};
 
 /// What can happen to a core.
 #[derive(Debug)]
@@ -99,6 +101,23 @@ pub enum Input<'a> {
         ticket: u64,
         /// What is asked.
         operation: PlacementOperation,
+    },
+    /// The same, for any request.
+    AskMaster {
+        /// As in `Govern`.
+        ticket: u64,
+        /// What is asked.
+        request: Box<MasterRequest>,
+    },
+    /// The users that the node has stored. To be said to every core before it hears another node.
+    UsersFound {
+        /// As in `Effects::users_write`.
+        table: &'a UserTable,
+    },
+    /// A table of users is durable (`Effects::users_write`). On core 0 only.
+    UsersWritten {
+        /// Which.
+        version: u64,
     },
     /// The shard map of an epoch is durable (`Effects::map_write`). On core 0 only.
     MapWritten {

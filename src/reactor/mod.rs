@@ -55,6 +55,7 @@ mod status;
 mod storage;
 mod time;
 mod timers;
+mod users;
 
 pub use admin::words::{
     GroupAnswer, GroupMembers, GroupOperation, GroupReason, GroupRefusal, MemberProgress,
@@ -68,14 +69,15 @@ pub use effects::{
 };
 pub use input::Input;
 pub use master::words::{
-    EpochView, GroupPlacement, GroupProgress, NodePlacement, PlacementAnswer, PlacementOperation,
-    PlacementView,
+    EpochView, GroupPlacement, GroupProgress, MasterRequest, NodePlacement, PlacementAnswer,
+    PlacementOperation, PlacementView,
 };
 pub use members::directory::Whereabouts;
 pub use merging::words::LaneWord;
 pub use recovery::lost_quorum::{Offline, Survivor};
 pub use snapshots::stream::{LoadedSnapshot, SnapshotLoader};
 pub use status::{CoreStatus, DifferenceStatus, GroupStatus, LaneStatus, ReplicaView};
+pub use users::UsersWord;
 
 use sunstar_base::collections::Map;
 use sunstar_base::{ClusterVersion, GroupId, Time};
@@ -96,6 +98,7 @@ use self::recovery::first_start::FirstStart;
 use self::replica::Replica;
 use self::time::Alarms;
 use self::timers::Timers;
+use self::users::Users;
 
 /// One core's replicas, log, sessions and routing, as one deterministic state machine.
 pub struct Reactor {
@@ -125,6 +128,7 @@ pub struct Reactor {
     merges: Merges,
     movement: Movement,
     placement: Placement,
+    users: Users,
 }
 
 impl Reactor {
@@ -151,8 +155,17 @@ impl Reactor {
                 self.administer(now, ticket, group, &operation);
             }
             Input::Govern { ticket, operation } => {
-                self.ask_master(now, Asker::Here(ticket), operation);
+                self.ask_master(
+                    now,
+                    Asker::Here(ticket),
+                    MasterRequest::Govern { author: None, operation },
+                );
             }
+            Input::AskMaster { ticket, request } => {
+                self.ask_master(now, Asker::Here(ticket), *request);
+            }
+            Input::UsersFound { table } => self.users_found(table),
+            Input::UsersWritten { version } => self.users.written(version),
             Input::MapWritten { epoch } => self.map_written(now, epoch),
             Input::MapTold { epoch, bytes } => self.map_told(now, epoch, bytes),
             Input::NodeUp { node, incarnation, first, smp } => {
@@ -203,6 +216,7 @@ impl Reactor {
         self.let_go_of_entries(now);
         self.read_old_entries(now, effects);
         self.review_strangers(effects);
+        self.review_users(now, effects);
         self.core.snapshots.send(&mut self.core.peers);
         self.core.peers.take(effects);
         self.core.outbox.take(effects);
@@ -225,6 +239,7 @@ impl Reactor {
             self.alarms.deadline(),
             self.reviews.deadline(),
             self.placement.deadline(),
+            self.users.deadline(),
             self.comparisons.deadline(),
             self.movement.deadline(),
             self.core.backups.deadline(),
@@ -267,6 +282,7 @@ impl Reactor {
             forwards: Vec::new(),
             first_start: FirstStart::new(now),
             placement: Placement::default(),
+            users: Users::default(),
             reviews: Reviews::new(now),
             handovers: Handovers::new(now),
             changes: Changes::default(),

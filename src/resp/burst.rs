@@ -7,10 +7,13 @@ use sunstar_wire::resp::{Limits, ProtocolError, RequestParser, Step};
 
 use super::connection::{Connection, QUERY_MAX, ReplyMode};
 use super::gateway::Gateway;
-use super::table::{Args, Called, Command, Run, Verdict, Word, find};
+use super::table::{Args, Called, Command, Handler, Run, Verdict, Word, find};
 
 /// What a command may be made of. The payload of `RESTORE` is up to 16 bytes longer than its value.
 pub(super) const LIMITS: Limits = Limits { argument_max: VALUE_MAX + 16, arguments_max: 1 << 20 };
+
+/// The same before the client has logged in.
+const STRANGERS_LIMITS: Limits = Limits { argument_max: 16 << 10, arguments_max: 10 };
 
 /// What requests of HTTP begin with that a web page may have a browser send, and what follows in any: their body
 /// could be commands.
@@ -91,7 +94,12 @@ impl Gateway {
 
     /// What came is no command, and where the next one begins nobody can say.
     fn break_off(&mut self, state: &mut Connection, error: ProtocolError) {
-        state.error(&format!("ERR {error}"));
+        let text = format!("ERR {error}");
+        state.error(&if state.login.is_some() {
+            text
+        } else {
+            text.replace("invalid", "unauthenticated")
+        });
         self.books.take_failure(state);
         state.is_closing = true;
     }
@@ -122,7 +130,11 @@ impl Gateway {
                     _ => continue,
                 }
             }
-            match parse(&mut parser, &bytes[taken..]) {
+            let step = match state.login {
+                Some(_) => parse(&mut parser, &bytes[taken..]),
+                None => parser.step(&bytes[taken..], &STRANGERS_LIMITS),
+            };
+            match step {
                 Ok(Step::Incomplete) => break,
                 Ok(Step::Command(length)) => {
                     state.command_offset = taken;
@@ -135,7 +147,9 @@ impl Gateway {
                     taken += length;
                 }
                 Err(error) => match parser.pass_over() {
-                    Some((passed, passing)) if error == ProtocolError::Length => {
+                    Some((passed, passing))
+                        if error == ProtocolError::Length && state.login.is_some() =>
+                    {
                         taken += passed;
                         state.passing = Some((passing, VALUE_TOO_LARGE));
                         parser = RequestParser::default();
@@ -180,7 +194,7 @@ impl Gateway {
             return self.answered(state, Some(command.into()), args, verdict);
         }
         if self.is_parting && (command.name == "exec" || !Called::from(command).has("loading")) {
-            let verdict = self.send_away(state, command);
+            let verdict = self.turn_down(state, command.into(), STOPPING);
             return self.answered(state, Some(command.into()), args, verdict);
         }
         let word = match command.run {
@@ -188,6 +202,12 @@ impl Gateway {
             _ => Ok(None),
         };
         let called = Called { command, word: word.as_ref().ok().copied().flatten() };
+        if !self.access.waves_through(state)
+            && word.is_ok()
+            && let Err(verdict) = self.screen(state, called, args)
+        {
+            return self.answered(state, Some(called), args, verdict);
+        }
         if self.pause.is_some_and(|pause| pause.holds(writes(state, called), self.now)) {
             return self.postpone(state);
         }
@@ -203,25 +223,42 @@ impl Gateway {
             _ if state.transaction.is_some() && !command.ends_queue() => {
                 self.queue(state, called, args)
             }
-            (Run::Here(run) | Run::Alone(run), _) => run(self, state, args),
+            (Run::Here(run) | Run::Alone(run), _) => self.run_here(state, (called, run), args),
             (Run::Keys(native), _) => self.keyed(state, command, native, args),
             (Run::Words(_), Ok(word)) => {
                 let word = word.expect("a container is called by one of its words");
-                (word.run)(self, state, args)
+                self.run_here(state, (called, word.run), args)
             }
         };
         self.answered(state, Some(called), args, verdict)
     }
 
-    /// Refuses a command of a node that stops: it will not happen here, and may be sent again.
-    fn send_away(&mut self, state: &mut Connection, command: &'static Command) -> Verdict {
+    fn run_here(
+        &mut self,
+        state: &mut Connection,
+        (called, run): (Called, Handler),
+        args: Args<'_>,
+    ) -> Verdict {
+        let verdict = run(self, state, args);
+        if verdict != Verdict::Wait {
+            Self::audit(state, called, args);
+        }
+        verdict
+    }
+
+    /// Refuses a command that will not happen. For `EXEC` that ends the transaction.
+    pub(super) fn turn_down(
+        &mut self,
+        state: &mut Connection,
+        Called { command, .. }: Called,
+        error: &str,
+    ) -> Verdict {
         if command.name != "exec" || state.transaction.is_none() {
-            return self.reject(state, command, STOPPING);
+            return self.reject(state, command, error);
         }
         state.transaction = None;
         state.watched.clear();
-        let error = format!("EXECABORT Transaction discarded because of: {STOPPING}");
-        self.reject(state, command, &error)
+        self.reject(state, command, &format!("EXECABORT Transaction discarded because of: {error}"))
     }
 
     /// Takes note of what became of a command, unless it has to wait.

@@ -3,6 +3,8 @@
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 
+use sunstar_acl::Users;
+
 use super::connection::Connection;
 use super::data::{NOT_AN_INTEGER, integer};
 use super::gateway::Gateway;
@@ -17,6 +19,7 @@ pub(super) struct Filter {
     clients: Option<Vec<u64>>,
     address: Option<SocketAddr>,
     local: Option<SocketAddr>,
+    user: Option<Vec<u8>>,
     /// Seconds.
     age_min: Option<u64>,
     /// Not this one.
@@ -52,7 +55,7 @@ impl Filter {
     }
 
     /// What follows `CLIENT KILL`, sent by the client `me`.
-    fn of_kill(args: Args<'_>, me: u64) -> Result<Self, String> {
+    fn of_kill(args: Args<'_>, me: u64, users: &Users) -> Result<Self, String> {
         let mut filter = Self { but: Some(me), ..Self::default() };
         if !args.len().is_multiple_of(2) {
             return Err(SYNTAX.to_owned());
@@ -73,9 +76,10 @@ impl Filter {
             } else if args.is(at, "type") {
                 filter.read_kind(&value)?;
             } else if args.is(at, "user") {
-                if value != "default" {
-                    return Err(format!("ERR No such user '{value}'"));
-                }
+                let user = users
+                    .get(args.at(at + 1))
+                    .ok_or_else(|| format!("ERR No such user '{value}'"))?;
+                filter.user = Some(user.name().to_vec());
             } else if args.is(at, "maxage") {
                 let age = integer(args.at(at + 1)).and_then(|age| u64::try_from(age).ok());
                 filter.age_min = Some(age.ok_or(NOT_AN_INTEGER)?);
@@ -99,6 +103,7 @@ impl Filter {
             && self.clients.as_ref().is_none_or(|clients| clients.contains(&client.client))
             && self.address.is_none_or(|address| address == client.address)
             && self.local.is_none_or(|local| local == client.local)
+            && self.user.as_ref().is_none_or(|user| user == client.user_name())
             && self.age_min.is_none_or(|min| age >= min)
     }
 }
@@ -132,7 +137,7 @@ pub(super) fn kill(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
         let address = args.text(2).parse().ok();
         Ok(Filter { address, nobody: address.is_none(), ..Filter::default() })
     } else {
-        Filter::of_kill(args, state.client)
+        Filter::of_kill(args, state.client, gateway.guard().users())
     };
     let filter = match filter {
         Ok(filter) => filter,
@@ -174,14 +179,14 @@ impl Gateway {
     }
 
     /// What `CLIENT LIST` says of a client.
-    fn line_of(&self, client: &Connection) -> String {
+    pub(super) fn line_of(&self, client: &Connection) -> String {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let mut line = String::new();
         writeln!(
             line,
             "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={} db=0 sub=0 psub=0 ssub=0 \
              multi={} qbuf={} qbuf-free={} argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl={} oll=0 omem={} \
-             tot-mem={} events=r cmd={} user=default redir={} resp={} lib-name={} lib-ver={}",
+             tot-mem={} events=r cmd={} user={} redir={} resp={} lib-name={} lib-ver={}",
             client.client,
             client.address,
             client.local,
@@ -196,6 +201,7 @@ impl Gateway {
             client.unsent,
             client.held() + size_of::<Connection>(),
             client.last.map_or_else(|| "NULL".to_owned(), |called| called.to_string()),
+            text(client.user_name()),
             client.redirection(),
             client.protocol.number(),
             text(&client.library),

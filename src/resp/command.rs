@@ -3,6 +3,7 @@
 use sunstar_base::glob;
 use sunstar_wire::resp::Writer;
 
+use super::access::key_flags;
 use super::connection::Connection;
 use super::gateway::Gateway;
 use super::keys;
@@ -164,28 +165,6 @@ fn tell_access(access: &str, writer: &mut Writer<'_>) {
     writer.simple_set(&access.split(' ').collect::<Vec<_>>());
 }
 
-/// What is done to a key by the command that the arguments from the third on are. Some do less than they might.
-fn access_by(args: Args<'_>, keys: &Keys) -> &'static str {
-    let says = |word: &str| (4..args.len()).any(|at| args.is(at, word));
-    match keys.access {
-        "RW access update variable_flags" if args.is(2, "set") => {
-            if says("get") {
-                "RW access update"
-            } else {
-                "OW update"
-            }
-        }
-        "RW access update variable_flags" => {
-            if says("set") || says("incrby") {
-                "RW access update"
-            } else {
-                "RO access"
-            }
-        }
-        access => access,
-    }
-}
-
 /// What is told of no command that is not there: a smaller map.
 fn docs(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let told: Vec<Called> = if args.len() == 2 {
@@ -253,13 +232,14 @@ fn get_keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Ve
 }
 
 fn get_keys_and_flags(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let words: Vec<_> = args.from(2).collect();
     match named(args) {
         Ok(keys) => state.reply(|writer| {
             writer.array(keys.len());
             for (key, keys) in keys {
                 writer.array(2);
                 writer.bulk(key);
-                tell_access(access_by(args, keys), writer);
+                tell_access(key_flags(keys, &words), writer);
             }
         }),
         Err(error) => return gateway.refuse(state, error),

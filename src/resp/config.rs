@@ -1,6 +1,7 @@
 //! `CONFIG`: settings of Redis that mean something here. What cannot be otherwise cannot be set, unless to
 //! what it is.
 
+use sunstar_acl::{DEFAULT_USER, Edit};
 use sunstar_base::glob;
 use sunstar_base::limits::VALUE_MAX;
 
@@ -65,6 +66,7 @@ const SETTINGS: &[(&str, Kind)] = &[
     ("maxmemory-policy", Fixed(|_| "noeviction".to_owned())),
     ("notify-keyspace-events", Fixed(|_| String::new())),
     ("port", Fixed(|gateway| gateway.settings.port().to_string())),
+    ("protected-mode", Fixed(|gateway| yes_no(gateway.guard().policy().protected_mode))),
     ("proto-max-bulk-len", Fixed(|_| VALUE_MAX.to_string())),
     ("requirepass", Fixed(|_| String::new())),
     ("save", Fixed(|_| String::new())),
@@ -178,6 +180,14 @@ fn set(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict
     if !args.len().is_multiple_of(2) {
         return gateway.refuse(state, "ERR syntax error");
     }
+    let changes_password = |at: usize| {
+        let stays_open = args.at(at + 1).is_empty()
+            && gateway.guard().users().default_user().needs_no_password();
+        args.is(at, "requirepass") && !stays_open
+    };
+    if (2..args.len()).step_by(2).any(changes_password) {
+        return set_password(gateway, state, args);
+    }
     match read_changes(gateway, args) {
         Ok(changes) => {
             let stamp = Stamp(gateway.now, gateway.settings.core);
@@ -188,6 +198,18 @@ fn set(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict
         }
         Err(error) => gateway.refuse(state, &error),
     }
+}
+
+/// `requirepass` is the default user's only password.
+fn set_password(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    if args.len() > 4 {
+        return gateway.refuse(
+            state,
+            "ERR requirepass concerns the whole cluster: set it in a command of its own",
+        );
+    }
+    let rule = if args.at(3).is_empty() { b"nopass".to_vec() } else { [b">", args.at(3)].concat() };
+    gateway.edit_users(state, Edit::Set(DEFAULT_USER.to_vec(), vec![b"resetpass".to_vec(), rule]))
 }
 
 fn read_changes(gateway: &Gateway, args: Args<'_>) -> Result<Vec<(Parameter, i64)>, String> {

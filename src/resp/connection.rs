@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
+use sunstar_acl::{DEFAULT_USER, Login};
 use sunstar_base::{ConnectionId, Slot, Time};
 use sunstar_wire::resp::{Passing, Protocol, RequestParser, Writer};
 
@@ -85,6 +86,12 @@ pub(super) struct Connection {
     /// By which of the node's addresses it came: it is told the others' of the same number.
     pub(super) door: usize,
     pub(super) since: Time,
+    /// Who it is; nobody until it has given a password that is needed.
+    pub(super) login: Option<Login>,
+    /// When it connected or was reset: from then on it has a limited time to log in.
+    pub(super) reset_at: Time,
+    /// Since when its commands wait for the users to be current.
+    pub(super) blocked_since: Option<Time>,
     /// When it last sent anything.
     pub(super) heard: Time,
     /// What it last had carried out.
@@ -174,6 +181,9 @@ impl Connection {
             local,
             door: 0,
             since: now,
+            login: None,
+            reset_at: now,
+            blocked_since: None,
             heard: now,
             last: None,
             protocol: Protocol::default(),
@@ -217,6 +227,15 @@ impl Connection {
             slow_since: None,
             told_held: 0,
         }
+    }
+
+    pub(super) fn user_name(&self) -> &[u8] {
+        self.login.as_ref().map_or(DEFAULT_USER, |login| login.user().name())
+    }
+
+    /// Who it is, for the audit log.
+    pub(super) fn author(&self) -> String {
+        self.login.as_ref().expect("administration needs a login").author(self.address)
     }
 
     /// Back to what every connection begins with (`RESET`).

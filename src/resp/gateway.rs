@@ -9,10 +9,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
+use sunstar_acl::{Edit, LoginError};
 use sunstar_base::{ConnectionId, Micros, Time, WallTime};
 use sunstar_client::Options;
 use sunstar_client::core::{Action, Core};
 
+use super::access::Access;
 use super::answers::Pending;
 use super::books::Books;
 use super::connection::{AHEAD_MAX, Connection};
@@ -122,6 +124,13 @@ pub enum Output {
         /// What.
         message: Message,
     },
+    /// The users are to be edited; `users_edited` has the answer.
+    EditUsers {
+        /// To be given back.
+        ticket: u64,
+        /// Who asks, and for what.
+        request: Box<(String, Edit)>,
+    },
     /// This core's reactor is to tell what changes, or no longer (`Input::TellChanges`); `changed` has it.
     TellChanges {
         /// Whether it is.
@@ -134,6 +143,7 @@ pub enum Output {
 pub struct Gateway {
     pub(super) settings: Settings,
     pub(super) view: View,
+    pub(super) access: Access,
     pub(super) core: Core,
     pub(super) now: Time,
     pub(super) connections: Connections,
@@ -199,6 +209,7 @@ impl Gateway {
         Self {
             settings,
             view,
+            access: Access::default(),
             core,
             now: Time(0),
             connections: Connections::default(),
@@ -251,7 +262,11 @@ impl Gateway {
     ) {
         self.now = self.now.max(now);
         if !self.has_room(elsewhere) {
-            return self.turn_away(connection);
+            let also = if self.settings.forward { "" } else { " + cluster connections" };
+            return self.turn_away(connection, &format!("ERR max number of clients{also} reached"));
+        }
+        if self.guard().shuts_out(from.ip()) {
+            return self.turn_away(connection, &LoginError::Protected.to_string());
         }
         self.books.statistics.accepted += 1;
         let (core, smp) = (u64::from(self.settings.core), u64::from(self.settings.smp));
@@ -259,6 +274,7 @@ impl Gateway {
         self.accepted += 1;
         let mut state = Connection::new(connection, client, (from, to), self.now);
         state.door = self.settings.door_of(to);
+        state.login = self.guard().anonymous();
         self.connections.insert(state);
     }
 
@@ -289,6 +305,9 @@ impl Gateway {
         self.books.statistics.tick(self.now);
         self.core.handle_timeout(self.now);
         self.maybe_resume();
+        if self.access.retry_at.take_if(|at| *at <= self.now).is_some() {
+            self.release_postponed();
+        }
         self.watch_clients();
     }
 
@@ -297,10 +316,16 @@ impl Gateway {
     /// It may be in the past, and may be earlier than necessary.
     pub fn deadline(&self) -> Option<Time> {
         let pause = self.pause.map(|pause| pause.until);
-        [self.core.deadline(), pause, self.next_watch(), self.books.statistics.next_sample()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            self.core.deadline(),
+            pause,
+            self.access.retry_at,
+            self.next_watch(),
+            self.books.statistics.next_sample(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Where native clients reach this node, as it was told at first.

@@ -1,5 +1,6 @@
 //! What a connection begins and ends with: `HELLO`, `AUTH`, `PING`, `ECHO`, `SELECT`, `RESET`, `QUIT`.
 
+use sunstar_acl::DEFAULT_USER;
 use sunstar_wire::resp::Protocol;
 
 use super::connection::Connection;
@@ -12,7 +13,11 @@ use super::table::{Args, Verdict};
 /// strings and connections, is served as well, and clients keep copies of values (`CLIENT TRACKING`) from it on only.
 pub(super) const REDIS_VERSION: &str = "7.4.0";
 
-const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
+const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. Are you \
+    sure your configuration is correct?";
+const HELLO_UNKNOWN: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO \
+    <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at \
+    the same time";
 
 pub(super) fn ping(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     match args.len() {
@@ -39,6 +44,9 @@ pub(super) fn reset(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
     gateway.end_tracking(state.id);
     gateway.let_go(&std::mem::take(&mut state.watched));
     state.reset();
+    if std::mem::replace(&mut state.login, gateway.guard().anonymous()).is_some() {
+        state.reset_at = gateway.now;
+    }
     state.reply(|writer| writer.simple("RESET"));
     Verdict::Done
 }
@@ -60,21 +68,21 @@ pub(super) fn select(gateway: &mut Gateway, state: &mut Connection, args: Args<'
     Verdict::Done
 }
 
-/// There is one user, `default`, without a password: as in Redis unless told otherwise.
 pub(super) fn auth(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    match args.len() {
-        2 => gateway.refuse(
-            state,
-            "ERR AUTH <password> called without any password configured for the default user. Are \
-             you sure your configuration is correct?",
-        ),
-        3 if args.at(1) == b"default" => {
-            state.ok();
-            Verdict::Done
+    let name = match args.len() {
+        2 if gateway.guard().users().default_user().needs_no_password() => {
+            let waited = gateway.await_users(state, state.last.expect("it is being carried out"));
+            return waited.err().unwrap_or_else(|| gateway.refuse(state, NO_PASSWORD));
         }
-        3 => gateway.refuse(state, WRONG_PASSWORD),
-        _ => gateway.refuse(state, "ERR syntax error"),
+        2 => DEFAULT_USER,
+        3 => args.at(1),
+        _ => return gateway.refuse(state, "ERR syntax error"),
+    };
+    if let Err(verdict) = gateway.log_in(state, name, args.at(args.len() - 1)) {
+        return verdict;
     }
+    state.ok();
+    Verdict::Done
 }
 
 pub(super) fn hello(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
@@ -88,13 +96,11 @@ pub(super) fn hello(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
             return gateway.refuse(state, error);
         }
     };
-    let mut name = None;
+    let (mut name, mut credentials) = (None, None);
     let mut at = 2;
     while at < args.len() {
         if args.is(at, "auth") && at + 2 < args.len() {
-            if args.at(at + 1) != b"default" {
-                return gateway.refuse(state, WRONG_PASSWORD);
-            }
+            credentials = Some((args.at(at + 1), args.at(at + 2)));
             at += 3;
         } else if args.is(at, "setname") && at + 1 < args.len() {
             name = Some(args.at(at + 1));
@@ -104,10 +110,18 @@ pub(super) fn hello(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
             return gateway.refuse(state, &error);
         }
     }
+    if name.is_some_and(|name| !is_plain_name(name)) {
+        return gateway.refuse(state, super::session::BAD_NAME);
+    }
+    if let Some(Err(verdict)) =
+        credentials.map(|(user, password)| gateway.log_in(state, user, password))
+    {
+        return verdict;
+    }
+    if state.login.is_none() {
+        return gateway.refuse(state, HELLO_UNKNOWN);
+    }
     if let Some(name) = name {
-        if !is_plain_name(name) {
-            return gateway.refuse(state, super::session::BAD_NAME);
-        }
         state.name = name.to_vec();
     }
     state.protocol = protocol;

@@ -12,6 +12,8 @@ const TEXTS: &[(&str, &str)] = &[
 CAT [<category>]
     List all commands that belong to <category>, or all command categories
     when no category is specified.
+DELUSER <username> [<username> ...]
+    Delete users and close their connections.
 DRYRUN <username> <command> [<arg> ...]
     Returns whether the user can execute the given command without executing the command.
 GETUSER <username>
@@ -21,8 +23,14 @@ GENPASS [<bits>]
     be used to specify a different size.
 LIST
     Show users details in config file format.
+LOAD
+    Fails: there is no ACL file.
 LOG [<count> | RESET]
     Show the ACL log entries.
+SAVE
+    Does nothing: users are always stored.
+SETUSER <username> [<rule> ...]
+    Create or change a user of the whole cluster.
 USERS
     List all the registered usernames.
 WHOAMI

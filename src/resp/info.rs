@@ -230,6 +230,8 @@ fn stats(_: &Gateway, report: &Report, text: &mut String) {
             ("total_reads_processed", statistics.receipts),
             ("total_writes_processed", statistics.sendings),
             ("acl_access_denied_auth", statistics.errors.get("WRONGPASS").copied().unwrap_or(0)),
+            ("acl_access_denied_cmd", report.denied.0),
+            ("acl_access_denied_key", report.denied.1),
         ],
     );
     let Sample { bytes_in, bytes_out, .. } = statistics.per_second;
@@ -245,7 +247,7 @@ fn stats(_: &Gateway, report: &Report, text: &mut String) {
          active_defrag_hits active_defrag_misses active_defrag_key_hits active_defrag_key_misses \
          total_active_defrag_time current_active_defrag_time unexpected_error_replies \
          dump_payload_sanitizations io_threaded_reads_processed io_threaded_writes_processed \
-         acl_access_denied_cmd acl_access_denied_key acl_access_denied_channel",
+         acl_access_denied_channel",
     );
 }
 

@@ -11,6 +11,7 @@
 
 use std::fmt;
 
+use sunstar_acl::{Edit, EditAnswer, LogEntry, Reason};
 use sunstar_base::{Change, ConnectionId, Time};
 use sunstar_wire::resp::Writer;
 
@@ -71,6 +72,12 @@ pub(super) enum Question {
     ForgetLatencies(Vec<String>),
     /// To tell this core what changes.
     Track(u16),
+    /// What it has refused.
+    Refusals,
+    /// To forget that.
+    ForgetRefusals,
+    /// Asked of the node's editor of users instead of the cores, by this author.
+    EditUsers(Box<(String, Edit)>),
 }
 
 /// One core's answer.
@@ -85,6 +92,9 @@ pub(super) enum Part {
     Report(Box<Report>),
     SlowCommands(Vec<SlowCommand>),
     Latencies(Latencies),
+    Refusals(Vec<LogEntry>),
+    /// The only part of its inquiry.
+    Edited(EditAnswer),
 }
 
 /// What a core has done for clients, and has of them now.
@@ -106,6 +116,8 @@ pub(super) struct Report {
     pub(super) watched: (usize, usize),
     /// Of clients that keep copies.
     pub(super) copies: Counts,
+    /// Commands, and keys, that users were denied.
+    pub(super) denied: (u64, u64),
 }
 
 /// Writes the reply from the parts of all cores.
@@ -152,6 +164,27 @@ impl Gateway {
         Verdict::Begun
     }
 
+    /// Has the cluster's users edited, and answers once that is in force.
+    pub(super) fn edit_users(&mut self, state: &mut Connection, edit: Edit) -> Verdict {
+        if let Err(verdict) = self.await_users(state, state.last.expect("it is being carried out"))
+        {
+            return verdict;
+        }
+        let counts = matches!(edit, Edit::Delete(_));
+        let question = Question::EditUsers(Box::new((state.author(), edit)));
+        self.ask(state, question, move |_, parts, writer| match &parts[0] {
+            Part::Edited(Err(error)) => writer.error(error),
+            Part::Edited(Ok(deleted)) if counts => writer.amount(*deleted),
+            _ => writer.ok(),
+        })
+    }
+
+    /// The answer to [`Output::EditUsers`].
+    pub fn users_edited(&mut self, ticket: u64, answer: EditAnswer, now: Time) {
+        self.now = self.now.max(now);
+        self.take_part(ticket, Part::Edited(answer));
+    }
+
     /// Answers another core, or begins an inquiry; whether there was anything to do. The connection that asks is in
     /// its place again: it is among those that are asked about. `figures`: what this core holds.
     #[inline]
@@ -169,6 +202,11 @@ impl Gateway {
         let Some(inquiry) = self.asked.pop_front() else { return false };
         self.tickets += 1;
         let ticket = self.tickets;
+        if let Question::EditUsers(request) = &inquiry.question {
+            self.outputs.push_back(Output::EditUsers { ticket, request: request.clone() });
+            self.inquiries.insert(ticket, inquiry);
+            return true;
+        }
         for core in self.other_cores() {
             let question = inquiry.question.clone();
             self.tell(core, Content::Question { ticket, question });
@@ -207,8 +245,9 @@ impl Gateway {
     /// One core's answer; the command is answered once all are there.
     fn take_part(&mut self, ticket: u64, part: Part) {
         let inquiry = self.inquiries.get_mut(&ticket).expect("each core answers once");
+        let awaited = if matches!(part, Part::Edited(_)) { 1 } else { self.settings.smp };
         inquiry.parts.push(part);
-        if inquiry.parts.len() < usize::from(self.settings.smp) {
+        if inquiry.parts.len() < usize::from(awaited) {
             return;
         }
         let inquiry = self.inquiries.remove(&ticket).expect("looked up just now");
@@ -250,6 +289,12 @@ impl Gateway {
             Question::ForgetLatencies(events) => {
                 Part::Latencies(self.books.latencies.forget(events))
             }
+            Question::Refusals => Part::Refusals(self.refusals()),
+            Question::ForgetRefusals => {
+                self.access.guard.borrow_mut().log.clear();
+                Part::Done
+            }
+            Question::EditUsers(_) => unreachable!("no core is asked"),
             Question::Track(core) => {
                 self.core_tracks(*core, true);
                 Part::Done
@@ -275,6 +320,7 @@ impl Gateway {
             ),
             watched: (watched().count(), watched().sum()),
             copies: self.count_copies(),
+            denied: (self.guard().log.total(Reason::Command), self.guard().log.total(Reason::Key)),
         }
     }
 }
@@ -295,6 +341,7 @@ pub(super) fn sum_of(parts: Vec<Part>) -> Report {
         let (query, replies) = report.longest;
         sum.longest = (sum.longest.0.max(query), sum.longest.1.max(replies));
         sum.watched = (sum.watched.0 + report.watched.0, sum.watched.1 + report.watched.1);
+        sum.denied = (sum.denied.0 + report.denied.0, sum.denied.1 + report.denied.1);
         sum.copies.add(report.copies);
         sum
     });

@@ -13,6 +13,11 @@ use super::parameters::{Class, Parameter};
 /// How often clients are looked at.
 const WATCH_INTERVAL: Micros = Micros::from_secs(1);
 
+/// How long a client may take to log in. A person may be typing.
+const LOGIN_TIME: Micros = Micros::from_secs(30);
+/// Bytes of replies that are held for a client that has not logged in.
+const STRANGERS_REPLIES_MAX: usize = 16 << 10;
+
 impl Gateway {
     /// Whether there may be another client, if the other cores have so many.
     pub(super) fn has_room(&self, elsewhere: usize) -> bool {
@@ -20,20 +25,19 @@ impl Gateway {
         clients < self.books.parameters.amount(Parameter::ClientsMax)
     }
 
-    /// Tells a client that it is one too many.
-    pub(super) fn turn_away(&mut self, connection: ConnectionId) {
+    /// Tells a new client why it cannot stay.
+    pub(super) fn turn_away(&mut self, connection: ConnectionId, error: &str) {
         self.books.statistics.refused += 1;
-        let error: &[u8] = if self.settings.forward {
-            b"-ERR max number of clients reached\r\n"
-        } else {
-            b"-ERR max number of clients + cluster connections reached\r\n"
-        };
-        self.outputs.push_back(Output::Send { connection, bytes: error.to_vec() });
+        self.outputs
+            .push_back(Output::Send { connection, bytes: format!("-{error}\r\n").into_bytes() });
         self.outputs.push_back(Output::Close { connection });
     }
 
     /// Bytes that a client may leave untaken before its next commands wait.
     pub(super) fn replies_max(&self, state: &Connection) -> usize {
+        if state.login.is_none() {
+            return STRANGERS_REPLIES_MAX;
+        }
         let [hard, soft, _] = limits_of(state).map(|limit| self.books.parameters.amount(limit));
         let limit = usize::try_from(hard.max(soft)).unwrap_or(usize::MAX);
         if limit == 0 { REPLIES_MAX } else { REPLIES_MAX.max(limit.saturating_add(1)) }
@@ -80,15 +84,19 @@ impl Gateway {
                 .is_some_and(|since| self.now.since(since) >= Micros::from_secs(seconds));
             let is_silent = idle.0 > 0 && self.now.since(state.heard) > idle;
             let is_idle = is_silent && !state.is_waiting() && !state.monitors;
-            if is_slow || is_idle {
-                let (connection, reason) = (state.id, if is_slow { UNTAKEN } else { SILENT });
-                self.outputs.push_back(Output::Cut { connection, reason });
+            let is_late = state.login.is_none()
+                && state.under_way == 0
+                && self.now.since(state.reset_at) > LOGIN_TIME;
+            let reasons = [(is_slow, UNTAKEN), (is_idle, SILENT), (is_late, NO_LOGIN)];
+            if let Some(&(_, reason)) = reasons.iter().find(|(holds, _)| *holds) {
+                self.outputs.push_back(Output::Cut { connection: state.id, reason });
             }
         }
     }
 }
 
 const UNTAKEN: &str = "it did not take what it was sent (client-output-buffer-limit)";
+const NO_LOGIN: &str = "it did not authenticate in time";
 const SILENT: &str = "it said nothing for too long (timeout)";
 
 fn limits_of(state: &Connection) -> [Parameter; 3] {

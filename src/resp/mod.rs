@@ -93,6 +93,7 @@ mod transaction;
 mod view;
 mod watch;
 
+pub use access::{NativeClient, Screened, catalogue};
 pub use connection::{AHEAD_MAX, QUERY_MAX, REPLIES_MAX};
 pub use door::{Door, DoorOutput};
 pub use gateway::{Gateway, Output, Settings};

@@ -66,7 +66,10 @@ pub(super) fn told(args: Args<'_>) -> Vec<Vec<u8>> {
 fn shorten(args: Args<'_>, count: usize, mut take: impl FnMut(&[u8])) {
     let is_whole = args.len() <= count;
     let shown = if is_whole { args.len() } else { count - 1 };
-    let has_secrets = args.is(0, "auth") || args.is(0, "hello");
+    let name = args.at(0);
+    let has_secrets = ["auth", "hello", "acl", "config"]
+        .iter()
+        .any(|it| name.eq_ignore_ascii_case(it.as_bytes()));
     for (at, argument) in args.from(0).take(shown).enumerate() {
         if has_secrets && is_secret(args, at) {
             take(b"(redacted)");
@@ -90,6 +93,10 @@ pub(super) fn is_secret(args: Args<'_>, at: usize) -> bool {
     match at {
         0 => false,
         _ if args.is(0, "auth") => true,
+        _ if args.is(0, "acl") => at > 1 && (args.is(1, "setuser") || args.is(1, "dryrun")),
+        _ if args.is(0, "config") => {
+            args.is(at - 1, "requirepass") || args.is(at - 1, "masterauth")
+        }
         _ => args.is(0, "hello") && (follows(1) || follows(2)),
     }
 }

@@ -48,7 +48,7 @@ pub(super) static SESSION: &[Word] = &[
 ];
 
 /// Where the command begins within a `ONCE`.
-const INNER: usize = 4;
+pub(super) const INNER: usize = 4;
 
 pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if !state.takes(Way::Write) {

@@ -60,15 +60,18 @@ impl Gateway {
         let now = self.now;
         let present = self.pause.filter(|pause| now < pause.until);
         self.pause = pause.map(|pause| present.map_or(pause, |present| present.and(pause)));
-        self.maybe_resume();
+        self.release_postponed();
     }
 
     /// Carries on with what was held back, once the pause is over.
     pub(super) fn maybe_resume(&mut self) {
-        if self.pause.is_some_and(|pause| self.now < pause.until) {
-            return;
+        if self.pause.take_if(|pause| self.now >= pause.until).is_some() {
+            self.release_postponed();
         }
-        self.pause = None;
+    }
+
+    /// Has all commands that were held back looked at again.
+    pub(super) fn release_postponed(&mut self) {
         for connection in std::mem::take(&mut self.postponed) {
             if let Some(state) = self.connections.get_mut(connection) {
                 state.is_postponed = false;
@@ -77,7 +80,7 @@ impl Gateway {
         }
     }
 
-    /// The command is looked at again when the pause is over.
+    /// The command is looked at again after `release_postponed`.
     pub(super) fn postpone(&mut self, state: &mut Connection) -> Verdict {
         if !state.is_postponed {
             state.is_postponed = true;

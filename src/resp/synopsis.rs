@@ -19,10 +19,12 @@ const LIFETIME_MS: &str = "key milliseconds [condition: NX | XX | GT | LT]";
 /// By name; those that are not here take none.
 const LINES: &[(&str, &str)] = &[
     ("acl|cat", "[category]"),
+    ("acl|deluser", "username ..."),
     ("acl|dryrun", "username command [arg ...]"),
     ("acl|genpass", "[bits]"),
     ("acl|getuser", "username"),
     ("acl|log", "[operation: count | RESET]"),
+    ("acl|setuser", "username [rule ...]"),
     ("append", "key value"),
     ("auth", "[username] password"),
     ("bitcount", "key [range: start end [unit: BYTE | BIT]]"),

@@ -207,6 +207,11 @@ impl fmt::Debug for Called {
 }
 
 impl Called {
+    /// A command, then each of its subcommands.
+    pub(super) fn with_words(command: &'static Command) -> impl Iterator<Item = Self> {
+        [None].into_iter().chain(command.words().map(Some)).map(move |word| Self { command, word })
+    }
+
     /// Whether `COMMAND` tells this flag of it.
     pub(super) fn has(self, flag: &str) -> bool {
         has(self.flags(), flag)
@@ -260,6 +265,7 @@ impl Called {
             _ if matches!(name, "asking" | "command" | "readonly" | "readwrite" | "wait") => {
                 categories.push("@connection");
             }
+            _ if matches!(name, "dbsize" | "flushall" | "flushdb") => categories.push("@keyspace"),
             "generic" => categories.push("@keyspace"),
             "string" => categories.push("@string"),
             "bitmap" => categories.push("@bitmap"),

@@ -1,5 +1,6 @@
 //! The gateway beside a cluster in one struct: what clients send, what they are answered.
 
+mod access;
 mod clients;
 mod copies;
 mod cores;
@@ -163,6 +164,10 @@ impl Door {
                 Output::Close { connection } | Output::Cut { connection, .. } => {
                     self.closed.push(connection);
                     self.gateway.closed(connection);
+                }
+                Output::EditUsers { ticket, request } => {
+                    let answer = self.edit_users(&request.1);
+                    self.gateway.users_edited(ticket, answer, self.now);
                 }
                 Output::Hold { .. } | Output::TellChanges { .. } => {}
                 Output::Tell { core, message } => self.letters.push((core, message)),

@@ -66,6 +66,11 @@ impl Transaction {
         self.count
     }
 
+    /// The queued commands that have keys.
+    pub(super) fn calls(&self) -> Vec<&[u8]> {
+        arguments_of(&self.calls).unwrap_or_default()
+    }
+
     /// Bytes held for it.
     pub(super) const fn held(&self) -> usize {
         self.calls.len() + self.plain_bytes

@@ -1,5 +1,6 @@
 //! Asking a node at its administration port, and again until something is so.
 
+use std::io;
 use std::time::{Duration, Instant};
 
 use serde::de::DeserializeOwned;
@@ -29,9 +30,16 @@ pub(super) fn ask<T: DeserializeOwned>(
     body: &str,
     patience: Duration,
 ) -> Result<T, Unanswered> {
+    answer_of(address, http::post(address, path, body, patience))
+}
+
+/// What a node has answered in JSON.
+pub(super) fn answer_of<T: DeserializeOwned>(
+    address: &str,
+    response: io::Result<http::Response>,
+) -> Result<T, Unanswered> {
     let silent = |cause: String| Unanswered::Silent(format!("{address}: {cause}"));
-    let response =
-        http::post(address, path, body, patience).map_err(|error| silent(error.to_string()))?;
+    let response = response.map_err(|error| silent(error.to_string()))?;
     if response.code == 200 {
         return serde_json::from_str(&response.body)
             .map_err(|error| silent(format!("answered what is not understood: {error}")));

@@ -5,12 +5,12 @@ mod ctl;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::{Arg, ArgAction, ArgMatches, Args, Command};
 
 use super::layers::Layers;
 use super::setting::{Kind, SETTINGS, Setting};
 use crate::base::{ClusterVersion, GroupId, NodeId};
-use crate::load;
+use crate::load::{self, access::AccessFlags};
 use crate::wire::frame::PROTOCOL_VERSION;
 
 /// The version, and the commit if whoever built it said which (`SUNSTAR_COMMIT`).
@@ -45,11 +45,18 @@ pub(crate) fn command() -> Command {
         .subcommand(ctl::ctl())
         .subcommand(config())
         .subcommand(inspect())
+        .subcommand(recover_password())
         .subcommand(recover_quorum())
         .subcommand(super::check::command().args(settings()))
         .subcommand(super::generate::command())
         .subcommand(Command::new("version").about("Show the version"))
+        .mut_subcommands(|it| {
+            if CALLERS.contains(&it.get_name()) { AccessFlags::augment_args(it) } else { it }
+        })
 }
+
+/// The commands that call a cluster through `http`, and so take a user and certificates.
+pub(crate) const CALLERS: &[&str] = &["ctl", "export", "import"];
 
 const EXAMPLES: &str = "\
 Try it:
@@ -80,7 +87,7 @@ fn start() -> Command {
             "Run a node; the first start creates its data directory.\n\n\
              On SIGTERM or SIGINT the node transfers leadership of its groups to other nodes, \
              finishes requests in flight and exits with 0; a second signal ends it at once. \
-             SIGHUP reloads the log level.",
+             SIGHUP reloads the log level, the certificates and the [security] settings.",
         )
         .args(settings())
         .arg(
@@ -95,6 +102,12 @@ fn start() -> Command {
 
 /// The hidden flag by which `dev` ties its nodes to its own life.
 pub(crate) const EXIT_WITH_PARENT: &str = "exit-with-parent";
+
+fn recover_password() -> Command {
+    Command::new("recover-password")
+        .about("On a stopped node: give the default user all rights and the --password-file")
+        .args(settings())
+}
 
 fn recover_quorum() -> Command {
     Command::new("recover-quorum")

@@ -10,6 +10,7 @@ use super::layers::{ConfigError, Layers, Origin, toml_text};
 use super::logging::read_filter;
 use super::machine::Machine;
 use super::membership::Membership;
+use super::security::SecurityConfig;
 use super::setting::SETTINGS;
 use super::{byte_size, cpu_list};
 use crate::base::limits::CORES_MAX;
@@ -66,6 +67,8 @@ pub(crate) struct Config {
     pub(crate) lease_drift_percent: u64,
     /// Bytes of one segment of the log.
     pub(crate) segment_bytes: u64,
+    /// Who may connect.
+    pub(crate) security: SecurityConfig,
     /// What is logged.
     pub(crate) log_level: String,
     /// How it is logged.
@@ -108,7 +111,10 @@ impl Config {
         doors.extend(resp_addr.iter().map(|&address| ("resp.addr", address)));
         reader.check_doors(&doors)?;
         reader.check_list(node, (client_addr, peer_addr), &membership)?;
+        let security =
+            reader.security([membership.addresses_of(node), resp_advertised.clone()].concat())?;
         Ok(Self {
+            security,
             node,
             data_dir: PathBuf::from(reader.text("node.data_dir")),
             client_addr,
@@ -141,16 +147,8 @@ impl Config {
         })
     }
 
-    /// What is to be logged, as the layers have it, whatever the other settings are.
-    ///
-    /// # Errors
-    /// If it cannot be read.
-    pub(crate) fn read_log_level(layers: &Layers) -> Result<String, ConfigError> {
-        Reader { layers }.log_level()
-    }
-
     /// The value of the setting called `name`, as one would write it; empty: not set.
-    fn text(&self, name: &str) -> String {
+    fn text(&self, name: &str, given: &str) -> String {
         match name {
             "node.id" => self.node.to_string(),
             "node.data_dir" => self.data_dir.display().to_string(),
@@ -185,6 +183,8 @@ impl Config {
             "raft.heartbeat_interval_ms" => (self.heartbeat_interval.0 / 1_000).to_string(),
             "raft.lease_drift_percent" => self.lease_drift_percent.to_string(),
             "storage.log_segment_bytes" => byte_size::format(self.segment_bytes),
+            "security.protected_mode" => self.security.protected_mode().to_string(),
+            name if name.starts_with("security.") || name.starts_with("tls.") => given.to_owned(),
             "logging.level" => self.log_level.clone(),
             "logging.format" => match self.log_format {
                 LogFormat::Text => "text".to_owned(),
@@ -205,7 +205,7 @@ impl Config {
                 writeln!(out, "{gap}[{section}]").expect("a String takes all");
             }
             let given = layers.get(&setting.name());
-            let text = self.text(&setting.name());
+            let text = self.text(&setting.name(), &given.text);
             // Written out, the one node of a cluster alone would make other addresses another cluster.
             let is_alone = given.text.is_empty() && setting.name() == "cluster.initial_nodes";
             if is_alone || text.is_empty() {
@@ -257,7 +257,7 @@ impl Reader<'_> {
         self.text(name).parse().map_err(|error: T::Err| self.error(name, &error.to_string()))
     }
 
-    fn number(&self, name: &str, min: u64, max: u64) -> Result<u64, ConfigError> {
+    pub(super) fn number(&self, name: &str, min: u64, max: u64) -> Result<u64, ConfigError> {
         match self.text(name).parse() {
             Ok(number) if (min..=max).contains(&number) => Ok(number),
             _ => Err(self.error(name, &format!("write a whole number from {min} to {max}"))),
@@ -273,7 +273,7 @@ impl Reader<'_> {
         Ok(ClusterVersion(u8::try_from(number).expect("no more than the newest")))
     }
 
-    fn switch(&self, name: &str) -> Result<bool, ConfigError> {
+    pub(super) fn switch(&self, name: &str) -> Result<bool, ConfigError> {
         match self.text(name).as_str() {
             "true" | "1" | "yes" | "on" => Ok(true),
             "false" | "0" | "no" | "off" => Ok(false),

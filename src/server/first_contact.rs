@@ -20,6 +20,7 @@ use super::http;
 use super::membership::{FirstNodes, Membership};
 use crate::base::limits::HANDSHAKE_BODY_MAX;
 use crate::base::{AlignedBuf, ClusterId, GroupId, NodeId};
+use crate::client::Credentials;
 use crate::io;
 use crate::placement::NodeInfo;
 use crate::wire::frame::{PROTOCOL_VERSION, Scan, scan};
@@ -64,11 +65,11 @@ pub(super) fn agreed(config: &Config) -> Result<Config, Failure> {
 /// Which cluster a node is of, if it answers.
 fn cluster_of(other: &NodeInfo) -> Option<(NodeId, ClusterId)> {
     let mut stream = http::connect(&other.client_address, ANSWER_TIME).ok()?;
-    stream.set_read_timeout(Some(ANSWER_TIME)).ok()?;
     let mut hello = Vec::new();
-    // Cluster 0 is any.
+    // Cluster 0 is any. A refusal names the cluster too.
+    let credentials = http::access().credentials.as_ref().map(Credentials::parts);
     ClientHello { protocol: PROTOCOL_VERSION, cluster: ClusterId(0), group: GroupId(0) }
-        .encode(&mut hello);
+        .encode_with(credentials, &mut hello);
     stream.write_all(&hello).ok()?;
     let mut received = AlignedBuf::new();
     loop {

@@ -1,8 +1,36 @@
-//! One HTTP/1.1 request over a plain socket: all that asking an administration port takes.
+//! One HTTP/1.1 request over a blocking socket: all that asking an administration port takes.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::sync::OnceLock;
 use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+
+use crate::client::{Access, Credentials};
+use crate::io::GroupRefusal;
+use crate::tls::{Stream, explain};
+
+/// A process runs one command, as one user.
+static ACCESS: OnceLock<Access> = OnceLock::new();
+
+/// Sets the user and TLS of all connections that the command makes.
+pub(crate) fn use_access(access: Access) {
+    ACCESS.set(access).expect("it is set before the first connection");
+}
+
+/// What was set.
+pub(crate) fn access() -> &'static Access {
+    ACCESS.get_or_init(Access::default)
+}
+
+/// The body of a refusal, for people.
+pub(crate) fn complaint(body: &[u8]) -> String {
+    match serde_json::from_slice(body) {
+        Ok(GroupRefusal { message, remedy, .. }) => format!("{message}; {remedy}"),
+        Err(_) => String::from_utf8_lossy(body).trim().to_owned(),
+    }
+}
 
 /// An answer.
 #[derive(Debug)]
@@ -60,21 +88,45 @@ fn text(address: &str, code: u16, body: Vec<u8>) -> io::Result<Response> {
 /// `rest`: headers, an empty line and a body, if there are any.
 fn request(address: &str, line: &str, rest: &str, timeout: Duration) -> io::Result<(u16, Vec<u8>)> {
     let mut stream = connect(address, timeout)?;
-    stream.set_read_timeout(Some(timeout))?;
-    stream.set_write_timeout(Some(timeout))?;
+    let login = access().credentials.as_ref().map(Credentials::parts).map_or_else(
+        String::new,
+        |(user, password)| {
+            format!(
+                "Authorization: Basic {}\r\n",
+                BASE64_STANDARD.encode([user, password].join(&b':'))
+            )
+        },
+    );
     let rest = if rest.is_empty() { "\r\n" } else { rest };
-    let request = format!("{line} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n{rest}");
-    stream.write_all(request.as_bytes())?;
+    let request =
+        format!("{line} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n{login}{rest}");
+    stream.write_all(request.as_bytes()).map_err(explain)?;
     let mut bytes = Vec::new();
-    stream.take(RESPONSE_MAX).read_to_end(&mut bytes)?;
+    match stream.take(RESPONSE_MAX).read_to_end(&mut bytes) {
+        // A node that is starting closes without TLS' notice. A body that is cut short does not parse.
+        Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => return Err(explain(error)),
+        _ => {}
+    }
     parse(&bytes).ok_or_else(|| io::Error::other(format!("{address} does not speak HTTP")))
 }
 
-/// Connects to the first address of a name where somebody listens.
+/// Connects to the first address of a name where somebody listens, with TLS if the command uses it. Each read and
+/// write may take `timeout` too.
 ///
 /// # Errors
 /// If nobody does at any.
-pub(crate) fn connect(address: &str, timeout: Duration) -> io::Result<TcpStream> {
+pub(crate) fn connect(address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
+    let stream = connect_plain(address, timeout)?;
+    stream.set_nodelay(true)?;
+    stream.set_read_timeout(Some(timeout))?;
+    stream.set_write_timeout(Some(timeout))?;
+    Ok(match &access().tls {
+        Some(tls) => tls.connect(address)?.over(stream),
+        None => Box::new(stream),
+    })
+}
+
+fn connect_plain(address: &str, timeout: Duration) -> io::Result<TcpStream> {
     let targets: Vec<SocketAddr> = address.to_socket_addrs()?.collect();
     let mut failed = io::Error::other(format!("{address} names no address"));
     // One that is silent leaves time for the others.

@@ -13,6 +13,7 @@
 //! know only nodes that are no more, and does without if not. One that the cluster has removed is not
 //! added again by being restarted.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use super::asking::{Pauses, Unanswered, ask};
@@ -58,7 +59,7 @@ pub(crate) fn join(config: &Config, joining: &Joining) -> Result<NodeConfig, Fai
 /// What is kept, or something newer that the other node knows at once.
 fn newest(kept: KeptMap, joining: &Joining) -> KeptMap {
     match map_of(&joining.through, NEWS_TIME) {
-        Ok(told) if told.cluster == kept.cluster && told.map.epoch > kept.map.epoch => told,
+        Ok(Ok(told)) if told.cluster == kept.cluster && told.map.epoch > kept.map.epoch => told,
         _ => kept,
     }
 }
@@ -117,7 +118,7 @@ impl Asking<'_> {
 
     /// Does what can be done now: the map with this node in it, or what is waited for.
     fn step(&mut self) -> Result<Result<KeptMap, String>, Failure> {
-        let told = match map_of(&self.joining.through, ANSWER_TIME) {
+        let told = match map_of(&self.joining.through, ANSWER_TIME)? {
             Ok(told) => told,
             Err(cause) => return Ok(Err(cause)),
         };
@@ -193,13 +194,22 @@ fn is_up(node: NodeId, through: &str) -> Result<bool, Failure> {
     Ok(is_it(&status.json) || status.peers().any(is_up))
 }
 
-/// The map that a node goes by.
-fn map_of(address: &str, patience: Duration) -> Result<KeptMap, String> {
-    let (code, bytes) = http::get_bytes(address, "/map", patience)
-        .map_err(|error| format!("{address}: {error}"))?;
-    if code != 200 {
-        let said = String::from_utf8_lossy(&bytes);
-        return Err(format!("{address} answers {code}: {}", said.trim()));
-    }
-    KeptMap::decode(&bytes).map_err(|error| format!("{address} tells no map: {error}"))
+/// The map that a node goes by, or what to wait for.
+///
+/// # Errors
+/// If this node's password or certificate is refused: waiting would not help.
+fn map_of(address: &str, patience: Duration) -> Result<Result<KeptMap, String>, Failure> {
+    let (is_refused, cause) = match http::get_bytes(address, "/map", patience) {
+        Ok((200, bytes)) => {
+            return Ok(
+                KeptMap::decode(&bytes).map_err(|error| format!("{address} tells no map: {error}"))
+            );
+        }
+        Ok((code, said)) => (
+            matches!(code, 400..=403),
+            format!("{address} answers {code}: {}", http::complaint(&said)),
+        ),
+        Err(error) => (error.kind() == ErrorKind::PermissionDenied, format!("{address}: {error}")),
+    };
+    if is_refused { Err(Failure::failed(cause)) } else { Ok(Err(cause)) }
 }

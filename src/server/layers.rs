@@ -221,17 +221,20 @@ fn warning_about(name: &str, text: &str) -> Option<String> {
 /// the project's tests and tools.
 const OTHERS: &[&str] = &[
     "BUG",
+    "CACERT",
     "COMMIT",
     "CONFIG",
     "FUZZ",
     "LOAD_TARGET",
     "MISTAKE",
     "MOVES",
+    "PASSWORD",
     "RAFT_BUG",
     "RAFT_SEEDS",
     "SIM_SEEDS",
     "SIM_TRACE",
     "STORMS",
+    "USER",
 ];
 
 /// Whether a container platform sets this variable for a service called sunstar, or sunstar and something.

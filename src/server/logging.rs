@@ -9,7 +9,7 @@ use super::config::LogFormat;
 use super::nearest::nearest;
 
 /// Has events pass another filter from now on.
-pub(crate) type Refilter = Box<dyn Fn(&str) + Send>;
+pub(crate) type Refilter = Box<dyn Fn(&str) + Send + Sync>;
 
 /// Sends events that pass `filter` to standard error from now on.
 ///

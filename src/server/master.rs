@@ -7,11 +7,12 @@ use std::time::Duration;
 use clap::ArgMatches;
 use serde_json::Value;
 
-use super::asking::{Pauses, Unanswered, ask};
+use super::asking::{Pauses, Unanswered, answer_of, ask};
 use super::{http, status};
 use crate::base::{GroupId, Incarnation, NodeId};
 use crate::io::{
     GroupMembers, GroupOperation, GroupReason, PlacementOperation, PlacementView, Replacement,
+    UserOperation,
 };
 
 /// How long one answer may take.
@@ -108,6 +109,20 @@ impl Master {
                 Unanswered::Silent(_) => true,
             },
         )
+    }
+
+    /// Changes the users, or lists them.
+    ///
+    /// # Errors
+    /// If nobody answers, or it is refused.
+    pub(crate) fn users(&self, operation: Option<&UserOperation>) -> Result<Value, Unanswered> {
+        let question = |address: &str| match operation {
+            Some(operation) => {
+                ask(address, "/users", &serde_json::json!(operation).to_string(), PATIENCE)
+            }
+            None => answer_of(address, http::get(address, "/users", PATIENCE)),
+        };
+        self.any(question, Unanswered::may_pass)
     }
 
     /// Who is up, as one node sees it: node and whether.

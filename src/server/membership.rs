@@ -71,6 +71,15 @@ impl FirstNodes {
 }
 
 impl Membership {
+    /// Where clients and other nodes reach this node.
+    pub(super) fn addresses_of(&self, node: NodeId) -> Vec<String> {
+        let own = match self {
+            Self::First(first) => first.shard_map.node(node),
+            Self::Joining(joining) => Some(&joining.node),
+        };
+        own.map_or_else(Vec::new, |own| vec![own.client_address.clone(), own.peer_address.clone()])
+    }
+
     /// The value of the setting called `name`, as one would write it; empty: not set.
     pub(super) fn text(&self, name: &str) -> String {
         match (self, name) {

@@ -13,6 +13,7 @@
 //! cluster is not healthy; 2 the command line or the configuration cannot be used; 3 nobody answers, or it is
 //! not done in time.
 
+mod access;
 mod asking;
 mod backup;
 mod byte_size;
@@ -43,6 +44,7 @@ mod migration;
 mod nearest;
 mod ports;
 mod recover_quorum;
+mod security;
 mod setting;
 mod start;
 mod status;
@@ -53,7 +55,7 @@ mod watching;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::ArgMatches;
+use clap::{ArgMatches, FromArgMatches};
 
 use change::ChangeCommand;
 use config::Config;
@@ -67,17 +69,24 @@ use membership::{FirstNodes, Membership};
 use views::ViewCommand;
 
 use crate::io::identity_of;
-use crate::load;
+use crate::load::{self, access::AccessFlags};
 
 /// Runs what the command line asks for.
 pub fn main() -> ExitCode {
     let all = command_line::command().get_matches();
     let file = command_line::file_of(&all);
     let (name, matches) = all.subcommand().expect("a command is required");
-    if all.contains_id("config") && !["start", "check", "config", "recover-quorum"].contains(&name)
+    if all.contains_id("config")
+        && !["start", "check", "config", "recover-password", "recover-quorum"].contains(&name)
     {
         let cause = format!("--config is for settings of a node, and `{name}` has none: drop it");
         return Failure::usage(cause).report();
+    }
+    if command_line::CALLERS.contains(&name) {
+        match AccessFlags::from_arg_matches(matches).expect("it has these flags").read() {
+            Ok(access) => http::use_access(access),
+            Err(cause) => return Failure::usage(cause).report(),
+        }
     }
     let done = match (name, matches.subcommand()) {
         ("start", _) => start(file, matches),
@@ -89,6 +98,7 @@ pub fn main() -> ExitCode {
         ("config", Some(("print", matches))) => config_print(file.as_deref(), matches),
         ("inspect", Some(("backup", matches))) => backup::inspect(matches),
         ("inspect", Some((name, matches))) => inspect::inspect(name, matches),
+        ("recover-password", _) => recover_password(file.as_deref(), matches),
         ("recover-quorum", _) => recover_quorum(file.as_deref(), matches),
         ("check", _) => check::run(file.as_deref(), matches),
         ("generate", _) => generate::run(command_line::command(), matches),
@@ -99,11 +109,14 @@ pub fn main() -> ExitCode {
 }
 
 fn start(file: Option<PathBuf>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    let config = Config::read(&gather(file.as_deref(), matches)?, &Machine::look())?;
     let parent = matches.get_one::<i32>(command_line::EXIT_WITH_PARENT).copied();
-    let matches = matches.clone();
-    let gather_anew = move || gather(file.as_deref(), &matches);
-    start::start(&config, parent, move || Ok(Config::read_log_level(&gather_anew()?)?))
+    let (matches, machine) = (matches.clone(), Machine::look());
+    let read = move || Ok(Config::read(&gather(file.as_deref(), &matches)?, &machine)?);
+    start::start(&read()?, parent, read)
+}
+
+fn recover_password(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
+    access::recover_password(&Config::read(&gather(file, matches)?, &Machine::look())?)
 }
 
 fn recover_quorum(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
@@ -118,6 +131,8 @@ fn ctl(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
         ("restore", _) => backup::restore(matches),
         ("health", _) => Ok(HealthCommand::read(matches).run()),
         ("nodes" | "groups" | "shards" | "epochs", _) => Ok(ViewCommand::read(name, matches).run()),
+        ("reload", _) => Ok(access::reload(matches)),
+        ("user", Some((name, matches))) => access::user(name, matches),
         ("move-leader", _) => GroupCommand::read("transfer", matches).map(|command| command.run()),
         ("group", Some((name, matches))) => {
             GroupCommand::read(name, matches).map(|command| command.run())
@@ -171,6 +186,7 @@ fn config_check(file: Option<PathBuf>, matches: &ArgMatches) -> Result<ExitCode,
     add_environment(&mut Layers::new());
     let path = path.display();
     let config = Config::read(&layers, &Machine::look())?;
+    config.security.load().map_err(Failure::usage)?;
     let node = config.node;
     match config.membership {
         Membership::First(first) => {

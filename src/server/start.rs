@@ -8,30 +8,38 @@ use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 use super::config::Config;
 use super::failure::Failure;
 use super::membership::{FirstNodes, Membership};
-use super::{first_contact, joining, logging};
+use super::{first_contact, http, joining, logging};
 use crate::base::ClusterId;
-use crate::io::{self, KeptMap, NodeConfig, RespConfig, RespDoor};
+use crate::io::{self, KeptMap, NodeConfig, Reloader, RespConfig, RespDoor, Security};
 use crate::placement::ShardMap;
 
 /// Runs the node that `config` describes. With `parent`, a process id, it stops when that process
-/// is gone. `read_log_level`: what is to be logged by now.
+/// is gone. `read_again`: the settings as they are by now.
 pub(crate) fn start(
     config: &Config,
     parent: Option<i32>,
-    read_log_level: impl Fn() -> Result<String, Failure> + Send + 'static,
+    read_again: impl Fn() -> Result<Config, Failure> + Send + Sync + 'static,
 ) -> Result<ExitCode, Failure> {
     if let Some(parent) = parent {
         follow(parent).map_err(Failure::failed)?;
     }
     let refilter = logging::start(&config.log_level, config.log_format);
-    io::on_hangup(move || match read_log_level() {
-        Ok(level) => {
-            refilter(&level);
-            tracing::info!(level, "SIGHUP: the log level was read anew, and nothing else");
+    let (security, access) = config.security.load().map_err(Failure::usage)?;
+    http::use_access(access);
+    let reloader = Reloader::new(move || {
+        let config = read_again().map_err(|failure| failure.text)?;
+        let (security, _) = config.security.load()?;
+        refilter(&config.log_level);
+        Ok(security)
+    });
+    let on_signal = reloader.clone();
+    io::on_hangup(move || match on_signal.reload() {
+        Ok(()) => {
+            tracing::info!(
+                "SIGHUP: reloaded the log level, [security] and [tls], and nothing else"
+            );
         }
-        Err(failure) => {
-            tracing::error!(error = failure.text, "SIGHUP: the log level stays as it was");
-        }
+        Err(error) => tracing::error!(error, "SIGHUP: the settings stay as they were"),
     })
     .map_err(Failure::failed)?;
     let config = &first_contact::agreed(config)?;
@@ -39,7 +47,7 @@ pub(crate) fn start(
         Membership::First(_) => node_config(config)?,
         Membership::Joining(joining) => joining::join(config, joining)?,
     };
-    io::run(node).map_err(Failure::failed)?;
+    io::run(NodeConfig { security, reloader, ..node }).map_err(Failure::failed)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -119,6 +127,8 @@ pub(crate) fn node_of(config: &Config, home: Home) -> Result<NodeConfig, String>
         task_quota_ms: config.task_quota_ms,
         blocked_reactor_notify_ms: config.blocked_reactor_notify_ms,
         resp,
+        security: Security::default(),
+        reloader: Reloader::default(),
     })
 }
 

@@ -25,7 +25,11 @@ pub(crate) fn ask(address: &str, with_hash: bool) -> Result<NodeStatus, String> 
     let ready = http::get(address, "/readyz", PATIENCE).map_err(|error| fail(error.to_string()))?;
     let status = http::get(address, path, PATIENCE).map_err(|error| fail(error.to_string()))?;
     if status.code != 200 {
-        return Err(fail(format!("answered {} to {path}: {}", status.code, status.body.trim())));
+        return Err(fail(format!(
+            "answered {} to {path}: {}",
+            status.code,
+            http::complaint(status.body.as_bytes())
+        )));
     }
     let json = serde_json::from_str(&status.body)
         .map_err(|error| fail(format!("answered what is not JSON: {error}")))?;

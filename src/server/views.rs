@@ -178,9 +178,14 @@ fn epochs(PlacementView { epoch, history, .. }: &PlacementView) -> String {
     if history.is_empty() {
         return format!("epoch {epoch}: nothing has been changed yet\n");
     }
-    let mut rows = vec![head(&["EPOCH", "BEGAN", "WHAT"])];
-    for EpochView { epoch, at_ms, what } in history {
-        rows.push(vec![epoch.to_string(), utc(*at_ms), what.clone()]);
+    let mut rows = vec![head(&["EPOCH", "BEGAN", "WHAT", "BY"])];
+    for EpochView { epoch, at_ms, what, by } in history {
+        rows.push(vec![
+            epoch.to_string(),
+            utc(*at_ms),
+            what.clone(),
+            by.as_deref().unwrap_or("-").to_owned(),
+        ]);
     }
     aligned(&rows)
 }
@@ -321,7 +326,12 @@ pub(super) mod tests {
                 group(2, &[1], &[(8_192, 16_383)]),
                 group(3, &[2], &[]),
             ],
-            history: vec![EpochView { epoch: 7, at_ms: 1_700_000_000_123, what: "a".to_owned() }],
+            history: vec![EpochView {
+                epoch: 7,
+                at_ms: 1_700_000_000_123,
+                what: "a".to_owned(),
+                by: Some("ann@10.0.0.9:1".to_owned()),
+            }],
         };
         view.groups[0].progress =
             Some(GroupProgress { epoch: 6, arriving: 100, ..GroupProgress::default() });

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 
-use sunstar_base::{CoreId, Micros, Time};
+use sunstar_acl::{Guard, Policy};
+use sunstar_base::{CoreId, Freshness, Micros, Time};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{Input, ReactorConfig};
 use sunstar_resp::{Door, DoorOutput, Gateway, NodeFigures, NodeView, Output, Settings, View};
@@ -102,6 +103,7 @@ impl Process {
             }
             // These only bound the memory of sockets, which is not simulated.
             Output::Pause { .. } | Output::Resume { .. } | Output::Hold { .. } => {}
+            Output::EditUsers { .. } => unreachable!("no simulated client sends ACL"),
             Output::Core(action) => unreachable!("the door routes {action:?} itself"),
         }
     }
@@ -129,6 +131,13 @@ impl Process {
 impl Core {
     pub(super) fn door(&mut self) -> &mut Door<Wire> {
         self.door.as_mut().expect("this run has Redis clients")
+    }
+
+    /// A gateway serves no keys while it may have missed a change of users. That must not cost availability.
+    pub(super) fn trust_users(&mut self, freshness: Freshness) {
+        if let Some(door) = &mut self.door {
+            door.gateway.follow_guard(&Rc::new(Guard::new(Policy::default(), freshness).into()));
+        }
     }
 
     /// The view, if it has changed: building one at every tick would take much of a run's time.

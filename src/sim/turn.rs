@@ -138,6 +138,9 @@ impl Process {
             self.core(core).peering.set_strangers(now, &strangers);
             self.pump_peering(core, reach);
         }
+        if let Some((_, freshness)) = effects.users.take() {
+            self.core(core).trust_users(freshness);
+        }
         self.keep_busy();
         for effect in in_some_order(effects, &mut reach.out.random) {
             if self.meets_its_doom() {

@@ -21,6 +21,9 @@ pub struct ClientHello {
     pub group: GroupId,
 }
 
+/// A user's name and password, in a [`ClientHello`]'s frame.
+pub type Credentials<'a> = (&'a [u8], &'a [u8]);
+
 /// First to a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientHelloReply {
@@ -120,8 +123,15 @@ pub struct Replaced {
 impl ClientHello {
     /// Appends the frame to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
+        self.encode_with(None, out);
+    }
+
+    /// The same, for a user.
+    pub fn encode_with(&self, credentials: Option<Credentials<'_>>, out: &mut Vec<u8>) {
         let mut encoder = FrameEncoder::default();
         let args = schema::ClientHelloArgs {
+            user: credentials.map(|(user, _)| encoder.bytes(user)),
+            password: credentials.map(|(_, password)| encoder.bytes(password)),
             protocol: self.protocol,
             cluster: self.cluster.0,
             group: self.group.0,
@@ -143,6 +153,18 @@ impl ClientHello {
             group: GroupId(hello.group()),
         })
     }
+
+    /// The credentials in a frame, if it is a valid hello that has any.
+    pub fn credentials<'a>(frame: &Frame<'a>) -> Option<Credentials<'a>> {
+        let body = frame.body_of(FrameKind::ClientHello).ok()?;
+        let hello = verified_root::<schema::ClientHello<'_>>(body).ok()?;
+        Some((hello.user()?.bytes(), hello.password()?.bytes()))
+    }
+}
+
+/// Whether trying again will not help after this refusal, or this error of Redis.
+pub fn is_lasting_refusal(text: &str) -> bool {
+    ["NOAUTH ", "WRONGPASS ", "DENIED "].iter().any(|code| text.starts_with(code))
 }
 
 impl ClientHelloReply {

@@ -112,6 +112,7 @@ mod tests {
             Order::MembersSettled { epoch: 3 },
             Order::Govern { command: b"join" },
             Order::Govern { command: b"" },
+            Order::SetUsers { version: 7, table: b"users" },
             Order::FoundMaster { map: b"map" },
             Order::AddLane { lane: GroupId(5).with_lane(1) },
             Order::Raise { epoch: u64::MAX, version: ClusterVersion::SECOND },

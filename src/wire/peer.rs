@@ -228,6 +228,8 @@ pub enum PeerBody<'a> {
     },
     /// Members of a group compare their states.
     State(StateMessage),
+    /// How far the sender is with the table of users.
+    Users(UsersMessage<'a>),
     /// The shard map of an epoch.
     Map {
         /// Which.
@@ -288,6 +290,21 @@ pub enum StateMessage {
     },
     /// A member whose state is wrong asks its leader for a snapshot.
     Wants,
+}
+
+/// How far a node is with the table of users.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UsersMessage<'a> {
+    /// The version that it has.
+    pub held: u64,
+    /// The version that all its cores enforce.
+    pub applied: u64,
+    /// The version on its disk.
+    pub stored: u64,
+    /// The receiver is to answer, with its table if that is newer.
+    pub asks: bool,
+    /// Version `held`, or nothing.
+    pub table: &'a [u8],
 }
 
 /// What one core tells another of the cluster's versions.

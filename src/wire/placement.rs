@@ -9,7 +9,7 @@ mod command;
 mod state;
 
 pub use answer::{Answer, decode_answer, encode_answer};
-pub use command::{decode_command, encode_command};
+pub use command::{author_of_command, decode_command, encode_command, encode_command_by};
 pub use state::{decode_master, encode_master};
 // What is encoded, under the names of the schema's tables.
 pub use sunstar_placement::{

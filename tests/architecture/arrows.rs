@@ -10,6 +10,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "io",
         &[
+            "tls",
             "acl",
             "backup",
             "metrics",
@@ -28,6 +29,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "server",
         &[
+            "tls",
             "acl",
             "backup",
             "metrics",
@@ -104,6 +106,7 @@ const RESTRICTIONS: &[Restriction] = &[
         allowed: &[
             "io",
             "server",
+            "tls/pem.rs",
             // The drivers under the pure client core, and the engine that runs many of them.
             "client/blocking.rs",
             "client/blocking",

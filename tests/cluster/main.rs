@@ -27,5 +27,7 @@ mod resp;
 mod ring;
 mod rot;
 mod routing;
+#[cfg(test)]
+mod security;
 mod starts;
 mod support;

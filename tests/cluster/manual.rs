@@ -221,7 +221,7 @@ fn documented_fields(page: &str) -> Vec<String> {
 }
 
 #[track_caller]
-fn assert_same<T: Ord + std::fmt::Debug>(
+pub(crate) fn assert_same<T: Ord + std::fmt::Debug>(
     documented: impl IntoIterator<Item = T>,
     actual: impl IntoIterator<Item = T>,
 ) {
@@ -235,18 +235,18 @@ fn assert_same<T: Ord + std::fmt::Debug>(
 }
 
 /// The cells of each row of the table whose first column is headed `title`.
-fn rows<'a>(page: &'a str, title: &'a str) -> impl Iterator<Item = Vec<&'a str>> {
+pub(crate) fn rows<'a>(page: &'a str, title: &'a str) -> impl Iterator<Item = Vec<&'a str>> {
     let (_, table) = page.split_once(&format!("\n\n| {title} |")).expect(title);
     let rows = table.lines().skip(2).map_while(|line| line.strip_prefix('|'));
     rows.map(|row| row.split('|').collect())
 }
 
-fn quoted(text: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn quoted(text: &str) -> impl Iterator<Item = &str> {
     text.split('`').skip(1).step_by(2)
 }
 
 /// What stands between each `start` and the next `end`.
-fn between<'a>(text: &'a str, start: &str, end: &str) -> impl Iterator<Item = &'a str> {
+pub(crate) fn between<'a>(text: &'a str, start: &str, end: &str) -> impl Iterator<Item = &'a str> {
     text.split(start).skip(1).filter_map(move |rest| rest.split(end).next())
 }
 
@@ -260,7 +260,7 @@ fn pages() -> impl Iterator<Item = String> {
         .map(read)
 }
 
-fn read(path: impl AsRef<Path>) -> String {
+pub(crate) fn read(path: impl AsRef<Path>) -> String {
     let path = Path::new(ROOT).join(path);
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }

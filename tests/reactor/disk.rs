@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sunstar::base::GroupId;
+use sunstar::base::{GroupId, UserTable};
 use sunstar::reactor::{Input, LoadedSnapshot, LogRead, LogWrite, RecoverError, Recovered};
 use sunstar::wal::{BLOCK, LogConfig, LogError, Recovery, SegmentId};
 
@@ -18,6 +18,7 @@ pub(crate) struct Disk {
     pub(super) unfinished: BTreeMap<u64, Vec<u8>>,
     /// The shard map, if one was ever told.
     pub(super) map: Option<Vec<u8>>,
+    pub(crate) users: UserTable,
 }
 
 /// What the disk owes the reactor.
@@ -34,6 +35,8 @@ pub(super) enum Completion {
     Removal(GroupId),
     /// The shard map of an epoch is kept.
     Map(u64),
+    /// A version of the users is.
+    Users(u64),
 }
 
 impl Disk {
@@ -70,6 +73,7 @@ impl Completion {
             Self::NoSnapshot(snapshot) => Input::SnapshotFailed { snapshot },
             Self::Removal(group) => Input::SnapshotsRemoved { group },
             Self::Map(epoch) => Input::MapWritten { epoch },
+            Self::Users(version) => Input::UsersWritten { version },
         }
     }
 }

@@ -148,6 +148,7 @@ impl Door {
         let now = self.cluster.now;
         while let Some(output) = self.gateway.poll() {
             match output {
+                Output::EditUsers { .. } => unreachable!("no client sends ACL"),
                 Output::Core(Action::Connect { connection, address }) => {
                     let mut nodes = self.cluster.map().nodes.iter();
                     let node = nodes.find(|node| node.client_address == address);

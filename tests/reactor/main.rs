@@ -33,4 +33,5 @@ mod rot;
 mod scenarios;
 mod storm;
 mod transfers;
+mod users;
 mod versions;

@@ -14,11 +14,15 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use rustix::time::Timespec;
 use sunstar_base::{ConnectionId, Micros, Time, Unreachable};
 
-use super::super::core::{Action, Core};
+use super::super::access::Access;
+use super::super::core::Action;
+use super::super::machine::Machine;
+use super::super::transport::Transport;
 
 /// The sockets of one thread's client cores.
 pub struct Sockets {
     epoll: OwnedFd,
+    access: Access,
     /// By token, the number the kernel returns with an event; tokens are never reused.
     open: BTreeMap<u64, Socket>,
     /// The token of each core's connection.
@@ -39,6 +43,7 @@ struct Socket {
     connection: ConnectionId,
     address: SocketAddr,
     stream: TcpStream,
+    transport: Transport,
     /// Whether the core knows that it stands.
     established: bool,
 }
@@ -46,53 +51,6 @@ struct Socket {
 impl fmt::Debug for Sockets {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Sockets({})", self.open.len())
-    }
-}
-
-/// A client as a pure machine, for [`Sockets`] to drive: see [`Core`] for what each call means.
-pub trait Machine {
-    /// The next thing to do, if any.
-    fn poll_action(&mut self) -> Option<Action>;
-
-    /// What is to be sent on `connection`; empty if it is gone.
-    fn unsent(&self, connection: ConnectionId) -> &[u8];
-
-    /// The first `count` bytes of `unsent` went out.
-    fn handle_sent(&mut self, connection: ConnectionId, count: usize);
-
-    /// The connection stands.
-    fn handle_connected(&mut self, connection: ConnectionId, now: Time);
-
-    /// Bytes came in, in order.
-    fn handle_bytes(&mut self, connection: ConnectionId, bytes: &[u8], now: Time);
-
-    /// The connection is gone, or never came to be.
-    fn handle_closed(&mut self, connection: ConnectionId, now: Time);
-}
-
-impl Machine for Core {
-    fn poll_action(&mut self) -> Option<Action> {
-        self.poll_action()
-    }
-
-    fn unsent(&self, connection: ConnectionId) -> &[u8] {
-        self.unsent(connection)
-    }
-
-    fn handle_sent(&mut self, connection: ConnectionId, count: usize) {
-        self.handle_sent(connection, count);
-    }
-
-    fn handle_connected(&mut self, connection: ConnectionId, now: Time) {
-        self.handle_connected(connection, now);
-    }
-
-    fn handle_bytes(&mut self, connection: ConnectionId, bytes: &[u8], now: Time) {
-        self.handle_bytes(connection, bytes, now);
-    }
-
-    fn handle_closed(&mut self, connection: ConnectionId, now: Time) {
-        self.handle_closed(connection, now);
     }
 }
 
@@ -117,7 +75,16 @@ impl Sockets {
     /// # Errors
     /// If the system has no descriptor left.
     pub fn new() -> io::Result<Self> {
+        Self::with_access(Access::default())
+    }
+
+    /// The same, using the TLS of `access`.
+    ///
+    /// # Errors
+    /// As [`new`](Self::new).
+    pub fn with_access(access: Access) -> io::Result<Self> {
         Ok(Self {
+            access,
             epoll: epoll::create(epoll::CreateFlags::CLOEXEC)?,
             open: BTreeMap::new(),
             tokens: BTreeMap::new(),
@@ -196,6 +163,7 @@ impl Sockets {
     fn connect(&mut self, owner: usize, connection: ConnectionId, address: &str) -> io::Result<()> {
         let token = self.next_token;
         self.next_token += 1;
+        let transport = Transport::to(address, &self.access)?;
         let addresses: Vec<SocketAddr> = address.to_socket_addrs()?.collect();
         let address = self.unreachable.choose(&addresses).ok_or(ErrorKind::NotFound)?;
         let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
@@ -212,7 +180,7 @@ impl Sockets {
         stream.set_nodelay(true)?;
         let interest = EventFlags::IN | EventFlags::OUT | EventFlags::RDHUP | EventFlags::ET;
         epoll::add(&self.epoll, &stream, EventData::new_u64(token), interest)?;
-        let socket = Socket { owner, connection, address, stream, established: false };
+        let socket = Socket { owner, connection, address, stream, transport, established: false };
         self.open.insert(token, socket);
         self.tokens.insert((owner, connection), token);
         Ok(())
@@ -249,7 +217,15 @@ impl Sockets {
             match socket.stream.read(&mut self.buffer) {
                 Ok(0) => return self.lose(token, core, now),
                 Ok(count) => {
-                    core.handle_bytes(socket.connection, &self.buffer[..count], now);
+                    if socket
+                        .transport
+                        .received(core, socket.connection, &self.buffer[..count], now)
+                        .is_err()
+                    {
+                        // The alert tells the server why.
+                        self.flush(token, core, now);
+                        return self.lose(token, core, now);
+                    }
                     if count < self.buffer.len() {
                         // The socket is empty; more will raise another edge.
                         return;
@@ -267,12 +243,12 @@ impl Sockets {
     fn flush(&mut self, token: u64, core: &mut impl Machine, now: Time) {
         let Some(socket) = self.open.get_mut(&token) else { return };
         loop {
-            let unsent = core.unsent(socket.connection);
+            let unsent = socket.transport.unsent(core, socket.connection);
             if unsent.is_empty() || !socket.established {
                 return;
             }
             match socket.stream.write(unsent) {
-                Ok(count) => core.handle_sent(socket.connection, count),
+                Ok(count) => socket.transport.sent(core, socket.connection, count),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(_) => return self.lose(token, core, now),

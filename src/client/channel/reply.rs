@@ -87,6 +87,10 @@ impl Channel {
                 shared.map_stale |= fate == Fate::WrongGroup;
                 self.redirect(link, reply.head.leader, shared);
             }
+            Fate::Denied if reply.len() != batch.callers.len() => return Err(Mismatch),
+            Fate::Denied if !batch.in_doubt || batch.identity.is_none() => {
+                self.on_denied(at, reply, shared);
+            }
             Fate::SessionExpired => self.on_session_expired(at, shared),
             fate @ (Fate::Malformed | Fate::MemoryFull | Fate::DiskFull) if !batch.in_doubt => {
                 let batch = self.in_flight.remove(at).expect("found above");
@@ -109,6 +113,32 @@ impl Channel {
             }
         }
         Ok(())
+    }
+
+    /// Nothing of the frame at `at` has happened. Commands that merely shared it with a denied one are sent again.
+    fn on_denied(&mut self, at: usize, reply: &ReplyView<'_>, shared: &mut Shared) {
+        let batch = self.in_flight.remove(at).expect("found by the caller");
+        if batch.atomic {
+            return settle(batch, Outcome::Rejected(Rejection::Denied), shared);
+        }
+        let mut strays = Vec::new();
+        strays_of(&batch.frame, &batch.callers, &mut strays);
+        for ((stray, caller), (row, _)) in
+            strays.into_iter().zip(&batch.callers).zip(reply.answers())
+        {
+            if row.status == Status::Denied {
+                shared.completions.failed(
+                    caller.ticket,
+                    Outcome::Rejected(Rejection::Denied),
+                    Evidence::default(),
+                );
+            } else {
+                shared.strays.push(stray);
+            }
+        }
+        if batch.is_followed {
+            self.unstage_writes(shared);
+        }
     }
 
     /// The strays from position `first` on were refused for want of room. Those of slots that the group does not serve

@@ -38,6 +38,10 @@ impl MapFetch {
         Self { seeds: seeds.to_vec(), next, link: None, failures: 0, resume_at: Time(0) }
     }
 
+    pub(super) const fn seed_count(&self) -> usize {
+        self.seeds.len()
+    }
+
     /// Begins to ask, if a map is wanted and nobody is being asked.
     pub(super) fn pump(&mut self, shared: &mut Shared) {
         if !shared.map_stale || self.link.is_some() {

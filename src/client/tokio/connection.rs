@@ -8,11 +8,13 @@ use sunstar_base::{ConnectionId, Time};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, lookup_host};
 
+use super::super::access::Access;
 use super::super::core::Core;
+use super::super::transport::Transport;
 
 pub(super) enum Connection {
-    Opening(Pin<Box<dyn Future<Output = io::Result<TcpStream>> + Send>>),
-    Open(TcpStream),
+    Opening(Pin<Box<dyn Future<Output = io::Result<Self>> + Send>>),
+    Open(TcpStream, Transport),
 }
 
 impl Connection {
@@ -20,14 +22,15 @@ impl Connection {
     ///
     /// `rotation` chooses which of the host's addresses is tried first. In a fixed order, a silent
     /// first address would use up the connect timeout of every attempt.
-    pub(super) fn open(address: String, rotation: usize) -> Self {
+    pub(super) fn open(address: String, access: &Access, rotation: usize) -> Self {
+        let transport = Transport::to(&address, access);
         Self::Opening(Box::pin(async move {
             let mut addresses: Vec<_> = lookup_host(address).await?.collect();
             let first = rotation % addresses.len().max(1);
             addresses.rotate_left(first);
             let stream = TcpStream::connect(addresses.as_slice()).await?;
             stream.set_nodelay(true)?;
-            Ok(stream)
+            Ok(Self::Open(stream, transport?))
         }))
     }
 
@@ -44,19 +47,19 @@ impl Connection {
         buffer: &mut [u8],
         context: &mut Context<'_>,
     ) -> io::Result<bool> {
-        let mut stream = match self {
-            Self::Open(stream) => Pin::new(stream),
+        let (mut stream, transport) = match self {
+            Self::Open(stream, transport) => (Pin::new(stream), transport),
             Self::Opening(opening) => {
-                let Poll::Ready(stream) = opening.as_mut().poll(context)? else { return Ok(false) };
-                *self = Self::Open(stream);
+                let Poll::Ready(open) = opening.as_mut().poll(context)? else { return Ok(false) };
+                *self = open;
                 core.handle_connected(id, now);
                 return Ok(true);
             }
         };
-        while !core.unsent(id).is_empty() {
-            match stream.as_mut().poll_write(context, core.unsent(id))? {
+        while let unsent @ [_, ..] = transport.unsent(core, id) {
+            match stream.as_mut().poll_write(context, unsent)? {
                 Poll::Ready(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Poll::Ready(count) => core.handle_sent(id, count),
+                Poll::Ready(count) => transport.sent(core, id, count),
                 Poll::Pending => break,
             }
         }
@@ -67,7 +70,7 @@ impl Connection {
         if received.filled().is_empty() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        core.handle_bytes(id, received.filled(), now);
+        transport.received(core, id, received.filled(), now)?;
         Ok(true)
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, Sleep};
 use super::super::blocking::FAREWELL;
 use super::super::command::{Fields, Owned};
 use super::super::core::{Action, Core, Counters};
-use super::super::{Answer, ClientError, Options, Rejection};
+use super::super::{Access, Answer, ClientError, Options, Rejection};
 use super::connection::Connection;
 
 /// What a client asks of its driver. The client has checked the commands.
@@ -29,15 +29,16 @@ pub(super) enum Request {
 pub(super) type Waiter = oneshot::Sender<Result<Answer, ClientError>>;
 
 /// What the driver publishes after each turn.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Status {
-    /// Whether the shard map is known.
-    pub(super) is_ready: bool,
+    /// Set once the shard map is known, or the nodes have refused the client.
+    pub(super) start: Option<Result<(), String>>,
     pub(super) counters: Counters,
 }
 
 pub(super) struct Driver {
     core: Core,
+    access: Access,
     requests: mpsc::UnboundedReceiver<Request>,
     status: watch::Sender<Status>,
     /// By ticket: one for each command that the core has not completed.
@@ -73,12 +74,16 @@ impl Driver {
     pub(super) fn spawn(
         addresses: &[String],
         options: Options,
+        access: &Access,
     ) -> (mpsc::UnboundedSender<Request>, watch::Receiver<Status>) {
         let (sender, requests) = mpsc::unbounded_channel();
         let (status, receiver) = watch::channel(Status::default());
         let origin = Instant::now();
+        let mut core = Core::new(addresses, options);
+        core.set_credentials(access.credentials.clone());
         let driver = Self {
-            core: Core::new(addresses, options),
+            core,
+            access: access.clone(),
             requests,
             status,
             waiters: Map::default(),
@@ -140,7 +145,7 @@ impl Driver {
         while let Some(action) = self.core.poll_action() {
             match action {
                 Action::Connect { connection, address } => {
-                    let opening = Connection::open(address, self.random.usize(..));
+                    let opening = Connection::open(address, &self.access, self.random.usize(..));
                     self.connections.insert(connection, opening);
                 }
                 // Every connection is offered its unsent bytes in every turn.
@@ -182,9 +187,12 @@ impl Driver {
 
     fn publish(&mut self) {
         // Before the outcomes, so that a caller finds its own command counted.
-        let status = Status { is_ready: self.core.is_ready(), counters: self.core.counters() };
-        self.status
-            .send_if_modified(|old| std::mem::replace(old, status).is_ready != status.is_ready);
+        let refused = || self.core.refusal().map(|reason| Err(reason.to_owned()));
+        self.status.send_if_modified(|status| {
+            status.counters = self.core.counters();
+            let start = self.core.is_ready().then_some(Ok(())).or_else(refused);
+            std::mem::replace(&mut status.start, start) != status.start
+        });
         while let Some(completion) = self.core.poll_completion() {
             let waiter = self.waiters.remove(&completion.ticket).expect("one outcome per ticket");
             _ = waiter.send(Answer::of(completion.outcome));

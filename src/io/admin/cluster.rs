@@ -18,28 +18,29 @@
 //! A refusal is a JSON object with `reason`, `message` and `remedy`; its code says whether asking
 //! again may help (503), or not (400, 404, 409).
 
-use hyper::body::Incoming;
+use hyper::body::Bytes;
 use hyper::{Method, Request, StatusCode};
 
 use super::http::{Answer, body_of, bytes, json, respond, text};
-use super::query::{Inbox, Query, query};
+use super::query::{Author, Inbox, Query, query};
 use crate::base::GroupId;
 use crate::reactor::{AdminOutcome, GroupOperation, PlacementOperation};
 
 /// Answers a request to `/group/<name>`.
-pub(super) async fn group(name: &str, request: Request<Incoming>, inbox: &Inbox) -> Answer {
+pub(super) async fn group(name: &str, request: Request<Bytes>, inbox: &Inbox) -> Answer {
     let Ok(group) = name.parse::<GroupId>() else {
         return text(StatusCode::NOT_FOUND, format!("`{name}` is no group: try /group/1\n"));
     };
     let operation = match *request.method() {
         Method::GET => GroupOperation::Members {},
-        Method::POST => match body_of::<GroupOperation>(request, "operation").await {
+        Method::POST => match body_of::<GroupOperation>(&request, "operation") {
             Ok(operation) => operation,
             Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
         },
         _ => return text(StatusCode::METHOD_NOT_ALLOWED, "GET or POST\n"),
     };
-    let answered = query(inbox, move |asker| Query::Group { group, operation, asker });
+    let author = (operation != GroupOperation::Members {}).then(|| Author::of(&request));
+    let answered = query(inbox, move |asker| Query::Group { group, operation, author, asker });
     match answered.await {
         Some(AdminOutcome::Group(answer)) => respond(&answer),
         _ => text(StatusCode::GATEWAY_TIMEOUT, "the group's leader does not answer\n"),
@@ -47,16 +48,17 @@ pub(super) async fn group(name: &str, request: Request<Incoming>, inbox: &Inbox)
 }
 
 /// Answers a request to `/placement`.
-pub(super) async fn placement(request: Request<Incoming>, inbox: &Inbox) -> Answer {
+pub(super) async fn placement(request: Request<Bytes>, inbox: &Inbox) -> Answer {
     let operation = match *request.method() {
         Method::GET => PlacementOperation::Query { epoch: None },
-        Method::POST => match body_of::<PlacementOperation>(request, "operation").await {
+        Method::POST => match body_of::<PlacementOperation>(&request, "operation") {
             Ok(operation) => operation,
             Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
         },
         _ => return text(StatusCode::METHOD_NOT_ALLOWED, "GET or POST\n"),
     };
-    let answered = query(inbox, move |asker| Query::Master { operation, asker });
+    let answered =
+        query(inbox, move |asker| Query::Master { operation, author: Author::of(&request), asker });
     match answered.await {
         Some(AdminOutcome::Placement(answer)) => respond(&answer),
         _ => text(StatusCode::GATEWAY_TIMEOUT, "the shard master does not answer\n"),

@@ -16,14 +16,20 @@ pub(super) const SILENT: &str = "a core does not answer";
 
 pub(super) type Answer = Response<Full<Bytes>>;
 
+/// The request with all its body.
+pub(super) async fn with_body(request: Request<Incoming>) -> Result<Request<Bytes>, String> {
+    let (head, body) = request.into_parts();
+    let body =
+        Limited::new(body, BODY_BYTES_MAX).collect().await.map_err(|error| format!("{error}\n"))?;
+    Ok(Request::from_parts(head, body.to_bytes()))
+}
+
 /// What a request's body says, which is to be `what`.
-pub(super) async fn body_of<T: DeserializeOwned>(
-    request: Request<Incoming>,
+pub(super) fn body_of<T: DeserializeOwned>(
+    request: &Request<Bytes>,
     what: &str,
 ) -> Result<T, String> {
-    let body = Limited::new(request.into_body(), BODY_BYTES_MAX);
-    let body = body.collect().await.map_err(|error| format!("{error}\n"))?.to_bytes();
-    serde_json::from_slice(&body).map_err(|error| format!("no {what}: {error}\n"))
+    serde_json::from_slice(request.body()).map_err(|error| format!("no {what}: {error}\n"))
 }
 
 /// What was asked for, or why not.

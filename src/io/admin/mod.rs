@@ -2,21 +2,27 @@
 //!
 //! Core 0 accepts a connection and passes it to `server`. A request (`routes`) puts its questions to core 0 (`query`).
 
+mod access;
+mod admission;
 mod cluster;
 mod http;
 mod pages;
 mod query;
 mod replacement;
 mod report;
+mod rights;
 mod routes;
 mod server;
 mod starting;
 mod timeout;
+mod transport;
 
+pub use access::UserOperation;
 pub(super) use pages::Names;
 pub use query::MemberIdentity;
 pub(super) use query::{Asker, Identified, Query};
 pub use replacement::{GroupReplacement, Replacement, ReplacementStep};
 pub(super) use report::{CoreReport, NodeReport, PeerReport, REMOVED, RefusedReport};
+pub(super) use rights::{Admission, Denied};
 pub(super) use server::{EXECUTOR_MEMLOCK, Server};
 pub(super) use starting::Starting;

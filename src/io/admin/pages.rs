@@ -14,6 +14,8 @@ use std::sync::Arc;
 
 use hyper::header::{HOST, HeaderMap, HeaderName, ORIGIN};
 
+use crate::tls::host_of;
+
 /// Who has had this sent, in the words of browsers.
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
@@ -30,7 +32,7 @@ impl Names {
     }
 
     fn contain(&self, host: &str) -> bool {
-        let host = host.trim_start_matches('[').trim_end_matches(']').trim_end_matches('.');
+        let host = host.trim_end_matches('.');
         host.parse::<IpAddr>().is_ok() || self.0.iter().any(|name| name.eq_ignore_ascii_case(host))
     }
 
@@ -58,14 +60,6 @@ const OTHER_PAGE: &str = "a page of another site asked for this: it is not done.
                           program that sends neither Origin nor Sec-Fetch-Site\n";
 const OTHER_NAME: &str = "a browser asked for this at a name that this node does not have: it is not done. \
                           Open the page by the node's address\n";
-
-/// The host of `host:port`, or of a host alone.
-fn host_of(address: &str) -> &str {
-    match address.rsplit_once(':') {
-        Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => host,
-        _ => address,
-    }
-}
 
 #[cfg(test)]
 mod tests {

@@ -1,11 +1,15 @@
 //! What requests ask of core 0.
 
+use hyper::Request;
 use serde::{Deserialize, Serialize};
 
 use super::report::NodeReport;
+use super::rights::{Admission, Denied};
 use super::timeout::within;
+use crate::acl::{Edit, EditAnswer};
 use crate::base::{GroupId, Incarnation, Micros, NodeId};
 use crate::io::data_dir::KeptMap;
+use crate::io::security::Reloader;
 use crate::io::system::Mailbox;
 use crate::peering::NoRoom;
 use crate::reactor::{AdminOutcome, GroupOperation, PlacementOperation};
@@ -17,6 +21,18 @@ const ANSWER_TIME: Micros = Micros::from_secs(10);
 pub(super) type Inbox = Mailbox<Query>;
 
 pub(crate) enum Query {
+    /// Whether a request may be answered, and if so its [`Author`].
+    Admit(Admission, Asker<Result<String, Denied>>),
+    /// The lines of `ACL LIST`.
+    Users(Asker<Vec<String>>),
+    EditUsers {
+        author: String,
+        edit: Edit,
+        asker: Asker<EditAnswer>,
+    },
+    Reloader(Asker<Reloader>),
+    /// To be counted.
+    HandshakeFailed,
     Status {
         with_hash: bool,
         asker: Asker<NodeReport>,
@@ -24,10 +40,13 @@ pub(crate) enum Query {
     Group {
         group: GroupId,
         operation: GroupOperation,
+        /// Of a change that the history of epochs is to record.
+        author: Option<String>,
         asker: Asker<AdminOutcome>,
     },
     Master {
         operation: PlacementOperation,
+        author: String,
         asker: Asker<AdminOutcome>,
     },
     Map(Asker<KeptMap>),
@@ -37,6 +56,16 @@ pub(crate) enum Query {
         accept: Option<Incarnation>,
         asker: Asker<Option<Identified>>,
     },
+}
+
+/// An admitted request's user and address, among its extensions.
+#[derive(Clone)]
+pub(super) struct Author(pub(super) String);
+
+impl Author {
+    pub(super) fn of<B>(request: &Request<B>) -> String {
+        request.extensions().get::<Self>().expect("the route is not open").0.clone()
+    }
 }
 
 /// Who a node is, and all groups; or nobody new can be let in.

@@ -26,7 +26,7 @@
 //! does a node with an empty disk vote before its groups name it, even for one that has lost `<data>/peers`
 //! and takes it for the node it always was (`raft::Doubt::Blank`).
 
-use hyper::body::Incoming;
+use hyper::body::Bytes;
 use hyper::{Method, Request, StatusCode};
 use serde::{Deserialize, Serialize};
 
@@ -94,13 +94,13 @@ struct Wanted {
 }
 
 /// Answers a request to `/member/<name>`.
-pub(super) async fn member(name: &str, request: Request<Incoming>, inbox: &Inbox) -> Answer {
+pub(super) async fn member(name: &str, request: Request<Bytes>, inbox: &Inbox) -> Answer {
     let Ok(node) = name.parse::<NodeId>() else {
         return text(StatusCode::NOT_FOUND, format!("`{name}` is no node: try /member/n2\n"));
     };
     match *request.method() {
         Method::GET => respond(&identity_of(node, None, inbox).await.map(|known| known.0)),
-        Method::POST => match body_of::<Wanted>(request, "request").await {
+        Method::POST => match body_of::<Wanted>(&request, "request") {
             Ok(wanted) => respond(&advance(node, wanted.incarnation, inbox).await),
             Err(cause) => text(StatusCode::BAD_REQUEST, cause),
         },
@@ -244,7 +244,8 @@ fn ask(
     operation: GroupOperation,
     inbox: &Inbox,
 ) -> impl Future<Output = Result<GroupMembers, GroupRefusal>> + use<> {
-    let answered = query(inbox, move |asker| Query::Group { group, operation, asker });
+    let answered =
+        query(inbox, move |asker| Query::Group { group, operation, author: None, asker });
     async move {
         match answered.await {
             Some(AdminOutcome::Group(answer)) => answer,

@@ -9,12 +9,11 @@
 //! | `/group/<id>` | who belongs to a group, and changing that: see `cluster` |
 //! | `/placement`, `/map` | who owns what, and changing that: see `cluster` |
 //! | `/member/<node>` | who a node is, and putting another incarnation in its place: see `replacement` |
+//! | `/users`, `/reload` | the users, and reading the settings again: see `access` |
 //!
-//! What answers to GET answers to HEAD. Web pages of other sites can change nothing: see `pages`.
+//! Each takes a right (`rights`). What answers to GET answers to HEAD. Web pages of other sites can change nothing: see `pages`.
 
-use std::convert::Infallible;
-
-use hyper::body::Incoming;
+use hyper::body::Bytes;
 use hyper::{Method, Request, StatusCode};
 use serde::Serialize;
 
@@ -22,13 +21,9 @@ use super::http::{Answer, SILENT, json, text};
 use super::pages::Names;
 use super::query::{Inbox, Query, query};
 use super::report::NodeReport;
-use super::{cluster, replacement};
+use super::{access, cluster, replacement};
 
-pub(super) async fn answer(
-    mut request: Request<Incoming>,
-    names: Names,
-    inbox: Inbox,
-) -> Result<Answer, Infallible> {
+pub(super) async fn answer(mut request: Request<Bytes>, names: Names, inbox: Inbox) -> Answer {
     if request.method() == Method::HEAD {
         // What is sent of the answer then, `hyper` knows.
         *request.method_mut() = Method::GET;
@@ -36,23 +31,26 @@ pub(super) async fn answer(
     if request.method() != Method::GET
         && let Some(refusal) = names.refusal(request.headers())
     {
-        return Ok(text(StatusCode::FORBIDDEN, refusal));
+        return text(StatusCode::FORBIDDEN, refusal);
     }
     if let Some(name) = request.uri().path().strip_prefix("/group/").map(str::to_owned) {
-        return Ok(cluster::group(&name, request, &inbox).await);
+        return cluster::group(&name, request, &inbox).await;
     }
     if let Some(name) = request.uri().path().strip_prefix("/member/").map(str::to_owned) {
-        return Ok(replacement::member(&name, request, &inbox).await);
+        return replacement::member(&name, request, &inbox).await;
     }
-    if request.uri().path() == "/placement" {
-        return Ok(cluster::placement(request, &inbox).await);
+    match request.uri().path() {
+        "/placement" => return cluster::placement(request, &inbox).await,
+        "/users" => return access::users(&request, &inbox).await,
+        "/reload" => return access::reload(&request, &inbox).await,
+        _ => {}
     }
     if request.method() != Method::GET {
-        return Ok(text(StatusCode::METHOD_NOT_ALLOWED, "only GET is served here\n"));
+        return text(StatusCode::METHOD_NOT_ALLOWED, "only GET is served here\n");
     }
     let with_hash =
         request.uri().query().is_some_and(|query| query.split('&').any(|part| part == "hash=1"));
-    Ok(match request.uri().path() {
+    match request.uri().path() {
         "/livez" => text(StatusCode::OK, "ok\n"),
         "/map" => cluster::map(request.uri().query(), &inbox).await,
         "/readyz" => ready(status(&inbox, false).await),
@@ -62,7 +60,7 @@ pub(super) async fn answer(
             StatusCode::NOT_FOUND,
             "try /livez, /readyz, /health, /status, /placement, /map, /group/1 or /member/n2\n",
         ),
-    })
+    }
 }
 
 /// The node's status; nothing if a core does not answer.

@@ -3,9 +3,10 @@
 //! glommio does not start with less than 512 KiB of lockable memory. There each connection gets a plain thread instead.
 
 use std::cell::Cell;
+use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::os::fd::{FromRawFd, IntoRawFd};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -15,22 +16,28 @@ use std::time::Duration;
 
 use futures_lite::{AsyncRead, AsyncWrite};
 use glommio::{LocalExecutorBuilder, Placement};
-use hyper::rt::ReadBufCursor;
+use hyper::StatusCode;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use rustix::event::{PollFd, PollFlags, poll};
 
+use super::admission::admit;
+use super::http::text;
 use super::pages::Names;
-use super::query::Inbox;
+use super::query::{Inbox, Query};
 use super::routes::answer;
 use super::timeout::within;
+use super::transport::Transport;
 use crate::base::Micros;
+use crate::io::security::{Port, Security, TLS_REQUIRED};
 use crate::io::system::Bell;
 
 /// Bytes of lockable memory that the executor demands.
 pub(crate) const EXECUTOR_MEMLOCK: u64 = 512 << 10;
 /// Connections served at once, at most.
 const CONNECTIONS_MAX: usize = 64;
+/// How long a connection may take to begin its first request.
+const HANDSHAKE_TIME: Micros = Micros::from_secs(5);
 /// How long a connection may live.
 const CONNECTION_TIME: Micros = Micros::from_secs(30);
 /// How often an open connection looks at its time limits.
@@ -47,7 +54,8 @@ pub(crate) struct Server {
 }
 
 struct Visit {
-    address: String,
+    address: SocketAddr,
+    security: Arc<Security>,
     names: Names,
     inbox: Arc<Inbox>,
 }
@@ -60,13 +68,12 @@ impl Server {
         Ok(Self { connections, inbox: Arc::new(inbox) })
     }
 
-    pub(crate) fn serve(&self, stream: TcpStream, names: Names) {
+    pub(crate) fn serve(&self, stream: TcpStream, names: Names, security: Arc<Security>) {
         if Arc::strong_count(&self.inbox) > CONNECTIONS_MAX {
             return tracing::warn!("too many connections to the administration port");
         }
-        let address =
-            stream.peer_addr().map_or_else(|_| "gone".to_owned(), |peer| peer.to_string());
-        let visit = Visit { address, names, inbox: self.inbox.clone() };
+        let Ok(address) = stream.peer_addr() else { return };
+        let visit = Visit { address, names, security, inbox: self.inbox.clone() };
         self.connections.send((stream, visit)).expect("its thread ends after this is dropped");
     }
 }
@@ -124,12 +131,31 @@ fn as_thread(stream: TcpStream, visit: Visit) -> io::Result<()> {
     thread::Builder::new().name("admin".to_owned()).spawn(serve).map(drop)
 }
 
-async fn converse(
-    stream: impl AsyncRead + AsyncWrite + Unpin,
-    Visit { address, names, inbox }: Visit,
-) {
-    let service = service_fn(move |request| answer(request, names.clone(), Inbox::clone(&inbox)));
-    let served = http1::Builder::new().serve_connection(Stream(stream), service);
+async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Visit) {
+    let Visit { address, names, inbox, security } = &visit;
+    let transport = match within(HANDSHAKE_TIME, Transport::open(stream, security.tls.as_ref()))
+        .await
+    {
+        Some(Ok(transport)) => transport,
+        Some(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
+            inbox.post(Query::HandshakeFailed);
+            return tracing::warn!(%address, reason = %error, "administration connection closed");
+        }
+        _ => return,
+    };
+    let lacks_tls = transport.is_plain() && !security.accepts_plain(Port::Admin);
+    let service = service_fn(|request| async move {
+        let route = async |request| answer(request, names.clone(), Inbox::clone(inbox)).await;
+        Ok::<_, Infallible>(if lacks_tls {
+            text(
+                StatusCode::BAD_REQUEST,
+                format!("{TLS_REQUIRED}: use https, or give `sunstar` --cacert\n"),
+            )
+        } else {
+            admit(request, *address, inbox, route).await
+        })
+    });
+    let served = http1::Builder::new().serve_connection(transport, service);
     if let Some(Err(error)) = within(CONNECTION_TIME, served).await {
         tracing::warn!(%address, reason = %error, "administration connection closed");
     }
@@ -185,40 +211,6 @@ impl AsyncWrite for Polled<'_> {
     }
 }
 
-/// A stream as hyper wants it.
-struct Stream<S>(S);
-
-impl<S: AsyncRead + Unpin> hyper::rt::Read for Stream<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        mut buffer: ReadBufCursor<'_>,
-    ) -> Poll<io::Result<()>> {
-        let mut bytes = [0; 4096];
-        let room = bytes.len().min(buffer.remaining());
-        let read = Pin::new(&mut self.0).poll_read(context, &mut bytes[..room]);
-        read.map_ok(|count| buffer.put_slice(&bytes[..count]))
-    }
-}
-
-impl<S: AsyncWrite + Unpin> hyper::rt::Write for Stream<S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(context, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_close(context)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::net::TcpListener;
@@ -231,7 +223,8 @@ mod tests {
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (inbox, queries) = Inbox::new(&Bell::new().unwrap());
         let visit = Visit {
-            address: String::new(),
+            address: client.local_addr().unwrap(),
+            security: Arc::default(),
             names: Names::new([].into_iter()),
             inbox: Arc::new(inbox),
         };
@@ -243,7 +236,7 @@ mod tests {
         let mut answers = String::new();
         client.read_to_string(&mut answers).unwrap();
         assert!(
-            answers.starts_with("HTTP/1.1 200") && answers.ends_with("core 0 does not answer\n"),
+            answers.starts_with("HTTP/1.1 200") && answers.ends_with("a core does not answer"),
             "{answers}"
         );
     }

@@ -5,7 +5,7 @@
 //! says nothing for a hung process: `/livez` is answered with 200 from the start, everything else with
 //! 503 and how far it is. Once all cores have recovered, core 0 takes the port over.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -15,6 +15,7 @@ use std::time::Duration;
 use crate::base::{Micros, NodeId, Time};
 use crate::io::data_dir::Progress;
 use crate::io::system::{Clock, service_manager};
+use crate::tls::{HANDSHAKE_BYTE, NodeTls, Stream};
 
 /// How often the port is looked at.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -44,7 +45,7 @@ impl Starting {
         node: NodeId,
         cores: usize,
         clock: Clock,
-        admin: Option<TcpListener>,
+        admin: Option<(TcpListener, Option<NodeTls>)>,
     ) -> io::Result<Self> {
         let progress = Arc::new(Progress::new(cores));
         let (sender, ended) = channel();
@@ -76,7 +77,7 @@ struct Teller {
     progress: Arc<Progress>,
     began: Time,
     clock: Clock,
-    admin: Option<TcpListener>,
+    admin: Option<(TcpListener, Option<NodeTls>)>,
 }
 
 impl Teller {
@@ -104,19 +105,16 @@ impl Teller {
     }
 
     fn answer_all(&self) {
-        while let Some(admin) = &self.admin
+        while let Some((admin, tls)) = &self.admin
             && let Ok((stream, address)) = admin.accept()
         {
-            if let Err(error) = self.answer(stream) {
+            if let Err(error) = open(stream, tls.as_ref()).and_then(|stream| self.answer(stream)) {
                 tracing::debug!(%address, %error, "administration connection closed");
             }
         }
     }
 
-    fn answer(&self, mut stream: TcpStream) -> io::Result<()> {
-        stream.set_nonblocking(false)?;
-        stream.set_read_timeout(Some(REQUEST_TIME))?;
-        stream.set_write_timeout(Some(REQUEST_TIME))?;
+    fn answer(&self, mut stream: impl Stream) -> io::Result<()> {
         let request = request(&mut stream)?;
         let (method, path) = request.split_once(' ').unwrap_or_default();
         let (code, body) = match path.split([' ', '?']).next() {
@@ -131,6 +129,19 @@ impl Teller {
              content-length: {length}\r\nconnection: close\r\n\r\n{body}"
         )
     }
+}
+
+/// Plain connections are answered in any mode: they learn no more than a probe does.
+fn open(stream: TcpStream, tls: Option<&NodeTls>) -> io::Result<Box<dyn Stream>> {
+    stream.set_nonblocking(false)?;
+    stream.set_read_timeout(Some(REQUEST_TIME))?;
+    stream.set_write_timeout(Some(REQUEST_TIME))?;
+    let mut first = [0];
+    stream.peek(&mut first)?;
+    Ok(match tls {
+        Some(tls) if first == [HANDSHAKE_BYTE] => tls.accept_client().over(stream),
+        _ => Box::new(stream),
+    })
 }
 
 /// What is asked, as far as it is told.
@@ -148,6 +159,8 @@ fn request(stream: &mut impl Read) -> io::Result<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
+
     use super::*;
 
     fn ask(listener: &TcpListener, request: &str) -> String {
@@ -162,7 +175,7 @@ mod tests {
     fn a_node_that_recovers_is_alive_and_not_ready() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         listener.set_nonblocking(true).expect("possible");
-        let admin = Some(listener.try_clone().expect("descriptors are left"));
+        let admin = Some((listener.try_clone().expect("descriptors are left"), None));
         let starting = Starting::begin(NodeId(1), 2, Clock::start(), admin).expect("a thread");
         starting.progress.expect(3_000_000);
         starting.progress.advance(1_000_000);

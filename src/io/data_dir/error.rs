@@ -144,6 +144,17 @@ pub enum DataDirError {
         /// What is wrong with it.
         source: KeptMapError,
     },
+    /// The table of users cannot be used.
+    #[error(
+        "the users in `{}` cannot be used: {cause}. Move the file aside and start again: the node then fetches them \
+         from the shard master or another node", path.display()
+    )]
+    Users {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        cause: String,
+    },
     /// The directory of a core is not there.
     #[error(
         "`{}` is missing, with a part of this node's log: restore it from a copy, or keep the whole data \

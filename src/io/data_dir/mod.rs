@@ -6,6 +6,7 @@
 //! <data>/peers         which incarnation of each other node was seen (`peers_file`)
 //! <data>/map           the newest shard map (`kept_map`)
 //! <data>/disk.json     optional: the speed of the disk, from `sunstar check --save`
+//! <data>/users         the newest table of users (`kept_users`)
 //! <data>/core-<c>/     one core's segments and snapshots (or elsewhere: `layout`)
 //! ```
 
@@ -13,6 +14,7 @@ mod error;
 mod files;
 mod identity;
 mod kept_map;
+mod kept_users;
 mod layout;
 mod offline_log;
 mod peers_file;
@@ -28,6 +30,7 @@ pub(super) use identity::DataDir;
 pub use identity::identity_of;
 pub use kept_map::KeptMap;
 pub(super) use kept_map::{kept_map, newer, write_map};
+pub(super) use kept_users::{read_users, write_users};
 pub use layout::core_root;
 pub(super) use offline_log::{create_segment, write_durably};
 pub(super) use peers_file::PeersFile;

@@ -8,7 +8,7 @@ use super::disk_profile::LOG_WRITES_IN_FLIGHT_MAX;
 use super::error::RunError;
 use super::preflight::{open_ring, ring_entries};
 use crate::base::limits::FIRST_NODES_MAX;
-use crate::base::{CoreId, Time};
+use crate::base::{CoreId, Time, UserTable};
 use crate::io::config::{NodeConfig, ReactorBackend};
 use crate::io::data_dir::{Found, recover};
 use crate::io::disk::{Disk, create_first_segment};
@@ -36,6 +36,7 @@ pub(super) struct Start {
     /// Log writes in flight at once, at most.
     pub(super) writes_in_flight: usize,
     pub(super) mesh: Mesh,
+    pub(super) users: UserTable,
     pub(super) listeners: Listeners,
     pub(super) incarnations: Incarnations,
 }
@@ -126,6 +127,7 @@ impl Start {
         let newest = node.config.version_max;
         reactor.step(node.clock.now(), Input::HoldVersion { newest });
         reactor.step(node.clock.now(), Input::LimitMesh { nodes: FIRST_NODES_MAX });
+        reactor.step(node.clock.now(), Input::UsersFound { table: &self.users });
         tracing::info!(
             %core,
             segments = found.segments.len(),

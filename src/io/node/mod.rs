@@ -5,6 +5,7 @@ mod core_start;
 mod disk_profile;
 mod error;
 mod last_resort;
+mod lost_password;
 mod lost_quorum;
 mod preflight;
 mod signals;
@@ -16,6 +17,7 @@ use std::{io, panic, thread};
 pub(crate) use self::check::{Finding, Grade, check_machine};
 use self::core_start::Start;
 pub use self::error::RunError;
+pub use self::lost_password::reset_default_user;
 pub use self::lost_quorum::{OfflineNode, RecoverQuorumError};
 pub use self::preflight::{PreflightError, preflight};
 use self::preflight::{bind, check_disk, check_settings, check_system};
@@ -23,7 +25,8 @@ pub use self::signals::on_hangup;
 use super::admin::Starting;
 use super::config::NodeConfig;
 use super::data_dir::{
-    DataDir, DataDirError, KeptMap, PeersFile, create_directory, kept_map, newer, rehome,
+    DataDir, DataDirError, KeptMap, PeersFile, create_directory, kept_map, newer, read_users,
+    rehome,
 };
 use super::ring::{Listeners, Node, Sleeper, mesh};
 use super::system::{Clock, is_disk_full};
@@ -54,9 +57,11 @@ fn serve<F: FnOnce()>(
     let data_dir = DataDir::open(&config)?;
     let config = with_kept_map(config)?;
     let mut incarnations = PeersFile(&config.data_dir).read()?;
+    let users = read_users(&config.data_dir, config.cluster)?;
     let mut listeners = bind(&config)?;
     let clock = Clock::start();
     let admin = listeners.admin.as_ref().map(TcpListener::try_clone).transpose()?;
+    let admin = admin.map(|listener| (listener, config.security.tls.clone()));
     let starting = Starting::begin(config.node, config.smp, clock, admin)?;
     let data_dir = rehome(&config, data_dir, &starting.progress)?;
     let sleepers =
@@ -74,6 +79,7 @@ fn serve<F: FnOnce()>(
             directory: data_dir.layout().core_dir(id.0),
             writes_in_flight,
             mesh,
+            users: users.clone(),
             listeners: listeners.share()?,
             incarnations: std::mem::take(&mut incarnations),
         };

@@ -3,6 +3,7 @@
 use std::net::TcpStream;
 
 use super::core::Core;
+use super::gate::EditAsker;
 use super::letter::Letter;
 use super::questions::Questions;
 use crate::base::{CoreId, Incarnation, NodeId};
@@ -13,25 +14,45 @@ use crate::io::data_dir::{KeptMap, PeersFile};
 use crate::io::system::calls;
 use crate::peering::PeerNode;
 use crate::placement::ShardMap;
-use crate::reactor::{AdminAnswer, Input};
+use crate::reactor::{AdminAnswer, Input, MasterRequest};
 
 impl Core {
     pub(super) fn admit_administrator(&mut self, stream: TcpStream) {
         let own = self.peering.map().node(self.node.config.node);
         let own = own.into_iter().flat_map(|node| [&node.client_address, &node.peer_address]);
         let names = Names::new(own.map(String::as_str));
-        self.questions().server.serve(stream, names);
+        let security = self.gate.security.clone();
+        self.questions().server.serve(stream, names, security);
     }
 
     pub(super) fn take_query(&mut self, query: Query) {
         match query {
+            Query::Admit(admission, asker) => self.admit_request(admission, asker),
+            Query::Users(asker) => {
+                let guard = self.gate.guard.borrow();
+                asker.answer(
+                    guard
+                        .users()
+                        .iter()
+                        .map(|user| String::from_utf8_lossy(&user.line()).into())
+                        .collect(),
+                );
+            }
+            Query::EditUsers { author, edit, asker } => {
+                self.edit_users(EditAsker::Admin(asker), (author, edit));
+            }
+            Query::Reloader(asker) => asker.answer(self.node.config.reloader.clone()),
+            Query::HandshakeFailed => self.gate.handshakes.failed += 1,
             Query::Status { with_hash, asker } => {
                 let ticket = self.questions().reports.issue((asker, Vec::new()));
                 self.mesh.broadcast(|| Letter::StatusRequest { ticket, with_hash });
                 self.take_report(ticket, self.report(with_hash));
             }
-            Query::Group { group, operation, asker } => {
+            Query::Group { group, operation, author, asker } => {
                 let ticket = self.questions().operations.issue(asker);
+                if let Some(author) = author {
+                    self.attribute(ticket, group, author);
+                }
                 match ShardMap::home_core(group, self.node.config.cores()) {
                     home if home == self.id => {
                         self.step(Input::Administer { ticket, group, operation });
@@ -39,9 +60,9 @@ impl Core {
                     home => self.mesh.send(home, Letter::Administer { ticket, group, operation }),
                 }
             }
-            Query::Master { operation, asker } => {
+            Query::Master { operation, author, asker } => {
                 let ticket = self.questions().operations.issue(asker);
-                self.step(Input::Govern { ticket, operation });
+                self.ask_master(ticket, MasterRequest::Govern { author: Some(author), operation });
             }
             Query::Map(asker) => {
                 let map = ShardMap::clone(self.peering.map());
@@ -57,8 +78,12 @@ impl Core {
     /// Passes a reactor's answer on to whoever asked.
     pub(super) fn answer_administrator(&mut self, answer: AdminAnswer) {
         if self.id != CoreId(0) {
-            self.mesh.send(CoreId(0), Letter::AdminAnswer(Box::new(answer)));
-        } else if let Some(asker) = self.questions().operations.pending.remove(&answer.ticket) {
+            return self.mesh.send(CoreId(0), Letter::AdminAnswer(Box::new(answer)));
+        }
+        self.note_answer(&answer);
+        if let Some(asker) =
+            self.questions.as_mut().and_then(|it| it.operations.pending.remove(&answer.ticket))
+        {
             asker.answer(answer.answer);
         }
     }

@@ -8,13 +8,15 @@ use rustix::process::{Resource, getrlimit};
 
 use super::core::Core;
 use super::letter::Letter;
-use super::listeners::Port;
-use super::role::Role;
+use super::role::{CloseReason, Role};
 use super::socket::Handed;
 use super::sockets::Token;
-use crate::base::AlignedBuf;
+use crate::client::Credentials;
+use crate::io::security::Port;
 use crate::peering::Ending;
+use crate::resp::NativeClient;
 use crate::wire::frame::Frame;
+use crate::wire::handshake::ClientHello;
 
 /// Descriptors that clients leave to the node itself, at most: for its log, snapshots, other nodes and administrators.
 const DESCRIPTORS_KEPT_MAX: u64 = 128;
@@ -42,22 +44,63 @@ impl Core {
             false
         };
         for (port, stream, address) in self.listening.accept(self.now, not_yet, keep) {
-            let role = match port {
-                Port::Client => Role::ClientGreeting,
-                Port::Resp => Role::Resp,
-                Port::Peer => Role::Peer,
-                Port::Admin => {
-                    self.admit_administrator(stream);
-                    continue;
-                }
-            };
-            match self.sockets.insert(Handed { stream, address, rest: AlignedBuf::new() }, role) {
-                Some(token) if role == Role::Resp => self.resp_connected(token),
-                Some(token) if role == Role::Peer => self.peering.accepted(self.now, token),
-                Some(token) => self.deadlines.begin(self.now, token),
-                None => {}
+            if port == Port::Admin {
+                self.admit_administrator(stream);
+            } else if let Some(token) =
+                self.sockets.insert(Handed::new(stream, address), Role::Arriving(port))
+            {
+                self.begin_handshake(token, port);
             }
         }
+    }
+
+    fn begin_handshake(&mut self, token: Token, port: Port) {
+        if let Some(oldest) = self.gate.handshakes.begin(token, self.gate.security.handshakes_max) {
+            self.end_handshake(oldest, &CloseReason::Displaced);
+        }
+        self.deadlines.begin(self.now, token);
+        if self.gate.security.tls.is_none() {
+            self.enter(token, port);
+        }
+    }
+
+    /// Stops waiting for a handshake. A plain Redis client owes none, and may be silent for as long as it likes.
+    fn end_handshake(&mut self, token: Token, reason: &CloseReason) {
+        let is_silent_resp = self
+            .sockets
+            .get(token)
+            .is_some_and(|it| it.role == Role::Arriving(Port::Resp) && it.tunnel.is_none());
+        if is_silent_resp && self.gate.security.accepts_plain(Port::Resp) {
+            self.enter(token, Port::Resp);
+        } else {
+            self.close(token, reason);
+        }
+    }
+
+    /// From now on the connection speaks its port's protocol.
+    pub(super) fn enter(&mut self, token: Token, port: Port) {
+        match port {
+            Port::Client => self.sockets.set_role(token, Role::ClientGreeting),
+            Port::Resp => {
+                self.gate.handshakes.end(token);
+                self.sockets.set_role(token, Role::Resp);
+                self.resp_connected(token);
+            }
+            Port::Peer => {
+                self.sockets.set_role(token, Role::Peer);
+                self.peering.accepted(self.now, token);
+            }
+            Port::Admin => unreachable!("its connections leave the core at once"),
+        }
+    }
+
+    /// Takes out a socket whose greeting was just read, with the `rest` of what was read.
+    pub(super) fn hand_over(&mut self, token: Token, rest: &[u8]) -> Option<Handed> {
+        self.gate.handshakes.end(token);
+        if let Some(socket) = self.sockets.get(token).filter(|socket| !socket.is_drained()) {
+            self.close(token, &CloseReason::TooSlow(socket.unsent()));
+        }
+        self.sockets.hand_over(token, rest)
     }
 
     /// A client's first frame. `rest` is what was read behind it.
@@ -72,24 +115,41 @@ impl Core {
                 self.send(token, self.peering.client_reply(self.id, Some(why.clone())));
             }
         })?;
-        match self.sockets.hand_over(token, rest) {
-            Some(handed) if home == self.id => self.adopt_client(handed),
-            Some(handed) => self.mesh.send(home, Letter::Client(handed)),
+        let credentials = ClientHello::credentials(frame)
+            .map(|(user, password)| Credentials::new(user, password));
+        match self.hand_over(token, rest) {
+            Some(handed) if home == self.id => self.adopt_client(handed, credentials.as_ref()),
+            Some(handed) => self.mesh.send(home, Letter::Client(handed, credentials.map(Box::new))),
             None => {}
         }
         Ok(())
     }
 
-    pub(super) fn adopt_client(&mut self, handed: Handed) {
-        if let Some(token) = self.sockets.insert(handed, Role::Client) {
-            self.send(token, self.peering.client_reply(self.id, None));
+    pub(super) fn adopt_client(&mut self, handed: Handed, credentials: Option<&Credentials>) {
+        let address = handed.address;
+        let Some(token) = self.sockets.insert(handed, Role::Client) else { return };
+        match self.log_in(credentials, address, "native") {
+            Ok(login) => {
+                let client = NativeClient::new(&self.gate.guard.borrow(), login, address);
+                self.gate.clients.insert(token, client);
+                self.send(token, self.peering.client_reply(self.id, None));
+            }
+            Err(error) => {
+                self.send(token, self.peering.client_reply(self.id, Some(error.to_string())));
+                self.close(token, &CloseReason::Login(error));
+            }
         }
     }
 
     /// Closes clients that neither greeted nor left in time.
     pub(super) fn expire_clients(&mut self) {
         while let Some(token) = self.deadlines.pop_due(self.now) {
-            self.close(token, &Ending::Silent.into());
+            if matches!(
+                self.sockets.get(token).map(|it| it.role),
+                Some(Role::Arriving(_) | Role::ClientGreeting | Role::Parted)
+            ) {
+                self.end_handshake(token, &Ending::Silent.into());
+            }
         }
     }
 }

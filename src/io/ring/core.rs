@@ -7,9 +7,10 @@ use std::sync::Arc;
 use super::buffers::clients_max;
 use super::dialling::Dialler;
 use super::front::Front;
+use super::gate::Gate;
 use super::gather::Gather;
+use super::keeper::Keeper;
 use super::listeners::{Listeners, Listening};
-use super::map_keeper::MapKeeper;
 use super::mesh::Mesh;
 use super::parting::Parting;
 use super::questions::Questions;
@@ -17,13 +18,14 @@ use super::role::Role;
 use super::shared::Node;
 use super::sockets::{Sockets, Token};
 use super::ticks::Ticks;
-use crate::base::{AlignedBuf, CoreId, Time};
+use crate::base::{AlignedBuf, CoreId, Time, UserTable};
 use crate::io::config::RespConfig;
+use crate::io::data_dir::{write_map, write_users};
 use crate::io::disk::Disk;
 use crate::io::system::{Completion, Ring};
 use crate::peering::{Deadlines, Incarnations, Peering, Settings};
 use crate::reactor::map_bytes::encode_map;
-use crate::reactor::{Effects, Input, Reactor};
+use crate::reactor::{Effects, Input, MapWrite, Reactor};
 
 /// Bytes that one plain read of a socket takes, at most.
 const READ_BYTES: usize = 1 << 20;
@@ -45,6 +47,7 @@ pub(crate) struct Core {
     pub(super) front: Option<Box<Front>>,
     pub(super) gather: Gather<(Token, Role)>,
     pub(super) parting: Parting,
+    pub(super) gate: Gate,
 
     pub(super) ring: Ring,
     pub(super) mesh: Mesh,
@@ -57,7 +60,8 @@ pub(crate) struct Core {
     /// Clients that have to greet, or to leave.
     pub(super) deadlines: Deadlines<Token>,
     /// On core 0.
-    pub(super) map_keeper: Option<MapKeeper>,
+    pub(super) map_keeper: Option<Keeper<MapWrite>>,
+    pub(super) users_keeper: Option<Keeper<UserTable>>,
     /// On core 0, if the node has an administration port.
     pub(super) questions: Option<Questions>,
 
@@ -65,6 +69,7 @@ pub(crate) struct Core {
     pub(super) effects: Option<Box<Effects>>,
     pub(super) completions: Vec<Completion>,
     pub(super) read_buffer: AlignedBuf,
+    pub(super) plain_buffer: AlignedBuf,
 }
 
 /// What a core is made of.
@@ -97,6 +102,7 @@ impl Core {
         mesh.listen_on(&ring)?;
         let mut read_buffer = AlignedBuf::new();
         read_buffer.resize(READ_BYTES);
+        let gate = Gate::new(&config.security);
         Ok(Self {
             id,
             now: node.clock.now(),
@@ -104,11 +110,17 @@ impl Core {
             ticks: Ticks::default(),
             reactor,
             stepped: true,
-            front: Front::new(&node, id.0, map.clone()).map(Box::new),
+            front: Front::new(&node, id.0, map.clone(), &gate).map(Box::new),
             peering: Peering::new(settings, map, incarnations),
             gather: Gather::new(),
             parting: Parting::default(),
-            map_keeper: (id == CoreId(0)).then(|| MapKeeper::start(config, bell)).transpose()?,
+            map_keeper: (id == CoreId(0))
+                .then(|| Keeper::start("shard map", write_map, config, bell))
+                .transpose()?,
+            users_keeper: (id == CoreId(0))
+                .then(|| Keeper::start("users", write_users, config, bell))
+                .transpose()?,
+            gate,
             questions: listeners.admin.is_some().then(|| Questions::start(bell)).transpose()?,
             listening: Listening::new(listeners, bell, &mut ring)?,
             ring,
@@ -121,6 +133,7 @@ impl Core {
             effects: None,
             completions: Vec::new(),
             read_buffer,
+            plain_buffer: AlignedBuf::new(),
             node,
         })
     }

@@ -19,8 +19,8 @@ pub(super) enum Caller {
 pub(super) struct Dialler {
     /// A name with several addresses is called at the next one after a failure.
     unreachable: Unreachable<SocketAddr>,
-    mailbox: Mailbox<(Caller, Vec<SocketAddr>)>,
-    resolved: Receiver<(Caller, Vec<SocketAddr>)>,
+    mailbox: Mailbox<(Caller, String, Vec<SocketAddr>)>,
+    resolved: Receiver<(Caller, String, Vec<SocketAddr>)>,
 }
 
 impl Dialler {
@@ -32,25 +32,25 @@ impl Dialler {
     /// Looks up a `host:port`. Each name gets a thread, so that a slow one delays no other.
     pub(super) fn look_up(&self, caller: Caller, name: String) {
         if let Ok(address) = name.parse() {
-            return self.mailbox.post((caller, vec![address]));
+            return self.mailbox.post((caller, name, vec![address]));
         }
         let mailbox = self.mailbox.clone();
         let resolve = move || {
             let found = name.to_socket_addrs().inspect_err(|error| {
                 tracing::warn!(name, %error, "a node's address cannot be resolved");
             });
-            mailbox.post((caller, found.into_iter().flatten().collect()));
+            mailbox.post((caller, name, found.into_iter().flatten().collect()));
         };
         if let Err(error) = thread::Builder::new().name("resolver".to_owned()).spawn(resolve) {
             tracing::warn!(%error, "no thread to resolve a node's address");
-            self.mailbox.post((caller, Vec::new()));
+            self.mailbox.post((caller, String::new(), Vec::new()));
         }
     }
 
     /// The next finished lookup.
-    pub(super) fn poll(&mut self) -> Option<(Caller, Option<SocketAddr>)> {
-        let (caller, addresses) = self.resolved.try_recv().ok()?;
-        Some((caller, self.unreachable.choose(&addresses)))
+    pub(super) fn poll(&mut self) -> Option<(Caller, String, Option<SocketAddr>)> {
+        let (caller, name, addresses) = self.resolved.try_recv().ok()?;
+        Some((caller, name, self.unreachable.choose(&addresses)))
     }
 
     pub(super) fn failed(&mut self, address: SocketAddr) {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::gate::Gate;
 use super::shared::{CoreFigures, Node};
 use super::sockets::Token;
 use crate::base::{GroupId, Micros, NodeId, Time};
@@ -35,7 +36,7 @@ pub(super) struct Front {
 }
 
 impl Front {
-    pub(super) fn new(node: &Node, core: u16, map: Rc<ShardMap>) -> Option<Self> {
+    pub(super) fn new(node: &Node, core: u16, map: Rc<ShardMap>, gate: &Gate) -> Option<Self> {
         let config = &node.config;
         let resp = config.resp.as_ref()?;
         let client_address =
@@ -65,7 +66,8 @@ impl Front {
             nodes: BTreeMap::new(),
             figures: NodeFigures::default(),
         };
-        let door = Door::new(Gateway::new(settings, view));
+        let mut door = Door::new(Gateway::new(settings, view));
+        door.gateway.follow_guard(&gate.guard);
         Some(Self {
             door,
             core: core.into(),

@@ -1,8 +1,13 @@
 //! What one core sends another.
 
+use std::sync::Arc;
+
 use super::socket::Handed;
+use crate::acl::{Edit, EditAnswer};
 use crate::base::{GroupId, PeerCore};
+use crate::client::Credentials;
 use crate::io::admin::CoreReport;
+use crate::io::security::Security;
 use crate::peering::News;
 use crate::reactor::{AdminAnswer, CoreMessage, GroupOperation};
 use crate::resp::Message;
@@ -11,13 +16,19 @@ pub(super) enum Letter {
     /// From reactor to reactor.
     Core(CoreMessage),
     /// A client's socket, its handshake read, for the core that owns its group.
-    Client(Handed),
+    Client(Handed, Option<Box<Credentials>>),
     /// A peer's socket, its handshake done, for the core it named.
     Link(Handed, PeerCore),
     /// From core 0, about other nodes.
     News(News),
     /// From one gateway for clients of Redis to another's.
     Resp(Box<Message>),
+    /// From core 0: settings that were read again.
+    Security(Arc<Security>),
+    /// To core 0: a gateway's edit of the users, and its author.
+    EditUsers { ticket: u64, request: Box<(String, Edit)> },
+    /// How it has ended.
+    UsersEdited { ticket: u64, answer: EditAnswer },
     /// Core 0 asks for a report.
     StatusRequest { ticket: u64, with_hash: bool },
     /// The report.

@@ -11,6 +11,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use rustix::event::{Timespec, epoll};
 
 use crate::base::{Micros, Time};
+use crate::io::security::Port;
 use crate::io::system::{Bell, Interest, Ring, calls, die};
 
 /// The epoll's tag in the ring. No socket has it.
@@ -30,14 +31,6 @@ pub(crate) struct Listeners {
     pub(crate) resp: Vec<TcpListener>,
     pub(crate) peer: Option<TcpListener>,
     pub(crate) admin: Option<TcpListener>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Port {
-    Client,
-    Resp,
-    Peer,
-    Admin,
 }
 
 impl Listeners {

@@ -52,6 +52,7 @@ impl Core {
 
     /// A greeting, its answer, a ping or a pong. `rest` is what was read behind it.
     pub(super) fn take_peer_frame(&mut self, token: Token, frame: &Frame<'_>, rest: &[u8]) {
+        self.gate.handshakes.end(token);
         let time = (self.now, self.node.clock.wall(self.now));
         let inbound =
             self.peering.frame(time, token, frame, &mut PeersFile(&self.node.config.data_dir));
@@ -60,7 +61,7 @@ impl Core {
         }
         self.pump_peering();
         if let Some(Inbound { from, core }) = inbound
-            && let Some(handed) = self.sockets.hand_over(token, rest)
+            && let Some(handed) = self.hand_over(token, rest)
         {
             if core == self.id {
                 self.adopt_link(handed, from);
@@ -78,11 +79,15 @@ impl Core {
     }
 
     /// Begins to connect, if an address was found.
-    pub(super) fn call(&mut self, caller: Caller, address: Option<SocketAddr>) {
+    pub(super) fn call(&mut self, caller: Caller, name: &str, address: Option<SocketAddr>) {
         let mut connect = |role| {
-            let token = self.sockets.connect(address?, role);
+            let address = address?;
+            let tunnel = self.gate.security.outgoing().map(|tls| tls.connect(name)).transpose();
+            let tunnel =
+                tunnel.inspect_err(|error| tracing::warn!(%error, "cannot connect")).ok()?;
+            let token = self.sockets.connect(address, tunnel, role);
             if token.is_none() {
-                self.dialler.failed(address?);
+                self.dialler.failed(address);
             }
             token
         };

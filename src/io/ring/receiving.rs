@@ -1,18 +1,26 @@
 //! From received bytes to frames and commands. They are consumed where the kernel put them, whenever possible.
 
 use super::core::Core;
+use super::encryption::HANDSHAKES_PER_TURN;
 use super::role::{CloseReason, Role};
 use super::sockets::Token;
 use crate::base::ConnectionId;
 use crate::base::limits::{CLIENT_FRAME_BODY_MAX, HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
-use crate::peering::{check_batch, check_request};
+use crate::peering::{Ending, check_batch, check_request};
 use crate::reactor::Input;
+use crate::resp::Screened;
 use crate::wire::frame::{Frame, Scan, scan};
 
 impl Core {
     /// The ring has left the reading of a socket to us.
     pub(super) fn read(&mut self, token: Token) {
         let Some(socket) = self.sockets.get_mut(token) else { return };
+        if matches!(socket.role, Role::Arriving(_)) {
+            self.gate.handshakes.steps += 1;
+            if self.gate.handshakes.steps > HANDSHAKES_PER_TURN {
+                return socket.skip_read();
+            }
+        }
         let mut buffer = std::mem::take(&mut self.read_buffer);
         let bytes = socket.read(buffer.as_mut_slice());
         // A promise to a leader begins when its message was read, not when the turn began.
@@ -27,6 +35,15 @@ impl Core {
 
     /// `continues`: more probably follows in this turn. A pipeline of commands is cheaper when it is seen whole.
     pub(super) fn received(&mut self, token: Token, bytes: &[u8], continues: bool) {
+        let Some(socket) = self.sockets.get(token) else { return };
+        match socket.role {
+            _ if socket.tunnel.is_some() => self.decrypt(token, bytes, continues),
+            Role::Arriving(port) => self.arrived(token, port, bytes),
+            _ => self.received_plain(token, bytes, continues),
+        }
+    }
+
+    pub(super) fn received_plain(&mut self, token: Token, bytes: &[u8], continues: bool) {
         let Some(socket) = self.sockets.get(token) else { return };
         if continues || socket.has_input() || !socket.takes_input() {
             self.sockets.append_input(token, bytes);
@@ -75,7 +92,9 @@ impl Core {
                 Role::Client | Role::Forward(_) => CLIENT_FRAME_BODY_MAX,
                 Role::LinkIn(_) => PEER_FRAME_BODY_MAX,
                 Role::Peer | Role::Calling => self.peering.body_max(token),
-                Role::ClientGreeting | Role::Resp | Role::Parted => HANDSHAKE_BODY_MAX,
+                Role::Arriving(_) | Role::ClientGreeting | Role::Resp | Role::Parted => {
+                    HANDSHAKE_BODY_MAX
+                }
             };
             match scan(rest, body_max)? {
                 Scan::Incomplete { needed } => socket.keep(std::mem::take(&mut rest), needed),
@@ -98,19 +117,37 @@ impl Core {
         match role {
             Role::Client => {
                 check_request(frame)?;
-                self.take_request(token, frame.bytes);
+                self.screen(token, frame)?;
             }
             Role::LinkIn(from) => {
                 check_batch(frame)?;
                 self.step(Input::PeerFrame { from, frame: frame.bytes });
             }
             Role::ClientGreeting => self.greet_client(token, frame, rest)?,
-            Role::Peer | Role::Calling => self.take_peer_frame(token, frame, rest),
+            Role::Peer | Role::Calling => {
+                self.check_certificate(token, frame)?;
+                self.take_peer_frame(token, frame, rest);
+            }
             Role::Forward(connection) => {
                 let front = self.front.as_mut().expect("it made the connection");
                 front.door.replied(connection, frame.bytes, self.now);
             }
-            Role::Resp | Role::Parted => unreachable!("these send no frames"),
+            Role::Arriving(_) | Role::Resp | Role::Parted => unreachable!("these send no frames"),
+        }
+        Ok(())
+    }
+
+    fn screen(&mut self, token: Token, frame: &Frame<'_>) -> Result<(), Ending> {
+        let client = &self.gate.clients[&token];
+        let screened = if client.needs_no_check() {
+            Screened::Passed
+        } else {
+            client.screen(&mut self.gate.guard.borrow_mut(), frame, self.now)?
+        };
+        match screened {
+            Screened::Passed => self.take_request(token, frame.bytes),
+            Screened::Replaced(frame) => self.take_request(token, &frame),
+            Screened::Refused(reply) => self.reply(ConnectionId(token.0), reply),
         }
         Ok(())
     }

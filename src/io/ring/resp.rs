@@ -3,6 +3,7 @@
 use super::core::Core;
 use super::dialling::Caller;
 use super::front::{KEEPALIVE_SECONDS, figures_of};
+use super::gate::EditAsker;
 use super::letter::Letter;
 use super::role::CloseReason;
 use super::sockets::Token;
@@ -78,6 +79,12 @@ impl Core {
             }
             Output::Tell { core, message } => {
                 self.mesh.send(CoreId(core), Letter::Resp(Box::new(message)));
+            }
+            Output::EditUsers { ticket, request } if self.id == CoreId(0) => {
+                self.edit_users(EditAsker::Gateway(self.id, ticket), *request);
+            }
+            Output::EditUsers { ticket, request } => {
+                self.mesh.send(CoreId(0), Letter::EditUsers { ticket, request });
             }
             Output::TellChanges { wanted } => self.step(Input::TellChanges { wanted }),
             Output::Core(_) => unreachable!("the door routes the client core"),

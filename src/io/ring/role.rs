@@ -2,13 +2,17 @@
 
 use std::io;
 
+use crate::acl::LoginError;
 use crate::base::{ConnectionId, PeerCore};
+use crate::io::security::Port;
 use crate::peering::Ending;
 use crate::wire::frame::FrameError;
 
 /// What a socket is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
+    /// Just accepted: it has sent nothing yet, or is in its TLS handshake.
+    Arriving(Port),
     /// Accepted from a client, which has not introduced itself.
     ClientGreeting,
     /// A client's.
@@ -29,7 +33,14 @@ pub(super) enum Role {
 
 impl Role {
     pub(super) const fn is_client(self) -> bool {
-        matches!(self, Self::ClientGreeting | Self::Client | Self::Resp | Self::Parted)
+        matches!(
+            self,
+            Self::Arriving(Port::Client | Port::Resp)
+                | Self::ClientGreeting
+                | Self::Client
+                | Self::Resp
+                | Self::Parted
+        )
     }
 
     /// Whether this core connects, and the other side may be down.
@@ -39,7 +50,17 @@ impl Role {
 
     /// Whether a greeting may send the socket to another core.
     pub(super) const fn may_move(self) -> bool {
-        matches!(self, Self::ClientGreeting | Self::Peer)
+        matches!(self, Self::Arriving(_) | Self::ClientGreeting | Self::Peer)
+    }
+
+    /// The kind of port that a connection in use leads to.
+    pub(super) const fn port(self) -> Option<Port> {
+        match self {
+            Self::Arriving(_) | Self::Parted => None,
+            Self::ClientGreeting | Self::Client | Self::Forward(_) => Some(Port::Client),
+            Self::Resp => Some(Port::Resp),
+            Self::LinkIn(_) | Self::Calling | Self::Peer => Some(Port::Peer),
+        }
     }
 }
 
@@ -52,6 +73,16 @@ pub(super) enum CloseReason {
     Truncated(usize),
     #[error("{0}")]
     Io(#[from] io::Error),
+    #[error("{0}")]
+    Tls(io::Error),
+    #[error("it does not use TLS, which this port requires")]
+    Plain,
+    #[error("it was the oldest of too many handshakes (--handshakes-max)")]
+    Displaced,
+    #[error("{0}")]
+    Login(LoginError),
+    #[error("its user is gone")]
+    Revoked,
     #[error("malformed bytes: {0}")]
     Frame(#[from] FrameError),
     #[error(transparent)]
@@ -83,9 +114,10 @@ impl CloseReason {
     pub(super) fn is_ordinary(&self, role: Role) -> bool {
         match self {
             _ if role == Role::Parted => true,
-            Self::Ended | Self::Protocol(Ending::Idle | Ending::Removed | Ending::Superseded) => {
-                true
-            }
+            Self::Ended
+            | Self::Revoked
+            | Self::Login(LoginError::Outdated | LoginError::Throttled)
+            | Self::Protocol(Ending::Idle | Ending::Removed | Ending::Superseded) => true,
             // Clients of Redis say that they leave, and are answered first.
             Self::Reactor(_) => role == Role::Resp,
             Self::Io(_) | Self::Protocol(Ending::Silent | Ending::Lost) => role.is_call(),

@@ -19,11 +19,14 @@ impl Core {
     }
 
     /// Sends a client its answers.
-    pub(super) fn reply(&mut self, connection: ConnectionId, bytes: Vec<u8>) {
+    pub(super) fn reply(&mut self, connection: ConnectionId, mut bytes: Vec<u8>) {
         let token = Token(connection.0);
         let Some(socket) = self.sockets.get_mut(token) else { return };
         self.parting.heard(socket.role, self.now);
         self.gather.answered(self.now, &mut socket.habit);
+        if socket.role == Role::Client {
+            bytes = self.gate.clients[&token].conceal_sessions(bytes);
+        }
         self.send(token, bytes);
     }
 
@@ -104,6 +107,8 @@ impl Core {
         let Some(socket) = self.sockets.remove(token) else { return };
         let (core, address, role) = (self.id, socket.address, socket.role);
         socket.close(token.0, &mut self.ring);
+        self.gate.handshakes.end(token);
+        self.gate.clients.remove(&token);
         if reason.is_ordinary(role) {
             tracing::debug!(%core, %address, ?role, %reason, "connection closed");
         } else {
@@ -125,7 +130,7 @@ impl Core {
                 self.peering.closed(self.now, token);
                 self.pump_peering();
             }
-            Role::ClientGreeting | Role::Parted => {}
+            Role::Arriving(_) | Role::ClientGreeting | Role::Parted => {}
         }
     }
 }

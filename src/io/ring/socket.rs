@@ -13,6 +13,7 @@ use super::gather::Habit;
 use super::role::{CloseReason, Role};
 use crate::base::AlignedBuf;
 use crate::io::system::{Interest, Ring, calls};
+use crate::tls::Tunnel;
 
 /// Output of up to this many bytes goes through the ring.
 const SMALL_BYTES: usize = 32 << 10;
@@ -31,6 +32,14 @@ pub(super) struct Handed {
     pub(super) address: SocketAddr,
     /// What was read behind its greeting.
     pub(super) rest: AlignedBuf,
+    pub(super) tunnel: Option<Box<Tunnel>>,
+}
+
+impl Handed {
+    /// A connection on which nothing has happened.
+    pub(super) const fn new(stream: TcpStream, address: SocketAddr) -> Self {
+        Self { stream, address, rest: AlignedBuf::new(), tunnel: None }
+    }
 }
 
 pub(super) struct Socket {
@@ -39,6 +48,8 @@ pub(super) struct Socket {
     pub(super) address: SocketAddr,
     pub(super) role: Role,
     pub(super) habit: Habit,
+    /// With it, `input` is decrypted already and `output` encrypted.
+    pub(super) tunnel: Option<Box<Tunnel>>,
 
     /// Received and not consumed. It grows as bytes arrive, never by the length that a header claims.
     input: AlignedBuf,
@@ -86,7 +97,7 @@ enum Writing {
 
 impl Socket {
     pub(super) fn new(
-        Handed { stream, address, rest }: Handed,
+        Handed { stream, address, rest, tunnel }: Handed,
         role: Role,
         held: Held,
     ) -> io::Result<Self> {
@@ -97,6 +108,7 @@ impl Socket {
             address,
             role,
             habit: Habit::default(),
+            tunnel,
             input: rest,
             needed: 1,
             ended: None,
@@ -150,16 +162,25 @@ impl Socket {
         if let Reading::Watched(interest) = self.reading {
             ring.cancel(tag, interest);
         }
-        // Whoever has left need not hear it.
-        let _ = self.flush();
+        self.send_last_bytes();
         ring.close(self.stream.into());
+    }
+
+    /// Whether the ring has nothing to do with its output. Only a TLS handshake can have left some before the greeting.
+    pub(super) fn is_drained(&self) -> bool {
+        self.writing == Writing::Open
     }
 
     /// Gives up a socket whose greeting was just read, or drops it if it does not take its answer.
     pub(super) fn hand_over(mut self, rest: &[u8]) -> Option<Handed> {
         assert_eq!((self.reading, self.writing), (Reading::Unwatched, Writing::Open));
         self.flush().ok().filter(|()| self.unsent == 0)?;
-        Some(Handed { stream: self.stream, address: self.address, rest: AlignedBuf::copy_of(rest) })
+        Some(Handed {
+            stream: self.stream,
+            address: self.address,
+            rest: AlignedBuf::copy_of(rest),
+            tunnel: self.tunnel,
+        })
     }
 
     /// Whether received bytes may be consumed. The gateway itself limits what Redis clients leave untaken.
@@ -190,6 +211,27 @@ impl Socket {
             }
         }
         &[]
+    }
+
+    /// After `Completion::Readable`: leaves the bytes for a later turn.
+    pub(super) const fn skip_read(&mut self) {
+        self.reading = Reading::Unwatched;
+    }
+
+    pub(super) fn is_handshaking(&self) -> bool {
+        self.tunnel.as_ref().is_some_and(|tunnel| tunnel.is_handshaking())
+    }
+
+    /// Appends the content of received records to `plain`, and sends what the handshake answers.
+    pub(super) fn decrypt(&mut self, records: &[u8], plain: &mut AlignedBuf) -> io::Result<()> {
+        let tunnel = self.tunnel.as_mut().expect("checked by the caller");
+        tunnel.decrypt(records, |bytes| plain.extend_from_slice(bytes))?;
+        if tunnel.is_ended() {
+            self.ended = Some(CloseReason::Ended);
+        }
+        let before = self.unsent;
+        self.send(Vec::new())?;
+        if self.unsent > before { self.flush() } else { Ok(()) }
     }
 
     /// The watch for input is over, and nothing more will arrive.
@@ -229,7 +271,15 @@ impl Socket {
         if matches!(self.writing, Writing::Blocked | Writing::Watched) { self.unsent } else { 0 }
     }
 
-    pub(super) fn send(&mut self, bytes: Vec<u8>) -> io::Result<()> {
+    pub(super) fn send(&mut self, mut bytes: Vec<u8>) -> io::Result<()> {
+        if let Some(tunnel) = &mut self.tunnel {
+            tunnel.encrypt(&bytes);
+            bytes.clear();
+            tunnel.flush(&mut bytes);
+        }
+        if bytes.is_empty() {
+            return Ok(());
+        }
         self.unsent += bytes.len();
         match self.output.back_mut() {
             Some(last) if last.len() + bytes.len() <= SMALL_BYTES => last.extend_from_slice(&bytes),
@@ -273,7 +323,11 @@ impl Socket {
             match self.stream.write_vectored(&slices[..self.output.len().min(SLICES_MAX)]) {
                 Ok(taken) => self.forget_sent(taken),
                 Err(error) if passes(&error) => self.writing = Writing::Blocked,
-                Err(error) => return Err(error),
+                Err(error) => {
+                    // The rest must not go to the ring if the caller keeps the socket.
+                    self.writing = Writing::Blocked;
+                    return Err(error);
+                }
             }
         }
         self.count();
@@ -281,7 +335,8 @@ impl Socket {
     }
 
     /// Says that nothing follows.
-    pub(super) fn finish(&self) {
+    pub(super) fn finish(&mut self) {
+        self.send_last_bytes();
         // Whoever has left need not hear it.
         let _ = self.stream.shutdown(Shutdown::Write);
     }
@@ -327,6 +382,14 @@ impl Socket {
         set_tcp_keepintvl(&self.stream, silence / KEEPALIVE_QUESTIONS)?;
         set_tcp_keepcnt(&self.stream, KEEPALIVE_QUESTIONS)?;
         Ok(())
+    }
+
+    fn send_last_bytes(&mut self) {
+        if let Some(tunnel) = &mut self.tunnel {
+            tunnel.end();
+        }
+        // Whoever has left need not hear it.
+        let _ = self.send(Vec::new()).and_then(|()| self.flush());
     }
 
     fn forget_sent(&mut self, mut taken: usize) {

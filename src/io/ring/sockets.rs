@@ -8,11 +8,11 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with};
 use super::buffers::Buffers;
 use super::role::Role;
 use super::socket::{Handed, Socket};
-use crate::base::AlignedBuf;
 use crate::io::system::{Ring, Wait};
+use crate::tls::Tunnel;
 
 /// A socket's name, and its tag in the ring: unique on its core for the life of the process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Token(pub(super) u64);
 
 /// Low bits of a token: the place in the table. The rest counts the uses of that place.
@@ -58,8 +58,15 @@ impl Sockets {
     }
 
     /// Begins to connect. Bytes sent meanwhile wait.
-    pub(super) fn connect(&mut self, address: SocketAddr, role: Role) -> Option<Token> {
-        let inserted = connect(address).and_then(|handed| self.try_insert(handed, role));
+    pub(super) fn connect(
+        &mut self,
+        address: SocketAddr,
+        tunnel: Option<Tunnel>,
+        role: Role,
+    ) -> Option<Token> {
+        let tunnel = tunnel.map(Box::new);
+        let inserted =
+            connect(address).and_then(|handed| self.try_insert(Handed { tunnel, ..handed }, role));
         inserted
             .inspect_err(|error| tracing::debug!(%address, ?role, %error, "cannot connect"))
             .ok()
@@ -138,6 +145,10 @@ impl Sockets {
         self.clients().map(|(token, socket)| (token, socket.held())).max_by_key(|&(_, held)| held)
     }
 
+    pub(super) fn select(&self, wanted: impl Fn(&Socket) -> bool) -> Vec<Token> {
+        self.all().filter(|(_, socket)| wanted(socket)).map(|(token, _)| token).collect()
+    }
+
     pub(super) fn len(&self) -> usize {
         self.places.len() - self.free.len()
     }
@@ -155,9 +166,11 @@ impl Sockets {
     }
 
     fn clients(&self) -> impl Iterator<Item = (Token, &Socket)> {
-        let sockets =
-            self.places.iter().filter_map(|place| Some((place.token, place.socket.as_ref()?)));
-        sockets.filter(|(_, socket)| socket.role.is_client())
+        self.all().filter(|(_, socket)| socket.role.is_client())
+    }
+
+    fn all(&self) -> impl Iterator<Item = (Token, &Socket)> {
+        self.places.iter().filter_map(|place| Some((place.token, place.socket.as_ref()?)))
     }
 
     fn try_insert(&mut self, handed: Handed, role: Role) -> io::Result<Token> {
@@ -201,9 +214,7 @@ fn connect(address: SocketAddr) -> io::Result<Handed> {
     let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
     let socket = socket_with(family, SocketType::STREAM, flags, Some(ipproto::TCP))?;
     match rustix::net::connect(&socket, &address) {
-        Ok(()) | Err(rustix::io::Errno::INPROGRESS) => {
-            Ok(Handed { stream: socket.into(), address, rest: AlignedBuf::new() })
-        }
+        Ok(()) | Err(rustix::io::Errno::INPROGRESS) => Ok(Handed::new(socket.into(), address)),
         Err(error) => Err(error.into()),
     }
 }

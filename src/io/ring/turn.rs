@@ -1,6 +1,7 @@
 //! A turn: everything that waits is taken in, the reactor does its work, and what it asks for is queued.
 
 use super::core::Core;
+use super::gate::EditAsker;
 use super::letter::Letter;
 use super::listeners::EPOLL;
 use super::questions::Questions;
@@ -18,6 +19,7 @@ impl Core {
     pub(super) fn turn(&mut self) -> bool {
         let began = self.node.clock.now();
         self.now = began;
+        self.gate.handshakes.steps = 0;
         self.part();
         if began >= self.ticks.next() {
             self.on_tick();
@@ -88,13 +90,17 @@ impl Core {
         while let Some(input) = self.disk.poll() {
             self.step(input);
         }
-        while let Some((caller, address)) = self.dialler.poll() {
-            self.call(caller, address);
+        while let Some((caller, name, address)) = self.dialler.poll() {
+            self.call(caller, &name, address);
         }
-        if let Some(epoch) = self.map_keeper.as_mut().and_then(|keeper| keeper.poll(self.now)) {
-            self.step(Input::MapWritten { epoch });
+        if let Some(map) = self.map_keeper.as_mut().and_then(|keeper| keeper.poll(self.now)) {
+            self.step(Input::MapWritten { epoch: map.epoch });
+        }
+        if let Some(users) = self.users_keeper.as_mut().and_then(|keeper| keeper.poll(self.now)) {
+            self.step(Input::UsersWritten { version: users.version });
         }
         while let Some(query) = self.questions.as_ref().and_then(Questions::poll) {
+            self.take_reload();
             self.take_query(query);
         }
     }
@@ -124,6 +130,10 @@ impl Core {
     fn perform(&mut self, effects: &mut Effects) {
         if let Some(map) = effects.map_adopted.take() {
             self.adopt_map(map);
+        }
+        if let Some((table, freshness)) = effects.users.take() {
+            self.gate.guard.borrow_mut().update(&table, freshness);
+            self.guard_changed();
         }
         if let Some(strangers) = effects.strangers.take() {
             self.peering.set_strangers(self.now, &strangers);
@@ -181,6 +191,9 @@ impl Core {
         if let Some(write) = effects.map_write.take() {
             self.map_keeper.as_mut().expect("only core 0 writes maps").keep(self.now, write);
         }
+        if let Some(table) = effects.users_write.take() {
+            self.users_keeper.as_mut().expect("only core 0 writes users").keep(self.now, table);
+        }
         for answer in effects.admin_answers.drain(..) {
             self.answer_administrator(answer);
         }
@@ -202,6 +215,10 @@ impl Core {
         }
         self.look_at_wall_clock();
         self.expire_clients();
+        if self.id == CoreId(0) {
+            self.take_reload();
+            self.pump_editor();
+        }
         self.peering.tick(self.now);
         self.pump_peering();
         // What failed for want of descriptors or disk space is tried again.
@@ -237,7 +254,14 @@ impl Core {
     fn take_letter(&mut self, from: CoreId, letter: Letter) {
         match letter {
             Letter::Core(message) => self.step(Input::CoreMessage { from, message }),
-            Letter::Client(handed) => self.adopt_client(handed),
+            Letter::Client(handed, credentials) => {
+                self.adopt_client(handed, credentials.as_deref());
+            }
+            Letter::Security(security) => self.adopt_security(security),
+            Letter::EditUsers { ticket, request } => {
+                self.edit_users(EditAsker::Gateway(from, ticket), *request);
+            }
+            Letter::UsersEdited { ticket, answer } => self.users_edited(ticket, answer),
             Letter::Link(handed, from) => self.adopt_link(handed, from),
             Letter::News(news) => {
                 self.peering.told(self.now, news);

@@ -19,6 +19,8 @@ pub(super) struct Awaited {
 /// What is asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Asks {
+    /// `AUTH`, first on each connection.
+    Login,
     /// Whether the server serves us, and of a cluster who has which slots.
     Question,
     /// One of the load's commands.

@@ -167,7 +167,9 @@ impl<S: Copy + Ord> Peering<S> {
 
     pub(super) fn detector_ended(&mut self, now: Time, node: NodeId) {
         let Some(detector) = self.detectors.get_mut(&node) else { return };
-        if detector.ended(now) || self.is_dormant(node) {
+        // A node is also up without a connection while it is dormant or redialled.
+        if detector.ended(now) || self.nodes.get(&node).is_some_and(|peer| peer.up || peer.dormant)
+        {
             tracing::info!(%node, "node down");
             self.close_all(now, |role| role == Role::DetectorIn(node), || Ending::Lost);
             self.announce(now, News::Down(node));

@@ -67,6 +67,23 @@ impl<S: Copy + Ord> Peering<S> {
         self.send(socket, |bytes| hello.encode(bytes));
     }
 
+    /// Replaces a connection that this core has made. The node counts as down only if the new one fails, so no election
+    /// follows. Other sockets are ignored.
+    pub fn redial(&mut self, now: Time, socket: S) {
+        let Some(dial) = self.roles.get(&socket).and_then(|role| role.dial()) else { return };
+        self.roles.remove(&socket);
+        self.outputs.push_back(Output::Close(socket, Ending::Superseded));
+        match dial {
+            Dial::Link(peer) => {
+                self.links.get_mut(&peer).expect("a link outlives its socket").call.begin_again();
+            }
+            Dial::Detector(node) => {
+                self.detectors.get_mut(&node).expect("a detector outlives its socket").call_again();
+            }
+        }
+        self.dial(now, dial);
+    }
+
     pub(super) fn dial(&mut self, now: Time, dial: Dial) {
         match self.map.node(dial.to().node) {
             Some(node) => self.outputs.push_back(Output::Dial(dial, node.peer_address.clone())),

@@ -12,7 +12,7 @@ use super::words::{
 use super::{Asked, Asker};
 use crate::Reactor;
 use crate::effects::{AdminAnswer, AdminOutcome};
-use crate::master::words::{PlacementAnswer, PlacementOperation};
+use crate::master::words::{MasterRequest, PlacementAnswer};
 
 /// Requests that may wait for another node's answer; whoever asked gives up by himself.
 const WAITING_MAX: usize = 256;
@@ -48,9 +48,9 @@ impl Reactor {
         body: &[u8],
     ) {
         if group == META
-            && let Ok(operation) = serde_json::from_slice::<PlacementOperation>(body)
+            && let Some(asked) = master_request_of(body)
         {
-            return self.ask_master(now, Asker::Node(from, request), operation);
+            return self.ask_master(now, Asker::Node(from, request), asked);
         }
         let answer = match serde_json::from_slice(body) {
             Ok(operation) => self.operate(now, group, &operation),
@@ -140,6 +140,13 @@ impl Reactor {
         let answer = AdminOutcome::Placement(answer);
         self.administration.answers.push(AdminAnswer { ticket, answer });
     }
+}
+
+/// What a node asks of the shard master, in either form.
+fn master_request_of(body: &[u8]) -> Option<MasterRequest> {
+    let bare = serde_json::from_slice(body)
+        .map(|operation| MasterRequest::Govern { author: None, operation });
+    bare.or_else(|_| serde_json::from_slice(body)).ok()
 }
 
 /// What a leader answers.

@@ -1,8 +1,8 @@
 //! The shard map as the reactor needs it: its bytes, which `wire` defines, and a group's first configuration.
 
 pub use sunstar_wire::placement::{
-    MapBytesError, decode_answer, decode_command, decode_map, decode_master, encode_answer,
-    encode_command, encode_map, encode_master,
+    MapBytesError, author_of_command, decode_answer, decode_command, decode_map, decode_master,
+    encode_answer, encode_command, encode_command_by, encode_map, encode_master,
 };
 
 use sunstar_placement::GroupInfo;

@@ -1,6 +1,6 @@
 //! What the leader of group 0 keeps in memory: open requests, the groups' progress, and which nodes have the map.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
 use sunstar_placement::{FIRST_EPOCH, ShardMap};
@@ -12,6 +12,10 @@ use crate::peers::Peers;
 
 /// How often a node is told the map that has not said to have it.
 const TELL_EVERY: Micros = Micros::from_millis(200);
+
+/// How long, and how many, changes by hand are remembered with their authors.
+const ATTRIBUTION_TIME: Micros = Micros::from_secs(3_600);
+const ATTRIBUTIONS_MAX: usize = 1_024;
 
 /// What the core that has group 0's replica remembers of it. Nothing of it is durable.
 #[derive(Debug, Default)]
@@ -31,6 +35,8 @@ pub(super) struct Leader {
     pub(super) leads: Option<Term>,
     /// The term in which it had the log say which map the shard master begins with.
     pub(super) founded_in: Option<Term>,
+    /// Who has asked to change a group by hand, and when; oldest first. Forgotten with the leadership.
+    authors: VecDeque<(GroupId, String, Time)>,
 }
 
 /// A request in group 0's log.
@@ -49,8 +55,34 @@ impl Leader {
         self.progress.clear();
         self.told.clear();
         self.known.clear();
+        self.authors.clear();
         self.leads = leads;
         leads.is_some()
+    }
+
+    /// See `MasterRequest::Attribute`.
+    pub(super) fn attribute(
+        &mut self,
+        now: Time,
+        group: GroupId,
+        author: String,
+        is_withdrawn: bool,
+    ) {
+        if !is_withdrawn {
+            self.authors.push_back((group, author, now));
+        } else if let Some(at) = self.authors.iter().rposition(|it| it.0 == group && it.1 == author)
+        {
+            self.authors.remove(at);
+        }
+        if self.authors.len() > ATTRIBUTIONS_MAX {
+            self.authors.pop_front();
+        }
+    }
+
+    /// Who has last asked to change this group by hand.
+    pub(super) fn author_of(&self, now: Time, group: GroupId) -> Option<&str> {
+        let (_, author, at) = self.authors.iter().rfind(|it| it.0.base() == group.base())?;
+        (now < *at + ATTRIBUTION_TIME).then_some(author)
     }
 
     /// The nodes that are to be sent the map of `epoch` now. Sets the timer while any node lacks it.

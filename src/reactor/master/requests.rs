@@ -1,6 +1,6 @@
 //! What the leader of group 0 does: it proposes requests, answers them, and announces each new map.
 
-use sunstar_base::{AlignedBuf, Term, Time};
+use sunstar_base::{AlignedBuf, ClusterVersion, Term, Time};
 use sunstar_placement::{Command, META};
 use sunstar_wire::movement::{Message, Order};
 use sunstar_wire::peer::PeerBody;
@@ -9,25 +9,42 @@ use super::checks::Checks;
 use super::leader::Request;
 use super::state::Decision;
 use super::views::transition;
-use super::words::{GroupProgress, PlacementOperation, refused_by_master};
+use super::words::{GroupProgress, MasterRequest, PlacementView, refused_by_master};
 use crate::Reactor;
 use crate::admin::words::{GroupReason, GroupRefusal, refusal};
 use crate::admin::{Asked, Asker};
 use crate::clients::proposed::Awaited;
-use crate::convert::map::{decode_command, encode_command, encode_map};
+use crate::convert::map::{decode_command, encode_command_by, encode_map};
 use crate::core::Core;
 use crate::movement::ways::{By, Origin};
 
 impl Reactor {
     /// An administrator asks something of the shard master.
-    pub(crate) fn ask_master(&mut self, now: Time, asker: Asker, operation: PlacementOperation) {
+    pub(crate) fn ask_master(&mut self, now: Time, asker: Asker, request: MasterRequest) {
         let leader = self.position(META).filter(|&i| self.replicas[i].is_leader());
-        let begun = match (leader, asker) {
-            (Some(i), _) => self.propose_request(now, i, asker, operation),
-            (None, Asker::Here(ticket)) => {
-                self.ask_leader(ticket, (META, Asked::Placement), &operation)
+        let is_older = self.cluster_version() < ClusterVersion::THIRD;
+        let to = (META, Asked::Placement);
+        let begun = match (leader, asker, request) {
+            (Some(i), _, MasterRequest::Govern { author, operation }) => {
+                self.propose_request(now, i, Request { asker, operation }, author.as_deref())
             }
-            (None, Asker::Node(..)) => {
+            (None, Asker::Here(ticket), MasterRequest::Govern { operation, .. }) if is_older => {
+                self.ask_leader(ticket, to, &operation)
+            }
+            (_, Asker::Here(_), _) if is_older => {
+                let message = "this needs version 3 of the cluster: run the newest program on every node, without \
+                    --cluster-version-max";
+                Err(refusal(GroupReason::NotReady, message.to_owned()))
+            }
+            (Some(i), _, MasterRequest::SetUsers(table)) => {
+                self.propose_users(now, i, asker, &table)
+            }
+            (Some(_), _, MasterRequest::Attribute { group, author, is_withdrawn }) => {
+                self.placement.leader.attribute(now, group, author, is_withdrawn);
+                return self.answer_placement(asker, Ok(PlacementView::default()));
+            }
+            (None, Asker::Here(ticket), request) => self.ask_leader(ticket, to, &request),
+            (None, Asker::Node(..), _) => {
                 let message = format!("{} does not lead the meta group", self.core.config.node);
                 Err(refusal(GroupReason::NoLeader, message))
             }
@@ -67,7 +84,15 @@ impl Reactor {
                 // Perhaps it was the last one that a newer version waited for.
                 self.touch(i);
             }
-            Message::DoneByHand { command } if is_done_by_hand(command) => {
+            // Leaders of groups may give no other commands.
+            Message::DoneByHand { command }
+                if let Ok(
+                    ref command @ (Command::SetMembers { group, .. }
+                    | Command::SetLeader { group, .. }),
+                ) = decode_command(command) =>
+            {
+                let command =
+                    &encode_command_by(command, self.placement.leader.author_of(now, group));
                 let order = Order::Govern { command };
                 if let Err(refused) = self.propose_order(now, i, &order) {
                     tracing::debug!(refused.message, "the map does not take note now");
@@ -116,6 +141,7 @@ impl Reactor {
             self.say_progress_again();
         }
         self.settle_requests(i, &decisions);
+        self.note_users(now, i, &decisions);
         self.tell_map(now, i);
     }
 
@@ -124,15 +150,16 @@ impl Reactor {
         &mut self,
         now: Time,
         i: usize,
-        asker: Asker,
-        operation: PlacementOperation,
+        request: Request,
+        author: Option<&str>,
     ) -> Result<(), GroupRefusal> {
         let Core { config, peers, directory, .. } = &self.core;
         let (replica, progress) = (&self.replicas[i], &self.placement.leader.progress);
-        let command = Checks { replica, config, peers, directory, progress }.command(&operation)?;
-        let bytes = command.as_ref().map(encode_command).unwrap_or_default();
+        let command =
+            Checks { replica, config, peers, directory, progress }.command(&request.operation)?;
+        let bytes = command.map(|it| encode_command_by(&it, author)).unwrap_or_default();
         let (term, index) = self.propose_order(now, i, &Order::Govern { command: &bytes })?;
-        self.placement.leader.proposed.push(term, index, Request { asker, operation });
+        self.placement.leader.proposed.push(term, index, request);
         Ok(())
     }
 
@@ -177,10 +204,4 @@ impl Reactor {
             }
         }
     }
-}
-
-/// Whether a command says what became of a group by hand: leaders of groups may say nothing else.
-fn is_done_by_hand(command: &[u8]) -> bool {
-    let command = decode_command(command);
-    matches!(command, Ok(Command::SetMembers { .. } | Command::SetLeader { .. }))
 }

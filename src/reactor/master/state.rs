@@ -1,12 +1,12 @@
 //! The shard master as replicated state: what the entries of group 0 do to it.
 
-use sunstar_base::limits::FIRST_NODES_MAX;
-use sunstar_base::{Bytes, ClusterVersion, Index, Term};
+use sunstar_base::limits::{FIRST_NODES_MAX, USER_TABLE_MAX};
+use sunstar_base::{Bytes, ClusterVersion, Index, Term, UserTable};
 use sunstar_kv::Machine;
 use sunstar_placement::{Command, META, Master, Refusal};
 
 use crate::convert::map::{
-    MapBytesError, decode_command, decode_map, decode_master, encode_master,
+    MapBytesError, author_of_command, decode_command, decode_map, decode_master, encode_master,
 };
 
 /// The shard master, in a replica of group 0; empty in any other.
@@ -36,6 +36,19 @@ impl MasterState {
         self.master.as_ref().map(|master| master.latest().epoch)
     }
 
+    /// The users, once the shard master has begun.
+    pub(crate) fn users(&self) -> Option<&UserTable> {
+        self.master.as_deref().map(Master::users)
+    }
+
+    /// The shard master takes a table of users, or refuses.
+    pub(crate) fn set_users(&mut self, machine: &mut Machine, version: u64, table: &[u8]) {
+        let is_valid = machine.version() >= ClusterVersion::THIRD && table.len() <= USER_TABLE_MAX;
+        let Some(master) = self.master.as_mut().filter(|_| is_valid) else { return };
+        let result = master.set_users(UserTable { version, bytes: table.to_vec() });
+        self.decide(machine, result.map(Some));
+    }
+
     /// The shard master begins with this map, unless there is one.
     pub(crate) fn found(&mut self, machine: &mut Machine, map: &[u8]) {
         if self.master.is_some() {
@@ -53,7 +66,9 @@ impl MasterState {
     /// The shard master obeys a command, or refuses. An empty one is a question.
     pub(crate) fn obey(&mut self, machine: &mut Machine, command: &[u8]) {
         let Some(master) = self.master.as_mut() else { return };
-        let (index, term, at) = machine.applied();
+        let (index, _, at) = machine.applied();
+        let author =
+            author_of_command(command).filter(|_| machine.version() >= ClusterVersion::THIRD);
         let result = if command.is_empty() {
             Ok(None)
         } else {
@@ -61,12 +76,17 @@ impl MasterState {
                 Ok(command) if exceeds_version(master, &command, machine.version()) => {
                     Err(Refusal::TooManyNodes)
                 }
-                Ok(command) => master.apply(&command, at).map(Some),
+                Ok(command) => master.apply_by(&command, at, author.as_deref()).map(Some),
                 Err(error) => {
                     return tracing::error!(%index, %error, "a command that is none is passed over");
                 }
             }
         };
+        self.decide(machine, result);
+    }
+
+    fn decide(&mut self, machine: &mut Machine, result: Result<Option<u64>, Refusal>) {
+        let (index, term, _) = machine.applied();
         if result.as_ref().is_ok_and(Option::is_some) {
             self.keep(machine);
         }
@@ -89,11 +109,11 @@ fn exceeds_version(master: &Master, command: &Command, version: ClusterVersion) 
 
 /// What became of an entry that asked something of the shard master.
 #[derive(Debug)]
-pub(super) struct Decision {
-    pub(super) term: Term,
-    pub(super) index: Index,
-    /// Nothing was to change, or the epoch that began, or why none did.
-    pub(super) result: Result<Option<u64>, Refusal>,
+pub(crate) struct Decision {
+    pub(crate) term: Term,
+    pub(crate) index: Index,
+    /// Nothing was to change, or the epoch or version of the users that began, or why none did.
+    pub(crate) result: Result<Option<u64>, Refusal>,
 }
 
 /// The shard master that the state of group 0 holds; none of any other group, and before it began.

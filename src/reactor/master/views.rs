@@ -34,6 +34,7 @@ impl Leader {
                         epoch: change.epoch,
                         at_ms: change.at.0 / 1_000,
                         what: change.reason.to_string(),
+                        by: change.author.clone(),
                     })
                     .collect()
             }

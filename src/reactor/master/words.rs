@@ -4,12 +4,36 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use sunstar_base::{GroupId, Incarnation, NodeId, Slot};
+use sunstar_base::{GroupId, Incarnation, NodeId, Slot, UserTable};
 use sunstar_placement::{Command, NodeInfo, Refusal};
 
 use crate::admin::words::{GroupReason, GroupRefusal, refusal};
 
-/// What is asked of the shard master.
+/// What a node asks of the shard master. Before version 3 of the cluster, only a bare operation travels between nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum MasterRequest {
+    /// An administrator's operation.
+    Govern {
+        /// Who asks, for the history of epochs.
+        author: Option<String>,
+        /// What is asked.
+        operation: PlacementOperation,
+    },
+    /// Replace the users. Answered with an empty view once they are in force.
+    SetUsers(UserTable),
+    /// Somebody is changing a group by hand. Its leader reports the result, but may not be the one that was asked.
+    Attribute {
+        /// The group.
+        group: GroupId,
+        /// Who asks.
+        author: String,
+        /// The group has refused, so the earlier request of this kind does not count.
+        is_withdrawn: bool,
+    },
+}
+
+/// What an administrator asks of the shard master.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum PlacementOperation {
@@ -172,6 +196,9 @@ pub struct EpochView {
     pub at_ms: u64,
     /// By what.
     pub what: String,
+    /// Who asked for it, as `user@address`, if that is known.
+    #[serde(default)]
+    pub by: Option<String>,
 }
 
 impl PlacementOperation {

@@ -93,7 +93,7 @@ impl Directory {
     }
 
     /// While this is the same nothing has changed.
-    pub(super) const fn revision(&self) -> u64 {
+    pub(crate) const fn revision(&self) -> u64 {
         self.revision
     }
 

@@ -131,6 +131,10 @@ impl Hosted<'_> {
                 self.shard_master.obey(self.machine, command);
                 Ok(())
             }
+            Order::SetUsers { version, table } => {
+                self.shard_master.set_users(self.machine, version, table);
+                Ok(())
+            }
             Order::FoundMaster { map } if self.group == META => {
                 self.shard_master.found(self.machine, map);
                 Ok(())

@@ -27,6 +27,8 @@ impl Reactor {
         for message in batch.messages() {
             self.peer_message(now, from, message);
         }
+        // After the messages, which may bring the table.
+        self.users_heard(from.node, batch.users_version());
         for clock in batch.clocks() {
             self.clock_told(now, from.node, clock);
         }
@@ -47,6 +49,7 @@ impl Reactor {
             (Some(Incoming::AdminReply { request, body }), _) => {
                 self.admin_replied(request, body);
             }
+            (Some(Incoming::Users(message)), _) => self.users_message(from.node, &message),
             (Some(Incoming::Map { epoch, body }), _) => {
                 self.map_message(now, from.node, epoch, body);
             }
@@ -95,6 +98,7 @@ impl Reactor {
             CoreMessage::Whereabouts { group, told } => _ = self.learn(group, &told),
             CoreMessage::Map { bytes } => self.adopt_map(now, &bytes),
             CoreMessage::MapOverdue { bytes } => self.map_overdue(&bytes),
+            CoreMessage::Users(word) => self.users_word(from, *word),
             CoreMessage::VersionInForce { version } => self.version_in_force(version, false),
             CoreMessage::Lane { lane, word } => self.lane_word(now, lane, *word),
             CoreMessage::Movement { group, bytes } => self.movement_told(group, None, &bytes),
@@ -117,11 +121,13 @@ impl Reactor {
             self.campaign_where_preferred(now);
             self.tell_all_whereabouts(node);
             self.compare_with(now, node);
+            self.users.review_soon();
         }
     }
 
     pub(crate) fn node_down(&mut self, now: Time, node: NodeId) {
         self.core.peers.down(node);
+        self.users_contact_lost(node);
         self.report_movements_to(node);
         self.node_changed(now, node);
     }

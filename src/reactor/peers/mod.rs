@@ -52,6 +52,8 @@ pub(crate) struct Peers {
     up: BTreeMap<NodeId, Peer>,
     /// What this core says of versions in each batch.
     pub versions: Versions,
+    /// The same of the table of users.
+    pub users_version: u64,
     /// What is known of the clocks of nodes that are up.
     clocks: BTreeMap<NodeId, NodeClock>,
     batches: BTreeMap<PeerCore, Outgoing>,
@@ -66,6 +68,14 @@ struct Outgoing {
     builder: PeerBatchBuilder,
     /// Whole frames of this turn, closed already.
     frames: Vec<u8>,
+}
+
+impl Outgoing {
+    fn close_frame(&mut self, versions: Versions, users_version: u64) {
+        self.builder.set_versions(versions);
+        self.builder.set_users_version(users_version);
+        self.builder.finish(&mut self.frames);
+    }
 }
 
 impl Peers {
@@ -190,8 +200,7 @@ impl Peers {
     pub(crate) fn take(&mut self, effects: &mut Effects) {
         for (&to, outgoing) in &mut self.batches {
             if !outgoing.builder.is_empty() {
-                outgoing.builder.set_versions(self.versions);
-                outgoing.builder.finish(&mut outgoing.frames);
+                outgoing.close_frame(self.versions, self.users_version);
             }
             if !outgoing.frames.is_empty() {
                 let bytes = std::mem::take(&mut outgoing.frames);
@@ -210,8 +219,7 @@ impl Peers {
         let to = PeerCore { node, core: ShardMap::home_core(group, smp) };
         let outgoing = self.batches.entry(to).or_default();
         if outgoing.builder.len_bytes() > BATCH_BYTES {
-            outgoing.builder.set_versions(self.versions);
-            outgoing.builder.finish(&mut outgoing.frames);
+            outgoing.close_frame(self.versions, self.users_version);
         }
         Some(outgoing)
     }

@@ -12,7 +12,7 @@ pub(super) const ROWS: &[Command] = &[
         group: "connection",
         since: "1.0.0",
         summary: "Authenticates the connection.",
-        run: Run::Here(hello::auth),
+        run: Run::Alone(hello::auth),
     },
     Command {
         name: "client",

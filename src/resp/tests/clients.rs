@@ -85,7 +85,7 @@ fn there_is_one_user() {
         ("DRYRUN me GET k", "-ERR User 'me' not found".to_owned()),
         ("CAT nosuch", "-ERR Unknown category 'nosuch'".to_owned()),
         ("LOG", "*0".to_owned()),
-        ("SETUSER x", "-ERR unknown subcommand 'SETUSER'. Try ACL HELP.".to_owned()),
+        ("SETUSER x", "+OK".to_owned()),
     ] {
         assert_eq!(door.say(client, &format!("ACL {said}\r\n")), format!("{heard}\r\n"), "{said}");
     }

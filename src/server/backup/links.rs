@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use clap::ArgMatches;
@@ -13,10 +12,12 @@ use sunstar_backup::{Question, Replica, Response};
 
 use crate::base::limits::CLIENT_FRAME_BODY_MAX;
 use crate::base::{AlignedBuf, ClusterId, CoreId, GroupId, NodeId};
-use crate::client::{Options, blocking::Client};
+use crate::client::{Credentials, Options, blocking::Client};
 use crate::placement::ShardMap;
 use crate::server::failure::Failure;
+use crate::server::http;
 use crate::server::master::Master;
+use crate::tls::Stream;
 use crate::wire::WireError;
 use crate::wire::client::{encode_map_request, parse_reply};
 use crate::wire::frame::{Frame, PROTOCOL_VERSION, Scan, scan};
@@ -29,7 +30,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// A native client of the cluster that the command line names.
 pub(super) fn client(matches: &ArgMatches) -> Result<Client, Failure> {
     let addresses: Vec<_> = client_addresses(matches)?.into_values().collect();
-    Client::connect(&addresses, Options::default()).map_err(Failure::unreachable)
+    Client::connect_with(&addresses, Options::default(), http::access())
+        .map_err(Failure::unreachable)
 }
 
 fn client_addresses(matches: &ArgMatches) -> Result<BTreeMap<NodeId, String>, Failure> {
@@ -149,7 +151,7 @@ impl Links {
 }
 
 struct Link {
-    stream: TcpStream,
+    stream: Box<dyn Stream>,
     unsent: Vec<u8>,
     /// Replies that are still to come.
     awaited: usize,
@@ -162,16 +164,11 @@ impl Link {
         cluster: ClusterId,
         group: GroupId,
     ) -> io::Result<(Self, ClientHelloReply)> {
-        let mut stream = Err(ErrorKind::AddrNotAvailable.into());
-        for address in address.to_socket_addrs()? {
-            stream = stream.or_else(|_: io::Error| TcpStream::connect_timeout(&address, TIMEOUT));
-        }
-        let stream = stream?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        stream.set_write_timeout(Some(TIMEOUT))?;
+        let stream = http::connect(address, TIMEOUT)?;
+        let credentials = http::access().credentials.as_ref().map(Credentials::parts);
         let mut link = Self { stream, unsent: Vec::new(), awaited: 0 };
-        ClientHello { protocol: PROTOCOL_VERSION, cluster, group }.encode(&mut link.unsent);
+        ClientHello { protocol: PROTOCOL_VERSION, cluster, group }
+            .encode_with(credentials, &mut link.unsent);
         link.flush()?;
         match link.receive(ClientHelloReply::parse)? {
             ClientHelloReply { refusal: Some(refusal), .. } => Err(io::Error::other(refusal)),

@@ -4,6 +4,7 @@ use std::error::Error;
 use std::fmt::{self, Display};
 use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::thread;
 
 use object_store::local::LocalFileSystem;
@@ -139,8 +140,7 @@ fn locate(location: &str) -> Result<Located, Box<dyn Error>> {
         _ => return Err("unknown kind of location; use a directory, s3://, gs:// or az://".into()),
     };
     // It fails only if a provider is installed already.
-    #[expect(deprecated, reason = "the workspace chooses `ring`: see Cargo.toml")]
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = Arc::unwrap_or_clone(crate::tls::provider()).install_default();
     let variables = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .filter(|(name, _)| name.starts_with(prefix));

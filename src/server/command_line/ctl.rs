@@ -56,6 +56,12 @@ pub(super) fn ctl() -> Command {
                 Arg::new("group").value_name("GROUP").required(true).help("A group, such as g5"),
             ),
         )
+        .subcommand(user())
+        .subcommand(
+            Command::new("reload")
+                .about("Have nodes read their log level, certificates and [security] settings again")
+                .args([addresses("Admin addresses of the nodes to reload"), output()]),
+        )
         .subcommand(moves())
         .subcommand(
             change("drain", "Move all replicas off a node, so that it can be stopped").arg(node()),
@@ -102,6 +108,26 @@ fn status() -> Command {
         )
         .arg(watch())
         .arg(output())
+}
+
+fn user() -> Command {
+    let name = Arg::new("name").value_name("NAME").required(true).help("The user");
+    let rules = Arg::new("rules")
+        .value_name("RULE")
+        .num_args(0..)
+        .allow_hyphen_values(true)
+        .help("Rules of ACL SETUSER, such as on '~app:*' +@read; they come after all options");
+    let password = Arg::new("new-password-file")
+        .long("new-password-file")
+        .value_name("FILE")
+        .help("After the rules, give the user the password in this file");
+    Command::new("user")
+        .about("List and change the cluster's users")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommand(governing("list", "List the users and their rules"))
+        .subcommand(governing("set", "Create or change a user").args([&name, &rules, &password]))
+        .subcommand(governing("delete", "Delete a user and close its connections").arg(name))
 }
 
 fn addresses(help: &'static str) -> Arg {

@@ -136,6 +136,7 @@ fn file_text(
          [network]\nclient_addr = \"{}\"\npeer_addr = \"{}\"\nadmin_addr = \"{admin}\"\n\n\
          [resp]\naddr = \"{resp}\"\n\n\
          [cluster]\nname = \"dev\"\ninitial_nodes = \"{}\"\ngroups = {groups}\n\n\
+         [security]\nprotected_mode = true\n\n\
          [reactor]\nsmp = {smp}\noverprovisioned = true\nmemory = \"{}\"\n",
         node.id,
         node.client_address,

@@ -8,6 +8,7 @@ use crate::base::{Slot, SlotSet};
 use crate::client::blocking::{Client, Ticket};
 use crate::client::{self, Answer, ClientError, Command, Reply};
 use crate::server::failure::Failure;
+use crate::server::http;
 
 /// The new state of a key.
 pub(super) enum Write {
@@ -29,7 +30,8 @@ pub(super) const BATCH_BYTES_MAX: usize = 4 << 20;
 
 impl Target {
     pub(super) fn connect(options: &Options) -> Result<Self, Failure> {
-        let connect = || Client::connect(&options.target, client::Options::default());
+        let connect =
+            || Client::connect_with(&options.target, client::Options::default(), http::access());
         let client = (!options.dry_run).then(connect).transpose().map_err(Failure::unreachable)?;
         Ok(Self { client, batch: Vec::new(), batch_bytes: 0 })
     }

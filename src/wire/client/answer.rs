@@ -62,6 +62,8 @@ fate! {
         Unknown,
         /// The leader's disk is full; reads go on.
         DiskFull,
+        /// The user may not run the commands whose answers say `Denied`.
+        Denied,
     } else
     /// From a newer server: may or may not have happened.
     Other
@@ -94,6 +96,8 @@ fate! {
         ReplyFull,
         /// Another command of its atomic batch failed; nothing was done.
         Aborted,
+        /// In a `Denied` frame: the user may not run this command.
+        Denied,
     } else
     /// From a newer server.
     Other

@@ -121,10 +121,10 @@ impl ::flatbuffers::SimpleToVerifyInSlice for OperationKind {}
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_OUTCOME: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_OUTCOME: u8 = 10;
+pub const ENUM_MAX_OUTCOME: u8 = 11;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_OUTCOME: [Outcome; 11] = [
+pub const ENUM_VALUES_OUTCOME: [Outcome; 12] = [
   Outcome::Ok,
   Outcome::NotLeader,
   Outcome::WrongGroup,
@@ -136,6 +136,7 @@ pub const ENUM_VALUES_OUTCOME: [Outcome; 11] = [
   Outcome::MemoryFull,
   Outcome::Unknown,
   Outcome::DiskFull,
+  Outcome::Denied,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -154,9 +155,10 @@ impl Outcome {
   pub const MemoryFull: Self = Self(8);
   pub const Unknown: Self = Self(9);
   pub const DiskFull: Self = Self(10);
+  pub const Denied: Self = Self(11);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 10;
+  pub const ENUM_MAX: u8 = 11;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::Ok,
     Self::NotLeader,
@@ -169,6 +171,7 @@ impl Outcome {
     Self::MemoryFull,
     Self::Unknown,
     Self::DiskFull,
+    Self::Denied,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -184,6 +187,7 @@ impl Outcome {
       Self::MemoryFull => Some("MemoryFull"),
       Self::Unknown => Some("Unknown"),
       Self::DiskFull => Some("DiskFull"),
+      Self::Denied => Some("Denied"),
       _ => None,
     }
   }
@@ -241,10 +245,10 @@ impl ::flatbuffers::SimpleToVerifyInSlice for Outcome {}
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_STATUS: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_STATUS: u8 = 11;
+pub const ENUM_MAX_STATUS: u8 = 12;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_STATUS: [Status; 12] = [
+pub const ENUM_VALUES_STATUS: [Status; 13] = [
   Status::Ok,
   Status::NotFound,
   Status::CompareFailed,
@@ -257,6 +261,7 @@ pub const ENUM_VALUES_STATUS: [Status; 12] = [
   Status::UnknownCommand,
   Status::ReplyFull,
   Status::Aborted,
+  Status::Denied,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -276,9 +281,10 @@ impl Status {
   pub const UnknownCommand: Self = Self(9);
   pub const ReplyFull: Self = Self(10);
   pub const Aborted: Self = Self(11);
+  pub const Denied: Self = Self(12);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 11;
+  pub const ENUM_MAX: u8 = 12;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::Ok,
     Self::NotFound,
@@ -292,6 +298,7 @@ impl Status {
     Self::UnknownCommand,
     Self::ReplyFull,
     Self::Aborted,
+    Self::Denied,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -308,6 +315,7 @@ impl Status {
       Self::UnknownCommand => Some("UnknownCommand"),
       Self::ReplyFull => Some("ReplyFull"),
       Self::Aborted => Some("Aborted"),
+      Self::Denied => Some("Denied"),
       _ => None,
     }
   }

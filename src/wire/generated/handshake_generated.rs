@@ -188,6 +188,8 @@ impl<'a> ClientHello<'a> {
   pub const VT_PROTOCOL: ::flatbuffers::VOffsetT = 4;
   pub const VT_CLUSTER: ::flatbuffers::VOffsetT = 6;
   pub const VT_GROUP: ::flatbuffers::VOffsetT = 8;
+  pub const VT_USER: ::flatbuffers::VOffsetT = 10;
+  pub const VT_PASSWORD: ::flatbuffers::VOffsetT = 12;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -196,10 +198,12 @@ impl<'a> ClientHello<'a> {
   #[allow(unused_mut)]
   pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
     _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-    args: &'args ClientHelloArgs
+    args: &'args ClientHelloArgs<'args>
   ) -> ::flatbuffers::WIPOffset<ClientHello<'bldr>> {
     let mut builder = ClientHelloBuilder::new(_fbb);
     builder.add_cluster(args.cluster);
+    if let Some(x) = args.password { builder.add_password(x); }
+    if let Some(x) = args.user { builder.add_user(x); }
     builder.add_group(args.group);
     builder.add_protocol(args.protocol);
     builder.finish()
@@ -227,6 +231,20 @@ impl<'a> ClientHello<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<u32>(ClientHello::VT_GROUP, Some(0)).unwrap()}
   }
+  #[inline]
+  pub fn user(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ClientHello::VT_USER, None)}
+  }
+  #[inline]
+  pub fn password(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ClientHello::VT_PASSWORD, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for ClientHello<'_> {
@@ -238,22 +256,28 @@ impl ::flatbuffers::Verifiable for ClientHello<'_> {
      .visit_field::<u32>("protocol", Self::VT_PROTOCOL, false)?
      .visit_field::<u64>("cluster", Self::VT_CLUSTER, false)?
      .visit_field::<u32>("group", Self::VT_GROUP, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("user", Self::VT_USER, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("password", Self::VT_PASSWORD, false)?
      .finish();
     Ok(())
   }
 }
-pub struct ClientHelloArgs {
+pub struct ClientHelloArgs<'a> {
     pub protocol: u32,
     pub cluster: u64,
     pub group: u32,
+    pub user: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub password: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
 }
-impl<'a> Default for ClientHelloArgs {
+impl<'a> Default for ClientHelloArgs<'a> {
   #[inline]
   fn default() -> Self {
     ClientHelloArgs {
       protocol: 0,
       cluster: 0,
       group: 0,
+      user: None,
+      password: None,
     }
   }
 }
@@ -276,6 +300,14 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ClientHelloBuilder<'a, 'b, A>
     self.fbb_.push_slot::<u32>(ClientHello::VT_GROUP, group, 0);
   }
   #[inline]
+  pub fn add_user(&mut self, user: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ClientHello::VT_USER, user);
+  }
+  #[inline]
+  pub fn add_password(&mut self, password: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ClientHello::VT_PASSWORD, password);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ClientHelloBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ClientHelloBuilder {
@@ -296,6 +328,8 @@ impl ::core::fmt::Debug for ClientHello<'_> {
       ds.field("protocol", &self.protocol());
       ds.field("cluster", &self.cluster());
       ds.field("group", &self.group());
+      ds.field("user", &self.user());
+      ds.field("password", &self.password());
       ds.finish()
   }
 }

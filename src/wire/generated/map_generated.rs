@@ -2551,6 +2551,7 @@ impl<'a> ::flatbuffers::Follow<'a> for Command<'a> {
 impl<'a> Command<'a> {
   pub const VT_ORDER_TYPE: ::flatbuffers::VOffsetT = 4;
   pub const VT_ORDER: ::flatbuffers::VOffsetT = 6;
+  pub const VT_AUTHOR: ::flatbuffers::VOffsetT = 8;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -2559,9 +2560,10 @@ impl<'a> Command<'a> {
   #[allow(unused_mut)]
   pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
     _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-    args: &'args CommandArgs
+    args: &'args CommandArgs<'args>
   ) -> ::flatbuffers::WIPOffset<Command<'bldr>> {
     let mut builder = CommandBuilder::new(_fbb);
+    if let Some(x) = args.author { builder.add_author(x); }
     if let Some(x) = args.order { builder.add_order(x); }
     builder.add_order_type(args.order_type);
     builder.finish()
@@ -2581,6 +2583,13 @@ impl<'a> Command<'a> {
     // Created from valid Table for this object
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Table<'a>>>(Command::VT_ORDER, None).unwrap()}
+  }
+  #[inline]
+  pub fn author(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Command::VT_AUTHOR, None)}
   }
   #[inline]
   #[allow(non_snake_case)]
@@ -2745,20 +2754,23 @@ impl ::flatbuffers::Verifiable for Command<'_> {
           _ => Ok(()),
         }
      })?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("author", Self::VT_AUTHOR, false)?
      .finish();
     Ok(())
   }
 }
-pub struct CommandArgs {
+pub struct CommandArgs<'a> {
     pub order_type: Order,
     pub order: Option<::flatbuffers::WIPOffset<::flatbuffers::UnionWIPOffset>>,
+    pub author: Option<::flatbuffers::WIPOffset<&'a str>>,
 }
-impl<'a> Default for CommandArgs {
+impl<'a> Default for CommandArgs<'a> {
   #[inline]
   fn default() -> Self {
     CommandArgs {
       order_type: Order::NONE,
       order: None, // required field
+      author: None,
     }
   }
 }
@@ -2775,6 +2787,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> CommandBuilder<'a, 'b, A> {
   #[inline]
   pub fn add_order(&mut self, order: ::flatbuffers::WIPOffset<::flatbuffers::UnionWIPOffset>) {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Command::VT_ORDER, order);
+  }
+  #[inline]
+  pub fn add_author(&mut self, author: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Command::VT_AUTHOR, author);
   }
   #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> CommandBuilder<'a, 'b, A> {
@@ -2872,6 +2888,7 @@ impl ::core::fmt::Debug for Command<'_> {
           ds.field("order", &x)
         },
       };
+      ds.field("author", &self.author());
       ds.finish()
   }
 }
@@ -3104,6 +3121,7 @@ impl<'a> Change<'a> {
   pub const VT_META: ::flatbuffers::VOffsetT = 28;
   pub const VT_DRAINING: ::flatbuffers::VOffsetT = 30;
   pub const VT_LEAVING: ::flatbuffers::VOffsetT = 32;
+  pub const VT_AUTHOR: ::flatbuffers::VOffsetT = 34;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -3118,6 +3136,7 @@ impl<'a> Change<'a> {
     builder.add_node(args.node);
     builder.add_at(args.at);
     builder.add_epoch(args.epoch);
+    if let Some(x) = args.author { builder.add_author(x); }
     if let Some(x) = args.leaving { builder.add_leaving(x); }
     if let Some(x) = args.draining { builder.add_draining(x); }
     if let Some(x) = args.meta { builder.add_meta(x); }
@@ -3239,6 +3258,13 @@ impl<'a> Change<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u32>>>(Change::VT_LEAVING, None)}
   }
+  #[inline]
+  pub fn author(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Change::VT_AUTHOR, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Change<'_> {
@@ -3262,6 +3288,7 @@ impl ::flatbuffers::Verifiable for Change<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<Group>>("meta", Self::VT_META, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("draining", Self::VT_DRAINING, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u32>>>("leaving", Self::VT_LEAVING, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("author", Self::VT_AUTHOR, false)?
      .finish();
     Ok(())
   }
@@ -3282,6 +3309,7 @@ pub struct ChangeArgs<'a> {
     pub meta: Option<::flatbuffers::WIPOffset<Group<'a>>>,
     pub draining: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
     pub leaving: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u32>>>,
+    pub author: Option<::flatbuffers::WIPOffset<&'a str>>,
 }
 impl<'a> Default for ChangeArgs<'a> {
   #[inline]
@@ -3302,6 +3330,7 @@ impl<'a> Default for ChangeArgs<'a> {
       meta: None,
       draining: None,
       leaving: None,
+      author: None,
     }
   }
 }
@@ -3372,6 +3401,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ChangeBuilder<'a, 'b, A> {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Change::VT_LEAVING, leaving);
   }
   #[inline]
+  pub fn add_author(&mut self, author: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Change::VT_AUTHOR, author);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ChangeBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ChangeBuilder {
@@ -3404,6 +3437,7 @@ impl ::core::fmt::Debug for Change<'_> {
       ds.field("meta", &self.meta());
       ds.field("draining", &self.draining());
       ds.field("leaving", &self.leaving());
+      ds.field("author", &self.author());
       ds.finish()
   }
 }
@@ -3426,6 +3460,8 @@ impl<'a> Master<'a> {
   pub const VT_MAP: ::flatbuffers::VOffsetT = 4;
   pub const VT_HISTORY: ::flatbuffers::VOffsetT = 6;
   pub const VT_NEXT_GROUP: ::flatbuffers::VOffsetT = 8;
+  pub const VT_USERS_VERSION: ::flatbuffers::VOffsetT = 10;
+  pub const VT_USERS: ::flatbuffers::VOffsetT = 12;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -3437,6 +3473,8 @@ impl<'a> Master<'a> {
     args: &'args MasterArgs<'args>
   ) -> ::flatbuffers::WIPOffset<Master<'bldr>> {
     let mut builder = MasterBuilder::new(_fbb);
+    builder.add_users_version(args.users_version);
+    if let Some(x) = args.users { builder.add_users(x); }
     builder.add_next_group(args.next_group);
     if let Some(x) = args.history { builder.add_history(x); }
     if let Some(x) = args.map { builder.add_map(x); }
@@ -3465,6 +3503,20 @@ impl<'a> Master<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<u32>(Master::VT_NEXT_GROUP, Some(0)).unwrap()}
   }
+  #[inline]
+  pub fn users_version(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Master::VT_USERS_VERSION, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn users(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(Master::VT_USERS, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Master<'_> {
@@ -3476,6 +3528,8 @@ impl ::flatbuffers::Verifiable for Master<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<Map>>("map", Self::VT_MAP, true)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<Change>>>>("history", Self::VT_HISTORY, true)?
      .visit_field::<u32>("next_group", Self::VT_NEXT_GROUP, false)?
+     .visit_field::<u64>("users_version", Self::VT_USERS_VERSION, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("users", Self::VT_USERS, false)?
      .finish();
     Ok(())
   }
@@ -3484,6 +3538,8 @@ pub struct MasterArgs<'a> {
     pub map: Option<::flatbuffers::WIPOffset<Map<'a>>>,
     pub history: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Change<'a>>>>>,
     pub next_group: u32,
+    pub users_version: u64,
+    pub users: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
 }
 impl<'a> Default for MasterArgs<'a> {
   #[inline]
@@ -3492,6 +3548,8 @@ impl<'a> Default for MasterArgs<'a> {
       map: None, // required field
       history: None, // required field
       next_group: 0,
+      users_version: 0,
+      users: None,
     }
   }
 }
@@ -3512,6 +3570,14 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> MasterBuilder<'a, 'b, A> {
   #[inline]
   pub fn add_next_group(&mut self, next_group: u32) {
     self.fbb_.push_slot::<u32>(Master::VT_NEXT_GROUP, next_group, 0);
+  }
+  #[inline]
+  pub fn add_users_version(&mut self, users_version: u64) {
+    self.fbb_.push_slot::<u64>(Master::VT_USERS_VERSION, users_version, 0);
+  }
+  #[inline]
+  pub fn add_users(&mut self, users: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Master::VT_USERS, users);
   }
   #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> MasterBuilder<'a, 'b, A> {
@@ -3536,6 +3602,8 @@ impl ::core::fmt::Debug for Master<'_> {
       ds.field("map", &self.map());
       ds.field("history", &self.history());
       ds.field("next_group", &self.next_group());
+      ds.field("users_version", &self.users_version());
+      ds.field("users", &self.users());
       ds.finish()
   }
 }

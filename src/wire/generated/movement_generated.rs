@@ -16,7 +16,7 @@ pub const ENUM_MIN_KIND: u8 = 0;
 pub const ENUM_MAX_KIND: u8 = 46;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_KIND: [Kind; 31] = [
+pub const ENUM_VALUES_KIND: [Kind; 32] = [
   Kind::None,
   Kind::BeginEpoch,
   Kind::Piece,
@@ -33,6 +33,7 @@ pub const ENUM_VALUES_KIND: [Kind; 31] = [
   Kind::Expect,
   Kind::Thaw,
   Kind::SetDate,
+  Kind::SetUsers,
   Kind::TransitionWanted,
   Kind::Transition,
   Kind::Pull,
@@ -71,6 +72,7 @@ impl Kind {
   pub const Expect: Self = Self(13);
   pub const Thaw: Self = Self(14);
   pub const SetDate: Self = Self(24);
+  pub const SetUsers: Self = Self(25);
   pub const TransitionWanted: Self = Self(32);
   pub const Transition: Self = Self(33);
   pub const Pull: Self = Self(34);
@@ -106,6 +108,7 @@ impl Kind {
     Self::Expect,
     Self::Thaw,
     Self::SetDate,
+    Self::SetUsers,
     Self::TransitionWanted,
     Self::Transition,
     Self::Pull,
@@ -141,6 +144,7 @@ impl Kind {
       Self::Expect => Some("Expect"),
       Self::Thaw => Some("Thaw"),
       Self::SetDate => Some("SetDate"),
+      Self::SetUsers => Some("SetUsers"),
       Self::TransitionWanted => Some("TransitionWanted"),
       Self::Transition => Some("Transition"),
       Self::Pull => Some("Pull"),

@@ -305,10 +305,10 @@ impl ::flatbuffers::SimpleToVerifyInSlice for StateTopic {}
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_BODY: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_BODY: u8 = 25;
+pub const ENUM_MAX_BODY: u8 = 26;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_BODY: [Body; 26] = [
+pub const ENUM_VALUES_BODY: [Body; 27] = [
   Body::NONE,
   Body::PreVote,
   Body::PreVoteResponse,
@@ -335,6 +335,7 @@ pub const ENUM_VALUES_BODY: [Body; 26] = [
   Body::State,
   Body::Map,
   Body::Movement,
+  Body::Users,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -368,9 +369,10 @@ impl Body {
   pub const State: Self = Self(23);
   pub const Map: Self = Self(24);
   pub const Movement: Self = Self(25);
+  pub const Users: Self = Self(26);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 25;
+  pub const ENUM_MAX: u8 = 26;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::NONE,
     Self::PreVote,
@@ -398,6 +400,7 @@ impl Body {
     Self::State,
     Self::Map,
     Self::Movement,
+    Self::Users,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -428,6 +431,7 @@ impl Body {
       Self::State => Some("State"),
       Self::Map => Some("Map"),
       Self::Movement => Some("Movement"),
+      Self::Users => Some("Users"),
       _ => None,
     }
   }
@@ -4620,6 +4624,170 @@ impl ::core::fmt::Debug for Movement<'_> {
       ds.finish()
   }
 }
+pub enum UsersOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct Users<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for Users<'a> {
+  type Inner = Users<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> Users<'a> {
+  pub const VT_HELD: ::flatbuffers::VOffsetT = 4;
+  pub const VT_APPLIED: ::flatbuffers::VOffsetT = 6;
+  pub const VT_STORED: ::flatbuffers::VOffsetT = 8;
+  pub const VT_ASKS: ::flatbuffers::VOffsetT = 10;
+  pub const VT_BODY: ::flatbuffers::VOffsetT = 12;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    Users { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args UsersArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<Users<'bldr>> {
+    let mut builder = UsersBuilder::new(_fbb);
+    builder.add_stored(args.stored);
+    builder.add_applied(args.applied);
+    builder.add_held(args.held);
+    if let Some(x) = args.body { builder.add_body(x); }
+    builder.add_asks(args.asks);
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn held(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Users::VT_HELD, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn applied(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Users::VT_APPLIED, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn stored(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Users::VT_STORED, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn asks(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(Users::VT_ASKS, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn body(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(Users::VT_BODY, None)}
+  }
+}
+
+impl ::flatbuffers::Verifiable for Users<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<u64>("held", Self::VT_HELD, false)?
+     .visit_field::<u64>("applied", Self::VT_APPLIED, false)?
+     .visit_field::<u64>("stored", Self::VT_STORED, false)?
+     .visit_field::<bool>("asks", Self::VT_ASKS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("body", Self::VT_BODY, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct UsersArgs<'a> {
+    pub held: u64,
+    pub applied: u64,
+    pub stored: u64,
+    pub asks: bool,
+    pub body: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+}
+impl<'a> Default for UsersArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    UsersArgs {
+      held: 0,
+      applied: 0,
+      stored: 0,
+      asks: false,
+      body: None,
+    }
+  }
+}
+
+pub struct UsersBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> UsersBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_held(&mut self, held: u64) {
+    self.fbb_.push_slot::<u64>(Users::VT_HELD, held, 0);
+  }
+  #[inline]
+  pub fn add_applied(&mut self, applied: u64) {
+    self.fbb_.push_slot::<u64>(Users::VT_APPLIED, applied, 0);
+  }
+  #[inline]
+  pub fn add_stored(&mut self, stored: u64) {
+    self.fbb_.push_slot::<u64>(Users::VT_STORED, stored, 0);
+  }
+  #[inline]
+  pub fn add_asks(&mut self, asks: bool) {
+    self.fbb_.push_slot::<bool>(Users::VT_ASKS, asks, false);
+  }
+  #[inline]
+  pub fn add_body(&mut self, body: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Users::VT_BODY, body);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> UsersBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    UsersBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<Users<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for Users<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("Users");
+      ds.field("held", &self.held());
+      ds.field("applied", &self.applied());
+      ds.field("stored", &self.stored());
+      ds.field("asks", &self.asks());
+      ds.field("body", &self.body());
+      ds.finish()
+  }
+}
 pub enum MessageOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
@@ -5037,6 +5205,20 @@ impl<'a> Message<'a> {
     }
   }
 
+  #[inline]
+  #[allow(non_snake_case)]
+  pub fn body_as_users(&self) -> Option<Users<'a>> {
+    if self.body_type() == Body::Users {
+      let u = self.body();
+      // Safety:
+      // Created from a valid Table for this object
+      // Which contains a valid union in this slot
+      Some(unsafe { Users::init_from_table(u) })
+    } else {
+      None
+    }
+  }
+
 }
 
 impl ::flatbuffers::Verifiable for Message<'_> {
@@ -5074,6 +5256,7 @@ impl ::flatbuffers::Verifiable for Message<'_> {
           Body::State => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<State>>("Body::State", pos),
           Body::Map => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<Map>>("Body::Map", pos),
           Body::Movement => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<Movement>>("Body::Movement", pos),
+          Body::Users => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<Users>>("Body::Users", pos),
           _ => Ok(()),
         }
      })?
@@ -5318,6 +5501,13 @@ impl ::core::fmt::Debug for Message<'_> {
             ds.field("body", &"InvalidFlatbuffer: Union discriminant does not match value.")
           }
         },
+        Body::Users => {
+          if let Some(x) = self.body_as_users() {
+            ds.field("body", &x)
+          } else {
+            ds.field("body", &"InvalidFlatbuffer: Union discriminant does not match value.")
+          }
+        },
         _ => {
           let x: Option<()> = None;
           ds.field("body", &x)
@@ -5350,6 +5540,7 @@ impl<'a> PeerBatch<'a> {
   pub const VT_KNOWS: ::flatbuffers::VOffsetT = 14;
   pub const VT_IN_FORCE: ::flatbuffers::VOffsetT = 16;
   pub const VT_CLOCKS: ::flatbuffers::VOffsetT = 18;
+  pub const VT_USERS: ::flatbuffers::VOffsetT = 20;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -5361,6 +5552,7 @@ impl<'a> PeerBatch<'a> {
     args: &'args PeerBatchArgs<'args>
   ) -> ::flatbuffers::WIPOffset<PeerBatch<'bldr>> {
     let mut builder = PeerBatchBuilder::new(_fbb);
+    builder.add_users(args.users);
     if let Some(x) = args.clocks { builder.add_clocks(x); }
     if let Some(x) = args.acknowledgements { builder.add_acknowledgements(x); }
     if let Some(x) = args.payloads { builder.add_payloads(x); }
@@ -5429,6 +5621,13 @@ impl<'a> PeerBatch<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, Clock>>>(PeerBatch::VT_CLOCKS, None)}
   }
+  #[inline]
+  pub fn users(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(PeerBatch::VT_USERS, Some(0)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for PeerBatch<'_> {
@@ -5445,6 +5644,7 @@ impl ::flatbuffers::Verifiable for PeerBatch<'_> {
      .visit_field::<u8>("knows", Self::VT_KNOWS, false)?
      .visit_field::<u8>("in_force", Self::VT_IN_FORCE, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, Clock>>>("clocks", Self::VT_CLOCKS, false)?
+     .visit_field::<u64>("users", Self::VT_USERS, false)?
      .finish();
     Ok(())
   }
@@ -5458,6 +5658,7 @@ pub struct PeerBatchArgs<'a> {
     pub knows: u8,
     pub in_force: u8,
     pub clocks: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, Clock>>>,
+    pub users: u64,
 }
 impl<'a> Default for PeerBatchArgs<'a> {
   #[inline]
@@ -5471,6 +5672,7 @@ impl<'a> Default for PeerBatchArgs<'a> {
       knows: 0,
       in_force: 0,
       clocks: None,
+      users: 0,
     }
   }
 }
@@ -5513,6 +5715,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> PeerBatchBuilder<'a, 'b, A> {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(PeerBatch::VT_CLOCKS, clocks);
   }
   #[inline]
+  pub fn add_users(&mut self, users: u64) {
+    self.fbb_.push_slot::<u64>(PeerBatch::VT_USERS, users, 0);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> PeerBatchBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     PeerBatchBuilder {
@@ -5539,6 +5745,7 @@ impl ::core::fmt::Debug for PeerBatch<'_> {
       ds.field("knows", &self.knows());
       ds.field("in_force", &self.in_force());
       ds.field("clocks", &self.clocks());
+      ds.field("users", &self.users());
       ds.finish()
   }
 }

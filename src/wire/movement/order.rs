@@ -98,6 +98,13 @@ pub enum Order<'a> {
         /// See `schema/map.fbs`; nothing asks only.
         command: &'a [u8],
     },
+    /// A new table of users, unless that version is taken. In the meta group only.
+    SetUsers {
+        /// One more than that of the table that it was made from.
+        version: u64,
+        /// See `schema/users.md`.
+        table: &'a [u8],
+    },
     /// The shard master begins. In the meta group only.
     FoundMaster {
         /// The map of the first epoch: see `schema/map.fbs`.
@@ -181,6 +188,9 @@ impl Order<'_> {
                 Fields { kind: Kind::Drop, epoch, slot, name: freeze, ..none }
             }
             Order::MembersSettled { epoch } => Fields { kind: Kind::MembersSettled, epoch, ..none },
+            Order::SetUsers { version, table } => {
+                Fields { kind: Kind::SetUsers, next: version, data: table, ..none }
+            }
             Order::FoundMaster { map } => Fields { kind: Kind::FoundMaster, data: map, ..none },
             Order::Govern { command } => Fields { kind: Kind::Govern, data: command, ..none },
             Order::SetDate { ahead } => {
@@ -224,6 +234,7 @@ pub fn parse_order<'a>(frame: &Frame<'a>) -> Result<Option<Order<'a>>, WireError
         Kind::Drop => Order::Drop { epoch, slot, freeze: name },
         Kind::MembersSettled => Order::MembersSettled { epoch },
         Kind::Govern => Order::Govern { command: data },
+        Kind::SetUsers => Order::SetUsers { version: step.next(), table: data },
         Kind::FoundMaster => Order::FoundMaster { map: data },
         Kind::SetDate => Order::SetDate { ahead: step.next().cast_signed() },
         Kind::AddLane => Order::AddLane { lane: GroupId(step.group()) },

@@ -5,7 +5,7 @@ use sunstar_base::limits::PEER_FRAME_BODY_MAX;
 use sunstar_base::{GroupId, Index, Term};
 
 use super::packed::{AcknowledgementRow, ClockRow, EntriesRow, EntryRow};
-use super::{PeerBody, PeerClock, PeerEntry, StateMessage, Versions};
+use super::{PeerBody, PeerClock, PeerEntry, StateMessage, UsersMessage, Versions};
 use crate::flat::{Field, append_flat};
 use crate::frame::{FrameEncoder, FrameKind, HEADER};
 use crate::generated::peer as schema;
@@ -26,6 +26,7 @@ pub struct PeerBatchBuilder {
     /// Where they are in it; empty between frames.
     messages: Vec<WIPOffset<schema::Message<'static>>>,
     versions: Versions,
+    users: u64,
 }
 
 /// Where an append stands in its group's log.
@@ -49,6 +50,11 @@ impl PeerBatchBuilder {
     /// What its frames say of versions from now on.
     pub fn set_versions(&mut self, versions: Versions) {
         self.versions = versions;
+    }
+
+    /// Which version of the table of users its frames name from now on.
+    pub fn set_users_version(&mut self, version: u64) {
+        self.users = version;
     }
 
     /// How many messages it holds.
@@ -170,6 +176,7 @@ impl PeerBatchBuilder {
             Field::U8(self.versions.knows.0),
             Field::U8(self.versions.in_force.0),
             if self.clocks.is_empty() { Field::Absent } else { Field::structs(&self.clocks) },
+            if self.users == 0 { Field::Absent } else { Field::U64(self.users) },
         ];
         append_flat(FrameKind::PeerBatch, &fields, out);
     }
@@ -197,6 +204,7 @@ impl PeerBatchBuilder {
             knows,
             in_force,
             clocks,
+            users: self.users,
         };
         let root = schema::PeerBatch::create(body, &args);
         self.encoder.finish(FrameKind::PeerBatch, root, out);
@@ -242,6 +250,12 @@ impl PeerBatchBuilder {
                 let args = schema::AdminReplyArgs { request, body: Some(self.encoder.bytes(body)) };
                 let reply = schema::AdminReply::create(self.encoder.body(), &args);
                 (schema::Body::AdminReply, reply.as_union_value())
+            }
+            PeerBody::Users(UsersMessage { held, applied, stored, asks, table }) => {
+                let body = Some(self.encoder.bytes(table));
+                let args = schema::UsersArgs { held, applied, stored, asks, body };
+                let users = schema::Users::create(self.encoder.body(), &args);
+                (schema::Body::Users, users.as_union_value())
             }
             PeerBody::Map { epoch, body } => {
                 let args = schema::MapArgs { epoch, body: Some(self.encoder.bytes(body)) };
@@ -394,6 +408,7 @@ impl PeerBatchBuilder {
             | PeerBody::SnapshotAck { .. }
             | PeerBody::Survey { .. }
             | PeerBody::SurveyResponse { .. }
+            | PeerBody::Users(_)
             | PeerBody::Map { .. }
             | PeerBody::Movement { .. }
             | PeerBody::State(_) => unreachable!("encoded by others"),

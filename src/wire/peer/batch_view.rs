@@ -4,7 +4,7 @@ use flatbuffers::{ForwardsUOffset, Vector, VectorIter};
 use sunstar_base::{ClusterVersion, GroupId, Index, Micros, NodeId, Term, Time, WallTime};
 
 use super::packed::{ClockRow, Packed};
-use super::{PeerBody, PeerClock, PeerMessage, PeerRefusal, StateMessage, Versions};
+use super::{PeerBody, PeerClock, PeerMessage, PeerRefusal, StateMessage, UsersMessage, Versions};
 use crate::WireError;
 use crate::error::verified_root;
 use crate::flat::FlatTable;
@@ -21,6 +21,7 @@ pub struct PeerBatchView<'a> {
     /// The others, if there are any.
     tables: Option<Tables<'a, schema::Message<'a>>>,
     versions: Versions,
+    users: u64,
     clocks: &'a [ClockRow],
 }
 
@@ -38,6 +39,11 @@ impl<'a> PeerBatchView<'a> {
     /// What the sender says of versions.
     pub const fn versions(&self) -> Versions {
         self.versions
+    }
+
+    /// The version of the table of users that the sender has.
+    pub const fn users_version(&self) -> u64 {
+        self.users
     }
 
     /// The messages: appends, acknowledgements, then all others, each in the order they were said.
@@ -93,14 +99,15 @@ pub fn parse_peer_batch<'a>(frame: &Frame<'a>) -> Result<PeerBatchView<'a>, Wire
         knows: version(schema::PeerBatch::VT_KNOWS)?,
         in_force: version(schema::PeerBatch::VT_IN_FORCE)?,
     };
+    let users = batch.u64(schema::PeerBatch::VT_USERS)?;
     let offsets = batch.required::<{ size_of::<u32>() }>(schema::PeerBatch::VT_MESSAGES)?;
     let clocks = batch.vector(schema::PeerBatch::VT_CLOCKS)?.unwrap_or_default();
     if offsets.is_empty() {
-        return Ok(PeerBatchView { packed, tables: None, versions, clocks });
+        return Ok(PeerBatchView { packed, tables: None, versions, users, clocks });
     }
     let messages = verified_root::<schema::PeerBatch<'_>>(body)?.messages();
     check_payloads(messages, body.len())?;
-    Ok(PeerBatchView { packed, tables: Some(messages), versions, clocks })
+    Ok(PeerBatchView { packed, tables: Some(messages), versions, users, clocks })
 }
 
 /// Proposals are copied out of a batch, each its payload: many that share one would grow in memory.
@@ -212,6 +219,12 @@ fn body_of_node<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
         schema::Body::AdminReply => {
             let reply = message.body_as_admin_reply().expect(THERE);
             PeerBody::AdminReply { request: reply.request(), body: bytes_of(reply.body()) }
+        }
+        schema::Body::Users => {
+            let users = message.body_as_users().expect(THERE);
+            let (held, applied, stored) = (users.held(), users.applied(), users.stored());
+            let (asks, table) = (users.asks(), bytes_of(users.body()));
+            PeerBody::Users(UsersMessage { held, applied, stored, asks, table })
         }
         schema::Body::Map => {
             let map = message.body_as_map().expect(THERE);

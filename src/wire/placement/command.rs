@@ -13,9 +13,15 @@ use crate::generated::map as schema;
 
 /// The bytes of a command. The slots of a move are read back ascending, each once.
 pub fn encode_command(command: &Command) -> Vec<u8> {
+    encode_command_by(command, None)
+}
+
+/// The same, naming who asks.
+pub fn encode_command_by(command: &Command, author: Option<&str>) -> Vec<u8> {
     let mut body = Body::new();
+    let author = author.map(|author| body.create_string(author));
     let (order_type, order) = order_built(command, &mut body);
-    let args = schema::CommandArgs { order_type, order: Some(order) };
+    let args = schema::CommandArgs { order_type, order: Some(order), author };
     let root = schema::Command::create(&mut body, &args);
     finish(body, root)
 }
@@ -26,6 +32,11 @@ pub fn encode_command(command: &Command) -> Vec<u8> {
 /// If the bytes break the schema or a limit, or ask for something that is not known here.
 pub fn decode_command(bytes: &[u8]) -> Result<Command, MapBytesError> {
     Ok(command_of(&verified_root::<schema::Command<'_>>(&aligned(bytes))?)?)
+}
+
+/// Who asks for a command, if it is valid and says so.
+pub fn author_of_command(bytes: &[u8]) -> Option<String> {
+    verified_root::<schema::Command<'_>>(&aligned(bytes)).ok()?.author().map(str::to_owned)
 }
 
 fn order_built(command: &Command, body: &mut Body) -> (schema::Order, WIPOffset<UnionWIPOffset>) {

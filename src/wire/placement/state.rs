@@ -2,7 +2,7 @@
 
 use flatbuffers::{Push, Vector, WIPOffset};
 use sunstar_base::limits::EPOCHS_MAX;
-use sunstar_base::{GroupId, NodeId, WallTime};
+use sunstar_base::{GroupId, NodeId, UserTable, WallTime};
 use sunstar_placement::{Change, Former, Master, MasterParts, Reason};
 
 use super::{
@@ -16,7 +16,12 @@ use crate::generated::map::{self as schema, ChangeArgs, Reason as Code};
 
 /// The bytes of the shard master's state.
 pub fn encode_master(master: &Master) -> Vec<u8> {
-    encode_master_parts(&master.latest().parts(), master.history(), master.next_group())
+    encode_master_parts(
+        &master.latest().parts(),
+        master.history(),
+        master.next_group(),
+        master.users(),
+    )
 }
 
 /// Reads the shard master's state.
@@ -31,12 +36,16 @@ pub(super) fn encode_master_parts<'a>(
     map: &Map,
     history: impl Iterator<Item = &'a Change>,
     GroupId(next_group): GroupId,
+    users: &UserTable,
 ) -> Vec<u8> {
     let mut body = Body::new();
     let map = Some(map_built(map, &mut body));
     let history: Vec<_> = history.map(|change| change_built(change, &mut body)).collect();
     let history = Some(body.create_vector(&history));
-    let root = schema::Master::create(&mut body, &schema::MasterArgs { map, history, next_group });
+    let users_version = users.version;
+    let users = (users_version > 0).then(|| body.create_vector(&users.bytes));
+    let args = schema::MasterArgs { map, history, next_group, users_version, users };
+    let root = schema::Master::create(&mut body, &args);
     finish(body, root)
 }
 
@@ -48,6 +57,10 @@ pub(super) fn decode_master_parts(bytes: &[u8]) -> Result<MasterParts, WireError
         map: map_of(&master.map())?,
         history: master.history().iter().map(change_of).collect::<Result<_, _>>()?,
         next_group: GroupId(master.next_group()),
+        users: UserTable {
+            version: master.users_version(),
+            bytes: master.users().map_or_else(Vec::new, |users| users.bytes().to_vec()),
+        },
     })
 }
 
@@ -74,6 +87,7 @@ fn change_built(change: &Change, body: &mut Body) -> WIPOffset<schema::Change<'s
         meta: change.meta.as_ref().map(|meta| group_built(meta, body)),
         draining: unless_empty(&change.draining, body, node_ids_built),
         leaving: unless_empty(&change.leaving, body, group_ids_built),
+        author: change.author.as_deref().map(|author| body.create_string(author)),
         ..reason
     };
     schema::Change::create(body, &args)
@@ -84,6 +98,7 @@ fn change_of(change: schema::Change<'_>) -> Result<Change, WireError> {
         epoch: change.epoch(),
         at: WallTime(change.at()),
         reason: reason_of(&change)?,
+        author: change.author().map(str::to_owned),
         ranges: runs_of(change.slots())?,
         nodes: Former { new: node_ids_of(change.new_nodes())?, old: nodes_of(change.old_nodes())? },
         groups: Former {

@@ -1,6 +1,6 @@
 mod master;
 
-use sunstar_base::{Incarnation, Slot, WallTime};
+use sunstar_base::{Incarnation, Slot, UserTable, WallTime};
 use sunstar_placement::Former;
 
 use super::state::{decode_master_parts, encode_master_parts};
@@ -42,6 +42,7 @@ fn map() -> Map {
 
 fn change() -> Change {
     Change {
+        author: Some("ann@10.0.0.9:1".to_owned()),
         epoch: 7,
         at: WallTime(1 << 50),
         reason: Reason::Leave { groups: vec![GroupId(4)] },
@@ -58,6 +59,7 @@ fn empty_change() -> Change {
     Change {
         epoch: 2,
         at: WallTime(0),
+        author: None,
         reason: Reason::Drain(NodeId(0)),
         ranges: vec![],
         nodes: Former { new: vec![], old: vec![] },
@@ -69,11 +71,16 @@ fn empty_change() -> Change {
 }
 
 fn master() -> Master {
-    Master { map: map(), history: vec![empty_change(), change()], next_group: GroupId(9) }
+    Master {
+        map: map(),
+        history: vec![empty_change(), change()],
+        next_group: GroupId(9),
+        users: UserTable { version: 3, bytes: b"users".to_vec() },
+    }
 }
 
 fn encoded(master: &Master) -> Vec<u8> {
-    encode_master_parts(&master.map, master.history.iter(), master.next_group)
+    encode_master_parts(&master.map, master.history.iter(), master.next_group, &master.users)
 }
 
 fn commands() -> Vec<Command> {
@@ -127,7 +134,7 @@ fn runs_of_slots_that_cannot_be_are_refused() {
         let slots = Some(body.create_vector(&slots));
         let order = schema::Move::create(&mut body, &schema::MoveArgs { slots, to: 1 });
         let (order_type, order) = (schema::Order::Move, Some(order.as_union_value()));
-        let args = schema::CommandArgs { order_type, order };
+        let args = schema::CommandArgs { order_type, order, author: None };
         let root = schema::Command::create(&mut body, &args);
         let refused = decode_command(&finish(body, root));
         assert!(
@@ -161,7 +168,10 @@ fn what_is_not_known_here_is_refused_by_name() {
     let mut body = Body::new();
     let order = schema::Join::create(&mut body, &schema::JoinArgs::default());
     let (order_type, order) = (schema::Order(77), Some(order.as_union_value()));
-    let root = schema::Command::create(&mut body, &schema::CommandArgs { order_type, order });
+    let root = schema::Command::create(
+        &mut body,
+        &schema::CommandArgs { order_type, order, author: None },
+    );
     let what = "the shard master's command";
     assert_eq!(
         decode_command(&finish(body, root)),

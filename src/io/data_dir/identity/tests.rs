@@ -32,6 +32,8 @@ fn config(data_dir: &Path) -> NodeConfig {
         task_quota_ms: 10,
         blocked_reactor_notify_ms: 0,
         resp: None,
+        security: crate::io::Security::default(),
+        reloader: crate::io::Reloader::default(),
     }
 }
 

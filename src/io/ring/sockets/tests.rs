@@ -32,10 +32,7 @@ impl Table {
     fn accept(&mut self, role: Role) -> (Token, TcpStream) {
         let other = TcpStream::connect(self.listener.local_addr().unwrap()).unwrap();
         let (stream, address) = self.listener.accept().unwrap();
-        (
-            self.sockets.insert(Handed { stream, address, rest: AlignedBuf::new() }, role).unwrap(),
-            other,
-        )
+        (self.sockets.insert(Handed::new(stream, address), role).unwrap(), other)
     }
 
     fn socket(&mut self, token: Token) -> &mut Socket {
@@ -208,7 +205,8 @@ fn a_call_to_nobody_ends() {
     on_every_kernel(|mut table| {
         // Nobody listens at the port of a connection's calling end.
         let (_, other) = table.accept(Role::Client);
-        let token = table.sockets.connect(other.local_addr().unwrap(), Role::Calling).unwrap();
+        let token =
+            table.sockets.connect(other.local_addr().unwrap(), None, Role::Calling).unwrap();
         assert!(table.input(token).is_err());
     });
 }

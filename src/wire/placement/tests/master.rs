@@ -7,6 +7,8 @@ use sunstar_placement::{
     PIECES_KEPT,
 };
 
+use sunstar_base::limits::{AUTHOR_MAX, USER_TABLE_MAX};
+
 use super::*;
 
 fn node(id: u64) -> NodeInfo {
@@ -160,6 +162,7 @@ fn the_largest_state_fits_where_it_is_kept() {
     let changes = EPOCHS_MAX - 1;
     let groups = u32::try_from(PIECES_KEPT / changes).expect("few") - 1;
     let change = |epoch| Change {
+        author: Some("a".repeat(AUTHOR_MAX)),
         epoch,
         at: WallTime(1),
         reason: Reason::AddNode(NodeId(1)),
@@ -189,6 +192,11 @@ fn the_largest_state_fits_where_it_is_kept() {
         handovers: (2..HANDOVERS_KEPT as u64 + 2).map(handover).collect(),
     };
     let history: Vec<_> = (0..changes as u64).map(change).collect();
-    let bytes = encode_master_parts(&map, history.iter(), GroupId(most + 1));
+    let bytes = encode_master_parts(
+        &map,
+        history.iter(),
+        GroupId(most + 1),
+        &UserTable { version: 1, bytes: vec![0; USER_TABLE_MAX] },
+    );
     assert!(bytes.len() < ANNEX_MAX, "{} bytes, and {ANNEX_MAX} fit", bytes.len());
 }

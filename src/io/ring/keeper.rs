@@ -1,58 +1,63 @@
-//! Core 0's reactor has a shard map written before anybody follows it.
+//! Writes the shard map, or the users, for core 0's reactor.
 //!
-//! Of several maps that wait only the newest is written. A full disk is tried again until there is room, and until
-//! then the node follows the map before.
+//! Of several versions that wait only the newest is written. A full disk is tried again until there is room.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
-use crate::base::{Micros, Time};
+use crate::base::{ClusterId, Micros, Time};
 use crate::io::config::NodeConfig;
-use crate::io::data_dir::{DataDirError, write_map};
+use crate::io::data_dir::DataDirError;
 use crate::io::system::{Bell, Mailbox, Worker, die, is_disk_full};
-use crate::reactor::MapWrite;
 
 /// A full disk is tried again after so long.
 const RETRY_AFTER: Micros = Micros::from_secs(1);
 
-pub(super) struct MapKeeper {
-    worker: Worker<MapWrite>,
-    /// The epoch that is durable, or the map that found no room.
-    done: Receiver<Result<u64, MapWrite>>,
+pub(super) struct Keeper<W> {
+    what: &'static str,
+    worker: Worker<W>,
+    /// What is durable, or has found no room.
+    done: Receiver<Result<W, W>>,
     /// One is being written.
     is_busy: bool,
     /// What is to be written next. A newer one takes its place.
-    next: Option<MapWrite>,
+    next: Option<W>,
     /// Not before; the disk was full.
     not_before: Time,
 }
 
-impl MapKeeper {
-    pub(super) fn start(config: &NodeConfig, bell: &Arc<Bell>) -> io::Result<Self> {
+impl<W: Clone + Send + 'static> Keeper<W> {
+    pub(super) fn start(
+        what: &'static str,
+        store: fn(&Path, ClusterId, &W) -> Result<(), DataDirError>,
+        config: &NodeConfig,
+        bell: &Arc<Bell>,
+    ) -> io::Result<Self> {
         let (mailbox, done) = Mailbox::new(bell);
         let (directory, cluster) = (config.data_dir.clone(), config.cluster);
-        let worker = Worker::start("map", move |write, _| {
-            mailbox.post(match write_map(&directory, cluster, &write) {
-                Ok(()) => Ok(write.epoch),
+        let worker = Worker::start(what, move |write, _| {
+            mailbox.post(match store(&directory, cluster, &write) {
+                Ok(()) => Ok(write),
                 Err(DataDirError::Io { source, .. }) if is_disk_full(&source) => Err(write),
-                Err(error) => die("keeping the shard map", &error),
+                Err(error) => die(&format!("keeping the {what}"), &error),
             });
         })?;
-        Ok(Self { worker, done, is_busy: false, next: None, not_before: Time(0) })
+        Ok(Self { what, worker, done, is_busy: false, next: None, not_before: Time(0) })
     }
 
-    pub(super) fn keep(&mut self, now: Time, write: MapWrite) {
+    pub(super) fn keep(&mut self, now: Time, write: W) {
         self.next = Some(write);
         self.go_on(now);
     }
 
-    /// The epoch that has become durable, if one has.
-    pub(super) fn poll(&mut self, now: Time) -> Option<u64> {
+    /// What has become durable, if anything.
+    pub(super) fn poll(&mut self, now: Time) -> Option<W> {
         let done = self.done.try_recv().ok();
         self.is_busy &= done.is_none();
         if let Some(Err(write)) = &done {
-            tracing::warn!(epoch = write.epoch, "the disk is full: no room for the shard map");
+            tracing::warn!("the disk is full: no room for the {}", self.what);
             self.not_before = now + RETRY_AFTER;
             self.next.get_or_insert_with(|| write.clone());
         }

@@ -1,0 +1,101 @@
+//! The right that each route takes.
+
+use std::net::SocketAddr;
+
+use hyper::Method;
+
+use crate::acl::{Categories, Demand, LoginError, User};
+use crate::client::Credentials;
+use crate::reactor::{GroupOperation, PlacementOperation};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Right {
+    Look,
+    /// Concerns this node only, so it works while the node is cut off, perhaps by an expired certificate.
+    Manage,
+    Change,
+    ListUsers,
+    EditUsers,
+}
+
+/// A request that core 0 is to judge.
+pub(crate) struct Admission {
+    pub(crate) credentials: Option<Credentials>,
+    pub(crate) from: SocketAddr,
+    pub(crate) right: Right,
+    /// Method and path.
+    pub(crate) route: String,
+}
+
+pub(crate) enum Denied {
+    Login(LoginError),
+    Right(Right),
+    /// The node cannot tell whether the user still has the right.
+    CutOff,
+}
+
+impl Right {
+    /// Nothing for the probes, which are open. A route that is not listed takes `+@admin`.
+    pub(super) fn of(method: &Method, path: &str, body: &[u8]) -> Option<Self> {
+        let gets = matches!(*method, Method::GET | Method::HEAD);
+        let route = ["/group/", "/member/"]
+            .into_iter()
+            .find(|prefix| path.starts_with(prefix))
+            .unwrap_or(path);
+        Some(match route {
+            "/livez" | "/readyz" if gets => return None,
+            "/" | "/overview" | "/metrics" | "/health" | "/status" | "/map" | "/placement"
+            | "/group/" | "/member/"
+                if gets =>
+            {
+                Self::Look
+            }
+            "/placement"
+                if serde_json::from_slice(body)
+                    .is_ok_and(|it: PlacementOperation| it.is_question()) =>
+            {
+                Self::Look
+            }
+            "/group/" if matches!(serde_json::from_slice(body), Ok(GroupOperation::Members {})) => {
+                Self::Look
+            }
+            "/users" if gets => Self::ListUsers,
+            "/users" => Self::EditUsers,
+            _ if gets || route == "/reload" => Self::Manage,
+            _ => Self::Change,
+        })
+    }
+
+    pub(crate) fn is_held_by(self, user: &User) -> bool {
+        let acl = |word| Demand {
+            command: "acl",
+            first_argument: Some(word),
+            ..Demand::administration()
+        };
+        let info = Demand {
+            command: "info",
+            first_argument: None,
+            categories: Categories::of(&["@dangerous", "@slow"]),
+        };
+        match self {
+            Self::Look => user.permits(info, None) || Self::Manage.is_held_by(user),
+            Self::Manage | Self::Change => user.permits(Demand::administration(), None),
+            Self::ListUsers => user.permits(acl(b"list"), None),
+            Self::EditUsers => user.permits(acl(b"setuser"), None),
+        }
+    }
+
+    /// The rule that grants it.
+    pub(super) const fn rule(self) -> &'static str {
+        match self {
+            Self::Look => "+info",
+            Self::Manage | Self::Change => "+@admin",
+            Self::ListUsers => "+acl|list",
+            Self::EditUsers => "+acl|setuser",
+        }
+    }
+
+    pub(crate) const fn changes_cluster(self) -> bool {
+        matches!(self, Self::Change | Self::EditUsers)
+    }
+}

@@ -1,0 +1,123 @@
+//! An administration connection as hyper wants it, with TLS if the client begins so.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use futures_lite::{AsyncRead, AsyncReadExt, AsyncWrite};
+use hyper::rt::ReadBufCursor;
+
+use crate::tls::{HANDSHAKE_BYTE, NodeTls, Tunnel};
+
+const READ_BYTES: usize = 4_096;
+const WRITE_BYTES: usize = 64 << 10;
+
+pub(super) struct Transport<S> {
+    stream: S,
+    tunnel: Option<Tunnel>,
+    /// Plain bytes that hyper has not taken.
+    input: VecDeque<u8>,
+    /// Records that the socket has not taken.
+    output: Vec<u8>,
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Transport<S> {
+    /// Waits until the first request begins.
+    pub(super) async fn open(mut stream: S, tls: Option<&NodeTls>) -> io::Result<Self> {
+        let mut first = [0];
+        let count = stream.read(&mut first).await?;
+        let tunnel = tls.filter(|_| first == [HANDSHAKE_BYTE]).map(NodeTls::accept_client);
+        let mut transport = Self { stream, tunnel, input: VecDeque::new(), output: Vec::new() };
+        transport.take(&first[..count])?;
+        poll_fn(|context| transport.poll_fill(context)).await?;
+        Ok(transport)
+    }
+
+    pub(super) const fn is_plain(&self) -> bool {
+        self.tunnel.is_none()
+    }
+
+    fn take(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match &mut self.tunnel {
+            Some(tunnel) => tunnel.decrypt(bytes, |plain| self.input.extend(plain))?,
+            None => self.input.extend(bytes),
+        }
+        Ok(())
+    }
+
+    /// Reads until there is input, or none will come.
+    fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while self.input.is_empty() && !self.tunnel.as_ref().is_some_and(Tunnel::is_ended) {
+            ready!(self.poll_drain(context))?;
+            let mut bytes = [0; READ_BYTES];
+            let count = ready!(Pin::new(&mut self.stream).poll_read(context, &mut bytes))?;
+            if count == 0 {
+                break;
+            }
+            // The alert tells the client why, if the socket takes it.
+            self.take(&bytes[..count]).inspect_err(|_| _ = self.poll_drain(context))?;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if let Some(tunnel) = &mut self.tunnel {
+            tunnel.flush(&mut self.output);
+        }
+        while !self.output.is_empty() {
+            match ready!(Pin::new(&mut self.stream).poll_write(context, &self.output))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                count => _ = self.output.drain(..count),
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> hyper::rt::Read for Transport<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        mut buffer: ReadBufCursor<'_>,
+    ) -> Poll<io::Result<()>> {
+        ready!(self.poll_fill(context))?;
+        let count = self.input.len().min(buffer.remaining());
+        buffer.put_slice(&self.input.make_contiguous()[..count]);
+        self.input.drain(..count);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> hyper::rt::Write for Transport<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        ready!(self.poll_drain(context))?;
+        let Some(tunnel) = &mut self.tunnel else {
+            return Pin::new(&mut self.stream).poll_write(context, bytes);
+        };
+        let count = bytes.len().min(WRITE_BYTES);
+        tunnel.encrypt(&bytes[..count]);
+        Poll::Ready(Ok(count))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_drain(context))?;
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if let Some(tunnel) = &mut self.tunnel {
+            tunnel.end();
+        }
+        // A client that has its answer may be gone already.
+        if ready!(self.poll_drain(context)).is_ok() {
+            _ = ready!(Pin::new(&mut self.stream).poll_close(context));
+        }
+        Poll::Ready(Ok(()))
+    }
+}

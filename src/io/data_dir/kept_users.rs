@@ -1,0 +1,41 @@
+//! `<data>/users`: the newest table of users, in the same envelope as the map (`schema/users.md`).
+
+use std::path::Path;
+use std::{fs, io};
+
+use super::error::{DataDirError, at};
+use super::files::replace_file;
+use crate::acl::Users;
+use crate::base::{ClusterId, UserTable};
+use crate::wal::MapFile;
+
+const FILE: &str = "users";
+
+pub(crate) fn read_users(data_dir: &Path, cluster: ClusterId) -> Result<UserTable, DataDirError> {
+    let path = data_dir.join(FILE);
+    let bytes = match fs::read(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(UserTable::default()),
+        read => read.map_err(at("read", &path))?,
+    };
+    let cause = match MapFile::decode(&bytes) {
+        Err(error) => error.to_string(),
+        Ok(file) if file.cluster != cluster => "they belong to another cluster".to_owned(),
+        Ok(file) if Users::decode(file.epoch, &file.map).is_none() => {
+            "their format is not version 1".to_owned()
+        }
+        Ok(file) => return Ok(UserTable { version: file.epoch, bytes: file.map }),
+    };
+    Err(DataDirError::Users { path, cause })
+}
+
+pub(crate) fn write_users(
+    data_dir: &Path,
+    cluster: ClusterId,
+    table: &UserTable,
+) -> Result<(), DataDirError> {
+    replace_file(
+        data_dir,
+        FILE,
+        &MapFile { cluster, epoch: table.version, map: table.bytes.clone() }.encode(),
+    )
+}

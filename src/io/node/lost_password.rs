@@ -1,0 +1,34 @@
+//! Gives the default user a new password and all rights, on a stopped node. The others fetch the table when it starts.
+
+use crate::acl::{DEFAULT_USER, Digest, Edit, Users};
+use crate::base::UserTable;
+use crate::io::config::NodeConfig;
+use crate::io::data_dir::{DataDir, read_users, write_users};
+use crate::resp::catalogue;
+
+/// Puts the table ahead of any changes that the node has missed.
+const VERSION_LEAP: u64 = 1 << 32;
+
+/// Resets the default user in the node's stored table.
+///
+/// # Errors
+/// If the node runs, has no table, or its disk fails.
+pub fn reset_default_user(
+    config: &NodeConfig,
+    password: Digest,
+) -> Result<(), Box<dyn std::error::Error>> {
+    let stored = read_users(&config.data_dir, config.cluster)?;
+    let users = Users::decode(stored.version, &stored.bytes).ok_or(
+        "this node has stored no users: check --data-dir, or just start it with --password-file",
+    )?;
+    let _lock = DataDir::open_formatted(config)?;
+    let rules = format!("reset on ~* &* +@all #{}", password.to_hex().escape_ascii());
+    let edit = Edit::Set(DEFAULT_USER.to_vec(), rules.split(' ').map(Vec::from).collect());
+    // A stored table has its node key already.
+    let (bytes, _) = users.edited(&edit, catalogue, [0; 32])?;
+    Ok(write_users(
+        &config.data_dir,
+        config.cluster,
+        &UserTable { version: stored.version + VERSION_LEAP, bytes },
+    )?)
+}

@@ -1,0 +1,86 @@
+//! What a core needs to decide who is let in.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::sockets::Token;
+use crate::acl::{EditAnswer, Editor, Guard};
+use crate::base::collections::Map;
+use crate::base::{CoreId, Freshness, GroupId};
+use crate::io::admin::{Asker, Query};
+use crate::io::security::Security;
+use crate::io::system::process::fill_unguessable;
+use crate::resp::{NativeClient, catalogue};
+
+pub(super) struct Gate {
+    pub(super) security: Arc<Security>,
+    /// The gateway uses it too.
+    pub(super) guard: Rc<RefCell<Guard>>,
+    /// One for each socket of `Role::Client`.
+    pub(super) clients: Map<Token, NativeClient>,
+    pub(super) handshakes: Handshakes,
+
+    // Used on core 0.
+    pub(super) editor: Editor<EditAsker>,
+    /// Administrators who wait until the users are no longer outdated.
+    pub(super) parked: Vec<Query>,
+    /// Who has asked for each unanswered change of a group, by ticket.
+    pub(super) authors: BTreeMap<u64, (GroupId, String)>,
+    /// The log has said that anybody can connect.
+    pub(super) has_warned: bool,
+}
+
+/// Who waits for an edit of the users.
+pub(super) enum EditAsker {
+    /// A core's gateway, with its ticket.
+    Gateway(CoreId, u64),
+    Admin(Asker<EditAnswer>),
+}
+
+/// Accepted connections that have not finished TLS and their greeting.
+#[derive(Default)]
+pub(super) struct Handshakes {
+    /// By order of arrival.
+    sockets: BTreeMap<u64, Token>,
+    numbers: BTreeMap<Token, u64>,
+    /// TLS handshakes that have read in this turn.
+    pub(super) steps: usize,
+    /// TLS handshakes that have failed, and plain connections that were refused.
+    pub(super) failed: u64,
+}
+
+impl Gate {
+    pub(super) fn new(security: &Security) -> Self {
+        let mut random = [0; 32];
+        fill_unguessable(&mut random);
+        Self {
+            security: Arc::new(security.clone()),
+            // Until the reactor's first turn tells what was stored.
+            guard: Rc::new(Guard::new(security.policy, Freshness::Outdated).into()),
+            clients: Map::default(),
+            handshakes: Handshakes::default(),
+            editor: Editor::new(catalogue, random),
+            parked: Vec::new(),
+            authors: BTreeMap::new(),
+            has_warned: false,
+        }
+    }
+}
+
+impl Handshakes {
+    /// Returns the oldest if there are more than `max` now. Refusing the newest would let idle sockets lock everybody out.
+    pub(super) fn begin(&mut self, token: Token, max: usize) -> Option<Token> {
+        let number = self.sockets.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.sockets.insert(number, token);
+        self.numbers.insert(token, number);
+        self.sockets.values().next().copied().filter(|_| self.sockets.len() > max)
+    }
+
+    pub(super) fn end(&mut self, token: Token) {
+        if let Some(number) = self.numbers.remove(&token) {
+            self.sockets.remove(&number);
+        }
+    }
+}

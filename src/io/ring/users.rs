@@ -1,0 +1,177 @@
+//! Connects a core's guard with its reactor, its clients and the node's editor of users.
+
+use std::net::SocketAddr;
+
+use super::core::Core;
+use super::gate::EditAsker;
+use super::letter::Letter;
+use super::role::{CloseReason, Role};
+use crate::acl::{Edit, EditAnswer, EditorOutput, Event, Login, LoginError, Reason};
+use crate::base::{CoreId, Freshness, GroupId};
+use crate::client::Credentials;
+use crate::io::admin::{Admission, Asker, Denied, Query};
+use crate::reactor::{AdminAnswer, AdminOutcome, Input, MasterRequest};
+
+/// Marks the tickets of the editor's proposals.
+const EDITOR_TICKET: u64 = 1 << 63;
+/// No question has this ticket, so its answer is dropped.
+const NO_TICKET: u64 = 0;
+/// Administrators' requests that are remembered while they wait, at most.
+const WAITING_MAX: usize = 256;
+
+impl Core {
+    /// Every connection gets its user's present rights.
+    pub(super) fn guard_changed(&mut self) {
+        if let Some(front) = &mut self.front {
+            front.door.gateway.follow_guard(&self.gate.guard);
+        }
+        for token in self.sockets.select(|socket| socket.role == Role::Client) {
+            let renewed =
+                self.gate.clients.get(&token).and_then(|it| it.renewed(&self.gate.guard.borrow()));
+            match renewed {
+                Some(client) => _ = self.gate.clients.insert(token, client),
+                None => self.close(token, &CloseReason::Revoked),
+            }
+        }
+        if self.id == CoreId(0) {
+            self.warn_if_exposed();
+            for query in std::mem::take(&mut self.gate.parked) {
+                self.take_query(query);
+            }
+            self.pump_editor();
+        }
+    }
+
+    /// Whether other hosts can use this node without a password.
+    pub(super) fn is_exposed(&self) -> bool {
+        let (guard, config) = (self.gate.guard.borrow(), &self.node.config);
+        let doors = config.resp.iter().flat_map(|resp| &resp.doors).map(|door| door.addr);
+        let mut addresses = doors.chain([config.client_addr]).chain(config.admin_addr);
+        guard.is_open()
+            && !guard.policy().protected_mode
+            && addresses.any(|it| !it.ip().is_loopback())
+    }
+
+    fn warn_if_exposed(&mut self) {
+        let is_exposed = self.is_exposed();
+        if !std::mem::replace(&mut self.gate.has_warned, is_exposed) && is_exposed {
+            tracing::warn!(
+                "NO PASSWORD: anybody who reaches this node can read, write and administer the cluster. Set one with \
+                 --password-file, or serve only this host with --protected-mode"
+            );
+        }
+    }
+
+    /// Judges a native client or an administrator; `context` says which.
+    pub(super) fn log_in(
+        &self,
+        credentials: Option<&Credentials>,
+        from: SocketAddr,
+        context: &'static str,
+    ) -> Result<Login, LoginError> {
+        let (mut guard, parts) =
+            (self.gate.guard.borrow_mut(), credentials.map(Credentials::parts));
+        let login = guard.admit(parts, from.ip(), self.now);
+        if let (Err(LoginError::Wrong), Some((user, _))) = (&login, parts) {
+            let event = Event {
+                reason: Reason::Auth,
+                context,
+                object: b"AUTH".to_vec(),
+                user: user.to_vec(),
+            };
+            guard.log.add(event, format!("addr={from}"), self.now);
+        }
+        login
+    }
+
+    pub(super) fn admit_request(
+        &mut self,
+        admission: Admission,
+        asker: Asker<Result<String, Denied>>,
+    ) {
+        let freshness = self.gate.guard.borrow().freshness();
+        if freshness == Freshness::Outdated && self.gate.parked.len() < WAITING_MAX {
+            return self.gate.parked.push(Query::Admit(admission, asker));
+        }
+        let Admission { credentials, from, right, route } = admission;
+        asker.answer(match self.log_in(credentials.as_ref(), from, "admin") {
+            Err(error) => Err(Denied::Login(error)),
+            Ok(login) if !right.is_held_by(login.user()) => {
+                let (object, user) = (route.into_bytes(), login.user().name().to_vec());
+                let event = Event { reason: Reason::Command, context: "admin", object, user };
+                self.gate.guard.borrow_mut().log.add(event, format!("addr={from}"), self.now);
+                Err(Denied::Right(right))
+            }
+            Ok(_) if right.changes_cluster() && freshness != Freshness::Current => {
+                Err(Denied::CutOff)
+            }
+            Ok(login) => Ok(login.author(from)),
+        });
+    }
+
+    /// On core 0.
+    pub(super) fn edit_users(&mut self, asker: EditAsker, (author, edit): (String, Edit)) {
+        self.gate.editor.request(asker, author, edit, self.now);
+        self.pump_editor();
+    }
+
+    /// On core 0.
+    pub(super) fn pump_editor(&mut self) {
+        loop {
+            let output = self.gate.editor.poll(&self.gate.guard.borrow(), self.now);
+            match output {
+                None => return,
+                Some(EditorOutput::Propose(attempt, table)) => {
+                    self.ask_master(EDITOR_TICKET | attempt, MasterRequest::SetUsers(table));
+                }
+                Some(EditorOutput::Answer(EditAsker::Admin(asker), answer)) => asker.answer(answer),
+                Some(EditorOutput::Answer(EditAsker::Gateway(CoreId(0), ticket), answer)) => {
+                    self.users_edited(ticket, answer);
+                }
+                Some(EditorOutput::Answer(EditAsker::Gateway(core, ticket), answer)) => {
+                    self.mesh.send(core, Letter::UsersEdited { ticket, answer });
+                }
+            }
+        }
+    }
+
+    pub(super) fn users_edited(&mut self, ticket: u64, answer: EditAnswer) {
+        self.front
+            .as_mut()
+            .expect("it has asked")
+            .door
+            .gateway
+            .users_edited(ticket, answer, self.now);
+    }
+
+    /// Tells the shard master who is about to change a group.
+    pub(super) fn attribute(&mut self, ticket: u64, group: GroupId, author: String) {
+        self.gate.authors.insert(ticket, (group, author.clone()));
+        if self.gate.authors.len() > WAITING_MAX {
+            self.gate.authors.pop_first();
+        }
+        self.ask_master(NO_TICKET, MasterRequest::Attribute { group, author, is_withdrawn: false });
+    }
+
+    /// On core 0: an answer may be the editor's, or end an attribution.
+    pub(super) fn note_answer(&mut self, AdminAnswer { ticket, answer }: &AdminAnswer) {
+        match (answer, self.gate.authors.remove(ticket)) {
+            (AdminOutcome::Placement(answer), _) if ticket & EDITOR_TICKET != 0 => {
+                let answer = answer.as_ref().map(drop).map_err(|refusal| refusal.message.clone());
+                self.gate.editor.answered(ticket ^ EDITOR_TICKET, answer, self.now);
+                self.pump_editor();
+            }
+            (AdminOutcome::Group(Err(_)), Some((group, author))) => {
+                self.ask_master(
+                    NO_TICKET,
+                    MasterRequest::Attribute { group, author, is_withdrawn: true },
+                );
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn ask_master(&mut self, ticket: u64, request: MasterRequest) {
+        self.step(Input::AskMaster { ticket, request: Box::new(request) });
+    }
+}

@@ -1,0 +1,113 @@
+//! The settings that decide who may connect. All of them can change while the node runs.
+
+use std::fmt;
+use std::sync::Arc;
+
+use crate::acl::Policy;
+use crate::tls::{ClientTls, NodeTls};
+
+/// Who may connect, and how.
+#[derive(Clone, Debug)]
+pub struct Security {
+    /// Passwords.
+    pub policy: Policy,
+    /// Unfinished handshakes per core, at most.
+    pub handshakes_max: usize,
+    /// Without it all connections are plain.
+    pub tls: Option<NodeTls>,
+    /// How far TLS is enforced, if there is a certificate.
+    pub tls_mode: TlsMode,
+    /// Ports that [`TlsMode::Require`] does not apply to.
+    pub plain_ports: Vec<Port>,
+}
+
+/// The steps from plain connections to TLS. Nodes that are one step apart work together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TlsMode {
+    /// Accepts both, and connects without TLS.
+    Allow,
+    /// Accepts both, and connects with TLS.
+    Prefer,
+    /// TLS only.
+    Require,
+}
+
+/// A node's kinds of port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Port {
+    /// For native clients.
+    Client,
+    /// For Redis clients.
+    Resp,
+    /// For other nodes.
+    Peer,
+    /// For administration.
+    Admin,
+}
+
+/// Reads the settings again, on a thread that may block, and leaves them for core 0.
+#[derive(Clone)]
+pub struct Reloader {
+    read: Arc<dyn Fn() -> Result<Security, String> + Send + Sync>,
+    sender: flume::Sender<Security>,
+    receiver: flume::Receiver<Security>,
+}
+
+pub(super) const TLS_REQUIRED: &str = "DENIED this port requires TLS";
+
+impl Default for Security {
+    fn default() -> Self {
+        Self {
+            policy: Policy::default(),
+            handshakes_max: 4_096,
+            tls: None,
+            tls_mode: TlsMode::Require,
+            plain_ports: Vec::new(),
+        }
+    }
+}
+
+impl Security {
+    /// The TLS for connections to other nodes, if they have any.
+    pub fn outgoing(&self) -> Option<&ClientTls> {
+        self.tls.as_ref().filter(|_| self.tls_mode != TlsMode::Allow).map(|tls| &tls.outgoing)
+    }
+
+    /// Whether a port takes connections without TLS.
+    pub fn accepts_plain(&self, port: Port) -> bool {
+        self.tls.is_none() || self.tls_mode != TlsMode::Require || self.plain_ports.contains(&port)
+    }
+}
+
+impl Reloader {
+    /// `read` changes nothing if it fails.
+    pub fn new(read: impl Fn() -> Result<Security, String> + Send + Sync + 'static) -> Self {
+        let (sender, receiver) = flume::unbounded();
+        Self { read: Arc::new(read), sender, receiver }
+    }
+
+    /// Core 0 takes the result at its next tick, and before it answers another question.
+    ///
+    /// # Errors
+    /// Why the settings stay as they are.
+    pub fn reload(&self) -> Result<(), String> {
+        self.sender.send((self.read)()?).expect("this holds a receiver");
+        Ok(())
+    }
+
+    pub(super) fn poll(&self) -> Option<Security> {
+        self.receiver.try_iter().last()
+    }
+}
+
+impl Default for Reloader {
+    fn default() -> Self {
+        Self::new(|| Err("this node has no settings to read".to_owned()))
+    }
+}
+
+impl fmt::Debug for Reloader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Reloader")
+    }
+}

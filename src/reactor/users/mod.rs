@@ -1,0 +1,22 @@
+//! How the table of users reaches every core, and when a core may trust its copy.
+//!
+//! Owns [`Users`]. Offers `Effects::users` to whoever admits clients, and takes `changes` for the shard master.
+//!
+//! ```text
+//!  group 0's log ──▶ core 0 ──▶ the other cores, and the disk
+//!                      │ ▲
+//!     every batch names│ │a node with an older version asks for the table
+//!     its version      ▼ │
+//!                   other nodes
+//! ```
+//!
+//! A change is answered once a majority of every group has stored it. So a node that has heard from a majority of any
+//! one group has heard of every answered change. Until it has, and while it knows of a version that it lacks, its table
+//! is not `Freshness::Current` and no keys are served. Group 0 is needed only for changes.
+
+mod changes;
+mod spreading;
+mod state;
+
+pub(crate) use state::Users;
+pub use state::UsersWord;

@@ -1,0 +1,99 @@
+//! What a core knows of the table of users, here and on other nodes.
+
+use std::collections::BTreeMap;
+
+use sunstar_base::{CoreId, Freshness, NodeId, Time, UserTable};
+
+use crate::admin::Asker;
+use crate::clients::proposed::Proposed;
+
+/// What the cores of a node tell each other.
+#[derive(Clone, Debug)]
+pub enum UsersWord {
+    /// From core 0: the newest table.
+    Table(UserTable),
+    /// From core 0: whether the node reaches a majority, and the highest version that it has heard of.
+    Contact(bool, u64),
+    /// To core 0: the sender enforces this version.
+    Applied(u64),
+    /// To core 0: this node has named this version.
+    Heard(NodeId, u64),
+}
+
+#[derive(Default)]
+pub(crate) struct Users {
+    pub(super) table: UserTable,
+    /// The highest version that another node has named.
+    pub(super) heard: u64,
+    /// A majority of some group is in `nodes` and up. Core 0 decides.
+    pub(super) has_quorum: bool,
+    /// As last put into `Effects::users`.
+    pub(super) published: Option<(u64, Freshness)>,
+    /// Something has happened since the last review.
+    pub(super) is_stale: bool,
+
+    // The rest is used on core 0 only.
+    /// The version on the disk; `stored <= writing <= table.version`.
+    pub(super) stored: u64,
+    pub(super) writing: u64,
+    /// The version that each other core enforces.
+    pub(super) cores: BTreeMap<CoreId, u64>,
+    /// The nodes that were heard since they were last lost.
+    pub(super) nodes: BTreeMap<NodeId, Progress>,
+    /// What other nodes were last told of this one.
+    pub(super) announced: Progress,
+    /// The directory's revision at the last review.
+    pub(super) revision: u64,
+    /// When unanswered questions are repeated.
+    pub(super) ask_at: Option<Time>,
+    /// Changes in group 0's log.
+    pub(super) proposed: Proposed<Asker>,
+    /// Changes that were applied, and are answered once they have spread.
+    pub(super) spreading: Vec<Spreading>,
+}
+
+/// How far one node is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Progress {
+    /// The version that its core 0 has.
+    pub(super) held: u64,
+    /// The version that all its cores enforce.
+    pub(super) applied: u64,
+    pub(super) stored: u64,
+}
+
+pub(super) struct Spreading {
+    pub(super) asker: Asker,
+    pub(super) version: u64,
+    pub(super) since: Time,
+}
+
+impl Users {
+    pub(crate) const fn deadline(&self) -> Option<Time> {
+        self.ask_at
+    }
+
+    /// A node came up.
+    pub(crate) const fn review_soon(&mut self) {
+        self.is_stale = true;
+    }
+
+    pub(crate) fn written(&mut self, version: u64) {
+        (self.stored, self.is_stale) = (self.stored.max(version), true);
+    }
+
+    pub(super) const fn freshness(&self) -> Freshness {
+        match self.has_quorum {
+            _ if self.heard > self.table.version => Freshness::Outdated,
+            true => Freshness::Current,
+            false => Freshness::Unconfirmed,
+        }
+    }
+
+    /// How far this node, of `smp` cores, is.
+    pub(super) fn own(&self, smp: u16) -> Progress {
+        let held = self.table.version;
+        let others = (1..smp).map(|core| self.cores.get(&CoreId(core)).copied().unwrap_or(0));
+        Progress { held, applied: others.fold(held, u64::min), stored: self.stored }
+    }
+}

@@ -1,0 +1,179 @@
+//! What each command demands of a user. It all follows from the command's row, so a new command is covered too.
+
+use std::sync::LazyLock;
+
+use sunstar_acl::{Categories, Demand, Denial, Event, KeyAccess, Reason, User};
+use sunstar_base::call::arguments_of;
+
+use crate::once::INNER;
+use crate::table::{COMMANDS, Called, Keys, Run, find, find_called};
+
+/// Commands of Redis 7.2 that rules may name even where they are not served, so that existing rules can be kept.
+const OF_REDIS: &str = "\
+    bgrewriteaof bgsave blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin cluster|addslots \
+    cluster|addslotsrange cluster|bumpepoch cluster|delslots cluster|delslotsrange cluster|failover \
+    cluster|flushslots cluster|forget cluster|meet cluster|replicate cluster|reset cluster|saveconfig \
+    cluster|set-config-epoch cluster|setslot debug eval eval_ro evalsha evalsha_ro failover fcall fcall_ro \
+    function|delete function|dump function|kill function|load function|restore function|stats geoadd geodist \
+    geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro geosearch geosearchstore hdel \
+    hexists hget hgetall hincrby hincrbyfloat hkeys hlen hmget hmset hrandfield hscan hset hsetnx hstrlen hvals \
+    lindex linsert llen lmove lmpop lpop lpos lpush lpushx lrange lrem lset ltrim migrate module|load \
+    module|loadex module|unload move pfadd pfcount pfdebug pfmerge pfselftest psubscribe psync publish pubsub \
+    pubsub|channels pubsub|help pubsub|numpat pubsub|numsub pubsub|shardchannels pubsub|shardnumsub punsubscribe \
+    replconf replicaof restore-asking rpop rpoplpush rpush rpushx sadd save scard script script|debug \
+    script|exists script|flush script|help script|kill script|load sdiff sdiffstore shutdown sinter sintercard \
+    sinterstore sismember slaveof smembers smismember smove sort sort_ro spop spublish srandmember srem sscan \
+    ssubscribe subscribe sunion sunionstore sunsubscribe swapdb sync unsubscribe waitaof xack xadd xautoclaim \
+    xclaim xdel xgroup xgroup|create xgroup|createconsumer xgroup|delconsumer xgroup|destroy xgroup|help \
+    xgroup|setid xinfo xinfo|consumers xinfo|groups xinfo|help xinfo|stream xlen xpending xrange xread xreadgroup \
+    xrevrange xsetid xtrim zadd zcard zcount zdiff zdiffstore zincrby zinter zintercard zinterstore zlexcount \
+    zmpop zmscore zpopmax zpopmin zrandmember zrange zrangebylex zrangebyscore zrangestore zrank zrem \
+    zremrangebylex zremrangebyrank zremrangebyscore zrevrange zrevrangebylex zrevrangebyscore zrevrank zscan \
+    zscore zunion zunionstore";
+
+/// By position in [`COMMANDS`].
+static CATEGORIES: LazyLock<Vec<Categories>> = LazyLock::new(|| {
+    COMMANDS.iter().map(|it| Categories::of(&Called::from(it).categories())).collect()
+});
+
+/// A command that a user may not run.
+#[derive(Debug)]
+pub(crate) struct Refusal {
+    reason: Reason,
+    /// The command's name, or the key.
+    object: Vec<u8>,
+}
+
+/// The commands that rules may name: a [`sunstar_acl::Catalogue`].
+pub fn catalogue(name: &[u8]) -> Option<bool> {
+    if let Some(called) = find_called(name) {
+        return Some(called.word.is_none() && matches!(called.command.run, Run::Words(_)));
+    }
+    let rests = || OF_REDIS.split(' ').filter_map(|known| known.as_bytes().strip_prefix(name));
+    rests().any(<[u8]>::is_empty).then(|| rests().any(|rest| rest.starts_with(b"|")))
+}
+
+/// The command or subcommand that these arguments call.
+pub(super) fn called_by(args: &[&[u8]]) -> Option<Called> {
+    let command = find(args.first()?)?;
+    match (command.run, args.get(1)) {
+        (Run::Words(_), Some(word)) => find_called(&[args[0], word].join(&b'|')),
+        _ => Some(command.into()),
+    }
+}
+
+/// Checks a command and, for `ONCE`, the command inside.
+pub(super) fn check(user: &User, called: Called, args: &[&[u8]]) -> Result<(), Refusal> {
+    if called.command.group == "connection" && called.has("no_auth") {
+        return Ok(());
+    }
+    let categories = match called.word {
+        None => CATEGORIES[called.command.position()],
+        Some(_) => Categories::of(&called.categories()),
+    };
+    let demand =
+        Demand { command: called.command.name, first_argument: args.get(1).copied(), categories };
+    let keys = called.keys().iter().flat_map(|keys| {
+        let access = access_of(key_flags(keys, args));
+        keys.positions(args.len()).map(move |at| (args[at], access))
+    });
+    user.check(demand, &keys).map_err(|denial| match denial {
+        Denial::Command => Refusal::command(called.to_string().as_bytes()),
+        Denial::Key(_, key) => Refusal { reason: Reason::Key, object: key.to_vec() },
+    })?;
+    match args.get(INNER..) {
+        Some(inner @ [_, ..]) if called.command.name == "once" => check_inner(user, inner),
+        _ => Ok(()),
+    }
+}
+
+/// Checks a call as groups execute it (`schema/values.md`). One that stands for no Redis command is refused.
+pub(super) fn check_call(user: &User, args: &[&[u8]]) -> Result<(), Refusal> {
+    let name: &[u8] = match args[0] {
+        b"EXEC" => return check_transaction(user, args),
+        b"COUNTSLOT" | b"COUNTSLOTS" => b"dbsize",
+        b"FLUSHSLOT" => b"flushall",
+        b"KEYSSLOT" => b"keys",
+        b"RANDOMSLOT" => b"randomkey",
+        b"SCANSLOT" | b"SCANSLOTS" => b"scan",
+        b"VERSION" => b"watch",
+        b"UNWATCH" => return check_watched(user, &args[1..]),
+        _ => {
+            let called = called_by(args).filter(|it| !it.keys().is_empty() || args.len() <= 2);
+            return check(user, called.ok_or_else(|| Refusal::command(args[0]))?, args);
+        }
+    };
+    check(user, find(name).expect("in the table").into(), args)
+}
+
+/// Checks the calls that a transaction has queued.
+pub(super) fn check_queued(user: &User, calls: &[&[u8]]) -> Result<(), Refusal> {
+    calls.iter().try_for_each(|call| {
+        check_inner(user, &arguments_of(call).ok_or_else(|| Refusal::command(b"exec"))?)
+    })
+}
+
+/// `EXEC count (key sign)* call*`.
+fn check_transaction(user: &User, args: &[&[u8]]) -> Result<(), Refusal> {
+    check(user, find(b"exec").expect("in the table").into(), &args[..1])?;
+    let count = args.get(1).and_then(|count| str::from_utf8(count).ok()?.parse::<usize>().ok());
+    let parts = count.and_then(|count| args[2..].split_at_checked(count.checked_mul(2)?));
+    let (watched, calls) = parts.ok_or_else(|| Refusal::command(b"exec"))?;
+    check_watched(user, watched)?;
+    check_queued(user, calls)
+}
+
+fn check_watched(user: &User, pairs: &[&[u8]]) -> Result<(), Refusal> {
+    pairs.iter().step_by(2).try_for_each(|key| check_call(user, &[b"WATCH", key]))
+}
+
+/// Commands that hold others do not nest, which bounds the recursion.
+fn check_inner(user: &User, args: &[&[u8]]) -> Result<(), Refusal> {
+    if [b"exec", b"once"].iter().any(|name| args[0].eq_ignore_ascii_case(*name)) {
+        return Err(Refusal::command(args[0]));
+    }
+    check_call(user, args)
+}
+
+/// What a command does to these keys, as `COMMAND` words it. For `SET` and `BITFIELD` that depends on the options.
+pub(crate) fn key_flags(keys: &Keys, args: &[&[u8]]) -> &'static str {
+    let has =
+        |from, option: &[u8]| args.iter().skip(from).any(|it| it.eq_ignore_ascii_case(option));
+    let is = |name: &[u8]| args[0].eq_ignore_ascii_case(name);
+    match keys.access.strip_suffix(" variable_flags") {
+        None => keys.access,
+        Some(_) if is(b"set") && !has(3, b"get") => "OW update",
+        Some(_) if is(b"bitfield") && !has(2, b"set") && !has(2, b"incrby") => "RO access",
+        Some(all) => all,
+    }
+}
+
+fn access_of(flags: &str) -> KeyAccess {
+    KeyAccess { read: flags.contains("access"), write: !flags.starts_with("RO") }
+}
+
+impl Refusal {
+    pub(super) fn command(name: &[u8]) -> Self {
+        Self { reason: Reason::Command, object: name.to_ascii_lowercase() }
+    }
+
+    /// What `ACL DRYRUN` says.
+    pub(super) fn explanation(&self, user: &User) -> String {
+        let [name, object] = [user.name(), &self.object].map(String::from_utf8_lossy);
+        let (verb, noun) =
+            if self.reason == Reason::Key { ("access", "key") } else { ("run", "command") };
+        format!("User {name} has no permissions to {verb} the '{object}' {noun}")
+    }
+
+    /// What the client is told.
+    pub(super) fn error(&self, user: &User) -> String {
+        match self.reason {
+            Reason::Key => "NOPERM No permissions to access a key".to_owned(),
+            _ => format!("NOPERM {}", self.explanation(user)),
+        }
+    }
+
+    pub(super) fn into_event(self, user: &User, context: &'static str) -> Event {
+        Event { reason: self.reason, context, object: self.object, user: user.name().to_vec() }
+    }
+}

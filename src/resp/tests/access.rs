@@ -1,0 +1,178 @@
+//! Logins and rights. Rules and error texts are compared with a real Redis by `tools/likeness`.
+
+use sunstar_acl::Edit;
+use sunstar_base::call::call_of;
+use sunstar_base::{AlignedBuf, Freshness, Sequence, SessionId, UserTable};
+use sunstar_wire::client::{Operation, OperationKind, RequestBuilder};
+use sunstar_wire::frame::scan_trusted;
+
+use super::*;
+use crate::table::{COMMANDS, Called};
+use crate::{NativeClient, Screened, catalogue};
+
+impl Door {
+    /// Stands in for the editor and the shard master.
+    pub(super) fn edit_users(&mut self, edit: &Edit) -> Result<usize, String> {
+        let version = self.gateway.guard().users().version() + 1;
+        let (bytes, deleted) = self.gateway.guard().users().edited(edit, catalogue, [1; 32])?;
+        self.trust(&UserTable { version, bytes }, Freshness::Current);
+        Ok(deleted)
+    }
+
+    fn trust(&mut self, table: &UserTable, freshness: Freshness) {
+        let guard = self.gateway.access.guard.clone();
+        guard.borrow_mut().update(table, freshness);
+        self.gateway.follow_guard(&guard);
+    }
+}
+
+/// A door with a password, an administrator, and a client logged in as `u` with these rules.
+fn door_with(rules: &str) -> (Door, ConnectionId, ConnectionId) {
+    let mut door = Door::new(Faults::default());
+    let admin = door.connect(1);
+    let setup = format!("CONFIG SET requirepass secret\r\nACL SETUSER u on >pw {rules}\r\n");
+    assert_eq!(door.say(admin, &setup), "+OK\r\n+OK\r\n");
+    let user = door.connect(2);
+    assert_eq!(door.say(user, "AUTH u pw\r\n"), "+OK\r\n");
+    (door, admin, user)
+}
+
+#[test]
+fn all_commands_but_four_need_a_login_and_a_right() {
+    let (mut door, _, user) = door_with("~*");
+    let stranger = door.connect(3);
+    let guarded =
+        COMMANDS.iter().filter(|it| !["auth", "hello", "quit", "reset"].contains(&it.name));
+    for called in guarded
+        .flat_map(Called::with_words)
+        .filter(|it| it.word.is_some() || it.command.words().count() == 0)
+    {
+        let name = called.to_string().replace('|', " ");
+        let missing = called.arity().unsigned_abs() as usize - name.split(' ').count();
+        let line = format!("{name}{}\r\n", " 1".repeat(missing));
+        assert_eq!(door.say(stranger, &line), "-NOAUTH Authentication required.\r\n", "{line}");
+        assert_eq!(
+            door.say(user, &line),
+            format!("-NOPERM User u has no permissions to run the '{called}' command\r\n")
+        );
+    }
+}
+
+#[test]
+fn a_stranger_gets_little_memory_and_time() {
+    let (mut door, ..) = door_with("");
+    let [many, long, silent] = [3, 4, 5].map(|id| door.connect(id));
+    assert_eq!(
+        door.say(many, "*11\r\n"),
+        "-ERR Protocol error: unauthenticated multibulk length\r\n"
+    );
+    assert_eq!(
+        door.say(long, "*1\r\n$16385\r\n"),
+        "-ERR Protocol error: unauthenticated bulk length\r\n"
+    );
+    door.gateway.tick(door.now + Micros::from_secs(31));
+    door.pump();
+    assert_eq!(door.closed, [many, long, silent]);
+}
+
+#[test]
+fn wrong_passwords_are_answered_slowly() {
+    let (mut door, _, user) = door_with("");
+    assert_eq!(door.say(user, &"AUTH guess\r\n".repeat(50)).matches("-WRONGPASS").count(), 50);
+    assert!(door.now >= Time(3_900_000), "{:?}", door.now);
+}
+
+#[test]
+fn changes_reach_open_connections_and_queued_commands() {
+    let (mut door, admin, user) = door_with("~a* +@all");
+    assert_eq!(door.say(user, "MULTI\r\nSET a 1\r\n"), "+OK\r\n+QUEUED\r\n");
+    door.say(admin, "ACL SETUSER u -set\r\n");
+    assert!(
+        door.say(user, "EXEC\r\n")
+            .starts_with("-EXECABORT Transaction discarded because of: NOPERM")
+    );
+    for inside in ["SET a 1", "GET {a}b"] {
+        assert!(door.say(user, &format!("ONCE a token 1 {inside}\r\n")).starts_with("-NOPERM"));
+    }
+    assert_eq!(door.say(admin, "GET a\r\nACL DELUSER u nobody\r\n"), "$-1\r\n:1\r\n");
+    assert_eq!(door.closed, [user]);
+}
+
+#[test]
+fn a_command_at_a_node_that_was_cut_off_is_judged_by_the_newer_users() {
+    let (mut door, _, user) = door_with("~* +@all");
+    door.trust(&UserTable::default(), Freshness::Unconfirmed);
+    assert!(door.say(user, "PING\r\nACL SETUSER x\r\n").starts_with("+PONG\r\n-CLUSTERDOWN"));
+    door.trust(&UserTable::default(), Freshness::Outdated);
+    door.gateway.received(user, b"SET k 1\r\n", door.now);
+    door.pump();
+    door.edit_users(&Edit::Set("u".into(), vec!["-set".into()])).unwrap();
+    assert!(door.say(user, "").starts_with("-NOPERM"));
+}
+
+#[test]
+fn passwords_reach_no_monitor_and_no_log() {
+    let (mut door, admin, user) = door_with("+@all");
+    door.say(admin, "CONFIG SET slowlog-log-slower-than 0\r\nMONITOR\r\n");
+    for line in [
+        "AUTH hunter2",
+        "HELLO 2 AUTH u hunter2",
+        "ACL SETUSER v >hunter2",
+        "CONFIG SET requirepass hunter2",
+    ] {
+        door.say(user, &format!("{line}\r\nMULTI\r\n{line}\r\nEXEC\r\n"));
+    }
+    let shown = door.say(user, "SLOWLOG GET 99\r\nACL LOG\r\nACL LIST\r\nCONFIG GET *\r\n")
+        + &door.heard(admin);
+    assert!(shown.matches("(redacted)").count() > 10 && !shown.contains("hunter2"), "{shown}");
+}
+
+#[test]
+fn native_calls_cannot_hide_a_command_or_a_key() {
+    let (door, _, user) = door_with("+@all -@dangerous -del ~a* %W~w");
+    let state = door.gateway.connections.get(user).unwrap();
+    let mut guard = door.gateway.access.guard.borrow_mut();
+    let client = NativeClient::new(&guard, state.login.clone().unwrap(), state.address);
+    let mut passes = |kind, key: &[u8], value: &[u8]| {
+        let (mut builder, mut frame) = (RequestBuilder::new(), Vec::new());
+        builder.push(&Operation {
+            sequence: Sequence(1),
+            kind,
+            flags: 0,
+            key,
+            value,
+            expected: b"",
+        });
+        builder.encode_write(1, GroupId(1), SessionId(1), Sequence(1), &mut frame);
+        let frame = AlignedBuf::copy_of(&frame);
+        !matches!(
+            client.screen(&mut guard, &scan_trusted(&frame).unwrap(), Time(0)).unwrap(),
+            Screened::Refused(_)
+        )
+    };
+    let blind =
+        (0..=u8::MAX).map(OperationKind::from_number).filter(|&kind| passes(kind, b"w", b""));
+    assert_eq!(blind.collect::<Vec<_>>(), [OperationKind::Put, OperationKind::Append]);
+    for (line, expected) in [
+        ("GET a", true),
+        ("SET w GET", true),
+        ("SET w 1 GET", false),
+        ("GET {a}b", false),
+        ("DEL a", false),
+        ("OBJECT HELP {a}b", false),
+        ("FLUSHSLOT", false),
+        ("NOSUCH a", false),
+        ("EXEC 1 {a}b sign", false),
+    ] {
+        let call = call_of(line.split(' '));
+        let once = [call_of(["ONCE", "a", "token", "1"]), call.clone()].concat();
+        for value in [call_of([b"EXEC", &b"0"[..], &call]), once, call] {
+            assert_eq!(
+                passes(OperationKind::Call, b"a", &value),
+                expected,
+                "{}",
+                value.escape_ascii()
+            );
+        }
+    }
+}

@@ -1,0 +1,5 @@
+//! TLS, users and rights on real nodes.
+
+mod site;
+mod tls;
+mod users;

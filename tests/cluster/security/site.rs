@@ -1,0 +1,149 @@
+//! A cluster whose nodes share one configuration file and one authority, and ways to call it.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::path::PathBuf;
+use std::process::Command;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use sunstar::client::blocking::{Client, ConnectError};
+use sunstar::client::{Access, ClientTls, Options};
+use sunstar::tls::Stream;
+use sunstar_test_authority::Authority;
+
+use crate::support::{Cluster, Shape, free_port, server, wait_until};
+
+pub(super) const PASSWORD: &str = "first-secret";
+/// In settings and command lines, `$` stands for the site's directory.
+pub(super) const LOCKED: &str = "[security]\npassword_file = '$/password'\n";
+pub(super) const TLS: &str = "[tls]\ncert_file = '$/node.pem'\nca_file = '$/ca.pem'\n";
+
+pub(super) struct Site {
+    pub(super) cluster: Cluster,
+    pub(super) authority: Authority,
+    pub(super) resp: Vec<SocketAddr>,
+    /// Whether the helpers here connect with TLS.
+    pub(super) uses_tls: bool,
+}
+
+impl Site {
+    pub(super) fn start(shape: Shape, settings: &str) -> Self {
+        let cluster = Cluster::prepare(shape);
+        let authority = Authority::new(cluster.directory(), "ca");
+        authority.issue("node", &["127.0.0.1"]);
+        let resp = (0..shape.nodes).map(|_| free_port()).collect();
+        let mut site = Self { cluster, authority, resp, uses_tls: settings.contains("[tls]") };
+        fs::write(site.file("password"), format!("{PASSWORD}\n")).unwrap();
+        site.configure(settings);
+        let config = site.expand("--config=$/node.toml");
+        for (node, resp) in site.cluster.nodes().iter_mut().zip(&site.resp) {
+            node.pass(&[&config, &format!("--resp-addr={resp}"), "--resp-forward"]);
+            node.start();
+        }
+        site.await_ready();
+        site
+    }
+
+    pub(super) fn await_ready(&self) {
+        for node in self.cluster.all() {
+            wait_until("a node is ready", || {
+                self.http(node.plan().admin, "", "GET /readyz", "") == Some(200)
+            });
+        }
+    }
+
+    pub(super) fn file(&self, name: &str) -> PathBuf {
+        self.cluster.directory().join(name)
+    }
+
+    pub(super) fn expand(&self, text: &str) -> String {
+        text.replace('$', self.cluster.directory().to_str().unwrap())
+    }
+
+    pub(super) fn configure(&self, settings: &str) {
+        fs::write(self.file("node.toml"), self.expand(settings)).unwrap();
+    }
+
+    /// Runs `sunstar ctl COMMAND OPTIONS REST` as the default user: whether it succeeds, and what it prints.
+    pub(super) fn try_ctl(&self, command: &str, rest: &str) -> (bool, String) {
+        let addresses: Vec<_> =
+            self.cluster.all().iter().map(|node| node.plan().admin.to_string()).collect();
+        let tls = if self.uses_tls { "--cacert $/ca.pem" } else { "" };
+        self.run(&format!(
+            "ctl {command} --admin-addr {} --password-file $/password {tls} {rest}",
+            addresses.join(",")
+        ))
+    }
+
+    pub(super) fn run(&self, line: &str) -> (bool, String) {
+        let output = Command::new(server())
+            .args(line.split_whitespace().map(|it| self.expand(it)))
+            .output()
+            .unwrap();
+        (
+            output.status.success(),
+            String::from_utf8([output.stdout, output.stderr].concat()).unwrap(),
+        )
+    }
+
+    pub(super) fn ctl(&self, command: &str, rest: &str) -> String {
+        let (is_done, said) = self.try_ctl(command, rest);
+        assert!(is_done, "{command} {rest}: {said}");
+        said
+    }
+
+    pub(super) fn access(&self, user: &str, password: &str) -> Access {
+        let mut access = Access::default().with_user(user, password);
+        access.tls = self.tls();
+        access
+    }
+
+    pub(super) fn client(&self, access: &Access) -> Result<Client, ConnectError> {
+        Client::connect_with(&self.cluster.targets(), Options::default(), access)
+    }
+
+    /// The status of a request. `login` is `user:password`, or empty.
+    pub(super) fn http(
+        &self,
+        address: SocketAddr,
+        login: &str,
+        route: &str,
+        body: &str,
+    ) -> Option<u16> {
+        let (login, length) = (BASE64_STANDARD.encode(login), body.len());
+        let request = format!(
+            "{route} HTTP/1.0\r\nAuthorization: Basic {login}\r\nContent-Length: {length}\r\n\r\n{body}"
+        );
+        String::from_utf8_lossy(&exchange(address, self.tls(), request.as_bytes()))
+            .split(' ')
+            .nth(1)?
+            .parse()
+            .ok()
+    }
+
+    /// The replies of a node to Redis commands that `;` separates, on a new connection.
+    pub(super) fn redis(&self, node: usize, commands: &str) -> String {
+        let request = format!("{commands};QUIT;").replace(';', "\r\n");
+        let replies =
+            String::from_utf8(exchange(self.resp[node], self.tls(), request.as_bytes())).unwrap();
+        replies.strip_suffix("\r\n+OK\r\n").unwrap_or(&replies).replace("\r\n", " ")
+    }
+
+    fn tls(&self) -> Option<ClientTls> {
+        self.uses_tls.then(|| ClientTls::from_files(&self.authority.file, None).unwrap())
+    }
+}
+
+/// Everything that a port answers until the connection ends, in whatever way.
+pub(super) fn exchange(address: SocketAddr, tls: Option<ClientTls>, request: &[u8]) -> Vec<u8> {
+    let Ok(socket) = TcpStream::connect(address) else { return Vec::new() };
+    socket.set_nodelay(true).unwrap();
+    let mut stream: Box<dyn Stream> = match tls {
+        Some(tls) => tls.connect(&address.to_string()).unwrap().over(socket),
+        None => Box::new(socket),
+    };
+    let mut answer = Vec::new();
+    _ = stream.write_all(request).and_then(|()| stream.read_to_end(&mut answer));
+    answer
+}

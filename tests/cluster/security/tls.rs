@@ -1,0 +1,210 @@
+//! Certificates: who is kept out, and changing them under load.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::{fs, thread};
+
+use sunstar::base::{ClusterId, Micros, NodeId};
+use sunstar::client::ClientTls;
+use sunstar::load::{self, LoadOptions, Protocol, Workload};
+use sunstar::wire::frame::PROTOCOL_VERSION;
+use sunstar::wire::handshake::PeerHello;
+use sunstar_test_authority::Authority;
+
+use super::site::{LOCKED, PASSWORD, Site, TLS, exchange};
+use crate::support::{Node, Shape, wait_until};
+
+/// Does `change` while native and Redis clients work as `app`, and demands that none of them sees an error.
+fn under_load(site: &Site, change: impl FnOnce()) {
+    let resp = site.resp.iter().map(ToString::to_string).collect();
+    thread::scope(|scope| {
+        let loads = [(Protocol::Native, site.cluster.targets()), (Protocol::Resp, resp)].map(
+            |(protocol, targets)| {
+                let options = LoadOptions {
+                    protocol,
+                    targets,
+                    access: site.access("app", "pw"),
+                    workload: Workload::Mixed,
+                    keys: 100,
+                    rate: Some(300),
+                    duration: Micros::from_secs(600),
+                    ..LoadOptions::default()
+                };
+                let (progress, seconds) = flume::unbounded();
+                (
+                    scope.spawn(move || {
+                        load::run_while(&options, &mut |_| progress.send(()).is_ok()).unwrap()
+                    }),
+                    seconds,
+                )
+            },
+        );
+        for (_, seconds) in &loads {
+            seconds.recv().unwrap();
+        }
+        change();
+        for report in loads.map(|(load, _)| load).map(|load| load.join().unwrap()) {
+            assert!(report.is_clean() && report.ops > 0, "{report}");
+        }
+    });
+}
+
+#[test]
+fn passwords_tls_and_certificates_change_under_load() {
+    let mut site = Site::start(Shape { nodes: 3, smp: 2 }, "");
+    let reload = |site: &Site, settings: &str| {
+        site.configure(settings);
+        site.ctl("reload", "");
+    };
+    site.ctl("user set", "app on >pw ~* +get +set +ping");
+    under_load(&site, || {
+        site.ctl("user set", "--new-password-file $/password default");
+        reload(&site, &format!("{TLS}mode = 'allow'"));
+        reload(&site, &format!("{TLS}mode = 'prefer'"));
+    });
+    site.uses_tls = true;
+    let next = Authority::new(site.cluster.directory(), "next");
+    let [old, new] = [&site.authority, &next].map(|it| fs::read_to_string(&it.file).unwrap());
+    fs::write(&site.authority.file, old + &new).unwrap();
+    under_load(&site, || {
+        reload(&site, TLS);
+        site.ctl("user set", "app >pw2");
+        next.issue_until("node", &["127.0.0.1"], 2001);
+        assert!(matches!(site.try_ctl("reload", ""), (false, said) if said.contains("expired")));
+        next.issue("node", &["127.0.0.1"]);
+        site.cluster.all().iter().for_each(Node::hang_up);
+        wait_until("all have reloaded", || {
+            site.cluster.all().iter().all(|it| it.log().contains("SIGHUP: reloaded"))
+        });
+        site.ctl("status", "");
+        fs::write(&site.authority.file, new).unwrap();
+        reload(&site, TLS);
+    });
+    assert!(site.cluster.all().iter().all(|it| !it.log().contains("node down")));
+    site.cluster.node(0).kill();
+    site.cluster.node(0).start();
+    site.await_ready();
+    site.uses_tls = false;
+    assert!(site.redis(0, "PING").starts_with("-DENIED this port requires TLS"));
+    assert!(
+        site.client(&site.access("app", "pw")).unwrap_err().to_string().contains("requires TLS")
+    );
+    assert!(site.try_ctl("nodes", "").1.contains("requires TLS"));
+}
+
+#[test]
+fn only_a_node_with_the_right_certificate_gets_in() {
+    let site = Site::start(Shape { nodes: 2, smp: 1 }, &format!("{LOCKED}{TLS}"));
+    let (node, other) = (&site.cluster.all()[0], Authority::new(site.cluster.directory(), "other"));
+    let mut hello = Vec::new();
+    PeerHello {
+        protocol: PROTOCOL_VERSION,
+        cluster: ClusterId(1),
+        node: NodeId(2),
+        smp: 1,
+        ..Default::default()
+    }
+    .encode(&mut hello);
+    let greet = |file: Option<&std::path::Path>| {
+        let tls = ClientTls::from_files(&site.authority.file, file.map(|it| (it, it))).unwrap();
+        exchange(node.plan().peer, Some(tls), &hello)
+    };
+    assert!(!greet(Some(&site.file("node.pem"))).is_empty(), "the right one is answered");
+    for (file, cause) in [
+        (None, "certificate is required"),
+        (Some(other.issue("foreign", &["127.0.0.1"])), "UnknownIssuer"),
+        (Some(site.authority.issue_until("old", &["127.0.0.1"], 2001)), "expired"),
+        (Some(site.authority.issue("app", &["app.example"])), "not valid for name"),
+    ] {
+        assert_eq!(greet(file.as_deref()), b"", "{cause}");
+        wait_until(cause, || node.log().contains(cause));
+    }
+    assert!(
+        String::from_utf8_lossy(&exchange(node.plan().peer, None, &hello)).contains("requires TLS")
+    );
+
+    let join = |settings: &str| {
+        site.configure(settings);
+        let mut node = Node::new(site.cluster.plan_to_join(3, 1));
+        node.pass(&[&site.expand("--config=$/node.toml")]);
+        node.start();
+        node
+    };
+    for (settings, cause) in
+        [(LOCKED, "requires TLS"), (TLS, "NOAUTH"), (&TLS.replace("node", "app"), "subjectAltName")]
+    {
+        let mut node = join(settings);
+        assert!(!node.await_exit().success() && node.log_of_this_life().contains(cause), "{cause}");
+    }
+    assert!(
+        matches!(site.run("config check $/node.toml"), (false, said) if said.contains("subjectAltName"))
+    );
+    assert!(!site.ctl("nodes", "").contains("n3"));
+    site.ctl("user set", "viewer on >pw +info");
+    let joined = join(&format!("{LOCKED}{TLS}"));
+    wait_until("it knows the users", || {
+        site.http(joined.plan().admin, "viewer:pw", "GET /health", "") == Some(200)
+    });
+}
+
+#[test]
+fn large_values_pass_and_client_certificates_can_be_required() {
+    let site = Site::start(Shape { nodes: 1, smp: 2 }, &format!("{LOCKED}{TLS}"));
+    let (access, value) = (site.access("default", PASSWORD), vec![b'v'; 1 << 20]);
+    let mut client = site.client(&access).unwrap();
+    client.put(b"k", &value).unwrap();
+    let replies = site.redis(0, &format!("AUTH {PASSWORD}{}", ";GET k".repeat(8)));
+    assert_eq!(replies.bytes().filter(|&byte| byte == b'v').count(), 8 << 20);
+    #[cfg(feature = "tokio")]
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        use sunstar::client::{Options, tokio::Client};
+        let connect = async |access| {
+            Client::connect_with(&site.cluster.targets(), Options::default(), &access).await
+        };
+        assert!(
+            connect(site.access("default", "wrong"))
+                .await
+                .unwrap_err()
+                .to_string()
+                .contains("WRONGPASS")
+        );
+        assert!(
+            connect(access.clone()).await.unwrap().get(b"k").await.unwrap().value.unwrap() == value
+        );
+    });
+
+    Authority::new(site.cluster.directory(), "clients").issue("client", &[]);
+    site.configure(&format!("{TLS}client_ca_file = '$/clients.pem'"));
+    site.ctl("reload", "");
+    assert!(client.get(b"k").unwrap().value == Some(value), "connections stay");
+    assert_eq!(site.redis(0, "PING"), "");
+    assert!(site.client(&access).unwrap_err().to_string().contains("certificate is required"));
+    assert!(!site.try_ctl("nodes", "").0);
+    site.ctl("nodes", "--cert $/client.pem");
+}
+
+#[test]
+fn damaged_and_unfinished_handshakes_keep_nobody_out() {
+    let site =
+        Site::start(Shape { nodes: 1, smp: 1 }, &format!("{TLS}[security]\nhandshakes_max = 4"));
+    let node = &site.cluster.all()[0];
+    let ports = [site.resp[0], node.plan().client, node.plan().peer, node.plan().admin];
+    let (mut hello, mut random) = (Vec::new(), fastrand::Rng::with_seed(1));
+    site.access("", "").tls.unwrap().connect("127.0.0.1:1").unwrap().flush(&mut hello);
+    for port in ports.repeat(100) {
+        let (mut damaged, mut socket) =
+            (hello.repeat(random.usize(1..3)), TcpStream::connect(port).unwrap());
+        damaged[random.usize(..hello.len())] = random.u8(..);
+        socket.write_all(&damaged).unwrap();
+        _ = socket
+            .shutdown(std::net::Shutdown::Write)
+            .and_then(|()| socket.read_to_end(&mut damaged));
+    }
+    let idle: Vec<_> =
+        ports.repeat(3).into_iter().map(|port| TcpStream::connect(port).unwrap()).collect();
+    wait_until("the oldest are closed", || node.log().matches("--handshakes-max").count() >= 5);
+    assert_eq!(site.redis(0, "PING"), "+PONG");
+    for mut socket in idle {
+        assert_eq!(socket.read(&mut [0]).unwrap(), 0, "the others are closed in time");
+    }
+}

@@ -1,0 +1,174 @@
+//! The same users on every node and port.
+
+use std::collections::BTreeSet;
+
+use sunstar::base::{AlignedBuf, GroupId, Sequence};
+use sunstar::client::{Access, ClientError, Command, Rejection};
+use sunstar::wire::client::Outcome;
+use sunstar::wire::frame::{FrameKind, append_frame, trusted_frames};
+
+use super::site::{LOCKED, PASSWORD, Site, exchange};
+use crate::manual::{assert_same, between, quoted, read, rows};
+use crate::support::{RawConnection, Shape, wait_until};
+
+const ONE: Shape = Shape { nodes: 1, smp: 1 };
+
+#[test]
+fn a_change_is_in_force_everywhere_when_it_returns_and_after_restarts() {
+    let mut site = Site::start(Shape { nodes: 3, smp: 2 }, LOCKED);
+    for round in 1..12 {
+        let change = format!("AUTH {PASSWORD};ACL SETUSER app reset on >pw{round} +incr ~k{round}");
+        assert_eq!(site.redis(round % 3, &change), "+OK +OK");
+        for node in 0..3 {
+            let replies =
+                site.redis(node, &format!("AUTH app pw{round};INCR k{round};INCR k{}", round - 1));
+            assert_eq!(
+                replies,
+                format!("+OK :{} -NOPERM No permissions to access a key", node + 1)
+            );
+        }
+    }
+    site.cluster.node(2).kill();
+    site.ctl("user delete", "app");
+    site.cluster.node(2).start();
+    wait_until("the node that missed it refuses the user", || {
+        let replies = site.redis(2, "AUTH app pw11;INCR k11");
+        assert!(!replies.contains(":4"), "{replies}");
+        replies.starts_with("-WRONGPASS")
+    });
+    site.configure("");
+    site.cluster.nodes().iter_mut().for_each(crate::support::Node::kill);
+    site.cluster.node(1).start();
+    wait_until("a node alone knows the password", || site.redis(1, "PING").starts_with("-NOAUTH"));
+}
+
+#[test]
+fn a_lost_password_is_replaced_through_one_stopped_node() {
+    let mut site = Site::start(Shape { nodes: 2, smp: 1 }, LOCKED);
+    site.ctl("user set", "default reset");
+    let config = site.expand("--config=$/node.toml");
+    let node = site.cluster.node(1);
+    assert!(!node.plan().run("recover-password", &[&config]).0.success(), "it runs");
+    node.kill();
+    assert!(node.plan().run("recover-password", &[&config]).0.success());
+    node.start();
+    wait_until("the other node follows", || {
+        site.redis(0, &format!("AUTH {PASSWORD};ACL SETUSER ann")) == "+OK +OK"
+    });
+}
+
+#[test]
+fn logs_and_epochs_name_who_changed_what_and_no_password() {
+    let site =
+        Site::start(Shape { nodes: 3, smp: 1 }, &format!("{LOCKED}[logging]\nlevel = 'trace'"));
+    site.ctl("user set", &format!("ann on +@admin >{PASSWORD}"));
+    site.redis(
+        0,
+        &format!("AUTH ann {PASSWORD};CONFIG SET requirepass {PASSWORD};ACL SETUSER x {PASSWORD}"),
+    );
+    site.ctl("move", "1 --to g2 --wait --user ann");
+    site.ctl("group remove", "g3 n2 --user ann");
+    wait_until("both epochs name her", || {
+        site.ctl("epochs", "").matches("ann@127.0.0.1:").count() >= 2
+    });
+    let logs: String = site.cluster.all().iter().map(crate::support::Node::log).collect();
+    for action in ["POST /placement", "POST /group/g3", "acl setuser default resetpass >(redacted)"]
+    {
+        assert!(
+            logs.lines().any(|line| line.contains("by=\"ann@127.0.0.1:") && line.contains(action)),
+            "{action}"
+        );
+    }
+    assert!(!(logs + &site.ctl("status", "--output json")).contains(PASSWORD));
+}
+
+#[test]
+fn a_native_client_has_its_users_rights() {
+    let site = Site::start(ONE, LOCKED);
+    site.ctl("user set", "app on >pw +@string ~app:*");
+    for (access, code) in
+        [(Access::default(), "NOAUTH"), (site.access("app", "wrong"), "WRONGPASS")]
+    {
+        assert!(site.client(&access).unwrap_err().to_string().contains(code));
+    }
+    let mut client = site.client(&site.access("app", "pw")).unwrap();
+    let tickets = [b"app:1", b"other", b"app:1"]
+        .map(|key| client.submit(Command::Append { key, value: b"x" }).unwrap());
+    let denied = Some(ClientError::Rejected(Rejection::Denied));
+    assert_eq!(tickets.map(|ticket| client.wait(ticket).err()), [None, denied, None]);
+    assert_eq!(client.delete(b"app:1").err(), denied);
+    site.ctl("user set", "app +@all ~*");
+    assert_eq!(client.append(b"app:1", b"x").unwrap().value, 3);
+    assert_eq!(client.get(b"other").unwrap().value, None);
+}
+
+#[test]
+fn a_restricted_user_cannot_enter_anothers_session() {
+    let site = Site::start(ONE, "");
+    let (mut raw, _) = RawConnection::greet(site.cluster.all()[0].plan().client, GroupId(1));
+    let mut append_in = |session: Option<_>| {
+        let session = session.unwrap_or_else(|| raw.open_session(1, GroupId(1)).session);
+        (session, raw.append(2, GroupId(1), session, Sequence(1), b"k", b"x").outcome)
+    };
+    let (foreign, _) = append_in(None);
+    site.ctl("user set", "default -flushall");
+    assert_eq!(
+        (append_in(Some(foreign)).1, append_in(None).1),
+        (Outcome::SessionExpired, Outcome::Ok)
+    );
+}
+
+#[test]
+fn every_route_takes_the_right_that_the_manual_names() {
+    let site = Site::start(ONE, LOCKED);
+    let rights = ["-@all", "+info", "+@admin", "+acl|list", "+acl|setuser"];
+    for right in rights {
+        site.ctl("user set", &format!("u{right} on >pw {right}"));
+    }
+    let (page, admin) =
+        (read("docs/security.md").replace("\\|", "¦"), site.cluster.all()[0].plan().admin);
+    let mut documented = BTreeSet::new();
+    for row in rows(&page, "Request") {
+        let needed = quoted(row[1]).next().map(|right| right.replace('¦', "|"));
+        for request in quoted(row[0]) {
+            let (route, body) = request.split_at(request.find(" {").unwrap_or(request.len()));
+            documented.extend(between(&route[route.find('/').unwrap()..], "/", "/").next());
+            let status = |login: &str| site.http(admin, login, route, body).unwrap();
+            assert_eq!(status("") == 401, needed.is_some(), "{request}");
+            for right in rights {
+                let is_enough = right == "+@admin" || needed.as_ref().is_none_or(|it| it == right);
+                assert_eq!(
+                    status(&format!("u{right}:pw")) != 403,
+                    is_enough,
+                    "{request} with {right}"
+                );
+            }
+        }
+    }
+    assert_same(
+        documented,
+        between(&read("src/io/admin/routes.rs"), "\"/", "\"").map(|it| it.trim_end_matches('/')),
+    );
+}
+
+#[test]
+fn every_kind_of_frame_is_in_the_manual_and_none_is_served_to_a_stranger() {
+    let site = Site::start(ONE, LOCKED);
+    let (page, kinds) =
+        (read("docs/security.md"), (0..=u8::MAX).filter_map(FrameKind::from_number));
+    let documented = rows(&page, "Frame").flat_map(|row| quoted(row[0])).map(str::to_owned);
+    assert_same(documented, kinds.clone().map(|kind| format!("{kind:?}")));
+    let mut hello = Vec::new();
+    sunstar::wire::handshake::ClientHello { protocol: 2, ..Default::default() }.encode(&mut hello);
+    let mut map_request = Vec::new();
+    sunstar::wire::client::encode_map_request(1, &mut map_request);
+    for (kind, mut sent) in kinds.flat_map(|kind| [(kind, Vec::new()), (kind, hello.clone())]) {
+        append_frame(kind, &map_request[16..], &mut sent);
+        let answer =
+            AlignedBuf::copy_of(&exchange(site.cluster.all()[0].plan().client, None, &sent));
+        assert!(
+            trusted_frames(&answer).all(|frame| frame.kind == FrameKind::ClientHelloReply),
+            "{kind:?}"
+        );
+    }
+}
