@@ -42,6 +42,10 @@ pub(crate) fn command() -> Command {
         .subcommand(dev())
         .subcommand(load::command_line::command("bench"))
         .subcommand(super::migration::import_command())
+        .subcommand(super::backup::export_arguments(ctl::governing(
+            "export",
+            "Write one moment of the cluster to an RDB file that Redis loads",
+        )))
         .subcommand(ctl::ctl())
         .subcommand(config())
         .subcommand(inspect())

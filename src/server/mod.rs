@@ -92,6 +92,7 @@ pub fn main() -> ExitCode {
         ("start", _) => start(file, matches),
         ("dev", _) => dev::Options::read(matches).and_then(|options| dev::run(&options)),
         ("import", _) => migration::import(matches),
+        ("export", _) => backup::export(matches),
         ("bench", _) => Ok(load::command_line::run("sunstar", matches)),
         ("ctl", Some((name, matches))) => ctl(name, matches),
         ("config", Some(("check", matches))) => config_check(file, matches),

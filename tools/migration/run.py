@@ -95,7 +95,12 @@ def take_over(lab, primaries, options):
     check(report["fenced"] and report["changes"] > 0 and not report["skipped"], report)
     for writer in writers:
         writer.result()
-    print(f"  {compare(primaries, sunstar)} keys are equal")
+    started = time.monotonic()
+    subprocess.run([options.sunstar, "export", lab.folder / "back.rdb", "--admin-addr", sunstar.addresses["admin"]],
+                   check=True, stdout=subprocess.DEVNULL)
+    print(f"  exported in {time.monotonic() - started:.1f} s")
+    count = compare(primaries, sunstar, lab.redis("--dbfilename", "back.rdb"))
+    print(f"  {count} keys are equal in Redis, in Sunstar, and in a Redis that loaded the export")
 
 
 def single(lab, options):

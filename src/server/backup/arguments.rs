@@ -24,6 +24,14 @@ The backup is checked and unpacked into TMPDIR before the cluster is changed. Ke
 the command ends. If it is interrupted, run it again to continue.";
 
 pub(crate) fn backup_arguments(command: Command) -> Command {
+    let follow = flag("follow", "Keep running and add a cut every second, until interrupted");
+    command
+        .args([location_argument(), follow.conflicts_with("timeout")])
+        .args(copy_arguments())
+        .after_help(BACKUP_HELP)
+}
+
+pub(super) fn copy_arguments() -> [Arg; 2] {
     let rate = Arg::new("max-rate")
         .long("max-rate")
         .value_name("SIZE")
@@ -35,10 +43,8 @@ pub(crate) fn backup_arguments(command: Command) -> Command {
         .value_name("SECONDS")
         .value_parser(value_parser!(u64))
         .default_value("60")
-        .conflicts_with("follow")
         .help("Give up after this long without progress");
-    let follow = flag("follow", "Keep running and add a cut every second, until interrupted");
-    command.args([location_argument(), follow, rate, timeout]).after_help(BACKUP_HELP)
+    [rate, timeout]
 }
 
 pub(crate) fn restore_arguments(command: Command) -> Command {
@@ -75,7 +81,7 @@ fn location_argument() -> Arg {
     )
 }
 
-fn choice_arguments() -> [Arg; 2] {
+pub(super) fn choice_arguments() -> [Arg; 2] {
     [
         Arg::new("at")
             .long("at")

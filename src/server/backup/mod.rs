@@ -7,6 +7,7 @@
 //! The crate `sunstar_backup` has the protocol and the format. Here are the sockets, files and clocks.
 
 mod arguments;
+mod exporting;
 mod links;
 mod progress;
 mod reading;
@@ -22,6 +23,7 @@ use serde_json::{Value, json};
 use sunstar_backup::Cut;
 
 pub(super) use self::arguments::{backup_arguments, inspect_command, restore_arguments};
+pub(super) use self::exporting::{export, export_arguments};
 use self::progress::{date, size};
 use self::reading::Unpacked;
 use self::store::Store;
@@ -35,7 +37,7 @@ struct Summary {
 
 /// `sunstar ctl backup`.
 pub(super) fn backup(matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    report(matches, taking::take(matches))
+    report(matches, taking::take(matches, arguments::location(matches), matches.get_flag("follow")))
 }
 
 /// `sunstar ctl restore`.

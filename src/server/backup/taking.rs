@@ -15,7 +15,7 @@ use sunstar_backup::{
 use super::links::Links;
 use super::progress::{Ticker, date, note, now, size, sleep_until, wall};
 use super::store::Store;
-use super::{Summary, arguments, describe, reading};
+use super::{Summary, describe, reading};
 use crate::base::{SLOT_COUNT, WallTime};
 use crate::server::failure::Failure;
 use crate::wire::map::ClusterView;
@@ -27,10 +27,14 @@ const CUT_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(4);
 
-pub(super) fn take(matches: &ArgMatches) -> Result<Summary, Failure> {
+pub(super) fn take(
+    matches: &ArgMatches,
+    location: &str,
+    follows: bool,
+) -> Result<Summary, Failure> {
     let links = Links::new(matches)?;
     let mut run = Run {
-        store: Store::create(arguments::location(matches))?,
+        store: Store::create(location)?,
         links,
         rate: *matches.get_one("max-rate").expect("it has a default"),
         written: 0,
@@ -39,7 +43,7 @@ pub(super) fn take(matches: &ArgMatches) -> Result<Summary, Failure> {
         is_stopped: Arc::default(),
     };
     let mut backup = run.open()?;
-    let cut = if matches.get_flag("follow") {
+    let cut = if follows {
         run.follow(&mut backup)?
     } else {
         let timeout = Duration::from_secs(*matches.get_one("timeout").expect("it has a default"));

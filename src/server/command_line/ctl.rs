@@ -151,7 +151,7 @@ fn epoch() -> Arg {
     number("epoch", "NUMBER").help("Show this epoch of the shard map; default: the latest")
 }
 
-fn governing(name: &'static str, about: &'static str) -> Command {
+pub(super) fn governing(name: &'static str, about: &'static str) -> Command {
     Command::new(name)
         .about(about)
         .arg(addresses("Admin addresses; the first that answers is used"))

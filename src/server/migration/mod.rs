@@ -1,4 +1,4 @@
-//! `sunstar import` and `sunstar export`: data from and to Redis. The manual is `docs/migration.md`.
+//! `sunstar import`: data from Redis. The manual is `docs/migration.md`.
 //!
 //! ```text
 //! files ──┐              ┌─▶ target    what Sunstar can hold, through the native client

@@ -1,0 +1,88 @@
+//! `sunstar export`: one cut, as an RDB file.
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use sunstar_rdb::Writer;
+use tempfile::NamedTempFile;
+
+use super::progress::date;
+use super::reading::Unpacked;
+use super::store::Store;
+use super::{Summary, arguments, report, taking};
+use crate::server::failure::Failure;
+
+pub(crate) fn export_arguments(command: Command) -> Command {
+    let file = Arg::new("file")
+        .value_name("FILE")
+        .required(true)
+        .value_parser(value_parser!(PathBuf))
+        .help("The RDB file to write");
+    let force = Arg::new("force")
+        .long("force")
+        .action(ArgAction::SetTrue)
+        .help("Replace the file if it exists");
+    let backup = Arg::new("backup")
+        .long("backup")
+        .value_name("DIR|URL")
+        .help("Convert this backup instead of reading the cluster");
+    command
+        .args([file, force, backup])
+        .args(arguments::choice_arguments().map(|choice| choice.requires("backup")))
+        .args(arguments::copy_arguments())
+        .after_help("The cluster keeps serving. TMPDIR needs room for twice the size of a backup.")
+}
+
+pub(crate) fn export(matches: &ArgMatches) -> Result<ExitCode, Failure> {
+    report(matches, write(matches))
+}
+
+fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
+    let path: &PathBuf = matches.get_one("file").expect("required");
+    let name = path.display();
+    // The final rename would replace a pipe or device instead of writing to it.
+    if path == Path::new("-") || path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
+        return Err(Failure::usage(format!("{name} is not a regular file; name one")));
+    }
+    if path.exists() && !matches.get_flag("force") {
+        return Err(Failure::failed(format!("{name} exists; add --force to replace it")));
+    }
+    let unwritable = |error: io::Error| Failure::failed(format!("cannot write {name}: {error}"));
+    let directory = path.with_file_name(".");
+    let mut writer = Writer::new(NamedTempFile::new_in(&directory).map_err(unwritable)?);
+    let mut backup = unpack(matches)?;
+    let cut = backup.cut.clone();
+    let totals = backup.for_each_slot("exporting", |content| {
+        let ahead = cut.dates.of(content.slot());
+        content.keys().try_for_each(|(key, value, expiry)| {
+            let date = (expiry != 0).then(|| ahead.saturating_add_unsigned(expiry));
+            writer.string(key, value, date).map_err(unwritable)
+        })
+    })?;
+    writer.finish().and_then(|file| publish(file, path, &directory)).map_err(unwritable)?;
+    let text = format!("{name} holds the cluster as of {}: {totals}", date(cut.time));
+    Ok(Summary { text, json: totals.json(&cut) })
+}
+
+/// The named backup, or a temporary one of the cluster.
+fn unpack(matches: &ArgMatches) -> Result<Unpacked, Failure> {
+    let read = |location| Unpacked::read(&Store::open(location)?, arguments::choice(matches));
+    if let Some(location) = matches.get_one::<String>("backup") {
+        return read(location.as_str());
+    }
+    let directory = tempfile::TempDir::with_prefix("sunstar-export-")
+        .map_err(|error| Failure::failed(format!("{error}; set TMPDIR to a writable directory")))?;
+    // The store creates this one, for its owner only.
+    let location = directory.path().join("backup").to_string_lossy().into_owned();
+    taking::take(matches, &location, false)?;
+    read(&location)
+}
+
+fn publish(file: NamedTempFile, path: &Path, directory: &Path) -> io::Result<()> {
+    file.as_file().sync_all()?;
+    file.persist(path)?;
+    File::open(directory)?.sync_all()
+}
