@@ -3,10 +3,9 @@
 use std::fmt::Display;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
-use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::{ClientConnection, StreamOwned};
+use sunstar_tls::Stream;
 
 use super::endpoint::Endpoint;
 use crate::base::limits::VALUE_MAX;
@@ -34,9 +33,6 @@ pub(super) struct Connection {
     pub(super) consumed: u64,
 }
 
-trait Stream: Read + Write {}
-impl<T: Read + Write> Stream for T {}
-
 /// Redis' default `repl-timeout`.
 pub(super) const PATIENCE: Duration = Duration::from_mins(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,12 +47,7 @@ impl Connection {
         socket.set_write_timeout(Some(PATIENCE))?;
         let stream: Box<dyn Stream> = match &endpoint.tls {
             None => Box::new(socket.try_clone()?),
-            Some(config) => {
-                let name = endpoint.host.clone().try_into().map_err(Trouble::source)?;
-                let tls =
-                    ClientConnection::new(Arc::clone(config), name).map_err(Trouble::source)?;
-                Box::new(StreamOwned::new(tls, socket.try_clone()?))
-            }
+            Some(tls) => tls.connect(&endpoint.to_string())?.over(socket.try_clone()?),
         };
         let stream = BufReader::with_capacity(256 << 10, stream);
         let mut connection = Self { stream, socket, unsent: Vec::new(), consumed: 0 };

@@ -1,13 +1,9 @@
 //! Where a Redis is, and how to log in.
 
 use std::fmt;
-use std::path::Path;
-use std::sync::Arc;
 
 use percent_encoding::percent_decode_str;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
+use sunstar_tls::{ClientTls, TlsError};
 use url::Url;
 
 use crate::server::failure::Failure;
@@ -20,7 +16,7 @@ pub(super) struct Endpoint {
     pub(super) port: u16,
     /// The arguments of `AUTH`; none if there is no need to log in.
     pub(super) credentials: Vec<Vec<u8>>,
-    pub(super) tls: Option<Arc<ClientConfig>>,
+    pub(super) tls: Option<ClientTls>,
 }
 
 const MALFORMED: &str = "the source is neither a file nor a URL of the form \
@@ -39,7 +35,7 @@ impl Endpoint {
             number => number.parse().map_err(|_| malformed())?,
         };
         let tls = match url.scheme() {
-            "rediss" | "valkeys" => Some(Arc::new(tls_config(options)?)),
+            "rediss" | "valkeys" => Some(tls(options).map_err(Failure::usage)?),
             _ if options.source_cacert.is_some() || options.source_cert.is_some() => {
                 return Err(Failure::usage("certificates need a URL that begins with rediss://"));
             }
@@ -67,31 +63,10 @@ fn credentials(url: &Url) -> Vec<Vec<u8>> {
     [decode(url.username()), password].into_iter().filter(|word| !word.is_empty()).collect()
 }
 
-#[expect(deprecated, reason = "`ring` is our provider, although it has no post-quantum algorithms")]
-fn tls_config(options: &Options) -> Result<ClientConfig, Failure> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(match &options.source_cacert {
-        Some(path) => certificates(path)?,
-        None => rustls_native_certs::load_native_certs().certs,
-    });
-    let builder =
-        ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
-            .with_safe_default_protocol_versions()
-            .map_err(Failure::failed)?
-            .with_root_certificates(roots);
-    let (Some(chain), Some(path)) = (&options.source_cert, &options.source_key) else {
-        return Ok(builder.with_no_client_auth());
-    };
-    let key = PrivateKeyDer::from_pem_file(path).map_err(|error| unusable(path, error))?;
-    builder.with_client_auth_cert(certificates(chain)?, key).map_err(|error| unusable(chain, error))
-}
-
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Failure> {
-    let found = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
-    let found: Vec<_> = found.map_err(|error| unusable(path, error))?;
-    if found.is_empty() { Err(unusable(path, "it holds no certificate in PEM")) } else { Ok(found) }
-}
-
-fn unusable(path: &Path, cause: impl fmt::Display) -> Failure {
-    Failure::usage(format!("cannot use {}: {cause}", path.display()))
+fn tls(options: &Options) -> Result<ClientTls, TlsError> {
+    let own = options.source_cert.as_deref().zip(options.source_key.as_deref());
+    match &options.source_cacert {
+        Some(authorities) => ClientTls::from_files(authorities, own),
+        None => ClientTls::from_system(own),
+    }
 }
