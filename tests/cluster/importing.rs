@@ -24,8 +24,18 @@ fn import(cluster: &Cluster, bytes: &[u8], flags: &[&str]) -> Value {
     report
 }
 
+fn export(cluster: &Cluster) -> Vec<u8> {
+    let (path, admin) = (cluster.directory().join("out.rdb"), cluster.all()[0].plan().admin);
+    let mut command = Command::new(server());
+    command.args(["export", "--admin-addr", &admin.to_string()]).arg(&path);
+    let output = command.output().expect("it runs");
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(command.output().expect("it runs").status.code(), Some(1), "the file exists");
+    fs::read(path).expect("it was written")
+}
+
 #[test]
-fn a_file_is_imported_only_when_it_is_sound_and_losses_are_accepted() {
+fn only_sound_files_are_imported_and_an_export_comes_back() {
     let cluster = Cluster::start(Shape { nodes: 1, smp: 1 });
     let mut client = Client::connect(&cluster.targets(), Options::default()).unwrap();
     client.put(b"earlier", b"1").unwrap();
@@ -50,6 +60,10 @@ fn a_file_is_imported_only_when_it_is_sound_and_losses_are_accepted() {
     assert_eq!(fs::read_to_string(cluster.directory().join("list")).unwrap().lines().count(), 13);
     assert_eq!(client.get(b"earlier").unwrap().value.unwrap(), b"1");
 
+    let exported = export(&cluster);
+    client.put(b"later", b"1").unwrap();
+    assert_eq!(import(&cluster, &exported, &["--flush"])["keys"], 7);
+    assert_eq!(client.get(b"later").unwrap().value, None);
     assert_eq!(client.get(b"string:lzf").unwrap().value.unwrap(), b"abc".repeat(100));
     let expiry = client.query(b"string:expires", &[b"EXPIRETIME", b"string:expires"]).unwrap();
     assert!(matches!(expiry.value, Reply::Integer(date) if date.abs_diff(4_102_444_800) < 60));
