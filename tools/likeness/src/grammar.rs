@@ -152,7 +152,11 @@ SLOWLOG word word*
 const APART: &[(&str, &str)] = &[
     ("auth", "of a pipeline, Redis leaves the answer to a wrong password out"),
     ("acl|genpass", "chosen by chance"),
-    ("acl|log", "there is none: nobody is refused anything"),
+    ("acl|deluser", "compared in `acl`"),
+    ("acl|load", "users are in no file"),
+    ("acl|log", "compared in `acl`"),
+    ("acl|save", "users are always stored"),
+    ("acl|setuser", "compared in `acl`"),
     ("client|id", "another connection"),
     ("client|info", "another connection"),
     ("client|kill", "other connections"),

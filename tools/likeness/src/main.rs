@@ -8,6 +8,7 @@
 //! Every command that the node serves is in the grammar, or in a list that says why it cannot be compared.
 //! Exit code 0: there is no difference. The same seed makes the same lines.
 
+mod acl;
 mod connection;
 mod exceptions;
 mod grammar;
@@ -36,6 +37,9 @@ struct Arguments {
     /// Which ones.
     #[arg(long, default_value_t = 1, value_name = "NUMBER")]
     seed: u64,
+    /// How many users of random rules.
+    #[arg(long, default_value_t = 300, value_name = "COUNT")]
+    users: usize,
     /// Only commands whose names begin so, separated by commas.
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     only: Vec<String>,
@@ -84,6 +88,7 @@ fn perform(arguments: &Arguments) -> Result<BTreeMap<String, Difference>, Troubl
     }
     let mut grammar = Grammar::new(arguments.seed, &arguments.only);
     let mut differences: BTreeMap<String, Difference> = BTreeMap::new();
+    acl::compare(&servers, arguments.seed, arguments.users, &mut differences)?;
     let (mut compared, mut excepted) = (0, 0);
     while compared < arguments.lines {
         // Values have other forms in the younger protocol: every other burst speaks it.

@@ -1,0 +1,186 @@
+//! Users made of random rules: how they are described, what they may do, and what is logged.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fastrand::Rng;
+
+use crate::connection::Connection;
+use crate::grammar::Grammar;
+use crate::servers::{Servers, Trouble};
+use crate::{Difference, text_of};
+
+const RULES: &[&str] = &[
+    "on",
+    "OFF",
+    ">a",
+    ">b",
+    "<a",
+    "nopass",
+    "resetpass",
+    "reset",
+    "skip-sanitize-payload",
+    "sanitize-payload",
+    "#ca978112ca1bbdcafac231b39a23dc4da786eff8147c4e72b9807785afee48bb",
+    "#12",
+    "!12",
+    "!ca978112ca1bbdcafac231b39a23dc4da786eff8147c4e72b9807785afee48bb",
+    "~*",
+    "allkeys",
+    "resetkeys",
+    "~{t}a",
+    "~{t}[ab]",
+    "%R~{t}*",
+    "%W~{t}*",
+    "%w~{t}c",
+    "%RW~{t}d",
+    "%R~*",
+    "%X~a",
+    "~a b",
+    "&*",
+    "&news",
+    "allchannels",
+    "resetchannels",
+    "+@all",
+    "+@all",
+    "-@all",
+    "allcommands",
+    "nocommands",
+    "+@read",
+    "+@write",
+    "-@write",
+    "+@STRING",
+    "-@fast",
+    "+@keyspace",
+    "-@dangerous",
+    "+@connection",
+    "-@bitmap",
+    "+@nosuch",
+    "+get",
+    "-SET",
+    "+set",
+    "+eval",
+    "+nosuch",
+    "+client",
+    "-client|id",
+    "+config|get",
+    "-config",
+    "+config|nosuch",
+    "+select|0",
+    "-select|0",
+    "+get|",
+    "+config|get|x",
+    "(+@write ~{t}b)",
+    "(+@all %R~*)",
+    "(+get",
+    "~{t}e)",
+    "()",
+    "(on)",
+    "clearselectors",
+    "",
+    "nosuch",
+];
+
+/// Each line gets the same reply from both. Refusals that are logged come first.
+const SESSION: &str = "ACL LOG RESET;ACL SETUSER w on >pw +get +acl +multi +exec +discard ~a;AUTH pw;AUTH w no;AUTH w pw x;\
+    HELLO 3 AUTH w no;HELLO 3 AUTH w;AUTH w pw;ACL WHOAMI;GET a;GET b;GET b;SET a 1;CONFIG GET x;MULTI;GET b;EXEC;\
+    ACL LOG x;ACL LOG 0;ACL LOG -1;ACL LOG 1 2;ACL GENPASS 0;ACL GENPASS 4097;ACL GENPASS x;ACL DELUSER default;\
+    ACL DRYRUN nobody GET a;ACL DRYRUN w nosuch;ACL DRYRUN w GET;ACL CAT nosuch;RESET;ACL WHOAMI;ACL DELUSER w w nobody;\
+    CONFIG SET requirepass pw;RESET;PING;HELLO 3;GET;NOSUCH;AUTH no;AUTH pw;ACL LIST;ACL SETUSER default nopass";
+
+struct Comparison<'a> {
+    node: Connection,
+    redis: Connection,
+    differences: &'a mut BTreeMap<String, Difference>,
+    compared: usize,
+}
+
+/// Makes `users` users, each in three steps.
+pub(crate) fn compare(
+    servers: &Servers,
+    seed: u64,
+    users: usize,
+    differences: &mut BTreeMap<String, Difference>,
+) -> Result<(), Trouble> {
+    let mut both =
+        Comparison { node: servers.node()?, redis: servers.redis()?, differences, compared: 0 };
+    both.categories()?;
+    for line in SESSION.split(';') {
+        both.ask(&words(line), "", str::to_owned)?;
+    }
+    both.ask(&words("ACL LOG"), SESSION, without_times_and_clients)?;
+    let (mut rng, mut grammar) = (Rng::with_seed(seed), Grammar::new(seed, &[]));
+    for _ in 0..users {
+        both.user(&mut rng, &mut grammar)?;
+    }
+    println!("{} commands on users and rights compared", both.compared);
+    Ok(())
+}
+
+impl Comparison<'_> {
+    /// Of the commands that both have, each category holds the same.
+    fn categories(&mut self) -> Result<(), Trouble> {
+        let common =
+            &BTreeSet::from_iter(self.node.names()?) & &BTreeSet::from_iter(self.redis.names()?);
+        let categories = self.redis.ask(&[words("ACL CAT")])?.concat();
+        for category in String::from_utf8_lossy(&categories).lines().skip(2).step_by(2) {
+            self.ask(&words(&format!("ACL CAT {category}")), "", |reply| {
+                let names: BTreeSet<_> =
+                    reply.lines().filter(|&name| common.contains(name)).collect();
+                Vec::from_iter(names).join(" ")
+            })?;
+        }
+        Ok(())
+    }
+
+    fn user(&mut self, rng: &mut Rng, grammar: &mut Grammar) -> Result<(), Trouble> {
+        let mut lines = Vec::new();
+        for _ in 0..3 {
+            let mut line = words("ACL SETUSER u");
+            line.extend((0..rng.usize(..6)).map(|_| RULES[rng.usize(..RULES.len())].into()));
+            lines.push(line);
+        }
+        let before = lines.iter().map(|line| text_of(line)).collect::<Vec<_>>().join(" | ");
+        lines.extend(["ACL LIST", "ACL GETUSER u"].map(words));
+        lines.extend((0..30).map(|_| [words("ACL DRYRUN u"), grammar.line()].concat()));
+        for line in &lines {
+            if !self.ask(line, &before, str::to_owned)? {
+                break;
+            }
+        }
+        self.ask(&words("ACL DELUSER u"), &before, str::to_owned).map(drop)
+    }
+
+    /// Whether both reply alike, in what `essence` keeps.
+    fn ask(
+        &mut self,
+        line: &[Vec<u8>],
+        before: &str,
+        essence: impl Fn(&str) -> String,
+    ) -> Result<bool, Trouble> {
+        let [ours, theirs] = [self.node.ask(&[line.to_vec()])?, self.redis.ask(&[line.to_vec()])?]
+            .map(|replies| essence(&String::from_utf8_lossy(&replies[0])));
+        self.compared += 1;
+        if ours != theirs {
+            let first = format!(
+                "  after {before}\n  {}\n  sunstar: {ours:?}\n  redis:   {theirs:?}",
+                text_of(line)
+            );
+            let kind = text_of(&line[..line.len().min(4)]);
+            self.differences.entry(kind).or_insert(Difference { count: 0, first }).count += 1;
+        }
+        Ok(ours == theirs)
+    }
+}
+
+fn words(line: &str) -> Vec<Vec<u8>> {
+    line.split(' ').map(Vec::from).collect()
+}
+
+fn without_times_and_clients(log: &str) -> String {
+    let lines: Vec<_> = log.lines().filter(|line| !line.starts_with(['*', '$'])).collect();
+    let is_stable = |name| ["count", "reason", "context", "object", "username"].contains(&name);
+    lines
+        .chunks(2)
+        .map(|field| if is_stable(field[0]) { field.join("=") } else { field[0].into() } + " ")
+        .collect()
+}
