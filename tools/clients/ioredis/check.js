@@ -7,7 +7,10 @@ const { comesTo, converse, expect, refused } = require("../conversation.js");
 const [mode, address] = process.argv.slice(2);
 const [host, port] = address.split(":");
 const isCluster = mode === "cluster";
-const client = isCluster ? new Redis.Cluster([{ host, port }]) : new Redis({ host, port });
+const redisOptions = process.env.RESTRICTED ? { tls: {}, username: "app", password: "app-secret" } : {};
+const client = isCluster
+  ? new Redis.Cluster([{ host, port }], { redisOptions })
+  : new Redis({ host, port, ...redisOptions });
 // What fails is told by the command that did.
 client.on("error", () => {});
 
@@ -194,6 +197,12 @@ const families = {
     expect("queued", await own.set(a, "lost"), "QUEUED");
     expect("DISCARD", [await own.discard(), await own.get(a)], ["OK", "changed"]);
     await own.quit();
+  },
+
+  async rights(tag) {
+    expect("GET of what may be read", await client.get("public"), null);
+    await refused("No permissions to access a key", () => client.set("public", "1"));
+    await refused("User app has no permissions to run the 'restore' command", () => client.restore(tag, 0, "x"));
   },
 
   async refusals(tag) {

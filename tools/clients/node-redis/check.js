@@ -6,9 +6,11 @@ const { createClient, createCluster, ErrorReply, WatchError, RESP_TYPES } = requ
 const { comesTo, converse, expect, refused } = require("../conversation.js");
 
 const [mode, address] = process.argv.slice(2);
-const url = `redis://${address}`;
+const isRestricted = "RESTRICTED" in process.env;
+const url = `${isRestricted ? "rediss" : "redis"}://${address}`;
+const defaults = isRestricted ? { socket: { tls: true }, username: "app", password: "app-secret" } : {};
 const isCluster = mode === "cluster";
-const client = isCluster ? createCluster({ rootNodes: [{ url }] }) : createClient({ url });
+const client = isCluster ? createCluster({ rootNodes: [{ url }], defaults }) : createClient({ url, ...defaults });
 // What fails is told by the command that did.
 client.on("error", () => {});
 
@@ -198,6 +200,12 @@ const families = {
     await own.watch(a);
     expect("UNWATCH", await own.unwatch(), "OK");
     await own.close();
+  },
+
+  async rights(tag) {
+    expect("GET of what may be read", await client.get("public"), null);
+    await refused("No permissions to access a key", () => client.set("public", "1"));
+    await refused("User app has no permissions to run the 'restore' command", () => client.restore(tag, 0, "x"));
   },
 
   async refusals(tag) {

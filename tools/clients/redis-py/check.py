@@ -11,6 +11,7 @@ answered instead; or `broken` and the library's exception.
 """
 
 import contextlib
+import os
 import sys
 import time
 
@@ -18,6 +19,8 @@ import redis
 from redis.cluster import RedisCluster
 
 OPTIONS = {"decode_responses": True}
+if "RESTRICTED" in os.environ:
+    OPTIONS.update(ssl=True, username="app", password="app-secret")
 
 
 class Wrong(Exception):
@@ -290,6 +293,14 @@ def refusals(client, tag):
         one_node(client).execute_command("SELECT", 99)
 
 
+def rights(client, tag):
+    expect("GET of what may be read", client.get("public"), None)
+    with refused("No permissions to access a key"):
+        client.set("public", 1)
+    with refused("User app has no permissions to run the 'restore' command"):
+        client.restore(tag, 0, "x")
+
+
 def cluster(client, _tag):
     node = one_node(client)
     expect("CLUSTER KEYSLOT", node.cluster("KEYSLOT", "foo"), 12182)
@@ -312,7 +323,7 @@ def cluster(client, _tag):
 
 
 FAMILIES = [
-    connection, server, strings, numbers, bits, keys, lifetimes, pipelines, transactions, refusals, cluster,
+    connection, server, strings, numbers, bits, keys, lifetimes, pipelines, transactions, refusals, rights, cluster,
 ]  # fmt: skip
 
 

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use crate::conversation::{Answer, Conversation};
 use crate::layout::{Layout, Nodes};
 use crate::library::{Client, Libraries};
+use crate::restricted;
 use crate::support::{Progress, work_during};
 use crate::tally::{Deviation, Tally};
 
@@ -118,10 +119,14 @@ fn observe(
         let program = libraries.program(client, &door.to_string());
         let mut conversation = Conversation::begin(client.name, program);
         let mut record = Record::default();
+        let (families, first) = match libraries.authority {
+            Some(_) => (&restricted::FAMILIES[..], 500_000),
+            None => (families(client.layout), 0),
+        };
         // Nobody else's keys hold these numbers.
-        let mut numbers = position * 1_000_000..;
+        let mut numbers = position * 1_000_000 + first..;
         while !progress.is_stopped() {
-            for family in families(client.layout) {
+            for family in families {
                 record.go_through(family, client, (stage, progress), || {
                     let number = numbers.next().expect("there is no end");
                     conversation.order(&format!("{family} {number}"))

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 
@@ -31,6 +32,8 @@ impl fmt::Display for Layout {
 #[derive(Debug)]
 pub(crate) struct Nodes {
     pub(crate) cluster: Cluster,
+    /// The configuration file of all nodes, empty at first.
+    pub(crate) config: PathBuf,
     doors: Vec<SocketAddr>,
     /// Empty: clients are connected to the nodes themselves.
     _proxies: Vec<Proxy>,
@@ -70,16 +73,21 @@ impl Nodes {
         proxies: Vec<Proxy>,
     ) -> Result<Self, Trouble> {
         let mut cluster = Cluster::prepare(Shape { nodes: NODES, smp: 1 });
+        let config = cluster.directory().join("nodes.toml");
+        std::fs::write(&config, "").expect("a writable directory");
         for (position, (address, door)) in addresses.iter().zip(&doors).enumerate() {
             let node = cluster.node(position);
-            node.pass(&[&format!("--resp-addr={address}")]);
+            node.pass(&[
+                &format!("--resp-addr={address}"),
+                &format!("--config={}", config.display()),
+            ]);
             node.pass(&[&format!("--advertise-resp-addr={door}")]);
             if layout == Layout::Forwarding {
                 node.pass(&["--resp-forward"]);
             }
         }
         cluster.start_all();
-        let nodes = Self { cluster, doors, _proxies: proxies };
+        let nodes = Self { cluster, config, doors, _proxies: proxies };
         nodes.await_each_other(layout)?;
         Ok(nodes)
     }

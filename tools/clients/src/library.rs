@@ -64,6 +64,8 @@ impl Kind {
 pub(crate) struct Libraries {
     /// A folder for each, beside this program: `cargo clean` removes them.
     room: PathBuf,
+    /// If there is one, programs connect with TLS, as the user of `restricted`.
+    pub(crate) authority: Option<PathBuf>,
 }
 
 impl Libraries {
@@ -73,7 +75,7 @@ impl Libraries {
     /// If a registry or a compiler refuses.
     pub(crate) fn fetch(clients: &[&Client]) -> Result<Self, Trouble> {
         let us = std::env::current_exe().expect("the kernel knows");
-        let libraries = Self { room: us.with_file_name("clients-of-redis") };
+        let libraries = Self { room: us.with_file_name("clients-of-redis"), authority: None };
         for kind in [Kind::RedisPy, Kind::IoRedis, Kind::NodeRedis, Kind::RedisRs] {
             if clients.iter().any(|client| client.kind == kind) {
                 println!("fetching {}", kind.folder());
@@ -81,6 +83,10 @@ impl Libraries {
             }
         }
         Ok(libraries)
+    }
+
+    pub(crate) fn trusting(&self, authority: PathBuf) -> Self {
+        Self { room: self.room.clone(), authority: Some(authority) }
     }
 
     fn fetch_one(&self, kind: Kind) -> Result<(), Trouble> {
@@ -131,6 +137,12 @@ impl Libraries {
             Kind::RedisRs => Command::new(room.join("debug/sunstar-clients-redis-rs")),
         };
         program.args([client.way, address]);
+        if let Some(file) = &self.authority {
+            program
+                .env("RESTRICTED", "1")
+                .env("SSL_CERT_FILE", file)
+                .env("NODE_EXTRA_CA_CERTS", file);
+        }
         program
     }
 }

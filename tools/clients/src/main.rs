@@ -20,6 +20,7 @@ mod library;
 mod losses;
 mod programs;
 mod proxy;
+mod restricted;
 mod stock;
 #[expect(dead_code, unused_imports, reason = "the cluster tests' own; the checks need a part")]
 #[path = "../../../tests/cluster/support/mod.rs"]
@@ -100,6 +101,9 @@ fn perform(arguments: &Arguments) -> Result<Tally, Trouble> {
         command_line::check(layout, nodes.door(), &is_wanted, &mut tally)?;
         if !clients.is_empty() {
             families::check(&mut nodes, &clients, &libraries, &mut tally);
+            println!("With TLS and few rights");
+            let libraries_with_tls = libraries.trusting(restricted::lock(&nodes)?);
+            families::check(&mut nodes, &clients, &libraries_with_tls, &mut tally);
             drop(nodes);
             losses::check(layout, arguments.increments, &clients, &libraries, &mut tally)?;
         }

@@ -56,7 +56,10 @@ impl Way {
 
 impl Door {
     pub(crate) fn open(way: Way, address: &str) -> RedisResult<Self> {
-        let url = format!("redis://{address}");
+        let url = match std::env::var_os("RESTRICTED") {
+            Some(_) => format!("rediss://app:app-secret@{address}"),
+            None => format!("redis://{address}"),
+        };
         let connection = match way {
             Way::Sync => {
                 let client = Client::open(url)?;

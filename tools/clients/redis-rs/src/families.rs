@@ -26,6 +26,7 @@ pub(crate) fn named(name: &str) -> Option<Family> {
         "pipelines" => pipelines,
         "transactions" => transactions,
         "refusals" => refusals,
+        "rights" => rights,
         "cluster" => cluster,
         _ => return None,
     })
@@ -318,6 +319,12 @@ fn refusals(door: &mut Door, tag: &str) -> Outcome {
 
 fn is_whole(door: &mut Door) -> RedisResult<bool> {
     Ok(door.text(&["CLUSTER", "INFO"])?.starts_with("cluster_state:ok\r\n"))
+}
+
+fn rights(door: &mut Door, tag: &str) -> Outcome {
+    expect("GET of what may be read", door.text(&["GET", "public"])?, "nil")?;
+    refused("No permissions to access a key", door.say(&["SET", "public", "1"]))?;
+    refused("no permissions to run the 'restore' command", door.say(&["RESTORE", tag, "0", "x"]))
 }
 
 fn cluster(door: &mut Door, _tag: &str) -> Outcome {
