@@ -12,6 +12,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde::Deserialize;
 use serde_json::Value;
+use sunstar_test_authority::Authority;
 
 use crate::child::{Interrupt, Server, free_ports, leashed, own_program};
 use crate::error::BenchError;
@@ -264,6 +265,8 @@ pub(crate) struct Shape {
     pub(crate) memory: u64,
     /// Whether they serve clients of Redis.
     pub(crate) redis: bool,
+    /// Whether they use TLS, with the files of `make_certificates`.
+    pub(crate) tls: bool,
     /// How long what one node says to another is on its way, besides what the kernel takes.
     pub(crate) distance: Duration,
     /// How far the clock of the last node is before that of the first; those between are in between.
@@ -273,7 +276,15 @@ pub(crate) struct Shape {
 impl Default for Shape {
     fn default() -> Self {
         let (distance, skew) = (Duration::ZERO, Duration::ZERO);
-        Self { nodes: NODES, groups: None, memory: 1 << 30, redis: false, distance, skew }
+        Self {
+            nodes: NODES,
+            groups: None,
+            memory: 1 << 30,
+            redis: false,
+            tls: false,
+            distance,
+            skew,
+        }
     }
 }
 
@@ -406,11 +417,30 @@ impl Plan<'_> {
             ("memory", self.shape.memory.to_string()),
         ];
         let door = || ("resp-addr", self.address(Role::Redis, node).to_string());
+        let file = |name| self.directory.join(name).display().to_string();
+        // Nodes encrypt among themselves, and still answer the benchmark's plain probes.
+        let tls = [
+            ("tls-mode", "prefer".to_owned()),
+            ("tls-cert-file", file(CERTIFICATE)),
+            ("tls-ca-file", file("ca.pem")),
+        ];
         let groups = self.shape.groups.map(|groups| ("groups", groups.to_string()));
-        let pairs = pairs.into_iter().chain(self.shape.redis.then(door)).chain(groups);
+        let pairs = pairs
+            .into_iter()
+            .chain(self.shape.redis.then(door))
+            .chain(groups)
+            .chain(tls.into_iter().filter(|_| self.shape.tls));
         let flags = pairs.map(|(flag, value)| format!("--{flag}={value}"));
         ["start", "--overprovisioned"].map(str::to_owned).into_iter().chain(flags).collect()
     }
+}
+
+/// The file with the certificate and key of every server.
+pub(crate) const CERTIFICATE: &str = "server.pem";
+
+/// Writes that file and its authority's.
+pub(crate) fn make_certificates(directory: &Path) {
+    Authority::new(directory, "ca").issue(CERTIFICATE, &["127.0.0.1"]);
 }
 
 /// Returns the server's program: the one named; else, under `cargo run`, what cargo builds now, so

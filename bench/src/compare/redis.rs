@@ -43,6 +43,9 @@ pub(crate) struct Options {
     /// Bytes of a value.
     #[arg(long, default_value_t = 3)]
     value_size: usize,
+    /// Encrypts with TLS: between client and servers, and between our nodes.
+    #[arg(long)]
+    tls: bool,
     /// Rounds of everything.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
@@ -147,9 +150,13 @@ impl<'a> Bench<'a> {
     /// One life of one system, with all that is measured of it.
     fn life(&self, system: System, round: usize) -> Result<Vec<Measured>, BenchError> {
         let directory = child::directory_in(&self.options.dir)?;
+        let tls = self.options.tls;
+        if tls {
+            nodes::make_certificates(directory.path());
+        }
         let servers = match system {
             System::Sunstar => {
-                let shape = Shape { redis: true, ..Shape::default() };
+                let shape = Shape { redis: true, tls, ..Shape::default() };
                 let path = directory.path();
                 let nodes = Nodes::start_shaped(&self.sunstar, path, shape, &self.interrupt)?;
                 server::await_cluster(&nodes.doors(), &self.interrupt)?;
@@ -157,7 +164,7 @@ impl<'a> Bench<'a> {
             }
             System::Redis | System::RedisSynced => {
                 let is_synced = system == System::RedisSynced;
-                Servers::Redis(Redis::start(directory.path(), is_synced, &self.interrupt)?)
+                Servers::Redis(Redis::start(directory.path(), is_synced, tls, &self.interrupt)?)
             }
         };
         let benchmark = servers.benchmark(self.options, &self.interrupt);
@@ -191,8 +198,8 @@ impl Servers {
             Self::Redis(redis) => (redis.address(), false),
             Self::Ours(nodes) => (nodes.doors()[0], true),
         };
-        let Options { clients, value_size, .. } = *options;
-        Benchmark { address, is_cluster, clients, value_size, interrupt }
+        let Options { clients, value_size, tls, .. } = *options;
+        Benchmark { address, is_cluster, tls, clients, value_size, interrupt }
     }
 }
 

@@ -23,6 +23,7 @@ pub(super) struct Benchmark<'a> {
     /// Of one of the servers.
     pub(super) address: SocketAddr,
     pub(super) is_cluster: bool,
+    pub(super) tls: bool,
     pub(super) clients: usize,
     pub(super) value_size: usize,
     pub(super) interrupt: &'a Interrupt,
@@ -108,6 +109,10 @@ impl Benchmark<'_> {
         let mut arguments: Vec<String> =
             pairs.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]).collect();
         arguments.push("--csv".to_owned());
+        if self.tls {
+            // Verifying a certificate costs nothing per command.
+            arguments.extend(["--tls", "--insecure"].map(str::to_owned));
+        }
         if self.is_cluster {
             // Otherwise it takes a thread for each node.
             arguments.extend(["--cluster", "--threads", "1"].map(str::to_owned));

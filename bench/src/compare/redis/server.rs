@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::child::{Interrupt, Server, free_ports};
 use crate::error::BenchError;
+use crate::nodes::CERTIFICATE;
 
 /// How long a server may take to start.
 const PATIENCE: Duration = Duration::from_mins(1);
@@ -50,17 +51,29 @@ impl Redis {
     pub(super) fn start(
         directory: &Path,
         is_synced: bool,
+        tls: bool,
         interrupt: &Interrupt,
     ) -> Result<Self, BenchError> {
-        let port = free_ports(1)?[0];
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        let ports = free_ports(2)?;
+        let (port, tls_port) = (ports[0], ports[1]);
+        let mut address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let log = directory.join("redis.log");
-        let arguments = arguments(port, directory, is_synced);
+        let mut arguments = arguments(port, directory, is_synced);
+        if tls {
+            // Redis reads the files in its directory.
+            let flags = format!(
+                "--tls-port {tls_port} --tls-cert-file {CERTIFICATE} --tls-key-file {CERTIFICATE} --tls-auth-clients no"
+            );
+            arguments.extend(flags.split(' ').map(str::to_owned));
+        }
         let mut server = Server::start("redis-server", Path::new("redis-server"), arguments, &log)?;
         interrupt.wait_until("Redis answers", PATIENCE, || {
             server.check_alive()?;
             Ok(ask(address, "PING").is_ok_and(|reply| reply.starts_with("+PONG")))
         })?;
+        if tls {
+            address.set_port(tls_port);
+        }
         Ok(Self { server, address })
     }
 
