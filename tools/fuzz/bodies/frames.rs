@@ -32,6 +32,7 @@ pub(super) fn client(input: &[u8]) {
         let _ = route(frame);
         let _ = parse_map_reply(frame);
         let _ = ClientHello::parse(frame);
+        let _ = ClientHello::credentials(frame);
         let _ = ClientHelloReply::parse(frame);
     });
 }
@@ -103,6 +104,7 @@ pub(super) fn client_seeds() -> Vec<Vec<u8>> {
     };
     let (group, session) = (GroupId(1), SessionId(65_536));
     add(&mut |out| ClientHello::default().encode(out));
+    add(&mut |out| ClientHello::default().encode_with(Some((b"app", b"secret")), out));
     add(&mut |out| ClientHelloReply::default().encode(out));
     add(&mut |out| encode_open_session(1, group, out));
     add(&mut |out| encode_close_session(2, group, session, out));

@@ -56,7 +56,7 @@ fn commands() -> Vec<Command> {
     ]
 }
 
-fn node(id: u64) -> NodeInfo {
+pub(super) fn node(id: u64) -> NodeInfo {
     let (client_address, peer_address) = (format!("host{id}:1"), format!("host{id}:2"));
     NodeInfo { id: NodeId(id), client_address, peer_address }
 }

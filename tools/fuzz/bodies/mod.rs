@@ -10,6 +10,7 @@
 //!
 //! Not here: the reader of the configuration file, which is built with the server only.
 
+mod access;
 mod commands;
 mod cursor;
 mod frames;
@@ -35,8 +36,10 @@ pub(crate) struct Target {
 }
 
 /// All targets.
-pub(crate) const TARGETS: [Target; 14] = [
+pub(crate) const TARGETS: [Target; 16] = [
     Target { name: "client_frames", body: frames::client, seeds: frames::client_seeds },
+    Target { name: "stranger", body: access::stranger, seeds: access::stranger_seeds },
+    Target { name: "users", body: access::users, seeds: access::users_seeds },
     Target { name: "peer_frames", body: frames::peer, seeds: frames::peer_seeds },
     Target { name: "log_recovery", body: log::recover, seeds: log::seeds },
     Target { name: "snapshot_file", body: snapshot::file, seeds: snapshot::file_seeds },
