@@ -7,6 +7,8 @@ use sunstar_wire::backup::{BackupRequest, BackupStep};
 use sunstar_wire::client::{Outcome, ReplyView, RequestBuilder};
 use sunstar_wire::map::ClusterView;
 
+const DENIED: &str = "the user lacks a right: a backup takes `+@admin +get %R~*`";
+
 /// Does the I/O of a backup.
 pub trait Host {
     /// The date. It labels cuts and times retries; consistency does not depend on it.
@@ -114,9 +116,7 @@ impl Response {
             }
             _ if !reply.detail.is_empty() => Err(reply.detail.to_owned()),
             (Outcome::NotLeader, _) => Err("the group has no leader".to_owned()),
-            (Outcome::Denied, _) => {
-                Err("the user needs the rights `+@admin` and `%R~*`".to_owned())
-            }
+            (Outcome::Denied, _) => Err(DENIED.to_owned()),
             (outcome, _) => Err(format!("refused as {outcome:?}")),
         }
     }
@@ -132,5 +132,11 @@ pub(crate) fn ask(
     let responses = host.exchange(&questions);
     assert_eq!(responses.len(), replicas.len(), "one response for each question");
     let named = responses.into_iter().zip(replicas);
-    named.map(|(response, replica)| response.map_err(|cause| replica.failed(cause))).collect()
+    named
+        .map(|(response, replica)| {
+            response.map_err(|cause| {
+                if cause == DENIED { BackupError::Fatal(cause) } else { replica.failed(cause) }
+            })
+        })
+        .collect()
 }

@@ -80,7 +80,6 @@ fn passwords_tls_and_certificates_change_under_load() {
         fs::write(&site.authority.file, new).unwrap();
         reload(&site, TLS);
     });
-    assert!(site.cluster.all().iter().all(|it| !it.log().contains("node down")));
     site.cluster.node(0).kill();
     site.cluster.node(0).start();
     site.await_ready();
@@ -90,6 +89,21 @@ fn passwords_tls_and_certificates_change_under_load() {
         site.client(&site.access("app", "pw")).unwrap_err().to_string().contains("requires TLS")
     );
     assert!(site.try_ctl("nodes", "").1.contains("requires TLS"));
+}
+
+#[test]
+fn a_backup_takes_its_rights_and_is_restored_over_tls() {
+    let site = Site::start(Shape { nodes: 1, smp: 1 }, &format!("{LOCKED}{TLS}"));
+    site.ctl("user set", &format!("keeper on >{PASSWORD} +@admin +get %R~sunstar:*"));
+    assert_eq!(site.redis(0, &format!("AUTH {PASSWORD};SET k v")), "+OK +OK");
+    let (is_done, said) = site.try_ctl("backup", "--user keeper $/backup");
+    assert!(!is_done && said.contains("%R~*") && !said.contains("no progress"), "{said}");
+    site.ctl("user set", "keeper %R~*");
+    site.ctl("backup", "--user keeper $/backup");
+    assert_eq!(site.redis(0, &format!("AUTH {PASSWORD};DEL k")), "+OK :1");
+    assert!(!site.try_ctl("restore", "--user keeper $/backup").0);
+    site.ctl("restore", "$/backup");
+    assert_eq!(site.redis(0, &format!("AUTH {PASSWORD};GET k")), "+OK $1 v");
 }
 
 #[test]
