@@ -368,10 +368,10 @@ pub(super) mod tests {
             8192-16383  8192   g2     n1
         "]]
         .assert_eq(&shards(&view));
-        expect![[r"
-            EPOCH  BEGAN                 WHAT
-            7      2023-11-14T22:13:20Z  a
-        "]]
+        expect![[r#"
+            EPOCH  BEGAN                 WHAT  BY
+            7      2023-11-14T22:13:20Z  a     ann@10.0.0.9:1
+        "#]]
         .assert_eq(&epochs(&view));
         let new = PlacementView { epoch: 1, ..PlacementView::default() };
         assert_eq!(epochs(&new), "epoch 1: nothing has been changed yet\n");

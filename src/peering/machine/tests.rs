@@ -125,6 +125,18 @@ fn a_silent_node_is_down_until_it_answers_and_leaves_no_sockets_behind() {
 }
 
 #[test]
+fn a_redialled_node_is_down_only_if_the_new_connection_fails() {
+    let mut pair = Pair::met();
+    for is_cut in [false, true] {
+        pair.is_cut = is_cut;
+        let old = pair.sockets;
+        (1..=old).for_each(|socket| pair.nodes[0].redial(pair.now, socket));
+        assert_eq!(pair.run(8_000).contains(&"n2 down".to_owned()), is_cut);
+        assert!(pair.sockets > old);
+    }
+}
+
+#[test]
 fn a_wiped_node_is_refused_until_it_is_replaced() {
     let mut pair = Pair::met();
     pair.nodes[1] = node(2, 2);

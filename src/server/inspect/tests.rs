@@ -339,7 +339,7 @@ fn a_snapshot_and_its_sessions_are_shown() {
           keys             1
           sessions         1
           state bytes      232
-          state hash       1bec0fea0d02c33a
+          state hash       c398f16d32d44212
 
         sound
     "#]]
