@@ -143,8 +143,19 @@ pub(crate) fn key_flags(keys: &Keys, args: &[&[u8]]) -> &'static str {
     match keys.access.strip_suffix(" variable_flags") {
         None => keys.access,
         Some(_) if is(b"set") && !has(3, b"get") => "OW update",
-        Some(_) if is(b"bitfield") && !has(2, b"set") && !has(2, b"incrby") => "RO access",
+        Some(_) if is(b"bitfield") && only_gets_fields(args.get(2..).unwrap_or_default()) => "RO access",
         Some(all) => all,
+    }
+}
+
+/// As in Redis, a malformed `BITFIELD` counts as a write.
+fn only_gets_fields(mut options: &[&[u8]]) -> bool {
+    loop {
+        options = match options {
+            [name, _, _, rest @ ..] if name.eq_ignore_ascii_case(b"get") => rest,
+            [name, _, rest @ ..] if name.eq_ignore_ascii_case(b"overflow") => rest,
+            _ => return options.is_empty(),
+        };
     }
 }
 

@@ -141,7 +141,9 @@ impl Comparison<'_> {
         }
         let before = lines.iter().map(|line| text_of(line)).collect::<Vec<_>>().join(" | ");
         lines.extend(["ACL LIST", "ACL GETUSER u"].map(words));
-        lines.extend((0..30).map(|_| [words("ACL DRYRUN u"), grammar.line()].concat()));
+        // Redis' `*` does not match the empty key, which Sunstar refuses anyway.
+        let commands = (0..30).map(|_| grammar.line()).filter(|line| !line.contains(&Vec::new()));
+        lines.extend(commands.map(|line| [words("ACL DRYRUN u"), line].concat()));
         for line in &lines {
             if !self.ask(line, &before, str::to_owned)? {
                 break;
