@@ -185,6 +185,14 @@ pub enum Mistake {
     MarkOutlivesKey,
     /// What changes has the index of its entry for a version, whoever's log that is.
     VersionsOfOneLog,
+    /// A round of changes leaves out what was removed from a large collection.
+    RoundMissesElements,
+    /// A new waiter goes to the head of the line.
+    NewestWaiterFirst,
+    /// Two elements are popped for one waiter.
+    WaiterServedTwice,
+    /// Changing a collection leaves its key's version as it was.
+    EditKeepsVersion,
 
     // --- client ---
     /// What was sent on a lost connection is not in doubt.
@@ -292,6 +300,10 @@ impl Mistake {
         Self::WatchIgnored,
         Self::MarkOutlivesKey,
         Self::VersionsOfOneLog,
+        Self::RoundMissesElements,
+        Self::NewestWaiterFirst,
+        Self::WaiterServedTwice,
+        Self::EditKeepsVersion,
         Self::DoubtForgotten,
         Self::RefusalEndsDoubt,
         Self::ExpiryEndsDoubt,

@@ -5,6 +5,11 @@
 //!
 //! Source: `COMMAND` of Redis 7.2.
 
+mod collections;
+mod search;
+
+pub use search::Search;
+
 /// The arguments that a command takes, and what it does to its keys.
 #[derive(Clone, Copy, Debug)]
 pub struct Signature {
@@ -27,7 +32,7 @@ pub struct Keys {
     pub first: i32,
     /// The last position that may hold a key; if negative, counted from the end.
     pub last: i32,
-    /// The distance between keys; at least 1.
+    /// The distance between keys. If negative, other arguments say where they are: see [`Keys::search`].
     pub step: i32,
 }
 
@@ -37,14 +42,20 @@ impl Signature {
     /// # Panics
     /// If there is no such command.
     pub const fn of(name: &str) -> Self {
-        let mut rows = ROWS;
+        match Self::among(ROWS, name) {
+            Some(row) => row,
+            None => Self::among(collections::ROWS, name).expect("the command has a signature"),
+        }
+    }
+
+    const fn among(mut rows: &[Self], name: &str) -> Option<Self> {
         while let [row, rest @ ..] = rows {
             if row.name.eq_ignore_ascii_case(name) {
-                return *row;
+                return Some(*row);
             }
             rows = rest;
         }
-        panic!("the command has no signature");
+        None
     }
 }
 
@@ -70,13 +81,19 @@ impl Keys {
     }
 
     /// The positions of these keys in a command of `count` arguments; all are below `count`.
+    /// Only for a [`Search::Range`]: [`Keys::find`] serves all.
     #[inline]
     pub fn positions(self, count: usize) -> impl Iterator<Item = usize> + Clone {
+        self.range(count).step_by(self.step.unsigned_abs() as usize)
+    }
+
+    #[inline]
+    fn range(self, count: usize) -> std::ops::Range<usize> {
         let size = |number: i32| number.unsigned_abs() as usize;
         let last = size(self.last);
         let end =
             if self.last < 0 { (count + 1).saturating_sub(last) } else { count.min(last + 1) };
-        (size(self.first)..end).step_by(size(self.step))
+        size(self.first)..end
     }
 }
 

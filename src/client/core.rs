@@ -188,6 +188,12 @@ impl Core {
         }
     }
 
+    /// Sets whether a call of `BLOCK` with this ticket completes as soon as it is answered, although its client waits.
+    #[doc(hidden)]
+    pub fn hurry(&mut self, ticket: u64, is_hurried: bool) {
+        self.shared.hurry(ticket, is_hurried);
+    }
+
     /// Whether a shard map is known. Before, commands wait.
     pub const fn is_ready(&self) -> bool {
         self.shared.routing.is_some()
@@ -272,6 +278,7 @@ impl Core {
             return;
         }
         self.shared.wake_at = None;
+        self.shared.release_held(self.shared.now);
         self.expire_links();
         self.expire_strays();
         for position in 0..self.channels.len() {
@@ -337,6 +344,7 @@ impl Core {
     pub fn shut_down(&mut self, now: Time) {
         self.shared.advance(now);
         self.closing = true;
+        self.shared.release_held(Time(u64::MAX));
         self.reject_strays();
         for channel in &mut self.channels {
             self.farewells.extend(channel.shut_down(&mut self.shared));
@@ -431,6 +439,10 @@ impl Core {
         let reply = parse_reply(frame).map_err(|_| Distrust)?;
         if self.closing {
             self.farewells.remove(&reply.head.request);
+            return Ok(());
+        }
+        if reply.head.request == 0 {
+            reply.answers().for_each(|(row, value)| self.shared.serve_held(row.number, value));
             return Ok(());
         }
         // Nothing is in doubt in a group that has no channel: the answer comes too late.

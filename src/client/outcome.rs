@@ -29,6 +29,12 @@ pub struct Applied<'a> {
     pub place: Place,
 }
 
+impl Applied<'_> {
+    /// The `number` of a call of `BLOCK` whose waiter was served later. The group keeps the reply until it is told
+    /// `BLOCK CANCEL`, or for a minute.
+    pub const SERVED: i64 = -1;
+}
+
 /// What an executed command found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
@@ -124,6 +130,9 @@ pub enum Rejection {
     /// The user may not run the command, or not on this key.
     #[error("the user has no permission for this command or key: see ACL LOG")]
     Denied,
+    /// The command needs a string, and the key holds a hash, list, set or sorted set.
+    #[error("the key holds another type of value")]
+    WrongType,
 }
 
 /// Why the outcome of a command is unknown.

@@ -1,5 +1,7 @@
 //! What the channels of one client share: connections, actions, completions, time and chance.
 
+mod held;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, PeerCore, Time};
@@ -42,6 +44,7 @@ pub(super) struct Shared {
     pub(super) misplaced: Vec<Misplaced>,
     /// The number of the next frame; each is used once.
     pub(super) next_request: u64,
+    held: held::Held,
     /// The number of the next connection; each is used once.
     pub(super) next_connection: u64,
     /// Buffers of settled batches, to be filled again.
@@ -100,6 +103,7 @@ impl Shared {
             strays: Vec::new(),
             misplaced: Vec::new(),
             next_request: 1,
+            held: held::Held::default(),
             next_connection: 1,
             spare_staged: Vec::new(),
             spare_frames: Vec::new(),

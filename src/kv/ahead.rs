@@ -42,7 +42,9 @@ pub(super) fn fetch(tables: &SlotTables, keys: &(impl Iterator<Item = Located> +
     read ^= found().map(|(table, _)| table.len()).fold(0, |all, one| all ^ one);
     read ^= found().map(|(table, hash)| table.first_place(hash)).fold(0, |all, one| all ^ one);
     for (entry, references) in found().filter_map(|(table, hash)| table.candidate(hash)) {
-        read ^= references ^ entry.len() ^ usize::from(entry.is_record());
+        read ^= references
+            ^ usize::from(entry.key().first().copied().unwrap_or(0))
+            ^ usize::from(entry.is_record());
     }
     black_box(read);
 }

@@ -21,10 +21,11 @@ use std::collections::BTreeMap;
 use sunstar_base::{Mistake, Slot, makes};
 
 use super::command::{Answer, Command, Operation, Place, Status};
-use super::execute::{Outcome, execute, judge};
+use super::execute::{Outcome, execute, is_wrong_type, judge};
 use super::machine::Batch;
 use super::session::{Recall, Remembered};
 use super::slot_tables::SlotTables;
+use super::table::Name;
 
 impl Batch<'_> {
     /// Executes all of the commands or none, unless the session has seen their sequences: then the
@@ -122,6 +123,11 @@ fn rehearse(tables: &SlotTables, slot: Slot, commands: &[Command<'_>]) -> Result
     let mut drafts: BTreeMap<&[u8], Option<Vec<u8>>> = BTreeMap::new();
     for (position, Command { operation, .. }) in commands.iter().enumerate() {
         let draft = drafts.get(operation.key());
+        if draft.is_none()
+            && is_wrong_type(operation, || tables.live(slot, Name::of_key(operation.key())))
+        {
+            return Err(Failure { position, status: Status::WrongType });
+        }
         let held = draft.map_or_else(|| tables.get(slot, operation.key()), Option::as_deref);
         let ((status, _), change) = judge(operation, || held);
         if !status.is_done() {

@@ -7,8 +7,8 @@
 use std::mem;
 use std::rc::Rc;
 
-/// Items of one piece.
-pub(super) const CHUNK: usize = 8;
+/// Items of one piece. Nine entries and their reference counts exactly fill one of the allocator's size classes.
+pub(super) const CHUNK: usize = 9;
 
 /// Items by position, dense.
 #[derive(Clone)]

@@ -146,6 +146,8 @@ pub enum Status {
     /// Another command of its atomic batch failed; nothing was done. Remembered, unless that other one
     /// is of an unknown kind.
     Aborted = 11,
+    /// The command needs a string, and the key holds a collection; nothing was done.
+    WrongType = 13,
 }
 
 impl Status {
@@ -173,6 +175,7 @@ impl Status {
             8 => Self::WindowExceeded,
             9 => Self::UnknownCommand,
             11 => Self::Aborted,
+            13 => Self::WrongType,
             _ => return None,
         })
     }

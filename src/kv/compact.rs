@@ -1,143 +1,174 @@
-//! Bytes of a key or value in 24 bytes of their own, with storage on the heap only when they are long.
+//! A key and what it holds in 40 bytes, with storage on the heap only when they are long.
 //!
-//! Most keys and many values are short: held in place they cost no allocation, no pointer to follow
-//! and no allocator overhead.
+//! Key and content are one run of bytes. Held in place it costs no allocation, no pointer to follow and no
+//! allocator overhead; otherwise it costs one of each.
+
+use super::collection::{Kind, Large};
 
 /// Bytes held in place, at most.
-const INLINE_MAX: usize = 22;
+const INLINE_MAX: usize = 36;
 
 /// Heap storage comes in multiples of it, as allocators hand it out.
 const GRAIN: usize = 16;
 
-const _: () = assert!(size_of::<Compact>() == 24, "tag, length and bytes share three words");
+const _: () = assert!(size_of::<Compact>() == 40, "tag, lengths and bytes share five words");
 
-/// Owned bytes, short ones in place.
-#[derive(Clone, Debug)]
+/// The key is the first `key` bytes, and the content runs from there to `end`. `kind` is `None` for a string.
+#[derive(Clone)]
 pub(super) enum Compact {
-    /// The first `length` of `bytes`.
     Inline {
-        /// At most `INLINE_MAX`.
-        length: u8,
-        /// The rest is whatever it was.
+        kind: Option<Kind>,
+        key: u8,
+        end: u8,
         bytes: [u8; INLINE_MAX],
     },
-    /// The first `length` of `storage`.
+    /// A large collection is held beside the content.
     Heap {
-        /// At most `storage.len()`.
-        length: u32,
-        /// Longer than `length` where an append left room for more.
+        kind: Option<Kind>,
+        key: u32,
+        end: u32,
         storage: Box<[u8]>,
+        large: Option<Box<Large>>,
     },
 }
 
 impl Compact {
     /// No bytes.
-    pub(super) const EMPTY: Self = Self::Inline { length: 0, bytes: [0; INLINE_MAX] };
+    pub(super) const EMPTY: Self =
+        Self::Inline { kind: None, key: 0, end: 0, bytes: [0; INLINE_MAX] };
 
-    /// A copy of `content`.
-    pub(super) fn copy_of(content: &[u8]) -> Self {
-        if content.len() > INLINE_MAX {
-            return Self::on_heap(content, content.len());
+    /// A copy of `key`, with `head` and `value` as its content.
+    pub(super) fn new(kind: Option<Kind>, key: &[u8], [head, value]: [&[u8]; 2]) -> Self {
+        let end = key.len() + head.len() + value.len();
+        if end > INLINE_MAX {
+            return Self::on_heap(kind, [key, head, value], end);
         }
         let mut bytes = [0; INLINE_MAX];
-        bytes[..content.len()].copy_from_slice(content);
-        Self::Inline { length: short(content.len()), bytes }
+        bytes[..key.len()].copy_from_slice(key);
+        fill(&mut bytes[key.len()..end], [head, value]);
+        Self::Inline { kind, key: short(key.len()), end: short(end), bytes }
     }
 
-    /// The bytes.
     #[inline]
-    pub(super) fn as_slice(&self) -> &[u8] {
+    pub(super) const fn kind(&self) -> Option<Kind> {
+        let (Self::Inline { kind, .. } | Self::Heap { kind, .. }) = self;
+        *kind
+    }
+
+    #[inline]
+    pub(super) fn key(&self) -> &[u8] {
         match self {
-            Self::Inline { length, bytes } => &bytes[..usize::from(*length)],
-            Self::Heap { length, storage } => &storage[..*length as usize],
+            Self::Inline { key, bytes, .. } => &bytes[..usize::from(*key)],
+            Self::Heap { key, storage, .. } => &storage[..*key as usize],
         }
     }
 
-    /// How many bytes there are.
+    #[inline]
+    pub(super) fn content(&self) -> &[u8] {
+        match self {
+            Self::Inline { key, end, bytes, .. } => &bytes[usize::from(*key)..usize::from(*end)],
+            Self::Heap { key, end, storage, .. } => &storage[*key as usize..*end as usize],
+        }
+    }
+
+    #[inline]
+    pub(super) fn content_mut(&mut self) -> &mut [u8] {
+        match self {
+            Self::Inline { key, end, bytes, .. } => {
+                &mut bytes[usize::from(*key)..usize::from(*end)]
+            }
+            Self::Heap { key, end, storage, .. } => &mut storage[*key as usize..*end as usize],
+        }
+    }
+
+    /// Bytes of key and content.
     #[inline]
     pub(super) fn len(&self) -> usize {
         match self {
-            Self::Inline { length, .. } => usize::from(*length),
-            Self::Heap { length, .. } => *length as usize,
+            Self::Inline { end, .. } => usize::from(*end),
+            Self::Heap { end, .. } => *end as usize,
         }
     }
 
-    /// The bytes, to be changed where they are.
     #[inline]
-    pub(super) fn as_mut_slice(&mut self) -> &mut [u8] {
-        match self {
-            Self::Inline { length, bytes } => &mut bytes[..usize::from(*length)],
-            Self::Heap { length, storage } => &mut storage[..*length as usize],
+    pub(super) fn large(&self) -> Option<&Large> {
+        if let Self::Heap { large, .. } = self { large.as_deref() } else { None }
+    }
+
+    pub(super) fn take_large(&mut self) -> Option<Large> {
+        if let Self::Heap { large, .. } = self { large.take().map(|large| *large) } else { None }
+    }
+
+    pub(super) fn set_large(&mut self, new: Large) {
+        if let Self::Heap { large, .. } = self {
+            *large = Some(Box::new(new));
+        } else {
+            *self = Self::on_heap(self.kind(), [self.key(), self.content(), &[]], self.len());
+            self.set_large(new);
         }
     }
 
-    /// A copy of `head` with `content` behind it.
-    pub(super) fn joined(head: &[u8], content: &[u8]) -> Self {
-        if head.is_empty() {
-            return Self::copy_of(content);
-        }
-        let length = head.len() + content.len();
-        if length > INLINE_MAX {
-            let mut joined = Self::on_heap(head, length);
-            joined.append(content);
-            return joined;
-        }
-        let mut bytes = [0; INLINE_MAX];
-        bytes[..head.len()].copy_from_slice(head);
-        bytes[head.len()..length].copy_from_slice(content);
-        Self::Inline { length: short(length), bytes }
-    }
-
-    /// Replaces the bytes, in the storage at hand if they fit and do not leave most of it unused.
-    pub(super) fn set(&mut self, content: &[u8]) {
+    /// Replaces all but the key, in the storage at hand if that fits and is not left mostly unused.
+    #[inline]
+    pub(super) fn set(&mut self, new_kind: Option<Kind>, content: [&[u8]; 2]) {
+        let new = self.key().len() + content[0].len() + content[1].len();
         match self {
-            Self::Inline { length, bytes } if content.len() <= INLINE_MAX => {
-                bytes[..content.len()].copy_from_slice(content);
-                *length = short(content.len());
+            Self::Inline { kind, end, .. } if new <= INLINE_MAX => {
+                (*kind, *end) = (new_kind, short(new));
             }
-            Self::Heap { length, storage }
-                if content.len() <= storage.len()
-                    && storage.len() <= 2 * content.len() + 4 * GRAIN =>
+            Self::Heap { kind, end, storage, large, .. }
+                if (new..=2 * new + 4 * GRAIN).contains(&storage.len()) =>
             {
-                storage[..content.len()].copy_from_slice(content);
-                *length = long(content.len());
+                (*kind, *end, *large) = (new_kind, long(new), None);
             }
-            _ => *self = Self::copy_of(content),
+            _ => return *self = Self::new(new_kind, self.key(), content),
         }
+        fill(self.content_mut(), content);
     }
 
-    /// Puts `tail` behind the bytes; storage grows by half, so that many appends cost one copy each
+    /// Puts `tail` behind the content; storage grows by half, so that many appends cost one copy each
     /// on average.
     pub(super) fn append(&mut self, tail: &[u8]) {
         let old = self.len();
         let new = old + tail.len();
         match self {
-            Self::Inline { length, bytes } if new <= INLINE_MAX => {
+            Self::Inline { end, bytes, .. } if new <= INLINE_MAX => {
                 bytes[old..new].copy_from_slice(tail);
-                *length = short(new);
+                *end = short(new);
             }
             Self::Inline { .. } => {
-                *self = Self::on_heap(self.as_slice(), new + new / 2);
-                self.append(tail);
+                *self =
+                    Self::on_heap(self.kind(), [self.key(), self.content(), tail], new + new / 2);
             }
-            Self::Heap { length, storage } => {
+            Self::Heap { end, storage, .. } => {
                 if new > storage.len() {
                     grow(storage, new + new / 2);
                 }
                 storage[old..new].copy_from_slice(tail);
-                *length = long(new);
+                *end = long(new);
             }
         }
     }
 
-    /// A copy of `content` on the heap, with room for `room` bytes or a little more.
-    fn on_heap(content: &[u8], room: usize) -> Self {
+    /// A copy of `parts`, the key first, with room for `room` bytes or a little more.
+    fn on_heap(kind: Option<Kind>, parts: [&[u8]; 3], room: usize) -> Self {
         let room = room.next_multiple_of(GRAIN);
         let mut storage = Vec::with_capacity(room);
-        storage.extend_from_slice(content);
+        for part in parts {
+            storage.extend_from_slice(part);
+        }
+        let (key, end) = (long(parts[0].len()), long(storage.len()));
         storage.resize(room, 0);
-        Self::Heap { length: long(content.len()), storage: storage.into_boxed_slice() }
+        Self::Heap { kind, key, end, storage: storage.into_boxed_slice(), large: None }
     }
+}
+
+#[inline]
+fn fill(content: &mut [u8], [head, value]: [&[u8]; 2]) {
+    if !head.is_empty() {
+        content[..head.len()].copy_from_slice(head);
+    }
+    content[head.len()..].copy_from_slice(value);
 }
 
 /// Gives `storage` room for `room` bytes or a little more.
@@ -164,18 +195,18 @@ mod tests {
     #[test]
     fn holds_what_a_vector_would() {
         let mut rng = fastrand::Rng::with_seed(7);
-        let (mut compact, mut model) = (Compact::copy_of(b""), Vec::new());
+        let (mut compact, mut model) = (Compact::new(None, b"key", [b"", b""]), Vec::new());
         for step in 0..20_000 {
             let content: Vec<u8> = (0..rng.usize(..80)).map(|_| rng.u8(..)).collect();
             if rng.u8(..4) == 0 {
-                compact.set(&content);
+                compact.set(None, [b"", &content]);
                 model.clone_from(&content);
             } else {
                 compact.append(&content);
                 model.extend_from_slice(&content);
             }
-            assert_eq!(compact.as_slice(), model, "step {step}");
-            assert_eq!(compact.clone().as_slice(), model, "step {step}");
+            assert_eq!(compact.content(), model, "step {step}");
+            assert_eq!(compact.clone().content(), model, "step {step}");
         }
     }
 
@@ -185,14 +216,14 @@ mod tests {
             Compact::Inline { .. } => 0,
             Compact::Heap { storage, .. } => storage.len(),
         };
-        let mut compact = Compact::copy_of(&[1; 1000]);
-        let before = compact.as_slice().as_ptr();
-        compact.set(&[2; 600]);
-        assert_eq!(compact.as_slice().as_ptr(), before, "reused");
-        compact.set(&[3; 100]);
+        let mut compact = Compact::new(None, b"key", [b"", &[1; 1000]]);
+        let before = compact.content().as_ptr();
+        compact.set(None, [b"", &[2; 600]]);
+        assert_eq!(compact.content().as_ptr(), before, "reused");
+        compact.set(None, [b"", &[3; 100]]);
         assert_eq!(room(&compact), 112);
-        compact.set(&[4; 5]);
-        compact.set(b"");
+        compact.set(None, [b"", &[4; 5]]);
+        compact.set(None, [b"", b""]);
         assert!(room(&compact) <= 112);
     }
 }

@@ -11,6 +11,7 @@
 
 use std::collections::VecDeque;
 
+use super::collection::{Chute, Garbage};
 use super::table::Table;
 
 /// A table of so many keys is freed at once.
@@ -18,57 +19,75 @@ const AT_ONCE: usize = 1_024;
 
 /// Tables waiting to be freed.
 #[derive(Default)]
-pub(super) struct Discarded(VecDeque<Table>);
+pub(super) struct Discarded {
+    tables: VecDeque<Table>,
+    /// Of this state's large collections, and of those of the states that were appended.
+    garbage: Garbage,
+    inherited: Vec<Garbage>,
+}
 
 impl Discarded {
     /// Has `table` freed: at once if it is small, by [`Self::free`] else.
     pub(super) fn push(&mut self, table: Table) {
         if table.len() > AT_ONCE {
-            self.0.push_back(table);
+            self.tables.push_back(table);
         }
     }
 
     /// Has `table` freed by [`Self::free`], however small it is: it is one of many.
     pub(super) fn keep(&mut self, table: Table) {
         if table.len() > 0 {
-            self.0.push_back(table);
+            self.tables.push_back(table);
         }
     }
 
     /// Has what another one holds freed by this one.
     pub(super) fn append(&mut self, mut other: Self) {
-        self.0.append(&mut other.0);
+        self.tables.append(&mut other.tables);
+        self.inherited.extend(other.inherited.into_iter().chain([other.garbage]));
+        self.inherited.retain(Garbage::is_in_use);
+    }
+
+    /// Where large collections are to leave their nodes.
+    pub(super) fn chute(&self) -> Chute {
+        self.garbage.chute()
+    }
+
+    /// Subtrees of collections that wait to be freed.
+    pub(super) fn subtrees(&self) -> usize {
+        self.garbage.len() + self.inherited.iter().map(Garbage::len).sum::<usize>()
     }
 
     /// Whether everything is freed.
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.tables.is_empty() && self.subtrees() == 0
     }
 
     /// Frees about `keys_max` keys, or all there are; tables held by others are left alone. Returns
     /// whether there is more that can be freed now.
     pub(super) fn free(&mut self, keys_max: usize) -> bool {
         let mut left = keys_max;
-        for _ in 0..self.0.len() {
-            let Some(mut table) = self.0.pop_front() else { break };
+        for _ in 0..self.tables.len() {
+            let Some(mut table) = self.tables.pop_front() else { break };
             if table.is_shared() {
-                self.0.push_back(table);
+                self.tables.push_back(table);
                 continue;
             }
             let before = table.len();
             table.truncate(before.saturating_sub(left));
             left -= (before - table.len()).min(left);
             if table.len() > 0 {
-                self.0.push_front(table);
+                self.tables.push_front(table);
                 break;
             }
         }
-        self.0.iter().any(|table| !table.is_shared())
+        let has_nodes = self.inherited.iter().chain([&self.garbage]).any(|it| it.free(keys_max));
+        has_nodes || self.tables.iter().any(|table| !table.is_shared())
     }
 
     /// Keys whose memory is not given back yet.
     pub(super) fn keys(&self) -> usize {
-        self.0.iter().map(Table::len).sum()
+        self.tables.iter().map(Table::len).sum()
     }
 }
 

@@ -22,7 +22,7 @@ use sunstar_base::limits::VALUE_MAX;
 use super::ahead::Located;
 use super::command::{Operation, Status};
 use super::slot_tables::{KeyCursor, SlotTables};
-use super::table::Name;
+use super::table::{Entry, Name};
 
 /// An operation's outcome and the number that goes with it.
 pub(super) type Outcome = (Status, i64);
@@ -58,9 +58,22 @@ pub(super) fn execute_at(
         return (Status::WrongSlot, 0);
     }
     let mut cursor = tables.cursor_at(at, Name::of_key(operation.key()));
+    if is_wrong_type(operation, || cursor.entry()) {
+        return (Status::WrongType, 0);
+    }
     let (outcome, change) = judge(operation, || cursor.value());
     change.make(&mut cursor);
     outcome
+}
+
+/// Whether `operation` needs a string, and its key holds a collection.
+#[inline]
+pub(super) fn is_wrong_type<'e>(
+    operation: &Operation<'_>,
+    entry: impl FnOnce() -> Option<&'e Entry>,
+) -> bool {
+    !matches!(operation, Operation::Put { .. } | Operation::Delete { .. })
+        && entry().is_some_and(|entry| entry.kind().is_some())
 }
 
 /// What `operation` finds and does, given what its key holds.

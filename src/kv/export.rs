@@ -13,7 +13,7 @@
 //!
 //! An export is a reference to the slot's table, which is copied block by block by those who write to it.
 //! What two exports share is found by comparing references: a round of changes costs a comparison of two
-//! words for each block of eight keys, and a look at the keys of those blocks that were written. A key
+//! words for each block of a few keys, and a look at the keys of those blocks that were written. A key
 //! that only moved, because the last one takes a deleted one's place, is looked at and not sent.
 //!
 //! While an export is held, the writes beside it copy what they touch; where it is let go, the memory
@@ -21,6 +21,7 @@
 
 use sunstar_base::{Index, Slot, WallTime};
 
+use super::collection::Progress;
 use super::piece::{Change, Header, mark_last};
 use super::table::Table;
 
@@ -103,7 +104,7 @@ enum Next {
     /// From this place on the keys of a block of `from`: those not in `to` are removed.
     Old(usize, usize),
     /// From this place on the keys of a block of `to`: those that differ in `from` are put.
-    New(usize, usize),
+    New(usize, usize, Progress),
 }
 
 impl SlotPieces {
@@ -133,8 +134,8 @@ impl SlotPieces {
         self.next.is_none()
     }
 
-    /// The next piece: of at least `about_bytes` unless it is the last one, and longer than that by one
-    /// key with its value at most. `None` after the last one; every round has at least one.
+    /// The next piece: as a rule of at least `about_bytes`, and longer than that by one key with its
+    /// value or one element at most. `None` after the last one; every round has at least one.
     pub fn next_piece(&mut self, about_bytes: usize) -> Option<Vec<u8>> {
         self.next?;
         let mut piece = Vec::with_capacity(about_bytes.min(ROOM_MAX));
@@ -143,7 +144,11 @@ impl SlotPieces {
         while let Some(next) = self.next
             && (piece.len() == header_bytes || piece.len() < about_bytes)
         {
-            self.next = self.write_next(next, &mut piece);
+            self.next = self.write_next(next, about_bytes.saturating_sub(piece.len()), &mut piece);
+            // An unfinished collection has used up the piece's bytes or its time.
+            if matches!(self.next, Some(Next::New(.., at)) if at != Progress::default()) {
+                break;
+            }
         }
         self.header.number += 1;
         if self.next.is_none() {
@@ -154,7 +159,7 @@ impl SlotPieces {
     }
 
     /// Writes one record or none, and says what comes after it.
-    fn write_next(&self, next: Next, out: &mut Vec<u8>) -> Option<Next> {
+    fn write_next(&self, next: Next, room: usize, out: &mut Vec<u8>) -> Option<Next> {
         let (from, to) = (&self.from, &self.to);
         match next {
             Next::Block(block) if block >= from.blocks().max(to.blocks()) => None,
@@ -162,7 +167,7 @@ impl SlotPieces {
             Next::Block(block) => Some(Next::Old(block, 0)),
             Next::Old(block, at) => {
                 let Some(entry) = from.block(block).get(at) else {
-                    return Some(Next::New(block, 0));
+                    return Some(Next::New(block, 0, Progress::default()));
                 };
                 let name = entry.name();
                 if to.named(name).is_none() {
@@ -170,15 +175,20 @@ impl SlotPieces {
                 }
                 Some(Next::Old(block, at + 1))
             }
-            Next::New(block, at) => {
+            Next::New(block, at, progress) => {
                 let Some(entry) = to.block(block).get(at) else {
                     return Some(Next::Block(block + 1));
                 };
                 let name = entry.name();
-                if !from.named(name).is_some_and(|old| old.is_alike(entry)) {
-                    Change::Put { name, meta: entry.meta(), value: entry.value() }.write(out);
+                let old = from.named(name);
+                if !old.is_some_and(|old| old.is_alike(entry)) {
+                    let (form, value, rest) = entry.part(old, progress, room);
+                    Change::Put { name, meta: entry.meta(), form, value: &value }.write(out);
+                    if let Some(rest) = rest {
+                        return Some(Next::New(block, at, rest));
+                    }
                 }
-                Some(Next::New(block, at + 1))
+                Some(Next::New(block, at + 1, Progress::default()))
             }
         }
     }

@@ -78,7 +78,13 @@ impl Applied {
         let group = if is_named { (u64::from(group.0) + 1) << INDEX_BITS } else { 0 };
         let version = group.wrapping_add(self.index.0) & (VERSION_END - 1);
         let date_ahead_ms = self.date_ahead / 1_000;
-        Moment { version, now_ms: self.clock.0 / 1_000, date_ahead_ms, rules: self.version }
+        Moment {
+            version,
+            now_ms: self.clock.0 / 1_000,
+            date_ahead_ms,
+            rules: self.version,
+            leadership: group ^ self.term.0,
+        }
     }
 }
 
@@ -129,6 +135,7 @@ impl Machine {
         let timestamp = timestamp.max(applied.timestamp);
         let clock = timestamp.max(applied.clock);
         self.applied = Applied { index, term, timestamp, clock, ..applied };
+        self.tables.served.clear();
         self.tables.set_moment(self.applied.moment(self.group));
         self.tables.remove_due(DUE_PER_ENTRY);
     }
@@ -239,26 +246,26 @@ impl Machine {
         if due_ms == 0 { Ok(answer) } else { Err(WallTime(due_ms.saturating_mul(1_000))) }
     }
 
-    /// The value of `key`; nothing if its expiry is not after the latest time stamp.
+    /// The string under `key`; nothing if it holds a collection, or its expiry is not after the latest time stamp.
     ///
     /// # Errors
     /// [`WrongSlot`] if the group does not serve the key's slot.
     pub fn get(&self, key: &[u8]) -> Result<Option<&[u8]>, WrongSlot> {
-        self.get_at(Located::of_key(key), key)
+        Ok(self.get_at(Located::of_key(key), key)?.and_then(Entry::string))
     }
 
-    fn get_at(&self, at: Located, key: &[u8]) -> Result<Option<&[u8]>, WrongSlot> {
+    fn get_at(&self, at: Located, key: &[u8]) -> Result<Option<&Entry>, WrongSlot> {
         let frozen = || matches!(self.slot_state(at.slot), SlotState::Frozen { .. });
         let read = self.tables.serves(at.slot) || makes(Mistake::FrozenRead) && frozen();
-        let value = || self.tables.live_at(at, Name::of_key(key)).map(Entry::value);
+        let value = || self.tables.live_at(at, Name::of_key(key));
         if read { Ok(value()) } else { Err(WrongSlot) }
     }
 
-    /// The values of several keys, each as [`get`](Self::get) has it, given to `tell` in order.
+    /// The values of several keys, given to `tell` in order; or `NotFound`, `WrongType` or `WrongSlot`.
     pub fn get_all<'k>(
         &self,
         keys: impl Iterator<Item = &'k [u8]>,
-        mut tell: impl FnMut(Result<Option<&[u8]>, WrongSlot>),
+        mut tell: impl FnMut(Result<&[u8], Status>),
     ) {
         let (mut keys, mut next) = (keys.fuse(), [(Located::default(), &[][..]); AHEAD]);
         loop {
@@ -267,7 +274,13 @@ impl Machine {
             if count > 1 {
                 fetch(&self.tables, &next[..count].iter().map(|(at, _)| *at));
             }
-            next[..count].iter().for_each(|(at, key)| tell(self.get_at(*at, key)));
+            for (at, key) in &next[..count] {
+                tell(match self.get_at(*at, key) {
+                    Ok(Some(entry)) => entry.string().ok_or(Status::WrongType),
+                    Ok(None) => Err(Status::NotFound),
+                    Err(WrongSlot) => Err(Status::WrongSlot),
+                });
+            }
             if count < AHEAD {
                 return;
             }

@@ -22,11 +22,12 @@ use sunstar_base::{Mistake, Slot, makes};
 
 use super::slot_tables::SlotTables;
 use super::table::{Meta, Name};
+use super::waiters::{LINE, WAITER};
 
 /// How long a mark stays after the last `WATCH` of its key, in milliseconds of log time.
 const LIFE_MS: u64 = 24 * 3_600_000;
 
-/// What the name of a mark begins with. Those of other records begin with a digit.
+/// What the name of a mark begins with. Those of `ONCE` begin with a digit.
 const SIGN: u8 = b'?';
 
 /// A mark, which no other one ever equals: whose key has not been there since.
@@ -38,9 +39,9 @@ pub(super) struct Mark {
     pub(super) position: u32,
 }
 
-/// Whether a record of this name is a mark.
+/// Whether a record of this name is a mark. Those of waiters are counted with them.
 pub(super) fn is_name(name: &[u8]) -> bool {
-    name.first() == Some(&SIGN)
+    matches!(name, [SIGN | WAITER | LINE, ..])
 }
 
 /// The name of the mark of a key of this hash.

@@ -29,6 +29,8 @@
 //! way of the content. What decides when a slot moves, and brings pieces from one group to the other, is
 //! not here.
 //!
+//! **Hashes, lists, sets and sorted sets** are values like strings: `collection`.
+//!
 //! **Batches** that happen all or not at all: `atomic`.
 //!
 //! **Keys that expire** are gone as soon as an entry's time says so, on every replica at the same entry:
@@ -54,6 +56,7 @@ mod atomic;
 mod calls;
 mod changes;
 mod chunks;
+mod collection;
 mod command;
 mod compact;
 mod content_hash;
@@ -78,7 +81,9 @@ mod slot_content;
 mod slot_tables;
 mod snapshot;
 mod table;
+mod waiters;
 
+pub use calls::only_shrinks;
 pub use command::{Answer, Command, Operation, Place, SessionError, Status, WrongSlot};
 pub use export::{SlotExport, SlotPieces};
 pub use image::Image;
@@ -92,3 +97,4 @@ pub use restore::{Restore, RestoreError};
 pub use session::{SESSION_IDLE_MAX, SessionView};
 pub use slot_content::{PieceSummary, SlotContent};
 pub use snapshot::Snapshot;
+pub use waiters::Notice;

@@ -182,10 +182,14 @@ impl Machine {
             return Ok(arrival);
         }
         self.check_place(&header, &arrival)?;
+        // Its source goes by that version, so every node knows it.
+        if piece.is_typed {
+            self.raise(ClusterVersion::THIRD);
+        }
         for change in piece.changes() {
             match change {
-                Change::Put { name, meta, value } => {
-                    self.tables_mut().raw_cursor(header.slot, name).put_as(value, meta);
+                Change::Put { name, meta, form, value } => {
+                    self.tables_mut().raw_cursor(header.slot, name).load(form, value, meta);
                 }
                 Change::Remove { name } => {
                     self.tables_mut().raw_cursor(header.slot, name).remove();

@@ -6,11 +6,16 @@
 use sunstar_base::limits::{KEY_MAX, VALUE_MAX};
 use sunstar_base::{Index, Slot, WallTime};
 
+use super::collection::{Form, PART_MAX};
 use super::reader::{CutShort, Reader};
 use super::table::{Meta, Name, VERSION_END};
+use super::waiters::WAITER;
 
 /// Version of the format.
 const FORMAT: u16 = 2;
+
+/// That of a piece with collections or waiters, which came with cluster version 3.
+const TYPED_FORMAT: u16 = 3;
 
 /// Where the flags stand.
 const FLAGS_AT: usize = 4;
@@ -39,7 +44,7 @@ pub enum PieceError {
     #[error("it is cut short")]
     Truncated,
     /// The format is another version's.
-    #[error("it has format {0}; this version reads format {FORMAT}")]
+    #[error("it has format {0}; this version reads formats {FORMAT} and {TYPED_FORMAT}")]
     Format(u16),
     /// There is no such slot.
     #[error("it is of slot {0}, which does not exist")]
@@ -56,6 +61,9 @@ pub enum PieceError {
     /// A key's slot is another one.
     #[error("it has a key that is not of slot {0}")]
     BadKey(Slot),
+    /// A collection is malformed.
+    #[error("it has a malformed collection")]
+    BadCollection,
     /// A version or an expiry that cannot be.
     #[error("it has a key of version {version} and expiry {expiry}, which cannot be")]
     BadMeta {
@@ -106,7 +114,7 @@ impl Header {
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, PieceError> {
         let format = u16::from_le_bytes(reader.array()?);
-        if format != FORMAT {
+        if format != FORMAT && format != TYPED_FORMAT {
             return Err(PieceError::Format(format));
         }
         let slot = u16::from_le_bytes(reader.array()?);
@@ -164,13 +172,13 @@ pub(super) fn set_time(piece: &mut [u8], time: WallTime) {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change<'a> {
     /// It has this value.
-    Put { name: Name<'a>, meta: Meta, value: &'a [u8] },
+    Put { name: Name<'a>, meta: Meta, form: Form, value: &'a [u8] },
     /// It is not there any more.
     Remove { name: Name<'a> },
 }
 
 impl<'a> Change<'a> {
-    /// Writes its record.
+    /// Appends its record to a piece.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         let length = |part: &[u8]| {
             let length = u32::try_from(part.len()).expect("keys and values are far below 4 GiB");
@@ -178,9 +186,12 @@ impl<'a> Change<'a> {
         };
         let ours = |name: Name<'_>| if name.is_record { OURS } else { 0 };
         match *self {
-            Self::Put { name, meta: Meta { version, expiry }, value } => {
+            Self::Put { name, meta: Meta { version, expiry }, form, value } => {
+                if form != Form::String || name.is_record && name.key.starts_with(&[WAITER]) {
+                    out[..2].copy_from_slice(&TYPED_FORMAT.to_le_bytes());
+                }
                 let expires = if expiry == 0 { 0 } else { EXPIRES };
-                out.extend_from_slice(&[PUT, ours(name) | expires]);
+                out.extend_from_slice(&[PUT, ours(name) | expires | form.flags()]);
                 out.extend_from_slice(&length(name.key));
                 out.extend_from_slice(&length(value));
                 out.extend_from_slice(&version.to_le_bytes());
@@ -198,9 +209,10 @@ impl<'a> Change<'a> {
         }
     }
 
-    fn read(reader: &mut Reader<'a>) -> Result<Self, PieceError> {
+    fn read(reader: &mut Reader<'a>, is_typed: bool) -> Result<Self, PieceError> {
         let [kind, flags] = reader.array()?;
         let known = match kind {
+            PUT if is_typed => OURS | EXPIRES | Form::FLAGS,
             PUT => OURS | EXPIRES,
             REMOVE => OURS,
             kind => return Err(PieceError::UnknownRecord(kind)),
@@ -213,7 +225,8 @@ impl<'a> Change<'a> {
         if kind == REMOVE {
             return Ok(Self::Remove { name: Name { key: reader.take(key_length)?, is_record } });
         }
-        let value_length = length(reader, VALUE_MAX)?;
+        let is_string = !is_typed || flags & (OURS | Form::FLAGS) == 0;
+        let value_length = length(reader, if is_string { VALUE_MAX } else { PART_MAX })?;
         let version = reader.word()?;
         let expiry = if flags & EXPIRES == 0 { 0 } else { reader.word()? };
         if version >= VERSION_END || (flags & EXPIRES != 0) != (expiry != 0) {
@@ -221,7 +234,9 @@ impl<'a> Change<'a> {
         }
         let name = Name { key: reader.take(key_length)?, is_record };
         let meta = Meta { version, expiry };
-        Ok(Self::Put { name, meta, value: reader.take(value_length)? })
+        let value = reader.take(value_length)?;
+        let form = Form::checked(flags, value).ok_or(PieceError::BadCollection)?;
+        Ok(Self::Put { name, meta, form, value })
     }
 
     const fn name(&self) -> Name<'a> {
@@ -243,6 +258,8 @@ fn length(reader: &mut Reader<'_>, max: usize) -> Result<usize, PieceError> {
 /// A piece all of whose bytes are in order.
 pub(super) struct Piece<'a> {
     pub(super) header: Header,
+    /// Whether it needs cluster version 3.
+    pub(super) is_typed: bool,
     /// Records, one after another.
     records: &'a [u8],
 }
@@ -255,21 +272,21 @@ impl<'a> Piece<'a> {
     pub(super) fn parse(bytes: &'a [u8]) -> Result<Self, PieceError> {
         let mut reader = Reader(bytes);
         let header = Header::read(&mut reader)?;
-        let records = reader.0;
+        let (records, is_typed) = (reader.0, bytes.starts_with(&TYPED_FORMAT.to_le_bytes()));
         while !reader.0.is_empty() {
-            let change = Change::read(&mut reader)?;
+            let change = Change::read(&mut reader, is_typed)?;
             let name = change.name();
             if !name.is_record && Slot::of_key(name.key) != header.slot {
                 return Err(PieceError::BadKey(header.slot));
             }
         }
-        Ok(Self { header, records })
+        Ok(Self { header, is_typed, records })
     }
 
     /// What it changes, in order.
     pub(super) fn changes(&self) -> impl Iterator<Item = Change<'a>> {
-        let mut reader = Reader(self.records);
-        std::iter::from_fn(move || Change::read(&mut reader).ok())
+        let (mut reader, is_typed) = (Reader(self.records), self.is_typed);
+        std::iter::from_fn(move || Change::read(&mut reader, is_typed).ok())
     }
 }
 
@@ -291,10 +308,20 @@ mod tests {
     const FOR_A_WHILE: Meta = Meta { version: 0x32, expiry: 0x0196_f8a1_2c00 };
 
     const CHANGES: [Change<'static>; 4] = [
-        Change::Put { name: Name::of_key(b"{a}one"), meta: FOR_EVER, value: b"1" },
+        Change::Put {
+            name: Name::of_key(b"{a}one"),
+            meta: FOR_EVER,
+            form: Form::String,
+            value: b"1",
+        },
         Change::Remove { name: Name::of_key(b"{a}two") },
-        Change::Put { name: Name::of_key(b"{a}"), meta: FOR_EVER, value: b"" },
-        Change::Put { name: Name::of_record(b"told"), meta: FOR_A_WHILE, value: b"OK" },
+        Change::Put { name: Name::of_key(b"{a}"), meta: FOR_EVER, form: Form::String, value: b"" },
+        Change::Put {
+            name: Name::of_record(b"told"),
+            meta: FOR_A_WHILE,
+            form: Form::String,
+            value: b"OK",
+        },
     ];
 
     fn written() -> Vec<u8> {

@@ -37,7 +37,9 @@ impl Remains {
     /// Has a state freed that was being restored.
     pub fn add_restore(&mut self, restore: Restore) {
         let (tables, sessions) = restore.into_parts();
-        self.add((sessions.into_list(), tables.into_parts().0));
+        let (pages, discarded) = tables.into_parts();
+        self.tables.append(discarded);
+        self.add((sessions.into_list(), pages));
     }
 
     /// Has what a snapshot still holds freed, if nobody else does.

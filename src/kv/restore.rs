@@ -6,6 +6,7 @@ use sunstar_base::{
 };
 
 use super::annex::AnnexParts;
+use super::collection::Form;
 use super::command::Status;
 use super::machine::{Applied, Machine};
 use super::ownership::{Arrival, Ownership, SlotState};
@@ -360,15 +361,16 @@ impl Restore {
         let expiry = if expires { reader.word()? } else { 0 };
         let key = reader.take(key_length as usize)?;
         let value = reader.take(value_length as usize)?;
-        let is_sound = flags & !(flag::OURS | flag::EXPIRES) == 0
+        let is_sound = flags & !(flag::OURS | flag::EXPIRES | Form::FLAGS) == 0
             && version < VERSION_END
             && expires == (expiry != 0)
             && (is_record || Slot::of_key(key) == slot);
         let mut cursor = self.tables.raw_cursor(slot, Name { key, is_record });
-        if !is_sound || cursor.entry().is_some() {
+        let form = Form::checked(flags, value).ok_or(RestoreError::BadKey(slot))?;
+        if !is_sound || cursor.entry().is_some() != matches!(form, Form::NextPart(_)) {
             return Err(RestoreError::BadKey(slot));
         }
-        cursor.put_as(value, Meta { version, expiry });
+        cursor.load(form, value, Meta { version, expiry });
         Ok(())
     }
 

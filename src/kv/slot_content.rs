@@ -2,7 +2,7 @@
 
 use sunstar_base::{Slot, WallTime};
 
-use super::content_hash;
+use super::collection::Chute;
 use super::export::SlotExport;
 use super::movement::SlotError;
 use super::piece::{Change, Header, Piece, PieceError};
@@ -36,7 +36,7 @@ impl PieceSummary {
     pub fn of(bytes: &[u8]) -> Result<Self, PieceError> {
         let piece = Piece::parse(bytes)?;
         let hashes = piece.changes().map(|change| match change {
-            Change::Put { name, meta, value } => hash_of(name, value, meta),
+            Change::Put { name, meta, form, value } => name.record_hash(form, value, meta),
             Change::Remove { .. } => 0,
         });
         let Header { slot, number, is_last, from, to, .. } = piece.header;
@@ -73,7 +73,9 @@ impl SlotContent {
         }
         for change in piece.changes() {
             match change {
-                Change::Put { name, meta, value } => self.put(name, value, meta),
+                Change::Put { name, meta, form, value } => {
+                    self.put(name, |entry| entry.load(form, value, meta, Chute::default()));
+                }
                 Change::Remove { name } => self.remove(name),
             }
         }
@@ -91,14 +93,25 @@ impl SlotContent {
 
     /// A hash of what a restore preserves: keys, values, expiries and the results of `ONCE`.
     pub fn digest(&self) -> u64 {
-        let hash = |it: &Entry| hash_of(it.name(), it.value(), Meta { version: 0, ..it.meta() });
+        let hash = |it: &Entry| with_version(it, 0).content_hash();
         self.lasting().map(hash).fold(0, u64::wrapping_add)
     }
 
-    /// Clients' keys, each with its value and its expiry in the slot's time, or 0.
-    pub fn keys(&self) -> impl Iterator<Item = (&[u8], &[u8], u64)> {
+    /// How many keys clients have in it.
+    pub fn key_count(&self) -> usize {
+        self.table.entries().filter(|entry| !entry.is_record()).count()
+    }
+
+    /// The keys that hold collections, each with a copy of it and its expiry in the slot's time, or 0.
+    pub fn collections(&self) -> impl Iterator<Item = (&[u8], sunstar_rdb::Collection, u64)> {
         let keys = self.table.entries().filter(|entry| !entry.is_record());
-        keys.map(|entry| (entry.key(), entry.value(), entry.expiry()))
+        keys.filter_map(|entry| Some((entry.key(), entry.collection()?.to_rdb(), entry.expiry())))
+    }
+
+    /// The keys that hold strings, each with its value and its expiry in the slot's time, or 0.
+    pub fn strings(&self) -> impl Iterator<Item = (&[u8], &[u8], u64)> {
+        let keys = self.table.entries().filter(|entry| !entry.is_record());
+        keys.filter_map(|entry| Some((entry.key(), entry.string()?, entry.expiry())))
     }
 
     /// The earliest expiry of any key or record, in the slot's time.
@@ -115,23 +128,26 @@ impl SlotContent {
         let first = first.map(|(key, value)| (Name::of_key(key), value));
         let mut restored = Self::new(self.slot);
         if let Some((name, value)) = first {
-            restored.put(name, value, Meta { version, expiry: 0 });
+            restored.put(name, |entry| entry.set(value, Meta { version, expiry: 0 }));
         }
         for entry in self.lasting().filter(|it| first.is_none_or(|(name, _)| name != it.name())) {
-            restored.put(entry.name(), entry.value(), Meta { version, ..entry.meta() });
+            restored.put(entry.name(), |new| *new = with_version(entry, version));
         }
         SlotExport::new(self.slot, restored.table, (false, WallTime(0)))
     }
 
-    /// Everything but the marks of `WATCH`, which belong to connections.
+    /// Everything but the marks of `WATCH` and the waiters, which belong to connections.
     fn lasting(&self) -> impl Iterator<Item = &Entry> {
         self.table.entries().filter(|entry| !entry.name().is_mark())
     }
 
-    fn put(&mut self, name: Name<'_>, value: &[u8], meta: Meta) {
-        self.remove(name);
-        self.table.push(name, value, meta);
-        self.table.sums_mut().replace((0, 0), (0, hash_of(name, value, meta)));
+    fn put(&mut self, name: Name<'_>, write: impl FnOnce(&mut Entry)) {
+        let found = self.table.find(name.hash(), name);
+        let position = found.unwrap_or_else(|| self.table.push(name, &[], Meta::default()));
+        let (entry, sums) = self.table.entry_mut(position);
+        let before = found.map_or(0, |_| entry.content_hash());
+        write(entry);
+        sums.replace((0, 0), (before, entry.content_hash()));
     }
 
     fn remove(&mut self, name: Name<'_>) {
@@ -142,8 +158,8 @@ impl SlotContent {
     }
 }
 
-/// [`Entry::content_hash`], without making the entry.
-fn hash_of(name: Name<'_>, value: &[u8], Meta { version, expiry }: Meta) -> u64 {
-    let key = name.hash();
-    content_hash::of_value(key, value).wrapping_add(content_hash::of_stamp(key, version, expiry))
+fn with_version(entry: &Entry, version: u64) -> Entry {
+    let mut entry = entry.clone();
+    entry.set_version(version);
+    entry
 }

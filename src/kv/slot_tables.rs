@@ -15,6 +15,7 @@ use sunstar_base::{ClusterVersion, Mistake, SLOT_COUNT, Slot, makes};
 
 use super::ahead::Located;
 use super::changes::Changes;
+use super::collection::Large;
 use super::discarded::Discarded;
 use super::expiries::{EXPIRY_OVERHEAD, Expiries};
 use super::lookups::Lookups;
@@ -81,6 +82,8 @@ pub(super) struct Moment {
     pub(super) date_ahead_ms: i64,
     /// By whose rules that entry goes.
     pub(super) rules: ClusterVersion,
+    /// Names the group and the term of that entry.
+    pub(super) leadership: u64,
 }
 
 impl Moment {
@@ -130,6 +133,10 @@ pub(super) struct SlotTables {
     pub(super) lookups: Cell<Lookups>,
     /// Keys removed for being due since that was last asked. No part of the state.
     pub(super) expired: u64,
+    /// The token and reply of each waiter that the current entry has served. No part of the state.
+    pub(super) served: Vec<(u64, Vec<u8>)>,
+    /// Random numbers drawn by reads, so that two at the same entry differ. No part of the state.
+    pub(super) draws: Cell<u64>,
 }
 
 impl SlotTables {
@@ -150,6 +157,8 @@ impl SlotTables {
             changes: None,
             lookups: Cell::default(),
             expired: 0,
+            served: Vec::new(),
+            draws: Cell::default(),
         }
     }
 
@@ -327,7 +336,7 @@ impl SlotTables {
 
     /// The same, by looking at every one of them.
     pub(super) fn recomputed_content_hash(&self) -> u64 {
-        self.entries().map(Entry::content_hash).fold(0, u64::wrapping_add)
+        self.entries().map(Entry::recomputed_content_hash).fold(0, u64::wrapping_add)
     }
 
     /// References to all pages as they are now: later writes do not show through them.
@@ -399,7 +408,7 @@ impl SlotTables {
 
     /// Keys of dropped slots whose memory is not given back yet.
     pub(super) fn unreclaimed_keys(&self) -> usize {
-        self.discarded.keys()
+        self.discarded.keys() + self.discarded.subtrees()
     }
 
     /// All entries, slot by slot, in their tables' order.
@@ -463,5 +472,5 @@ impl SlotTables {
 #[inline]
 pub(super) fn cost_of(entry: &Entry) -> u64 {
     let expiry = if entry.expiry() == 0 { 0 } else { EXPIRY_OVERHEAD };
-    KEY_OVERHEAD + entry.len() as u64 + expiry
+    KEY_OVERHEAD + entry.len() as u64 + expiry + entry.large().map_or(0, Large::cost)
 }

@@ -9,6 +9,7 @@ use sunstar_base::{
 };
 
 use super::annex::Annex;
+use super::collection::{Form, Progress};
 use super::machine::Applied;
 use super::offsets::{self, Offsets};
 use super::ownership::{Arrival, Ownership, SlotState, hash_of};
@@ -21,6 +22,9 @@ pub(super) const FIRST_FORMAT: u16 = 4;
 
 /// Version of the format since.
 pub(super) const FORMAT: u16 = 5;
+
+/// Bytes after which a part of a large collection ends. Fixed, so that all replicas write the same records.
+const PART_BYTES: usize = 4 << 10;
 
 /// Kinds of records; each begins with its kind in one byte.
 pub(super) mod kind {
@@ -73,6 +77,8 @@ pub struct Snapshot {
     written: u64,
     /// What is to be written next.
     next: Next,
+    /// How much of the next entry is written, if it is a large collection.
+    progress: Progress,
 }
 
 /// What is to be written next.
@@ -125,6 +131,7 @@ impl Snapshot {
             content,
             written: 0,
             next: Next::Header,
+            progress: Progress::default(),
         }
     }
 
@@ -139,7 +146,7 @@ impl Snapshot {
     }
 
     /// The next piece: of at least `about_bytes` unless it is the last one, and longer than that by
-    /// one key with its value at most. `None` after the last one.
+    /// one record at most. `None` after the last one.
     ///
     /// # Panics
     /// If what was written is not what the machine's hash stands for: then memory is damaged, and such
@@ -269,12 +276,15 @@ impl Snapshot {
         let Some(page) = self.pages.get_mut(number) else { return Next::End };
         match page.as_deref().and_then(|page| page.entry(place, from)) {
             Some(entry) => {
-                if from == 0 {
+                if from == 0 && self.progress == Progress::default() {
                     encode_slot(out, slot);
                 }
-                encode_entry(out, entry);
-                self.written = self.written.wrapping_add(entry.content_hash());
-                Next::Slot(slot, from + 1)
+                let (form, value, rest) = entry.part(None, self.progress, PART_BYTES);
+                encode_entry(out, entry, form, &value);
+                let hash = entry.name().record_hash(form, &value, entry.meta());
+                self.written = self.written.wrapping_add(hash);
+                self.progress = rest.unwrap_or_default();
+                Next::Slot(slot, from + usize::from(rest.is_none()))
             }
             None if page.is_none() || place + 1 == PAGE_SLOTS => {
                 *page = None::<Rc<Page>>;
@@ -329,11 +339,11 @@ fn encode_slot(out: &mut Vec<u8>, slot: usize) {
     out.extend_from_slice(&number.to_le_bytes());
 }
 
-fn encode_entry(out: &mut Vec<u8>, entry: &Entry) {
-    let (key, value, Meta { version, expiry }) = (entry.key(), entry.value(), entry.meta());
+fn encode_entry(out: &mut Vec<u8>, entry: &Entry, form: Form, value: &[u8]) {
+    let (key, Meta { version, expiry }) = (entry.key(), entry.meta());
     let ours = if entry.is_record() { flag::OURS } else { 0 };
     let expires = if expiry == 0 { 0 } else { flag::EXPIRES };
-    out.extend_from_slice(&[kind::ENTRY, ours | expires]);
+    out.extend_from_slice(&[kind::ENTRY, ours | expires | form.flags()]);
     for part in [key, value] {
         let length = u32::try_from(part.len()).expect("keys and values are far below 4 GiB");
         out.extend_from_slice(&length.to_le_bytes());

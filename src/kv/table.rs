@@ -9,7 +9,7 @@
 //! From the ninth key on a vector and a hash index take over.
 //!
 //! Tables are reference-counted: a clone shares its content, and the first write to either copies what
-//! it touches: a block of eight keys with their values, the index if keys come or go.
+//! it touches: a block of a few keys with their values, the index if keys come or go.
 
 mod entry;
 

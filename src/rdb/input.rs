@@ -47,13 +47,27 @@ impl<R: Read> Input<R> {
 
     /// Reads a string. One of more than [`VALUE_MAX`] bytes is skipped, and is `None`.
     pub(crate) fn string(&mut self) -> Result<Option<Vec<u8>>, Error> {
+        self.string_within(VALUE_MAX)
+    }
+
+    /// The text of a score in the oldest encoding of sorted sets.
+    pub(crate) fn decimal(&mut self) -> Result<Vec<u8>, Error> {
+        match self.byte()? {
+            253 => Ok(b"nan".into()),
+            254 => Ok(b"inf".into()),
+            255 => Ok(b"-inf".into()),
+            digits => self.bytes(digits.into()),
+        }
+    }
+
+    pub(crate) fn string_within(&mut self, limit: usize) -> Result<Option<Vec<u8>>, Error> {
         match self.encoding()? {
             Encoding::Integer(number) => Ok(Some(Decimal::new(number).as_slice().to_vec())),
-            Encoding::Plain(length) => match within(length, VALUE_MAX) {
+            Encoding::Plain(length) => match within(length, limit) {
                 Some(length) => self.bytes(length).map(Some),
                 None => self.skip(length).map(|()| None),
             },
-            Encoding::Compressed { stored, length } => match within(length, VALUE_MAX) {
+            Encoding::Compressed { stored, length } => match within(length, limit) {
                 Some(length) => self.decompress(stored, length).map(Some),
                 None => self.skip(stored).map(|()| None),
             },

@@ -5,19 +5,22 @@
 //! payload:  type value   version (2 bytes)   CRC-64
 //! ```
 //!
-//! [`Reader`] and [`Writer`] stream, and hold one key at a time. Strings are decoded. Values of other types carry no
+//! [`Reader`] and [`Writer`] stream, and hold one key at a time. Strings and collections are decoded. Other types carry no
 //! total length, so `value.rs` walks their structure to skip them. To support such a type, give [`Value`] a variant and
 //! decode it there; the compiler then points at `RESTORE` and the importer.
 //!
 //! Source: `rdb.h` of Redis 7.4 and Valkey 9, and the files in `fixtures`, which those servers wrote.
 
+mod collection;
 mod error;
 mod input;
+mod packed;
 pub mod payload;
 mod reader;
 mod value;
 mod writer;
 
+pub use collection::{Collection, Type};
 pub use error::Error;
 pub use reader::{Item, Reader, Record};
 pub use value::{Kind, Value};

@@ -5,7 +5,7 @@
 
 use crate::input::Input;
 use crate::writer::push_string;
-use crate::{CRC, Error, REDIS_VERSION_MAX, VALKEY_VERSION, Value, code, value};
+use crate::{CRC, Collection, Error, REDIS_VERSION_MAX, VALKEY_VERSION, Value, code, value};
 
 /// Bytes by which a payload is longer than its string, at most: type, length, version and checksum.
 const OVERHEAD_MAX: usize = 1 + 5 + 2 + 8;
@@ -18,6 +18,17 @@ pub fn of_string(value: &[u8]) -> Vec<u8> {
     let mut payload = Vec::with_capacity(value.len() + OVERHEAD_MAX);
     payload.push(code::STRING);
     push_string(&mut payload, value);
+    seal(payload)
+}
+
+/// The payload of a collection.
+pub fn of_collection(collection: &Collection) -> Vec<u8> {
+    let mut payload = vec![collection.kind() as u8];
+    collection.write(&mut payload);
+    seal(payload)
+}
+
+fn seal(mut payload: Vec<u8>) -> Vec<u8> {
     payload.extend(VERSION.to_le_bytes());
     payload.extend(CRC.checksum(&payload).to_le_bytes());
     payload
@@ -28,6 +39,14 @@ pub fn of_string(value: &[u8]) -> Vec<u8> {
 /// # Errors
 /// [`Error::Checksum`] or [`Error::Version`] if the last ten bytes are wrong, others if the value is malformed.
 pub fn read(payload: &[u8]) -> Result<Value, Error> {
+    read_within(payload, usize::MAX)
+}
+
+/// The same, but a collection that expands to more than about `size_max` bytes is [`Value::TooLarge`].
+///
+/// # Errors
+/// As [`read`].
+pub fn read_within(payload: &[u8], size_max: usize) -> Result<Value, Error> {
     let (covered, checksum) = payload.split_last_chunk().ok_or(Error::Checksum)?;
     let (body, version) = covered.split_last_chunk().ok_or(Error::Checksum)?;
     let version = u16::from_le_bytes(*version);
@@ -39,5 +58,5 @@ pub fn read(payload: &[u8]) -> Result<Value, Error> {
     }
     let mut input = Input::new(body);
     let code = input.byte()?;
-    value::read(&mut input, code, version)
+    value::read(&mut input, code, version, size_max)
 }

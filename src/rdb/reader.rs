@@ -98,7 +98,7 @@ impl<R: Read> Reader<R> {
                 }
                 code => {
                     let key = input.string()?;
-                    let value = value::read(input, code, self.version)?;
+                    let value = value::read(input, code, self.version, usize::MAX)?;
                     break Item::Key(Record { database: self.database, key, value, expiry_ms });
                 }
             }

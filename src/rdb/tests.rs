@@ -26,13 +26,42 @@ fn other(name: &str, kind: &str) -> Item {
     key(name, Value::Unsupported(Kind(kind.into())), None)
 }
 
+const EXPIRING: &str = "hash with expiring fields";
+
+/// `elements`: each `name=value`.
+fn holding(name: &str, kind: Type, elements: &str) -> Item {
+    let mut collection = Collection::new(kind);
+    for (name, value) in elements.split(' ').filter_map(|element| element.split_once('=')) {
+        match kind {
+            Type::SortedSet => {
+                collection.push(name.as_bytes(), &value.parse::<f64>().unwrap().to_le_bytes())
+            }
+            _ => collection.push(name.as_bytes(), value.as_bytes()),
+        }
+    }
+    key(name, Value::Collection(collection), None)
+}
+
+/// Servers write the elements of hash tables in any order.
+fn by_name(mut item: Item) -> Item {
+    if let Item::Key(Record { value: Value::Collection(collection), .. }) = &mut item {
+        let unsorted = std::mem::replace(collection, Collection::new(collection.kind()));
+        let mut elements: Vec<_> = unsorted.elements().collect();
+        elements.sort_by_key(|[name, _]| *name);
+        for [name, value] in elements {
+            collection.push(name, value);
+        }
+    }
+    item
+}
+
 /// A snapshot of version 12 without a checksum.
 fn snapshot(body: &[u8]) -> Vec<u8> {
     [b"REDIS0012", body, b"\xff\0\0\0\0\0\0\0\0"].concat()
 }
 
 #[test]
-fn real_snapshots_give_their_strings_and_name_all_else() {
+fn real_snapshots_give_their_values_and_name_all_else() {
     let string = |name, value: &str, expiry| key(name, Value::String(value.into()), expiry);
     let mut expected = vec![
         string("string:plain", "hello", None),
@@ -42,11 +71,31 @@ fn real_snapshots_give_their_strings_and_name_all_else() {
         string("string:lzf", &"abc".repeat(100), None),
         string("string:expires", "soon", Some(4_102_444_800_123)),
     ];
-    let others = "list:a set:numbers set:small set:large zset:small zset:large hash:small hash:large \
-                  hash:small-expiring hash:large-expiring stream:a";
-    expected.extend(others.split(' ').map(|name| other(name, name.split(':').next().unwrap())));
-    for (fixture, (libraries, database)) in FIXTURES.iter().zip([(0, 3), (1, 3), (1, 0), (1, 3)]) {
-        let mut found = items(fixture).unwrap();
+    let long = "x".repeat(100);
+    expected.extend([
+        holding("list:a", Type::List, "=1 =b"),
+        holding("set:numbers", Type::Set, "1= 2="),
+        holding("set:small", Type::Set, "a= b="),
+        holding("set:large", Type::Set, &format!("a= {long}=")),
+        holding("zset:small", Type::SortedSet, "a=1"),
+        holding("zset:large", Type::SortedSet, &format!("a=1.5 {long}=inf")),
+        holding("hash:small", Type::Hash, "a=1"),
+        holding("hash:large", Type::Hash, &format!("a={long}")),
+        other("stream:a", "stream"),
+    ]);
+    let traits = [(0, 3, false), (1, 3, false), (1, 0, true), (1, 3, true)];
+    for (fixture, (libraries, database, fields_expire)) in FIXTURES.iter().zip(traits) {
+        let mut expected = expected.clone();
+        expected.extend([("hash:small-expiring", "1"), ("hash:large-expiring", &long)].map(
+            |(name, a)| {
+                if fields_expire {
+                    other(name, EXPIRING)
+                } else {
+                    holding(name, Type::Hash, &format!("a={a} b=2"))
+                }
+            },
+        ));
+        let mut found: Vec<_> = items(fixture).unwrap().into_iter().map(by_name).collect();
         assert!(expected.iter().all(|item| found.contains(item)), "{found:?}");
         found.retain(|item| !expected.contains(item));
         assert!(matches!(found.pop(), Some(Item::Key(last)) if last.database == database));
@@ -55,16 +104,19 @@ fn real_snapshots_give_their_strings_and_name_all_else() {
 }
 
 #[test]
-fn encodings_that_the_fixtures_lack_are_skipped() {
+fn encodings_that_the_fixtures_lack_are_read_or_skipped() {
     const MODULE: &[u8] =
         b"\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x02\x02\x01\x05\x03four\x04eight...\x05\x01s\0";
     let cases: [(&[u8], Item); 10] = [
-        (b"\x01\x01k\x02\x01a\xc0\x01", other("k", "list")),
-        (b"\x03\x01k\x02\x01a\x031.5\x01b\xfe", other("k", "zset")),
-        (b"\x09\x01k\x02..", other("k", "hash")),
-        (b"\x0a\x01k\x02..", other("k", "list")),
-        (b"\x16\x01k\x01\0\x01f\x01v", other("k", "hash")),
-        (b"\x17\x01k\x02..", other("k", "hash")),
+        (b"\x01\x01k\x02\x01a\xc0\x01", holding("k", Type::List, "=a =1")),
+        (b"\x03\x01k\x02\x01a\x031.5\x01b\xfe", holding("k", Type::SortedSet, "a=1.5 b=inf")),
+        (b"\x09\x01k\x08\x01\x01f\x01\x01v.\xff", holding("k", Type::Hash, "f=v")),
+        (
+            b"\x0a\x01k\x14\x14\0\0\0\x0f\0\0\0\x02\0\0\xf0\xfe\xff\xff\x05\x40\x01x\xff",
+            holding("k", Type::List, "=-2 =x"),
+        ),
+        (b"\x16\x01k\x01\0\x01f\x01v", other("k", EXPIRING)),
+        (b"\x17\x01k\x02..", other("k", EXPIRING)),
         (&[b"\x07\x01k", MODULE].concat(), other("k", "ReJSON-RL")),
         (&[b"\xf7", MODULE].concat(), Item::ModuleData(Kind("ReJSON-RL".into()))),
         (b"\xf6\x01n\x03LUA\x01\x01d\x01c", Item::Functions(b"n".into())),

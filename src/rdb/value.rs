@@ -3,22 +3,25 @@
 use std::fmt;
 use std::io::Read;
 
+use crate::collection::{self, Collection};
 use crate::input::Input;
 use crate::{Error, VALKEY_VERSION, code};
-use Field::{Bytes, Lengths, Repeated, Score, Text};
+use Field::{Bytes, Lengths, Repeated, Text};
 
 /// What a key holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
     /// A string, which includes counters and bitmaps.
     String(Vec<u8>),
-    /// A string above the limit for values. It was skipped.
+    /// A hash, list, set or sorted set.
+    Collection(Collection),
+    /// A string or an element above the limit for values. It was skipped.
     TooLarge,
     /// A type that is not decoded. It was skipped.
     Unsupported(Kind),
 }
 
-/// The name of a type, as Redis' command `TYPE` gives it: `hash`, `zset`, or a module's, such as `ReJSON-RL`.
+/// The name of a type, as Redis' command `TYPE` gives it: `stream`, or a module's, such as `ReJSON-RL`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Kind(pub String);
 
@@ -37,12 +40,11 @@ pub(crate) enum Field {
     Lengths(u8),
     /// A string, which may hold a packed collection.
     Text,
-    /// A floating-point number in decimal.
-    Score,
     /// A count, and so many times these fields.
     Repeated(&'static [Self]),
 }
 
+const EXPIRING_HASH: &str = "hash with expiring fields";
 const MODULE: u8 = 7;
 const DATE: Field = Bytes(8);
 const STREAM_ID: Field = Bytes(16);
@@ -53,7 +55,15 @@ const ACTIVE_CONSUMERS: Field = Repeated(&[Text, DATE, DATE, Repeated(&[STREAM_I
 const EXPIRING_FIELDS: Field = Repeated(&[Lengths(1), Text, Text]);
 
 /// Reads a value whose type has this code in this version of the format.
-pub(crate) fn read(input: &mut Input<impl Read>, code: u8, version: u16) -> Result<Value, Error> {
+pub(crate) fn read(
+    input: &mut Input<impl Read>,
+    code: u8,
+    version: u16,
+    size_max: usize,
+) -> Result<Value, Error> {
+    if let Some(kind) = collection::type_of(code) {
+        return collection::read(input, (code, kind), size_max);
+    }
     match code {
         code::STRING => Ok(input.string()?.map_or(Value::TooLarge, Value::String)),
         MODULE => skip_module(input).map(Value::Unsupported),
@@ -66,23 +76,8 @@ pub(crate) fn read(input: &mut Input<impl Read>, code: u8, version: u16) -> Resu
 }
 
 /// Type 6 is absent: only the module that wrote such a value, in a release candidate of Redis 4, knows its length.
-#[expect(clippy::match_same_arms, reason = "equal layouts hold different contents")]
 fn layout(code: u8, version: u16) -> Option<(&'static str, &'static [Field])> {
     Some(match code {
-        // Element by element.
-        1 => ("list", &[Repeated(&[Text])]),
-        2 => ("set", &[Repeated(&[Text])]),
-        3 => ("zset", &[Repeated(&[Text, Score])]),
-        4 => ("hash", &[Repeated(&[Text, Text])]),
-        5 => ("zset", &[Repeated(&[Text, Bytes(8)])]),
-        // One zipmap, ziplist, intset or listpack.
-        9 | 13 | 16 => ("hash", &[Text]),
-        10 => ("list", &[Text]),
-        11 | 20 => ("set", &[Text]),
-        12 | 17 => ("zset", &[Text]),
-        // Quicklists.
-        14 => ("list", &[Repeated(&[Text])]),
-        18 => ("list", &[Repeated(&[Lengths(1), Text])]),
         // Entries, counters and consumer groups.
         15 => (
             "stream",
@@ -96,13 +91,12 @@ fn layout(code: u8, version: u16) -> Option<(&'static str, &'static [Field])> {
             "stream",
             &[STREAM_NODES, Lengths(8), Repeated(&[Text, Lengths(3), PENDING, ACTIVE_CONSUMERS])],
         ),
-        // Hashes whose fields expire.
-        22 if version == VALKEY_VERSION => ("hash", &[Repeated(&[Text, Text, DATE])]),
+        22 if version == VALKEY_VERSION => (EXPIRING_HASH, &[Repeated(&[Text, Text, DATE])]),
         _ if version == VALKEY_VERSION => return None,
-        22 => ("hash", &[EXPIRING_FIELDS]),
-        23 => ("hash", &[Text]),
-        24 => ("hash", &[DATE, EXPIRING_FIELDS]),
-        25 => ("hash", &[DATE, Text]),
+        22 => (EXPIRING_HASH, &[EXPIRING_FIELDS]),
+        23 => (EXPIRING_HASH, &[Text]),
+        24 => (EXPIRING_HASH, &[DATE, EXPIRING_FIELDS]),
+        25 => (EXPIRING_HASH, &[DATE, Text]),
         _ => return None,
     })
 }
@@ -113,11 +107,6 @@ pub(crate) fn skip(input: &mut Input<impl Read>, fields: &[Field]) -> Result<(),
         Bytes(count) => input.skip(count),
         Lengths(count) => (0..count).try_for_each(|_| input.length().map(drop)),
         Text => input.skip_string(),
-        Score => match input.byte()? {
-            // Not a number, and the infinities.
-            253.. => Ok(()),
-            digits => input.skip(digits.into()),
-        },
         Repeated(fields) => (0..input.length()?).try_for_each(|_| skip(input, fields)),
     })
 }

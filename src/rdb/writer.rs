@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use sunstar_base::decimal;
 
-use crate::{CRC, Digest, code};
+use crate::{CRC, Collection, Digest, code};
 
 /// Writes database 0 in version 9, which Redis 5 and later and every Valkey load. It buffers its output.
 pub struct Writer<W> {
@@ -28,13 +28,35 @@ impl<W: Write> Writer<W> {
     /// # Errors
     /// If the sink fails.
     pub fn string(&mut self, key: &[u8], value: &[u8], expiry_ms: Option<i64>) -> io::Result<()> {
+        self.record((code::STRING, key), expiry_ms, |out| push_string(out, value))
+    }
+
+    /// Adds a collection in the same way.
+    ///
+    /// # Errors
+    /// If the sink fails.
+    pub fn collection(
+        &mut self,
+        key: &[u8],
+        value: &Collection,
+        expiry_ms: Option<i64>,
+    ) -> io::Result<()> {
+        self.record((value.kind() as u8, key), expiry_ms, |out| value.write(out))
+    }
+
+    fn record(
+        &mut self,
+        (kind, key): (u8, &[u8]),
+        expiry_ms: Option<i64>,
+        write_value: impl FnOnce(&mut Vec<u8>),
+    ) -> io::Result<()> {
         if let Some(expiry_ms) = expiry_ms {
             self.buffer.push(code::EXPIRY_MS);
             self.buffer.extend(expiry_ms.to_le_bytes());
         }
-        self.buffer.push(code::STRING);
+        self.buffer.push(kind);
         push_string(&mut self.buffer, key);
-        push_string(&mut self.buffer, value);
+        write_value(&mut self.buffer);
         if self.buffer.len() < BUFFER_BYTES { Ok(()) } else { self.drain() }
     }
 
@@ -70,11 +92,15 @@ pub(crate) fn push_string(out: &mut Vec<u8>, text: &[u8]) {
         out.extend(&number.to_le_bytes()[..width]);
         return;
     }
-    let length = u32::try_from(text.len()).expect("values are far below 4 GiB");
+    push_length(out, text.len());
+    out.extend_from_slice(text);
+}
+
+pub(crate) fn push_length(out: &mut Vec<u8>, length: usize) {
+    let length = u32::try_from(length).expect("sizes and counts are far below four billion");
     match length.to_be_bytes() {
         [0, 0, 0, low @ ..0x40] => out.push(low),
         [0, 0, high @ ..0x40, low] => out.extend([0x40 | high, low]),
         bytes => out.extend([0x80].into_iter().chain(bytes)),
     }
-    out.extend_from_slice(text);
 }

@@ -305,6 +305,7 @@ pub(crate) fn status_of(status: kv::Status) -> wire_client::Status {
         kv::Status::NotFound => wire_client::Status::NotFound,
         kv::Status::CompareFailed => wire_client::Status::CompareFailed,
         kv::Status::WrongSlot => wire_client::Status::WrongSlot,
+        kv::Status::WrongType => wire_client::Status::WrongType,
         kv::Status::NotANumber => wire_client::Status::NotANumber,
         kv::Status::Overflow => wire_client::Status::Overflow,
         kv::Status::ValueTooLarge => wire_client::Status::ValueTooLarge,

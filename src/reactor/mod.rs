@@ -179,7 +179,8 @@ impl Reactor {
             Input::LimitMesh { nodes } => self.core.peers.limit_mesh(nodes),
             Input::WallClock { offset } => self.wall_clock_set(now, offset),
             // What a closed connection still awaits runs its course: a hang-up undoes no command.
-            Input::ClientClosed { .. } | Input::Tick => {}
+            Input::ClientClosed { connection } => self.suspend_waiters(now, connection),
+            Input::Tick => {}
         }
     }
 

@@ -2,9 +2,9 @@
 
 use sunstar_base::{ConnectionId, Mistake, Time, makes};
 use sunstar_client::{Applied, Effect, Outcome, Rejection, Reply};
-use sunstar_wire::resp::Writer;
+use sunstar_wire::resp::{Writer, elements_of};
 
-use super::connection::{Connection, ReplyMode};
+use super::connection::{Connection, ReplyMode, Way};
 use super::data::NOT_AN_INTEGER;
 use super::errand::Step;
 use super::reach::Reach;
@@ -65,6 +65,11 @@ impl Pending {
         Self { connection, place, silent, shape, command, reach, offset, began }
     }
 
+    /// Whether it is a step of a blocking command. No other call keeps its connection to itself.
+    pub(super) fn is_blocking(&self) -> bool {
+        self.reach.way == Way::Node
+    }
+
     /// Writes the reply.
     pub(super) fn answer(&self, outcome: &Outcome<'_>, writer: &mut Writer<'_>) {
         match outcome {
@@ -84,11 +89,7 @@ impl Pending {
             (Shape::Value, Effect::Done) => writer.bulk(applied.value),
             (Shape::Value, _) => writer.null(),
             (Shape::Transaction, _) if applied.value == b"_\r\n" => writer.null_array(),
-            (Shape::Reply | Shape::Transaction, _) => {
-                if writer.resp3(applied.value).is_err() {
-                    writer.error(UNREADABLE);
-                }
-            }
+            (Shape::Reply | Shape::Transaction, _) => write_encoded(applied.value, writer),
         }
     }
 }
@@ -103,6 +104,24 @@ pub(super) fn reply_of(outcome: &Outcome<'_>) -> Result<Reply, String> {
         },
         Outcome::Rejected(rejection) => Err(refusal(*rejection)),
         Outcome::Unknown(_) => Err(UNCERTAIN.to_owned()),
+    }
+}
+
+/// The replies to a transaction's commands, still encoded; `None` if a watched key had changed.
+pub(super) fn replies_of(outcome: &Outcome<'_>) -> Result<Option<Vec<Vec<u8>>>, String> {
+    if let Outcome::Applied(applied) = outcome
+        && let Some(replies) = elements_of(applied.value)
+    {
+        return Ok(Some(replies.into_iter().map(Vec::from).collect()));
+    }
+    reply_of(outcome).map(|_| None)
+}
+
+/// Writes the reply to a call in the connection's protocol.
+#[inline]
+pub(super) fn write_encoded(reply: &[u8], writer: &mut Writer<'_>) {
+    if writer.resp3(reply).is_err() {
+        writer.error(UNREADABLE);
     }
 }
 
@@ -135,8 +154,11 @@ pub(super) fn write_array(values: &[Reply], writer: &mut Writer<'_>) {
 
 /// What is said of a command that did not and will not happen. Clients of Redis send a command again
 /// by themselves after `CLUSTERDOWN` and `TRYAGAIN`.
-fn refusal(rejection: Rejection) -> String {
+pub(super) fn refusal(rejection: Rejection) -> String {
     match rejection {
+        Rejection::WrongType => {
+            "WRONGTYPE Operation against a key holding the wrong kind of value".to_owned()
+        }
         Rejection::NotANumber => NOT_AN_INTEGER.to_owned(),
         Rejection::Overflow => "ERR increment or decrement would overflow".to_owned(),
         Rejection::ValueTooLarge => {

@@ -2,15 +2,15 @@
 
 use std::fmt::Write as _;
 
-use sunstar_base::limits::VALUE_MAX;
+use sunstar_base::limits::{CALL_REPLY_MAX, VALUE_MAX};
 use sunstar_wire::resp::{Limits, ProtocolError, RequestParser, Step};
 
 use super::connection::{Connection, QUERY_MAX, ReplyMode};
 use super::gateway::Gateway;
 use super::table::{Args, Called, Command, Handler, Run, Verdict, Word, find};
 
-/// What a command may be made of. The payload of `RESTORE` is up to 16 bytes longer than its value.
-pub(super) const LIMITS: Limits = Limits { argument_max: VALUE_MAX + 16, arguments_max: 1 << 20 };
+/// What a command may be made of. The payload of `RESTORE` is as long as a reply to `DUMP`.
+pub(super) const LIMITS: Limits = Limits { argument_max: CALL_REPLY_MAX, arguments_max: 1 << 20 };
 
 /// The same before the client has logged in.
 const STRANGERS_LIMITS: Limits = Limits { argument_max: 16 << 10, arguments_max: 10 };

@@ -216,7 +216,7 @@ fn flags_of(client: &Connection) -> String {
     let flags = [
         (client.monitors, 'O'),
         (client.transaction.is_some(), 'x'),
-        (client.is_postponed, 'b'),
+        (client.is_blocked(), 'b'),
         (client.tracking.is_some(), 't'),
         (client.is_listener(), 'B'),
         (client.is_closing, 'c'),

@@ -8,7 +8,9 @@ use super::connection::Connection;
 use super::gateway::Gateway;
 use super::keys;
 use super::synopsis::Synopsis;
-use super::table::{Args, COMMANDS, Called, Keys, Verdict, Word, accepts, find, find_called};
+use super::table::{
+    Args, COMMANDS, Called, Keys, Search, Verdict, Word, accepts, find, find_called,
+};
 use super::tips::tips_for;
 
 const FLAGS: &str = "loading stale";
@@ -133,28 +135,45 @@ fn specify(called: Called, writer: &mut Writer<'_>) {
         }
         writer.text("flags");
         access(keys, writer);
-        writer.text("begin_search");
-        writer.map(2);
-        writer.text("type");
-        writer.text("index");
-        writer.text("spec");
-        writer.map(1);
-        writer.text("index");
-        writer.integer(i64::from(keys.first));
-        writer.text("find_keys");
-        writer.map(2);
-        writer.text("type");
-        writer.text("range");
-        writer.text("spec");
-        writer.map(3);
-        writer.text("lastkey");
-        let last = if keys.last < 0 { keys.last } else { keys.last - keys.first };
-        writer.integer(i64::from(last));
-        writer.text("keystep");
-        writer.integer(i64::from(keys.step));
-        writer.text("limit");
-        writer.integer(0);
+        locate(keys, writer);
     }
+}
+
+fn locate(keys: &Keys, writer: &mut Writer<'_>) {
+    let mut step = |name, kind, keyword: Option<&str>, numbers: &[(&str, i32)]| {
+        writer.text(name);
+        writer.map(2);
+        for text in ["type", kind, "spec"] {
+            writer.text(text);
+        }
+        writer.map(numbers.len() + usize::from(keyword.is_some()));
+        if let Some(keyword) = keyword {
+            writer.text("keyword");
+            writer.text(keyword);
+        }
+        for &(field, number) in numbers {
+            writer.text(field);
+            writer.integer(number.into());
+        }
+    };
+    match keys.search() {
+        Search::Range | Search::Counted => {
+            step("begin_search", "index", None, &[("index", keys.first)]);
+        }
+        Search::Keyword(word) => {
+            step("begin_search", "keyword", Some(word), &[("startfrom", keys.first)]);
+        }
+        Search::SortPatterns | Search::SortStore => step("begin_search", "unknown", None, &[]),
+    }
+    let last = if keys.last < 0 { keys.last } else { keys.last - keys.first };
+    let (kind, numbers): (_, &[_]) = match keys.search() {
+        Search::Range | Search::Keyword(_) => {
+            ("range", &[("lastkey", last), ("keystep", keys.step.max(1)), ("limit", 0)])
+        }
+        Search::Counted => ("keynum", &[("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]),
+        Search::SortPatterns | Search::SortStore => ("unknown", &[]),
+    };
+    step("find_keys", kind, None, numbers);
 }
 
 fn access(keys: &Keys, writer: &mut Writer<'_>) {

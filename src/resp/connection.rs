@@ -7,6 +7,7 @@ use sunstar_acl::{DEFAULT_USER, Login};
 use sunstar_base::{ConnectionId, Slot, Time};
 use sunstar_wire::resp::{Passing, Protocol, RequestParser, Writer};
 
+use super::blocking::Blocked;
 use super::logged_reads::LoggedReads;
 use super::notes::Notes;
 use super::reach::{Reach, Reached};
@@ -135,6 +136,8 @@ pub(super) struct Connection {
     pub(super) transaction: Option<Box<Transaction>>,
     /// What is left of one that is being carried out piece by piece.
     pub(super) script: Option<Box<Script>>,
+    /// Its command that may wait for an element.
+    pub(super) blocked: Option<Box<Blocked>>,
     /// Keys that are watched, all of one slot.
     pub(super) watched: Vec<Watched>,
     /// Places of replies from the first awaited one on; empty: all is answered.
@@ -210,6 +213,7 @@ impl Connection {
             failure: None,
             transaction: None,
             script: None,
+            blocked: None,
             watched: Vec::new(),
             places: VecDeque::new(),
             first: 0,
@@ -281,6 +285,11 @@ impl Connection {
     /// Whether its commands wait for anything.
     pub(super) const fn is_waiting(&self) -> bool {
         self.under_way > 0 || self.is_postponed || self.is_full
+    }
+
+    /// Whether it waits for an element or for the end of a pause.
+    pub(super) const fn is_blocked(&self) -> bool {
+        self.is_postponed || self.blocked.is_some()
     }
 
     /// Whether a command is under way that is to be alone.

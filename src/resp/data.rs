@@ -27,10 +27,11 @@ impl Gateway {
         let way = if command.reads() { Way::Read } else { Way::Write };
         let (key, slot) = match keys::slot_of(keys::of(command, args)) {
             Ok(Some(found)) => found,
+            _ if !state.takes(way) => return Verdict::Wait,
+            // Its count of keys is wrong. Any group can say how.
             Ok(None) => {
-                return self.reject(state, command, "ERR Invalid arguments specified for command");
+                return self.begin_keyed(state, (command, native), way.into(), args.at(0), args);
             }
-            Err(_) if !state.takes(way) => return Verdict::Wait,
             Err(unfit) => {
                 let spread = if self.settings.forward && unfit == Unfit::CrossSlot {
                     self.spread(state, (command, way), args)
@@ -42,6 +43,11 @@ impl Gateway {
         };
         if let Some(moved) = self.moved(state, slot, way) {
             return self.reject(state, command, &moved);
+        }
+        if native == Native::Blocking {
+            let mut call = Vec::new();
+            write_call(command, args, &mut call);
+            return self.block(state, command, slot, call);
         }
         let Some(reach) = self.admit(state, command, way, slot) else { return Verdict::Wait };
         let native = if reach.way == Way::LoggedRead { Native::Call } else { native };
@@ -197,6 +203,6 @@ fn native_command<'a>(
             (client::Command::Increment { key, delta }, Shape::Number)
         }
         Native::Delete if args.len() == 2 => (client::Command::Delete { key }, Shape::Number),
-        Native::Set | Native::Delete | Native::Call => return Ok(None),
+        Native::Set | Native::Delete | Native::Call | Native::Blocking => return Ok(None),
     }))
 }

@@ -3,7 +3,8 @@
 use sunstar_base::ConnectionId;
 use sunstar_client::Outcome;
 
-use super::answers::{Shape, reply_of};
+use super::answers::{Shape, replies_of, reply_of};
+use super::blocking::Progress;
 use super::connection::Connection;
 use super::gateway::{Gateway, Output};
 
@@ -42,6 +43,12 @@ impl Gateway {
                 self.advance((errand, step), outcome, pending);
                 continue;
             }
+            if pending.is_blocking() {
+                let progress = Progress::of(&completion.outcome);
+                current = None;
+                self.advance_blocked(pending, &progress);
+                continue;
+            }
             if current.as_ref().is_none_or(|state| state.id != pending.connection) {
                 current = self.connections.get_mut(pending.connection);
                 self.answered.push(pending.connection);
@@ -57,7 +64,7 @@ impl Gateway {
                 state.out = self.spare_buffers.pop().unwrap_or_default();
             }
             let said = (pending.shape == Shape::Queued)
-                .then(|| state.learn_replies(reply_of(&completion.outcome)));
+                .then(|| state.learn_replies(replies_of(&completion.outcome)));
             state.settle(pending.place, pending.silent, |writer| match said {
                 Some(said) => said.tell(writer),
                 None => pending.answer(&completion.outcome, writer),

@@ -16,6 +16,7 @@ use sunstar_client::core::{Action, Core};
 
 use super::access::Access;
 use super::answers::Pending;
+use super::blocking::Ending;
 use super::books::Books;
 use super::connection::{AHEAD_MAX, Connection};
 use super::connections::Connections;
@@ -190,6 +191,8 @@ pub struct Gateway {
     pub(super) peak_bytes: u64,
     /// The node stops, and nobody can be named who is to be asked instead: nothing more is begun.
     pub(super) is_parting: bool,
+    /// The node stops: no client may wait for an element.
+    pub(super) is_stopping: bool,
 }
 
 impl Gateway {
@@ -238,6 +241,7 @@ impl Gateway {
             watched: Time(0),
             peak_bytes: 0,
             is_parting: false,
+            is_stopping: false,
         }
     }
 
@@ -288,6 +292,7 @@ impl Gateway {
 
     /// A client's connection is gone. What it has under way goes on.
     pub fn closed(&mut self, connection: ConnectionId) {
+        self.abandon_wait(connection);
         self.end_monitor(connection);
         self.end_tracking(connection);
         match self.connections.get_mut(connection) {
@@ -348,6 +353,8 @@ impl Gateway {
     /// others hear that they are to come again, elsewhere if they can.
     pub fn part(&mut self) {
         self.is_parting = self.settings.forward || self.view.map.nodes.len() == 1;
+        self.is_stopping = true;
+        self.unblock_clients(None, Ending::Stopping);
     }
 
     /// Whether every command that was begun has its reply, and none waits for its turn. What a pause holds back
@@ -457,6 +464,7 @@ impl Gateway {
 
     /// Closes a connection once what it was answered is sent.
     pub(super) fn close_other(&mut self, connection: ConnectionId) {
+        self.unblock(connection, Ending::Closing);
         if let Some(state) = self.connections.get_mut(connection) {
             state.is_closing = true;
             self.touched.push(connection);

@@ -15,6 +15,7 @@ use sunstar_acl::{Edit, EditAnswer, LogEntry, Reason};
 use sunstar_base::{Change, ConnectionId, Time};
 use sunstar_wire::resp::Writer;
 
+use super::blocking::Ending;
 use super::clients::Filter;
 use super::connection::{Connection, ReplyMode, Way};
 use super::copies::Counts;
@@ -54,6 +55,8 @@ pub(super) enum Question {
     Clients(Filter),
     /// To close these clients.
     Kill(Filter),
+    /// To end the wait of the client with this ID.
+    Unblock(u64, Ending),
     /// To hold commands back, or no longer.
     Pause(Option<Pause>),
     /// To take new settings.
@@ -106,7 +109,7 @@ pub(super) struct Report {
     /// The most bytes of state that it has seen the node hold.
     pub(super) peak_bytes: u64,
     pub(super) clients: usize,
-    /// Clients whose commands are held back.
+    /// Clients whose commands are held back or wait for an element.
     pub(super) postponed: usize,
     /// Bytes that connections hold.
     pub(super) client_bytes: usize,
@@ -265,6 +268,9 @@ impl Gateway {
         match question {
             Question::Clients(filter) => Part::Clients(self.lines_of(filter)),
             Question::Kill(filter) => Part::Count(self.kill(filter)),
+            Question::Unblock(client, ending) => {
+                Part::Count(self.unblock_clients(Some(*client), *ending))
+            }
             Question::Pause(pause) => {
                 self.pause(*pause);
                 Part::Done
@@ -312,7 +318,7 @@ impl Gateway {
             figures,
             peak_bytes: self.peak_bytes,
             clients: clients().filter(|client| !client.is_gone).count(),
-            postponed: clients().filter(|client| client.is_postponed).count(),
+            postponed: clients().filter(|client| client.is_blocked()).count(),
             client_bytes: clients().map(Connection::held).sum(),
             longest: (
                 clients().map(|client| client.query.len()).max().unwrap_or(0),

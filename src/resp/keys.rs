@@ -17,7 +17,9 @@ pub(super) fn named_by<'a>(
     keys: &'static [Keys],
     args: Args<'a>,
 ) -> impl Iterator<Item = (&'a [u8], &'static Keys)> + Clone {
-    keys.iter().flat_map(move |keys| keys.positions(args.len()).map(move |at| (args.at(at), keys)))
+    keys.iter().flat_map(move |keys| {
+        keys.find(args.len(), |at| args.at(at)).map(move |at| (args.at(at), keys))
+    })
 }
 
 /// Why keys cannot be those of one command.

@@ -211,7 +211,7 @@ impl Gateway {
         let mut parser = RequestParser::default();
         parser.step(bytes, &LIMITS).expect("it was parsed before");
         let args = Args::new(&parser, bytes);
-        let key = keys::of(command, args).next().expect("it was routed by a key");
+        let key = keys::of(command, args).next().unwrap_or(args.at(0));
         let submitted = self.submit_keyed((command, native), pending.reach, key, args);
         let (ticket, shape) = submitted.expect("it was accepted before");
         self.put_under_way(ticket, Pending { shape, ..pending });

@@ -45,6 +45,7 @@
 
 mod access;
 mod answers;
+mod blocking;
 mod books;
 mod burst;
 mod clients;

@@ -14,7 +14,7 @@ use super::connection::{Connection, Way};
 use super::data::write_call;
 use super::gateway::Gateway;
 use super::keys;
-use super::table::{Args, Keys, Run, Verdict, Word, find};
+use super::table::{Args, Keys, Native, Run, Verdict, Word, find};
 
 pub(super) static SESSION: &[Word] = &[
     Word {
@@ -75,6 +75,9 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let mut call = call_of([b"ONCE", key, args.at(2), args.at(3)]);
     write_call(inner, args.within(INNER), &mut gateway.call);
     call.extend_from_slice(&gateway.call);
+    if matches!(inner.run, Run::Keys(Native::Blocking)) {
+        return gateway.block(state, command, slot, call);
+    }
     let native = client::Command::Call { key, call: &call, reads: false };
     gateway.begin(state, command, (Way::Write, Shape::Reply), native)
 }

@@ -1,10 +1,12 @@
 //! `CLIENT`: what a connection is called, and what it wishes.
 
+use super::blocking::Ending;
 use super::burst::too_many;
 use super::clients::{info, kill, list};
 use super::connection::{Connection, ReplyMode};
 use super::data::{NOT_AN_INTEGER, integer};
 use super::gateway::Gateway;
+use super::inquiry::{Part, Question};
 use super::pause::{pause, unpause};
 use super::table::{Args, Verdict, Word};
 use super::tracking::{caching, get_redirection, tracking, tracking_info};
@@ -186,7 +188,7 @@ fn reply(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdi
     Verdict::Done
 }
 
-/// No command blocks a client: one that is held back by a pause is not blocked in this sense.
+/// A client that is held back by a pause is not blocked in this sense.
 fn unblock(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if args.len() > 4 {
         return gateway.refuse(state, &too_many(args));
@@ -195,9 +197,11 @@ fn unblock(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Ver
         let error = "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR";
         return gateway.refuse(state, error);
     }
-    if integer(args.at(2)).is_none() {
+    let Some(client) = integer(args.at(2)) else {
         return gateway.refuse(state, NOT_AN_INTEGER);
-    }
-    state.reply(|writer| writer.integer(0));
-    Verdict::Done
+    };
+    let ending = if args.is(3, "error") { Ending::Error } else { Ending::Timeout };
+    gateway.ask(state, Question::Unblock(client.cast_unsigned(), ending), |_, parts, writer| {
+        writer.integer(parts.iter().any(|part| matches!(part, Part::Count(1..))).into());
+    })
 }

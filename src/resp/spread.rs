@@ -59,7 +59,7 @@ impl Gateway {
         args: Args<'_>,
     ) -> Option<Verdict> {
         let [keys] = command.keys else { return None };
-        let width = usize::try_from(keys.step).expect("from 1 on");
+        let width = usize::try_from(keys.step).ok()?;
         let count = (args.len() - 1) / width;
         let sum = Sum::of(command, count)?;
         if !(args.len() - 1).is_multiple_of(width) {

@@ -9,6 +9,8 @@
 //!
 //! Source: "COMMAND DOCS" of Redis' documentation, and its commands' pages.
 
+mod collections;
+
 use sunstar_wire::resp::Writer;
 
 use super::table::Called;
@@ -149,7 +151,18 @@ const LINES: &[(&str, &str)] = &[
 ];
 
 /// Arguments of these names are keys.
-const KEYS: &[&str] = &["key", "key1", "key2", "newkey", "destkey", "source", "destination"];
+const KEYS: &[&str] = &[
+    "key",
+    "key1",
+    "key2",
+    "newkey",
+    "destkey",
+    "source",
+    "destination",
+    "sourcekey",
+    "src",
+    "dst",
+];
 
 /// Arguments of these names are whole numbers.
 const INTEGERS: &[&str] = &[
@@ -166,6 +179,12 @@ const INTEGERS: &[&str] = &[
     "index",
     "milliseconds",
     "min-match-len",
+    "len",
+    "limit",
+    "num-matches",
+    "numkeys",
+    "rank",
+    "stop",
     "numreplicas",
     "offset",
     "protover",
@@ -210,7 +229,8 @@ pub(super) struct Synopsis {
 impl Synopsis {
     pub(super) fn of(called: Called) -> Option<Self> {
         let name = called.to_string();
-        let &(_, mut line) = LINES.iter().find(|(own, _)| *own == name)?;
+        let &(_, mut line) =
+            LINES.iter().chain(collections::LINES).find(|(own, _)| *own == name)?;
         let arguments = match read(&mut line) {
             Argument { name: "", kind: Kind::Block(all), .. } => all,
             one => vec![one],
@@ -279,7 +299,20 @@ impl Argument {
             Kind::Value if KEYS.contains(&self.name) => "key",
             Kind::Value if INTEGERS.contains(&self.name) => "integer",
             Kind::Value if self.name.starts_with("unix-time") => "unix-time",
-            Kind::Value if self.name == "float-increment" => "double",
+            Kind::Value
+                if matches!(
+                    self.name,
+                    "float-increment"
+                        | "score"
+                        | "longitude"
+                        | "latitude"
+                        | "radius"
+                        | "width"
+                        | "height"
+                ) =>
+            {
+                "double"
+            }
             Kind::Value if self.name == "pattern" => "pattern",
             Kind::Value => "string",
         }
@@ -395,14 +428,16 @@ mod tests {
             if called.arity() != arity {
                 wrong.push(format!("{called}: {arity}, not {}", called.arity()));
             }
-            let has_keys = format!("{arguments:?}").contains("\"key");
-            assert!(
-                called.keys().is_empty() || has_keys || called.to_string() == "copy",
-                "{called}"
-            );
+            let has_keys =
+                KEYS.iter().any(|key| format!("{arguments:?}").contains(&format!("{key:?}")));
+            assert!(called.keys().is_empty() || has_keys, "{called}");
         }
         assert_eq!(wrong, [""; 0]);
-        assert_eq!(told, LINES.len(), "each line is some command's, and no two are one's");
+        assert_eq!(
+            told,
+            LINES.len() + collections::LINES.len(),
+            "each line is some command's, and no two are one's"
+        );
     }
 
     #[test]

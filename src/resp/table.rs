@@ -5,15 +5,18 @@
 
 mod bitmaps;
 mod cluster;
+mod collections;
 mod connection;
 mod generic;
+mod geo;
+mod hyperloglog;
 mod server;
 mod strings;
 mod transactions;
 
 use std::fmt;
 
-pub(super) use sunstar_base::signature::{Keys, accepts};
+pub(super) use sunstar_base::signature::{Keys, Search, accepts};
 use sunstar_base::signature::{Signature, is_readonly};
 use sunstar_wire::resp::{Protocol, RequestParser, Writer};
 
@@ -29,8 +32,11 @@ static SORTED: [Command; COUNT] = sorted();
 const GROUPS: &[&[Command]] = &[
     bitmaps::ROWS,
     cluster::ROWS,
+    collections::ROWS,
     connection::ROWS,
     generic::ROWS,
+    geo::ROWS,
+    hyperloglog::ROWS,
     server::ROWS,
     strings::ROWS,
     transactions::ROWS,
@@ -129,6 +135,8 @@ pub(super) enum Run {
 pub(super) enum Native {
     /// None but a call, which has the arguments as they are.
     Call,
+    /// A call that may wait for an element.
+    Blocking,
     Get,
     /// Without options; with them it is a call.
     Set,
@@ -229,7 +237,7 @@ impl Called {
     /// The keys as one run, which is all that older clients know of: first, last and step; zeros if there
     /// are none.
     pub(super) fn key_range(self) -> (i32, i32, i32) {
-        let all = self.keys().iter();
+        let all = self.keys().iter().filter(|keys| keys.search() == Search::Range);
         let Some(first) = all.clone().map(|keys| keys.first).min() else { return (0, 0, 0) };
         // What counts from the end is behind all that does not.
         let last = all.map(|keys| keys.last).max_by_key(|last| last.cast_unsigned());
@@ -248,6 +256,7 @@ impl Called {
             ("readonly", "@read"),
             ("admin", "@admin"),
             ("pubsub", "@pubsub"),
+            ("blocking", "@blocking"),
         ];
         let mut categories: Vec<&str> = Vec::new();
         categories.extend(of_flags.iter().filter(|(flag, _)| self.has(flag)).map(|(_, own)| own));
@@ -266,6 +275,15 @@ impl Called {
                 categories.push("@connection");
             }
             _ if matches!(name, "dbsize" | "flushall" | "flushdb") => categories.push("@keyspace"),
+            _ if name.starts_with("sort") => {
+                categories.extend(["@set", "@sortedset", "@list", "@dangerous"]);
+            }
+            "hash" => categories.push("@hash"),
+            "list" => categories.push("@list"),
+            "set" => categories.push("@set"),
+            "sorted-set" => categories.push("@sortedset"),
+            "geo" => categories.push("@geo"),
+            "hyperloglog" => categories.push("@hyperloglog"),
             "generic" => categories.push("@keyspace"),
             "string" => categories.push("@string"),
             "bitmap" => categories.push("@bitmap"),
@@ -290,6 +308,20 @@ impl Command {
     ) -> Self {
         let Signature { name, arity, flags, keys } = Signature::of(name);
         Self { name, arity, flags, keys, group, since, summary, run }
+    }
+
+    /// Such a command that always travels as a call.
+    const fn call(
+        name: &str,
+        group: &'static str,
+        since: &'static str,
+        summary: &'static str,
+    ) -> Self {
+        Self::shared(name, group, since, summary, Run::Keys(Native::Call))
+    }
+
+    const fn blocking(self) -> Self {
+        Self { run: Run::Keys(Native::Blocking), ..self }
     }
 
     /// Whether `name`, in any case, is its name.
@@ -351,6 +383,7 @@ const COUNT: usize = {
 };
 
 /// The rows of all groups, by name: each is put behind those whose names are lower.
+#[expect(clippy::large_stack_arrays, reason = "it runs only at compile time")]
 const fn sorted() -> [Command; COUNT] {
     let mut rows = [GROUPS[0][0]; COUNT];
     let (mut count, mut group) = (0, 0);

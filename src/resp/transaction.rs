@@ -21,10 +21,10 @@ use std::collections::VecDeque;
 use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, push_argument};
 use sunstar_base::limits::CALL_MAX;
-use sunstar_client::{self as client, Reply};
+use sunstar_client as client;
 use sunstar_wire::resp::{Limits, RequestParser, Writer};
 
-use super::answers::{Shape, write_reply};
+use super::answers::{Shape, write_encoded};
 use super::connection::{Connection, Way};
 use super::data::write_call;
 use super::gateway::Gateway;
@@ -120,7 +120,8 @@ impl Gateway {
         let transaction = state.transaction.as_mut().expect("looked at by the caller");
         match command.run {
             Run::Keys(_) | Run::Words(_)
-                if !called.keys().is_empty() && command.group != "transactions" =>
+                if keys::named_by(called.keys(), args).next().is_some()
+                    && command.group != "transactions" =>
             {
                 let keys = keys::named_by(called.keys(), args);
                 let mut slots = keys.map(|(key, _)| Slot::of_key(key));
@@ -176,8 +177,8 @@ impl Gateway {
             Calls::Awaited => return Verdict::Wait,
             Calls::Failed(error) => state.error(error),
             Calls::Answered(replies) => {
-                let reply = replies.next().unwrap_or(Reply::Null);
-                state.reply(|writer| write_reply(&reply, writer));
+                let reply = replies.next().unwrap_or_default();
+                state.reply(|writer| write_encoded(&reply, writer));
             }
             Calls::Due { slot, call } => {
                 if !state.takes(Way::Write) {
@@ -227,7 +228,7 @@ enum Calls {
     /// It is under way.
     Awaited,
     /// Replies that are not told yet.
-    Answered(std::vec::IntoIter<Reply>),
+    Answered(std::vec::IntoIter<Vec<u8>>),
     /// All of them are answered with this.
     Failed(String),
 }
@@ -237,7 +238,7 @@ enum Calls {
 pub(super) enum Said {
     /// So many replies follow.
     Count(usize),
-    Reply(Reply),
+    Reply(Vec<u8>),
     /// Nothing was done: a watched key had changed.
     Nothing,
     Error(String),
@@ -247,7 +248,7 @@ impl Said {
     pub(super) fn tell(&self, writer: &mut Writer<'_>) {
         match self {
             Self::Count(count) => writer.array(*count),
-            Self::Reply(reply) => write_reply(reply, writer),
+            Self::Reply(reply) => write_encoded(reply, writer),
             Self::Nothing => writer.null_array(),
             Self::Error(error) => writer.error(error),
         }
@@ -256,12 +257,12 @@ impl Said {
 
 impl Connection {
     /// The call of a transaction has its outcome.
-    pub(super) fn learn_replies(&mut self, outcome: Result<Reply, String>) -> Said {
+    pub(super) fn learn_replies(&mut self, outcome: Result<Option<Vec<Vec<u8>>>, String>) -> Said {
         // A client that has left waits for nothing.
         let Some(script) = &mut self.script else { return Said::Nothing };
         let mut replies = match outcome {
-            Ok(Reply::Array(replies)) => replies.into_iter(),
-            Ok(_) => {
+            Ok(Some(replies)) => replies.into_iter(),
+            Ok(None) => {
                 self.script = None;
                 return Said::Nothing;
             }
@@ -280,7 +281,7 @@ impl Connection {
             return Said::Count(script.count);
         }
         script.place += 1;
-        let first = replies.next().unwrap_or(Reply::Null);
+        let first = replies.next().unwrap_or_default();
         script.calls = Calls::Answered(replies);
         Said::Reply(first)
     }

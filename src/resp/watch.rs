@@ -95,7 +95,12 @@ impl Gateway {
         let Some(slot) = absent.peek().map(|watched| Slot::of_key(&watched.key)) else { return };
         let signs = absent.flat_map(|Watched { key, sign }| [&key[..], sign]);
         let call = call_of(iter::once(&b"UNWATCH"[..]).chain(signs));
-        let native = client::Command::CallSlot { slot, call: &call, reads: false };
+        self.send_unawaited(slot, &call);
+    }
+
+    /// Sends a write whose outcome concerns nobody.
+    pub(super) fn send_unawaited(&mut self, slot: Slot, call: &[u8]) {
+        let native = client::Command::CallSlot { slot, call, reads: false };
         let Ok(ticket) = self.submit(native, Some(slot)) else { return };
         let pending = Pending {
             connection: NOBODY,

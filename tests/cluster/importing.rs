@@ -54,17 +54,19 @@ fn only_sound_files_are_imported_and_an_export_comes_back() {
 
     let report =
         import(&cluster, FIXTURE, &["--merge", "--skip-unsupported", "--skipped-file=list"]);
-    let lists =
-        json!({"reason": "type list", "count": 1, "changes": 0, "examples": ["\"list:a\""]});
-    assert_eq!((&report["keys"], &report["skipped"][1]), (&json!(6), &lists));
-    assert_eq!(fs::read_to_string(cluster.directory().join("list")).unwrap().lines().count(), 13);
+    let streams =
+        json!({"reason": "type stream", "count": 1, "changes": 0, "examples": ["\"stream:a\""]});
+    assert_eq!((&report["keys"], &report["skipped"][1]), (&json!(14), &streams));
+    assert_eq!(fs::read_to_string(cluster.directory().join("list")).unwrap().lines().count(), 5);
     assert_eq!(client.get(b"earlier").unwrap().value.unwrap(), b"1");
 
     let exported = export(&cluster);
     client.put(b"later", b"1").unwrap();
-    assert_eq!(import(&cluster, &exported, &["--flush"])["keys"], 7);
+    assert_eq!(import(&cluster, &exported, &["--flush"])["keys"], 15);
     assert_eq!(client.get(b"later").unwrap().value, None);
     assert_eq!(client.get(b"string:lzf").unwrap().value.unwrap(), b"abc".repeat(100));
+    let score = client.query(b"zset:large", &[b"ZSCORE", b"zset:large", b"a"]).unwrap();
+    assert_eq!(score.value, Reply::Bulk(b"1.5".into()));
     let expiry = client.query(b"string:expires", &[b"EXPIRETIME", b"string:expires"]).unwrap();
     assert!(matches!(expiry.value, Reply::Integer(date) if date.abs_diff(4_102_444_800) < 60));
 }

@@ -22,7 +22,8 @@ const NATIVE: u64 = 1 << 32;
 /// A cluster with a gateway on its first node.
 pub(crate) struct Door {
     pub(crate) cluster: Cluster,
-    gateway: Gateway,
+    pub(crate) gateway: Gateway,
+    settings: Settings,
     /// Whom each of the gateway's connections reaches.
     nodes: BTreeMap<ConnectionId, NodeId>,
     /// What clients were sent and have not looked at.
@@ -55,8 +56,8 @@ impl Door {
             keepalive_seconds: 300,
             unguessable: |bytes| bytes.fill(0),
         };
-        let gateway = Gateway::new(settings, view(&cluster));
-        Self { cluster, gateway, nodes: BTreeMap::new(), sent: BTreeMap::new() }
+        let gateway = Gateway::new(settings.clone(), view(&cluster));
+        Self { cluster, gateway, settings, nodes: BTreeMap::new(), sent: BTreeMap::new() }
     }
 
     /// Client number `client` connects.
@@ -127,6 +128,19 @@ impl Door {
         for (connection, _) in self.nodes.extract_if(.., |_, own| *own == node) {
             self.gateway.core_closed(connection, self.cluster.now);
         }
+    }
+
+    /// The gateway dies with its clients, and a new one starts. `is_noticed`: the nodes see its connections close.
+    pub(crate) fn restart(&mut self, is_noticed: bool) {
+        for (connection, node) in std::mem::take(&mut self.nodes) {
+            if is_noticed {
+                let connection = ConnectionId(connection.0 + NATIVE);
+                self.cluster.step(node, Input::ClientClosed { connection });
+            }
+        }
+        self.gateway = Gateway::new(self.settings.clone(), view(&self.cluster));
+        self.pass(20);
+        self.cluster.replies.clear();
     }
 
     /// A turn of every node.

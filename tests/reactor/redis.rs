@@ -1,5 +1,7 @@
 //! Redis' commands as its clients send them, each with what Redis answers.
 
+mod collections;
+
 use super::front_door::Door;
 
 #[test]

@@ -30,6 +30,8 @@ def random_writes(rng, keys):
         f"MSET {key} {number} {other} x", f"RENAME {key} renamed:{number}", f"COPY {key} {other} REPLACE",
         f"BITOP XOR {key} {key} {other}", f"SETRANGE {key} 3 {number}", f"PFADD log:{counter} {number}",
         f"MULTI;INCR {counter};APPEND {key} t;EXEC", f"EVAL redis.call('append',KEYS[1],'s') 1 {key}",
+        f"RPUSH list:{counter} {number} x", f"LPOP list:{counter}", f"HINCRBY hash:{counter} {number % 9} 1",
+        f"SADD set:{counter} {number} 1", f"SPOP set:{counter}", f"ZINCRBY zset:{counter} 0.1 {number % 9}",
     ]
     return [line.split() for line in rng.choice(choices).split(";")]
 
@@ -58,10 +60,39 @@ def string_keys(server):
         yield [b"%s\r\n%s\r\n" % pair for pair in zip(lines[4::2], lines[5::2])]
 
 
+def collection(server, key):
+    """A key's type and elements, in an order that does not depend on the server."""
+    kind = server("TYPE", key)
+    if kind in ("list", "set"):
+        return kind, server("LRANGE", key, 0, -1) if kind == "list" else sorted(server("SMEMBERS", key))
+    flat = server("HGETALL", key) if kind == "hash" else server("ZRANGE", key, 0, -1, "WITHSCORES")
+    return kind, dict(zip(flat[::2], map(bytes if kind == "hash" else float, flat[1::2])))
+
+
+def compare_collections(source, copies):
+    """Their keys begin with the names of their types."""
+    keys = [key for kind in ("list", "set", "hash", "zset") for key in source("KEYS", f"{kind}:*")]
+    for key in keys:
+        for copy in copies:
+            check(collection(copy, key) == collection(source, key), f"{key} differs")
+            check(abs(copy("PEXPIRETIME", key) - source("PEXPIRETIME", key)) <= EXPIRY_TOLERANCE_MS, key)
+    return len(keys)
+
+
+def fill_collections(server, name, elements):
+    """Makes one of each type, and returns their keys."""
+    pairs = [word for number, element in enumerate(elements) for word in (number / 7, element)]
+    rows = [("RPUSH", "list", elements), ("SADD", "set", elements), ("HSET", "hash", pairs), ("ZADD", "zset", pairs)]
+    for command, kind, words in rows:
+        server(command, f"{kind}:{name}", *words)
+    return [f"{kind}:{name}" for _, kind, _ in rows]
+
+
 def compare(sources, *copies):
-    """Checks that each copy has exactly the strings of the sources, and returns their number."""
+    """Checks that each copy has exactly the keys of the sources, and returns their number."""
     count = 0
     for source in sources:
+        count += compare_collections(source, copies)
         for keys in string_keys(source):
             gets = b"*2\r\n$3\r\nGET\r\n".join([b"", *keys])
             dates = b"*2\r\n$11\r\nPEXPIRETIME\r\n".join([b"", *keys])
@@ -106,6 +137,8 @@ def take_over(lab, primaries, options):
 def single(lab, options):
     redis = lab.redis(*DEBUGGABLE)
     redis("DEBUG", "POPULATE", options.keys)
+    for key in fill_collections(redis, "large", range(20_000)):
+        redis("PEXPIRE", key, DAY_MS)
     take_over(lab, [redis], options)
 
 
@@ -177,17 +210,18 @@ def interruptions(lab, _):
 
 def unsupported(lab, _):
     redis, sunstar = lab.redis(), lab.sunstar()
-    redis.script(f"MSET kept 1 grows 1 sorted 1 moved 1; HSET hash a 1; RPUSH list 1; SETRANGE large {MIB} x")
-    redis.pipeline([["HEXPIRE", "hash", DAY_MS, "FIELDS", 1, "a"], ["MSET", "", 1, "k" * 20_000, 1]])
+    redis.script(f"MSET kept 1 grows 1 sorted 1 moved 1; XADD log * a 1; SETRANGE large {MIB} x")
+    redis.pipeline([["RPUSH", "list", "x" * (MIB + 1)], ["MSET", "", 1, "k" * 20_000, 1]])
     check(Import(lab, redis.url, sunstar, "--dry-run").end("--skip-unsupported")["keys"] == 4, "wrong count")
     job = Import(lab, redis.url, sunstar, "--skip-unsupported").caught_up()
-    redis.script(f"SETRANGE grows {MIB} x; SORT list STORE sorted; MOVE moved 2; XGROUP CREATE stream g 0 MKSTREAM")
-    redis("MSET", "huge", "x" * 3 * MIB, "hash", "now a string")
+    redis.script(f"SETRANGE grows {MIB} x; SORT list ALPHA STORE sorted; MOVE moved 2")
+    redis.script("XGROUP CREATE stream g 0 MKSTREAM")
+    redis("MSET", "huge", "x" * 3 * MIB, "log", "now a string")
     fence([redis])
     found = {row["reason"]: (row["count"], row["changes"]) for row in job.end()["skipped"]}
-    check(found == {"type hash": (1, 0), "type list": (1, 2), "type stream": (0, 1), "database 2": (0, 1),
-                    "empty key": (1, 0), "key above 16 KiB": (1, 0), "value above 1 MiB": (1, 2)}, found)
-    check(sorted(sunstar("KEYS", "*")) == [b"hash", b"kept"], "an outdated value was kept")
+    check(found == {"type stream": (1, 1), "database 2": (0, 1),
+                    "empty key": (1, 0), "key above 16 KiB": (1, 0), "value above 1 MiB": (2, 4)}, found)
+    check(sorted(sunstar("KEYS", "*")) == [b"kept", b"log"], "an outdated value was kept")
     Import(lab, f"{redis.url}/2", sunstar, "--skip-unsupported", "--flush").end()
     check(sunstar("KEYS", "*") == [b"moved"], "another database was imported")
 
@@ -222,9 +256,16 @@ def payloads(lab, _):
             giver("SET", "given", value)
             taker("RESTORE", "taken", 0, giver("DUMP", "given"), "REPLACE")
             check(taker("GET", "taken") == value, f"a value of {len(value)} bytes changed")
-    redis.script(f"HSET hash a 1; SETRANGE large {MIB} x")
-    errors = sunstar.pipeline([["RESTORE", key, 0, redis("DUMP", key)] for key in ("hash", "large")])
-    check("type hash" in str(errors[0]) and "exceeds" in str(errors[1]), errors)
+    integers = [sign * (1 << bits) for bits in range(63) for sign in (1, -1)]
+    texts = ["x" * length for length in (0, 63, 64, 125, 126, 4_095, 4_096, 16_377, 16_378, 16_379, MIB)]
+    for number, elements in enumerate([integers[:20], integers[:50], integers, texts[:3], texts, range(1_000)]):
+        for key in fill_collections(redis, number, elements):
+            sunstar("RESTORE", key, 0, redis("DUMP", key))
+            redis("RESTORE", "taken", 0, sunstar("DUMP", key), "REPLACE")
+            check(collection(redis, key) == collection(sunstar, key) == collection(redis, "taken"), f"{key} changed")
+    redis.script(f"XADD log * a 1; SETRANGE large {MIB} x")
+    errors = sunstar.pipeline([["RESTORE", key, 0, redis("DUMP", key)] for key in ("log", "large")])
+    check("type stream" in str(errors[0]) and "exceeds" in str(errors[1]), errors)
 
 
 def main():

@@ -319,6 +319,7 @@ pub(super) fn settle(batch: Batch, outcome: Outcome<'static>, shared: &mut Share
 fn settle_answer(ticket: u64, evidence: Evidence, row: Answer, value: &[u8], shared: &mut Shared) {
     let effect = match row.status {
         Status::Ok => Effect::Done,
+        Status::Waiting => return shared.hold((ticket, row.number), evidence, value),
         Status::NotFound => Effect::NotFound,
         Status::CompareFailed => Effect::CompareFailed,
         status if is_to_repeat(status) => return,
@@ -373,6 +374,7 @@ fn rejection(fate: Fate) -> Rejection {
 
 fn command_rejection(status: Status) -> Rejection {
     match status {
+        Status::WrongType => Rejection::WrongType,
         Status::NotANumber => Rejection::NotANumber,
         Status::Overflow => Rejection::Overflow,
         Status::ValueTooLarge => Rejection::ValueTooLarge,

@@ -4,6 +4,7 @@ use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed};
 use super::keyspace::{Keyspace, check_length};
 use super::number;
 use super::reply::Reply;
+use crate::table::Entry;
 
 /// An integer's width and whether it has a sign.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,13 +166,13 @@ pub(super) fn bitfield(
     }
     if end.is_none() {
         // It only reads.
-        let _ = space.look_up(args[1]);
+        space.look_up_value(args[1])?;
     }
     if let Some(end) = end {
         // As long as the furthest write needs it, be that one carried out or not.
         let bytes = end.div_ceil(8);
         check_length(bytes)?;
-        let held = space.length(args[1]);
+        let held = space.length(args[1])?;
         if bytes > held {
             space.append(args[1], &vec![0; bytes - held]);
         }
@@ -189,7 +190,7 @@ pub(super) fn bitfield(
 /// Carries out one operation; the number to be told, or none if it overflows and must not.
 fn perform(space: &mut Keyspace<'_>, key: &[u8], operation: &Operation) -> Option<i64> {
     let width = operation.width;
-    let bits = bits_of(space.value(key).unwrap_or_default(), operation);
+    let bits = bits_of(space.entry(key).map_or(&[], Entry::value), operation);
     let held = width.number_of(bits);
     let (number, told) = match operation.action {
         Action::Get => return Some(held),
@@ -212,7 +213,7 @@ fn perform(space: &mut Keyspace<'_>, key: &[u8], operation: &Operation) -> Optio
 /// Writes the low bits of `number`, where the value has bytes for all of them.
 fn write_bits(space: &mut Keyspace<'_>, key: &[u8], operation: &Operation, number: u64) {
     let (first, end) = (operation.offset / 8, operation.end().div_ceil(8));
-    let value = space.value(key).expect("made long enough before");
+    let value = space.entry(key).expect("made long enough before").value();
     let mut bytes = value[first..end].to_vec();
     for place in 0..operation.width.bits as usize {
         let at = operation.offset + place - first * 8;

@@ -29,7 +29,7 @@ pub(super) fn getbit(
     reply: &mut Reply,
 ) -> Result<(), Failure> {
     let offset = offset_of(args[2])?;
-    reply.integer(bit_at(space.look_up_value(args[1]).unwrap_or_default(), offset).into());
+    reply.integer(bit_at(space.look_up_value(args[1])?.unwrap_or_default(), offset).into());
     Ok(())
 }
 
@@ -45,7 +45,7 @@ pub(super) fn setbit(
         _ => return Err(fixed("ERR bit is not an integer or out of range")),
     };
     check_length(offset / 8 + 1)?;
-    let held = space.value(args[1]).unwrap_or_default();
+    let held = space.value(args[1])?.unwrap_or_default();
     let old = bit_at(held, offset);
     let byte = held.get(offset / 8).copied().unwrap_or(0);
     let mask = 0x80 >> (offset % 8);
@@ -90,7 +90,7 @@ pub(super) fn bitcount(
     args: &[&[u8]],
     reply: &mut Reply,
 ) -> Result<(), Failure> {
-    let Some(value) = space.look_up_value(args[1]) else {
+    let Some(value) = space.look_up_value(args[1])? else {
         reply.integer(0);
         return Ok(());
     };
@@ -118,7 +118,7 @@ pub(super) fn bitpos(
         1 => 1,
         _ => return Err(fixed("ERR The bit argument must be 1 or 0.")),
     };
-    let Some(value) = space.look_up_value(args[1]) else {
+    let Some(value) = space.look_up_value(args[1])? else {
         reply.integer(-i64::from(bit));
         return Ok(());
     };
@@ -173,13 +173,14 @@ pub(super) fn bitop(
         b"NOT" => return Err(fixed("ERR BITOP NOT must be called with a single source key.")),
         _ => return Err(SYNTAX),
     };
-    let lengths = sources.iter().map(|key| space.look_up_value(key).map_or(0, <[u8]>::len));
+    sources.iter().try_for_each(|key| space.look_up_value(key).map(drop))?;
+    let lengths = sources.iter().flat_map(|key| space.length(key));
     let longest = lengths.max().unwrap_or(0);
     if longest * sources.len() > OPERANDS_MAX {
         return Err(fixed("ERR the source keys of one BITOP have more than 64 MiB in all"));
     }
     let padded = |key: &[u8]| {
-        let mut value = space.value(key).unwrap_or_default().to_vec();
+        let mut value = space.entry(key).map_or_else(Vec::new, |entry| entry.value().to_vec());
         value.resize(longest, 0);
         value
     };
@@ -190,7 +191,7 @@ pub(super) fn bitop(
         }
     }
     for source in &sources[1..] {
-        let other = space.value(source).unwrap_or_default();
+        let other = space.value(source)?.unwrap_or_default();
         let other = other.iter().chain(std::iter::repeat(&0));
         for (byte, other) in result.iter_mut().zip(other) {
             *byte = join(*byte, *other);

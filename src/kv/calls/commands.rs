@@ -1,14 +1,16 @@
 //! All calls: what executes each, after its arity and keys are checked.
 
+use sunstar_base::call::arguments_of;
 use sunstar_base::limits::KEY_MAX;
 use sunstar_base::signature::{Keys, Signature, accepts, is_readonly};
 use sunstar_base::{ClusterVersion, Slot};
 
 use super::failure::{CROSS_SLOT, Failure, fixed, unknown_command, worded, wrong_arity};
-use super::keyspace::Keyspace;
+use super::keyspace::{Keyspace, check_length};
 use super::reply::Reply;
 use super::{
-    bitfield, bits, dump, keys, lcs, lifetimes, numbers, once, slots, strings, transaction, watch,
+    bitfield, bits, collections, dump, geo, hyperloglog, keys, lcs, lifetimes, numbers, once,
+    slots, strings, transaction, watch,
 };
 
 /// What carries a command out: the arguments are as many as its row says, the name first and in upper case.
@@ -19,7 +21,7 @@ type Run = fn(&mut Keyspace<'_>, &[&[u8]], &mut Reply) -> Result<(), Failure>;
 pub(super) const MALFORMED: Failure = fixed("ERR Protocol error: malformed call");
 
 /// One command.
-struct Row {
+pub(super) struct Row {
     /// In upper case.
     name: &'static str,
     /// These three are as in [`Signature`].
@@ -29,12 +31,19 @@ struct Row {
     run: Run,
     /// Under earlier rules the command is unknown, as it is to the programs of that time.
     since: ClusterVersion,
+    /// Any argument may become an element, so none may be longer than a value.
+    takes_elements: bool,
 }
 
 /// A command that arrives as a Redis client sent it.
 const fn shared(name: &'static str, run: Run) -> Row {
     let Signature { arity, flags, keys, .. } = Signature::of(name);
     own(name, arity, flags, keys, run)
+}
+
+/// Such a command on the types that came with cluster version 3.
+pub(super) const fn third(name: &'static str, run: Run) -> Row {
+    Row { takes_elements: true, ..shared(name, run).since(ClusterVersion::THIRD) }
 }
 
 /// A call that gateways compose, or that has subcommands. Redis' command of the same name has another signature.
@@ -45,12 +54,14 @@ const fn own(
     keys: &'static [Keys],
     run: Run,
 ) -> Row {
-    Row { name, arity, flags, keys, run, since: ClusterVersion::FIRST }
+    Row { name, arity, flags, keys, run, since: ClusterVersion::FIRST, takes_elements: false }
 }
 
 const SECOND: &[Keys] = &[Keys::second("")];
 const ALL: &[Keys] = &[Keys::all("")];
 const PAIRS: &[Keys] = &[Keys::pairs("")];
+
+const TABLES: [&[Row]; 4] = [ROWS, collections::ROWS, geo::ROWS, hyperloglog::ROWS];
 
 /// By name.
 const ROWS: &[Row] = &[
@@ -127,12 +138,13 @@ impl Row {
     }
 
     fn of(name: &[u8]) -> Option<&'static Self> {
-        let at = ROWS.binary_search_by(|row| row.name.as_bytes().cmp(name)).ok()?;
-        Some(&ROWS[at])
+        // Byte by byte, because most names differ in the first.
+        let order = |row: &Self| row.name.bytes().cmp(name.iter().copied());
+        TABLES.into_iter().find_map(|rows| rows.get(rows.binary_search_by(order).ok()?))
     }
 
     fn keys<'a>(&self, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> {
-        self.keys.iter().flat_map(|keys| keys.positions(args.len())).map(|at| args[at])
+        self.keys.iter().flat_map(|keys| keys.find(args.len(), |at| args[at])).map(|at| args[at])
     }
 }
 
@@ -148,7 +160,28 @@ pub(super) fn run(
         return Err(wrong_arity(args[0]));
     }
     row.keys(args).try_for_each(|key| check_key(space, key))?;
+    if row.takes_elements {
+        args.iter().try_for_each(|argument| check_length(argument.len()))?;
+    }
     (row.run)(space, args, reply)
+}
+
+/// Whether a command may wait for an element, alone or inside `ONCE`.
+pub(super) fn blocks(args: &[&[u8]]) -> bool {
+    let ([b"ONCE", _, _, _, name, ..] | [name, ..]) = args else { return false };
+    Row::of(name).is_some_and(|row| row.flags.contains("blocking"))
+}
+
+/// Whether a call removes data, or goes on with a wait. Such calls are accepted when memory is full.
+pub fn only_shrinks(call: &[u8]) -> bool {
+    match arguments_of(call).unwrap_or_default()[..] {
+        [b"DEL" | b"UNLINK" | b"GETDEL" | b"FLUSHSLOT", ..]
+        | [b"BLOCK", b"RENEW" | b"CANCEL", ..] => true,
+        [b"BLOCK", _, _, name, ..] | [name, ..] => Row::of(name).is_some_and(|row| {
+            row.takes_elements && !is_readonly(row.flags) && !row.flags.contains("denyoom")
+        }),
+        [] => false,
+    }
 }
 
 /// Whether a command changes nothing, so that it may be carried out between entries.
@@ -175,7 +208,7 @@ mod tests {
 
     #[test]
     fn commands_are_found_by_their_names() {
-        assert!(ROWS.is_sorted_by(|a, b| a.name < b.name));
+        assert!(TABLES.iter().all(|rows| rows.is_sorted_by(|a, b| a.name < b.name)));
         assert!(ROWS.iter().all(|row| Row::of(row.name.as_bytes()).is_some()));
         assert!(Row::of(b"get").is_none() && Row::of(b"").is_none());
     }

@@ -5,16 +5,26 @@ use sunstar_rdb::{Error, Value, payload};
 use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, worded};
 use super::keyspace::Keyspace;
 use super::lifetimes::Until;
-use super::number;
-use super::reply::Reply;
+use super::reply::{ELEMENTS_BYTES_MAX, Reply, TOO_LONG};
+use super::{number, work};
+use crate::collection::Collection;
+use crate::table::Entry;
 
 pub(super) fn dump(
     space: &mut Keyspace<'_>,
     args: &[&[u8]],
     reply: &mut Reply,
 ) -> Result<(), Failure> {
-    reply.maybe_bulk(space.look_up_value(args[1]).map(payload::of_string).as_deref());
-    Ok(())
+    let entry = space.look_up(args[1]);
+    let Some(collection) = entry.and_then(Entry::collection) else {
+        reply.maybe_bulk(entry.map(Entry::value).map(payload::of_string).as_deref());
+        return Ok(());
+    };
+    if collection.size() > ELEMENTS_BYTES_MAX {
+        return Err(TOO_LONG);
+    }
+    work::check(collection.len())?;
+    reply.element(&payload::of_collection(&collection.to_rdb()))
 }
 
 /// `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]`, checked in Redis' order.
@@ -31,25 +41,33 @@ pub(super) fn restore(
     if ttl < 0 {
         return Err(fixed("ERR Invalid TTL value, must be >= 0"));
     }
-    let value = string_in(args[3])?;
-    if ttl == 0 {
-        space.put(key, &value, 0);
-    } else {
-        // Redis keeps a key for ever if the sum overflows.
-        let expiry = options.until.moment(ttl, space).unwrap_or(i64::MAX).max(0).cast_unsigned();
-        if expiry > space.now_ms() {
-            space.put(key, &value, expiry);
-        } else {
-            space.remove(key);
-        }
+    // In Redis, a sum that overflows lies in the past.
+    let moment = (ttl != 0).then(|| options.until.moment(ttl, space).unwrap_or(0));
+    let expiry = moment.unwrap_or(0).cast_unsigned();
+    match decode(args[3])? {
+        _ if moment.is_some_and(|moment| moment <= space.now()) => _ = space.remove(key),
+        Decoded::String(value) => space.put(key, &value, expiry),
+        Decoded::Collection(collection) => space.store_until(key, collection, expiry),
     }
     reply.ok();
     Ok(())
 }
 
-fn string_in(bytes: &[u8]) -> Result<Vec<u8>, Failure> {
-    match payload::read(bytes) {
-        Ok(Value::String(value)) => Ok(value),
+enum Decoded {
+    String(Vec<u8>),
+    Collection(Collection<'static>),
+}
+
+fn decode(bytes: &[u8]) -> Result<Decoded, Failure> {
+    /// Bytes that a compressed payload may expand to.
+    const DECODED_MAX: usize = 32 << 20;
+    const BAD_FORMAT: Failure = fixed("ERR Bad data format");
+    match payload::read_within(bytes, DECODED_MAX) {
+        Ok(Value::String(value)) => Ok(Decoded::String(value)),
+        Ok(Value::Collection(collection)) => {
+            work::check(collection.elements().len())?;
+            Collection::from_rdb(&collection).map(Decoded::Collection).ok_or(BAD_FORMAT)
+        }
         Ok(Value::TooLarge) => Err(Failure::TooLarge),
         Ok(Value::Unsupported(kind)) => {
             Err(worded(format!("ERR the type {kind} is not supported")))
@@ -57,7 +75,7 @@ fn string_in(bytes: &[u8]) -> Result<Vec<u8>, Failure> {
         Err(Error::Checksum | Error::Version(_)) => {
             Err(fixed("ERR DUMP payload version or checksum are wrong"))
         }
-        Err(_) => Err(fixed("ERR Bad data format")),
+        Err(_) => Err(BAD_FORMAT),
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use super::blocking::Wait;
+
 /// Why a command did nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
@@ -9,11 +11,15 @@ pub(super) enum Failure {
     Error(Cow<'static, str>),
     /// A value would exceed `VALUE_MAX`.
     TooLarge,
+    /// A blocking command found nothing. Only `BLOCK` lets this happen, and no client is told.
+    WouldBlock(Box<Wait>),
 }
 
 pub(super) const SYNTAX: Failure = fixed("ERR syntax error");
 pub(super) const NOT_AN_INTEGER: Failure = fixed("ERR value is not an integer or out of range");
 pub(super) const NOT_A_FLOAT: Failure = fixed("ERR value is not a valid float");
+pub(super) const WRONG_TYPE: Failure =
+    fixed("WRONGTYPE Operation against a key holding the wrong kind of value");
 pub(super) const CROSS_SLOT: Failure =
     fixed("CROSSSLOT Keys in request don't hash to the same slot");
 pub(super) const TOO_LARGE_TEXT: &str =
@@ -35,6 +41,7 @@ impl Failure {
         match self {
             Self::Error(text) => text,
             Self::TooLarge => TOO_LARGE_TEXT,
+            Self::WouldBlock(_) => "ERR the command would block",
         }
     }
 }

@@ -4,7 +4,9 @@ use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, unknown_subcommand,
 use super::keyspace::Keyspace;
 use super::number;
 use super::reply::Reply;
+use crate::collection::Collection;
 use crate::slot_tables::cost_of;
+use crate::table::Entry;
 
 /// `DEL` and `UNLINK`.
 pub(super) fn delete(
@@ -32,7 +34,7 @@ pub(super) fn kind(
     args: &[&[u8]],
     reply: &mut Reply,
 ) -> Result<(), Failure> {
-    reply.simple(if space.look_up(args[1]).is_some() { "string" } else { "none" });
+    reply.simple(space.look_up(args[1]).map_or("none", Entry::type_name));
     Ok(())
 }
 
@@ -62,6 +64,9 @@ pub(super) fn rename(
 
 fn copy_value(space: &mut Keyspace<'_>, from: &[u8], to: &[u8]) {
     let Some(entry) = space.entry(from) else { return };
+    if let Some(collection) = entry.collection().map(Collection::into_owned) {
+        return space.store_until(to, collection, entry.expiry());
+    }
     let (value, expiry) = (entry.value().to_vec(), entry.expiry());
     space.put(to, &value, expiry);
 }
@@ -111,12 +116,12 @@ pub(super) fn object(
     let [_, _, key] = args else {
         return Err(wrong_arity(&[b"object|", &sub[..]].concat()));
     };
-    let Some(value) = space.look_up_value(key) else {
+    let Some(entry) = space.look_up(key) else {
         reply.null();
         return Ok(());
     };
     match &sub[..] {
-        b"ENCODING" => reply.bulk(encoding(value)),
+        b"ENCODING" => reply.bulk(encoding(entry)),
         b"REFCOUNT" => reply.integer(1),
         b"IDLETIME" if space.is_amended() => reply.integer(0),
         b"IDLETIME" => return Err(fixed("ERR the time of a key's last use is not tracked")),
@@ -132,8 +137,12 @@ pub(super) fn object(
 }
 
 /// What Redis would call it: by the value alone.
-fn encoding(value: &[u8]) -> &'static [u8] {
+fn encoding(entry: &Entry) -> &'static [u8] {
     const EMBEDDED_MAX: usize = 44;
+    if let Some(collection) = entry.collection() {
+        return collection.encoding().as_bytes();
+    }
+    let value = entry.value();
     match number::integer(value) {
         Some(_) => b"int",
         None if value.len() <= EMBEDDED_MAX => b"embstr",

@@ -1,10 +1,16 @@
 //! The keys of one slot as commands see them: nothing that is due, nothing of another slot.
 
+use std::cell::Cell;
+use std::collections::VecDeque;
+
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::{ClusterVersion, GroupId, Slot};
 
-use super::failure::Failure;
+use super::blocking::Attempt;
+use super::failure::{Failure, WRONG_TYPE};
+use crate::collection::{Collection, Kind};
 use crate::command::Place;
+use crate::content_hash;
 use crate::marks::Mark;
 use crate::slot_tables::SlotTables;
 use crate::table::{Entry, Name};
@@ -14,6 +20,12 @@ pub(super) struct Keyspace<'a> {
     tables: Tables<'a>,
     pub(super) slot: Slot,
     pub(super) origin: Origin,
+    /// Whether a blocking command may wait.
+    pub(super) attempt: Attempt,
+    /// Collections that this call has created, and that somebody may wait for.
+    pub(super) created: VecDeque<(Kind, Vec<u8>)>,
+    /// Random numbers drawn by this call.
+    draws: Cell<u64>,
 }
 
 /// What may be done to the keys.
@@ -36,12 +48,33 @@ pub(crate) struct Origin {
 impl<'a> Keyspace<'a> {
     /// To be read.
     pub(super) const fn read(tables: &'a SlotTables, slot: Slot, origin: Origin) -> Self {
-        Self { tables: Tables::Read(tables), slot, origin }
+        Self::of(Tables::Read(tables), slot, origin)
     }
 
     /// To be changed.
     pub(super) const fn write(tables: &'a mut SlotTables, slot: Slot, origin: Origin) -> Self {
-        Self { tables: Tables::Write(tables), slot, origin }
+        Self::of(Tables::Write(tables), slot, origin)
+    }
+
+    const fn of(tables: Tables<'a>, slot: Slot, origin: Origin) -> Self {
+        Self {
+            tables,
+            slot,
+            origin,
+            attempt: Attempt::Only,
+            created: VecDeque::new(),
+            draws: Cell::new(0),
+        }
+    }
+
+    /// A random number below `end`. Within an entry it follows from the call's place in the log.
+    pub(super) fn draw(&self, end: usize) -> usize {
+        let draws =
+            if let Tables::Read(tables) = self.tables { &tables.draws } else { &self.draws };
+        let Place { index, position } = self.origin.place;
+        let words = [index.0, position.into(), draws.replace(draws.get() + 1)];
+        usize::try_from(content_hash::of_words(self.now_ms(), &words) % end as u64)
+            .expect("below `end`")
     }
 
     /// The slot's time, in milliseconds since the Unix epoch.
@@ -70,8 +103,8 @@ impl<'a> Keyspace<'a> {
     }
 
     /// A key's value.
-    pub(super) fn value(&self, key: &[u8]) -> Option<&[u8]> {
-        self.entry(key).map(Entry::value)
+    pub(super) fn value(&self, key: &[u8]) -> Result<Option<&[u8]>, Failure> {
+        string_of(self.entry(key))
     }
 
     /// What a key holds, for a command that is asked for it: that it looked there is counted. Once for each key
@@ -84,13 +117,65 @@ impl<'a> Keyspace<'a> {
     }
 
     /// The same of a key's value.
-    pub(super) fn look_up_value(&self, key: &[u8]) -> Option<&[u8]> {
-        self.look_up(key).map(Entry::value)
+    pub(super) fn look_up_value(&self, key: &[u8]) -> Result<Option<&[u8]>, Failure> {
+        string_of(self.look_up(key))
+    }
+
+    /// A key's collection; an empty one if the key is not there.
+    pub(super) fn collection(&self, key: &[u8], kind: Kind) -> Result<Collection<'_>, Failure> {
+        collection_of(self.entry(key), kind)
+    }
+
+    /// The same, counted as [`Self::look_up`] does.
+    pub(super) fn look_up_collection(
+        &self,
+        key: &[u8],
+        kind: Kind,
+    ) -> Result<Collection<'_>, Failure> {
+        collection_of(self.look_up(key), kind)
+    }
+
+    /// Changes a key's collection. The key is there afterwards unless the collection is empty.
+    pub(super) fn edit<T>(
+        &mut self,
+        key: &[u8],
+        kind: Kind,
+        edit: impl FnOnce(&mut Collection<'_>) -> T,
+    ) -> Result<T, Failure> {
+        let slot = self.slot;
+        let mut cursor = self.tables_mut().cursor(slot, key);
+        let held = cursor.entry().map(Entry::kind);
+        if held.is_some_and(|held| held != Some(kind)) {
+            return Err(WRONG_TYPE);
+        }
+        let result = cursor.edit(kind, edit);
+        if held.is_none() {
+            self.note_created(key, kind);
+        }
+        Ok(result)
+    }
+
+    /// Sets a key to a collection for good, or removes the key if the collection is empty.
+    pub(super) fn store(&mut self, key: &[u8], collection: Collection<'_>) {
+        self.store_until(key, collection, 0);
+    }
+
+    /// The same until `expiry`.
+    pub(super) fn store_until(&mut self, key: &[u8], collection: Collection<'_>, expiry: u64) {
+        let slot = self.slot;
+        self.note_created(key, collection.kind());
+        self.tables_mut().cursor(slot, key).put_collection(collection, expiry);
+    }
+
+    fn note_created(&mut self, key: &[u8], kind: Kind) {
+        if self.tables().slot_sums(self.slot).0.marks > 0 {
+            self.created.push_back((kind, key.to_vec()));
+        }
     }
 
     /// Bytes of a key's value.
-    pub(super) fn length(&self, key: &[u8]) -> usize {
-        self.value(key).map_or(0, <[u8]>::len)
+    pub(super) fn length(&self, key: &[u8]) -> Result<usize, Failure> {
+        Ok(self.value(key)?.map_or(0, <[u8]>::len))
     }
 
     /// Whether a key is there.
@@ -123,8 +208,10 @@ impl<'a> Keyspace<'a> {
 
     /// Gives a key another expiry; 0: it stays.
     pub(super) fn set_expiry(&mut self, key: &[u8], expiry: u64) {
-        let Some(value) = self.value(key).map(<[u8]>::to_vec) else { return };
-        self.put(key, &value, expiry);
+        if self.has(key) {
+            let slot = self.slot;
+            self.tables_mut().cursor(slot, key).set_expiry(expiry);
+        }
     }
 
     /// Puts bytes behind a key's value.
@@ -141,7 +228,7 @@ impl<'a> Keyspace<'a> {
 
     /// The same; a value that has these bytes there already has not changed.
     pub(super) fn write_over(&mut self, key: &[u8], at: usize, bytes: &[u8]) {
-        let held = self.value(key).and_then(|value| value.get(at..at + bytes.len()));
+        let held = self.entry(key).and_then(|entry| entry.value().get(at..at + bytes.len()));
         if held != Some(bytes) || !self.has_marks() {
             self.write_at(key, at, bytes);
         }
@@ -216,4 +303,13 @@ impl<'a> Keyspace<'a> {
 /// Refuses a value of so many bytes, if it is too long.
 pub(super) const fn check_length(length: usize) -> Result<(), Failure> {
     if length > VALUE_MAX { Err(Failure::TooLarge) } else { Ok(()) }
+}
+
+fn string_of(entry: Option<&Entry>) -> Result<Option<&[u8]>, Failure> {
+    entry.map(|entry| entry.string().ok_or(WRONG_TYPE)).transpose()
+}
+
+fn collection_of(entry: Option<&Entry>, kind: Kind) -> Result<Collection<'_>, Failure> {
+    let Some(entry) = entry else { return Ok(Collection::new(kind)) };
+    entry.collection().filter(|held| held.kind() == kind).ok_or(WRONG_TYPE)
 }

@@ -53,9 +53,12 @@ pub(super) fn lcs(
     args: &[&[u8]],
     reply: &mut Reply,
 ) -> Result<(), Failure> {
+    if args[1..3].iter().any(|key| space.value(key).is_err()) {
+        return Err(fixed("ERR The specified keys must contain string values"));
+    }
     let options = Options::read(&args[3..])?;
-    let value = |key| space.look_up_value(key).unwrap_or_default();
-    let (first, second) = (value(args[1]), value(args[2]));
+    let value = |key| space.look_up_value(key).map(Option::unwrap_or_default);
+    let (first, second) = (value(args[1])?, value(args[2])?);
     if (first.len() + 1) * (second.len() + 1) > CELLS_MAX {
         return Err(fixed("ERR Insufficient memory, failed allocating transient memory for LCS"));
     }

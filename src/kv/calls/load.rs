@@ -8,6 +8,7 @@ use super::failure::{Failure, NOT_AN_INTEGER, fixed, unknown_command, worded, wr
 use super::keyspace::Keyspace;
 use super::reply::Reply;
 use super::{number, once};
+use crate::collection::Form;
 use crate::piece::{Change, Piece};
 
 /// How far a slot's time may be from the date, in milliseconds: over 500 years, and far from any overflow.
@@ -33,8 +34,8 @@ pub(super) fn load(
         tables.set_offset(slot, tables.moment().date_ahead_ms - date_ahead);
     }
     for change in piece.changes() {
-        if let Change::Put { name, meta, value } = change {
-            tables.raw_cursor(slot, name).put_as(value, meta);
+        if let Change::Put { name, meta, form, value } = change {
+            tables.raw_cursor(slot, name).load(form, value, meta);
         }
     }
     describe(space, reply);
@@ -61,8 +62,12 @@ fn check(space: &Keyspace<'_>, args: &[&[u8]], arity: usize) -> Result<(), Failu
 
 /// Commands trust the records that they find, so a malformed one must not get in.
 fn is_loadable(change: Change<'_>) -> bool {
-    let Change::Put { name, value, .. } = change else { return false };
-    !name.is_record || !name.is_mark() && once::is_record(value)
+    let Change::Put { name, form, value, .. } = change else { return false };
+    if name.is_record {
+        form == Form::String && !name.is_mark() && once::is_record(value)
+    } else {
+        form.only_adds(value)
+    }
 }
 
 fn describe(space: &Keyspace<'_>, reply: &mut Reply) {

@@ -1,9 +1,10 @@
-//! Redis' string commands on the keys of one slot.
+//! Redis' commands on the keys of one slot.
 //!
 //! ```text
 //! call ──arguments──▶ commands: arity, keys ──▶ strings · numbers · bits · bitfield · lcs
 //!                                               lifetimes · keys · dump · slots
 //!                                               transaction (calls again) · once (calls again) · watch
+//!                                               collections (more rows) · blocking (calls again)
 //!                          ◀── reply in RESP3 ──┘      all by way of keyspace
 //! ```
 //!
@@ -11,7 +12,7 @@
 //! Redis 7.2 says; front doors pass it on. What the calls are that no client sends is in `schema/values.md`.
 //!
 //! A command is carried out on one slot, where its entry is applied, and does the same on every replica: times
-//! are the log's, numbers are integers or decimals, and no order is taken from memory. What one command can
+//! are the log's, numbers are rounded alike, and no order is taken from memory. What one command can
 //! cost is bounded: by the bytes of its values, or by a limit of its own.
 //!
 //! Source: the Redis 7.2 documentation and, where it is silent, its replies.
@@ -21,32 +22,49 @@
     reason = "all commands are carried out by functions of one kind"
 )]
 
+mod algebra;
+mod arguments;
 mod bitfield;
 mod bits;
+mod blocking;
+mod collections;
 mod commands;
 mod dump;
+mod elements;
 mod failure;
+mod float;
+mod geo;
+mod hashes;
+mod hyperloglog;
 mod keys;
 mod keyspace;
 mod lcs;
 mod lifetimes;
+mod lists;
 mod load;
 mod number;
 mod numbers;
 mod once;
+mod pops;
+mod ranges;
 mod reply;
+mod sets;
 mod slots;
+mod sort;
+mod sorted_sets;
 mod strings;
 mod transaction;
 mod watch;
+mod work;
 
+pub use commands::only_shrinks;
 pub(super) use keyspace::Origin;
 
 use failure::Failure;
 use keyspace::Keyspace;
 use reply::Reply;
-use sunstar_base::Slot;
 use sunstar_base::call::arguments_of;
+use sunstar_base::{ClusterVersion, Slot};
 
 use super::command::Status;
 use super::slot_tables::SlotTables;
@@ -85,7 +103,15 @@ pub(super) fn read(
 
 fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]]) -> (Status, Vec<u8>) {
     let mut reply = Reply::default();
-    match commands::run(space, args, &mut reply) {
+    // `BLOCK` has no row, so that no other call can contain it.
+    let outcome = match args {
+        [b"BLOCK", _, _, _, ..] if space.tables().moment().rules >= ClusterVersion::THIRD => {
+            blocking::block(space, args, &mut reply)
+        }
+        _ => commands::run(space, args, &mut reply),
+    };
+    blocking::serve(space);
+    match outcome {
         Ok(()) => (Status::Ok, reply.into_bytes()),
         Err(failure) => refused(&failure),
     }

@@ -75,6 +75,9 @@ pub(super) fn once(
     check_room(space, token)?;
     let start = reply.len();
     if let Err(failure) = commands::run(space, call, reply) {
+        if matches!(failure, Failure::WouldBlock(_)) {
+            return Err(failure);
+        }
         reply.truncate(start);
         reply.error(failure.text());
     }

@@ -1,5 +1,17 @@
 //! Replies in RESP3, as they are remembered and sent.
 
+use sunstar_base::decimal::Decimal;
+use sunstar_base::limits::CALL_REPLY_MAX;
+
+use super::failure::{Failure, fixed};
+use super::float;
+
+/// Bytes of a reply with elements, at most. The rest is left for what follows it in a transaction.
+pub(super) const ELEMENTS_BYTES_MAX: usize = CALL_REPLY_MAX - (32 << 10);
+
+pub(super) const TOO_LONG: Failure =
+    fixed("ERR the reply would exceed 2 MiB: ask for less at a time, or use HSCAN, SSCAN or ZSCAN");
+
 /// A reply in the making: whole values, one after another within an array or a map that was begun.
 #[derive(Default)]
 pub(super) struct Reply(Vec<u8>);
@@ -48,7 +60,7 @@ impl Reply {
 
     /// A number.
     pub(super) fn integer(&mut self, number: i64) {
-        self.line(b':', number.to_string().as_bytes());
+        self.line(b':', Decimal::new(number).as_slice());
     }
 
     /// A count of things in memory.
@@ -58,7 +70,7 @@ impl Reply {
 
     /// Bytes.
     pub(super) fn bulk(&mut self, bytes: &[u8]) {
-        self.line(b'$', bytes.len().to_string().as_bytes());
+        self.sized(b'$', bytes.len());
         self.0.extend_from_slice(bytes);
         self.0.extend_from_slice(b"\r\n");
     }
@@ -78,12 +90,60 @@ impl Reply {
 
     /// Begins an array of so many values.
     pub(super) fn array(&mut self, values: usize) {
-        self.line(b'*', values.to_string().as_bytes());
+        self.sized(b'*', values);
     }
 
     /// Begins a map of so many pairs.
     pub(super) fn map(&mut self, pairs: usize) {
-        self.line(b'%', pairs.to_string().as_bytes());
+        self.sized(b'%', pairs);
+    }
+
+    /// Begins a set of so many members.
+    pub(super) fn set(&mut self, members: usize) {
+        self.sized(b'~', members);
+    }
+
+    /// Begins an array of so many arrays of two, which is one flat array in RESP2.
+    pub(super) fn pairs(&mut self, pairs: usize) {
+        self.0.push(b'*');
+        self.sized(b'+', pairs);
+    }
+
+    /// Nothing, where RESP2 has a null array.
+    pub(super) fn null_array(&mut self) {
+        self.line(b'*', b"-1");
+    }
+
+    pub(super) fn double(&mut self, number: f64) {
+        self.line(b',', float::text(number).as_bytes());
+    }
+
+    pub(super) fn maybe_double(&mut self, number: Option<f64>) {
+        match number {
+            Some(number) => self.double(number),
+            None => self.null(),
+        }
+    }
+
+    /// Bytes that are one of any number of elements.
+    #[inline]
+    pub(super) fn element(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+        self.bulk(bytes);
+        self.check()
+    }
+
+    /// Fails if the reply has become too long.
+    #[inline]
+    pub(super) const fn check(&self) -> Result<(), Failure> {
+        if self.len() > ELEMENTS_BYTES_MAX { Err(TOO_LONG) } else { Ok(()) }
+    }
+
+    #[inline]
+    fn sized(&mut self, kind: u8, size: usize) {
+        match u8::try_from(size) {
+            Ok(size @ ..10) => self.0.extend_from_slice(&[kind, b'0' + size, b'\r', b'\n']),
+            _ => self.line(kind, Decimal::new((size as u64).cast_signed()).as_slice()),
+        }
     }
 
     fn line(&mut self, kind: u8, text: &[u8]) {

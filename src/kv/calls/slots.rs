@@ -4,6 +4,7 @@ use sunstar_base::Slot;
 use sunstar_base::glob;
 use sunstar_base::limits::CALL_REPLY_MAX;
 
+use super::arguments::is;
 use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed};
 use super::keyspace::Keyspace;
 use super::number;
@@ -21,21 +22,20 @@ struct Search<'a> {
     /// Keys to meet, about.
     count: u64,
     pattern: Option<&'a [u8]>,
-    /// Whether keys of the kind that there is are wanted.
-    fits_type: bool,
+    type_name: Option<&'a [u8]>,
 }
 
 impl<'a> Search<'a> {
     /// `[COUNT n] [MATCH pattern] [TYPE type]`.
     fn read(words: &[&'a [u8]]) -> Result<Self, Failure> {
-        let (mut count, mut pattern, mut fits_type) = (10, None, true);
+        let (mut count, mut pattern, mut type_name) = (10, None, None);
         let mut words = words.iter();
         while let Some(word) = words.next() {
             let given = words.next().ok_or(SYNTAX)?;
             match &word.to_ascii_uppercase()[..] {
                 b"COUNT" => count = number::integer(given).ok_or(NOT_AN_INTEGER)?,
                 b"MATCH" => pattern = Some(*given),
-                b"TYPE" => fits_type = given.eq_ignore_ascii_case(b"string"),
+                b"TYPE" => type_name = Some(*given),
                 _ => return Err(SYNTAX),
             }
         }
@@ -43,7 +43,7 @@ impl<'a> Search<'a> {
             return Err(SYNTAX);
         }
         let count = count.cast_unsigned().min(SCANNED_MAX);
-        Ok(Self { count, pattern, fits_type })
+        Ok(Self { count, pattern, type_name })
     }
 }
 
@@ -69,7 +69,7 @@ impl<'a> Met<'a> {
             cursor = tables.scan(slot, cursor, |entry| {
                 self.steps += 1;
                 let is_meant = !entry.is_record()
-                    && search.fits_type
+                    && search.type_name.is_none_or(|name| is(name, entry.type_name()))
                     && search.pattern.is_none_or(|pattern| glob::matches(pattern, entry.key()))
                     && !tables.is_gone(slot, entry);
                 if is_meant {

@@ -13,7 +13,7 @@ pub(super) fn get(
     args: &[&[u8]],
     reply: &mut Reply,
 ) -> Result<(), Failure> {
-    reply.maybe_bulk(space.look_up_value(args[1]));
+    reply.maybe_bulk(space.look_up_value(args[1])?);
     Ok(())
 }
 
@@ -69,7 +69,7 @@ pub(super) fn set(
     let there = space.has(key);
     let refused = options.only_absent && there || options.only_present && !there;
     if options.get {
-        reply.maybe_bulk(space.look_up_value(key));
+        reply.maybe_bulk(space.look_up_value(key)?);
     } else if refused {
         reply.null();
     } else {
@@ -129,7 +129,7 @@ pub(super) fn getset(
     reply: &mut Reply,
 ) -> Result<(), Failure> {
     check_length(args[2].len())?;
-    reply.maybe_bulk(space.look_up_value(args[1]));
+    reply.maybe_bulk(space.look_up_value(args[1])?);
     space.put(args[1], args[2], 0);
     Ok(())
 }
@@ -139,7 +139,7 @@ pub(super) fn getdel(
     args: &[&[u8]],
     reply: &mut Reply,
 ) -> Result<(), Failure> {
-    reply.maybe_bulk(space.look_up_value(args[1]));
+    reply.maybe_bulk(space.look_up_value(args[1])?);
     space.remove(args[1]);
     Ok(())
 }
@@ -150,14 +150,14 @@ pub(super) fn getex(
     reply: &mut Reply,
 ) -> Result<(), Failure> {
     let options = Options::read(&args[2..], false, space.is_amended())?;
-    if space.is_amended() && !space.has(args[1]) {
+    if space.is_amended() && space.value(args[1])?.is_none() {
         // Whatever its expiry was to be.
-        reply.maybe_bulk(space.look_up_value(args[1]));
+        reply.maybe_bulk(space.look_up_value(args[1])?);
         return Ok(());
     }
     let until = options.until.map(|(until, number)| expiry_of(space, until, number, b"getex"));
     let until = until.transpose()?;
-    reply.maybe_bulk(space.look_up_value(args[1]));
+    reply.maybe_bulk(space.look_up_value(args[1])?);
     match until {
         Some(expiry) if expiry <= space.now_ms() => {
             space.remove(args[1]);
@@ -174,13 +174,13 @@ pub(super) fn mget(
     args: &[&[u8]],
     reply: &mut Reply,
 ) -> Result<(), Failure> {
-    let bytes: usize = args[1..].iter().map(|key| space.length(key) + 16).sum();
+    let bytes: usize = args[1..].iter().map(|key| space.length(key).unwrap_or(0) + 16).sum();
     if bytes > CALL_REPLY_MAX {
         return Err(fixed("ERR the values together exceed what one reply may hold"));
     }
     reply.array(args.len() - 1);
     for key in &args[1..] {
-        reply.maybe_bulk(space.look_up_value(key));
+        reply.maybe_bulk(space.look_up_value(key).unwrap_or(None));
     }
     Ok(())
 }
@@ -216,7 +216,7 @@ pub(super) fn append(
     args: &[&[u8]],
     reply: &mut Reply,
 ) -> Result<(), Failure> {
-    let length = space.length(args[1]) + args[2].len();
+    let length = space.length(args[1])? + args[2].len();
     check_length(length)?;
     space.append(args[1], args[2]);
     reply.count(length);
@@ -228,7 +228,7 @@ pub(super) fn strlen(
     args: &[&[u8]],
     reply: &mut Reply,
 ) -> Result<(), Failure> {
-    reply.count(space.look_up_value(args[1]).map_or(0, <[u8]>::len));
+    reply.count(space.look_up_value(args[1])?.map_or(0, <[u8]>::len));
     Ok(())
 }
 
@@ -239,7 +239,7 @@ pub(super) fn getrange(
 ) -> Result<(), Failure> {
     let start = number::integer(args[2]).ok_or(NOT_AN_INTEGER)?;
     let end = number::integer(args[3]).ok_or(NOT_AN_INTEGER)?;
-    let value = space.look_up_value(args[1]).unwrap_or_default();
+    let value = space.look_up_value(args[1])?.unwrap_or_default();
     let range = range_of((start, end), value.len());
     reply.bulk(range.map_or(&[][..], |(first, last)| &value[first..=last]));
     Ok(())
@@ -267,10 +267,11 @@ pub(super) fn setrange(
 ) -> Result<(), Failure> {
     let offset = number::integer(args[2]).ok_or(NOT_AN_INTEGER)?;
     let offset = usize::try_from(offset).map_err(|_| fixed("ERR offset is out of range"))?;
+    space.value(args[1])?;
     if !args[3].is_empty() {
         check_length(offset.saturating_add(args[3].len()))?;
         space.write_at(args[1], offset, args[3]);
     }
-    reply.count(space.length(args[1]));
+    reply.count(space.length(args[1])?);
     Ok(())
 }

@@ -1,5 +1,8 @@
 //! Each family against what Redis 7.2 says, and two machines that come to the same state by different ways.
 
+mod blocking;
+mod collections;
+
 use std::collections::BTreeMap;
 
 use sunstar_base::call::call_of;

@@ -179,7 +179,8 @@ fn commands_looked_up_together_do_what_each_does_alone() {
         assert_eq!(together.state_hash(), alone.state_hash(), "entry {index}");
         let mut values = keys.iter().map(|key| alone.get(key.as_bytes()));
         together.get_all(keys.iter().map(String::as_bytes), |value| {
-            assert_eq!(Some(value), values.next());
+            let alone = values.next().unwrap().map_err(|_| Status::WrongSlot);
+            assert_eq!(value, alone.and_then(|found| found.ok_or(Status::NotFound)));
         });
         assert_eq!(values.next(), None, "all are told");
     }
@@ -241,7 +242,7 @@ fn a_snapshot_has_the_annex_of_its_entry_and_shares_it() {
 }
 
 #[test]
-#[should_panic(expected = "an annex of 12582913 bytes")]
+#[should_panic(expected = "an annex of 14680065 bytes")]
 fn an_annex_has_a_bound() {
     let bytes = vec![0; sunstar_base::limits::ANNEX_MAX + 1];
     Machine::new(GROUP, &owned()).set_annex(Bytes::copy_of(&bytes));

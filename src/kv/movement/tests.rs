@@ -432,7 +432,10 @@ fn a_dropped_slot_goes_on_in_snapshots_and_its_memory_is_given_back_in_steps() {
     let restored = restore.finish().expect("all of it");
     assert_eq!((restored.state_hash(), restored.bytes()), (hash, before));
     assert!(source.machine.reclaim(1_000));
-    assert_eq!(source.machine.unreclaimed_keys(), 3_000);
+    assert_eq!(
+        source.machine.unreclaimed_keys(),
+        3_000_usize.next_multiple_of(crate::chunks::CHUNK)
+    );
     while source.machine.reclaim(1_000) {}
     assert_eq!(source.machine.unreclaimed_keys(), 0);
     source.check();

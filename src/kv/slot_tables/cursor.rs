@@ -1,9 +1,10 @@
 //! Changing one key, and keeping the counts, hashes and expiries of its table and its group up to date.
 
-use sunstar_base::Slot;
+use sunstar_base::{Mistake, Slot, makes};
 
 use super::{SlotTables, cost_of};
 use crate::ahead::Located;
+use crate::collection::{Collection, Form, Kind};
 use crate::content_hash::{of_value_end, of_value_range};
 use crate::table::{Entry, Meta, Name};
 
@@ -97,10 +98,83 @@ impl KeyCursor<'_> {
         if self.position.is_none() {
             return self.insert(value, meta);
         }
+        self.rewrite(|entry| entry.set(value, meta));
+    }
+
+    /// Takes in the value of a record in a snapshot or a piece.
+    pub(crate) fn load(&mut self, form: Form, value: &[u8], meta: Meta) {
+        if form == Form::String {
+            return self.put_as(value, meta);
+        }
+        let chute = self.tables.discarded.chute();
+        self.rewrite(|entry| entry.load(form, value, meta, chute));
+    }
+
+    /// Sets the key to a collection. An empty one removes it.
+    pub(crate) fn put_collection(&mut self, collection: Collection<'_>, expiry: u64) {
+        if collection.is_empty() {
+            return self.remove();
+        }
+        let (version, chute) = (self.tables.moment.version, self.tables.discarded.chute());
+        self.rewrite(|entry| entry.set_collection(collection, Meta { version, expiry }, chute));
+    }
+
+    /// Gives a key that is there another expiry.
+    pub(crate) fn set_expiry(&mut self, expiry: u64) {
+        if let Some(collection) =
+            self.entry().and_then(Entry::collection).map(Collection::into_owned)
+        {
+            self.put_collection(collection, expiry);
+        } else if let Some(value) = self.value().map(<[u8]>::to_vec) {
+            self.put_until(&value, expiry);
+        }
+    }
+
+    /// Changes the key's collection, or a new one if it has none of this type. The expiry stays.
+    pub(crate) fn edit<T>(&mut self, kind: Kind, edit: impl FnOnce(&mut Collection<'_>) -> T) -> T {
+        let held = self.entry().filter(|entry| entry.kind() == Some(kind));
+        let before = held.map(|entry| whole(entry, self.hash));
+        let mut collection = before
+            .and_then(|_| self.entry_mut().take_collection())
+            .unwrap_or(Collection::new(kind));
+        let result = edit(&mut collection);
+        match before {
+            Some(before) => self.put_back(collection, before),
+            None => self.put_collection(collection, 0),
+        }
+        result
+    }
+
+    fn put_back(&mut self, collection: Collection<'_>, before: Part) {
+        let (is_changed, is_empty) = (collection.is_changed(), collection.is_empty());
+        let (version, chute) = (self.tables.moment.version, self.tables.discarded.chute());
+        let entry = self.entry_mut();
+        entry.set_collection(collection, entry.meta(), chute);
+        if is_changed {
+            if !makes(Mistake::EditKeepsVersion) {
+                entry.set_version(version);
+            }
+            self.change(|entry, hash| (before, whole(entry, hash)));
+        }
+        if is_empty {
+            self.remove();
+        }
+    }
+
+    fn entry_mut(&mut self) -> &mut Entry {
+        self.tables.table_mut(self.slot).entry_mut(self.position.expect("it was found")).0
+    }
+
+    /// Changes anything of the entry, which begins as an empty string if there is none.
+    #[inline]
+    fn rewrite(&mut self, rewrite: impl FnOnce(&mut Entry)) {
+        if self.position.is_none() {
+            self.insert(&[], Meta::default());
+        }
         self.change(|entry, hash| {
-            let before = (cost_of(entry), entry.content_hash_under(hash), entry.expiry());
-            entry.set(value, meta);
-            (before, (cost_of(entry), entry.content_hash_under(hash), entry.expiry()))
+            let before = whole(entry, hash);
+            rewrite(entry);
+            (before, whole(entry, hash))
         });
     }
 
@@ -235,3 +309,8 @@ impl KeyCursor<'_> {
 
 /// Cost, hash or a part of it, expiry.
 type Part = (u64, u64, u64);
+
+#[inline]
+fn whole(entry: &Entry, hash: u64) -> Part {
+    (cost_of(entry), entry.content_hash_under(hash), entry.expiry())
+}

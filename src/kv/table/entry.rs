@@ -1,5 +1,8 @@
 //! One key with its value, version and expiry: its layout in memory and its hashes.
 
+use std::borrow::Cow;
+
+use crate::collection::{Chute, Collection, Form, Kind, Large, Progress, Storage, hash_under};
 use crate::compact::Compact;
 use crate::{content_hash, marks};
 
@@ -12,11 +15,9 @@ const RECORD_SEED: u64 = 0x2545_f491_4f6c_dd1d;
 /// A key and its value, its version and, if it has one, its expiry.
 #[derive(Clone)]
 pub(crate) struct Entry {
-    /// Never changes.
-    key: Compact,
-    /// The expiry in eight bytes, if there is one; then the newest value. So a key that never expires
+    /// The key; the expiry in eight bytes, if there is one; then the newest value. So a key that never expires
     /// pays nothing for those that do.
-    content: Compact,
+    bytes: Compact,
     /// The version, with `EXPIRES` and `RECORD`.
     pub(super) stamp: u64,
 }
@@ -33,7 +34,7 @@ pub(crate) const VERSION_END: u64 = RECORD;
 /// Bytes of an expiry.
 pub(crate) const EXPIRY_BYTES: usize = size_of::<u64>();
 
-const _: () = assert!(size_of::<Entry>() == 56, "two runs of bytes and a stamp");
+const _: () = assert!(size_of::<Entry>() == 48, "a run of bytes and a stamp");
 
 /// What a key has besides its value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,31 +55,31 @@ pub(crate) struct Name<'a> {
 }
 
 impl Entry {
-    pub(super) const EMPTY: Self = Self { key: Compact::EMPTY, content: Compact::EMPTY, stamp: 0 };
+    pub(super) const EMPTY: Self = Self { bytes: Compact::EMPTY, stamp: 0 };
 
     pub(super) fn new(name: Name<'_>, value: &[u8], meta: Meta) -> Self {
-        let mut entry = Self { key: Compact::copy_of(name.key), ..Self::EMPTY };
-        entry.stamp = if name.is_record { RECORD } else { 0 };
-        entry.set(value, meta);
+        let bytes = Compact::new(None, name.key, [head_of(&meta.expiry.to_le_bytes()), value]);
+        let mut entry = Self { bytes, stamp: if name.is_record { RECORD } else { 0 } };
+        entry.set_stamp(meta);
         entry
     }
 
     /// The key.
     #[inline]
     pub(crate) fn key(&self) -> &[u8] {
-        self.key.as_slice()
+        self.bytes.key()
     }
 
-    /// The value.
+    /// A string, or the bytes of a small collection.
     #[inline]
     pub(crate) fn value(&self) -> &[u8] {
-        &self.content.as_slice()[self.head_bytes()..]
+        &self.bytes.content()[self.head_bytes()..]
     }
 
     /// The value, to be changed where it is.
     pub(crate) fn value_mut(&mut self) -> &mut [u8] {
         let head = self.head_bytes();
-        &mut self.content.as_mut_slice()[head..]
+        &mut self.bytes.content_mut()[head..]
     }
 
     /// Key and name.
@@ -98,7 +99,7 @@ impl Entry {
         if self.stamp & EXPIRES == 0 {
             return 0;
         }
-        let expiry = self.content.as_slice().first_chunk().expect("the stamp says it is there");
+        let expiry = self.bytes.content().first_chunk().expect("the stamp says it is there");
         u64::from_le_bytes(*expiry)
     }
 
@@ -115,23 +116,108 @@ impl Entry {
     /// Bytes of key, value and expiry.
     #[inline]
     pub(crate) fn len(&self) -> usize {
-        self.key.len() + self.content.len()
+        self.bytes.len()
     }
 
     /// Has another value, version and expiry.
     #[inline]
     pub(crate) fn set(&mut self, value: &[u8], meta: Meta) {
-        if meta.expiry == 0 {
-            self.content.set(value);
-        } else {
-            self.content = Compact::joined(&meta.expiry.to_le_bytes(), value);
-        }
+        self.set_typed(None, value, meta);
+    }
+
+    #[inline]
+    fn set_typed(&mut self, kind: Option<Kind>, value: &[u8], meta: Meta) {
+        self.bytes.set(kind, [head_of(&meta.expiry.to_le_bytes()), value]);
         self.set_stamp(meta);
+    }
+
+    /// The type of its collection; `None` for a string.
+    #[inline]
+    pub(crate) const fn kind(&self) -> Option<Kind> {
+        self.bytes.kind()
+    }
+
+    /// As `TYPE` reports it.
+    pub(crate) fn type_name(&self) -> &'static str {
+        self.kind().map_or("string", Kind::name)
+    }
+
+    /// The value, if it is a string.
+    #[inline]
+    pub(crate) fn string(&self) -> Option<&[u8]> {
+        self.kind().is_none().then(|| self.value())
+    }
+
+    #[inline]
+    pub(crate) fn large(&self) -> Option<&Large> {
+        self.bytes.large()
+    }
+
+    pub(crate) fn collection(&self) -> Option<Collection<'_>> {
+        let packed = || Storage::Packed(Cow::Borrowed(self.value()));
+        let storage = self.large().map_or_else(packed, |it| Storage::Large(Cow::Borrowed(it)));
+        Some(Collection::of(self.kind()?, storage))
+    }
+
+    /// Takes its collection out, to change it without copying nodes. `set_collection` must follow.
+    pub(crate) fn take_collection(&mut self) -> Option<Collection<'static>> {
+        match self.bytes.take_large() {
+            Some(large) => Some(Collection::of(large.kind(), Storage::Large(Cow::Owned(large)))),
+            None => self.collection().map(Collection::into_owned),
+        }
+    }
+
+    pub(crate) fn set_collection(&mut self, collection: Collection<'_>, meta: Meta, chute: Chute) {
+        let kind = collection.kind();
+        match collection.into_storage() {
+            Storage::Packed(bytes) => self.set_typed(Some(kind), &bytes, meta),
+            Storage::Large(large) => self.set_large(large.into_owned(), meta, chute),
+        }
+    }
+
+    fn set_large(&mut self, mut large: Large, meta: Meta, chute: Chute) {
+        large.discard_into(chute);
+        self.set_typed(Some(large.kind()), &[], meta);
+        self.bytes.set_large(large);
+    }
+
+    /// Takes in the value of a record in a snapshot or a piece.
+    pub(crate) fn load(&mut self, form: Form, value: &[u8], meta: Meta, chute: Chute) {
+        let mut large = match form {
+            Form::String => return self.set(value, meta),
+            Form::Packed(kind) => return self.set_typed(Some(kind), value, meta),
+            Form::FirstPart(kind) => Large::new(kind),
+            Form::NextPart(kind) => {
+                let held = self.bytes.take_large().filter(|held| held.kind() == kind);
+                held.unwrap_or_else(|| Large::new(kind))
+            }
+        };
+        large.apply(value);
+        self.set_large(large, meta, chute);
+    }
+
+    /// The value of its next such record, and where to go on: see [`Large::part`].
+    #[inline]
+    pub(crate) fn part(
+        &self,
+        earlier: Option<&Self>,
+        at: Progress,
+        about_bytes: usize,
+    ) -> (Form, Cow<'_, [u8]>, Option<Progress>) {
+        let Some(large) = self.large() else { return (self.form(), self.value().into(), None) };
+        let (form, part, next) = large.part(earlier.and_then(Self::large), at, about_bytes);
+        (form, part.into(), next)
+    }
+
+    /// That of a value that is not large.
+    #[inline]
+    fn form(&self) -> Form {
+        self.kind().map_or(Form::String, Form::Packed)
     }
 
     /// Has bytes behind its value, and another version.
     pub(crate) fn append(&mut self, tail: &[u8], version: u64) {
-        self.content.append(tail);
+        self.bytes.append(tail);
         self.set_stamp(Meta { version, ..self.meta() });
     }
 
@@ -165,7 +251,21 @@ impl Entry {
     /// The same, its name's hash being known.
     #[inline]
     pub(crate) fn content_hash_under(&self, hash: u64) -> u64 {
-        content_hash::of_value(hash, self.value()).wrapping_add(self.stamp_hash(hash))
+        self.hash_by(hash, Large::hash)
+    }
+
+    /// The same, by looking at every element.
+    pub(crate) fn recomputed_content_hash(&self) -> u64 {
+        self.hash_by(self.hash(), Large::recomputed_hash)
+    }
+
+    #[inline]
+    fn hash_by(&self, hash: u64, sum: impl Fn(&Large) -> u64) -> u64 {
+        let value = match self.large() {
+            Some(large) => hash_under(hash, large.kind(), sum(large)),
+            None => self.form().hash(hash, self.value()),
+        };
+        value.wrapping_add(self.stamp_hash(hash))
     }
 
     /// What of that is not the value's.
@@ -177,8 +277,15 @@ impl Entry {
 
     /// Whether all of it is the same in `other`, which has its name.
     pub(crate) fn is_alike(&self, other: &Self) -> bool {
-        self.stamp == other.stamp && self.content.as_slice() == other.content.as_slice()
+        let outline = |it: &Self| (it.stamp, it.kind(), it.large().map(Large::hash));
+        outline(self) == outline(other) && self.bytes.content() == other.bytes.content()
     }
+}
+
+/// What content with this expiry begins with.
+#[inline]
+fn head_of(expiry: &[u8; EXPIRY_BYTES]) -> &[u8] {
+    if *expiry == [0; EXPIRY_BYTES] { &[] } else { expiry }
 }
 
 impl<'a> Name<'a> {
@@ -193,7 +300,17 @@ impl<'a> Name<'a> {
         Self { key, is_record: true }
     }
 
-    /// Whether it marks a key that is not there.
+    /// What a record in a snapshot or a piece adds to the content hash, unless it replaces something.
+    pub(crate) fn record_hash(&self, form: Form, value: &[u8], meta: Meta) -> u64 {
+        let key = self.hash();
+        let stamp = match form {
+            Form::NextPart(_) => 0,
+            _ => content_hash::of_stamp(key, meta.version, meta.expiry),
+        };
+        form.hash(key, value).wrapping_add(stamp)
+    }
+
+    /// Whether it is a record that connected clients rely on: of `WATCH`, or of a blocking command.
     pub(crate) fn is_mark(&self) -> bool {
         self.is_record && marks::is_name(self.key)
     }

@@ -11,9 +11,10 @@ use sunstar_wire::client::{
 use sunstar_wire::frame::{self, Frame, FrameKind};
 use sunstar_wire::map::SlotRun;
 
-use super::queue::Waiting;
+use super::queue::{Origin, Waiting};
 use super::reads::Round;
 use super::replies::Replies;
+use super::waits::{self, SUSPENDING, Waits};
 use crate::convert;
 use crate::movement::orders::Hosted;
 use crate::movement::state::GroupState;
@@ -33,6 +34,7 @@ pub(crate) struct Counters {
 pub(super) struct Answers {
     builder: ReplyBuilder,
     pub(super) counters: Counters,
+    pub(super) waits: Waits,
 }
 
 /// Where in an entry a frame stands.
@@ -42,8 +44,8 @@ struct At {
     ordinal: u32,
     /// Commands before its first, or before the next to be applied.
     position: u32,
-    /// Whether someone here awaits its answers: on one replica of a group at most.
-    is_awaited: bool,
+    /// Who awaits its answers here: on one replica of a group at most.
+    origin: Option<Origin>,
 }
 
 /// How far a round of reads is answered.
@@ -99,13 +101,24 @@ impl Answers {
                 continue;
             }
             let waiting = waiting.get(at.ordinal as usize);
-            at.is_awaited = waiting.is_some();
+            at.origin = waiting.map(|waiting| waiting.origin);
             let head = self.apply_frame(&mut hosted, &frame, &mut at, context);
             if let Some(waiting) = waiting {
                 let head = ReplyHead { request: waiting.request, ..head };
                 self.builder.encode(&head, replies.buffer(waiting.origin));
             }
             at.ordinal += 1;
+        }
+        for (token, reply) in hosted.machine.take_served() {
+            let Some(origin) = self.waits.take(hosted.group, token) else { continue };
+            let answer = Answer {
+                status: Status::Ok,
+                number: token.cast_signed(),
+                index: entry.index,
+                position: 0,
+            };
+            self.builder.push(answer, Some(&reply));
+            self.builder.encode(&context.head(0, Outcome::Ok), replies.buffer(origin));
         }
     }
 
@@ -237,7 +250,10 @@ impl Answers {
     ) -> Outcome {
         let Hosted { group, machine, slots, map, .. } = hosted;
         let (group, signpost): (_, Signpost<'_>) = (*group, (slots, map));
-        let (index, ..) = machine.applied();
+        let (index, _, time) = machine.applied();
+        if batch.session == SUSPENDING {
+            waits::suspend(machine, batch);
+        }
         self.counters.commands += batch.len() as u64;
         let first = at.position;
         at.position +=
@@ -252,7 +268,7 @@ impl Answers {
             let answers = session.apply_atomic(Place { index, position: first }, &commands);
             for (answer, operation) in answers.iter().zip(batch.operations()) {
                 self.counters.deduplicated += u64::from(answer.repeated);
-                if at.is_awaited {
+                if at.origin.is_some() {
                     self.push_write(answer, signpost, operation.slot(), group);
                 }
             }
@@ -261,7 +277,19 @@ impl Answers {
         let commands = batch.operations().map(|operation| convert::command_of(&operation));
         session.apply_all(Place { index, position: first }, commands, |command, answer| {
             self.counters.deduplicated += u64::from(answer.repeated);
-            if at.is_awaited {
+            let Some(origin) = at.origin else { return };
+            if let Some(kv::Notice { token, .. }) =
+                answer.reply.as_deref().and_then(kv::Notice::read)
+                && let Some(command) = command
+            {
+                self.waits.add((group, token), origin, command.operation, time);
+                let row = Answer {
+                    status: Status::Waiting,
+                    number: token.cast_signed(),
+                    ..convert::row_of(&answer)
+                };
+                self.builder.push(row, answer.reply.as_deref());
+            } else {
                 self.push_write(&answer, signpost, command.map(|it| it.operation.slot()), group);
             }
         });
@@ -290,8 +318,9 @@ impl Answers {
         group: GroupId,
     ) {
         if operation.kind != OperationKind::Call {
-            let value = machine.get(operation.key);
-            return self.push_value(value, signpost, operation, (applied, group));
+            return machine.get_all([operation.key].into_iter(), |value| {
+                self.push_value(value, signpost, operation, (applied, group));
+            });
         }
         let answer = |status, number| Answer { status, number, index: applied, position: 0 };
         let called = operation.slot().map(|slot| machine.call(slot, operation.value));
@@ -310,19 +339,19 @@ impl Answers {
 
     fn push_value(
         &mut self,
-        value: Result<Option<&[u8]>, kv::WrongSlot>,
+        value: Result<&[u8], kv::Status>,
         signpost: Signpost<'_>,
         operation: &Operation<'_>,
         (applied, group): (Index, GroupId),
     ) {
         let answer = |status, number| Answer { status, number, index: applied, position: 0 };
         match value {
-            Ok(Some(value)) => self.builder.push(answer(Status::Ok, 0), Some(value)),
-            Ok(None) => self.builder.push(answer(Status::NotFound, 0), None),
-            Err(kv::WrongSlot) => {
+            Ok(value) => self.builder.push(answer(Status::Ok, 0), Some(value)),
+            Err(kv::Status::WrongSlot) => {
                 let number = whom_to_ask(signpost, group, operation.slot());
                 self.builder.push(answer(Status::WrongSlot, number), None);
             }
+            Err(status) => self.builder.push(answer(convert::status_of(status), 0), None),
         }
     }
 }

@@ -14,6 +14,7 @@ mod reads;
 mod replies;
 mod requests;
 mod routing;
+mod waits;
 
 use sunstar_base::{Change, ConnectionId, GroupId, Index};
 use sunstar_raft as raft;

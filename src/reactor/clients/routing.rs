@@ -1,7 +1,6 @@
 //! Where a client's frame goes: into a group's queue here, to the core that has the group, or back
 //! with the name of the node that has it.
 
-use sunstar_base::call::arguments_of;
 use sunstar_base::{AlignedBuf, ConnectionId, GroupId, Mistake, NodeId, Time, makes};
 use sunstar_placement::{META, ShardMap};
 use sunstar_wire::backup::BackupRequest;
@@ -61,7 +60,7 @@ impl Reactor {
     }
 
     /// A frame that belongs into the log; `too_much`: there is no memory for it.
-    fn write(
+    pub(super) fn write(
         &mut self,
         now: Time,
         waiting: Waiting,
@@ -267,8 +266,7 @@ impl Reactor {
 fn shrinks(operation: &Operation<'_>) -> bool {
     match operation.kind {
         OperationKind::Delete | OperationKind::Compare => true,
-        OperationKind::Call => arguments_of(operation.value)
-            .is_some_and(|args| matches!(args[0], b"DEL" | b"UNLINK" | b"GETDEL" | b"FLUSHSLOT")),
+        OperationKind::Call => sunstar_kv::only_shrinks(operation.value),
         _ => false,
     }
 }

@@ -4,10 +4,12 @@ use std::cell::{Ref, RefCell};
 use std::rc::Rc;
 
 use sunstar_acl::{Event, Guard, Login, LoginError, Policy, Reason, audit};
-use sunstar_base::{Freshness, Micros, Time};
+use sunstar_base::call::arguments_of;
+use sunstar_base::{ConnectionId, Freshness, Micros, Time};
 use sunstar_client::Credentials;
 
-use super::rights::{check, check_queued};
+use super::rights::{check, check_call, check_queued};
+use crate::blocking::Ending;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::notes::told;
@@ -73,8 +75,20 @@ impl Gateway {
                         guard.anonymous().filter(|_| !guard.shuts_out(state.address.ip()));
                 }
             }
+            self.review_wait(id);
         }
         self.release_postponed();
+    }
+
+    /// Ends a wait for an element if the user has lost the right to it.
+    fn review_wait(&mut self, id: ConnectionId) {
+        if let Some(Connection { login: Some(login), blocked: Some(blocked), .. }) =
+            self.connections.get(id)
+            && arguments_of(&blocked.command)
+                .is_some_and(|args| check_call(login.user(), &args).is_err())
+        {
+            self.unblock(id, Ending::Denied);
+        }
     }
 
     pub(crate) fn guard(&self) -> Ref<'_, Guard> {

@@ -10,26 +10,17 @@ use crate::table::{COMMANDS, Called, Keys, Run, find, find_called};
 
 /// Commands of Redis 7.2 that rules may name even where they are not served, so that existing rules can be kept.
 const OF_REDIS: &str = "\
-    bgrewriteaof bgsave blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin cluster|addslots \
-    cluster|addslotsrange cluster|bumpepoch cluster|delslots cluster|delslotsrange cluster|failover \
-    cluster|flushslots cluster|forget cluster|meet cluster|replicate cluster|reset cluster|saveconfig \
-    cluster|set-config-epoch cluster|setslot debug eval eval_ro evalsha evalsha_ro failover fcall fcall_ro \
-    function|delete function|dump function|kill function|load function|restore function|stats geoadd geodist \
-    geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro geosearch geosearchstore hdel \
-    hexists hget hgetall hincrby hincrbyfloat hkeys hlen hmget hmset hrandfield hscan hset hsetnx hstrlen hvals \
-    lindex linsert llen lmove lmpop lpop lpos lpush lpushx lrange lrem lset ltrim migrate module|load \
-    module|loadex module|unload move pfadd pfcount pfdebug pfmerge pfselftest psubscribe psync publish pubsub \
-    pubsub|channels pubsub|help pubsub|numpat pubsub|numsub pubsub|shardchannels pubsub|shardnumsub punsubscribe \
-    replconf replicaof restore-asking rpop rpoplpush rpush rpushx sadd save scard script script|debug \
-    script|exists script|flush script|help script|kill script|load sdiff sdiffstore shutdown sinter sintercard \
-    sinterstore sismember slaveof smembers smismember smove sort sort_ro spop spublish srandmember srem sscan \
-    ssubscribe subscribe sunion sunionstore sunsubscribe swapdb sync unsubscribe waitaof xack xadd xautoclaim \
-    xclaim xdel xgroup xgroup|create xgroup|createconsumer xgroup|delconsumer xgroup|destroy xgroup|help \
-    xgroup|setid xinfo xinfo|consumers xinfo|groups xinfo|help xinfo|stream xlen xpending xrange xread xreadgroup \
-    xrevrange xsetid xtrim zadd zcard zcount zdiff zdiffstore zincrby zinter zintercard zinterstore zlexcount \
-    zmpop zmscore zpopmax zpopmin zrandmember zrange zrangebylex zrangebyscore zrangestore zrank zrem \
-    zremrangebylex zremrangebyrank zremrangebyscore zrevrange zrevrangebylex zrevrangebyscore zrevrank zscan \
-    zscore zunion zunionstore";
+    bgrewriteaof bgsave cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|delslots \
+    cluster|delslotsrange cluster|failover cluster|flushslots cluster|forget cluster|meet cluster|replicate \
+    cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot debug eval eval_ro evalsha \
+    evalsha_ro failover fcall fcall_ro function|delete function|dump function|kill function|load \
+    function|restore function|stats migrate module|load module|loadex module|unload move pfselftest psubscribe \
+    psync publish pubsub pubsub|channels pubsub|help pubsub|numpat pubsub|numsub pubsub|shardchannels \
+    pubsub|shardnumsub punsubscribe replconf replicaof restore-asking save script script|debug script|exists \
+    script|flush script|help script|kill script|load shutdown slaveof spublish ssubscribe subscribe sunsubscribe \
+    swapdb sync unsubscribe waitaof xack xadd xautoclaim xclaim xdel xgroup xgroup|create xgroup|createconsumer \
+    xgroup|delconsumer xgroup|destroy xgroup|help xgroup|setid xinfo xinfo|consumers xinfo|groups xinfo|help \
+    xinfo|stream xlen xpending xrange xread xreadgroup xrevrange xsetid xtrim";
 
 /// By position in [`COMMANDS`].
 static CATEGORIES: LazyLock<Vec<Categories>> = LazyLock::new(|| {
@@ -75,12 +66,18 @@ pub(super) fn check(user: &User, called: Called, args: &[&[u8]]) -> Result<(), R
         Demand { command: called.command.name, first_argument: args.get(1).copied(), categories };
     let keys = called.keys().iter().flat_map(|keys| {
         let access = access_of(key_flags(keys, args));
-        keys.positions(args.len()).map(move |at| (args[at], access))
+        keys.find(args.len(), |at| args[at]).map(move |at| (args[at], access))
     });
     user.check(demand, &keys).map_err(|denial| match denial {
         Denial::Command => Refusal::command(called.to_string().as_bytes()),
         Denial::Key(_, key) => Refusal { reason: Reason::Key, object: key.to_vec() },
     })?;
+    // Which keys a pattern of `SORT` reads is known only when it runs.
+    if let Some(pattern) = called.keys().iter().find_map(|keys| keys.pattern(args))
+        && !user.permits(demand, Some(KeyAccess::READ))
+    {
+        return Err(Refusal { reason: Reason::Key, object: pattern.to_vec() });
+    }
     match args.get(INNER..) {
         Some(inner @ [_, ..]) if called.command.name == "once" => check_inner(user, inner),
         _ => Ok(()),
@@ -91,6 +88,12 @@ pub(super) fn check(user: &User, called: Called, args: &[&[u8]]) -> Result<(), R
 pub(super) fn check_call(user: &User, args: &[&[u8]]) -> Result<(), Refusal> {
     let name: &[u8] = match args[0] {
         b"EXEC" => return check_transaction(user, args),
+        b"BLOCK"
+            if let [_, _, _, name, ..] = *args
+                && name != b"BLOCK" =>
+        {
+            return check_call(user, &args[3..]);
+        }
         b"COUNTSLOT" | b"COUNTSLOTS" => b"dbsize",
         b"FLUSHSLOT" => b"flushall",
         b"KEYSSLOT" => b"keys",
@@ -129,7 +132,7 @@ fn check_watched(user: &User, pairs: &[&[u8]]) -> Result<(), Refusal> {
 
 /// Commands that hold others do not nest, which bounds the recursion.
 fn check_inner(user: &User, args: &[&[u8]]) -> Result<(), Refusal> {
-    if [b"exec", b"once"].iter().any(|name| args[0].eq_ignore_ascii_case(*name)) {
+    if ["block", "exec", "once"].iter().any(|name| args[0].eq_ignore_ascii_case(name.as_bytes())) {
         return Err(Refusal::command(args[0]));
     }
     check_call(user, args)
@@ -143,7 +146,9 @@ pub(crate) fn key_flags(keys: &Keys, args: &[&[u8]]) -> &'static str {
     match keys.access.strip_suffix(" variable_flags") {
         None => keys.access,
         Some(_) if is(b"set") && !has(3, b"get") => "OW update",
-        Some(_) if is(b"bitfield") && only_gets_fields(args.get(2..).unwrap_or_default()) => "RO access",
+        Some(_) if is(b"bitfield") && only_gets_fields(args.get(2..).unwrap_or_default()) => {
+            "RO access"
+        }
         Some(all) => all,
     }
 }

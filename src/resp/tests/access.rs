@@ -129,7 +129,7 @@ fn passwords_reach_no_monitor_and_no_log() {
 
 #[test]
 fn native_calls_cannot_hide_a_command_or_a_key() {
-    let (door, _, user) = door_with("+@all -@dangerous -del ~a* %W~w");
+    let (door, _, user) = door_with("+@all -@dangerous +sort -del ~a* %W~w");
     let state = door.gateway.connections.get(user).unwrap();
     let mut guard = door.gateway.access.guard.borrow_mut();
     let client = NativeClient::new(&guard, state.login.clone().unwrap(), state.address);
@@ -154,6 +154,26 @@ fn native_calls_cannot_hide_a_command_or_a_key() {
         (0..=u8::MAX).map(OperationKind::from_number).filter(|&kind| passes(kind, b"w", b""));
     assert_eq!(blind.collect::<Vec<_>>(), [OperationKind::Put, OperationKind::Append]);
     for (line, expected) in [
+        ("BLOCK START id BLPOP a 0", true),
+        ("BLOCK START id BLPOP a w 0", false),
+        ("BLOCK RENEW id ONCE a token 1 BLPOP w 0", false),
+        ("BLOCK START id BLOCK START id BLPOP a 0", false),
+        ("BLOCK SUSPEND id", false),
+    ] {
+        assert_eq!(
+            passes(OperationKind::Call, b"a", &call_of(line.split(' '))),
+            expected,
+            "{line}"
+        );
+    }
+    for (line, expected) in [
+        ("ZUNIONSTORE w 2 a a2 WEIGHTS 1 2", true),
+        ("ZUNIONSTORE a 2 a w", false),
+        ("LMPOP 2 a {a}b LEFT", false),
+        ("SORT a BY store GET # STORE w", true),
+        ("SORT a STORE a GET store STORE {a}b", false),
+        ("SORT a GET {a}*", false),
+        ("GEORADIUS a 0 0 1 m STORE a STOREDIST {a}b", false),
         ("GET a", true),
         ("SET w GET", true),
         ("SET w 1 GET", false),

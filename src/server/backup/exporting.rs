@@ -57,9 +57,12 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
     let cut = backup.cut.clone();
     let totals = backup.for_each_slot("exporting", |content| {
         let ahead = cut.dates.of(content.slot());
-        content.keys().try_for_each(|(key, value, expiry)| {
-            let date = (expiry != 0).then(|| ahead.saturating_add_unsigned(expiry));
-            writer.string(key, value, date).map_err(unwritable)
+        let date = |expiry| (expiry != 0).then(|| ahead.saturating_add_unsigned(expiry));
+        for (key, value, expiry) in content.strings() {
+            writer.string(key, value, date(expiry)).map_err(unwritable)?;
+        }
+        content.collections().try_for_each(|(key, value, expiry)| {
+            writer.collection(key, &value, date(expiry)).map_err(unwritable)
         })
     })?;
     writer.finish().and_then(|file| publish(file, path, &directory)).map_err(unwritable)?;

@@ -107,7 +107,7 @@ impl Unpacked {
         for bucket in 0..BUCKETS {
             for content in self.spool.rebuild(bucket)? {
                 visit(&content)?;
-                totals.keys += content.keys().count();
+                totals.keys += content.key_count();
                 totals.digest = totals.digest.wrapping_add(content.digest());
                 let (slots, keys) = (content.slot().number(), totals.keys);
                 ticker.tick(|| format!("{doing}: {slots} of {SLOT_COUNT} slots, {keys} keys"));

@@ -50,7 +50,7 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
 }
 
 fn has_expired(write: &Write, now: i64) -> bool {
-    matches!(write, Write::Set { expiry_ms: Some(date), .. } if *date <= now)
+    matches!(write, Write::Set { expiry_ms: Some(date), .. } | Write::Collection { expiry_ms: Some(date), .. } if *date <= now)
 }
 
 /// Stays open between the passes, since Redis may rename a newer file over it.

@@ -42,6 +42,9 @@ pub(super) fn select(key: Vec<u8>, value: Value, expiry_ms: Option<i64>) -> Sele
         (None, Value::String(value)) if value.len() <= VALUE_MAX => {
             return Selected::Write(Write::Set { key, value, expiry_ms });
         }
+        (None, Value::Collection(value)) => {
+            return Selected::Write(Write::Collection { key, value, expiry_ms });
+        }
         (None, Value::String(_) | Value::TooLarge) => Reason::ValueTooLarge,
         (None, Value::Unsupported(kind)) => Reason::Type(kind),
     };

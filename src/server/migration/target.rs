@@ -1,18 +1,24 @@
 //! Writes to the cluster in batches, through the native client, which retries them exactly once.
 
+use std::fmt::Display;
+
+use sunstar_rdb::Collection;
+
+use super::collections;
 use super::options::Options;
 use super::skipped::quoted;
 use crate::base::call::call_of;
 use crate::base::decimal::Decimal;
 use crate::base::{Slot, SlotSet};
 use crate::client::blocking::{Client, Ticket};
-use crate::client::{self, Answer, ClientError, Command, Reply};
+use crate::client::{self, Answer, Command, Reply};
 use crate::server::failure::Failure;
 use crate::server::http;
 
 /// The new state of a key.
 pub(super) enum Write {
     Set { key: Vec<u8>, value: Vec<u8>, expiry_ms: Option<i64> },
+    Collection { key: Vec<u8>, value: Collection, expiry_ms: Option<i64> },
     Delete { key: Vec<u8> },
 }
 
@@ -60,6 +66,7 @@ impl Target {
     pub(super) fn push(&mut self, write: Write) -> Result<(), Failure> {
         self.batch_bytes += match &write {
             Write::Set { key, value, .. } => key.len() + value.len(),
+            Write::Collection { key, value, .. } => key.len() + value.size(),
             Write::Delete { key } => key.len(),
         };
         self.batch.push(write);
@@ -72,17 +79,9 @@ impl Target {
         let batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
         let Some(client) = &mut self.client else { return Ok(()) };
-        let tickets: Vec<_> = batch.iter().map(|write| write.submit(client)).collect();
-        for (write, ticket) in batch.iter().zip(tickets) {
-            let cause = match ticket.and_then(|ticket| client.wait(ticket)) {
-                Ok(answer) if !answer.value.starts_with(b"-") => continue,
-                Ok(answer) => answer.value.trim_ascii().escape_ascii().to_string(),
-                Err(error) => error.to_string(),
-            };
-            let key = quoted(write.key());
-            return Err(Failure::failed(format!(
-                "the import is incomplete; cannot write {key}: {cause}"
-            )));
+        let tickets: Result<Vec<_>, _> = batch.iter().map(|write| write.submit(client)).collect();
+        for (write, ticket) in batch.iter().zip(tickets?) {
+            write.settle(client, ticket)?;
         }
         Ok(())
     }
@@ -118,12 +117,36 @@ impl Target {
 
 impl Write {
     pub(super) fn key(&self) -> &[u8] {
-        let (Self::Set { key, .. } | Self::Delete { key }) = self;
+        let (Self::Set { key, .. } | Self::Collection { key, .. } | Self::Delete { key }) = self;
         key
     }
 
-    fn submit(&self, client: &mut Client) -> Result<Ticket, ClientError> {
-        Ok(match self {
+    fn settle(&self, client: &mut Client, ticket: Ticket) -> Result<(), Failure> {
+        let reply = client.wait(ticket).map_err(|error| self.failed(error))?.value;
+        if reply.starts_with(b"-") {
+            Err(self.failed(reply.trim_ascii().escape_ascii()))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn failed(&self, cause: impl Display) -> Failure {
+        let key = quoted(self.key());
+        Failure::failed(format!("the import is incomplete; cannot write {key}: {cause}"))
+    }
+
+    /// Returns the ticket of its last command. Any before that one are complete.
+    fn submit(&self, client: &mut Client) -> Result<Ticket, Failure> {
+        let ticket = match self {
+            Self::Collection { key, value, expiry_ms } => {
+                let mut last = None;
+                for call in collections::calls(key, value, *expiry_ms) {
+                    last.map_or(Ok(()), |ticket| self.settle(client, ticket))?;
+                    let ticket = client.submit(Command::Call { key, call: &call, reads: false });
+                    last = Some(ticket.map_err(|error| self.failed(error))?);
+                }
+                Ok(last.expect("there is at least one call"))
+            }
             Self::Delete { key } => client.submit(Command::Delete { key }),
             Self::Set { key, value, expiry_ms: None } => client.submit(Command::Put { key, value }),
             Self::Set { key, value, expiry_ms: Some(date) } => {
@@ -132,6 +155,7 @@ impl Write {
                 let call = &call_of([&b"SET"[..], key, value, b"PXAT", date.as_slice()]);
                 client.submit(Command::Call { key, call, reads: false })
             }
-        }?)
+        };
+        ticket.map_err(|error| self.failed(error))
     }
 }

@@ -98,6 +98,10 @@ fate! {
         Aborted,
         /// In a `Denied` frame: the user may not run this command.
         Denied,
+        /// The command needs a string, and the key holds a collection; nothing was done.
+        WrongType,
+        /// A call left its client waiting; the number is the waiter's token.
+        Waiting,
     } else
     /// From a newer server.
     Other

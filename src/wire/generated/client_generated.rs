@@ -245,10 +245,10 @@ impl ::flatbuffers::SimpleToVerifyInSlice for Outcome {}
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_STATUS: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_STATUS: u8 = 12;
+pub const ENUM_MAX_STATUS: u8 = 14;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_STATUS: [Status; 13] = [
+pub const ENUM_VALUES_STATUS: [Status; 15] = [
   Status::Ok,
   Status::NotFound,
   Status::CompareFailed,
@@ -262,6 +262,8 @@ pub const ENUM_VALUES_STATUS: [Status; 13] = [
   Status::ReplyFull,
   Status::Aborted,
   Status::Denied,
+  Status::WrongType,
+  Status::Waiting,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -282,9 +284,11 @@ impl Status {
   pub const ReplyFull: Self = Self(10);
   pub const Aborted: Self = Self(11);
   pub const Denied: Self = Self(12);
+  pub const WrongType: Self = Self(13);
+  pub const Waiting: Self = Self(14);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 12;
+  pub const ENUM_MAX: u8 = 14;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::Ok,
     Self::NotFound,
@@ -299,6 +303,8 @@ impl Status {
     Self::ReplyFull,
     Self::Aborted,
     Self::Denied,
+    Self::WrongType,
+    Self::Waiting,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -316,6 +322,8 @@ impl Status {
       Self::ReplyFull => Some("ReplyFull"),
       Self::Aborted => Some("Aborted"),
       Self::Denied => Some("Denied"),
+      Self::WrongType => Some("WrongType"),
+      Self::Waiting => Some("Waiting"),
       _ => None,
     }
   }

@@ -19,7 +19,7 @@ mod request;
 mod token;
 
 pub use passing::Passing;
-pub use reply::{MalformedReply, Protocol, Writer, convert};
+pub use reply::{MalformedReply, Protocol, Writer, convert, elements_of};
 pub use request::{Limits, ProtocolError, RequestParser, Step};
 pub use token::Token;
 

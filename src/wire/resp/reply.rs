@@ -188,7 +188,7 @@ const DEPTH_MAX: usize = 16;
 /// Appends `reply`, which is RESP3, to `out` as `protocol` has it.
 ///
 /// In RESP2 a null is a null bulk string, a double a bulk string, a boolean an integer, a set an array
-/// and a map an array of keys and values.
+/// and a map an array of keys and values. An array of pairs whose count has a plus sign is flattened.
 ///
 /// # Errors
 /// If it is not one whole reply; then `out` is as before.
@@ -203,6 +203,17 @@ pub fn convert(reply: &[u8], protocol: Protocol, out: &mut Vec<u8>) -> Result<()
         out.truncate(before);
     }
     done
+}
+
+/// The elements of a reply that is an array, each as it stands there.
+pub fn elements_of(reply: &[u8]) -> Option<Vec<&[u8]>> {
+    let mut converter = Converter { reply, at: 0, protocol: Protocol::Resp3, out: &mut Vec::new() };
+    let count = decimal::read(converter.line().ok()?.strip_prefix(b"*")?)?;
+    let next = |_| {
+        let began = converter.at;
+        converter.value(1).ok().map(|()| &reply[began..converter.at])
+    };
+    (0..count).map(next).collect()
 }
 
 struct Converter<'a> {
@@ -241,6 +252,7 @@ impl<'a> Converter<'a> {
             }
             b',' if resp2 => Writer::new(self.out, self.protocol).bulk(text),
             b'+' | b'-' | b':' | b',' => self.copy(began),
+            b'*' if text.starts_with(b"+") && depth < DEPTH_MAX => self.pairs(&text[1..], depth)?,
             b'*' | b'~' | b'%' if depth < DEPTH_MAX => {
                 let count = decimal::read(text).and_then(|count| usize::try_from(count).ok());
                 let count = count.filter(|&count| count <= self.reply.len()).ok_or(wrong)?;
@@ -255,6 +267,26 @@ impl<'a> Converter<'a> {
                 }
             }
             _ => return Err(wrong),
+        }
+        Ok(())
+    }
+
+    /// An array of `count` arrays of two.
+    fn pairs(&mut self, count: &[u8], depth: usize) -> Result<(), MalformedReply> {
+        let (wrong, is_flat) = (MalformedReply(self.at), self.protocol == Protocol::Resp2);
+        let count = decimal::read(count).and_then(|count| usize::try_from(count).ok());
+        let count = count.filter(|&count| count <= self.reply.len()).ok_or(wrong)?;
+        Writer::new(self.out, self.protocol).array(if is_flat { 2 * count } else { count });
+        for _ in 0..count {
+            let began = self.at;
+            if self.line()? != b"*2" {
+                return Err(wrong);
+            }
+            if !is_flat {
+                self.copy(began);
+            }
+            self.value(depth + 1)?;
+            self.value(depth + 1)?;
         }
         Ok(())
     }

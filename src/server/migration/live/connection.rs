@@ -37,6 +37,7 @@ pub(super) struct Connection {
 pub(super) const PATIENCE: Duration = Duration::from_mins(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const LINE_MAX: u64 = 64 << 10;
+pub(super) const PAYLOAD_MAX: usize = 2 << 30;
 const DEPTH_MAX: usize = 16;
 
 impl Connection {
@@ -99,7 +100,12 @@ impl Connection {
 
     /// Reads a value. A string above [`VALUE_MAX`] is cut to one byte more than that, so it is still too large.
     pub(super) fn receive(&mut self) -> Result<Reply, Trouble> {
-        self.value(DEPTH_MAX)
+        self.value(DEPTH_MAX, VALUE_MAX)
+    }
+
+    /// Reads a reply to `DUMP`, which is cut only at [`PAYLOAD_MAX`].
+    pub(super) fn receive_payload(&mut self) -> Result<Reply, Trouble> {
+        self.value(1, PAYLOAD_MAX)
     }
 
     /// Whether there is something to read within `timeout`.
@@ -135,7 +141,7 @@ impl Connection {
         Ok(String::from_utf8_lossy(line.trim_ascii()).into_owned())
     }
 
-    fn value(&mut self, depth: usize) -> Result<Reply, Trouble> {
+    fn value(&mut self, depth: usize, limit: usize) -> Result<Reply, Trouble> {
         let malformed = || Trouble::source("it does not speak Redis' protocol: check the port");
         let depth = depth.checked_sub(1).ok_or_else(malformed)?;
         Ok(match self.line()?.split_at_checked(1).ok_or_else(malformed)? {
@@ -143,17 +149,21 @@ impl Connection {
             ("-", text) => Reply::Error(text.to_owned()),
             (":", number) => Reply::Integer(number.parse().map_err(|_| malformed())?),
             ("$" | "*", "-1") => Reply::Null,
-            ("$", length) => Reply::Bulk(self.bulk(length.parse().map_err(|_| malformed())?)?),
+            ("$", length) => {
+                Reply::Bulk(self.bulk(length.parse().map_err(|_| malformed())?, limit)?)
+            }
             ("*", count) => {
                 let count: u32 = count.parse().map_err(|_| malformed())?;
-                Reply::Array((0..count).map(|_| self.value(depth)).collect::<Result<_, _>>()?)
+                Reply::Array(
+                    (0..count).map(|_| self.value(depth, limit)).collect::<Result<_, _>>()?,
+                )
             }
             _ => return Err(malformed()),
         })
     }
 
-    fn bulk(&mut self, length: usize) -> io::Result<Vec<u8>> {
-        let mut bytes = vec![0; length.min(VALUE_MAX + 1)];
+    fn bulk(&mut self, length: usize, limit: usize) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; length.min(limit + 1)];
         self.stream.read_exact(&mut bytes)?;
         if length > bytes.len() {
             io::copy(&mut self.raw().take((length - bytes.len()) as u64), &mut io::sink())?;

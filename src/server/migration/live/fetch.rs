@@ -3,10 +3,10 @@
 //! The reads of one key are not atomic and need not be: a write between them comes later in the stream, and has the
 //! key copied again.
 
-use sunstar_rdb::{Kind, Value};
+use sunstar_rdb::{Kind, Value, payload};
 
 use super::changes::State;
-use super::connection::{Connection, Trouble};
+use super::connection::{Connection, PAYLOAD_MAX, Trouble};
 use crate::base::limits::VALUE_MAX;
 use crate::client::Reply;
 use crate::server::migration::report::date_ms;
@@ -18,13 +18,17 @@ pub(super) struct Fetcher {
     has_dates: bool,
 }
 
-/// What `STRLEN` reveals. It is asked first, so that the source never has to buffer much more than a batch.
+/// What `STRLEN` and `TYPE` reveal. They are asked first, so that the source never has to buffer much more than a batch.
 #[derive(Clone, Copy)]
 enum Probe {
     String(usize),
     TooLarge,
+    Collection,
     OtherType,
 }
+
+/// The size that is assumed of a collection.
+const COLLECTION_BYTES: usize = 16 << 10;
 
 impl Fetcher {
     pub(super) fn new(mut source: Connection, database: u64) -> Result<Self, Trouble> {
@@ -70,7 +74,24 @@ impl Fetcher {
             reply if is_wrong_type(&reply) => Ok(Probe::OtherType),
             reply => Err(Trouble::reply("STRLEN", &reply)),
         };
-        keys.iter().map(probe).collect()
+        let mut probes: Vec<_> = keys.iter().map(probe).collect::<Result<_, _>>()?;
+        self.find_collections(keys, &mut probes)?;
+        Ok(probes)
+    }
+
+    fn find_collections(&mut self, keys: &[&[u8]], probes: &mut [Probe]) -> Result<(), Trouble> {
+        let others: Vec<_> =
+            keys.iter().zip(probes).filter(|(_, it)| matches!(it, Probe::OtherType)).collect();
+        for (key, _) in &others {
+            self.source.queue(&[b"TYPE", **key]);
+        }
+        self.source.send()?;
+        for (_, probe) in others {
+            if matches!(self.source.receive()?, Reply::Simple(name) if is_collection(&name)) {
+                *probe = Probe::Collection;
+            }
+        }
+        Ok(())
     }
 
     /// Queues the commands for a key, and returns the size of the value to expect.
@@ -81,6 +102,11 @@ impl Fetcher {
                 self.source.queue(&[self.expiry_command().as_bytes(), key]);
                 return length;
             }
+            Probe::Collection => {
+                self.source.queue(&[b"DUMP", key]);
+                self.source.queue(&[self.expiry_command().as_bytes(), key]);
+                return COLLECTION_BYTES;
+            }
             Probe::OtherType => self.source.queue(&[b"TYPE", key]),
             Probe::TooLarge => {}
         }
@@ -89,11 +115,14 @@ impl Fetcher {
 
     fn answer(&mut self, probe: Probe, asked_ms: i64) -> Result<State, Trouble> {
         let value = match probe {
-            Probe::String(_) => return self.string(asked_ms),
+            Probe::String(_) => return self.string().and_then(|it| self.state(it, asked_ms)),
+            Probe::Collection => return self.collection().and_then(|it| self.state(it, asked_ms)),
             Probe::TooLarge => Value::TooLarge,
             Probe::OtherType => match self.source.receive()? {
                 // It has changed again since the probe.
-                Reply::Simple(name) if name == "none" || name == "string" => {
+                Reply::Simple(name)
+                    if name == "none" || name == "string" || is_collection(&name) =>
+                {
                     return Ok(State::Absent);
                 }
                 Reply::Simple(name) => Value::Unsupported(Kind(name)),
@@ -103,8 +132,25 @@ impl Fetcher {
         Ok(State::Present { value, expiry_ms: None })
     }
 
-    fn string(&mut self, asked_ms: i64) -> Result<State, Trouble> {
-        let value = self.source.receive()?;
+    fn string(&mut self) -> Result<Option<Value>, Trouble> {
+        match self.source.receive()? {
+            Reply::Bulk(value) => Ok(Some(Value::String(value))),
+            reply if reply == Reply::Null || is_wrong_type(&reply) => Ok(None),
+            reply => Err(Trouble::reply("GET", &reply)),
+        }
+    }
+
+    fn collection(&mut self) -> Result<Option<Value>, Trouble> {
+        match self.source.receive_payload()? {
+            Reply::Bulk(bytes) if bytes.len() > PAYLOAD_MAX => Ok(Some(Value::TooLarge)),
+            Reply::Bulk(bytes) => payload::read(&bytes).map(Some).map_err(Trouble::source),
+            Reply::Null => Ok(None),
+            reply => Err(Trouble::reply("DUMP", &reply)),
+        }
+    }
+
+    /// Reads the expiry that follows a value.
+    fn state(&mut self, value: Option<Value>, asked_ms: i64) -> Result<State, Trouble> {
         let expiry_ms = match self.source.receive()? {
             Reply::Integer(-2) => return Ok(State::Absent),
             Reply::Integer(-1) => None,
@@ -112,11 +158,7 @@ impl Fetcher {
             Reply::Integer(left) => Some(asked_ms.saturating_add(left)),
             reply => return Err(Trouble::reply(self.expiry_command(), &reply)),
         };
-        match value {
-            Reply::Bulk(value) => Ok(State::Present { value: Value::String(value), expiry_ms }),
-            reply if reply == Reply::Null || is_wrong_type(&reply) => Ok(State::Absent),
-            reply => Err(Trouble::reply("GET", &reply)),
-        }
+        Ok(value.map_or(State::Absent, |value| State::Present { value, expiry_ms }))
     }
 
     const fn expiry_command(&self) -> &'static str {
@@ -126,4 +168,8 @@ impl Fetcher {
 
 fn is_wrong_type(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(error) if error.starts_with("WRONGTYPE"))
+}
+
+fn is_collection(name: &str) -> bool {
+    matches!(name, "hash" | "list" | "set" | "zset")
 }

@@ -1,0 +1,240 @@
+//! Clients that wait for an element. Calls and records: `schema/collections.md`.
+//!
+//! ```text
+//! BLOCK START id BLPOP k 0 ─▶ nothing there: a waiter, last in the line of k ─▶ +WAITING
+//! RPUSH k x                ─▶ the same entry runs the waiter's command, and keeps its reply
+//! BLOCK RENEW id BLPOP k 0 ─▶ that reply, or +WAITING again
+//! ```
+//!
+//! Waiters and lines are records of their slot, so they are hashed, snapshotted and moved with it.
+//!
+//! An element popped for a dead client is lost. So a waiter is served only while it holds a *lease*, which ends after
+//! a few seconds, with the leader's term, when the slot moves, and when the leader loses the connection. Without one it
+//! keeps its place, and tries again when it is renewed.
+
+use sunstar_base::call::{arguments_of, call_of};
+use sunstar_base::{Mistake, makes};
+
+use super::commands;
+use super::failure::{Failure, SYNTAX, fixed};
+use super::keyspace::Keyspace;
+use super::reply::Reply;
+use crate::collection::{Collection, Kind};
+use crate::content_hash;
+use crate::table::Name;
+use crate::waiters::{LINE, Notice, WAITER, Waiter, token_of};
+
+/// How often a waiter is to be renewed, how long its lease lasts, and how long its record stays. In milliseconds.
+const RENEWAL_MS: u64 = 1_000;
+const LEASE_MS: u64 = 3_000;
+const KEPT_MS: u64 = 60_000;
+
+const ID_MAX: usize = 128;
+const COMMAND_MAX: usize = 64 << 10;
+
+/// Waiters for one key, at most: one entry may serve them all.
+const LINE_MAX: usize = 65_536;
+
+/// Which execution of a blocking command this is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Attempt {
+    /// It must not wait, as in a transaction.
+    Only,
+    First,
+    Again,
+    /// Its timeout has passed.
+    Last,
+}
+
+/// What a command would wait for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Wait {
+    lines: Vec<u64>,
+    deadline: u64,
+}
+
+impl Wait {
+    pub(super) fn new(kind: Kind, keys: &[&[u8]], deadline: u64) -> Self {
+        Self { lines: keys.iter().map(|key| line_of(kind, key)).collect(), deadline }
+    }
+}
+
+/// `BLOCK START|RENEW|CANCEL id command…`.
+pub(super) fn block(
+    space: &mut Keyspace<'_>,
+    args: &[&[u8]],
+    reply: &mut Reply,
+) -> Result<(), Failure> {
+    let (step, id, command) = (args[1], args[2], &args[3..]);
+    if id.len() > ID_MAX || !commands::blocks(command) {
+        return Err(SYNTAX);
+    }
+    let name = [&[WAITER], id].concat();
+    let waiter = space.tables().waiter(space.slot, &name);
+    // Rights are checked by the command, so only the same command may collect the reply.
+    if waiter.as_ref().is_some_and(|waiter| waiter.call != call_of(command)) {
+        return Err(fixed("ERR another command waits under this ID"));
+    }
+    match (step, waiter) {
+        (b"START", None) => return start(space, &name, command, reply),
+        (b"RENEW" | b"CANCEL", None) => {
+            return Err(fixed("UNCERTAIN the wait was interrupted, and its outcome is forgotten"));
+        }
+        (b"RENEW", Some(waiter)) if waiter.reply.is_empty() => renew(space, &name, waiter, reply),
+        (b"RENEW" | b"CANCEL", Some(waiter)) => {
+            reply.encoded(if waiter.reply.is_empty() { b"+CANCELLED\r\n" } else { &waiter.reply });
+            forget(space, &name, &waiter);
+        }
+        _ => return Err(SYNTAX),
+    }
+    Ok(())
+}
+
+fn start(
+    space: &mut Keyspace<'_>,
+    name: &[u8],
+    command: &[&[u8]],
+    reply: &mut Reply,
+) -> Result<(), Failure> {
+    let Some(Wait { lines, deadline }) = run(space, command, Attempt::First, reply) else {
+        return Ok(());
+    };
+    let call = call_of(command);
+    if call.len() > COMMAND_MAX {
+        return Err(fixed("ERR the keys to wait for exceed 64 KiB"));
+    }
+    for &line in &lines {
+        // Waiters whose clients died must not pile up at a key that nobody pushes to.
+        for _ in 0..2 {
+            if let Some((first, None)) = waiter_at(space, line, 0) {
+                leave(space, &first, &[line]);
+            }
+        }
+        if line_in(space, line).is_some_and(|line| line.len() >= LINE_MAX) {
+            return Err(fixed("ERR too many clients wait for this key"));
+        }
+    }
+    wait(space, name, Waiter { deadline, lines, call, ..Waiter::default() }, reply);
+    Ok(())
+}
+
+fn renew(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, reply: &mut Reply) {
+    let attempt = if space.now_ms() < waiter.deadline { Attempt::Again } else { Attempt::Last };
+    if retry(space, &waiter, attempt, reply) {
+        forget(space, name, &waiter);
+    } else {
+        wait(space, name, waiter, reply);
+    }
+}
+
+/// Gives the waiter a lease and a place in its lines, and says when to renew it.
+fn wait(space: &mut Keyspace<'_>, name: &[u8], mut waiter: Waiter, reply: &mut Reply) {
+    let (now, slot) = (space.now_ms(), space.slot);
+    waiter.lease = (now + LEASE_MS).min(waiter.deadline);
+    waiter.leadership = space.tables().moment().leadership;
+    space.put_record(name, &waiter.encode(), now + KEPT_MS);
+    for line in waiter.lines.iter().copied().map(name_of) {
+        let mut cursor = space.tables_mut().live_cursor(slot, Name::of_record(&line));
+        cursor.edit(Kind::SortedSet, |line| {
+            if !line.contains(name) {
+                let last = line.len().checked_sub(1).map_or(0.0, |rank| line.at(rank).score());
+                let is_first = makes(Mistake::NewestWaiterFirst) && !line.is_empty();
+                line.set_score(name, if is_first { line.at(0).score() - 1.0 } else { last + 1.0 });
+            }
+        });
+        cursor.set_expiry(now + KEPT_MS);
+    }
+    // All waiters come back at the same moments, so that their renewals share log entries.
+    let next = (now + RENEWAL_MS / 10).next_multiple_of(RENEWAL_MS).min(waiter.deadline);
+    reply.encoded(&Notice { token: token_of(name), pause_ms: next - now }.encode());
+}
+
+/// Serves those who wait for the keys that a command has created, longest first. Serving may create more keys.
+pub(super) fn serve(space: &mut Keyspace<'_>) {
+    while let Some((kind, key)) = space.created.pop_front() {
+        let (line, mut rank) = (line_of(kind, &key), 0);
+        while space.collection(&key, kind).is_ok_and(|elements| !elements.is_empty())
+            && let Some((name, waiter)) = waiter_at(space, line, rank)
+        {
+            if waiter.is_none_or(|waiter| maybe_serve(space, &name, waiter)) {
+                leave(space, &name, &[line]);
+            } else {
+                rank += 1;
+            }
+        }
+    }
+}
+
+fn maybe_serve(space: &mut Keyspace<'_>, name: &[u8], mut waiter: Waiter) -> bool {
+    let (now, mut reply) = (space.now_ms(), Reply::default());
+    let has_lease = now < waiter.lease && waiter.leadership == space.tables().moment().leadership;
+    if !has_lease || !retry(space, &waiter, Attempt::Again, &mut reply) {
+        return false;
+    }
+    if makes(Mistake::WaiterServedTwice) {
+        retry(space, &waiter, Attempt::Again, &mut Reply::default());
+    }
+    leave(space, name, &std::mem::take(&mut waiter.lines));
+    waiter.reply = reply.into_bytes();
+    space.put_record(name, &waiter.encode(), now + KEPT_MS);
+    space.tables_mut().served.push((token_of(name), waiter.reply));
+    true
+}
+
+/// Returns whether the waiter's command has replied.
+fn retry(space: &mut Keyspace<'_>, waiter: &Waiter, attempt: Attempt, reply: &mut Reply) -> bool {
+    arguments_of(&waiter.call).is_some_and(|command| run(space, &command, attempt, reply).is_none())
+}
+
+/// Writes the command's reply, or returns what it waits for.
+fn run(
+    space: &mut Keyspace<'_>,
+    command: &[&[u8]],
+    attempt: Attempt,
+    reply: &mut Reply,
+) -> Option<Wait> {
+    space.attempt = attempt;
+    let failure = commands::run(space, command, reply).err()?;
+    reply.truncate(0);
+    if let Failure::WouldBlock(wait) = failure {
+        return Some(*wait);
+    }
+    reply.error(failure.text());
+    None
+}
+
+fn forget(space: &mut Keyspace<'_>, name: &[u8], waiter: &Waiter) {
+    leave(space, name, &waiter.lines);
+    let slot = space.slot;
+    space.tables_mut().live_cursor(slot, Name::of_record(name)).remove();
+}
+
+fn leave(space: &mut Keyspace<'_>, name: &[u8], lines: &[u64]) {
+    let slot = space.slot;
+    for line in lines.iter().copied().map(name_of) {
+        let mut cursor = space.tables_mut().live_cursor(slot, Name::of_record(&line));
+        cursor.edit(Kind::SortedSet, |line| line.remove(name));
+    }
+}
+
+/// The name at a place in a line, and its waiter if that still waits there.
+fn waiter_at(space: &Keyspace<'_>, line: u64, rank: usize) -> Option<(Vec<u8>, Option<Waiter>)> {
+    let name = line_in(space, line)?.range(rank..rank + 1).next()?.name.to_vec();
+    let waiter = space.tables().waiter(space.slot, &name).filter(|it| it.lines.contains(&line));
+    Some((name, waiter))
+}
+
+fn line_in<'a>(space: &'a Keyspace<'_>, line: u64) -> Option<Collection<'a>> {
+    space.record(&name_of(line))?.collection().filter(|line| line.kind() == Kind::SortedSet)
+}
+
+/// Keys with equal hashes share a line, which only costs futile attempts.
+fn line_of(kind: Kind, key: &[u8]) -> u64 {
+    content_hash::of_bytes(kind as u64, key)
+}
+
+fn name_of(line: u64) -> [u8; 9] {
+    let mut name = [LINE; 9];
+    name[1..].copy_from_slice(&line.to_le_bytes());
+    name
+}

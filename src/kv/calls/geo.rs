@@ -1,0 +1,6 @@
+//! Commands on positions.
+
+use super::commands::Row;
+
+/// By name.
+pub(super) const ROWS: &[Row] = &[];

@@ -1,0 +1,184 @@
+//! Collections in the machine. `tools/likeness` compares the commands' replies with Redis'.
+
+use sunstar_base::hex_dump;
+
+use super::*;
+use crate::{PieceSummary, SlotContent, SlotPieces};
+
+const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
+
+/// Runs a command with the numbers of a range as further arguments.
+fn fill(host: &mut Host, command: &str, numbers: std::ops::Range<u32>) -> String {
+    let words = command.split(' ').map(String::from).chain(numbers.map(|it| it.to_string()));
+    host.call(&words.collect::<Vec<_>>())
+}
+
+fn pieces(mut round: SlotPieces) -> Vec<Vec<u8>> {
+    std::iter::from_fn(|| round.next_piece(2_000)).collect()
+}
+
+fn random_write(host: &mut Host, rng: &mut fastrand::Rng) {
+    let (key, other, number) = (rng.u8(..6), rng.u8(..6), rng.u32(..1_500));
+    if rng.u8(..4) == 0 {
+        let command = ["RPUSH", "LPUSH", "SADD", "HSET", "ZADD", "HDEL", "ZREM"][rng.usize(..7)];
+        fill(host, &format!("{command} {{t}}{key}"), number..number + (2 << rng.u8(..10)));
+        return;
+    }
+    let commands = "LPOP A 30;SPOP A 9;ZPOPMAX A 9;LINSERT A AFTER N x;LTRIM A 3 N;LSET A N y;LREM A 0 N;\
+        RPOPLPUSH A B;HINCRBY A N 1;ZINCRBY A 0.1 N;ZREMRANGEBYSCORE A 50 N;SMOVE A B N;PEXPIRE A N;\
+        COPY A B;RENAME A B;ZUNIONSTORE A 1 B;SORT A STORE B;SETNX A N;BLOCK START N BRPOP A B 1";
+    let words = rng.choice(commands.split(';').collect::<Vec<_>>()).unwrap().split(' ');
+    let words = words.map(|word| match word {
+        "A" => format!("{{t}}{key}"),
+        "B" => format!("{{t}}{other}"),
+        "N" => number.to_string(),
+        _ => word.to_owned(),
+    });
+    host.now_ms += 20;
+    host.call(&words.collect::<Vec<_>>());
+}
+
+#[test]
+fn replicas_moves_and_backups_agree_whatever_the_shapes_of_their_trees() {
+    for seed in 0..4 {
+        let (mut rng, mut host) = (fastrand::Rng::with_seed(seed), Host::new());
+        let mut taker = Machine::of_version(ClusterVersion::SECOND, GroupId(8), &SlotSet::new());
+        let arrival = taker.begin_arrival(slot()).unwrap();
+        let (mut backup, mut earlier, mut next) =
+            (SlotContent::new(slot()), host.machine.export(slot()).unwrap(), 0);
+        for _ in 0..12 {
+            let mut twin = host.restored();
+            for _ in 0..25 {
+                random_write(&mut twin, &mut rng.clone());
+                random_write(&mut host, &mut rng);
+            }
+            assert_eq!(
+                host.machine.state_hash(),
+                twin.machine.recomputed_state_hash(),
+                "seed {seed}"
+            );
+            let later = host.machine.export(slot()).unwrap();
+            for piece in pieces(later.changes_since(&earlier, arrival, next)) {
+                next = taker.take_piece(&piece).unwrap().next;
+                backup.apply(&piece).unwrap();
+            }
+            assert_eq!(
+                (taker.content_hash(), taker.bytes()),
+                (later.content_hash(), later.bytes()),
+                "seed {seed}"
+            );
+            earlier = later;
+        }
+        assert_eq!(taker.version(), ClusterVersion::THIRD);
+        let (export, mut target, mut sum) = (backup.to_restore(1, None), Host::new(), 0_u64);
+        for piece in pieces(export.contents(Index::ZERO)) {
+            sum = sum.wrapping_add(PieceSummary::of(&piece).unwrap().puts);
+            assert!(
+                target.call(&[&b"LOADSLOT"[..], b"0", &piece]).starts_with("*3"),
+                "seed {seed}"
+            );
+        }
+        assert_eq!([target.machine.content_hash(), sum], [export.content_hash(); 2], "seed {seed}");
+    }
+}
+
+#[test]
+fn collections_exist_from_the_third_version_on() {
+    let mut old = Host::of_version(ClusterVersion::SECOND);
+    for command in ["LPUSH {t}a 1", "HLEN {t}a", "BLOCK START 1 BLPOP {t}a 0"] {
+        assert!(old.say(command).starts_with("-ERR unknown command"), "{command}");
+    }
+}
+
+#[test]
+fn commands_for_strings_leave_a_collection_alone() {
+    let (mut host, key) = (Host::new(), &b"{t}a"[..]);
+    host.say("SADD {t}a 1");
+    let commands = "GET @;GETDEL @;GETEX @ EX 1;GETSET @ x;SET @ x GET;APPEND @ x;INCR @;INCRBYFLOAT @ 1;\
+        SETRANGE @ 0 x;SETBIT @ 1 1;BITFIELD @ SET u8 0 1;BITOP NOT @ @;LPUSH @ 1;ZADD @ 1 a";
+    for command in commands.split(';') {
+        assert_eq!(host.say(&command.replace('@', "{t}a")), WRONG_TYPE, "{command}");
+    }
+    let swap = Operation::CompareAndSet { key, expected: None, value: b"x" };
+    for operation in
+        [swap, Operation::Append { key, value: b"x" }, Operation::Increment { key, delta: 1 }]
+    {
+        assert_eq!(host.entry(operation).status, Status::WrongType);
+    }
+    host.restored().script(
+        "MGET {t}a => *1 _\nSMEMBERS {t}a => ~1 $1 1\nSET {t}a x => +OK\nTYPE {t}a => +string",
+    );
+}
+
+#[test]
+fn only_a_change_gives_a_new_version() {
+    for size in [5, 900] {
+        let mut host = Host::new();
+        fill(&mut host, "SADD {t}a", 0..size);
+        let version = host.say("VERSION {t}a");
+        host.script("SADD {t}a 1 => :0\nSREM {t}a x => :0\nSPOP {t}a 0 => ~0");
+        assert_eq!(host.say("VERSION {t}a"), version);
+        host.say("SREM {t}a 1");
+        assert_ne!(host.say("VERSION {t}a"), version);
+    }
+}
+
+#[test]
+fn what_is_too_much_is_refused_and_changes_nothing() {
+    let (mut host, element) = (Host::new(), "x".repeat(1 << 20));
+    host.call(&["RPUSH", "{t}a", &element, &element, "y"]);
+    for command in ["LRANGE {t}a 0 -1", "LPOP {t}a 2", "DUMP {t}a"] {
+        assert!(host.say(command).starts_with("-ERR the reply would exceed"), "{command}");
+    }
+    let call = call_of(["RPUSH", "{t}a", &(element + "x")]);
+    assert_eq!(
+        host.entry(Operation::Call { slot: slot(), call: &call }).status,
+        Status::ValueTooLarge
+    );
+    assert_eq!(host.restored().say("LLEN {t}a"), ":3");
+    fill(&mut host, "SADD {t}s", 0..1_000);
+    assert!(host.say(&format!("SUNION{}", " {t}s".repeat(501))).starts_with("-ERR too much work"));
+    assert!(host.say("SRANDMEMBER {t}s -9000000000").starts_with("-ERR too much work"));
+}
+
+#[test]
+fn a_large_collection_is_freed_in_steps_whoever_holds_it_last() {
+    for command in ["DEL {t}a", "SET {t}a x", "LTRIM {t}a 0 0", "PEXPIRE {t}a 0", "FLUSHSLOT"] {
+        let mut host = Host::new();
+        fill(&mut host, "RPUSH {t}a", 0..5_000);
+        let snapshot = host.machine.snapshot();
+        host.say(command);
+        assert!(!host.machine.reclaim(10), "{command}");
+        drop(snapshot);
+        assert!(host.machine.unreclaimed_keys() > 0, "{command}");
+        assert!(
+            (10..50).contains(&(0..99).take_while(|_| host.machine.reclaim(10)).count()),
+            "{command}"
+        );
+    }
+}
+
+#[test]
+fn every_type_survives_dump_and_restore() {
+    for (command, count) in [("RPUSH", 900), ("SADD", 6), ("HSET", 1_200), ("ZADD", 6)] {
+        let mut host = Host::new();
+        fill(&mut host, &format!("{command} {{t}}a"), 0..count);
+        let (_, reply) = host.machine.call(slot(), &call_of(["DUMP", "{t}a"])).unwrap();
+        let payload = reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap();
+        assert_eq!(host.call(&[&b"RESTORE"[..], b"{t}b", b"70", payload]), "+OK");
+        assert_eq!((host.say("DUMP {t}b"), host.say("PTTL {t}b")), (text(&reply), ":70".into()));
+    }
+}
+
+#[test]
+fn the_example_of_the_schema_is_what_is_written() {
+    let mut host = Host::new();
+    for command in ["RPUSH {t}l a b", "HSET {t}h f v", "ZADD {t}z 1.5 m"] {
+        host.say(command);
+    }
+    fill(&mut host, "RPUSH {t}q", 0..600);
+    host.say("LTRIM {t}q 0 1");
+    let piece = pieces(host.machine.export(slot()).unwrap().contents(Index::ZERO)).concat();
+    expect_test::expect_file!["../../../../schema/collections.hex"]
+        .assert_eq(&hex_dump::of(&piece));
+}

@@ -1,0 +1,60 @@
+//! Trees that nobody refers to any more, freed a few nodes at a time.
+//!
+//! The last holder of a large collection may be a key, a snapshot, an export or a dropped slot. So the collection
+//! itself knows where to leave its nodes. This is no part of the replicated state.
+
+use std::cell::RefCell;
+use std::rc::{Rc, Weak};
+
+use super::tree::{Node, Tree};
+
+/// A tree of so many items is freed at once.
+const AT_ONCE: usize = 128;
+
+type Nodes = RefCell<Vec<Rc<Node>>>;
+
+/// Nodes that wait to be freed.
+#[derive(Default)]
+pub(crate) struct Garbage(Rc<Nodes>);
+
+/// Where a collection leaves its nodes. By default, and once the [`Garbage`] is gone, they are freed at once.
+#[derive(Clone, Default)]
+pub(crate) struct Chute(Weak<Nodes>);
+
+impl Garbage {
+    pub(crate) fn chute(&self) -> Chute {
+        Chute(Rc::downgrade(&self.0))
+    }
+
+    /// How many subtrees wait.
+    pub(crate) fn len(&self) -> usize {
+        self.0.borrow().len()
+    }
+
+    /// Whether nodes wait, or may still come.
+    pub(crate) fn is_in_use(&self) -> bool {
+        self.len() > 0 || Rc::weak_count(&self.0) > 0
+    }
+
+    /// Frees up to `nodes_max` nodes; returns whether there are more.
+    pub(crate) fn free(&self, nodes_max: usize) -> bool {
+        let mut nodes = self.0.borrow_mut();
+        for _ in 0..nodes_max {
+            let Some(node) = nodes.pop() else { break };
+            if let Some(Node::Branch(children)) = Rc::into_inner(node) {
+                nodes.extend(children.into_iter().map(|child| child.node));
+            }
+        }
+        !nodes.is_empty()
+    }
+}
+
+impl Chute {
+    pub(super) fn discard(&self, tree: &mut Tree) {
+        if tree.len() > AT_ONCE
+            && let Some(nodes) = self.0.upgrade()
+        {
+            nodes.borrow_mut().extend(tree.take_root().filter(|root| Rc::strong_count(root) == 1));
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! A large collection: its elements in a tree, with their hash and size.
+//!
+//! | type | an item's order | second tree |
+//! |---|---|---|
+//! | hash, set | a hash of the name, which is also the cursor of a scan | |
+//! | sorted set | the same | by score |
+//! | list | a label that ascends from head to tail | |
+//!
+//! Labels make a list a map like the others, so one sum hashes it and one walk finds its changes. They follow from
+//! the commands alone and are part of the state. Pushes leave gaps between them; an insertion that finds no gap
+//! spreads its neighbours out, as in order-maintenance structures.
+
+use std::ops::Range;
+
+use super::garbage::Chute;
+use super::leaf::{Item, Key};
+use super::tree::Tree;
+use super::{Element, Kind, score};
+use crate::content_hash;
+
+const NAME_SEED: u64 = 0x3c6e_f372_fe94_f82b;
+
+/// What an item costs beside its bytes, about.
+const ITEM_OVERHEAD: u64 = 24;
+
+/// The label of a list's first element, and the distance between pushed ones.
+const FIRST_LABEL: u64 = 1 << 63;
+const LABEL_STEP: u64 = 1 << 20;
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Large {
+    pub(super) kind: Kind,
+    pub(super) items: Tree,
+    /// Empty unless it is a sorted set.
+    by_score: Tree,
+    totals: Totals,
+    chute: Chute,
+}
+
+/// Sums over `items`.
+#[derive(Clone, Copy, Default)]
+struct Totals {
+    hash: u64,
+    size: usize,
+}
+
+impl Large {
+    pub(crate) fn new(kind: Kind) -> Self {
+        let (items, by_score, totals, chute) = Default::default();
+        Self { kind, items, by_score, totals, chute }
+    }
+
+    pub(crate) const fn kind(&self) -> Kind {
+        self.kind
+    }
+
+    pub(crate) const fn len(&self) -> usize {
+        self.items.len()
+    }
+
+    /// The sum of the elements' hashes.
+    pub(crate) const fn hash(&self) -> u64 {
+        self.totals.hash
+    }
+
+    /// The same, by looking at each element.
+    pub(crate) fn recomputed_hash(&self) -> u64 {
+        self.items.items(0..self.len()).map(hash_of).fold(0, u64::wrapping_add)
+    }
+
+    /// Bytes of names and values.
+    pub(super) const fn size(&self) -> usize {
+        self.totals.size
+    }
+
+    /// Bytes of memory, about. It depends on the content alone.
+    pub(crate) fn cost(&self) -> u64 {
+        let trees = if self.kind == Kind::SortedSet { 2 } else { 1 };
+        trees * (self.size() as u64 + self.len() as u64 * ITEM_OVERHEAD)
+    }
+
+    pub(crate) fn discard_into(&mut self, chute: Chute) {
+        self.chute = chute;
+    }
+
+    /// The tree whose ranks are those that commands mean.
+    pub(super) fn ranked(&self) -> &Tree {
+        if self.kind == Kind::SortedSet { &self.by_score } else { &self.items }
+    }
+
+    /// Adds or replaces an item.
+    pub(super) fn put(&mut self, item: Item<'_>) {
+        let Self { kind, items, by_score, totals, .. } = self;
+        items.put(item, &mut |old| forget(old, totals, by_score));
+        totals.hash = totals.hash.wrapping_add(hash_of(item));
+        totals.size += item.size();
+        if *kind == Kind::SortedSet {
+            by_score.put(scored(item), &mut |_| {});
+        }
+    }
+
+    /// Returns whether there was such an item.
+    pub(super) fn remove(&mut self, key: Key<'_>) -> bool {
+        let is_there = self.items.get(key).is_some();
+        if is_there {
+            self.remove_item(self.items.rank(key));
+        }
+        is_there
+    }
+
+    /// Keeps only the elements of these ranges of ranks, in time proportional to their number.
+    pub(super) fn keep(&mut self, ranges: [Range<usize>; 2]) {
+        let mut kept = Self::new(self.kind);
+        for item in ranges.into_iter().flat_map(|ranks| self.ranked().items(ranks)) {
+            kept.put(if self.kind == Kind::List { item } else { named(item.into()) });
+        }
+        *self = kept;
+    }
+
+    pub(super) fn remove_at(&mut self, mut rank: usize) {
+        if self.kind == Kind::SortedSet {
+            rank = self.items.rank(key_of(self.by_score.at(rank).name));
+        }
+        self.remove_item(rank);
+    }
+
+    fn remove_item(&mut self, rank: usize) {
+        let Self { items, by_score, totals, .. } = self;
+        items.remove(rank, &mut |old| forget(old, totals, by_score));
+    }
+
+    /// Inserts an element into a list, before the one at `rank`.
+    pub(super) fn insert(&mut self, rank: usize, value: &[u8]) {
+        let mut reach = 0;
+        let (window, (first, step)) = loop {
+            let window = rank.saturating_sub(reach)..self.len().min(rank + reach);
+            match self.labels_for(&window) {
+                Some(labels) => break (window, labels),
+                None => reach = (reach * 2).max(1),
+            }
+        };
+        let moved: Vec<Vec<u8>> =
+            self.items.items(window.clone()).map(|it| it.value.into()).collect();
+        window.clone().for_each(|_| self.remove_item(window.start));
+        let (before, after) = moved.split_at(rank - window.start);
+        let [before, after] = [before, after].map(|part| part.iter().map(Vec::as_slice));
+        for (value, number) in before.chain([value]).chain(after).zip(0..) {
+            self.put(Item { order: first + number * step, name: &[], value });
+        }
+    }
+
+    /// The first label and the step for the elements of `window` and one more, if there is room. Larger windows
+    /// demand wider gaps, which keeps the amortised cost logarithmic.
+    fn labels_for(&self, window: &Range<usize>) -> Option<(u64, u64)> {
+        let count = window.len() as u64 + 1;
+        let below = window.start.checked_sub(1).map(|rank| self.items.at(rank).order);
+        let above = (window.end < self.len()).then(|| self.items.at(window.end).order);
+        let first = match (below, above) {
+            (None, None) => FIRST_LABEL,
+            (None, Some(above)) => above.checked_sub(count * LABEL_STEP)?,
+            (Some(below), None) => {
+                below.checked_add(count * LABEL_STEP).map(|_| below + LABEL_STEP)?
+            }
+            (Some(below), Some(above)) => {
+                let step = (above - below) / (count + 1);
+                return (step >= count.min(LABEL_STEP / 2)).then_some((below + step, step));
+            }
+        };
+        Some((first, LABEL_STEP))
+    }
+}
+
+impl Drop for Large {
+    fn drop(&mut self) {
+        self.chute.discard(&mut self.items);
+        self.chute.discard(&mut self.by_score);
+    }
+}
+
+fn forget(item: Item<'_>, totals: &mut Totals, by_score: &mut Tree) {
+    totals.hash = totals.hash.wrapping_sub(hash_of(item));
+    totals.size -= item.size();
+    if by_score.len() > 0 {
+        by_score.remove(by_score.rank(scored(item).key()), &mut |_| {});
+    }
+}
+
+/// The order has 48 bits, so that clients whose numbers are doubles can hold a cursor.
+pub(super) fn key_of(name: &[u8]) -> Key<'_> {
+    (content_hash::of_bytes(NAME_SEED, name) >> 16, name)
+}
+
+pub(super) fn named(Element { name, value }: Element<'_>) -> Item<'_> {
+    Item { order: key_of(name).0, name, value }
+}
+
+fn scored(item: Item<'_>) -> Item<'_> {
+    Item { order: score::order(score::read(item.value)), ..item }
+}
+
+pub(super) fn hash_of(item: Item<'_>) -> u64 {
+    content_hash::of_bytes(content_hash::of_bytes(item.order, item.name), item.value)
+}

@@ -1,0 +1,382 @@
+//! Hashes, lists, sets and sorted sets.
+//!
+//! All four are sequences of elements with a name, a value or both. A small collection is one run of bytes (`packed`),
+//! which is stored and hashed like a string. A large one is a copy-on-write tree (`large`). Which of the two it is
+//! follows from the commands alone, and is part of the replicated state.
+
+mod garbage;
+mod large;
+mod leaf;
+mod packed;
+mod parts;
+mod rdb;
+mod score;
+mod tree;
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+pub(crate) use garbage::{Chute, Garbage};
+pub(crate) use large::Large;
+use leaf::{Item, Key};
+pub(crate) use parts::{Form, PART_MAX, Progress, hash_under};
+
+/// The type of a collection. The numbers are those of `schema/collections.md`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    List = 0,
+    Set = 1,
+    SortedSet = 2,
+    Hash = 3,
+}
+
+/// A field and its value, a member and its score, a member alone, or a list's value alone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Element<'a> {
+    pub(crate) name: &'a [u8],
+    pub(crate) value: &'a [u8],
+}
+
+/// A collection, borrowed from its key until it is changed.
+#[derive(Clone)]
+pub(crate) struct Collection<'a> {
+    kind: Kind,
+    storage: Storage<'a>,
+    /// Whether it was written to. A command that changes nothing must not fail a transaction that watches the key.
+    is_changed: bool,
+}
+
+#[derive(Clone)]
+pub(crate) enum Storage<'a> {
+    Packed(Cow<'a, [u8]>),
+    Large(Cow<'a, Large>),
+}
+
+enum Elements<'a> {
+    Packed(std::vec::IntoIter<Element<'a>>),
+    Large(tree::Items<'a>),
+}
+
+impl Kind {
+    pub(crate) const ALL: [Self; 4] = [Self::List, Self::Set, Self::SortedSet, Self::Hash];
+
+    /// As `TYPE` reports it.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::List => "list",
+            Self::Set => "set",
+            Self::SortedSet => "zset",
+            Self::Hash => "hash",
+        }
+    }
+}
+
+impl<'a> Element<'a> {
+    /// The score of a sorted set's element.
+    pub(crate) fn score(&self) -> f64 {
+        score::read(self.value)
+    }
+
+    fn by_score(&self) -> Key<'a> {
+        (score::order(self.score()), self.name)
+    }
+}
+
+impl<'a> From<Item<'a>> for Element<'a> {
+    fn from(Item { name, value, .. }: Item<'a>) -> Self {
+        Self { name, value }
+    }
+}
+
+/// Reading.
+impl<'a> Collection<'a> {
+    pub(crate) const fn new(kind: Kind) -> Self {
+        Self::of(kind, Storage::Packed(Cow::Borrowed(packed::EMPTY)))
+    }
+
+    pub(crate) const fn of(kind: Kind, storage: Storage<'a>) -> Self {
+        Self { kind, storage, is_changed: false }
+    }
+
+    pub(crate) fn into_storage(self) -> Storage<'a> {
+        self.storage
+    }
+
+    /// Takes constant time if it is large.
+    pub(crate) fn into_owned(self) -> Collection<'static> {
+        let storage = match self.storage {
+            Storage::Packed(bytes) => Storage::Packed(Cow::Owned(bytes.into_owned())),
+            Storage::Large(large) => Storage::Large(Cow::Owned(large.into_owned())),
+        };
+        Collection::of(self.kind, storage)
+    }
+
+    pub(crate) const fn kind(&self) -> Kind {
+        self.kind
+    }
+
+    pub(crate) const fn is_changed(&self) -> bool {
+        self.is_changed
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        match &self.storage {
+            Storage::Packed(bytes) => packed::len(bytes),
+            Storage::Large(large) => large.len(),
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Bytes of its elements, about.
+    pub(crate) fn size(&self) -> usize {
+        match &self.storage {
+            Storage::Packed(bytes) => bytes.len(),
+            Storage::Large(large) => large.size(),
+        }
+    }
+
+    /// The name of the encoding that Redis would use.
+    pub(crate) fn encoding(&self) -> &'static str {
+        match (&self.storage, self.kind) {
+            (Storage::Packed(set), Kind::Set) if packed::has_only_integers(set) => "intset",
+            (Storage::Large(_), Kind::Set | Kind::Hash) => "hashtable",
+            (Storage::Large(_), Kind::SortedSet) => "skiplist",
+            (Storage::Large(list), _) if list.size() + 2 * list.len() > packed::LIST_BYTES_MAX => {
+                "quicklist"
+            }
+            _ => "listpack",
+        }
+    }
+
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = Element<'_>> {
+        self.range(0..self.len())
+    }
+
+    /// The elements of those of these ranks that exist.
+    pub(crate) fn range(
+        &self,
+        ranks: Range<usize>,
+    ) -> impl DoubleEndedIterator<Item = Element<'_>> {
+        match &self.storage {
+            Storage::Packed(bytes) => {
+                let mut found = Vec::with_capacity(ranks.len().min(packed::len(bytes)));
+                found.extend(packed::elements(self.kind, bytes).take(ranks.end).skip(ranks.start));
+                Elements::Packed(found.into_iter())
+            }
+            Storage::Large(large) => Elements::Large(large.ranked().items(ranks)),
+        }
+    }
+
+    /// The same, from the last one down if `reverse`.
+    pub(crate) fn walk(
+        &self,
+        ranks: Range<usize>,
+        reverse: bool,
+    ) -> impl Iterator<Item = Element<'_>> {
+        let mut range = self.range(ranks);
+        std::iter::from_fn(move || if reverse { range.next_back() } else { range.next() })
+    }
+
+    /// The element of a rank that exists.
+    pub(crate) fn at(&self, rank: usize) -> Element<'_> {
+        match &self.storage {
+            Storage::Packed(bytes) => {
+                packed::elements(self.kind, bytes).nth(rank).expect("it exists")
+            }
+            Storage::Large(large) => large.ranked().at(rank).into(),
+        }
+    }
+
+    /// The value of a field or member.
+    pub(crate) fn get(&self, name: &[u8]) -> Option<&[u8]> {
+        match &self.storage {
+            Storage::Packed(bytes) => {
+                packed::elements(self.kind, bytes).find(|it| it.name == name).map(|it| it.value)
+            }
+            Storage::Large(large) => large.items.get(large::key_of(name)).map(|it| it.value),
+        }
+    }
+
+    pub(crate) fn contains(&self, name: &[u8]) -> bool {
+        self.get(name).is_some()
+    }
+
+    pub(crate) fn score(&self, member: &[u8]) -> Option<f64> {
+        self.get(member).map(score::read)
+    }
+
+    /// How many members of a sorted set have a lower score.
+    pub(crate) fn count_below(&self, score: f64) -> usize {
+        self.rank(score, &[])
+    }
+
+    /// How many have a lower or the same score.
+    pub(crate) fn count_up_to(&self, score: f64) -> usize {
+        self.rank_of((score::order(score) + 1, &[]))
+    }
+
+    /// How many sort before this score and member.
+    pub(crate) fn rank(&self, score: f64, member: &[u8]) -> usize {
+        self.rank_of((score::order(score), member))
+    }
+
+    fn rank_of(&self, key: Key<'_>) -> usize {
+        match &self.storage {
+            Storage::Packed(bytes) => {
+                packed::elements(self.kind, bytes).take_while(|it| it.by_score() < key).count()
+            }
+            Storage::Large(large) => large.ranked().rank(key),
+        }
+    }
+
+    /// Shows elements from `cursor` on until `visit` has had enough, and returns the next cursor, or 0 at the end.
+    /// An element's cursor depends only on its name. A small collection is shown whole.
+    pub(crate) fn scan<'s>(
+        &'s self,
+        cursor: u64,
+        mut visit: impl FnMut(Element<'s>) -> bool,
+    ) -> u64 {
+        let Storage::Large(large) = &self.storage else {
+            self.iter().for_each(|element| _ = visit(element));
+            return 0;
+        };
+        let mut last = None;
+        for item in large.items.items(large.items.rank((cursor, &[]))..large.len()) {
+            if last.is_some_and(|last| last != item.order) {
+                return item.order;
+            }
+            last = visit(item.into()).then_some(item.order);
+        }
+        0
+    }
+}
+
+/// Writing.
+impl Collection<'_> {
+    /// Sets a field or adds a member; returns whether it is new.
+    pub(crate) fn put(&mut self, name: &[u8], value: &[u8]) -> bool {
+        let (kind, before, new) = (self.kind, self.len(), Element { name, value });
+        self.is_changed = true;
+        if let Storage::Packed(bytes) = &mut self.storage {
+            let old = packed::elements(kind, bytes).position(|it| it.name == name);
+            if let Some(rank) = old {
+                packed::splice(kind, bytes.to_mut(), rank..rank + 1, None);
+            }
+            if packed::has_room(kind, bytes, new) {
+                let rank =
+                    if kind == Kind::Hash { old } else { packed::rank_for(kind, bytes, new) };
+                let rank = rank.unwrap_or(packed::len(bytes));
+                packed::splice(kind, bytes.to_mut(), rank..rank, Some(new));
+                return old.is_none();
+            }
+        }
+        self.enlarge().put(large::named(new));
+        self.len() > before
+    }
+
+    /// Adds a member to a set; returns whether it is new.
+    pub(crate) fn add(&mut self, member: &[u8]) -> bool {
+        !self.contains(member) && self.put(member, &[])
+    }
+
+    /// Sets a score, which must be a number.
+    pub(crate) fn set_score(&mut self, member: &[u8], score: f64) {
+        assert!(!score.is_nan(), "scores are checked before they are stored");
+        self.put(member, score::Stored::of(score).bytes());
+    }
+
+    /// Removes a field or member; returns whether it was there.
+    pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
+        let was_there = match &mut self.storage {
+            Storage::Packed(bytes) => {
+                let rank = packed::elements(self.kind, bytes).position(|it| it.name == name);
+                rank.inspect(|&rank| self.remove_range(rank..rank + 1)).is_some()
+            }
+            Storage::Large(large) => large.to_mut().remove(large::key_of(name)),
+        };
+        self.is_changed |= was_there;
+        was_there
+    }
+
+    /// Inserts an element into a list, before the one at `rank`.
+    pub(crate) fn insert(&mut self, rank: usize, value: &[u8]) {
+        let new = Element { name: &[], value };
+        self.is_changed = true;
+        match &mut self.storage {
+            Storage::Packed(bytes) if packed::has_room(Kind::List, bytes, new) => {
+                packed::splice(Kind::List, bytes.to_mut(), rank..rank, Some(new));
+            }
+            _ => self.enlarge().insert(rank, value),
+        }
+    }
+
+    /// Removes ranks that exist, in time proportional to what goes or what stays, whichever is less.
+    pub(crate) fn remove_range(&mut self, ranks: Range<usize>) {
+        let len = self.len();
+        self.is_changed |= !ranks.is_empty();
+        match &mut self.storage {
+            Storage::Packed(bytes) => packed::splice(self.kind, bytes.to_mut(), ranks, None),
+            Storage::Large(large) if ranks.len() > len / 2 => {
+                large.to_mut().keep([0..ranks.start, ranks.end..len]);
+            }
+            Storage::Large(large) => ranks.rev().for_each(|rank| large.to_mut().remove_at(rank)),
+        }
+    }
+
+    /// Removes all other ranks, at the same cost. It always counts as a change.
+    pub(crate) fn keep_range(&mut self, ranks: Range<usize>) {
+        self.is_changed = true;
+        match &mut self.storage {
+            Storage::Large(large) if ranks.len() < large.len() / 2 => {
+                large.to_mut().keep([ranks, 0..0]);
+            }
+            _ => {
+                self.remove_range(ranks.end..self.len());
+                self.remove_range(0..ranks.start);
+            }
+        }
+    }
+
+    fn enlarge(&mut self) -> &mut Large {
+        if let Storage::Packed(bytes) = &self.storage {
+            let mut large = Large::new(self.kind);
+            for element in packed::elements(self.kind, bytes) {
+                match self.kind {
+                    Kind::List => large.insert(large.len(), element.value),
+                    _ => large.put(large::named(element)),
+                }
+            }
+            self.storage = Storage::Large(Cow::Owned(large));
+        }
+        let Storage::Large(large) = &mut self.storage else { unreachable!("converted above") };
+        large.to_mut()
+    }
+}
+
+impl<'a> Iterator for Elements<'a> {
+    type Item = Element<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Element<'a>> {
+        match self {
+            Self::Packed(elements) => elements.next(),
+            Self::Large(items) => items.next().map(Element::from),
+        }
+    }
+}
+
+impl DoubleEndedIterator for Elements<'_> {
+    #[inline]
+    fn next_back(&mut self) -> Option<Self::Item> {
+        match self {
+            Self::Packed(elements) => elements.next_back(),
+            Self::Large(items) => items.next_back().map(Element::from),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

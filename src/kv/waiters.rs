@@ -1,0 +1,93 @@
+//! The records of clients that wait (`calls/blocking`), and what the machine's host needs to wake them.
+
+use sunstar_base::Slot;
+
+use super::machine::Machine;
+use super::reader::{CutShort, Reader};
+use super::slot_tables::SlotTables;
+use super::table::Name;
+
+/// What the names of a waiter's record and of a key's line begin with.
+pub(super) const WAITER: u8 = b'!';
+pub(super) const LINE: u8 = b'>';
+
+/// A client that waits, or has been served and has not said so. Times are the slot's, in milliseconds.
+#[derive(Default)]
+pub(super) struct Waiter {
+    pub(super) deadline: u64,
+    /// It may be served before this time, under this `Moment::leadership`.
+    pub(super) lease: u64,
+    pub(super) leadership: u64,
+    /// The lines that it stands in; none once it is served.
+    pub(super) lines: Vec<u64>,
+    pub(super) call: Vec<u8>,
+    /// Empty until it is served.
+    pub(super) reply: Vec<u8>,
+}
+
+/// The reply to a call that leaves its client waiting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Notice {
+    /// Names the waiter in [`Machine::take_served`].
+    pub token: u64,
+    /// When the client is to renew the wait.
+    pub pause_ms: u64,
+}
+
+impl Notice {
+    /// The notice that a call's reply is, if it is one.
+    #[inline]
+    pub fn read(reply: &[u8]) -> Option<Self> {
+        let fields = str::from_utf8(reply.strip_prefix(b"+WAITING ")?).ok()?;
+        let (token, pause_ms) = fields.trim_end().split_once(' ')?;
+        Some(Self { token: token.parse().ok()?, pause_ms: pause_ms.parse().ok()? })
+    }
+
+    pub(super) fn encode(self) -> Vec<u8> {
+        format!("+WAITING {} {}\r\n", self.token, self.pause_ms).into_bytes()
+    }
+}
+
+pub(super) fn token_of(name: &[u8]) -> u64 {
+    Name::of_record(name).hash()
+}
+
+impl Machine {
+    /// The token and the reply of each waiter that the current entry has served.
+    pub fn take_served(&mut self) -> Vec<(u64, Vec<u8>)> {
+        std::mem::take(&mut self.tables_mut().served)
+    }
+
+    /// Ends the lease of the waiter `id`, whose client may be gone. To be called within an entry.
+    pub fn suspend_waiter(&mut self, slot: Slot, id: &[u8]) {
+        let (tables, name) = (self.tables_mut(), [&[WAITER], id].concat());
+        if let Some(waiter) = tables.waiter(slot, &name).filter(|_| tables.serves(slot)) {
+            let record = Waiter { lease: 0, ..waiter }.encode();
+            tables.live_cursor(slot, Name::of_record(&name)).put_keeping(&record);
+        }
+    }
+}
+
+impl SlotTables {
+    pub(super) fn waiter(&self, slot: Slot, name: &[u8]) -> Option<Waiter> {
+        Waiter::decode(self.live(slot, Name::of_record(name))?.value()).ok()
+    }
+}
+
+impl Waiter {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let [lines, call] = [self.lines.len(), self.call.len()].map(|count| count as u64);
+        let head = [self.deadline, self.lease, self.leadership, lines, call];
+        let words = head.iter().chain(&self.lines).flat_map(|word| word.to_le_bytes());
+        [&words.collect::<Vec<_>>()[..], &self.call, &self.reply].concat()
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, CutShort> {
+        let mut reader = Reader(bytes);
+        let (deadline, lease, leadership) = (reader.word()?, reader.word()?, reader.word()?);
+        let (lines, call) = (reader.word()?, reader.word()?);
+        let lines = (0..lines).map(|_| reader.word()).collect::<Result<_, _>>()?;
+        let call = reader.take(usize::try_from(call).map_err(|_| CutShort)?)?.to_vec();
+        Ok(Self { deadline, lease, leadership, lines, call, reply: reader.0.to_vec() })
+    }
+}

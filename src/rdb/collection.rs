@@ -1,0 +1,176 @@
+//! Hashes, lists, sets and sorted sets, decoded from any of their encodings and written in the plainest.
+
+use std::io::Read;
+
+use sunstar_base::limits::VALUE_MAX;
+
+use crate::input::Input;
+use crate::writer::{push_length, push_string};
+use crate::{Error, Value, packed};
+
+/// The type of a collection. The numbers are the codes of the encodings that are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Type {
+    /// Elements have only a value.
+    List = 1,
+    /// Elements have only a name.
+    Set = 2,
+    /// Elements have a name and a value.
+    Hash = 4,
+    /// An element's value is its score, as a little-endian double.
+    SortedSet = 5,
+}
+
+/// A sequence of elements. One that was read may be empty or repeat a name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Collection {
+    kind: Type,
+    /// Of each element's name and value, which follow each other in `bytes`.
+    sizes: Vec<[usize; 2]>,
+    bytes: Vec<u8>,
+}
+
+/// Bytes of one packed encoding, at most.
+const PACKED_MAX: usize = 16 << 20;
+
+impl Collection {
+    /// One without elements.
+    pub const fn new(kind: Type) -> Self {
+        Self { kind, sizes: Vec::new(), bytes: Vec::new() }
+    }
+
+    /// Its type.
+    pub const fn kind(&self) -> Type {
+        self.kind
+    }
+
+    /// Bytes that it takes in memory.
+    pub const fn size(&self) -> usize {
+        self.bytes.len() + size_of_val(self.sizes.as_slice())
+    }
+
+    /// Appends an element.
+    pub fn push(&mut self, name: &[u8], value: &[u8]) {
+        self.sizes.push([name.len(), value.len()]);
+        self.bytes.extend_from_slice(name);
+        self.bytes.extend_from_slice(value);
+    }
+
+    /// Each element's name and value.
+    pub fn elements(&self) -> impl ExactSizeIterator<Item = [&[u8]; 2]> {
+        let mut rest = &self.bytes[..];
+        self.sizes
+            .iter()
+            .map(move |sizes| sizes.map(|size| rest.split_off(..size).unwrap_or_default()))
+    }
+
+    /// The score that the value of a sorted set's element stands for.
+    pub fn score(value: &[u8]) -> f64 {
+        value.try_into().map_or(f64::NAN, f64::from_le_bytes)
+    }
+
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
+        push_length(out, self.sizes.len());
+        for [name, value] in self.elements() {
+            push_string(out, if self.kind == Type::List { value } else { name });
+            match self.kind {
+                Type::Hash => push_string(out, value),
+                Type::SortedSet => out.extend_from_slice(value),
+                Type::List | Type::Set => {}
+            }
+        }
+    }
+}
+
+/// The type that an encoding holds, if it is decoded.
+pub(crate) const fn type_of(code: u8) -> Option<Type> {
+    Some(match code {
+        1 | 10 | 14 | 18 => Type::List,
+        2 | 11 | 20 => Type::Set,
+        4 | 9 | 13 | 16 => Type::Hash,
+        3 | 5 | 12 | 17 => Type::SortedSet,
+        _ => return None,
+    })
+}
+
+/// Reads the encoding of this code. A collection of more than `size_max` bytes is too large.
+pub(crate) fn read(
+    input: &mut Input<impl Read>,
+    (code, kind): (u8, Type),
+    size_max: usize,
+) -> Result<Value, Error> {
+    let mut builder = Builder { collection: Some(Collection::new(kind)), name: None, size_max };
+    let count = if matches!(code, 1..=5 | 14 | 18) { input.length()? } else { 1 };
+    for _ in 0..count {
+        let unpack = match code {
+            9 => packed::zipmap,
+            10 | 12..=14 => packed::ziplist,
+            11 => packed::intset,
+            16 | 17 | 20 => packed::listpack,
+            18 if input.length()? == 2 => packed::listpack,
+            _ => packed::plain,
+        };
+        builder.read(input, unpack)?;
+        match code {
+            3 => builder.push(&input.decimal()?).ok_or(INVALID)?,
+            4 => builder.read(input, packed::plain)?,
+            5 => builder.push_score(f64::from_le_bytes(input.array()?)).ok_or(INVALID)?,
+            _ => {}
+        }
+    }
+    match builder {
+        Builder { collection: None, .. } => Ok(Value::TooLarge),
+        Builder { collection: Some(collection), name: None, .. } => {
+            Ok(Value::Collection(collection))
+        }
+        _ => Err(INVALID),
+    }
+}
+
+const INVALID: Error = Error::Invalid("collection");
+
+/// Makes elements of a flat sequence of strings.
+struct Builder {
+    /// `None` once it is too large. The rest is then skipped.
+    collection: Option<Collection>,
+    /// A name whose value or score comes next.
+    name: Option<Vec<u8>>,
+    size_max: usize,
+}
+
+impl Builder {
+    fn read(
+        &mut self,
+        input: &mut Input<impl Read>,
+        unpack: fn(&[u8], packed::Take<'_>) -> Option<()>,
+    ) -> Result<(), Error> {
+        if self.collection.is_none() {
+            return input.skip_string();
+        }
+        let Some(bytes) = input.string_within(PACKED_MAX)? else {
+            self.collection = None;
+            return Ok(());
+        };
+        unpack(&bytes, &mut |text| self.push(text)).ok_or(INVALID)
+    }
+
+    fn push(&mut self, text: &[u8]) -> Option<()> {
+        self.collection.take_if(|it| text.len() > VALUE_MAX || it.size() > self.size_max);
+        let Some(collection) = &mut self.collection else { return Some(()) };
+        match collection.kind {
+            Type::List => collection.push(&[], text),
+            Type::Set => collection.push(text, &[]),
+            _ if self.name.is_none() => self.name = Some(text.to_vec()),
+            Type::Hash => collection.push(&self.name.take()?, text),
+            Type::SortedSet => self.push_score(str::from_utf8(text).ok()?.parse().ok()?)?,
+        }
+        Some(())
+    }
+
+    fn push_score(&mut self, score: f64) -> Option<()> {
+        if let Some(collection) = &mut self.collection {
+            collection.push(&self.name.take()?, &score.to_le_bytes());
+        }
+        (!score.is_nan()).then_some(())
+    }
+}

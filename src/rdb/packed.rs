@@ -1,0 +1,123 @@
+//! The encodings that hold many strings in one. Each function passes them on, and returns `None` at any damage.
+
+use sunstar_base::decimal::Decimal;
+
+pub(crate) type Take<'a> = &'a mut dyn FnMut(&[u8]) -> Option<()>;
+
+const END: &[u8] = &[0xFF];
+
+/// Stands for a length in the next four bytes.
+const LONG: u8 = 0xFE;
+
+/// A string that stands for itself.
+pub(crate) fn plain(bytes: &[u8], take: Take<'_>) -> Option<()> {
+    take(bytes)
+}
+
+/// A width, a count, and integers of that width.
+pub(crate) fn intset(mut bytes: &[u8], take: Take<'_>) -> Option<()> {
+    let (width, count) = (word(&mut bytes)?, word(&mut bytes)?);
+    if !matches!(width, 2 | 4 | 8) || bytes.len() != width * count {
+        return None;
+    }
+    (0..count).try_for_each(|_| integer(&mut bytes, width, take))
+}
+
+/// A size, a count, and entries that each end with their own size.
+pub(crate) fn listpack(bytes: &[u8], take: Take<'_>) -> Option<()> {
+    let bytes = &mut after_header(bytes, 6)?;
+    while *bytes != END {
+        let before = bytes.len();
+        match byte(bytes)? {
+            small @ ..0x80 => number(small.into(), take)?,
+            first @ 0x80..0xC0 => string(usize::from(first & 0x3F), bytes, take)?,
+            // Thirteen bits with a sign.
+            first @ 0xC0..0xE0 => {
+                number((i16::from_be_bytes([first, byte(bytes)?]) << 3 >> 3).into(), take)?;
+            }
+            first @ 0xE0..0xF0 => {
+                string(u16::from_be_bytes([first & 0x0F, byte(bytes)?]).into(), bytes, take)?;
+            }
+            0xF0 => string(word(bytes)?, bytes, take)?,
+            first => integer(bytes, *[2, 3, 4, 8].get(usize::from(first - 0xF1))?, take)?,
+        }
+        let size = before - bytes.len();
+        let width = [0, 128, 16_383, 2_097_151].partition_point(|&least| least <= size);
+        bytes.split_off(..width)?;
+    }
+    Some(())
+}
+
+/// A size, an offset, a count, and entries that each begin with the size of the one before.
+pub(crate) fn ziplist(bytes: &[u8], take: Take<'_>) -> Option<()> {
+    let bytes = &mut after_header(bytes, 10)?;
+    while *bytes != END {
+        length(bytes)?;
+        match byte(bytes)? {
+            short @ ..0x40 => string(short.into(), bytes, take)?,
+            first @ 0x40..0x80 => {
+                string(u16::from_be_bytes([first & 0x3F, byte(bytes)?]).into(), bytes, take)?;
+            }
+            0x80 => string(
+                u32::from_be_bytes(bytes.split_off(..4)?.try_into().ok()?) as usize,
+                bytes,
+                take,
+            )?,
+            0xC0 => integer(bytes, 2, take)?,
+            0xD0 => integer(bytes, 4, take)?,
+            0xE0 => integer(bytes, 8, take)?,
+            0xF0 => integer(bytes, 3, take)?,
+            0xFE => integer(bytes, 1, take)?,
+            small @ 0xF1..0xFE => number((small - 0xF1).into(), take)?,
+            _ => return None,
+        }
+    }
+    Some(())
+}
+
+/// A count, and fields whose values may be followed by unused bytes.
+pub(crate) fn zipmap(bytes: &[u8], take: Take<'_>) -> Option<()> {
+    let bytes = &mut bytes.get(1..)?;
+    while *bytes != END {
+        string(length(bytes)?, bytes, take)?;
+        let (size, unused) = (length(bytes)?, byte(bytes)?);
+        string(size, bytes, take)?;
+        bytes.split_off(..usize::from(unused))?;
+    }
+    Some(())
+}
+
+/// The header begins with the size of the whole.
+fn after_header(bytes: &[u8], header: usize) -> Option<&[u8]> {
+    bytes.get(header..).filter(|_| word(&mut &*bytes) == Some(bytes.len()))
+}
+
+fn byte(bytes: &mut &[u8]) -> Option<u8> {
+    bytes.split_off_first().copied()
+}
+
+fn word(bytes: &mut &[u8]) -> Option<usize> {
+    Some(u32::from_le_bytes(bytes.split_off(..4)?.try_into().ok()?) as usize)
+}
+
+fn length(bytes: &mut &[u8]) -> Option<usize> {
+    match byte(bytes)? {
+        LONG => word(bytes),
+        short => Some(short.into()),
+    }
+}
+
+fn string(length: usize, bytes: &mut &[u8], take: Take<'_>) -> Option<()> {
+    take(bytes.split_off(..length)?)
+}
+
+/// A signed little-endian integer of `width` bytes.
+fn integer(bytes: &mut &[u8], width: usize, take: Take<'_>) -> Option<()> {
+    let mut wide = [0; 8];
+    wide[8 - width..].copy_from_slice(bytes.split_off(..width)?);
+    number(i64::from_le_bytes(wide) >> (64 - 8 * width), take)
+}
+
+fn number(number: i64, take: Take<'_>) -> Option<()> {
+    take(Decimal::new(number).as_slice())
+}

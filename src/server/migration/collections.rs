@@ -1,0 +1,62 @@
+//! The calls that write a collection to the target.
+
+use std::iter;
+
+use sunstar_rdb::{Collection, Type, payload};
+
+use crate::base::call::{call_of, push_argument};
+
+/// A call ends after so many bytes, so that no log entry holds the target's core up.
+const CALL_BYTES: usize = 256 << 10;
+
+/// The calls that replace a key, to be made one after another. A small collection takes one.
+pub(super) fn calls<'a>(
+    key: &'a [u8],
+    value: &'a Collection,
+    expiry_ms: Option<i64>,
+) -> Box<dyn Iterator<Item = Vec<u8>> + 'a> {
+    // A date of 0 would mean none.
+    let date = expiry_ms.map_or(0, |date| date.max(1)).to_string();
+    if (1..=CALL_BYTES).contains(&value.size()) {
+        let payload = payload::of_collection(value);
+        return Box::new(iter::once(call_of([
+            &b"RESTORE"[..],
+            key,
+            date.as_bytes(),
+            &payload,
+            b"REPLACE",
+            b"ABSTTL",
+        ])));
+    }
+    // The expiry comes last: were the key to expire halfway, the rest would stay for ever.
+    let expire = expiry_ms.map(|_| call_of([b"PEXPIREAT", key, date.as_bytes()]));
+    Box::new(iter::once(call_of([b"DEL", key])).chain(additions(key, value)).chain(expire))
+}
+
+fn additions(key: &[u8], collection: &Collection) -> impl Iterator<Item = Vec<u8>> {
+    let command = match collection.kind() {
+        Type::List => "RPUSH",
+        Type::Set => "SADD",
+        Type::Hash => "HSET",
+        Type::SortedSet => "ZADD",
+    };
+    let mut elements = collection.elements().peekable();
+    iter::from_fn(move || {
+        elements.peek()?;
+        let mut call = call_of([command.as_bytes(), key]);
+        while call.len() < CALL_BYTES
+            && let Some([name, value]) = elements.next()
+        {
+            if collection.kind() == Type::SortedSet {
+                push_argument(&mut call, format!("{:e}", Collection::score(value)).as_bytes());
+            }
+            if collection.kind() != Type::List {
+                push_argument(&mut call, name);
+            }
+            if matches!(collection.kind(), Type::List | Type::Hash) {
+                push_argument(&mut call, value);
+            }
+        }
+        Some(call)
+    })
+}

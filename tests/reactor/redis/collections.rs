@@ -1,0 +1,121 @@
+//! Collections and blocking commands, through a gateway.
+
+use sunstar::base::{ConnectionId, GroupId, NodeId, Slot};
+use sunstar::reactor::PlacementOperation;
+
+use crate::front_door::Door;
+
+/// What a client hears within a tenth of a second, while others may go on waiting.
+fn tell(door: &mut Door, client: ConnectionId, commands: &str) -> String {
+    door.ask(client, commands);
+    door.hear(client)
+}
+
+/// A client that waits for the list `{t}q`, and one that does not.
+fn waiting() -> (Door, ConnectionId, ConnectionId) {
+    let mut door = Door::new(3, true);
+    let (waiter, other) = (door.connect(1), door.connect(2));
+    assert_eq!(tell(&mut door, waiter, "BLPOP {t}q 0"), "");
+    (door, waiter, other)
+}
+
+#[test]
+fn replies_have_the_shapes_of_each_protocol_also_in_transactions() {
+    let mut door = Door::new(1, false);
+    let client = door.connect(1);
+    door.script(
+        client,
+        "ZADD {t}z 1.5 a => :1\nLMPOP 0 a LEFT => -ERR numkeys should be greater than 0",
+    );
+    assert!(door.say(client, "GET {t}z").starts_with("-WRONGTYPE"));
+    assert!(door.say(client, "SORT {t}z STORE other").starts_with("-CROSSSLOT"));
+    let commands = "MULTI\r\nZRANGE {t}z 0 -1 WITHSCORES\r\nPING\r\nBLPOP {t}q 0\r\nEXEC";
+    assert!(door.say(client, commands).ends_with("*3 *2 $1 a $3 1.5 +PONG *-1"));
+    door.say(client, "HELLO 3");
+    assert!(door.say(client, commands).ends_with("*3 *1 *2 $1 a ,1.5 +PONG _"));
+}
+
+#[test]
+fn a_waiter_outlasts_every_timeout_but_its_own_and_is_woken_at_once() {
+    let (mut door, waiter, other) = waiting();
+    door.ask(waiter, "PING");
+    door.ask(other, "BLPOP {t}q 6.25");
+    door.pass(6_240);
+    assert_eq!([door.heard(other), door.hear(other)], ["", "*-1"]);
+    for _ in 0..3 {
+        assert_eq!(tell(&mut door, other, "RPUSH {t}q x\r\nLLEN {t}q"), ":1 :0");
+        assert_eq!(door.heard(waiter), "*2 $4 {t}q $1 x +PONG");
+        assert_eq!(tell(&mut door, waiter, "BLPOP {t}q 0\r\nPING"), "");
+    }
+}
+
+#[test]
+fn nothing_is_popped_once_a_wait_has_ended() {
+    type End = fn(&mut Door, ConnectionId);
+    let ends: [(End, &str); 6] = [
+        (|door, other| assert_eq!(tell(door, other, "CLIENT UNBLOCK 1"), ":1"), "*-1"),
+        (|door, other| _ = tell(door, other, "CLIENT UNBLOCK 1 ERROR"), "-UNBLOCKED"),
+        (|door, other| _ = tell(door, other, "CLIENT KILL ID 1"), ""),
+        (|door, _| door.gateway.closed(ConnectionId(1)), ""),
+        (|door, _| door.restart(true), ""),
+        (
+            |door, _| {
+                door.gateway.part();
+                door.settle();
+                door.restart(false);
+            },
+            "-LOADING",
+        ),
+    ];
+    for (number, (end, heard)) in ends.into_iter().enumerate() {
+        let (mut door, waiter, other) = waiting();
+        end(&mut door, other);
+        let pusher = door.connect(3);
+        assert_eq!(door.say(pusher, "RPUSH {t}q x\r\nLLEN {t}q"), ":1 :1", "case {number}");
+        assert_eq!(door.heard(waiter).split(' ').next(), Some(heard), "case {number}");
+    }
+}
+
+#[test]
+fn a_new_leader_serves_only_waiters_that_it_has_heard_from() {
+    for is_alive in [true, false] {
+        let (mut door, waiter, _) = waiting();
+        if !is_alive {
+            door.restart(false);
+        }
+        let leader = door.cluster.leader(door.cluster.map().group_of(Slot::of_key(b"t")));
+        door.crash(leader.filter(|&node| node != NodeId(1)).expect("another node leads"));
+        let pusher = door.connect(3);
+        assert_eq!(door.say(pusher, "RPUSH {t}q x"), ":1");
+        let expected = if is_alive { ["*2 $4 {t}q $1 x", ":0"] } else { ["", ":1"] };
+        assert_eq!([door.heard(waiter), door.say(pusher, "LLEN {t}q")], expected);
+    }
+}
+
+#[test]
+fn a_line_moves_with_its_slot() {
+    let (mut door, first, second) = waiting();
+    assert_eq!(tell(&mut door, second, "BLPOP {t}q 0"), "");
+    let slot = Slot::of_key(b"t");
+    assert_ne!(door.cluster.map().group_of(slot), GroupId(1));
+    let slots = vec![(slot.number(), slot.number())];
+    door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots, to: GroupId(1) });
+    door.pass(2_500);
+    let pusher = door.connect(3);
+    assert_eq!(tell(&mut door, pusher, "RPUSH {t}q x y"), ":2");
+    assert_eq!([door.heard(first), door.heard(second)], ["*2 $4 {t}q $1 x", "*2 $4 {t}q $1 y"]);
+}
+
+#[test]
+fn a_change_of_an_element_invalidates_copies_and_watches() {
+    let mut door = Door::new(1, false);
+    let (client, writer) = (door.connect(1), door.connect(2));
+    door.say(client, "HELLO 3\r\nHSET h a 1\r\nCLIENT TRACKING ON");
+    door.hear(client);
+    door.script(client, "WATCH h => +OK\nHGETALL h => %1 $1 a $1 1");
+    door.script(writer, "HDEL h b => :0");
+    assert_eq!(door.hear(client), "");
+    door.script(writer, "HSET h b 2 => :1");
+    assert_eq!(door.hear(client), ">2 $10 invalidate *1 $1 h");
+    assert_eq!(door.say(client, "MULTI\r\nHLEN h\r\nEXEC"), "+OK +QUEUED _");
+}
