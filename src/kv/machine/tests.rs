@@ -241,7 +241,7 @@ fn a_snapshot_has_the_annex_of_its_entry_and_shares_it() {
 }
 
 #[test]
-#[should_panic(expected = "an annex of 12582913 bytes")]
+#[should_panic(expected = "an annex of 14680065 bytes")]
 fn an_annex_has_a_bound() {
     let bytes = vec![0; sunstar_base::limits::ANNEX_MAX + 1];
     Machine::new(GROUP, &owned()).set_annex(Bytes::copy_of(&bytes));

@@ -143,7 +143,9 @@ pub(crate) fn key_flags(keys: &Keys, args: &[&[u8]]) -> &'static str {
     match keys.access.strip_suffix(" variable_flags") {
         None => keys.access,
         Some(_) if is(b"set") && !has(3, b"get") => "OW update",
-        Some(_) if is(b"bitfield") && only_gets_fields(args.get(2..).unwrap_or_default()) => "RO access",
+        Some(_) if is(b"bitfield") && only_gets_fields(args.get(2..).unwrap_or_default()) => {
+            "RO access"
+        }
         Some(all) => all,
     }
 }

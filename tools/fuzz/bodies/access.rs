@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use sunstar::acl::{Digest, Edit, Guard, Policy, Users};
-use sunstar::base::{ClusterId, Freshness, Micros, NodeId, ShardMap, Time};
-use sunstar::client::ConnectionId;
+use sunstar::base::{ClusterId, ConnectionId, Freshness, Micros, NodeId, Time};
+use sunstar::placement::ShardMap;
 use sunstar::resp::{Gateway, Output, Settings, View, catalogue};
 
 /// Without the password, nothing is answered but errors, `QUIT` and `RESET`, and nothing is done.
@@ -14,11 +14,11 @@ pub(super) fn stranger(input: &[u8]) {
     let Some((&piece, input)) = input.split_first() else { return };
     let (mut gateway, connection) = (locked_gateway(), ConnectionId(1));
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
-    gateway.connected(connection, (address, address), 0, Time::ZERO);
+    gateway.connected(connection, (address, address), 0, Time(0));
     while gateway.poll().is_some() {}
     let mut replies = Vec::new();
     for bytes in input.chunks(usize::from(piece) + 1) {
-        gateway.received(connection, bytes, Time::ZERO);
+        gateway.received(connection, bytes, Time(0));
         while let Some(output) = gateway.poll() {
             match output {
                 Output::Send { bytes, .. } => replies.extend(bytes),
@@ -43,7 +43,7 @@ fn locked_gateway() -> Gateway {
         forward: true,
         patience: Micros(1_000_000),
         seed: 1,
-        started: Time::ZERO,
+        started: Time(0),
         wall_offset: 0,
         memory: 1 << 30,
         process: 1,
