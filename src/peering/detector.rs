@@ -101,6 +101,11 @@ impl<S: Copy> Detector<S> {
         (question == self.number).then(|| now.since(self.asked))
     }
 
+    /// A lower bound of the same for any question: each later one followed after at least the interval.
+    pub fn took_at_least(&self, now: Time, question: u64) -> Micros {
+        Micros(now.since(self.asked).0 + self.number.saturating_sub(question) * PING_INTERVAL.0)
+    }
+
     /// The call failed or its connection ended. Returns whether the node was up.
     pub fn ended(&mut self, now: Time) -> bool {
         self.call.ended(now)

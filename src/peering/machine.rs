@@ -4,6 +4,7 @@
 //! cores after the map that names the node.
 
 mod detection;
+mod digests;
 mod dormancy;
 mod greetings;
 mod links;
@@ -18,6 +19,7 @@ use sunstar_base::{ClusterId, CoreId, Incarnation, Micros, NodeId, PeerCore, Tim
 use sunstar_placement::ShardMap;
 use sunstar_wire::frame::Frame;
 
+use self::digests::{Digests, PONG_BODY_MAX};
 use self::dormancy::Dormancy;
 use self::links::Link;
 use crate::clock_offset::ClockOffset;
@@ -65,6 +67,10 @@ pub struct PeerNode {
     pub resp_address: Option<String>,
     /// On core 0: how far its clock is ahead, once it has answered a ping.
     pub clock: Option<ClockOffset>,
+    /// On core 0: how long its last answer to a ping took.
+    pub round_trip: Option<Micros>,
+    /// How often it went down.
+    pub losses: u64,
 }
 
 /// One core's connections with other nodes. `S` names a socket.
@@ -84,6 +90,8 @@ pub struct Peering<S> {
     /// On core 0: one for each of `nodes` that is watched.
     detectors: BTreeMap<NodeId, Detector<S>>,
     dormancy: Dormancy,
+    /// Used on core 0.
+    digests: Digests,
     /// Used on core 0.
     registry: Registry,
     outputs: VecDeque<Output<S>>,
@@ -132,6 +140,7 @@ impl<S: Copy + Ord> Peering<S> {
             links: BTreeMap::new(),
             detectors: BTreeMap::new(),
             dormancy: Dormancy::default(),
+            digests: Digests::default(),
             registry: Registry::new(incarnations),
             outputs: VecDeque::new(),
         };
@@ -234,6 +243,7 @@ impl<S: Copy + Ord> Peering<S> {
             // A refusal may carry a whole shard map.
             Some(Role::Calling(_)) => PEER_FRAME_BODY_MAX,
             Some(Role::DetectorIn(_)) => PING_BODY_MAX,
+            Some(Role::Answered(Dial::Detector(_))) => PONG_BODY_MAX,
             _ => HANDSHAKE_BODY_MAX,
         }
     }
@@ -245,6 +255,7 @@ impl<S: Copy + Ord> Peering<S> {
 
     fn forget(&mut self, now: Time, node: NodeId) {
         self.detectors.remove(&node);
+        self.digests.forget(node);
         self.links.retain(|peer, _| peer.node != node);
         let other_end = |role: Role| role.caller().or(role.dial().map(|dial| dial.to().node));
         self.close_all(now, |role| other_end(role) == Some(node), || Ending::Removed);

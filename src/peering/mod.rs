@@ -9,6 +9,7 @@
 //! | `machine/links.rs` | when the one-way links between cores are made, and what waits for them |
 //! | `machine/detection.rs`, `detector.rs` | when a node is up or down |
 //! | `machine/dormancy.rs` | when a node of a large cluster is not watched |
+//! | `machine/digests.rs` | when other nodes are asked for their parts of the status page |
 //! | `registry.rs`, `incarnations.rs` | which incarnation of a node is accepted |
 
 mod call;

@@ -107,6 +107,10 @@ pub struct Ping {
     pub replaced: Vec<Replaced>,
     /// What the sender's clock shows; in an answer.
     pub clock: WallTime,
+    /// Asks for `digest`; in a question.
+    pub wants_digest: bool,
+    /// The sender's part of the status page; in an answer, if it was asked for.
+    pub digest: Vec<u8>,
 }
 
 /// Another incarnation was put in the place of a node's first one.
@@ -312,7 +316,9 @@ impl Ping {
             |it: &Replaced| schema::Replaced::new(it.node.0, it.incarnation.0, it.generation);
         let replaced = self.replaced.iter().map(written).collect::<Vec<_>>();
         let replaced = (!replaced.is_empty()).then(|| body.create_vector(&replaced));
-        let args = schema::PingArgs { number: self.number, replaced, clock: self.clock.0 };
+        let digest = (!self.digest.is_empty()).then(|| body.create_vector(&self.digest));
+        let Self { number, clock: WallTime(clock), wants_digest, .. } = *self;
+        let args = schema::PingArgs { number, replaced, clock, wants_digest, digest };
         let root = schema::Ping::create(body, &args);
         encoder.finish(kind, root, out);
     }
@@ -330,7 +336,13 @@ impl Ping {
             generation: it.generation(),
         };
         let replaced = ping.replaced().into_iter().flatten().map(read).collect();
-        Ok(Self { number: ping.number(), replaced, clock: WallTime(ping.clock()) })
+        Ok(Self {
+            number: ping.number(),
+            replaced,
+            clock: WallTime(ping.clock()),
+            wants_digest: ping.wants_digest(),
+            digest: ping.digest().map_or_else(Vec::new, |it| it.bytes().to_vec()),
+        })
     }
 }
 

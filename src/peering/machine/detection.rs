@@ -29,6 +29,8 @@ impl<S: Copy + Ord> Peering<S> {
                     smp,
                     resp_address,
                     clock: None,
+                    round_trip: None,
+                    losses: self.nodes.get(&node).map_or(0, |before| before.losses),
                 };
                 if self.nodes.insert(node, peer).is_some_and(|before| before.dormant) {
                     // It may have restarted unnoticed.
@@ -39,16 +41,19 @@ impl<S: Copy + Ord> Peering<S> {
             }
             News::Down(node) => {
                 if let Some(peer) = self.nodes.get_mut(&node) {
-                    (peer.up, peer.dormant) = (false, false);
+                    (peer.up, peer.dormant, peer.round_trip) = (false, false, None);
+                    peer.losses += 1;
                 }
+                self.digests.cancel(node);
                 self.note_use(now, node);
                 self.drop_links(now, node);
                 self.outputs.push_back(Output::NodeDown(node));
             }
             News::Dormant(node) => {
                 if let Some(peer) = self.nodes.get_mut(&node) {
-                    (peer.dormant, peer.clock) = (true, None);
+                    (peer.dormant, peer.clock, peer.round_trip) = (true, None, None);
                 }
+                self.digests.cancel(node);
             }
             News::Released(_) | News::Needed(_) if self.settings.core != CoreId(0) => {}
             News::Released(node) => self.node_released(now, node),
@@ -89,6 +94,7 @@ impl<S: Copy + Ord> Peering<S> {
                     let ping = Ping {
                         number,
                         replaced: self.incarnations().replaced(),
+                        wants_digest: self.digests.asks(node, number),
                         ..Ping::default()
                     };
                     self.send(socket, |bytes| ping.encode(bytes));
@@ -133,8 +139,11 @@ impl<S: Copy + Ord> Peering<S> {
         frame: &Frame<'_>,
         store: &mut dyn Store,
     ) -> Result<(), Ending> {
-        let Ping { number, replaced, .. } = parse(FrameKind::Ping, frame)?;
-        self.send(socket, |bytes| Ping { number, clock, ..Ping::default() }.encode_pong(bytes));
+        let Ping { number, replaced, wants_digest, .. } = parse(FrameKind::Ping, frame)?;
+        let digest = if wants_digest { self.digests.own.clone() } else { Vec::new() };
+        self.send(socket, |bytes| {
+            Ping { number, clock, digest, ..Ping::default() }.encode_pong(bytes);
+        });
         for told in replaced {
             if told.node == self.settings.node {
                 if told.incarnation != self.settings.incarnation {
@@ -156,9 +165,10 @@ impl<S: Copy + Ord> Peering<S> {
         let pong = parse(FrameKind::Pong, frame)?;
         let detector = self.detectors.get_mut(&node).expect("a detector outlives its socket");
         detector.heard(now);
-        if let Some(took) = detector.took(now, pong.number)
-            && let Some(peer) = self.nodes.get_mut(&node)
-        {
+        self.digests.answered(now, node, pong.number, pong.digest);
+        let Some(peer) = self.nodes.get_mut(&node) else { return Ok(()) };
+        peer.round_trip = Some(detector.took_at_least(now, pong.number));
+        if let Some(took) = detector.took(now, pong.number) {
             let newer = ClockOffset::measured(pong.clock, wall, took);
             peer.clock = Some(peer.clock.map_or(newer, |known| known.or(newer)));
         }

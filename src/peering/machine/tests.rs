@@ -204,3 +204,47 @@ fn a_dormant_node_that_restarts_is_met_again() {
     pair.nodes[1] = node(2, 2);
     assert_eq!(pair.run(1_000), ["n2 down"], "it was wiped");
 }
+
+/// Asks n1 for digests, and returns n2's half a second later.
+fn fetch_digest(pair: &mut Pair) -> Vec<u8> {
+    pair.nodes[0].request_digests(pair.now);
+    pair.run(500);
+    assert!(!pair.nodes[0].awaits_digests());
+    pair.nodes[0].digest_of(N2.node).map_or_else(Vec::new, |digest| digest.to_vec())
+}
+
+#[test]
+fn digests_travel_only_on_request_and_at_a_bounded_rate() {
+    let mut pair = Pair::met();
+    pair.nodes[1].publish_digest(vec![1]);
+    pair.run(2_000);
+    assert_eq!(pair.nodes[0].digest_of(N2.node), None);
+    assert_eq!(fetch_digest(&mut pair), [1]);
+    pair.nodes[1].publish_digest(vec![2]);
+    assert_eq!(fetch_digest(&mut pair), [1]);
+    pair.run(1_000);
+    assert_eq!(fetch_digest(&mut pair), [2]);
+}
+
+#[test]
+fn a_dormant_node_gives_its_digest_and_becomes_dormant_again() {
+    let mut pair = with_dormant_n2();
+    pair.nodes[1].publish_digest(vec![1]);
+    assert_eq!(fetch_digest(&mut pair), [1]);
+    pair.run(10_000);
+    assert!(pair.nodes[0].is_dormant(N2.node));
+    assert_eq!(pair.nodes[0].nodes()[&N2.node].losses, 0);
+}
+
+#[test]
+fn nobody_waits_for_a_digest_that_is_too_large_or_whose_node_is_down() {
+    let mut pair = Pair::met();
+    pair.nodes[1].publish_digest(vec![1; PONG_BODY_MAX]);
+    assert!(fetch_digest(&mut pair).is_empty());
+    pair.run(1_000);
+    pair.is_cut = true;
+    pair.nodes[0].request_digests(pair.now);
+    assert!(pair.nodes[0].awaits_digests());
+    pair.run(2_000);
+    assert!(!pair.nodes[0].awaits_digests());
+}

@@ -1014,6 +1014,8 @@ impl<'a> Ping<'a> {
   pub const VT_NUMBER: ::flatbuffers::VOffsetT = 4;
   pub const VT_REPLACED: ::flatbuffers::VOffsetT = 6;
   pub const VT_CLOCK: ::flatbuffers::VOffsetT = 8;
+  pub const VT_WANTS_DIGEST: ::flatbuffers::VOffsetT = 10;
+  pub const VT_DIGEST: ::flatbuffers::VOffsetT = 12;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -1027,7 +1029,9 @@ impl<'a> Ping<'a> {
     let mut builder = PingBuilder::new(_fbb);
     builder.add_clock(args.clock);
     builder.add_number(args.number);
+    if let Some(x) = args.digest { builder.add_digest(x); }
     if let Some(x) = args.replaced { builder.add_replaced(x); }
+    builder.add_wants_digest(args.wants_digest);
     builder.finish()
   }
 
@@ -1053,6 +1057,20 @@ impl<'a> Ping<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<u64>(Ping::VT_CLOCK, Some(0)).unwrap()}
   }
+  #[inline]
+  pub fn wants_digest(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(Ping::VT_WANTS_DIGEST, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn digest(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(Ping::VT_DIGEST, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Ping<'_> {
@@ -1064,6 +1082,8 @@ impl ::flatbuffers::Verifiable for Ping<'_> {
      .visit_field::<u64>("number", Self::VT_NUMBER, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, Replaced>>>("replaced", Self::VT_REPLACED, false)?
      .visit_field::<u64>("clock", Self::VT_CLOCK, false)?
+     .visit_field::<bool>("wants_digest", Self::VT_WANTS_DIGEST, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("digest", Self::VT_DIGEST, false)?
      .finish();
     Ok(())
   }
@@ -1072,6 +1092,8 @@ pub struct PingArgs<'a> {
     pub number: u64,
     pub replaced: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, Replaced>>>,
     pub clock: u64,
+    pub wants_digest: bool,
+    pub digest: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
 }
 impl<'a> Default for PingArgs<'a> {
   #[inline]
@@ -1080,6 +1102,8 @@ impl<'a> Default for PingArgs<'a> {
       number: 0,
       replaced: None,
       clock: 0,
+      wants_digest: false,
+      digest: None,
     }
   }
 }
@@ -1102,6 +1126,14 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> PingBuilder<'a, 'b, A> {
     self.fbb_.push_slot::<u64>(Ping::VT_CLOCK, clock, 0);
   }
   #[inline]
+  pub fn add_wants_digest(&mut self, wants_digest: bool) {
+    self.fbb_.push_slot::<bool>(Ping::VT_WANTS_DIGEST, wants_digest, false);
+  }
+  #[inline]
+  pub fn add_digest(&mut self, digest: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Ping::VT_DIGEST, digest);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> PingBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     PingBuilder {
@@ -1122,6 +1154,8 @@ impl ::core::fmt::Debug for Ping<'_> {
       ds.field("number", &self.number());
       ds.field("replaced", &self.replaced());
       ds.field("clock", &self.clock());
+      ds.field("wants_digest", &self.wants_digest());
+      ds.field("digest", &self.digest());
       ds.finish()
   }
 }

@@ -55,7 +55,13 @@ fn hellos_arrive_as_they_were_sent() {
 fn a_ping_and_its_pong_differ_in_kind_alone() {
     let (node, incarnation) = (NodeId(2), Incarnation(u64::MAX));
     let replaced = vec![Replaced { node, incarnation, generation: 1 }; NODES_MAX];
-    let ping = Ping { number: u64::MAX, replaced, clock: WallTime(5) };
+    let ping = Ping {
+        number: u64::MAX,
+        replaced,
+        clock: WallTime(5),
+        wants_digest: true,
+        digest: vec![7],
+    };
     let question = encoded(|out| ping.encode(out));
     let answer = encoded(|out| ping.encode_pong(out));
     assert_eq!(sole_frame(&question).kind, FrameKind::Ping);
