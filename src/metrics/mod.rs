@@ -1,1 +1,47 @@
-//! Metrics and health rules.
+//! Metrics, health rules and the status page, without I/O.
+//!
+//! ```text
+//!   cores ─▶ NodeReport ─▶ Sample ─┬─▶ Scrape (families) ──────────────────▶ /metrics ─▶ alerts
+//!                                  │                  ▲
+//!                                  └─▶ Monitor (rules) ─▶ Digest ──────────▶ /health
+//!                                                           ▼
+//!                              other nodes' digests ─▶ Survey ─▶ Overview ─▶ the page, ctl health
+//! ```
+//!
+//! Only [`Requests`] and [`Histogram`] run on a core's thread. Tests generate `docs/metrics.md` and the alert rules
+//! from the tables in `families` and `rules`.
+
+mod commands;
+mod digest;
+mod exposition;
+mod families;
+mod histogram;
+mod monitor;
+mod overview;
+mod report;
+mod requests;
+pub mod rules;
+mod sample;
+#[cfg(test)]
+mod tests;
+
+pub use digest::{Digest, Problem};
+pub use exposition::Scrape;
+pub use histogram::Histogram;
+pub use monitor::{Monitor, SAMPLE_INTERVAL};
+pub use overview::{Overview, Survey};
+pub use report::{
+    CoreMeters, CoreReport, NodeReport, PeerReport, REMOVED, RefusedReport, SecurityReport,
+};
+pub use requests::{NativeCounts, Requests};
+pub use sample::{Host, Sample, Volume};
+
+/// The status page: one HTML document that loads nothing but an [`Overview`].
+pub const PAGE: &str = concat!(
+    include_str!("page/page.html"),
+    "<style>\n",
+    include_str!("page/page.css"),
+    "</style>\n<script type=\"module\">\n",
+    include_str!("page/page.js"),
+    "</script>\n",
+);

@@ -98,4 +98,5 @@ pub use connection::{AHEAD_MAX, QUERY_MAX, REPLIES_MAX};
 pub use door::{Door, DoorOutput};
 pub use gateway::{Gateway, Output, Settings};
 pub use inquiry::Message;
+pub use statistics::{CommandTotals, Totals};
 pub use view::{NodeFigures, NodeView, View};

@@ -6,6 +6,7 @@ use sunstar_base::{Micros, Time};
 use sunstar_client::{Applied, Effect};
 
 use super::answers::Shape;
+use super::gateway::Gateway;
 use super::histogram::Histogram;
 use super::table::{COMMANDS, Called};
 
@@ -65,6 +66,50 @@ pub(super) struct Sample {
     pub(super) commands: u64,
     pub(super) bytes_in: u64,
     pub(super) bytes_out: u64,
+}
+
+/// A gateway's counters, for metrics. `CONFIG RESETSTAT` resets them.
+#[derive(Debug, Default)]
+pub struct Totals {
+    /// The commands that were sent at least once.
+    pub commands: Vec<CommandTotals>,
+    /// Error replies by code.
+    pub errors: BTreeMap<String, u64>,
+    /// Key lookups that found a key.
+    pub hits: u64,
+    /// Key lookups that did not.
+    pub misses: u64,
+}
+
+/// The counters of one command.
+#[derive(Debug)]
+pub struct CommandTotals {
+    /// As in `INFO commandstats`.
+    pub name: String,
+    /// Calls that were executed, including those that `failed`.
+    pub calls: u64,
+    /// Calls that were executed and answered with an error.
+    pub failed: u64,
+    /// Calls that were not executed.
+    pub rejected: u64,
+    /// The total duration of `calls`.
+    pub took: Micros,
+    /// Ascending powers of two, each with the number of calls that took fewer microseconds.
+    pub faster_than: Vec<(u64, u64)>,
+}
+
+impl Gateway {
+    /// This core's counters.
+    pub fn totals(&self) -> Totals {
+        let statistics = &self.books.statistics;
+        let commands = statistics.of_commands().map(|(name, figures)| {
+            let Figures { calls, took, rejected, failed, ref spread } = *figures;
+            let faster_than = spread.as_ref().map(Histogram::doublings).unwrap_or_default();
+            CommandTotals { name: name.to_owned(), calls, failed, rejected, took, faster_than }
+        });
+        let Statistics { hits, misses, ref errors, .. } = *statistics;
+        Totals { commands: commands.collect(), errors: errors.clone(), hits, misses }
+    }
 }
 
 impl Statistics {

@@ -1,25 +1,28 @@
 //! `sunstar ctl health`: whether all is as it should be, and if not, what is not.
+//!
+//! Scripts wait for this command, so it applies the rules about groups and replicas to fresh answers, without their
+//! grace periods. That also works with older servers. All other problems come from the nodes' own evaluation.
 
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::ArgMatches;
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::json;
+use sunstar_metrics::Problem;
+use sunstar_metrics::rules::{self, Finding, LedGroup, Replica, Severity};
 
 use super::asking::Unanswered;
-use super::ctl::name_of;
+use super::http;
 use super::master::Master;
 use super::status::{self, NodeStatus};
-use super::views::{Movement, all_groups, named};
+use super::views::{Movement, all_groups};
 use super::watching::{Shown, interval, show};
+use crate::base::NodeId;
 use crate::io::{GroupMembers, GroupPlacement, GroupRefusal, PlacementView};
-use crate::placement::REPLICAS;
 
-/// A replica so many entries behind its leader is near: it is never quite there under load.
-const NEAR: u64 = 1_000;
-
-/// A lane that holds its group up for longer than it takes to elect another leader, µs.
-const LANE_LAG_MAX_US: u64 = 3_000_000;
+/// How long a node may take to collect the other nodes' problems.
+const OVERVIEW_TIME: Duration = Duration::from_secs(4);
 
 /// What was typed.
 #[derive(Debug)]
@@ -36,7 +39,9 @@ struct Findings {
     groups: usize,
     nodes: usize,
     /// What is not as it should be, one sentence each.
-    troubles: Vec<String>,
+    troubles: Vec<Finding>,
+    /// What does not affect the exit code.
+    warnings: Vec<String>,
 }
 
 impl HealthCommand {
@@ -49,7 +54,7 @@ impl HealthCommand {
     /// Looks at everything. Exit code 0: healthy; 1: not; 3: nobody can say.
     pub(crate) fn run(&self) -> ExitCode {
         show(self.every, || match self.look() {
-            Ok(findings) => findings.shown(self.as_json),
+            Ok(findings) => findings.with(self.problems()).shown(self.as_json),
             Err(why) => Shown::unanswered(&why, self.as_json),
         })
     }
@@ -65,15 +70,15 @@ impl HealthCommand {
             groups: view.groups.len(),
             nodes: view.nodes.len(),
             troubles: troubles_of_nodes(&view, &self.master.liveness()?),
+            warnings: Vec::new(),
         };
         for group in all_groups(&view) {
             let members = self.master.members(group.group);
-            findings.troubles.extend(troubles_of_group(group, &members));
-            findings.troubles.extend(lack_of_replicas(&view, group));
+            findings.troubles.extend(troubles_of_group(&view, group, &members));
         }
         let movement = Movement::of(&view);
         if !movement.is_done() {
-            findings.troubles.push(movement.text());
+            findings.troubles.push(rules::SLOTS_MOVING.finding(movement.text()));
         }
         findings.troubles.extend(self.troubles_at_nodes());
         Ok(findings)
@@ -82,28 +87,59 @@ impl HealthCommand {
     /// What can be said while the shard master takes no questions.
     fn without_master(&self, refusal: &GroupRefusal) -> Findings {
         let GroupRefusal { message, remedy, .. } = refusal;
-        let mut troubles = vec![format!("the shard master does not answer: {message}; {remedy}")];
+        let mut troubles =
+            vec![other(format!("the shard master does not answer: {message}; {remedy}"))];
         for (node, _) in self.master.liveness().unwrap_or_default().iter().filter(|(_, up)| !up) {
-            troubles.push(format!("n{node} is down, or not seen by the node that was asked"));
+            troubles.push(node_down(*node));
         }
         troubles.extend(self.troubles_at_nodes());
         Findings { troubles, ..Findings::default() }
     }
 
-    fn troubles_at_nodes(&self) -> Vec<String> {
+    /// The problems of the whole cluster, from the first node that serves them.
+    fn problems(&self) -> Vec<Problem> {
+        #[derive(Deserialize)]
+        struct Overview {
+            problems: Vec<Problem>,
+        }
+        let ask = |address: &String| {
+            let response = http::get(address, "/overview", OVERVIEW_TIME).ok()?;
+            serde_json::from_str::<Overview>(&response.body).ok()
+        };
+        self.master.addresses.iter().find_map(ask).map(|it| it.problems).unwrap_or_default()
+    }
+
+    fn troubles_at_nodes(&self) -> Vec<Finding> {
         let addresses = self.master.addresses.iter();
         addresses.flat_map(|address| troubles_at(address, &status::ask(address, false))).collect()
     }
 }
 
 impl Findings {
+    /// Adds the problems of those rules that the fresh answers did not trigger.
+    fn with(mut self, mut problems: Vec<Problem>) -> Self {
+        problems.retain(|problem| self.troubles.iter().all(|found| found.rule != problem.rule));
+        // These are a few seconds old, whereas every leader was asked just now.
+        let was_asked = [rules::NO_LEADER, rules::AWAITING_MEMBERS, rules::MAJORITY_DOWN];
+        for problem in problems {
+            let may_be_over = was_asked.iter().any(|rule| rule.name == problem.rule);
+            if problem.severity == Severity::Critical && !may_be_over {
+                self.troubles.push(other(problem.to_string()));
+            } else {
+                self.warnings.push(problem.to_string());
+            }
+        }
+        self
+    }
+
     fn shown(&self, as_json: bool) -> Shown {
-        let Self { epoch, groups, nodes, troubles } = self;
+        let Self { epoch, groups, nodes, troubles, warnings } = self;
+        let troubles = messages(troubles);
         let is_healthy = troubles.is_empty();
-        let text = if as_json {
+        let mut text = if as_json {
             let all = json!({
                 "healthy": is_healthy, "epoch": epoch, "groups": groups, "nodes": nodes,
-                "reasons": troubles,
+                "reasons": troubles, "warnings": warnings,
             });
             format!("{all}\n")
         } else if is_healthy {
@@ -114,112 +150,92 @@ impl Findings {
         } else {
             format!("not healthy:\n  {}\n", troubles.join("\n  "))
         };
+        if !as_json && !warnings.is_empty() {
+            text = format!("{text}warnings:\n  {}\n", warnings.join("\n  "));
+        }
         Shown { text, trouble: None, code: u8::from(!is_healthy) }
     }
 }
 
-fn troubles_of_nodes(view: &PlacementView, liveness: &[(u64, bool)]) -> Vec<String> {
-    let is_up = |node: u64| liveness.contains(&(node, true));
-    let down = view.nodes.iter().filter(|node| !is_up(node.node.0));
-    down.map(|node| format!("{} is down, or not seen by the node that was asked", node.node))
-        .collect()
+fn messages(findings: &[Finding]) -> Vec<String> {
+    findings.iter().map(|finding| finding.message.clone()).collect()
 }
 
-/// Whoever put members out by hand, or had to recover a group from one of them, may have forgotten it since.
-fn lack_of_replicas(view: &PlacementView, placed: &GroupPlacement) -> Option<String> {
-    let hosts = view.nodes.iter().filter(|node| !node.draining).count();
-    let (has, could) = (placed.members.len(), REPLICAS.min(hosts));
-    let group = placed.group;
-    (has < could).then(|| {
-        format!(
-            "{group} has {has} of {could} replicas; `sunstar ctl group add {group} NODE` adds one"
-        )
-    })
+fn troubles_of_nodes(view: &PlacementView, liveness: &[(u64, bool)]) -> Vec<Finding> {
+    let down = view.nodes.iter().filter(|node| !liveness.contains(&(node.node.0, true)));
+    down.map(|node| node_down(node.node.0)).collect()
+}
+
+fn node_down(node: u64) -> Finding {
+    rules::NODE_DOWN.finding(format!("n{node} is down, or not seen by the node that was asked"))
 }
 
 fn troubles_of_group(
+    view: &PlacementView,
     placed: &GroupPlacement,
     members: &Result<GroupMembers, Unanswered>,
-) -> Vec<String> {
-    let group = placed.group;
-    let members = match members {
-        Ok(members) => members,
-        Err(why) => return vec![format!("{group} has no leader that answers: {}", why.text())],
-    };
-    let mut troubles = Vec::new();
-    let mut voters = members.voters.clone();
-    voters.sort_unstable();
-    if voters != placed.members || !members.outgoing.is_empty() || !members.voters_next.is_empty() {
-        let (has, wanted) = (named(&voters), named(&placed.members));
-        troubles.push(format!("{group} is held by {has}, and is to be by {wanted}"));
-    }
-    for replica in &members.replicas {
-        let node = replica.node;
-        if !replica.up {
-            troubles.push(format!("{group}: the replica on {node} is down"));
-        } else if replica.lag > NEAR {
-            troubles.push(format!("{group}: the replica on {node} lacks {} entries", replica.lag));
+) -> Vec<Finding> {
+    let hosts = view.nodes.iter().filter(|node| !node.draining).count();
+    match members {
+        Ok(members) => rules::check_group(&LedGroup { members, intended: &placed.members, hosts }),
+        Err(why) => {
+            let message = format!("{} has no leader that answers: {}", placed.group, why.text());
+            vec![rules::NO_LEADER.finding(message)]
         }
+    }
+}
+
+/// What a node says of itself.
+fn troubles_at(address: &str, answer: &Result<NodeStatus, String>) -> Vec<Finding> {
+    let status = match answer {
+        Ok(status) => status,
+        Err(cause) => return vec![other(format!("no answer: {cause}"))],
+    };
+    let node = NodeId(status.json["node"].as_u64().unwrap_or_default());
+    let mut troubles = Vec::new();
+    if !status.is_ready {
+        troubles.push(other(format!("{node} is not ready: see http://{address}/readyz")));
+    }
+    for group in status.groups() {
+        let Ok(replica) = Replica::deserialize(group) else { continue };
+        if group["leader"].is_null() {
+            let message = format!("{node}: its replica of {} knows no leader", replica.group);
+            troubles.push(rules::NO_LEADER.finding(message));
+        }
+        troubles.extend(rules::check_replica(node, &replica));
+    }
+    for refused in status.refused() {
+        let (other, remedy) = (&refused["node"], refused["remedy"].as_str().unwrap_or_default());
+        troubles.push(rules::NODE_REFUSED.finding(format!("{node} refuses n{other}; {remedy}")));
     }
     troubles
 }
 
-/// What a node says of itself.
-fn troubles_at(address: &str, answer: &Result<NodeStatus, String>) -> Vec<String> {
-    let status = match answer {
-        Ok(status) => status,
-        Err(cause) => return vec![format!("no answer: {cause}")],
-    };
-    let node = format!("n{}", status.json["node"]);
-    let mut troubles = Vec::new();
-    if !status.is_ready {
-        troubles.push(format!("{node} is not ready: see http://{address}/readyz"));
-    }
-    for group in status.groups() {
-        let id = name_of(&group["group"]);
-        if let Some(doubt) = group["doubt"].as_str() {
-            troubles.push(format!("{node}: its replica of {id} is in doubt of {doubt}"));
-        }
-        if group["leader"].is_null() {
-            troubles.push(format!("{node}: its replica of {id} knows no leader"));
-        }
-        if group["quarantined"] == Value::Bool(true) {
-            troubles.push(format!("{node}: its replica of {id} is quarantined"));
-        }
-        for lane in group["lanes"].as_array().into_iter().flatten() {
-            let lag = lane["lag_us"].as_u64().unwrap_or_default();
-            if lag > LANE_LAG_MAX_US {
-                let (lane, behind) = (name_of(&lane["lane"]), lag / 1_000);
-                troubles
-                    .push(format!("{node}: {id} waits for its lane {lane}, {behind} ms behind"));
-            }
-        }
-    }
-    for refused in status.refused() {
-        let (other, remedy) = (&refused["node"], refused["remedy"].as_str().unwrap_or_default());
-        troubles.push(format!("{node} refuses n{other}; {remedy}"));
-    }
-    troubles
+/// A symptom whose cause a node may report under one of its rules.
+fn other(message: String) -> Finding {
+    Finding { message, ..Finding::default() }
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::views::tests::sample;
     use super::*;
-    use crate::base::NodeId;
+    use crate::base::GroupId;
     use crate::io::MemberProgress;
+
+    const NEAR: u64 = 1_000;
 
     fn members(voters: &[u64], lag: u64) -> GroupMembers {
         let voters: Vec<NodeId> = voters.iter().copied().map(NodeId).collect();
         let replica = |&node| MemberProgress { node, up: true, lag, ..MemberProgress::default() };
         let replicas = voters.iter().map(replica).collect();
-        GroupMembers { voters, replicas, ..GroupMembers::default() }
+        GroupMembers { group: GroupId(1), voters, replicas, ..GroupMembers::default() }
     }
 
     #[test]
     fn a_group_is_healthy_when_those_hold_it_who_should_and_are_near() {
-        let placed = &sample().groups[0];
-        let troubles = |answer| troubles_of_group(placed, &answer);
+        let view = sample();
+        let troubles = |answer| messages(&troubles_of_group(&view, &view.groups[0], &answer));
         assert_eq!(troubles(Ok(members(&[2, 1], NEAR))), [""; 0]);
         assert!(troubles(Ok(members(&[1, 3], 0)))[0].contains("held by n1,n3"));
         assert!(troubles(Ok(members(&[1, 2], NEAR + 1)))[1].contains("n2 lacks 1001"));
@@ -233,7 +249,11 @@ mod tests {
     #[test]
     fn a_group_with_fewer_replicas_than_there_could_be_is_named() {
         let mut view = sample();
-        let lacks = |view: &PlacementView| lack_of_replicas(view, &view.groups[1]);
+        let alone = members(&[view.groups[1].members[0].0], 0);
+        let answer = Ok(GroupMembers { group: GroupId(2), ..alone });
+        let lacks = |view: &PlacementView| {
+            messages(&troubles_of_group(view, &view.groups[1], &answer)).pop()
+        };
         assert_eq!(lacks(&view), None, "the other node drains");
         view.nodes[1].draining = false;
         assert!(lacks(&view).is_some_and(|text| text.contains("g2 has 1 of 2 replicas")));
@@ -242,9 +262,27 @@ mod tests {
     #[test]
     fn a_replica_that_knows_no_leader_is_named() {
         let lost = Ok(status::tests::sample(false));
-        let troubles = troubles_at("a:1", &lost);
+        let troubles = messages(&troubles_at("a:1", &lost));
         assert_eq!(troubles[1..], ["n1: its replica of g2 knows no leader"]);
-        assert_eq!(troubles_at("a:1", &Ok(status::tests::sample(true))), [""; 0]);
+        assert_eq!(troubles_at("a:1", &Ok(status::tests::sample(true))), []);
+    }
+
+    #[test]
+    fn of_the_problems_that_nodes_report_only_critical_ones_fail() {
+        let code = |rule: &str, severity| {
+            let problem = Problem {
+                rule: rule.to_owned(),
+                severity,
+                message: "it".to_owned(),
+                ..Problem::default()
+            };
+            let shown = Findings::default().with(vec![problem]).shown(false);
+            assert!(shown.text.contains("\n  it"), "{shown:?}");
+            shown.code
+        };
+        assert_eq!(code("memory_full", Severity::Critical), 1);
+        assert_eq!(code("no_password", Severity::Warning), 0);
+        assert_eq!(code("no_leader", Severity::Critical), 0);
     }
 
     #[test]

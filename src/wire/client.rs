@@ -12,7 +12,7 @@ pub use answer::{Answer, Outcome, Status};
 pub use reply::{Answers, REPLY_VALUES_MAX, ReplyBuilder, ReplyHead, ReplyView, parse_reply};
 pub use request::{
     BY_SLOT, EXPECT_ABSENT, Operation, OperationKind, Operations, ReadBatch, Request, WriteBatch,
-    parse_request, route,
+    operation_kinds, parse_request, route,
 };
 pub use request_builder::{
     RequestBuilder, encode_close_session, encode_map_request, encode_open_session,

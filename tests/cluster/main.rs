@@ -19,6 +19,7 @@ mod manual;
 mod membership;
 mod memory;
 mod merged;
+mod metrics;
 mod nodes;
 mod parting;
 mod quorum;

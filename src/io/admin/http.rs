@@ -75,7 +75,7 @@ pub(super) fn json<T: Serialize>(code: StatusCode, value: Option<&T>) -> Answer 
     }
 }
 
-fn response(code: StatusCode, kind: &'static str, body: Bytes) -> Answer {
+pub(super) fn response(code: StatusCode, kind: &'static str, body: Bytes) -> Answer {
     let response = Response::builder().status(code).header(CONTENT_TYPE, kind);
     response.body(Full::new(body)).expect("a status and one header are valid")
 }

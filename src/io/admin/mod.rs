@@ -1,17 +1,19 @@
 //! The administration port: HTTP, off the cores' threads.
 //!
 //! Core 0 accepts a connection and passes it to `server`. A request (`routes`) puts its questions to core 0 (`query`).
+//! So does the `sampler`, which applies the health rules at intervals.
 
 mod access;
 mod admission;
 mod cluster;
 mod http;
+mod monitoring;
 mod pages;
 mod query;
 mod replacement;
-mod report;
 mod rights;
 mod routes;
+mod sampler;
 mod server;
 mod starting;
 mod timeout;
@@ -22,7 +24,8 @@ pub(super) use pages::Names;
 pub use query::MemberIdentity;
 pub(super) use query::{Asker, Identified, Query};
 pub use replacement::{GroupReplacement, Replacement, ReplacementStep};
-pub(super) use report::{CoreReport, NodeReport, PeerReport, REMOVED, RefusedReport};
 pub(super) use rights::{Admission, Denied};
+pub(super) use sampler::{Observation, Sampler};
 pub(super) use server::{EXECUTOR_MEMLOCK, Server};
 pub(super) use starting::Starting;
+pub(super) use sunstar_metrics::{CoreReport, NodeReport, REMOVED};

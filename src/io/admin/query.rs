@@ -1,10 +1,13 @@
 //! What requests ask of core 0.
 
+use std::sync::Arc;
+
 use hyper::Request;
 use serde::{Deserialize, Serialize};
+use sunstar_metrics::{NodeReport, Survey};
 
-use super::report::NodeReport;
 use super::rights::{Admission, Denied};
+use super::sampler::Observation;
 use super::timeout::within;
 use crate::acl::{Edit, EditAnswer};
 use crate::base::{GroupId, Incarnation, Micros, NodeId};
@@ -50,6 +53,17 @@ pub(crate) enum Query {
         asker: Asker<AdminOutcome>,
     },
     Map(Asker<KeptMap>),
+    /// The sampler's newest result, and its digest as other nodes get it.
+    Publish {
+        observation: Arc<Observation>,
+        encoded: Vec<u8>,
+    },
+    Observation(Asker<Arc<Observation>>),
+    /// The digests of all nodes, as far as they are here. `refreshes`: begin to fetch those that are old.
+    Survey {
+        refreshes: bool,
+        asker: Asker<Survey>,
+    },
     /// Who `node` is, after `accept` is let in. Nothing if it is no other node of the cluster.
     Member {
         node: NodeId,
@@ -101,7 +115,16 @@ pub(super) fn query<T, Q: FnOnce(Asker<T>) -> Query>(
     inbox: &Inbox,
     question: Q,
 ) -> impl Future<Output = Option<T>> + use<T, Q> {
+    let receiver = post(inbox, question);
+    async move { within(ANSWER_TIME, receiver.recv_async()).await?.ok() }
+}
+
+/// Asks now, and returns where the answer will arrive.
+pub(super) fn post<T>(
+    inbox: &Inbox,
+    question: impl FnOnce(Asker<T>) -> Query,
+) -> flume::Receiver<T> {
     let (sender, receiver) = flume::bounded(1);
     inbox.post(question(Asker(sender)));
-    async move { within(ANSWER_TIME, receiver.recv_async()).await?.ok() }
+    receiver
 }

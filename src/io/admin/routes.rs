@@ -2,6 +2,8 @@
 //!
 //! | path | answer |
 //! |---|---|
+//! | `/`, `/overview` | the status page, and the whole cluster as JSON for it |
+//! | `/metrics` | for Prometheus; `?groups=1` adds series per group |
 //! | `/livez` | 200 while the process serves |
 //! | `/readyz` | 200 when every group with a replica here has a leader, else 503 and why; at a first start, who is awaited; 503 if the node was removed |
 //! | `/health` | the same as JSON, with reasons |
@@ -15,12 +17,11 @@
 
 use hyper::body::Bytes;
 use hyper::{Method, Request, StatusCode};
-use serde::Serialize;
 
-use super::http::{Answer, SILENT, json, text};
+use super::http::{Answer, json, text};
+use super::monitoring::{self, status};
 use super::pages::Names;
-use super::query::{Inbox, Query, query};
-use super::report::NodeReport;
+use super::query::Inbox;
 use super::{access, cluster, replacement};
 
 pub(super) async fn answer(mut request: Request<Bytes>, names: Names, inbox: Inbox) -> Answer {
@@ -48,43 +49,21 @@ pub(super) async fn answer(mut request: Request<Bytes>, names: Names, inbox: Inb
     if request.method() != Method::GET {
         return text(StatusCode::METHOD_NOT_ALLOWED, "only GET is served here\n");
     }
-    let with_hash =
-        request.uri().query().is_some_and(|query| query.split('&').any(|part| part == "hash=1"));
+    let has = |option| {
+        request.uri().query().is_some_and(|query| query.split('&').any(|part| part == option))
+    };
     match request.uri().path() {
+        "/" => monitoring::page(),
+        "/overview" => monitoring::overview(&inbox).await,
+        "/metrics" => monitoring::metrics(&inbox, has("groups=1")).await,
         "/livez" => text(StatusCode::OK, "ok\n"),
         "/map" => cluster::map(request.uri().query(), &inbox).await,
-        "/readyz" => ready(status(&inbox, false).await),
-        "/health" => health(status(&inbox, false).await),
-        "/status" => json(StatusCode::OK, status(&inbox, with_hash).await.as_ref()),
+        "/readyz" => monitoring::ready(&inbox).await,
+        "/health" => monitoring::health(&inbox).await,
+        "/status" => json(StatusCode::OK, status(&inbox, has("hash=1")).await.as_ref()),
         _ => text(
             StatusCode::NOT_FOUND,
-            "try /livez, /readyz, /health, /status, /placement, /map, /group/1 or /member/n2\n",
+            "try /, /metrics, /livez, /readyz, /health, /status, /placement, /map, /group/1 or /member/n2\n",
         ),
     }
-}
-
-/// The node's status; nothing if a core does not answer.
-async fn status(inbox: &Inbox, with_hash: bool) -> Option<NodeReport> {
-    query(inbox, |asker| Query::Status { with_hash, asker }).await
-}
-
-fn ready(report: Option<NodeReport>) -> Answer {
-    match report.map(|report| report.reasons()) {
-        Some(reasons) if reasons.is_empty() => text(StatusCode::OK, "ready\n"),
-        Some(reasons) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{}\n", reasons.join("\n"))),
-        None => text(StatusCode::SERVICE_UNAVAILABLE, SILENT),
-    }
-}
-
-fn health(report: Option<NodeReport>) -> Answer {
-    #[derive(Serialize)]
-    struct Health {
-        healthy: bool,
-        reasons: Vec<String>,
-        warnings: Vec<String>,
-    }
-    let warnings = report.as_ref().map(NodeReport::warnings).unwrap_or_default();
-    let reasons = report.map_or_else(|| vec![SILENT.to_owned()], |report| report.reasons());
-    let code = if reasons.is_empty() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    json(code, Some(&Health { healthy: reasons.is_empty(), reasons, warnings }))
 }

@@ -10,6 +10,7 @@ mod removal;
 mod snapshots;
 #[cfg(test)]
 mod tests;
+mod timing;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -26,6 +27,7 @@ pub(super) use self::files::{segment_name, snapshot_name};
 pub use self::files::{segment_of, snapshot_of};
 use self::removal::remove_gently;
 use self::snapshots::{SnapshotFiles, Task};
+use self::timing::WriteTimer;
 use super::system::{Bell, BlockMemory, Mailbox, Ring, Transfer, Worker, die};
 use crate::base::GroupId;
 use crate::reactor::{Input, LogRead, LogWrite, SnapshotWrite};
@@ -47,6 +49,7 @@ pub(super) struct Disk {
     remover: Worker<SegmentId>,
     snapshots: Worker<Task>,
     snapshots_done: Receiver<Input<'static>>,
+    pub(super) timer: WriteTimer,
 }
 
 impl Disk {
@@ -76,6 +79,7 @@ impl Disk {
                 done.post(snapshots.run(task, stop));
             })?,
             snapshots_done,
+            timer: WriteTimer::new(),
         })
     }
 
@@ -85,6 +89,7 @@ impl Disk {
         transfer.is_write = true;
         transfer.memory[..bytes.len()].copy_from_slice(&bytes);
         self.creator.note_written(bytes.len());
+        self.timer.begin(write);
         self.queued.push(transfer);
     }
 
@@ -107,7 +112,10 @@ impl Disk {
     ) {
         let Transfer { tag, is_write, offset, memory, length, .. } = transfer;
         take(match (is_write, result) {
-            (true, Ok(count)) if count == length => Input::LogWritten { write: WriteId(tag) },
+            (true, Ok(count)) if count == length => {
+                self.timer.end(WriteId(tag));
+                Input::LogWritten { write: WriteId(tag) }
+            }
             (true, Ok(count)) => {
                 die("writing the log", &format!("{count} of {length} bytes written"))
             }

@@ -1,18 +1,18 @@
 //! How cores answer the administration port. Every question arrives on core 0.
 
 use std::net::TcpStream;
+use std::sync::Arc;
+
+use sunstar_metrics::{PeerReport, RefusedReport, SecurityReport, Survey};
 
 use super::core::Core;
 use super::gate::EditAsker;
 use super::letter::Letter;
 use super::questions::Questions;
 use crate::base::{CoreId, Incarnation, NodeId};
-use crate::io::admin::{
-    CoreReport, Identified, MemberIdentity, Names, NodeReport, PeerReport, Query, RefusedReport,
-};
+use crate::io::admin::{CoreReport, Identified, MemberIdentity, Names, NodeReport, Query};
 use crate::io::data_dir::{KeptMap, PeersFile};
 use crate::io::system::calls;
-use crate::peering::PeerNode;
 use crate::placement::ShardMap;
 use crate::reactor::{AdminAnswer, Input, MasterRequest};
 
@@ -68,6 +68,18 @@ impl Core {
                 let map = ShardMap::clone(self.peering.map());
                 asker.answer(KeptMap { cluster: self.node.config.cluster, map });
             }
+            Query::Publish { observation, encoded } => {
+                self.questions().observation = observation;
+                self.peering.publish_digest(encoded);
+            }
+            Query::Observation(asker) => asker.answer(self.questions().observation.clone()),
+            Query::Survey { refreshes, asker } => {
+                if refreshes {
+                    self.peering.request_digests(self.now);
+                    self.pump_peering();
+                }
+                asker.answer(self.survey());
+            }
             Query::Member { node, accept, asker } => {
                 let is_other = self.peering.nodes().contains_key(&node);
                 asker.answer(is_other.then(|| self.identify(node, accept)));
@@ -113,23 +125,18 @@ impl Core {
             link_buffers_bytes: self.sockets.buffers.peers(),
             stalls: self.ticks.stalls(),
             stall_max_ms: self.ticks.longest_millis(),
+            meters: self.read_meters(),
         }
     }
 
-    fn node_report(&self, cores: Vec<CoreReport>) -> NodeReport {
-        let peer = |(&node, peer): (&NodeId, &PeerNode)| PeerReport {
-            node,
-            up: peer.up,
-            watched: !peer.dormant,
-            incarnation: peer.incarnation,
-            clock: peer.clock,
-        };
+    fn node_report(&mut self, cores: Vec<CoreReport>) -> NodeReport {
         let refused = |(node, incarnation)| RefusedReport {
             node,
             incarnation,
             remedy: format!("if its old data is lost: sunstar ctl member replace {node}"),
         };
-        let (config, map) = (&self.node.config, self.peering.map());
+        let map = self.shared_map();
+        let config = &self.node.config;
         NodeReport {
             node: config.node,
             cluster: format!("{:016x}", config.cluster.0),
@@ -142,10 +149,43 @@ impl Core {
             removed: map.node(config.node).is_none(),
             stalls: cores.iter().map(|core| core.stalls).sum(),
             stall_max_ms: cores.iter().map(|core| core.stall_max_ms).max().unwrap_or(0),
-            peers: self.peering.nodes().iter().map(peer).collect(),
+            peers: self.peer_reports().collect(),
             refused: self.peering.incarnations().refused(self.now).map(refused).collect(),
+            security: SecurityReport::default(),
+            map,
             cores,
         }
+    }
+
+    fn survey(&mut self) -> Survey {
+        let (map, own) = (self.shared_map(), self.questions().observation.digest.clone());
+        let peers = self.peer_reports().map(|peer| (peer, self.peering.digest_of(peer.node)));
+        Survey {
+            node: self.node.config.node,
+            cluster: self.node.config.cluster,
+            wall: self.node.clock.wall(self.now),
+            map,
+            own,
+            peers: peers.collect(),
+            is_complete: !self.peering.awaits_digests(),
+        }
+    }
+
+    fn peer_reports(&self) -> impl Iterator<Item = PeerReport> {
+        self.peering.nodes().iter().map(|(&node, peer)| PeerReport {
+            node,
+            up: peer.up,
+            watched: !peer.dormant,
+            incarnation: peer.incarnation,
+            clock: peer.clock,
+            round_trip: peer.round_trip,
+            losses: peer.losses,
+        })
+    }
+
+    fn shared_map(&mut self) -> Arc<ShardMap> {
+        let map = self.peering.map().clone();
+        self.questions().share(&map)
     }
 
     /// Says who a node is, after accepting another incarnation of it if that is asked.

@@ -12,6 +12,7 @@ use super::gather::Gather;
 use super::keeper::Keeper;
 use super::listeners::{Listeners, Listening};
 use super::mesh::Mesh;
+use super::meters::Meters;
 use super::parting::Parting;
 use super::questions::Questions;
 use super::role::Role;
@@ -38,6 +39,7 @@ pub(crate) struct Core {
     /// What is to be added to that for the wall clock, as this core knows it.
     pub(super) wall_offset: u64,
     pub(super) ticks: Ticks,
+    pub(super) meters: Meters,
 
     pub(super) reactor: Reactor,
     /// The reactor was given something since its last turn ended.
@@ -108,6 +110,7 @@ impl Core {
             now: node.clock.now(),
             wall_offset: node.clock.wall_offset(),
             ticks: Ticks::default(),
+            meters: Meters::default(),
             reactor,
             stepped: true,
             front: Front::new(&node, id.0, map.clone(), &gate).map(Box::new),
@@ -121,7 +124,7 @@ impl Core {
                 .then(|| Keeper::start("users", write_users, config, bell))
                 .transpose()?,
             gate,
-            questions: listeners.admin.is_some().then(|| Questions::start(bell)).transpose()?,
+            questions: listeners.admin.is_some().then(|| Questions::start(&node)).transpose()?,
             listening: Listening::new(listeners, bell, &mut ring)?,
             ring,
             mesh,

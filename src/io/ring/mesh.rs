@@ -57,6 +57,8 @@ pub(crate) struct Mesh {
     outgoing: Vec<Option<Outlet>>,
     /// Outlets with letters pushed or waiting since the last `publish`.
     any_sent: bool,
+    /// Letters sent so far.
+    pub(super) sent: u64,
 }
 
 /// The way to one other core.
@@ -113,6 +115,7 @@ impl Mesh {
             incoming: (0..cores).map(|_| None).collect(),
             outgoing: (0..cores).map(|_| None).collect(),
             any_sent: false,
+            sent: 0,
         }
     }
 
@@ -126,6 +129,7 @@ impl Mesh {
             .as_mut()
             .unwrap_or_else(|| panic!("core {me} sent a letter to itself"));
         self.any_sent = true;
+        self.sent += 1;
         outlet.send(letter);
     }
 
@@ -140,6 +144,7 @@ impl Mesh {
     pub(super) fn broadcast(&mut self, mut letter: impl FnMut() -> Letter) {
         for outlet in self.outgoing.iter_mut().flatten() {
             self.any_sent = true;
+            self.sent += 1;
             outlet.send(letter());
         }
     }

@@ -26,6 +26,7 @@ mod keeper;
 mod letter;
 mod listeners;
 mod mesh;
+mod meters;
 mod parting;
 mod peers;
 mod questions;

@@ -5,8 +5,11 @@ use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
-use crate::io::admin::{Asker, CoreReport, NodeReport, Query, Server};
-use crate::io::system::{Bell, Mailbox};
+use super::shared::Node;
+use crate::base::CoreId;
+use crate::io::admin::{Asker, CoreReport, NodeReport, Observation, Query, Sampler, Server};
+use crate::io::system::Mailbox;
+use crate::placement::ShardMap;
 use crate::reactor::AdminOutcome;
 
 /// Questions of one kind that are kept, at most. The oldest goes first: a group's leader may never answer.
@@ -19,6 +22,11 @@ pub(super) struct Questions {
     pub(super) operations: Tickets<Asker<AdminOutcome>>,
     /// Put to all cores, with the answers so far.
     pub(super) reports: Tickets<(Asker<NodeReport>, Vec<CoreReport>)>,
+    /// The sampler's latest result.
+    pub(super) observation: Arc<Observation>,
+    /// A copy of the shard map for other threads, made once per epoch.
+    map: Arc<ShardMap>,
+    _sampler: Sampler,
 }
 
 pub(super) struct Tickets<T> {
@@ -27,14 +35,29 @@ pub(super) struct Tickets<T> {
 }
 
 impl Questions {
-    pub(super) fn start(bell: &Arc<Bell>) -> io::Result<Self> {
-        let (mailbox, queries) = Mailbox::new(bell);
+    pub(super) fn start(node: &Node) -> io::Result<Self> {
+        let (mailbox, queries) = Mailbox::new(node.bell(CoreId(0)));
         Ok(Self {
+            _sampler: Sampler::start(
+                &node.config,
+                node.clock,
+                node.starting.progress.clone(),
+                mailbox.clone(),
+            )?,
             server: Server::start(mailbox)?,
             queries,
             operations: Tickets::new(),
             reports: Tickets::new(),
+            observation: Arc::default(),
+            map: Arc::new(node.config.shard_map.clone()),
         })
+    }
+
+    pub(super) fn share(&mut self, map: &ShardMap) -> Arc<ShardMap> {
+        if self.map.epoch != map.epoch {
+            self.map = Arc::new(map.clone());
+        }
+        self.map.clone()
     }
 
     pub(super) fn poll(&self) -> Option<Query> {

@@ -117,6 +117,7 @@ impl Core {
         match role {
             Role::Client => {
                 check_request(frame)?;
+                self.meters.requests.received(self.now, ConnectionId(token.0), frame);
                 self.screen(token, frame)?;
             }
             Role::LinkIn(from) => {

@@ -25,6 +25,7 @@ impl Core {
         self.parting.heard(socket.role, self.now);
         self.gather.answered(self.now, &mut socket.habit);
         if socket.role == Role::Client {
+            self.meters.requests.answered(self.now, connection, &bytes);
             bytes = self.gate.clients[&token].conceal_sessions(bytes);
         }
         self.send(token, bytes);
@@ -109,6 +110,7 @@ impl Core {
         socket.close(token.0, &mut self.ring);
         self.gate.handshakes.end(token);
         self.gate.clients.remove(&token);
+        self.meters.closed(token, role, reason);
         if reason.is_ordinary(role) {
             tracing::debug!(%core, %address, ?role, %reason, "connection closed");
         } else {

@@ -41,12 +41,16 @@ impl Core {
         if self.ring.wait(Wait::NOT) {
             return true;
         }
-        let until = self.node.clock.now() + span.min(at_most);
-        while self.node.clock.now() < until {
+        let mut now = self.node.clock.now();
+        let until = now + span.min(at_most);
+        while now < until {
             if self.mesh.has_letters() || self.ring.is_ready() && self.ring.wait(Wait::NOT) {
                 return true;
             }
             std::hint::spin_loop();
+            let before = std::mem::replace(&mut now, self.node.clock.now());
+            // A longer gap means that the thread was descheduled, and used no CPU time.
+            self.meters.polled.0 += now.min(until).since(before).0;
         }
         at_most <= span
     }

@@ -1,9 +1,11 @@
 //! Collects the status from all topics.
 
 use sunstar_raft::RoleKind;
+use sunstar_wire::map::SlotRun;
 
 use super::{CoreStatus, DifferenceStatus, GroupStatus, ReplicaView};
 use crate::Reactor;
+use crate::movement::state::runs_of;
 use crate::recovery::losses;
 use crate::replica::Replica;
 
@@ -46,6 +48,12 @@ impl Reactor {
     /// What its replicas that are here look like from outside, in no order that means anything; cheap.
     pub fn replicas(&self) -> impl Iterator<Item = ReplicaView> {
         self.replicas.iter().filter(|replica| replica.is_here()).map(Replica::view)
+    }
+
+    /// The slots that groups led here are still to receive, each run with its new owner.
+    pub fn arriving_slots(&self) -> impl Iterator<Item = SlotRun> {
+        let led = self.replicas.iter().filter(|replica| replica.is_leader());
+        led.flat_map(|it| runs_of(it.slots.arriving().iter().map(|&slot| (slot, it.group))))
     }
 
     fn statuses(&self, with_hash: bool) -> Vec<GroupStatus> {

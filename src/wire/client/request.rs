@@ -395,3 +395,17 @@ pub fn route(frame: &Frame<'_>) -> Result<(u64, GroupId), WireError> {
     let group = group.map_or(Ok(0), |group| table.u32(group))?;
     Ok((table.u64(request)?, GroupId(group)))
 }
+
+/// The [numbers](OperationKind::number) of the kinds of a `Write` or `Read` frame's commands, without validating them.
+///
+/// # Errors
+/// If the frame is of another kind, or its structure is broken.
+pub fn operation_kinds(frame: &Frame<'_>) -> Result<Vec<u8>, WireError> {
+    let field = match frame.kind {
+        FrameKind::Write => schema::Write::VT_OPERATIONS,
+        FrameKind::Read => schema::Read::VT_OPERATIONS,
+        other => return Err(WireError::UnexpectedKind(other)),
+    };
+    let rows: &[Row] = FlatTable::root(frame.body)?.required(field)?;
+    Ok(rows.iter().map(|&row| schema::Operation(row).kind()).collect())
+}

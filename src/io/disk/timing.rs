@@ -1,0 +1,38 @@
+//! Times log writes, from queued to durable.
+
+use std::collections::VecDeque;
+
+use sunstar_metrics::Histogram;
+
+use crate::base::{Micros, Time};
+use crate::io::system::Clock;
+use crate::wal::WriteId;
+
+pub(crate) struct WriteTimer {
+    clock: Clock,
+    /// Oldest first. The log keeps only a few writes in flight.
+    in_flight: VecDeque<(WriteId, Time)>,
+    pub(crate) durations: Histogram,
+}
+
+impl WriteTimer {
+    pub(super) fn new() -> Self {
+        Self { clock: Clock::start(), in_flight: VecDeque::new(), durations: Histogram::default() }
+    }
+
+    pub(super) fn begin(&mut self, write: WriteId) {
+        self.in_flight.push_back((write, self.clock.now()));
+    }
+
+    pub(super) fn end(&mut self, write: WriteId) {
+        let position = self.in_flight.iter().position(|(begun, _)| *begun == write);
+        if let Some((_, began)) = position.and_then(|at| self.in_flight.remove(at)) {
+            self.durations.record(self.clock.now().since(began), 1);
+        }
+    }
+
+    /// The age of the oldest write in flight, or zero.
+    pub(crate) fn oldest(&self) -> Micros {
+        self.in_flight.front().map_or(Micros(0), |&(_, began)| self.clock.now().since(began))
+    }
+}

@@ -1,0 +1,67 @@
+//! What a core counts only for metrics: plain integers, which it copies into its report when asked.
+
+use std::cell::Cell;
+
+use rustix::time::{ClockId, clock_gettime};
+use sunstar_metrics::{CoreMeters, Requests};
+
+use super::core::Core;
+use super::role::{CloseReason, Role};
+use super::sockets::Token;
+use crate::base::{ConnectionId, Micros};
+use crate::peering::Ending;
+use crate::resp::Gateway;
+
+#[derive(Default)]
+pub(super) struct Meters {
+    pub(super) requests: Requests,
+    /// Time spent spinning for work.
+    pub(super) polled: Micros,
+    /// The busy time reported last. It is the difference of two clocks, and a counter must not fall.
+    busy: Cell<Micros>,
+    dropped_clients: u64,
+    protocol_errors: u64,
+}
+
+impl Meters {
+    pub(super) fn closed(&mut self, token: Token, role: Role, reason: &CloseReason) {
+        if role == Role::Client {
+            self.requests.closed(ConnectionId(token.0));
+        }
+        match reason {
+            CloseReason::TooSlow(_) | CloseReason::Crowded(_) => self.dropped_clients += 1,
+            CloseReason::Frame(_)
+            | CloseReason::Protocol(Ending::Wire(_) | Ending::Unexpected | Ending::Refused(_)) => {
+                self.protocol_errors += 1;
+            }
+            _ => {}
+        }
+    }
+
+    /// The kernel keeps the thread's CPU time anyway, so no turn reads a clock for this.
+    fn busy(&self) -> Micros {
+        let cpu = clock_gettime(ClockId::ThreadCPUTime);
+        let cpu = (cpu.tv_sec * 1_000_000 + cpu.tv_nsec / 1_000).cast_unsigned();
+        self.busy.update(|before| before.max(Micros(cpu.saturating_sub(self.polled.0))));
+        self.busy.get()
+    }
+}
+
+impl Core {
+    pub(super) fn read_meters(&self) -> CoreMeters {
+        let gateway = self.front.as_ref().map(|front| &front.door.gateway);
+        CoreMeters {
+            busy: self.meters.busy(),
+            letters: self.mesh.sent,
+            log_writes: self.disk.timer.durations,
+            oldest_log_write: self.disk.timer.oldest(),
+            dropped_clients: self.meters.dropped_clients,
+            protocol_errors: self.meters.protocol_errors,
+            native: self.meters.requests.counts().clone(),
+            redis: gateway.map(Gateway::totals).unwrap_or_default(),
+            redis_clients: gateway.map_or(0, Gateway::clients),
+            led: self.reactor.groups_led().collect(),
+            arriving: self.reactor.arriving_slots().collect(),
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! The commands of all cores and both protocols, by name.
+
+use std::collections::BTreeMap;
+
+use crate::histogram::Histogram;
+use crate::report::CoreMeters;
+
+/// Native outcomes that are ordinary answers, or that the client library handles by itself.
+const ORDINARY_OUTCOMES: &[&str] = &[
+    "ok",
+    "not_found",
+    "compare_failed",
+    "aborted",
+    "not_leader",
+    "wrong_group",
+    "wrong_slot",
+    "superseded",
+    "reply_full",
+];
+
+/// Redis errors that only redirect.
+const REDIRECTS: &[&str] = &["MOVED", "ASK"];
+
+/// The commands that a node has answered.
+#[derive(Debug, Default)]
+pub(crate) struct Commands {
+    /// By protocol, command and outcome.
+    pub outcomes: BTreeMap<(&'static str, String, String), u64>,
+    /// By protocol and command.
+    pub durations: BTreeMap<(&'static str, String), Histogram>,
+    /// Error replies to Redis clients, by code.
+    pub redis_errors: BTreeMap<String, u64>,
+    /// Errors that applications see, by native outcome or Redis code.
+    pub errors: BTreeMap<String, u64>,
+}
+
+impl Commands {
+    pub(crate) fn add(&mut self, core: &CoreMeters) {
+        for (command, outcome, count) in core.native.outcomes() {
+            if !ORDINARY_OUTCOMES.contains(&outcome.as_str()) {
+                *self.errors.entry(outcome.clone()).or_default() += count;
+            }
+            *self.outcomes.entry(("native", command, outcome)).or_default() += count;
+        }
+        for (command, durations) in core.native.durations() {
+            self.add_durations(("native", command), durations);
+        }
+        for it in &core.redis.commands {
+            let counts =
+                [("ok", it.calls - it.failed), ("failed", it.failed), ("rejected", it.rejected)];
+            for (outcome, count) in counts {
+                let key = ("redis", it.name.clone(), outcome.to_owned());
+                *self.outcomes.entry(key).or_default() += count;
+            }
+            if !it.faster_than.is_empty() {
+                let durations = Histogram::from_cumulative(&it.faster_than, it.took);
+                self.add_durations(("redis", it.name.clone()), &durations);
+            }
+        }
+        for (code, count) in &core.redis.errors {
+            if !REDIRECTS.contains(&code.as_str()) {
+                *self.errors.entry(code.clone()).or_default() += count;
+            }
+            *self.redis_errors.entry(code.clone()).or_default() += count;
+        }
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        self.outcomes.values().sum()
+    }
+
+    pub(crate) fn error_count(&self) -> u64 {
+        self.errors.values().sum()
+    }
+
+    pub(crate) fn errors_of(&self, name: &str) -> u64 {
+        self.errors.get(name).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn all_durations(&self) -> Histogram {
+        self.durations.values().fold(Histogram::default(), Histogram::plus)
+    }
+
+    fn add_durations(&mut self, key: (&'static str, String), durations: &Histogram) {
+        let sum = self.durations.entry(key).or_default();
+        *sum = sum.plus(durations);
+    }
+}

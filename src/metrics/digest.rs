@@ -1,0 +1,190 @@
+//! One node's part of the status page.
+//!
+//! Nodes of different versions exchange this as JSON: add fields, but never change the type of one.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use sunstar_base::{GroupId, Index, Micros, NodeId, Term};
+use sunstar_placement::SlotRange;
+use sunstar_reactor::{GroupMembers, GroupStatus};
+
+use crate::report::CoreReport;
+use crate::rules::{self, Severity};
+use crate::sample::{Span, Volume};
+
+/// A node's state, problems and recent history. Times are Unix milliseconds by its own clock.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Digest {
+    pub(crate) at_ms: u64,
+    pub(crate) load: Load,
+    /// The groups that it leads.
+    pub(crate) groups: Vec<Leadership>,
+    /// The slots that these are still to receive.
+    pub(crate) arriving: Vec<SlotRange>,
+    /// The first few of each rule.
+    pub(crate) problems: Vec<Problem>,
+    /// The full number for each rule that has any.
+    pub(crate) problem_counts: BTreeMap<String, usize>,
+    /// Oldest first.
+    pub(crate) history: Vec<(u64, Rates)>,
+    pub(crate) events: Vec<Event>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Load {
+    pub version: String,
+    pub uptime_s: u64,
+    pub volume: Option<Volume>,
+    pub cores: Vec<CoreLoad>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct CoreLoad {
+    pub busy_percent: u64,
+    pub state_bytes: u64,
+    pub memory_max: u64,
+    pub replicas: usize,
+    pub leads: usize,
+}
+
+/// A group as its leader sees it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Leadership {
+    pub group: GroupId,
+    pub leader: NodeId,
+    pub term: Term,
+    pub commit_index: Index,
+    pub keys: u64,
+    pub sessions: u64,
+    /// Each member, and the entries that it lacks unless it is down.
+    pub lags: Vec<(NodeId, Option<u64>)>,
+    pub learners: Vec<NodeId>,
+}
+
+/// Commands and errors per second; the median and the 99th percentile of command durations, and the 99th percentile
+/// of log writes, in µs or zero; the busiest core's load in percent. An array, because there are many.
+pub(crate) type Rates = [u64; 6];
+
+/// So many of the first [`Rates`] add up over nodes. Of the others the maximum counts.
+pub(crate) const ADDITIVE_RATES: usize = 2;
+
+/// A finding that has outlasted its rule's grace period.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Problem {
+    /// The name of the rule.
+    pub rule: String,
+    /// How urgent it is.
+    pub severity: Severity,
+    /// What it concerns. Equal rule and subject mean the same problem, whichever node reports it.
+    pub subject: String,
+    /// What is wrong.
+    pub message: String,
+    /// What to do about it.
+    pub remedy: String,
+    /// For how many seconds it has lasted.
+    pub for_s: u64,
+    /// The nodes that report it.
+    pub nodes: Vec<NodeId>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Event {
+    pub at_ms: u64,
+    pub node: NodeId,
+    pub severity: Severity,
+    pub text: String,
+}
+
+impl Digest {
+    /// The bytes for other nodes.
+    pub fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("a digest is plain data")
+    }
+
+    /// The problems that need attention but do not affect readiness.
+    pub fn warnings(&self) -> Vec<String> {
+        let warns =
+            |it: &&Problem| it.severity > Severity::Notice && !rules::decides_readiness(&it.rule);
+        self.problems.iter().filter(warns).map(|problem| problem.message.clone()).collect()
+    }
+
+    /// The state at the end of `span`, without problems or history.
+    pub(crate) fn of(span: &Span<'_>) -> Self {
+        let report = &span.to.report;
+        let core = |core: &CoreReport| CoreLoad {
+            busy_percent: span.busy_percent(core),
+            state_bytes: core.status.state_bytes,
+            memory_max: core.status.memory_max,
+            replicas: core.status.groups.len(),
+            leads: core.meters.led.len(),
+        };
+        let arriving = report.cores.iter().flat_map(|core| &core.meters.arriving);
+        Self {
+            load: Load {
+                version: report.version.to_owned(),
+                uptime_s: report.uptime_s,
+                volume: span.to.host.volume,
+                cores: report.cores.iter().map(core).collect(),
+            },
+            groups: report.led().map(Leadership::of).collect(),
+            arriving: arriving.map(|run| (run.first, run.last, run.group)).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Converts all times to a clock that is `by_ms` ahead.
+    pub(crate) fn shifted(mut self, by_ms: i64) -> Self {
+        let points = self.history.iter_mut().map(|(at_ms, _)| at_ms);
+        let events = self.events.iter_mut().map(|event| &mut event.at_ms);
+        for at_ms in points.chain(events).chain([&mut self.at_ms]) {
+            *at_ms = at_ms.saturating_add_signed(by_ms);
+        }
+        self
+    }
+}
+
+impl Leadership {
+    fn of((members, replica): (&GroupMembers, &GroupStatus)) -> Self {
+        let GroupMembers { group, leader, term, commit_index, .. } = *members;
+        let GroupStatus { keys, sessions, .. } = *replica;
+        let lags = members.replicas.iter().map(|it| (it.node, it.up.then_some(it.lag))).collect();
+        Self {
+            group,
+            leader,
+            term,
+            commit_index,
+            keys,
+            sessions,
+            lags,
+            learners: members.learners.clone(),
+        }
+    }
+}
+
+pub(crate) fn rates_of(span: &Span<'_>) -> Rates {
+    let (durations, micros) =
+        (span.command_durations(), |it: Option<Micros>| it.map_or(0, |it| it.0));
+    [
+        span.per_second(span.growth(|it| it.commands.count())),
+        span.per_second(span.growth(|it| it.commands.error_count())),
+        micros(durations.percentile(50)),
+        micros(durations.percentile(99)),
+        micros(span.log_writes().percentile(99)),
+        span.to.report.cores.iter().map(|core| span.busy_percent(core)).max().unwrap_or(0),
+    ]
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { message, rule, remedy, nodes, .. } = self;
+        write!(f, "{message} ({rule} on {}). {remedy}", rules::named(nodes))
+    }
+}

@@ -1,0 +1,133 @@
+//! Writes the metrics in the text format of Prometheus.
+
+use std::fmt;
+use std::sync::Arc;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, prometheus_text};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::registry::Registry;
+
+use crate::digest::Digest;
+use crate::families::{Family, SECTIONS, Series, Source, Value};
+use crate::rules::{self, Rule};
+use crate::sample::Sample;
+
+/// The content of one answer to `/metrics`.
+#[derive(Debug)]
+pub struct Scrape {
+    /// Nothing if a core did not answer. Only the health series remain then.
+    pub sample: Option<Sample>,
+    /// The result of the health rules.
+    pub digest: Arc<Digest>,
+    /// Whether to include series per group, of which there may be thousands.
+    pub with_groups: bool,
+}
+
+impl Scrape {
+    /// The media type of [`encode`](Self::encode)'s result.
+    pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+    /// The body of the answer.
+    pub fn encode(self) -> String {
+        let (mut registry, mut text) = (Registry::default(), String::new());
+        registry.register_collector(Box::new(self));
+        prometheus_text::encode(&mut text, &registry).expect("writing to a string cannot fail");
+        text
+    }
+
+    fn series(&self, source: &Source) -> Vec<Series> {
+        let sample = match (source, &self.sample) {
+            (Source::Health, _) => return self.health(),
+            (_, None) => return Vec::new(),
+            (_, Some(sample)) => sample,
+        };
+        let (report, single) = (&sample.report, |value| vec![(Vec::new(), value)]);
+        match source {
+            Source::Node(value) => single(value(sample)),
+            Source::Sum(value) => single(report.sum(value).into()),
+            Source::Led(value) => single(report.led().map(|(_, it)| value(it)).sum::<u64>().into()),
+            Source::Core(value) => report
+                .cores
+                .iter()
+                .map(|it| (vec![it.status.core.0.to_string()], value(it)))
+                .collect(),
+            Source::Peer(value) => {
+                // All pairs of a large cluster would be too many series, and most are not measured.
+                let watched = report.peers.iter().filter(|peer| peer.watched);
+                watched.map(|it| (vec![it.node.to_string()], value(it))).collect()
+            }
+            Source::Replica(value) if self.with_groups => {
+                report.replicas().map(|it| (vec![it.group.to_string()], value(it))).collect()
+            }
+            Source::Member(value) if self.with_groups => {
+                let members =
+                    report.led().flat_map(|(led, _)| led.replicas.iter().map(|it| (led.group, it)));
+                members
+                    .map(|(group, it)| (vec![group.to_string(), it.node.to_string()], value(it)))
+                    .collect()
+            }
+            Source::Labelled(_, series) => series(sample),
+            Source::Replica(_) | Source::Member(_) | Source::Health => Vec::new(),
+        }
+    }
+
+    fn health(&self) -> Vec<Series> {
+        let series = |rule: &Rule| {
+            let count = self.digest.problem_counts.get(rule.name).copied().unwrap_or(0);
+            (vec![rule.name.to_owned(), rule.severity.name().to_owned()], count.into())
+        };
+        rules::all().filter(|rule| rule.alert_after.is_some()).map(series).collect()
+    }
+}
+
+impl Collector for Scrape {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        for Family { name, help, kind, source } in SECTIONS.iter().flat_map(|(_, it)| *it) {
+            let series = self.series(source);
+            if series.iter().all(|(_, value)| matches!(value, Value::Absent)) {
+                continue;
+            }
+            let mut family = encoder.encode_descriptor(name, help, None, *kind)?;
+            for (labels, value) in series {
+                let labels: Vec<_> = source.labels().iter().copied().zip(labels).collect();
+                if labels.is_empty() {
+                    encode_value(&mut family, *kind, &value)?;
+                } else {
+                    encode_value(&mut family.encode_family(&labels)?, *kind, &value)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn encode_value(encoder: &mut MetricEncoder<'_>, kind: MetricType, value: &Value) -> fmt::Result {
+    match (value, kind) {
+        (Value::Absent, _) => Ok(()),
+        (Value::Integer(count), MetricType::Counter) => {
+            encoder.encode_counter::<NoLabelSet, _, u64>(count, None)
+        }
+        (Value::Micros(micros), MetricType::Counter) => {
+            encoder.encode_counter::<NoLabelSet, _, u64>(&seconds(*micros), None)
+        }
+        // The library fails on a gauge above the largest `i64`, which an unlimited setting may be.
+        (Value::Integer(count), _) => {
+            encoder.encode_gauge(&i64::try_from(*count).unwrap_or(i64::MAX))
+        }
+        (Value::Micros(micros), _) => encoder.encode_gauge(&seconds(*micros)),
+        (Value::Durations(durations), _) => {
+            let buckets = durations.buckets().map(|(end, count)| {
+                (end.map_or(f64::INFINITY, |end| seconds(end.0.cast_signed())), count)
+            });
+            let (sum, buckets) =
+                (seconds(durations.sum.0.cast_signed()), buckets.collect::<Vec<_>>());
+            encoder.encode_histogram::<NoLabelSet>(sum, durations.count(), &buckets, None)
+        }
+    }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "Prometheus stores doubles")]
+fn seconds(micros: i64) -> f64 {
+    micros as f64 / 1e6
+}

@@ -1,0 +1,219 @@
+//! Merges the digests of all nodes into one view of the cluster.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::Serialize;
+use sunstar_base::{ClusterId, GroupId, NodeId, WallTime};
+use sunstar_placement::{GroupInfo, NodeInfo, ShardMap, SlotRange};
+
+use crate::digest::{ADDITIVE_RATES, Digest, Event, Leadership, Load, Problem, Rates};
+use crate::monitor::{NAMED_MAX, POINTS_MAX, SAMPLE_INTERVAL};
+use crate::report::PeerReport;
+use crate::rules::{self, Severity};
+
+const EVENTS_MAX: usize = 100;
+const STEP_MS: u64 = SAMPLE_INTERVAL.0 / 1_000;
+
+/// What one node has collected about the cluster.
+#[derive(Debug)]
+pub struct Survey {
+    /// The collecting node.
+    pub node: NodeId,
+    /// Its cluster.
+    pub cluster: ClusterId,
+    /// Its clock.
+    pub wall: WallTime,
+    /// Its shard map.
+    pub map: Arc<ShardMap>,
+    /// Its own digest.
+    pub own: Arc<Digest>,
+    /// The other nodes, with their last encoded digests.
+    pub peers: Vec<(PeerReport, Option<Arc<[u8]>>)>,
+    /// No further digest is on its way.
+    pub is_complete: bool,
+}
+
+/// The cluster as the status page shows it. Times are Unix milliseconds by the serving node's clock.
+#[derive(Debug, Serialize)]
+pub struct Overview {
+    node: NodeId,
+    cluster: String,
+    epoch: u64,
+    at_ms: u64,
+    verdict: &'static str,
+    /// The most urgent first.
+    problems: Vec<Problem>,
+    /// The rules that have more problems than are listed.
+    abridged: Vec<String>,
+    nodes: Vec<NodeRow>,
+    groups: Vec<GroupRow>,
+    slots: Vec<SlotRange>,
+    arriving: Vec<SlotRange>,
+    /// Oldest first, at equal distances; without rates where no node has a sample.
+    history: Vec<(u64, Option<Rates>)>,
+    /// Newest first.
+    events: Vec<Event>,
+}
+
+#[derive(Debug, Serialize)]
+struct NodeRow {
+    node: NodeId,
+    address: String,
+    /// Unknown to a node that was removed.
+    up: Option<bool>,
+    draining: bool,
+    load: Option<Load>,
+    rates: Option<Rates>,
+}
+
+#[derive(Debug, Serialize)]
+struct GroupRow {
+    group: GroupId,
+    name: String,
+    members: Vec<NodeId>,
+    led: Option<Leadership>,
+}
+
+/// One node's contribution.
+struct Part {
+    up: bool,
+    /// Of a node that is down, only the history and the events still hold.
+    digest: Option<Digest>,
+}
+
+type Parts = BTreeMap<NodeId, Part>;
+
+impl Survey {
+    /// Decodes and merges the digests.
+    pub fn overview(&self) -> Overview {
+        let (parts, at_ms) = (self.parts(), self.wall.0 / 1_000);
+        let (problems, abridged) = self.problems(&parts);
+        let arriving = current(&parts).flat_map(|digest| &digest.arriving);
+        Overview {
+            node: self.node,
+            cluster: format!("{:016x}", self.cluster.0),
+            epoch: self.map.epoch,
+            at_ms,
+            verdict: match problems.first().map(|problem| problem.severity) {
+                Some(Severity::Critical) => "critical",
+                Some(Severity::Warning) => "warning",
+                Some(Severity::Notice) | None => "healthy",
+            },
+            problems,
+            abridged,
+            nodes: self.map.nodes.iter().map(|it| self.node_row(it, parts.get(&it.id))).collect(),
+            groups: self.group_rows(&parts),
+            slots: self.map.ranges(),
+            arriving: arriving.copied().collect(),
+            history: history(&parts, at_ms),
+            events: events(&parts),
+        }
+    }
+
+    fn parts(&self) -> Parts {
+        let peers = self.peers.iter().map(|(peer, bytes)| {
+            let digest = bytes.as_ref().and_then(|it| serde_json::from_slice::<Digest>(it).ok());
+            let ahead_ms = peer.clock.map_or(0, |clock| clock.ahead_us / 1_000);
+            (peer.node, Part { up: peer.up, digest: digest.map(|it| it.shifted(-ahead_ms)) })
+        });
+        let own = Part { up: true, digest: Some(Digest::clone(&self.own)) };
+        peers.chain([(self.node, own)]).collect()
+    }
+
+    fn problems(&self, parts: &Parts) -> (Vec<Problem>, Vec<String>) {
+        let mute = parts.iter().filter(|(_, part)| part.up && part.digest.is_none());
+        let mute = mute.map(|(&node, _)| rules::not_reporting(self.node, node));
+        let mut by_rule: BTreeMap<String, BTreeMap<String, Problem>> = BTreeMap::new();
+        for problem in current(parts).flat_map(|it| it.problems.iter().cloned()).chain(mute) {
+            let subjects = by_rule.entry(problem.rule.clone()).or_default();
+            if let Some(known) = subjects.get_mut(&problem.subject) {
+                known.for_s = known.for_s.max(problem.for_s);
+                known.nodes.extend(problem.nodes);
+            } else {
+                subjects.insert(problem.subject.clone(), problem);
+            }
+        }
+        let (mut problems, mut abridged) = (Vec::new(), Vec::new());
+        for (rule, subjects) in by_rule {
+            let counts = current(parts).filter_map(|it| it.problem_counts.get(&rule).copied());
+            if counts.fold(subjects.len(), usize::max) > NAMED_MAX {
+                abridged.push(rule);
+            }
+            problems.extend(subjects.into_values().take(NAMED_MAX));
+        }
+        // The table of rules lists causes before their effects.
+        let position = |problem: &Problem| rules::all().position(|it| it.name == problem.rule);
+        problems.sort_by_key(|problem| (Reverse(problem.severity), position(problem)));
+        (problems, abridged)
+    }
+
+    fn node_row(&self, info: &NodeInfo, part: Option<&Part>) -> NodeRow {
+        let digest = part.and_then(Part::current);
+        NodeRow {
+            node: info.id,
+            address: info.client_address.clone(),
+            up: part.map(|part| part.up),
+            draining: self.map.draining.contains(&info.id),
+            load: digest.map(|it| it.load.clone()),
+            rates: digest.and_then(|it| it.history.last()).map(|&(_, rates)| rates),
+        }
+    }
+
+    fn group_rows(&self, parts: &Parts) -> Vec<GroupRow> {
+        // Digests differ in age, so two nodes may claim one group.
+        let mut claims: Vec<_> = current(parts).flat_map(|digest| &digest.groups).collect();
+        claims.sort_by_key(|claim| claim.term);
+        let mut newest = BTreeMap::new();
+        newest.extend(claims.into_iter().map(|claim| (claim.group, claim)));
+        let row = |info: &GroupInfo| GroupRow {
+            group: info.id,
+            name: info.id.to_string(),
+            members: info.members.clone(),
+            led: newest.get(&info.id).copied().cloned(),
+        };
+        let mut rows: Vec<_> = self.map.all_groups().map(row).collect();
+        rows.sort_by_key(|row| (row.group.base(), row.group));
+        rows
+    }
+}
+
+impl Part {
+    fn current(&self) -> Option<&Digest> {
+        self.digest.as_ref().filter(|_| self.up)
+    }
+
+    /// The rates of the interval that contains `at_ms`. A live node's last ones hold until newer ones are fetched.
+    fn rates_at(&self, at_ms: u64) -> Option<Rates> {
+        let history = &self.digest.as_ref()?.history;
+        let point = match history.partition_point(|&(end_ms, _)| end_ms < at_ms) {
+            0 => None,
+            at => history.get(at).or(history.last().filter(|_| self.up)),
+        };
+        point.map(|&(_, rates)| rates)
+    }
+}
+
+fn current(parts: &Parts) -> impl Iterator<Item = &Digest> {
+    parts.values().filter_map(Part::current)
+}
+
+fn history(parts: &Parts, now_ms: u64) -> Vec<(u64, Option<Rates>)> {
+    let merge = |a: Rates, b: Rates| {
+        std::array::from_fn(|i| {
+            if i < ADDITIVE_RATES { a[i].saturating_add(b[i]) } else { a[i].max(b[i]) }
+        })
+    };
+    let at = |at_ms| (at_ms, parts.values().filter_map(|it| it.rates_at(at_ms)).reduce(merge));
+    // Nodes sample at different moments, so only some would contribute to the oldest two points.
+    let steps = (0..POINTS_MAX as u64 - 2).rev();
+    steps.map(|back| at((now_ms / STEP_MS).saturating_sub(back) * STEP_MS)).collect()
+}
+
+fn events(parts: &Parts) -> Vec<Event> {
+    let digests = parts.values().filter_map(|part| part.digest.as_ref());
+    let mut events: Vec<_> = digests.flat_map(|digest| &digest.events).collect();
+    events.sort_by_key(|event| event.at_ms);
+    events.into_iter().rev().take(EVENTS_MAX).cloned().collect()
+}

@@ -1,0 +1,88 @@
+//! Rules about what clients do and get.
+
+use sunstar_base::limits::SESSIONS_MAX;
+
+use super::Severity::Warning;
+use super::{Check, Facts, Rule};
+
+pub(super) const RULES: &[Rule] = &[
+    Rule {
+        name: "overloaded",
+        severity: Warning,
+        grace_s: 0,
+        alert_after: Some("5m"),
+        condition: "100 commands in a minute got `Overloaded` or `TRYAGAIN`",
+        remedy: "Keep fewer commands in flight, or add capacity.",
+        check: Check::Count(100, "commands told to retry later", |it| {
+            it.commands.errors_of("overloaded") + it.commands.errors_of("TRYAGAIN")
+        }),
+    },
+    Rule {
+        name: "commands_failing",
+        severity: Warning,
+        grace_s: 4,
+        alert_after: Some("5m"),
+        condition: "Over 10% of the commands in a minute failed, and at least 20",
+        remedy: "Look up the error, and check the application.",
+        check: Check::Node(failing_commands),
+    },
+    Rule {
+        name: "commands_slow",
+        severity: Warning,
+        grace_s: 10,
+        alert_after: Some("5m"),
+        condition: "Over 10% of 20 or more commands in a minute took over 500 ms",
+        remedy: "Check log write times, round trips and core load.",
+        check: Check::Node(slow_commands),
+    },
+    Rule {
+        name: "sessions_high",
+        severity: Warning,
+        grace_s: 0,
+        alert_after: Some("5m"),
+        condition: "A group holds 90% of the native sessions it may",
+        remedy: "Reuse clients, and close them when done.",
+        check: Check::Leader(|_, it| {
+            (it.sessions >= SESSIONS_MAX as u64 * 9 / 10)
+                .then(|| format!("{} holds {} of {SESSIONS_MAX} sessions", it.group, it.sessions))
+        }),
+    },
+    Rule {
+        name: "clients_dropped",
+        severity: Warning,
+        grace_s: 0,
+        alert_after: Some("5m"),
+        condition: "A client was closed for its buffers within the last minute",
+        remedy: "Make clients read their replies, or raise `--memory`.",
+        check: Check::Count(1, "clients closed for oversized buffers", |it| {
+            it.report.sum(|core| core.meters.dropped_clients)
+        }),
+    },
+    Rule {
+        name: "protocol_errors",
+        severity: Warning,
+        grace_s: 0,
+        alert_after: Some("10m"),
+        condition: "10 connections in a minute sent malformed frames or were refused",
+        remedy: "The log names their addresses. Check ports and cluster names.",
+        check: Check::Count(10, "malformed or refused connections", |it| {
+            it.report.sum(|core| core.meters.protocol_errors)
+        }),
+    },
+];
+
+fn failing_commands(Facts { node, minute, .. }: &Facts<'_>) -> Option<String> {
+    let errors = minute.growth(|it| it.commands.error_count());
+    if errors < 20 || errors <= minute.growth(|it| it.commands.count()) / 10 {
+        return None;
+    }
+    let names = minute.to.commands.errors.keys();
+    let name = names.max_by_key(|name| minute.growth(|it| it.commands.errors_of(name)))?;
+    Some(format!("{errors} commands failed on {node} in the last minute, most often with {name}"))
+}
+
+fn slow_commands(Facts { node, minute, .. }: &Facts<'_>) -> Option<String> {
+    let durations = minute.command_durations();
+    let millis = durations.percentile(90).filter(|_| durations.count() >= 20)?.0 / 1_000;
+    (millis > 500).then(|| format!("a tenth of the commands on {node} take over {millis} ms"))
+}

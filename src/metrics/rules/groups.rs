@@ -1,0 +1,275 @@
+//! Rules about groups, their replicas and their slots.
+
+use sunstar_base::NodeId;
+use sunstar_placement::{FIRST_EPOCH, GroupInfo, REPLICAS};
+use sunstar_reactor::{GroupMembers, GroupStatus, MemberProgress};
+
+use super::Severity::{Critical, Notice, Warning};
+use super::{Check, Facts, Found, LedGroup, Rule, about, named};
+use crate::report::NodeReport;
+
+pub(super) const RULES: &[Rule] = &[
+    MAJORITY_DOWN,
+    AWAITING_MEMBERS,
+    NO_LEADER,
+    Rule {
+        name: "version_changing",
+        severity: Notice,
+        grace_s: 4,
+        alert_after: Some("5m"),
+        condition: "A new cluster is adopting its version",
+        remedy: "Wait a moment.",
+        check: Check::Readiness(changing_versions),
+    },
+    Rule {
+        name: "commit_stalled",
+        severity: Critical,
+        grace_s: 6,
+        alert_after: Some("30s"),
+        condition: "A leader has new entries and commits none",
+        remedy: "Check the disks and links of the members.",
+        check: Check::Leader(|facts, now| {
+            let before = facts.step.from.report.replica(now.group)?;
+            let stands =
+                before.commit_index == now.commit_index && before.last_index > now.commit_index;
+            stands
+                .then(|| format!("{} commits nothing after entry {}", now.group, now.commit_index))
+        }),
+    },
+    Rule {
+        name: "elections_frequent",
+        severity: Warning,
+        grace_s: 0,
+        alert_after: Some("5m"),
+        condition: "A group's term rose by five within a minute",
+        remedy: "Look for stalls, slow disks and packet loss.",
+        check: Check::Cluster(frequent_elections),
+    },
+    Rule {
+        name: "state_diverged",
+        severity: Critical,
+        grace_s: 0,
+        alert_after: Some("0s"),
+        condition: "Replicas were found to differ within the last minute",
+        remedy: "Find the differing node in the logs and test its RAM.",
+        check: Check::Count(1, "state mismatches between replicas", |it| {
+            it.report.sum(|core| core.status.divergences)
+        }),
+    },
+    Rule {
+        name: "replica_quarantined",
+        severity: Warning,
+        grace_s: 0,
+        alert_after: Some("5m"),
+        condition: "A replica serves nothing until it has the leader's state",
+        remedy: "If this lasts, the log of the node says why.",
+        check: Check::Replica(|it| {
+            it.quarantined.then(|| format!("its replica of {} is quarantined", it.group))
+        }),
+    },
+    Rule {
+        name: "replica_in_doubt",
+        severity: Warning,
+        grace_s: 4,
+        alert_after: Some("15m"),
+        condition: "A replica may have lost data and counts in no majority",
+        remedy: "Keep the other members up until they have repaired it.",
+        check: Check::Replica(|it| {
+            Some(format!("its replica of {} is in doubt of {}", it.group, it.doubt?))
+        }),
+    },
+    Rule {
+        name: "lane_lagging",
+        severity: Critical,
+        grace_s: 4,
+        alert_after: Some("1m"),
+        condition: "A group has waited over 3 seconds for one of its lanes",
+        remedy: "Check the node that leads the lane, and its links.",
+        check: Check::Replica(|replica| {
+            let slowest = replica.lanes.iter().max_by_key(|lane| lane.lag_us)?;
+            let (group, lane, millis) = (replica.group, slowest.lane, slowest.lag_us / 1_000);
+            (millis > 3_000)
+                .then(|| format!("{group} waits for its lane {lane}, {millis} ms behind"))
+        }),
+    },
+    Rule {
+        name: "members_changing",
+        severity: Notice,
+        grace_s: 2,
+        alert_after: Some("1h"),
+        condition: "A group's voters are not those of the shard map",
+        remedy: "If this lasts, check that the new members are up and have room.",
+        check: Check::Members(changing_members),
+    },
+    Rule {
+        name: "replica_down",
+        severity: Warning,
+        grace_s: 2,
+        alert_after: Some("15m"),
+        condition: "A leader cannot reach a member of its group",
+        remedy: "Bring the node back, or drain it to restore redundancy.",
+        check: Check::Members(|group| {
+            each_member(group, |it| (!it.up).then(|| "is down".to_owned()))
+        }),
+    },
+    Rule {
+        name: "replica_lagging",
+        severity: Warning,
+        grace_s: 6,
+        alert_after: Some("10m"),
+        condition: "A reachable member lacks over 1,000 entries",
+        remedy: "Check its disk, load and network.",
+        check: Check::Members(|group| {
+            each_member(group, |it| {
+                (it.up && it.lag > 1_000).then(|| format!("lacks {} entries", it.lag))
+            })
+        }),
+    },
+    Rule {
+        name: "under_replicated",
+        severity: Warning,
+        grace_s: 2,
+        alert_after: Some("15m"),
+        condition: "A group has under three replicas although there are nodes for more",
+        remedy: "Add a replica.",
+        check: Check::Members(missing_replicas),
+    },
+    Rule {
+        name: "move_stalled",
+        severity: Warning,
+        grace_s: 30,
+        alert_after: Some("10m"),
+        condition: "None of a group's slots in transit has finished moving",
+        remedy: "Check that both groups have leaders and the new owner has room.",
+        check: Check::Leader(|facts, now| {
+            let before = facts.step.from.report.replica(now.group)?;
+            let stands = (before.arriving, before.leaving) == (now.arriving, now.leaving);
+            in_transit(now).filter(|_| stands).map(|text| format!("{text}, without progress"))
+        }),
+    },
+    SLOTS_MOVING,
+];
+
+/// `ctl health` also checks this by itself.
+pub const MAJORITY_DOWN: Rule = Rule {
+    name: "majority_down",
+    severity: Critical,
+    grace_s: 4,
+    alert_after: Some("30s"),
+    condition: "No majority of a group's intended members is reachable",
+    remedy: "Bring the nodes back. The last resort is `sunstar recover-quorum`.",
+    check: Check::Cluster(lost_majorities),
+};
+
+/// `ctl health` also checks this by itself.
+pub const AWAITING_MEMBERS: Rule = Rule {
+    name: "awaiting_members",
+    severity: Critical,
+    grace_s: 4,
+    alert_after: Some("5m"),
+    condition: "An empty replica waits to meet the other members",
+    remedy: "Start all initial nodes, or replace this node if it lost its disk.",
+    check: Check::Readiness(|report| leaderless(report, true)),
+};
+
+/// `ctl health` also checks this by itself.
+pub const NO_LEADER: Rule = Rule {
+    name: "no_leader",
+    severity: Critical,
+    grace_s: 4,
+    alert_after: Some("30s"),
+    condition: "A replica knows no leader",
+    remedy: "Make sure that most members run and reach each other.",
+    check: Check::Readiness(|report| leaderless(report, false)),
+};
+
+/// `ctl health` also checks this by itself.
+pub const SLOTS_MOVING: Rule = Rule {
+    name: "slots_moving",
+    severity: Notice,
+    grace_s: 0,
+    alert_after: Some("6h"),
+    condition: "A group has slots in transit",
+    remedy: "Follow the progress with `sunstar ctl shards`.",
+    check: Check::Leader(|_, replica| in_transit(replica)),
+};
+
+/// Every node checks every group, because a group whose members are all down has nobody to speak for it.
+fn lost_majorities(facts: &Facts<'_>) -> Found {
+    let is_down = |node: &NodeId| facts.report.peer(*node).is_some_and(|peer| !peer.up);
+    let check = |GroupInfo { id, members, .. }: &GroupInfo| {
+        let down: Vec<_> = members.iter().copied().filter(is_down).collect();
+        let message = || format!("{id} has no majority without {}", named(&down));
+        about(id, (2 * down.len() >= members.len()).then(message))
+    };
+    facts.report.map.all_groups().filter(|it| it.id.lane() == 0).filter_map(check).collect()
+}
+
+fn leaderless(report: &NodeReport, is_empty: bool) -> Found {
+    let waits = |it: &GroupStatus| it.doubt == Some("everything") && !it.awaits.is_empty();
+    let replicas = report.replicas().filter(|it| waits(it) == is_empty);
+    replicas.filter_map(|it| about(it.group, it.trouble())).collect()
+}
+
+/// Only in a new cluster: an upgrade must not take all nodes out of service at once.
+fn changing_versions(report: &NodeReport) -> Found {
+    let is_new = report.epoch == FIRST_EPOCH && report.replicas().all(|it| it.keys == 0);
+    let version = report.version_at_hand;
+    let check = |it: &GroupStatus| {
+        let waits = is_new && it.leader.is_some() && it.group.lane() == 0 && it.version < version.0;
+        about(
+            it.group,
+            waits.then(|| format!("group {} is changing to version {version}", it.group)),
+        )
+    };
+    report.replicas().filter_map(check).collect()
+}
+
+/// Every member checks, because no leader may last long enough.
+fn frequent_elections(facts: &Facts<'_>) -> Found {
+    let check = |now: &GroupStatus| {
+        // A replica that knew no leader may only have caught up with the term.
+        let before =
+            facts.minute.from.report.replica(now.group).filter(|it| it.leader.is_some())?;
+        let (group, terms) = (now.group, now.term.0.saturating_sub(before.term.0));
+        about(
+            group,
+            (terms >= 5).then(|| format!("{group} had {terms} elections in the last minute")),
+        )
+    };
+    facts.report.replicas().filter_map(check).collect()
+}
+
+fn changing_members(led: &LedGroup<'_>) -> Found {
+    let GroupMembers { group, voters, outgoing, voters_next, .. } = led.members;
+    let mut voters = voters.clone();
+    voters.sort_unstable();
+    let changes = voters != led.intended || !outgoing.is_empty() || !voters_next.is_empty();
+    let next = if voters_next.is_empty() { led.intended } else { voters_next };
+    let message =
+        || format!("{group} is held by {}, and is to be by {}", named(&voters), named(next));
+    Vec::from_iter(about(group, changes.then(message)))
+}
+
+fn missing_replicas(led: &LedGroup<'_>) -> Found {
+    let (group, has, could) = (led.members.group, led.intended.len(), REPLICAS.min(led.hosts));
+    let message = || {
+        format!(
+            "{group} has {has} of {could} replicas; `sunstar ctl group add {group} NODE` adds one"
+        )
+    };
+    Vec::from_iter(about(group, (has < could && group.lane() == 0).then(message)))
+}
+
+fn each_member(led: &LedGroup<'_>, check: fn(&MemberProgress) -> Option<String>) -> Found {
+    let describe = |member: &MemberProgress| {
+        let (group, node, what) = (led.members.group, member.node, check(member)?);
+        Some((format!("{group}/{node}"), format!("{group}: the replica on {node} {what}")))
+    };
+    led.members.replicas.iter().filter_map(describe).collect()
+}
+
+fn in_transit(&GroupStatus { group, arriving, leaving, .. }: &GroupStatus) -> Option<String> {
+    (arriving + leaving > 0)
+        .then(|| format!("{group} has {arriving} slots to receive and {leaving} to give up"))
+}

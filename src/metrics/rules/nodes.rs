@@ -1,0 +1,160 @@
+//! Rules about nodes and the links between them.
+
+use sunstar_base::{ClusterVersion, NodeId};
+use sunstar_peering::clocks_apart;
+
+use super::Severity::{Critical, Notice, Warning};
+use super::{Check, Facts, Finding, Found, Rule, about};
+use crate::digest::Problem;
+use crate::report::REMOVED;
+
+pub(super) const RULES: &[Rule] = &[
+    Rule {
+        name: "node_removed",
+        severity: Warning,
+        grace_s: 0,
+        alert_after: Some("10m"),
+        condition: "The node runs although it was removed from the cluster",
+        remedy: "Stop it and remove it from the scrape targets.",
+        check: Check::Readiness(|it| {
+            Vec::from_iter(about(it.node, it.removed.then(|| format!("{} {REMOVED}", it.node))))
+        }),
+    },
+    NODE_REFUSED,
+    NODE_DOWN,
+    Rule {
+        name: "node_flapping",
+        severity: Warning,
+        grace_s: 0,
+        alert_after: Some("5m"),
+        condition: "Another node was lost three times within a minute",
+        remedy: "Look for crashes in its log, and for packet loss.",
+        check: Check::Peer(|facts, peer| {
+            let losses =
+                facts.minute.growth(|it| it.report.peer(peer.node).map_or(0, |it| it.losses));
+            (losses >= 3)
+                .then(|| format!("{} was lost {losses} times in the last minute", peer.node))
+        }),
+    },
+    Rule {
+        name: "link_slow",
+        severity: Warning,
+        grace_s: 10,
+        alert_after: Some("5m"),
+        condition: "A round trip to another node takes over 400 ms",
+        remedy: "Check the network and the load of both nodes.",
+        check: Check::Peer(|facts, peer| {
+            let (from, to, millis) = (facts.node, peer.node, peer.round_trip?.0 / 1_000);
+            (millis > 400).then(|| format!("a round trip from {from} to {to} takes {millis} ms"))
+        }),
+    },
+    Rule {
+        name: "clock_skew",
+        severity: Warning,
+        grace_s: 0,
+        alert_after: Some("5m"),
+        condition: "A node's clock is over 500 ms from the median",
+        remedy: "Check its time synchronisation.",
+        check: Check::Cluster(skewed_clocks),
+    },
+    CORE_UNRESPONSIVE,
+    Rule {
+        name: "node_draining",
+        severity: Notice,
+        grace_s: 0,
+        alert_after: Some("1d"),
+        condition: "The node is marked as draining",
+        remedy: "Finish with `sunstar ctl decommission` or `sunstar ctl undrain`.",
+        check: Check::Node(|it| {
+            it.report.map.draining.contains(&it.node).then(|| format!("{} is draining", it.node))
+        }),
+    },
+    Rule {
+        name: "upgrade_pending",
+        severity: Notice,
+        grace_s: 10,
+        alert_after: Some("7d"),
+        condition: "The cluster version is older than this program supports",
+        remedy: "Upgrade all nodes and remove `--cluster-version-max`.",
+        check: Check::Node(|facts| {
+            let (node, used) = (facts.node, facts.report.cluster_version()?);
+            let known = ClusterVersion::NEWEST.0;
+            (used < known)
+                .then(|| format!("{node} uses cluster version {used} and supports {known}"))
+        }),
+    },
+    NODE_NOT_REPORTING,
+];
+
+/// `ctl health` also checks this by itself.
+pub const NODE_REFUSED: Rule = Rule {
+    name: "node_refused",
+    severity: Warning,
+    grace_s: 0,
+    alert_after: Some("1m"),
+    condition: "A node connects with another data directory than it had",
+    remedy: "Mount its disk, or replace the node if the data is lost.",
+    check: Check::Cluster(refused_nodes),
+};
+
+/// `ctl health` also checks this by itself.
+pub const NODE_DOWN: Rule = Rule {
+    name: "node_down",
+    severity: Warning,
+    grace_s: 2,
+    alert_after: Some("1m"),
+    condition: "Another node is unreachable",
+    remedy: "Start it, or check the network to its peer port.",
+    check: Check::Peer(|_, peer| {
+        (!peer.up).then(|| format!("{} is down or unreachable", peer.node))
+    }),
+};
+
+pub(crate) const CORE_UNRESPONSIVE: Rule = Rule {
+    name: "core_unresponsive",
+    severity: Critical,
+    grace_s: 4,
+    alert_after: Some("30s"),
+    condition: "A core does not answer",
+    remedy: "Read the log of the node, and restart it.",
+    check: Check::Silence,
+};
+
+const NODE_NOT_REPORTING: Rule = Rule {
+    name: "node_not_reporting",
+    severity: Notice,
+    grace_s: 0,
+    alert_after: None,
+    condition: "Another node is up but sends no figures for the status page",
+    remedy: "Upgrade it, or give it an `--admin-addr`.",
+    check: Check::Silence,
+};
+
+pub(crate) fn unresponsive(node: NodeId) -> Finding {
+    let message = format!("a core of {node} does not answer");
+    Finding { rule: CORE_UNRESPONSIVE.name, subject: node.to_string(), message }
+}
+
+pub(crate) fn not_reporting(reporter: NodeId, node: NodeId) -> Problem {
+    let message = format!("{node} sends no figures, so its own problems are not shown");
+    NODE_NOT_REPORTING.problem(reporter, &node.to_string(), &message)
+}
+
+fn refused_nodes(facts: &Facts<'_>) -> Found {
+    let refused = facts.report.refused.iter();
+    refused
+        .map(|it| (it.node.to_string(), format!("{} is refused; {}", it.node, it.remedy)))
+        .collect()
+}
+
+fn skewed_clocks(facts: &Facts<'_>) -> Found {
+    let peers = facts.report.peers.iter().filter(|peer| peer.up);
+    let clocks: Vec<_> = peers.filter_map(|peer| Some((peer.node, peer.clock?))).collect();
+    let describe = |(node, ahead): (NodeId, i64)| {
+        let (millis, word) =
+            (ahead.unsigned_abs() / 1_000, if ahead > 0 { "ahead of" } else { "behind" });
+        let message = format!("the clock of {node} is {millis} ms {word} that of the other nodes");
+        (node.to_string(), message)
+    };
+    clocks_apart(facts.node, &clocks).into_iter().map(describe).collect()
+}

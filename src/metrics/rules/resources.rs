@@ -1,0 +1,136 @@
+//! Rules about a node's disk, memory, CPUs and file descriptors.
+
+use super::Severity::{Critical, Warning};
+use super::{Check, Facts, Rule, about};
+use crate::sample::Volume;
+
+const DISK_FULL: &str =
+    "the disk is full: writes are refused until there is room, which is noticed within a second";
+
+/// About as many descriptors as a core needs besides its connections.
+const FILES_PER_CORE: u64 = 32;
+
+pub(super) const RULES: &[Rule] = &[
+    Rule {
+        name: "disk_full",
+        severity: Critical,
+        grace_s: 0,
+        alert_after: Some("30s"),
+        condition: "The log cannot grow",
+        remedy: "Free space on the volume of the data directory.",
+        check: Check::Readiness(|report| {
+            let is_full = report.cores.iter().any(|core| core.status.disk_full);
+            Vec::from_iter(about(report.node, is_full.then(|| DISK_FULL.to_owned())))
+        }),
+    },
+    Rule {
+        name: "disk_low",
+        severity: Warning,
+        grace_s: 4,
+        alert_after: Some("5m"),
+        condition: "Free space is under 5%, or under the state plus two segments per core",
+        remedy: "Free space or enlarge the volume.",
+        check: Check::Node(low_disk),
+    },
+    Rule {
+        name: "disk_stalled",
+        severity: Critical,
+        grace_s: 2,
+        alert_after: Some("30s"),
+        condition: "A log write has been in flight for 5 seconds",
+        remedy: "Check the device and the kernel log.",
+        check: Check::Core(|_, core| {
+            let seconds = core.meters.oldest_log_write.0 / 1_000_000;
+            (seconds >= 5).then(|| format!("has waited {seconds} s for a log write"))
+        }),
+    },
+    Rule {
+        name: "disk_slow",
+        severity: Warning,
+        grace_s: 10,
+        alert_after: Some("5m"),
+        condition: "The median of 10 or more log writes in a minute is over 100 ms",
+        remedy: "Check the device, its I/O limits and its other users.",
+        check: Check::Node(|facts| {
+            let writes = facts.minute.log_writes();
+            let millis = writes.percentile(50).filter(|_| writes.count() >= 10)?.0 / 1_000;
+            (millis > 100).then(|| format!("log writes on {} take {millis} ms", facts.node))
+        }),
+    },
+    Rule {
+        name: "memory_full",
+        severity: Critical,
+        grace_s: 0,
+        alert_after: Some("30s"),
+        condition: "A core has used its share of `--memory`",
+        remedy: "Delete keys, raise `--memory` or add nodes.",
+        check: Check::Core(|_, core| {
+            let is_full = core.status.state_bytes > core.status.memory_max;
+            is_full.then(|| "is out of memory: the groups it leads refuse writes".to_owned())
+        }),
+    },
+    Rule {
+        name: "memory_high",
+        severity: Warning,
+        grace_s: 0,
+        alert_after: Some("5m"),
+        condition: "A core has used 90% of its share of `--memory`",
+        remedy: "Delete keys, raise `--memory` or add nodes.",
+        check: Check::Core(|_, core| {
+            let (used, max) = (core.status.state_bytes, core.status.memory_max);
+            let percent = (used * 100).checked_div(max).filter(|_| used <= max)?;
+            (percent >= 90).then(|| format!("has used {percent}% of its memory"))
+        }),
+    },
+    Rule {
+        name: "core_stalling",
+        severity: Warning,
+        grace_s: 0,
+        alert_after: Some("5m"),
+        condition: "A core stalled for over a second three times within a minute",
+        remedy: "Look for CPU throttling, swapping or a paused machine.",
+        check: Check::Core(|facts, core| {
+            let stalls = facts.minute.core_growth(core, |it| it.stalls);
+            (stalls >= 3).then(|| format!("stalled {stalls} times in the last minute"))
+        }),
+    },
+    Rule {
+        name: "core_saturated",
+        severity: Warning,
+        grace_s: 10,
+        alert_after: Some("15m"),
+        condition: "A core was over 90% busy during the last minute",
+        remedy: "Spread the load over more groups, cores or nodes.",
+        check: Check::Core(|facts, core| {
+            let percent = facts.minute.busy_percent(core);
+            (percent > 90).then(|| format!("is {percent}% busy"))
+        }),
+    },
+    Rule {
+        name: "connections_high",
+        severity: Warning,
+        grace_s: 0,
+        alert_after: Some("5m"),
+        condition: "Connections and files take about 75% of the descriptor limit",
+        remedy: "Raise the limit on open files, or look for leaked connections.",
+        check: Check::Node(few_descriptors),
+    },
+];
+
+/// Freeing a segment may take a new snapshot of every group first.
+fn low_disk(facts: &Facts<'_>) -> Option<String> {
+    let host = &facts.step.to.host;
+    let Volume { size, available } = host.volume.filter(|volume| volume.size > 0)?;
+    let needed = facts.report.sum(|core| core.status.state_bytes + 2 * host.segment_bytes);
+    (available < needed.max(size / 20)).then(|| {
+        format!("the disk of {} has {} of {} MiB free", facts.node, available >> 20, size >> 20)
+    })
+}
+
+fn few_descriptors(facts: &Facts<'_>) -> Option<String> {
+    let (node, max) = (facts.node, facts.step.to.host.descriptors_max?);
+    let connections = facts.report.sum(|core| core.connections as u64);
+    let files = facts.report.sum(|core| FILES_PER_CORE + core.status.log_segments);
+    (connections + files >= max / 4 * 3)
+        .then(|| format!("{node} has {connections} connections and may open {max} files"))
+}

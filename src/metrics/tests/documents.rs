@@ -1,0 +1,97 @@
+//! The files that follow from the tables. `UPDATE_EXPECT=1 cargo test -p sunstar-metrics` rewrites them.
+
+use std::collections::BTreeSet;
+
+use expect_test::expect_file;
+use prometheus_client::metrics::MetricType;
+
+use crate::families::{Family, SECTIONS};
+use crate::rules::{self, Rule};
+
+/// Ends the part of a file that is written by hand.
+const MARK: &str = "The rest is generated";
+
+#[test]
+fn the_manual_lists_every_metric_and_rule() {
+    let mut text = String::new();
+    for (title, families) in SECTIONS {
+        text.extend([
+            "\n## ",
+            title,
+            "\n\n| Metric | Type | Labels | Meaning |\n|---|---|---|---|\n",
+        ]);
+        text.extend(families.iter().map(metric_row));
+    }
+    text.push_str("\n## Health rules\n\nSee [Monitoring](monitoring.md#health-rules) for how they are applied.\n\n");
+    text.push_str("| Rule | Severity | Condition | Grace | Alert after | Remedy |\n|---|---|---|---|---|---|\n");
+    text.extend(rules::all().map(rule_row));
+    assert_generated("docs/metrics.md", &text);
+}
+
+#[test]
+fn the_alerts_are_those_of_the_rules() {
+    assert_generated(
+        "tools/monitoring/alerts.yml",
+        &rules::all().filter_map(alert).collect::<String>(),
+    );
+}
+
+#[test]
+fn the_dashboard_uses_only_metrics_that_exist() {
+    let known: BTreeSet<_> = SECTIONS.iter().flat_map(|(_, it)| *it).map(exposed_name).collect();
+    let dashboard = std::fs::read_to_string(path("tools/monitoring/dashboard.json")).unwrap();
+    let words = dashboard.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
+    let used: Vec<_> = words.filter(|word| word.starts_with("sunstar_")).collect();
+    assert!(used.len() > 20);
+    for name in used {
+        assert!(
+            known.contains(name.trim_end_matches("_bucket").trim_end_matches("_count")),
+            "{name}"
+        );
+    }
+}
+
+fn assert_generated(file: &str, generated: &str) {
+    let text = std::fs::read_to_string(path(file)).unwrap();
+    let mark = text.find(MARK).unwrap();
+    let head = &text[..=mark + text[mark..].find('\n').unwrap()];
+    expect_file![path(file)].assert_eq(&format!("{head}{generated}"));
+}
+
+fn path(file: &str) -> String {
+    format!("{}/../../{file}", env!("CARGO_MANIFEST_DIR"))
+}
+
+fn exposed_name(family: &Family) -> String {
+    [family.name, if matches!(family.kind, MetricType::Counter) { "_total" } else { "" }].concat()
+}
+
+fn metric_row(family: &Family) -> String {
+    let labels: Vec<_> = family.source.labels().iter().map(|it| format!("`{it}`")).collect();
+    let (name, kind) = (exposed_name(family), family.kind.as_str());
+    format!("| `{name}` | {kind} | {} | {} |\n", labels.join(", "), family.help)
+}
+
+fn rule_row(rule: &Rule) -> String {
+    let Rule { name, condition, grace_s, remedy, .. } = rule;
+    let (severity, after) = (rule.severity.name(), rule.alert_after.unwrap_or("never"));
+    let unready = if rules::decides_readiness(name) { ", not ready" } else { "" };
+    format!("| `{name}` | {severity}{unready} | {condition} | {grace_s}s | {after} | {remedy} |\n")
+}
+
+fn alert(rule: &Rule) -> Option<String> {
+    let Rule { name, condition, remedy, .. } = rule;
+    let title: String = name.split('_').map(|it| it[..1].to_uppercase() + &it[1..]).collect();
+    let (severity, after) = (rule.severity.name(), rule.alert_after?);
+    Some(format!(
+        r#"      - alert: Sunstar{title}
+        expr: sunstar_health_problems{{rule="{name}"}} > 0
+        for: {after}
+        labels:
+          severity: {severity}
+        annotations:
+          summary: "{condition}"
+          description: "{remedy} The status page of {{{{ $labels.instance }}}} has the details."
+"#
+    ))
+}

@@ -1,0 +1,88 @@
+//! Tests of the crate as a whole, on made-up reports. `tools/monitoring` tests it with real nodes.
+
+mod documents;
+mod overview;
+mod requests;
+mod rules;
+
+use std::sync::Arc;
+
+use sunstar_base::{ClusterVersion, GroupId, Incarnation, NodeId, Time, WallTime};
+use sunstar_placement::{NodeInfo, ShardMap};
+use sunstar_reactor::{GroupMembers, GroupStatus, MemberProgress};
+
+use crate::{
+    CoreReport, Digest, Host, Monitor, NodeReport, PeerReport, SAMPLE_INTERVAL, Sample,
+    SecurityReport,
+};
+
+/// The Unix time of the first sample, in seconds.
+const START_S: u64 = 1_800_000_000;
+
+fn map(nodes: u64, groups: u32) -> Arc<ShardMap> {
+    let info = |id| NodeInfo {
+        id: NodeId(id),
+        client_address: format!("n{id}:1"),
+        peer_address: format!("n{id}:2"),
+    };
+    Arc::new(ShardMap::initial((1..=nodes).map(info).collect(), groups).unwrap())
+}
+
+fn peer(node: u64) -> PeerReport {
+    PeerReport { node: NodeId(node), up: true, watched: true, ..PeerReport::default() }
+}
+
+/// A healthy n1 of three nodes, whose one core leads g1.
+fn healthy() -> NodeReport {
+    let (node, group, voters) = (NodeId(1), GroupId(1), [1, 2, 3].map(NodeId).to_vec());
+    let mut core = CoreReport::default();
+    core.status.memory_max = 1_000;
+    let version = ClusterVersion::NEWEST.0;
+    core.status.groups.push(GroupStatus {
+        group,
+        leader: Some(node),
+        version,
+        ..GroupStatus::default()
+    });
+    let replicas = voters
+        .iter()
+        .map(|&node| MemberProgress { node, up: true, ..MemberProgress::default() })
+        .collect();
+    core.meters.led.push(GroupMembers {
+        group,
+        leader: node,
+        voters,
+        replicas,
+        ..GroupMembers::default()
+    });
+    NodeReport {
+        node,
+        cluster: "7".to_owned(),
+        incarnation: Incarnation(1),
+        version: "1.0",
+        smp: 1,
+        uptime_s: 0,
+        epoch: 1,
+        removed: false,
+        stalls: 0,
+        stall_max_ms: 0,
+        peers: vec![peer(2), peer(3)],
+        refused: Vec::new(),
+        version_at_hand: ClusterVersion::NEWEST,
+        map: map(3, 1),
+        security: SecurityReport::default(),
+        cores: vec![core],
+    }
+}
+
+/// The digests of `count` samples of a healthy node, to which `change` is applied with each sample's number.
+fn observe(count: u64, change: impl Fn(&mut Sample, u64)) -> Vec<Digest> {
+    let mut monitor = Monitor::new(NodeId(1));
+    let digest = |number| {
+        let mut sample = Sample::new(healthy(), Host::default());
+        change(&mut sample, number);
+        let now = number * SAMPLE_INTERVAL.0;
+        monitor.observe(Time(now), WallTime(START_S * 1_000_000 + now), Some(sample))
+    };
+    (0..count).map(digest).collect()
+}

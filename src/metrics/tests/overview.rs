@@ -1,0 +1,75 @@
+//! Merging the digests of several nodes.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use sunstar_base::{ClusterId, NodeId, Term, WallTime};
+use sunstar_peering::ClockOffset;
+
+use super::{map, observe, peer};
+use crate::{Digest, PeerReport, Survey};
+
+/// A node that has answered 50 commands per second, and cannot reach n3.
+fn busy(samples: u64) -> Digest {
+    let mut digests = observe(samples, |it, n| {
+        it.commands.outcomes.insert(("native", "get".to_owned(), "ok".to_owned()), 100 * n);
+        it.report.peers[1].up = false;
+    });
+    digests.pop().unwrap()
+}
+
+fn overview(own: Digest, peers: Vec<(PeerReport, Vec<u8>)>) -> Value {
+    let survey = Survey {
+        node: NodeId(1),
+        cluster: ClusterId(7),
+        wall: WallTime(own.at_ms * 1_000),
+        map: map(peers.len() as u64 + 1, 1),
+        own: Arc::new(own),
+        peers: peers.into_iter().map(|(peer, bytes)| (peer, Some(bytes.into()))).collect(),
+        is_complete: true,
+    };
+    json!(survey.overview())
+}
+
+fn command_rates(overview: &Value) -> Vec<u64> {
+    overview["history"].as_array().unwrap().iter().filter_map(|it| it[1][0].as_u64()).collect()
+}
+
+#[test]
+fn rates_add_up_despite_a_wrong_clock_and_a_dead_node_keeps_only_its_past() {
+    let clock = Some(ClockOffset { ahead_us: 3_600_000_000, within_us: 0 });
+    let ahead = (PeerReport { clock, ..peer(2) }, busy(5).shifted(3_600_000).encode());
+    let dead = (PeerReport { up: false, ..peer(3) }, busy(3).encode());
+    let overview = overview(busy(5), vec![ahead, dead]);
+    assert_eq!(command_rates(&overview), [150, 150, 100, 100]);
+    assert!(overview["nodes"][2]["load"].is_null());
+    let problems = overview["problems"].as_array().unwrap();
+    assert_eq!((problems.len(), problems[0]["nodes"].as_array().unwrap().len()), (1, 2));
+    assert_eq!(overview["verdict"], "warning");
+}
+
+#[test]
+fn the_leader_with_the_highest_term_is_shown() {
+    let mut newer = busy(1);
+    (newer.groups[0].leader, newer.groups[0].term) = (NodeId(2), Term(9));
+    let overview = overview(busy(1), vec![(peer(2), newer.encode()), (peer(3), busy(1).encode())]);
+    assert_eq!(overview["groups"][1]["led"]["leader"], 2);
+}
+
+#[test]
+fn older_nodes_are_named_and_newer_ones_understood() {
+    let newer = br#"{"novelty":1,"problems":[{"rule":"new","severity":"critical"}]}"#.to_vec();
+    let overview = overview(busy(1), vec![(peer(2), Vec::new()), (peer(3), newer)]);
+    assert_eq!(overview["problems"][0]["rule"], "new");
+    assert_eq!(overview["problems"][1]["rule"], "node_not_reporting");
+}
+
+#[test]
+fn digests_and_the_overview_of_the_largest_cluster_stay_small() {
+    let digest = busy(200);
+    let bytes = digest.encode();
+    assert!(bytes.len() < 6_000, "{}", bytes.len());
+    let overview = overview(digest, (2..=256).map(|node| (peer(node), bytes.clone())).collect());
+    assert_eq!(command_rates(&overview), [256 * 50; 148]);
+    assert!(overview.to_string().len() < 100_000);
+}

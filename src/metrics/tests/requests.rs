@@ -1,0 +1,67 @@
+//! From native frames to the lines of `/metrics`.
+
+use std::sync::Arc;
+
+use expect_test::expect;
+use sunstar_base::{ConnectionId, GroupId, Index, NodeId, SessionId, Time};
+use sunstar_wire::client::{
+    Answer, Outcome, ReplyBuilder, ReplyHead, RequestBuilder, Status, encode_open_session,
+};
+use sunstar_wire::frame::trusted_frames;
+
+use super::healthy;
+use crate::{Host, Requests, Sample, Scrape};
+
+const GROUP: GroupId = GroupId(1);
+
+fn reply(request: u64, outcome: Outcome, statuses: &[Status], out: &mut Vec<u8>) {
+    let mut builder = ReplyBuilder::new();
+    for &status in statuses {
+        builder.push(Answer { status, number: 0, index: Index(1), position: 0 }, None);
+    }
+    let (session, leader) = (SessionId(0), NodeId(0));
+    builder.encode(&ReplyHead { request, group: GROUP, outcome, session, leader, epoch: 1 }, out);
+}
+
+#[test]
+fn commands_are_counted_once_by_name_and_outcome() {
+    let (mut builder, mut frames, mut replies) = (RequestBuilder::new(), Vec::new(), Vec::new());
+    (0..3).for_each(|_| builder.push_get(b"key"));
+    builder.encode_read(1, GROUP, &mut frames);
+    builder.encode_read(2, GROUP, &mut frames);
+    encode_open_session(3, GROUP, &mut frames);
+    reply(3, Outcome::Ok, &[], &mut replies);
+    reply(2, Outcome::Overloaded, &[], &mut replies);
+    reply(1, Outcome::Ok, &[Status::Ok, Status::NotFound, Status::Ok], &mut replies);
+
+    let (mut requests, stays, leaves) = (Requests::default(), ConnectionId(1), ConnectionId(2));
+    for frame in trusted_frames(&frames) {
+        requests.received(Time(1_000), stays, &frame);
+        requests.received(Time(1_000), leaves, &frame);
+    }
+    requests.closed(leaves);
+    for connection in [stays, leaves, stays] {
+        requests.answered(Time(1_500), connection, &replies);
+    }
+
+    let mut report = healthy();
+    report.cores[0].meters.native = requests.counts().clone();
+    report.cores[0].meters.redis.errors.insert("A\"\\\n".to_owned(), 1);
+    let sample = Some(Sample::new(report, Host::default()));
+    let text = Scrape { sample, digest: Arc::default(), with_groups: false }.encode();
+    let lines = text.lines().filter(|it| it.starts_with("sunstar_command") || it.contains("code="));
+    let lines: Vec<_> = lines.filter(|it| !it.contains("le=") || it.contains("0.000512")).collect();
+    expect![[r#"
+        sunstar_commands_total{protocol="native",command="get",outcome="not_found"} 1
+        sunstar_commands_total{protocol="native",command="get",outcome="ok"} 2
+        sunstar_commands_total{protocol="native",command="get",outcome="overloaded"} 3
+        sunstar_commands_total{protocol="native",command="open_session",outcome="ok"} 1
+        sunstar_command_duration_seconds_bucket{protocol="native",command="get",le="0.000512"} 3
+        sunstar_command_duration_seconds_sum{protocol="native",command="get"} 0.0015
+        sunstar_command_duration_seconds_count{protocol="native",command="get"} 3
+        sunstar_command_duration_seconds_bucket{protocol="native",command="open_session",le="0.000512"} 1
+        sunstar_command_duration_seconds_sum{protocol="native",command="open_session"} 0.0005
+        sunstar_command_duration_seconds_count{protocol="native",command="open_session"} 1
+        sunstar_command_errors_total 4
+        sunstar_redis_errors_total{code="A\"\\\n"} 1"#]].assert_eq(&lines.join("\n"));
+}

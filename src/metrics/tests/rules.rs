@@ -1,0 +1,92 @@
+//! When findings become problems, and when they end.
+
+use sunstar_base::{GroupId, Index, Micros, NodeId, Time, WallTime};
+use sunstar_reactor::{GroupStatus, LaneStatus};
+
+use super::{START_S, healthy, observe};
+use crate::{Digest, Host, Monitor, Sample};
+
+fn rules(digest: &Digest) -> Vec<&str> {
+    digest.problem_counts.keys().map(String::as_str).collect()
+}
+
+fn replica(sample: &mut Sample) -> &mut GroupStatus {
+    &mut sample.report.cores[0].status.groups[0]
+}
+
+#[test]
+fn rules_apply_from_their_thresholds_on() {
+    type Change = fn(&mut Sample, u64, u64);
+    let expires: Change =
+        |it, _, seconds| it.report.security.certificate_expires_at = Some(START_S + seconds);
+    let cases: [(&str, u64, u64, Change); 12] = [
+        ("memory_high", 899, 900, |it, _, bytes| it.report.cores[0].status.state_bytes = bytes),
+        ("memory_full", 1_000, 1_001, |it, _, bytes| it.report.cores[0].status.state_bytes = bytes),
+        ("core_saturated", 90, 91, |it, n, percent| {
+            it.report.cores[0].meters.busy = Micros(n * percent * 20_000);
+        }),
+        ("replica_lagging", 1_000, 1_001, |it, _, lag| {
+            it.report.cores[0].meters.led[0].replicas[1].lag = lag;
+        }),
+        ("replica_quarantined", 0, 1, |it, _, flag| replica(it).quarantined = flag == 1),
+        ("version_changing", 0, 1, |it, _, flag| replica(it).version -= u8::from(flag == 1)),
+        ("lane_lagging", 3_000_000, 3_001_000, |it, _, lag_us| {
+            replica(it).lanes.push(LaneStatus { lag_us, ..LaneStatus::default() });
+        }),
+        ("commit_stalled", 1, 0, |it, n, pace| {
+            (replica(it).last_index, replica(it).commit_index) = (Index(100), Index(n * pace));
+        }),
+        ("move_stalled", 1, 0, |it, n, pace| {
+            replica(it).arriving = (100 - n * pace).try_into().unwrap();
+        }),
+        ("logins_failing", 9, 10, |it, n, count| it.report.security.failed_logins = n.min(count)),
+        ("certificate_expiring", 15 * 86_400, 14 * 86_400, expires),
+        ("certificate_expired", 100, 10, expires),
+    ];
+    for (rule, good, bad, change) in cases {
+        let applies = |value| rules(&observe(20, |it, n| change(it, n, value))[19]).contains(&rule);
+        assert_eq!((applies(good), applies(bad)), (false, true), "{rule}");
+    }
+}
+
+#[test]
+fn one_long_stall_is_an_event_and_no_problem() {
+    let digests = observe(50, |it, n| {
+        let has_stalled = u64::from(n >= 5);
+        (it.report.stalls, it.report.cores[0].stalls) = (has_stalled, has_stalled);
+        it.report.cores[0].meters.log_writes.record(Micros(500), 10 * n);
+        it.report.cores[0].meters.log_writes.record(Micros::from_secs(30), has_stalled);
+        (it.report.peers[0].up, it.report.peers[0].losses) = (n != 5, has_stalled);
+        replica(it).leader.take_if(|_| n == 5);
+    });
+    assert_eq!(digests.iter().flat_map(rules).next(), None);
+    assert!(digests[49].events.iter().any(|event| event.text.contains("stalled")));
+}
+
+#[test]
+fn a_burst_is_forgotten_within_a_minute() {
+    let digests =
+        observe(50, |it, n| it.report.security.failed_logins = if n > 5 { 99 } else { 0 });
+    assert_eq!(digests.iter().filter(|it| !it.warnings().is_empty()).count(), 30);
+    let events: Vec<_> = digests[49].events[1..].iter().map(|it| it.text.as_str()).collect();
+    let text = "n1: failed logins in the last minute: 99";
+    assert_eq!(events, [text, &format!("resolved: {text}")]);
+}
+
+#[test]
+fn thousands_of_problems_are_counted_and_a_few_are_listed() {
+    let leaderless = |group| GroupStatus { group: GroupId(group), ..GroupStatus::default() };
+    let digests =
+        observe(3, |it, _| it.report.cores[0].status.groups.extend((2..4_002).map(leaderless)));
+    assert_eq!((digests[2].problem_counts["no_leader"], digests[2].problems.len()), (4_000, 8));
+    assert!(digests[2].events.last().unwrap().text.ends_with("(and 3999 more)"));
+    assert_eq!(digests[2].warnings(), [""; 0], "they are reasons for not being ready");
+}
+
+#[test]
+fn a_silent_core_is_a_problem_until_it_answers() {
+    let mut monitor = Monitor::new(NodeId(1));
+    let mut observe = |sample| rules(&monitor.observe(Time(0), WallTime(0), sample)).concat();
+    assert_eq!([None, None, None].map(&mut observe), ["", "", "core_unresponsive"]);
+    assert_eq!(observe(Some(Sample::new(healthy(), Host::default()))), "");
+}

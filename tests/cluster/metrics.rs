@@ -1,0 +1,69 @@
+//! Metrics, the overview behind the status page, and the health rules, on real nodes.
+
+use serde_json::Value;
+use sunstar::client::Options;
+use sunstar::client::blocking::Client;
+
+use crate::resp::{self, Redis};
+use crate::support::{Cluster, Node, Shape, await_health, ctl, wait_for, wait_until};
+
+#[test]
+fn metrics_count_the_commands_of_both_protocols() {
+    let (cluster, addresses) = resp::start(Shape { nodes: 1, smp: 2 }, false);
+    let mut redis = Redis::connect(addresses[0]);
+    assert_eq!(redis.one("SET key text"), "+OK");
+    assert!(redis.one("INCR key").starts_with("-ERR"));
+    let mut client =
+        Client::connect(&cluster.targets(), Options::default()).expect("the node is ready");
+    client.get(b"absent").expect("a read");
+
+    let node = &cluster.all()[0];
+    let (_, text) = node.ask("/metrics");
+    for line in [
+        r#"sunstar_commands_total{protocol="redis",command="set",outcome="ok"} 1"#,
+        r#"sunstar_commands_total{protocol="redis",command="incr",outcome="failed"} 1"#,
+        r#"sunstar_commands_total{protocol="native",command="get",outcome="not_found"} 1"#,
+        r#"sunstar_command_duration_seconds_count{protocol="redis",command="set"} 1"#,
+        "sunstar_command_errors_total 1",
+        "sunstar_keys 1",
+        "sunstar_slots 16384",
+    ] {
+        assert!(text.lines().any(|it| it == line), "{line} in\n{text}");
+    }
+    for name in ["busy_seconds_total", "messages_total", "log_write_duration_seconds_sum"] {
+        let series = format!("sunstar_core_{name}{{core=\"1\"}} ");
+        let value = text.lines().find_map(|line| line.strip_prefix(&series)?.parse::<f64>().ok());
+        assert!(value > Some(0.0), "{series}{value:?}");
+    }
+    assert!(!text.contains("command=\"put\""), "the gateway's own frames do not count again");
+    assert!(!text.contains("sunstar_group_"));
+    assert!(node.ask("/metrics?groups=1").1.contains("sunstar_group_is_leader{group=\"g1\"} 1"));
+}
+
+#[test]
+fn one_node_tells_of_the_problems_of_another() {
+    let mut cluster = Cluster::start(Shape { nodes: 3, smp: 1 });
+    await_health(&cluster);
+    let [n1, n2, _] = cluster.all() else { unreachable!() };
+    n2.allow_descriptors(48);
+    let overview = await_problem(n1, "connections_high");
+    assert_eq!(overview["nodes"][1]["load"]["cores"][0]["replicas"], 4, "{overview}");
+    let (code, health) = n2.ask("/health");
+    assert!(code == 200 && health.contains("may open 48 files"), "{health}");
+    assert!(n2.ask("/metrics").1.contains(r#"{rule="connections_high",severity="warning"} 1"#));
+    wait_until("`ctl health` warns and succeeds", || {
+        let (code, health) = ctl(&cluster, &["health"]);
+        code == 0 && health["warnings"].to_string().contains("connections_high on n2")
+    });
+
+    cluster.node(1).kill();
+    let overview = await_problem(cluster.node(0), "node_down");
+    assert!(!overview["problems"].to_string().contains("connections_high"), "{overview}");
+}
+
+fn await_problem(node: &Node, rule: &str) -> Value {
+    wait_for(rule, || {
+        let overview: Value = serde_json::from_str(&node.ask("/overview").1).ok()?;
+        overview["problems"].as_array()?.iter().any(|it| it["rule"] == rule).then_some(overview)
+    })
+}
