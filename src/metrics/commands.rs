@@ -5,18 +5,11 @@ use std::collections::BTreeMap;
 use crate::histogram::Histogram;
 use crate::report::CoreMeters;
 
-/// Native outcomes that are ordinary answers, or that the client library handles by itself.
-const ORDINARY_OUTCOMES: &[&str] = &[
-    "ok",
-    "not_found",
-    "compare_failed",
-    "aborted",
-    "not_leader",
-    "wrong_group",
-    "wrong_slot",
-    "superseded",
-    "reply_full",
-];
+/// Native outcomes that are ordinary answers.
+const ANSWERS: &[&str] = &["ok", "not_found", "compare_failed", "aborted"];
+
+/// Native outcomes that only make the client library send the command again.
+const DETOURS: &[&str] = &["not_leader", "wrong_group", "wrong_slot", "superseded", "reply_full"];
 
 /// Redis errors that only redirect.
 const REDIRECTS: &[&str] = &["MOVED", "ASK"];
@@ -37,7 +30,7 @@ pub(crate) struct Commands {
 impl Commands {
     pub(crate) fn add(&mut self, core: &CoreMeters) {
         for (command, outcome, count) in core.native.outcomes() {
-            if !ORDINARY_OUTCOMES.contains(&outcome.as_str()) {
+            if !ANSWERS.iter().chain(DETOURS).any(|it| *it == outcome) {
                 *self.errors.entry(outcome.clone()).or_default() += count;
             }
             *self.outcomes.entry(("native", command, outcome)).or_default() += count;
@@ -65,8 +58,11 @@ impl Commands {
         }
     }
 
+    /// Without redirects: clients that look for a leader in vain must not pass for throughput.
     pub(crate) fn count(&self) -> u64 {
-        self.outcomes.values().sum()
+        let counts = self.outcomes.iter().filter(|((.., it), _)| !DETOURS.contains(&it.as_str()));
+        let redirects = REDIRECTS.iter().filter_map(|code| self.redis_errors.get(*code));
+        counts.map(|(_, count)| count).sum::<u64>().saturating_sub(redirects.sum())
     }
 
     pub(crate) fn error_count(&self) -> u64 {

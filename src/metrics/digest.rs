@@ -22,8 +22,8 @@ pub struct Digest {
     pub(crate) load: Load,
     /// The groups that it leads.
     pub(crate) groups: Vec<Leadership>,
-    /// The slots that these are still to receive.
-    pub(crate) arriving: Vec<SlotRange>,
+    /// The slots that these are still to receive or to give up.
+    pub(crate) in_transit: Vec<SlotRange>,
     /// The first few of each rule.
     pub(crate) problems: Vec<Problem>,
     /// The full number for each rule that has any.
@@ -126,7 +126,7 @@ impl Digest {
             replicas: core.status.groups.len(),
             leads: core.meters.led.len(),
         };
-        let arriving = report.cores.iter().flat_map(|core| &core.meters.arriving);
+        let in_transit = report.cores.iter().flat_map(|core| &core.meters.in_transit);
         Self {
             load: Load {
                 version: report.version.to_owned(),
@@ -135,7 +135,7 @@ impl Digest {
                 cores: report.cores.iter().map(core).collect(),
             },
             groups: report.led().map(Leadership::of).collect(),
-            arriving: arriving.map(|run| (run.first, run.last, run.group)).collect(),
+            in_transit: in_transit.map(|run| (run.first, run.last, run.group)).collect(),
             ..Self::default()
         }
     }

@@ -108,7 +108,8 @@ impl Monitor {
                 .replica(it.group)
                 .is_none_or(|old| (old.term, old.leader) != (it.term, Some(it.leader)))
         });
-        let groups: Vec<_> = led.map(|members| members.group).collect();
+        let mut groups: Vec<_> = led.map(|members| members.group).collect();
+        groups.sort_unstable();
         if !groups.is_empty() {
             self.note(now, Severity::Notice, format!("became leader of {}", rules::named(&groups)));
         }

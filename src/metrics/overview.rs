@@ -50,7 +50,7 @@ pub struct Overview {
     nodes: Vec<NodeRow>,
     groups: Vec<GroupRow>,
     slots: Vec<SlotRange>,
-    arriving: Vec<SlotRange>,
+    in_transit: Vec<SlotRange>,
     /// Oldest first, at equal distances; without rates where no node has a sample.
     history: Vec<(u64, Option<Rates>)>,
     /// Newest first.
@@ -90,7 +90,6 @@ impl Survey {
     pub fn overview(&self) -> Overview {
         let (parts, at_ms) = (self.parts(), self.wall.0 / 1_000);
         let (problems, abridged) = self.problems(&parts);
-        let arriving = current(&parts).flat_map(|digest| &digest.arriving);
         Overview {
             node: self.node,
             cluster: format!("{:016x}", self.cluster.0),
@@ -106,7 +105,7 @@ impl Survey {
             nodes: self.map.nodes.iter().map(|it| self.node_row(it, parts.get(&it.id))).collect(),
             groups: self.group_rows(&parts),
             slots: self.map.ranges(),
-            arriving: arriving.copied().collect(),
+            in_transit: in_transit(&parts),
             history: history(&parts, at_ms),
             events: events(&parts),
         }
@@ -197,6 +196,20 @@ impl Part {
 
 fn current(parts: &Parts) -> impl Iterator<Item = &Digest> {
     parts.values().filter_map(Part::current)
+}
+
+/// Both ends report a move, because either may have no leader. Their ranges overlap.
+fn in_transit(parts: &Parts) -> Vec<SlotRange> {
+    let mut ranges: Vec<_> = current(parts).flat_map(|it| it.in_transit.iter().copied()).collect();
+    ranges.sort_unstable();
+    ranges.dedup_by(|&mut (first, last, group), (_, end, owner)| {
+        let joins = group == *owner && first <= end.saturating_add(1);
+        if joins {
+            *end = last.max(*end);
+        }
+        joins
+    });
+    ranges
 }
 
 fn history(parts: &Parts, now_ms: u64) -> Vec<(u64, Option<Rates>)> {

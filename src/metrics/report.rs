@@ -103,8 +103,8 @@ pub struct CoreMeters {
     pub redis_clients: usize,
     /// The groups that it leads.
     pub led: Vec<GroupMembers>,
-    /// The slots that these are still to receive.
-    pub arriving: Vec<SlotRun>,
+    /// The slots that these are still to receive or to give up.
+    pub in_transit: Vec<SlotRun>,
 }
 
 /// Another node, as this one sees it.

@@ -55,7 +55,7 @@ impl HealthCommand {
     pub(crate) fn run(&self) -> ExitCode {
         show(self.every, || match self.look() {
             Ok(findings) => findings.with(self.problems()).shown(self.as_json),
-            Err(why) => Shown::unanswered(&why, self.as_json),
+            Err(why) => Shown::unanswered(&self.explained(why), self.as_json),
         })
     }
 
@@ -82,6 +82,16 @@ impl HealthCommand {
         }
         findings.troubles.extend(self.troubles_at_nodes());
         Ok(findings)
+    }
+
+    /// The shard master is silent while its disks hang, but the nodes can still say so.
+    fn explained(&self, why: Unanswered) -> Unanswered {
+        match (why, self.problems().first()) {
+            (Unanswered::Silent(cause), Some(worst)) => {
+                Unanswered::Silent(format!("{cause}; {}", worst.message))
+            }
+            (why, _) => why,
+        }
     }
 
     /// What can be said while the shard master takes no questions.

@@ -61,7 +61,7 @@ impl Core {
             redis: gateway.map(Gateway::totals).unwrap_or_default(),
             redis_clients: gateway.map_or(0, Gateway::clients),
             led: self.reactor.groups_led().collect(),
-            arriving: self.reactor.arriving_slots().collect(),
+            in_transit: self.reactor.slots_in_transit().collect(),
         }
     }
 }

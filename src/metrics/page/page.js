@@ -141,9 +141,9 @@ function showSlots() {
   const owners = [...byOwner(overview.slots)].sort(([a], [b]) => a - b);
   const area = ([group, ranges]) =>
     svg("path", { fill: colourOf(group), d: bars(ranges, 0, 9) }, svg("title", {}, `g${group}: ${rangesText(ranges)}`));
-  fill("slots", [...owners.map(area), svg("path", { id: "moving", fill: "#000", d: bars(overview.arriving, 3, 3) })]);
+  fill("slots", [...owners.map(area), svg("path", { fill: "#000", d: bars(overview.in_transit, 3, 3) })]);
   fill("legend", owners.length > LEGEND_SHOWN ? [] : owners.map(([group]) => groupLabel(group, `g${group}`, true)));
-  const moves = [...byOwner(overview.arriving)].map(([group, ranges]) => `${rangesText(ranges)} to g${group}`);
+  const moves = [...byOwner(overview.in_transit)].map(([group, ranges]) => `${rangesText(ranges)} to g${group}`);
   const text = moves.length ? `A black stripe marks slots in transit: ${abridged(moves, 6, "; ")}.` : "No slots are in transit.";
   fill("moves", [new Text(`${count(SLOTS_PER_ROW)} slots per row. ${text}`)]);
 }
@@ -179,7 +179,8 @@ function showGroups() {
 
 // Pairs of node and lag. Without a leader's report, only the shard map's members are known.
 function membersOf({ led, members }) {
-  return led?.lags ?? members.map((node) => [node, 0]);
+  const isDown = (node) => overview.nodes.some((it) => it.node === node && it.up === false);
+  return led?.lags ?? members.map((node) => [node, isDown(node) ? null : 0]);
 }
 
 function groupRow(group, ranges) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use sunstar_base::{ClusterId, NodeId, Term, WallTime};
+use sunstar_base::{ClusterId, GroupId, NodeId, Term, WallTime};
 use sunstar_peering::ClockOffset;
 
 use super::{map, observe, peer};
@@ -13,6 +13,7 @@ use crate::{Digest, PeerReport, Survey};
 fn busy(samples: u64) -> Digest {
     let mut digests = observe(samples, |it, n| {
         it.commands.outcomes.insert(("native", "get".to_owned(), "ok".to_owned()), 100 * n);
+        it.commands.outcomes.insert(("native", "get".to_owned(), "not_leader".to_owned()), 9 * n);
         it.report.peers[1].up = false;
     });
     digests.pop().unwrap()
@@ -54,6 +55,15 @@ fn the_leader_with_the_highest_term_is_shown() {
     (newer.groups[0].leader, newer.groups[0].term) = (NodeId(2), Term(9));
     let overview = overview(busy(1), vec![(peer(2), newer.encode()), (peer(3), busy(1).encode())]);
     assert_eq!(overview["groups"][1]["led"]["leader"], 2);
+}
+
+#[test]
+fn a_move_that_both_ends_report_is_shown_once() {
+    let (g1, g2) = (GroupId(1), GroupId(2));
+    let giver = Digest { in_transit: vec![(0, 99, g1), (100, 109, g2)], ..busy(1) };
+    let taker = Digest { in_transit: vec![(40, 59, g1)], ..busy(1) };
+    let overview = overview(giver, vec![(peer(2), taker.encode())]);
+    assert_eq!(overview["in_transit"], json!([[0, 99, 1], [100, 109, 2]]));
 }
 
 #[test]

@@ -50,10 +50,11 @@ impl Reactor {
         self.replicas.iter().filter(|replica| replica.is_here()).map(Replica::view)
     }
 
-    /// The slots that groups led here are still to receive, each run with its new owner.
-    pub fn arriving_slots(&self) -> impl Iterator<Item = SlotRun> {
+    /// The slots that groups led here are still to receive or to give up, each run with its owner by the map.
+    pub fn slots_in_transit(&self) -> impl Iterator<Item = SlotRun> {
         let led = self.replicas.iter().filter(|replica| replica.is_leader());
-        led.flat_map(|it| runs_of(it.slots.arriving().iter().map(|&slot| (slot, it.group))))
+        let sets = led.flat_map(|it| [it.slots.arriving(), it.slots.leaving()]);
+        sets.flat_map(|set| runs_of(set.iter().map(|&slot| (slot, self.core.map.group_of(slot)))))
     }
 
     fn statuses(&self, with_hash: bool) -> Vec<GroupStatus> {
