@@ -1,0 +1,124 @@
+"""The status page in a real Chromium."""
+
+import contextlib
+
+from cluster import PATIENCE_S, Cluster, check, program, wait_for
+
+MARKUP = "<img/src/onerror=alert(1)>"
+# Chromium calls its vendor for updates and statistics unless it is told not to, and no name needs to resolve.
+OFFLINE = ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-quic",
+           "--disable-gpu", "--no-first-run", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*"]
+
+
+@contextlib.contextmanager
+def open_tab():
+    # Imported here, so that the checks without a browser do not need it.
+    from playwright.sync_api import sync_playwright
+
+    with sync_playwright() as playwright:
+        with contextlib.closing(playwright.chromium.launch(executable_path=program("chromium"), args=OFFLINE)) as browser:
+            tab = browser.new_page(viewport={"width": 1280, "height": 900})
+            tab.set_default_timeout(PATIENCE_S * 1000)
+            yield tab
+
+
+def shows(tab, selector, text=""):
+    """Waits for an element with this text, and returns all its text."""
+    return tab.locator(selector, has_text=text).first.inner_text()
+
+
+def check_page(options):
+    """Takes the status page through its states in Chromium."""
+    with Cluster(options.sunstar, smp=2, groups=6) as cluster, open_tab() as tab:
+        def look(name):
+            check(tab.evaluate("document.documentElement.scrollWidth <= innerWidth"), f"{name}: the page is too wide")
+            if options.screenshots:
+                tab.screenshot(path=options.screenshots / f"{name}.png", full_page=True)
+
+        errors, requests, home = [], set(), f"http://{cluster[1].admin}/"
+        tab.on("pageerror", lambda error: errors.append(error))
+        tab.on("request", lambda request: requests.add(request.url))
+        cluster.start()
+        cluster.load("--rate 200 --workload mixed --keys 2000")
+        wait_for("some history", lambda: sum(bool(rates) for _, rates in cluster[1].json("/overview")["history"]) > 3)
+        tab.goto(home)
+        check_healthy(tab, look)
+        check_keyboard(tab)
+        check_made_up(tab, look, cluster[1].json("/overview"))
+        check_failures(tab, look, cluster)
+        check(not errors, errors)
+        check(requests == {home, f"{home}overview"}, requests)
+    print("the page works")
+
+
+def check_healthy(tab, look):
+    check(tab.locator("figure path").first.get_attribute("d").count("L") >= 3, "history from before the page opened")
+    shows(tab, "#verdict", "Healthy")
+    shows(tab, "#summary", "3 of 3 nodes up, 7 of 7 groups")
+    check(tab.locator(".cores span").count() == 6, "every core of every node")
+    backgrounds = set()
+    for scheme in ("dark", "light"):
+        tab.emulate_media(color_scheme=scheme)
+        backgrounds.add(tab.evaluate("getComputedStyle(document.body).backgroundColor"))
+        look(f"healthy-{scheme}")
+    check(len(backgrounds) == 2, "dark mode has its own colours")
+
+
+def check_keyboard(tab):
+    tab.keyboard.press("Tab")
+    tab.keyboard.press("Enter")
+    wait_for("the page pauses", lambda: tab.title().startswith("Paused"))
+    for key in ("Space", "Tab", "Tab", *"16383"):
+        tab.keyboard.press(key)
+    check(tab.locator("#groups th").all_inner_texts() == ["g6"], "the filter finds a slot's group")
+    wait_for("the page resumes", lambda: not tab.title().startswith("Paused"))
+    check(tab.evaluate("document.activeElement.id") == "filter", "a refresh keeps the focus")
+    tab.keyboard.press("Escape")
+
+
+def check_made_up(tab, look, overview):
+    """The largest cluster, with markup in every text. No real one fits on a test machine."""
+    node, group = overview["nodes"][0], overview["groups"][1]
+    cores = [node["load"]["cores"][0] | {"busy_percent": core * 100 // 15} for core in range(16)]
+    load = node["load"] | {"cores": cores, "version": MARKUP}
+    problem = dict.fromkeys(("rule", "message", "remedy"), MARKUP * 8) | {"severity": "notice", "nodes": [*range(1, 257)]}
+    overview |= {
+        "cluster": MARKUP,
+        "nodes": [node | {"node": it + 1, "address": MARKUP, "load": load} for it in range(256)],
+        "groups": [group | {"group": it + 1, "name": f"g{it + 1}"} for it in range(4096)],
+        "slots": [[4 * it, 4 * it + 3, it + 1] for it in range(4096)],
+        "events": [overview["events"][0] | {"text": f"`{MARKUP}`"}],
+        "problems": [problem],
+    }
+    tab.route("**/overview", lambda route: route.fulfill(json=overview))
+    for selector in ("#identity", "#nodes", "#events", "#problems"):
+        shows(tab, selector, MARKUP)
+    shows(tab, "#groups-note", "200 of 4,096")
+    check(tab.locator("img").count() == 0, "markup stays text")
+    look("large")
+    tab.unroute("**/overview")
+
+
+def check_failures(tab, look, cluster):
+    cluster.ctl("group set g3 n2,n3")
+    cluster[3].kill()
+    cluster.ctl("move 1000-1999 --to g3")
+    shows(tab, "#verdict", "Critical")
+    shows(tab, "#problems", "n3 is down")
+    shows(tab, "#problems", "g3 has no leader")
+    cluster.ctl("move 6000-6999 --to g1")
+    shows(tab, "#moves", "1000–1999 to g3; 6000–6999 to g1")
+    shows(tab, "#groups tr:first-child", "n3 down")
+    look("critical")
+    tab.set_viewport_size({"width": 340, "height": 700})
+    tab.emulate_media(color_scheme="dark")
+    look("critical-narrow")
+    tab.set_viewport_size({"width": 800, "height": 700})
+    cluster[1].kill()
+    shows(tab, "#verdict", "No answer")
+    look("no-answer")
+    cluster[1].start()
+    cluster[3].start()
+    shows(tab, "#verdict", "Warning")
+    shows(tab, "#problems", "g3 has 2 of 3 replicas")
+    look("warning")
