@@ -95,6 +95,8 @@ pub struct CoreMeters {
     pub dropped_clients: u64,
     /// Connections closed for malformed frames or a refused handshake.
     pub protocol_errors: u64,
+    /// Its share of the counters in the node's [`SecurityReport`].
+    pub refusals: SecurityReport,
     /// Commands of native clients.
     pub native: NativeCounts,
     /// Commands of Redis clients.
@@ -151,7 +153,7 @@ pub struct SecurityReport {
     pub failed_logins: u64,
     /// Commands refused for lack of permission.
     pub denied_commands: u64,
-    /// TLS handshakes that failed.
+    /// TLS handshakes that failed, and plain connections that were refused.
     pub failed_handshakes: u64,
 }
 

@@ -10,10 +10,11 @@ import resource
 import shutil
 import signal
 import socket
+import ssl
 import time
 
 import faults
-from cluster import CLIENT_PORT, PEER_PORT, REDIS_PORT, Cluster, Node, new_host, run, wait_for
+from cluster import ADMIN_PORT, CLIENT_PORT, PEER_PORT, REDIS_PORT, Cluster, Node, new_host, run, wait_for
 
 Case = collections.namedtuple("Case", "title rule shape cause arguments")
 CASES = []
@@ -436,3 +437,67 @@ def wrong_port(cluster, port, request):
 
     cluster.start()
     cluster.repeat(0.3, call)
+
+
+# Security
+
+
+@trouble("no_password", {"The Redis port is open to other hosts without a password": []}, size=1)
+def exposed(cluster):
+    # Only this process's own network can reach it.
+    cluster[1].start(resp_addr="0.0.0.0:7998")
+
+
+def start_with_tls(cluster, days):
+    """Plain connections stay allowed, so that the checks need no certificate."""
+    def issue(name, lifetime, *options):
+        certificate, key = cluster.folder / f"{name}.crt", cluster.folder / f"{name}.key"
+        run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "group:P-256", "-noenc", "-days", lifetime,
+            "-subj", f"/CN={name}", "-keyout", key, "-out", certificate, *options)
+        return certificate, key
+
+    authority, authority_key = issue("ca", 365, "-addext", "keyUsage=keyCertSign")
+    for node in cluster.nodes:
+        certificate, key = issue(node.name, days if node is cluster.nodes[-1] else 365, "-CA", authority, "-CAkey", authority_key,
+                                 "-addext", "basicConstraints=CA:FALSE", "-addext", f"subjectAltName=IP:{node.host}")
+        node.start(tls_cert_file=certificate, tls_key_file=key, tls_ca_file=authority, tls_mode="prefer")
+    wait_for("n1 is ready", lambda: cluster[1].json("/health")["healthy"])
+
+
+@trouble("certificate_expiring", {"One node's certificate expires in ten days": [10]})
+@trouble("certificate_expiring", {"The only node's certificate expires tomorrow": [1]}, size=1)
+def certificate_ages(cluster, days):
+    start_with_tls(cluster, days)
+
+
+@trouble("certificate_expired", {"A certificate expires while its node runs": []}, size=1)
+def certificate_expires(cluster):
+    clock = faults.fake_clock(cluster[1])
+    start_with_tls(cluster, 30)
+    clock.write_text("+31d")
+
+
+@trouble("handshakes_failing", {"A Redis client does not trust the authority": [REDIS_PORT],
+                                "A scraper does not trust the authority": [ADMIN_PORT]}, size=1)
+def authority_unknown(cluster, port):
+    start_with_tls(cluster, 365)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    cluster.repeat(0.3, lambda: context.wrap_socket(cluster[1].connect(port), server_hostname=cluster[1].host))
+
+
+def act_as_user(cluster, *commands):
+    cluster.start()
+    wait_for("the user exists", lambda: cluster[1].redis("ACL SETUSER app on >secret ~app:* +get").startswith(b"+OK"))
+    cluster.repeat(0.5, lambda: cluster[1].redis(*commands))
+
+
+@trouble("logins_failing", {"An application has an outdated password": ["app old"],
+                            "An application logs in as an unknown user": ["nobody secret"]}, size=1)
+def login_fails(cluster, credentials):
+    act_as_user(cluster, f"AUTH {credentials}")
+
+
+@trouble("commands_denied", {"A user lacks the right to a command": ["SET app:1 x"],
+                             "A user lacks the right to a key": ["GET other:1"]}, size=1, smp=2)
+def right_missing(cluster, command):
+    act_as_user(cluster, "AUTH app secret", command)

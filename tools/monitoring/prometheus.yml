@@ -17,9 +17,9 @@ scrape_configs:
     # params:
     #   groups: ["1"]
 
-    # Once the cluster has a password:
+    # Once the cluster has a password, for a user with the right +info:
     # basic_auth:
-    #   username: default
+    #   username: prometheus
     #   password_file: /etc/prometheus/sunstar-password
 
     # With TLS:

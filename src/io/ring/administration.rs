@@ -3,7 +3,7 @@
 use std::net::TcpStream;
 use std::sync::Arc;
 
-use sunstar_metrics::{PeerReport, RefusedReport, SecurityReport, Survey};
+use sunstar_metrics::{PeerReport, RefusedReport, Survey};
 
 use super::core::Core;
 use super::gate::EditAsker;
@@ -151,7 +151,7 @@ impl Core {
             stall_max_ms: cores.iter().map(|core| core.stall_max_ms).max().unwrap_or(0),
             peers: self.peer_reports().collect(),
             refused: self.peering.incarnations().refused(self.now).map(refused).collect(),
-            security: SecurityReport::default(),
+            security: self.security_report(&cores),
             map,
             cores,
         }

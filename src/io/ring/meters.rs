@@ -3,11 +3,12 @@
 use std::cell::Cell;
 
 use rustix::time::{ClockId, clock_gettime};
-use sunstar_metrics::{CoreMeters, Requests};
+use sunstar_metrics::{CoreMeters, CoreReport, Requests, SecurityReport};
 
 use super::core::Core;
 use super::role::{CloseReason, Role};
 use super::sockets::Token;
+use crate::acl::Reason;
 use crate::base::{ConnectionId, Micros};
 use crate::peering::Ending;
 use crate::resp::Gateway;
@@ -57,11 +58,33 @@ impl Core {
             oldest_log_write: self.disk.timer.oldest(),
             dropped_clients: self.meters.dropped_clients,
             protocol_errors: self.meters.protocol_errors,
+            refusals: self.refusals(),
             native: self.meters.requests.counts().clone(),
             redis: gateway.map(Gateway::totals).unwrap_or_default(),
             redis_clients: gateway.map_or(0, Gateway::clients),
             led: self.reactor.groups_led().collect(),
             in_transit: self.reactor.slots_in_transit().collect(),
+        }
+    }
+
+    pub(super) fn security_report(&self, cores: &[CoreReport]) -> SecurityReport {
+        let refusals = || cores.iter().map(|core| core.meters.refusals);
+        SecurityReport {
+            open: self.is_exposed(),
+            certificate_expires_at: self.gate.security.tls.as_ref().map(|tls| tls.expires_at),
+            failed_logins: refusals().map(|it| it.failed_logins).sum(),
+            denied_commands: refusals().map(|it| it.denied_commands).sum(),
+            failed_handshakes: refusals().map(|it| it.failed_handshakes).sum(),
+        }
+    }
+
+    fn refusals(&self) -> SecurityReport {
+        let log = &self.gate.guard.borrow().log;
+        SecurityReport {
+            failed_logins: log.total(Reason::Auth),
+            denied_commands: log.total(Reason::Command) + log.total(Reason::Key),
+            failed_handshakes: self.gate.handshakes.failed,
+            ..SecurityReport::default()
         }
     }
 }
