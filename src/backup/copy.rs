@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use sunstar_base::{Slot, WallTime};
 use sunstar_wire::backup::{BackupStep, FETCH_SLOTS_MAX, Fetch, Fetched, IMAGE_LIFETIME};
 
-use crate::chain::{Chain, Cut, Identity, PART_BYTES, Writer};
+use crate::chain::{Chain, Cut, Damage, Identity, PART_BYTES, Writer};
 use crate::cut::{Cutter, Moment};
 use crate::host::{BackupError, Host, Progress, Question, Replica, ask};
 
@@ -56,7 +56,7 @@ impl Backup {
         self.copy(host, &moment)?;
         let dates = Slot::all().zip(&moment.holders).map(|(slot, holder)| (slot, holder.1));
         let cut = self.writer.push_cut(moment.time, dates.collect());
-        let cut = cut.map_err(|damage| BackupError::Transient(damage.to_string()))?;
+        let cut = cut.map_err(|damage| BackupError::Fatal(damage.to_string()))?;
         self.flush(host)?;
         self.cutter.keep(host, 1);
         Ok(cut)
@@ -118,7 +118,7 @@ impl Backup {
         let fetched = Fetched::parse(response).map_err(|error| source.failed(error))?;
         let mut whole_bytes = 0;
         for bytes in fetched.pieces {
-            let piece = self.writer.push_piece(bytes).map_err(|damage| source.failed(damage))?;
+            let piece = self.writer.push_piece(bytes).map_err(|damage| corrupt(source, &damage))?;
             task.piece = if piece.is_last { 0 } else { piece.number + 1 };
             whole_bytes += if piece.from == 0 { bytes.len() } else { 0 };
             if self.writer.buffered() >= PART_BYTES {
@@ -141,4 +141,10 @@ impl Backup {
         let (number, bytes) = self.writer.seal();
         host.store(number, bytes)
     }
+}
+
+/// Frames have checksums, so the fault is in the source's memory. Another attempt would meet it again, for ever.
+fn corrupt(source: Replica, damage: &Damage) -> BackupError {
+    let cause = source.failed(damage);
+    BackupError::Fatal(format!("{cause}; restart that node, then run the command again"))
 }

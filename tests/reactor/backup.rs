@@ -5,7 +5,7 @@ mod world;
 
 use sunstar::base::{GroupId, Micros};
 use sunstar::wire::backup::{BackupStep, IMAGE_LIFETIME};
-use sunstar_backup::{Host, Question, Replica};
+use sunstar_backup::{BackupError, Host, Question, Replica};
 
 use self::world::World;
 
@@ -20,9 +20,11 @@ fn storm(mut world: World) -> Result<(), String> {
     let mut backup = world.open_backup();
     world.is_stormy = true;
     for _ in 0..25 {
-        // After a failure the program is sometimes restarted.
-        if backup.add_cut(&mut world).is_err() && world.random.bool() {
-            backup = world.open_backup();
+        match backup.add_cut(&mut world) {
+            Err(BackupError::Fatal(cause)) => panic!("{cause}"),
+            // After a failure the program is sometimes restarted.
+            Err(_) if world.random.bool() => backup = world.open_backup(),
+            _ => {}
         }
         world.run(20);
     }
@@ -62,6 +64,15 @@ fn a_restarted_backup_copies_only_the_keys_that_changed() {
         assert!((least..most).contains(&copied), "{copied} bytes");
     }
     assert_eq!(world.check_cuts(), Ok(()));
+}
+
+#[test]
+fn a_value_that_does_not_match_its_hash_ends_the_backup() {
+    let mut world = World::new(1);
+    world.run(100);
+    world.corrupts_values = true;
+    let result = world.open_backup().add_cut(&mut world);
+    assert!(matches!(result, Err(BackupError::Fatal(_))), "{result:?}");
 }
 
 #[test]

@@ -29,6 +29,8 @@ pub(super) struct World {
     pub(super) is_stormy: bool,
     /// The planted mistake: every read seems to confirm its image.
     pub(super) forges_reads: bool,
+    /// Fetched values have a flipped bit, as if from a node's faulty memory.
+    pub(super) corrupts_values: bool,
     pinned: BTreeMap<Replica, Index>,
     counters: Vec<Counter>,
     parts: Vec<Vec<u8>>,
@@ -47,6 +49,7 @@ impl World {
             random: fastrand::Rng::with_seed(seed),
             is_stormy: false,
             forges_reads: false,
+            corrupts_values: false,
             pinned: BTreeMap::new(),
             counters: (1..=8).map(Counter::new).collect(),
             parts: Vec::new(),
@@ -258,6 +261,11 @@ impl Host for World {
             let mut response = Response::of(&parse_reply(&frame).expect("a reply"))?;
             if self.forges_reads {
                 self.forge(question, &mut response);
+            }
+            if let (_, Question::Step(_, BackupStep::Fetch(_))) = question
+                && let [_, _, .., last] = &mut response.value[..]
+            {
+                *last ^= u8::from(self.corrupts_values);
             }
             Ok(response)
         };
