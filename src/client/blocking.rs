@@ -26,6 +26,7 @@ use sunstar_base::{Micros, Time};
 
 use super::access::Access;
 use super::answer::{Answer, At, ClientError};
+use super::collections::{Request, RequestError};
 use super::command::{Command, CommandError};
 use super::core::{Core, Counters};
 use super::multi::{Multi, MultiAnswer};
@@ -206,6 +207,23 @@ impl Client {
     pub fn query(&mut self, key: &[u8], arguments: &[&[u8]]) -> Result<At<Reply>, ClientError> {
         let call = call_of(arguments);
         self.execute(Command::Call { key, call: &call, reads: true })?.into_reply()
+    }
+
+    /// Executes a typed command on a [collection](super::collections).
+    ///
+    /// # Errors
+    /// If the command failed, was rejected, or its outcome is unknown.
+    pub fn run<T>(&mut self, mut request: Request<'_, T>) -> Result<At<T>, RequestError> {
+        request.start();
+        loop {
+            let outcome = self.execute(request.command());
+            let Some(answer) = request.advance(outcome)? else { continue };
+            if request.release(&answer) {
+                // It leaves with the next command. No caller has ticket 0.
+                _ = self.core.submit(self.clock.now(), 0, request.command());
+            }
+            return request.result(answer);
+        }
     }
 
     /// Executes commands on keys of one slot, all of them or none.

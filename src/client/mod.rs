@@ -45,6 +45,7 @@ pub mod asynchronous;
 mod batch;
 pub mod blocking;
 mod channel;
+pub mod collections;
 mod command;
 mod completions;
 pub mod core;

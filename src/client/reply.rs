@@ -9,11 +9,11 @@ pub enum Reply {
     Error(String),
     /// A number.
     Integer(i64),
-    /// Bytes.
+    /// Bytes, or a floating-point number as text.
     Bulk(Vec<u8>),
     /// Nothing.
     Null,
-    /// Values in order.
+    /// Values in order, or the members of a set.
     Array(Vec<Self>),
     /// Pairs in order.
     Map(Vec<(Self, Self)>),
@@ -39,13 +39,15 @@ impl Reply {
             b'+' => Self::Simple(words()),
             b'-' => Self::Error(words()),
             b':' => Self::Integer(words().parse().ok()?),
+            b',' => Self::Bulk(text.to_vec()),
             b'_' => Self::Null,
+            b'*' if text == b"-1" => Self::Null,
             b'$' => {
                 let (content, rest) = bytes.split_at_checked(count()?)?;
                 *bytes = rest.strip_prefix(b"\r\n")?;
                 Self::Bulk(content.to_vec())
             }
-            b'*' => {
+            b'*' | b'~' => {
                 let values = (0..count()?).map(|_| Self::take(bytes, depth));
                 Self::Array(values.collect::<Option<_>>()?)
             }

@@ -8,12 +8,17 @@ use std::hash::BuildHasher;
 use super::options::Options;
 
 /// Replaces [`Options::SEED_UNSET`] with a random seed; keeps any other.
-#[expect(clippy::disallowed_types, reason = "std's only source of the system's randomness")]
 pub(super) fn seeded(options: Options) -> Options {
     if options.seed != Options::SEED_UNSET {
         return options;
     }
-    Options { seed: std::hash::RandomState::new().hash_one(0_u8), ..options }
+    Options { seed: random(), ..options }
+}
+
+/// A number that nobody can predict.
+#[expect(clippy::disallowed_types, reason = "std's only source of the system's randomness")]
+pub(super) fn random() -> u64 {
+    std::hash::RandomState::new().hash_one(0_u8)
 }
 
 #[cfg(test)]

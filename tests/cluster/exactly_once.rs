@@ -1,6 +1,7 @@
 //! A hundred thousand increments by clients that lose replies, while leaders die and counters move from
 //! group to group: each happens exactly once.
 
+mod collections;
 #[cfg(feature = "tokio")]
 mod tokio_client;
 

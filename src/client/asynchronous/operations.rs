@@ -96,6 +96,25 @@ macro_rules! operations {
             let call = call_of(arguments);
             self.execute(Command::Call { key, call: &call, reads: true }).await?.into_reply()
         }
+
+        /// Executes a typed command on a [collection](super::collections).
+        ///
+        /// # Errors
+        /// If the command failed, was rejected, or its outcome is unknown.
+        pub async fn run<T>(
+            &self,
+            mut request: super::collections::Request<'_, T>,
+        ) -> Result<At<T>, super::collections::RequestError> {
+            request.start();
+            loop {
+                let outcome = self.execute(request.command()).await;
+                let Some(answer) = request.advance(outcome)? else { continue };
+                if request.release(&answer) {
+                    drop(self.execute(request.command()));
+                }
+                return request.result(answer);
+            }
+        }
     };
 }
 
