@@ -14,10 +14,12 @@
 
 mod cache;
 mod client;
+mod collections;
 mod connection;
 mod ledger;
 mod order;
 mod request;
 
 pub(super) use client::RedisClient;
+pub(super) use collections::Collections;
 pub(super) use ledger::Ledger;

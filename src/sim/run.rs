@@ -25,7 +25,7 @@ use sunstar_history::Outcome;
 use super::client::{Client, Records, owner};
 use super::faults::Tally;
 use super::plan::Plan;
-use super::redis::{Ledger, RedisClient};
+use super::redis::{Collections, Ledger, RedisClient};
 use super::siege::{Besieger, Siege};
 use super::verdict::{Commands, Failure, Limits, Report};
 use super::workload::OPEN_WRITES_MAX;
@@ -73,6 +73,7 @@ struct Run<'a, 'b> {
     world: World,
     clients: BTreeMap<u64, Client>,
     redis_clients: BTreeMap<u64, RedisClient>,
+    collections: Collections,
     ledger: Ledger,
     /// Of the next client; zero is the run itself.
     next_client: u64,
@@ -121,6 +122,7 @@ impl<'a, 'b> Run<'a, 'b> {
             world,
             clients: BTreeMap::new(),
             redis_clients: BTreeMap::new(),
+            collections: Collections::default(),
             ledger: Ledger::default(),
             next_client: RUN + 1,
             busy: false,
@@ -134,6 +136,7 @@ impl<'a, 'b> Run<'a, 'b> {
     }
 
     fn all_phases(&mut self) -> Result<(), Failure> {
+        self.add_collection_clients();
         match self.limits.siege {
             Some(kind) => self.siege(kind)?,
             None => self.storm()?,
@@ -146,6 +149,7 @@ impl<'a, 'b> Run<'a, 'b> {
         self.drain()?;
         self.settle()?;
         self.probe_redis()?;
+        self.audit_collections()?;
         self.judge()
     }
 
@@ -393,7 +397,8 @@ mod tests {
 
     #[test]
     fn redis_clients_meet_all_that_is_checked() {
-        let mut missing = vec!["aborted", "committed", "invalidation", "moved", "repeated"];
+        let mut missing =
+            vec!["aborted", "committed", "invalidation", "moved", "repeated", "woken"];
         let found = (0..30).filter(|&seed| Plan::of(seed).doors.is_some()).any(|seed| {
             let report = run_once(seed);
             assert_eq!(report.failure, None, "seed {seed}");

@@ -124,15 +124,7 @@ impl RedisClient {
             if connection.cache.as_mut().is_some_and(|cache| cache.audit(node, world, ledger)) {
                 connection.ask("PING", Awaited::Pong);
             }
-            let sends = connection.is_established && !connection.output.is_empty();
-            if sends {
-                let (id, bytes) = (connection.id, std::mem::take(&mut connection.output));
-                world
-                    .out
-                    .trace
-                    .say(now, || format!("Redis {id} to {node}: {}", bytes.escape_ascii()));
-                world.send_intact(id, &bytes);
-            }
+            let sends = connection.flush(node, world);
             // A machine that is switched off for good never resets its connections.
             let is_gone = world.nodes[&node].standing == Standing::Retired;
             if is_gone || sends && habits.is_some() && self.random.u32(..MISHAP_IN) == 0 {
@@ -162,12 +154,8 @@ impl RedisClient {
         let now = world.now();
         match happened {
             Happened::Connected { .. } => connection.is_established = true,
-            Happened::Received { bytes, connection: id } => {
-                world
-                    .out
-                    .trace
-                    .say(now, || format!("Redis {id} from {node}: {}", bytes.escape_ascii()));
-                connection.input.extend_from_slice(bytes);
+            Happened::Received { bytes, .. } => {
+                connection.receive(node, bytes, world);
                 while let Some((awaited, replies)) = self.connection(node).poll(ledger) {
                     self.replied((node, now), awaited, &replies, ledger)?;
                 }

@@ -2,13 +2,14 @@
 
 use std::collections::VecDeque;
 
-use sunstar_base::ConnectionId;
+use sunstar_base::{ConnectionId, NodeId};
 use sunstar_client::Reply;
 use sunstar_wire::resp::Token;
 
 use super::cache::Cache;
 use super::ledger::Ledger;
 use super::request::{Form, Request, encode};
+use crate::world::World;
 
 /// A connection to one node.
 #[derive(Debug, Default)]
@@ -16,8 +17,8 @@ pub(super) struct Connection {
     pub(super) id: ConnectionId,
     /// Until then `output` is held back, so nothing on it is in doubt.
     pub(super) is_established: bool,
-    pub(super) output: Vec<u8>,
-    pub(super) input: Vec<u8>,
+    output: Vec<u8>,
+    input: Vec<u8>,
     /// What was sent, each with its number of replies.
     pub(super) awaited: VecDeque<(Awaited, usize)>,
     /// Those that the first has so far.
@@ -51,6 +52,23 @@ impl Connection {
     pub(super) fn send(&mut self, request: Request) {
         let count = request.encode(&mut self.output);
         self.awaited.push_back((Awaited::Request(request), count));
+    }
+
+    /// Sends the output if it can, and returns whether it did.
+    pub(super) fn flush(&mut self, node: NodeId, world: &mut World) -> bool {
+        let sends = self.is_established && !self.output.is_empty();
+        if sends {
+            let (id, now, bytes) = (self.id, world.now(), std::mem::take(&mut self.output));
+            world.out.trace.say(now, || format!("Redis {id} to {node}: {}", bytes.escape_ascii()));
+            world.send_intact(id, &bytes);
+        }
+        sends
+    }
+
+    pub(super) fn receive(&mut self, node: NodeId, bytes: &[u8], world: &mut World) {
+        let (id, now) = (self.id, world.now());
+        world.out.trace.say(now, || format!("Redis {id} from {node}: {}", bytes.escape_ascii()));
+        self.input.extend_from_slice(bytes);
     }
 
     /// Whether a key is watched. Another transaction would end that.

@@ -72,6 +72,8 @@ impl Run<'_, '_> {
         for number in numbers {
             self.end_client(number);
         }
+        self.collections.feed();
+        self.drain_collections()?;
         self.drain_redis()
     }
 

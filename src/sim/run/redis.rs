@@ -4,7 +4,8 @@ use sunstar_base::Micros;
 use sunstar_history::Operation;
 
 use super::Run;
-use crate::redis::RedisClient;
+use crate::redis::{Collections, RedisClient};
+use crate::siege::Siege;
 use crate::verdict::Failure;
 use crate::workload::REDIS_LIST;
 use crate::world::Happened;
@@ -24,8 +25,10 @@ impl Run<'_, '_> {
     }
 
     pub(super) fn handle_redis(&mut self, number: u64, happened: &Happened) -> Result<(), Failure> {
-        let Some(client) = self.redis_clients.get_mut(&number) else { return Ok(()) };
-        let handled = client.handle(happened, &mut self.world, &mut self.ledger);
+        let handled = match self.redis_clients.get_mut(&number) {
+            Some(client) => client.handle(happened, &mut self.world, &mut self.ledger),
+            None => self.collections.handle(number, happened, &mut self.world, &mut self.ledger),
+        };
         handled.map_err(|(what, detail)| self.failure(what, detail))?;
         // All of them: one's reply can begin the audit of another's cache.
         self.serve_redis_clients();
@@ -65,8 +68,31 @@ impl Run<'_, '_> {
         }
     }
 
+    /// Not where a group is lost for good: these clients never give up.
+    pub(super) fn add_collection_clients(&mut self) {
+        if self.plan.doors.is_some() && self.limits.siege != Some(Siege::Loss) {
+            self.collections =
+                Collections::new(&mut self.next_client, &mut self.random, &mut self.world);
+        }
+    }
+
+    pub(super) fn drain_collections(&mut self) -> Result<(), Failure> {
+        let until = self.world.now() + ANSWERED_WITHIN;
+        self.go_on_while(until, |run| run.collections.outstanding().is_some())?;
+        self.collections.outstanding().map_or(Ok(()), |command| {
+            Err(self.failure("a command on a collection gets no reply", command.clone()))
+        })
+    }
+
+    pub(super) fn audit_collections(&mut self) -> Result<(), Failure> {
+        self.collections.audit();
+        self.drain_collections()?;
+        self.collections.check().map_err(|(what, detail)| self.failure(what, detail))
+    }
+
     fn serve_redis_clients(&mut self) {
         let habits = self.busy.then_some(&self.plan.redis_habits);
+        self.collections.serve(habits.map(|it| it.pause_us / 2), &mut self.world);
         for client in self.redis_clients.values_mut() {
             client.serve(habits, &mut self.world, &self.ledger);
             self.records.append(&mut client.records);

@@ -1,0 +1,158 @@
+//! A collection that only one client uses, so that every reply is known in advance.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use fastrand::Rng;
+
+/// Elements that one command adds while the collection is filled.
+const BULK: usize = 360;
+
+/// The sizes at which filling stops: within the small encoding, and beyond it.
+const SIZES: [usize; 3] = [0, 1, 1_000];
+
+/// One collection. Elements, fields, values and scores are numbers.
+#[derive(Debug)]
+pub(super) struct Model {
+    /// Its first letter says the type, as in the names of commands.
+    key: &'static str,
+    size: usize,
+    list: VecDeque<u64>,
+    /// The value of each field, the score of each member, or zero in a set.
+    map: BTreeMap<u64, u64>,
+}
+
+impl Model {
+    pub(super) fn new(key: &'static str, random: &mut Rng) -> Self {
+        let size = SIZES[random.usize(..SIZES.len())];
+        Self { key, size, list: VecDeque::new(), map: BTreeMap::new() }
+    }
+
+    /// A command that cannot fail.
+    pub(super) fn choose(&self, random: &mut Rng) -> String {
+        let (add, others): (_, &[_]) = match &self.key[..1] {
+            "h" => ("HSET", &["HINCRBY old new", "HDEL old", "HGET old"]),
+            "l" => {
+                ("RPUSH", &["LPUSH new", "LPOP", "RPOP", "LSET at new", "LREM 0 old", "LINDEX at"])
+            }
+            "s" => ("SADD", &["SREM old", "SPOP"]),
+            _ => ("ZADD", &["ZINCRBY new old", "ZREM old", "ZPOPMIN", "ZRANK old"]),
+        };
+        let width = if matches!(add, "HSET" | "ZADD") { 2 } else { 1 };
+        let pattern = match random.u8(..40) {
+            _ if self.len() < self.size => add.to_owned() + &" new".repeat(width * BULK),
+            choice if choice < 12 || self.len() == 0 => add.to_owned() + &" new".repeat(width),
+            12 if random.bool() => "DEL".to_owned(),
+            13 => return self.read_all(),
+            _ => others[random.usize(..others.len())].to_owned(),
+        };
+        let at = random.usize(..self.len().max(1));
+        let word = |word| match word {
+            // Of equal length, so that their bytes sort as the numbers do.
+            "new" => random.u64(10_000_000..100_000_000).to_string(),
+            "old" => {
+                self.list.iter().chain(self.map.keys()).nth(at).expect("not empty").to_string()
+            }
+            "at" => at.to_string(),
+            _ => word.to_owned(),
+        };
+        let mut words: Vec<_> = pattern.split(' ').map(word).collect();
+        words.insert(1, self.key.to_owned());
+        words.join(" ")
+    }
+
+    pub(super) fn read_all(&self) -> String {
+        let key = self.key;
+        match &key[..1] {
+            "h" => format!("HGETALL {key}"),
+            "l" => format!("LRANGE {key} 0 -1"),
+            "s" => format!("SMEMBERS {key}"),
+            _ => format!("ZRANGE {key} 0 -1 WITHSCORES"),
+        }
+    }
+
+    /// Applies a command whose reply held the numbers `told`. Fails with those that it should have held.
+    pub(super) fn apply(&mut self, command: &str, mut told: Vec<u64>) -> Result<(), Vec<u64>> {
+        let (name, rest) = command.split_once(' ').expect("it has a key");
+        let numbers: Vec<u64> = rest.split(' ').filter_map(|word| word.parse().ok()).collect();
+        match name {
+            "HGETALL" => told.as_chunks_mut::<2>().0.sort_unstable(),
+            "SMEMBERS" => told.sort_unstable(),
+            _ => {}
+        }
+        let expected = if name == "DEL" {
+            (self.list, self.map) = Default::default();
+            vec![1]
+        } else if self.key.starts_with('l') {
+            self.apply_to_list(name, &numbers)
+        } else {
+            self.apply_to_map(name, if name == "SPOP" { &told } else { &numbers })
+        };
+        if told == expected { Ok(()) } else { Err(expected) }
+    }
+
+    fn apply_to_list(&mut self, name: &str, numbers: &[u64]) -> Vec<u64> {
+        let (before, index) = (self.len(), |at| usize::try_from(at).expect("an index"));
+        match (name, numbers) {
+            ("RPUSH", _) => self.list.extend(numbers),
+            ("LPUSH", &[new]) => self.list.push_front(new),
+            ("LPOP", _) => return Vec::from_iter(self.list.pop_front()),
+            ("RPOP", _) => return Vec::from_iter(self.list.pop_back()),
+            ("LINDEX", &[at]) => return vec![self.list[index(at)]],
+            ("LRANGE", _) => return self.list.clone().into(),
+            ("LSET", &[at, new]) => {
+                self.list[index(at)] = new;
+                return Vec::new();
+            }
+            ("LREM", &[_, old]) => {
+                self.list.retain(|&element| element != old);
+                return vec![(before - self.len()) as u64];
+            }
+            _ => unreachable!("{name} {numbers:?}"),
+        }
+        vec![self.len() as u64]
+    }
+
+    fn apply_to_map(&mut self, name: &str, numbers: &[u64]) -> Vec<u64> {
+        let (before, pairs) = (self.len(), numbers.as_chunks().0.iter());
+        match (name, numbers) {
+            ("HSET", _) => self.map.extend(pairs.map(|&[field, value]| (field, value))),
+            ("ZADD", _) => self.map.extend(pairs.map(|&[score, member]| (member, score))),
+            ("SADD", _) => self.map.extend(numbers.iter().map(|&member| (member, 0))),
+            ("HDEL" | "SREM" | "ZREM", [old]) => _ = self.map.remove(old),
+            ("HINCRBY", &[old, delta]) | ("ZINCRBY", &[delta, old]) => {
+                return vec![*self.map.entry(old).and_modify(|value| *value += delta).or_default()];
+            }
+            ("HGET", [old]) => return vec![self.map[old]],
+            ("HGETALL", _) => {
+                return self.map.iter().flat_map(|(&field, &value)| [field, value]).collect();
+            }
+            ("SMEMBERS", _) => return self.map.keys().copied().collect(),
+            ("SPOP", _) => {
+                // Any member is right; zero stands for one.
+                let popped = numbers.first().and_then(|member| self.map.remove_entry(member));
+                return vec![popped.unwrap_or_default().0];
+            }
+            ("ZRANGE", _) => return self.ranked().concat(),
+            ("ZRANK", &[old]) => {
+                return vec![self.ranked().iter().take_while(|it| it[0] != old).count() as u64];
+            }
+            ("ZPOPMIN", _) => {
+                let first = self.ranked()[0];
+                self.map.remove(&first[0]);
+                return first.into();
+            }
+            _ => unreachable!("{name} {numbers:?}"),
+        }
+        vec![self.len().abs_diff(before) as u64]
+    }
+
+    fn ranked(&self) -> Vec<[u64; 2]> {
+        let mut all: Vec<_> = self.map.iter().map(|(&member, &score)| [member, score]).collect();
+        all.sort_by_key(|&[_, score]| score);
+        all
+    }
+
+    fn len(&self) -> usize {
+        self.list.len() + self.map.len()
+    }
+}
