@@ -64,9 +64,11 @@ impl Connection {
                 let rest = self.received.split_off(end);
                 return Ok(std::mem::replace(&mut self.received, rest));
             }
-            match self.stream.read(&mut buffer)? {
-                0 => return Err(ErrorKind::UnexpectedEof.into()),
-                count => self.received.extend_from_slice(&buffer[..count]),
+            match self.stream.read(&mut buffer) {
+                Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
+                // A read with a timeout fails so when the process is stopped and continued.
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                count => self.received.extend_from_slice(&buffer[..count?]),
             }
         }
     }

@@ -9,6 +9,7 @@
 //! Exit code 0: there is no difference. The same seed makes the same lines.
 
 mod acl;
+mod collections;
 mod connection;
 mod exceptions;
 mod grammar;
@@ -34,6 +35,9 @@ struct Arguments {
     /// How many commands.
     #[arg(long, default_value_t = 10_000, value_name = "COUNT")]
     lines: usize,
+    /// How many more on hashes, lists, sets, sorted sets and what builds on them.
+    #[arg(long, default_value_t = 20_000, value_name = "COUNT")]
+    collection_lines: usize,
     /// Which ones.
     #[arg(long, default_value_t = 1, value_name = "NUMBER")]
     seed: u64,
@@ -83,7 +87,9 @@ fn perform(arguments: &Arguments) -> Result<BTreeMap<String, Difference>, Troubl
     let servers = Servers::start(&arguments.redis)?;
     let (mut node, mut redis) = (servers.node()?, servers.redis()?);
     let served = node.names()?;
-    if let Some(name) = served.iter().find(|name| !grammar::covers(name)) {
+    if let Some(name) =
+        served.iter().find(|name| !grammar::covers(name) && !collections::covers(name))
+    {
         return Err(Trouble::Uncovered(name.clone()));
     }
     let mut grammar = Grammar::new(arguments.seed, &arguments.only);
@@ -129,6 +135,14 @@ fn perform(arguments: &Arguments) -> Result<BTreeMap<String, Difference>, Troubl
         }
     }
     println!("{compared} commands compared, {excepted} answers differ for a reason");
+    if arguments.only.is_empty() {
+        collections::compare(
+            &servers,
+            arguments.seed,
+            arguments.collection_lines,
+            &mut differences,
+        )?;
+    }
     Ok(differences)
 }
 
