@@ -1,6 +1,95 @@
-//! Commands on estimates of distinct elements.
+//! `PFADD`, `PFCOUNT`, `PFMERGE` and `PFDEBUG`, on strings that Redis can read and write too.
+//!
+//! Redis' `PFCOUNT` caches its result in the string. Here it is a read and changes nothing, so it always computes.
 
-use super::commands::Row;
+mod sketch;
 
-/// By name.
-pub(super) const ROWS: &[Row] = &[];
+use sketch::{Flaw, REGISTERS, Sketch, describe_runs};
+
+use super::commands::{Row, third};
+use super::failure::{Failure, fixed, worded};
+use super::keyspace::Keyspace;
+use super::reply::Reply;
+use super::work;
+
+pub(super) const ROWS: &[Row] = &[
+    third("PFADD", add),
+    third("PFCOUNT", count),
+    third("PFDEBUG", debug),
+    third("PFMERGE", merge),
+];
+
+/// Merging one sketch takes about as long as visiting so many elements of a collection.
+const MERGE_WORK: usize = 250;
+
+fn add(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<(), Failure> {
+    let value = space.value(args[1])?;
+    let mut sketch = decode(value)?;
+    let changed =
+        args[2..].iter().fold(value.is_none(), |changed, element| sketch.add(element) || changed);
+    if changed {
+        let bytes = sketch.encode();
+        space.put_keeping(args[1], &bytes);
+    }
+    reply.integer(changed.into());
+    Ok(())
+}
+
+fn count(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<(), Failure> {
+    reply.integer(union(space, &args[1..])?.estimate());
+    Ok(())
+}
+
+fn merge(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<(), Failure> {
+    let bytes = union(space, &args[1..])?.encode();
+    space.put_keeping(args[1], &bytes);
+    reply.ok();
+    Ok(())
+}
+
+/// `PFDEBUG GETREG | DECODE | ENCODING | TODENSE key`.
+fn debug(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<(), Failure> {
+    let value = space.value(args[2])?.ok_or(fixed("ERR The specified key does not exist"))?;
+    let mut sketch = decode(Some(value))?;
+    let (action, was_sparse) = (args[1].to_ascii_uppercase(), !sketch.is_dense());
+    match &action[..] {
+        b"ENCODING" => reply.simple(if was_sparse { "sparse" } else { "dense" }),
+        b"DECODE" if was_sparse => reply.bulk(describe_runs(value).as_bytes()),
+        b"DECODE" => return Err(fixed("ERR HLL encoding is not sparse")),
+        b"TODENSE" => reply.integer(was_sparse.into()),
+        b"GETREG" => {
+            let mut values = vec![0; REGISTERS.into()];
+            sketch.each(|index, value| values[usize::from(index)] = value);
+            reply.array(values.len());
+            for value in values {
+                reply.integer(value.into());
+            }
+        }
+        _ => {
+            let action = String::from_utf8_lossy(args[1]);
+            return Err(worded(format!("ERR Unknown PFDEBUG subcommand '{action:.128}'")));
+        }
+    }
+    if was_sparse && matches!(&action[..], b"TODENSE" | b"GETREG") {
+        sketch.make_dense();
+        let bytes = sketch.encode();
+        space.put_keeping(args[2], &bytes);
+    }
+    Ok(())
+}
+
+fn union<'a>(space: &'a Keyspace<'_>, keys: &[&[u8]]) -> Result<Sketch<'a>, Failure> {
+    work::check(keys.len() * MERGE_WORK)?;
+    let mut union = decode(space.look_up_value(keys[0])?)?;
+    for key in &keys[1..] {
+        union.merge(&decode(space.look_up_value(key)?)?);
+    }
+    Ok(union)
+}
+
+fn decode(value: Option<&[u8]>) -> Result<Sketch<'_>, Failure> {
+    value.map_or(Ok(Sketch::EMPTY), Sketch::decode).map_err(|flaw| match flaw {
+        Flaw::Foreign => fixed("WRONGTYPE Key is not a valid HyperLogLog string value."),
+        Flaw::Corrupt => fixed("INVALIDOBJ Corrupted HLL object detected"),
+    })
+}

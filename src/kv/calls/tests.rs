@@ -2,6 +2,7 @@
 
 mod blocking;
 mod collections;
+mod recorded;
 
 use std::collections::BTreeMap;
 

@@ -1,0 +1,203 @@
+//! The arguments of a search, checked in the order in which Redis reports their errors.
+
+use super::sphere::{Area, Point};
+use crate::calls::arguments::integer;
+use crate::calls::failure::{Failure, NOT_A_FLOAT, SYNTAX, fixed, worded};
+use crate::calls::float;
+use crate::collection::Collection;
+
+type Words<'a> = &'a [&'a [u8]];
+
+#[derive(Default)]
+pub(super) struct Query<'a> {
+    /// These two can be absent only if the key is.
+    pub(super) centre: Option<Point>,
+    pub(super) area: Option<Area>,
+    /// In metres.
+    pub(super) unit: f64,
+    pub(super) ascends: Option<bool>,
+    pub(super) count: Option<usize>,
+    /// The search stops at `count` members, whether or not they are the nearest.
+    pub(super) takes_any: bool,
+    pub(super) details: Details,
+    /// Where the result is stored instead of being returned.
+    pub(super) target: Option<&'a [u8]>,
+    pub(super) stores_distances: bool,
+    is_from_member: bool,
+}
+
+/// What is returned beside each name.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Details {
+    pub(super) distance: bool,
+    pub(super) hash: bool,
+    pub(super) point: bool,
+}
+
+impl Details {
+    pub(super) fn count(self) -> usize {
+        usize::from(self.distance) + usize::from(self.hash) + usize::from(self.point)
+    }
+}
+
+impl<'a> Query<'a> {
+    pub(super) fn read(args: Words<'a>, index: &Collection<'_>) -> Result<Self, Failure> {
+        let mut query = Self::default();
+        let mut options = &args[query.read_positional(args, index)?..];
+        while let [option, values @ ..] = options {
+            options = &values[query.read_option(args[0], option, values, index)?..];
+        }
+        query.check(args[0]).map(|()| query)
+    }
+
+    /// Returns where the options begin.
+    fn read_positional(
+        &mut self,
+        args: Words<'a>,
+        index: &Collection<'_>,
+    ) -> Result<usize, Failure> {
+        match args[0] {
+            b"GEOSEARCH" => Ok(2),
+            b"GEOSEARCHSTORE" => {
+                self.target = Some(args[1]);
+                Ok(3)
+            }
+            b"GEORADIUS" | b"GEORADIUS_RO" => {
+                self.centre = Some(read_point(args[2], args[3])?);
+                self.read_circle(args[4], args[5]).map(|()| 6)
+            }
+            _ if index.is_empty() => Ok(5),
+            _ => {
+                self.read_member(args[2], index)?;
+                self.read_circle(args[3], args[4]).map(|()| 5)
+            }
+        }
+    }
+
+    /// Returns how many of the values belong to the option.
+    fn read_option(
+        &mut self,
+        name: &[u8],
+        option: &[u8],
+        values: Words<'a>,
+        index: &Collection<'_>,
+    ) -> Result<usize, Failure> {
+        let option = option.to_ascii_uppercase();
+        match (&option[..], values) {
+            (b"WITHDIST", _) => self.details.distance = true,
+            (b"WITHHASH", _) => self.details.hash = true,
+            (b"WITHCOORD", _) => self.details.point = true,
+            (b"ANY", _) => self.takes_any = true,
+            (b"ASC" | b"DESC", _) => self.ascends = Some(option == b"ASC"),
+            (b"STOREDIST", _) if name == b"GEOSEARCHSTORE" => self.stores_distances = true,
+            (b"COUNT", [count, ..]) => {
+                let count = usize::try_from(integer(count)?).ok();
+                self.count =
+                    Some(count.filter(|&it| it > 0).ok_or(fixed("ERR COUNT must be > 0"))?);
+                return Ok(1);
+            }
+            _ if name.starts_with(b"GEOSEARCH") => return self.read_place(&option, values, index),
+            (b"STORE" | b"STOREDIST", [target, ..]) if !name.ends_with(b"_RO") => {
+                (self.target, self.stores_distances) = (Some(*target), option == b"STOREDIST");
+                return Ok(1);
+            }
+            _ => return Err(SYNTAX),
+        }
+        Ok(0)
+    }
+
+    /// The same for the centre and area of `GEOSEARCH`. Each may be repeated, but only in the same form.
+    fn read_place(
+        &mut self,
+        option: &[u8],
+        values: Words<'a>,
+        index: &Collection<'_>,
+    ) -> Result<usize, Failure> {
+        match (option, values, self.area) {
+            (b"FROMMEMBER", [member, ..], _) if self.is_from_member || self.centre.is_none() => {
+                self.read_member(member, index).map(|()| 1)
+            }
+            (b"FROMLONLAT", [longitude, latitude, ..], _) if !self.is_from_member => {
+                self.centre = Some(read_point(longitude, latitude)?);
+                Ok(2)
+            }
+            (b"BYRADIUS", [radius, unit, ..], None | Some(Area::Circle { .. })) => {
+                self.read_circle(radius, unit).map(|()| 2)
+            }
+            (b"BYBOX", [width, height, unit, ..], None | Some(Area::Box { .. })) => {
+                self.read_box(width, height, unit).map(|()| 3)
+            }
+            _ => Err(SYNTAX),
+        }
+    }
+
+    fn read_member(&mut self, member: &[u8], index: &Collection<'_>) -> Result<(), Failure> {
+        (self.centre, self.is_from_member) = (index.score(member).map(Point::of_score), true);
+        if self.centre.is_none() && !index.is_empty() {
+            return Err(fixed("ERR could not decode requested zset member"));
+        }
+        Ok(())
+    }
+
+    fn read_circle(&mut self, radius: &[u8], unit: &[u8]) -> Result<(), Failure> {
+        let radius = float::read(radius).ok_or(fixed("ERR need numeric radius"))?;
+        if radius < 0.0 {
+            return Err(fixed("ERR radius cannot be negative"));
+        }
+        self.unit = read_unit(unit)?;
+        self.area = Some(Area::Circle { radius: radius * self.unit });
+        Ok(())
+    }
+
+    fn read_box(&mut self, width: &[u8], height: &[u8], unit: &[u8]) -> Result<(), Failure> {
+        let width = float::read(width).ok_or(fixed("ERR need numeric width"))?;
+        let height = float::read(height).ok_or(fixed("ERR need numeric height"))?;
+        if width < 0.0 || height < 0.0 {
+            return Err(fixed("ERR height or width cannot be negative"));
+        }
+        self.unit = read_unit(unit)?;
+        self.area = Some(Area::Box { width: width * self.unit, height: height * self.unit });
+        Ok(())
+    }
+
+    fn check(&self, name: &[u8]) -> Result<(), Failure> {
+        let name = String::from_utf8_lossy(name);
+        let is_search = name.starts_with("GEOSEARCH");
+        let missing =
+            |what| Err(worded(format!("ERR exactly one of {what} can be specified for {name}")));
+        if self.target.is_some() && self.details.count() > 0 {
+            let what = if is_search { &name } else { "STORE option in GEORADIUS" };
+            Err(worded(format!(
+                "ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
+            )))
+        } else if is_search && self.centre.is_none() && !self.is_from_member {
+            missing("FROMMEMBER or FROMLONLAT")
+        } else if is_search && self.area.is_none() {
+            missing("BYRADIUS and BYBOX")
+        } else if self.takes_any && self.count.is_none() {
+            Err(fixed("ERR the ANY argument requires COUNT argument"))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+pub(super) fn read_point(longitude: &[u8], latitude: &[u8]) -> Result<Point, Failure> {
+    let (longitude, latitude) =
+        float::read(longitude).zip(float::read(latitude)).ok_or(NOT_A_FLOAT)?;
+    let point = Some(Point { longitude, latitude }).filter(|point| point.is_valid());
+    point.ok_or_else(|| {
+        worded(format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}"))
+    })
+}
+
+/// A unit's length in metres.
+pub(super) fn read_unit(unit: &[u8]) -> Result<f64, Failure> {
+    match &unit.to_ascii_lowercase()[..] {
+        b"m" => Ok(1.0),
+        b"km" => Ok(1_000.0),
+        b"ft" => Ok(0.3048),
+        b"mi" => Ok(1_609.34),
+        _ => Err(fixed("ERR unsupported unit provided. please use M, KM, FT, MI")),
+    }
+}

@@ -1,0 +1,209 @@
+//! Points on the Earth, their scores, and the ranges of scores that cover an area.
+//!
+//! A score is a geohash: 26 bits each of longitude and latitude, interleaved. Its prefixes name the cells of ever
+//! finer grids, so a cell is one range of scores. Constants and the order of cells are those of Redis 7.2, because
+//! clients see both. Trigonometry comes from `libm`, which gives every replica the same bits.
+
+use std::ops::Range;
+
+const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
+/// Half of the equator in the Web Mercator projection.
+const MERCATOR_M: f64 = 20_037_726.37;
+const RADIANS_PER_DEGREE: f64 = std::f64::consts::PI / 180.0;
+
+/// Bits of each coordinate in a score.
+const BITS: u32 = 26;
+
+const LONGITUDE: Axis = Axis(180.0);
+const LATITUDE: Axis = Axis(85.051_128_78);
+
+/// A cell and its neighbours, as steps east and north.
+const AROUND: [(i32, i32); 9] =
+    [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
+
+/// In degrees.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Point {
+    pub(super) longitude: f64,
+    pub(super) latitude: f64,
+}
+
+/// An area around a centre, in metres.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Area {
+    Circle { radius: f64 },
+    Box { width: f64, height: f64 },
+}
+
+/// A coordinate, by its greatest magnitude.
+#[derive(Clone, Copy)]
+struct Axis(f64);
+
+/// What an area spans of one coordinate.
+struct Extent {
+    axis: Axis,
+    centre: f64,
+    reach: f64,
+}
+
+impl Point {
+    /// The centre of the cell that a score names.
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "saturates")]
+    pub(super) fn of_score(score: f64) -> Self {
+        let hash = score as u64;
+        Self {
+            longitude: LONGITUDE.centre(gather(hash >> 1)),
+            latitude: LATITUDE.centre(gather(hash)),
+        }
+    }
+
+    pub(super) fn is_valid(self) -> bool {
+        self.longitude.abs() <= LONGITUDE.0 && self.latitude.abs() <= LATITUDE.0
+    }
+
+    /// Its score.
+    pub(super) fn hash(self) -> u64 {
+        interleave(LONGITUDE.cell(self.longitude, BITS), LATITUDE.cell(self.latitude, BITS))
+    }
+
+    /// The standard geohash, whose latitudes reach the poles. A score has bits for ten of its letters.
+    pub(super) fn geohash(self) -> [u8; 11] {
+        const LETTERS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
+        let hash =
+            interleave(LONGITUDE.cell(self.longitude, BITS), Axis(90.0).cell(self.latitude, BITS));
+        std::array::from_fn(|at| LETTERS[(hash >> 2 << 5 >> (50 - 5 * at) & 31) as usize])
+    }
+
+    /// In metres, by the haversine formula.
+    pub(super) fn distance(self, other: Self) -> f64 {
+        let (from, to) = (radians(self.latitude), radians(other.latitude));
+        let across = libm::sin((radians(other.longitude) - radians(self.longitude)) / 2.0);
+        if across == 0.0 {
+            return EARTH_RADIUS_M * (to - from).abs();
+        }
+        let along = libm::sin((to - from) / 2.0);
+        let haversine = along * along + libm::cos(from) * libm::cos(to) * across * across;
+        // Rounding can exceed 1 between antipodes, and NaN must not become a score.
+        2.0 * EARTH_RADIUS_M * libm::asin(libm::sqrt(haversine.min(1.0)))
+    }
+}
+
+impl Area {
+    /// The distance of `point` from `centre`, if it is inside.
+    pub(super) fn distance_within(self, centre: Point, point: Point) -> Option<f64> {
+        match self {
+            Self::Circle { radius } => Some(centre.distance(point)).filter(|&it| it <= radius),
+            Self::Box { width, height } => {
+                let corner = Point { latitude: point.latitude, ..centre };
+                (corner.distance(centre) <= height / 2.0 && point.distance(corner) <= width / 2.0)
+                    .then(|| centre.distance(point))
+            }
+        }
+    }
+
+    /// Up to nine disjoint ranges of scores in which to look for its points.
+    pub(super) fn cover(self, centre: Point) -> Vec<Range<u64>> {
+        let (across, along, radius) = match self {
+            Self::Circle { radius } => (radius, radius, radius),
+            Self::Box { width, height } => {
+                (width / 2.0, height / 2.0, libm::hypot(width, height) / 2.0)
+            }
+        };
+        let reach = along / EARTH_RADIUS_M / RADIANS_PER_DEGREE;
+        let rows = Extent { axis: LATITUDE, centre: centre.latitude, reach };
+        // The edge nearer to the pole spans the most degrees.
+        let narrowing = libm::cos(radians(centre.latitude.abs() + reach));
+        let reach = across / EARTH_RADIUS_M / narrowing / RADIANS_PER_DEGREE;
+        let columns = Extent { axis: LONGITUDE, centre: centre.longitude, reach };
+        let mut bits = grid_for(radius, centre.latitude);
+        if bits > 1 && (rows.exceeds_neighbours(bits) || columns.exceeds_neighbours(bits)) {
+            bits -= 1;
+        }
+        let mut ranges = Vec::new();
+        for (east, north) in AROUND {
+            let hash = interleave(columns.neighbour(east, bits), rows.neighbour(north, bits));
+            let range = hash << (2 * (BITS - bits))..(hash + 1) << (2 * (BITS - bits));
+            let is_reached = bits == 1 || columns.reaches(east, bits) && rows.reaches(north, bits);
+            if is_reached && !ranges.contains(&range) {
+                ranges.push(range);
+            }
+        }
+        ranges
+    }
+}
+
+impl Axis {
+    /// Which of 2^`bits` cells holds a coordinate.
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "at most 2^26")]
+    fn cell(self, degrees: f64, bits: u32) -> u32 {
+        ((degrees + self.0) / (2.0 * self.0) * f64::from(1 << bits)) as u32
+    }
+
+    fn edges(self, cell: u32, bits: u32) -> Range<f64> {
+        let edge = |cell: f64| cell / f64::from(1 << bits) * (2.0 * self.0) - self.0;
+        edge(f64::from(cell))..edge(f64::from(cell) + 1.0)
+    }
+
+    fn centre(self, cell: u32) -> f64 {
+        let edges = self.edges(cell, BITS);
+        edges.start.midpoint(edges.end).min(self.0)
+    }
+}
+
+impl Extent {
+    /// The cell `step` away from the centre's; the grid wraps around.
+    fn neighbour(&self, step: i32, bits: u32) -> u32 {
+        let cell = self.axis.cell(self.centre, bits);
+        if step == 0 { cell } else { cell.wrapping_add_signed(step) % (1 << bits) }
+    }
+
+    fn exceeds_neighbours(&self, bits: u32) -> bool {
+        let edges = |step| self.axis.edges(self.neighbour(step, bits), bits);
+        edges(1).end < self.centre + self.reach || edges(-1).start > self.centre - self.reach
+    }
+
+    fn reaches(&self, step: i32, bits: u32) -> bool {
+        let own = self.axis.edges(self.neighbour(0, bits), bits);
+        match step {
+            1 => own.end <= self.centre + self.reach,
+            -1 => own.start >= self.centre - self.reach,
+            _ => true,
+        }
+    }
+}
+
+/// The bits of a grid whose cells are about as wide as a circle. Cells narrow towards the poles.
+fn grid_for(radius: f64, latitude: f64) -> u32 {
+    let doublings =
+        (0..30).find(|&count| radius * f64::from(1 << count) >= MERCATOR_M).unwrap_or(30u32);
+    let coarser = 1 + u32::from(latitude.abs() > 66.0) + u32::from(latitude.abs() > 80.0);
+    doublings.saturating_sub(coarser).clamp(1, BITS)
+}
+
+fn radians(degrees: f64) -> f64 {
+    degrees * RADIANS_PER_DEGREE
+}
+
+/// For each power of two, alternating runs of so many bits.
+const STRIPES: [u64; 6] = [
+    0x5555_5555_5555_5555,
+    0x3333_3333_3333_3333,
+    0x0f0f_0f0f_0f0f_0f0f,
+    0x00ff_00ff_00ff_00ff,
+    0x0000_ffff_0000_ffff,
+    0x0000_0000_ffff_ffff,
+];
+
+fn interleave(odd: u32, even: u32) -> u64 {
+    let spread = |bits: u32| {
+        (0..5).rfold(u64::from(bits), |bits, at| (bits | bits << (1 << at)) & STRIPES[at])
+    };
+    spread(odd) << 1 | spread(even)
+}
+
+/// The even bits.
+fn gather(hash: u64) -> u32 {
+    let bits =
+        (0..5).fold(hash & STRIPES[0], |bits, at| (bits | bits >> (1 << at)) & STRIPES[at + 1]);
+    u32::try_from(bits).expect("masked")
+}

@@ -1,0 +1,300 @@
+//! The registers of a `HyperLogLog`, in the string format of Redis.
+//!
+//! ```text
+//! header  "HYLL" │ 0 dense, 1 sparse │ 3 unused │ cached count, 8 bytes little-endian; top bit: it is stale
+//! dense   16,384 registers of 6 bits, least significant bit first
+//! sparse  runs: 00llllll zeros │ 01llllll llllllll zeros │ 1vvvvvll of one value; each field is one less
+//! ```
+//!
+//! The estimator is Ertl's improved raw estimator. It needs only operations that IEEE 754 rounds exactly.
+
+use std::borrow::Cow;
+
+const INDEX_BITS: u32 = 14;
+pub(super) const REGISTERS: u16 = 1 << INDEX_BITS;
+/// The bits of a hash that remain for counting zeros.
+const RANK_BITS: usize = 64 - INDEX_BITS as usize;
+
+const HEADER: usize = 16;
+const DENSE_BYTES: usize = REGISTERS as usize * 6 / 8;
+const STALE: u64 = 1 << 63;
+
+/// Redis' default for `hll-sparse-max-bytes`.
+const SPARSE_BYTES_MAX: usize = 3_000;
+const SPARSE_VALUE_MAX: u8 = 32;
+
+/// Why a string cannot be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Flaw {
+    /// It has no valid header.
+    Foreign,
+    /// Its runs do not add up to all registers.
+    Corrupt,
+}
+
+/// The registers.
+#[derive(Debug)]
+pub(super) enum Sketch<'a> {
+    /// Index and value of those above zero, by index.
+    Sparse(Vec<(u16, u8)>),
+    Dense(Cow<'a, [u8]>),
+}
+
+impl<'a> Sketch<'a> {
+    pub(super) const EMPTY: Self = Self::Sparse(Vec::new());
+
+    pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, Flaw> {
+        match bytes.split_first_chunk::<HEADER>() {
+            Some(([b'H', b'Y', b'L', b'L', 0, ..], body)) if body.len() == DENSE_BYTES => {
+                Ok(Self::Dense(Cow::Borrowed(body)))
+            }
+            Some(([b'H', b'Y', b'L', b'L', 1, ..], body)) => {
+                decode_runs(body).map(Self::Sparse).ok_or(Flaw::Corrupt)
+            }
+            _ => Err(Flaw::Foreign),
+        }
+    }
+
+    /// The string, without a cached count. It is dense if a sparse one would be too long.
+    pub(super) fn encode(mut self) -> Vec<u8> {
+        let mut bytes = [*b"HYLL\0\0\0\0", STALE.to_le_bytes()].concat();
+        if let Self::Sparse(registers) = &self {
+            encode_runs(registers, &mut bytes);
+            if bytes.len() <= SPARSE_BYTES_MAX {
+                bytes[4] = 1;
+                return bytes;
+            }
+            bytes.truncate(HEADER);
+        }
+        bytes.extend_from_slice(self.make_dense());
+        bytes
+    }
+
+    pub(super) const fn is_dense(&self) -> bool {
+        matches!(self, Self::Dense(_))
+    }
+
+    /// Returns the packed registers.
+    pub(super) fn make_dense(&mut self) -> &mut Cow<'a, [u8]> {
+        if !self.is_dense() {
+            let mut packed = vec![0; DENSE_BYTES];
+            self.each(|index, value| set(&mut packed, index, value));
+            *self = Self::Dense(Cow::Owned(packed));
+        }
+        let Self::Dense(packed) = self else { unreachable!("converted above") };
+        packed
+    }
+
+    /// Counts an element, and returns whether a register changed.
+    #[expect(clippy::cast_possible_truncation, reason = "the low bits, and a count of bits")]
+    pub(super) fn add(&mut self, element: &[u8]) -> bool {
+        let hash = murmur(element);
+        let zeros = (hash >> INDEX_BITS | 1 << RANK_BITS).trailing_zeros();
+        self.raise(hash as u16 % REGISTERS, zeros as u8 + 1)
+    }
+
+    /// Becomes the sketch of the union.
+    pub(super) fn merge(&mut self, other: &Sketch<'_>) {
+        if other.is_dense() {
+            self.make_dense();
+        }
+        other.each(|index, value| _ = self.raise(index, value));
+    }
+
+    /// Visits index and value of each register above zero, by index.
+    pub(super) fn each(&self, mut visit: impl FnMut(u16, u8)) {
+        let visit = |(index, value)| visit(index, value);
+        match self {
+            Self::Sparse(registers) => registers.iter().copied().for_each(visit),
+            Self::Dense(packed) => {
+                let all = (0..REGISTERS).map(|index| (index, get(packed, index)));
+                all.filter(|&(_, value)| value > 0).for_each(visit);
+            }
+        }
+    }
+
+    /// The estimated number of distinct elements.
+    #[expect(clippy::cast_possible_truncation, reason = "saturates for forged registers")]
+    pub(super) fn estimate(&self) -> i64 {
+        const ALPHA: f64 = std::f64::consts::LOG2_E / 2.0;
+        let mut histogram = [0u16; 64];
+        self.each(|_, value| histogram[usize::from(value)] += 1);
+        let all = f64::from(REGISTERS);
+        let zeros = all - f64::from(histogram.iter().sum::<u16>());
+        let saturated = all * tau(1.0 - f64::from(histogram[RANK_BITS + 1]) / all);
+        let between = histogram[1..=RANK_BITS].iter().rev();
+        let sum = between.fold(saturated, |sum, &count| (sum + f64::from(count)) * 0.5);
+        libm::round(ALPHA * all * all / (sum + all * sigma(zeros / all))) as i64
+    }
+
+    fn raise(&mut self, index: u16, value: u8) -> bool {
+        if let Self::Sparse(registers) = self
+            && value <= SPARSE_VALUE_MAX
+            && registers.len() < SPARSE_BYTES_MAX
+        {
+            match registers.binary_search_by_key(&index, |register| register.0) {
+                Ok(at) if registers[at].1 >= value => return false,
+                Ok(at) => registers[at].1 = value,
+                Err(at) => registers.insert(at, (index, value)),
+            }
+            return true;
+        }
+        let packed = self.make_dense();
+        let rises = get(packed, index) < value;
+        if rises {
+            set(packed.to_mut(), index, value);
+        }
+        rises
+    }
+}
+
+/// The runs of a valid sparse string, as `PFDEBUG DECODE` shows them.
+pub(super) fn describe_runs(bytes: &[u8]) -> String {
+    let mut body = &bytes[HEADER..];
+    let runs = std::iter::from_fn(|| take_run(&mut body)).map(|run| match run {
+        (0, length @ ..=64) => format!("z:{length}"),
+        (0, length) => format!("Z:{length}"),
+        (value, length) => format!("v:{value},{length}"),
+    });
+    runs.collect::<Vec<_>>().join(" ")
+}
+
+/// Value and length of the first run.
+fn take_run(body: &mut &[u8]) -> Option<(u8, u16)> {
+    let first = *body.split_off_first()?;
+    Some(match first >> 6 {
+        0 => (0, u16::from(first) + 1),
+        1 => (0, u16::from_be_bytes([first & 63, *body.split_off_first()?]) + 1),
+        _ => ((first >> 2 & 31) + 1, u16::from(first & 3) + 1),
+    })
+}
+
+fn decode_runs(mut body: &[u8]) -> Option<Vec<(u16, u8)>> {
+    let (mut registers, mut next) = (Vec::with_capacity(body.len().min(SPARSE_BYTES_MAX)), 0);
+    while next < REGISTERS {
+        let (value, length) = take_run(&mut body)?;
+        if value > 0 {
+            registers.extend((next..next + length).map(|index| (index, value)));
+        }
+        next += length;
+    }
+    (next == REGISTERS && body.is_empty()).then_some(registers)
+}
+
+fn encode_runs(registers: &[(u16, u8)], out: &mut Vec<u8>) {
+    let zeros = |count: u16, out: &mut Vec<u8>| match count.checked_sub(1).map(u16::to_be_bytes) {
+        None => {}
+        Some([0, low @ ..64]) => out.push(low),
+        Some([high, low]) => out.extend([0x40 | high, low]),
+    };
+    let mut next = 0;
+    let runs = registers.chunk_by(|one, other| (one.0 + 1, one.1) == *other);
+    for run in runs.flat_map(|run| run.chunks(4)) {
+        let ((index, value), length) = (run[0], u8::try_from(run.len()).expect("at most 4"));
+        zeros(index - next, out);
+        out.push(0x80 | (value - 1) << 2 | (length - 1));
+        next = index + u16::from(length);
+    }
+    zeros(REGISTERS - next, out);
+}
+
+/// Four registers share three bytes: their offset, their value, and the shift of this register in it.
+fn locate(packed: &[u8], index: u16) -> (usize, u32, u16) {
+    let at = usize::from(index / 4) * 3;
+    (at, u32::from_le_bytes([packed[at], packed[at + 1], packed[at + 2], 0]), index % 4 * 6)
+}
+
+fn get(packed: &[u8], index: u16) -> u8 {
+    let (_, word, shift) = locate(packed, index);
+    (word >> shift & 63) as u8
+}
+
+fn set(packed: &mut [u8], index: u16, value: u8) {
+    let (at, word, shift) = locate(packed, index);
+    let word = word & !(63 << shift) | u32::from(value) << shift;
+    packed[at..at + 3].copy_from_slice(&word.to_le_bytes()[..3]);
+}
+
+/// The correction for the share of registers that are zero.
+fn sigma(share: f64) -> f64 {
+    if share >= 1.0 {
+        return f64::INFINITY;
+    }
+    let (mut power, mut weight) = (share, 0.5);
+    series(share, || {
+        (power, weight) = (power * power, weight * 2.0);
+        power * weight
+    })
+}
+
+/// The correction for the share of registers that are not saturated.
+fn tau(share: f64) -> f64 {
+    let (mut root, mut weight) = (share, 1.0);
+    series(1.0 - share, || {
+        (root, weight) = (libm::sqrt(root), weight * 0.5);
+        -(1.0 - root) * (1.0 - root) * weight
+    }) / 3.0
+}
+
+/// Adds terms until one is too small to change the sum.
+fn series(mut sum: f64, mut term: impl FnMut() -> f64) -> f64 {
+    loop {
+        let next = sum + term();
+        if next.to_bits() == sum.to_bits() {
+            return sum;
+        }
+        sum = next;
+    }
+}
+
+/// `MurmurHash64A` with the seed that the format prescribes.
+fn murmur(bytes: &[u8]) -> u64 {
+    let multiply = |word: u64| word.wrapping_mul(0xc6a4_a793_5bd1_e995);
+    let fold = |word: u64| word ^ word >> 47;
+    let (words, tail) = bytes.as_chunks();
+    let mut hash = 0xadc8_3b19 ^ multiply(bytes.len() as u64);
+    for &word in words {
+        hash = multiply(hash ^ multiply(fold(multiply(u64::from_le_bytes(word)))));
+    }
+    if !tail.is_empty() {
+        hash = multiply(hash ^ tail.iter().rfold(0, |word, &byte| word << 8 | u64::from(byte)));
+    }
+    fold(multiply(fold(hash)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn estimates_are_those_of_redis_in_both_encodings() {
+        for (count, estimate, length) in [
+            (0, 0, 18),
+            (10, 10, 48),
+            (1_500, 1_500, 2_722),
+            (2_000, 2_004, 12_304),
+            (100_000, 100_039, 12_304),
+        ] {
+            let mut sketch = Sketch::EMPTY;
+            (0..count).for_each(|number| _ = sketch.add(format!("element:{number}").as_bytes()));
+            let bytes = sketch.encode();
+            let decoded = Sketch::decode(&bytes).expect("as encoded");
+            assert_eq!((decoded.estimate(), bytes.len()), (estimate, length), "{count}");
+        }
+    }
+
+    #[test]
+    fn damaged_strings_cause_no_panic() {
+        let mut sketch = Sketch::EMPTY;
+        (0..20).for_each(|number| _ = sketch.add(&[number]));
+        let bytes = sketch.encode();
+        assert!((0..bytes.len()).all(|cut| Sketch::decode(&bytes[..cut]).is_err()));
+        let overlong = [&bytes[..HEADER], &b"\x7f\xfe".repeat(9)].concat();
+        assert_eq!(Sketch::decode(&overlong).err(), Some(Flaw::Corrupt));
+        for value in [33, 51, 63] {
+            let mut sketch = Sketch::EMPTY;
+            (0..REGISTERS).for_each(|index| _ = sketch.raise(index, value));
+            assert!(sketch.is_dense() && sketch.estimate() > 1 << 40);
+        }
+    }
+}
