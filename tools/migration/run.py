@@ -30,8 +30,8 @@ def random_writes(rng, keys):
         f"MSET {key} {number} {other} x", f"RENAME {key} renamed:{number}", f"COPY {key} {other} REPLACE",
         f"BITOP XOR {key} {key} {other}", f"SETRANGE {key} 3 {number}", f"PFADD log:{counter} {number}",
         f"MULTI;INCR {counter};APPEND {key} t;EXEC", f"EVAL redis.call('append',KEYS[1],'s') 1 {key}",
-        f"RPUSH list:{counter} {number} x", f"LPOP list:{counter}", f"HINCRBY hash:{counter} {number % 9} 1",
-        f"SADD set:{counter} {number} 1", f"SPOP set:{counter}", f"ZINCRBY zset:{counter} 0.1 {number % 9}",
+        f"RPUSH list:{counter} {number} x", f"LPOP list:{counter} 3", f"HINCRBY hash:{counter} {number % 9} 1",
+        f"SADD set:{counter} {number % 50} x", f"SPOP set:{counter}", f"ZINCRBY zset:{counter} 0.1 {number % 9}",
     ]
     return [line.split() for line in rng.choice(choices).split(";")]
 
