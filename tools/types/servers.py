@@ -79,17 +79,17 @@ class Process:
 
 
 class Cluster:
-    """Nodes of one core each, with three groups."""
+    """Nodes of one core each."""
 
-    def __init__(self, program, folder, count, flags):
+    def __init__(self, program, folder, count, groups, flags):
         self.program, self.folder = program, Path(folder)
         self.hosts = [f"{NETWORK}.{number}" for number in range(1, count + 1)]
         listed = ",".join(f"n{number}={host}:7401/{host}:7400" for number, host in enumerate(self.hosts, 1))
         self.nodes = [
             Process([program, "start", "--node-id", f"n{number}", "--data-dir", f"{folder}/n{number}",
                      "--client-addr", f"{host}:7400", "--peer-addr", f"{host}:7401", "--admin-addr", f"{host}:7402",
-                     "--resp-addr", f"{host}:{PORT}", "--initial-nodes", listed, "--smp", "1", "--groups", "3",
-                     "--overprovisioned", *flags], f"{folder}/n{number}.log")
+                     "--resp-addr", f"{host}:{PORT}", "--initial-nodes", listed, "--smp", "1",
+                     "--groups", str(groups), "--overprovisioned", *flags], f"{folder}/n{number}.log")
             for number, host in enumerate(self.hosts, 1)
         ]
 
@@ -109,13 +109,11 @@ class Cluster:
         await_that(f"n{at + 1} leads g{at + 1}",
                    lambda: any((it["group"], it["role"]) == (at + 1, "leader") for it in self.core(at)["groups"]))
 
-    def move_slots(self, slots, group):
-        moved = subprocess.run([self.program, "ctl", "move", slots, "--to", f"g{group}", "--wait",
+    def move(self, key, group):
+        slot = str(redis.crc.key_slot(key.encode()))
+        moved = subprocess.run([self.program, "ctl", "move", slot, "--to", f"g{group}", "--wait",
                                 "--admin-addr", f"{self.hosts[0]}:7402"], check=False, capture_output=True, text=True)
         check(moved.returncode == 0, moved.stderr)
-
-    def move(self, key, group):
-        self.move_slots(str(redis.crc.key_slot(key.encode())), group)
 
     def kill_leader(self, key, victim):
         """Moves a key to the group that the node at `victim` leads, kills that node, and restarts it a second later."""
@@ -138,9 +136,9 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def sunstar(program, count, *flags):
+def sunstar(program, count, *flags, groups=3):
     with tempfile.TemporaryDirectory(prefix="sunstar-types-") as folder, contextlib.ExitStack() as stack:
-        cluster = Cluster(program, folder, count, flags)
+        cluster = Cluster(program, folder, count, groups, flags)
         for node in cluster.nodes:
             stack.enter_context(node)
         cluster.await_leaders()

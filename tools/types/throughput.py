@@ -38,9 +38,8 @@ def main():
     for _ in range(options.rounds):
         with redis_server(options.redis) as (host, _):
             theirs.append(benchmark(host, options, *flags))
-        with sunstar(options.sunstar, 3, "--resp-forward") as cluster:
+        with sunstar(options.sunstar, 3, "--resp-forward", groups=1) as cluster:
             # All slots on one leader, so that the same client sends the same keys to both.
-            cluster.move_slots("0-16383", 1)
             cluster.await_preferred_leader(0)
             ours.append(benchmark(cluster.hosts[0], options, *flags))
     print("| Test | Redis | Sunstar | Ratio |\n|---|---:|---:|---:|")
