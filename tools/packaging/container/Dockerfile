@@ -8,7 +8,7 @@ RUN cargo build --locked --release -p sunstar --bin sunstar
 FROM debian:bookworm-slim
 RUN groupadd --gid 7400 sunstar \
     && useradd --uid 7400 --gid 7400 --home-dir /var/lib/sunstar --shell /usr/sbin/nologin sunstar \
-    && install -d -o sunstar -g sunstar -m 750 /var/lib/sunstar
+    && install -d -o sunstar -g sunstar -m 700 /var/lib/sunstar
 # For backups to object stores.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /source/target/release/sunstar /usr/bin/

@@ -29,9 +29,12 @@ class Cluster:
         service = f"sunstar.{NAMESPACE}.svc"
         self.hosts.write_text("".join(f"{pod.address} {pod.host} {service}\n" for pod in self.pods))
 
-    def redis(self, pod, commands, password=PASSWORD):
-        login = ["-a", password] if password else []
-        return run_in(self.switch, "redis-cli", "-h", pod.address, *login, input="\n".join(commands), timeout=120)
+    def redis(self, pod, commands):
+        client = ["redis-cli", "-h", pod.address, "-a", PASSWORD]
+        return run_in(self.switch, *client, input="\n".join(commands), timeout=120)
+
+    def anonymous_ping(self, pod):
+        return run_in(self.switch, "redis-cli", "-h", pod.address, "PING", timeout=120)
 
     def ctl(self, *arguments):
         addresses = ",".join(f"{pod.host}:7402" for pod in self.pods)
@@ -84,6 +87,8 @@ def the_image_runs_one_protected_node(cluster):
     pod = cluster.spare
     pod.start(9, lambda spec: as_docker_runs(pod, spec))
     await_probe(pod, "readiness", 200)
+    reply = cluster.anonymous_ping(pod)
+    expect(reply.startswith("DENIED"), f"another host is served without a password: {reply}")
     report = pod.sunstar("check")
     expect("--smp 1," in report, f"the CPU quota is ignored: {report}")
     pod.sunstar("bench", "--target", "127.0.0.1:7400", "--duration", "1s")
@@ -99,6 +104,8 @@ def a_first_start_survives_until_names_resolve(cluster):
         expect((pod.probe("liveness"), pod.probe("readiness")) == (200, 503), f"{pod.name}: wrong probes")
     cluster.update_dns()
     cluster.verify()
+    reply = cluster.anonymous_ping(cluster.pods[0])
+    expect(reply.startswith("NOAUTH"), f"the Secret's password is not required: {reply}")
 
 
 def a_rolling_update_changes_every_address(cluster):

@@ -10,10 +10,14 @@ import re
 import tempfile
 from pathlib import Path
 
-from lab import CACHE, ROOT, eventually, expect, need, network, run_steps
+from lab import CACHE, ROOT, Failed, eventually, expect, need, network, run_steps
 from machines import Machine, bootstrap, make_disk
 
 CONFIG = "/etc/sunstar/sunstar.toml"
+# The one departure from the manual: emulated machines that share CPUs stall for seconds.
+SLOW_MACHINE = """systemctl set-environment SUNSTAR_RAFT_ELECTION_TIMEOUT_MS=10000 \
+    SUNSTAR_RAFT_HEARTBEAT_INTERVAL_MS=2000 SUNSTAR_REACTOR_IDLE_POLL_TIME_US=0 \
+    SUNSTAR_REACTOR_BLOCKED_REACTOR_NOTIFY_MS=10000"""
 
 
 def manual(heading):
@@ -26,21 +30,22 @@ def unit(host, name):
     return host.shell(f"systemctl show sunstar --value --property {name}")
 
 
-def await_output(host, script, wanted):
+def await_output(ask, request, wanted):
     def attempt():
-        output = host.shell(script)
-        expect(re.search(wanted, output), f"no `{wanted}` from `{script}`:\n{output}")
+        output = ask(request)
+        expect(re.search(wanted, output), f"no `{wanted}` from `{request}`:\n{output}")
 
     eventually(attempt, patience=300)
 
 
 def await_greeting(host):
-    await_output(host, 'REDISCLI_AUTH="$(cat /etc/sunstar/password)" redis-cli -c get greeting', "hello$")
+    await_output(host.shell, 'REDISCLI_AUTH="$(cat /etc/sunstar/password)" redis-cli -c get greeting', "hello$")
 
 
 def the_machines_boot(hosts):
     for host in hosts:
         host.await_boot()
+        host.shell(SLOW_MACHINE)
 
 
 def installing_starts_nothing(hosts):
@@ -65,7 +70,18 @@ def the_manual_leads_to_a_cluster(hosts):
     for host in hosts:
         host.shell(manual("Configure").replace("NODE=n1", f"NODE=n{host.number}"))
         host.shell(manual("Start"))
-    await_output(hosts[0], manual("Verify"), "\nOK$")
+    await_output(hosts[0].shell, manual("Verify"), "\nOK$")
+
+
+def the_manual_leads_to_a_dashboard(hosts):
+    host, page = hosts[0], "http://10.0.0.1:7402/"
+    expect(host.fetch("-w%{http_code}", page).endswith("401"), "the status page needs no password")
+    expect("<html" in host.fetch("-udefault:change-me", page), "there is no status page")
+    host.shell(manual("Add a dashboard"))
+    host.shell("test -s /usr/share/sunstar/dashboard.json")
+    api = "http://10.0.0.1:9090/api/v1"
+    await_output(host.fetch, f"{api}/query?query=sum(up)", '"3"')
+    await_output(host.fetch, f"{api}/rules", "SunstarDiskFull")
 
 
 def the_node_is_confined(hosts):
@@ -81,14 +97,14 @@ def a_reload_applies_a_good_file_and_refuses_a_bad_one(hosts):
     host, pid = hosts[0], unit(hosts[0], "MainPID")
     host.shell(f"""printf '[logging]\\nlevel = "loud"\\n' >>{CONFIG}""")
     host.shell("! systemctl reload sunstar")
-    host.shell(f"sed -i s/loud/info,marker=debug/ {CONFIG}; systemctl reload sunstar")
-    await_output(host, "journalctl -u sunstar", "SIGHUP.*marker=debug")
+    host.shell(f"sed -i s/loud/info/ {CONFIG}; systemctl reload sunstar")
+    await_output(host.shell, "journalctl -u sunstar", "SIGHUP: reloaded")
     expect(unit(host, "MainPID") == pid, "the node was restarted")
 
 
 def a_crashed_node_is_restarted(hosts):
     hosts[0].shell(f"kill -KILL {unit(hosts[0], 'MainPID')}")
-    await_output(hosts[0], "systemctl show sunstar --property NRestarts", "=1$")
+    await_output(hosts[0].shell, "systemctl show sunstar --property NRestarts", "=1$")
     await_greeting(hosts[0])
 
 
@@ -103,7 +119,7 @@ def a_recovery_outlasts_the_start_timeout(hosts):
         systemctl show sunstar --property SubState,StatusText
         systemctl set-property --runtime sunstar IOReadBandwidthMax='/dev/vda 10G'""")
     expect("SubState=start" in state and "StatusText=recovering" in state, state)
-    await_output(hosts[0], "systemctl is-active sunstar", "^active")
+    await_output(hosts[0].shell, "systemctl is-active sunstar", "^active")
     await_greeting(hosts[0])
 
 
@@ -126,6 +142,7 @@ STEPS = [
     installing_starts_nothing,
     the_shipped_settings_run_one_node,
     the_manual_leads_to_a_cluster,
+    the_manual_leads_to_a_dashboard,
     the_node_is_confined,
     a_reload_applies_a_good_file_and_refuses_a_bad_one,
     a_crashed_node_is_restarted,
@@ -140,7 +157,7 @@ def main():
     parser.add_argument("package", type=Path, help="the .deb file")
     parser.add_argument("--accel", default="tcg", help="QEMU's accelerator, such as kvm (default: emulation)")
     options = parser.parse_args()
-    need("dpkg-scanpackages", "ip", "mkfs.ext4", "mmdebstrap", "qemu-system-x86_64")
+    need("curl", "dpkg-scanpackages", "ip", "mkfs.ext4", "mmdebstrap", "qemu-system-x86_64")
     CACHE.mkdir(parents=True, exist_ok=True)
     with contextlib.ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=CACHE)))
@@ -149,8 +166,13 @@ def main():
         switch = stack.enter_context(network())
         hosts = [stack.enter_context(contextlib.closing(Machine(number, switch, folder, options.accel)))
                  for number in (1, 2, 3)]
-        print(f"The machines' logs are in {CACHE}", flush=True)
-        run_steps(STEPS, hosts)
+        print(f"The machines' consoles are in {CACHE}", flush=True)
+        try:
+            run_steps(STEPS, hosts)
+        except Failed:
+            for host in hosts:
+                print(host.shell("journalctl --unit sunstar --lines 30"))
+            raise
 
 
 if __name__ == "__main__":

@@ -77,3 +77,7 @@ def network():
 
 def run_in(name, *command, **options):
     return run("ip", "netns", "exec", name, *command, **options)
+
+
+def curl(name, *arguments):
+    return run_in(name, "curl", "--silent", "--max-time", 30, "--noproxy", "*", *arguments)

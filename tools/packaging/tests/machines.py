@@ -7,12 +7,12 @@ import socket
 import subprocess
 import time
 
-from lab import CACHE, SUITE, eventually, expect, run
+from lab import CACHE, SUITE, curl, eventually, expect, run
 
 SYSTEM = CACHE / "debian"
 INSTALLED = "linux-image-cloud-amd64,systemd-sysv,udev,dbus,iproute2,qemu-guest-agent,zstd"
 # The machines have no way out, so a repository on their disks offers these.
-AVAILABLE = "prometheus redis-tools curl"
+AVAILABLE = "prometheus redis-tools"
 REPOSITORY = f"""set -e
 mkdir -p "$1/repository/partial"
 env -u APT_CONFIG chroot "$1" apt-get install -y --download-only --no-install-recommends \
@@ -20,7 +20,11 @@ env -u APT_CONFIG chroot "$1" apt-get install -y --download-only --no-install-re
 cd "$1/repository"
 dpkg-scanpackages . >Packages
 """
-KERNEL_OPTIONS = "root=/dev/vda rw console=ttyS0 quiet net.ifnames=0 systemd.journald.forward_to_console"
+KERNEL_OPTIONS = (
+    "root=/dev/vda rw console=ttyS0 net.ifnames=0 panic=-1"
+    # Page table isolation is slow to emulate, and on a busy host the timer check and the usual timeouts fail.
+    " nopti no_timer_check systemd.default_timeout_start_sec=900"
+)
 PATIENCE_S = 900
 
 
@@ -50,16 +54,15 @@ class Machine:
     """The host 10.0.0.`number`."""
 
     def __init__(self, number, switch, folder, accelerator):
-        self.number, self.agent_path = number, f"{folder}/agent{number}"
+        self.number, self.switch, self.agent_path = number, switch, f"{folder}/agent{number}"
         tap = f"tap{number}"
         run("ip", "-n", switch, "tuntap", "add", tap, "mode", "tap")
         run("ip", "-n", switch, "link", "set", tap, "up", "master", "br0")
-        kernel = f"{KERNEL_OPTIONS} ip=10.0.0.{number}:::255.255.255.0::eth0:off"
         self.process = subprocess.Popen([
             "ip", "netns", "exec", switch, "qemu-system-x86_64", "-nodefaults", "-display", "none", "-m", "1G",
             "-accel", accelerator, "-cpu", "Westmere", "-device", "virtio-rng",
-            "-serial", f"file:{CACHE}/host{number}.log",
-            "-kernel", SYSTEM / "vmlinuz", "-initrd", SYSTEM / "initrd.img", "-append", kernel,
+            "-no-reboot", "-serial", f"file:{CACHE}/host{number}.log",
+            "-kernel", SYSTEM / "vmlinuz", "-initrd", SYSTEM / "initrd.img", "-append", KERNEL_OPTIONS,
             "-drive", f"file={folder}/disk,format=raw,if=virtio,snapshot=on",
             "-nic", f"tap,ifname={tap},script=no,downscript=no,model=virtio,mac=02:00:00:00:00:0{number}",
             "-chardev", f"socket,id=agent,path={self.agent_path},server=on,wait=off",
@@ -72,6 +75,7 @@ class Machine:
 
     def await_boot(self):
         eventually(self.ask, "guest-ping", {}, 3, patience=PATIENCE_S)
+        eventually(self.shell, f"ip link set eth0 up; ip address add 10.0.0.{self.number}/24 dev eth0")
 
     def shell(self, script):
         """Runs a script as root, and returns its output. Each of its commands must succeed."""
@@ -79,10 +83,14 @@ class Machine:
         process = self.ask("guest-exec", {"path": "timeout", "arg": [str(PATIENCE_S), "bash", *arguments],
                                           "capture-output": True})
         while not (status := self.ask("guest-exec-status", process))["exited"]:
-            time.sleep(0.5)
+            time.sleep(1)
         output = base64.b64decode(status.get("out-data", "")).decode().strip()
         expect(status.get("exitcode") == 0, f"host {self.number} failed to run:\n{script}\n{output}")
         return output
+
+    def fetch(self, *arguments):
+        """Runs curl on another host of this machine's network."""
+        return curl(self.switch, *arguments)
 
     def ask(self, command, arguments, timeout=PATIENCE_S):
         if self.process.poll() is not None:

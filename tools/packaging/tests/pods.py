@@ -7,7 +7,7 @@ import shutil
 import subprocess
 
 import yaml
-from lab import CACHE, PACKAGING, ROOT, SUITE, namespace, run, run_in
+from lab import CACHE, PACKAGING, ROOT, SUITE, curl, namespace, run
 
 PASSWORD = "from-the-secret"
 NAMESPACE = "test"
@@ -98,7 +98,7 @@ class Pod:
         get = CONTAINER[f"{kind}Probe"]["httpGet"]
         port = next(port["containerPort"] for port in CONTAINER["ports"] if port["name"] == get["port"])
         url = f"http://{self.address}:{port}{get['path']}"
-        return int(run_in(self.switch, "curl", "-sm5", "--noproxy", "*", "-o/dev/null", "-w%{http_code}", url))
+        return int(curl(self.switch, "-o/dev/null", "-w%{http_code}", url))
 
     def log(self):
         path = self.bundle / "log"
