@@ -40,6 +40,7 @@ pub(super) fn command() -> Command {
 pub(super) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let machine = Machine::look();
     let config = Config::read(&super::gather(file, matches)?, &machine)?;
+    config.security.load().map_err(Failure::usage)?;
     let node = match &config.membership {
         Membership::First(_) => start::node_config(&config)?,
         Membership::Joining(joining) => joining::before_joining(&config, joining, None)?,

@@ -41,6 +41,13 @@ fn check_reports_every_failure_with_its_remedy() {
 }
 
 #[test]
+fn check_refuses_a_password_file_that_the_node_could_not_read() {
+    let mut cluster = Cluster::prepare(ALONE);
+    let (status, text) = cluster.node(0).plan().run("check", &["--password-file=no-such-file"]);
+    assert!(status.code() == Some(2) && text.contains("no-such-file"), "{text}");
+}
+
+#[test]
 fn check_leaves_the_disk_of_a_running_node_alone() {
     let mut cluster = Cluster::start(ALONE);
     let (code, report) = check(cluster.node(0), &[]);
