@@ -34,7 +34,7 @@ fn holding(name: &str, kind: Type, elements: &str) -> Item {
     for (name, value) in elements.split(' ').filter_map(|element| element.split_once('=')) {
         match kind {
             Type::SortedSet => {
-                collection.push(name.as_bytes(), &value.parse::<f64>().unwrap().to_le_bytes())
+                collection.push(name.as_bytes(), &value.parse::<f64>().unwrap().to_le_bytes());
             }
             _ => collection.push(name.as_bytes(), value.as_bytes()),
         }

@@ -330,6 +330,13 @@ impl Grammar {
         words
     }
 
+    fn payload(&mut self) -> Vec<u8> {
+        match self.rng.u8(..8) {
+            0 => self.one_of(WORDS),
+            _ => payload::of_string(VALUES[self.rng.usize(..VALUES.len())]),
+        }
+    }
+
     fn plain_line(&mut self) -> Vec<Vec<u8>> {
         let at = self.rng.usize(..self.lines.len());
         let mut words = Vec::new();
@@ -368,8 +375,7 @@ impl Grammar {
             "key" => self.one_of(KEYS),
             "absent" => b"{t}absent".to_vec(),
             "value" => VALUES[self.rng.usize(..VALUES.len())].to_vec(),
-            "payload" if self.rng.u8(..8) == 0 => self.one_of(WORDS),
-            "payload" => payload::of_string(VALUES[self.rng.usize(..VALUES.len())]),
+            "payload" => self.payload(),
             // None that overflows: Redis then reports a negative expiry.
             "ttl" => self.one_of(&["0", "0", "100000", "-1", "x"]),
             "restoring" => return self.words_of(RESTORING, words),

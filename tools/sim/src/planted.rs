@@ -172,6 +172,7 @@ fn elsewhere(name: &str) -> Option<&'static str> {
         "SkipsLastRound" | "FrozenRead" | "RestartKeepsContent" => {
             "takes a write, a read or another leader in the moment in which a slot is handed over"
         }
+        "UsersAnsweredEarly" | "UsersTrustedAlone" => "nobody changes users: the reactor's tests",
         "NewestWaiterFirst" => "clients cannot tell who came first: the state machine's own tests",
         "EditKeepsVersion" => "no client watches a collection: the state machine's own tests",
         "VersionsOfOneLog" => "takes two logs at the same index: the state machine's own tests",
