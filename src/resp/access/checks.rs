@@ -139,10 +139,17 @@ impl Gateway {
         if self.access.freshness == Freshness::Current {
             return Ok(());
         }
-        if self.now.since(*state.blocked_since.get_or_insert(self.now)) >= self.settings.patience {
-            return Err(self.turn_down(state, called, CUT_OFF));
+        if self.now.since(*state.blocked_since.get_or_insert(self.now)) < self.settings.patience {
+            return Err(self.try_later(state));
         }
-        Err(self.try_later(state))
+        // Only `EXEC` refuses a transaction. Without its `MULTI`, the pipelined rest could run command by command.
+        match called.command.name {
+            "exec" if state.transaction.take().is_some() => state.watched.clear(),
+            "multi" | "discard" | "unwatch" | "reset" | "quit" => return Ok(()),
+            _ if state.transaction.is_some() => return Ok(()),
+            _ => {}
+        }
+        Err(self.reject(state, called.command, CUT_OFF))
     }
 
     /// `AUTH`, also as part of `HELLO`. A failure leaves the connection's user as it was.

@@ -111,6 +111,16 @@ fn a_command_at_a_node_that_was_cut_off_is_judged_by_the_newer_users() {
 }
 
 #[test]
+fn a_node_that_is_cut_off_refuses_a_transaction_as_a_whole() {
+    let (mut door, _, user) = door_with("~* +@all");
+    door.trust(&UserTable::default(), Freshness::Unconfirmed);
+    let replies = door.say(user, "MULTI\r\nINCR k\r\nEXEC\r\nMULTI\r\n");
+    assert!(replies.starts_with("+OK\r\n+QUEUED\r\n-CLUSTERDOWN"), "{replies}");
+    door.trust(&UserTable::default(), Freshness::Current);
+    assert_eq!(door.say(user, "INCR k\r\nDISCARD\r\n"), "+QUEUED\r\n+OK\r\n");
+}
+
+#[test]
 fn passwords_reach_no_monitor_and_no_log() {
     let (mut door, admin, user) = door_with("+@all");
     door.say(admin, "CONFIG SET slowlog-log-slower-than 0\r\nMONITOR\r\n");
