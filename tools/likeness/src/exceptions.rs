@@ -12,8 +12,8 @@ pub(crate) fn reason(line: &[Vec<u8>], ours: &[u8], theirs: &[u8]) -> Option<&'s
         _ if says("-ERR string exceeds") => "values have 1 MiB at most",
         _ if says("-ERR Command not allowed inside a transaction") => "it goes slot by slot",
         ("acl" | "function" | "module", "help") => "not all of its commands are served",
-        ("command", "") | ("acl", "cat" | "dryrun") => "other commands are served",
-        ("command", "count" | "list" | "info" | "getkeys" | "getkeysandflags")
+        ("command", "" | "count") | ("acl", "cat" | "dryrun") => "other commands are served",
+        ("command", "list" | "info" | "getkeys" | "getkeysandflags")
             if theirs.len() > ours.len() || says("*1\r\n*-1") || says("-ERR Invalid command") =>
         {
             "other commands are served"
