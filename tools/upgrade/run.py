@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Upgrades a cluster node by node under load, from one program to another, and back while that can be.
 
-    tools/upgrade/run.py OLD NEW LOAD
+    tools/upgrade/run.py OLD NEW LOAD [CLUSTER_VERSION_OF_OLD]
 
 OLD and NEW: `sunstar` programs, LOAD: `sunstar-load`. Ends with 0 only if no command failed, no answer was lost, and
 equal entries left equal states on all nodes, whatever program they ran. Needs nothing but Python 3 and loopback.
@@ -126,19 +126,20 @@ def under_load(load, seconds, work):
 
 def main():
     old, new, load = map(os.path.abspath, sys.argv[1:4])
+    held = int(sys.argv[4]) if sys.argv[4:] else 1
     folder = tempfile.mkdtemp(prefix="sunstar-upgrade-")
     nodes = [Node(number, folder) for number in (1, 2, 3)]
     try:
         for node in nodes:
             node.start(old)
-        await_that("the first start", lambda: all_lead(nodes))
+        await_that("the first start", lambda: all_lead(nodes) and versions(nodes) == {held})
 
         def there_and_back():
             """All nodes are exchanged while the version is held, and go back."""
             for number in (1, 2, 3):
-                exchange(nodes, number, new, "--cluster-version-max", "1")
+                exchange(nodes, number, new, "--cluster-version-max", str(held))
                 move(new, "0-99,6000-6099,12000-12099", f"g{number}", "--wait")
-            check(versions(nodes) == {1}, f"versions {versions(nodes)} although the first one is held")
+            check(versions(nodes) == {held}, f"versions {versions(nodes)} although {held} is held")
             for number in (3, 1):
                 exchange(nodes, number, old)
 
@@ -152,7 +153,7 @@ def main():
         for work in there_and_back, for_good:
             under_load(load, 20, work)
             await_that("equal states", lambda: states_are_equal(nodes))
-        await_that("the newest version is in force", lambda: min(versions(nodes)) > 1)
+        await_that("the newest version is in force", lambda: min(versions(nodes)) > held)
         await_that("equal states", lambda: states_are_equal(nodes))
         nodes[0].stop()
         nodes[0].start(old)
