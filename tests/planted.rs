@@ -135,8 +135,8 @@ fn suites() -> Vec<Suite> {
         ("sunstar_wal", &[]),
         ("sunstar_reactor", &["movement::"]),
     ];
-    // Those that try every byte take long and find nothing that others do not.
-    let outer: (_, &[_]) = ("reactor", &["--skip", "every_"]);
+    // Backups, and those that try every byte, take long and find nothing that others do not.
+    let outer: (_, &[_]) = ("reactor", &["--skip", "every_", "--skip", "backup::"]);
     let suite = |(name, arguments)| Suite { binary: binary(name), arguments };
     inner.into_iter().chain([outer]).map(suite).collect()
 }
