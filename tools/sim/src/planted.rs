@@ -173,6 +173,10 @@ fn elsewhere(name: &str) -> Option<&'static str> {
             "takes a write, a read or another leader in the moment in which a slot is handed over"
         }
         "UsersAnsweredEarly" | "UsersTrustedAlone" => "nobody changes users: the reactor's tests",
+        "WaiterServedTwice" => "clients push one element at a time: the state machine's own tests",
+        "RoundMissesElements" => {
+            "takes a removal from a large collection between two rounds: the state machine's own tests"
+        }
         "NewestWaiterFirst" => "clients cannot tell who came first: the state machine's own tests",
         "EditKeepsVersion" => "no client watches a collection: the state machine's own tests",
         "VersionsOfOneLog" => "takes two logs at the same index: the state machine's own tests",
