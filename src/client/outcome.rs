@@ -118,21 +118,15 @@ pub enum Rejection {
     /// Another command of its atomic batch failed.
     #[error("another command of its atomic batch failed")]
     Aborted,
-    /// The server does not know this command: it is older than the client.
-    #[error("the server does not know this command: it is older than the client")]
+    /// The server has no such command for the type of the key's value, or is older than the client.
+    #[error("the key holds another type of value, or the server does not know this command")]
     UnknownCommand,
-    /// The server could not read the frame: client and server differ in version.
-    #[error("the server could not read the request: client and server differ in version")]
+    /// The server refused the frame: the user lacks a right, or client and server differ in version.
+    #[error("the user lacks the right (see ACL LOG), or client and server differ in version")]
     Malformed,
     /// The client was closed first.
     #[error("the client was closed")]
     Closed,
-    /// The user may not run the command, or not on this key.
-    #[error("the user has no permission for this command or key: see ACL LOG")]
-    Denied,
-    /// The command needs a string, and the key holds a hash, list, set or sorted set.
-    #[error("the key holds another type of value")]
-    WrongType,
 }
 
 /// Why the outcome of a command is unknown.

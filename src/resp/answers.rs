@@ -156,7 +156,8 @@ pub(super) fn write_array(values: &[Reply], writer: &mut Writer<'_>) {
 /// by themselves after `CLUSTERDOWN` and `TRYAGAIN`.
 pub(super) fn refusal(rejection: Rejection) -> String {
     match rejection {
-        Rejection::WrongType => {
+        // Every release knows the gateway's operations, so the cause is the key's type.
+        Rejection::UnknownCommand => {
             "WRONGTYPE Operation against a key holding the wrong kind of value".to_owned()
         }
         Rejection::NotANumber => NOT_AN_INTEGER.to_owned(),

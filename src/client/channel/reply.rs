@@ -119,7 +119,7 @@ impl Channel {
     fn on_denied(&mut self, at: usize, reply: &ReplyView<'_>, shared: &mut Shared) {
         let batch = self.in_flight.remove(at).expect("found by the caller");
         if batch.atomic {
-            return settle(batch, Outcome::Rejected(Rejection::Denied), shared);
+            return settle(batch, Outcome::Rejected(Rejection::Malformed), shared);
         }
         let mut strays = Vec::new();
         strays_of(&batch.frame, &batch.callers, &mut strays);
@@ -129,7 +129,7 @@ impl Channel {
             if row.status == Status::Denied {
                 shared.completions.failed(
                     caller.ticket,
-                    Outcome::Rejected(Rejection::Denied),
+                    Outcome::Rejected(Rejection::Malformed),
                     Evidence::default(),
                 );
             } else {
@@ -374,11 +374,11 @@ fn rejection(fate: Fate) -> Rejection {
 
 fn command_rejection(status: Status) -> Rejection {
     match status {
-        Status::WrongType => Rejection::WrongType,
         Status::NotANumber => Rejection::NotANumber,
         Status::Overflow => Rejection::Overflow,
         Status::ValueTooLarge => Rejection::ValueTooLarge,
         Status::Aborted => Rejection::Aborted,
+        // Also `WrongType`: released programs match the variants exhaustively.
         _ => Rejection::UnknownCommand,
     }
 }

@@ -94,7 +94,7 @@ fn a_native_client_has_its_users_rights() {
     let mut client = site.client(&site.access("app", "pw")).unwrap();
     let tickets = [b"app:1", b"other", b"app:1"]
         .map(|key| client.submit(Command::Append { key, value: b"x" }).unwrap());
-    let denied = Some(ClientError::Rejected(Rejection::Denied));
+    let denied = Some(ClientError::Rejected(Rejection::Malformed));
     assert_eq!(tickets.map(|ticket| client.wait(ticket).err()), [None, denied, None]);
     assert_eq!(client.delete(b"app:1").err(), denied);
     site.ctl("user set", "app +@all ~*");
