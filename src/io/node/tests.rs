@@ -149,6 +149,11 @@ impl Line {
     }
 
     fn greet_client(&mut self, cluster: u64, group: u32) -> ClientHelloReply {
+        self.send_hello(cluster, group);
+        self.hello_reply()
+    }
+
+    fn send_hello(&mut self, cluster: u64, group: u32) {
         let mut bytes = Vec::new();
         ClientHello {
             protocol: PROTOCOL_VERSION,
@@ -157,6 +162,9 @@ impl Line {
         }
         .encode(&mut bytes);
         self.send(&bytes);
+    }
+
+    fn hello_reply(&mut self) -> ClientHelloReply {
         let reply = self.receive().expect("answered");
         with_frame(&reply, |frame| ClientHelloReply::parse(frame).expect("a reply"))
     }
@@ -213,6 +221,25 @@ fn a_client_is_served_by_the_core_of_the_group_it_names() {
     let refused = served.client().greet_client(8, 1).refusal.expect("another cluster");
     assert!(refused.contains("cluster"), "{refused}");
     served.stop();
+}
+
+#[test]
+fn a_client_that_waits_before_the_cores_run_is_let_in() {
+    let directory = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).expect("the tree is writable");
+    let config = config(directory.path().join("data"));
+    let (address, mut client) = (config.client_addr, None);
+    let served = serve(config, |node| {
+        let mut lines = [1, 2].map(|group| (Line::to(address), group));
+        lines.iter_mut().for_each(|(line, group)| line.send_hello(7, *group));
+        client = Some(thread::spawn(move || {
+            let refusals = lines.map(|(mut line, _)| line.hello_reply().refusal);
+            node.stop();
+            refusals
+        }));
+        Ok(|| {})
+    });
+    served.expect("stopped in order");
+    assert_eq!(client.expect("it started").join().expect("no panic"), [None, None]);
 }
 
 #[test]

@@ -143,6 +143,8 @@ impl Core {
 
     /// Takes turns until the node has stopped.
     pub(crate) fn run(mut self) {
+        // Clients may be waiting already, and the guard lets nobody in until the reactor has told it the users.
+        self.finish_turn();
         loop {
             let has_worked = self.turn();
             if self.is_finished() {

@@ -105,7 +105,7 @@ impl Core {
         }
     }
 
-    fn finish_turn(&mut self) -> bool {
+    pub(super) fn finish_turn(&mut self) -> bool {
         // Not before anything that came in this turn: a read may not be answered by a lease that
         // had run out when it was sent.
         self.now = self.node.clock.now();
