@@ -11,22 +11,26 @@ import re
 import socket
 import statistics
 import subprocess
+import sys
 import tempfile
 import time
 import urllib.parse
 
-from nodes import PATIENCE_S, Cluster, attempt, await_that, check, loopback, running, succeed
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+
+from lab import PATIENCE_S, check, new_host, wait_for
+from nodes import BackupCluster, attempt, running, succeed
 
 SILENT = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
 MANUAL = pathlib.Path(__file__).resolve().parents[2] / "docs" / "backup.md"
 
 
 def source_cluster(options):
-    return Cluster(options.sunstar, nodes=options.nodes, cores=1, groups=3)
+    return BackupCluster(options.sunstar, nodes=options.nodes, cores=1, groups=3)
 
 
 def target_cluster(options):
-    return Cluster(options.sunstar, nodes=max(options.nodes - 1, 1), cores=2, groups=8)
+    return BackupCluster(options.sunstar, nodes=max(options.nodes - 1, 1), cores=2, groups=8)
 
 
 def inspect(options, folder, *words):
@@ -35,7 +39,7 @@ def inspect(options, folder, *words):
 
 def fill(cluster, mib):
     """Writes values of 1 KiB. Returns the command for a closed loop of reads and writes of them."""
-    load = cluster.bench("--workload", "mixed", "--keys", mib * 1024, "--value-size", 1024)
+    load = cluster.bench_line("--workload", "mixed", "--keys", mib * 1024, "--value-size", 1024)
     succeed([*load, "--duration", "10ms"])
     return [*load, "--no-preload"]
 
@@ -68,7 +72,7 @@ def latency(options, folder):
             return succeed([*load, "--duration", "5s", "--seed", random.getrandbits(32)])
 
         without, copying, begun = [window() for _ in range(3)], [], time.time()
-        with running(source.ctl("backup", folder)) as backup:
+        with running(source.ctl_line("backup", folder)) as backup:
             while backup.poll() is None:
                 copying.append(window())
         check(backup.returncode == 0, "the backup failed")
@@ -84,7 +88,7 @@ def following(options, folder):
     with source_cluster(options) as source:
         window = [*fill(source, options.mib), "--duration", "5s"]
         summarise("without", [succeed(window) for _ in range(3)])
-        with running(source.ctl("backup", folder, "--follow", "--max-rate", 0), stderr=subprocess.PIPE) as follower:
+        with running(source.ctl_line("backup", folder, "--follow", "--max-rate", 0), stderr=subprocess.PIPE) as follower:
             await_cuts(follower, 2)
             summarise("following", [succeed([*window, "--seed", seed]) for seed in (2, 3, 4)])
     print(succeed(inspect(options, folder)))
@@ -100,7 +104,7 @@ def shape(options, folder):
     """A backup that began under full load and followed until it ended equals the source, in another shape."""
     with source_cluster(options) as source:
         load = [*fill(source, options.mib), "--duration", "60m"]
-        follow = source.ctl("backup", folder / "source", "--follow", "--max-rate", 0)
+        follow = source.ctl_line("backup", folder / "source", "--follow", "--max-rate", 0)
         with running(load, **SILENT) as clients, running(follow, stderr=subprocess.PIPE) as follower:
             await_cuts(follower, 2)
             check(clients.poll() is None, "the load has ended")
@@ -109,10 +113,10 @@ def shape(options, folder):
         dump = source.dump()
     with target_cluster(options) as target:
         begun = time.monotonic()
-        restored = succeed(target.ctl("restore", folder / "source"))
+        restored = succeed(target.ctl_line("restore", folder / "source"))
         print(f"restored {restored} in {time.monotonic() - begun:.0f} s")
         check(len(dump) == options.mib * 1024 and target.dump() == dump, "the sorted dumps differ")
-        succeed(target.ctl("backup", folder / "target", "--max-rate", 0))
+        succeed(target.ctl_line("backup", folder / "target", "--max-rate", 0))
     check(succeed(inspect(options, folder / "target"))["digest"] == restored["digest"], "the digests differ")
 
 
@@ -125,7 +129,7 @@ def seconds(options, folder):
     with target_cluster(options) as target, open(history, "a", encoding="ascii") as out:
         for second in random.sample(range(int(begun) + 1, int(ended)), options.seconds):
             at = datetime.datetime.fromtimestamp(second, datetime.timezone.utc).isoformat()
-            moment = seconds_of(succeed(target.ctl("restore", backup, "--replace", "--at", at))["time"])
+            moment = seconds_of(succeed(target.ctl_line("restore", backup, "--replace", "--at", at))["time"])
             check(moment <= second, f"a cut after {at} was restored")
             cuts.add(moment)
             values, micros = dict(target.pairs()), int((moment - boot) * 1e6)
@@ -144,17 +148,17 @@ def record_history(options, history, backup, keys):
     """Follows a cluster while slots move, a group with several leaders joins and a node crashes."""
     duration = options.seconds * 5 // 4 + 2
     with source_cluster(options) as source, \
-            running(source.ctl("backup", backup, "--follow"), stderr=subprocess.PIPE) as follower:
+            running(source.ctl_line("backup", backup, "--follow"), stderr=subprocess.PIPE) as follower:
         await_cuts(follower, 1)
-        load = source.bench("--workload", "mixed", "--keys", keys, "--no-preload", "--in-flight", 8,
-                            "--duration", f"{duration}s", "--history", history)
+        load = source.bench_line("--workload", "mixed", "--keys", keys, "--no-preload", "--in-flight", 8,
+                                 "--duration", f"{duration}s", "--history", history)
         begun = time.time()
         with running(load, **SILENT) as clients:
             for change in (["join", "--lanes", options.nodes], ["move", "0-7999", "--to", "g2"], ["leave", "g1"]):
                 time.sleep(duration / 5)
-                succeed(source.ctl(*change))
+                succeed(source.ctl_line(*change))
             time.sleep(duration / 5)
-            source.crash_and_restart(options.nodes // 2)
+            source.nodes[options.nodes // 2].restart()
             check(clients.wait(PATIENCE_S) == 0, "commands failed")
         ended = time.time()
         await_cuts(follower, 1)
@@ -170,20 +174,20 @@ def interruptions(options, folder):
         with running([*load, "--rate", 200, "--duration", "60m"], **SILENT):
             for kill in range(options.kills):
                 count = len(parts(folder))
-                with running(source.ctl("backup", folder), **SILENT):
-                    await_that("another part", lambda count=count: len(parts(folder)) > count)
+                with running(source.ctl_line("backup", folder), **SILENT):
+                    wait_for("another part", lambda count=count: len(parts(folder)) > count)
                     time.sleep(random.uniform(0, 0.1))
                     if kill % 5 == 2:
-                        source.crash_and_restart(kill % options.nodes)
+                        source.nodes[kill % options.nodes].restart()
                 code, report = attempt(inspect(options, folder))
                 check(code == 1 and "is incomplete" in report["message"], report)
-        print(f"completed after {options.kills} kills: {succeed(source.ctl('backup', folder))}")
+        print(f"completed after {options.kills} kills: {succeed(source.ctl_line('backup', folder))}")
         dump = source.dump()
     with target_cluster(options) as target:
-        with running(target.ctl("restore", folder), **SILENT):
-            await_that("a restored key", lambda: any(key.startswith(b"load") for key, _ in target.pairs()))
+        with running(target.ctl_line("restore", folder), **SILENT):
+            wait_for("a restored key", lambda: any(key.startswith(b"load") for key, _ in target.pairs()))
         check(any(key == b"sunstar:restoring" for key, _ in target.pairs()), "the restore was not interrupted")
-        succeed(target.ctl("restore", folder))
+        succeed(target.ctl_line("restore", folder))
         check(target.dump() == dump, "the sorted dumps differ")
 
 
@@ -192,12 +196,12 @@ def damage(options, folder):
     with source_cluster(options) as cluster:
         for mib in (5, 1):
             fill(cluster, mib)
-            succeed(cluster.ctl("backup", folder))
+            succeed(cluster.ctl_line("backup", folder))
         fill(cluster, 6)
         dump = cluster.dump()
 
         def expect_refusal(part, problem):
-            for command in inspect(options, folder), cluster.ctl("restore", folder, "--replace"):
+            for command in inspect(options, folder), cluster.ctl_line("restore", folder, "--replace"):
                 code, report = attempt(command)
                 check(code == 1 and f"{part.name} is {problem}" in report["message"], report)
 
@@ -217,7 +221,7 @@ def damage(options, folder):
 
 def manual(options, folder):
     """Runs the shell examples of the manual as they stand, with rclone as the S3 server."""
-    host = loopback()
+    host = new_host()
     (folder / "s3" / "backups").mkdir(parents=True)
     store = [options.rclone, "serve", "s3", folder / "s3", "--addr", f"{host}:7404", "--auth-key", "key,secret"]
 
@@ -226,7 +230,7 @@ def manual(options, folder):
             return probe.connect_ex((host, 7404)) == 0
 
     with running(store, **SILENT), source_cluster(options) as source, target_cluster(options) as target:
-        await_that("the S3 server", listens)
+        wait_for("the S3 server", listens)
         fill(source, 5)
         # Nothing is inherited, so that no real account can be reached.
         environment = {"PATH": f"{os.path.dirname(options.sunstar)}:{os.defpath}", "BACKUPS": folder / "backups",

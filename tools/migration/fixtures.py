@@ -13,8 +13,12 @@ Each key is named after its type. The committed files used these settings:
 
 import shutil
 import sys
+from pathlib import Path
 
-from servers import Lab, await_that
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+from lab import wait_for
+from servers import Lab
 
 LONG = "x" * 100
 DATE_MS = 4_102_444_800_123
@@ -42,7 +46,7 @@ def main(program, path, *settings):
         redis = lab.redis(*settings)
         if redis.info("cluster_enabled") == "1":
             redis("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
-            await_that("the cluster forms", lambda: redis("GET", "a") is None)
+            wait_for("the cluster forms", lambda: redis("GET", "a") is None)
         redis.script(EVERYWHERE)
         print(redis.pipeline(WHERE_KNOWN))
         redis("SAVE")

@@ -8,10 +8,15 @@ import argparse
 import random
 import signal
 import subprocess
+import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
-from servers import HOST, Client, Import, Lab, RedisError, check, encode, free_port
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+from lab import Client, RedisError, check, encode
+from servers import HOST, Import, Lab, free_port
 
 DEBUGGABLE = ("--enable-debug-command", "yes")
 DAY_MS = 86_400_000
@@ -38,7 +43,7 @@ def random_writes(rng, keys):
 
 def write_until_fenced(port, keys, seed):
     """In a cluster, each node gets commands for all slots and executes its own."""
-    client, rng = Client(port), random.Random(seed)
+    client, rng = Client(HOST, port), random.Random(seed)
     while True:
         replies = client.pipeline([command for _ in range(100) for command in random_writes(rng, keys)])
         if any(isinstance(reply, RedisError) and "NOREPLICAS" in str(reply) for reply in replies):
@@ -116,7 +121,7 @@ def take_over(lab, primaries, options):
     job = Import(lab, primaries[0].url, sunstar).caught_up()
     print(f"  caught up in {time.monotonic() - started:.1f} s with {job.peak_mib()} MiB")
     if options.nodes >= 3:
-        sunstar.processes[-1].kill()
+        sunstar.nodes[-1].kill()
     offset = int(primaries[0].info("master_repl_offset"))
     job.await_that("writes go on", lambda: int(primaries[0].info("master_repl_offset")) > offset + 200_000)
     started = time.monotonic()
@@ -127,7 +132,7 @@ def take_over(lab, primaries, options):
     for writer in writers:
         writer.result()
     started = time.monotonic()
-    subprocess.run([options.sunstar, "export", lab.folder / "back.rdb", "--admin-addr", sunstar.addresses["admin"]],
+    subprocess.run([options.sunstar, "export", lab.folder / "back.rdb", "--admin-addr", sunstar.nodes[0].admin],
                    check=True, stdout=subprocess.DEVNULL)
     print(f"  exported in {time.monotonic() - started:.1f} s")
     count = compare(primaries, sunstar, lab.redis("--dbfilename", "back.rdb"))

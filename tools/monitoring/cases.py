@@ -14,7 +14,7 @@ import ssl
 import time
 
 import faults
-from cluster import ADMIN_PORT, CLIENT_PORT, PEER_PORT, REDIS_PORT, Cluster, Node, new_host, run, wait_for
+from lab import ADMIN_PORT, CLIENT_PORT, PEER_PORT, REDIS_PORT, Cluster, Node, new_host, run, wait_for
 
 Case = collections.namedtuple("Case", "title rule shape cause arguments")
 CASES = []

@@ -13,7 +13,7 @@ import threading
 import time
 from pathlib import Path
 
-from cluster import PEER_PORT, check, run, wait_for
+from lab import PEER_PORT, check, run, wait_for
 
 CLONE_NEWNS, CLONE_NEWNET = 0x20000, 0x40000000
 FIFREEZE, FITHAW = 0xC0045877, 0xC0045878

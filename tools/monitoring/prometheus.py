@@ -6,7 +6,7 @@ import time
 import urllib.parse
 from pathlib import Path
 
-from cluster import Cluster, Scope, check, get, new_host, program, run, wait_for
+from lab import Cluster, Scope, check, get, new_host, program, run, wait_for
 
 HERE = Path(__file__).parent
 ALERTS = (HERE / "alerts.yml").read_text()

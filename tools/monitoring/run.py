@@ -7,8 +7,9 @@ import sys
 from pathlib import Path
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1]))
 
-from cluster import program
+from lab import program
 from overhead import measure_overhead
 from page import check_page
 from prometheus import check_metrics, soak

@@ -6,8 +6,8 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 from cases import CASES, SCRAPE_ALERTS
-from cluster import Cluster, Scope, check, wait_for
 from faults import enter_namespaces
+from lab import Cluster, Scope, check, wait_for
 from page import open_tab, shows
 from prometheus import Prometheus, alert_of
 
