@@ -182,13 +182,14 @@ impl<'a> Writer<'a> {
 #[error("not a reply, at byte {0}")]
 pub struct MalformedReply(pub usize);
 
-/// Replies within replies, at most.
-const DEPTH_MAX: usize = 16;
+/// Replies within replies, at most: the 100 levels of a script's reply, and what may surround it.
+const DEPTH_MAX: usize = 116;
 
 /// Appends `reply`, which is RESP3, to `out` as `protocol` has it.
 ///
-/// In RESP2 a null is a null bulk string, a double a bulk string, a boolean an integer, a set an array
-/// and a map an array of keys and values. An array of pairs whose count has a plus sign is flattened.
+/// In RESP2 a null is a null bulk string, a double, big number or verbatim string a bulk string,
+/// a boolean an integer, a set an array and a map an array of keys and values.
+/// An array of pairs whose count has a plus sign is flattened.
 ///
 /// # Errors
 /// If it is not one whole reply; then `out` is as before.
@@ -233,14 +234,19 @@ impl<'a> Converter<'a> {
         match kind {
             b'$' if text == b"-1" => self.null(b"$-1\r\n"),
             b'*' if text == b"-1" => self.null(b"*-1\r\n"),
-            b'$' => {
+            b'$' | b'=' => {
                 let length = decimal::read(text).and_then(|length| usize::try_from(length).ok());
                 let end = length.and_then(|length| self.at.checked_add(length)).ok_or(wrong)?;
                 if self.reply.get(end..end.saturating_add(2)) != Some(b"\r\n") {
                     return Err(wrong);
                 }
+                let bytes = &self.reply[self.at..end];
                 self.at = end + 2;
-                self.copy(began);
+                if kind == b'=' && resp2 {
+                    Writer::new(self.out, self.protocol).bulk(bytes.get(4..).ok_or(wrong)?);
+                } else {
+                    self.copy(began);
+                }
             }
             b'_' if text.is_empty() => self.null(b"$-1\r\n"),
             b'#' if matches!(text, b"t" | b"f") => {
@@ -250,8 +256,8 @@ impl<'a> Converter<'a> {
                     self.copy(began);
                 }
             }
-            b',' if resp2 => Writer::new(self.out, self.protocol).bulk(text),
-            b'+' | b'-' | b':' | b',' => self.copy(began),
+            b',' | b'(' if resp2 => Writer::new(self.out, self.protocol).bulk(text),
+            b'+' | b'-' | b':' | b',' | b'(' => self.copy(began),
             b'*' if text.starts_with(b"+") && depth < DEPTH_MAX => self.pairs(&text[1..], depth)?,
             b'*' | b'~' | b'%' if depth < DEPTH_MAX => {
                 let count = decimal::read(text).and_then(|count| usize::try_from(count).ok());
