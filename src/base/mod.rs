@@ -12,6 +12,8 @@ mod cluster_version;
 pub mod collections;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod decimal;
+#[doc(hidden)]
+pub mod float;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod glob;
 #[cfg_attr(not(clippy), doc(hidden))]

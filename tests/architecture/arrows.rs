@@ -157,7 +157,9 @@ const RESTRICTIONS: &[Restriction] = &[
 /// What is wrong with `file`, a file of `src`: one line each, naming place and rule.
 pub(crate) fn violations(file: &SourceFile) -> Vec<String> {
     let module = file.module();
-    let Some(top) = module.first() else { return Vec::new() };
+    // A build script is no part of its crate.
+    let top = module.first().filter(|top| file.path != format!("src/{top}/build.rs"));
+    let Some(top) = top else { return Vec::new() };
     let below = ARROWS.iter().find(|(name, _)| name == top).map(|(_, below)| below);
     if below.is_none() && !is_crate(top) {
         return vec![format!(

@@ -1,0 +1,69 @@
+//! Compiles the Lua 5.1 of the `lua-src` crate with the changes in `vm/`.
+
+use std::error::Error;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs};
+
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+fn main() -> Result<()> {
+    if let Some(directory) = env::args_os().nth(1) {
+        lua_src::Build::new().out_dir(directory).try_build(lua_src::Lua51)?;
+        return Ok(());
+    }
+    println!("cargo::rerun-if-changed=vm");
+    let out = PathBuf::from(env::var_os("OUT_DIR").ok_or("cargo sets OUT_DIR")?);
+    for entry in fs::read_dir(find_sources(&out.join("probe"))?)? {
+        let entry = entry?;
+        fs::write(out.join(entry.file_name()), fs::read(entry.path())?)?;
+    }
+    apply(include_str!("vm/edits.txt"), &out)?;
+    cc::Build::new()
+        .file("vm/all.c")
+        .include(&out)
+        .opt_level(env::var("OPT_LEVEL")?.parse().unwrap_or(2).min(2))
+        .debug(false)
+        .warnings(false)
+        // The same arithmetic on every processor.
+        .flags(["-ffp-contract=off", "-fwrapv", "-fsigned-char"])
+        .try_compile("sunstar_lua_vm")?;
+    Ok(())
+}
+
+/// `lua-src` does not say where its sources are. So a child process has it run only the
+/// preprocessor, whose output begins with the path of its input.
+fn find_sources(probe: &Path) -> Result<PathBuf> {
+    let flags = env::var("CFLAGS").unwrap_or_default() + " -E";
+    if !Command::new(env::current_exe()?).arg(probe).env("CFLAGS", flags).status()?.success() {
+        return Err("cannot preprocess Lua: is a C compiler installed?".into());
+    }
+    let mut files = fs::read_dir(probe.join("lib"))?.flatten().map(|entry| entry.path());
+    let output = files.find(|path| path.extension().is_some_and(|extension| extension == "o"));
+    let text = fs::read_to_string(output.ok_or("the preprocessor wrote nothing")?)?;
+    fs::remove_dir_all(probe)?;
+    let directory = text.split('"').nth(1).and_then(|source| Path::new(source).parent());
+    Ok(directory.ok_or("the preprocessor wrote no line marker")?.to_owned())
+}
+
+/// `vm/edits.txt` describes its own format.
+fn apply(edits: &str, directory: &Path) -> Result<()> {
+    let (mut file, mut old) = ("", "");
+    for line in edits.lines() {
+        match line.split_once(' ') {
+            Some(("@", name)) => file = name,
+            Some(("-", text)) => old = text,
+            Some(("+", new)) => {
+                let text = fs::read_to_string(directory.join(file))?;
+                let count = text.matches(old).count();
+                if count != 1 {
+                    println!("cargo::error={file} has `{old}` {count} times instead of once");
+                }
+                fs::write(directory.join(file), text.replace(old, &new.replace('$', old)))?;
+            }
+            _ if line.is_empty() || line.starts_with('#') => {}
+            _ => return Err(format!("not an edit: {line}").into()),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,142 @@
+//! `cjson.encode`.
+
+use std::ops::RangeInclusive;
+
+use mlua::{Table, Value};
+
+use super::{Settings, Switch};
+use crate::native::{Fault, Meter, Result, type_name};
+use crate::number;
+
+pub(super) fn encode(meter: &Meter, settings: &Settings, value: Value) -> Result<Value> {
+    let mut encoder = Encoder { meter, settings, out: Vec::new(), open: Vec::new() };
+    encoder.value(value)?;
+    while let Some(open) = encoder.open.last_mut() {
+        match open {
+            Open::Array(table, indices) => match indices.next() {
+                Some(index) => {
+                    let value = meter.get(table, index)?;
+                    encoder.member(None, value)?;
+                }
+                None => encoder.close(b']'),
+            },
+            Open::Object(entries) => match entries.next() {
+                Some((key, value)) => encoder.member(Some(&key), value)?,
+                None => encoder.close(b'}'),
+            },
+        }
+    }
+    meter.string(encoder.out)
+}
+
+/// What is left to write of a table.
+enum Open {
+    Array(Table, RangeInclusive<usize>),
+    Object(std::vec::IntoIter<(Value, Value)>),
+}
+
+struct Encoder<'a> {
+    meter: &'a Meter<'a>,
+    settings: &'a Settings,
+    out: Vec<u8>,
+    open: Vec<Open>,
+}
+
+impl Encoder<'_> {
+    fn member(&mut self, key: Option<&Value>, value: Value) -> Result<()> {
+        if !matches!(self.out.last(), Some(b'[' | b'{')) {
+            self.out.push(b',');
+        }
+        if let Some(key) = key {
+            self.key(key)?;
+            self.out.push(b':');
+        }
+        self.value(value)
+    }
+
+    fn key(&mut self, key: &Value) -> Result<()> {
+        if let Value::String(text) = key {
+            return self.string(&text.as_bytes());
+        }
+        let unsupported = || cannot(type_name(key), "table key must be a number or string");
+        self.string(self.numeral(number::of(key).ok_or_else(unsupported)?)?.as_bytes())
+    }
+
+    fn value(&mut self, value: Value) -> Result<()> {
+        let text = match value {
+            Value::String(text) => return self.string(&text.as_bytes()),
+            Value::Table(table) => return self.begin(table),
+            Value::Nil | Value::LightUserData(_) => "null",
+            Value::Boolean(true) => "true",
+            Value::Boolean(false) => "false",
+            _ => &self.numeral(
+                number::of(&value)
+                    .ok_or_else(|| cannot(type_name(&value), "type not supported"))?,
+            )?,
+        };
+        self.meter.append(&mut self.out, text.as_bytes())
+    }
+
+    fn begin(&mut self, table: Table) -> Result<()> {
+        let (settings, depth) = (self.settings, self.open.len() + 1);
+        if depth > settings.encode_depth_max {
+            return Err(format!("Cannot serialise, excessive nesting ({depth})").into());
+        }
+        let entries = self.meter.entries(&table)?;
+        let last = number::last_index(&entries).unwrap_or(0);
+        let is_sparse = settings.sparse_ratio > 0
+            && last > settings.sparse_safe.max(entries.len() * settings.sparse_ratio);
+        if is_sparse && settings.sparse_convert == Switch::Off {
+            return Err(cannot("table", "excessively sparse array"));
+        }
+        if last == 0 || is_sparse {
+            self.out.push(b'{');
+            self.open.push(Open::Object(entries.into_iter()));
+        } else {
+            self.out.push(b'[');
+            self.open.push(Open::Array(table, 1..=last));
+        }
+        Ok(())
+    }
+
+    fn close(&mut self, bracket: u8) {
+        self.open.pop();
+        self.out.push(bracket);
+    }
+
+    fn numeral(&self, number: f64) -> Result<String> {
+        let precision = self.settings.precision;
+        // With fewer digits, integers take the slow path too.
+        self.meter.charge(
+            number::print_work(if precision < number::PRECISION { 0.5 } else { number }),
+            0,
+        )?;
+        match self.settings.encode_invalid {
+            Switch::Off if !number.is_finite() => Err(cannot("number", "must not be NaN or Inf")),
+            Switch::Null if !number.is_finite() => Ok("null".into()),
+            _ => Ok(number::general(number, precision)),
+        }
+    }
+
+    fn string(&mut self, text: &[u8]) -> Result<()> {
+        self.meter.charge(10 + text.len() / 2, text.len())?;
+        self.out.push(b'"');
+        for &byte in text {
+            match byte {
+                b'"' | b'\\' | b'/' => self.out.extend([b'\\', byte]),
+                8..=10 | 12 | 13 => self.out.extend([b'\\', b"btn fr"[usize::from(byte - 8)]]),
+                ..b' ' | 0x7f => {
+                    self.meter.charge(20, 5)?;
+                    self.out.extend(format!("\\u{byte:04x}").bytes());
+                }
+                _ => self.out.push(byte),
+            }
+        }
+        self.out.push(b'"');
+        Ok(())
+    }
+}
+
+fn cannot(kind: &str, reason: &str) -> Fault {
+    format!("Cannot serialise {kind}: {reason}").into()
+}

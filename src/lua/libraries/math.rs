@@ -1,0 +1,77 @@
+//! The functions of `math` whose results or cost would depend on the C library.
+
+use mlua::Value;
+
+use super::{Natives, Run};
+use crate::native::{Arguments, Result, check_argument};
+
+pub(super) const NATIVES: Natives = &[
+    ("acos", |_, args| unary(args, libm::acos)),
+    ("asin", |_, args| unary(args, libm::asin)),
+    ("atan", |_, args| unary(args, libm::atan)),
+    ("cos", |_, args| unary(args, libm::cos)),
+    ("cosh", |_, args| unary(args, libm::cosh)),
+    ("exp", |_, args| unary(args, libm::exp)),
+    ("log", |_, args| unary(args, libm::log)),
+    ("log10", |_, args| unary(args, libm::log10)),
+    ("sin", |_, args| unary(args, libm::sin)),
+    ("sinh", |_, args| unary(args, libm::sinh)),
+    ("tan", |_, args| unary(args, libm::tan)),
+    ("tanh", |_, args| unary(args, libm::tanh)),
+    ("atan2", |_, args| binary(args, libm::atan2)),
+    ("fmod", |_, args| binary(args, libm::fmod)),
+    ("mod", |_, args| binary(args, libm::fmod)),
+    ("pow", |_, args| binary(args, libm::pow)),
+    ("frexp", frexp),
+    ("random", random),
+    ("randomseed", random_seed),
+];
+
+/// POSIX's `lrand48`, so that `math.randomseed` starts the same sequence as in Redis.
+pub(super) struct Random(u64);
+
+impl Random {
+    /// Scrambles the seed: the first numbers for consecutive seeds would be evenly spaced.
+    pub(super) fn new(seed: u64) -> Self {
+        let mix = |bits: u64| (bits ^ bits >> 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        Self(mix(mix(!seed)) >> 16)
+    }
+
+    fn fraction(&mut self) -> f64 {
+        const MAX: u32 = i32::MAX.cast_unsigned();
+        self.0 = self.0.wrapping_mul(0x5_deec_e66d).wrapping_add(11);
+        f64::from((self.0 >> 17 & 0x7fff_ffff) as u32 % MAX) / f64::from(MAX)
+    }
+}
+
+fn unary(args: Arguments, function: fn(f64) -> f64) -> Result {
+    args.meter.charge(30, 0)?;
+    Ok(vec![Value::Number(function(args.number(0)?))])
+}
+
+fn binary(args: Arguments, function: fn(f64, f64) -> f64) -> Result {
+    args.meter.charge(30, 0)?;
+    Ok(vec![Value::Number(function(args.number(0)?, args.number(1)?))])
+}
+
+fn frexp(_: &mut Run, args: Arguments) -> Result {
+    let (fraction, exponent) = libm::frexp(args.number(0)?);
+    Ok(vec![Value::Number(fraction), Value::Integer(exponent.into())])
+}
+
+fn random(run: &mut Run, args: Arguments) -> Result {
+    let fraction = run.random.fraction();
+    let (low, high) = match args.values.len() {
+        0 => return Ok(vec![Value::Number(fraction)]),
+        1 => (1.0, f64::from(args.int(0)?)),
+        2 => (f64::from(args.int(0)?), f64::from(args.int(1)?)),
+        _ => return Err("wrong number of arguments".into()),
+    };
+    check_argument(low <= high, args.values.len() - 1, "interval is empty")?;
+    Ok(vec![Value::Number((fraction * (high - low + 1.0)).floor() + low)])
+}
+
+fn random_seed(run: &mut Run, args: Arguments) -> Result {
+    run.random = Random(u64::from(args.int(0)?.cast_unsigned()) << 16 | 0x330e);
+    Ok(Vec::new())
+}

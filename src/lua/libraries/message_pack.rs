@@ -1,0 +1,218 @@
+//! `cmsgpack`. As in Redis, it knows neither the binary nor the extension types.
+
+use mlua::{Table, Value};
+
+use super::{Natives, Run};
+use crate::native::{Arguments, Meter, RESULTS_MAX, Result, check_argument};
+use crate::number;
+
+pub(super) const NATIVES: Natives = &[
+    ("pack", pack),
+    ("unpack", |_, args| unpack(args, 0, 0)),
+    ("unpack_one", |_, args| unpack(args, 1, args.int_or(1, 0)?)),
+    ("unpack_limit", |_, args| unpack(args, args.int(1)?, args.int_or(2, 0)?)),
+];
+
+/// Deeper tables are packed as nil.
+const PACK_DEPTH_MAX: usize = 16;
+
+fn pack(_: &mut Run, args: Arguments) -> Result {
+    if args.values.is_empty() {
+        return Err("bad argument #0 to 'pack' (MessagePack pack needs input.)".into());
+    }
+    let mut packer = Packer { meter: args.meter, out: Vec::new() };
+    args.values.iter().try_for_each(|value| packer.value(value, 0))?;
+    Ok(vec![args.meter.string(packer.out)?])
+}
+
+struct Packer<'a> {
+    meter: &'a Meter<'a>,
+    out: Vec<u8>,
+}
+
+impl Packer<'_> {
+    fn value(&mut self, value: &Value, depth: usize) -> Result<()> {
+        self.meter.charge(10, 9)?;
+        match (value, number::of(value)) {
+            (_, Some(number)) => self.number(number),
+            (Value::Boolean(truth), _) => self.out.push(0xc2 + u8::from(*truth)),
+            (Value::String(text), _) => {
+                let text = text.as_bytes();
+                match u8::try_from(text.len()) {
+                    Ok(size @ ..32) => self.out.push(0xa0 + size),
+                    Ok(size) => self.out.extend([0xd9, size]),
+                    Err(_) => self.header(0xa0, 0xda, text.len()),
+                }
+                self.meter.append(&mut self.out, &text)?;
+            }
+            (Value::Table(table), _) if depth < PACK_DEPTH_MAX => self.table(table, depth + 1)?,
+            _ => self.out.push(0xc0),
+        }
+        Ok(())
+    }
+
+    fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
+        let entries = self.meter.entries(table)?;
+        let size = entries.len();
+        if number::last_index(&entries) == Some(size) {
+            self.header(0x90, 0xdc, size);
+            return (1..=size)
+                .try_for_each(|index| self.value(&self.meter.get(table, index)?, depth));
+        }
+        self.header(0x80, 0xde, size);
+        entries
+            .iter()
+            .flat_map(|(key, value)| [key, value])
+            .try_for_each(|value| self.value(value, depth))
+    }
+
+    fn number(&mut self, number: f64) {
+        let Some(integer) = number::whole(number) else {
+            let single = number::single_bits(number);
+            return if !number.is_nan()
+                && f64::from(f32::from_bits(single)).to_bits() == number.to_bits()
+            {
+                self.marked(0xca, single.into(), 4);
+            } else {
+                self.marked(0xcb, number::double_bits(number), 8);
+            };
+        };
+        let (marker, size) = match integer {
+            -32..0x80 => (integer.to_le_bytes()[0], 0),
+            0x80..0x100 => (0xcc, 1),
+            0x100..0x1_0000 => (0xcd, 2),
+            0x1_0000..0x1_0000_0000 => (0xce, 4),
+            0x1_0000_0000.. => (0xcf, 8),
+            -0x80..-32 => (0xd0, 1),
+            -0x8000..-0x80 => (0xd1, 2),
+            -0x8000_0000..-0x8000 => (0xd2, 4),
+            _ => (0xd3, 8),
+        };
+        self.marked(marker, integer.cast_unsigned(), size);
+    }
+
+    /// `short` is the marker that holds the size itself, `long` the one for a size of 16 bits.
+    fn header(&mut self, short: u8, long: u8, size: usize) {
+        match size {
+            0..16 => self.out.push(short + size.to_le_bytes()[0]),
+            16..0x1_0000 => self.marked(long, size as u64, 2),
+            _ => self.marked(long + 1, size as u64, 4),
+        }
+    }
+
+    fn marked(&mut self, marker: u8, bits: u64, size: usize) {
+        self.out.push(marker);
+        self.out.extend(&bits.to_be_bytes()[8 - size..]);
+    }
+}
+
+/// Without limit and offset, returns all values. Otherwise the next offset, or -1, comes first.
+fn unpack(args: Arguments, limit: i32, offset: i32) -> Result {
+    let data = args.text(0)?;
+    let data = data.as_bytes();
+    let size = data.len();
+    let (Ok(limit), Ok(offset)) = (usize::try_from(limit), usize::try_from(offset)) else {
+        return Err(format!(
+            "Invalid request to unpack with offset of {offset} and limit of {size}."
+        )
+        .into());
+    };
+    let beyond = || format!("Start offset {offset} greater than input length {size}.");
+    let mut unpacker = Unpacker { meter: args.meter, rest: data.get(offset..).ok_or_else(beyond)? };
+    let (takes_all, mut values) = ((limit, offset) == (0, 0), Vec::new());
+    while !unpacker.rest.is_empty() && (takes_all || values.len() < limit) {
+        check_argument(values.len() < RESULTS_MAX, 0, "too many values: use unpack_limit")?;
+        values.push(unpacker.value()?);
+    }
+    match unpacker.rest.len() {
+        _ if takes_all => {}
+        0 => values.insert(0, Value::Integer(-1)),
+        left => values.insert(0, number::value(size - left)),
+    }
+    Ok(values)
+}
+
+struct Unpacker<'a> {
+    meter: &'a Meter<'a>,
+    rest: &'a [u8],
+}
+
+/// A table that is being filled. A map's keys and values count separately.
+struct Open {
+    table: Table,
+    is_map: bool,
+    size: usize,
+    filled: usize,
+    key: Value,
+}
+
+impl<'a> Unpacker<'a> {
+    /// Does not recurse, because the input decides the depth.
+    fn value(&mut self) -> Result<Value> {
+        let mut open: Vec<Open> = Vec::new();
+        loop {
+            let value = match open.pop_if(|last| last.filled == last.size) {
+                Some(full) => Some(Value::Table(full.table)),
+                None => self.item(&mut open)?,
+            };
+            let Some(value) = value else { continue };
+            let Some(parent) = open.last_mut() else { return Ok(value) };
+            parent.filled += 1;
+            if !parent.is_map {
+                self.meter.set_element(&parent.table, parent.filled, value)?;
+            } else if parent.filled % 2 == 1 {
+                parent.key = value;
+            } else {
+                self.meter.set(&parent.table, std::mem::take(&mut parent.key), value)?;
+            }
+        }
+    }
+
+    /// Reads a scalar, or opens a table.
+    fn item(&mut self, open: &mut Vec<Open>) -> Result<Option<Value>> {
+        self.meter.charge(8, 0)?;
+        let marker = self.take(1)?[0];
+        let (is_map, size) = match marker {
+            0x80..=0x9f => (marker < 0x90, usize::from(marker & 15)),
+            0xdc..=0xdf => (marker >= 0xde, self.word(2 << (marker & 1))? as usize),
+            _ => return self.scalar(marker).map(Some),
+        };
+        self.meter.charge(0, 128)?;
+        let size = if is_map { 2 * size } else { size };
+        open.push(Open { table: self.meter.table()?, is_map, size, filled: 0, key: Value::Nil });
+        Ok(None)
+    }
+
+    fn scalar(&mut self, marker: u8) -> Result<Value> {
+        Ok(match marker {
+            ..0x80 | 0xe0.. => Value::Integer(marker.cast_signed().into()),
+            0xa0..=0xbf => self.meter.string(self.take(usize::from(marker & 31))?)?,
+            0xc0 => Value::Nil,
+            0xc2 | 0xc3 => Value::Boolean(marker == 0xc3),
+            0xca => Value::Number(f32::from_bits(self.word(4)?).into()),
+            0xcb => Value::Number(f64::from_bits(number::big_endian(self.take(8)?))),
+            0xcc..=0xd3 => {
+                let size = 1 << (marker & 3);
+                // Redis reads an unsigned integer of 64 bits as signed.
+                Value::Number(number::from_integer_bits(
+                    number::big_endian(self.take(size)?),
+                    size,
+                    marker >= 0xcf,
+                ))
+            }
+            0xd9..=0xdb => {
+                let size = self.word(1 << (marker - 0xd9))?;
+                self.meter.string(self.take(size as usize)?)?
+            }
+            _ => return Err("Bad data format in input.".into()),
+        })
+    }
+
+    fn word(&mut self, size: usize) -> Result<u32> {
+        Ok(number::big_endian(self.take(size)?).try_into().expect("at most four bytes"))
+    }
+
+    fn take(&mut self, size: usize) -> Result<&'a [u8]> {
+        Ok(self.rest.split_off(..size).ok_or("Missing bytes in input.")?)
+    }
+}

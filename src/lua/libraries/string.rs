@@ -1,0 +1,169 @@
+//! `string.format` without the C library, and a `string.rep` that checks the size first.
+
+use super::{Natives, Run};
+use crate::native::{Arguments, Result, check_argument, until_nul};
+use crate::number;
+
+pub(super) const NATIVES: Natives = &[("format", format), ("rep", repeat)];
+
+fn repeat(_: &mut Run, args: Arguments) -> Result {
+    let (text, count) = (args.text(0)?, usize::try_from(args.int(1)?).unwrap_or(0));
+    let text = text.as_bytes();
+    args.meter.charge(10, text.len().saturating_mul(count))?;
+    Ok(vec![args.meter.string(text.repeat(count))?])
+}
+
+fn format(_: &mut Run, args: Arguments) -> Result {
+    let template = args.text(0)?;
+    let template = template.as_bytes();
+    let (mut rest, mut out, mut index) = (&template[..], Vec::new(), 0);
+    args.meter.charge(rest.len(), 0)?;
+    while let Some(&byte) = rest.split_off_first() {
+        if byte != b'%' || skip(&mut rest, b'%') {
+            out.push(byte);
+            continue;
+        }
+        index += 1;
+        check_argument(index < args.values.len(), index, "no value")?;
+        args.meter.charge(40, 0)?;
+        args.meter.append(&mut out, &Directive::read(&mut rest)?.apply(args, index)?)?;
+    }
+    Ok(vec![args.meter.string(out)?])
+}
+
+/// What follows a `%`.
+struct Directive<'a> {
+    flags: &'a [u8],
+    width: usize,
+    precision: Option<usize>,
+    conversion: u8,
+}
+
+impl<'a> Directive<'a> {
+    fn read(rest: &mut &'a [u8]) -> Result<Self> {
+        let flags;
+        (flags, *rest) =
+            rest.split_at(rest.iter().take_while(|byte| b"-+ #0".contains(byte)).count());
+        if flags.len() > 5 {
+            return Err("invalid format (repeated flags)".into());
+        }
+        let width = two_digits(rest);
+        let precision = skip(rest, b'.').then(|| two_digits(rest));
+        let conversion = rest.split_off_first().copied().unwrap_or(0);
+        if conversion.is_ascii_digit() {
+            return Err("invalid format (width or precision too long)".into());
+        }
+        Ok(Self { flags, width, precision, conversion })
+    }
+
+    fn apply(&self, args: Arguments, index: usize) -> Result<Vec<u8>> {
+        Ok(match self.conversion {
+            b'c' => until_nul(&self.pad("", &args.int(index)?.to_le_bytes()[..1], false)).to_vec(),
+            b'd' | b'i' | b'o' | b'u' | b'x' | b'X' => self.integer(args.number(index)?),
+            b'e' | b'E' | b'f' | b'g' | b'G' => {
+                let text = self.float(args.number(index)?);
+                args.meter.charge(100 + 20 * text.len().max(self.precision.unwrap_or(0)), 0)?;
+                text
+            }
+            b'q' => {
+                let text = args.text(index)?;
+                args.meter.charge(2 * text.as_bytes().len(), 0)?;
+                quote(&text.as_bytes())
+            }
+            b's' => self.string(&args.text(index)?.as_bytes()),
+            other => {
+                let option = String::from_utf8_lossy(until_nul(&[other])).into_owned();
+                return Err(format!("invalid option '%{option}' to 'format'").into());
+            }
+        })
+    }
+
+    fn string(&self, text: &[u8]) -> Vec<u8> {
+        if self.precision.is_none() && text.len() >= 100 {
+            return text.to_vec();
+        }
+        self.pad("", until_nul(&text[..text.len().min(self.precision.unwrap_or(100))]), false)
+    }
+
+    fn integer(&self, number: f64) -> Vec<u8> {
+        let (signed, unsigned) = (number::signed(number), number::unsigned(number));
+        let marked = |prefix| if self.has(b'#') && unsigned != 0 { prefix } else { "" };
+        let (prefix, digits) = match self.conversion {
+            b'o' => ("", format!("{unsigned:o}")),
+            b'u' => ("", unsigned.to_string()),
+            b'x' => (marked("0x"), format!("{unsigned:x}")),
+            b'X' => (marked("0X"), format!("{unsigned:X}")),
+            _ => (self.sign(signed < 0), signed.unsigned_abs().to_string()),
+        };
+        let digits = digits.trim_start_matches('0');
+        let octal_size =
+            if self.conversion == b'o' && self.has(b'#') { digits.len() + 1 } else { 0 };
+        let size = self.precision.unwrap_or(1).max(octal_size);
+        self.pad(prefix, format!("{digits:0>size$}").as_bytes(), self.precision.is_none())
+    }
+
+    fn float(&self, number: f64) -> Vec<u8> {
+        let (magnitude, precision) = (number.abs(), self.precision.unwrap_or(6));
+        let mut text = match self.conversion {
+            _ if number.is_nan() => "nan".into(),
+            b'e' | b'E' => number::scientific(magnitude, precision).0,
+            b'f' => format!("{magnitude:.precision$}"),
+            _ if self.has(b'#') => number::general_with_zeros(magnitude, precision),
+            _ => number::general(magnitude, precision),
+        };
+        if self.has(b'#') && number.is_finite() && !text.contains('.') {
+            text.insert(text.find('e').unwrap_or(text.len()), '.');
+        }
+        if self.conversion.is_ascii_uppercase() {
+            text.make_ascii_uppercase();
+        }
+        let sign = self.sign(number.is_sign_negative() && !number.is_nan());
+        self.pad(sign, text.as_bytes(), number.is_finite())
+    }
+
+    fn sign(&self, is_negative: bool) -> &'static str {
+        let signs = [(is_negative, "-"), (self.has(b'+'), "+"), (self.has(b' '), " ")];
+        signs.into_iter().find_map(|(applies, sign)| applies.then_some(sign)).unwrap_or("")
+    }
+
+    fn pad(&self, prefix: &str, text: &[u8], allows_zeros: bool) -> Vec<u8> {
+        let (prefix, missing) =
+            (prefix.as_bytes(), self.width.saturating_sub(prefix.len() + text.len()));
+        if self.has(b'-') {
+            [prefix, text, &b" ".repeat(missing)].concat()
+        } else if self.has(b'0') && allows_zeros {
+            [prefix, &b"0".repeat(missing), text].concat()
+        } else {
+            [&b" ".repeat(missing), prefix, text].concat()
+        }
+    }
+
+    fn has(&self, flag: u8) -> bool {
+        self.flags.contains(&flag)
+    }
+}
+
+fn quote(text: &[u8]) -> Vec<u8> {
+    let mut out = vec![b'"'];
+    for &byte in text {
+        match byte {
+            b'"' | b'\\' | b'\n' => out.extend([b'\\', byte]),
+            b'\r' => out.extend(b"\\r"),
+            0 => out.extend(b"\\000"),
+            _ => out.push(byte),
+        }
+    }
+    out.push(b'"');
+    out
+}
+
+fn skip(rest: &mut &[u8], byte: u8) -> bool {
+    rest.first() == Some(&byte) && rest.split_off_first().is_some()
+}
+
+fn two_digits(rest: &mut &[u8]) -> usize {
+    let digits;
+    (digits, *rest) =
+        rest.split_at(rest.iter().take(2).take_while(|byte| byte.is_ascii_digit()).count());
+    digits.iter().fold(0, |sum, digit| 10 * sum + usize::from(digit - b'0'))
+}

@@ -1,0 +1,187 @@
+//! `struct`: binary records, with the sizes and default byte order of x86-64.
+
+use mlua::Value;
+
+use super::{Natives, Run};
+use crate::native::{Arguments, Fault, RESULTS_MAX, Result, check_argument, until_nul};
+use crate::number;
+
+pub(super) const NATIVES: Natives = &[("pack", pack), ("unpack", unpack), ("size", size)];
+
+const INTEGER_SIZE_MAX: usize = 32;
+
+struct Field {
+    letter: u8,
+    /// 0 for strings of variable size.
+    size: usize,
+    alignment: usize,
+    is_big_endian: bool,
+}
+
+impl Field {
+    const fn padding(&self, offset: usize) -> usize {
+        let mask = self.alignment - 1;
+        (self.alignment - (offset & mask)) & mask
+    }
+
+    fn encode(&self, number: f64) -> Vec<u8> {
+        let bits = match self.letter {
+            b'f' => number::single_bits(number).into(),
+            b'd' => number::double_bits(number),
+            _ => number::unsigned(number),
+        };
+        let mut bytes = bits.to_le_bytes().to_vec();
+        bytes.resize(self.size, 0);
+        if self.is_big_endian {
+            bytes.reverse();
+        }
+        bytes
+    }
+
+    fn decode(&self, bytes: &[u8]) -> f64 {
+        let bits = if self.is_big_endian {
+            number::big_endian(bytes)
+        } else {
+            number::big_endian(bytes.iter().rev())
+        };
+        match self.letter {
+            b'f' => f32::from_bits((bits & 0xffff_ffff) as u32).into(),
+            b'd' => f64::from_bits(bits),
+            letter => {
+                number::from_integer_bits(bits, self.size.max(1), letter.is_ascii_lowercase())
+            }
+        }
+    }
+}
+
+fn pack(_: &mut Run, args: Arguments) -> Result {
+    // Redis reports a missing value as nil.
+    let values = [args.values, &[Value::Nil]].concat();
+    let (fields, args) = (fields(args)?, Arguments { values: &values, ..args });
+    let (mut out, mut index) = (Vec::new(), 0);
+    for field in fields {
+        out.resize(out.len() + field.padding(out.len()), 0);
+        index += usize::from(field.letter != b'x');
+        match field.letter {
+            b'x' => out.push(0),
+            b'c' | b's' => {
+                let text = args.text(index)?;
+                let text = text.as_bytes();
+                check_argument(text.len() >= field.size, index + 1, "string too short")?;
+                args.meter
+                    .append(&mut out, if field.size == 0 { &text } else { &text[..field.size] })?;
+                out.extend((field.letter == b's').then_some(0));
+            }
+            _ => out.extend(field.encode(args.number(index)?)),
+        }
+    }
+    Ok(vec![args.meter.string(out)?])
+}
+
+fn unpack(_: &mut Run, args: Arguments) -> Result {
+    let (fields, data, start) = (fields(args)?, args.text(1)?, args.int_or(2, 1)?);
+    check_argument(start != 0, 2, "offset must be 1 or greater")?;
+    let (data, mut offset) = (data.as_bytes(), start.cast_unsigned() as usize - 1);
+    let too_short = || Fault::Argument(1, "data string too short".into());
+    let mut values = Vec::new();
+    for field in fields {
+        offset += field.padding(offset);
+        let rest = data.get(offset..).ok_or_else(too_short)?;
+        let size = match (field.letter, field.size) {
+            (b'c', 0) => {
+                let size = args.meter.number_of(&values.pop().unwrap_or_default())?;
+                let size = number::unsigned(size.ok_or("format 'c0' needs a previous size")?);
+                size.try_into().unwrap_or(usize::MAX)
+            }
+            (b's', _) => {
+                let size = until_nul(rest).len();
+                args.meter.charge(size / 4, 0)?;
+                (size < rest.len()).then_some(size).ok_or("unfinished string in data")?
+            }
+            (_, size) => size,
+        };
+        let bytes = rest.get(..size).ok_or_else(too_short)?;
+        match field.letter {
+            _ if values.len() == RESULTS_MAX => {
+                return Err("stack overflow (too many results)".into());
+            }
+            b'x' => {}
+            b'c' | b's' => values.push(args.meter.string(bytes)?),
+            _ => values.push(Value::Number(field.decode(bytes))),
+        }
+        offset += size + usize::from(field.letter == b's');
+    }
+    values.push(number::value(offset + 1));
+    Ok(values)
+}
+
+fn size(_: &mut Run, args: Arguments) -> Result {
+    let mut size = 0;
+    for field in fields(args)? {
+        check_argument(field.letter != b's', 0, "option 's' has no fixed size")?;
+        check_argument(
+            (field.letter, field.size) != (b'c', 0),
+            0,
+            "option 'c0' has no fixed size",
+        )?;
+        size += field.padding(size) + field.size;
+    }
+    Ok(vec![number::value(size)])
+}
+
+/// Parses the format, which is the first argument.
+fn fields(args: Arguments) -> Result<Vec<Field>> {
+    let format = args.text(0)?;
+    let format = format.as_bytes();
+    args.meter.charge(10 * format.len(), 32 * format.len())?;
+    let (mut rest, mut fields) = (until_nul(&format), Vec::new());
+    let (mut is_big_endian, mut alignment_max) = (false, 1);
+    while let Some(&letter) = rest.split_off_first() {
+        match letter {
+            b' ' => {}
+            b'<' | b'>' => is_big_endian = letter == b'>',
+            b'!' => {
+                alignment_max = count(&mut rest, 8)?;
+                if !alignment_max.is_power_of_two() {
+                    return Err(format!("alignment {alignment_max} is not a power of 2").into());
+                }
+            }
+            _ => {
+                let size = field_size(letter, &mut rest)?;
+                let alignment = if letter == b'c' { 1 } else { size.clamp(1, alignment_max) };
+                fields.push(Field { letter, size, alignment, is_big_endian });
+            }
+        }
+    }
+    Ok(fields)
+}
+
+fn field_size(letter: u8, rest: &mut &[u8]) -> Result<usize> {
+    match letter {
+        b's' => Ok(0),
+        b'b' | b'B' | b'x' => Ok(1),
+        b'h' | b'H' => Ok(2),
+        b'f' => Ok(4),
+        b'l' | b'L' | b'T' | b'd' => Ok(8),
+        b'c' => count(rest, 1),
+        b'i' | b'I' => match count(rest, 4)? {
+            size @ ..=INTEGER_SIZE_MAX => Ok(size),
+            size => {
+                Err(format!("integral size {size} is larger than limit of {INTEGER_SIZE_MAX}")
+                    .into())
+            }
+        },
+        _ => Err(Fault::Argument(0, format!("invalid format option '{}'", char::from(letter)))),
+    }
+}
+
+fn count(rest: &mut &[u8], default: usize) -> Result<usize> {
+    let mut count = None;
+    while let [digit @ b'0'..=b'9', after @ ..] = *rest {
+        (count, *rest) = (Some(10 * count.unwrap_or(0) + usize::from(digit - b'0')), after);
+        if count >= Some(1 << 31) {
+            return Err("integral size overflow".into());
+        }
+    }
+    Ok(count.unwrap_or(default))
+}

@@ -1,0 +1,112 @@
+//! Lua 5.1 with the scripting interface of Redis 7.2, for a replicated state machine.
+//!
+//! A run is a pure function of its [`Invocation`] and the [`Host`]'s replies. Its calls, its reply and the point at
+//! which it reaches a limit do not depend on earlier runs, addresses, the processor or the C library.
+//!
+//! ```text
+//! run ─▶ interpreter (cache, collection) ─▶ vm/ (Lua with a meter) ─▶ native ─▶ libraries ─▶ Host
+//!             └─▶ reply (Lua value to RESP3)
+//! ```
+//!
+//! - `vm/edits.txt` lists each change to Lua with its reason.
+//! - Everything that outlives a run is read-only. The libraries keep their state in a `Run`.
+//! - Garbage is collected only between runs.
+//!
+//! Any change that a script can observe, even to the price of an operation, needs a new cluster version.
+
+mod environment;
+mod interpreter;
+mod libraries;
+mod native;
+mod number;
+mod reply;
+mod shebang;
+
+use std::cell::RefCell;
+
+use interpreter::{Interpreter, LIMITS};
+pub use shebang::{Flags, flags_of};
+
+/// The server, as a script sees it. Its methods must not call [`run`], [`check`] or [`describe`].
+pub trait Host {
+    /// Executes a command and returns its work, in instructions of about 5 ns.
+    ///
+    /// `args` begins with the name in upper case. `reply` is empty and takes one reply in stored RESP3.
+    fn call(&mut self, args: &[&[u8]], reply: &mut Vec<u8>) -> u64;
+
+    /// Whether the caller may execute the command, for `redis.acl_check_cmd`.
+    ///
+    /// # Errors
+    /// If it is not a valid command. The text begins with its code.
+    fn permits(&mut self, args: &[&[u8]]) -> Result<bool, String>;
+}
+
+/// One call of a script or function.
+#[derive(Clone, Copy, Debug)]
+pub struct Invocation<'a> {
+    /// The script, or with `function` the library.
+    pub source: &'a [u8],
+    /// The function to call after the library's top level has run, in any case of letters.
+    pub function: Option<&'a [u8]>,
+    /// `KEYS`.
+    pub keys: &'a [&'a [u8]],
+    /// `ARGV`.
+    pub args: &'a [&'a [u8]],
+    /// Seeds `math.random`.
+    pub seed: u64,
+    /// A reply with more bytes is replaced by an error.
+    pub reply_max: usize,
+}
+
+/// What a library registers.
+#[derive(Clone, Debug)]
+pub struct Library {
+    /// From its shebang.
+    pub name: String,
+    /// At least one, ordered by name.
+    pub functions: Vec<Function>,
+}
+
+/// A function of a library.
+#[derive(Clone, Debug)]
+pub struct Function {
+    /// Letters, digits and underscores.
+    pub name: String,
+    /// For `FUNCTION LIST`.
+    pub description: Option<Vec<u8>>,
+    /// `has_shebang` is always set.
+    pub flags: Flags,
+}
+
+thread_local! {
+    static INTERPRETER: RefCell<Interpreter> = RefCell::new(Interpreter::new(LIMITS));
+}
+
+/// Runs a script or function, and returns its reply or error in stored RESP3.
+pub fn run(invocation: &Invocation, host: &mut dyn Host) -> Vec<u8> {
+    INTERPRETER.with_borrow_mut(|interpreter| interpreter.run(invocation, host))
+}
+
+/// Compiles a script, for `SCRIPT LOAD`.
+///
+/// # Errors
+/// If its shebang or syntax is wrong.
+pub fn check(source: &[u8]) -> Result<(), String> {
+    INTERPRETER.with_borrow_mut(|interpreter| interpreter.check(source))
+}
+
+/// Runs a library's top level, for `FUNCTION LOAD`.
+///
+/// # Errors
+/// If it does not compile, fails, or registers nothing.
+pub fn describe(source: &[u8]) -> Result<Library, String> {
+    INTERPRETER.with_borrow_mut(|interpreter| interpreter.describe(source))
+}
+
+/// The name of a script: its SHA-1 digest in lower case.
+pub fn sha1_hex(source: &[u8]) -> String {
+    sha1_smol::Sha1::from(source).digest().to_string()
+}
+
+#[cfg(test)]
+mod tests;

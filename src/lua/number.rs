@@ -1,0 +1,187 @@
+//! Reads, prints and converts numbers as C does on x86-64, without the C library.
+//!
+//! The sign and payload of a NaN depend on the processor, so nothing here shows them.
+#![expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_precision_loss,
+    clippy::cast_sign_loss,
+    reason = "these are the casts of C"
+)]
+
+use std::ffi::c_void;
+
+use mlua::{LightUserData, Value};
+use sunstar_base::float;
+
+/// Significant digits that Lua prints.
+pub(crate) const PRECISION: usize = 14;
+
+/// As in `vm/numbers.h`.
+const NUMERAL_MAX: usize = 1024;
+
+const TWO_TO_63: f64 = (1_u64 << 63) as f64;
+
+/// Lua 5.1 has only doubles, but mlua presents the whole ones as integers.
+pub(crate) const fn of(value: &Value) -> Option<f64> {
+    match *value {
+        Value::Integer(number) => Some(number as f64),
+        Value::Number(number) => Some(number),
+        _ => None,
+    }
+}
+
+pub(crate) const fn value(count: usize) -> Value {
+    Value::Number(count as f64)
+}
+
+/// The largest key, if all keys are positive integers.
+pub(crate) fn last_index(entries: &[(Value, Value)]) -> Option<usize> {
+    entries.iter().try_fold(0, |last, (key, _)| match *key {
+        Value::Integer(index @ 1..=0x7fff_ffff) => Some(last.max(index as usize)),
+        _ => None,
+    })
+}
+
+pub(crate) fn signed(number: f64) -> i64 {
+    if number.abs() < TWO_TO_63 { number as i64 } else { i64::MIN }
+}
+
+pub(crate) fn unsigned(number: f64) -> u64 {
+    match number {
+        _ if number >= 2.0 * TWO_TO_63 => 0,
+        TWO_TO_63.. => number as u64,
+        _ => signed(number) as u64,
+    }
+}
+
+/// The number as an integer, if that loses nothing.
+pub(crate) fn whole(number: f64) -> Option<i64> {
+    (signed(number) as f64 - number == 0.0).then(|| signed(number))
+}
+
+pub(crate) const fn double_bits(number: f64) -> u64 {
+    if number.is_nan() { 0x7ff8 << 48 } else { number.to_bits() }
+}
+
+pub(crate) const fn single_bits(number: f64) -> u32 {
+    if number.is_nan() { 0x7fc0 << 16 } else { (number as f32).to_bits() }
+}
+
+/// The value of the integer in the low `size` bytes of `bits`. `size` is at least 1.
+pub(crate) fn from_integer_bits(bits: u64, size: usize, is_signed: bool) -> f64 {
+    let unused = 64 - 8 * size.min(8);
+    if is_signed { ((bits << unused).cast_signed() >> unused) as f64 } else { bits as f64 }
+}
+
+/// The last eight of `bytes`, most significant first.
+pub(crate) fn big_endian<'a>(bytes: impl IntoIterator<Item = &'a u8>) -> u64 {
+    bytes.into_iter().fold(0, |bits, &byte| bits << 8 | u64::from(byte))
+}
+
+/// As Redis prints a double in a reply.
+pub(crate) fn shortest(number: f64) -> String {
+    if number.is_nan() { "nan".into() } else { float::text(number) }
+}
+
+/// C's `%.{precision}g`.
+pub(crate) fn general(number: f64, precision: usize) -> String {
+    if number.is_nan() {
+        return "nan".into();
+    }
+    if precision >= PRECISION && is_small_integer(number) {
+        return signed(number).to_string();
+    }
+    let mut text = general_with_zeros(number, precision);
+    if text.contains('.') {
+        let end = text.find('e').unwrap_or(text.len());
+        text.drain(text[..end].trim_end_matches('0').trim_end_matches('.').len()..end);
+    }
+    text
+}
+
+/// The same before trailing zeros are removed.
+pub(crate) fn general_with_zeros(number: f64, precision: usize) -> String {
+    let decimals = precision.saturating_sub(1);
+    let (text, exponent) = scientific(number, decimals);
+    match decimals.checked_add_signed(-exponent) {
+        Some(decimals) if exponent >= -4 => format!("{number:.decimals$}"),
+        _ => text,
+    }
+}
+
+/// C's `%.{decimals}e`, and the exponent.
+pub(crate) fn scientific(number: f64, decimals: usize) -> (String, isize) {
+    let text = format!("{number:.decimals$e}");
+    let Some((mantissa, exponent)) = text.split_once('e') else { return (text, 0) };
+    let exponent = exponent.parse().expect("written just now");
+    (format!("{mantissa}e{exponent:+03}"), exponent)
+}
+
+/// The work of printing a number with up to 17 digits.
+pub(crate) fn print_work(number: f64) -> usize {
+    if is_small_integer(number) { 15 } else { 200 }
+}
+
+/// The work of reading a numeral of `size` bytes. Long ones can need arbitrary precision.
+pub(crate) const fn scan_work(size: usize) -> usize {
+    size + if size > 20 { 2000 } else { 12 }
+}
+
+fn is_small_integer(number: f64) -> bool {
+    number.abs() < 1e14 && (signed(number) as f64).to_bits() == number.to_bits()
+}
+
+/// C's `strtod`: the number that `text` begins with, and where it ends.
+pub(crate) fn scan(text: &[u8]) -> Option<(f64, usize)> {
+    let text = &text[..text.len().min(NUMERAL_MAX)];
+    let start = text.iter().position(|byte| !matches!(byte, b' ' | b'\t'..=b'\r'))?;
+    let digits = start + usize::from(matches!(text[start], b'+' | b'-'));
+    let rest = &text[digits..];
+    let word = |word: &str| {
+        rest.get(..word.len())?.eq_ignore_ascii_case(word.as_bytes()).then_some(word.len())
+    };
+    if let Some(size) = word("nan") {
+        return Some((f64::NAN, digits + size));
+    }
+    let size = word("0x")
+        .and_then(|prefix| Some(prefix + numeral_size(&rest[prefix..], 16, b'p')?))
+        .or_else(|| numeral_size(rest, 10, b'e'))
+        .or_else(|| word("infinity").or_else(|| word("inf")))?;
+    Some((float::parse(&text[start..digits + size])?, digits + size))
+}
+
+fn numeral_size(text: &[u8], radix: u32, exponent_mark: u8) -> Option<usize> {
+    let skip = |from: usize, radix| {
+        from + text[from..].iter().take_while(|&&byte| char::from(byte).is_digit(radix)).count()
+    };
+    let point = skip(0, radix);
+    let end = if text.get(point) == Some(&b'.') { skip(point + 1, radix) } else { point };
+    if point == 0 && end <= 1 {
+        return None;
+    }
+    if text.get(end).map(u8::to_ascii_lowercase) != Some(exponent_mark) {
+        return Some(end);
+    }
+    let exponent = end + 1 + usize::from(matches!(text.get(end + 1), Some(b'+' | b'-')));
+    Some(Some(skip(exponent, 10)).filter(|&after| after > exponent).unwrap_or(end))
+}
+
+/// The functions that `vm/numbers.h` declares, in its order.
+pub(crate) fn for_vm() -> (LightUserData, LightUserData, LightUserData) {
+    extern "C" fn vm_pow(base: f64, exponent: f64) -> f64 {
+        libm::pow(base, exponent)
+    }
+    extern "C" fn vm_print(number: f64, out: &mut [u8; 32]) -> usize {
+        let text = general(number, PRECISION);
+        out[..text.len()].copy_from_slice(text.as_bytes());
+        print_work(number)
+    }
+    extern "C" fn vm_scan(text: &[u8; NUMERAL_MAX], size: usize, out: &mut f64) -> usize {
+        let (number, end) = scan(&text[..size]).unwrap_or_default();
+        *out = number;
+        end
+    }
+    [vm_pow as *mut c_void, vm_print as *mut c_void, vm_scan as *mut c_void]
+        .map(LightUserData)
+        .into()
+}

@@ -1,0 +1,108 @@
+//! Every way to use time, memory or stack ends in an error.
+
+use sunstar_wire::resp::elements_of;
+
+use super::{Case, Fixture, Interpreter, SMALL, eval, invocation, show};
+
+/// Each of these either never ends, or does far more than `SMALL` allows in few instructions.
+pub(super) const GREEDY: &[&str] = &[
+    "while true do end",
+    "local function f() return f() end f()",
+    "while true do redis.call('echo', 1) end",
+    "redis.pcall('keys')",
+    "local t = {} while true do t[#t + 1] = {} end",
+    "local s = 'a' while true do s = s .. s end",
+    "string.rep('abc', 2^31 - 1)",
+    "while true do coroutine.create(function() end) end",
+    "load(function() return ' ' end)",
+    "loadstring('return a' .. (' and a'):rep(3000))",
+    "table.insert({}, -2^31, 1)",
+    "string.find(('a'):rep(99), ('a*'):rep(20) .. 'b')",
+    "string.find(('('):rep(1e4), '%b()')",
+    "string.find(('a'):rep(1e4), '[' .. ('b'):rep(1e4) .. ']')",
+    "string.find(('a'):rep(1e5), ('a'):rep(5e4) .. 'b', 1, true)",
+    "string.gsub(('a'):rep(1e4), '', ('%0'):rep(1e4))",
+    "local s = ('1'):rep(1e5) for i = 1, 1e3 do local _ = s < s end",
+    "local s = ('1'):rep(1e5) for i = 1, 1e3 do tonumber(s) end",
+    "local s = ('1'):rep(1e5) for i = 1, 1e3 do s:find('2', 1, true) end",
+    "local s = ('1'):rep(1e5) for i = 1, 1e3 do redis.sha1hex(s) end",
+    "for i = 1, 1e3 do unpack({}, 1, 7000) end",
+    "local t = {('a'):rep(3000):byte(1, -1)} for i = 1, 100 do table.sort(t) end",
+    "local t = {unpack({}, 1, 5000)} for i = 1, 1e3 do next(t) end",
+    "local t = {unpack({}, 1, 5000)} for i = 1, 1e3 do cjson.encode(t) end",
+    "local t = {} for i = 1, 2000 do t[2^52 + i * 2047] = 1 end",
+    "local t = {} for i = 1, 60 do t = {t, t} end cjson.encode(t)",
+    "local t = {} for i = 1, 60 do t[i] = t end cmsgpack.pack(t)",
+    "cjson.encode_sparse_array(false, 0) cjson.encode({[2^30] = 1})",
+    "local t = {} t[1] = t cjson.encode_max_depth(2^30) cjson.encode(t)",
+    "cjson.decode_max_depth(2^30) cjson.decode(('['):rep(1e5))",
+    "cmsgpack.unpack(('\\145'):rep(1e5))",
+];
+
+#[test]
+fn limits_cannot_be_caught() {
+    let mut interpreter = Interpreter::new(SMALL);
+    for catcher in [
+        "pcall(f)",
+        "xpcall(f, after)",
+        "xpcall(error, f)",
+        "coroutine.resume(coroutine.create(f))",
+        "load(f)",
+    ] {
+        for body in GREEDY {
+            let source = format!(
+                "local function after() redis.call('ping') end local function f() {body} end {catcher} after()"
+            );
+            let mut host = Fixture::default();
+            let reply = show(&Case::script(&source).run(&mut interpreter, &mut host));
+            assert!(reply.starts_with("-ERR Script exceeded the limit"), "{source}: {reply}");
+            assert!(!host.calls.contains(&b"PING".to_vec()), "{source}");
+        }
+    }
+}
+
+#[test]
+fn each_limit_is_named() {
+    assert!(eval("redis.call('keys')").contains("instructions"));
+    assert!(eval("return ('a'):rep(2^30)").contains("64 MiB of memory"));
+    assert!(eval("local t = {} for i = 1, 60 do t = {t, t} end return t").contains("65536 bytes"));
+    let mut interpreter = Interpreter::new(SMALL);
+    let complex = format!("return a{}", " and a".repeat(3000));
+    assert!(interpreter.check(complex.as_bytes()).unwrap_err().contains("too complex"));
+    let endless = interpreter.describe(b"#!lua name=a\nwhile true do end");
+    assert!(endless.unwrap_err().contains("instructions"));
+}
+
+#[test]
+fn the_deepest_reply_fits_into_a_transaction() {
+    let reply = crate::run(&invocation("local t = {} t[1] = t return t"), &mut Fixture::default());
+    assert!(reply.ends_with(b"*1\r\n-ERR reached lua stack limit\r\n"));
+    assert_eq!(elements_of(&[b"*1\r\n", &reply[..]].concat()), Some(vec![&reply[..]]));
+}
+
+#[test]
+fn the_deepest_recursion_fits_into_a_small_stack() {
+    let source = "local depth, message = 0
+        local function f()
+            depth = depth + 1
+            if depth > 190 then
+                local t = {} t[1] = t cmsgpack.pack(t) redis.call('ping')
+                loadstring(('('):rep(300))
+                message = message or select(2, pcall(string.find, ('a'):rep(1e4), ('a-'):rep(1e4)))
+            end
+            string.gsub('a', 'a', f)
+        end
+        xpcall(f, f)
+        return {depth > 200, message}";
+    let thread = std::thread::Builder::new().stack_size(1280 << 10).spawn(|| eval(source));
+    assert_eq!(thread.unwrap().join().unwrap(), "*2|:1|$19|pattern too complex|");
+}
+
+#[test]
+fn garbage_and_cached_chunks_are_bounded() {
+    let (mut interpreter, text) = (Interpreter::new(SMALL), "a".repeat(50_000));
+    for number in 0..250 {
+        interpreter.check(format!("return '{number}{text}'").as_bytes()).unwrap();
+        assert!(interpreter.used_memory() < 8 << 20, "after {number}");
+    }
+}

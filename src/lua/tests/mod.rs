@@ -1,0 +1,162 @@
+//! Agreement with Redis, agreement between replicas, and limits.
+
+mod limits;
+mod replicas;
+
+use sunstar_wire::resp::{Protocol, Writer, convert};
+
+use crate::interpreter::{Interpreter, LIMITS, Limits};
+use crate::{Host, Invocation};
+
+/// Small enough to reach quickly without optimisation.
+const SMALL: Limits = Limits { work: 500_000, compile_work: 500_000, memory: 2 << 20 };
+
+/// Answers as Redis does with the data of `tools/lua/record.py`.
+#[derive(Default)]
+struct Fixture {
+    calls: Vec<Vec<u8>>,
+}
+
+impl Host for Fixture {
+    fn call(&mut self, args: &[&[u8]], reply: &mut Vec<u8>) -> u64 {
+        self.calls.push(args.join(&b' '));
+        let fixed: &[u8] = match args[0] {
+            b"ECHO" => {
+                Writer::new(reply, Protocol::Resp3).bulk(args[1]);
+                return 0;
+            }
+            b"PING" => b"+PONG\r\n",
+            b"GET" => b"_\r\n",
+            b"LPOP" => b"*-1\r\n",
+            b"HLEN" => b":1\r\n",
+            b"HGETALL" => b"%1\r\n$1\r\nf\r\n$1\r\nv\r\n",
+            b"SMEMBERS" => b"~1\r\n$1\r\nm\r\n",
+            b"ZRANGE" => b"*+2\r\n*2\r\n$1\r\na\r\n,1.5\r\n*2\r\n$1\r\nb\r\n,2\r\n",
+            b"INCR" => b"-WRONGTYPE Operation against a key holding the wrong kind of value\r\n",
+            b"KEYS" => return u64::MAX,
+            _ => panic!("a bug in the host"),
+        };
+        reply.extend(fixed);
+        100
+    }
+
+    fn permits(&mut self, args: &[&[u8]]) -> Result<bool, String> {
+        match args[0] {
+            b"PING" => Ok(true),
+            _ => Err("ERR Invalid command passed to redis.acl_check_cmd()".into()),
+        }
+    }
+}
+
+fn invocation(source: &str) -> Invocation<'_> {
+    Invocation {
+        source: source.as_bytes(),
+        function: None,
+        keys: &[b"key"],
+        args: &[b"one", b"2"],
+        seed: 7,
+        reply_max: 1 << 16,
+    }
+}
+
+fn eval(source: &str) -> String {
+    show(&crate::run(&invocation(source), &mut Fixture::default()))
+}
+
+/// As in `redis.txt`.
+fn show(reply: &[u8]) -> String {
+    let byte = |&byte: &u8| match byte {
+        32..127 => char::from(byte).to_string(),
+        _ => format!("\\x{byte:02x}"),
+    };
+    reply.iter().map(byte).collect::<String>().replace("\\x0d\\x0a", "|")
+}
+
+struct Case {
+    source: String,
+    is_library: bool,
+    replies: Vec<&'static str>,
+}
+
+impl Case {
+    fn recorded() -> Vec<Self> {
+        let mut cases = Vec::new();
+        for (kind, rest) in
+            include_str!("redis.txt").lines().filter_map(|line| line.split_once(' '))
+        {
+            match kind {
+                "eval" | "fcall" => cases.push(Self {
+                    is_library: kind == "fcall",
+                    ..Self::script(&rest.replace('¶', "\n"))
+                }),
+                "" => cases.last_mut().unwrap().replies.push(&rest[1..]),
+                _ => assert_eq!(kind, "#"),
+            }
+        }
+        cases
+    }
+
+    fn script(source: &str) -> Self {
+        Self { source: source.into(), is_library: false, replies: Vec::new() }
+    }
+
+    fn run(&self, interpreter: &mut Interpreter, host: &mut Fixture) -> Vec<u8> {
+        if self.is_library
+            && let Err(text) = interpreter.describe(self.source.as_bytes())
+        {
+            return crate::reply::error(text.as_bytes());
+        }
+        let function = self.is_library.then_some(&b"f"[..]);
+        interpreter.run(&Invocation { function, ..invocation(&self.source) }, host)
+    }
+}
+
+#[test]
+fn replies_are_those_of_redis() {
+    let (cases, mut interpreter) = (Case::recorded(), Interpreter::new(LIMITS));
+    assert!(cases.len() > 100);
+    let mut differences = Vec::new();
+    for case in cases {
+        let reply = case.run(&mut interpreter, &mut Fixture::default());
+        let mut replies = Vec::from([Protocol::Resp3, Protocol::Resp2].map(|protocol| {
+            let mut out = Vec::new();
+            convert(&reply, protocol, &mut out).unwrap();
+            show(&out)
+        }));
+        replies.dedup();
+        if replies != case.replies {
+            differences
+                .push(format!("{}\n ours  {replies:?}\n Redis {:?}", case.source, case.replies));
+        }
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+#[test]
+fn a_library_is_described() {
+    let source = b"#!lua name=lib\nlocal function f() end redis.register_function('b', f)
+        server.register_function{function_name='A', callback=f, description='d', flags={'no-cluster', 'no-writes'}}";
+    let library = crate::describe(source).unwrap();
+    let [a, b] = &library.functions[..] else { panic!("{library:?}") };
+    assert_eq!([&library.name, &a.name, &b.name], ["lib", "A", "b"]);
+    assert_eq!((a.description.as_deref(), b.description.as_deref()), (Some(&b"d"[..]), None));
+    assert_eq!((a.flags.names(), b.flags.names()), (vec!["no-writes", "no-cluster"], vec![]));
+    assert!(crate::check(source).is_err(), "a cached library is still no script");
+}
+
+#[test]
+fn a_script_is_checked_without_running() {
+    let source = b"#!lua flags=allow-oom\nerror()";
+    assert_eq!(crate::check(source), Ok(()));
+    assert_eq!(
+        crate::flags_of(source),
+        Ok(crate::Flags { allow_oom: true, ..crate::Flags::declared() })
+    );
+    assert_eq!(crate::flags_of(b"error()"), Ok(crate::Flags::default()));
+}
+
+#[test]
+#[should_panic(expected = "a bug in the host")]
+fn a_script_cannot_catch_a_panic() {
+    eval("pcall(redis.call, 'bug')");
+}

@@ -1,0 +1,71 @@
+/* The interpreter as one translation unit: Lua's files after edits.txt, without those that reach the system. */
+
+#define LUA_CORE
+#define LUA_USE_ULONGJMP
+#define luaall_c
+#define _GNU_SOURCE
+
+#include <math.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "lua.h"
+
+#include "meter.h"
+#include "numbers.h"
+
+struct lua_TValue;
+static void push_object_name(lua_State *L, const struct lua_TValue *value);
+static void check_call_depth(lua_State *L);
+static void open_sandbox(lua_State *L);
+
+#define check_writable(L, table) \
+  if ((table)->is_readonly) luaG_runerror(L, "Attempt to modify a readonly table")
+
+/* Replaced by check_call_depth. */
+#undef LUAI_MAXCALLS
+#define LUAI_MAXCALLS (1 << 20)
+
+/* mlua keeps every value that Rust holds on one stack, so only scripts get Lua's limit. */
+#define VALUES_MAX 8000
+#undef LUAI_MAXCSTACK
+#define LUAI_MAXCSTACK (meter.is_on ? VALUES_MAX : 1 << 26)
+
+/* The default depends on the C library. Up to 225 of these buffers can be on the thread's stack. */
+#undef LUAL_BUFFERSIZE
+#define LUAL_BUFFERSIZE 2048
+
+#include "lapi.c"
+#include "lcode.c"
+#include "ldebug.c"
+#include "ldo.c"
+#include "ldump.c"
+#include "lfunc.c"
+#include "lgc.c"
+#include "llex.c"
+#include "lmem.c"
+#include "lobject.c"
+#include "lopcodes.c"
+#include "lparser.c"
+#include "lstate.c"
+#include "lstring.c"
+#include "ltable.c"
+#include "ltm.c"
+#include "lundump.c"
+#include "lvm.c"
+#include "lzio.c"
+#include "lauxlib.c"
+#include "lbaselib.c"
+#include "lmathlib.c"
+#include "lstrlib.c"
+#include "ltablib.c"
+
+#include "sandbox.c"
+
+/* mlua links to these but is never asked to open them. */
+int luaopen_debug(lua_State *L) { return 0; }
+int luaopen_io(lua_State *L) { return 0; }
+int luaopen_os(lua_State *L) { return 0; }
+int luaopen_package(lua_State *L) { return 0; }
