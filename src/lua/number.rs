@@ -78,6 +78,17 @@ pub(crate) fn big_endian<'a>(bytes: impl IntoIterator<Item = &'a u8>) -> u64 {
     bytes.into_iter().fold(0, |bits, &byte| bits << 8 | u64::from(byte))
 }
 
+/// Divides by the positive power where that is exact, because `libm` alone would make `10^-5` differ from `1e-5`.
+pub(crate) fn pow(base: f64, exponent: f64) -> f64 {
+    if exponent < 0.0 && whole(exponent).and(whole(base)).is_some() {
+        let power = libm::pow(base, -exponent);
+        if power.abs() < (1_u64 << f64::MANTISSA_DIGITS) as f64 {
+            return 1.0 / power;
+        }
+    }
+    libm::pow(base, exponent)
+}
+
 /// As Redis prints a double in a reply.
 pub(crate) fn shortest(number: f64) -> String {
     if number.is_nan() { "nan".into() } else { float::text(number) }
@@ -169,7 +180,7 @@ fn numeral_size(text: &[u8], radix: u32, exponent_mark: u8) -> Option<usize> {
 /// The functions that `vm/numbers.h` declares, in its order.
 pub(crate) fn for_vm() -> (LightUserData, LightUserData, LightUserData) {
     extern "C" fn vm_pow(base: f64, exponent: f64) -> f64 {
-        libm::pow(base, exponent)
+        pow(base, exponent)
     }
     extern "C" fn vm_print(number: f64, out: &mut [u8; 32]) -> usize {
         let text = general(number, PRECISION);

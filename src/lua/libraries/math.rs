@@ -21,7 +21,7 @@ pub(super) const NATIVES: Natives = &[
     ("atan2", |_, args| binary(args, libm::atan2)),
     ("fmod", |_, args| binary(args, libm::fmod)),
     ("mod", |_, args| binary(args, libm::fmod)),
-    ("pow", |_, args| binary(args, libm::pow)),
+    ("pow", |_, args| binary(args, crate::number::pow)),
     ("frexp", frexp),
     ("random", random),
     ("randomseed", random_seed),

@@ -14,6 +14,7 @@ pub(super) const GREEDY: &[&str] = &[
     "local s = 'a' while true do s = s .. s end",
     "string.rep('abc', 2^31 - 1)",
     "while true do coroutine.create(function() end) end",
+    "local s = ('a'):rep(7000) for i = 1, 50 do coroutine.wrap(function() s:byte(1, -1) end)() end",
     "load(function() return ' ' end)",
     "loadstring('return a' .. (' and a'):rep(3000))",
     "table.insert({}, -2^31, 1)",

@@ -53,10 +53,10 @@ fn compare(cases: &[Case], limits: Limits) -> String {
 fn the_past_does_not_show() {
     let mut cases = Case::recorded();
     cases.extend(CURIOUS.iter().copied().map(Case::script));
-    expect!["f4c185eadba8a0e61ac4ead7f6fc6b92a42095ca"]
+    expect!["aac001d5d388445a75d4c0882ed4deb5d751c806"]
         .assert_eq(&compare(&cases, Limits { work: 3_000_000, memory: 8 << 20, ..SMALL }));
     let cases: Vec<_> = GREEDY.iter().copied().map(Case::script).collect();
-    expect!["cd8d3a4be3abce22d9a144b121ddbfbdc36ea6a3"].assert_eq(&compare(&cases, SMALL));
+    expect!["d1ac44f1f1dca311afa467e9294441b859adec47"].assert_eq(&compare(&cases, SMALL));
 }
 
 #[test]

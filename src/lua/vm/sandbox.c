@@ -93,6 +93,7 @@ static int call_native(lua_State *L) {
   }
 
   settle(L);
+  request_stack(&L->slots_charged, L->top - L->stack, 0);
   stop_if_exhausted();
   int status = lua_tointeger(L, 3);
   switch (status) {
