@@ -16,7 +16,7 @@ impl ClusterVersion {
     /// Since then: `schema/README.md` says what is different.
     pub const SECOND: Self = Self(2);
 
-    /// Users, restoring backups, and `DUMP` and `RESTORE`.
+    /// Users, restoring backups, collections, databases and scripts.
     pub const THIRD: Self = Self(3);
 
     /// The highest one that this program knows.

@@ -18,6 +18,9 @@ pub const KEY_MAX: usize = 16 << 10;
 /// Bytes of a value, at most, what `append` makes of it included.
 pub const VALUE_MAX: usize = 1 << 20;
 
+/// Numbered databases, as Redis has by default.
+pub const DATABASES: u8 = 16;
+
 /// Bytes of a call's arguments with their lengths, at most.
 pub const CALL_MAX: usize = (3 << 20) + (512 << 10);
 

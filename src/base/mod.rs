@@ -25,6 +25,7 @@ mod planted;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod runs;
 #[cfg_attr(not(clippy), doc(hidden))]
+pub mod scope;
 pub mod signature;
 pub mod slot;
 #[cfg_attr(not(clippy), doc(hidden))]

@@ -151,6 +151,7 @@ const ROWS: &[Signature] = &[
     row("incrbyfloat", 3, "write denyoom fast", &[Keys::one("RW access update")]),
     row("lcs", -3, "readonly", &[Keys { access: "RO access", first: 1, last: 2, step: 1 }]),
     row("mget", -2, "readonly fast", &[Keys::all("RO access")]),
+    row("move", 3, "write fast", &[Keys::one("RW access update")]),
     row("mset", -3, "write denyoom", &[Keys::pairs("OW update")]),
     row("msetnx", -3, "write denyoom", &[Keys::pairs("OW insert")]),
     row("once", -5, "write denyoom", &[Keys::one("RW access update")]),

@@ -77,6 +77,8 @@ pub struct RespConfig {
     pub doors: Vec<RespDoor>,
     /// Whether this node serves every slot, whoever leads its group.
     pub forward: bool,
+    /// Whether work on keys of several groups is refused instead of done slot by slot.
+    pub refuses_cross_group: bool,
 }
 
 /// An address for clients of Redis.

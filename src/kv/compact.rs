@@ -6,7 +6,7 @@
 use super::collection::{Kind, Large};
 
 /// Bytes held in place, at most.
-const INLINE_MAX: usize = 36;
+const INLINE_MAX: usize = 35;
 
 /// Heap storage comes in multiples of it, as allocators hand it out.
 const GRAIN: usize = 16;
@@ -18,6 +18,7 @@ const _: () = assert!(size_of::<Compact>() == 40, "tag, lengths and bytes share 
 pub(super) enum Compact {
     Inline {
         kind: Option<Kind>,
+        database: u8,
         key: u8,
         end: u8,
         bytes: [u8; INLINE_MAX],
@@ -25,6 +26,7 @@ pub(super) enum Compact {
     /// A large collection is held beside the content.
     Heap {
         kind: Option<Kind>,
+        database: u8,
         key: u32,
         end: u32,
         storage: Box<[u8]>,
@@ -35,7 +37,7 @@ pub(super) enum Compact {
 impl Compact {
     /// No bytes.
     pub(super) const EMPTY: Self =
-        Self::Inline { kind: None, key: 0, end: 0, bytes: [0; INLINE_MAX] };
+        Self::Inline { kind: None, database: 0, key: 0, end: 0, bytes: [0; INLINE_MAX] };
 
     /// A copy of `key`, with `head` and `value` as its content.
     pub(super) fn new(kind: Option<Kind>, key: &[u8], [head, value]: [&[u8]; 2]) -> Self {
@@ -46,13 +48,26 @@ impl Compact {
         let mut bytes = [0; INLINE_MAX];
         bytes[..key.len()].copy_from_slice(key);
         fill(&mut bytes[key.len()..end], [head, value]);
-        Self::Inline { kind, key: short(key.len()), end: short(end), bytes }
+        Self::Inline { kind, database: 0, key: short(key.len()), end: short(end), bytes }
     }
 
     #[inline]
     pub(super) const fn kind(&self) -> Option<Kind> {
         let (Self::Inline { kind, .. } | Self::Heap { kind, .. }) = self;
         *kind
+    }
+
+    #[inline]
+    pub(super) const fn database(&self) -> u8 {
+        let (Self::Inline { database, .. } | Self::Heap { database, .. }) = self;
+        *database
+    }
+
+    #[inline]
+    pub(super) const fn in_database(mut self, number: u8) -> Self {
+        let (Self::Inline { database, .. } | Self::Heap { database, .. }) = &mut self;
+        *database = number;
+        self
     }
 
     #[inline]
@@ -103,7 +118,8 @@ impl Compact {
         if let Self::Heap { large, .. } = self {
             *large = Some(Box::new(new));
         } else {
-            *self = Self::on_heap(self.kind(), [self.key(), self.content(), &[]], self.len());
+            *self = Self::on_heap(self.kind(), [self.key(), self.content(), &[]], self.len())
+                .in_database(self.database());
             self.set_large(new);
         }
     }
@@ -121,7 +137,10 @@ impl Compact {
             {
                 (*kind, *end, *large) = (new_kind, long(new), None);
             }
-            _ => return *self = Self::new(new_kind, self.key(), content),
+            _ => {
+                return *self =
+                    Self::new(new_kind, self.key(), content).in_database(self.database());
+            }
         }
         fill(self.content_mut(), content);
     }
@@ -138,7 +157,8 @@ impl Compact {
             }
             Self::Inline { .. } => {
                 *self =
-                    Self::on_heap(self.kind(), [self.key(), self.content(), tail], new + new / 2);
+                    Self::on_heap(self.kind(), [self.key(), self.content(), tail], new + new / 2)
+                        .in_database(self.database());
             }
             Self::Heap { end, storage, .. } => {
                 if new > storage.len() {
@@ -159,7 +179,7 @@ impl Compact {
         }
         let (key, end) = (long(parts[0].len()), long(storage.len()));
         storage.resize(room, 0);
-        Self::Heap { kind, key, end, storage: storage.into_boxed_slice(), large: None }
+        Self::Heap { kind, database: 0, key, end, storage: storage.into_boxed_slice(), large: None }
     }
 }
 

@@ -83,6 +83,10 @@ impl Expiries {
         self.slots.values().map(BTreeMap::len).sum()
     }
 
+    pub(super) fn count_in(&self, slot: Slot) -> u64 {
+        self.slots.get(&slot).map_or(0, BTreeMap::len) as u64
+    }
+
     /// The first expiry of a slot and the hash of its key.
     pub(super) fn first(&self, slot: Slot) -> Option<(u64, u64)> {
         self.slots.get(&slot)?.first_key_value().map(|(&first, _)| first)

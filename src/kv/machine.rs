@@ -2,6 +2,7 @@
 
 mod batch;
 
+use sunstar_base::limits::DATABASES;
 use sunstar_base::{
     Bytes, Change, ClusterVersion, GroupId, Index, Mistake, SessionId, Slot, SlotSet, Term,
     WallTime, makes,
@@ -351,7 +352,12 @@ impl Machine {
         self.tables.expiring_keys()
     }
 
-    /// How long those have on average, in milliseconds of log time, going by some of them; `None` if there are none.
+    /// Adds the keys, and the expiring keys, of databases 1 and up to `totals`.
+    pub fn add_database_sizes(&self, totals: &mut [(u64, u64); DATABASES as usize]) {
+        self.tables.add_database_sizes(totals);
+    }
+
+    /// How long expiring keys have on average, in milliseconds of log time, going by some of them; `None` if there are none.
     pub fn mean_lifetime(&self) -> Option<u64> {
         self.tables.mean_lifetime()
     }

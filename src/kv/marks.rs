@@ -61,15 +61,15 @@ struct Held {
 
 impl SlotTables {
     /// The mark of `key`.
-    pub(super) fn mark_of(&self, slot: Slot, key: &[u8]) -> Option<Mark> {
-        self.held(slot, Name::of_key(key).hash()).map(|held| held.mark)
+    pub(super) fn mark_of(&self, slot: Slot, key: Name<'_>) -> Option<Mark> {
+        self.held(slot, self.stored_name(slot, key).hash()).map(|held| held.mark)
     }
 
     /// Has a mark for `key`, which is not there, and one client more that relies on it: the one that it has, or
     /// else one of the command at `position` of this entry.
-    pub(super) fn mark(&mut self, slot: Slot, key: &[u8], position: u32) {
+    pub(super) fn mark(&mut self, slot: Slot, key: Name<'_>, position: u32) {
         let (version, now_ms) = (self.moment().version, self.now_ms(slot));
-        let hash = Name::of_key(key).hash();
+        let hash = self.stored_name(slot, key).hash();
         let new = Held { mark: Mark { version, position }, watchers: 0, expiry: 0 };
         let held = self.held(slot, hash).unwrap_or(new);
         let (watchers, expiry) = (held.watchers.saturating_add(1), now_ms.saturating_add(LIFE_MS));
@@ -77,8 +77,8 @@ impl SlotTables {
     }
 
     /// One of the clients that rely on the mark of `key` does no longer.
-    pub(super) fn release(&mut self, slot: Slot, key: &[u8]) {
-        let hash = Name::of_key(key).hash();
+    pub(super) fn release(&mut self, slot: Slot, key: Name<'_>) {
+        let hash = self.stored_name(slot, key).hash();
         let Some(held) = self.held(slot, hash) else { return };
         match held.watchers {
             0 | 1 => self.unmark(slot, hash),

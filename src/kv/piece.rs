@@ -14,7 +14,7 @@ use super::waiters::WAITER;
 /// Version of the format.
 const FORMAT: u16 = 2;
 
-/// That of a piece with collections or waiters, which came with cluster version 3.
+/// That of a piece with collections, waiters, databases or scripts, which came with cluster version 3.
 const TYPED_FORMAT: u16 = 3;
 
 /// Where the flags stand.
@@ -33,8 +33,7 @@ const FINAL: u8 = 2;
 const PUT: u8 = 1;
 const REMOVE: u8 = 2;
 
-/// Flags of a record: the key is no client's, and there is an expiry.
-const OURS: u8 = 1;
+/// Flag of a record: there is an expiry.
 const EXPIRES: u8 = 2;
 
 /// Why bytes are not a piece of a slot.
@@ -180,31 +179,30 @@ pub(super) enum Change<'a> {
 impl<'a> Change<'a> {
     /// Appends its record to a piece.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
-        let length = |part: &[u8]| {
-            let length = u32::try_from(part.len()).expect("keys and values are far below 4 GiB");
+        let length = |length: usize| {
+            let length = u32::try_from(length).expect("keys and values are far below 4 GiB");
             length.to_le_bytes()
         };
-        let ours = |name: Name<'_>| if name.is_record { OURS } else { 0 };
+        if self.is_typed() {
+            out[..2].copy_from_slice(&TYPED_FORMAT.to_le_bytes());
+        }
         match *self {
             Self::Put { name, meta: Meta { version, expiry }, form, value } => {
-                if form != Form::String || name.is_record && name.key.starts_with(&[WAITER]) {
-                    out[..2].copy_from_slice(&TYPED_FORMAT.to_le_bytes());
-                }
                 let expires = if expiry == 0 { 0 } else { EXPIRES };
-                out.extend_from_slice(&[PUT, ours(name) | expires | form.flags()]);
-                out.extend_from_slice(&length(name.key));
-                out.extend_from_slice(&length(value));
+                out.extend_from_slice(&[PUT, name.flags() | expires | form.flags()]);
+                out.extend_from_slice(&length(name.written_len()));
+                out.extend_from_slice(&length(value.len()));
                 out.extend_from_slice(&version.to_le_bytes());
                 if expiry != 0 {
                     out.extend_from_slice(&expiry.to_le_bytes());
                 }
-                out.extend_from_slice(name.key);
+                name.write(out);
                 out.extend_from_slice(value);
             }
             Self::Remove { name } => {
-                out.extend_from_slice(&[REMOVE, ours(name)]);
-                out.extend_from_slice(&length(name.key));
-                out.extend_from_slice(name.key);
+                out.extend_from_slice(&[REMOVE, name.flags()]);
+                out.extend_from_slice(&length(name.written_len()));
+                name.write(out);
             }
         }
     }
@@ -212,31 +210,40 @@ impl<'a> Change<'a> {
     fn read(reader: &mut Reader<'a>, is_typed: bool) -> Result<Self, PieceError> {
         let [kind, flags] = reader.array()?;
         let known = match kind {
-            PUT if is_typed => OURS | EXPIRES | Form::FLAGS,
-            PUT => OURS | EXPIRES,
-            REMOVE => OURS,
+            PUT if is_typed => Name::FLAGS | EXPIRES | Form::FLAGS,
+            PUT => Name::OURS | EXPIRES,
+            REMOVE if is_typed => Name::FLAGS,
+            REMOVE => Name::OURS,
             kind => return Err(PieceError::UnknownRecord(kind)),
         };
         if flags & !known != 0 {
             return Err(PieceError::BadFlags(flags));
         }
-        let is_record = flags & OURS != 0;
-        let key_length = length(reader, KEY_MAX)?;
+        let name_of = |bytes| Name::read(flags, bytes).ok_or(PieceError::BadFlags(flags));
+        let key_length = length(reader, KEY_MAX + usize::from(flags & Name::FLAGS > Name::OURS))?;
         if kind == REMOVE {
-            return Ok(Self::Remove { name: Name { key: reader.take(key_length)?, is_record } });
+            return Ok(Self::Remove { name: name_of(reader.take(key_length)?)? });
         }
-        let is_string = !is_typed || flags & (OURS | Form::FLAGS) == 0;
+        let is_string = !is_typed || flags & (Name::OURS | Form::FLAGS) == 0;
         let value_length = length(reader, if is_string { VALUE_MAX } else { PART_MAX })?;
         let version = reader.word()?;
         let expiry = if flags & EXPIRES == 0 { 0 } else { reader.word()? };
         if version >= VERSION_END || (flags & EXPIRES != 0) != (expiry != 0) {
             return Err(PieceError::BadMeta { version, expiry });
         }
-        let name = Name { key: reader.take(key_length)?, is_record };
+        let name = name_of(reader.take(key_length)?)?;
         let meta = Meta { version, expiry };
         let value = reader.take(value_length)?;
         let form = Form::checked(flags, value).ok_or(PieceError::BadCollection)?;
         Ok(Self::Put { name, meta, form, value })
+    }
+
+    /// Whether it needs cluster version 3, which also brought the records that never expire.
+    fn is_typed(&self) -> bool {
+        let Self::Put { name, meta, form, .. } = *self else { return self.name().database != 0 };
+        form != Form::String
+            || name.database != 0
+            || name.is_record && (meta.expiry == 0 || name.key.starts_with(&[WAITER]))
     }
 
     const fn name(&self) -> Name<'a> {

@@ -357,15 +357,16 @@ impl Restore {
         let key_length = u32::from_le_bytes(reader.array()?);
         let value_length = u32::from_le_bytes(reader.array()?);
         let version = reader.word()?;
-        let (is_record, expires) = (flags & flag::OURS != 0, flags & flag::EXPIRES != 0);
+        let expires = flags & flag::EXPIRES != 0;
         let expiry = if expires { reader.word()? } else { 0 };
-        let key = reader.take(key_length as usize)?;
+        let name = Name::read(flags, reader.take(key_length as usize)?);
+        let name = name.ok_or(RestoreError::BadKey(slot))?;
         let value = reader.take(value_length as usize)?;
-        let is_sound = flags & !(flag::OURS | flag::EXPIRES | Form::FLAGS) == 0
+        let is_sound = flags & !(Name::FLAGS | flag::EXPIRES | Form::FLAGS) == 0
             && version < VERSION_END
             && expires == (expiry != 0)
-            && (is_record || Slot::of_key(key) == slot);
-        let mut cursor = self.tables.raw_cursor(slot, Name { key, is_record });
+            && (name.is_record || Slot::of_key(name.key) == slot);
+        let mut cursor = self.tables.raw_cursor(slot, name);
         let form = Form::checked(flags, value).ok_or(RestoreError::BadKey(slot))?;
         if !is_sound || cursor.entry().is_some() != matches!(form, Form::NextPart(_)) {
             return Err(RestoreError::BadKey(slot));

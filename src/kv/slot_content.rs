@@ -6,6 +6,7 @@ use super::collection::Chute;
 use super::export::SlotExport;
 use super::movement::SlotError;
 use super::piece::{Change, Header, Piece, PieceError};
+use super::slot_tables::{ORDER, Order};
 use super::table::{Entry, Meta, Name, Table};
 
 /// Versions below this name no group, so no write under cluster version 2 or later gives one of them.
@@ -102,15 +103,18 @@ impl SlotContent {
         self.table.entries().filter(|entry| !entry.is_record()).count()
     }
 
-    /// The keys that hold collections, each with a copy of it and its expiry in the slot's time, or 0.
-    pub fn collections(&self) -> impl Iterator<Item = (&[u8], sunstar_rdb::Collection, u64)> {
-        let keys = self.table.entries().filter(|entry| !entry.is_record());
+    /// The keys of a database that hold collections, each with a copy of it and its expiry in the slot's time, or 0.
+    pub fn collections(
+        &self,
+        database: u8,
+    ) -> impl Iterator<Item = (&[u8], sunstar_rdb::Collection, u64)> {
+        let keys = self.keys_in(database);
         keys.filter_map(|entry| Some((entry.key(), entry.collection()?.to_rdb(), entry.expiry())))
     }
 
-    /// The keys that hold strings, each with its value and its expiry in the slot's time, or 0.
-    pub fn strings(&self) -> impl Iterator<Item = (&[u8], &[u8], u64)> {
-        let keys = self.table.entries().filter(|entry| !entry.is_record());
+    /// The keys of a database that hold strings, each with its value and its expiry in the slot's time, or 0.
+    pub fn strings(&self, database: u8) -> impl Iterator<Item = (&[u8], &[u8], u64)> {
+        let keys = self.keys_in(database);
         keys.filter_map(|entry| Some((entry.key(), entry.string()?, entry.expiry())))
     }
 
@@ -125,8 +129,13 @@ impl SlotContent {
     /// the new cluster, and `WATCH` would miss such a write.
     pub fn to_restore(&self, salt: u64, first: Option<(&[u8], &[u8])>) -> SlotExport {
         let version = (salt % UNNAMED_VERSIONS).max(1);
-        let first = first.map(|(key, value)| (Name::of_key(key), value));
+        let database = Order::of(&self.table).stored(0);
+        let first = first.map(|(key, value)| (Name { database, ..Name::of_key(key) }, value));
         let mut restored = Self::new(self.slot);
+        // Without the order, `first` would be in another database until the last piece has come.
+        if let Some(order) = self.table.named(ORDER) {
+            restored.put(ORDER, |new| *new = with_version(order, version));
+        }
         if let Some((name, value)) = first {
             restored.put(name, |entry| entry.set(value, Meta { version, expiry: 0 }));
         }
@@ -134,6 +143,11 @@ impl SlotContent {
             restored.put(entry.name(), |new| *new = with_version(entry, version));
         }
         SlotExport::new(self.slot, restored.table, (false, WallTime(0)))
+    }
+
+    fn keys_in(&self, database: u8) -> impl Iterator<Item = &Entry> {
+        let stored = Order::of(&self.table).stored(database);
+        self.table.entries().filter(move |entry| entry.is_key_in(stored))
     }
 
     /// Everything but the marks of `WATCH` and the waiters, which belong to connections.

@@ -7,6 +7,7 @@
 //! A group that owns few slots, or whose slots are empty, holds no pages for them.
 
 mod cursor;
+mod databases;
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -24,6 +25,7 @@ use super::ownership::Ownership;
 use super::table::{Entry, Name, Sums, Table};
 
 pub(super) use cursor::KeyCursor;
+pub(super) use databases::{ORDER, Order};
 
 /// Slots of one page.
 pub(super) const PAGE_SLOTS: usize = 64;
@@ -121,6 +123,7 @@ pub(super) struct SlotTables {
     marks: u64,
     /// What is to go when: follows from the entries.
     expiries: Expiries,
+    databases: databases::Databases,
     /// When it is, in the log.
     moment: Moment,
     /// What a read goes by meanwhile. No part of the state.
@@ -151,6 +154,7 @@ impl SlotTables {
             records: 0,
             marks: 0,
             expiries: Expiries::default(),
+            databases: databases::Databases::default(),
             moment: Moment::default(),
             reading: Reading::default(),
             discarded: Discarded::default(),
@@ -254,9 +258,9 @@ impl SlotTables {
     fn remove_expiring(&mut self, slot: Slot, hash: u64, expiry: u64) {
         while let Some(entry) = self.table(slot).and_then(|table| table.find_expiring(hash, expiry))
         {
-            let Name { key, is_record } = entry.name();
+            let Name { key, is_record, database } = entry.name();
             let key = key.to_vec();
-            self.raw_cursor(slot, Name { key: &key, is_record }).remove_due();
+            self.raw_cursor(slot, Name { key: &key, is_record, database }).remove_due();
         }
     }
 
@@ -298,8 +302,8 @@ impl SlotTables {
 
     /// Keys that are to go by themselves, about.
     pub(super) fn expiring_keys(&self) -> u64 {
-        // Every record is to go, too.
-        (self.expiries.count() as u64).saturating_sub(self.records)
+        // Most records are to go, too.
+        (self.expiries.count() as u64 + self.databases.orders).saturating_sub(self.records)
     }
 
     /// How long keys that expire have on average, in milliseconds, going by some of them: the same number of
@@ -386,6 +390,7 @@ impl SlotTables {
         self.records -= records;
         self.marks -= marks;
         self.expiries.clear(slot);
+        self.databases.clear(slot, &table);
         self.bytes -= bytes;
         self.replace_hash(content, 0);
         self.discarded.push(table);
@@ -435,6 +440,7 @@ impl SlotTables {
     /// The same where it is known where to look.
     #[inline]
     pub(super) fn live_at(&self, at: Located, name: Name<'_>) -> Option<&Entry> {
+        let (at, name) = self.locate(at, name);
         let table = self.table(at.slot)?;
         let entry = table.entry(table.find(at.hash, name)?)?;
         (!self.is_gone(at.slot, entry)).then_some(entry)

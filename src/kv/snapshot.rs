@@ -47,7 +47,6 @@ pub(super) mod flag {
     pub(crate) const FINAL: u8 = 1;
     pub(crate) const WHOLE: u8 = 2;
 
-    pub(crate) const OURS: u8 = 1;
     pub(crate) const EXPIRES: u8 = 2;
 }
 
@@ -340,19 +339,18 @@ fn encode_slot(out: &mut Vec<u8>, slot: usize) {
 }
 
 fn encode_entry(out: &mut Vec<u8>, entry: &Entry, form: Form, value: &[u8]) {
-    let (key, Meta { version, expiry }) = (entry.key(), entry.meta());
-    let ours = if entry.is_record() { flag::OURS } else { 0 };
+    let (name, Meta { version, expiry }) = (entry.name(), entry.meta());
     let expires = if expiry == 0 { 0 } else { flag::EXPIRES };
-    out.extend_from_slice(&[kind::ENTRY, ours | expires | form.flags()]);
-    for part in [key, value] {
-        let length = u32::try_from(part.len()).expect("keys and values are far below 4 GiB");
+    out.extend_from_slice(&[kind::ENTRY, name.flags() | expires | form.flags()]);
+    for length in [name.written_len(), value.len()] {
+        let length = u32::try_from(length).expect("keys and values are far below 4 GiB");
         out.extend_from_slice(&length.to_le_bytes());
     }
     out.extend_from_slice(&version.to_le_bytes());
     if expiry != 0 {
         out.extend_from_slice(&expiry.to_le_bytes());
     }
-    out.extend_from_slice(key);
+    name.write(out);
     out.extend_from_slice(value);
 }
 

@@ -94,27 +94,26 @@ impl Pending {
     }
 }
 
-/// The reply to a call, or the error that is told of it.
-pub(super) fn reply_of(outcome: &Outcome<'_>) -> Result<Reply, String> {
+/// The reply to a call, still encoded, or the error that is told of it.
+pub(super) fn reply_of(outcome: &Outcome<'_>) -> Result<Vec<u8>, String> {
     match outcome {
-        Outcome::Applied(applied) => match Reply::read(applied.value) {
-            Some(Reply::Error(text)) => Err(text),
-            Some(reply) => Ok(reply),
-            None => Err(UNREADABLE.to_owned()),
+        Outcome::Applied(applied) => match applied.value {
+            [b'-', text @ .., b'\r', b'\n'] => Err(String::from_utf8_lossy(text).into_owned()),
+            reply => Ok(reply.to_vec()),
         },
         Outcome::Rejected(rejection) => Err(refusal(*rejection)),
         Outcome::Unknown(_) => Err(UNCERTAIN.to_owned()),
     }
 }
 
-/// The replies to a transaction's commands, still encoded; `None` if a watched key had changed.
-pub(super) fn replies_of(outcome: &Outcome<'_>) -> Result<Option<Vec<Vec<u8>>>, String> {
-    if let Outcome::Applied(applied) = outcome
-        && let Some(replies) = elements_of(applied.value)
-    {
-        return Ok(Some(replies.into_iter().map(Vec::from).collect()));
-    }
-    reply_of(outcome).map(|_| None)
+/// The replies to a transaction's commands; `None` if a watched key had changed.
+pub(super) fn elements_in(reply: &[u8]) -> Option<Vec<Vec<u8>>> {
+    Some(elements_of(reply)?.into_iter().map(Vec::from).collect())
+}
+
+/// Whether a group of an older cluster version did not know the call. Only for calls that take keys of any type.
+pub(super) fn is_unknown_call(error: &str) -> bool {
+    error.starts_with("ERR unknown command") || error == refusal(Rejection::UnknownCommand)
 }
 
 /// Writes the reply to a call in the connection's protocol.

@@ -171,6 +171,9 @@ impl Gateway {
         if state.is_alone() {
             return Verdict::Wait;
         }
+        if state.prelude.as_ref().is_some_and(|prelude| prelude.is_answered) {
+            return self.answered(state, state.last, args, Verdict::Done);
+        }
         // Most commands are like the one before.
         let name = args.at(0);
         let same = state.last.map(|last| last.command).filter(|last| last.is_called(name));
@@ -284,6 +287,7 @@ impl Gateway {
             }
             _ => _ = self.books.take_failure(state),
         }
+        state.prelude = None;
         if state.tracking.is_some() {
             self.note_reads(state, called, args, verdict);
         }

@@ -184,7 +184,7 @@ impl Gateway {
         let mut line = String::new();
         writeln!(
             line,
-            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={} db=0 sub=0 psub=0 ssub=0 \
+            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={} db={} sub=0 psub=0 ssub=0 \
              multi={} qbuf={} qbuf-free={} argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl={} oll=0 omem={} \
              tot-mem={} events=r cmd={} user={} redir={} resp={} lib-name={} lib-ver={}",
             client.client,
@@ -194,6 +194,7 @@ impl Gateway {
             self.age_of(client),
             self.now.since(client.heard).0 / 1_000_000,
             flags_of(client),
+            client.database,
             client.transaction.as_ref().map_or(-1, |queued| queued.len().cast_signed()),
             client.query.len(),
             client.query.capacity() - client.query.len(),

@@ -57,7 +57,7 @@ const SETTINGS: &[(&str, Kind)] = &[
     ("client-output-buffer-limit", Limits),
     ("client-query-buffer-limit", Fixed(|_| QUERY_MAX.to_string())),
     ("cluster-enabled", Fixed(|gateway| yes_no(!gateway.settings.forward))),
-    ("databases", Fixed(|_| "1".to_owned())),
+    ("databases", Fixed(|_| sunstar_base::limits::DATABASES.to_string())),
     ("dir", Fixed(|gateway| gateway.settings.directory.clone())),
     ("latency-monitor-threshold", Number(Parameter::LatencyMillis, 0, i64::MAX)),
     ("latency-tracking", Switch(Parameter::LatencyTracking)),

@@ -8,6 +8,7 @@ use sunstar_base::{ConnectionId, Slot, Time};
 use sunstar_wire::resp::{Passing, Protocol, RequestParser, Writer};
 
 use super::blocking::Blocked;
+use super::errand::Prelude;
 use super::logged_reads::LoggedReads;
 use super::notes::Notes;
 use super::reach::{Reach, Reached};
@@ -98,6 +99,7 @@ pub(super) struct Connection {
     /// What it last had carried out.
     pub(super) last: Option<Called>,
     pub(super) protocol: Protocol,
+    pub(super) database: u8,
     pub(super) name: Vec<u8>,
     pub(super) library: Vec<u8>,
     pub(super) library_version: Vec<u8>,
@@ -138,7 +140,9 @@ pub(super) struct Connection {
     pub(super) script: Option<Box<Script>>,
     /// Its command that may wait for an element.
     pub(super) blocked: Option<Box<Blocked>>,
-    /// Keys that are watched, all of one slot.
+    /// What was done for the current command so far, if it is looked at more than once.
+    pub(super) prelude: Option<Box<Prelude>>,
+    /// Keys that are watched.
     pub(super) watched: Vec<Watched>,
     /// Places of replies from the first awaited one on; empty: all is answered.
     places: VecDeque<Place>,
@@ -190,6 +194,7 @@ impl Connection {
             heard: now,
             last: None,
             protocol: Protocol::default(),
+            database: 0,
             name: Vec::new(),
             library: Vec::new(),
             library_version: Vec::new(),
@@ -214,6 +219,7 @@ impl Connection {
             transaction: None,
             script: None,
             blocked: None,
+            prelude: None,
             watched: Vec::new(),
             places: VecDeque::new(),
             first: 0,
@@ -245,6 +251,7 @@ impl Connection {
     /// Back to what every connection begins with (`RESET`).
     pub(super) fn reset(&mut self) {
         self.protocol = Protocol::Resp2;
+        self.database = 0;
         self.name.clear();
         self.read_only = false;
         (self.no_evict, self.no_touch) = (false, false);

@@ -4,6 +4,7 @@
 use sunstar_base::Slot;
 use sunstar_base::call::push_argument;
 pub(super) use sunstar_base::decimal::read as integer;
+use sunstar_base::scope::Scope;
 use sunstar_client::{self as client, CommandError};
 
 use super::answers::{Pending, Shape};
@@ -32,21 +33,17 @@ impl Gateway {
             Ok(None) => {
                 return self.begin_keyed(state, (command, native), way.into(), args.at(0), args);
             }
-            Err(unfit) => {
-                let spread = if self.settings.forward && unfit == Unfit::CrossSlot {
-                    self.spread(state, (command, way), args)
-                } else {
-                    None
-                };
-                return spread.unwrap_or_else(|| self.reject(state, command, &unfit.text()));
+            Err(Unfit::CrossSlot) if self.settings.forward => {
+                return self.spread_command(state, (command, native), args);
             }
+            Err(unfit) => return self.reject(state, command, &unfit.text()),
         };
         if let Some(moved) = self.moved(state, slot, way) {
             return self.reject(state, command, &moved);
         }
         if native == Native::Blocking {
             let mut call = Vec::new();
-            write_call(command, args, &mut call);
+            write_call(Scope::of(state.database), command, args, &mut call);
             return self.block(state, command, slot, call);
         }
         let Some(reach) = self.admit(state, command, way, slot) else { return Verdict::Wait };
@@ -63,7 +60,7 @@ impl Gateway {
         key: &[u8],
         args: Args<'_>,
     ) -> Verdict {
-        match self.submit_keyed((command, native), reach, key, args) {
+        match self.submit_keyed((command, native), (reach, state.database), key, args) {
             Ok((ticket, shape)) => {
                 self.put_under_way(
                     ticket,
@@ -79,21 +76,27 @@ impl Gateway {
     pub(super) fn submit_keyed(
         &mut self,
         (command, native): (&Command, Native),
-        reach: Reach,
+        (reach, database): (Reach, u8),
         key: &[u8],
         args: Args<'_>,
     ) -> Result<(usize, Shape), String> {
+        let native = if database == 0 { native } else { Native::Call };
         let (ticket, shape) = if let Some((native, shape)) = native_command(native, key, args)? {
             (self.submit(native, reach.slot), shape)
         } else {
             let mut call = std::mem::take(&mut self.call);
-            write_call(command, args, &mut call);
+            write_call(self.scope_of(command, database), command, args, &mut call);
             let reads = reach.way == Way::Read;
             let ticket = self.submit(client::Command::Call { key, call: &call, reads }, reach.slot);
             self.call = call;
             (ticket, Shape::Reply)
         };
         Ok((ticket.map_err(|error| format!("ERR {error}"))?, shape))
+    }
+
+    /// The scope of a command whose named keys share a slot. The patterns of `SORT` may name others.
+    pub(super) fn scope_of(&self, command: &Command, database: u8) -> Scope {
+        Scope { database, is_across: self.settings.forward && command.name.starts_with("sort") }
     }
 
     /// Puts a subcommand (`OBJECT ENCODING`) under way, whose key is the argument behind both names.
@@ -177,10 +180,12 @@ impl Gateway {
 }
 
 /// A command as a call: its name in upper case, and its arguments as they are.
-pub(super) fn write_call(command: &Command, args: Args<'_>, call: &mut Vec<u8>) {
+pub(super) fn write_call(scope: Scope, command: &Command, args: Args<'_>, call: &mut Vec<u8>) {
     call.clear();
+    scope.write(call);
     push_argument(call, command.name.as_bytes());
-    call[size_of::<u32>()..].make_ascii_uppercase();
+    let name = call.len() - command.name.len();
+    call[name..].make_ascii_uppercase();
     args.from(1).for_each(|argument| push_argument(call, argument));
 }
 

@@ -3,7 +3,7 @@
 use sunstar_base::ConnectionId;
 use sunstar_client::Outcome;
 
-use super::answers::{Shape, replies_of, reply_of};
+use super::answers::{Shape, elements_in, reply_of};
 use super::blocking::Progress;
 use super::connection::Connection;
 use super::gateway::{Gateway, Output};
@@ -63,8 +63,9 @@ impl Gateway {
             if state.out.capacity() == 0 {
                 state.out = self.spare_buffers.pop().unwrap_or_default();
             }
-            let said = (pending.shape == Shape::Queued)
-                .then(|| state.learn_replies(replies_of(&completion.outcome)));
+            let said = (pending.shape == Shape::Queued).then(|| {
+                state.learn_replies(reply_of(&completion.outcome).map(|it| elements_in(&it)))
+            });
             state.settle(pending.place, pending.silent, |writer| match said {
                 Some(said) => said.tell(writer),
                 None => pending.answer(&completion.outcome, writer),

@@ -25,6 +25,7 @@ use super::errand::UnderWay;
 use super::inquiry::{Inquiry, Message, Question};
 use super::monitor::Monitors;
 use super::pause::Pause;
+use super::spread::Spreading;
 use super::view::{NodeFigures, View};
 
 /// What a gateway is told of its node once.
@@ -155,6 +156,7 @@ pub struct Gateway {
     pub(super) errands: BTreeMap<u64, UnderWay>,
     /// Errands so far.
     pub(super) errands_begun: u64,
+    pub(super) spreading: Spreading,
     pub(super) random: fastrand::Rng,
     /// Room for a call in the making: as much as the longest so far took.
     pub(super) call: Vec<u8>,
@@ -220,6 +222,7 @@ impl Gateway {
             free_tickets: Vec::new(),
             errands: BTreeMap::new(),
             errands_begun: 0,
+            spreading: Spreading::default(),
             random,
             call: Vec::new(),
             ready: VecDeque::new(),

@@ -1,4 +1,4 @@
-//! What a connection begins and ends with: `HELLO`, `AUTH`, `PING`, `ECHO`, `SELECT`, `RESET`, `QUIT`.
+//! What a connection begins and ends with: `HELLO`, `AUTH`, `PING`, `ECHO`, `RESET`, `QUIT`.
 
 use sunstar_acl::DEFAULT_USER;
 use sunstar_wire::resp::Protocol;
@@ -48,23 +48,6 @@ pub(super) fn reset(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
         state.reset_at = gateway.now;
     }
     state.reply(|writer| writer.simple("RESET"));
-    Verdict::Done
-}
-
-/// There is one database, as in Redis Cluster.
-pub(super) fn select(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    match integer(args.at(1)) {
-        Some(0) => state.ok(),
-        Some(number) if i32::try_from(number).is_err() => {
-            let error = "ERR value is out of range, value must between -2147483648 and 2147483647";
-            return gateway.refuse(state, error);
-        }
-        Some(_) if !gateway.settings.forward => {
-            return gateway.refuse(state, "ERR SELECT is not allowed in cluster mode");
-        }
-        Some(_) => return gateway.refuse(state, "ERR DB index is out of range"),
-        None => return gateway.refuse(state, super::data::NOT_AN_INTEGER),
-    }
     Verdict::Done
 }
 

@@ -319,10 +319,15 @@ fn cluster(gateway: &Gateway, _: &Report, text: &mut String) {
 /// Of the groups led here.
 fn keyspace(_: &Gateway, report: &Report, text: &mut String) {
     let figures = &report.figures;
-    if figures.keys > 0 {
-        let (keys, expiring) = (figures.keys, figures.expiring_keys);
-        let mean = figures.expiring_in_ms / expiring.max(1);
-        line(text, format_args!("db0:keys={keys},expires={expiring},avg_ttl={mean}"));
+    let (mean, mut sizes) =
+        (figures.expiring_in_ms / figures.expiring_keys.max(1), figures.databases);
+    sizes[0] = sizes.iter().fold((figures.keys, figures.expiring_keys), |rest, size| {
+        (rest.0.saturating_sub(size.0), rest.1.saturating_sub(size.1))
+    });
+    for (database, (keys, expiring)) in sizes.into_iter().enumerate().filter(|(_, size)| size.0 > 0)
+    {
+        let mean = if expiring == 0 { 0 } else { mean };
+        line(text, format_args!("db{database}:keys={keys},expires={expiring},avg_ttl={mean}"));
     }
 }
 

@@ -7,6 +7,8 @@ use sunstar_base::limits::KEY_MAX;
 
 use super::table::{Args, Command, Keys};
 
+pub(super) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+
 /// The keys of a command that has as many arguments as it needs.
 pub(super) fn of<'a>(command: &Command, args: Args<'a>) -> impl Iterator<Item = &'a [u8]> + Clone {
     named_by(command.keys, args).map(|(key, _)| key)
@@ -37,7 +39,7 @@ impl Unfit {
     /// What is said of it.
     pub(super) fn text(self) -> Cow<'static, str> {
         match self {
-            Self::CrossSlot => "CROSSSLOT Keys in request don't hash to the same slot".into(),
+            Self::CrossSlot => CROSS_SLOT.into(),
             Self::Empty => "ERR empty keys are not supported".into(),
             Self::TooLong(length) => {
                 format!("ERR the key has {length} bytes: {KEY_MAX} at most").into()

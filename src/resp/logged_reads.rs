@@ -194,7 +194,7 @@ impl Gateway {
                 self.books.settled(&mut state, pending.place, pending.command.into(), when);
             } else if reached.takes(pending.reach) {
                 reached.add(pending.reach);
-                self.repeat(pending, &fallback.bytes[pending.offset..]);
+                self.repeat(pending, state.database, &fallback.bytes[pending.offset..]);
             } else {
                 state.logged_reads.fallback = Some(fallback);
                 break;
@@ -205,14 +205,14 @@ impl Gateway {
     }
 
     /// Submits the command that `bytes` begin with again.
-    fn repeat(&mut self, pending: Pending, bytes: &[u8]) {
+    fn repeat(&mut self, pending: Pending, database: u8, bytes: &[u8]) {
         let command = pending.command;
         let Run::Keys(native) = command.run else { unreachable!("{command:?} was set aside") };
         let mut parser = RequestParser::default();
         parser.step(bytes, &LIMITS).expect("it was parsed before");
         let args = Args::new(&parser, bytes);
         let key = keys::of(command, args).next().unwrap_or(args.at(0));
-        let submitted = self.submit_keyed((command, native), pending.reach, key, args);
+        let submitted = self.submit_keyed((command, native), (pending.reach, database), key, args);
         let (ticket, shape) = submitted.expect("it was accepted before");
         self.put_under_way(ticket, Pending { shape, ..pending });
     }

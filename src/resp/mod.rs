@@ -35,7 +35,7 @@
 //! **Copies.** Clients may keep copies of values, and are told when these may have changed (`copies`).
 //!
 //! **More than a call.** A transaction is queued here and travels as one call (`transaction`). What concerns many
-//! slots is an errand of several calls with one reply (`errand`): it has no moment of its own.
+//! slots is an errand of several calls with one reply (`errand`), unless one group has all its keys (`spread`).
 //!
 //! **Bounds.** A connection holds an incomplete command ([`QUERY_MAX`]), a burst, and what its client
 //! has not taken. With a burst under way it is read no further than [`AHEAD_MAX`]; with more than
@@ -56,6 +56,7 @@ mod connection;
 mod connections;
 mod copies;
 mod data;
+mod databases;
 mod delivery;
 mod door;
 mod errand;

@@ -73,7 +73,8 @@ impl Gateway {
         if self.monitors.is_active() && !called.has("admin") {
             let (seconds, micros) = self.wall();
             let lines = &mut self.monitors.lines;
-            write!(lines, "+{seconds}.{micros:06} [0 {}]", state.address).expect("fits");
+            write!(lines, "+{seconds}.{micros:06} [{} {}]", state.database, state.address)
+                .expect("fits");
             for (at, argument) in args.from(0).enumerate() {
                 let argument = if is_secret(args, at) { b"(redacted)" } else { argument };
                 lines.push_str(" \"");

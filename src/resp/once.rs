@@ -4,8 +4,8 @@
 //! The token is inside the command, so a copy of it is known as one wherever it arrives, and answered with the
 //! first result. What is remembered where is the business of the groups: `schema/values.md`.
 
-use sunstar_base::Slot;
 use sunstar_base::call::call_of;
+use sunstar_base::scope::Scope;
 use sunstar_client as client;
 
 use super::answers::Shape;
@@ -72,8 +72,9 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     if let Some(moved) = gateway.moved(state, slot, Way::Write) {
         return gateway.reject(state, command, &moved);
     }
-    let mut call = call_of([b"ONCE", key, args.at(2), args.at(3)]);
-    write_call(inner, args.within(INNER), &mut gateway.call);
+    let mut call =
+        Scope::of(state.database).around(&call_of([b"ONCE", key, args.at(2), args.at(3)]));
+    write_call(Scope::default(), inner, args.within(INNER), &mut gateway.call);
     call.extend_from_slice(&gateway.call);
     if matches!(inner.run, Run::Keys(Native::Blocking)) {
         return gateway.block(state, command, slot, call);
@@ -85,7 +86,7 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
 /// A token is good for every slot, wherever it was made: here, if this node leads any.
 fn open(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let command = find(b"session").expect("of the table");
-    let slot = gateway.steps().served_from(0).or(Slot::new(0)).expect("there is a first slot");
+    let slot = gateway.any_slot();
     let call = call_of(["SESSION", "OPEN"]);
     let native = client::Command::CallSlot { slot, call: &call, reads: false };
     gateway.begin(state, command, (Way::Write, Shape::Reply), native)

@@ -7,11 +7,13 @@
 //! kept for it.
 
 use sunstar_base::call::call_of;
+use sunstar_base::limits::DATABASES;
+use sunstar_base::scope::Scope;
 use sunstar_base::{SLOT_COUNT, Slot};
 use sunstar_client::{self as client, Reply};
 use sunstar_wire::resp::Writer;
 
-use super::answers::{Shape, UNREADABLE, write_array, write_reply};
+use super::answers::{Shape, UNREADABLE, is_unknown_call, write_array, write_reply};
 use super::cluster::DISABLED;
 use super::connection::{Connection, Way};
 use super::data::{NOT_AN_INTEGER, integer};
@@ -52,7 +54,10 @@ impl Steps<'_> {
     /// Asks how many keys there are from a slot on, and for the first `slots` that have any.
     fn count_from(&mut self, from: u16, slots: u16) {
         if let Some(slot) = self.served_from(from) {
-            self.read(Step { slot, part: 0 }, ["COUNTSLOTS", &slots.to_string()]);
+            self.read(
+                Step { slot, part: self.database.into() },
+                ["COUNTSLOTS", &slots.to_string()],
+            );
         }
     }
 
@@ -280,7 +285,7 @@ impl Errand for Random {
     }
 }
 
-/// `FLUSHALL` and `FLUSHDB`: there is one database.
+/// `FLUSHALL` and `FLUSHDB`.
 pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let command = find(args.at(0)).expect("it was found by its name");
     if !state.is_settled() {
@@ -292,7 +297,13 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         return gateway.refuse(state, "ERR syntax error");
     }
     let errand = Flush { is_begun: false, error: None };
-    gateway.send_out(state, (command, Way::Node), errand, |steps| steps.count_from(0, SLOT_COUNT))
+    gateway.send_out(state, (command, Way::Node), errand, |steps| {
+        let own = steps.database;
+        for database in (0..DATABASES).filter(|&it| it == own || command.name == "flushall") {
+            steps.database = database;
+            steps.count_from(0, SLOT_COUNT);
+        }
+    })
 }
 
 /// Slot after slot, each at its own moment.
@@ -305,7 +316,10 @@ struct Flush {
 
 impl Errand for Flush {
     fn take(&mut self, step: Step, outcome: Result<Reply, String>, steps: &mut Steps<'_>) {
+        steps.database = u8::try_from(step.part).expect("each part is a database");
         match outcome {
+            // Before cluster version 3 there is only database 0.
+            Err(error) if is_unknown_call(&error) => {}
             // How many keys are left there.
             Ok(Reply::Integer(left)) => {
                 self.is_begun = true;
@@ -316,7 +330,7 @@ impl Errand for Flush {
             outcome => match outcome.and_then(counted) {
                 Ok((next, _, slots)) => {
                     for slot in slots {
-                        steps.write(Step { slot, part: 1 }, ["FLUSHSLOT"]);
+                        steps.write(Step { slot, ..step }, ["FLUSHSLOT"]);
                     }
                     steps.count_from(next, SLOT_COUNT);
                 }
@@ -369,6 +383,7 @@ impl Gateway {
             return Verdict::Wait;
         }
         let command: &'static Command = find(b"cluster").expect("of the table");
+        let call = &Scope::of(state.database).around(call);
         let native = client::Command::CallSlot { slot, call, reads: true };
         self.begin(state, command, (Way::Read, Shape::Reply), native)
     }

@@ -1,129 +1,175 @@
-//! `MGET`, `MSET`, `DEL`, `UNLINK`, `EXISTS` and `TOUCH` on keys of several slots, for clients that know of none:
-//! each slot's part is carried out by itself.
+//! Commands and transactions on keys of several slots, for clients that know of none.
 //!
-//! Of each key the answer is linearizable; of all together it is no moment's, and others may see some parts
-//! done and others not yet. If some were carried out and others not, that is said.
+//! ```text
+//! one group has all keys ──▶ one call ACROSS its slots: atomic
+//!         │ no                     │ a slot has just left, or the group is of an older version
+//!         ▼                        ▼
+//!      one call for each slot (`split`), if the administrator allows it and the commands can be split
+//! ```
+
+mod polling;
+mod split;
 
 use sunstar_base::Slot;
-use sunstar_client::Reply;
+use sunstar_base::scope::{SLOT_ELSEWHERE, Scope};
 use sunstar_wire::resp::Writer;
 
-use super::answers::write_array;
+use self::split::Split;
+pub(super) use self::split::Work;
+use super::answers::{elements_in, is_unknown_call};
 use super::connection::{Connection, Way};
-use super::errand::{Errand, Step, Steps};
+use super::data::write_call;
+use super::errand::{EncodedErrand, Step, Steps};
 use super::gateway::Gateway;
-use super::table::{Args, Command, Verdict};
+use super::keys::{self, CROSS_SLOT};
+use super::table::{Args, Command, Native, Verdict};
+use super::transaction::Said;
 
-/// What the replies of the parts become together.
-#[derive(Debug)]
-enum Sum {
-    /// `+OK`.
-    Done,
-    /// The number of all.
-    Number(i64),
-    /// The values, each in the place of its key.
-    Values(Vec<Reply>),
+/// The step that is all of the work.
+const WHOLE: u32 = u32::MAX;
+
+/// What a gateway does with keys of several slots.
+#[derive(Debug, Default)]
+pub(super) struct Spreading {
+    /// Nothing is split.
+    pub(super) is_strict: bool,
+    /// A call across slots has been answered, so the cluster's version knows them.
+    is_proven: bool,
 }
 
-impl Sum {
-    /// Of a command that may be carried out slot by slot.
-    fn of(command: &Command, keys: usize) -> Option<Self> {
-        Some(match command.name {
-            "mset" => Self::Done,
-            "del" | "exists" | "touch" | "unlink" => Self::Number(0),
-            "mget" => Self::Values(vec![Reply::Null; keys]),
-            _ => return None,
-        })
-    }
-}
-
-/// One such command.
+/// Work on several slots.
 #[derive(Debug)]
-struct Spread {
-    /// Of each part, which of the command's keys it has.
-    parts: Vec<Vec<usize>>,
-    sum: Sum,
-    writes: bool,
-    /// Whether a part was carried out.
-    is_begun: bool,
-    /// Of the parts that were not, or not certainly.
-    error: Option<String>,
+pub(super) struct Spread {
+    work: Work,
+    /// What it may share a burst with.
+    pub(super) way: Way,
+    /// Whether it is split if the group turns out not to have all keys.
+    falls_back: bool,
+    /// The transaction has commands without keys too, and the connection answers them all in order.
+    pub(super) is_queued: bool,
+    split: Option<Split>,
+    /// Of the whole, or of the part with the watched keys, if that ends it.
+    outcome: Option<Result<Vec<u8>, String>>,
+    /// The reply, once every step has its outcome.
+    said: Option<Said>,
 }
 
 impl Gateway {
-    /// Carries a command out slot by slot; `None` if that cannot be said to be the same.
+    /// From now on refuses what cannot be atomic because its keys are in several groups.
+    pub const fn refuse_cross_group(&mut self) {
+        self.spreading.is_strict = true;
+    }
+
+    /// Puts a command under way whose keys are in several slots.
+    pub(super) fn spread_command(
+        &mut self,
+        state: &mut Connection,
+        (command, native): (&'static Command, Native),
+        args: Args<'_>,
+    ) -> Verdict {
+        let (slots, mut call) = (keys::of(command, args).map(Slot::of_key).collect(), Vec::new());
+        write_call(Scope::of(state.database), command, args, &mut call);
+        let work = Work::command(call, slots, command.reads());
+        match native {
+            Native::Blocking if self.is_one_group(&work.slots) => {
+                self.block(state, command, work.slots[0], work.whole())
+            }
+            Native::Blocking => self.poll_keys(state, command, args),
+            _ => self.spread(state, command, work),
+        }
+    }
+
     pub(super) fn spread(
         &mut self,
         state: &mut Connection,
-        (command, way): (&'static Command, Way),
-        args: Args<'_>,
-    ) -> Option<Verdict> {
-        let [keys] = command.keys else { return None };
-        let width = usize::try_from(keys.step).ok()?;
-        let count = (args.len() - 1) / width;
-        let sum = Sum::of(command, count)?;
-        if !(args.len() - 1).is_multiple_of(width) {
-            let error = format!("ERR wrong number of arguments for '{}' command", command.name);
-            return Some(self.reject(state, command, &error));
+        command: &'static Command,
+        work: Work,
+    ) -> Verdict {
+        match self.plan(work) {
+            Some(spread) if !state.takes(spread.way) => Verdict::Wait,
+            Some(spread) => self.send_spread(state, command, spread),
+            None => self.reject(state, command, CROSS_SLOT),
         }
-        let mut slots: Vec<(Slot, Vec<usize>)> = Vec::new();
-        for position in 0..count {
-            let slot = Slot::of_key(args.at(1 + position * width));
-            match slots.binary_search_by_key(&slot, |(slot, _)| *slot) {
-                Ok(at) => slots[at].1.push(position),
-                Err(at) => slots.insert(at, (slot, vec![position])),
+    }
+
+    /// How work is to be done; `None` if it is refused.
+    pub(super) fn plan(&self, work: Work) -> Option<Spread> {
+        let (way, may_split) =
+            (if work.reads { Way::Read } else { Way::Write }, !self.spreading.is_strict);
+        // What takes a second round is alone, or the commands behind it would overtake it.
+        let (split, is_alone) = if self.is_one_group(&work.slots) {
+            (None, !self.spreading.is_proven || self.view.map.groups.len() > 1)
+        } else {
+            (Some(may_split.then(|| Split::of(&work))??), !work.watched.is_empty())
+        };
+        let way = if is_alone { Way::Node } else { way };
+        Some(Spread {
+            work,
+            way,
+            falls_back: may_split && is_alone,
+            is_queued: false,
+            split,
+            outcome: None,
+            said: None,
+        })
+    }
+
+    pub(super) fn send_spread(
+        &mut self,
+        state: &mut Connection,
+        command: &'static Command,
+        mut spread: Spread,
+    ) -> Verdict {
+        let mut steps = self.steps();
+        match &mut spread.split {
+            Some(split) => split.send_next(&mut steps),
+            None => {
+                let step = Step { slot: spread.work.slots[0], part: WHOLE };
+                steps.send(step, spread.work.whole(), spread.work.reads);
             }
         }
-        let name = command.name.to_ascii_uppercase();
-        let parts = slots.iter().map(|(_, positions)| positions.clone()).collect();
-        let writes = way != Way::Read;
-        let errand = Spread { parts, sum, writes, is_begun: false, error: None };
-        Some(self.send_out(state, (command, way), errand, |steps| {
-            for ((slot, positions), part) in slots.iter().zip(0..) {
-                let own = positions.iter().flat_map(|position| {
-                    (0..width).map(move |offset| args.at(1 + position * width + offset))
-                });
-                let (step, words) = (Step { slot: *slot, part }, [name.as_bytes()].into_iter());
-                if writes {
-                    steps.write(step, words.chain(own));
-                } else {
-                    steps.read(step, words.chain(own));
-                }
-            }
-        }))
+        let requests = steps.into_requests();
+        self.send_requests(state, (command, spread.way), spread, requests)
+    }
+
+    pub(super) fn is_one_group(&self, slots: &[Slot]) -> bool {
+        let group = self.view.group_of(slots[0]);
+        slots.iter().all(|&slot| self.view.group_of(slot) == group)
     }
 }
 
-impl Errand for Spread {
-    fn take(&mut self, step: Step, outcome: Result<Reply, String>, _: &mut Steps<'_>) {
-        match (outcome, &mut self.sum) {
-            (Ok(Reply::Integer(own)), Sum::Number(all)) => *all += own,
-            (Ok(Reply::Array(own)), Sum::Values(all)) => {
-                for (position, value) in self.parts[step.part as usize].iter().zip(own) {
-                    all[*position] = value;
-                }
-            }
-            (Ok(_), _) => {}
-            (Err(error), _) => {
-                // What may have happened outweighs what has not.
-                if self.error.is_none() || error.starts_with("UNCERTAIN") {
-                    self.error = Some(error);
-                }
-                return;
-            }
+impl EncodedErrand for Spread {
+    fn take(&mut self, step: Step, outcome: Result<Vec<u8>, String>, steps: &mut Steps<'_>) {
+        if let Some(split) = &mut self.split {
+            self.outcome = split.take(step, outcome, steps);
+            return;
         }
-        self.is_begun = true;
+        if self.falls_back
+            && outcome.as_ref().is_err_and(|it| it == SLOT_ELSEWHERE || is_unknown_call(it))
+        {
+            self.split = Split::of(&self.work);
+        }
+        match &mut self.split {
+            Some(split) => split.send_next(steps),
+            None => self.outcome = Some(outcome),
+        }
+    }
+
+    fn leave_with(&mut self, gateway: &mut Gateway, state: &mut Connection) {
+        gateway.spreading.is_proven |= self.split.is_none() && matches!(self.outcome, Some(Ok(_)));
+        let outcome = self.outcome.take().or_else(|| Some(self.split.take()?.join()));
+        let outcome = outcome.expect("it was sent whole, or split");
+        self.said = Some(match outcome {
+            outcome if self.is_queued && state.script.is_some() => {
+                state.learn_replies(outcome.map(|reply| elements_in(&reply)))
+            }
+            Ok(reply) if self.work.is_transaction && reply == split::ABORTED => Said::Nothing,
+            Ok(reply) => Said::Reply(reply),
+            Err(error) => Said::Error(error),
+        });
     }
 
     fn answer(&self, writer: &mut Writer<'_>) {
-        match (&self.error, &self.sum) {
-            (Some(error), _) if self.writes && self.is_begun => {
-                writer.error(&format!("UNCERTAIN carried out for some of the keys only: {error}"));
-            }
-            (Some(error), _) => writer.error(error),
-            (None, Sum::Done) => writer.ok(),
-            (None, Sum::Number(number)) => writer.integer(*number),
-            (None, Sum::Values(values)) => write_array(values, writer),
-        }
+        self.said.as_ref().expect("`leave_with` comes first").tell(writer);
     }
 }

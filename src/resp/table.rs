@@ -263,7 +263,8 @@ impl Called {
         if matches!(name, "lastsave" | "role") {
             categories.push("@admin");
         }
-        let is_dangerous = matches!(name, "flushall" | "flushdb" | "info" | "keys" | "restore");
+        let is_dangerous =
+            matches!(name, "flushall" | "flushdb" | "info" | "keys" | "restore" | "swapdb");
         if is_dangerous || categories.contains(&"@admin") {
             categories.push("@dangerous");
         }
@@ -274,7 +275,9 @@ impl Called {
             _ if matches!(name, "asking" | "command" | "readonly" | "readwrite" | "wait") => {
                 categories.push("@connection");
             }
-            _ if matches!(name, "dbsize" | "flushall" | "flushdb") => categories.push("@keyspace"),
+            _ if matches!(name, "dbsize" | "flushall" | "flushdb" | "swapdb") => {
+                categories.push("@keyspace")
+            }
             _ if name.starts_with("sort") => {
                 categories.extend(["@set", "@sortedset", "@list", "@dangerous"]);
             }

@@ -387,7 +387,7 @@ fn what_clients_say_first_is_answered() {
     for (said, begins) in [
         ("HELLO 9\r\n", "-NOPROTO unsupported protocol version\r\n"),
         ("SELECT 0\r\n", "+OK\r\n"),
-        ("SELECT 1\r\n", "-ERR SELECT is not allowed in cluster mode\r\n"),
+        ("SELECT 16\r\n", "-ERR DB index is out of range\r\n"),
         ("COMMAND COUNT\r\n", ":"),
         ("COMMAND DOCS get\r\n", "%1\r\n$3\r\nget\r\n%4\r\n$7\r\nsummary\r\n"),
         ("COMMAND INFO get nosuch\r\n", "*2\r\n*10\r\n$3\r\nget\r\n:2\r\n~2\r\n+readonly\r\n"),

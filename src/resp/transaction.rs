@@ -1,7 +1,8 @@
 //! `MULTI`, `EXEC`, `DISCARD`.
 //!
-//! What a client queues stays here until `EXEC`. Then it is one call, and so one entry of one slot's log, which
+//! What a client queues stays here until `EXEC`. Then it is one call, and so one entry of one group's log, which
 //! has the signs of the watched keys with it (`watch`): whether they changed is decided where the entry is applied.
+//! For keys of several slots, see `spread`.
 //!
 //! ```text
 //! WATCH ──▶ signs ─────────────┐
@@ -19,8 +20,9 @@
 use std::collections::VecDeque;
 
 use sunstar_base::Slot;
-use sunstar_base::call::{arguments_of, push_argument};
+use sunstar_base::call::{arguments_of, call_of, push_argument};
 use sunstar_base::limits::CALL_MAX;
+use sunstar_base::scope::database_of;
 use sunstar_client as client;
 use sunstar_wire::resp::{Limits, RequestParser, Writer};
 
@@ -28,25 +30,26 @@ use super::answers::{Shape, write_encoded};
 use super::connection::{Connection, Way};
 use super::data::write_call;
 use super::gateway::Gateway;
-use super::keys::{self, Unfit};
+use super::keys::{self, CROSS_SLOT};
+use super::spread::{Spread, Work};
 use super::table::{Args, Called, Command, Run, Verdict, find};
 use super::watch::{WATCHED_MAX, Watched};
 
 /// What a client has queued since `MULTI`.
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
-    /// Calls, each as an argument of `EXEC`.
-    calls: Vec<u8>,
+    /// What groups execute.
+    work: Work,
+    /// As the queued `SELECT`s leave it.
+    database: u8,
     /// How many commands there are, those without keys included.
     count: usize,
     /// Commands without keys, by their places among all.
     plain: VecDeque<(usize, Vec<u8>)>,
     /// Bytes of those.
     plain_bytes: usize,
-    /// That of the first key.
-    slot: Option<Slot>,
-    /// There are keys of other slots too.
-    crosses: bool,
+    /// The first command that groups execute. It stands for all of them in statistics.
+    first: Option<&'static Command>,
     /// One of them may change something.
     writes: bool,
     /// A command was refused: nothing of it will be carried out.
@@ -68,12 +71,12 @@ impl Transaction {
 
     /// The queued commands that have keys.
     pub(super) fn calls(&self) -> Vec<&[u8]> {
-        arguments_of(&self.calls).unwrap_or_default()
+        arguments_of(&self.work.calls).unwrap_or_default()
     }
 
     /// Bytes held for it.
     pub(super) const fn held(&self) -> usize {
-        self.calls.len() + self.plain_bytes
+        self.work.calls.len() + self.plain_bytes
     }
 
     /// Whether it may change something.
@@ -84,6 +87,19 @@ impl Transaction {
     /// Nothing of it will be carried out.
     pub(super) const fn spoil(&mut self) {
         self.is_spoiled = true;
+    }
+
+    fn add_call(
+        &mut self,
+        command: &'static Command,
+        call: &[u8],
+        slots: impl Iterator<Item = Slot>,
+    ) {
+        self.first.get_or_insert(command);
+        let before = self.work.slots.len();
+        self.work.slots.extend(slots);
+        self.work.key_counts.push(self.work.slots.len() - before);
+        push_argument(&mut self.work.calls, call);
     }
 
     fn into_script(self, calls: Calls, is_in_doubt: bool) -> Script {
@@ -98,7 +114,7 @@ fn is_apart(called: Called, args: Args<'_>) -> bool {
     let name = called.to_string();
     called.command.group == "transactions" && name != "unwatch"
         || name == "client|reply" && !args.is(2, "on")
-        || matches!(name.as_str(), "flushall" | "flushdb" | "monitor")
+        || matches!(name.as_str(), "flushall" | "flushdb" | "monitor" | "swapdb")
 }
 
 impl Command {
@@ -124,15 +140,19 @@ impl Gateway {
                     && command.group != "transactions" =>
             {
                 let keys = keys::named_by(called.keys(), args);
-                let mut slots = keys.map(|(key, _)| Slot::of_key(key));
-                let first = transaction.slot.or_else(|| slots.clone().next());
-                transaction.crosses |= slots.any(|slot| Some(slot) != first);
-                transaction.slot = first;
-                write_call(command, args, &mut self.call);
-                push_argument(&mut transaction.calls, &self.call);
+                write_call(
+                    self.scope_of(command, transaction.database),
+                    command,
+                    args,
+                    &mut self.call,
+                );
+                transaction.add_call(command, &self.call, keys.map(|(key, _)| Slot::of_key(key)));
             }
             _ if is_apart(called, args) => return self.reject(state, command, NOT_ALLOWED),
             _ => {
+                if command.name == "select" {
+                    transaction.database = database_of(args.at(1)).unwrap_or(transaction.database);
+                }
                 let request = args.to_request();
                 transaction.plain_bytes += request.len();
                 transaction.plain.push_back((transaction.count, request));
@@ -180,14 +200,12 @@ impl Gateway {
                 let reply = replies.next().unwrap_or_default();
                 state.reply(|writer| write_encoded(&reply, writer));
             }
-            Calls::Due { slot, call } => {
-                if !state.takes(Way::Write) {
-                    return Verdict::Wait;
-                }
-                let native = client::Command::CallSlot { slot: *slot, call, reads: false };
-                let command = first_of(call).expect("something is queued");
-                let verdict = self.begin(state, command, (Way::Write, Shape::Queued), native);
-                script.calls = Calls::Awaited;
+            Calls::Due(_, route) if !state.takes(route.way()) => return Verdict::Wait,
+            due @ Calls::Due(..) => {
+                let Calls::Due(command, route) = std::mem::replace(due, Calls::Awaited) else {
+                    unreachable!("matched above")
+                };
+                let verdict = self.send_calls(state, command, route, Shape::Queued);
                 if verdict != Verdict::Begun {
                     script.calls = Calls::Failed(NOT_SENT.to_owned());
                     script.place += 1;
@@ -198,12 +216,52 @@ impl Gateway {
         script.place += 1;
         Verdict::Done
     }
+
+    /// Decides where a transaction goes: nowhere if it needs no group.
+    fn route(&self, state: &mut Connection, mut work: Work) -> Result<Option<Route>, String> {
+        work.slots.extend(work.watched.iter().map(|watched| Slot::of_key(&watched.key)));
+        let slot = match work.slots.first() {
+            Some(&slot) => slot,
+            None if work.calls.is_empty() => return Ok(None),
+            None => self.any_slot(),
+        };
+        if work.slots.iter().all(|&other| other == slot) {
+            let moved = work.slots.first().and_then(|&slot| self.moved(state, slot, Way::Write));
+            let call = [exec_call(&work.watched), work.calls].concat();
+            return moved.map_or(Ok(Some(Route::Slot(slot, call))), Err);
+        }
+        if !self.settings.forward {
+            return Err(CROSS_SLOT.to_owned());
+        }
+        let spread = self.plan(Work { is_transaction: true, ..work }).ok_or(CROSS_SLOT)?;
+        Ok(Some(Route::Spread(Box::new(spread))))
+    }
+
+    fn send_calls(
+        &mut self,
+        state: &mut Connection,
+        command: &'static Command,
+        route: Route,
+        shape: Shape,
+    ) -> Verdict {
+        match route {
+            Route::Slot(slot, call) => {
+                let native = client::Command::CallSlot { slot, call: &call, reads: false };
+                self.begin(state, command, (Way::Write, shape), native)
+            }
+            Route::Spread(mut spread) => {
+                spread.is_queued = shape == Shape::Queued;
+                self.send_spread(state, command, *spread)
+            }
+        }
+    }
 }
 
-/// The first command that is queued in a transaction's call without watched keys.
-fn first_of(call: &[u8]) -> Option<&'static Command> {
-    let [_, _, first, ..] = arguments_of(call)?[..] else { return None };
-    find(arguments_of(first)?.first()?)
+/// The beginning of a transaction's call. Its commands follow, each as an argument.
+pub(super) fn exec_call(watched: &[Watched]) -> Vec<u8> {
+    let count = watched.len().to_string();
+    let signs = watched.iter().flat_map(|it| [&it.key[..], &it.sign]);
+    call_of([b"EXEC", count.as_bytes()].into_iter().chain(signs))
 }
 
 /// A transaction of which not all is one call: what is left of it.
@@ -224,13 +282,26 @@ pub(super) struct Script {
 #[derive(Debug)]
 enum Calls {
     /// It is to be sent.
-    Due { slot: Slot, call: Vec<u8> },
+    Due(&'static Command, Route),
     /// It is under way.
     Awaited,
     /// Replies that are not told yet.
     Answered(std::vec::IntoIter<Vec<u8>>),
     /// All of them are answered with this.
     Failed(String),
+}
+
+/// How that call reaches its keys.
+#[derive(Debug)]
+enum Route {
+    Slot(Slot, Vec<u8>),
+    Spread(Box<Spread>),
+}
+
+impl Route {
+    const fn way(&self) -> Way {
+        if let Self::Spread(spread) = self { spread.way } else { Way::Write }
+    }
 }
 
 /// What `EXEC` is answered when the outcome of its call is known, or the first command of that call.
@@ -291,7 +362,8 @@ pub(super) fn multi(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
     if state.transaction.is_some() {
         return gateway.refuse(state, "ERR MULTI calls can not be nested");
     }
-    state.transaction = Some(Box::default());
+    state.transaction =
+        Some(Box::new(Transaction { database: state.database, ..Transaction::default() }));
     state.ok();
     Verdict::Done
 }
@@ -306,46 +378,34 @@ pub(super) fn discard(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>
 }
 
 pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    if state.transaction.is_none() {
+    let Some(transaction) = &state.transaction else {
         return gateway.refuse(state, "ERR EXEC without MULTI");
-    }
-    if !state.takes(Way::Write) {
+    };
+    // It could overtake an earlier write that follows a moving slot.
+    let crosses = transaction.work.slots.windows(2).any(|pair| pair[0] != pair[1]);
+    let is_alone = (crosses || !state.watched.is_empty()) && gateway.view.map.groups.len() > 1;
+    if !state.takes(if is_alone { Way::Node } else { Way::Write }) {
         return Verdict::Wait;
     }
     let command = find(b"exec").expect("of the table");
-    let transaction = state.transaction.take().expect("looked at above");
+    let mut transaction = state.transaction.take().expect("looked at above");
     let watched = std::mem::take(&mut state.watched);
     if transaction.is_spoiled {
         gateway.let_go(&watched);
         return gateway.refuse(state, SPOILED);
     }
-    let slot = watched.first().map(|watched| Slot::of_key(&watched.key));
-    if transaction.crosses
-        || slot.is_some() && transaction.slot.is_some_and(|own| Some(own) != slot)
-    {
-        gateway.let_go(&watched);
-        return gateway.reject(state, command, &Unfit::CrossSlot.text());
-    }
-    let slot = slot.or(transaction.slot);
-    if let Some(moved) = slot.and_then(|slot| gateway.moved(state, slot, Way::Write)) {
-        gateway.let_go(&watched);
-        return gateway.reject(state, command, &moved);
-    }
-    let mut call = Vec::with_capacity(transaction.calls.len() + 64);
-    push_argument(&mut call, b"EXEC");
-    push_argument(&mut call, watched.len().to_string().as_bytes());
-    for Watched { key, sign } in &watched {
-        push_argument(&mut call, key);
-        push_argument(&mut call, sign);
-    }
-    call.extend_from_slice(&transaction.calls);
+    let work = Work { watched: watched.clone(), ..std::mem::take(&mut transaction.work) };
+    let mut route = match gateway.route(state, work) {
+        Ok(route) => route,
+        Err(error) => {
+            gateway.let_go(&watched);
+            return gateway.reject(state, command, &error);
+        }
+    };
     let is_in_doubt = !watched.is_empty();
-    if let Some(slot) = slot
-        && (is_in_doubt || transaction.plain.is_empty())
-    {
+    if let Some(route) = route.take_if(|_| is_in_doubt || transaction.plain.is_empty()) {
         let shape = if transaction.plain.is_empty() { Shape::Transaction } else { Shape::Queued };
-        let native = client::Command::CallSlot { slot, call: &call, reads: false };
-        let verdict = gateway.begin(state, command, (Way::Write, shape), native);
+        let verdict = gateway.send_calls(state, command, route, shape);
         if shape == Shape::Queued && verdict == Verdict::Begun {
             state.script = Some(Box::new(transaction.into_script(Calls::Awaited, is_in_doubt)));
         }
@@ -354,7 +414,9 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     state.reply(|writer| writer.array(transaction.count));
     if transaction.count > 0 {
         // Without a key it is never asked for.
-        let calls = slot.map_or(Calls::Awaited, |slot| Calls::Due { slot, call });
+        let calls = route.map_or(Calls::Awaited, |route| {
+            Calls::Due(transaction.first.unwrap_or(command), route)
+        });
         state.script = Some(Box::new(transaction.into_script(calls, false)));
     }
     Verdict::Done

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use sunstar_base::limits::DATABASES;
 use sunstar_base::{ClusterId, GroupId, Micros, NodeId, Slot, Time};
 use sunstar_placement::ShardMap;
 
@@ -26,7 +27,9 @@ pub struct NodeFigures {
     pub keys: u64,
     /// Keys of those that have an expiry.
     pub expiring_keys: u64,
-    /// Milliseconds that those have in sum, about.
+    /// Both, for databases 1 and up.
+    pub databases: [(u64, u64); DATABASES as usize],
+    /// Milliseconds that expiring keys have in sum, about.
     pub expiring_in_ms: u64,
     /// Keys that expired in groups led here at the time, since the start.
     pub expired_keys: u64,
@@ -63,6 +66,9 @@ impl NodeFigures {
             (&mut self.unreclaimed_keys, other.unreclaimed_keys),
         ] {
             *own = own.saturating_add(other);
+        }
+        for (own, other) in self.databases.iter_mut().zip(other.databases) {
+            *own = (own.0 + other.0, own.1 + other.1);
         }
     }
 }

@@ -7,7 +7,7 @@
 //! WATCH a b ──VERSION a b──▶ sign, null ──WATCH b──▶ sign ──▶ +OK
 //! ```
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::{iter, mem};
 
 use sunstar_base::call::call_of;
@@ -19,12 +19,13 @@ use super::answers::{Pending, Shape, UNREADABLE};
 use super::connection::{Connection, Way};
 use super::errand::{Errand, Step, Steps};
 use super::gateway::Gateway;
-use super::keys;
+use super::keys::{self, Unfit};
 use super::table::{Args, Verdict, find};
 
 /// A key that a client watches.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Watched {
+    database: u8,
     pub(super) key: Vec<u8>,
     /// As of the `WATCH`.
     pub(super) sign: Vec<u8>,
@@ -62,27 +63,34 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     }
     let command = find(b"watch").expect("of the table");
     let watched = state.watched.iter().map(|watched| &watched.key[..]);
-    let slot = match keys::slot_of(watched.chain(args.from(1))) {
-        Ok(found) => found.expect("there is one at least").1,
-        Err(unfit) => return gateway.reject(state, command, &unfit.text()),
+    let refusal = match keys::slot_of(watched.chain(args.from(1))) {
+        Ok(found) => gateway.moved(state, found.expect("there is one at least").1, Way::Write),
+        Err(Unfit::CrossSlot) if gateway.settings.forward => None,
+        Err(unfit) => Some(unfit.text().into_owned()),
     };
-    if let Some(moved) = gateway.moved(state, slot, Way::Write) {
-        return gateway.reject(state, command, &moved);
+    if let Some(refusal) = refusal {
+        return gateway.reject(state, command, &refusal);
     }
     // What is watched already is watched since then.
-    let mut known: BTreeSet<&[u8]> = state.watched.iter().map(|watched| &watched.key[..]).collect();
-    let new: Vec<&[u8]> = args.from(1).filter(|key| known.insert(key)).collect();
-    if known.iter().map(|key| key.len() + SIGN_BYTES).sum::<usize>() > WATCHED_MAX {
+    let mut known: BTreeSet<_> =
+        state.watched.iter().map(|it| (it.database, &it.key[..])).collect();
+    let mut new = BTreeMap::<Slot, Signs>::new();
+    for key in args.from(1).filter(|key| known.insert((state.database, key))) {
+        new.entry(Slot::of_key(key)).or_default().push((key.to_vec(), None));
+    }
+    if known.iter().map(|(_, key)| key.len() + SIGN_BYTES).sum::<usize>() > WATCHED_MAX {
         return gateway.reject(state, command, "ERR too many keys are watched");
     }
     if new.is_empty() {
         state.ok();
         return Verdict::Done;
     }
-    let signs = new.iter().map(|key| (key.to_vec(), None)).collect();
-    let watching = Watching { signs, error: None };
+    let watching = Watching { signs: new.clone(), error: None };
     gateway.send_out(state, (command, Way::Node), watching, |steps| {
-        steps.read(Step { slot, part: LOOK }, iter::once(&b"VERSION"[..]).chain(new));
+        for (slot, signs) in new {
+            let keys = signs.iter().map(|(key, _)| &key[..]);
+            steps.read(Step { slot, part: LOOK }, iter::once(&b"VERSION"[..]).chain(keys));
+        }
     })
 }
 
@@ -90,12 +98,9 @@ impl Gateway {
     /// Says where these keys are that no `EXEC` will come. Nobody waits for that, and should it not arrive, the marks
     /// go by themselves in time.
     pub(super) fn let_go(&mut self, watched: &[Watched]) {
-        let absent = watched.iter().filter(|watched| watched.sign.contains(&MARKED));
-        let mut absent = absent.peekable();
-        let Some(slot) = absent.peek().map(|watched| Slot::of_key(&watched.key)) else { return };
-        let signs = absent.flat_map(|Watched { key, sign }| [&key[..], sign]);
-        let call = call_of(iter::once(&b"UNWATCH"[..]).chain(signs));
-        self.send_unawaited(slot, &call);
+        for Watched { key, sign, .. } in watched.iter().filter(|it| it.sign.contains(&MARKED)) {
+            self.send_unawaited(Slot::of_key(key), &call_of([&b"UNWATCH"[..], key, sign]));
+        }
     }
 
     /// Sends a write whose outcome concerns nobody.
@@ -116,11 +121,13 @@ impl Gateway {
     }
 }
 
+/// Each key with its sign, once that is told.
+type Signs = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+
 /// A `WATCH` under way.
 #[derive(Debug)]
 struct Watching {
-    /// Each key with its sign, once that is told.
-    signs: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    signs: BTreeMap<Slot, Signs>,
     error: Option<String>,
 }
 
@@ -131,7 +138,8 @@ impl Errand for Watching {
             Ok(_) => Vec::new(),
             Err(error) => return self.error = Some(error),
         };
-        let unknown = self.signs.iter_mut().filter(|(_, sign)| sign.is_none());
+        let signs = self.signs.get_mut(&step.slot).expect("it was asked");
+        let unknown = signs.iter_mut().filter(|(_, sign)| sign.is_none());
         for ((_, sign), told) in unknown.zip(told) {
             *sign = match told {
                 Reply::Bulk(sign) => Some(sign),
@@ -140,7 +148,7 @@ impl Errand for Watching {
                 _ => None,
             };
         }
-        let unknown = self.signs.iter().filter(|(_, sign)| sign.is_none());
+        let unknown = signs.iter().filter(|(_, sign)| sign.is_none());
         let mut unknown = unknown.map(|(key, _)| &key[..]).peekable();
         if unknown.peek().is_none() {
             return;
@@ -153,8 +161,11 @@ impl Errand for Watching {
 
     fn leave_with(&mut self, state: &mut Connection) {
         if self.error.is_none() {
-            let told = self.signs.drain(..);
-            state.watched.extend(told.filter_map(|(key, sign)| Some(Watched { key, sign: sign? })));
+            let (told, database) =
+                (mem::take(&mut self.signs).into_values().flatten(), state.database);
+            state.watched.extend(
+                told.filter_map(|(key, sign)| Some(Watched { database, key, sign: sign? })),
+            );
         }
     }
 

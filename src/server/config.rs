@@ -38,6 +38,8 @@ pub(crate) struct Config {
     pub(crate) resp_advertised: Vec<String>,
     /// Serve them every slot.
     pub(crate) resp_forward: bool,
+    /// See `io::RespConfig`.
+    pub(crate) resp_refuses_cross_group: bool,
     /// How it belongs to its cluster.
     pub(crate) membership: Membership,
     /// What the cluster is called.
@@ -123,6 +125,7 @@ impl Config {
             resp_addr,
             resp_advertised,
             resp_forward: reader.switch("resp.forward")?,
+            resp_refuses_cross_group: reader.refuses_cross_group()?,
             membership,
             cluster_name: reader.text("cluster.name"),
             version_max: reader.version_max()?,
@@ -165,6 +168,8 @@ impl Config {
             }
             "resp.advertised_addr" => self.resp_advertised.join(","),
             "resp.forward" => self.resp_forward.to_string(),
+            "resp.cross_group" if self.resp_refuses_cross_group => "refuse".to_owned(),
+            "resp.cross_group" => "split".to_owned(),
             "cluster.name" => self.cluster_name.clone(),
             "cluster.version_max" => self.version_max.to_string(),
             name if name.starts_with("cluster.") => self.membership.text(name),
@@ -415,6 +420,14 @@ impl Reader<'_> {
                 Err(self.error(name, "polling and --overprovisioned exclude each other: drop one"))
             }
             _ => Ok(asked),
+        }
+    }
+
+    fn refuses_cross_group(&self) -> Result<bool, ConfigError> {
+        match self.text("resp.cross_group").to_ascii_lowercase().as_str() {
+            "split" => Ok(false),
+            "refuse" => Ok(true),
+            _ => Err(self.error("resp.cross_group", "write split or refuse")),
         }
     }
 

@@ -132,6 +132,16 @@ pub(crate) const SETTINGS: &[Setting] = &[
                clients without cluster support",
     },
     Setting {
+        section: "resp",
+        key: "cross_group",
+        flag: "resp-cross-group",
+        placeholder: "POLICY",
+        kind: Kind::Text,
+        default: "split",
+        help: "For forwarded transactions and commands on keys of several groups: split runs them \
+               slot by slot, refuse answers CROSSSLOT. Within one group they are atomic",
+    },
+    Setting {
         section: "cluster",
         key: "initial_nodes",
         flag: "initial-nodes",

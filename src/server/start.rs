@@ -103,7 +103,11 @@ pub(crate) fn node_of(config: &Config, home: Home) -> Result<NodeConfig, String>
         RespDoor { addr, advertised }
     });
     let doors: Vec<RespDoor> = doors.collect();
-    let resp = (!doors.is_empty()).then_some(RespConfig { doors, forward: config.resp_forward });
+    let resp = (!doors.is_empty()).then_some(RespConfig {
+        doors,
+        forward: config.resp_forward,
+        refuses_cross_group: config.resp_refuses_cross_group,
+    });
     Ok(NodeConfig {
         node: config.node,
         cluster: home.cluster,

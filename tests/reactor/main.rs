@@ -26,6 +26,7 @@ mod movement;
 mod quiet;
 mod redis;
 mod redis_copies;
+mod redis_databases;
 mod redis_watch;
 mod refusals;
 mod replacement;

@@ -279,7 +279,7 @@ fn transactions_with_commands_that_have_no_key() {
          SCAN 0 => +QUEUED
          UNWATCH => +QUEUED
          SELECT 1 => +QUEUED
-         EXEC => *5 $2 me $4 {t}a *2 $1 0 *1 $4 {t}a +OK -ERR SELECT is not allowed in cluster mode
+         EXEC => *5 $2 me $4 {t}a *2 $1 0 *1 $4 {t}a +OK +OK
          MULTI => +OK
          OBJECT ENCODING {t}none => +QUEUED
          CLIENT GETNAME => +QUEUED

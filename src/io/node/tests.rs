@@ -226,20 +226,24 @@ fn a_client_is_served_by_the_core_of_the_group_it_names() {
 #[test]
 fn a_client_that_waits_before_the_cores_run_is_let_in() {
     let directory = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).expect("the tree is writable");
-    let config = config(directory.path().join("data"));
+    let config = NodeConfig { smp: 8, ..config(directory.path().join("data")) };
     let (address, mut client) = (config.client_addr, None);
     let served = serve(config, |node| {
-        let mut lines = [1, 2].map(|group| (Line::to(address), group));
-        lines.iter_mut().for_each(|(line, group)| line.send_hello(7, *group));
+        // The first core that runs passes them to cores that are still starting.
+        let lines = [1, 2, 3, 4, 5, 6, 7, 8].map(|group| {
+            let mut line = Line::to(address);
+            line.send_hello(7, group);
+            line
+        });
         client = Some(thread::spawn(move || {
-            let refusals = lines.map(|(mut line, _)| line.hello_reply().refusal);
+            let refusals = lines.map(|mut line| line.hello_reply().refusal);
             node.stop();
             refusals
         }));
         Ok(|| {})
     });
     served.expect("stopped in order");
-    assert_eq!(client.expect("it started").join().expect("no panic"), [None, None]);
+    assert_eq!(client.expect("it started").join().expect("no panic"), [const { None }; 8]);
 }
 
 #[test]

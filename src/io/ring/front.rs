@@ -68,6 +68,9 @@ impl Front {
         };
         let mut door = Door::new(Gateway::new(settings, view));
         door.gateway.follow_guard(&gate.guard);
+        if resp.refuses_cross_group {
+            door.gateway.refuse_cross_group();
+        }
         Some(Self {
             door,
             core: core.into(),
@@ -95,7 +98,7 @@ impl Front {
         if now.since(self.figures_at) >= FIGURES_INTERVAL {
             self.figures_at = now;
             if std::mem::take(&mut self.are_figures_stale) {
-                tell_figures(&node.figures[self.core], &figures_of(reactor));
+                tell_figures(&node.figures[self.core], &totals_of(reactor));
             }
             gateway.see(View { figures: node_figures(node), ..gateway.view().clone() });
         }
@@ -171,6 +174,11 @@ fn node_figures(node: &Node) -> NodeFigures {
 
 /// What a core holds now.
 pub(super) fn figures_of(reactor: &Reactor) -> NodeFigures {
+    NodeFigures { databases: reactor.database_sizes(), ..totals_of(reactor) }
+}
+
+/// The same without the sizes of databases, which take too long to be gathered regularly.
+fn totals_of(reactor: &Reactor) -> NodeFigures {
     let status = reactor.status(false);
     let led = || status.groups.iter().filter(|group| group.role == "leader");
     NodeFigures {

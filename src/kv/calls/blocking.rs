@@ -6,14 +6,16 @@
 //! BLOCK RENEW id BLPOP k 0 ─▶ that reply, or +WAITING again
 //! ```
 //!
-//! Waiters and lines are records of their slot, so they are hashed, snapshotted and moved with it.
+//! Waiters and lines are records of their slot, so they are hashed, snapshotted and moved with it. A waiter for
+//! keys of several slots stands in each key's slot; once these are in different groups, its wait ends with `TRYAGAIN`.
 //!
 //! An element popped for a dead client is lost. So a waiter is served only while it holds a *lease*, which ends after
 //! a few seconds, with the leader's term, when the slot moves, and when the leader loses the connection. Without one it
 //! keeps its place, and tries again when it is renewed.
 
 use sunstar_base::call::{arguments_of, call_of};
-use sunstar_base::{Mistake, makes};
+use sunstar_base::scope::Scope;
+use sunstar_base::{Mistake, SLOT_COUNT, Slot, makes};
 
 use super::commands;
 use super::failure::{Failure, SYNTAX, fixed};
@@ -54,8 +56,11 @@ pub(super) struct Wait {
 }
 
 impl Wait {
-    pub(super) fn new(kind: Kind, keys: &[&[u8]], deadline: u64) -> Self {
-        Self { lines: keys.iter().map(|key| line_of(kind, key)).collect(), deadline }
+    pub(super) fn new(space: &Keyspace<'_>, kind: Kind, keys: &[&[u8]], deadline: u64) -> Self {
+        Self {
+            lines: keys.iter().map(|key| line_of(kind, space.scope.database, key)).collect(),
+            deadline,
+        }
     }
 }
 
@@ -106,8 +111,8 @@ fn start(
     for &line in &lines {
         // Waiters whose clients died must not pile up at a key that nobody pushes to.
         for _ in 0..2 {
-            if let Some((first, None)) = waiter_at(space, line, 0) {
-                leave(space, &first, &[line]);
+            if let Some((slot, first, None)) = waiter_at(space, line, 0) {
+                space.within(slot, space.scope, |space| leave(space, &first, &[line]));
             }
         }
         if line_in(space, line).is_some_and(|line| line.len() >= LINE_MAX) {
@@ -129,20 +134,24 @@ fn renew(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, reply: &mut Repl
 
 /// Gives the waiter a lease and a place in its lines, and says when to renew it.
 fn wait(space: &mut Keyspace<'_>, name: &[u8], mut waiter: Waiter, reply: &mut Reply) {
-    let (now, slot) = (space.now_ms(), space.slot);
+    let (now, member) = (space.now_ms(), &member_of(space.slot, name));
     waiter.lease = (now + LEASE_MS).min(waiter.deadline);
     waiter.leadership = space.tables().moment().leadership;
     space.put_record(name, &waiter.encode(), now + KEPT_MS);
-    for line in waiter.lines.iter().copied().map(name_of) {
+    for (slot, line) in waiter.lines.iter().copied().map(place_of) {
+        let expiry = space.tables().now_ms(slot) + KEPT_MS;
         let mut cursor = space.tables_mut().live_cursor(slot, Name::of_record(&line));
         cursor.edit(Kind::SortedSet, |line| {
-            if !line.contains(name) {
+            if !line.contains(member) {
                 let last = line.len().checked_sub(1).map_or(0.0, |rank| line.at(rank).score());
                 let is_first = makes(Mistake::NewestWaiterFirst) && !line.is_empty();
-                line.set_score(name, if is_first { line.at(0).score() - 1.0 } else { last + 1.0 });
+                line.set_score(
+                    member,
+                    if is_first { line.at(0).score() - 1.0 } else { last + 1.0 },
+                );
             }
         });
-        cursor.set_expiry(now + KEPT_MS);
+        cursor.set_expiry(expiry);
     }
     // All waiters come back at the same moments, so that their renewals share log entries.
     let next = (now + RENEWAL_MS / 10).next_multiple_of(RENEWAL_MS).min(waiter.deadline);
@@ -151,17 +160,23 @@ fn wait(space: &mut Keyspace<'_>, name: &[u8], mut waiter: Waiter, reply: &mut R
 
 /// Serves those who wait for the keys that a command has created, longest first. Serving may create more keys.
 pub(super) fn serve(space: &mut Keyspace<'_>) {
-    while let Some((kind, key)) = space.created.pop_front() {
-        let (line, mut rank) = (line_of(kind, &key), 0);
-        while space.collection(&key, kind).is_ok_and(|elements| !elements.is_empty())
-            && let Some((name, waiter)) = waiter_at(space, line, rank)
-        {
+    while let Some((kind, database, key)) = space.created.pop_front() {
+        space.within(Slot::of_key(&key), Scope::of(database), |space| serve_key(space, kind, &key));
+    }
+}
+
+fn serve_key(space: &mut Keyspace<'_>, kind: Kind, key: &[u8]) {
+    let (line, mut rank) = (line_of(kind, space.scope.database, key), 0);
+    while space.collection(key, kind).is_ok_and(|elements| !elements.is_empty())
+        && let Some((slot, name, waiter)) = waiter_at(space, line, rank)
+    {
+        space.within(slot, Scope::default(), |space| {
             if waiter.is_none_or(|waiter| maybe_serve(space, &name, waiter)) {
                 leave(space, &name, &[line]);
             } else {
                 rank += 1;
             }
-        }
+        });
     }
 }
 
@@ -210,31 +225,49 @@ fn forget(space: &mut Keyspace<'_>, name: &[u8], waiter: &Waiter) {
 }
 
 fn leave(space: &mut Keyspace<'_>, name: &[u8], lines: &[u64]) {
-    let slot = space.slot;
-    for line in lines.iter().copied().map(name_of) {
-        let mut cursor = space.tables_mut().live_cursor(slot, Name::of_record(&line));
-        cursor.edit(Kind::SortedSet, |line| line.remove(name));
+    let (member, tables) = (member_of(space.slot, name), space.tables_mut());
+    for (slot, line) in lines.iter().copied().map(place_of) {
+        if tables.serves(slot) {
+            let mut cursor = tables.live_cursor(slot, Name::of_record(&line));
+            cursor.edit(Kind::SortedSet, |line| line.remove(&member));
+        }
     }
 }
 
-/// The name at a place in a line, and its waiter if that still waits there.
-fn waiter_at(space: &Keyspace<'_>, line: u64, rank: usize) -> Option<(Vec<u8>, Option<Waiter>)> {
-    let name = line_in(space, line)?.range(rank..rank + 1).next()?.name.to_vec();
-    let waiter = space.tables().waiter(space.slot, &name).filter(|it| it.lines.contains(&line));
-    Some((name, waiter))
+/// The slot and name at a place in a line, and its waiter if that still waits there.
+fn waiter_at(
+    space: &Keyspace<'_>,
+    line: u64,
+    rank: usize,
+) -> Option<(Slot, Vec<u8>, Option<Waiter>)> {
+    let members = line_in(space, line)?;
+    let (slot, name) = members.range(rank..rank + 1).next()?.name.split_first_chunk()?;
+    let (slot, tables) = (Slot::new(u16::from_le_bytes(*slot))?, space.tables());
+    let waiter =
+        tables.waiter(slot, name).filter(|it| tables.serves(slot) && it.lines.contains(&line));
+    Some((slot, name.to_vec(), waiter))
+}
+
+/// What stands for a waiter in a line.
+fn member_of(slot: Slot, name: &[u8]) -> Vec<u8> {
+    [&slot.number().to_le_bytes(), name].concat()
 }
 
 fn line_in<'a>(space: &'a Keyspace<'_>, line: u64) -> Option<Collection<'a>> {
-    space.record(&name_of(line))?.collection().filter(|line| line.kind() == Kind::SortedSet)
+    let (slot, name) = place_of(line);
+    let record = space.tables().live(slot, Name::of_record(&name))?;
+    record.collection().filter(|line| line.kind() == Kind::SortedSet)
 }
 
-/// Keys with equal hashes share a line, which only costs futile attempts.
-fn line_of(kind: Kind, key: &[u8]) -> u64 {
-    content_hash::of_bytes(kind as u64, key)
+/// A hash, with the key's slot in its low bits. Keys with equal hashes share a line, which only costs futile attempts.
+fn line_of(kind: Kind, database: u8, key: &[u8]) -> u64 {
+    let hash = content_hash::of_bytes(kind as u64, key).wrapping_add(database.into());
+    hash.wrapping_mul(SLOT_COUNT.into()) | u64::from(Slot::of_key(key).number())
 }
 
-fn name_of(line: u64) -> [u8; 9] {
+fn place_of(line: u64) -> (Slot, [u8; 9]) {
     let mut name = [LINE; 9];
     name[1..].copy_from_slice(&line.to_le_bytes());
-    name
+    let slot = Slot::new(u16::from_le_bytes([name[1], name[2]]) % SLOT_COUNT);
+    (slot.expect("below the count"), name)
 }

@@ -2,10 +2,11 @@
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::limits::KEY_MAX;
+use sunstar_base::scope::unscoped;
 use sunstar_base::signature::{Keys, Signature, accepts, is_readonly};
 use sunstar_base::{ClusterVersion, Slot};
 
-use super::failure::{CROSS_SLOT, Failure, fixed, unknown_command, worded, wrong_arity};
+use super::failure::{CROSS_SLOT, ELSEWHERE, Failure, fixed, unknown_command, worded, wrong_arity};
 use super::keyspace::{Keyspace, check_length};
 use super::reply::Reply;
 use super::{
@@ -98,6 +99,7 @@ const ROWS: &[Row] = &[
     own("LOADSLOT", -1, "write", &[], super::load::load),
     own("MEMORY", -2, "readonly", SECOND, keys::memory),
     shared("MGET", strings::mget),
+    shared("MOVE", keys::move_key).since(ClusterVersion::THIRD),
     shared("MSET", strings::mset),
     shared("MSETNX", strings::mset),
     own("OBJECT", -2, "readonly", SECOND, keys::object),
@@ -123,6 +125,7 @@ const ROWS: &[Row] = &[
     own("SLOTHASH", -1, "readonly", &[], super::load::hash),
     shared("STRLEN", strings::strlen),
     shared("SUBSTR", strings::getrange),
+    own("SWAPSLOTS", 3, "write", &[], slots::swap_on).since(ClusterVersion::THIRD),
     shared("TOUCH", keys::exist),
     shared("TTL", lifetimes::remaining),
     shared("TYPE", keys::kind),
@@ -154,6 +157,16 @@ pub(super) fn run(
     args: &[&[u8]],
     reply: &mut Reply,
 ) -> Result<(), Failure> {
+    let (scope, args) = space.enter(args);
+    space.within(space.slot, scope, |space| run_in_scope(space, args, reply))
+}
+
+#[inline]
+fn run_in_scope(
+    space: &mut Keyspace<'_>,
+    args: &[&[u8]],
+    reply: &mut Reply,
+) -> Result<(), Failure> {
     let row = Row::of(args[0]).filter(|row| row.since <= space.tables().moment().rules);
     let row = row.ok_or_else(|| unknown_command(args))?;
     if !accepts(row.arity, args.len()) {
@@ -163,21 +176,35 @@ pub(super) fn run(
     if row.takes_elements {
         args.iter().try_for_each(|argument| check_length(argument.len()))?;
     }
+    if space.scope.is_across
+        && let Some(key) = row.keys(args).next()
+    {
+        space.slot = Slot::of_key(key);
+    }
     (row.run)(space, args, reply)
+}
+
+/// Fails if the group does not serve all keys of a call.
+pub(super) fn check_served(space: &Keyspace<'_>, args: &[&[u8]]) -> Result<(), Failure> {
+    let (args, is_served) = (unscoped(args), |key| space.tables().serves(Slot::of_key(key)));
+    let are_served = Row::of(args[0]).is_none_or(|row| row.keys(args).all(is_served));
+    if are_served { Ok(()) } else { Err(ELSEWHERE) }
 }
 
 /// Whether a command may wait for an element, alone or inside `ONCE`.
 pub(super) fn blocks(args: &[&[u8]]) -> bool {
-    let ([b"ONCE", _, _, _, name, ..] | [name, ..]) = args else { return false };
+    let ([b"ONCE", _, _, _, name, ..] | [name, ..]) = unscoped(args) else { return false };
     Row::of(name).is_some_and(|row| row.flags.contains("blocking"))
 }
 
 /// Whether a call removes data, or goes on with a wait. Such calls are accepted when memory is full.
 pub fn only_shrinks(call: &[u8]) -> bool {
-    match arguments_of(call).unwrap_or_default()[..] {
+    let args = arguments_of(call).unwrap_or_default();
+    let ([b"BLOCK", b"START", _, args @ ..] | args) = &args[..];
+    match unscoped(args) {
         [b"DEL" | b"UNLINK" | b"GETDEL" | b"FLUSHSLOT", ..]
         | [b"BLOCK", b"RENEW" | b"CANCEL", ..] => true,
-        [b"BLOCK", _, _, name, ..] | [name, ..] => Row::of(name).is_some_and(|row| {
+        [name, ..] => Row::of(name).is_some_and(|row| {
             row.takes_elements && !is_readonly(row.flags) && !row.flags.contains("denyoom")
         }),
         [] => false,
@@ -186,20 +213,25 @@ pub fn only_shrinks(call: &[u8]) -> bool {
 
 /// Whether a command changes nothing, so that it may be carried out between entries.
 pub(super) fn reads(args: &[&[u8]]) -> bool {
-    match args {
+    match unscoped(args) {
         [b"SESSION", sub, ..] => sub.eq_ignore_ascii_case(b"INFO"),
         [name, ..] => Row::of(name).is_some_and(|row| is_readonly(row.flags)),
         [] => false,
     }
 }
 
-/// Refuses a key that cannot be, or lies in another slot.
+/// Refuses a key that cannot be, or is out of scope.
 pub(super) fn check_key(space: &Keyspace<'_>, key: &[u8]) -> Result<(), Failure> {
     if key.len() > KEY_MAX {
         let length = key.len();
         return Err(worded(format!("ERR the key has {length} bytes: {KEY_MAX} at most")));
     }
-    if Slot::of_key(key) == space.slot { Ok(()) } else { Err(CROSS_SLOT) }
+    match Slot::of_key(key) {
+        slot if slot == space.slot => Ok(()),
+        _ if !space.scope.is_across => Err(CROSS_SLOT),
+        slot if space.tables().serves(slot) => Ok(()),
+        _ => Err(ELSEWHERE),
+    }
 }
 
 #[cfg(test)]

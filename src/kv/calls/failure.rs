@@ -22,6 +22,7 @@ pub(super) const WRONG_TYPE: Failure =
     fixed("WRONGTYPE Operation against a key holding the wrong kind of value");
 pub(super) const CROSS_SLOT: Failure =
     fixed("CROSSSLOT Keys in request don't hash to the same slot");
+pub(super) const ELSEWHERE: Failure = fixed(sunstar_base::scope::SLOT_ELSEWHERE);
 pub(super) const TOO_LARGE_TEXT: &str =
     "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
 

@@ -1,5 +1,8 @@
 //! Keys whatever they hold.
 
+use sunstar_base::ClusterVersion;
+use sunstar_base::scope::database_of;
+
 use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, unknown_subcommand, wrong_arity};
 use super::keyspace::Keyspace;
 use super::number;
@@ -7,6 +10,8 @@ use super::reply::Reply;
 use crate::collection::Collection;
 use crate::slot_tables::cost_of;
 use crate::table::Entry;
+
+const SAME_OBJECT: Failure = fixed("ERR source and destination objects are the same");
 
 /// `DEL` and `UNLINK`.
 pub(super) fn delete(
@@ -51,7 +56,7 @@ pub(super) fn rename(
     }
     let refused = only_absent && space.has(to);
     if !refused && from != to {
-        copy_value(space, from, to);
+        copy_value(space, from, (space.scope.database, to));
         space.remove(from);
     }
     if only_absent {
@@ -62,13 +67,38 @@ pub(super) fn rename(
     Ok(())
 }
 
-fn copy_value(space: &mut Keyspace<'_>, from: &[u8], to: &[u8]) {
+fn copy_value(space: &mut Keyspace<'_>, from: &[u8], (database, to): (u8, &[u8])) {
     let Some(entry) = space.entry(from) else { return };
+    // Each slot has its own time.
+    let [source, target] = [from, to].map(|key| space.tables().offsets().of(space.slot_of(key)));
+    let expiry = match entry.expiry() {
+        0 => 0,
+        expiry => expiry.saturating_add_signed(target - source),
+    };
     if let Some(collection) = entry.collection().map(Collection::into_owned) {
-        return space.store_until(to, collection, entry.expiry());
+        return space.in_database(database, |space| space.store_until(to, collection, expiry));
     }
-    let (value, expiry) = (entry.value().to_vec(), entry.expiry());
-    space.put(to, &value, expiry);
+    let value = entry.value().to_vec();
+    space.in_database(database, |space| space.put(to, &value, expiry));
+}
+
+/// `MOVE`.
+pub(super) fn move_key(
+    space: &mut Keyspace<'_>,
+    args: &[&[u8]],
+    reply: &mut Reply,
+) -> Result<(), Failure> {
+    let (key, database) = (args[1], database_of(args[2]).map_err(fixed)?);
+    if database == space.scope.database {
+        return Err(SAME_OBJECT);
+    }
+    let moves = space.has(key) && !space.in_database(database, |space| space.has(key));
+    if moves {
+        copy_value(space, key, (database, key));
+        space.remove(key);
+    }
+    reply.integer(moves.into());
+    Ok(())
 }
 
 pub(super) fn copy(
@@ -77,10 +107,13 @@ pub(super) fn copy(
     reply: &mut Reply,
 ) -> Result<(), Failure> {
     let (from, to, mut words) = (args[1], args[2], args[3..].iter());
-    let mut replaces = false;
+    let (mut replaces, mut database) = (false, space.scope.database);
     while let Some(word) = words.next() {
         match &word.to_ascii_uppercase()[..] {
             b"REPLACE" => replaces = true,
+            b"DB" if space.tables().moment().rules >= ClusterVersion::THIRD => {
+                database = database_of(words.next().ok_or(SYNTAX)?).map_err(fixed)?;
+            }
             b"DB" => {
                 let database = number::integer(words.next().ok_or(SYNTAX)?);
                 if database.ok_or(NOT_AN_INTEGER)? != 0 {
@@ -90,12 +123,13 @@ pub(super) fn copy(
             _ => return Err(SYNTAX),
         }
     }
-    if from == to {
-        return Err(fixed("ERR source and destination objects are the same"));
+    if from == to && database == space.scope.database {
+        return Err(SAME_OBJECT);
     }
-    let copied = space.look_up(from).is_some() && (replaces || !space.has(to));
+    let copied = space.look_up(from).is_some()
+        && (replaces || !space.in_database(database, |space| space.has(to)));
     if copied {
-        copy_value(space, from, to);
+        copy_value(space, from, (database, to));
     }
     reply.integer(i64::from(copied));
     Ok(())

@@ -1,10 +1,11 @@
-//! The keys of one slot as commands see them: nothing that is due, nothing of another slot.
+//! The keys as commands see them: nothing that is due, nothing outside the scope of the call.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
 
 use sunstar_base::limits::VALUE_MAX;
-use sunstar_base::{ClusterVersion, GroupId, Slot};
+use sunstar_base::scope::Scope;
+use sunstar_base::{ClusterVersion, GroupId, SLOT_COUNT, Slot};
 
 use super::blocking::Attempt;
 use super::failure::{Failure, WRONG_TYPE};
@@ -12,18 +13,20 @@ use crate::collection::{Collection, Kind};
 use crate::command::Place;
 use crate::content_hash;
 use crate::marks::Mark;
-use crate::slot_tables::SlotTables;
+use crate::slot_tables::{KeyCursor, SlotTables};
 use crate::table::{Entry, Name};
 
-/// The keys of one slot.
+/// The keys of one database, in one slot or in all that are served.
 pub(super) struct Keyspace<'a> {
     tables: Tables<'a>,
+    /// The call's slot. In a call across slots, that of the current command's first key. Times are this slot's.
     pub(super) slot: Slot,
+    pub(super) scope: Scope,
     pub(super) origin: Origin,
     /// Whether a blocking command may wait.
     pub(super) attempt: Attempt,
-    /// Collections that this call has created, and that somebody may wait for.
-    pub(super) created: VecDeque<(Kind, Vec<u8>)>,
+    /// Collections that this call has created, with their databases, and that somebody may wait for.
+    pub(super) created: VecDeque<(Kind, u8, Vec<u8>)>,
     /// Random numbers drawn by this call.
     draws: Cell<u64>,
 }
@@ -60,11 +63,66 @@ impl<'a> Keyspace<'a> {
         Self {
             tables,
             slot,
+            scope: Scope::of(0),
             origin,
             attempt: Attempt::Only,
             created: VecDeque::new(),
             draws: Cell::new(0),
         }
+    }
+
+    /// Runs `work` in another slot and scope.
+    #[inline]
+    pub(super) fn within<T>(
+        &mut self,
+        slot: Slot,
+        scope: Scope,
+        work: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        let before = (self.slot, self.scope);
+        (self.slot, self.scope) = (slot, scope);
+        let result = work(self);
+        (self.slot, self.scope) = before;
+        result
+    }
+
+    /// Runs `work` in another database.
+    pub(super) fn in_database<T>(&mut self, database: u8, work: impl FnOnce(&mut Self) -> T) -> T {
+        self.within(self.slot, Scope { database, ..self.scope }, work)
+    }
+
+    /// The scope and the command of a call. Before cluster version 3, a scope is an unknown command.
+    #[inline]
+    pub(super) fn enter<'c, 'd>(&self, args: &'c [&'d [u8]]) -> (Scope, &'c [&'d [u8]]) {
+        let has_scopes = self.tables().moment().rules >= ClusterVersion::THIRD;
+        if has_scopes { self.scope.enter(args) } else { (self.scope, args) }
+    }
+
+    /// The slot of a key that was checked.
+    #[inline]
+    pub(super) fn slot_of(&self, key: &[u8]) -> Slot {
+        if self.scope.is_across { Slot::of_key(key) } else { self.slot }
+    }
+
+    /// Whether every key of the database is in scope.
+    pub(super) fn sees_all_slots(&self) -> bool {
+        self.scope.is_across && self.tables().ownership().served_count() == u32::from(SLOT_COUNT)
+    }
+
+    /// The number under which the database is stored in a slot.
+    pub(super) fn stored_database(&self, slot: Slot) -> u8 {
+        self.tables().order(slot).stored(self.scope.database)
+    }
+
+    #[inline]
+    fn place_of<'k>(&self, key: &'k [u8]) -> (Slot, Name<'k>) {
+        (self.slot_of(key), Name { database: self.scope.database, ..Name::of_key(key) })
+    }
+
+    #[inline]
+    fn cursor<'k>(&'k mut self, key: &'k [u8]) -> KeyCursor<'k> {
+        let (slot, name) = self.place_of(key);
+        self.tables_mut().live_cursor(slot, name)
     }
 
     /// A random number below `end`. Within an entry it follows from the call's place in the log.
@@ -94,7 +152,8 @@ impl<'a> Keyspace<'a> {
 
     /// What a key holds.
     pub(super) fn entry(&self, key: &[u8]) -> Option<&Entry> {
-        self.tables().live(self.slot, Name::of_key(key))
+        let (slot, name) = self.place_of(key);
+        self.tables().live(slot, name)
     }
 
     /// A record of ours.
@@ -142,8 +201,7 @@ impl<'a> Keyspace<'a> {
         kind: Kind,
         edit: impl FnOnce(&mut Collection<'_>) -> T,
     ) -> Result<T, Failure> {
-        let slot = self.slot;
-        let mut cursor = self.tables_mut().cursor(slot, key);
+        let mut cursor = self.cursor(key);
         let held = cursor.entry().map(Entry::kind);
         if held.is_some_and(|held| held != Some(kind)) {
             return Err(WRONG_TYPE);
@@ -162,14 +220,13 @@ impl<'a> Keyspace<'a> {
 
     /// The same until `expiry`.
     pub(super) fn store_until(&mut self, key: &[u8], collection: Collection<'_>, expiry: u64) {
-        let slot = self.slot;
         self.note_created(key, collection.kind());
-        self.tables_mut().cursor(slot, key).put_collection(collection, expiry);
+        self.cursor(key).put_collection(collection, expiry);
     }
 
     fn note_created(&mut self, key: &[u8], kind: Kind) {
-        if self.tables().slot_sums(self.slot).0.marks > 0 {
-            self.created.push_back((kind, key.to_vec()));
+        if self.tables().slot_sums(self.slot_of(key)).0.marks > 0 {
+            self.created.push_back((kind, self.scope.database, key.to_vec()));
         }
     }
 
@@ -190,14 +247,12 @@ impl<'a> Keyspace<'a> {
 
     /// Sets a key to a value until `expiry`; for good if that is 0.
     pub(super) fn put(&mut self, key: &[u8], value: &[u8], expiry: u64) {
-        let slot = self.slot;
-        self.tables_mut().cursor(slot, key).put_until(value, expiry);
+        self.cursor(key).put_until(value, expiry);
     }
 
     /// Sets a key to a value, and leaves its expiry as it is.
     pub(super) fn put_keeping(&mut self, key: &[u8], value: &[u8]) {
-        let slot = self.slot;
-        self.tables_mut().cursor(slot, key).put_keeping(value);
+        self.cursor(key).put_keeping(value);
     }
 
     /// Sets a record of ours.
@@ -209,21 +264,18 @@ impl<'a> Keyspace<'a> {
     /// Gives a key another expiry; 0: it stays.
     pub(super) fn set_expiry(&mut self, key: &[u8], expiry: u64) {
         if self.has(key) {
-            let slot = self.slot;
-            self.tables_mut().cursor(slot, key).set_expiry(expiry);
+            self.cursor(key).set_expiry(expiry);
         }
     }
 
     /// Puts bytes behind a key's value.
     pub(super) fn append(&mut self, key: &[u8], tail: &[u8]) {
-        let slot = self.slot;
-        self.tables_mut().cursor(slot, key).append(tail);
+        self.cursor(key).append(tail);
     }
 
     /// Writes over a key's value from byte `at` on, with zeros before it where there is none.
     pub(super) fn write_at(&mut self, key: &[u8], at: usize, bytes: &[u8]) {
-        let slot = self.slot;
-        self.tables_mut().cursor(slot, key).write_at(at, bytes);
+        self.cursor(key).write_at(at, bytes);
     }
 
     /// The same; a value that has these bytes there already has not changed.
@@ -236,26 +288,28 @@ impl<'a> Keyspace<'a> {
 
     /// The mark of a key that is not there.
     pub(super) fn mark_of(&self, key: &[u8]) -> Option<Mark> {
-        self.tables().mark_of(self.slot, key)
+        let (slot, name) = self.place_of(key);
+        self.tables().mark_of(slot, name)
     }
 
     /// Has a key that is not there marked.
     pub(super) fn mark(&mut self, key: &[u8]) {
-        let (slot, position) = (self.slot, self.origin.place.position);
-        self.tables_mut().cursor(slot, key);
-        self.tables_mut().mark(slot, key, position);
+        let ((slot, name), position) = (self.place_of(key), self.origin.place.position);
+        self.cursor(key);
+        self.tables_mut().mark(slot, name, position);
     }
 
     /// One client less relies on the mark of a key.
     pub(super) fn release(&mut self, key: &[u8]) {
-        let slot = self.slot;
-        self.tables_mut().release(slot, key);
+        let (slot, name) = self.place_of(key);
+        self.tables_mut().release(slot, name);
     }
 
     /// A key that is not there was there for a moment.
     pub(super) fn unmark(&mut self, key: &[u8]) {
-        let slot = self.slot;
-        self.tables_mut().unmark(slot, Name::of_key(key).hash());
+        let (slot, name) = self.place_of(key);
+        let hash = self.tables().stored_name(slot, name).hash();
+        self.tables_mut().unmark(slot, hash);
     }
 
     /// Whether keys that are not there may have marks.
@@ -266,8 +320,7 @@ impl<'a> Keyspace<'a> {
     /// Removes a key; returns whether it was there.
     pub(super) fn remove(&mut self, key: &[u8]) -> bool {
         let there = self.has(key);
-        let slot = self.slot;
-        self.tables_mut().cursor(slot, key).remove();
+        self.cursor(key).remove();
         there
     }
 

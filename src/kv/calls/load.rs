@@ -10,6 +10,7 @@ use super::reply::Reply;
 use super::{number, once};
 use crate::collection::Form;
 use crate::piece::{Change, Piece};
+use crate::slot_tables::{ORDER, Order};
 
 /// How far a slot's time may be from the date, in milliseconds: over 500 years, and far from any overflow.
 const DATE_AHEAD_MAX: u64 = 1 << 44;
@@ -63,7 +64,9 @@ fn check(space: &Keyspace<'_>, args: &[&[u8]], arity: usize) -> Result<(), Failu
 /// Commands trust the records that they find, so a malformed one must not get in.
 fn is_loadable(change: Change<'_>) -> bool {
     let Change::Put { name, form, value, .. } = change else { return false };
-    if name.is_record {
+    if name == ORDER {
+        form == Form::String && Order::decode(value).is_some()
+    } else if name.is_record {
         form == Form::String && !name.is_mark() && once::is_record(value)
     } else {
         form.only_adds(value)

@@ -57,7 +57,7 @@ pub(super) fn once(
 ) -> Result<(), Failure> {
     let &[_, _, token, sequence, ref call @ ..] = args else { return Err(wrong_arity(args[0])) };
     let sequence = number::natural(sequence).ok_or(NOT_AN_INTEGER)?;
-    if matches!(call[0], b"ONCE" | b"SESSION") {
+    if matches!(space.enter(call).1[0], b"ONCE" | b"SESSION") {
         return Err(fixed("ERR Command not allowed inside ONCE"));
     }
     let ends = end_of(space, token)?;

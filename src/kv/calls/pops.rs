@@ -174,7 +174,7 @@ fn source<'k>(
     }
     match (deadline, space.attempt) {
         (Some(deadline), Attempt::First | Attempt::Again) => {
-            Err(Failure::WouldBlock(Box::new(Wait::new(kind, keys, deadline))))
+            Err(Failure::WouldBlock(Box::new(Wait::new(space, kind, keys, deadline))))
         }
         _ => Ok(None),
     }

@@ -3,13 +3,15 @@
 use sunstar_base::Slot;
 use sunstar_base::glob;
 use sunstar_base::limits::CALL_REPLY_MAX;
+use sunstar_base::scope::database_of;
 
 use super::arguments::is;
-use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed};
+use super::failure::{ELSEWHERE, Failure, NOT_AN_INTEGER, SYNTAX, fixed};
 use super::keyspace::Keyspace;
 use super::number;
 use super::reply::Reply;
 use crate::slot_tables::SlotTables;
+use crate::table::Entry;
 
 /// Keys that one `FLUSHSLOT` removes, if it cannot drop all of them at once.
 const FLUSHED_MAX: usize = 1_024;
@@ -60,15 +62,16 @@ impl<'a> Met<'a> {
     /// Goes on in a slot from `cursor`, until it ends or there is enough; where to go on, 0 at the end.
     fn scan(
         &mut self,
-        tables: &'a SlotTables,
+        space: &'a Keyspace<'_>,
         slot: Slot,
         mut cursor: u32,
         search: &Search<'_>,
     ) -> u32 {
+        let (tables, stored) = (space.tables(), space.stored_database(slot));
         loop {
             cursor = tables.scan(slot, cursor, |entry| {
                 self.steps += 1;
-                let is_meant = !entry.is_record()
+                let is_meant = entry.is_key_in(stored)
                     && search.type_name.is_none_or(|name| is(name, entry.type_name()))
                     && search.pattern.is_none_or(|pattern| glob::matches(pattern, entry.key()))
                     && !tables.is_gone(slot, entry);
@@ -106,7 +109,7 @@ pub(super) fn scan(
 ) -> Result<(), Failure> {
     let (cursor, search) = (cursor_of(args[1])?, Search::read(&args[2..])?);
     let mut met = Met::default();
-    let cursor = met.scan(space.tables(), space.slot, cursor, &search);
+    let cursor = met.scan(space, space.slot, cursor, &search);
     reply.array(2);
     reply.bulk(cursor.to_string().as_bytes());
     met.tell(reply);
@@ -125,13 +128,13 @@ pub(super) fn scan_on(
     let mut run = served_from(tables, space.slot).peekable();
     let mut next = space.slot.number();
     while let Some(slot) = run.next() {
-        cursor = met.scan(tables, slot, cursor, &search);
+        cursor = met.scan(space, slot, cursor, &search);
         next = slot.number() + u16::from(cursor == 0);
         if cursor != 0 || met.is_enough(&search) {
             break;
         }
         // Slots without keys cost next to nothing, whatever was asked for.
-        while run.next_if(|&slot| keys_of(tables, slot) == 0).is_some() {
+        while run.next_if(|&slot| keys_of(space, slot) == 0).is_some() {
             next += 1;
         }
     }
@@ -161,7 +164,7 @@ pub(super) fn count(
     _: &[&[u8]],
     reply: &mut Reply,
 ) -> Result<(), Failure> {
-    reply.count(keys_of(space.tables(), space.slot));
+    reply.count(keys_of(space, space.slot));
     Ok(())
 }
 
@@ -176,7 +179,7 @@ pub(super) fn count_on(
     let (tables, mut next) = (space.tables(), space.slot.number());
     let (mut keys, mut held) = (0, Vec::new());
     for slot in served_from(tables, space.slot) {
-        let own = keys_of(tables, slot);
+        let own = keys_of(space, slot);
         if own > 0 && (held.len() as u64) < wanted {
             held.push(slot);
         }
@@ -193,9 +196,38 @@ pub(super) fn count_on(
     Ok(())
 }
 
-fn keys_of(tables: &SlotTables, slot: Slot) -> usize {
-    let (sums, entries) = tables.slot_sums(slot);
-    entries - usize::try_from(sums.records).expect("as many as there are entries, at most")
+pub(super) fn keys_of(space: &Keyspace<'_>, slot: Slot) -> usize {
+    usize::try_from(space.tables().keys_in(slot, space.scope.database)).expect("they are in memory")
+}
+
+/// The database's keys in a slot, from a position in its table on. All replicas have the same order.
+pub(super) fn live_keys<'a>(
+    space: &'a Keyspace<'_>,
+    slot: Slot,
+    from: usize,
+) -> impl Iterator<Item = &'a Entry> {
+    let (tables, stored) = (space.tables(), space.stored_database(slot));
+    let entries = tables.slot_entries(slot, from);
+    entries.filter(move |entry| entry.is_key_in(stored) && !tables.is_gone(slot, entry))
+}
+
+/// `SWAPSLOTS a b`: swaps two databases in a slot and those behind it, as far as they are served here. Replies with
+/// the next slot.
+pub(super) fn swap_on(
+    space: &mut Keyspace<'_>,
+    args: &[&[u8]],
+    reply: &mut Reply,
+) -> Result<(), Failure> {
+    let (one, other) = (database_of(args[1]).map_err(fixed)?, database_of(args[2]).map_err(fixed)?);
+    if space.scope.is_across && !space.sees_all_slots() {
+        return Err(ELSEWHERE);
+    }
+    let run: Vec<Slot> = served_from(space.tables(), space.slot).collect();
+    for &slot in &run {
+        space.tables_mut().swap_databases(slot, one, other);
+    }
+    reply.count(space.slot.position() + run.len());
+    Ok(())
 }
 
 /// `KEYSSLOT n`: the first so many keys.
@@ -206,11 +238,8 @@ pub(super) fn keys(
 ) -> Result<(), Failure> {
     let wanted = number::natural(args[1]).ok_or(fixed("ERR Invalid number of keys"))?;
     let mut bytes = 0;
-    let entries = space.tables().slot_entries(space.slot, 0);
-    let live =
-        entries.filter(|entry| !entry.is_record() && !space.tables().is_gone(space.slot, entry));
-    let live = live.take(usize::try_from(wanted).unwrap_or(usize::MAX));
-    let keys = live.map(super::super::table::Entry::key).take_while(|key| {
+    let live = live_keys(space, space.slot, 0).take(usize::try_from(wanted).unwrap_or(usize::MAX));
+    let keys = live.map(Entry::key).take_while(|key| {
         bytes += key.len() + 16;
         bytes <= CALL_REPLY_MAX / 2
     });
@@ -235,31 +264,28 @@ pub(super) fn random(
     let (_, entries) = space.tables().slot_sums(space.slot);
     let start = number.checked_rem(entries as u64).unwrap_or(0);
     let start = usize::try_from(start).expect("below the number of entries");
-    let from = |start| space.tables().slot_entries(space.slot, start);
-    let mut all = from(start).chain(from(0));
-    let live = all.find(|entry| !entry.is_record() && !space.tables().is_gone(space.slot, entry));
-    reply.maybe_bulk(live.map(super::super::table::Entry::key));
+    let live = [start, 0].into_iter().find_map(|from| live_keys(space, space.slot, from).next());
+    reply.maybe_bulk(live.map(Entry::key));
     Ok(())
 }
 
-/// `FLUSHSLOT`: removes all keys, or as many as one entry may; says how many are left. Records of what
+/// `FLUSHSLOT`: removes the database's keys, or as many as one entry may; says how many are left. Records of what
 /// clients were told stay.
 pub(super) fn flush(
     space: &mut Keyspace<'_>,
     _: &[&[u8]],
     reply: &mut Reply,
 ) -> Result<(), Failure> {
-    let (sums, _) = space.tables().slot_sums(space.slot);
-    let slot = space.slot;
-    if sums.records == 0 {
+    let (slot, stored) = (space.slot, space.stored_database(space.slot));
+    if keys_of(space, slot) == space.tables().slot_sums(slot).1 {
         space.tables_mut().clear(slot);
     } else {
-        let entries = space.tables().slot_entries(slot, 0).filter(|entry| !entry.is_record());
+        let entries = space.tables().slot_entries(slot, 0).filter(|entry| entry.is_key_in(stored));
         let keys = entries.take(FLUSHED_MAX).map(|entry| entry.key().to_vec());
         for key in keys.collect::<Vec<_>>() {
             space.remove(&key);
         }
     }
-    reply.count(keys_of(space.tables(), slot));
+    reply.count(keys_of(space, slot));
     Ok(())
 }

@@ -30,7 +30,7 @@ pub(super) fn sort(
     args: &[&[u8]],
     reply: &mut Reply,
 ) -> Result<(), Failure> {
-    let mut options = Options::read(space.slot, args)?;
+    let mut options = Options::read(space, args)?;
     let source = match space.look_up(args[1]) {
         Some(entry) => entry.collection().filter(|it| it.kind() != Kind::Hash).ok_or(WRONG_TYPE)?,
         None => Collection::new(Kind::List),
@@ -60,7 +60,7 @@ pub(super) fn sort(
 }
 
 impl<'a> Options<'a> {
-    fn read(slot: Slot, args: &[&'a [u8]]) -> Result<Self, Failure> {
+    fn read(space: &Keyspace<'_>, args: &[&'a [u8]]) -> Result<Self, Failure> {
         let (mut options, mut words) = (Self::default(), args[2..].iter().copied());
         while let Some(word) = words.next() {
             let mut next = || words.next().ok_or(SYNTAX);
@@ -74,10 +74,10 @@ impl<'a> Options<'a> {
                 }
                 b"STORE" if args[0] == b"SORT" => options.store = Some(next()?),
                 b"BY" => {
-                    let pattern = options.by.insert(confined(next()?, slot, "BY")?);
+                    let pattern = options.by.insert(confined(next()?, space, "BY")?);
                     options.is_unsorted |= !pattern.contains(&b'*');
                 }
-                b"GET" => options.gets.push(confined(next()?, slot, "GET")?),
+                b"GET" => options.gets.push(confined(next()?, space, "GET")?),
                 _ => return Err(SYNTAX),
             }
         }
@@ -136,13 +136,17 @@ fn number(weight: Option<&[u8]>) -> Result<f64, Failure> {
     }
 }
 
-/// Accepts a pattern whose keys all lie in `slot`: its hash tag must end before the `*`.
-fn confined<'a>(pattern: &'a [u8], slot: Slot, option: &str) -> Result<&'a [u8], Failure> {
+/// Accepts a pattern whose keys are all in scope. For one slot, its hash tag must end before the `*`.
+fn confined<'a>(
+    pattern: &'a [u8],
+    space: &Keyspace<'_>,
+    option: &str,
+) -> Result<&'a [u8], Failure> {
     let is_confined = split(pattern, b"*").is_none_or(|(prefix, _)| {
         let tag = split(prefix, b"{").and_then(|(_, rest)| split(rest, b"}"));
-        tag.is_some_and(|(tag, _)| !tag.is_empty()) && Slot::of_key(prefix) == slot
+        tag.is_some_and(|(tag, _)| !tag.is_empty()) && Slot::of_key(prefix) == space.slot
     });
-    if is_confined && pattern.len() <= KEY_MAX {
+    if (is_confined || space.sees_all_slots()) && pattern.len() <= KEY_MAX {
         return Ok(pattern);
     }
     Err(worded(format!("ERR {option} option of SORT denied in Cluster mode.")))

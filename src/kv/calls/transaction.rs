@@ -5,7 +5,7 @@
 //! "EXEC" count (key sign)* call*
 //! ```
 //!
-//! Everything is in one entry of one slot's log, so nothing comes between. A command that fails does not undo
+//! Everything is in one entry of one group's log, so nothing comes between. A command that fails does not undo
 //! those before it, as in Redis.
 
 use sunstar_base::call::arguments_of;
@@ -33,6 +33,10 @@ pub(super) fn exec(
     let split = watched.checked_mul(2).and_then(|words| args[2..].split_at_checked(words));
     let (watched, queued) = split.ok_or_else(|| wrong_arity(args[0]))?;
     let (watched, _) = watched.as_chunks::<2>();
+    if space.scope.is_across {
+        let mut calls = queued.iter().filter_map(|call| arguments_of(call));
+        calls.try_for_each(|args| commands::check_served(space, &args))?;
+    }
     let mut unchanged = true;
     for [key, sign] in watched {
         commands::check_key(space, key)?;
@@ -62,8 +66,9 @@ fn run_queued(space: &mut Keyspace<'_>, call: &[u8], reply: &mut Reply) -> Resul
         return Err(fixed(text));
     }
     let args = arguments_of(call).ok_or(commands::MALFORMED)?;
-    if matches!(args[0], b"EXEC" | b"ONCE" | b"SESSION")
-        || args[0].ends_with(b"WATCH") && space.has_marks()
+    let name = space.enter(&args).1[0];
+    if matches!(name, b"EXEC" | b"ONCE" | b"SESSION")
+        || name.ends_with(b"WATCH") && space.has_marks()
     {
         return Err(fixed("ERR Command not allowed inside a transaction"));
     }

@@ -9,6 +9,9 @@
 //!
 //! A sign is the version of the key, or the mark that its absence has (`marks`). No sign comes back after it was
 //! another: versions name the group and the entry of a change, marks their command's place in it too.
+//! Outside database 0 it begins with the database and its stored number, which `SWAPDB` changes.
+
+use sunstar_base::scope::database_of;
 
 use super::failure::{Failure, NOT_AN_INTEGER, wrong_arity};
 use super::keyspace::Keyspace;
@@ -34,7 +37,7 @@ pub(super) fn version(
     for key in &args[1..] {
         let version = version_of(space, key);
         if space.has_marks() {
-            let sign = version.map(|version| version.to_string());
+            let sign = version.and_then(|_| sign_of(space, key));
             reply.maybe_bulk(sign.as_deref().map(str::as_bytes));
         } else {
             reply.integer(version.unwrap_or(0).cast_signed());
@@ -81,27 +84,43 @@ pub(super) fn unwatch(
 
 /// A client that was told this sign has forgotten it.
 pub(super) fn forget(space: &mut Keyspace<'_>, key: &[u8], told: &[u8]) {
-    if !space.has(key) && sign_of(space, key).is_some_and(|sign| sign.as_bytes() == told) {
-        space.release(key);
-    }
+    space.in_database(database_in(told), |space| {
+        if !space.has(key) && sign_of(space, key).is_some_and(|sign| sign.as_bytes() == told) {
+            space.release(key);
+        }
+    });
 }
 
 /// Whether nothing has happened to a key since it had the sign `told`.
-pub(super) fn is_unchanged(space: &Keyspace<'_>, key: &[u8], told: &[u8]) -> Result<bool, Failure> {
+pub(super) fn is_unchanged(
+    space: &mut Keyspace<'_>,
+    key: &[u8],
+    told: &[u8],
+) -> Result<bool, Failure> {
     // A `WATCH` from before the upgrade keeps the meaning that it had.
     if space.has_marks() && told != WAS_ABSENT {
-        return Ok(sign_of(space, key).is_some_and(|sign| sign.as_bytes() == told));
+        let sign = space.in_database(database_in(told), |space| sign_of(space, key));
+        return Ok(sign.is_some_and(|sign| sign.as_bytes() == told));
     }
     let told = number::natural(told).ok_or(NOT_AN_INTEGER)?;
     Ok(told == version_of(space, key).unwrap_or(0))
 }
 
 fn sign_of(space: &Keyspace<'_>, key: &[u8]) -> Option<String> {
+    let prefix = match (space.scope.database, space.stored_database(space.slot_of(key))) {
+        (0, 0) => String::new(),
+        (database, stored) => format!("{database}:{stored}:"),
+    };
     if let Some(version) = version_of(space, key) {
-        return Some(version.to_string());
+        return Some(format!("{prefix}{version}"));
     }
     let Mark { version, position } = space.mark_of(key)?;
-    Some(format!("{version}.{position}"))
+    Some(format!("{prefix}{version}.{position}"))
+}
+
+fn database_in(sign: &[u8]) -> u8 {
+    let end = sign.iter().position(|&byte| byte == b':');
+    end.and_then(|end| database_of(&sign[..end]).ok()).unwrap_or(0)
 }
 
 fn version_of(space: &Keyspace<'_>, key: &[u8]) -> Option<u64> {

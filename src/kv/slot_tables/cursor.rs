@@ -22,13 +22,7 @@ pub(crate) struct KeyCursor<'a> {
 }
 
 impl SlotTables {
-    /// Looks up `key`, whose slot is `slot` and served, to read or change it. If it is due it is removed.
-    #[inline]
-    pub(crate) fn cursor<'a>(&'a mut self, slot: Slot, key: &'a [u8]) -> KeyCursor<'a> {
-        self.live_cursor(slot, Name::of_key(key))
-    }
-
-    /// The same for any name.
+    /// Looks up a name in `slot`, which is served, to read or change it. If it is due it is removed.
     #[inline]
     pub(crate) fn live_cursor<'a>(&'a mut self, slot: Slot, name: Name<'a>) -> KeyCursor<'a> {
         self.cursor_at(Located { slot, hash: name.hash() }, name)
@@ -37,6 +31,7 @@ impl SlotTables {
     /// The same where it is known where to look.
     #[inline]
     pub(crate) fn cursor_at<'a>(&'a mut self, at: Located, name: Name<'a>) -> KeyCursor<'a> {
+        let (at, name) = self.locate(at, name);
         let mut cursor = self.raw_cursor_at(at, name);
         if cursor.entry().is_some_and(|entry| cursor.tables.is_gone(at.slot, entry)) {
             cursor.remove_due();
@@ -44,7 +39,7 @@ impl SlotTables {
         cursor
     }
 
-    /// Looks up what is there under that name, be it due.
+    /// Looks up what is stored under that name, be it due.
     #[inline]
     pub(crate) fn raw_cursor<'a>(&'a mut self, slot: Slot, name: Name<'a>) -> KeyCursor<'a> {
         self.raw_cursor_at(Located { slot, hash: name.hash() }, name)
@@ -250,6 +245,7 @@ impl KeyCursor<'_> {
         self.tables.bytes -= cost;
         self.tables.replace_hash(hash, 0);
         self.tables.expiries.replace(self.slot, self.hash, (expiry, 0));
+        self.tables.databases.replace(self.slot, self.name, [Some(expiry), None]);
     }
 
     /// Tells who wants to know it that the key changes. What is on its way in or out is read by nobody.
@@ -279,6 +275,7 @@ impl KeyCursor<'_> {
         self.tables.bytes = self.tables.bytes - old_cost + cost;
         self.tables.replace_hash(old_hash, hash);
         self.tables.expiries.replace(self.slot, self.hash, (old, new));
+        self.tables.databases.replace(self.slot, self.name, [Some(old), Some(new)]);
     }
 
     fn insert(&mut self, value: &[u8], meta: Meta) {
@@ -304,6 +301,7 @@ impl KeyCursor<'_> {
         self.tables.bytes += cost;
         self.tables.replace_hash(0, hash);
         self.tables.expiries.replace(self.slot, self.hash, (0, meta.expiry));
+        self.tables.databases.replace(self.slot, self.name, [None, Some(meta.expiry)]);
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use sunstar_base::limits::DATABASES;
+
 use crate::collection::{Chute, Collection, Form, Kind, Large, Progress, Storage, hash_under};
 use crate::compact::Compact;
 use crate::{content_hash, marks};
@@ -52,6 +54,8 @@ pub(crate) struct Name<'a> {
     pub(crate) key: &'a [u8],
     /// Whether it names a record of ours: clients' keys of the same bytes are others, and no client sees it.
     pub(crate) is_record: bool,
+    /// 0 for a record. See `slot_tables/databases.rs`.
+    pub(crate) database: u8,
 }
 
 impl Entry {
@@ -59,6 +63,7 @@ impl Entry {
 
     pub(super) fn new(name: Name<'_>, value: &[u8], meta: Meta) -> Self {
         let bytes = Compact::new(None, name.key, [head_of(&meta.expiry.to_le_bytes()), value]);
+        let bytes = bytes.in_database(name.database);
         let mut entry = Self { bytes, stamp: if name.is_record { RECORD } else { 0 } };
         entry.set_stamp(meta);
         entry
@@ -83,8 +88,14 @@ impl Entry {
     }
 
     /// Key and name.
+    #[inline]
     pub(crate) fn name(&self) -> Name<'_> {
-        Name { key: self.key(), is_record: self.is_record() }
+        Name { key: self.key(), is_record: self.is_record(), database: self.bytes.database() }
+    }
+
+    /// Whether it is a client's key that is stored under this database number.
+    pub(crate) const fn is_key_in(&self, stored: u8) -> bool {
+        !self.is_record() && self.bytes.database() == stored
     }
 
     /// Version and expiry.
@@ -110,7 +121,7 @@ impl Entry {
 
     #[inline]
     pub(super) fn is(&self, name: Name<'_>) -> bool {
-        self.key() == name.key && self.is_record() == name.is_record
+        self.name() == name
     }
 
     /// Bytes of key, value and expiry.
@@ -289,15 +300,50 @@ fn head_of(expiry: &[u8; EXPIRY_BYTES]) -> &[u8] {
 }
 
 impl<'a> Name<'a> {
+    /// Flags in snapshots and pieces: it is a record's; its first byte is a database.
+    pub(crate) const OURS: u8 = 1;
+    const NUMBERED: u8 = 0x80;
+    pub(crate) const FLAGS: u8 = Self::OURS | Self::NUMBERED;
+
     /// Of a client's key.
     #[inline]
     pub(crate) const fn of_key(key: &'a [u8]) -> Self {
-        Self { key, is_record: false }
+        Self { key, is_record: false, database: 0 }
     }
 
     /// Of a record of ours.
     pub(crate) const fn of_record(key: &'a [u8]) -> Self {
-        Self { key, is_record: true }
+        Self { key, is_record: true, database: 0 }
+    }
+
+    /// Reads what [`Self::write`] wrote.
+    pub(crate) fn read(flags: u8, bytes: &'a [u8]) -> Option<Self> {
+        match (flags & Self::FLAGS, bytes) {
+            (0, key) => Some(Self::of_key(key)),
+            (Self::OURS, key) => Some(Self::of_record(key)),
+            (Self::NUMBERED, &[database @ 1..DATABASES, ref key @ ..]) => {
+                Some(Self { database, ..Self::of_key(key) })
+            }
+            _ => None,
+        }
+    }
+
+    /// Appends it to a snapshot or a piece.
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
+        out.extend((self.database != 0).then_some(self.database));
+        out.extend_from_slice(self.key);
+    }
+
+    pub(crate) fn written_len(&self) -> usize {
+        usize::from(self.database != 0) + self.key.len()
+    }
+
+    pub(crate) const fn flags(&self) -> u8 {
+        match self.database {
+            _ if self.is_record => Self::OURS,
+            0 => 0,
+            _ => Self::NUMBERED,
+        }
     }
 
     /// What a record in a snapshot or a piece adds to the content hash, unless it replaces something.
@@ -319,7 +365,7 @@ impl<'a> Name<'a> {
     #[inline]
     pub(crate) fn hash(&self) -> u64 {
         let seed = if self.is_record { RECORD_SEED } else { KEY_SEED };
-        content_hash::of_bytes(seed, self.key)
+        content_hash::of_bytes(seed, self.key) ^ u64::from(self.database).wrapping_mul(RECORD_SEED)
     }
 }
 

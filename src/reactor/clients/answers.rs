@@ -281,8 +281,8 @@ impl Answers {
             if let Some(kv::Notice { token, .. }) =
                 answer.reply.as_deref().and_then(kv::Notice::read)
                 && let Some(command) = command
+                && self.waits.add((group, token), origin, command.operation, time)
             {
-                self.waits.add((group, token), origin, command.operation, time);
                 let row = Answer {
                     status: Status::Waiting,
                     number: token.cast_signed(),

@@ -40,22 +40,24 @@ struct Route {
 }
 
 impl Waits {
-    /// Notes where the call came from that left the waiter of `token` waiting, at log time `now`.
+    /// Notes where the call came from that left the waiter of `token` waiting, at log time `now`. Returns false if
+    /// the call is no wait: a script can reply anything.
     pub(super) fn add(
         &mut self,
         (group, token): (GroupId, u64),
         origin: Origin,
         operation: kv::Operation<'_>,
         now: WallTime,
-    ) {
-        let kv::Operation::Call { slot, call } = operation else { return };
-        let Some(id) = id_in(call) else { return };
+    ) -> bool {
+        let kv::Operation::Call { slot, call } = operation else { return false };
+        let Some(id) = id_in(call) else { return false };
         let Routes { by_token, swept } = self.0.entry(group).or_default();
         by_token.insert(token, Route { origin, slot, id: id.to_vec(), renewed: now });
         if now.0.abs_diff(swept.0) > KEPT_FOR.0 {
             by_token.retain(|_, route| now.0.abs_diff(route.renewed.0) <= KEPT_FOR.0);
             *swept = now;
         }
+        true
     }
 
     /// Where to send the reply of a waiter that was served.

@@ -1,5 +1,6 @@
 //! Collects the status from all topics.
 
+use sunstar_base::limits::DATABASES;
 use sunstar_raft::RoleKind;
 use sunstar_wire::map::SlotRun;
 
@@ -10,6 +11,15 @@ use crate::recovery::losses;
 use crate::replica::Replica;
 
 impl Reactor {
+    /// The keys and the expiring keys of databases 1 and up, in the groups led here.
+    pub fn database_sizes(&self) -> [(u64, u64); DATABASES as usize] {
+        let mut totals = Default::default();
+        for replica in self.replicas.iter().filter(|replica| replica.is_leader()) {
+            replica.machine.add_database_sizes(&mut totals);
+        }
+        totals
+    }
+
     /// A summary for the administration port; `with_hash` computes state hashes, O(state).
     pub fn status(&self, with_hash: bool) -> CoreStatus {
         let counters = self.core.outbox.counters();

@@ -4,18 +4,17 @@ use std::cell::{Ref, RefCell};
 use std::rc::Rc;
 
 use sunstar_acl::{Event, Guard, Login, LoginError, Policy, Reason, audit};
-use sunstar_base::call::arguments_of;
 use sunstar_base::{ConnectionId, Freshness, Micros, Time};
 use sunstar_client::Credentials;
 
-use super::rights::{check, check_call, check_queued};
+use super::rights::{check, check_again};
 use crate::blocking::Ending;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::notes::told;
 use crate::table::{Args, Called, Verdict};
 
-/// How often commands that wait for the users or the throttle are tried again.
+/// How often commands that wait for the users, the throttle or a polled key are tried again.
 const RETRY_AFTER: Micros = Micros::from_millis(50);
 
 const CUT_OFF: &str =
@@ -84,8 +83,7 @@ impl Gateway {
     fn review_wait(&mut self, id: ConnectionId) {
         if let Some(Connection { login: Some(login), blocked: Some(blocked), .. }) =
             self.connections.get(id)
-            && arguments_of(&blocked.command)
-                .is_some_and(|args| check_call(login.user(), &args).is_err())
+            && check_again(login.user(), &blocked.command).is_err()
         {
             self.unblock(id, Ending::Denied);
         }
@@ -121,8 +119,11 @@ impl Gateway {
         let user = login.user();
         // Rights may have been taken away since the commands were queued.
         let queued = state.transaction.as_ref().filter(|_| called.command.name == "exec");
-        let checked = check(user, called, &args.from(0).collect::<Vec<_>>())
-            .and_then(|()| queued.map_or(Ok(()), |queued| check_queued(user, &queued.calls())));
+        let checked = check(user, called, &args.from(0).collect::<Vec<_>>()).and_then(|()| {
+            queued.map_or(Ok(()), |queued| {
+                queued.calls().iter().try_for_each(|call| check_again(user, call))
+            })
+        });
         let Err(refusal) = checked else { return Ok(()) };
         let (error, event) = (refusal.error(user), refusal.into_event(user, context_of(state)));
         state.last = Some(called);
@@ -195,7 +196,8 @@ impl Gateway {
         }
     }
 
-    fn try_later(&mut self, state: &mut Connection) -> Verdict {
+    /// Has the command looked at again in a moment.
+    pub(crate) fn try_later(&mut self, state: &mut Connection) -> Verdict {
         self.access.retry_at.get_or_insert(self.now + RETRY_AFTER);
         self.postpone(state)
     }

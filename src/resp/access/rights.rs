@@ -4,6 +4,7 @@ use std::sync::LazyLock;
 
 use sunstar_acl::{Categories, Demand, Denial, Event, KeyAccess, Reason, User};
 use sunstar_base::call::arguments_of;
+use sunstar_base::scope::unscoped;
 
 use crate::once::INNER;
 use crate::table::{COMMANDS, Called, Keys, Run, find, find_called};
@@ -109,8 +110,13 @@ pub(super) fn check_call(user: &User, args: &[&[u8]]) -> Result<(), Refusal> {
     check(user, find(name).expect("in the table").into(), args)
 }
 
+/// Checks a call that the gateway composed earlier. Restricted native clients cannot send its scope.
+pub(super) fn check_again(user: &User, call: &[u8]) -> Result<(), Refusal> {
+    check_call(user, unscoped(&arguments_of(call).expect("the gateway wrote it")))
+}
+
 /// Checks the calls that a transaction has queued.
-pub(super) fn check_queued(user: &User, calls: &[&[u8]]) -> Result<(), Refusal> {
+fn check_queued(user: &User, calls: &[&[u8]]) -> Result<(), Refusal> {
     calls.iter().try_for_each(|call| {
         check_inner(user, &arguments_of(call).ok_or_else(|| Refusal::command(b"exec"))?)
     })

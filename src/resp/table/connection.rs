@@ -1,7 +1,7 @@
 //! Commands on the connection itself.
 
 use super::{Command, Run};
-use crate::{hello, session};
+use crate::{databases, hello, session};
 
 pub(super) const ROWS: &[Command] = &[
     Command {
@@ -82,6 +82,6 @@ pub(super) const ROWS: &[Command] = &[
         group: "connection",
         since: "1.0.0",
         summary: "Changes the selected database.",
-        run: Run::Here(hello::select),
+        run: Run::Alone(databases::select),
     },
 ];

@@ -4,6 +4,7 @@ use super::{Command, Native, Run};
 use crate::{object, server, slots};
 
 pub(super) const ROWS: &[Command] = &[
+    Command::call("move", "generic", "1.0.0", "Moves a key to another database."),
     Command::shared(
         "copy",
         "generic",

@@ -1,7 +1,9 @@
 //! Commands on the server, and `FUNCTION`: there are no scripts.
 
 use super::{Command, Run};
-use crate::{access, command, config, info, latency, memory, monitor, server, slots, slow_log};
+use crate::{
+    access, command, config, databases, info, latency, memory, monitor, server, slots, slow_log,
+};
 
 pub(super) const ROWS: &[Command] = &[
     Command {
@@ -163,6 +165,16 @@ pub(super) const ROWS: &[Command] = &[
         since: "2.2.12",
         summary: "A container for slow log commands.",
         run: Run::Words(slow_log::SLOWLOG),
+    },
+    Command {
+        name: "swapdb",
+        arity: 3,
+        flags: "write fast",
+        keys: &[],
+        group: "server",
+        since: "4.0.0",
+        summary: "Swaps two databases.",
+        run: Run::Alone(databases::swap),
     },
     Command {
         name: "time",

@@ -58,10 +58,10 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
     let totals = backup.for_each_slot("exporting", |content| {
         let ahead = cut.dates.of(content.slot());
         let date = |expiry| (expiry != 0).then(|| ahead.saturating_add_unsigned(expiry));
-        for (key, value, expiry) in content.strings() {
+        for (key, value, expiry) in content.strings(0) {
             writer.string(key, value, date(expiry)).map_err(unwritable)?;
         }
-        content.collections().try_for_each(|(key, value, expiry)| {
+        content.collections(0).try_for_each(|(key, value, expiry)| {
             writer.collection(key, &value, date(expiry)).map_err(unwritable)
         })
     })?;

@@ -26,7 +26,8 @@ fn random_write(host: &mut Host, rng: &mut fastrand::Rng) {
     }
     let commands = "LPOP A 30;SPOP A 9;ZPOPMAX A 9;LINSERT A AFTER N x;LTRIM A 3 N;LSET A N y;LREM A 0 N;\
         RPOPLPUSH A B;HINCRBY A N 1;ZINCRBY A 0.1 N;ZREMRANGEBYSCORE A 50 N;SMOVE A B N;PEXPIRE A N;\
-        COPY A B;RENAME A B;ZUNIONSTORE A 1 B;SORT A STORE B;SETNX A N;BLOCK START N BRPOP A B 1";
+        COPY A B;RENAME A B;ZUNIONSTORE A 1 B;SORT A STORE B;SETNX A N;BLOCK START N BRPOP A B 1;\
+        MOVE A 1;IN 1 COPY A B DB 2;SWAPSLOTS 0 1;SWAPSLOTS 1 2;IN 2 FLUSHSLOT;IN 1 SET A N PX 90";
     let words = rng.choice(commands.split(';').collect::<Vec<_>>()).unwrap().split(' ');
     let words = words.map(|word| match word {
         "A" => format!("{{t}}{key}"),
@@ -62,6 +63,12 @@ fn replicas_moves_and_backups_agree_whatever_the_shapes_of_their_trees() {
                 next = taker.take_piece(&piece).unwrap().next;
                 backup.apply(&piece).unwrap();
             }
+            for database in 0..3 {
+                let keys = backup.strings(database).count() + backup.collections(database).count();
+                let counted = [&host.machine, &twin.machine, &taker]
+                    .map(|it| it.tables().keys_in(slot(), database));
+                assert_eq!(counted, [keys as u64; 3], "seed {seed}");
+            }
             assert_eq!(
                 (taker.content_hash(), taker.bytes()),
                 (later.content_hash(), later.bytes()),
@@ -85,7 +92,9 @@ fn replicas_moves_and_backups_agree_whatever_the_shapes_of_their_trees() {
 #[test]
 fn collections_exist_from_the_third_version_on() {
     let mut old = Host::of_version(ClusterVersion::SECOND);
-    for command in ["LPUSH {t}a 1", "HLEN {t}a", "BLOCK START 1 BLPOP {t}a 0"] {
+    for command in
+        ["LPUSH {t}a 1", "HLEN {t}a", "IN 1 GET {t}a", "ACROSS GET a", "BLOCK START 1 BLPOP {t}a 0"]
+    {
         assert!(old.say(command).starts_with("-ERR unknown command"), "{command}");
     }
 }
