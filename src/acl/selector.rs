@@ -107,7 +107,8 @@ impl Selector {
         denied.map_or(Ok(()), |(position, (key, _))| Err(Denial::Key(position, key)))
     }
 
-    pub(crate) fn permits(&self, demand: Demand<'_>) -> bool {
+    /// Whether it permits the command, on some keys at least.
+    pub fn permits(&self, demand: Demand<'_>) -> bool {
         let last = self.commands.iter().rfind(|rule| rule.matches(demand));
         last.map_or(self.all_commands, |rule| rule.allows)
     }

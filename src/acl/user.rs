@@ -81,7 +81,8 @@ impl User {
         })
     }
 
-    pub(crate) fn is_unrestricted(&self) -> bool {
+    /// Whether no command needs to be checked.
+    pub fn is_unrestricted(&self) -> bool {
         self.selectors.iter().any(Selector::permits_everything)
     }
 

@@ -16,6 +16,7 @@ pub mod decimal;
 pub mod float;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod glob;
+pub mod grants;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod hex_dump;
 pub mod ids;

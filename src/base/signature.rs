@@ -5,6 +5,7 @@
 //!
 //! Source: `COMMAND` of Redis 7.2.
 
+mod access;
 mod collections;
 mod search;
 

@@ -3,6 +3,8 @@
 //! Replicas call these functions while they apply entries. A change to any result, such as accepting a newer RDB
 //! version or another type, needs a new cluster version.
 
+use sunstar_base::limits::VALUE_MAX;
+
 use crate::input::Input;
 use crate::writer::push_string;
 use crate::{CRC, Collection, Error, REDIS_VERSION_MAX, VALKEY_VERSION, Value, code, value};
@@ -47,6 +49,40 @@ pub fn read(payload: &[u8]) -> Result<Value, Error> {
 /// # Errors
 /// As [`read`].
 pub fn read_within(payload: &[u8], size_max: usize) -> Result<Value, Error> {
+    let (body, version) = unseal(payload)?;
+    let mut input = Input::new(body);
+    let code = input.byte()?;
+    value::read(&mut input, code, version, size_max)
+}
+
+/// The payload of `FUNCTION DUMP`.
+pub fn of_functions<'a>(sources: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+    let mut payload = Vec::new();
+    for source in sources {
+        payload.push(code::FUNCTIONS);
+        push_string(&mut payload, source);
+    }
+    seal(payload)
+}
+
+/// The sources of the libraries in such a payload.
+///
+/// # Errors
+/// As [`read`].
+pub fn read_functions(payload: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
+    let (mut input, mut sources, mut room) =
+        (Input::new(unseal(payload)?.0), Vec::new(), VALUE_MAX);
+    while let Ok(code) = input.byte() {
+        let source =
+            input.string_within(room)?.filter(|it| code == code::FUNCTIONS && !it.is_empty());
+        let source = source.ok_or(Error::Invalid("library"))?;
+        room = room.saturating_sub(source.len());
+        sources.push(source);
+    }
+    Ok(sources)
+}
+
+fn unseal(payload: &[u8]) -> Result<(&[u8], u16), Error> {
     let (covered, checksum) = payload.split_last_chunk().ok_or(Error::Checksum)?;
     let (body, version) = covered.split_last_chunk().ok_or(Error::Checksum)?;
     let version = u16::from_le_bytes(*version);
@@ -56,7 +92,5 @@ pub fn read_within(payload: &[u8], size_max: usize) -> Result<Value, Error> {
     if CRC.checksum(covered) != u64::from_le_bytes(*checksum) {
         return Err(Error::Checksum);
     }
-    let mut input = Input::new(body);
-    let code = input.byte()?;
-    value::read(&mut input, code, version, size_max)
+    Ok((body, version))
 }

@@ -34,6 +34,9 @@ impl Gateway {
     pub(super) fn take_commands(&mut self, state: &mut Connection, bytes: &[u8]) {
         if !bytes.is_empty() {
             state.heard = self.now;
+            if let Some(libraries) = &mut state.libraries {
+                libraries.are_current = false;
+            }
         }
         let mut query = std::mem::take(&mut state.query);
         if query.is_empty() {
@@ -287,7 +290,10 @@ impl Gateway {
             }
             _ => _ = self.books.take_failure(state),
         }
-        state.prelude = None;
+        if state.prelude.take().is_some() {
+            // The command was refused before it could look at what the registry said.
+            state.libraries = None;
+        }
         if state.tracking.is_some() {
             self.note_reads(state, called, args, verdict);
         }
@@ -325,7 +331,9 @@ impl Gateway {
 /// Whether the command may change something, or, if it is `EXEC`, one of those that it has carried out.
 fn writes(state: &Connection, called: Called) -> bool {
     let queued = || state.transaction.as_ref().is_some_and(|transaction| transaction.writes());
-    called.has("write") || called.command.name == "exec" && queued()
+    called.has("write")
+        || called.command.runs_script() && !called.command.reads()
+        || called.command.name == "exec" && queued()
 }
 
 /// The word that follows the command's name.

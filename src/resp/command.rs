@@ -3,7 +3,6 @@
 use sunstar_base::glob;
 use sunstar_wire::resp::Writer;
 
-use super::access::key_flags;
 use super::connection::Connection;
 use super::gateway::Gateway;
 use super::keys;
@@ -258,7 +257,7 @@ fn get_keys_and_flags(gateway: &mut Gateway, state: &mut Connection, args: Args<
             for (key, keys) in keys {
                 writer.array(2);
                 writer.bulk(key);
-                tell_access(key_flags(keys, &words), writer);
+                tell_access(keys.access_in(&words), writer);
             }
         }),
         Err(error) => return gateway.refuse(state, error),

@@ -12,6 +12,7 @@ use super::errand::Prelude;
 use super::logged_reads::LoggedReads;
 use super::notes::Notes;
 use super::reach::{Reach, Reached};
+use super::scripting::KnownLibraries;
 use super::table::{Args, Called};
 use super::tracking::Tracking;
 use super::transaction::{Script, Transaction};
@@ -142,6 +143,8 @@ pub(super) struct Connection {
     pub(super) blocked: Option<Box<Blocked>>,
     /// What was done for the current command so far, if it is looked at more than once.
     pub(super) prelude: Option<Box<Prelude>>,
+    /// Once it has used functions.
+    pub(super) libraries: Option<KnownLibraries>,
     /// Keys that are watched.
     pub(super) watched: Vec<Watched>,
     /// Places of replies from the first awaited one on; empty: all is answered.
@@ -220,6 +223,7 @@ impl Connection {
             script: None,
             blocked: None,
             prelude: None,
+            libraries: None,
             watched: Vec::new(),
             places: VecDeque::new(),
             first: 0,

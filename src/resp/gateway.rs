@@ -25,6 +25,7 @@ use super::errand::UnderWay;
 use super::inquiry::{Inquiry, Message, Question};
 use super::monitor::Monitors;
 use super::pause::Pause;
+use super::scripting::Scripting;
 use super::spread::Spreading;
 use super::view::{NodeFigures, View};
 
@@ -157,6 +158,7 @@ pub struct Gateway {
     /// Errands so far.
     pub(super) errands_begun: u64,
     pub(super) spreading: Spreading,
+    pub(super) scripting: Scripting,
     pub(super) random: fastrand::Rng,
     /// Room for a call in the making: as much as the longest so far took.
     pub(super) call: Vec<u8>,
@@ -223,6 +225,7 @@ impl Gateway {
             errands: BTreeMap::new(),
             errands_begun: 0,
             spreading: Spreading::default(),
+            scripting: Scripting::default(),
             random,
             call: Vec::new(),
             ready: VecDeque::new(),

@@ -159,20 +159,22 @@ REWRITE
     (
         "function",
         "\
-LIST [LIBRARYNAME PATTERN] [WITHCODE]
-    Return general information on all the libraries:
-    * Library name
-    * The engine used to run the Library
-    * Library description
-    * Functions list
-    * Library code (if WITHCODE is given)
-    It also possible to get only function that matches a pattern using LIBRARYNAME argument.
+LOAD [REPLACE] <code>
+    Store a library for the whole cluster.
+DELETE <library>
+    Delete a library.
+LIST [LIBRARYNAME <pattern>] [WITHCODE]
+    List the libraries and their functions.
+STATS
+    Count them.
+KILL
+    Fails: a function that runs too long ends by itself.
 FLUSH [ASYNC|SYNC]
-    Delete all the libraries.
-    When called without the optional mode argument, the behavior is determined by the
-    lazyfree-lazy-user-flush configuration directive. Valid modes are:
-    * ASYNC: Asynchronously flush the libraries.
-    * SYNC: Synchronously flush the libraries.",
+    Delete all libraries.
+DUMP
+    Serialize all libraries.
+RESTORE <payload> [FLUSH|APPEND|REPLACE]
+    Store the libraries of a DUMP.",
     ),
     (
         "latency",
@@ -228,6 +230,20 @@ IDLETIME <key>
 REFCOUNT <key>
     Return the number of references of the value associated with the specified
     <key>.",
+    ),
+    (
+        "script",
+        "\
+DEBUG NO
+    Does nothing: there is no debugger.
+EXISTS <sha1> [<sha1> ...]
+    Say which of these scripts the cluster has.
+FLUSH [ASYNC|SYNC]
+    Remove all scripts.
+KILL
+    Fails: a script that runs too long ends by itself.
+LOAD <script>
+    Store a script for the whole cluster.",
     ),
     (
         "session",

@@ -146,12 +146,16 @@ fn memory(gateway: &Gateway, report: &Report, text: &mut String) {
     let beside = i128::from(resident) - i128::from(used);
     line(text, format_args!("mem_fragmentation_bytes:{beside}"));
     line(text, format_args!("mem_clients_normal:{}", report.client_bytes));
+    let (libraries, functions) = gateway.scripting.libraries.counts();
+    line(text, format_args!("number_of_cached_scripts:{}", gateway.scripting.cache.len()));
+    line(text, format_args!("number_of_functions:{functions}"));
+    line(text, format_args!("number_of_libraries:{libraries}"));
     line(text, format_args!("mem_allocator:mimalloc"));
     line(text, format_args!("lazyfree_pending_objects:{}", report.figures.unreclaimed_keys));
     none_of(
         text,
         "used_memory_overhead used_memory_startup used_memory_lua used_memory_vm_eval \
-         used_memory_scripts_eval number_of_cached_scripts number_of_functions number_of_libraries \
+         used_memory_scripts_eval \
          used_memory_vm_functions used_memory_vm_total used_memory_functions used_memory_scripts \
          mem_not_counted_for_evict mem_replication_backlog mem_total_replication_buffers \
          mem_clients_slaves mem_cluster_links mem_aof_buffer active_defrag_running",

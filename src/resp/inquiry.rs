@@ -79,6 +79,8 @@ pub(super) enum Question {
     Refusals,
     /// To forget that.
     ForgetRefusals,
+    /// To empty its cache of scripts.
+    ForgetScripts,
     /// Asked of the node's editor of users instead of the cores, by this author.
     EditUsers(Box<(String, Edit)>),
 }
@@ -281,7 +283,7 @@ impl Gateway {
                 }
                 Part::Done
             }
-            Question::Report => Part::Report(Box::new(self.report(figures()))),
+            Question::Report => Part::Report(Box::new(self.report(&figures()))),
             Question::ForgetStatistics => {
                 self.books.statistics.forget(figures().expired_keys);
                 Part::Done
@@ -300,6 +302,10 @@ impl Gateway {
                 self.access.guard.borrow_mut().log.clear();
                 Part::Done
             }
+            Question::ForgetScripts => {
+                self.scripting.cache.clear();
+                Part::Done
+            }
             Question::EditUsers(_) => unreachable!("no core is asked"),
             Question::Track(core) => {
                 self.core_tracks(*core, true);
@@ -308,14 +314,14 @@ impl Gateway {
         }
     }
 
-    fn report(&self, figures: NodeFigures) -> Report {
+    fn report(&self, figures: &NodeFigures) -> Report {
         let clients = || self.connections.iter();
         let watched = || clients().map(|client| client.watched.len()).filter(|&keys| keys > 0);
         let mut statistics = self.books.statistics.clone();
         statistics.expired = figures.expired_keys.saturating_sub(statistics.expired);
         Report {
             statistics,
-            figures,
+            figures: *figures,
             peak_bytes: self.peak_bytes,
             clients: clients().filter(|client| !client.is_gone).count(),
             postponed: clients().filter(|client| client.is_blocked()).count(),

@@ -79,6 +79,7 @@ mod once;
 mod parameters;
 mod pause;
 mod reach;
+mod scripting;
 mod server;
 mod session;
 mod slots;

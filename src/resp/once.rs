@@ -61,10 +61,11 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     if !inner.accepts(args.len() - INNER) {
         return gateway.reject(state, command, &wrong_arity(inner.name));
     }
-    if !matches!(inner.run, Run::Keys(_)) {
+    if !matches!(inner.run, Run::Keys(_)) && !inner.runs_script() {
         return gateway.reject(state, command, "ERR Command not allowed inside ONCE");
     }
-    let keys = keys::of(inner, args.within(INNER));
+    let keys =
+        keys::of(inner, args.within(INNER)).filter(|key| !key.is_empty() || !inner.runs_script());
     let (key, slot) = match keys::slot_of(std::iter::once(args.at(1)).chain(keys)) {
         Ok(found) => found.expect("there is one at least"),
         Err(unfit) => return gateway.reject(state, command, &unfit.text()),
@@ -74,7 +75,11 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     }
     let mut call =
         Scope::of(state.database).around(&call_of([b"ONCE", key, args.at(2), args.at(3)]));
-    write_call(Scope::default(), inner, args.within(INNER), &mut gateway.call);
+    if !inner.runs_script() {
+        write_call(Scope::default(), inner, args.within(INNER), &mut gateway.call);
+    } else if let Err(halt) = gateway.write_script_call(state, 0, inner, args.within(INNER)) {
+        return gateway.halt(state, halt);
+    }
     call.extend_from_slice(&gateway.call);
     if matches!(inner.run, Run::Keys(Native::Blocking)) {
         return gateway.block(state, command, slot, call);

@@ -1,30 +1,9 @@
-//! Of the server: `TIME`, `ROLE`, `WAIT`, and `FUNCTION` and `MODULE`, of which there are none.
+//! Of the server: `TIME`, `ROLE`, `WAIT`, and `MODULE`, of which there are none.
 
-use super::burst::too_many;
 use super::connection::Connection;
 use super::data::{NOT_AN_INTEGER, integer};
 use super::gateway::Gateway;
 use super::table::{Args, Verdict, Word};
-
-pub(super) static FUNCTION: &[Word] = &[
-    Word::new(
-        "flush",
-        -2,
-        "write noscript",
-        "7.0.0",
-        "Deletes all libraries and functions.",
-        flush_functions,
-    ),
-    Word::new(
-        "list",
-        -2,
-        "noscript",
-        "7.0.0",
-        "Returns information about all libraries.",
-        functions,
-    ),
-    Word::help("7.0.0"),
-];
 
 pub(super) static MODULE: &[Word] = &[
     Word::new("list", 2, "admin noscript", "4.0.0", "Returns all loaded modules.", modules),
@@ -79,35 +58,6 @@ pub(super) fn lolwut(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Ve
     let version = super::hello::REDIS_VERSION;
     let text = format!("  \\ | /\n -- * --   Sunstar\n  / | \\\n\nRedis ver. {version}\n");
     state.reply(|writer| writer.verbatim(&text));
-    Verdict::Done
-}
-
-/// There are none.
-fn flush_functions(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    if args.len() > 3 {
-        return gateway.refuse(state, &too_many(args));
-    }
-    if args.len() == 3 && !args.is(2, "sync") && !args.is(2, "async") {
-        let error = "ERR FUNCTION FLUSH only supports SYNC|ASYNC option";
-        return gateway.refuse(state, error);
-    }
-    state.ok();
-    Verdict::Done
-}
-
-fn functions(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let mut words = args.from(2);
-    while let Some(word) = words.next() {
-        let is_pattern = word.eq_ignore_ascii_case(b"libraryname");
-        if is_pattern && words.next().is_none() {
-            return gateway.refuse(state, "ERR library name argument was not given");
-        }
-        if !is_pattern && !word.eq_ignore_ascii_case(b"withcode") {
-            let error = format!("ERR Unknown argument {}", String::from_utf8_lossy(word));
-            return gateway.refuse(state, &error);
-        }
-    }
-    state.reply(|writer| writer.array(0));
     Verdict::Done
 }
 

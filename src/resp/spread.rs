@@ -25,9 +25,6 @@ use super::keys::{self, CROSS_SLOT};
 use super::table::{Args, Command, Native, Verdict};
 use super::transaction::Said;
 
-/// The step that is all of the work.
-const WHOLE: u32 = u32::MAX;
-
 /// What a gateway does with keys of several slots.
 #[derive(Debug, Default)]
 pub(super) struct Spreading {
@@ -121,12 +118,11 @@ impl Gateway {
         mut spread: Spread,
     ) -> Verdict {
         let mut steps = self.steps();
-        match &mut spread.split {
-            Some(split) => split.send_next(&mut steps),
-            None => {
-                let step = Step { slot: spread.work.slots[0], part: WHOLE };
-                steps.send(step, spread.work.whole(), spread.work.reads);
-            }
+        if let Some(split) = &mut spread.split {
+            split.send_next(&mut steps);
+        } else {
+            let step = Step { slot: spread.work.slots[0], part: 0 };
+            steps.send(step, spread.work.whole(), spread.work.reads);
         }
         let requests = steps.into_requests();
         self.send_requests(state, (command, spread.way), spread, requests)

@@ -10,6 +10,7 @@ mod connection;
 mod generic;
 mod geo;
 mod hyperloglog;
+mod scripting;
 mod server;
 mod strings;
 mod transactions;
@@ -37,6 +38,7 @@ const GROUPS: &[&[Command]] = &[
     generic::ROWS,
     geo::ROWS,
     hyperloglog::ROWS,
+    scripting::ROWS,
     server::ROWS,
     strings::ROWS,
     transactions::ROWS,
@@ -260,6 +262,7 @@ impl Called {
         ];
         let mut categories: Vec<&str> = Vec::new();
         categories.extend(of_flags.iter().filter(|(flag, _)| self.has(flag)).map(|(_, own)| own));
+        categories.retain(|&category| category != "@read" || !self.command.runs_script());
         if matches!(name, "lastsave" | "role") {
             categories.push("@admin");
         }
@@ -276,7 +279,7 @@ impl Called {
                 categories.push("@connection");
             }
             _ if matches!(name, "dbsize" | "flushall" | "flushdb" | "swapdb") => {
-                categories.push("@keyspace")
+                categories.push("@keyspace");
             }
             _ if name.starts_with("sort") => {
                 categories.extend(["@set", "@sortedset", "@list", "@dangerous"]);

@@ -31,6 +31,7 @@ use super::connection::{Connection, Way};
 use super::data::write_call;
 use super::gateway::Gateway;
 use super::keys::{self, CROSS_SLOT};
+use super::scripting::declared_keys;
 use super::spread::{Spread, Work};
 use super::table::{Args, Called, Command, Run, Verdict, find};
 use super::watch::{WATCHED_MAX, Watched};
@@ -133,8 +134,23 @@ impl Gateway {
         args: Args<'_>,
     ) -> Verdict {
         let command = called.command;
+        let mut writes = called.has("write");
+        if command.runs_script() {
+            let database = state.transaction.as_ref().map_or(0, |transaction| transaction.database);
+            let Some(way) = self.write_queued_script(state, database, command, args) else {
+                return Verdict::Wait;
+            };
+            writes = way == Way::Write;
+        }
         let transaction = state.transaction.as_mut().expect("looked at by the caller");
         match command.run {
+            _ if command.runs_script() => {
+                transaction.add_call(
+                    command,
+                    &self.call,
+                    declared_keys(command, args).map(Slot::of_key),
+                );
+            }
             Run::Keys(_) | Run::Words(_)
                 if keys::named_by(called.keys(), args).next().is_some()
                     && command.group != "transactions" =>
@@ -152,6 +168,9 @@ impl Gateway {
             _ => {
                 if command.name == "select" {
                     transaction.database = database_of(args.at(1)).unwrap_or(transaction.database);
+                } else if command.name == "script" && args.is(1, "load") {
+                    // For an `EVALSHA` in the same transaction. The command itself reports an error.
+                    _ = self.scripting.cache.add(args.at(2));
                 }
                 let request = args.to_request();
                 transaction.plain_bytes += request.len();
@@ -159,7 +178,7 @@ impl Gateway {
             }
         }
         transaction.count += 1;
-        transaction.writes |= called.has("write");
+        transaction.writes |= writes;
         if transaction.held() > QUEUED_MAX {
             return self.reject(state, command, "ERR the transaction is too large");
         }

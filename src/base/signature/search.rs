@@ -38,6 +38,11 @@ impl Keys {
         Self { access, first, last: first, step }
     }
 
+    /// The argument at `position` says how many keys follow it.
+    pub const fn counted(access: &'static str, position: i32) -> Self {
+        Self::movable(access, position, COUNTED)
+    }
+
     /// How they are found.
     #[inline]
     pub const fn search(self) -> Search {

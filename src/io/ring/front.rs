@@ -93,7 +93,7 @@ impl Front {
     ) {
         let gateway = &mut self.door.gateway;
         if std::mem::take(&mut self.is_view_stale) {
-            gateway.see(view(node, reactor, peering, gateway.view().figures));
+            gateway.see(view(node, reactor, peering, &gateway.view().figures));
         }
         if now.since(self.figures_at) >= FIGURES_INTERVAL {
             self.figures_at = now;
@@ -116,7 +116,7 @@ impl Front {
     }
 }
 
-fn view(node: &Node, reactor: &Reactor, peering: &Peering<Token>, figures: NodeFigures) -> View {
+fn view(node: &Node, reactor: &Reactor, peering: &Peering<Token>, figures: &NodeFigures) -> View {
     let (config, map) = (&node.config, peering.map());
     let node_view = |id: NodeId| {
         if id == config.node {
@@ -136,7 +136,7 @@ fn view(node: &Node, reactor: &Reactor, peering: &Peering<Token>, figures: NodeF
         map: map.clone(),
         leaders: map.groups.iter().filter_map(|group| leader(group.id)).collect(),
         nodes: map.nodes.iter().map(|node| (node.id, node_view(node.id))).collect(),
-        figures,
+        figures: *figures,
     }
 }
 

@@ -220,8 +220,7 @@ fn run(
 
 fn forget(space: &mut Keyspace<'_>, name: &[u8], waiter: &Waiter) {
     leave(space, name, &waiter.lines);
-    let slot = space.slot;
-    space.tables_mut().live_cursor(slot, Name::of_record(name)).remove();
+    space.record_cursor(name).remove();
 }
 
 fn leave(space: &mut Keyspace<'_>, name: &[u8], lines: &[u64]) {

@@ -11,7 +11,7 @@ use super::keyspace::{Keyspace, check_length};
 use super::reply::Reply;
 use super::{
     bitfield, bits, collections, dump, geo, hyperloglog, keys, lcs, lifetimes, numbers, once,
-    slots, strings, transaction, watch,
+    scripts, slots, strings, transaction, watch,
 };
 
 /// What carries a command out: the arguments are as many as its row says, the name first and in upper case.
@@ -24,12 +24,14 @@ pub(super) const MALFORMED: Failure = fixed("ERR Protocol error: malformed call"
 /// One command.
 pub(super) struct Row {
     /// In upper case.
-    name: &'static str,
+    pub(super) name: &'static str,
     /// These three are as in [`Signature`].
-    arity: i32,
-    flags: &'static str,
-    keys: &'static [Keys],
+    pub(super) arity: i32,
+    pub(super) flags: &'static str,
+    pub(super) keys: &'static [Keys],
     run: Run,
+    /// Whether a script may call it.
+    pub(super) is_scriptable: bool,
     /// Under earlier rules the command is unknown, as it is to the programs of that time.
     since: ClusterVersion,
     /// Any argument may become an element, so none may be longer than a value.
@@ -39,7 +41,7 @@ pub(super) struct Row {
 /// A command that arrives as a Redis client sent it.
 const fn shared(name: &'static str, run: Run) -> Row {
     let Signature { arity, flags, keys, .. } = Signature::of(name);
-    own(name, arity, flags, keys, run)
+    own(name, arity, flags, keys, run).scriptable(true)
 }
 
 /// Such a command on the types that came with cluster version 3.
@@ -48,18 +50,28 @@ pub(super) const fn third(name: &'static str, run: Run) -> Row {
 }
 
 /// A call that gateways compose, or that has subcommands. Redis' command of the same name has another signature.
-const fn own(
+pub(super) const fn own(
     name: &'static str,
     arity: i32,
     flags: &'static str,
     keys: &'static [Keys],
     run: Run,
 ) -> Row {
-    Row { name, arity, flags, keys, run, since: ClusterVersion::FIRST, takes_elements: false }
+    Row {
+        name,
+        arity,
+        flags,
+        keys,
+        run,
+        is_scriptable: false,
+        since: ClusterVersion::FIRST,
+        takes_elements: false,
+    }
 }
 
 const SECOND: &[Keys] = &[Keys::second("")];
 const ALL: &[Keys] = &[Keys::all("")];
+const DECLARED: &[Keys] = &[Keys::counted("", 5)];
 const PAIRS: &[Keys] = &[Keys::pairs("")];
 
 const TABLES: [&[Row]; 4] = [ROWS, collections::ROWS, geo::ROWS, hyperloglog::ROWS];
@@ -97,13 +109,13 @@ const ROWS: &[Row] = &[
     own("KEYSSLOT", 2, "readonly", &[], slots::keys),
     shared("LCS", lcs::lcs),
     own("LOADSLOT", -1, "write", &[], super::load::load),
-    own("MEMORY", -2, "readonly", SECOND, keys::memory),
+    own("MEMORY", -2, "readonly", SECOND, keys::memory).scriptable(true),
     shared("MGET", strings::mget),
     shared("MOVE", keys::move_key).since(ClusterVersion::THIRD),
     shared("MSET", strings::mset),
     shared("MSETNX", strings::mset),
-    own("OBJECT", -2, "readonly", SECOND, keys::object),
-    shared("ONCE", once::once),
+    own("OBJECT", -2, "readonly", SECOND, keys::object).scriptable(true),
+    shared("ONCE", once::once).scriptable(false),
     shared("PERSIST", lifetimes::persist),
     shared("PEXPIRE", lifetimes::expire),
     shared("PEXPIREAT", lifetimes::expire),
@@ -111,9 +123,13 @@ const ROWS: &[Row] = &[
     shared("PSETEX", strings::setex),
     shared("PTTL", lifetimes::remaining),
     own("RANDOMSLOT", -1, "readonly", &[], slots::random),
+    own("REGISTRY", -2, "write", &[], scripts::registry::write).since(ClusterVersion::THIRD),
+    own("REGISTRY_RO", -2, "readonly", &[], scripts::registry::read).since(ClusterVersion::THIRD),
     shared("RENAME", keys::rename),
     shared("RENAMENX", keys::rename),
     shared("RESTORE", dump::restore).since(ClusterVersion::THIRD),
+    own("RUN", -6, "write", DECLARED, scripts::run).since(ClusterVersion::THIRD),
+    own("RUN_RO", -6, "readonly", DECLARED, scripts::run).since(ClusterVersion::THIRD),
     own("SCANSLOT", -2, "readonly", &[], slots::scan),
     own("SCANSLOTS", -2, "readonly", &[], slots::scan_on),
     own("SESSION", -2, "write", SECOND, once::session),
@@ -140,14 +156,29 @@ impl Row {
         Self { since, ..self }
     }
 
+    pub(super) const fn scriptable(self, is_scriptable: bool) -> Self {
+        Self { is_scriptable, ..self }
+    }
+
+    /// The row of a command that the rules of the current entry know.
+    #[inline]
+    pub(super) fn in_force(space: &Keyspace<'_>, name: &[u8]) -> Option<&'static Self> {
+        Self::of(name).filter(|row| row.since <= space.tables().moment().rules)
+    }
+
     fn of(name: &[u8]) -> Option<&'static Self> {
         // Byte by byte, because most names differ in the first.
         let order = |row: &Self| row.name.bytes().cmp(name.iter().copied());
         TABLES.into_iter().find_map(|rows| rows.get(rows.binary_search_by(order).ok()?))
     }
 
-    fn keys<'a>(&self, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> {
-        self.keys.iter().flat_map(|keys| keys.find(args.len(), |at| args[at])).map(|at| args[at])
+    /// A script may declare an empty key, which belongs to no slot.
+    pub(super) fn keys<'a>(&self, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> {
+        self.keys
+            .iter()
+            .flat_map(|keys| keys.find(args.len(), |at| args[at]))
+            .map(|at| args[at])
+            .filter(|key| !key.is_empty() || self.keys != DECLARED)
     }
 }
 
@@ -158,17 +189,18 @@ pub(super) fn run(
     reply: &mut Reply,
 ) -> Result<(), Failure> {
     let (scope, args) = space.enter(args);
-    space.within(space.slot, scope, |space| run_in_scope(space, args, reply))
+    let row = Row::in_force(space, args[0]).ok_or_else(|| unknown_command(args))?;
+    space.within(space.slot, scope, |space| run_row(space, row, args, reply))
 }
 
+/// The same in the present scope. It may leave `space` at another slot.
 #[inline]
-fn run_in_scope(
+pub(super) fn run_row(
     space: &mut Keyspace<'_>,
+    row: &Row,
     args: &[&[u8]],
     reply: &mut Reply,
 ) -> Result<(), Failure> {
-    let row = Row::of(args[0]).filter(|row| row.since <= space.tables().moment().rules);
-    let row = row.ok_or_else(|| unknown_command(args))?;
     if !accepts(row.arity, args.len()) {
         return Err(wrong_arity(args[0]));
     }
@@ -197,12 +229,14 @@ pub(super) fn blocks(args: &[&[u8]]) -> bool {
     Row::of(name).is_some_and(|row| row.flags.contains("blocking"))
 }
 
-/// Whether a call removes data, or goes on with a wait. Such calls are accepted when memory is full.
+/// Whether a call removes data, goes on with a wait or is a script with `allow-oom`. Such calls are accepted when memory is full.
 pub fn only_shrinks(call: &[u8]) -> bool {
     let args = arguments_of(call).unwrap_or_default();
     let ([b"BLOCK", b"START", _, args @ ..] | args) = &args[..];
     match unscoped(args) {
         [b"DEL" | b"UNLINK" | b"GETDEL" | b"FLUSHSLOT", ..]
+        | [b"RUN", b"allow-oom", ..]
+        | [b"REGISTRY", b"FORGET", ..]
         | [b"BLOCK", b"RENEW" | b"CANCEL", ..] => true,
         [name, ..] => Row::of(name).is_some_and(|row| {
             row.takes_elements && !is_readonly(row.flags) && !row.flags.contains("denyoom")

@@ -257,8 +257,13 @@ impl<'a> Keyspace<'a> {
 
     /// Sets a record of ours.
     pub(super) fn put_record(&mut self, key: &[u8], value: &[u8], expiry: u64) {
+        self.record_cursor(key).put_until(value, expiry);
+    }
+
+    /// A record of ours, to be changed.
+    pub(super) fn record_cursor<'k>(&'k mut self, key: &'k [u8]) -> KeyCursor<'k> {
         let slot = self.slot;
-        self.tables_mut().live_cursor(slot, Name::of_record(key)).put_until(value, expiry);
+        self.tables_mut().live_cursor(slot, Name::of_record(key))
     }
 
     /// Gives a key another expiry; 0: it stays.

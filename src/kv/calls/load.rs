@@ -7,6 +7,7 @@ use sunstar_base::ClusterVersion;
 use super::failure::{Failure, NOT_AN_INTEGER, fixed, unknown_command, worded, wrong_arity};
 use super::keyspace::Keyspace;
 use super::reply::Reply;
+use super::scripts::registry;
 use super::{number, once};
 use crate::collection::Form;
 use crate::piece::{Change, Piece};
@@ -66,7 +67,7 @@ fn is_loadable(change: Change<'_>) -> bool {
     let Change::Put { name, form, value, .. } = change else { return false };
     if name == ORDER {
         form == Form::String && Order::decode(value).is_some()
-    } else if name.is_record {
+    } else if name.is_record && !registry::is_record(name.key, form) {
         form == Form::String && !name.is_mark() && once::is_record(value)
     } else {
         form.only_adds(value)

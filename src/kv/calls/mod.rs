@@ -4,7 +4,7 @@
 //! call ──arguments──▶ commands: arity, keys ──▶ strings · numbers · bits · bitfield · lcs
 //!                                               lifetimes · keys · dump · slots
 //!                                               transaction (calls again) · once (calls again) · watch
-//!                                               collections (more rows) · blocking (calls again)
+//!                                               collections (more rows) · blocking, scripts (call again)
 //!                          ◀── reply in RESP3 ──┘      all by way of keyspace
 //! ```
 //!
@@ -48,6 +48,7 @@ mod once;
 mod pops;
 mod ranges;
 mod reply;
+mod scripts;
 mod sets;
 mod slots;
 mod sort;

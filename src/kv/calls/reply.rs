@@ -17,6 +17,12 @@ pub(super) const TOO_LONG: Failure =
 pub(super) struct Reply(Vec<u8>);
 
 impl Reply {
+    /// An empty one in the storage of `buffer`.
+    pub(super) fn reusing(mut buffer: Vec<u8>) -> Self {
+        buffer.clear();
+        Self(buffer)
+    }
+
     /// All of it.
     pub(super) fn into_bytes(self) -> Vec<u8> {
         self.0

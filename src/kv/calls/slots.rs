@@ -20,16 +20,16 @@ const FLUSHED_MAX: usize = 1_024;
 const SCANNED_MAX: u64 = 10_000;
 
 /// What a scan looks for.
-struct Search<'a> {
+pub(super) struct Search<'a> {
     /// Keys to meet, about.
-    count: u64,
+    pub(super) count: u64,
     pattern: Option<&'a [u8]>,
     type_name: Option<&'a [u8]>,
 }
 
 impl<'a> Search<'a> {
     /// `[COUNT n] [MATCH pattern] [TYPE type]`.
-    fn read(words: &[&'a [u8]]) -> Result<Self, Failure> {
+    pub(super) fn read(words: &[&'a [u8]]) -> Result<Self, Failure> {
         let (mut count, mut pattern, mut type_name) = (10, None, None);
         let mut words = words.iter();
         while let Some(word) = words.next() {
@@ -46,6 +46,11 @@ impl<'a> Search<'a> {
         }
         let count = count.cast_unsigned().min(SCANNED_MAX);
         Ok(Self { count, pattern, type_name })
+    }
+
+    pub(super) fn matches(&self, entry: &Entry) -> bool {
+        self.type_name.is_none_or(|name| is(name, entry.type_name()))
+            && self.pattern.is_none_or(|pattern| glob::matches(pattern, entry.key()))
     }
 }
 
@@ -72,8 +77,7 @@ impl<'a> Met<'a> {
             cursor = tables.scan(slot, cursor, |entry| {
                 self.steps += 1;
                 let is_meant = entry.is_key_in(stored)
-                    && search.type_name.is_none_or(|name| is(name, entry.type_name()))
-                    && search.pattern.is_none_or(|pattern| glob::matches(pattern, entry.key()))
+                    && search.matches(entry)
                     && !tables.is_gone(slot, entry);
                 if is_meant {
                     self.bytes += entry.key().len() + 16;
@@ -145,7 +149,7 @@ pub(super) fn scan_on(
     Ok(())
 }
 
-fn cursor_of(text: &[u8]) -> Result<u32, Failure> {
+pub(super) fn cursor_of(text: &[u8]) -> Result<u32, Failure> {
     let cursor = number::natural(text).and_then(|cursor| u32::try_from(cursor).ok());
     cursor.ok_or(fixed("ERR invalid cursor"))
 }

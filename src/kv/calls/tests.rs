@@ -3,6 +3,8 @@
 mod blocking;
 mod collections;
 mod recorded;
+mod scopes;
+mod scripts;
 
 use std::collections::BTreeMap;
 

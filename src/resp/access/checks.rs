@@ -60,6 +60,7 @@ impl Gateway {
     pub fn follow_guard(&mut self, shared: &Rc<RefCell<Guard>>) {
         let guard = shared.borrow();
         (self.access.guard, self.access.freshness) = (shared.clone(), guard.freshness());
+        self.scripting.grants.clear();
         let (name, key) = guard.node_credentials();
         self.core.set_credentials(Some(Credentials::new(name, key)));
         for id in self.connections.iter().map(|state| state.id).collect::<Vec<_>>() {
@@ -101,7 +102,9 @@ impl Gateway {
         args: Args<'_>,
     ) -> Result<(), Verdict> {
         let touches_keys = || {
-            called.has("readonly") || called.has("write") || called.command.group == "transactions"
+            called.has("readonly")
+                || called.has("write")
+                || matches!(called.command.group, "scripting" | "transactions")
         };
         match self.access.freshness {
             Freshness::Current => {}

@@ -17,4 +17,4 @@ pub(super) use checks::Access;
 pub(super) use commands::ACL;
 pub use native::{NativeClient, Screened};
 pub use rights::catalogue;
-pub(super) use rights::key_flags;
+pub(super) use rights::grants_of;

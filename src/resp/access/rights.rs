@@ -3,25 +3,24 @@
 use std::sync::LazyLock;
 
 use sunstar_acl::{Categories, Demand, Denial, Event, KeyAccess, Reason, User};
-use sunstar_base::call::arguments_of;
+use sunstar_base::call::{arguments_of, call_of};
+use sunstar_base::grants::Grants;
 use sunstar_base::scope::unscoped;
 
 use crate::once::INNER;
-use crate::table::{COMMANDS, Called, Keys, Run, find, find_called};
+use crate::table::{COMMANDS, Called, Run, find, find_called};
 
 /// Commands of Redis 7.2 that rules may name even where they are not served, so that existing rules can be kept.
 const OF_REDIS: &str = "\
     bgrewriteaof bgsave cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|delslots \
     cluster|delslotsrange cluster|failover cluster|flushslots cluster|forget cluster|meet cluster|replicate \
-    cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot debug eval eval_ro evalsha \
-    evalsha_ro failover fcall fcall_ro function|delete function|dump function|kill function|load \
-    function|restore function|stats migrate module|load module|loadex module|unload move pfselftest psubscribe \
-    psync publish pubsub pubsub|channels pubsub|help pubsub|numpat pubsub|numsub pubsub|shardchannels \
-    pubsub|shardnumsub punsubscribe replconf replicaof restore-asking save script script|debug script|exists \
-    script|flush script|help script|kill script|load shutdown slaveof spublish ssubscribe subscribe sunsubscribe \
-    swapdb sync unsubscribe waitaof xack xadd xautoclaim xclaim xdel xgroup xgroup|create xgroup|createconsumer \
-    xgroup|delconsumer xgroup|destroy xgroup|help xgroup|setid xinfo xinfo|consumers xinfo|groups xinfo|help \
-    xinfo|stream xlen xpending xrange xread xreadgroup xrevrange xsetid xtrim";
+    cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot debug failover migrate module|load \
+    module|loadex module|unload pfselftest psubscribe psync publish pubsub pubsub|channels pubsub|help \
+    pubsub|numpat pubsub|numsub pubsub|shardchannels pubsub|shardnumsub punsubscribe replconf replicaof \
+    restore-asking save shutdown slaveof spublish ssubscribe subscribe sunsubscribe sync unsubscribe waitaof \
+    xack xadd xautoclaim xclaim xdel xgroup xgroup|create xgroup|createconsumer xgroup|delconsumer \
+    xgroup|destroy xgroup|help xgroup|setid xinfo xinfo|consumers xinfo|groups xinfo|help xinfo|stream xlen \
+    xpending xrange xread xreadgroup xrevrange xsetid xtrim";
 
 /// By position in [`COMMANDS`].
 static CATEGORIES: LazyLock<Vec<Categories>> = LazyLock::new(|| {
@@ -66,7 +65,7 @@ pub(super) fn check(user: &User, called: Called, args: &[&[u8]]) -> Result<(), R
     let demand =
         Demand { command: called.command.name, first_argument: args.get(1).copied(), categories };
     let keys = called.keys().iter().flat_map(|keys| {
-        let access = access_of(key_flags(keys, args));
+        let access = access_of(keys.access_in(args));
         keys.find(args.len(), |at| args[at]).map(move |at| (args[at], access))
     });
     user.check(demand, &keys).map_err(|denial| match denial {
@@ -112,7 +111,35 @@ pub(super) fn check_call(user: &User, args: &[&[u8]]) -> Result<(), Refusal> {
 
 /// Checks a call that the gateway composed earlier. Restricted native clients cannot send its scope.
 pub(super) fn check_again(user: &User, call: &[u8]) -> Result<(), Refusal> {
-    check_call(user, unscoped(&arguments_of(call).expect("the gateway wrote it")))
+    match unscoped(&arguments_of(call).expect("the gateway wrote it")) {
+        [b"RUN" | b"RUN_RO", _, grants, ..] if *grants == grants_of(user) => Ok(()),
+        [b"RUN" | b"RUN_RO", ..] => Err(Refusal::command(b"eval")),
+        args => check_call(user, args),
+    }
+}
+
+/// A user's rights as a script carries them. Nothing for a user who may do everything.
+pub(crate) fn grants_of(user: &User) -> Vec<u8> {
+    if user.is_unrestricted() {
+        return Vec::new();
+    }
+    let ((root, others), mut grants) = (user.selectors(), call_of([user.name()]));
+    for selector in [root].into_iter().chain(others) {
+        let (mut allowed, mut denied) = (Vec::new(), Vec::new());
+        let all = COMMANDS.iter().flat_map(Called::with_words);
+        for called in all.filter(|it| it.word.is_none() || !it.keys().is_empty()) {
+            let demand = Demand {
+                command: called.command.name,
+                first_argument: called.word.map(|word| word.name.as_bytes()),
+                categories: Categories::of(&called.categories()),
+            };
+            let names = if selector.permits(demand) { &mut allowed } else { &mut denied };
+            names.push(called.to_string());
+        }
+        let patterns = [selector.key_rules(), selector.channel_rules()].concat();
+        Grants::push_selector(&mut grants, &allowed, &denied, &patterns);
+    }
+    grants
 }
 
 /// Checks the calls that a transaction has queued.
@@ -142,32 +169,6 @@ fn check_inner(user: &User, args: &[&[u8]]) -> Result<(), Refusal> {
         return Err(Refusal::command(args[0]));
     }
     check_call(user, args)
-}
-
-/// What a command does to these keys, as `COMMAND` words it. For `SET` and `BITFIELD` that depends on the options.
-pub(crate) fn key_flags(keys: &Keys, args: &[&[u8]]) -> &'static str {
-    let has =
-        |from, option: &[u8]| args.iter().skip(from).any(|it| it.eq_ignore_ascii_case(option));
-    let is = |name: &[u8]| args[0].eq_ignore_ascii_case(name);
-    match keys.access.strip_suffix(" variable_flags") {
-        None => keys.access,
-        Some(_) if is(b"set") && !has(3, b"get") => "OW update",
-        Some(_) if is(b"bitfield") && only_gets_fields(args.get(2..).unwrap_or_default()) => {
-            "RO access"
-        }
-        Some(all) => all,
-    }
-}
-
-/// As in Redis, a malformed `BITFIELD` counts as a write.
-fn only_gets_fields(mut options: &[&[u8]]) -> bool {
-    loop {
-        options = match options {
-            [name, _, _, rest @ ..] if name.eq_ignore_ascii_case(b"get") => rest,
-            [name, _, rest @ ..] if name.eq_ignore_ascii_case(b"overflow") => rest,
-            _ => return options.is_empty(),
-        };
-    }
 }
 
 fn access_of(flags: &str) -> KeyAccess {

@@ -15,6 +15,8 @@ use crate::gateway::Gateway;
 use crate::keys::CROSS_SLOT;
 use crate::table::{Args, Command, Verdict};
 
+const NOTHING: &[u8] = b"*-1\r\n";
+
 /// One look at all keys.
 #[derive(Debug)]
 struct Poll {
@@ -51,7 +53,7 @@ impl Gateway {
             if timeout == Micros(0) || waited < timeout {
                 return self.try_later(state);
             }
-            state.reply(|writer| writer.null_array());
+            state.reply(|writer| write_encoded(NOTHING, writer));
             return Verdict::Done;
         }
         let (name, unknown) = (command.name.to_ascii_uppercase(), args.len() - 2);
@@ -72,7 +74,7 @@ impl EncodedErrand for Poll {
         self.unknown = self.unknown.saturating_sub(1);
         match outcome.as_deref() {
             Ok(b":1\r\n") => _ = self.present.insert(step.part),
-            Ok(b":0\r\n" | b"*-1\r\n") => {}
+            Ok(b":0\r\n" | NOTHING) => {}
             _ => self.outcome = Some(outcome),
         }
         if self.unknown == 0

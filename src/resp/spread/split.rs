@@ -173,7 +173,7 @@ impl Split {
             }
             // What may have happened outweighs what has not.
             Err(error) if self.error.is_none() || error.starts_with("UNCERTAIN") => {
-                self.error = Some(error)
+                self.error = Some(error);
             }
             Err(_) => {}
         }

@@ -1,4 +1,4 @@
-//! Commands on the server, and `FUNCTION`: there are no scripts.
+//! Commands on the server.
 
 use super::{Command, Run};
 use crate::{
@@ -65,16 +65,6 @@ pub(super) const ROWS: &[Command] = &[
         since: "1.0.0",
         summary: "Remove all keys from the current database.",
         run: Run::Here(slots::flush),
-    },
-    Command {
-        name: "function",
-        arity: -2,
-        flags: "",
-        keys: &[],
-        group: "scripting",
-        since: "7.0.0",
-        summary: "A container for function commands.",
-        run: Run::Words(server::FUNCTION),
     },
     Command {
         name: "info",

@@ -1,0 +1,43 @@
+//! Runs a script where its entry is applied. Calls and records: `schema/scripts.md`.
+//!
+//! The call carries the source and the user's rights, so a replica needs nothing else, in whichever group the slot is.
+
+mod builtins;
+mod host;
+pub(super) mod registry;
+
+use sunstar_base::grants::Grants;
+use sunstar_lua::Invocation;
+
+use self::host::Host;
+use super::failure::{Failure, SYNTAX};
+use super::keyspace::Keyspace;
+use super::number;
+use super::reply::{ELEMENTS_BYTES_MAX, Reply};
+
+/// `RUN` and `RUN_RO`, with `flags grants function source numkeys key* arg*`.
+pub(super) fn run(
+    space: &mut Keyspace<'_>,
+    args: &[&[u8]],
+    reply: &mut Reply,
+) -> Result<(), Failure> {
+    let &[name, _, grants, function, source, count, ref rest @ ..] = args else {
+        return Err(SYNTAX);
+    };
+    let count = number::natural(count).and_then(|count| usize::try_from(count).ok());
+    let (keys, args) = count.and_then(|count| rest.split_at_checked(count)).ok_or(SYNTAX)?;
+    let invocation = Invocation {
+        source,
+        function: (!function.is_empty()).then_some(function),
+        keys,
+        args,
+        seed: space.draw(usize::MAX) as u64,
+        reply_max: ELEMENTS_BYTES_MAX.saturating_sub(reply.len()),
+    };
+    // As in Redis Cluster, a script may use keys that it did not declare if they are here.
+    space.scope.is_across = true;
+    let grants = (!grants.is_empty()).then(|| Grants::read(grants));
+    let mut host = Host { space, grants, may_write: name == b"RUN" };
+    reply.encoded(&sunstar_lua::run(&invocation, &mut host));
+    reply.check()
+}
