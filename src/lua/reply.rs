@@ -1,6 +1,7 @@
 //! Converts between Lua values and stored RESP3, by the rules of Redis.
 //!
-//! Stored RESP3 has two additions: `*-1` is a null array, and `*+N` an array of pairs that is flat in RESP2.
+//! Stored RESP3 has three additions: `*-1` is a null array, `*+N` an array of pairs that is flat in RESP2, and
+//! `%+N` a map that is an array of pairs in RESP2.
 
 use mlua::{Table, Value};
 use sunstar_base::decimal::{self, Decimal};
@@ -174,26 +175,44 @@ impl<'a> Decoder<'a> {
             }
             [b'(', text @ ..] => meter.tagged("big_number", meter.string(text)?),
             [b'=', size @ ..] => self.verbatim(count(size)?),
-            [b'%', size @ ..] if is_resp3 => self.keyed("map", count(size)?, Self::value),
+            [b'%', b'+', size @ ..] | [b'%', size @ ..] if is_resp3 => {
+                self.keyed("map", count(size)?, Self::value)
+            }
             [b'~', size @ ..] if is_resp3 => {
                 self.keyed("set", count(size)?, |_| Ok(Value::Boolean(true)))
             }
-            [b'%', size @ ..] => self.array(2 * count(size)?, false),
-            [b'*', b'+', size @ ..] if !is_resp3 => self.array(2 * count(size)?, true),
-            [b'*', b'+', size @ ..] | [b'*' | b'~', size @ ..] => self.array(count(size)?, false),
+            [b'%', b'+', size @ ..] => self.array_of(count(size)?, |this, _| this.array(2)),
+            [b'%', size @ ..] => self.array(2 * count(size)?),
+            [b'*', b'+', size @ ..] if !is_resp3 => {
+                self.array_of(2 * count(size)?, Self::half_of_pair)
+            }
+            [b'*', b'+', size @ ..] | [b'*' | b'~', size @ ..] => self.array(count(size)?),
             _ => Err(MALFORMED.into()),
         }
     }
 
-    fn array(&mut self, size: usize, flattens_pairs: bool) -> Result<Value> {
+    fn array(&mut self, size: usize) -> Result<Value> {
+        self.array_of(size, |this, _| this.value())
+    }
+
+    fn array_of(
+        &mut self,
+        size: usize,
+        element: fn(&mut Self, usize) -> Result<Value>,
+    ) -> Result<Value> {
         let table = self.meter.table()?;
-        for index in 0..size {
-            if flattens_pairs && index % 2 == 0 {
-                self.line()?;
-            }
-            self.meter.set_element(&table, index + 1, self.value()?)?;
+        for index in 1..=size {
+            self.meter.set_element(&table, index, element(self, index)?)?;
         }
         Ok(Value::Table(table))
+    }
+
+    /// Skips the header before the first half.
+    fn half_of_pair(&mut self, index: usize) -> Result<Value> {
+        if index % 2 == 1 {
+            self.line()?;
+        }
+        self.value()
     }
 
     fn keyed(

@@ -32,6 +32,7 @@ impl Host for Fixture {
             b"HGETALL" => b"%1\r\n$1\r\nf\r\n$1\r\nv\r\n",
             b"SMEMBERS" => b"~1\r\n$1\r\nm\r\n",
             b"ZRANGE" => b"*+2\r\n*2\r\n$1\r\na\r\n,1.5\r\n*2\r\n$1\r\nb\r\n,2\r\n",
+            b"XREAD" => b"%+1\r\n$1\r\ns\r\n*1\r\n*2\r\n$3\r\n1-1\r\n*2\r\n$1\r\nf\r\n$1\r\nv\r\n",
             b"INCR" => b"-WRONGTYPE Operation against a key holding the wrong kind of value\r\n",
             b"KEYS" => return u64::MAX,
             _ => panic!("a bug in the host"),

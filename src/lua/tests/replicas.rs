@@ -53,7 +53,7 @@ fn compare(cases: &[Case], limits: Limits) -> String {
 fn the_past_does_not_show() {
     let mut cases = Case::recorded();
     cases.extend(CURIOUS.iter().copied().map(Case::script));
-    expect!["aac001d5d388445a75d4c0882ed4deb5d751c806"]
+    expect!["32110227a078761bff545ef73463de634eec9c2c"]
         .assert_eq(&compare(&cases, Limits { work: 3_000_000, memory: 8 << 20, ..SMALL }));
     let cases: Vec<_> = GREEDY.iter().copied().map(Case::script).collect();
     expect!["d1ac44f1f1dca311afa467e9294441b859adec47"].assert_eq(&compare(&cases, SMALL));
