@@ -20,6 +20,8 @@ pub enum Reason {
     Command,
     /// A key.
     Key,
+    /// A Pub/Sub channel.
+    Channel,
 }
 
 /// One refusal.
@@ -29,7 +31,7 @@ pub struct Event {
     pub reason: Reason,
     /// `toplevel`, `multi`, `native` or `admin`.
     pub context: &'static str,
-    /// The command, route or key.
+    /// The command, route, key or channel.
     pub object: Vec<u8>,
     /// Who asked.
     pub user: Vec<u8>,
@@ -59,7 +61,7 @@ pub struct Log {
     entries: VecDeque<LogEntry>,
     next_id: u64,
     /// By [`Reason`], since the start.
-    totals: [u64; 3],
+    totals: [u64; 4],
 }
 
 impl Reason {
@@ -68,6 +70,7 @@ impl Reason {
         match self {
             Self::Auth => "auth",
             Self::Command => "command",
+            Self::Channel => "channel",
             Self::Key => "key",
         }
     }

@@ -30,7 +30,7 @@ pub use editor::{EditAnswer, Editor, EditorOutput};
 pub use guard::{Guard, Login, LoginError, Policy};
 pub use log::{Event, Log, LogEntry, Reason};
 pub use password::Digest;
-pub use selector::{Catalogue, Demand, Denial, KeyAccess, Selector};
+pub use selector::{Catalogue, Channel, Demand, Denial, KeyAccess, Selector};
 pub use session_cipher::SessionCipher;
 pub use user::{DEFAULT_USER, User};
 pub use users::{Edit, Users};

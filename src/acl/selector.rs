@@ -34,6 +34,17 @@ pub enum Denial<'a> {
     Command,
     /// A key, after so many that are permitted.
     Key(usize, &'a [u8]),
+    /// A channel, likewise.
+    Channel(usize, &'a [u8]),
+}
+
+/// A Pub/Sub channel, or a pattern of channels.
+#[derive(Clone, Copy, Debug)]
+pub struct Channel<'a> {
+    /// As the client gave it.
+    pub name: &'a [u8],
+    /// A pattern is permitted only by a rule with the very same pattern.
+    pub is_pattern: bool,
 }
 
 /// One selector. The default permits nothing.
@@ -116,6 +127,11 @@ impl Selector {
     pub(crate) fn grants(&self, wanted: KeyAccess, fits: impl Fn(&[u8]) -> bool) -> bool {
         self.all_keys
             || self.keys.iter().any(|(pattern, access)| access.covers(wanted) && fits(pattern))
+    }
+
+    pub(crate) fn grants_channel(&self, Channel { name, is_pattern }: Channel<'_>) -> bool {
+        let fits = |own: &Vec<u8>| if is_pattern { own == name } else { glob::matches(own, name) };
+        self.all_channels || self.channels.iter().any(fits)
     }
 
     pub(crate) fn permits_everything(&self) -> bool {

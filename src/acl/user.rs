@@ -1,7 +1,7 @@
 //! One user: passwords and selectors, and the rules that change them.
 
 use crate::password::Digest;
-use crate::selector::{Catalogue, Demand, Denial, KeyAccess, SYNTAX, Selector};
+use crate::selector::{Catalogue, Channel, Demand, Denial, KeyAccess, SYNTAX, Selector};
 
 /// The user of a connection that names none.
 pub const DEFAULT_USER: &[u8] = b"default";
@@ -71,6 +71,29 @@ impl User {
             nearest = nearest.max(denial);
         }
         Err(nearest)
+    }
+
+    /// Checks that one selector permits the command and all its channels.
+    ///
+    /// # Errors
+    /// The denial of the selector that came nearest.
+    pub fn check_channels<'a>(
+        &self,
+        demand: Demand<'_>,
+        channels: &(impl Iterator<Item = Channel<'a>> + Clone),
+    ) -> Result<(), Denial<'a>> {
+        let mut nearest = Denial::Command;
+        for selector in self.selectors.iter().filter(|selector| selector.permits(demand)) {
+            let denied = channels.clone().enumerate().find(|&(_, it)| !selector.grants_channel(it));
+            let Some((position, channel)) = denied else { return Ok(()) };
+            nearest = nearest.max(Denial::Channel(position, channel.name));
+        }
+        Err(nearest)
+    }
+
+    /// Whether an existing subscription may go on.
+    pub fn may_hear(&self, channel: Channel<'_>) -> bool {
+        self.selectors.iter().any(|selector| selector.grants_channel(channel))
     }
 
     /// Whether one selector permits the command and, if asked, this access to every key.

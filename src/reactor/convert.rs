@@ -163,6 +163,8 @@ pub(crate) enum Incoming<'a> {
     State(StateMessage),
     /// About the table of users.
     Users(UsersMessage<'a>),
+    /// A packet for the broker.
+    PubSub(&'a [u8]),
     /// The shard map of an epoch.
     Map { epoch: u64, body: &'a [u8] },
     /// From the leader of another group.
@@ -194,6 +196,7 @@ pub(crate) fn incoming(from: NodeId, to: NodeId, message: PeerMessage<'_>) -> Op
         }
         PeerBody::State(message) => return Some(Incoming::State(message)),
         PeerBody::Users(message) => return Some(Incoming::Users(message)),
+        PeerBody::PubSub(body) => return Some(Incoming::PubSub(body)),
         PeerBody::Map { epoch, body } => return Some(Incoming::Map { epoch, body }),
         PeerBody::Movement { body, sender, sent } => {
             return Some(Incoming::Movement { body, sender, sent });

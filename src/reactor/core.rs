@@ -13,6 +13,7 @@ use crate::config::ReactorConfig;
 use crate::holdings::Holdings;
 use crate::members::directory::Directory;
 use crate::peers::Peers;
+use crate::pubsub::Broker;
 use crate::snapshots::Snapshots;
 use crate::storage::Retention;
 use crate::storage::persistence::Persistence;
@@ -44,6 +45,7 @@ pub(crate) struct Core {
     pub retention: Retention,
     pub snapshots: Snapshots,
     pub backups: Backups,
+    pub broker: Broker,
     pub directory: Directory,
     pub divergences: Divergences,
 }
@@ -53,6 +55,11 @@ impl Core {
         let map = Rc::new(config.shard_map.clone());
         let directory = Directory::new(&map);
         Self {
+            broker: Broker::new(
+                config.core,
+                config.smp,
+                config.seed.rotate_left(32) ^ config.wall_offset,
+            ),
             config,
             map,
             directory,

@@ -9,6 +9,7 @@ use sunstar_base::{
 };
 use sunstar_placement::ShardMap;
 use sunstar_wal::{SegmentId, WriteId};
+use sunstar_wire::pubsub::{Packet, ToGateway};
 
 use crate::admin::words::GroupAnswer;
 use crate::master::words::PlacementAnswer;
@@ -61,6 +62,8 @@ pub struct Effects {
     /// What clients that keep copies of values have to know, in its order, once the replies of the turn are
     /// given (`Input::TellChanges`).
     pub changes: Vec<Change>,
+    /// For this core's Redis gateway, in order. A core without one answers with `ToGateway::unserved`.
+    pub pubsub: Vec<ToGateway>,
 }
 
 impl Effects {
@@ -84,6 +87,7 @@ impl Effects {
             && self.strangers.is_none()
             && self.snapshot_removals.is_empty()
             && self.changes.is_empty()
+            && self.pubsub.is_empty()
     }
 }
 
@@ -183,6 +187,8 @@ pub enum CoreMessage {
     },
     /// About the table of users.
     Users(Box<UsersWord>),
+    /// From one Pub/Sub broker to another.
+    PubSub(Box<Packet>),
     /// This version of the cluster is in force.
     VersionInForce {
         /// Which.

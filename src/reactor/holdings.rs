@@ -13,6 +13,7 @@
 //! | images for backups, as far as they were written over since | of a group: 3 cuts and an attempt for each of 4 backups, for 2 minutes after the last request | another backup is refused |
 //! | pieces of snapshots on their way to followers | 1 MiB to a node, and a piece of each of 8 | they wait |
 //! | states being received | `memory_max` and 64 MiB | refused, and sent again later |
+//! | Pub/Sub messages that are not acknowledged | 32 MiB, shared by their destinations | the oldest are dropped, and subscribers there disconnected |
 //! | values read, in one turn | 16 MiB and one reply | answered in the next turn |
 //!
 //! What connections hold is bounded beside the reactor: `io/ring/buffers.rs`. The status of a core has all

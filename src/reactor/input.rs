@@ -4,6 +4,7 @@ use sunstar_base::{
     ClusterVersion, ConnectionId, CoreId, GroupId, Incarnation, NodeId, PeerCore, UserTable,
 };
 use sunstar_wal::{SegmentId, WriteId};
+use sunstar_wire::pubsub::ToBroker;
 
 use crate::admin::words::GroupOperation;
 use crate::effects::CoreMessage;
@@ -163,6 +164,8 @@ pub enum Input<'a> {
         /// Whether it is.
         wanted: bool,
     },
+    /// From this core's Redis gateway.
+    PubSub(ToBroker),
     /// The cluster is to go by no later version than this one: its nodes may have to run an older program again. To be
     /// said before anything else; one that is in force stays.
     HoldVersion {

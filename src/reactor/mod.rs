@@ -48,6 +48,7 @@ mod merging;
 mod movement;
 mod orders;
 mod peers;
+mod pubsub;
 mod recovery;
 mod replica;
 mod snapshots;
@@ -175,6 +176,7 @@ impl Reactor {
             Input::PeerLinkReset { peer } => self.reset_peer(now, peer.node),
             Input::HandOver => self.leave(now),
             Input::TellChanges { wanted } => self.tell_changes(wanted),
+            Input::PubSub(message) => self.core.pubsub_from_gateway(now, message),
             Input::HoldVersion { newest } => self.hold_version(newest),
             Input::LimitMesh { nodes } => self.core.peers.limit_mesh(nodes),
             Input::WallClock { offset } => self.wall_clock_set(now, offset),
@@ -218,6 +220,7 @@ impl Reactor {
         self.read_old_entries(now, effects);
         self.review_strangers(effects);
         self.review_users(now, effects);
+        self.core.review_pubsub(now, effects);
         self.core.snapshots.send(&mut self.core.peers);
         self.core.peers.take(effects);
         self.core.outbox.take(effects);
@@ -244,6 +247,7 @@ impl Reactor {
             self.comparisons.deadline(),
             self.movement.deadline(),
             self.core.backups.deadline(),
+            self.core.broker.deadline(),
         ];
         deadlines.into_iter().flatten().fold(self.handovers.deadline(), Time::min)
     }

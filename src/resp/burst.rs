@@ -128,7 +128,11 @@ impl Gateway {
                 break;
             }
             if state.script.is_some() {
-                match self.carry_on(state) {
+                state.is_in_exec = true;
+                let verdict = self.carry_on(state);
+                state.is_in_exec = false;
+                state.maybe_release_pushes();
+                match verdict {
                     Verdict::Wait => break,
                     _ => continue,
                 }
@@ -171,7 +175,7 @@ impl Gateway {
 
     /// Carries one command out, or puts it under way.
     pub(super) fn execute(&mut self, state: &mut Connection, args: Args<'_>) -> Verdict {
-        if state.is_alone() {
+        if state.is_alone() && !state.goes_on_publishing(args) {
             return Verdict::Wait;
         }
         if state.prelude.as_ref().is_some_and(|prelude| prelude.is_answered) {
@@ -208,7 +212,8 @@ impl Gateway {
             _ => Ok(None),
         };
         let called = Called { command, word: word.as_ref().ok().copied().flatten() };
-        if !self.access.waves_through(state)
+        // A user with all commands and keys may still lack channels.
+        if (!self.access.waves_through(state) || command.group == "pubsub")
             && word.is_ok()
             && let Err(verdict) = self.screen(state, called, args)
         {
@@ -226,6 +231,11 @@ impl Gateway {
                 self.reject(state, command, "ERR Replica can't interact with the keyspace")
             }
             (_, Err(error)) => self.reject(state, command, &error),
+            _ if state.only_listens()
+                && let Some(error) = state.listeners_error(called) =>
+            {
+                self.reject(state, command, &error)
+            }
             _ if state.transaction.is_some() && !command.ends_queue() => {
                 self.queue(state, called, args)
             }
@@ -332,6 +342,7 @@ impl Gateway {
 fn writes(state: &Connection, called: Called) -> bool {
     let queued = || state.transaction.as_ref().is_some_and(|transaction| transaction.writes());
     called.has("write")
+        || called.publishes()
         || called.command.runs_script() && !called.command.reads()
         || called.command.name == "exec" && queued()
 }

@@ -24,16 +24,18 @@ pub(super) struct Filter {
     age_min: Option<u64>,
     /// Not this one.
     but: Option<u64>,
+    is_subscriber: Option<bool>,
     /// Of a kind that there is none of.
     nobody: bool,
 }
 
 impl Filter {
-    /// `TYPE` and a kind of client: here all are normal ones.
+    /// `TYPE` and a kind of client.
     fn read_kind(&mut self, kind: &str) -> Result<(), String> {
         match kind.to_ascii_lowercase().as_str() {
-            "normal" => {}
-            "master" | "replica" | "slave" | "pubsub" => self.nobody = true,
+            "normal" => self.is_subscriber = Some(false),
+            "pubsub" => self.is_subscriber = Some(true),
+            "master" | "replica" | "slave" => self.nobody = true,
             _ => return Err(format!("ERR Unknown client type '{kind}'")),
         }
         Ok(())
@@ -99,6 +101,7 @@ impl Filter {
     fn takes(&self, client: &Connection, age: u64) -> bool {
         !self.nobody
             && !client.is_gone
+            && self.is_subscriber.is_none_or(|wanted| wanted == client.subscriber.is_some())
             && self.but != Some(client.client)
             && self.clients.as_ref().is_none_or(|clients| clients.contains(&client.client))
             && self.address.is_none_or(|address| address == client.address)
@@ -181,10 +184,12 @@ impl Gateway {
     /// What `CLIENT LIST` says of a client.
     pub(super) fn line_of(&self, client: &Connection) -> String {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let [channels, patterns, shards] = client.subscriptions();
         let mut line = String::new();
         writeln!(
             line,
-            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={} db={} sub=0 psub=0 ssub=0 \
+            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={} db={} \
+             sub={channels} psub={patterns} ssub={shards} \
              multi={} qbuf={} qbuf-free={} argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl={} oll=0 omem={} \
              tot-mem={} events=r cmd={} user={} redir={} resp={} lib-name={} lib-ver={}",
             client.client,
@@ -216,9 +221,11 @@ impl Gateway {
 fn flags_of(client: &Connection) -> String {
     let flags = [
         (client.monitors, 'O'),
+        (client.subscriber.is_some(), 'P'),
         (client.transaction.is_some(), 'x'),
         (client.is_blocked(), 'b'),
         (client.tracking.is_some(), 't'),
+        (client.tracking.as_ref().is_some_and(|it| it.is_broken()), 'R'),
         (client.is_listener(), 'B'),
         (client.is_closing, 'c'),
         (client.read_only, 'r'),

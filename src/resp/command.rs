@@ -125,8 +125,8 @@ fn specify(called: Called, writer: &mut Writer<'_>) {
         "set" => Some("RW and ACCESS due to the optional `GET` argument"),
         _ => None,
     };
-    writer.set(called.keys().len());
-    for keys in called.keys() {
+    writer.set(called.key_specs().len());
+    for keys in called.key_specs() {
         writer.map(3 + usize::from(notes.is_some()));
         if let Some(notes) = notes {
             writer.text("notes");

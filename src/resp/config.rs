@@ -9,6 +9,7 @@ use super::connection::{Connection, QUERY_MAX};
 use super::gateway::Gateway;
 use super::inquiry::Question;
 use super::parameters::{Change, Class, Parameter, Stamp};
+use super::pubsub::{NOTIFY, letters_of, text_of};
 use super::table::{Args, Verdict, Word};
 
 const FLAGS: &str = "admin noscript loading stale";
@@ -45,9 +46,11 @@ enum Kind {
     Switch(Parameter),
     /// Limits of clients of each class.
     Limits,
+    /// Classes of keyspace events.
+    Events,
 }
 
-use Kind::{Fixed, Limits, Number, Switch};
+use Kind::{Events, Fixed, Limits, Number, Switch};
 
 /// By name.
 const SETTINGS: &[(&str, Kind)] = &[
@@ -64,7 +67,7 @@ const SETTINGS: &[(&str, Kind)] = &[
     ("maxclients", Number(Parameter::ClientsMax, 1, 4_294_967_295)),
     ("maxmemory", Fixed(|gateway| gateway.settings.memory.to_string())),
     ("maxmemory-policy", Fixed(|_| "noeviction".to_owned())),
-    ("notify-keyspace-events", Fixed(|_| String::new())),
+    (NOTIFY, Events),
     ("port", Fixed(|gateway| gateway.settings.port().to_string())),
     ("protected-mode", Fixed(|gateway| yes_no(gateway.guard().policy().protected_mode))),
     ("proto-max-bulk-len", Fixed(|_| VALUE_MAX.to_string())),
@@ -88,6 +91,7 @@ impl Kind {
             Fixed(read) => read(gateway),
             Number(parameter, ..) => parameters.get(*parameter).to_string(),
             Switch(parameter) => yes_no(parameters.get(*parameter) != 0),
+            Events => text_of(gateway.pubsub.notifications),
             Limits => {
                 let classes = Class::ALL.map(|class| {
                     let [hard, soft, seconds] = class.limits().map(|limit| parameters.get(limit));
@@ -113,6 +117,7 @@ impl Kind {
                 "no" => Ok(vec![(*parameter, 0)]),
                 _ => Err("argument must be 'yes' or 'no'".to_owned()),
             },
+            Events => letters_of(text).map(|_| Vec::new()).map_err(str::to_owned),
             Limits => read_limits(text).map_err(str::to_owned),
         }
     }
@@ -194,7 +199,11 @@ fn set(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict
             let changes = changes.into_iter();
             let change = |(parameter, value)| Change { parameter, value, stamp };
             let question = Question::Change(changes.map(change).collect());
-            gateway.ask(state, question, |_, _, writer| writer.ok())
+            let verdict = gateway.ask(state, question, |_, _, writer| writer.ok());
+            if let Some(at) = (2..args.len()).step_by(2).find(|&at| args.is(at, NOTIFY)) {
+                gateway.set_notifications(letters_of(&args.text(at + 1)).expect("it was read"));
+            }
+            verdict
         }
         Err(error) => gateway.refuse(state, &error),
     }

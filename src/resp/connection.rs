@@ -11,6 +11,7 @@ use super::blocking::Blocked;
 use super::errand::Prelude;
 use super::logged_reads::LoggedReads;
 use super::notes::Notes;
+use super::pubsub::Subscriber;
 use super::reach::{Reach, Reached};
 use super::scripting::KnownLibraries;
 use super::table::{Args, Called};
@@ -37,7 +38,7 @@ const BURST_FIRST: usize = 64;
 /// The same of reads, whose replies may be as large as values.
 const READS_FIRST: usize = 16;
 /// Commands under way at once, at most.
-const BURST_MAX: usize = 1_024;
+pub(super) const BURST_MAX: usize = 1_024;
 /// The same of reads: after small values there may be large ones, and all these are held at once.
 const READS_MAX: usize = 128;
 /// Bytes of replies to a burst, as far as those to the last one tell.
@@ -114,6 +115,11 @@ pub(super) struct Connection {
     pub(super) monitors: bool,
     /// It keeps copies of values, and is told of changes.
     pub(super) tracking: Option<Box<Tracking>>,
+    pub(super) subscriber: Option<Box<Subscriber>>,
+    /// Messages that wait for the commands under way.
+    pub(super) pushes: Vec<u8>,
+    /// The current command was queued in a transaction.
+    pub(super) is_in_exec: bool,
     pub(super) parser: RequestParser,
     /// What is still to come of a command that is too large, and what it is answered.
     pub(super) passing: Option<(Passing, &'static str)>,
@@ -208,6 +214,9 @@ impl Connection {
             skips_next: false,
             monitors: false,
             tracking: None,
+            subscriber: None,
+            pushes: Vec::new(),
+            is_in_exec: false,
             parser: RequestParser::default(),
             passing: None,
             query: Vec::new(),
@@ -273,7 +282,8 @@ impl Connection {
     /// Bytes of commands, and of replies that wait for their turn.
     fn held_beside(&self) -> usize {
         let queued = self.transaction.as_ref().map_or(0, |transaction| transaction.held());
-        self.query.capacity() + self.behind + queued + self.logged_reads.held()
+        let pubsub = self.pushes.len() + self.subscriber.as_ref().map_or(0, |own| own.bytes);
+        self.query.capacity() + self.behind + queued + pubsub + self.logged_reads.held()
     }
 
     /// Bytes held here beside those that were sent, if they have become more or less by a good deal.

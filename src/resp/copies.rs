@@ -20,15 +20,16 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use sunstar_base::{Change, ConnectionId, GroupId, Index, Mistake, makes};
 use sunstar_client::{Outcome, Place};
-use sunstar_wire::resp::Writer;
+use sunstar_wire::resp::{Protocol, Writer};
 
 use super::answers::Pending;
 use super::connection::{Connection, Way};
 use super::gateway::{Gateway, Output};
 use super::inquiry::{Content, Question};
 use super::keys;
+use super::redirection::{NO_TARGET, Stale, is_found, write_invalidation};
 use super::table::{Args, Called, Verdict};
-use super::tracking::Tracking;
+use super::tracking::{Tracking, Wish};
 
 /// Bytes that one core spends on knowing who has read what, about.
 const BYTES_MAX: usize = 64 << 20;
@@ -195,13 +196,24 @@ impl Gateway {
 
     /// Whoever asks for it is told of changes from now on. Every core says so before it is answered: of what is
     /// read later, no change is missed.
-    pub(super) fn begin_tracking(&mut self, state: &mut Connection) -> Verdict {
+    pub(super) fn begin_tracking(&mut self, state: &mut Connection, wish: Wish) -> Verdict {
+        let redirects = wish.target.is_some();
+        let question = Question::Track(self.settings.core, redirects.then(|| wish.clone()));
+        if !redirects {
+            state.tracking = Some(Box::new(Tracking::new(wish)));
+        }
+        self.enrol(state);
+        self.ask(state, question, move |_, parts, writer| {
+            if redirects && !is_found(&parts) { writer.error(NO_TARGET) } else { writer.ok() }
+        })
+    }
+
+    /// Counts a client among those that keep copies.
+    pub(super) fn enrol(&mut self, state: &Connection) {
         self.copies.clients.insert(state.id);
         if state.is_listener() {
             self.copies.listeners.insert(state.id);
         }
-        let question = Question::Track(self.settings.core);
-        self.ask(state, question, |_, _, writer| writer.ok())
     }
 
     /// A client keeps no copies any more, if it did.
@@ -348,7 +360,7 @@ impl Connection {
             return self.invalidate(None);
         };
         tracking.stale.extend(keys.extract_if(.., |key| tracking.reads.contains(key)));
-        self.invalidate(Some(&keys));
+        self.invalidate(Some(keys));
     }
 
     /// All that was under way is answered: tells the client what of it may have changed since.
@@ -357,25 +369,18 @@ impl Connection {
         tracking.reads.clear();
         let stale = std::mem::take(&mut tracking.stale);
         let is_all = std::mem::take(&mut tracking.is_all_stale);
-        self.invalidate((!is_all).then_some(&stale));
+        self.invalidate((!is_all).then_some(stale));
     }
 
     /// Whatever replies are awaited, `out` ends where one does.
-    fn invalidate(&mut self, keys: Option<&BTreeSet<Vec<u8>>>) {
-        if keys.is_some_and(BTreeSet::is_empty) {
+    fn invalidate(&mut self, stale: Stale) {
+        if stale.as_ref().is_some_and(BTreeSet::is_empty) {
             return;
         }
-        let mut writer = Writer::new(&mut self.out, self.protocol);
-        writer.push(2);
-        writer.text("invalidate");
-        match keys {
-            None => writer.null(),
-            Some(keys) => {
-                writer.array(keys.len());
-                for key in keys {
-                    writer.bulk(key);
-                }
-            }
+        if let Some(redirection) = self.redirection_mut() {
+            redirection.owed.push(stale);
+        } else if self.protocol == Protocol::Resp3 {
+            write_invalidation(&stale, &mut Writer::new(&mut self.out, self.protocol));
         }
     }
 }

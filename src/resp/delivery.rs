@@ -94,6 +94,7 @@ impl Gateway {
             return;
         }
         if is_idle {
+            state.maybe_release_pushes();
             state.end_reads();
         }
         self.touched.push(connection);
@@ -107,6 +108,11 @@ impl Gateway {
     /// The next thing to do for a connection that was touched: to send its replies, then perhaps to close it.
     pub(super) fn put_out(&mut self, connection: ConnectionId) -> Option<Output> {
         let state = self.connections.get_mut(connection)?;
+        if let Some(redirection) = state.redirection_mut().filter(|it| !it.owed.is_empty()) {
+            let (target, owed) = (redirection.target, std::mem::take(&mut redirection.owed));
+            self.redirect(connection, target, owed);
+            return self.put_out(connection);
+        }
         if state.is_closing && state.is_settled() && !state.is_gone {
             self.outputs.push_back(Output::Close { connection });
         }

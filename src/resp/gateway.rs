@@ -13,6 +13,7 @@ use sunstar_acl::{Edit, LoginError};
 use sunstar_base::{ConnectionId, Micros, Time, WallTime};
 use sunstar_client::Options;
 use sunstar_client::core::{Action, Core};
+use sunstar_wire::pubsub::ToBroker;
 
 use super::access::Access;
 use super::answers::Pending;
@@ -25,6 +26,7 @@ use super::errand::UnderWay;
 use super::inquiry::{Inquiry, Message, Question};
 use super::monitor::Monitors;
 use super::pause::Pause;
+use super::pubsub::PubSub;
 use super::scripting::Scripting;
 use super::spread::Spreading;
 use super::view::{NodeFigures, View};
@@ -134,6 +136,8 @@ pub enum Output {
         /// Who asks, and for what.
         request: Box<(String, Edit)>,
     },
+    /// For this core's reactor (`Input::PubSub`), which answers by `brokered`.
+    PubSub(ToBroker),
     /// This core's reactor is to tell what changes, or no longer (`Input::TellChanges`); `changed` has it.
     TellChanges {
         /// Whether it is.
@@ -186,6 +190,9 @@ pub struct Gateway {
     pub(super) tickets: u64,
     pub(super) monitors: Monitors,
     pub(super) copies: Copies,
+    /// Connections that get the invalidations of others, by client ID.
+    pub(super) targets: BTreeMap<u64, ConnectionId>,
+    pub(super) pubsub: PubSub,
     pub(super) pause: Option<Pause>,
     /// Connections that wait for its end.
     pub(super) postponed: Vec<ConnectionId>,
@@ -242,6 +249,8 @@ impl Gateway {
             tickets: 0,
             monitors: Monitors::default(),
             copies: Copies::default(),
+            targets: BTreeMap::new(),
+            pubsub: PubSub::default(),
             pause: None,
             postponed: Vec::new(),
             watched: Time(0),
@@ -254,7 +263,9 @@ impl Gateway {
     /// The cluster has changed.
     pub fn see(&mut self, view: View) {
         self.peak_bytes = self.peak_bytes.max(view.figures.state_bytes);
-        self.view = view;
+        if std::mem::replace(&mut self.view, view).map.epoch != self.view.map.epoch {
+            self.release_shard_channels();
+        }
     }
 
     /// The cluster as it was last seen.
@@ -301,6 +312,10 @@ impl Gateway {
         self.abandon_wait(connection);
         self.end_monitor(connection);
         self.end_tracking(connection);
+        if let Some(state) = self.connections.get_mut(connection) {
+            self.pubsub.remove_all(state);
+            self.targets.remove(&state.client);
+        }
         match self.connections.get_mut(connection) {
             Some(state) if state.under_way > 0 => {
                 state.leave();
@@ -351,7 +366,7 @@ impl Gateway {
 
     /// Whether commands are under way, or held back.
     pub fn is_busy(&self) -> bool {
-        let under_way = self.pending.len() > self.free_tickets.len();
+        let under_way = self.pending.len() > self.free_tickets.len() || self.pubsub.is_busy();
         under_way || !self.inquiries.is_empty() || !self.postponed.is_empty()
     }
 
@@ -368,6 +383,7 @@ impl Gateway {
     pub fn owes_nothing(&self) -> bool {
         self.pending.len() == self.free_tickets.len()
             && self.inquiries.is_empty()
+            && !self.pubsub.is_busy()
             && self.ready.is_empty()
             && self.outputs.is_empty()
     }

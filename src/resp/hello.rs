@@ -21,6 +21,11 @@ const HELLO_UNKNOWN: &str = "NOAUTH HELLO must be called with the client already
 
 pub(super) fn ping(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     match args.len() {
+        1 | 2 if state.only_listens() => state.reply(|writer| {
+            writer.array(2);
+            writer.text("pong");
+            writer.bulk(args.get(1).unwrap_or_default());
+        }),
         1 => state.reply(|writer| writer.simple("PONG")),
         2 => state.reply(|writer| writer.bulk(args.at(1))),
         _ => return gateway.refuse(state, "ERR wrong number of arguments for 'ping' command"),
@@ -43,6 +48,7 @@ pub(super) fn reset(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
     gateway.end_monitor(state.id);
     gateway.end_tracking(state.id);
     gateway.let_go(&std::mem::take(&mut state.watched));
+    gateway.pubsub.remove_all(state);
     state.reset();
     if std::mem::replace(&mut state.login, gateway.guard().anonymous()).is_some() {
         state.reset_at = gateway.now;
@@ -108,10 +114,6 @@ pub(super) fn hello(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         state.name = name.to_vec();
     }
     state.protocol = protocol;
-    if protocol == Protocol::Resp2 && state.tracking.take().is_some() {
-        // There it could not be told of changes.
-        gateway.end_tracking(state.id);
-    }
     let client = i64::try_from(state.client).unwrap_or(i64::MAX);
     let mode = gateway.mode();
     state.reply(|writer| {

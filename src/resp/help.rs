@@ -232,6 +232,20 @@ REFCOUNT <key>
     <key>.",
     ),
     (
+        "pubsub",
+        "\
+CHANNELS [<pattern>]
+    List the channels that have subscribers, all or those matching <pattern>.
+NUMPAT
+    Count the patterns that have subscribers.
+NUMSUB [<channel> ...]
+    Count the subscribers of each <channel>, without those of patterns.
+SHARDCHANNELS [<pattern>]
+    Like CHANNELS, for shard channels.
+SHARDNUMSUB [<shardchannel> ...]
+    Like NUMSUB, for shard channels.",
+    ),
+    (
         "script",
         "\
 DEBUG NO

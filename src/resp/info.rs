@@ -115,14 +115,12 @@ fn clients(gateway: &Gateway, report: &Report, text: &mut String) {
             ("client_recent_max_output_buffer", replies as u64),
             ("blocked_clients", report.postponed as u64),
             ("tracking_clients", report.copies.clients as u64),
+            ("pubsub_clients", report.pubsub.clients),
             ("watching_clients", watching as u64),
             ("total_watched_keys", watched as u64),
         ],
     );
-    none_of(
-        text,
-        "pubsub_clients clients_in_timeout_table total_blocking_keys total_blocking_keys_on_nokey",
-    );
+    none_of(text, "clients_in_timeout_table total_blocking_keys total_blocking_keys_on_nokey");
 }
 
 fn memory(gateway: &Gateway, report: &Report, text: &mut String) {
@@ -211,6 +209,8 @@ fn persistence(gateway: &Gateway, report: &Report, text: &mut String) {
 
 fn stats(_: &Gateway, report: &Report, text: &mut String) {
     let (statistics, copies) = (&report.statistics, &report.copies);
+    let [channels, patterns, shard_channels] =
+        report.pubsub.names.each_ref().map(|names| names.len() as u64);
     numbers(
         text,
         &[
@@ -225,8 +225,9 @@ fn stats(_: &Gateway, report: &Report, text: &mut String) {
             ("evicted_clients", 0),
             ("keyspace_hits", statistics.hits),
             ("keyspace_misses", statistics.misses),
-            ("pubsub_channels", 0),
-            ("pubsub_patterns", 0),
+            ("pubsub_channels", channels),
+            ("pubsub_patterns", patterns),
+            ("pubsubshard_channels", shard_channels),
             ("tracking_total_keys", copies.keys as u64),
             ("tracking_total_items", copies.readers as u64),
             ("tracking_total_prefixes", copies.prefixes as u64),
@@ -234,8 +235,9 @@ fn stats(_: &Gateway, report: &Report, text: &mut String) {
             ("total_reads_processed", statistics.receipts),
             ("total_writes_processed", statistics.sendings),
             ("acl_access_denied_auth", statistics.errors.get("WRONGPASS").copied().unwrap_or(0)),
-            ("acl_access_denied_cmd", report.denied.0),
-            ("acl_access_denied_key", report.denied.1),
+            ("acl_access_denied_cmd", report.denied[0]),
+            ("acl_access_denied_key", report.denied[1]),
+            ("acl_access_denied_channel", report.denied[2]),
         ],
     );
     let Sample { bytes_in, bytes_out, .. } = statistics.per_second;
@@ -246,12 +248,11 @@ fn stats(_: &Gateway, report: &Report, text: &mut String) {
         text,
         "total_net_repl_input_bytes total_net_repl_output_bytes sync_full sync_partial_ok \
          sync_partial_err expired_stale_perc expired_time_cap_reached_count evicted_scripts \
-         total_eviction_exceeded_time current_eviction_exceeded_time pubsubshard_channels \
+         total_eviction_exceeded_time current_eviction_exceeded_time \
          latest_fork_usec total_forks migrate_cached_sockets slave_expires_tracked_keys \
          active_defrag_hits active_defrag_misses active_defrag_key_hits active_defrag_key_misses \
          total_active_defrag_time current_active_defrag_time unexpected_error_replies \
-         dump_payload_sanitizations io_threaded_reads_processed io_threaded_writes_processed \
-         acl_access_denied_channel",
+         dump_payload_sanitizations io_threaded_reads_processed io_threaded_writes_processed",
     );
 }
 

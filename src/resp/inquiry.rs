@@ -23,9 +23,12 @@ use super::gateway::{Gateway, Output};
 use super::latency::Latencies;
 use super::parameters;
 use super::pause::Pause;
+use super::pubsub::Census;
+use super::redirection::Stale;
 use super::slow_log::SlowCommand;
 use super::statistics::Statistics;
 use super::table::{Called, Verdict};
+use super::tracking::Wish;
 use super::view::NodeFigures;
 
 /// From one core's gateway to another's.
@@ -46,6 +49,10 @@ pub(super) enum Content {
     Tracks(bool),
     /// What changed, for them.
     Changed(Vec<Change>),
+    /// Invalidations of the sender's connection `source`, for the client `target`.
+    Redirected { source: ConnectionId, target: u64, owed: Vec<Stale> },
+    /// That client no longer exists.
+    TargetGone { source: ConnectionId, target: u64 },
 }
 
 /// What every core is asked.
@@ -73,8 +80,8 @@ pub(super) enum Question {
     Latencies,
     /// To forget those of these events, or all.
     ForgetLatencies(Vec<String>),
-    /// To tell this core what changes.
-    Track(u16),
+    /// To tell this core what changes, and to look for the target of a client that redirects.
+    Track(u16, Option<Wish>),
     /// What it has refused.
     Refusals,
     /// To forget that.
@@ -121,8 +128,9 @@ pub(super) struct Report {
     pub(super) watched: (usize, usize),
     /// Of clients that keep copies.
     pub(super) copies: Counts,
-    /// Commands, and keys, that users were denied.
-    pub(super) denied: (u64, u64),
+    pub(super) pubsub: Census,
+    /// Commands, keys and channels that users were denied.
+    pub(super) denied: [u64; 3],
 }
 
 /// Writes the reply from the parts of all cores.
@@ -234,6 +242,10 @@ impl Gateway {
             Content::Heard(lines) => self.show(&lines),
             Content::Tracks(tracks) => self.core_tracks(from, tracks),
             Content::Changed(changes) => self.hear_changes(changes),
+            Content::Redirected { source, target, owed } => {
+                self.redirected((from, source), target, &owed);
+            }
+            Content::TargetGone { source, target } => self.target_gone(source, target),
         }
     }
 
@@ -258,7 +270,10 @@ impl Gateway {
         let inquiry = self.inquiries.remove(&ticket).expect("looked up just now");
         let Some(mut state) = self.connections.take_out(inquiry.connection) else { return };
         let when = (self.wall_time(), self.now.since(inquiry.began));
-        let Inquiry { connection, place, silent, called, parts, compose, .. } = inquiry;
+        let Inquiry { connection, place, silent, called, parts, compose, question, .. } = inquiry;
+        if let Question::Track(_, Some(wish)) = question {
+            self.conclude_redirection(&mut state, wish, &parts);
+        }
         state.settle(place, silent, |writer| compose(self, parts, writer));
         self.books.settled(&mut state, place, called, when);
         self.connections.put_back(state);
@@ -307,9 +322,10 @@ impl Gateway {
                 Part::Done
             }
             Question::EditUsers(_) => unreachable!("no core is asked"),
-            Question::Track(core) => {
+            Question::Track(core, wish) => {
                 self.core_tracks(*core, true);
-                Part::Done
+                let target = wish.as_ref().and_then(|wish| wish.target);
+                Part::Count(target.is_some_and(|target| self.find_target(target)).into())
             }
         }
     }
@@ -332,7 +348,9 @@ impl Gateway {
             ),
             watched: (watched().count(), watched().sum()),
             copies: self.count_copies(),
-            denied: (self.guard().log.total(Reason::Command), self.guard().log.total(Reason::Key)),
+            pubsub: self.pubsub.census(),
+            denied: [Reason::Command, Reason::Key, Reason::Channel]
+                .map(|reason| self.guard().log.total(reason)),
         }
     }
 }
@@ -353,7 +371,8 @@ pub(super) fn sum_of(parts: Vec<Part>) -> Report {
         let (query, replies) = report.longest;
         sum.longest = (sum.longest.0.max(query), sum.longest.1.max(replies));
         sum.watched = (sum.watched.0 + report.watched.0, sum.watched.1 + report.watched.1);
-        sum.denied = (sum.denied.0 + report.denied.0, sum.denied.1 + report.denied.1);
+        sum.denied = std::array::from_fn(|at| sum.denied[at] + report.denied[at]);
+        sum.pubsub.add(report.pubsub);
         sum.copies.add(report.copies);
         sum
     });

@@ -2,7 +2,7 @@
 //! has it in `maxclients`, `timeout` and `client-output-buffer-limit`.
 //!
 //! A client that asks faster than it takes answers is not cut off where no limit says so: its next commands wait
-//! ([`REPLIES_MAX`]). With a limit they are carried out until it is passed, or it would mean nothing. One that is told what others do (`MONITOR`, `CLIENT TRACKING ON BCAST`) cannot be made to wait.
+//! ([`REPLIES_MAX`]). With a limit they are carried out until it is passed, or it would mean nothing. One that is told what others do (`MONITOR`, `SUBSCRIBE`, `CLIENT TRACKING ON BCAST`) cannot be made to wait.
 
 use sunstar_base::{ConnectionId, Micros, Time};
 
@@ -83,7 +83,8 @@ impl Gateway {
                 .slow_since
                 .is_some_and(|since| self.now.since(since) >= Micros::from_secs(seconds));
             let is_silent = idle.0 > 0 && self.now.since(state.heard) > idle;
-            let is_idle = is_silent && !state.is_waiting() && !state.monitors;
+            let is_idle =
+                is_silent && !state.is_waiting() && !state.monitors && state.subscriber.is_none();
             let is_late = state.login.is_none()
                 && state.under_way == 0
                 && self.now.since(state.reset_at) > LOGIN_TIME;
@@ -95,12 +96,12 @@ impl Gateway {
     }
 }
 
-const UNTAKEN: &str = "it did not take what it was sent (client-output-buffer-limit)";
+pub(super) const UNTAKEN: &str = "it did not take what it was sent (client-output-buffer-limit)";
 const NO_LOGIN: &str = "it did not authenticate in time";
 const SILENT: &str = "it said nothing for too long (timeout)";
 
 fn limits_of(state: &Connection) -> [Parameter; 3] {
-    if state.monitors || state.is_listener() {
+    if state.monitors || state.is_listener() || state.subscriber.is_some() {
         Class::Listener.limits()
     } else {
         Class::Normal.limits()

@@ -10,6 +10,7 @@ mod connection;
 mod generic;
 mod geo;
 mod hyperloglog;
+mod pubsub;
 mod scripting;
 mod server;
 mod strings;
@@ -38,6 +39,7 @@ const GROUPS: &[&[Command]] = &[
     generic::ROWS,
     geo::ROWS,
     hyperloglog::ROWS,
+    pubsub::ROWS,
     scripting::ROWS,
     server::ROWS,
     strings::ROWS,
@@ -232,18 +234,28 @@ impl Called {
         self.word.map_or(self.command.flags, |word| word.flags)
     }
 
+    /// Whether it is `PUBLISH` or `SPUBLISH`.
+    pub(super) fn publishes(self) -> bool {
+        matches!(self.command.name, "publish" | "spublish")
+    }
+
     pub(super) fn keys(self) -> &'static [Keys] {
+        if self.command.group == "pubsub" { &[] } else { self.key_specs() }
+    }
+
+    /// What cluster clients route by: keys, or shard channels.
+    pub(super) fn key_specs(self) -> &'static [Keys] {
         self.word.map_or(self.command.keys, |word| word.keys)
     }
 
     /// The keys as one run, which is all that older clients know of: first, last and step; zeros if there
     /// are none.
     pub(super) fn key_range(self) -> (i32, i32, i32) {
-        let all = self.keys().iter().filter(|keys| keys.search() == Search::Range);
+        let all = self.key_specs().iter().filter(|keys| keys.search() == Search::Range);
         let Some(first) = all.clone().map(|keys| keys.first).min() else { return (0, 0, 0) };
         // What counts from the end is behind all that does not.
         let last = all.map(|keys| keys.last).max_by_key(|last| last.cast_unsigned());
-        (first, last.unwrap_or(first), self.keys()[0].step)
+        (first, last.unwrap_or(first), self.key_specs()[0].step)
     }
 
     pub(super) fn arity(self) -> i32 {

@@ -7,6 +7,7 @@ mod cores;
 mod deadlines;
 mod limits;
 mod pipelines;
+mod pubsub;
 mod server;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -169,6 +170,7 @@ impl Door {
                     let answer = self.edit_users(&request.1);
                     self.gateway.users_edited(ticket, answer, self.now);
                 }
+                Output::PubSub(message) => self.broker(message),
                 Output::Hold { .. } | Output::TellChanges { .. } => {}
                 Output::Tell { core, message } => self.letters.push((core, message)),
             }

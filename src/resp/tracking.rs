@@ -1,17 +1,17 @@
 //! `CLIENT TRACKING`: a client that keeps copies of values says which, and is told when they may have changed
 //! (`copies`).
 //!
-//! It is told on its own connection, in RESP3. `REDIRECT`, which has another one told, is for clients that have
-//! nothing but RESP2 and `SUBSCRIBE`, which is not here.
+//! It is told on its own connection, in RESP3, or on another one (`redirection`).
 
 use std::collections::BTreeSet;
 
 use sunstar_base::{GroupId, Index};
-use sunstar_wire::resp::Protocol;
 
 use super::connection::Connection;
 use super::copies::CarriedOut;
+use super::data::{NOT_AN_INTEGER, integer};
 use super::gateway::Gateway;
+use super::redirection::Redirection;
 use super::table::{Args, Verdict};
 
 const SYNTAX: &str = "ERR syntax error";
@@ -32,10 +32,20 @@ pub(super) enum Mode {
     Broadcast(BTreeSet<Vec<u8>>),
 }
 
+/// What `CLIENT TRACKING ON` asks for.
+#[derive(Clone, Debug)]
+pub(super) struct Wish {
+    mode: Mode,
+    no_loop: bool,
+    /// The ID of the client that is told instead.
+    pub(super) target: Option<u64>,
+}
+
 /// What a client wishes to be told, and what it reads just now.
 #[derive(Debug)]
 pub(super) struct Tracking {
     mode: Mode,
+    pub(super) redirection: Option<Redirection>,
     /// Not of what it changed itself.
     no_loop: bool,
     /// `CLIENT CACHING` was said: it concerns the next command, or the next transaction.
@@ -54,9 +64,14 @@ pub(super) struct Tracking {
 }
 
 impl Tracking {
-    fn new(mode: Mode, no_loop: bool) -> Self {
+    pub(super) fn new(Wish { mode, no_loop, target }: Wish) -> Self {
         Self {
             mode,
+            redirection: target.map(|target| Redirection {
+                target,
+                is_broken: false,
+                owed: Vec::new(),
+            }),
             no_loop,
             is_said: false,
             named: Vec::new(),
@@ -70,6 +85,11 @@ impl Tracking {
     /// Whether it is told of keys whoever reads them.
     pub(super) const fn is_broadcast(&self) -> bool {
         matches!(self.mode, Mode::Broadcast(_))
+    }
+
+    /// Whether the client that is told instead was found to be gone.
+    pub(super) fn is_broken(&self) -> bool {
+        self.redirection.as_ref().is_some_and(|redirection| redirection.is_broken)
     }
 
     /// How many prefixes it named; one that is empty stands for none.
@@ -130,7 +150,8 @@ impl Tracking {
         };
         let said = (self.is_said && mode.is_some()).then_some(said);
         let no_loop = self.no_loop.then_some("noloop");
-        ["on"].into_iter().chain(mode).chain(said).chain(no_loop).collect()
+        let broken = self.is_broken().then_some("broken_redirect");
+        ["on"].into_iter().chain(mode).chain(said).chain(no_loop).chain(broken).collect()
     }
 }
 
@@ -142,6 +163,7 @@ struct Options<'a> {
     opt_in: bool,
     opt_out: bool,
     no_loop: bool,
+    target: Option<u64>,
     prefixes: Vec<&'a [u8]>,
 }
 
@@ -152,11 +174,13 @@ impl<'a> Options<'a> {
         while at < args.len() {
             let has_more = at + 1 < args.len();
             if args.is(at, "redirect") && has_more {
-                return Err(
-                    "ERR REDIRECT is not supported: clients are told on their own connection, \
-                            in RESP3 (HELLO 3)"
-                        .to_owned(),
-                );
+                at += 1;
+                if options.target.is_some() {
+                    return Err(
+                        "ERR A client can only redirect to a single other client".to_owned()
+                    );
+                }
+                options.target = Some(integer(args.at(at)).ok_or(NOT_AN_INTEGER)?.cast_unsigned());
             } else if args.is(at, "prefix") && has_more {
                 at += 1;
                 options.prefixes.push(args.at(at));
@@ -250,14 +274,8 @@ pub(super) fn tracking(gateway: &mut Gateway, state: &mut Connection, args: Args
     }
     match options.mode(state.tracking.as_ref().map(|tracking| &tracking.mode)) {
         Err(error) => gateway.refuse(state, &error),
-        // Redis takes it, and tells the client nothing.
-        Ok(_) if state.protocol == Protocol::Resp2 => {
-            gateway.refuse(state, "ERR client tracking needs RESP3: ask for it with HELLO 3")
-        }
-        Ok(mode) => {
-            state.tracking = Some(Box::new(Tracking::new(mode, options.no_loop)));
-            gateway.begin_tracking(state)
-        }
+        Ok(mode) => gateway
+            .begin_tracking(state, Wish { mode, no_loop: options.no_loop, target: options.target }),
     }
 }
 
@@ -320,6 +338,7 @@ pub(super) fn caching(gateway: &mut Gateway, state: &mut Connection, args: Args<
 impl Connection {
     /// The client that is told in its place: 0 if it is told itself, -1 if nobody is.
     pub(super) fn redirection(&self) -> i64 {
-        if self.tracking.is_some() { 0 } else { -1 }
+        let Some(tracking) = &self.tracking else { return -1 };
+        tracking.redirection.as_ref().map_or(0, |redirection| redirection.target.cast_signed())
     }
 }

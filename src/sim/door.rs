@@ -10,6 +10,7 @@ use sunstar_placement::ShardMap;
 use sunstar_reactor::{Input, ReactorConfig};
 use sunstar_resp::{Door, DoorOutput, Gateway, NodeFigures, NodeView, Output, Settings, View};
 use sunstar_wire::frame::trusted_frames;
+use sunstar_wire::pubsub::ToGateway;
 
 use super::letter::Letter;
 use super::network::Wire;
@@ -59,6 +60,15 @@ impl Doors {
 }
 
 impl Process {
+    pub(super) fn pass_to_gateway(&mut self, core: CoreId, message: ToGateway, now: Time) {
+        let own = self.core(core);
+        if let Some(door) = &mut own.door {
+            door.gateway.brokered(message, now);
+        } else if let Some(answer) = message.unserved() {
+            own.step(now, Input::PubSub(answer));
+        }
+    }
+
     /// Performs the door's outputs.
     pub(super) fn pump_door(&mut self, core: CoreId, reach: &mut Reach<'_>) {
         let now = reach.now;
@@ -101,6 +111,7 @@ impl Process {
             Output::TellChanges { wanted } => {
                 self.core(core).step(reach.now, Input::TellChanges { wanted });
             }
+            Output::PubSub(message) => self.core(core).step(reach.now, Input::PubSub(message)),
             // These only bound the memory of sockets, which is not simulated.
             Output::Pause { .. } | Output::Resume { .. } | Output::Hold { .. } => {}
             Output::EditUsers { .. } => unreachable!("no simulated client sends ACL"),

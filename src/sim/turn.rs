@@ -7,6 +7,7 @@ use sunstar_reactor::{
     PeerSend, Reply, SnapshotWrite,
 };
 use sunstar_wal::SegmentId;
+use sunstar_wire::pubsub::ToGateway;
 
 use super::disk::Disk;
 use super::letter::Letter;
@@ -25,6 +26,7 @@ enum Effect {
     Core(CoreSend),
     Reply(Reply),
     Changes(Vec<Change>),
+    PubSub(ToGateway),
     Close(Close),
     Prepare(SegmentId),
     Hurry(SegmentId),
@@ -161,6 +163,7 @@ impl Process {
                 _ => self.send_bytes(reach.out, wire_of(connection), &bytes),
             },
             Effect::Changes(changes) => self.core(core).door().gateway.changed(changes),
+            Effect::PubSub(message) => self.pass_to_gateway(core, message, reach.now),
             Effect::Close(Close { connection, reason }) => {
                 let is_local = self.core(core).door.as_ref().is_some_and(|it| it.owns(connection));
                 assert!(!is_local, "the reactor cannot read its own gateway: {reason}");
@@ -210,6 +213,7 @@ fn in_some_order(effects: Effects, random: &mut fastrand::Rng) -> Vec<Effect> {
     // A connection is closed after what is still to be said on it.
     let replies = effects.replies.into_iter().map(Effect::Reply);
     let changes = Some(effects.changes).filter(|it| !it.is_empty()).map(Effect::Changes);
+    let changes = changes.into_iter().chain(effects.pubsub.into_iter().map(Effect::PubSub));
     let mut kinds: [Vec<Effect>; 12] = [
         effects.peer_sends.into_iter().map(Effect::Peer).collect(),
         effects.log_writes.into_iter().map(Effect::Write).collect(),

@@ -23,6 +23,7 @@ pub mod map;
 pub mod movement;
 pub mod peer;
 pub mod placement;
+pub mod pubsub;
 pub mod resp;
 
 pub use error::WireError;

@@ -230,6 +230,8 @@ pub enum PeerBody<'a> {
     State(StateMessage),
     /// How far the sender is with the table of users.
     Users(UsersMessage<'a>),
+    /// An encoded [`Packet`](crate::pubsub::Packet).
+    PubSub(&'a [u8]),
     /// The shard map of an epoch.
     Map {
         /// Which.

@@ -22,6 +22,7 @@ mod merged;
 mod metrics;
 mod nodes;
 mod parting;
+mod pubsub;
 mod quorum;
 mod replacement;
 mod resp;

@@ -45,6 +45,12 @@ impl Redis {
         self.say(&[command.to_owned()]).expect("a reply").remove(0)
     }
 
+    /// Makes a read fail that would wait for ever.
+    pub(crate) fn limit_patience(&self) {
+        let patience = std::time::Duration::from_secs(20);
+        self.stream.set_read_timeout(Some(patience)).expect("a socket");
+    }
+
     /// The value of a key, whatever is told before it.
     fn read(&mut self, key: &str) -> String {
         let mut value = self.one(&format!("GET {key}"));
@@ -61,7 +67,7 @@ impl Redis {
     }
 
     /// A reply: the value of a bulk string, the elements of an array with spaces between them.
-    fn reply(&mut self) -> std::io::Result<String> {
+    pub(crate) fn reply(&mut self) -> std::io::Result<String> {
         let line = self.line()?;
         let count = |text: &str| text.parse::<usize>().ok();
         let elements = match line.split_at(1) {
@@ -161,8 +167,7 @@ fn who_keeps_copies_is_told_when_they_change() {
     let mut writer = Redis::connect(doors[1]);
     let mut readers: Vec<Redis> = (0..4).map(|_| Redis::connect(doors[0])).collect();
     for reader in &mut readers {
-        let patience = std::time::Duration::from_secs(20);
-        reader.stream.set_read_timeout(Some(patience)).expect("a socket");
+        reader.limit_patience();
         assert!(reader.one("HELLO 3").starts_with("server redis "));
         assert_eq!(reader.one("CLIENT TRACKING ON"), "+OK");
     }

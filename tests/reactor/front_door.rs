@@ -57,6 +57,7 @@ impl Door {
             unguessable: |bytes| bytes.fill(0),
         };
         let gateway = Gateway::new(settings.clone(), view(&cluster));
+        cluster.gateway = Some((gateway.view().node, Vec::new()));
         Self { cluster, gateway, settings, nodes: BTreeMap::new(), sent: BTreeMap::new() }
     }
 
@@ -155,6 +156,9 @@ impl Door {
         }
         let changes = self.cluster.changes.remove(&self.gateway.view().node);
         self.gateway.changed(changes.unwrap_or_default());
+        for message in self.cluster.gateway.iter_mut().flat_map(|(_, inbox)| inbox.drain(..)) {
+            self.gateway.brokered(message, self.cluster.now);
+        }
         self.gateway.end_turn();
     }
 
@@ -185,6 +189,9 @@ impl Door {
                 Output::Pause { .. } | Output::Resume { .. } | Output::Hold { .. } => {}
                 Output::TellChanges { wanted } => {
                     self.cluster.step(self.gateway.view().node, Input::TellChanges { wanted });
+                }
+                Output::PubSub(message) => {
+                    self.cluster.step(self.gateway.view().node, Input::PubSub(message));
                 }
                 Output::Tell { core, .. } => panic!("there is no core {core}"),
             }

@@ -82,7 +82,9 @@ impl Core {
         let log = &self.gate.guard.borrow().log;
         SecurityReport {
             failed_logins: log.total(Reason::Auth),
-            denied_commands: log.total(Reason::Command) + log.total(Reason::Key),
+            denied_commands: log.total(Reason::Command)
+                + log.total(Reason::Key)
+                + log.total(Reason::Channel),
             failed_handshakes: self.gate.handshakes.failed,
             ..SecurityReport::default()
         }

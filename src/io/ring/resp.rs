@@ -12,6 +12,7 @@ use crate::peering::Ending;
 use crate::reactor::Input;
 use crate::resp::{DoorOutput, Output};
 use crate::wire::frame::trusted_frames;
+use crate::wire::pubsub::ToGateway;
 
 impl Core {
     pub(super) fn resp_connected(&mut self, token: Token) {
@@ -32,6 +33,14 @@ impl Core {
         if let Some(front) = &mut self.front {
             front.door.gateway.closed(ConnectionId(token.0));
             front.tell_clients(&self.node);
+        }
+    }
+
+    pub(super) fn pass_to_gateway(&mut self, message: ToGateway) {
+        if let Some(front) = &mut self.front {
+            front.door.gateway.brokered(message, self.now);
+        } else if let Some(answer) = message.unserved() {
+            self.step(Input::PubSub(answer));
         }
     }
 
@@ -87,6 +96,7 @@ impl Core {
                 self.mesh.send(CoreId(0), Letter::EditUsers { ticket, request });
             }
             Output::TellChanges { wanted } => self.step(Input::TellChanges { wanted }),
+            Output::PubSub(message) => self.step(Input::PubSub(message)),
             Output::Core(_) => unreachable!("the door routes the client core"),
         }
     }

@@ -164,6 +164,9 @@ impl Core {
         {
             front.door.gateway.changed(std::mem::take(&mut effects.changes));
         }
+        for message in effects.pubsub.drain(..) {
+            self.pass_to_gateway(message);
+        }
         for Close { connection, reason } in effects.closes.drain(..) {
             match &mut self.front {
                 Some(front) if front.door.owns(connection) => {

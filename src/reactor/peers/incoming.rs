@@ -50,6 +50,7 @@ impl Reactor {
                 self.admin_replied(request, body);
             }
             (Some(Incoming::Users(message)), _) => self.users_message(from.node, &message),
+            (Some(Incoming::PubSub(body)), _) => self.core.pubsub_from_peer(now, from, body),
             (Some(Incoming::Map { epoch, body }), _) => {
                 self.map_message(now, from.node, epoch, body);
             }
@@ -99,6 +100,7 @@ impl Reactor {
             CoreMessage::Map { bytes } => self.adopt_map(now, &bytes),
             CoreMessage::MapOverdue { bytes } => self.map_overdue(&bytes),
             CoreMessage::Users(word) => self.users_word(from, *word),
+            CoreMessage::PubSub(packet) => self.core.pubsub_from_core(now, from, *packet),
             CoreMessage::VersionInForce { version } => self.version_in_force(version, false),
             CoreMessage::Lane { lane, word } => self.lane_word(now, lane, *word),
             CoreMessage::Movement { group, bytes } => self.movement_told(group, None, &bytes),
@@ -122,6 +124,7 @@ impl Reactor {
             self.tell_all_whereabouts(node);
             self.compare_with(now, node);
             self.users.review_soon();
+            self.core.broker.node_up(now, node);
         }
     }
 

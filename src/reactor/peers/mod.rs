@@ -9,8 +9,10 @@ mod strangers;
 
 use std::collections::BTreeMap;
 
-use sunstar_base::{ClusterVersion, GroupId, Incarnation, NodeId, PeerCore, Term, Time, WallTime};
-use sunstar_placement::ShardMap;
+use sunstar_base::{
+    ClusterVersion, CoreId, GroupId, Incarnation, NodeId, PeerCore, Term, Time, WallTime,
+};
+use sunstar_placement::{META, ShardMap};
 use sunstar_raft as raft;
 use sunstar_wire::peer::{PeerBatchBuilder, PeerBody, PeerClock, Versions};
 
@@ -196,6 +198,14 @@ impl Peers {
         })
     }
 
+    /// Queues a message of no group, if the node is up. The core's number is taken modulo that node's cores.
+    pub(crate) fn send_to_core(&mut self, to: PeerCore, body: &PeerBody<'_>) {
+        if let Some(smp) = self.smp(to.node) {
+            let to = PeerCore { core: CoreId(to.core.0 % smp), ..to };
+            self.batch_for(to).builder.push(META, Term(0), body);
+        }
+    }
+
     /// Hands the turn's batches out.
     pub(crate) fn take(&mut self, effects: &mut Effects) {
         for (&to, outgoing) in &mut self.batches {
@@ -216,11 +226,14 @@ impl Peers {
 
     fn outgoing(&mut self, node: NodeId, group: GroupId) -> Option<&mut Outgoing> {
         let smp = self.up.get(&node)?.smp;
-        let to = PeerCore { node, core: ShardMap::home_core(group, smp) };
+        Some(self.batch_for(PeerCore { node, core: ShardMap::home_core(group, smp) }))
+    }
+
+    fn batch_for(&mut self, to: PeerCore) -> &mut Outgoing {
         let outgoing = self.batches.entry(to).or_default();
         if outgoing.builder.len_bytes() > BATCH_BYTES {
             outgoing.close_frame(self.versions, self.users_version);
         }
-        Some(outgoing)
+        outgoing
     }
 }

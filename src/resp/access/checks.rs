@@ -76,6 +76,7 @@ impl Gateway {
                 }
             }
             self.review_wait(id);
+            self.review_subscriptions(id);
         }
         self.release_postponed();
     }
@@ -101,14 +102,15 @@ impl Gateway {
         called: Called,
         args: Args<'_>,
     ) -> Result<(), Verdict> {
-        let touches_keys = || {
+        let touches_data = || {
             called.has("readonly")
                 || called.has("write")
                 || matches!(called.command.group, "scripting" | "transactions")
+                || called.has("pubsub") && !called.command.name.ends_with("unsubscribe")
         };
         match self.access.freshness {
             Freshness::Current => {}
-            Freshness::Unconfirmed if state.login.is_none() || !touches_keys() => {}
+            Freshness::Unconfirmed if state.login.is_none() || !touches_data() => {}
             _ => self.await_users(state, called)?,
         }
         let Some(login) = &state.login else {

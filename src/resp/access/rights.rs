@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use sunstar_acl::{Categories, Demand, Denial, Event, KeyAccess, Reason, User};
+use sunstar_acl::{Categories, Channel, Demand, Denial, Event, KeyAccess, Reason, User};
 use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::grants::Grants;
 use sunstar_base::scope::unscoped;
@@ -15,9 +15,7 @@ const OF_REDIS: &str = "\
     bgrewriteaof bgsave cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|delslots \
     cluster|delslotsrange cluster|failover cluster|flushslots cluster|forget cluster|meet cluster|replicate \
     cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot debug failover migrate module|load \
-    module|loadex module|unload pfselftest psubscribe psync publish pubsub pubsub|channels pubsub|help \
-    pubsub|numpat pubsub|numsub pubsub|shardchannels pubsub|shardnumsub punsubscribe replconf replicaof \
-    restore-asking save shutdown slaveof spublish ssubscribe subscribe sunsubscribe sync unsubscribe waitaof \
+    module|loadex module|unload pfselftest psync replconf replicaof restore-asking save shutdown slaveof sync waitaof \
     xack xadd xautoclaim xclaim xdel xgroup xgroup|create xgroup|createconsumer xgroup|delconsumer \
     xgroup|destroy xgroup|help xgroup|setid xinfo xinfo|consumers xinfo|groups xinfo|help xinfo|stream xlen \
     xpending xrange xread xreadgroup xrevrange xsetid xtrim";
@@ -31,7 +29,7 @@ static CATEGORIES: LazyLock<Vec<Categories>> = LazyLock::new(|| {
 #[derive(Debug)]
 pub(crate) struct Refusal {
     reason: Reason,
-    /// The command's name, or the key.
+    /// The command's name, the key or the channel.
     object: Vec<u8>,
 }
 
@@ -68,9 +66,19 @@ pub(super) fn check(user: &User, called: Called, args: &[&[u8]]) -> Result<(), R
         let access = access_of(keys.access_in(args));
         keys.find(args.len(), |at| args[at]).map(move |at| (args[at], access))
     });
-    user.check(demand, &keys).map_err(|denial| match denial {
+    let channels = |count, is_pattern| {
+        args.iter().skip(1).take(count).map(move |name| Channel { name, is_pattern })
+    };
+    let checked = match called.command.name {
+        "publish" | "spublish" => user.check_channels(demand, &channels(1, false)),
+        "subscribe" | "ssubscribe" => user.check_channels(demand, &channels(args.len(), false)),
+        "psubscribe" => user.check_channels(demand, &channels(args.len(), true)),
+        _ => user.check(demand, &keys),
+    };
+    checked.map_err(|denial| match denial {
         Denial::Command => Refusal::command(called.to_string().as_bytes()),
         Denial::Key(_, key) => Refusal { reason: Reason::Key, object: key.to_vec() },
+        Denial::Channel(_, name) => Refusal { reason: Reason::Channel, object: name.to_vec() },
     })?;
     // Which keys a pattern of `SORT` reads is known only when it runs.
     if let Some(pattern) = called.keys().iter().find_map(|keys| keys.pattern(args))
@@ -102,7 +110,8 @@ pub(super) fn check_call(user: &User, args: &[&[u8]]) -> Result<(), Refusal> {
         b"VERSION" => b"watch",
         b"UNWATCH" => return check_watched(user, &args[1..]),
         _ => {
-            let called = called_by(args).filter(|it| !it.keys().is_empty() || args.len() <= 2);
+            let called = called_by(args)
+                .filter(|it| !it.keys().is_empty() || it.publishes() || args.len() <= 2);
             return check(user, called.ok_or_else(|| Refusal::command(args[0]))?, args);
         }
     };
@@ -183,15 +192,17 @@ impl Refusal {
     /// What `ACL DRYRUN` says.
     pub(super) fn explanation(&self, user: &User) -> String {
         let [name, object] = [user.name(), &self.object].map(String::from_utf8_lossy);
-        let (verb, noun) =
-            if self.reason == Reason::Key { ("access", "key") } else { ("run", "command") };
+        let verb = if self.reason == Reason::Command { "run" } else { "access" };
+        let noun = self.reason.name();
         format!("User {name} has no permissions to {verb} the '{object}' {noun}")
     }
 
     /// What the client is told.
     pub(super) fn error(&self, user: &User) -> String {
         match self.reason {
-            Reason::Key => "NOPERM No permissions to access a key".to_owned(),
+            Reason::Key | Reason::Channel => {
+                format!("NOPERM No permissions to access a {}", self.reason.name())
+            }
             _ => format!("NOPERM {}", self.explanation(user)),
         }
     }

@@ -31,8 +31,6 @@ fn change(door: &mut Door, changes: Vec<Change>) {
 fn errors_of_tracking_are_those_of_redis() {
     let mut door = Door::new(Faults::default());
     let client = door.connect(1);
-    let refused = "-ERR client tracking needs RESP3: ask for it with HELLO 3\r\n";
-    assert_eq!(door.say(client, "CLIENT TRACKING ON\r\n"), refused);
     assert!(door.say(client, "HELLO 3\r\n").starts_with('%'));
     let switch = |what: &str| {
         format!(
@@ -87,9 +85,6 @@ fn errors_of_tracking_are_those_of_redis() {
     assert!(list.contains(" flags=t ") && list.contains(" redir=0 resp=3 "), "{list}");
     let info = door.say(client, "INFO clients\r\n");
     assert!(info.contains("tracking_clients:1\r\n"), "{info}");
-    // In RESP2 it could not be told.
-    assert!(door.say(client, "HELLO 2\r\n").starts_with('*'));
-    assert_eq!(door.say(client, "CLIENT GETREDIR\r\n"), ":-1\r\n");
 }
 
 /// Nobody knows whether the reply is from before the change or from after it.

@@ -305,10 +305,10 @@ impl ::flatbuffers::SimpleToVerifyInSlice for StateTopic {}
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_BODY: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_BODY: u8 = 26;
+pub const ENUM_MAX_BODY: u8 = 27;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_BODY: [Body; 27] = [
+pub const ENUM_VALUES_BODY: [Body; 28] = [
   Body::NONE,
   Body::PreVote,
   Body::PreVoteResponse,
@@ -336,6 +336,7 @@ pub const ENUM_VALUES_BODY: [Body; 27] = [
   Body::Map,
   Body::Movement,
   Body::Users,
+  Body::PubSub,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -370,9 +371,10 @@ impl Body {
   pub const Map: Self = Self(24);
   pub const Movement: Self = Self(25);
   pub const Users: Self = Self(26);
+  pub const PubSub: Self = Self(27);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 26;
+  pub const ENUM_MAX: u8 = 27;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::NONE,
     Self::PreVote,
@@ -401,6 +403,7 @@ impl Body {
     Self::Map,
     Self::Movement,
     Self::Users,
+    Self::PubSub,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -432,6 +435,7 @@ impl Body {
       Self::Map => Some("Map"),
       Self::Movement => Some("Movement"),
       Self::Users => Some("Users"),
+      Self::PubSub => Some("PubSub"),
       _ => None,
     }
   }
@@ -4788,6 +4792,102 @@ impl ::core::fmt::Debug for Users<'_> {
       ds.finish()
   }
 }
+pub enum PubSubOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct PubSub<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for PubSub<'a> {
+  type Inner = PubSub<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> PubSub<'a> {
+  pub const VT_BODY: ::flatbuffers::VOffsetT = 4;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    PubSub { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args PubSubArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<PubSub<'bldr>> {
+    let mut builder = PubSubBuilder::new(_fbb);
+    if let Some(x) = args.body { builder.add_body(x); }
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn body(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(PubSub::VT_BODY, None)}
+  }
+}
+
+impl ::flatbuffers::Verifiable for PubSub<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("body", Self::VT_BODY, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct PubSubArgs<'a> {
+    pub body: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+}
+impl<'a> Default for PubSubArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    PubSubArgs {
+      body: None,
+    }
+  }
+}
+
+pub struct PubSubBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> PubSubBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_body(&mut self, body: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(PubSub::VT_BODY, body);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> PubSubBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    PubSubBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<PubSub<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for PubSub<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("PubSub");
+      ds.field("body", &self.body());
+      ds.finish()
+  }
+}
 pub enum MessageOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
@@ -5219,6 +5319,20 @@ impl<'a> Message<'a> {
     }
   }
 
+  #[inline]
+  #[allow(non_snake_case)]
+  pub fn body_as_pub_sub(&self) -> Option<PubSub<'a>> {
+    if self.body_type() == Body::PubSub {
+      let u = self.body();
+      // Safety:
+      // Created from a valid Table for this object
+      // Which contains a valid union in this slot
+      Some(unsafe { PubSub::init_from_table(u) })
+    } else {
+      None
+    }
+  }
+
 }
 
 impl ::flatbuffers::Verifiable for Message<'_> {
@@ -5257,6 +5371,7 @@ impl ::flatbuffers::Verifiable for Message<'_> {
           Body::Map => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<Map>>("Body::Map", pos),
           Body::Movement => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<Movement>>("Body::Movement", pos),
           Body::Users => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<Users>>("Body::Users", pos),
+          Body::PubSub => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<PubSub>>("Body::PubSub", pos),
           _ => Ok(()),
         }
      })?
@@ -5503,6 +5618,13 @@ impl ::core::fmt::Debug for Message<'_> {
         },
         Body::Users => {
           if let Some(x) = self.body_as_users() {
+            ds.field("body", &x)
+          } else {
+            ds.field("body", &"InvalidFlatbuffer: Union discriminant does not match value.")
+          }
+        },
+        Body::PubSub => {
+          if let Some(x) = self.body_as_pub_sub() {
             ds.field("body", &x)
           } else {
             ds.field("body", &"InvalidFlatbuffer: Union discriminant does not match value.")

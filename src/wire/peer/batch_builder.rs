@@ -257,6 +257,11 @@ impl PeerBatchBuilder {
                 let users = schema::Users::create(self.encoder.body(), &args);
                 (schema::Body::Users, users.as_union_value())
             }
+            PeerBody::PubSub(body) => {
+                let args = schema::PubSubArgs { body: Some(self.encoder.bytes(body)) };
+                let packet = schema::PubSub::create(self.encoder.body(), &args);
+                (schema::Body::PubSub, packet.as_union_value())
+            }
             PeerBody::Map { epoch, body } => {
                 let args = schema::MapArgs { epoch, body: Some(self.encoder.bytes(body)) };
                 let map = schema::Map::create(self.encoder.body(), &args);
@@ -409,6 +414,7 @@ impl PeerBatchBuilder {
             | PeerBody::Survey { .. }
             | PeerBody::SurveyResponse { .. }
             | PeerBody::Users(_)
+            | PeerBody::PubSub(_)
             | PeerBody::Map { .. }
             | PeerBody::Movement { .. }
             | PeerBody::State(_) => unreachable!("encoded by others"),

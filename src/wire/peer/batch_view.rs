@@ -226,6 +226,9 @@ fn body_of_node<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
             let (asks, table) = (users.asks(), bytes_of(users.body()));
             PeerBody::Users(UsersMessage { held, applied, stored, asks, table })
         }
+        schema::Body::PubSub => {
+            PeerBody::PubSub(bytes_of(message.body_as_pub_sub().expect(THERE).body()))
+        }
         schema::Body::Map => {
             let map = message.body_as_map().expect(THERE);
             PeerBody::Map { epoch: map.epoch(), body: bytes_of(map.body()) }

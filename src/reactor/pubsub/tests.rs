@@ -1,0 +1,217 @@
+//! The brokers of three nodes with 1, 2 and 3 cores, each core with one subscriber.
+
+use std::collections::BTreeMap;
+
+use sunstar_base::{CoreId, Micros, NodeId, PeerCore, Time};
+use sunstar_wire::pubsub::{Answer, Kind, Notifications, Packet, Request};
+
+use super::broker::{Broker, Contact, Party, REMOTE_FLIGHT};
+use super::stream::{PATIENCE, QUEUED_MAX, RETENTION};
+
+const STEP: Micros = Micros::from_millis(10);
+const MOMENT: Micros = Micros::from_millis(200);
+
+#[derive(Default)]
+struct Network {
+    now: Time,
+    brokers: BTreeMap<PeerCore, Broker>,
+    /// When due, to whom and from whom.
+    packets: Vec<(Time, PeerCore, Party, Packet)>,
+    /// The channels of the messages that each gateway got, and `lost` for each loss.
+    heard: BTreeMap<PeerCore, Vec<String>>,
+    counts: Vec<u32>,
+    /// Nothing reaches node 3, and this is what the failure detector says of it.
+    cut: Option<Contact>,
+    /// Loses, repeats and delays packets between nodes.
+    faults: Option<fastrand::Rng>,
+}
+
+fn at(node: u16, core: u16) -> PeerCore {
+    PeerCore { node: NodeId(node.into()), core: CoreId(core) }
+}
+
+impl Network {
+    fn new() -> Self {
+        let mut network = Self::default();
+        (1..=3).for_each(|node| network.start(node));
+        network
+    }
+
+    fn start(&mut self, node: u16) {
+        for core in 0..node {
+            self.brokers.insert(at(node, core), Broker::new(CoreId(core), node, self.now.0));
+        }
+        self.reach(node);
+    }
+
+    fn reach(&mut self, node: u16) {
+        self.cut = None;
+        let node = NodeId(node.into());
+        for (_, broker) in self.brokers.iter_mut().filter(|(own, _)| own.node != node) {
+            broker.node_up(self.now, node);
+        }
+    }
+
+    fn submit(&mut self, from: PeerCore, ticket: Option<u64>, request: Request<'_>) {
+        let others = (1..=3).map(NodeId).filter(|&node| node != from.node);
+        self.brokers.get_mut(&from).unwrap().submit(self.now, ticket, others, request.into());
+    }
+
+    fn publish(&mut self, from: PeerCore, channel: &str) {
+        self.submit(from, Some(0), Request::Publish(Kind::Channel, channel.as_bytes(), b""));
+    }
+
+    fn pass(&mut self, span: Micros) {
+        for _ in 0..span.0 / STEP.0 {
+            self.now = self.now + STEP;
+            let (now, mut sent) = (self.now, Vec::new());
+            for (_, to, from, packet) in self.packets.extract_if(.., |it| it.0 <= now) {
+                self.brokers.get_mut(&to).unwrap().receive(now, from, packet);
+            }
+            for (&own, broker) in &mut self.brokers {
+                if broker.deadline().is_some_and(|due| due <= now) {
+                    broker
+                        .flush(now, |node| self.cut.filter(|_| node.0 == 3).unwrap_or(Contact::Up));
+                    sent.extend(broker.packets.drain(..).map(|(to, packet)| (own, to, packet)));
+                    self.counts.extend(broker.outcomes.drain(..).map(|it| it.1.unwrap()[0].count));
+                }
+            }
+            for (from, to, packet) in sent {
+                self.send(from, to, packet);
+            }
+        }
+    }
+
+    fn send(&mut self, from: PeerCore, to: Party, packet: Packet) {
+        match to {
+            Party::Gateway => {
+                let Packet::Batch(id, batch) = packet else { panic!("{packet:?}") };
+                let heard = self.heard.entry(from).or_default();
+                let answers = batch.requests().map(|request| {
+                    match request {
+                        Request::Publish(_, channel, _) => {
+                            heard.push(channel.escape_ascii().to_string());
+                        }
+                        Request::Lost(_) => heard.push("lost".to_owned()),
+                        _ => {}
+                    }
+                    Answer {
+                        count: matches!(request, Request::Publish(..)).into(),
+                        ..Answer::default()
+                    }
+                });
+                self.packets.push((self.now, from, to, Packet::Ack(id, answers.collect())));
+            }
+            Party::Core(core) => {
+                self.packets.push((
+                    self.now,
+                    PeerCore { core, ..from },
+                    Party::Core(from.core),
+                    packet,
+                ));
+            }
+            Party::Peer(to) if to.node.0 == 3 && self.cut.is_some() => {}
+            Party::Peer(to) => {
+                assert!(packet.encode().len() < 2 * REMOTE_FLIGHT);
+                let smp = u16::try_from(to.node.0).unwrap();
+                for _ in 0..self.faults.as_mut().map_or(1, |random| random.u8(0..=3)) {
+                    let delay =
+                        Micros(self.faults.as_mut().map_or(0, |random| random.u64(..MOMENT.0)));
+                    self.packets.push((
+                        self.now + delay,
+                        at(smp, to.core.0 % smp),
+                        Party::Peer(from),
+                        packet.clone(),
+                    ));
+                }
+            }
+        }
+    }
+
+    fn is_idle(&self) -> bool {
+        self.brokers.values().all(|broker| broker.deadline().is_none())
+    }
+}
+
+#[test]
+fn messages_arrive_once_and_in_order_over_bad_links() {
+    for seed in 0..5 {
+        let mut network =
+            Network { faults: Some(fastrand::Rng::with_seed(seed)), ..Network::new() };
+        let cores: Vec<_> = network.brokers.keys().copied().collect();
+        for number in 0..50 {
+            for &core in &cores {
+                network.publish(core, &format!("{core} {number}"));
+            }
+            network.pass(Micros(3 * STEP.0));
+        }
+        network.pass(RETENTION);
+        for (to, from) in cores.iter().flat_map(|to| cores.iter().map(move |from| (to, from))) {
+            let prefix = format!("{from} ");
+            let numbers = network.heard[to].iter().filter_map(|it| it.strip_prefix(&prefix));
+            assert!(
+                numbers.map(|it| it.parse::<u8>().unwrap()).eq(0..50),
+                "seed {seed}: {from} to {to}"
+            );
+        }
+        assert!(network.counts.len() == 300 && network.is_idle(), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_short_outage_loses_nothing_and_a_long_one_is_reported() {
+    for (outage, first) in [(PATIENCE, "a"), (RETENTION, "lost")] {
+        let mut network = Network { cut: Some(Contact::Down), ..Network::new() };
+        network.publish(at(2, 1), "a");
+        network.pass(MOMENT);
+        assert_eq!(network.counts, [3]);
+        network.pass(outage);
+        assert_eq!(network.is_idle(), outage == RETENTION);
+        network.reach(3);
+        network.publish(at(2, 1), "b");
+        network.pass(MOMENT);
+        assert_eq!(network.counts, [3, 6]);
+        assert_eq!(network.heard[&at(3, 2)], [first, "b"]);
+        assert_eq!(network.heard[&at(1, 0)], ["a", "b"]);
+    }
+}
+
+#[test]
+fn a_silent_node_delays_publishers_only_once() {
+    let mut network = Network { cut: Some(Contact::Up), ..Network::new() };
+    network.publish(at(1, 0), "a");
+    network.pass(PATIENCE);
+    assert_eq!(network.counts, [0; 0]);
+    network.pass(MOMENT);
+    network.pass(RETENTION);
+    network.publish(at(1, 0), "b");
+    network.pass(MOMENT);
+    assert_eq!(network.counts, [3, 3]);
+    network.cut = None;
+    network.pass(PATIENCE);
+    assert_eq!(network.heard[&at(3, 0)], ["lost", "b"]);
+}
+
+#[test]
+fn a_flood_that_nobody_waits_for_is_bounded() {
+    let (mut network, message) = (Network::new(), vec![0; QUEUED_MAX / 256]);
+    for _ in 0..300 {
+        network.submit(at(1, 0), None, Request::Publish(Kind::Channel, b"a", &message));
+    }
+    network.pass(RETENTION);
+    assert_eq!(network.heard.len(), 6);
+    assert!(network.heard.values().all(|heard| heard[0] == "lost" && heard.len() == 256));
+}
+
+#[test]
+fn a_restarted_node_learns_the_setting_and_is_heard_again() {
+    let mut network = Network::new();
+    let setting = Notifications { stamp: 1, letters: 2, spread: true };
+    network.submit(at(3, 2), None, Request::Configure(setting));
+    network.pass(MOMENT);
+    network.start(3);
+    network.publish(at(3, 2), "a");
+    network.pass(MOMENT);
+    assert_eq!(network.counts, [6]);
+    assert!(network.brokers.values().all(|broker| broker.setting == setting));
+}

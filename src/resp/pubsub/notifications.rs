@@ -1,0 +1,44 @@
+//! The setting `notify-keyspace-events`, which holds for the whole cluster.
+
+use sunstar_wire::pubsub::{Audience, Notifications, Request};
+
+use super::requests::Waiter;
+use crate::gateway::Gateway;
+
+pub(crate) const NOTIFY: &str = "notify-keyspace-events";
+
+/// What `A` stands for.
+const ALL: &str = "g$lshzxetd";
+/// All other letters, in the order of `CONFIG GET`.
+const OTHERS: &str = "nKEm";
+
+/// Parses the setting into [`Notifications::letters`].
+pub(crate) fn letters_of(text: &str) -> Result<u128, &'static str> {
+    text.chars().try_fold(0, |letters, letter| match letter {
+        'A' => Ok(letters | letters_of(ALL)?),
+        _ if ALL.contains(letter) || OTHERS.contains(letter) => {
+            Ok(letters | 1 << u32::from(letter))
+        }
+        _ => Err("Invalid event class character. Use 'Ag$lshzxeKEtmdn'."),
+    })
+}
+
+pub(crate) fn text_of(setting: Notifications) -> String {
+    let letters = ALL.bytes().chain(OTHERS.bytes()).filter(|&letter| setting.has(letter));
+    letters.map(char::from).collect::<String>().replace(ALL, "A")
+}
+
+impl Gateway {
+    /// Changes the setting on all nodes. The inquiry that was asked last, that of `CONFIG SET`, waits for it.
+    pub(crate) fn set_notifications(&mut self, letters: u128) {
+        let stamp = self.wall_time().0.max(self.pubsub.notifications.stamp + 1);
+        let request =
+            Request::Configure(Notifications { stamp, letters, spread: self.settings.forward });
+        let inquiry = self.asked.pop_back().expect("the caller has asked");
+        self.submit_to_broker(
+            Audience::Cluster,
+            request.into(),
+            Waiter::Inquiry(Box::new(inquiry)),
+        );
+    }
+}

@@ -1,0 +1,124 @@
+//! Serves the broker's requests from this core's subscribers.
+
+use std::collections::BTreeSet;
+
+use sunstar_base::{Micros, glob};
+use sunstar_wire::pubsub::{Answer, Batch, Kind, Request};
+use sunstar_wire::resp::Writer;
+
+use crate::connection::Connection;
+use crate::gateway::{Gateway, Output};
+use crate::limits::UNTAKEN;
+use crate::parameters::Parameter;
+
+/// The least that the copies of one batch may take, whatever the node's memory.
+const COPIES_MIN: u64 = 32 << 20;
+
+const LOST: &str = "it may have missed Pub/Sub messages";
+const NO_ROOM: &str = "the messages for this core's subscribers exceed a quarter of its memory";
+
+impl Gateway {
+    pub(super) fn serve_batch(&mut self, batch: &Batch) -> Vec<Answer> {
+        // The sockets have the same bound, but notice only when every subscriber has its copy.
+        let mut room = (self.settings.memory / u64::from(self.settings.smp) / 4).max(COPIES_MIN);
+        batch.requests().map(|request| self.serve_request(request, &mut room)).collect()
+    }
+
+    fn serve_request(&mut self, request: Request<'_>, room: &mut u64) -> Answer {
+        let (pubsub, mut answer) = (&mut self.pubsub, Answer::default());
+        match request {
+            Request::Publish(kind, channel, message) => {
+                answer.count = self.deliver(kind, [channel, message], room);
+            }
+            Request::Count(kind, channel) => {
+                let count = pubsub.subscribers[kind as usize].get(channel).map_or(0, BTreeSet::len);
+                answer.count = count.try_into().unwrap_or(u32::MAX);
+            }
+            Request::List(kind, pattern) => {
+                let names = pubsub.subscribers[kind as usize].keys();
+                answer.names = names.filter(|name| glob::matches(pattern, name)).cloned().collect();
+            }
+            Request::Configure(setting) => pubsub.notifications = pubsub.notifications.max(setting),
+            Request::Lost(age) => self.cut_subscribers_older_than(age),
+        }
+        answer
+    }
+
+    /// Returns the number of receivers.
+    fn deliver(&mut self, kind: Kind, [channel, message]: [&[u8]; 2], room: &mut u64) -> u32 {
+        let limit = self.books.parameters.amount(Parameter::ListenerHard);
+        let (subscribers, mut count) = (&self.pubsub.subscribers, 0);
+        let mut send = |connections: &BTreeSet<_>, parts: &[&[u8]]| {
+            for &connection in connections {
+                let state = self.connections.get_mut(connection).filter(|it| !it.is_closing);
+                let Some(state) = state else { continue };
+                let before = state.untaken();
+                if state.out.is_empty() {
+                    self.touched.push(connection);
+                }
+                if *room > 0 {
+                    state.push(|writer| {
+                        writer.push(parts.len());
+                        for part in parts {
+                            writer.bulk(part);
+                        }
+                    });
+                    count += 1;
+                }
+                if *room == 0 || (1..state.untaken()).contains(&limit) {
+                    state.is_closing = true;
+                    let reason = if *room == 0 { NO_ROOM } else { UNTAKEN };
+                    self.outputs.push_back(Output::Cut { connection, reason });
+                }
+                *room = room.saturating_sub(state.untaken() - before);
+            }
+        };
+        if let Some(connections) = subscribers[kind as usize].get(channel) {
+            send(
+                connections,
+                &[if kind == Kind::Shard { b"smessage" } else { b"message" }, channel, message],
+            );
+        }
+        if kind == Kind::Channel {
+            let patterns = subscribers[Kind::Pattern as usize].iter();
+            for (pattern, connections) in patterns.filter(|(it, _)| glob::matches(it, channel)) {
+                send(connections, &[b"pmessage", pattern, channel, message]);
+            }
+        }
+        count
+    }
+
+    /// A broken connection is the only sign of lost messages that Redis clients know.
+    fn cut_subscribers_older_than(&mut self, age: Micros) {
+        for connection in self.pubsub.clients() {
+            if let Some(state) = self.connections.get_mut(connection)
+                && state.subscriber.as_ref().is_some_and(|it| self.now.since(it.since) >= age)
+            {
+                state.is_closing = true;
+                self.outputs.push_back(Output::Cut { connection, reason: LOST });
+            }
+        }
+    }
+}
+
+impl Connection {
+    /// Sends a message that is no reply. It waits for commands under way, whose replies may be part of that to `EXEC`.
+    pub(crate) fn push(&mut self, write: impl FnOnce(&mut Writer<'_>)) {
+        let out = if self.maybe_release_pushes() { &mut self.out } else { &mut self.pushes };
+        write(&mut Writer::new(out, self.protocol));
+    }
+
+    /// Sends the messages that have waited, if they need wait no longer.
+    #[inline]
+    pub(crate) fn maybe_release_pushes(&mut self) -> bool {
+        let may = self.script.is_none() && (self.under_way == 0 || self.blocked.is_some());
+        if may && !self.pushes.is_empty() {
+            self.out.extend(std::mem::take(&mut self.pushes));
+        }
+        may
+    }
+
+    const fn untaken(&self) -> u64 {
+        (self.pushes.len() + self.out.len() + self.unsent) as u64
+    }
+}

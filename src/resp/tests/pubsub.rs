@@ -1,0 +1,164 @@
+//! Subscribers and publishers of one gateway, and redirected invalidations. Replies are those of Redis 7.2.
+
+use std::rc::Rc;
+
+use sunstar_base::{Change, ConnectionId, GroupId, Micros, NodeId};
+use sunstar_fake_cluster::cluster::Faults;
+use sunstar_wire::pubsub::{BatchId, Request, ToBroker, ToGateway};
+
+use super::cores::Node;
+use super::{Door, view};
+
+impl Door {
+    /// A broker that knows no other gateway. Run 0 stands for what came from elsewhere.
+    pub(super) fn broker(&mut self, message: ToBroker) {
+        let answer = match message {
+            ToBroker::Submit(number, _, batch) => {
+                ToGateway::Serve(BatchId { run: 1, number }, batch)
+            }
+            ToBroker::Served(BatchId { run: 0, .. }, _) => return,
+            ToBroker::Served(id, answers) => ToGateway::Done(id.number, answers),
+        };
+        self.gateway.brokered(answer, self.now);
+    }
+
+    /// Sends commands that `;` separates, and checks all that the client was sent since it last looked.
+    #[track_caller]
+    fn check(&mut self, client: ConnectionId, commands: &str, expected: &str) {
+        let heard = self.say(client, &format!("{commands};").replace(';', "\r\n"));
+        assert_eq!(brief(&heard), expected);
+    }
+}
+
+/// Without the lengths of strings.
+fn brief(heard: &str) -> String {
+    heard.lines().filter(|it| !it.starts_with('$') || *it == "$-1").collect::<Vec<_>>().join(" ")
+}
+
+fn open() -> (Door, ConnectionId, ConnectionId) {
+    let mut door = Door::new(Faults::default());
+    let (client, other) = (door.connect(1), door.connect(2));
+    (door, client, other)
+}
+
+#[test]
+fn channels_patterns_and_shard_channels_are_apart() {
+    let (mut door, client, other) = open();
+    door.check(client, "SUBSCRIBE a a", "*3 subscribe a :1 *3 subscribe a :1");
+    door.check(client, "PSUBSCRIBE a*;SSUBSCRIBE a", "*3 psubscribe a* :2 *3 ssubscribe a :1");
+    door.check(other, "PUBLISH a 1;PUBLISH b 2;SPUBLISH a 3", ":2 :0 :1");
+    door.check(client, "PING x", "*3 message a 1 *4 pmessage a* a 1 *3 smessage a 3 *2 pong x");
+    door.check(other, "PUBSUB CHANNELS;PUBSUB NUMPAT;PUBSUB NUMSUB a b", "*1 a :1 *4 a :1 b :0");
+    let told = door.say(other, "CLIENT LIST TYPE pubsub\r\nINFO\r\n");
+    for part in ["flags=P db=0 sub=1 psub=1 ssub=1", "pubsub_clients:1", "pubsubshard_channels:1"] {
+        assert!(told.contains(part) && !told.contains("flags=N"), "{part}: {told}");
+    }
+    assert!(door.say(client, "GET k\r\n").starts_with("-ERR Can't execute 'get': only"));
+    door.check(client, "UNSUBSCRIBE;UNSUBSCRIBE", "*3 unsubscribe a :1 *3 unsubscribe $-1 :1");
+    door.check(client, "RESET;PUBLISH a 4;SUBSCRIBE b", "+RESET :0 *3 subscribe b :1");
+    door.check(other, "CLIENT KILL TYPE pubsub", ":1");
+    door.check(other, "PUBSUB CHANNELS;PUBSUB SHARDCHANNELS", "*0 *0");
+}
+
+#[test]
+fn a_message_never_splits_the_reply_to_exec() {
+    let (mut door, client, _) = open();
+    door.say(client, "HELLO 3\r\nSUBSCRIBE a\r\nMULTI\r\nPUBLISH a 1\r\nPING\r\n");
+    door.check(client, "EXEC;PUBLISH a 2", "*2 :1 +PONG >3 message a 1 :1 >3 message a 2");
+}
+
+#[test]
+fn a_message_waits_for_the_writes_before_it() {
+    let (mut door, client, other) = open();
+    door.check(client, "SET k 0;SUBSCRIBE a", "+OK *3 subscribe a :1");
+    door.is_cut = true;
+    door.check(other, "SET k 1;PUBLISH a done", "");
+    door.check(client, "", "");
+    door.mend();
+    door.check(client, "", "*3 message a done");
+}
+
+#[test]
+fn a_slow_subscriber_is_closed_and_a_silent_one_is_not() {
+    let (mut door, client, other) = open();
+    door.check(other, "CONFIG SET client-output-buffer-limit 'pubsub 50 0 0' timeout 1", "+OK");
+    door.check(client, "SUBSCRIBE a", "*3 subscribe a :1");
+    door.untaken.insert(client, 0);
+    door.check(
+        other,
+        "PUBLISH a 1;PUBLISH a 2;PUBLISH a 3;SUBSCRIBE b",
+        ":1 :1 :0 *3 subscribe b :1",
+    );
+    door.gateway.tick(door.now + Micros::from_secs(5));
+    door.pump();
+    assert_eq!(door.closed, [client]);
+}
+
+#[test]
+fn a_loss_closes_those_who_had_subscribed_by_then() {
+    let (mut door, early, late) = open();
+    for client in [early, late] {
+        door.say(client, "SUBSCRIBE a\r\n");
+        door.now = door.now + Micros(10);
+    }
+    let lost = ToGateway::Serve(BatchId { run: 0, number: 0 }, Request::Lost(Micros(15)).into());
+    door.gateway.brokered(lost, door.now);
+    door.pump();
+    assert_eq!(door.closed, [early]);
+}
+
+#[test]
+fn shard_channels_follow_their_slot() {
+    let (mut door, client, _) = open();
+    assert!(door.say(client, "SSUBSCRIBE foo hello\r\n").starts_with("-CROSSSLOT"));
+    door.say(client, "SSUBSCRIBE foo\r\nSSUBSCRIBE hello\r\n");
+    let mut moved = view(|group| Some(group.into()));
+    let map = Rc::make_mut(&mut moved.map);
+    map.epoch += 1;
+    map.groups[2].members.retain(|&node| node != NodeId(1));
+    door.gateway.see(moved);
+    door.check(client, "SSUBSCRIBE foo", "*3 sunsubscribe foo :1 -MOVED 12182 h3:6373");
+}
+
+#[test]
+fn channels_need_rights_and_go_with_them() {
+    let (mut door, client, admin) = open();
+    door.check(admin, "ACL SETUSER u on nopass ~* +@all &a* &b", "+OK");
+    door.check(client, "AUTH u x;PUBLISH ab c", "+OK :0");
+    for command in
+        ["PUBLISH c a", "SPUBLISH c a", "SUBSCRIBE a c", "SSUBSCRIBE c", "PSUBSCRIBE ab*"]
+    {
+        door.check(client, command, "-NOPERM No permissions to access a channel");
+    }
+    door.check(client, "PSUBSCRIBE a*", "*3 psubscribe a* :1");
+    door.check(admin, "ACL SETUSER u resetchannels &a*;PUBLISH a 1", "+OK :1");
+    door.check(admin, "ACL SETUSER u resetchannels &a;PUBLISH a 2", "+OK :0");
+    assert_eq!(door.closed, [client]);
+}
+
+#[test]
+fn invalidations_are_redirected_within_and_between_cores() {
+    for (core, id) in [(0, 3), (1, 2)] {
+        let mut node = Node::new(2);
+        let (client, target) = (node.doors[0].connect(1), node.doors[core].connect(2));
+        let change = |node: &mut Node, changes| {
+            node.doors[0].gateway.changed(changes);
+            node.doors[0].gateway.end_turn();
+            node.settle();
+        };
+        let refused = node.say(0, client, "CLIENT TRACKING ON REDIRECT 9\r\nCLIENT GETREDIR\r\n");
+        assert_eq!(brief(&refused), "-ERR The client ID you want redirect to does not exist :-1");
+        node.say(core, target, "SUBSCRIBE __redis__:invalidate\r\n");
+        assert_eq!(
+            node.say(0, client, &format!("CLIENT TRACKING ON REDIRECT {id}\r\n")),
+            "+OK\r\n"
+        );
+        change(&mut node, vec![Change::Group { group: GroupId(3), is_told: true }]);
+        node.doors[0].check(client, "GET foo;CLIENT GETREDIR", &format!("$-1 :{id}"));
+        change(&mut node, vec![Change::Key { key: b"foo".to_vec(), by: None }]);
+        node.doors[core].check(target, "QUIT", "*3 message __redis__:invalidate *1 foo +OK");
+        assert!(node.say(0, client, "HELLO 3\r\n").starts_with('%'));
+        change(&mut node, vec![Change::Any]);
+        node.doors[0].check(client, "", &format!(">2 tracking-redir-broken :{id}"));
+    }
+}
