@@ -134,6 +134,10 @@ impl Selector {
         self.all_channels || self.channels.iter().any(fits)
     }
 
+    pub(crate) const fn grants_all_channels(&self) -> bool {
+        self.all_channels
+    }
+
     pub(crate) fn permits_everything(&self) -> bool {
         self.all_keys && self.all_commands && self.commands.iter().all(|rule| rule.allows)
     }

@@ -104,8 +104,13 @@ impl User {
         })
     }
 
-    /// Whether no command needs to be checked.
-    pub fn is_unrestricted(&self) -> bool {
+    /// Whether it has all commands, keys and channels.
+    pub fn has_all_rights(&self) -> bool {
+        self.selectors.iter().any(|it| it.permits_everything() && it.grants_all_channels())
+    }
+
+    /// Whether it has all commands and keys.
+    pub(crate) fn is_unrestricted(&self) -> bool {
         self.selectors.iter().any(Selector::permits_everything)
     }
 

@@ -21,6 +21,7 @@ use sunstar_base::limits::VALUE_MAX;
 
 use super::ahead::Located;
 use super::command::{Operation, Status};
+use super::events::{DEL, NEW};
 use super::slot_tables::{KeyCursor, SlotTables};
 use super::table::{Entry, Name};
 
@@ -57,11 +58,15 @@ pub(super) fn execute_at(
     if !tables.serves(at.slot) {
         return (Status::WrongSlot, 0);
     }
+    let has_events = tables.recorder.wants_keys();
     let mut cursor = tables.cursor_at(at, Name::of_key(operation.key()));
     if is_wrong_type(operation, || cursor.entry()) {
         return (Status::WrongType, 0);
     }
     let (outcome, change) = judge(operation, || cursor.value());
+    if has_events {
+        change.record(&mut cursor);
+    }
     change.make(&mut cursor);
     outcome
 }
@@ -137,6 +142,22 @@ impl Change<'_> {
             Self::PutNumber(number) => cursor.put_keeping(Decimal::new(number).as_slice()),
             Self::Append(tail) => cursor.append(tail),
         }
+    }
+
+    /// Records the keyspace events of a change that is about to be made.
+    #[cold]
+    fn record(self, cursor: &mut KeyCursor<'_>) {
+        let label = match self {
+            Self::Keep => return,
+            Self::Remove => DEL,
+            Self::Put(_) => (b'$', "set"),
+            Self::PutNumber(_) => (b'$', "incrby"),
+            Self::Append(_) => (b'$', "append"),
+        };
+        if cursor.entry().is_none() {
+            cursor.record_event(NEW);
+        }
+        cursor.record_event(label);
     }
 
     /// What the key would hold, if it held `held` before.

@@ -61,6 +61,7 @@ mod command;
 mod compact;
 mod content_hash;
 mod discarded;
+mod events;
 mod execute;
 mod expiries;
 mod export;
@@ -85,6 +86,7 @@ mod waiters;
 
 pub use calls::only_shrinks;
 pub use command::{Answer, Command, Operation, Place, SessionError, Status, WrongSlot};
+pub use events::Event;
 pub use export::{SlotExport, SlotPieces};
 pub use image::Image;
 pub use lookups::Lookups;

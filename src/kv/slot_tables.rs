@@ -18,6 +18,7 @@ use super::ahead::Located;
 use super::changes::Changes;
 use super::collection::Large;
 use super::discarded::Discarded;
+use super::events::Recorder;
 use super::expiries::{EXPIRY_OVERHEAD, Expiries};
 use super::lookups::Lookups;
 use super::offsets::Offsets;
@@ -132,6 +133,8 @@ pub(super) struct SlotTables {
     discarded: Discarded,
     /// What changed, if anybody wants to know. No part of the state.
     pub(super) changes: Option<Box<Changes>>,
+    /// Events for subscribers. No part of the state.
+    pub(super) recorder: Recorder,
     /// What calls looked up since that was last asked. No part of the state.
     pub(super) lookups: Cell<Lookups>,
     /// Keys removed for being due since that was last asked. No part of the state.
@@ -159,6 +162,7 @@ impl SlotTables {
             reading: Reading::default(),
             discarded: Discarded::default(),
             changes: None,
+            recorder: Recorder::default(),
             lookups: Cell::default(),
             expired: 0,
             served: Vec::new(),

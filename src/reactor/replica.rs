@@ -19,6 +19,7 @@ use crate::merging::Lanes;
 use crate::movement::Moves;
 use crate::movement::orders::Hosted;
 use crate::movement::state::GroupState;
+use crate::pubsub::Publisher;
 use crate::snapshots::Reception;
 use crate::storage::Durable;
 use crate::time::GroupTime;
@@ -63,6 +64,7 @@ pub(crate) struct Replica {
     pub agreement: Agreement,
     pub lanes: Lanes,
     pub moves: Moves,
+    pub publisher: Publisher,
     pub shard_master: MasterState,
     pub raised_at: RaisedAt,
 }
@@ -82,6 +84,7 @@ impl Replica {
             counted: Holdings::default(),
             slots,
             moves: Moves::default(),
+            publisher: Publisher::default(),
             orders: Queue::default(),
             ordered: Index::ZERO,
             raised_at: RaisedAt::default(),
@@ -151,6 +154,7 @@ impl Replica {
         if !self.apply_deferred {
             self.apply_committed(core, now);
         }
+        self.publish_events(core, now);
         self.tell_noted(core, now);
         self.heal(core, now);
         self.confirm_reads(core);
@@ -194,6 +198,7 @@ impl Replica {
         self.slots = GroupState::of(&machine).expect("an annex is read where it is taken in");
         self.shard_master.reload(&machine);
         self.moves.forget();
+        self.publisher.state_replaced();
         core.remains.add_machine(std::mem::replace(&mut self.machine, machine));
     }
 
@@ -225,6 +230,7 @@ impl Replica {
             let applied = self.applied_index();
             assert_eq!(entry.index, applied.next(), "{}: entries apply in order", self.group);
             let waiting = self.settle(core, (entry.term, entry.index));
+            self.prepare_events(core, Some(entry.term));
             match entry.kind {
                 EntryKind::Command => {
                     let Self { group, machine, slots, shard_master, .. } = self;

@@ -196,7 +196,7 @@ impl Scripting {
     /// Nothing for a user who may do everything.
     fn grants_for(&mut self, state: &Connection) -> &[u8] {
         match state.login.as_ref().expect("scripts need a login") {
-            login if login.is_unrestricted() => &[],
+            login if login.user().has_all_rights() => &[],
             login => self
                 .grants
                 .entry(login.user().name().to_vec())

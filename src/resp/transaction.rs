@@ -11,7 +11,7 @@
 //!
 //! Commands without keys cannot be part of that call: they are carried out here, one after another, each answered in
 //! its place (`Script`). Those queued before the first one with a key come before the call, all others behind it. If
-//! keys are watched the call comes first of all: it decides whether anything happens.
+//! keys are watched or a message is published, the call comes first of all: it decides whether anything happens.
 //!
 //! ```text
 //! EXEC ─▶ *4  PING  ─call─▶ SET, GET  DBSIZE
@@ -53,6 +53,8 @@ pub(super) struct Transaction {
     first: Option<&'static Command>,
     /// One of them may change something.
     writes: bool,
+    /// One of them is a message, which must follow the writes and depends on their success.
+    publishes: bool,
     /// A command was refused: nothing of it will be carried out.
     is_spoiled: bool,
 }
@@ -82,7 +84,7 @@ impl Transaction {
 
     /// Whether it may change something.
     pub(super) const fn writes(&self) -> bool {
-        self.writes
+        self.writes || self.publishes
     }
 
     /// Nothing of it will be carried out.
@@ -178,6 +180,7 @@ impl Gateway {
             }
         }
         transaction.count += 1;
+        transaction.publishes |= called.publishes();
         transaction.writes |= writes;
         if transaction.held() > QUEUED_MAX {
             return self.reject(state, command, "ERR the transaction is too large");
@@ -200,6 +203,9 @@ impl Gateway {
     }
 
     fn next_of(&mut self, state: &mut Connection, script: &mut Script) -> Verdict {
+        if script.is_in_doubt {
+            return Verdict::Wait;
+        }
         if let Some((_, request)) = script.plain.pop_front_if(|(place, _)| *place == script.place) {
             let limits = Limits { argument_max: CALL_MAX, arguments_max: CALL_MAX };
             let mut parser = RequestParser::default();
@@ -421,7 +427,7 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
             return gateway.reject(state, command, &error);
         }
     };
-    let is_in_doubt = !watched.is_empty();
+    let is_in_doubt = !watched.is_empty() || transaction.publishes;
     if let Some(route) = route.take_if(|_| is_in_doubt || transaction.plain.is_empty()) {
         let shape = if transaction.plain.is_empty() { Shape::Transaction } else { Shape::Queued };
         let verdict = gateway.send_calls(state, command, route, shape);

@@ -1,5 +1,7 @@
 //! All calls: what executes each, after its arity and keys are checked.
 
+mod notifications;
+
 use sunstar_base::call::arguments_of;
 use sunstar_base::limits::KEY_MAX;
 use sunstar_base::scope::unscoped;
@@ -69,6 +71,15 @@ pub(super) const fn own(
     }
 }
 
+/// `PUBLISH` or `SPUBLISH`. It counts as a write, because only an entry can have events.
+const fn message(name: &'static str) -> Row {
+    Row {
+        takes_elements: true,
+        is_scriptable: true,
+        ..own(name, 3, "write", &[], notifications::publish).since(ClusterVersion::THIRD)
+    }
+}
+
 const SECOND: &[Keys] = &[Keys::second("")];
 const ALL: &[Keys] = &[Keys::all("")];
 const DECLARED: &[Keys] = &[Keys::counted("", 5)];
@@ -122,6 +133,7 @@ const ROWS: &[Row] = &[
     shared("PEXPIRETIME", lifetimes::remaining),
     shared("PSETEX", strings::setex),
     shared("PTTL", lifetimes::remaining),
+    message("PUBLISH"),
     own("RANDOMSLOT", -1, "readonly", &[], slots::random),
     own("REGISTRY", -2, "write", &[], scripts::registry::write).since(ClusterVersion::THIRD),
     own("REGISTRY_RO", -2, "readonly", &[], scripts::registry::read).since(ClusterVersion::THIRD),
@@ -139,6 +151,7 @@ const ROWS: &[Row] = &[
     shared("SETNX", strings::setnx),
     shared("SETRANGE", strings::setrange),
     own("SLOTHASH", -1, "readonly", &[], super::load::hash),
+    message("SPUBLISH"),
     shared("STRLEN", strings::strlen),
     shared("SUBSTR", strings::getrange),
     own("SWAPSLOTS", 3, "write", &[], slots::swap_on).since(ClusterVersion::THIRD),
@@ -213,6 +226,9 @@ pub(super) fn run_row(
     {
         space.slot = Slot::of_key(key);
     }
+    if space.tables().recorder.wants_keys() {
+        return notifications::observe(space, args, |space| (row.run)(space, args, reply));
+    }
     (row.run)(space, args, reply)
 }
 
@@ -277,6 +293,16 @@ mod tests {
         assert!(TABLES.iter().all(|rows| rows.is_sorted_by(|a, b| a.name < b.name)));
         assert!(ROWS.iter().all(|row| Row::of(row.name.as_bytes()).is_some()));
         assert!(Row::of(b"get").is_none() && Row::of(b"").is_none());
+    }
+
+    #[test]
+    fn exactly_the_commands_that_change_keys_have_events() {
+        let silent = ["ONCE", "PFDEBUG", "RUN", "SESSION", "UNWATCH", "WATCH"];
+        for row in TABLES.into_iter().flatten() {
+            let changes_keys = !is_readonly(row.flags) && !row.keys.is_empty();
+            let expected = changes_keys && !silent.contains(&row.name);
+            assert_eq!(notifications::has_rule(row.name), expected, "{}", row.name);
+        }
     }
 
     #[test]

@@ -1,11 +1,13 @@
 //! Changing one key, and keeping the counts, hashes and expiries of its table and its group up to date.
 
+use sunstar_base::limits::DATABASES;
 use sunstar_base::{Mistake, Slot, makes};
 
 use super::{SlotTables, cost_of};
 use crate::ahead::Located;
 use crate::collection::{Collection, Form, Kind};
 use crate::content_hash::{of_value_end, of_value_range};
+use crate::events::{Label, Touch};
 use crate::table::{Entry, Meta, Name};
 
 /// One key, found or not, on its way to be read or changed. Reading copies nothing.
@@ -215,7 +217,11 @@ impl KeyCursor<'_> {
     /// Removes the key, which is due.
     pub(super) fn remove_due(&mut self) {
         self.tables.expired += u64::from(!self.name.is_record);
+        self.record_event((b'x', "expired"));
+        // The command that has met the key did not remove it.
+        let touches = self.tables.recorder.touches.take();
         self.remove();
+        self.tables.recorder.touches = touches;
     }
 
     /// Removes the key, if it is there.
@@ -238,7 +244,7 @@ impl KeyCursor<'_> {
         if table.len() == 0 {
             *self.tables.table_place(self.slot) = None;
         }
-        self.note_change();
+        self.note_change(false);
         self.tables.keys -= 1;
         self.tables.records -= records;
         self.tables.marks -= marks;
@@ -250,13 +256,38 @@ impl KeyCursor<'_> {
 
     /// Tells who wants to know it that the key changes. What is on its way in or out is read by nobody.
     #[inline]
-    fn note_change(&mut self) {
+    fn note_change(&mut self, is_new: bool) {
+        if self.tables.recorder.touches.is_some() && !self.name.is_record {
+            self.note_touch(is_new);
+        }
         if let Some(changes) = &mut self.tables.changes
             && !self.name.is_record
             && self.tables.ownership.serves(self.slot)
         {
             changes.add_key(self.name.key);
         }
+    }
+
+    #[cold]
+    fn note_touch(&mut self, is_new: bool) {
+        let (database, key) = (self.database(), self.name.key.to_vec());
+        let touch = Touch { database, key, is_new, is_gone: self.position.is_none() };
+        self.tables.recorder.touches.get_or_insert_default().push(touch);
+    }
+
+    /// Records a keyspace event of this key.
+    pub(crate) fn record_event(&mut self, label: Label) {
+        if self.tables.recorder.wants_keys() && !self.name.is_record {
+            self.tables.recorder.add_key(label, self.database(), self.name.key);
+        }
+    }
+
+    /// The key's database, as clients number it.
+    fn database(&self) -> u8 {
+        let order = self.tables.order(self.slot);
+        (0..DATABASES)
+            .find(|&it| order.stored(it) == self.name.database)
+            .expect("an order has every number")
     }
 
     fn expiry(&self) -> u64 {
@@ -271,7 +302,7 @@ impl KeyCursor<'_> {
         let (entry, sums) = self.tables.table_mut(self.slot).entry_mut(position);
         let ((old_cost, old_hash, old), (cost, hash, new)) = change(entry, self.hash);
         sums.replace((old_cost, cost), (old_hash, hash));
-        self.note_change();
+        self.note_change(false);
         self.tables.bytes = self.tables.bytes - old_cost + cost;
         self.tables.replace_hash(old_hash, hash);
         self.tables.expiries.replace(self.slot, self.hash, (old, new));
@@ -294,7 +325,7 @@ impl KeyCursor<'_> {
         sums.content = sums.content.wrapping_add(hash);
         sums.records += records;
         sums.marks += marks;
-        self.note_change();
+        self.note_change(true);
         self.tables.keys += 1;
         self.tables.records += records;
         self.tables.marks += marks;

@@ -302,6 +302,7 @@ impl Replica {
         waiting: &[Waiting],
         (context, map): (Context, &ShardMap),
     ) {
+        self.prepare_events(core, (merged.lane == self.group).then_some(merged.entry.term));
         let Merged { index, entry: Entry { term, timestamp, content, .. }, .. } = merged;
         // Terms are a lane's own. The state wants them in order, and makes nothing else of them.
         let term = term.max(self.machine.applied().1);

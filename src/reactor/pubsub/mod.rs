@@ -1,6 +1,6 @@
 //! Carries Pub/Sub messages between the gateways of all cores and nodes, outside the log.
 //!
-//! Owns the core's [`Broker`]. Offers `Effects::pubsub` to the gateway, which has the subscribers.
+//! Owns the core's [`Broker`] and each replica's [`Publisher`]. Offers `Effects::pubsub` to the gateway, which has the subscribers.
 //!
 //! ```text
 //!  gateway ──▶ broker ─┬─▶ its gateway
@@ -15,6 +15,7 @@
 //! the failure detector still calls it down. If they are dropped, it is told so.
 
 mod broker;
+mod events;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ use sunstar_wire::pubsub::{Audience, Batch, Packet, Request, ToBroker, ToGateway
 
 pub(crate) use self::broker::Broker;
 use self::broker::{Contact, Party};
+pub(crate) use self::events::Publisher;
 use self::stream::RETENTION;
 use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend, Effects};

@@ -129,7 +129,7 @@ pub(super) fn check_again(user: &User, call: &[u8]) -> Result<(), Refusal> {
 
 /// A user's rights as a script carries them. Nothing for a user who may do everything.
 pub(crate) fn grants_of(user: &User) -> Vec<u8> {
-    if user.is_unrestricted() {
+    if user.has_all_rights() {
         return Vec::new();
     }
     let ((root, others), mut grants) = (user.selectors(), call_of([user.name()]));

@@ -1,0 +1,112 @@
+//! Keyspace events and the messages of scripts, for the one replica that publishes them.
+//!
+//! No part of the state: it is the same whether or not they are recorded.
+
+use super::machine::Machine;
+
+/// Bytes of events that may wait to be taken.
+const BYTES_MAX: usize = 16 << 20;
+
+/// What an event costs besides its key or message, about.
+const OVERHEAD: usize = 64;
+
+/// Something for subscribers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Event {
+    /// A keyspace event.
+    Key {
+        /// As Redis calls it.
+        name: &'static str,
+        /// As clients number it.
+        database: u8,
+        /// The key.
+        key: Vec<u8>,
+    },
+    /// A call of `PUBLISH` or `SPUBLISH`.
+    Message {
+        /// Which of the two.
+        is_sharded: bool,
+        /// The channel.
+        channel: Vec<u8>,
+        /// The message.
+        message: Vec<u8>,
+    },
+    /// There were more than could be kept.
+    Lost,
+}
+
+/// An event's class, as a letter of `notify-keyspace-events`, and its name.
+pub(crate) type Label = (u8, &'static str);
+
+pub(crate) const DEL: Label = (b'g', "del");
+pub(crate) const NEW: Label = (b'n', "new");
+
+/// One change of a key.
+pub(crate) struct Touch {
+    pub(crate) database: u8,
+    pub(crate) key: Vec<u8>,
+    pub(crate) is_new: bool,
+    pub(crate) is_gone: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Recorder {
+    /// Whether messages are recorded.
+    is_on: bool,
+    /// For each class that is recorded, the bit with its letter's code.
+    classes: u128,
+    /// While a command is observed: what it has changed.
+    pub(crate) touches: Option<Vec<Touch>>,
+    events: Vec<Event>,
+    /// Their cost, including those that were lost.
+    bytes: usize,
+}
+
+impl Recorder {
+    #[inline]
+    pub(crate) const fn wants_keys(&self) -> bool {
+        self.classes != 0
+    }
+
+    pub(crate) fn add_key(&mut self, (class, name): Label, database: u8, key: &[u8]) {
+        if self.classes >> class & 1 == 1 && self.maybe_reserve(key.len()) {
+            self.events.push(Event::Key { name, database, key: key.to_vec() });
+        }
+    }
+
+    pub(crate) fn add_message(&mut self, is_sharded: bool, channel: &[u8], message: &[u8]) {
+        if self.is_on && self.maybe_reserve(channel.len() + message.len()) {
+            self.events.push(Event::Message {
+                is_sharded,
+                channel: channel.to_vec(),
+                message: message.to_vec(),
+            });
+        }
+    }
+
+    fn maybe_reserve(&mut self, size: usize) -> bool {
+        self.bytes += size + OVERHEAD;
+        if self.bytes > BYTES_MAX && self.events.last() != Some(&Event::Lost) {
+            self.events.push(Event::Lost);
+        }
+        self.bytes <= BYTES_MAX
+    }
+}
+
+impl Machine {
+    /// From now on records nothing, or messages and these classes of keyspace events: for each, the bit with the ASCII
+    /// code of its letter in `notify-keyspace-events`.
+    #[inline]
+    pub fn record_events(&mut self, classes: Option<u128>) {
+        let recorder = &mut self.tables_mut().recorder;
+        (recorder.is_on, recorder.classes) = (classes.is_some(), classes.unwrap_or(0));
+    }
+
+    /// What was recorded since the last time, in order.
+    #[inline]
+    pub fn take_events(&mut self) -> Vec<Event> {
+        let recorder = &mut self.tables_mut().recorder;
+        recorder.bytes = 0;
+        std::mem::take(&mut recorder.events)
+    }
+}

@@ -1,0 +1,93 @@
+//! Publishes the keyspace events and the scripts' messages of applied entries.
+//!
+//! All replicas apply an entry, and again after a restart. Only the process that led the entry's term publishes its events,
+//! even if it has stepped down since. The entries of further lanes go with the last entry of the group's own log.
+
+use sunstar_base::{Micros, Term, Time};
+use sunstar_kv::Event;
+use sunstar_wire::pubsub::{Audience, Batch, Kind, Notifications, Request};
+
+use crate::core::Core;
+use crate::replica::Replica;
+
+/// Bytes of events that are submitted together, about. The broker never divides them.
+const BATCH_BYTES: usize = 64 << 10;
+
+/// Whether a replica publishes events.
+#[derive(Default)]
+pub(crate) struct Publisher {
+    /// The last term that this process led.
+    led: Option<Term>,
+    /// The term of the last entry applied of the group's own log; unknown after a snapshot.
+    applying: Option<Term>,
+}
+
+impl Publisher {
+    pub(crate) const fn state_replaced(&mut self) {
+        self.applying = None;
+    }
+}
+
+impl Replica {
+    /// Before an entry is applied. `term` is the entry's, if it is of the group's own log.
+    #[inline]
+    pub(crate) fn prepare_events(&mut self, core: &Core, term: Option<Term>) {
+        let (Publisher { led, applying }, setting) = (&mut self.publisher, &core.broker.setting);
+        *applying = term.or(*applying);
+        let classes = if setting.has(b'K') || setting.has(b'E') { setting.letters } else { 0 };
+        self.machine.record_events((led.is_some() && led == applying).then_some(classes));
+    }
+
+    /// In each of the replica's turns. A leader has one before any entry of its term is durable.
+    #[inline]
+    pub(crate) fn publish_events(&mut self, core: &mut Core, now: Time) {
+        if self.is_leader() {
+            self.publisher.led = Some(self.raft.term());
+        }
+        let events = self.machine.take_events();
+        if !events.is_empty() {
+            core.submit_events(now, &events);
+        }
+    }
+}
+
+impl Core {
+    fn submit_events(&mut self, now: Time, events: &[Event]) {
+        let setting = self.broker.setting;
+        let audience = |event: &Event| match event {
+            Event::Key { .. } if !setting.spread => Audience::Node,
+            _ => Audience::Cluster,
+        };
+        let mut batch = Batch::default();
+        for (at, event) in events.iter().enumerate() {
+            push_event(event, &setting, &mut batch);
+            if batch.size() >= BATCH_BYTES
+                || events.get(at + 1).map(audience) != Some(audience(event))
+            {
+                self.submit(now, None, audience(event), std::mem::take(&mut batch));
+            }
+        }
+    }
+}
+
+fn push_event(event: &Event, setting: &Notifications, batch: &mut Batch) {
+    match event {
+        Event::Key { name, database, key } => {
+            let (name, key) = (name.as_bytes(), &key[..]);
+            for (letter, prefix, subject, message) in
+                [(b'K', "keyspace", key, name), (b'E', "keyevent", name, key)]
+            {
+                if setting.has(letter) {
+                    let channel =
+                        [format!("__{prefix}@{database}__:").as_bytes(), subject].concat();
+                    batch.push(Request::Publish(Kind::Channel, &channel, message));
+                }
+            }
+        }
+        Event::Message { is_sharded, channel, message } => {
+            let kind = if *is_sharded { Kind::Shard } else { Kind::Channel };
+            batch.push(Request::Publish(kind, channel, message));
+        }
+        Event::Lost => batch.push(Request::Lost(Micros(0))),
+    }
+}

@@ -1,0 +1,79 @@
+//! Keyspace events, and messages of transactions and scripts, with real replicas. The events are those of Redis 7.2.
+
+use sunstar::base::{ConnectionId, NodeId};
+
+use super::front_door::Door;
+
+const SUBSCRIBER: ConnectionId = ConnectionId(1);
+const WRITER: ConnectionId = ConnectionId(2);
+
+fn open(nodes: u64, setting: &str) -> Door {
+    let mut door = Door::new(nodes, true);
+    door.connect(SUBSCRIBER.0);
+    door.connect(WRITER.0);
+    door.say(SUBSCRIBER, "PSUBSCRIBE *");
+    assert_eq!(door.say(WRITER, &format!("CONFIG SET notify-keyspace-events {setting}")), "+OK");
+    door
+}
+
+/// The channels and messages that follow from commands, which `;` separates.
+fn events(door: &mut Door, commands: &str) -> String {
+    door.say(WRITER, &commands.replace(';', "\r\n"));
+    let heard = door.hear(SUBSCRIBER).replace("__keyevent@0__:", "").replace("{t}", "");
+    let words = heard.split(' ').filter(|it| !it.starts_with(['*', '$']) && *it != "pmessage");
+    words.collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn events_have_the_names_of_redis() {
+    let mut door = open(1, "EAn");
+    for line in "SET @a 1;INCR @a;APPEND @a 0;DEL @a;DEL @a => new a set a incrby a append a del a
+        SET @a 1 PX 20;SETNX @a 2;LPUSH @a x => new a set a expire a expired a
+        MSET @a 1 @a 2;RENAME @a @b => new a set a set a new b rename_from a rename_to b
+        EXPIRE @b 9;GETEX @b PERSIST;PERSIST @b;EXPIRE @b 0 => expire b persist b del b
+        RPUSH @l x;LTRIM @l 0 9;RPOPLPUSH @l @l => new l rpush l ltrim l lpush l rpop l
+        LMOVE @l @m LEFT RIGHT;LMPOP 2 @l @m RIGHT => new m rpush m lpop l del l rpop m del m
+        HSET @h f 1;HSET @h f 1;HDEL @h g;HDEL @h f => new h hset h hset h hdel h del h
+        SADD @s x;SADD @s x;SMOVE @s @t x => new s sadd s srem s del s new t sadd t
+        ZADD @z 1 incr;ZADD @z CH INCR 1 x;ZINTERSTORE @z 1 @no => new z zadd z zincr z del z
+        MOVE @t 3 => __keyevent@3__:new t move_from t __keyevent@3__:move_to t
+        SWAPDB 3 5;SELECT 5;PEXPIRE @t 20 => __keyevent@5__:expire t __keyevent@5__:expired t
+        CONFIG SET notify-keyspace-events Kg;SET @a 1;DEL @a => __keyspace@5__:a del"
+        .lines()
+    {
+        let (commands, expected) = line.split_once(" => ").expect("two parts");
+        assert_eq!(events(&mut door, &commands.replace('@', "{t}")), expected, "{commands}");
+    }
+}
+
+#[test]
+fn an_event_is_published_once_whoever_applies_or_replays_it() {
+    let mut door = open(3, "E$");
+    let write_to_each_group = |door: &mut Door| {
+        for key in ["a", "b", "c"] {
+            let commands =
+                format!("SET {key} 1;EVAL \"redis.call('publish', 'ran', KEYS[1])\" 1 {key}");
+            assert_eq!(events(door, &commands), format!("set {key} ran {key}"));
+        }
+    };
+    write_to_each_group(&mut door);
+    for node in [2, 3].map(NodeId) {
+        door.crash(node);
+        door.pass(1_000);
+        write_to_each_group(&mut door);
+        door.cluster.start(node);
+        door.pass(1_000);
+        write_to_each_group(&mut door);
+    }
+    door.pass(1_000);
+    door.cluster.assert_replicas_agree();
+}
+
+#[test]
+fn a_transaction_publishes_after_its_writes_or_not_at_all() {
+    let mut door = open(1, "E$");
+    assert_eq!(events(&mut door, "MULTI;PUBLISH done k;SET k 1;EXEC"), "set k done k");
+    assert_eq!(events(&mut door, "WATCH k;SET k 2;MULTI;PING;PUBLISH done k"), "set k");
+    assert_eq!(door.say(WRITER, "EXEC"), "*-1");
+    assert_eq!(door.hear(SUBSCRIBER), "");
+}
