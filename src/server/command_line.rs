@@ -264,6 +264,10 @@ fn dev() -> Command {
         .arg(number("groups", "COUNT").value_parser(clap::value_parser!(u64).range(1..=16_384)).help(
 "Raft groups [default: one per core]. One is fastest on few CPUs, but `redis-benchmark \
              --cluster` needs several"))
+        .arg(Arg::new("resp-forward").long("resp-forward").action(ArgAction::SetTrue).help(
+            "Behave like one Redis server, for clients without cluster support. The default of \
+             --groups is then 1",
+        ))
         .arg(
             Arg::new("once")
                 .long("once")

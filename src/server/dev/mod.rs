@@ -42,6 +42,8 @@ pub(crate) struct Options {
     pub(crate) smp: u64,
     /// Raft groups; else one for each core.
     pub(crate) groups: Option<u64>,
+    /// Every node serves every slot, and by default one group has them all.
+    pub(crate) resp_forward: bool,
     /// Exit after the load.
     pub(crate) once: bool,
     /// How long the load lasts, seconds; 0: no load.
@@ -67,6 +69,7 @@ impl Default for Options {
             resp_port: None,
             smp: 1,
             groups: None,
+            resp_forward: false,
             once: false,
             duration_s: 5,
             in_flight: 256,
@@ -97,6 +100,7 @@ impl Options {
             resp_port: port("resp-port")?,
             smp: number("smp"),
             groups: matches.get_one("groups").copied(),
+            resp_forward: matches.get_flag("resp-forward"),
             once: matches.get_flag("once"),
             duration_s: number("duration"),
             in_flight: number("in-flight"),

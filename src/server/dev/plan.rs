@@ -59,6 +59,12 @@ fn read(folder: &Path, id: NodeId, options: &Options) -> Result<Plan, Failure> {
             "{path} was made for --groups {groups}: give that, or another --dir"
         )));
     }
+    if options.resp_forward && !config.resp_forward {
+        let path = path.display();
+        return Err(Failure::usage(format!(
+            "{path} was made without --resp-forward: set resp.forward there, or give another --dir"
+        )));
+    }
     let admin = config.admin_addr.ok_or_else(|| {
         Failure::usage(format!("{}: network.admin_addr is needed here", path.display()))
     })?;
@@ -124,17 +130,17 @@ fn file_text(
     node: &NodeInfo,
     (admin, resp): (&str, &str),
     nodes: &[NodeInfo],
-    &Options { smp, groups, .. }: &Options,
+    &Options { smp, groups, resp_forward, .. }: &Options,
     memory: u64,
 ) -> String {
     // Said, they need not ask each other for it.
-    let groups = groups.unwrap_or(smp * nodes.len() as u64);
+    let groups = groups.unwrap_or(if resp_forward { 1 } else { smp * nodes.len() as u64 });
     let data_dir = toml::Value::String(folder.join(node.id.to_string()).display().to_string());
     format!(
         "# Written by `sunstar dev`.\n\
          [node]\nid = \"{}\"\ndata_dir = {data_dir}\n\n\
          [network]\nclient_addr = \"{}\"\npeer_addr = \"{}\"\nadmin_addr = \"{admin}\"\n\n\
-         [resp]\naddr = \"{resp}\"\n\n\
+         [resp]\naddr = \"{resp}\"\nforward = {resp_forward}\n\n\
          [cluster]\nname = \"dev\"\ninitial_nodes = \"{}\"\ngroups = {groups}\n\n\
          [security]\nprotected_mode = true\n\n\
          [reactor]\nsmp = {smp}\noverprovisioned = true\nmemory = \"{}\"\n",
@@ -165,6 +171,14 @@ mod tests {
         let elsewhere = Options { base_port: Some(30_000), ..options(2) };
         let again = plan(folder.path(), &elsewhere).expect("read");
         assert_eq!(again[0].client_address, first[0].client_address);
+    }
+
+    #[test]
+    fn a_forwarding_cluster_has_one_group() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let with =
+            |groups| plan(folder.path(), &Options { groups, resp_forward: true, ..options(1) });
+        assert!(with(None).is_ok() && with(Some(1)).is_ok() && with(Some(3)).is_err());
     }
 
     #[test]
