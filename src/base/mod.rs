@@ -16,6 +16,7 @@ pub mod decimal;
 pub mod float;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod glob;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod grants;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod hex_dump;
@@ -27,6 +28,7 @@ mod planted;
 pub mod runs;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod scope;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod signature;
 pub mod slot;
 #[cfg_attr(not(clippy), doc(hidden))]

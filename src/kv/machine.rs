@@ -137,6 +137,7 @@ impl Machine {
         let clock = timestamp.max(applied.clock);
         self.applied = Applied { index, term, timestamp, clock, ..applied };
         self.tables.served.clear();
+        self.tables.overruns.clear();
         self.tables.set_moment(self.applied.moment(self.group));
         self.tables.remove_due(DUE_PER_ENTRY);
     }

@@ -141,6 +141,8 @@ pub(super) struct SlotTables {
     pub(super) expired: u64,
     /// The token and reply of each waiter that the current entry has served. No part of the state.
     pub(super) served: Vec<(u64, Vec<u8>)>,
+    /// Hashes of the scripts that have exceeded a limit in the current entry. No part of the state.
+    pub(super) overruns: Vec<u64>,
     /// Random numbers drawn by reads, so that two at the same entry differ. No part of the state.
     pub(super) draws: Cell<u64>,
 }
@@ -166,6 +168,7 @@ impl SlotTables {
             lookups: Cell::default(),
             expired: 0,
             served: Vec::new(),
+            overruns: Vec::new(),
             draws: Cell::default(),
         }
     }

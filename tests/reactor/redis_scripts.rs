@@ -1,7 +1,13 @@
 //! Scripts and functions through a gateway. `sunstar-lua` tests the language.
 
+use std::rc::Rc;
+
+use sunstar::acl::{Edit, Guard, Policy};
+use sunstar::base::{Freshness, UserTable};
+use sunstar::resp::catalogue;
+
 use super::front_door::Door;
-use super::redis_databases::play;
+use super::redis_databases::{play, with_keys};
 
 /// Of `return 1` and `return 2`.
 const ONE: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
@@ -73,4 +79,26 @@ fn a_script_inside_once_runs_once() {
     let (_, session) = opened.split_once(' ').expect("a string");
     let once = format!(r#"ONCE $a {session} 1 EVAL "return redis.call('incr', KEYS[1])" 1 $a"#);
     play(&mut door, &format!("1 SELECT 2; {once}; {once}; GET $a => +OK :1 :1 $1 1"));
+}
+
+#[test]
+fn a_script_is_bound_by_the_rights_of_its_user() {
+    let mut door = Door::new(3, true);
+    let mut guard = Guard::new(Policy::default(), Freshness::Current);
+    let rules = with_keys(&door, "on >pw ~$a &news +@all -@keyspace");
+    let edit = Edit::Set(b"u".to_vec(), rules.split(' ').map(Vec::from).collect());
+    let (bytes, _) = guard.users().edited(&edit, catalogue, [1; 32]).expect("valid rules");
+    guard.update(&UserTable { version: 1, bytes }, Freshness::Current);
+    door.gateway.follow_guard(&Rc::new(guard.into()));
+    let eval = r#"EVAL "return redis.pcall(unpack(ARGV))" 1"#;
+    let lines = format!(
+        "1 AUTH u pw; MULTI; {eval} $a incr $a; {eval} $a publish news x; EXEC => +OK +OK *2 :1 :0
+         1 {eval} $b get $a => -NOPERM No permissions to access a key
+         1 {eval} $a get $b => -ERR ACL failure in script: No permissions to access a key
+         1 {eval} $a publish other x => -ERR ACL failure in script: No permissions to access a channel
+         1 {eval} $a object encoding $a => -ERR ACL failure in script: User u has no permissions…
+         1 {eval} $a flushall => -ERR ACL failure in script: User u has no permissions…
+         2 {eval} $a del $a $b => :1"
+    );
+    play(&mut door, &lines);
 }

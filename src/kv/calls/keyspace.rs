@@ -338,6 +338,11 @@ impl<'a> Keyspace<'a> {
         }
     }
 
+    /// Whether the call is part of an entry, and so runs on every replica.
+    pub(super) const fn is_in_entry(&self) -> bool {
+        matches!(self.tables, Tables::Write(_))
+    }
+
     /// All that is held.
     pub(super) fn tables(&self) -> &SlotTables {
         match &self.tables {

@@ -10,10 +10,11 @@ use sunstar_base::grants::Grants;
 use sunstar_lua::Invocation;
 
 use self::host::Host;
-use super::failure::{Failure, SYNTAX};
+use super::failure::{Failure, SYNTAX, fixed};
 use super::keyspace::Keyspace;
 use super::number;
 use super::reply::{ELEMENTS_BYTES_MAX, Reply};
+use crate::content_hash;
 
 /// `RUN` and `RUN_RO`, with `flags grants function source numkeys key* arg*`.
 pub(super) fn run(
@@ -26,6 +27,11 @@ pub(super) fn run(
     };
     let count = number::natural(count).and_then(|count| usize::try_from(count).ok());
     let (keys, args) = count.and_then(|count| rest.split_at_checked(count)).ok_or(SYNTAX)?;
+    let identity = || content_hash::of_bytes(content_hash::of_bytes(0, function), source);
+    let overruns = if space.is_in_entry() { &space.tables().overruns[..] } else { &[] };
+    if !overruns.is_empty() && overruns.contains(&identity()) {
+        return Err(fixed("ERR not executed: the same script has just exceeded a limit"));
+    }
     let invocation = Invocation {
         source,
         function: (!function.is_empty()).then_some(function),
@@ -38,6 +44,11 @@ pub(super) fn run(
     space.scope.is_across = true;
     let grants = (!grants.is_empty()).then(|| Grants::read(grants));
     let mut host = Host { space, grants, may_write: name == b"RUN" };
-    reply.encoded(&sunstar_lua::run(&invocation, &mut host));
+    let result = sunstar_lua::run(&invocation, &mut host);
+    // A pipeline of a script that loops would otherwise stop every replica for minutes.
+    if result.starts_with(b"-ERR Script exceeded") && space.is_in_entry() {
+        space.tables_mut().overruns.push(identity());
+    }
+    reply.encoded(&result);
     reply.check()
 }

@@ -69,3 +69,14 @@ fn scripts_of_eval_are_evicted_and_loaded_ones_are_not() {
     );
     assert_eq!(host.read(&format!("REGISTRY_RO SOURCE {kept}")).1, "$4 kept");
 }
+
+#[test]
+fn a_script_exceeds_its_limits_once_per_entry() {
+    let mut host = Host::new();
+    let greedy = call_of(["RUN", "", "", "", "redis.call('incr', 'n') string.rep('x', 1e9)", "0"]);
+    let other = call_of(["RUN", "", "", "", "return redis.call('get', 'n')", "0"]);
+    for runs in ["1", "2"] {
+        let reply = host.call(&[&b"EXEC"[..], b"0", &greedy, &greedy, &other]);
+        assert!(reply.ends_with(&format!("has just exceeded a limit $1 {runs}")), "{reply}");
+    }
+}
