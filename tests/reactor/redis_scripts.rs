@@ -28,6 +28,7 @@ fn scripts_use_the_keys_of_one_group() {
            1 EVAL "return redis.call('flushslot')" 0 => -ERR Unknown Redis command…
            1 EVAL "return redis.call('exec', 0)" 0 => -ERR This Redis command is not allowed…
            1 EVAL "return {ok = 'WAITING 1 9000'}" 0 => +WAITING 1 9000
+           1 SADD $z b a; EVAL "return redis.call('sort', '$z', 'by', '_')" 1 $z => :2 *2 $1 a $1 b
            2 BLPOP $a 0 =>
            1 EVAL "redis.call('rpush', '$a', 'x') return redis.call('llen', '$a')" 1 $b => :1
            2 => *2 $1 $a $1 x"#,

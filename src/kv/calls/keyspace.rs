@@ -23,6 +23,8 @@ pub(super) struct Keyspace<'a> {
     pub(super) slot: Slot,
     pub(super) scope: Scope,
     pub(super) origin: Origin,
+    /// Whether a script runs the current command.
+    pub(super) is_scripted: bool,
     /// Whether a blocking command may wait.
     pub(super) attempt: Attempt,
     /// Collections that this call has created, with their databases, and that somebody may wait for.
@@ -65,6 +67,7 @@ impl<'a> Keyspace<'a> {
             slot,
             scope: Scope::of(0),
             origin,
+            is_scripted: false,
             attempt: Attempt::Only,
             created: VecDeque::new(),
             draws: Cell::new(0),

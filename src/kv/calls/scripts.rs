@@ -43,8 +43,10 @@ pub(super) fn run(
     // As in Redis Cluster, a script may use keys that it did not declare if they are here.
     space.scope.is_across = true;
     let grants = (!grants.is_empty()).then(|| Grants::read(grants));
+    space.is_scripted = true;
     let mut host = Host { space, grants, may_write: name == b"RUN" };
     let result = sunstar_lua::run(&invocation, &mut host);
+    space.is_scripted = false;
     // A pipeline of a script that loops would otherwise stop every replica for minutes.
     if result.starts_with(b"-ERR Script exceeded") && space.is_in_entry() {
         space.tables_mut().overruns.push(identity());

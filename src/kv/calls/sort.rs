@@ -35,7 +35,10 @@ pub(super) fn sort(
         Some(entry) => entry.collection().filter(|it| it.kind() != Kind::Hash).ok_or(WRONG_TYPE)?,
         None => Collection::new(Kind::List),
     };
-    if options.is_unsorted && source.kind() == Kind::Set && options.store.is_some() {
+    if options.is_unsorted
+        && source.kind() == Kind::Set
+        && (options.store.is_some() || space.is_scripted)
+    {
         (options.is_unsorted, options.alphabetic, options.by) = (false, true, None);
     }
     let chosen = options.choose(space, &source)?;
