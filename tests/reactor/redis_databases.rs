@@ -97,3 +97,12 @@ fn work_on_several_groups_is_split_by_slot() {
          1 RPUSH $a w; BRPOP $a $z 0; LLEN $z => *2 $1 $z $1 y +PONG :1 *2 $1 $a $1 w :1",
     );
 }
+
+#[test]
+fn commands_without_keys_wait_for_the_verdict_on_watched_keys() {
+    play(
+        &mut Door::new(1, false),
+        "1 WATCH $a; MULTI; PING; EXEC => +OK +OK *1 +PONG
+         1 WATCH $a; SET $a 1; MULTI; SELECT 1; PING; GET $a; EXEC; GET $a => +OK +OK +OK *-1 $1 1",
+    );
+}
