@@ -362,8 +362,7 @@ impl Restore {
         let name = Name::read(flags, reader.take(key_length as usize)?);
         let name = name.ok_or(RestoreError::BadKey(slot))?;
         let value = reader.take(value_length as usize)?;
-        let is_sound = flags & !(Name::FLAGS | flag::EXPIRES | Form::FLAGS) == 0
-            && version < VERSION_END
+        let is_sound = version < VERSION_END
             && expires == (expiry != 0)
             && (name.is_record || Slot::of_key(name.key) == slot);
         let mut cursor = self.tables.raw_cursor(slot, name);

@@ -1,6 +1,7 @@
 //! The records of clients that wait (`calls/blocking`), and what the machine's host needs to wake them.
 
 use sunstar_base::Slot;
+use sunstar_rdb::StreamId;
 
 use super::machine::Machine;
 use super::reader::{CutShort, Reader};
@@ -20,6 +21,8 @@ pub(super) struct Waiter {
     pub(super) leadership: u64,
     /// The lines that it stands in; none once it is served.
     pub(super) lines: Vec<u64>,
+    /// The IDs after which `XREAD` reads its streams. They keep what `$` meant when the wait began.
+    pub(super) positions: Vec<StreamId>,
     pub(super) call: Vec<u8>,
     /// Empty until it is served.
     pub(super) reply: Vec<u8>,
@@ -76,18 +79,22 @@ impl SlotTables {
 
 impl Waiter {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let [lines, call] = [self.lines.len(), self.call.len()].map(|count| count as u64);
-        let head = [self.deadline, self.lease, self.leadership, lines, call];
+        let [lines, positions, call] =
+            [self.lines.len(), self.positions.len(), self.call.len()].map(|count| count as u64);
+        let head = [self.deadline, self.lease, self.leadership, lines, positions, call];
         let words = head.iter().chain(&self.lines).flat_map(|word| word.to_le_bytes());
+        let words = words.chain(self.positions.iter().flat_map(|id| id.to_bytes()));
         [&words.collect::<Vec<_>>()[..], &self.call, &self.reply].concat()
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, CutShort> {
         let mut reader = Reader(bytes);
         let (deadline, lease, leadership) = (reader.word()?, reader.word()?, reader.word()?);
-        let (lines, call) = (reader.word()?, reader.word()?);
+        let (lines, positions, call) = (reader.word()?, reader.word()?, reader.word()?);
         let lines = (0..lines).map(|_| reader.word()).collect::<Result<_, _>>()?;
+        let positions = (0..positions).map(|_| reader.take(16).map(StreamId::from_bytes));
+        let positions = positions.collect::<Result<_, _>>()?;
         let call = reader.take(usize::try_from(call).map_err(|_| CutShort)?)?.to_vec();
-        Ok(Self { deadline, lease, leadership, lines, call, reply: reader.0.to_vec() })
+        Ok(Self { deadline, lease, leadership, lines, positions, call, reply: reader.0.to_vec() })
     }
 }

@@ -6,7 +6,7 @@ use sunstar_base::limits::VALUE_MAX;
 
 use crate::input::Input;
 use crate::writer::{push_length, push_string};
-use crate::{Error, Value, packed};
+use crate::{Error, Value, packed, stream};
 
 /// The type of a collection. The numbers are the codes of the encodings that are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,6 +19,9 @@ pub enum Type {
     Hash = 4,
     /// An element's value is its score, as a little-endian double.
     SortedSet = 5,
+    /// An element's name is an ID, and its value is its fields and their values, encoded like a call's arguments. The
+    /// first element is no entry: its name is the ID 0, and its value is the stream's last ID.
+    Stream = 15,
 }
 
 /// A sequence of elements. One that was read may be empty or repeat a name.
@@ -69,20 +72,28 @@ impl Collection {
         value.try_into().map_or(f64::NAN, f64::from_le_bytes)
     }
 
+    pub(crate) fn first_value_mut(&mut self) -> &mut [u8] {
+        let [name, value] = self.sizes[0];
+        &mut self.bytes[name..name + value]
+    }
+
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
+        if self.kind == Type::Stream {
+            return stream::write(self, out);
+        }
         push_length(out, self.sizes.len());
         for [name, value] in self.elements() {
             push_string(out, if self.kind == Type::List { value } else { name });
             match self.kind {
                 Type::Hash => push_string(out, value),
                 Type::SortedSet => out.extend_from_slice(value),
-                Type::List | Type::Set => {}
+                _ => {}
             }
         }
     }
 }
 
-/// The type that an encoding holds, if it is decoded.
+/// The type that an encoding holds, if it is decoded here.
 pub(crate) const fn type_of(code: u8) -> Option<Type> {
     Some(match code {
         1 | 10 | 14 | 18 => Type::List,
@@ -161,7 +172,7 @@ impl Builder {
             Type::List => collection.push(&[], text),
             Type::Set => collection.push(text, &[]),
             _ if self.name.is_none() => self.name = Some(text.to_vec()),
-            Type::Hash => collection.push(&self.name.take()?, text),
+            Type::Hash | Type::Stream => collection.push(&self.name.take()?, text),
             Type::SortedSet => self.push_score(str::from_utf8(text).ok()?.parse().ok()?)?,
         }
         Some(())

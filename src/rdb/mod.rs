@@ -17,12 +17,14 @@ mod input;
 mod packed;
 pub mod payload;
 mod reader;
+mod stream;
 mod value;
 mod writer;
 
 pub use collection::{Collection, Type};
 pub use error::Error;
 pub use reader::{Item, Reader, Record};
+pub use stream::StreamId;
 pub use value::{Kind, Value};
 pub use writer::Writer;
 

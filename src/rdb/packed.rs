@@ -41,11 +41,63 @@ pub(crate) fn listpack(bytes: &[u8], take: Take<'_>) -> Option<()> {
             0xF0 => string(word(bytes)?, bytes, take)?,
             first => integer(bytes, *[2, 3, 4, 8].get(usize::from(first - 0xF1))?, take)?,
         }
-        let size = before - bytes.len();
-        let width = [0, 128, 16_383, 2_097_151].partition_point(|&least| least <= size);
-        bytes.split_off(..width)?;
+        bytes.split_off(..width_of(before - bytes.len()))?;
     }
     Some(())
+}
+
+/// Bytes in which a listpack's entry repeats its size.
+fn width_of(size: usize) -> usize {
+    [0, 128, 16_383, 2_097_151].partition_point(|&least| least <= size)
+}
+
+/// A listpack that is being written.
+#[derive(Default)]
+pub(crate) struct Listpack {
+    entries: Vec<u8>,
+    /// The highest count stands for any higher one.
+    count: u16,
+}
+
+impl Listpack {
+    pub(crate) fn numbers(&mut self, numbers: &[u64]) {
+        for number in numbers {
+            let bytes = number.to_le_bytes();
+            match number {
+                ..0x80 => self.push(bytes[0], &[], &[]),
+                0x80..0x80_0000 => self.push(0xF2, &bytes[..3], &[]),
+                _ => self.push(0xF4, &bytes, &[]),
+            }
+        }
+    }
+
+    pub(crate) fn strings<'a>(&mut self, strings: impl Iterator<Item = &'a &'a [u8]>) {
+        for string in strings {
+            let length = string.len().to_le_bytes();
+            match string.len() {
+                ..0x40 => self.push(0x80 | length[0], &[], string),
+                _ => self.push(0xF0, &length[..4], string),
+            }
+        }
+    }
+
+    pub(crate) fn finish(self) -> Vec<u8> {
+        let size = 6 + self.entries.len() + END.len();
+        [&size.to_le_bytes()[..4], &self.count.to_le_bytes(), &self.entries, END].concat()
+    }
+
+    fn push(&mut self, tag: u8, number: &[u8], string: &[u8]) {
+        self.count = self.count.saturating_add(1);
+        self.entries.push(tag);
+        self.entries.extend_from_slice(number);
+        self.entries.extend_from_slice(string);
+        // Seven bits a byte, to be read backwards: all bytes but the first say that more come.
+        let (size, mut more) = (1 + number.len() + string.len(), 0);
+        for at in (0..width_of(size)).rev() {
+            self.entries.push((size >> (7 * at)).to_le_bytes()[0] | more);
+            more = 0x80;
+        }
+    }
 }
 
 /// A size, an offset, a count, and entries that each begin with the size of the one before.

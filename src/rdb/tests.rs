@@ -81,7 +81,7 @@ fn real_snapshots_give_their_values_and_name_all_else() {
         holding("zset:large", Type::SortedSet, &format!("a=1.5 {long}=inf")),
         holding("hash:small", Type::Hash, "a=1"),
         holding("hash:large", Type::Hash, &format!("a={long}")),
-        other("stream:a", "stream"),
+        other("stream:a", "stream with consumer groups"),
     ]);
     let traits = [(0, 3, false), (1, 3, false), (1, 0, true), (1, 3, true)];
     for (fixture, (libraries, database, fields_expire)) in FIXTURES.iter().zip(traits) {

@@ -5,7 +5,7 @@ use std::io::Read;
 
 use crate::collection::{self, Collection};
 use crate::input::Input;
-use crate::{Error, VALKEY_VERSION, code};
+use crate::{Error, VALKEY_VERSION, code, stream};
 use Field::{Bytes, Lengths, Repeated, Text};
 
 /// What a key holds.
@@ -13,7 +13,7 @@ use Field::{Bytes, Lengths, Repeated, Text};
 pub enum Value {
     /// A string, which includes counters and bitmaps.
     String(Vec<u8>),
-    /// A hash, list, set or sorted set.
+    /// A hash, list, set, sorted set or stream.
     Collection(Collection),
     /// A string or an element above the limit for values. It was skipped.
     TooLarge,
@@ -21,7 +21,7 @@ pub enum Value {
     Unsupported(Kind),
 }
 
-/// The name of a type, as Redis' command `TYPE` gives it: `stream`, or a module's, such as `ReJSON-RL`.
+/// The name of a type, such as `stream with consumer groups`, or a module's `TYPE`, such as `ReJSON-RL`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Kind(pub String);
 
@@ -47,11 +47,6 @@ pub(crate) enum Field {
 const EXPIRING_HASH: &str = "hash with expiring fields";
 const MODULE: u8 = 7;
 const DATE: Field = Bytes(8);
-const STREAM_ID: Field = Bytes(16);
-const STREAM_NODES: Field = Repeated(&[Text, Text]);
-const PENDING: Field = Repeated(&[STREAM_ID, DATE, Lengths(1)]);
-const CONSUMERS: Field = Repeated(&[Text, DATE, Repeated(&[STREAM_ID])]);
-const ACTIVE_CONSUMERS: Field = Repeated(&[Text, DATE, DATE, Repeated(&[STREAM_ID])]);
 const EXPIRING_FIELDS: Field = Repeated(&[Lengths(1), Text, Text]);
 
 /// Reads a value whose type has this code in this version of the format.
@@ -66,6 +61,7 @@ pub(crate) fn read(
     }
     match code {
         code::STRING => Ok(input.string()?.map_or(Value::TooLarge, Value::String)),
+        15 | 19 | 21 => stream::read(input, code, size_max),
         MODULE => skip_module(input).map(Value::Unsupported),
         _ => {
             let (name, fields) = layout(code, version).ok_or(Error::UnknownType(code))?;
@@ -78,19 +74,6 @@ pub(crate) fn read(
 /// Type 6 is absent: only the module that wrote such a value, in a release candidate of Redis 4, knows its length.
 fn layout(code: u8, version: u16) -> Option<(&'static str, &'static [Field])> {
     Some(match code {
-        // Entries, counters and consumer groups.
-        15 => (
-            "stream",
-            &[STREAM_NODES, Lengths(3), Repeated(&[Text, Lengths(2), PENDING, CONSUMERS])],
-        ),
-        19 => (
-            "stream",
-            &[STREAM_NODES, Lengths(8), Repeated(&[Text, Lengths(3), PENDING, CONSUMERS])],
-        ),
-        21 => (
-            "stream",
-            &[STREAM_NODES, Lengths(8), Repeated(&[Text, Lengths(3), PENDING, ACTIVE_CONSUMERS])],
-        ),
         22 if version == VALKEY_VERSION => (EXPIRING_HASH, &[Repeated(&[Text, Text, DATE])]),
         _ if version == VALKEY_VERSION => return None,
         22 => (EXPIRING_HASH, &[EXPIRING_FIELDS]),

@@ -97,7 +97,13 @@ pub(crate) fn push_string(out: &mut Vec<u8>, text: &[u8]) {
 }
 
 pub(crate) fn push_length(out: &mut Vec<u8>, length: usize) {
-    let length = u32::try_from(length).expect("sizes and counts are far below four billion");
+    push_number(out, length as u64);
+}
+
+pub(crate) fn push_number(out: &mut Vec<u8>, number: u64) {
+    let Ok(length) = u32::try_from(number) else {
+        return out.extend([0x81].into_iter().chain(number.to_be_bytes()));
+    };
     match length.to_be_bytes() {
         [0, 0, 0, low @ ..0x40] => out.push(low),
         [0, 0, high @ ..0x40, low] => out.extend([0x40 | high, low]),

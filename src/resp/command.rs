@@ -162,6 +162,7 @@ fn locate(keys: &Keys, writer: &mut Writer<'_>) {
         Search::Keyword(word) => {
             step("begin_search", "keyword", Some(word), &[("startfrom", keys.first)]);
         }
+        Search::Streams => step("begin_search", "keyword", Some("STREAMS"), &[("startfrom", 1)]),
         Search::SortPatterns | Search::SortStore => step("begin_search", "unknown", None, &[]),
     }
     let last = if keys.last < 0 { keys.last } else { keys.last - keys.first };
@@ -169,6 +170,7 @@ fn locate(keys: &Keys, writer: &mut Writer<'_>) {
         Search::Range | Search::Keyword(_) => {
             ("range", &[("lastkey", last), ("keystep", keys.step.max(1)), ("limit", 0)])
         }
+        Search::Streams => ("range", &[("lastkey", -1), ("keystep", 1), ("limit", 2)]),
         Search::Counted => ("keynum", &[("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]),
         Search::SortPatterns | Search::SortStore => ("unknown", &[]),
     };

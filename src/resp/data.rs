@@ -41,7 +41,7 @@ impl Gateway {
         if let Some(moved) = self.moved(state, slot, way) {
             return self.reject(state, command, &moved);
         }
-        if native == Native::Blocking {
+        if native == Native::Blocking && may_wait(command, args) {
             let mut call = Vec::new();
             write_call(Scope::of(state.database), command, args, &mut call);
             return self.block(state, command, slot, call);
@@ -177,6 +177,11 @@ impl Gateway {
             self.pending[ticket] = Some(pending);
         }
     }
+}
+
+/// Whether a blocking command may wait. `XREAD` without `BLOCK` is a plain read, and needs no log entry.
+pub(super) fn may_wait(command: &Command, args: Args<'_>) -> bool {
+    !command.reads() || (1..args.len()).any(|at| args.is(at, "BLOCK"))
 }
 
 /// A command as a call: its name in upper case, and its arguments as they are.

@@ -18,7 +18,7 @@ use self::split::Split;
 pub(super) use self::split::Work;
 use super::answers::{elements_in, is_unknown_call};
 use super::connection::{Connection, Way};
-use super::data::write_call;
+use super::data::{may_wait, write_call};
 use super::errand::{EncodedErrand, Step, Steps};
 use super::gateway::Gateway;
 use super::keys::{self, CROSS_SLOT};
@@ -68,6 +68,7 @@ impl Gateway {
         write_call(Scope::of(state.database), command, args, &mut call);
         let work = Work::command(call, slots, command.reads());
         match native {
+            Native::Blocking if !may_wait(command, args) => self.spread(state, command, work),
             Native::Blocking if self.is_one_group(&work.slots) => {
                 self.block(state, command, work.slots[0], work.whole())
             }

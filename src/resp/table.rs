@@ -300,6 +300,7 @@ impl Called {
             "list" => categories.push("@list"),
             "set" => categories.push("@set"),
             "sorted-set" => categories.push("@sortedset"),
+            "stream" => categories.push("@stream"),
             "geo" => categories.push("@geo"),
             "hyperloglog" => categories.push("@hyperloglog"),
             "generic" => categories.push("@keyspace"),

@@ -27,6 +27,8 @@ const TIPS: &[(&str, &[&str])] = &[
             "spop",
             "srandmember",
             "sscan",
+            "xadd",
+            "xtrim",
             "zrandmember",
             "zscan",
             "lastsave",

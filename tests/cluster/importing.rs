@@ -54,8 +54,8 @@ fn only_sound_files_are_imported_and_an_export_comes_back() {
 
     let report =
         import(&cluster, FIXTURE, &["--merge", "--skip-unsupported", "--skipped-file=list"]);
-    let streams =
-        json!({"reason": "type stream", "count": 1, "changes": 0, "examples": ["\"stream:a\""]});
+    let reason = "type stream with consumer groups";
+    let streams = json!({"reason": reason, "count": 1, "changes": 0, "examples": ["\"stream:a\""]});
     assert_eq!((&report["keys"], &report["skipped"][1]), (&json!(14), &streams));
     assert_eq!(fs::read_to_string(cluster.directory().join("list")).unwrap().lines().count(), 5);
     assert_eq!(client.get(b"earlier").unwrap().value.unwrap(), b"1");

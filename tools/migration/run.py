@@ -215,7 +215,7 @@ def interruptions(lab, _):
 
 def unsupported(lab, _):
     redis, sunstar = lab.redis(), lab.sunstar()
-    redis.script(f"MSET kept 1 grows 1 sorted 1 moved 1; XADD log * a 1; SETRANGE large {MIB} x")
+    redis.script(f"MSET kept 1 grows 1 sorted 1 moved 1; XGROUP CREATE log g 0 MKSTREAM; SETRANGE large {MIB} x")
     redis.pipeline([["RPUSH", "list", "x" * (MIB + 1)], ["MSET", "", 1, "k" * 20_000, 1]])
     check(Import(lab, redis.url, sunstar, "--dry-run").end("--skip-unsupported")["keys"] == 4, "wrong count")
     job = Import(lab, redis.url, sunstar, "--skip-unsupported").caught_up()
@@ -224,7 +224,7 @@ def unsupported(lab, _):
     redis("MSET", "huge", "x" * 3 * MIB, "log", "now a string")
     fence([redis])
     found = {row["reason"]: (row["count"], row["changes"]) for row in job.end()["skipped"]}
-    check(found == {"type stream": (1, 1), "database 2": (0, 1),
+    check(found == {"type stream with consumer groups": (1, 1), "database 2": (0, 1),
                     "empty key": (1, 0), "key above 16 KiB": (1, 0), "value above 1 MiB": (2, 4)}, found)
     check(sorted(sunstar("KEYS", "*")) == [b"kept", b"log"], "an outdated value was kept")
     Import(lab, f"{redis.url}/2", sunstar, "--skip-unsupported", "--flush").end()
@@ -268,7 +268,7 @@ def payloads(lab, _):
             sunstar("RESTORE", key, 0, redis("DUMP", key))
             redis("RESTORE", "taken", 0, sunstar("DUMP", key), "REPLACE")
             check(collection(redis, key) == collection(sunstar, key) == collection(redis, "taken"), f"{key} changed")
-    redis.script(f"XADD log * a 1; SETRANGE large {MIB} x")
+    redis.script(f"XGROUP CREATE log g 0 MKSTREAM; SETRANGE large {MIB} x")
     errors = sunstar.pipeline([["RESTORE", key, 0, redis("DUMP", key)] for key in ("log", "large")])
     check("type stream" in str(errors[0]) and "exceeds" in str(errors[1]), errors)
 

@@ -1,6 +1,6 @@
 //! The signatures of the commands on collections, positions and estimates.
 
-use super::search::{COUNTED, SORT_PATTERNS, SORT_STORE, STORE, STORE_DISTANCES};
+use super::search::{COUNTED, SORT_PATTERNS, SORT_STORE, STORE, STORE_DISTANCES, STREAMS};
 use super::{Keys, Signature, row};
 
 pub(super) const ROWS: &[Signature] = &[
@@ -123,6 +123,7 @@ pub(super) const ROWS: &[Signature] = &[
         "write denyoom",
         &[Keys::one("RW access insert"), Keys { access: "RO access", first: 2, last: -1, step: 1 }],
     ),
+    row("pfselftest", 1, "admin", &[]),
     row("rpop", -2, "write fast", &[Keys::one("RW access delete")]),
     row(
         "rpoplpush",
@@ -180,6 +181,14 @@ pub(super) const ROWS: &[Signature] = &[
         "write denyoom",
         &[Keys::one("OW update"), Keys { access: "RO access", first: 2, last: -1, step: 1 }],
     ),
+    row("xadd", -5, "write denyoom fast", &[Keys::one("RW update")]),
+    row("xdel", -3, "write fast", &[Keys::one("RW delete")]),
+    row("xlen", 2, "readonly fast", &[Keys::one("RO")]),
+    row("xrange", -4, "readonly", &[Keys::one("RO access")]),
+    row("xread", -4, "readonly blocking movablekeys", &[Keys::movable("RO access", 1, STREAMS)]),
+    row("xrevrange", -4, "readonly", &[Keys::one("RO access")]),
+    row("xsetid", -3, "write denyoom fast", &[Keys::one("RW update")]),
+    row("xtrim", -4, "write", &[Keys::one("RW delete")]),
     row("zadd", -4, "write denyoom fast", &[Keys::one("RW update")]),
     row("zcard", 2, "readonly fast", &[Keys::one("RO")]),
     row("zcount", 4, "readonly fast", &[Keys::one("RO access")]),

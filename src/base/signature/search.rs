@@ -21,6 +21,8 @@ pub enum Search {
     SortPatterns,
     /// One follows the last `STORE` option of `SORT`.
     SortStore,
+    /// The first half of the arguments that follow `STREAMS`.
+    Streams,
 }
 
 // What stands for them in `Keys::step`.
@@ -29,6 +31,7 @@ pub(super) const STORE: i32 = -2;
 pub(super) const STORE_DISTANCES: i32 = -3;
 pub(super) const SORT_PATTERNS: i32 = -4;
 pub(super) const SORT_STORE: i32 = -5;
+pub(super) const STREAMS: i32 = -6;
 
 /// Options that are followed by arbitrary text, which must not be mistaken for an option.
 const WITH_TEXT: [&str; 4] = ["BY", "GET", "STORE", "STOREDIST"];
@@ -52,6 +55,7 @@ impl Keys {
             STORE_DISTANCES => Search::Keyword("STOREDIST"),
             SORT_PATTERNS => Search::SortPatterns,
             SORT_STORE => Search::SortStore,
+            STREAMS => Search::Streams,
             _ => Search::Range,
         }
     }
@@ -88,6 +92,11 @@ impl Keys {
                 let at = self.range(count).next()?;
                 let keys = usize::try_from(decimal::read(argument(at))?).ok()?;
                 return (keys < count - at).then(|| at + 1..at + 1 + keys);
+            }
+            Search::Streams => {
+                let first =
+                    1 + (1..count).find(|&at| argument(at).eq_ignore_ascii_case(b"STREAMS"))?;
+                return (count - first).is_multiple_of(2).then(|| first..first.midpoint(count));
             }
             Search::Keyword(keyword) => keyword,
             Search::SortStore => "STORE",

@@ -16,6 +16,7 @@
 use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::scope::Scope;
 use sunstar_base::{Mistake, SLOT_COUNT, Slot, makes};
+use sunstar_rdb::StreamId;
 
 use super::commands;
 use super::failure::{Failure, SYNTAX, fixed};
@@ -37,6 +38,9 @@ const COMMAND_MAX: usize = 64 << 10;
 /// Waiters for one key, at most: one entry may serve them all.
 const LINE_MAX: usize = 65_536;
 
+/// Every reader of a stream gets a copy of its entries. Beyond so many bytes, the others wait for their renewals.
+const COPIES_MAX: u64 = 16 << 20;
+
 /// Which execution of a blocking command this is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Attempt {
@@ -52,6 +56,7 @@ pub(super) enum Attempt {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Wait {
     lines: Vec<u64>,
+    positions: Vec<StreamId>,
     deadline: u64,
 }
 
@@ -59,8 +64,13 @@ impl Wait {
     pub(super) fn new(space: &Keyspace<'_>, kind: Kind, keys: &[&[u8]], deadline: u64) -> Self {
         Self {
             lines: keys.iter().map(|key| line_of(kind, space.scope.database, key)).collect(),
+            positions: Vec::new(),
             deadline,
         }
+    }
+
+    pub(super) fn after(self, positions: Vec<StreamId>) -> Self {
+        Self { positions, ..self }
     }
 }
 
@@ -101,7 +111,8 @@ fn start(
     command: &[&[u8]],
     reply: &mut Reply,
 ) -> Result<(), Failure> {
-    let Some(Wait { lines, deadline }) = run(space, command, Attempt::First, reply) else {
+    let Some(Wait { lines, positions, deadline }) = run(space, command, Attempt::First, reply)
+    else {
         return Ok(());
     };
     let call = call_of(command);
@@ -119,7 +130,7 @@ fn start(
             return Err(fixed("ERR too many clients wait for this key"));
         }
     }
-    wait(space, name, Waiter { deadline, lines, call, ..Waiter::default() }, reply);
+    wait(space, name, Waiter { deadline, lines, positions, call, ..Waiter::default() }, reply);
     Ok(())
 }
 
@@ -167,7 +178,9 @@ pub(super) fn serve(space: &mut Keyspace<'_>) {
 
 fn serve_key(space: &mut Keyspace<'_>, kind: Kind, key: &[u8]) {
     let (line, mut rank) = (line_of(kind, space.scope.database, key), 0);
-    while space.collection(key, kind).is_ok_and(|elements| !elements.is_empty())
+    let bytes_max = space.tables().bytes() + COPIES_MAX;
+    while (kind != Kind::Stream || space.tables().bytes() < bytes_max)
+        && space.collection(key, kind).is_ok_and(|elements| !elements.is_empty())
         && let Some((slot, name, waiter)) = waiter_at(space, line, rank)
     {
         space.within(slot, Scope::default(), |space| {
@@ -198,6 +211,7 @@ fn maybe_serve(space: &mut Keyspace<'_>, name: &[u8], mut waiter: Waiter) -> boo
 
 /// Returns whether the waiter's command has replied.
 fn retry(space: &mut Keyspace<'_>, waiter: &Waiter, attempt: Attempt, reply: &mut Reply) -> bool {
+    space.positions.clone_from(&waiter.positions);
     arguments_of(&waiter.call).is_some_and(|command| run(space, &command, attempt, reply).is_none())
 }
 

@@ -1,7 +1,7 @@
-//! What executes each command on hashes, lists, sets and sorted sets.
+//! What executes each command on hashes, lists, sets, sorted sets and streams.
 
 use super::commands::{Row, third};
-use super::{algebra, elements, hashes, lists, pops, ranges, sets, sort, sorted_sets};
+use super::{algebra, elements, hashes, lists, pops, ranges, sets, sort, sorted_sets, streams};
 
 /// By name.
 pub(super) const ROWS: &[Row] = &[
@@ -65,6 +65,14 @@ pub(super) const ROWS: &[Row] = &[
     third("SSCAN", elements::scan),
     third("SUNION", algebra::combine),
     third("SUNIONSTORE", algebra::combine),
+    third("XADD", streams::add),
+    third("XDEL", streams::delete),
+    third("XLEN", streams::reading::length),
+    third("XRANGE", streams::reading::range),
+    third("XREAD", streams::reading::read),
+    third("XREVRANGE", streams::reading::range),
+    third("XSETID", streams::set_id),
+    third("XTRIM", streams::trim),
     third("ZADD", sorted_sets::add),
     third("ZCARD", elements::length),
     third("ZCOUNT", ranges::count),

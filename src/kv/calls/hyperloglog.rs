@@ -17,6 +17,7 @@ pub(super) const ROWS: &[Row] = &[
     third("PFCOUNT", count),
     third("PFDEBUG", debug),
     third("PFMERGE", merge),
+    third("PFSELFTEST", self_test),
 ];
 
 /// Merging one sketch takes about as long as visiting so many elements of a collection.
@@ -75,6 +76,24 @@ fn debug(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<
         let bytes = sketch.encode();
         space.put_keeping(args[2], &bytes);
     }
+    Ok(())
+}
+
+/// `PFSELFTEST`: both encodings give the same estimates, within six standard errors.
+fn self_test(_: &mut Keyspace<'_>, _: &[&[u8]], reply: &mut Reply) -> Result<(), Failure> {
+    let (mut sparse, mut dense) = (Sketch::EMPTY, Sketch::EMPTY);
+    dense.make_dense();
+    for count in 1..=1_u32 << 16 {
+        sparse.add(&count.to_le_bytes());
+        dense.add(&count.to_le_bytes());
+        if count.is_power_of_two() {
+            let (estimate, count) = (dense.estimate(), i64::from(count));
+            if sparse.estimate() != estimate || (estimate - count).abs() > count / 20 + 1 {
+                return Err(worded(format!("TESTFAILED wrong estimate for {count} elements")));
+            }
+        }
+    }
+    reply.ok();
     Ok(())
 }
 

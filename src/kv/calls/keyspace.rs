@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::scope::Scope;
 use sunstar_base::{ClusterVersion, GroupId, SLOT_COUNT, Slot};
+use sunstar_rdb::StreamId;
 
 use super::blocking::Attempt;
 use super::failure::{Failure, WRONG_TYPE};
@@ -27,6 +28,8 @@ pub(super) struct Keyspace<'a> {
     pub(super) is_scripted: bool,
     /// Whether a blocking command may wait.
     pub(super) attempt: Attempt,
+    /// Those of the waiter whose command runs again; otherwise empty.
+    pub(super) positions: Vec<StreamId>,
     /// Collections that this call has created, with their databases, and that somebody may wait for.
     pub(super) created: VecDeque<(Kind, u8, Vec<u8>)>,
     /// Random numbers drawn by this call.
@@ -69,6 +72,7 @@ impl<'a> Keyspace<'a> {
             origin,
             is_scripted: false,
             attempt: Attempt::Only,
+            positions: Vec::new(),
             created: VecDeque::new(),
             draws: Cell::new(0),
         }
@@ -227,9 +231,13 @@ impl<'a> Keyspace<'a> {
         self.cursor(key).put_collection(collection, expiry);
     }
 
-    fn note_created(&mut self, key: &[u8], kind: Kind) {
+    /// Has the waiters of a key served after the call.
+    pub(super) fn note_created(&mut self, key: &[u8], kind: Kind) {
         if self.tables().slot_sums(self.slot_of(key)).0.marks > 0 {
-            self.created.push_back((kind, self.scope.database, key.to_vec()));
+            let note = (kind, self.scope.database, key.to_vec());
+            if self.created.back() != Some(&note) {
+                self.created.push_back(note);
+            }
         }
     }
 

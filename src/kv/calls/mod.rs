@@ -53,6 +53,7 @@ mod sets;
 mod slots;
 mod sort;
 mod sorted_sets;
+mod streams;
 mod strings;
 mod transaction;
 mod watch;

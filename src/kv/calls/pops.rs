@@ -185,7 +185,12 @@ fn deadline_of(timeout: &[u8], now: i64) -> Result<u64, Failure> {
     let seconds =
         float::read(timeout).ok_or(fixed("ERR timeout is not a float or out of range"))?;
     #[expect(clippy::cast_possible_truncation, reason = "it saturates, and then the sum overflows")]
-    match (seconds * 1_000.0).ceil() as i64 {
+    deadline_after((seconds * 1_000.0).ceil() as i64, now)
+}
+
+/// The same for a timeout in milliseconds.
+pub(super) fn deadline_after(millis: i64, now: i64) -> Result<u64, Failure> {
+    match millis {
         ..0 => Err(fixed("ERR timeout is negative")),
         0 => Ok(u64::MAX),
         // `now` is rounded down, and no wait may end early.

@@ -104,6 +104,12 @@ impl Reply {
         self.sized(b'%', pairs);
     }
 
+    /// The same, but each pair is an array in RESP2.
+    pub(super) fn nested_map(&mut self, pairs: usize) {
+        self.0.push(b'%');
+        self.sized(b'+', pairs);
+    }
+
     /// Begins a set of so many members.
     pub(super) fn set(&mut self, members: usize) {
         self.sized(b'~', members);

@@ -32,7 +32,10 @@ pub(super) fn sort(
 ) -> Result<(), Failure> {
     let mut options = Options::read(space, args)?;
     let source = match space.look_up(args[1]) {
-        Some(entry) => entry.collection().filter(|it| it.kind() != Kind::Hash).ok_or(WRONG_TYPE)?,
+        Some(entry) => entry
+            .collection()
+            .filter(|it| !matches!(it.kind(), Kind::Hash | Kind::Stream))
+            .ok_or(WRONG_TYPE)?,
         None => Collection::new(Kind::List),
     };
     if options.is_unsorted

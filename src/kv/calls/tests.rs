@@ -5,6 +5,7 @@ mod collections;
 mod recorded;
 mod scopes;
 mod scripts;
+mod streams;
 
 use std::collections::BTreeMap;
 

@@ -5,12 +5,15 @@
 //! | hash, set | a hash of the name, which is also the cursor of a scan | |
 //! | sorted set | the same | by score |
 //! | list | a label that ascends from head to tail | |
+//! | stream | the milliseconds of its ID | |
 //!
 //! Labels make a list a map like the others, so one sum hashes it and one walk finds its changes. They follow from
 //! the commands alone and are part of the state. Pushes leave gaps between them; an insertion that finds no gap
 //! spreads its neighbours out, as in order-maintenance structures.
 
 use std::ops::Range;
+
+use sunstar_rdb::StreamId;
 
 use super::garbage::Chute;
 use super::leaf::{Item, Key};
@@ -113,14 +116,14 @@ impl Large {
     pub(super) fn keep(&mut self, ranges: [Range<usize>; 2]) {
         let mut kept = Self::new(self.kind);
         for item in ranges.into_iter().flat_map(|ranks| self.ranked().items(ranks)) {
-            kept.put(if self.kind == Kind::List { item } else { named(item.into()) });
+            kept.put(if self.kind == Kind::List { item } else { named(self.kind, item.into()) });
         }
         *self = kept;
     }
 
     pub(super) fn remove_at(&mut self, mut rank: usize) {
         if self.kind == Kind::SortedSet {
-            rank = self.items.rank(key_of(self.by_score.at(rank).name));
+            rank = self.items.rank(key_of(self.kind, self.by_score.at(rank).name));
         }
         self.remove_item(rank);
     }
@@ -186,13 +189,16 @@ fn forget(item: Item<'_>, totals: &mut Totals, by_score: &mut Tree) {
     }
 }
 
-/// The order has 48 bits, so that clients whose numbers are doubles can hold a cursor.
-pub(super) fn key_of(name: &[u8]) -> Key<'_> {
-    (content_hash::of_bytes(NAME_SEED, name) >> 16, name)
+/// A hash has 48 bits, so that clients whose numbers are doubles can hold a cursor.
+pub(super) fn key_of(kind: Kind, name: &[u8]) -> Key<'_> {
+    match kind {
+        Kind::Stream => (StreamId::from_bytes(name).parts()[0], name),
+        _ => (content_hash::of_bytes(NAME_SEED, name) >> 16, name),
+    }
 }
 
-pub(super) fn named(Element { name, value }: Element<'_>) -> Item<'_> {
-    Item { order: key_of(name).0, name, value }
+pub(super) fn named(kind: Kind, Element { name, value }: Element<'_>) -> Item<'_> {
+    Item { order: key_of(kind, name).0, name, value }
 }
 
 fn scored(item: Item<'_>) -> Item<'_> {

@@ -1,6 +1,6 @@
-//! Hashes, lists, sets and sorted sets.
+//! Hashes, lists, sets, sorted sets and streams.
 //!
-//! All four are sequences of elements with a name, a value or both. A small collection is one run of bytes (`packed`),
+//! All five are sequences of elements with a name, a value or both. A small collection is one run of bytes (`packed`),
 //! which is stored and hashed like a string. A large one is a copy-on-write tree (`large`). Which of the two it is
 //! follows from the commands alone, and is part of the replicated state.
 
@@ -11,6 +11,7 @@ mod packed;
 mod parts;
 mod rdb;
 mod score;
+mod stream;
 mod tree;
 
 use std::borrow::Cow;
@@ -20,6 +21,7 @@ pub(crate) use garbage::{Chute, Garbage};
 pub(crate) use large::Large;
 use leaf::{Item, Key};
 pub(crate) use parts::{Form, PART_MAX, Progress, hash_under};
+pub(crate) use stream::Header;
 
 /// The type of a collection. The numbers are those of `schema/collections.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +30,7 @@ pub(crate) enum Kind {
     Set = 1,
     SortedSet = 2,
     Hash = 3,
+    Stream = 16,
 }
 
 /// A field and its value, a member and its score, a member alone, or a list's value alone.
@@ -58,7 +61,8 @@ enum Elements<'a> {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 4] = [Self::List, Self::Set, Self::SortedSet, Self::Hash];
+    /// Those that can be small, by number.
+    const PACKABLE: [Self; 4] = [Self::List, Self::Set, Self::SortedSet, Self::Hash];
 
     /// As `TYPE` reports it.
     pub(crate) const fn name(self) -> &'static str {
@@ -67,6 +71,7 @@ impl Kind {
             Self::Set => "set",
             Self::SortedSet => "zset",
             Self::Hash => "hash",
+            Self::Stream => "stream",
         }
     }
 }
@@ -141,6 +146,7 @@ impl<'a> Collection<'a> {
     /// The name of the encoding that Redis would use.
     pub(crate) fn encoding(&self) -> &'static str {
         match (&self.storage, self.kind) {
+            (_, Kind::Stream) => "stream",
             (Storage::Packed(set), Kind::Set) if packed::has_only_integers(set) => "intset",
             (Storage::Large(_), Kind::Set | Kind::Hash) => "hashtable",
             (Storage::Large(_), Kind::SortedSet) => "skiplist",
@@ -196,7 +202,9 @@ impl<'a> Collection<'a> {
             Storage::Packed(bytes) => {
                 packed::elements(self.kind, bytes).find(|it| it.name == name).map(|it| it.value)
             }
-            Storage::Large(large) => large.items.get(large::key_of(name)).map(|it| it.value),
+            Storage::Large(large) => {
+                large.items.get(large::key_of(self.kind, name)).map(|it| it.value)
+            }
         }
     }
 
@@ -273,7 +281,7 @@ impl Collection<'_> {
                 return old.is_none();
             }
         }
-        self.enlarge().put(large::named(new));
+        self.enlarge().put(large::named(kind, new));
         self.len() > before
     }
 
@@ -295,7 +303,7 @@ impl Collection<'_> {
                 let rank = packed::elements(self.kind, bytes).position(|it| it.name == name);
                 rank.inspect(|&rank| self.remove_range(rank..rank + 1)).is_some()
             }
-            Storage::Large(large) => large.to_mut().remove(large::key_of(name)),
+            Storage::Large(large) => large.to_mut().remove(large::key_of(self.kind, name)),
         };
         self.is_changed |= was_there;
         was_there
@@ -346,7 +354,7 @@ impl Collection<'_> {
             for element in packed::elements(self.kind, bytes) {
                 match self.kind {
                     Kind::List => large.insert(large.len(), element.value),
-                    _ => large.put(large::named(element)),
+                    _ => large.put(large::named(self.kind, element)),
                 }
             }
             self.storage = Storage::Large(Cow::Owned(large));

@@ -71,6 +71,7 @@ pub(super) fn has_room(kind: Kind, bytes: &[u8], new: Element<'_>) -> bool {
     let is_short = new.name.len().max(new.value.len()) <= STRING_MAX;
     let (fits, count_max) = match kind {
         Kind::List => (bytes.len() + new.value.len() <= LIST_BYTES_MAX, ELEMENTS_MAX),
+        Kind::Stream => return false,
         Kind::Hash => (is_short, ELEMENTS_MAX),
         Kind::Set if is_integer(new) && has_only_integers(bytes) => (true, ELEMENTS_MAX),
         Kind::Set | Kind::SortedSet => (is_short, MEMBERS_MAX),

@@ -9,7 +9,7 @@ use sunstar_base::{Mistake, makes};
 use super::large::{Large, hash_of, named};
 use super::leaf::Item;
 use super::packed::{self, Run};
-use super::{Kind, score};
+use super::{Kind, score, stream};
 use crate::content_hash;
 
 const PUT: u8 = 1;
@@ -42,7 +42,7 @@ pub(crate) struct Progress {
 
 impl Form {
     /// The bits that it takes of a record's flags.
-    pub(crate) const FLAGS: u8 = 0b11_1100;
+    pub(crate) const FLAGS: u8 = 0b111_1100;
 
     pub(crate) const fn flags(self) -> u8 {
         match self {
@@ -55,7 +55,11 @@ impl Form {
 
     /// The form of a value from outside, if the value is well-formed.
     pub(crate) fn checked(flags: u8, mut value: &[u8]) -> Option<Self> {
-        let kind = Kind::ALL[usize::from(flags >> 2 & 3)];
+        let kind = match flags & Self::FLAGS {
+            0x60 | 0x70 => Kind::Stream,
+            0x40.. => return None,
+            _ => Kind::PACKABLE[usize::from(flags >> 2 & 3)],
+        };
         let form = match flags & 0x30 {
             0 => return (flags & Self::FLAGS == 0).then_some(Self::String),
             0x10 => return packed::is_valid(kind, value).then_some(Self::Packed(kind)),
@@ -181,10 +185,11 @@ fn take_change<'a>(kind: Kind, part: &mut &'a [u8]) -> Option<(u8, Item<'a>)> {
     *part = run.rest;
     let item = match label.try_into() {
         Ok(label) => Item { order: u64::from_le_bytes(label), name: &[], value: element.value },
-        Err(_) => named(element),
+        Err(_) => named(kind, element),
     };
     let is_valid = matches!(change, PUT | REMOVE)
         && item.name.len().max(item.value.len()) <= VALUE_MAX
-        && (kind != Kind::SortedSet || score::is_valid(item.value));
+        && (kind != Kind::SortedSet || score::is_valid(item.value))
+        && (kind != Kind::Stream || change == REMOVE || stream::is_valid(element));
     is_valid.then_some((change, item))
 }

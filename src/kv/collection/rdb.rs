@@ -1,8 +1,8 @@
 //! Collections as Redis' serialization has them.
 
-use sunstar_rdb::{self as rdb, Type};
+use sunstar_rdb::{self as rdb, StreamId, Type};
 
-use super::{Collection, Kind};
+use super::{Collection, Header, Kind};
 
 impl Collection<'_> {
     pub(crate) fn to_rdb(&self) -> rdb::Collection {
@@ -11,8 +11,14 @@ impl Collection<'_> {
             Kind::Set => Type::Set,
             Kind::SortedSet => Type::SortedSet,
             Kind::Hash => Type::Hash,
+            Kind::Stream => Type::Stream,
         });
-        for element in self.iter() {
+        let mut ranks = 0..self.len();
+        if self.kind == Kind::Stream {
+            out.push(&StreamId::ZERO.to_bytes(), &self.header().last.to_bytes());
+            ranks = self.entries();
+        }
+        for element in self.range(ranks) {
             match self.kind {
                 Kind::SortedSet => out.push(element.name, &element.score().to_le_bytes()),
                 _ => out.push(element.name, element.value),
@@ -28,12 +34,17 @@ impl Collection<'_> {
             Type::Set => Kind::Set,
             Type::SortedSet => Kind::SortedSet,
             Type::Hash => Kind::Hash,
+            Type::Stream => Kind::Stream,
         });
         for [name, value] in source.elements() {
             match own.kind {
                 Kind::List => own.insert(own.len(), value),
                 Kind::SortedSet => own.set_score(name, rdb::Collection::score(value)),
-                Kind::Set | Kind::Hash => _ = own.put(name, value),
+                Kind::Stream if own.is_empty() => {
+                    let last = StreamId::from_bytes(value);
+                    own.set_header(Header { last, deleted: StreamId::ZERO });
+                }
+                Kind::Set | Kind::Hash | Kind::Stream => _ = own.put(name, value),
             }
         }
         (!own.is_empty() && own.len() == source.elements().len()).then_some(own)

@@ -168,4 +168,16 @@ pub(super) const LINES: &[(&str, &str)] = &[
         "destination numkeys key ... [WEIGHTS weight ...] [AGGREGATE <aggregate: SUM | MIN | \
          MAX>]",
     ),
+    (
+        "xadd",
+        "key [NOMKSTREAM] [trim: <strategy: MAXLEN | MINID> [operator] threshold [LIMIT count]] id \
+         <data: field value> ...",
+    ),
+    ("xdel", "key id ..."),
+    ("xlen", "key"),
+    ("xrange", "key start end [COUNT count]"),
+    ("xread", "[COUNT count] [BLOCK milliseconds] STREAMS <streams: key ... id ...>"),
+    ("xrevrange", "key end start [COUNT count]"),
+    ("xsetid", "key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]"),
+    ("xtrim", "key <strategy: MAXLEN | MINID> [operator] threshold [LIMIT count]"),
 ];

@@ -1,4 +1,4 @@
-//! Commands on hashes, lists, sets and sorted sets.
+//! Commands on hashes, lists, sets, sorted sets and streams.
 
 use super::Command;
 
@@ -95,4 +95,12 @@ pub(super) const ROWS: &[Command] = &[
     Command::call("zunionstore", "sorted-set", "2.0.0", "Stores a union."),
     Command::call("sort", "generic", "1.0.0", "Sorts a list, set or sorted set."),
     Command::call("sort_ro", "generic", "7.0.0", "SORT without STORE."),
+    Command::call("xadd", "stream", "5.0.0", "Appends an entry."),
+    Command::call("xdel", "stream", "5.0.0", "Removes entries."),
+    Command::call("xlen", "stream", "5.0.0", "Counts the entries."),
+    Command::call("xrange", "stream", "5.0.0", "Lists entries by ID."),
+    Command::call("xread", "stream", "5.0.0", "Reads or awaits newer entries.").blocking(),
+    Command::call("xrevrange", "stream", "5.0.0", "XRANGE, newest first."),
+    Command::call("xsetid", "stream", "5.0.0", "Sets the last ID."),
+    Command::call("xtrim", "stream", "5.0.0", "Removes the oldest entries."),
 ];

@@ -2,19 +2,17 @@
 
 use std::iter;
 
-use sunstar_rdb::{Collection, Type, payload};
+use sunstar_rdb::{Collection, StreamId, Type, payload};
 
 use crate::base::call::{call_of, push_argument};
 
 /// A call ends after so many bytes, so that no log entry holds the target's core up.
 const CALL_BYTES: usize = 256 << 10;
 
+type Calls<'a> = Box<dyn Iterator<Item = Vec<u8>> + 'a>;
+
 /// The calls that replace a key, to be made one after another. A small collection takes one.
-pub(super) fn calls<'a>(
-    key: &'a [u8],
-    value: &'a Collection,
-    expiry_ms: Option<i64>,
-) -> Box<dyn Iterator<Item = Vec<u8>> + 'a> {
+pub(super) fn calls<'a>(key: &'a [u8], value: &'a Collection, expiry_ms: Option<i64>) -> Calls<'a> {
     // A date of 0 would mean none.
     let date = expiry_ms.map_or(0, |date| date.max(1)).to_string();
     if (1..=CALL_BYTES).contains(&value.size()) {
@@ -33,15 +31,16 @@ pub(super) fn calls<'a>(
     Box::new(iter::once(call_of([b"DEL", key])).chain(additions(key, value)).chain(expire))
 }
 
-fn additions(key: &[u8], collection: &Collection) -> impl Iterator<Item = Vec<u8>> {
+fn additions<'a>(key: &'a [u8], collection: &'a Collection) -> Calls<'a> {
     let command = match collection.kind() {
         Type::List => "RPUSH",
         Type::Set => "SADD",
         Type::Hash => "HSET",
         Type::SortedSet => "ZADD",
+        Type::Stream => return Box::new(stream_additions(key, collection)),
     };
     let mut elements = collection.elements().peekable();
-    iter::from_fn(move || {
+    Box::new(iter::from_fn(move || {
         elements.peek()?;
         let mut call = call_of([command.as_bytes(), key]);
         while call.len() < CALL_BYTES
@@ -58,5 +57,25 @@ fn additions(key: &[u8], collection: &Collection) -> impl Iterator<Item = Vec<u8
             }
         }
         Some(call)
-    })
+    }))
+}
+
+/// `XADD` takes one entry, so many of them go into a transaction.
+fn stream_additions(key: &[u8], stream: &Collection) -> impl Iterator<Item = Vec<u8>> {
+    let command = move |name: &str, id| {
+        call_of([name.as_bytes(), key, StreamId::from_bytes(id).to_string().as_bytes()])
+    };
+    let mut entries = stream.elements().peekable();
+    let set_last = entries.next().map(|[_, last]| command("XSETID", last));
+    let transactions = iter::from_fn(move || {
+        entries.peek()?;
+        let mut call = call_of(["EXEC", "0"]);
+        while call.len() < CALL_BYTES
+            && let Some([id, fields]) = entries.next()
+        {
+            push_argument(&mut call, &[&command("XADD", id), fields].concat());
+        }
+        Some(call)
+    });
+    transactions.chain(set_last)
 }

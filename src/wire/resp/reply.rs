@@ -259,6 +259,9 @@ impl<'a> Converter<'a> {
             b',' | b'(' if resp2 => Writer::new(self.out, self.protocol).bulk(text),
             b'+' | b'-' | b':' | b',' | b'(' => self.copy(began),
             b'*' if text.starts_with(b"+") && depth < DEPTH_MAX => self.pairs(&text[1..], depth)?,
+            b'%' if text.starts_with(b"+") && depth < DEPTH_MAX => {
+                self.nested(&text[1..], depth)?;
+            }
             b'*' | b'~' | b'%' if depth < DEPTH_MAX => {
                 let count = decimal::read(text).and_then(|count| usize::try_from(count).ok());
                 let count = count.filter(|&count| count <= self.reply.len()).ok_or(wrong)?;
@@ -275,6 +278,19 @@ impl<'a> Converter<'a> {
             _ => return Err(wrong),
         }
         Ok(())
+    }
+
+    /// A map of `count` pairs, each of which is an array in RESP2.
+    fn nested(&mut self, count: &[u8], depth: usize) -> Result<(), MalformedReply> {
+        let count = decimal::read(count).ok_or(MalformedReply(self.at))?;
+        let (kind, pair): (_, &[u8]) =
+            if self.protocol == Protocol::Resp2 { (b'*', b"*2\r\n") } else { (b'%', b"") };
+        Writer::new(self.out, self.protocol).number(kind, count);
+        (0..count).try_for_each(|_| {
+            self.out.extend_from_slice(pair);
+            self.value(depth + 1)?;
+            self.value(depth + 1)
+        })
     }
 
     /// An array of `count` arrays of two.

@@ -24,9 +24,6 @@ const SHOWN_MAX: usize = 240;
 
 const CATEGORIES: [&str; 6] = ["hash", "list", "set", "sortedset", "geo", "hyperloglog"];
 
-/// It tests Redis' own code.
-const UNSERVED: &[u8] = b"pfselftest";
-
 struct Comparison<'a> {
     node: Connection,
     redis: Connection,
@@ -48,11 +45,8 @@ pub(crate) fn compare(
     for category in CATEGORIES {
         let listing = rules.lines(&format!("ACL CAT {category}"));
         let listed = ask(&mut both.redis, &listing)?;
-        let names = Parts::of(&listed[0]).values;
-        if !names.contains(&UNSERVED) {
-            both.run(&listing)?;
-        }
-        for name in names.into_iter().filter(|&name| name != UNSERVED) {
+        both.run(&listing)?;
+        for name in Parts::of(&listed[0]).values {
             both.run(&rules.lines(&format!("COMMAND INFO {}", name.escape_ascii())))?;
         }
     }

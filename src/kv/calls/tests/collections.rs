@@ -26,6 +26,7 @@ fn random_write(host: &mut Host, rng: &mut fastrand::Rng) {
     }
     let commands = "LPOP A 30;SPOP A 9;ZPOPMAX A 9;LINSERT A AFTER N x;LTRIM A 3 N;LSET A N y;LREM A 0 N;\
         RPOPLPUSH A B;HINCRBY A N 1;ZINCRBY A 0.1 N;ZREMRANGEBYSCORE A 50 N;SMOVE A B N;PEXPIRE A N;\
+        XADD A * f N;XADD A MAXLEN 3 * f N;XTRIM A MAXLEN 0;BLOCK START N XREAD BLOCK 99 STREAMS A $;\
         COPY A B;RENAME A B;ZUNIONSTORE A 1 B;SORT A STORE B;SETNX A N;BLOCK START N BRPOP A B 1;\
         MOVE A 1;IN 1 COPY A B DB 2;SWAPSLOTS 0 1;SWAPSLOTS 1 2;IN 2 FLUSHSLOT;IN 1 SET A N PX 90;REGISTRY KEEP N";
     let words = rng.choice(commands.split(';').collect::<Vec<_>>()).unwrap().split(' ');

@@ -25,6 +25,7 @@ fn places_are_stored_measured_and_found() {
 fn estimates_are_strings() {
     Host::new().script(
         "PFADD {t}p a b c => :1
+         PFSELFTEST => +OK
          PFADD {t}p c => :0
          PFADD {t}q c d => :1
          PFDEBUG DECODE {t}q => $32 Z:7292 v:1,1 Z:1143 v:1,1 Z:7947

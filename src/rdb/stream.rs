@@ -1,0 +1,223 @@
+//! Streams without consumer groups, written in the encoding of Redis 5.
+//!
+//! ```text
+//! stream:  (base ID, node)*   length   last ID   [more counters]   groups
+//! node:    a listpack of   live  deleted  n  field×n  0   entry*
+//! entry:   flags  ms − base  sequence − base   (value×n | m (field value)×m)   its number of texts
+//! ```
+
+use std::fmt;
+use std::io::Read;
+
+use sunstar_base::call::{arguments_of, call_of, push_argument};
+use sunstar_base::decimal;
+use sunstar_base::limits::VALUE_MAX;
+
+use crate::input::Input;
+use crate::packed::{self, Listpack};
+use crate::value::Field::{self, Bytes, Lengths, Repeated, Text};
+use crate::value::skip;
+use crate::writer::{push_length, push_number, push_string};
+use crate::{Collection, Error, Kind, Type, Value};
+
+/// The ID of a stream's entry: milliseconds in the upper half, and a sequence number in the lower.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StreamId(pub u128);
+
+impl StreamId {
+    /// `0-0`, which no entry has.
+    pub const ZERO: Self = Self(0);
+    /// The highest ID.
+    pub const MAX: Self = Self(u128::MAX);
+
+    /// The ID `ms-sequence`.
+    pub const fn new(ms: u64, sequence: u64) -> Self {
+        Self((ms as u128) << 64 | sequence as u128)
+    }
+
+    /// Its milliseconds and its sequence number.
+    #[expect(clippy::cast_possible_truncation, reason = "takes the lower half")]
+    pub const fn parts(self) -> [u64; 2] {
+        [(self.0 >> 64) as u64, self.0 as u64]
+    }
+
+    /// Bytes that sort as IDs do.
+    pub const fn to_bytes(self) -> [u8; 16] {
+        self.0.to_be_bytes()
+    }
+
+    /// The ID in the first 16 bytes; zero if there are fewer.
+    pub fn from_bytes(bytes: &[u8]) -> Self {
+        Self(bytes.first_chunk().map_or(0, |id| u128::from_be_bytes(*id)))
+    }
+}
+
+impl fmt::Display for StreamId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [ms, sequence] = self.parts();
+        write!(f, "{ms}-{sequence}")
+    }
+}
+
+// An entry's flags.
+const DELETED: u64 = 1;
+const SAME_FIELDS: u64 = 2;
+
+/// A node that is written ends after so many bytes. One that is read has room for any entry that fits a value.
+const NODE_BYTES: usize = 4 << 10;
+const NODE_BYTES_MAX: usize = 4 * VALUE_MAX;
+
+const INVALID: Error = Error::Invalid("stream");
+const DATE: Field = Bytes(8);
+const ID: Field = Bytes(16);
+const PENDING: Field = Repeated(&[ID, DATE, Lengths(1)]);
+const CONSUMERS: Field = Repeated(&[Text, DATE, Repeated(&[ID])]);
+const ACTIVE_CONSUMERS: Field = Repeated(&[Text, DATE, DATE, Repeated(&[ID])]);
+
+/// Reads the encoding of code 15, 19 or 21.
+pub(crate) fn read(
+    input: &mut Input<impl Read>,
+    code: u8,
+    size_max: usize,
+) -> Result<Value, Error> {
+    let mut stream = Collection::new(Type::Stream);
+    stream.push(&[0; 16], &[0; 16]);
+    let mut decoder = Decoder { stream, top: StreamId::ZERO, size_max, is_too_large: false };
+    for _ in 0..input.length()? {
+        let base = input.string_within(16)?.filter(|id| id.len() == 16).ok_or(INVALID)?;
+        let limit = if decoder.is_too_large { 0 } else { NODE_BYTES_MAX };
+        match input.string_within(limit)? {
+            Some(node) => decoder.node(StreamId::from_bytes(&base), &node).ok_or(INVALID)?,
+            None => decoder.is_too_large = true,
+        }
+    }
+    let (length, last) = (input.length()?, StreamId::new(input.length()?, input.length()?));
+    if skip_groups(input, code)? > 0 {
+        return Ok(Value::Unsupported(Kind("stream with consumer groups".to_owned())));
+    }
+    let Decoder { mut stream, top, is_too_large: false, .. } = decoder else {
+        return Ok(Value::TooLarge);
+    };
+    if last < top || length != stream.elements().len() as u64 - 1 {
+        return Err(INVALID);
+    }
+    stream.first_value_mut().copy_from_slice(&last.to_bytes());
+    Ok(Value::Collection(stream))
+}
+
+/// Skips the groups and the counters that serve them, and returns how many groups there are.
+fn skip_groups(input: &mut Input<impl Read>, code: u8) -> Result<u64, Error> {
+    let (counters, group) = match code {
+        15 => (0, [Text, Lengths(2), PENDING, CONSUMERS]),
+        19 => (5, [Text, Lengths(3), PENDING, CONSUMERS]),
+        _ => (5, [Text, Lengths(3), PENDING, ACTIVE_CONSUMERS]),
+    };
+    skip(input, &[Lengths(counters)])?;
+    let groups = input.length()?;
+    (0..groups).try_for_each(|_| skip(input, &group))?;
+    Ok(groups)
+}
+
+struct Decoder {
+    stream: Collection,
+    /// The ID of the last entry in `stream`.
+    top: StreamId,
+    size_max: usize,
+    /// Once it is, the rest is skipped.
+    is_too_large: bool,
+}
+
+impl Decoder {
+    fn node(&mut self, base: StreamId, node: &[u8]) -> Option<()> {
+        let mut flat = Vec::new();
+        packed::listpack(node, &mut |text| {
+            push_argument(&mut flat, text);
+            Some(())
+        })?;
+        let texts = arguments_of(&flat)?;
+        let (rest, [ms, sequence]) = (&mut texts.get(2..)?, base.parts());
+        let names = counted(rest, 1)?;
+        number(rest)?;
+        while !rest.is_empty() && !self.is_too_large {
+            let (flags, ms) = (number(rest)?, ms.wrapping_add(number(rest)?));
+            let id = StreamId::new(ms, sequence.wrapping_add(number(rest)?));
+            let fields: Vec<&[u8]> = if flags & SAME_FIELDS == 0 {
+                counted(rest, 2)?.to_vec()
+            } else {
+                let values = rest.split_off(..names.len())?;
+                names.iter().zip(values).flat_map(|(&name, &value)| [name, value]).collect()
+            };
+            number(rest)?;
+            if flags & DELETED == 0 {
+                self.entry(id, &call_of(fields))?;
+            }
+        }
+        // Nodes of deleted entries add nothing, and must not be expanded without end.
+        self.size_max = self.size_max.saturating_sub(node.len());
+        self.is_too_large |= self.size_max == 0;
+        Some(())
+    }
+
+    fn entry(&mut self, id: StreamId, fields: &[u8]) -> Option<()> {
+        self.top = (id > self.top && !fields.is_empty()).then_some(id)?;
+        self.stream.push(&id.to_bytes(), fields);
+        self.is_too_large = fields.len() > VALUE_MAX || self.stream.size() > self.size_max;
+        Some(())
+    }
+}
+
+fn number(texts: &mut &[&[u8]]) -> Option<u64> {
+    decimal::read(texts.split_off_first()?).map(i64::cast_unsigned)
+}
+
+/// A count, and `each` texts for each.
+fn counted<'a>(texts: &mut &'a [&'a [u8]], each: usize) -> Option<&'a [&'a [u8]]> {
+    let count = usize::try_from(number(texts)?).ok()?.checked_mul(each)?;
+    texts.split_off(..count)
+}
+
+pub(crate) fn write(stream: &Collection, out: &mut Vec<u8>) {
+    let mut entries = stream.elements();
+    let last = entries.next().map_or(StreamId::ZERO, |[_, last]| StreamId::from_bytes(last));
+    let (length, mut nodes, mut count) = (entries.len(), Vec::new(), 0);
+    while entries.len() > 0 {
+        let (mut node, mut size) = (Vec::new(), 0);
+        while size < NODE_BYTES
+            && let Some([id, fields]) = entries.next()
+        {
+            size += id.len() + fields.len();
+            node.push((StreamId::from_bytes(id), arguments_of(fields).unwrap_or_default()));
+        }
+        push_string(&mut nodes, &node[0].0.to_bytes());
+        push_string(&mut nodes, &node_of(&node));
+        count += 1;
+    }
+    push_length(out, count);
+    out.append(&mut nodes);
+    let ([ms, sequence], groups) = (last.parts(), 0);
+    for number in [length as u64, ms, sequence, groups] {
+        push_number(out, number);
+    }
+}
+
+fn node_of(entries: &[(StreamId, Vec<&[u8]>)]) -> Vec<u8> {
+    let ([base_ms, base_sequence], names) = (entries[0].0.parts(), entries[0].1.iter().step_by(2));
+    let mut node = Listpack::default();
+    node.numbers(&[entries.len() as u64, 0, names.len() as u64]);
+    node.strings(names.clone());
+    node.numbers(&[0]);
+    for (id, fields) in entries {
+        let ([ms, sequence], pairs) = (id.parts(), fields.len() as u64 / 2);
+        let (ms, sequence) = (ms.wrapping_sub(base_ms), sequence.wrapping_sub(base_sequence));
+        if fields.iter().step_by(2).eq(names.clone()) {
+            node.numbers(&[SAME_FIELDS, ms, sequence]);
+            node.strings(fields.iter().skip(1).step_by(2));
+            node.numbers(&[3 + pairs]);
+        } else {
+            node.numbers(&[0, ms, sequence, pairs]);
+            node.strings(fields.iter());
+            node.numbers(&[4 + 2 * pairs]);
+        }
+    }
+    node.finish()
+}
