@@ -77,7 +77,16 @@ fn tag(key: &[u8]) -> &[u8] {
 fn crc16(bytes: &[u8]) -> u16 {
     let (words, tail) = bytes.as_chunks();
     let crc = words.iter().copied().fold(0, crc16_word);
-    tail.iter().fold(crc, |crc, &byte| crc << 8 ^ after(0, byte ^ crc.to_be_bytes()[0]))
+    let [high, low] = crc.to_be_bytes();
+    // The tail is one step too, so that no lookup waits for the one before.
+    match *tail {
+        [] => crc,
+        [byte] => crc << 8 ^ after(0, byte ^ high),
+        [first, second, ref rest @ ..] => {
+            let head = after(rest.len() + 1, first ^ high) ^ after(rest.len(), second ^ low);
+            rest.iter().rev().enumerate().fold(head, |crc, (zeros, &byte)| crc ^ after(zeros, byte))
+        }
+    }
 }
 
 /// The checksum of what `crc` covers followed by eight bytes.

@@ -1,10 +1,9 @@
 //! What can be asked of the machine, and what it answers.
 
-use std::rc::Rc;
-
 use sunstar_base::{Index, Sequence, Slot};
 
 use super::ahead::Located;
+use super::session::ReplyBytes;
 
 /// A command's effect on one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -194,7 +193,7 @@ pub struct Answer {
     /// Whether this comes from the session's memory, the command having been executed before.
     pub repeated: bool,
     /// Call: what it was told, in RESP3; nothing unless the status is `Ok`.
-    pub reply: Option<Rc<[u8]>>,
+    pub reply: Option<ReplyBytes>,
 }
 
 impl Answer {

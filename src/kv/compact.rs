@@ -110,6 +110,11 @@ impl Compact {
         if let Self::Heap { large, .. } = self { large.as_deref() } else { None }
     }
 
+    #[inline]
+    pub(super) fn large_mut(&mut self) -> Option<&mut Large> {
+        if let Self::Heap { large, .. } = self { large.as_deref_mut() } else { None }
+    }
+
     pub(super) fn take_large(&mut self) -> Option<Large> {
         if let Self::Heap { large, .. } = self { large.take().map(|large| *large) } else { None }
     }

@@ -21,9 +21,7 @@ pub(super) fn of_bytes(seed: u64, bytes: &[u8]) -> u64 {
         state = fold(state ^ u64::from_le_bytes(word), WORD);
     }
     if !tail.is_empty() {
-        let mut last = [0; 8];
-        last[..tail.len()].copy_from_slice(tail);
-        state = fold(state ^ u64::from_le_bytes(last), WORD);
+        state = fold(state ^ word_of(tail), WORD);
     }
     fold(state ^ FINISH, LENGTH)
 }
@@ -56,9 +54,7 @@ pub(super) fn of_value_end(key: u64, value: &[u8], position: usize) -> u64 {
         place = place.wrapping_add(PLACE);
     }
     if !tail.is_empty() {
-        let mut last = [0; 8];
-        last[..tail.len()].copy_from_slice(tail);
-        sum = sum.wrapping_add(fold(place ^ u64::from_le_bytes(last), WORD));
+        sum = sum.wrapping_add(fold(place ^ word_of(tail), WORD));
     }
     sum
 }
@@ -84,6 +80,18 @@ pub(super) fn of_stamp(key: u64, version: u64, expiry: u64) -> u64 {
     if expiry == 0 { hash } else { hash.wrapping_add(fold(key ^ EXPIRY, expiry ^ WORD)) }
 }
 
+/// One to eight bytes as a little-endian word, by overlapping reads. Copying them into a word would call `memcpy`, and
+/// then stall on reading what was just written in parts.
+#[inline]
+fn word_of(bytes: &[u8]) -> u64 {
+    if let (Some(&low), Some(&high)) = (bytes.first_chunk(), bytes.last_chunk()) {
+        let half = |half| u64::from(u32::from_le_bytes(half));
+        return half(low) | half(high) << (8 * (bytes.len() - 4));
+    }
+    let byte = |at: usize| u64::from(bytes[at]) << (8 * at);
+    byte(0) | byte(bytes.len() / 2) | byte(bytes.len() - 1)
+}
+
 #[inline]
 fn fold(a: u64, b: u64) -> u64 {
     let (low, high) = a.carrying_mul(b, 0);
@@ -104,6 +112,15 @@ mod tests {
         assert_eq!(of_first(19), 3_560_663_780_393_249_036);
         assert_eq!(of_words(1, &[2, 3]), 10_763_595_839_679_664_797);
         assert_eq!(of_value(1, text), 10_008_202_055_879_059_329);
+    }
+
+    #[test]
+    fn a_short_word_is_filled_with_zeros() {
+        for length in 1..=8 {
+            let mut word = *b"sunstar!";
+            word[length..].fill(0);
+            assert_eq!(word_of(&word[..length]), u64::from_le_bytes(word));
+        }
     }
 
     #[test]

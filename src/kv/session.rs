@@ -6,7 +6,9 @@
 //!                      lowest              end of `results`
 //! ```
 
-use std::collections::{BTreeMap, VecDeque};
+mod reply_bytes;
+
+use std::collections::VecDeque;
 use std::rc::Rc;
 
 use sunstar_base::limits::{SESSION_WINDOW_MAX, SESSIONS_MAX};
@@ -14,6 +16,7 @@ use sunstar_base::{Index, Micros, Sequence, SessionId, WallTime};
 
 use super::command::{Answer, Place, SessionError, Status};
 use super::content_hash;
+pub(super) use reply_bytes::ReplyBytes;
 
 /// A session unused for longer than this, in log time, makes room when another one is opened.
 pub const SESSION_IDLE_MAX: Micros = Micros::from_secs(3_600);
@@ -73,8 +76,8 @@ pub(super) struct Session {
     results: VecDeque<Option<Remembered>>,
     /// The sum of the hashes of `results` and `replies`.
     results_hash: u64,
-    /// What the calls among them were told. Each belongs to a result.
-    replies: BTreeMap<Sequence, Rc<[u8]>>,
+    /// What the calls among them were told, by ascending sequence. Each belongs to a result.
+    replies: VecDeque<(Sequence, ReplyBytes)>,
     /// What `replies` costs, about: a function of content.
     replies_bytes: u64,
 }
@@ -89,7 +92,7 @@ impl Session {
             lowest,
             results: VecDeque::new(),
             results_hash: 0,
-            replies: BTreeMap::new(),
+            replies: VecDeque::new(),
             replies_bytes: 0,
         }
     }
@@ -117,8 +120,9 @@ impl Session {
     }
 
     /// What a call of this sequence was told.
-    pub(super) fn reply(&self, sequence: Sequence) -> Option<&Rc<[u8]>> {
-        self.replies.get(&sequence)
+    pub(super) fn reply(&self, sequence: Sequence) -> Option<&ReplyBytes> {
+        let at = self.replies.binary_search_by_key(&sequence, |&(its, _)| its).ok()?;
+        Some(&self.replies[at].1)
     }
 
     /// What its replies cost, about.
@@ -130,12 +134,16 @@ impl Session {
     ///
     /// # Panics
     /// If there is a reply already.
-    pub(super) fn remember_reply(&mut self, sequence: Sequence, reply: Rc<[u8]>) {
+    #[inline]
+    pub(super) fn remember_reply(&mut self, sequence: Sequence, reply: ReplyBytes) {
         let hash = self.reply_hash(sequence, &reply);
         self.results_hash = self.results_hash.wrapping_add(hash);
         self.replies_bytes += reply_cost(&reply);
-        let earlier = self.replies.insert(sequence, reply);
-        assert!(earlier.is_none(), "sequence {sequence} was told something twice");
+        if self.replies.back().is_none_or(|&(last, _)| last < sequence) {
+            return self.replies.push_back((sequence, reply));
+        }
+        let found = self.replies.binary_search_by_key(&sequence, |&(its, _)| its);
+        self.replies.insert(found.expect_err("a sequence has one reply"), (sequence, reply));
     }
 
     /// What is known of `sequence`.
@@ -179,11 +187,12 @@ impl Session {
         self.last_use = self.last_use.max(now);
         let passed = lowest_awaited.0.saturating_sub(self.lowest.0);
         let dropped = usize::try_from(passed).map_or(self.span(), |passed| passed.min(self.span()));
-        if dropped == self.span() && self.replies.is_empty() {
+        if dropped == self.span() {
             // Nothing is left to have a hash. So nobody need look at what is forgotten, which is in no cache by now;
             // and the next results come where the last ones were.
             self.results.clear();
-            self.results_hash = 0;
+            self.replies.clear();
+            (self.results_hash, self.replies_bytes) = (0, 0);
         }
         for offset in 0..dropped.min(self.span()) {
             let Some(Some(result)) = self.results.pop_front() else { continue };
@@ -191,17 +200,18 @@ impl Session {
             self.results_hash = self.results_hash.wrapping_sub(hash);
         }
         self.lowest = self.lowest.max(lowest_awaited);
-        while let Some((sequence, reply)) = self.replies.first_key_value()
+        while let Some((sequence, reply)) = self.replies.front()
             && *sequence < self.lowest
         {
             let hash = self.reply_hash(*sequence, reply);
             self.results_hash = self.results_hash.wrapping_sub(hash);
             self.replies_bytes -= reply_cost(reply);
-            self.replies.pop_first();
+            self.replies.pop_front();
         }
         // A burst's storage is not kept for ever.
         if self.results.capacity() > 1_024 && self.results.capacity() / 8 > self.span() {
             self.results.shrink_to(2 * self.span());
+            self.replies.shrink_to(2 * self.span());
         }
         dropped
     }
@@ -218,7 +228,7 @@ impl Session {
             let sequence = Sequence(self.lowest.0 + offset as u64);
             Some(self.result_hash(sequence, result.as_ref()?))
         });
-        let told = self.replies.iter().map(|(&sequence, reply)| self.reply_hash(sequence, reply));
+        let told = self.replies.iter().map(|(sequence, reply)| self.reply_hash(*sequence, reply));
         let head = self.content_hash().wrapping_sub(self.results_hash);
         hashes.chain(told).fold(head, u64::wrapping_add)
     }
@@ -285,15 +295,17 @@ impl Sums {
     }
 
     /// Has `session` remember a reply: see [`Session::remember_reply`].
+    #[inline]
     pub(super) fn remember_reply(
         &mut self,
         session: &mut Session,
         sequence: Sequence,
-        reply: Rc<[u8]>,
+        reply: ReplyBytes,
     ) {
-        self.subtract(session);
+        let before = session.results_hash;
+        self.replies += reply_cost(&reply);
         session.remember_reply(sequence, reply);
-        self.add(session);
+        self.hash = self.hash.wrapping_add(session.results_hash.wrapping_sub(before));
     }
 
     fn add(&mut self, session: &Session) {

@@ -164,6 +164,33 @@ const ROWS: &[Row] = &[
     own("WATCH", -2, "write", ALL, watch::watch).since(ClusterVersion::SECOND),
 ];
 
+/// A hash table of all rows, with linear probing and room to overflow at its end.
+static BY_NAME: [Option<&Row>; PLACES + 16] = {
+    let (mut places, mut table) = ([None; PLACES + 16], 0);
+    while table < TABLES.len() {
+        let mut rows = TABLES[table];
+        while let [row, rest @ ..] = rows {
+            let mut at = place_of(row.name.as_bytes());
+            while places[at].is_some() {
+                at += 1;
+            }
+            (places[at], rows) = (Some(row), rest);
+        }
+        table += 1;
+    }
+    places
+};
+
+const PLACES: usize = 1024;
+
+const fn place_of(mut name: &[u8]) -> usize {
+    let mut hash = 0_usize;
+    while let [byte, rest @ ..] = name {
+        (hash, name) = (hash.wrapping_mul(37).wrapping_add(*byte as usize), rest);
+    }
+    hash % PLACES
+}
+
 impl Row {
     const fn since(self, since: ClusterVersion) -> Self {
         Self { since, ..self }
@@ -180,9 +207,10 @@ impl Row {
     }
 
     fn of(name: &[u8]) -> Option<&'static Self> {
-        // Byte by byte, because most names differ in the first.
-        let order = |row: &Self| row.name.bytes().cmp(name.iter().copied());
-        TABLES.into_iter().find_map(|rows| rows.get(rows.binary_search_by(order).ok()?))
+        BY_NAME[place_of(name)..]
+            .iter()
+            .map_while(|row| *row)
+            .find(|row| row.name.as_bytes() == name)
     }
 
     /// A script may declare an empty key, which belongs to no slot.
@@ -291,7 +319,7 @@ mod tests {
     #[test]
     fn commands_are_found_by_their_names() {
         assert!(TABLES.iter().all(|rows| rows.is_sorted_by(|a, b| a.name < b.name)));
-        assert!(ROWS.iter().all(|row| Row::of(row.name.as_bytes()).is_some()));
+        assert!(TABLES.into_iter().flatten().all(|row| Row::of(row.name.as_bytes()).is_some()));
         assert!(Row::of(b"get").is_none() && Row::of(b"").is_none());
     }
 

@@ -106,6 +106,9 @@ pub(super) fn sample(
     if count >= len {
         return Ok((0..len).collect());
     }
+    if count == 1 {
+        return Ok(vec![space.draw(len)]);
+    }
     let mut swapped = BTreeMap::new();
     let pick = |step| {
         let (chosen, displaced) =

@@ -77,13 +77,14 @@ pub(super) fn execute(
     slot: Slot,
     call: &[u8],
     origin: Origin,
+    buffer: Vec<u8>,
 ) -> (Status, Vec<u8>) {
     if !tables.serves(slot) {
         return (Status::WrongSlot, Vec::new());
     }
     let mut space = Keyspace::write(tables, slot, origin);
     match arguments_of(call) {
-        Some(args) => carry_out(&mut space, &args),
+        Some(args) => carry_out(&mut space, &args, buffer),
         None => refused(&commands::MALFORMED),
     }
 }
@@ -100,11 +101,11 @@ pub(super) fn read(
     if !commands::reads(&args) {
         return (Status::UnknownCommand, Vec::new());
     }
-    carry_out(&mut Keyspace::read(tables, slot, origin), &args)
+    carry_out(&mut Keyspace::read(tables, slot, origin), &args, Vec::with_capacity(64))
 }
 
-fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]]) -> (Status, Vec<u8>) {
-    let mut reply = Reply::default();
+fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], buffer: Vec<u8>) -> (Status, Vec<u8>) {
+    let mut reply = Reply::reusing(buffer);
     // `BLOCK` has no row, so that no other call can contain it.
     let outcome = match args {
         [b"BLOCK", _, _, _, ..] if space.tables().moment().rules >= ClusterVersion::THIRD => {

@@ -71,7 +71,7 @@ impl Reply {
 
     /// A count of things in memory.
     pub(super) fn count(&mut self, count: usize) {
-        self.integer(i64::try_from(count).expect("as many as fit into memory"));
+        self.sized(b':', count);
     }
 
     /// Bytes.
@@ -158,6 +158,7 @@ impl Reply {
         }
     }
 
+    #[inline]
     fn line(&mut self, kind: u8, text: &[u8]) {
         self.0.push(kind);
         self.0.extend_from_slice(text);

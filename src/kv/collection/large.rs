@@ -11,7 +11,7 @@
 //! the commands alone and are part of the state. Pushes leave gaps between them; an insertion that finds no gap
 //! spreads its neighbours out, as in order-maintenance structures.
 
-use std::ops::Range;
+use std::ops::{Deref, Range};
 
 use sunstar_rdb::StreamId;
 
@@ -39,6 +39,13 @@ pub(crate) struct Large {
     by_score: Tree,
     totals: Totals,
     chute: Chute,
+}
+
+/// A large collection that a command reads, changes in its key, or has made.
+pub(crate) enum Held<'a> {
+    Shared(&'a Large),
+    InPlace(&'a mut Large),
+    Owned(Box<Large>),
 }
 
 /// Sums over `items`.
@@ -118,6 +125,7 @@ impl Large {
         for item in ranges.into_iter().flat_map(|ranks| self.ranked().items(ranks)) {
             kept.put(if self.kind == Kind::List { item } else { named(self.kind, item.into()) });
         }
+        kept.chute = self.chute.clone();
         *self = kept;
     }
 
@@ -143,6 +151,9 @@ impl Large {
                 None => reach = (reach * 2).max(1),
             }
         };
+        if window.is_empty() {
+            return self.put(Item { order: first, name: &[], value });
+        }
         let moved: Vec<Vec<u8>> =
             self.items.items(window.clone()).map(|it| it.value.into()).collect();
         window.clone().for_each(|_| self.remove_item(window.start));
@@ -171,6 +182,39 @@ impl Large {
             }
         };
         Some((first, LABEL_STEP))
+    }
+}
+
+impl Held<'_> {
+    #[inline]
+    pub(super) fn to_mut(&mut self) -> &mut Large {
+        match self {
+            Self::InPlace(large) => large,
+            Self::Owned(large) => large,
+            Self::Shared(_) => {
+                *self = self.clone();
+                self.to_mut()
+            }
+        }
+    }
+}
+
+impl Clone for Held<'_> {
+    fn clone(&self) -> Self {
+        Self::Owned(Box::new(Large::clone(self)))
+    }
+}
+
+impl Deref for Held<'_> {
+    type Target = Large;
+
+    #[inline]
+    fn deref(&self) -> &Large {
+        match self {
+            Self::Shared(large) => large,
+            Self::InPlace(large) => large,
+            Self::Owned(large) => large,
+        }
     }
 }
 

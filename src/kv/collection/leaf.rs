@@ -61,7 +61,12 @@ impl Leaf {
     /// Where the key is, or else where it belongs.
     pub(super) fn search(&self, (order, name): Key<'_>) -> Result<usize, usize> {
         let name_of = |cell: &Cell| &self.bytes[cell.start as usize..][..cell.name_size as usize];
-        self.cells.binary_search_by(|it| it.order.cmp(&order).then_with(|| name_of(it).cmp(name)))
+        match &self.cells[..] {
+            [first, ..] if order < first.order => Err(0),
+            [.., last] if order > last.order => Err(self.len()),
+            cells => cells
+                .binary_search_by(|it| it.order.cmp(&order).then_with(|| name_of(it).cmp(name))),
+        }
     }
 
     pub(super) fn insert(&mut self, at: usize, item: Item<'_>) {
@@ -74,7 +79,7 @@ impl Leaf {
         let (name, value) = self.bytes[start..start + size].split_at_mut(item.name.len());
         name.copy_from_slice(item.name);
         value.copy_from_slice(item.value);
-        self.cells[at..].iter_mut().for_each(|cell| cell.start += narrow(size));
+        self.shift(at, narrow(size));
         if self.len() == self.cells.capacity() {
             self.cells.reserve_exact(8);
         }
@@ -85,7 +90,7 @@ impl Leaf {
     pub(super) fn remove(&mut self, at: usize) {
         let size = self.bytes.drain(self.start(at)..self.start(at + 1)).len();
         self.cells.remove(at);
-        self.cells[at..].iter_mut().for_each(|cell| cell.start -= narrow(size));
+        self.shift(at, narrow(size).wrapping_neg());
         if size > BYTES_MAX {
             self.bytes.shrink_to_fit();
         }
@@ -112,6 +117,11 @@ impl Leaf {
         // Allocators do not give back what a small reduction leaves over.
         *self = Self { cells: self.cells[..at].into(), bytes: self.bytes[..self.start(at)].into() };
         Some(right)
+    }
+
+    /// Wraps, so that the loop has no overflow check and is unrolled.
+    fn shift(&mut self, from: usize, by: u32) {
+        self.cells[from..].iter_mut().for_each(|cell| cell.start = cell.start.wrapping_add(by));
     }
 
     #[inline]

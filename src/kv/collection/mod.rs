@@ -4,6 +4,7 @@
 //! which is stored and hashed like a string. A large one is a copy-on-write tree (`large`). Which of the two it is
 //! follows from the commands alone, and is part of the replicated state.
 
+mod digits;
 mod garbage;
 mod large;
 mod leaf;
@@ -18,7 +19,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 pub(crate) use garbage::{Chute, Garbage};
-pub(crate) use large::Large;
+pub(crate) use large::{Held, Large};
 use leaf::{Item, Key};
 pub(crate) use parts::{Form, PART_MAX, Progress, hash_under};
 pub(crate) use stream::Header;
@@ -52,7 +53,7 @@ pub(crate) struct Collection<'a> {
 #[derive(Clone)]
 pub(crate) enum Storage<'a> {
     Packed(Cow<'a, [u8]>),
-    Large(Cow<'a, Large>),
+    Large(Held<'a>),
 }
 
 enum Elements<'a> {
@@ -103,15 +104,30 @@ impl<'a> Collection<'a> {
         Self { kind, storage, is_changed: false }
     }
 
+    /// A small one, from the bytes that its key holds.
+    #[inline]
+    pub(crate) fn stored(kind: Kind, bytes: &'a [u8]) -> Self {
+        let bytes =
+            if digits::is_compressed(bytes) { digits::expand(bytes).into() } else { bytes.into() };
+        Self::of(kind, Storage::Packed(bytes))
+    }
+
+    /// What its key is to hold.
+    #[inline]
     pub(crate) fn into_storage(self) -> Storage<'a> {
-        self.storage
+        match self.storage {
+            Storage::Packed(set) if self.kind == Kind::Set && packed::has_only_integers(&set) => {
+                Storage::Packed(digits::compress(&set).into())
+            }
+            storage => storage,
+        }
     }
 
     /// Takes constant time if it is large.
     pub(crate) fn into_owned(self) -> Collection<'static> {
         let storage = match self.storage {
             Storage::Packed(bytes) => Storage::Packed(Cow::Owned(bytes.into_owned())),
-            Storage::Large(large) => Storage::Large(Cow::Owned(large.into_owned())),
+            Storage::Large(large) => Storage::Large(Held::Owned(Box::new(Large::clone(&large)))),
         };
         Collection::of(self.kind, storage)
     }
@@ -271,13 +287,15 @@ impl Collection<'_> {
         if let Storage::Packed(bytes) = &mut self.storage {
             let old = packed::elements(kind, bytes).position(|it| it.name == name);
             if let Some(rank) = old {
-                packed::splice(kind, bytes.to_mut(), rank..rank + 1, None);
+                if kind == Kind::Hash && value.len() <= packed::STRING_MAX {
+                    packed::splice(kind, bytes, rank..rank + 1, Some(new));
+                    return false;
+                }
+                packed::splice(kind, bytes, rank..rank + 1, None);
             }
             if packed::has_room(kind, bytes, new) {
-                let rank =
-                    if kind == Kind::Hash { old } else { packed::rank_for(kind, bytes, new) };
-                let rank = rank.unwrap_or(packed::len(bytes));
-                packed::splice(kind, bytes.to_mut(), rank..rank, Some(new));
+                let rank = packed::rank_for(kind, bytes, new).unwrap_or(packed::len(bytes));
+                packed::splice(kind, bytes, rank..rank, Some(new));
                 return old.is_none();
             }
         }
@@ -315,7 +333,7 @@ impl Collection<'_> {
         self.is_changed = true;
         match &mut self.storage {
             Storage::Packed(bytes) if packed::has_room(Kind::List, bytes, new) => {
-                packed::splice(Kind::List, bytes.to_mut(), rank..rank, Some(new));
+                packed::splice(Kind::List, bytes, rank..rank, Some(new));
             }
             _ => self.enlarge().insert(rank, value),
         }
@@ -326,7 +344,8 @@ impl Collection<'_> {
         let len = self.len();
         self.is_changed |= !ranks.is_empty();
         match &mut self.storage {
-            Storage::Packed(bytes) => packed::splice(self.kind, bytes.to_mut(), ranks, None),
+            _ if ranks.is_empty() => {}
+            Storage::Packed(bytes) => packed::splice(self.kind, bytes, ranks, None),
             Storage::Large(large) if ranks.len() > len / 2 => {
                 large.to_mut().keep([0..ranks.start, ranks.end..len]);
             }
@@ -357,7 +376,7 @@ impl Collection<'_> {
                     _ => large.put(large::named(self.kind, element)),
                 }
             }
-            self.storage = Storage::Large(Cow::Owned(large));
+            self.storage = Storage::Large(Held::Owned(Box::new(large)));
         }
         let Storage::Large(large) = &mut self.storage else { unreachable!("converted above") };
         large.to_mut()

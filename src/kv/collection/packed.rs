@@ -1,20 +1,21 @@
 //! A small collection: one run of bytes, searched from its beginning. Format: `schema/collections.md`.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use sunstar_base::decimal;
 use sunstar_base::limits::VALUE_MAX;
 
-use super::{Element, Kind, score};
+use super::{Element, Kind, digits, score};
 
 /// The count of elements, in two bytes.
-const HEADER: usize = 2;
+pub(super) const HEADER: usize = 2;
 pub(super) const EMPTY: &[u8] = &[0; HEADER];
 
 // The limits are Redis' defaults, so that small collections also keep their elements in the same order.
 pub(super) const ELEMENTS_MAX: usize = 512;
 const MEMBERS_MAX: usize = 128;
-const STRING_MAX: usize = 64;
+pub(super) const STRING_MAX: usize = 64;
 pub(super) const LIST_BYTES_MAX: usize = 8 << 10;
 
 /// Encoded elements. It ends early at a malformed one.
@@ -46,7 +47,7 @@ pub(super) fn elements(kind: Kind, bytes: &[u8]) -> Run<'_> {
 /// Replaces the elements of these ranks.
 pub(super) fn splice(
     kind: Kind,
-    bytes: &mut Vec<u8>,
+    bytes: &mut Cow<'_, [u8]>,
     ranks: Range<usize>,
     new: Option<Element<'_>>,
 ) {
@@ -56,14 +57,16 @@ pub(super) fn splice(
         run.by_ref().take(skipped).for_each(drop);
         bytes.len() - run.rest.len()
     });
-    bytes.drain(start..end);
+    let added = new.map_or(0, |it| it.name.len() + it.value.len() + 4);
+    let mut spliced = Vec::with_capacity(bytes.len() + added);
+    spliced.extend_from_slice(&bytes[..start]);
     if let Some(element) = new {
-        let tail = bytes.len() - start;
-        push(kind, element, bytes);
-        bytes[start..].rotate_left(tail);
+        push(kind, element, &mut spliced);
     }
+    spliced.extend_from_slice(&bytes[end..]);
     let count = u16::try_from(count).expect("at most ELEMENTS_MAX");
-    bytes[..HEADER].copy_from_slice(&count.to_le_bytes());
+    spliced[..HEADER].copy_from_slice(&count.to_le_bytes());
+    *bytes = Cow::Owned(spliced);
 }
 
 /// Whether the collection is still small with one more element.
@@ -102,6 +105,9 @@ fn is_integer(member: Element<'_>) -> bool {
 
 /// Whether bytes from outside are a collection that commands can rely on.
 pub(super) fn is_valid(kind: Kind, bytes: &[u8]) -> bool {
+    if digits::is_compressed(bytes) {
+        return kind == Kind::Set && is_valid(kind, &digits::expand(bytes));
+    }
     if !(HEADER..=VALUE_MAX / 2).contains(&bytes.len()) || !(1..=ELEMENTS_MAX).contains(&len(bytes))
     {
         return false;

@@ -17,9 +17,7 @@ impl Stored {
 }
 
 pub(super) fn read(value: &[u8]) -> f64 {
-    let mut bytes = [0; 8];
-    bytes[..value.len()].copy_from_slice(value);
-    f64::from_be_bytes(bytes)
+    f64::from_bits(value.iter().rfold(0, |bits, &byte| bits >> 8 | u64::from(byte) << 56))
 }
 
 pub(super) fn is_valid(value: &[u8]) -> bool {

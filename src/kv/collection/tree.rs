@@ -244,9 +244,14 @@ fn maybe_merge(children: &mut Vec<Child>, at: usize) -> bool {
 }
 
 fn child_for(children: &[Child], key: Key<'_>) -> usize {
-    children[1..].partition_point(|Child { bound, .. }| {
-        (bound.order, bound.name.as_deref().unwrap_or_default()) <= key
-    })
+    // Lists and streams grow at their ends.
+    match &children[1..] {
+        [first, ..] if key.0 < first.bound.order => 0,
+        [.., last] if key.0 > last.bound.order => children.len() - 1,
+        bounded => bounded.partition_point(|Child { bound, .. }| {
+            (bound.order, bound.name.as_deref().unwrap_or_default()) <= key
+        }),
+    }
 }
 
 /// The child with the item of `rank` among `count`, and its rank there. Counts from the nearer end.

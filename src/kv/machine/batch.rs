@@ -1,7 +1,5 @@
 //! Applying one session's commands exactly once: execute and remember, or answer from the session.
 
-use std::rc::Rc;
-
 use sunstar_base::limits::{CALL_REPLY_MAX, FRAME_REPLIES_MAX, SESSION_REPLIES_MAX};
 use sunstar_base::{ClusterVersion, GroupId, Index, Mistake, Sequence, SessionId, makes};
 
@@ -10,7 +8,7 @@ use crate::ahead::{AHEAD, Located, fetch};
 use crate::calls::{self, Origin};
 use crate::command::{Answer, Command, Operation, Place, SessionError, Status};
 use crate::execute::{execute, execute_at};
-use crate::session::{Recall, Remembered, Session, Sums};
+use crate::session::{Recall, Remembered, ReplyBytes, Session, Sums};
 use crate::slot_tables::SlotTables;
 
 /// Due keys that each command removes, beyond those that its entry does. A command sets one key, as a rule, so
@@ -33,6 +31,8 @@ pub struct Batch<'a> {
     replied: usize,
     /// A call had to be refused for want of room, so what follows it is not executed either.
     is_full: bool,
+    /// Storage that each call reuses for its reply.
+    buffer: Vec<u8>,
 }
 
 impl Machine {
@@ -49,7 +49,17 @@ impl Machine {
         let (Applied { index, timestamp, version, .. }, group) = (self.applied, self.group);
         let (session, sums) = self.sessions.begin_batch(session, lowest_awaited, timestamp)?;
         let tables = &mut self.tables;
-        Ok(Batch { tables, session, sums, index, group, version, replied: 0, is_full: false })
+        Ok(Batch {
+            tables,
+            session,
+            sums,
+            index,
+            group,
+            version,
+            replied: 0,
+            is_full: false,
+            buffer: Vec::new(),
+        })
     }
 }
 
@@ -135,8 +145,10 @@ impl Batch<'_> {
             _ if self.is_full => ((Status::WindowExceeded, 0), None),
             Operation::Call { slot, call } => {
                 let origin = Origin { group: self.group, place };
-                let (status, reply) = calls::execute(self.tables, slot, call, origin);
-                ((status, 0), (status == Status::Ok).then(|| Rc::<[u8]>::from(reply)))
+                let buffer = std::mem::take(&mut self.buffer);
+                let (status, reply) = calls::execute(self.tables, slot, call, origin, buffer);
+                self.buffer = reply;
+                ((status, 0), (status == Status::Ok).then(|| ReplyBytes::from(&self.buffer[..])))
             }
             _ => (execute_at(self.tables, &command.operation, at), None),
         };

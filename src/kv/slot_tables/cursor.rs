@@ -109,11 +109,15 @@ impl KeyCursor<'_> {
 
     /// Sets the key to a collection. An empty one removes it.
     pub(crate) fn put_collection(&mut self, collection: Collection<'_>, expiry: u64) {
+        self.put_collection_as(collection, Meta { version: self.tables.moment.version, expiry });
+    }
+
+    fn put_collection_as(&mut self, collection: Collection<'_>, meta: Meta) {
         if collection.is_empty() {
             return self.remove();
         }
-        let (version, chute) = (self.tables.moment.version, self.tables.discarded.chute());
-        self.rewrite(|entry| entry.set_collection(collection, Meta { version, expiry }, chute));
+        let chute = self.tables.discarded.chute();
+        self.rewrite(|entry| entry.set_collection(collection, meta, chute));
     }
 
     /// Gives a key that is there another expiry.
@@ -130,32 +134,35 @@ impl KeyCursor<'_> {
     /// Changes the key's collection, or a new one if it has none of this type. The expiry stays.
     pub(crate) fn edit<T>(&mut self, kind: Kind, edit: impl FnOnce(&mut Collection<'_>) -> T) -> T {
         let held = self.entry().filter(|entry| entry.kind() == Some(kind));
-        let before = held.map(|entry| whole(entry, self.hash));
-        let mut collection = before
-            .and_then(|_| self.entry_mut().take_collection())
-            .unwrap_or(Collection::new(kind));
+        let mut meta = held.map(Entry::meta).unwrap_or_default();
+        if held.is_none() || !makes(Mistake::EditKeepsVersion) {
+            meta.version = self.tables.moment.version;
+        }
+        if held.and_then(Entry::large).is_some() {
+            return self.edit_large(meta.version, edit);
+        }
+        let mut collection = held.and_then(Entry::collection).unwrap_or(Collection::new(kind));
         let result = edit(&mut collection);
-        match before {
-            Some(before) => self.put_back(collection, before),
-            None => self.put_collection(collection, 0),
+        if collection.is_changed() {
+            self.put_collection_as(collection.into_owned(), meta);
         }
         result
     }
 
-    fn put_back(&mut self, collection: Collection<'_>, before: Part) {
+    fn edit_large<T>(&mut self, version: u64, edit: impl FnOnce(&mut Collection<'_>) -> T) -> T {
+        let (hash, entry) = (self.hash, self.entry_mut());
+        let before = whole(entry, hash);
+        let mut collection = entry.large_mut().expect("it is large");
+        let result = edit(&mut collection);
         let (is_changed, is_empty) = (collection.is_changed(), collection.is_empty());
-        let (version, chute) = (self.tables.moment.version, self.tables.discarded.chute());
-        let entry = self.entry_mut();
-        entry.set_collection(collection, entry.meta(), chute);
         if is_changed {
-            if !makes(Mistake::EditKeepsVersion) {
-                entry.set_version(version);
-            }
+            entry.set_version(version);
             self.change(|entry, hash| (before, whole(entry, hash)));
         }
         if is_empty {
             self.remove();
         }
+        result
     }
 
     fn entry_mut(&mut self) -> &mut Entry {

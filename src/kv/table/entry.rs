@@ -4,7 +4,9 @@ use std::borrow::Cow;
 
 use sunstar_base::limits::DATABASES;
 
-use crate::collection::{Chute, Collection, Form, Kind, Large, Progress, Storage, hash_under};
+use crate::collection::{
+    Chute, Collection, Form, Held, Kind, Large, Progress, Storage, hash_under,
+};
 use crate::compact::Compact;
 use crate::{content_hash, marks};
 
@@ -164,25 +166,26 @@ impl Entry {
         self.bytes.large()
     }
 
+    #[inline]
     pub(crate) fn collection(&self) -> Option<Collection<'_>> {
-        let packed = || Storage::Packed(Cow::Borrowed(self.value()));
-        let storage = self.large().map_or_else(packed, |it| Storage::Large(Cow::Borrowed(it)));
-        Some(Collection::of(self.kind()?, storage))
+        Some(match self.large() {
+            Some(large) => Collection::of(large.kind(), Storage::Large(Held::Shared(large))),
+            None => Collection::stored(self.kind()?, self.value()),
+        })
     }
 
-    /// Takes its collection out, to change it without copying nodes. `set_collection` must follow.
-    pub(crate) fn take_collection(&mut self) -> Option<Collection<'static>> {
-        match self.bytes.take_large() {
-            Some(large) => Some(Collection::of(large.kind(), Storage::Large(Cow::Owned(large)))),
-            None => self.collection().map(Collection::into_owned),
-        }
+    /// Its large collection, to be changed where it is.
+    #[inline]
+    pub(crate) fn large_mut(&mut self) -> Option<Collection<'_>> {
+        let large = self.bytes.large_mut()?;
+        Some(Collection::of(large.kind(), Storage::Large(Held::InPlace(large))))
     }
 
     pub(crate) fn set_collection(&mut self, collection: Collection<'_>, meta: Meta, chute: Chute) {
         let kind = collection.kind();
         match collection.into_storage() {
             Storage::Packed(bytes) => self.set_typed(Some(kind), &bytes, meta),
-            Storage::Large(large) => self.set_large(large.into_owned(), meta, chute),
+            Storage::Large(large) => self.set_large(Large::clone(&large), meta, chute),
         }
     }
 
