@@ -249,7 +249,7 @@ impl Gateway {
         verdict: Verdict,
     ) {
         let Some(tracking) = &mut state.tracking else { return };
-        if let Some(called) = called.filter(|called| called.has("readonly")) {
+        if let Some(called) = called.filter(|it| it.has("readonly") || it.command.runs_script()) {
             keys::named_by(called.keys(), args).for_each(|(key, _)| tracking.name(key));
         }
         if state.transaction.is_some() {
