@@ -29,6 +29,7 @@ use node::Node;
 
 /// What was typed.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags of the command line")]
 pub(crate) struct Options {
     /// Where the nodes live; else a temporary folder.
     pub(crate) dir: Option<PathBuf>,
