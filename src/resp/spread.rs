@@ -7,8 +7,10 @@
 //!      one call for each slot (`split`), if the administrator allows it and the commands can be split
 //! ```
 
-mod polling;
+mod pops;
 mod split;
+
+use std::cell::Cell;
 
 use sunstar_base::Slot;
 use sunstar_base::scope::{SLOT_ELSEWHERE, Scope};
@@ -32,6 +34,8 @@ pub(super) struct Spreading {
     pub(super) is_strict: bool,
     /// A call across slots has been answered, so the cluster's version knows them.
     is_proven: bool,
+    /// The log has said what to do about `CROSSSLOT`. Libraries hide the reply, and expect its words.
+    has_warned: Cell<bool>,
 }
 
 /// Work on several slots.
@@ -98,7 +102,14 @@ impl Gateway {
         let (split, is_alone) = if self.is_one_group(&work.slots) {
             (None, !self.spreading.is_proven || self.view.map.groups.len() > 1)
         } else {
-            (Some(may_split.then(|| Split::of(&work))??), !work.watched.is_empty())
+            let split = may_split.then(|| Split::of(&work)).flatten();
+            if split.is_none() && !self.spreading.has_warned.replace(true) {
+                tracing::warn!(
+                    "a client gets CROSSSLOT because its keys are in several groups: give them the same {{tag}}, \
+                     or run the cluster with one group (docs/redis.md)"
+                );
+            }
+            (Some(split?), !work.watched.is_empty())
         };
         let way = if is_alone { Way::Node } else { way };
         Some(Spread {
