@@ -4,6 +4,13 @@ use sunstar_wire::resp::elements_of;
 
 use super::{Case, Fixture, Interpreter, SMALL, eval, invocation, show};
 
+#[test]
+fn a_command_takes_all_that_unpack_gives() {
+    let script =
+        "local a = {} for i = 1, 7999 do a[i] = i end redis.call('echo', 'x', unpack(a)) return #a";
+    assert!(eval(script).starts_with(":7999"), "{}", eval(script));
+}
+
 /// Each of these either never ends, or does far more than `SMALL` allows in few instructions.
 pub(super) const GREEDY: &[&str] = &[
     "while true do end",

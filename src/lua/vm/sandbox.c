@@ -72,7 +72,7 @@ static void settle(lua_State *L) {
 /* Calls dispatcher(number, ...) -> work, memory, status, ... and raises errors on Rust's behalf. */
 static int call_native(lua_State *L) {
   int arguments = lua_gettop(L);
-  if (arguments > VALUES_MAX) return luaL_error(L, "stack overflow (too many arguments)");
+  if (arguments > VALUES_MAX + MAXSTACK) return luaL_error(L, "stack overflow (too many arguments)");
   spend(50 + 10 * arguments);
   luaA_pushobject(L, &run.dispatcher);
   lua_insert(L, 1);
