@@ -235,7 +235,11 @@ fn named(args: Args<'_>) -> Result<Vec<(&[u8], &'static Keys)>, &'static str> {
         return Err("ERR Invalid number of arguments specified for command");
     }
     let keys: Vec<_> = keys::named_by(called.keys(), args.within(2)).collect();
-    if keys.is_empty() { Err("ERR Invalid arguments specified for command") } else { Ok(keys) }
+    // A script need not have keys.
+    if keys.is_empty() && !command.runs_script() {
+        return Err("ERR Invalid arguments specified for command");
+    }
+    Ok(keys)
 }
 
 fn get_keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
