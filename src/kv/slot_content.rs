@@ -1,7 +1,9 @@
 //! A slot outside any group, rebuilt from the pieces in a backup.
 
+use sunstar_base::limits::DATABASES;
 use sunstar_base::{Slot, WallTime};
 
+use super::calls::LIBRARIES;
 use super::collection::Chute;
 use super::export::SlotExport;
 use super::movement::SlotError;
@@ -101,6 +103,19 @@ impl SlotContent {
     /// How many keys clients have in it.
     pub fn key_count(&self) -> usize {
         self.table.entries().filter(|entry| !entry.is_record()).count()
+    }
+
+    /// The databases that have keys in it, in ascending order.
+    pub fn databases(&self) -> impl Iterator<Item = u8> {
+        let keys = self.table.entries().filter(|entry| !entry.is_record());
+        let stored = keys.fold(0_u16, |all, entry| all | 1 << entry.name().database);
+        let order = Order::of(&self.table);
+        (0..DATABASES).filter(move |&database| stored >> order.stored(database) & 1 == 1)
+    }
+
+    /// Whether it holds the cluster's function libraries, and there are any.
+    pub fn has_libraries(&self) -> bool {
+        self.table.named(Name::of_record(LIBRARIES)).is_some()
     }
 
     /// The keys of a database that hold collections, each with a copy of it and its expiry in the slot's time, or 0.

@@ -6,21 +6,30 @@ use sunstar_base::decimal;
 
 use crate::{CRC, Collection, Digest, code};
 
-/// Writes database 0 in version 9, which Redis 5 and later and every Valkey load. It buffers its output.
+/// Writes version 9, which Redis 5 and later and every Valkey load. It buffers its output.
 pub struct Writer<W> {
     sink: W,
     /// Of the bytes that have left `buffer`.
     digest: Digest,
     buffer: Vec<u8>,
+    database: u8,
 }
 
 const BUFFER_BYTES: usize = 256 << 10;
 
 impl<W: Write> Writer<W> {
-    /// Begins a snapshot.
+    /// Begins a snapshot, in database 0.
     pub fn new(sink: W) -> Self {
         let buffer = [&b"REDIS0009"[..], &[code::DATABASE, 0]].concat();
-        Self { sink, digest: CRC.digest(), buffer }
+        Self { sink, digest: CRC.digest(), buffer, database: 0 }
+    }
+
+    /// Puts the keys that follow into this database. Redis accepts any order.
+    pub fn select(&mut self, database: u8) {
+        if std::mem::replace(&mut self.database, database) != database {
+            self.buffer.push(code::DATABASE);
+            push_length(&mut self.buffer, database.into());
+        }
     }
 
     /// Adds a string, with its expiry in milliseconds since the Unix epoch. Redis refuses a file that repeats a key.

@@ -56,15 +56,18 @@ fn only_sound_files_are_imported_and_an_export_comes_back() {
         import(&cluster, FIXTURE, &["--merge", "--skip-unsupported", "--skipped-file=list"]);
     let reason = "type stream with consumer groups";
     let streams = json!({"reason": reason, "count": 1, "changes": 0, "examples": ["\"stream:a\""]});
-    assert_eq!((&report["keys"], &report["skipped"][1]), (&json!(14), &streams));
-    assert_eq!(fs::read_to_string(cluster.directory().join("list")).unwrap().lines().count(), 5);
+    assert_eq!((&report["keys"], &report["skipped"][1]), (&json!(15), &streams));
+    assert_eq!(fs::read_to_string(cluster.directory().join("list")).unwrap().lines().count(), 4);
     assert_eq!(client.get(b"earlier").unwrap().value.unwrap(), b"1");
 
     let exported = export(&cluster);
     client.put(b"later", b"1").unwrap();
-    assert_eq!(import(&cluster, &exported, &["--flush"])["keys"], 15);
+    assert_eq!(import(&cluster, &exported, &["--flush"])["keys"], 16);
     assert_eq!(client.get(b"later").unwrap().value, None);
     assert_eq!(client.get(b"string:lzf").unwrap().value.unwrap(), b"abc".repeat(100));
+    let elsewhere = client.query(b"string:elsewhere", &[b"IN", b"3", b"GET", b"string:elsewhere"]);
+    assert_eq!(elsewhere.unwrap().value, Reply::Bulk(b"1".into()), "databases are kept apart");
+    assert_eq!(client.get(b"string:elsewhere").unwrap().value, None);
     let score = client.query(b"zset:large", &[b"ZSCORE", b"zset:large", b"a"]).unwrap();
     assert_eq!(score.value, Reply::Bulk(b"1.5".into()));
     let expiry = client.query(b"string:expires", &[b"EXPIRETIME", b"string:expires"]).unwrap();

@@ -113,6 +113,13 @@ def compare(sources, *copies):
     return count
 
 
+def exported(lab, sunstar, options):
+    """A Redis that has loaded an export."""
+    subprocess.run([options.sunstar, "export", lab.folder / "back.rdb", "--admin-addr", sunstar.nodes[0].admin],
+                   check=True, stdout=subprocess.DEVNULL)
+    return lab.redis("--dbfilename", "back.rdb")
+
+
 def take_over(lab, primaries, options):
     """Imports under writes, switches, exports into another Redis, and compares all three."""
     sunstar, pool = lab.sunstar(options.nodes), ThreadPoolExecutor()
@@ -132,10 +139,9 @@ def take_over(lab, primaries, options):
     for writer in writers:
         writer.result()
     started = time.monotonic()
-    subprocess.run([options.sunstar, "export", lab.folder / "back.rdb", "--admin-addr", sunstar.nodes[0].admin],
-                   check=True, stdout=subprocess.DEVNULL)
-    print(f"  exported in {time.monotonic() - started:.1f} s")
-    count = compare(primaries, sunstar, lab.redis("--dbfilename", "back.rdb"))
+    back = exported(lab, sunstar, options)
+    print(f"  exported and loaded in {time.monotonic() - started:.1f} s")
+    count = compare(primaries, sunstar, back)
     print(f"  {count} keys are equal in Redis, in Sunstar, and in a Redis that loaded the export")
 
 
@@ -214,21 +220,41 @@ def interruptions(lab, _):
 
 
 def unsupported(lab, _):
-    redis, sunstar = lab.redis(), lab.sunstar()
+    redis, sunstar = lab.redis("--databases", 17), lab.sunstar()
     redis.script(f"MSET kept 1 grows 1 sorted 1 moved 1; XGROUP CREATE log g 0 MKSTREAM; SETRANGE large {MIB} x")
     redis.pipeline([["RPUSH", "list", "x" * (MIB + 1)], ["MSET", "", 1, "k" * 20_000, 1]])
     check(Import(lab, redis.url, sunstar, "--dry-run").end("--skip-unsupported")["keys"] == 4, "wrong count")
     job = Import(lab, redis.url, sunstar, "--skip-unsupported").caught_up()
-    redis.script(f"SETRANGE grows {MIB} x; SORT list ALPHA STORE sorted; MOVE moved 2")
+    redis.script(f"SETRANGE grows {MIB} x; SORT list ALPHA STORE sorted; MOVE moved 16")
     redis.script("XGROUP CREATE stream g 0 MKSTREAM")
     redis("MSET", "huge", "x" * 3 * MIB, "log", "now a string")
     fence([redis])
     found = {row["reason"]: (row["count"], row["changes"]) for row in job.end()["skipped"]}
-    check(found == {"type stream with consumer groups": (1, 1), "database 2": (0, 1),
+    check(found == {"type stream with consumer groups": (1, 1), "database 16": (0, 1),
                     "empty key": (1, 0), "key above 16 KiB": (1, 0), "value above 1 MiB": (2, 4)}, found)
     check(sorted(sunstar("KEYS", "*")) == [b"kept", b"log"], "an outdated value was kept")
-    Import(lab, f"{redis.url}/2", sunstar, "--skip-unsupported", "--flush").end()
-    check(sunstar("KEYS", "*") == [b"moved"], "another database was imported")
+    Import(lab, f"{redis.url}/16", sunstar).end("the databases 0 to 15")
+
+
+def databases(lab, options):
+    """The same names in several databases, there and back; and a stream that grows meanwhile."""
+    redis, sunstar = lab.redis(), lab.sunstar()
+    redis.script("SET a 0; XADD log 1 a 1; SELECT 1; MSET a 1 b 1; SELECT 2; SET flushed 2; SELECT 15; RPUSH list:a 1")
+    job = Import(lab, redis.url, sunstar).caught_up()
+    redis.script("RPUSH list:a 2; SELECT 2; FLUSHDB; SET a 2 EX 9000; SELECT 1; INCR a; MOVE b 3; SELECT 0; XADD log 2 a 2")
+    fence([redis])
+    check(not job.end()["skipped"], "something was skipped")
+    check(sunstar("XRANGE", "log", "-", "+") == redis("XRANGE", "log", "-", "+"), "the stream differs")
+    redis.script("CONFIG SET min-replicas-to-write 0; DEL log; SWAPDB 0 3")
+    sunstar.script("DEL log; SWAPDB 0 3")
+    servers = redis, sunstar, exported(lab, sunstar, options)
+    for database in range(16):
+        for server in servers:
+            server("SELECT", database)
+        compare(servers[:1], *servers[1:])
+    sunstar.script("SELECT 1; SET stale 1; SELECT 2; SET other 1")
+    Import(lab, f"{redis.url}/1", sunstar, "--skip-unsupported", "--flush", "--once").end()
+    check(sunstar("DBSIZE") == 2 and sunstar("SELECT", 1) and sunstar("KEYS", "*") == [b"a"], "the wrong one was flushed")
 
 
 def secured(lab, _):
@@ -274,7 +300,7 @@ def payloads(lab, _):
 
 
 def main():
-    scenarios = {it.__name__: it for it in (payloads, unsupported, interruptions, secured, single, cluster)}
+    scenarios = {it.__name__: it for it in (payloads, unsupported, databases, interruptions, secured, single, cluster)}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("sunstar", help="the sunstar program")
     parser.add_argument("redis", help="the redis-server program")

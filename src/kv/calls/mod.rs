@@ -61,6 +61,7 @@ mod work;
 
 pub use commands::only_shrinks;
 pub(super) use keyspace::Origin;
+pub(super) use scripts::registry::LIBRARIES;
 
 use failure::Failure;
 use keyspace::Keyspace;

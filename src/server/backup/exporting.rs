@@ -15,6 +15,10 @@ use super::store::Store;
 use super::{Summary, arguments, report, taking};
 use crate::server::failure::Failure;
 
+/// Redis 5 and 6 would refuse a file with them.
+const FUNCTIONS_STAY: &str =
+    "function libraries are not exported: copy them with FUNCTION DUMP and FUNCTION RESTORE";
+
 pub(crate) fn export_arguments(command: Command) -> Command {
     let file = Arg::new("file")
         .value_name("FILE")
@@ -58,12 +62,19 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
     let totals = backup.for_each_slot("exporting", |content| {
         let ahead = cut.dates.of(content.slot());
         let date = |expiry| (expiry != 0).then(|| ahead.saturating_add_unsigned(expiry));
-        for (key, value, expiry) in content.strings(0) {
-            writer.string(key, value, date(expiry)).map_err(unwritable)?;
+        if content.has_libraries() {
+            eprintln!("warning: {FUNCTIONS_STAY}");
         }
-        content.collections(0).try_for_each(|(key, value, expiry)| {
-            writer.collection(key, &value, date(expiry)).map_err(unwritable)
-        })
+        for database in content.databases() {
+            writer.select(database);
+            for (key, value, expiry) in content.strings(database) {
+                writer.string(key, value, date(expiry)).map_err(unwritable)?;
+            }
+            for (key, value, expiry) in content.collections(database) {
+                writer.collection(key, &value, date(expiry)).map_err(unwritable)?;
+            }
+        }
+        Ok(())
     })?;
     writer.finish().and_then(|file| publish(file, path, &directory)).map_err(unwritable)?;
     let text = format!("{name} holds the cluster as of {}: {totals}", date(cut.time));

@@ -9,18 +9,19 @@ use sunstar_rdb::Reader;
 
 use super::options::Options;
 use super::report::{Progress, Report, date_ms};
-use super::selection::{Selected, select_item};
+use super::selection::{Databases, Selected, select_item};
 use super::skipped::Origin;
 use super::target::{Target, Write};
 use crate::base::SlotSet;
 use crate::server::failure::Failure;
 
 pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failure> {
-    let open = |path| Snapshot::open(path, options.database.unwrap_or(0));
+    let databases = Databases(options.database);
+    let open = |path| Snapshot::open(path, databases);
     let snapshots: Vec<_> =
         options.sources.iter().map(AsRef::as_ref).map(open).collect::<Result<_, _>>()?;
     let mut target = Target::connect(options)?;
-    target.check_empty(options)?;
+    target.check_empty(options, databases)?;
     let now = date_ms();
     for (number, snapshot) in snapshots.iter().enumerate() {
         snapshot.read("checking", &mut report.progress, |selected| {
@@ -37,7 +38,7 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
         return Ok(());
     }
     if options.flush {
-        target.clear(&SlotSet::full())?;
+        target.clear(&SlotSet::full(), databases.all())?;
     }
     for snapshot in &snapshots {
         snapshot.read("importing", &mut report.progress, |selected| match selected {
@@ -50,18 +51,18 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
 }
 
 fn has_expired(write: &Write, now: i64) -> bool {
-    matches!(write, Write::Set { expiry_ms: Some(date), .. } | Write::Collection { expiry_ms: Some(date), .. } if *date <= now)
+    write.expiry_ms.is_some_and(|date| date <= now)
 }
 
 /// Stays open between the passes, since Redis may rename a newer file over it.
 struct Snapshot<'a> {
     path: &'a Path,
     file: File,
-    database: u64,
+    databases: Databases,
 }
 
 impl<'a> Snapshot<'a> {
-    fn open(path: &'a Path, database: u64) -> Result<Self, Failure> {
+    fn open(path: &'a Path, databases: Databases) -> Result<Self, Failure> {
         let file = if path == "-" {
             spool(io::stdin())
         } else if path.is_dir() {
@@ -70,7 +71,7 @@ impl<'a> Snapshot<'a> {
             File::open(path).and_then(|file| if path.is_file() { Ok(file) } else { spool(file) })
         };
         let unreadable = |error| Failure::usage(format!("cannot read {}: {error}", path.display()));
-        Ok(Self { path, file: file.map_err(unreadable)?, database })
+        Ok(Self { path, file: file.map_err(unreadable)?, databases })
     }
 
     fn read(
@@ -89,7 +90,7 @@ impl<'a> Snapshot<'a> {
                 format!("{activity} {}: {}%", self.path.display(), at * 100 / size.max(1))
             });
             match reader.next_item() {
-                Ok(Some(item)) => take(select_item(item, self.database)?)?,
+                Ok(Some(item)) => take(select_item(item, self.databases)?)?,
                 Ok(None) => return check_end(input).map_err(|error| self.failed(error)),
                 Err(error) => {
                     return Err(

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Command};
 
+use crate::base::scope::database_of;
+
 // No `Debug`: a source may hold a password.
 #[derive(Args, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
@@ -21,16 +23,16 @@ pub(super) struct Options {
     /// Count what would be imported and skipped, and write nothing
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// The Redis database to import [default: the one in the URL, or 0]
-    #[arg(long, value_name = "NUMBER")]
-    pub(super) database: Option<u64>,
+    /// Import only this database [default: the one in the URL, or all from 0 to 15]
+    #[arg(long, value_name = "NUMBER", value_parser = database)]
+    pub(super) database: Option<u8>,
     /// Go on without what Sunstar cannot hold: other types and databases, oversized keys and values
     #[arg(long)]
     pub(super) skip_unsupported: bool,
     /// List everything that is skipped in this new file
     #[arg(long, value_name = "FILE")]
     pub(super) skipped_file: Option<PathBuf>,
-    /// Delete all keys of the target first
+    /// Delete the target's keys first, in the databases that are imported
     #[arg(long)]
     pub(super) flush: bool,
     /// Import files into a target that has keys, overwriting those of the same name
@@ -57,6 +59,12 @@ pub(crate) fn import_command() -> Command {
     Options::augment_args(Command::new("import"))
         .about("Import from RDB files, or from a running Redis or Redis Cluster until the switch")
         .after_help(EXAMPLES)
+}
+
+pub(super) fn database(text: &str) -> Result<u8, &'static str> {
+    database_of(text.as_bytes()).or(Err(
+        "Sunstar has the databases 0 to 15: move another one there first, with SWAPDB in Redis",
+    ))
 }
 
 const SOURCE_HELP: &str = "RDB files (- is standard input), or one URL: \

@@ -3,8 +3,8 @@
 use sunstar_rdb::{Item, Record, Value};
 
 use super::skipped::{Reason, Skip};
-use super::target::Write;
-use crate::base::limits::{KEY_MAX, VALUE_MAX};
+use super::target::{Content, Write};
+use crate::base::limits::{DATABASES, KEY_MAX, VALUE_MAX};
 use crate::server::failure::Failure;
 
 /// What becomes of something that the source holds.
@@ -13,15 +13,30 @@ pub(super) enum Selected {
     Skip(Skip),
 }
 
-/// Selects an item of a snapshot, of which `database` is imported.
-pub(super) fn select_item(item: Item, database: u64) -> Result<Selected, Failure> {
+/// The databases that are imported, each under its own number: one, or all that Sunstar has.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Databases(pub(super) Option<u8>);
+
+impl Databases {
+    pub(super) fn all(self) -> impl Iterator<Item = u8> {
+        self.0.map_or(0..DATABASES, |only| only..only + 1)
+    }
+
+    /// A database of the source, if it is among them.
+    pub(super) fn find(self, number: u64) -> Option<u8> {
+        self.all().find(|&it| u64::from(it) == number)
+    }
+}
+
+/// Selects an item of a snapshot.
+pub(super) fn select_item(item: Item, databases: Databases) -> Result<Selected, Failure> {
     let (reason, name) = match item {
         Item::Key(Record { key: None, .. }) => (Reason::KeyTooLong, b"(too long to show)".to_vec()),
-        Item::Key(Record { key: Some(key), database: own, value, expiry_ms }) => {
-            if own == database {
-                return Ok(select(key, value, expiry_ms));
+        Item::Key(Record { key: Some(key), database, value, expiry_ms }) => {
+            if let Some(database) = databases.find(database) {
+                return Ok(select(database, key, value, expiry_ms));
             }
-            (Reason::Database(own), key)
+            (Reason::Database(database), key)
         }
         Item::Functions(name) => (Reason::Functions, name),
         Item::ModuleData(kind) => (Reason::ModuleData, kind.0.into_bytes()),
@@ -35,16 +50,15 @@ pub(super) fn select_item(item: Item, database: u64) -> Result<Selected, Failure
     Ok(Selected::Skip(Skip { reason, name }))
 }
 
-/// Selects a key of the imported database.
-pub(super) fn select(key: Vec<u8>, value: Value, expiry_ms: Option<i64>) -> Selected {
+/// Selects a key of an imported database.
+pub(super) fn select(database: u8, key: Vec<u8>, value: Value, expiry_ms: Option<i64>) -> Selected {
+    let write = |key, content| Selected::Write(Write { database, key, content, expiry_ms });
     let reason = match (key_fault(&key), value) {
         (Some(reason), _) => reason,
         (None, Value::String(value)) if value.len() <= VALUE_MAX => {
-            return Selected::Write(Write::Set { key, value, expiry_ms });
+            return write(key, Content::String(value));
         }
-        (None, Value::Collection(value)) => {
-            return Selected::Write(Write::Collection { key, value, expiry_ms });
-        }
+        (None, Value::Collection(value)) => return write(key, Content::Collection(value)),
         (None, Value::String(_) | Value::TooLarge) => Reason::ValueTooLarge,
         (None, Value::Unsupported(kind)) => Reason::Type(kind),
     };

@@ -6,20 +6,30 @@ use sunstar_rdb::Collection;
 
 use super::collections;
 use super::options::Options;
+use super::selection::Databases;
 use super::skipped::quoted;
 use crate::base::call::call_of;
 use crate::base::decimal::Decimal;
-use crate::base::{Slot, SlotSet};
+use crate::base::scope::Scope;
+use crate::base::{SLOT_COUNT, Slot, SlotSet};
 use crate::client::blocking::{Client, Ticket};
 use crate::client::{self, Answer, Command, Reply};
 use crate::server::failure::Failure;
 use crate::server::http;
 
 /// The new state of a key.
-pub(super) enum Write {
-    Set { key: Vec<u8>, value: Vec<u8>, expiry_ms: Option<i64> },
-    Collection { key: Vec<u8>, value: Collection, expiry_ms: Option<i64> },
-    Delete { key: Vec<u8> },
+pub(super) struct Write {
+    pub(super) database: u8,
+    pub(super) key: Vec<u8>,
+    pub(super) content: Content,
+    pub(super) expiry_ms: Option<i64>,
+}
+
+pub(super) enum Content {
+    /// The key is deleted.
+    None,
+    String(Vec<u8>),
+    Collection(Collection),
 }
 
 /// The writes of a batch have no order, so call [`Target::flush`] before writing a key again.
@@ -42,32 +52,46 @@ impl Target {
         Ok(Self { client, batch: Vec::new(), batch_bytes: 0 })
     }
 
-    /// Refuses a cluster that has keys, unless the options say what to do with them.
-    pub(super) fn check_empty(&mut self, options: &Options) -> Result<(), Failure> {
-        if options.flush || options.merge || self.occupied(&SlotSet::full())?.is_empty() {
-            return Ok(());
+    /// Refuses a cluster that has keys in these databases, unless the options say what to do with them.
+    pub(super) fn check_empty(
+        &mut self,
+        options: &Options,
+        databases: Databases,
+    ) -> Result<(), Failure> {
+        for database in databases.all().filter(|_| !options.flush && !options.merge) {
+            if !self.occupied(database)?.is_empty() {
+                return Err(Failure::failed(format!(
+                    "the target already has keys in database {database}: add --flush to delete \
+                     them first or, for files, --merge to keep them"
+                )));
+            }
         }
-        Err(Failure::failed(
-            "the target already has keys: add --flush to delete all of them first or, for files, \
-             --merge to keep them",
-        ))
+        Ok(())
     }
 
-    /// Deletes all keys of these slots, and drops the batch.
-    pub(super) fn clear(&mut self, slots: &SlotSet) -> Result<(), Failure> {
+    /// Deletes all keys of these slots in these databases, and drops the batch.
+    pub(super) fn clear(
+        &mut self,
+        slots: &SlotSet,
+        databases: impl IntoIterator<Item = u8>,
+    ) -> Result<(), Failure> {
         (self.batch, self.batch_bytes) = (Vec::new(), 0);
-        let mut occupied = self.occupied(slots)?;
-        while !occupied.is_empty() {
-            occupied = self.call_slots(&occupied, "FLUSHSLOT", false)?;
+        for database in databases {
+            let mut occupied = self.occupied(database)?;
+            occupied.retain(|&slot| slots.contains(slot));
+            while !occupied.is_empty() {
+                occupied = self.thin_out(database, &occupied)?;
+            }
         }
         Ok(())
     }
 
     pub(super) fn push(&mut self, write: Write) -> Result<(), Failure> {
-        self.batch_bytes += match &write {
-            Write::Set { key, value, .. } => key.len() + value.len(),
-            Write::Collection { key, value, .. } => key.len() + value.size(),
-            Write::Delete { key } => key.len(),
+        self.batch_bytes += write.key.len();
+        self.batch_bytes += match &write.content {
+            Content::None => 0,
+            Content::String(value) => value.len(),
+            Content::Collection(value) => value.size(),
         };
         self.batch.push(write);
         let is_full = self.batch.len() >= BATCH_KEYS_MAX || self.batch_bytes >= BATCH_BYTES_MAX;
@@ -86,41 +110,59 @@ impl Target {
         Ok(())
     }
 
-    fn occupied(&mut self, slots: &SlotSet) -> Result<Vec<Slot>, Failure> {
-        self.call_slots(&slots.iter().collect::<Vec<_>>(), "COUNTSLOT", true)
+    /// The slots that have keys in a database.
+    fn occupied(&mut self, database: u8) -> Result<Vec<Slot>, Failure> {
+        let Some(client) = &mut self.client else { return Ok(Vec::new()) };
+        let call = &Scope::of(database).around(&call_of(["COUNTSLOTS", &SLOT_COUNT.to_string()]));
+        let (mut next, mut occupied) = (Some(Slot::default()), Vec::new());
+        while let Some(slot) = next {
+            let ticket = client.submit(Command::CallSlot { slot, call, reads: true });
+            match reply_to(client, slot, ticket.map_err(Failure::failed)?)? {
+                Reply::Array(ref parts) if let [end, _, Reply::Array(held)] = &parts[..] => {
+                    occupied.extend(held.iter().filter_map(slot_in));
+                    next = slot_in(end);
+                }
+                // Before cluster version 3 there is only database 0.
+                Reply::Error(error) if error.starts_with("ERR unknown command") => break,
+                other => return Err(slot_failed(slot, format!("{other:?}"))),
+            }
+        }
+        Ok(occupied)
     }
 
-    /// Sends each slot a call that replies with its number of keys, and returns the slots that have any.
-    fn call_slots(
-        &mut self,
-        slots: &[Slot],
-        name: &str,
-        reads: bool,
-    ) -> Result<Vec<Slot>, Failure> {
+    /// Deletes keys of these slots, and returns the slots that have more.
+    fn thin_out(&mut self, database: u8, slots: &[Slot]) -> Result<Vec<Slot>, Failure> {
         let Some(client) = &mut self.client else { return Ok(Vec::new()) };
-        let call = &call_of([name]);
-        let submit = |&slot| client.submit(Command::CallSlot { slot, call, reads });
+        let call = &Scope::of(database).around(&call_of(["FLUSHSLOT"]));
+        let submit = |&slot| client.submit(Command::CallSlot { slot, call, reads: false });
         let tickets: Result<Vec<_>, _> = slots.iter().map(submit).collect();
         let mut occupied = Vec::new();
         for (&slot, ticket) in slots.iter().zip(tickets.map_err(Failure::failed)?) {
-            let failed = |cause| Failure::failed(format!("slot {slot} of the target: {cause}"));
-            match client.wait(ticket).and_then(Answer::into_reply).map(|reply| reply.value) {
-                Ok(Reply::Integer(0)) => {}
-                Ok(Reply::Integer(_)) => occupied.push(slot),
-                Ok(other) => return Err(failed(format!("{other:?}"))),
-                Err(error) => return Err(failed(error.to_string())),
+            match reply_to(client, slot, ticket)? {
+                Reply::Integer(0) => {}
+                Reply::Integer(_) => occupied.push(slot),
+                other => return Err(slot_failed(slot, format!("{other:?}"))),
             }
         }
         Ok(occupied)
     }
 }
 
-impl Write {
-    pub(super) fn key(&self) -> &[u8] {
-        let (Self::Set { key, .. } | Self::Collection { key, .. } | Self::Delete { key }) = self;
-        key
-    }
+fn reply_to(client: &mut Client, slot: Slot, ticket: Ticket) -> Result<Reply, Failure> {
+    let reply = client.wait(ticket).and_then(Answer::into_reply);
+    Ok(reply.map_err(|error| slot_failed(slot, error))?.value)
+}
 
+fn slot_in(reply: &Reply) -> Option<Slot> {
+    let Reply::Integer(number) = *reply else { return None };
+    Slot::new(number.try_into().ok()?)
+}
+
+fn slot_failed(slot: Slot, cause: impl Display) -> Failure {
+    Failure::failed(format!("slot {slot} of the target: {cause}"))
+}
+
+impl Write {
     fn settle(&self, client: &mut Client, ticket: Ticket) -> Result<(), Failure> {
         let reply = client.wait(ticket).map_err(|error| self.failed(error))?.value;
         if reply.starts_with(b"-") {
@@ -131,29 +173,35 @@ impl Write {
     }
 
     fn failed(&self, cause: impl Display) -> Failure {
-        let key = quoted(self.key());
+        let key = quoted(&self.key);
         Failure::failed(format!("the import is incomplete; cannot write {key}: {cause}"))
     }
 
     /// Returns the ticket of its last command. Any before that one are complete.
     fn submit(&self, client: &mut Client) -> Result<Ticket, Failure> {
-        let ticket = match self {
-            Self::Collection { key, value, expiry_ms } => {
+        let Self { database, ref key, expiry_ms, .. } = *self;
+        let call = |client: &mut Client, call: Vec<u8>| {
+            let call = &Scope::of(database).around(&call);
+            client.submit(Command::Call { key, call, reads: false })
+        };
+        let ticket = match (&self.content, expiry_ms) {
+            (Content::Collection(value), _) => {
                 let mut last = None;
-                for call in collections::calls(key, value, *expiry_ms) {
+                for next in collections::calls(key, value, expiry_ms) {
                     last.map_or(Ok(()), |ticket| self.settle(client, ticket))?;
-                    let ticket = client.submit(Command::Call { key, call: &call, reads: false });
-                    last = Some(ticket.map_err(|error| self.failed(error))?);
+                    last = Some(call(client, next).map_err(|error| self.failed(error))?);
                 }
                 Ok(last.expect("there is at least one call"))
             }
-            Self::Delete { key } => client.submit(Command::Delete { key }),
-            Self::Set { key, value, expiry_ms: None } => client.submit(Command::Put { key, value }),
-            Self::Set { key, value, expiry_ms: Some(date) } => {
+            (Content::None, _) => call(client, call_of([&b"DEL"[..], key])),
+            (Content::String(value), None) if database == 0 => {
+                client.submit(Command::Put { key, value })
+            }
+            (Content::String(value), None) => call(client, call_of([&b"SET"[..], key, value])),
+            (Content::String(value), Some(date)) => {
                 // `SET` refuses dates below 1, which is just as much in the past.
-                let date = Decimal::new(*date.max(&1));
-                let call = &call_of([&b"SET"[..], key, value, b"PXAT", date.as_slice()]);
-                client.submit(Command::Call { key, call, reads: false })
+                let date = Decimal::new(date.max(1));
+                call(client, call_of([&b"SET"[..], key, value, b"PXAT", date.as_slice()]))
             }
         };
         ticket.map_err(|error| self.failed(error))

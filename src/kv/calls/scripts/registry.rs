@@ -18,7 +18,7 @@ const LOADED: &[u8] = b"$loaded";
 const EVALUATED: &[u8] = b"$evaluated";
 
 /// A tag that changes with the content, then the libraries.
-const LIBRARIES: &[u8] = b"$libraries";
+pub(crate) const LIBRARIES: &[u8] = b"$libraries";
 
 /// Programs that put their data into the source must not fill the memory. Redis 7.4 has the same count.
 const EVALUATED_MAX: usize = 500;

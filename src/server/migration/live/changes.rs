@@ -1,11 +1,12 @@
 //! Reduces a stretch of the replication stream to the last change of each key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_rdb::Value;
 
 use super::connection::Trouble;
 use crate::base::decimal;
+use crate::server::migration::selection::Databases;
 use crate::server::migration::skipped::{Reason, Skip};
 use crate::server::migration::target::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
 
@@ -19,22 +20,21 @@ pub(super) enum State {
 /// Changes that have not reached the target. They outlive a connection, since the stream resumes after them.
 #[derive(Default)]
 pub(super) struct Changes {
-    /// The imported database.
-    database: u64,
+    imported: Databases,
     /// The database that the stream has selected.
     selected: u64,
-    /// Whether all keys were deleted before those below changed.
-    pub(super) is_flushed: bool,
-    /// `None`: the state has to be read from the source.
-    pub(super) keys: BTreeMap<Vec<u8>, Option<State>>,
+    /// Databases that were emptied before the keys below changed.
+    pub(super) flushed: BTreeSet<u8>,
+    /// By database and name. `None`: the state has to be read from the source.
+    pub(super) keys: BTreeMap<(u8, Vec<u8>), Option<State>>,
     pub(super) skips: Vec<Skip>,
     /// Of all commands since the last `clear`.
     bytes: usize,
 }
 
 impl Changes {
-    pub(super) fn new(database: u64) -> Self {
-        Self { database, ..Self::default() }
+    pub(super) fn new(imported: Databases) -> Self {
+        Self { imported, ..Self::default() }
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -42,7 +42,7 @@ impl Changes {
     }
 
     pub(super) fn clear(&mut self) {
-        *self = Self { selected: self.selected, ..Self::new(self.database) };
+        *self = Self { selected: self.selected, ..Self::new(self.imported) };
     }
 
     /// Adds a command, and returns whether it is a write. `keys` finds its keys, if they are needed.
@@ -89,12 +89,11 @@ impl Changes {
                 let to = options.windows(2).rfind(|pair| pair[0].eq_ignore_ascii_case(b"DB"));
                 self.note(to.map_or(Ok(here), |pair| database(pair[1]))?, key, None);
             }
-            [b"FLUSHDB", ..] if here != self.database => {}
-            [b"FLUSHDB" | b"FLUSHALL", ..] => {
-                (self.is_flushed, self.keys) = (true, BTreeMap::new());
-            }
+            [b"FLUSHDB", ..] => self.imported.find(here).into_iter().for_each(|it| self.flush(it)),
+            [b"FLUSHALL", ..] => self.imported.all().for_each(|it| self.flush(it)),
             [b"SWAPDB", one, other]
-                if ![database(one)?, database(other)?].contains(&self.database) => {}
+                if [database(one)?, database(other)?].map(|it| self.imported.find(it))
+                    == [None; 2] => {}
             [b"FUNCTION", action, ..] => {
                 self.skips.push(Skip {
                     reason: Reason::Functions,
@@ -112,14 +111,19 @@ impl Changes {
         Ok(true)
     }
 
+    fn flush(&mut self, database: u8) {
+        self.flushed.insert(database);
+        self.keys.retain(|(own, _), _| *own != database);
+    }
+
     fn set(&mut self, key: &[u8], value: &[u8], expiry_ms: Option<i64>) {
         let value = Value::String(value.to_vec());
         self.note(self.selected, key, Some(State::Present { value, expiry_ms }));
     }
 
     fn note(&mut self, database: u64, key: &[u8], state: Option<State>) {
-        if database == self.database {
-            self.keys.insert(key.to_vec(), state);
+        if let Some(database) = self.imported.find(database) {
+            self.keys.insert((database, key.to_vec()), state);
         } else if state != Some(State::Absent) {
             self.skips.push(Skip { reason: Reason::Database(database), name: key.to_vec() });
         }
@@ -131,7 +135,11 @@ mod tests {
     use super::*;
 
     fn after(stream: &str) -> Result<Changes, Trouble> {
-        let mut changes = Changes::new(0);
+        after_in(Databases(Some(0)), stream)
+    }
+
+    fn after_in(imported: Databases, stream: &str) -> Result<Changes, Trouble> {
+        let mut changes = Changes::new(imported);
         for line in stream.split("; ") {
             let command: Vec<Vec<u8>> = line.split(' ').map(Into::into).collect();
             changes.add(&command, || Ok(command.get(1).cloned().into_iter().collect()))?;
@@ -145,7 +153,7 @@ mod tests {
             after("SET z 0; FLUSHALL; MSET a 1 b 2; INCR a; DEL b; INCR c; SET c 3 PXAT 9")
                 .unwrap();
         let present = State::Present { value: Value::String(b"3".into()), expiry_ms: Some(9) };
-        assert!(changes.is_flushed);
+        assert_eq!(changes.flushed, [0].into());
         assert_eq!(
             changes.keys.into_values().collect::<Vec<_>>(),
             [None, Some(State::Absent), Some(present)]
@@ -157,9 +165,22 @@ mod tests {
         let changes =
             after("SELECT 1; SET a 1; DEL b; MOVE c 0; COPY a d db 0; FLUSHDB; SWAPDB 1 2")
                 .unwrap();
-        assert!(!changes.is_flushed);
-        assert_eq!(changes.keys.into_keys().collect::<Vec<_>>(), [b"c", b"d"]);
+        assert!(changes.flushed.is_empty());
+        assert_eq!(
+            changes.keys.into_keys().collect::<Vec<_>>(),
+            [(0, b"c".into()), (0, b"d".into())]
+        );
         assert_eq!(changes.skips, [Skip { reason: Reason::Database(1), name: b"a".into() }]);
+    }
+
+    #[test]
+    fn each_database_keeps_its_own_changes() {
+        let stream = "SET a 0; SELECT 1; SET a 1; MOVE a 2; FLUSHDB; SET b 1; SELECT 16; SET c 1";
+        let changes = after_in(Databases(None), stream).unwrap();
+        assert_eq!(changes.flushed, [1].into());
+        let keys = [(0, b"a".into()), (1, b"b".into()), (2, b"a".into())];
+        assert_eq!(changes.keys.into_keys().collect::<Vec<_>>(), keys);
+        assert_eq!(changes.skips, [Skip { reason: Reason::Database(16), name: b"c".into() }]);
     }
 
     #[test]

@@ -7,7 +7,8 @@ use sunstar_tls::{ClientTls, TlsError};
 use url::Url;
 
 use crate::server::failure::Failure;
-use crate::server::migration::options::Options;
+use crate::server::migration::options::{self, Options};
+use crate::server::migration::selection::Databases;
 
 /// Displayed as `host:port`. It has no `Debug`, which would show the password.
 #[derive(Clone)]
@@ -24,15 +25,16 @@ const MALFORMED: &str = "the source is neither a file nor a URL of the form \
     password, or put it in REDISCLI_AUTH";
 
 impl Endpoint {
-    /// The endpoint, and the database to import. No error repeats any part of the URL.
-    pub(super) fn parse(text: &str, options: &Options) -> Result<(Self, u64), Failure> {
+    /// The endpoint, and the databases to import. No error repeats any part of the URL.
+    pub(super) fn parse(text: &str, options: &Options) -> Result<(Self, Databases), Failure> {
         let malformed = || Failure::usage(MALFORMED);
         let url = Url::parse(text).ok().filter(|url| url.query().or(url.fragment()).is_none());
         let url = url.ok_or_else(malformed)?;
         let host = url.host_str().ok_or_else(malformed)?.trim_matches(['[', ']']).to_owned();
         let database = match url.path().trim_matches('/') {
-            "" => 0,
-            number => number.parse().map_err(|_| malformed())?,
+            "" => None,
+            number if number.parse::<u64>().is_err() => return Err(malformed()),
+            number => Some(options::database(number).map_err(Failure::usage)?),
         };
         let tls = match url.scheme() {
             "rediss" | "valkeys" => Some(tls(options).map_err(Failure::usage)?),
@@ -44,7 +46,7 @@ impl Endpoint {
         };
         let endpoint =
             Self { host, port: url.port().unwrap_or(6379), credentials: credentials(&url), tls };
-        Ok((endpoint, options.database.unwrap_or(database)))
+        Ok((endpoint, Databases(options.database.or(database))))
     }
 }
 

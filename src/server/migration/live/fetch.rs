@@ -16,6 +16,7 @@ pub(super) struct Fetcher {
     pub(super) source: Connection,
     /// Whether the source has `PEXPIRETIME`, as Redis 7 does.
     has_dates: bool,
+    selected: u8,
 }
 
 /// What `STRLEN` and `TYPE` reveal. They are asked first, so that the source never has to buffer much more than a batch.
@@ -31,20 +32,21 @@ enum Probe {
 const COLLECTION_BYTES: usize = 16 << 10;
 
 impl Fetcher {
-    pub(super) fn new(mut source: Connection, database: u64) -> Result<Self, Trouble> {
-        if database != 0 {
-            source.call(&["SELECT", &database.to_string()])?;
-        }
+    pub(super) fn new(mut source: Connection) -> Result<Self, Trouble> {
         let has_dates =
             source.call(&["COMMAND", "INFO", "PEXPIRETIME"])? != Reply::Array(vec![Reply::Null]);
-        Ok(Self { source, has_dates })
+        Ok(Self { source, has_dates, selected: 0 })
     }
 
     pub(super) fn fetch(
         &mut self,
+        database: u8,
         keys: &[&[u8]],
         mut take: impl FnMut(&[u8], State) -> Result<(), Trouble>,
     ) -> Result<(), Trouble> {
+        if std::mem::replace(&mut self.selected, database) != database {
+            self.source.call(&["SELECT", &database.to_string()])?;
+        }
         let probes = self.probe(keys)?;
         let (mut first, mut bytes) = (0, 0);
         for last in 0..keys.len() {
@@ -171,5 +173,5 @@ fn is_wrong_type(reply: &Reply) -> bool {
 }
 
 fn is_collection(name: &str) -> bool {
-    matches!(name, "hash" | "list" | "set" | "zset")
+    matches!(name, "hash" | "list" | "set" | "stream" | "zset")
 }

@@ -1,5 +1,6 @@
 //! Copies one primary's keys to the target and keeps them current, across broken connections.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::SyncSender;
@@ -12,13 +13,12 @@ use super::key_positions::KeyPositions;
 use super::replication::{Link, Position, strings};
 use super::topology::{Shard, Topology, field};
 use crate::base::{Slot, Time, decimal};
-use crate::client::Reply;
 use crate::client::blocking::Clock;
 use crate::server::failure::Failure;
 use crate::server::migration::options::Options;
-use crate::server::migration::selection::{Selected, key_fault, select, select_item};
+use crate::server::migration::selection::{Databases, Selected, key_fault, select, select_item};
 use crate::server::migration::skipped::{Origin, Reason, Skip};
-use crate::server::migration::target::{Target, Write};
+use crate::server::migration::target::{Content, Target, Write};
 
 /// A primary is *fenced* when `min-replicas-to-write` is at least this: it serves reads and refuses writes.
 /// No real setup has so many replicas, so an outage is never mistaken for the switch.
@@ -37,7 +37,7 @@ const SNAPSHOTS_MAX: u32 = 3;
 /// What all followers share.
 pub(super) struct Job {
     pub(super) options: Options,
-    pub(super) database: u64,
+    pub(super) databases: Databases,
     pub(super) topology: Topology,
     /// Set by the user: finish without a fence.
     pub(super) finish: Arc<AtomicBool>,
@@ -122,7 +122,7 @@ impl Follower<'_> {
 
     #[expect(clippy::disallowed_methods, reason = "a pause between attempts to connect")]
     fn persist(&mut self) -> Result<(), Trouble> {
-        let (mut changes, mut last_cause) = (Changes::new(self.job.database), String::new());
+        let (mut changes, mut last_cause) = (Changes::new(self.job.databases), String::new());
         loop {
             let cause = match self.replicate(&mut changes) {
                 Err(Trouble::Passing(cause)) if !self.is_silent_for(2 * PATIENCE) => cause,
@@ -154,7 +154,7 @@ impl Follower<'_> {
             return Err(replaced());
         }
         if link.has_snapshot {
-            *changes = Changes::new(self.job.database);
+            *changes = Changes::new(self.job.databases);
             self.copy(&mut link)?;
         }
         if self.job.options.dry_run {
@@ -175,9 +175,12 @@ impl Follower<'_> {
                  switch, stop all writers and run `kill -USR1 {process}`"
             );
         }
-        if let Reply::Integer(keys) = source.try_call(&["DBSIZE"])? {
-            self.status.keys_expected = keys.unsigned_abs();
-        }
+        let info = source.text(&["INFO", "keyspace"])?;
+        let keys_in = |database| {
+            let sizes = field(&info, &format!("db{database}"))?.strip_prefix("keys=")?;
+            sizes.split(',').next()?.parse::<u64>().ok()
+        };
+        self.status.keys_expected = self.job.databases.all().filter_map(keys_in).sum();
         Ok(())
     }
 
@@ -191,7 +194,7 @@ impl Follower<'_> {
         eprintln!("Redis at {}: reading a snapshot", self.shard.primary);
         (self.offset, self.status.keys, self.snapshots) = (None, 0, self.snapshots + 1);
         self.tell(Event::Snapshot);
-        self.target.clear(&self.shard.slots)?;
+        self.target.clear(&self.shard.slots, self.job.databases.all())?;
         let mut reported_at = self.clock.now();
         link.read_snapshot(|item| {
             self.heard_at = self.clock.now();
@@ -199,14 +202,12 @@ impl Follower<'_> {
                 reported_at = self.heard_at;
                 self.enter(Phase::Copying);
             }
-            let skip = match select_item(item, self.job.database)? {
-                Selected::Write(write) if self.owns(write.key()) => {
+            let skip = match select_item(item, self.job.databases)? {
+                Selected::Write(write) if self.owns(&write.key) => {
                     self.status.keys += 1;
                     return Ok(self.target.push(write)?);
                 }
-                Selected::Write(write) => {
-                    Skip { reason: Reason::ForeignSlot, name: write.key().to_vec() }
-                }
+                Selected::Write(write) => Skip { reason: Reason::ForeignSlot, name: write.key },
                 Selected::Skip(skip) => skip,
             };
             self.tell(Event::Skipped(skip, Origin::Snapshot(self.number)));
@@ -275,24 +276,26 @@ impl Follower<'_> {
 
     /// If this fails, `changes` stay pending. Applying them again does no harm.
     fn apply(&mut self, changes: &mut Changes, fetcher: &mut Fetcher) -> Result<(), Trouble> {
-        if changes.is_flushed {
+        if !changes.flushed.is_empty() {
             eprintln!(
                 "Redis at {} was flushed: deleting its keys from the target",
                 self.shard.primary
             );
-            self.target.clear(&self.shard.slots)?;
+            self.target.clear(&self.shard.slots, changes.flushed.iter().copied())?;
         }
-        let mut unknown = Vec::new();
-        for (key, state) in &changes.keys {
+        let mut unknown = BTreeMap::<_, Vec<_>>::new();
+        for (&(database, ref key), state) in &changes.keys {
             match (key_fault(key), state) {
                 (Some(_), Some(State::Absent)) => {}
                 (Some(reason), _) => changes.skips.push(Skip { reason, name: key.clone() }),
                 _ if !self.owns(key) => return Err(Trouble::resharded()),
-                (None, Some(state)) => self.write(key, state.clone())?,
-                (None, None) => unknown.push(key.as_slice()),
+                (None, Some(state)) => self.write(database, key, state.clone())?,
+                (None, None) => unknown.entry(database).or_default().push(key.as_slice()),
             }
         }
-        fetcher.fetch(&unknown, |key, state| self.write(key, state))?;
+        for (database, keys) in unknown {
+            fetcher.fetch(database, &keys, |key, state| self.write(database, key, state))?;
+        }
         self.target.flush()?;
         for skip in changes.skips.drain(..) {
             self.tell(Event::Skipped(skip, Origin::Stream));
@@ -302,14 +305,16 @@ impl Follower<'_> {
     }
 
     /// A key that can no longer be imported is deleted, or the target would keep its old value.
-    fn write(&mut self, key: &[u8], state: State) -> Result<(), Trouble> {
+    fn write(&mut self, database: u8, key: &[u8], state: State) -> Result<(), Trouble> {
         if let State::Present { value, expiry_ms } = state {
-            match select(key.to_vec(), value, expiry_ms) {
+            match select(database, key.to_vec(), value, expiry_ms) {
                 Selected::Write(write) => return Ok(self.target.push(write)?),
                 Selected::Skip(skip) => self.tell(Event::Skipped(skip, Origin::Stream)),
             }
         }
-        Ok(self.target.push(Write::Delete { key: key.to_vec() })?)
+        let deletion =
+            Write { database, key: key.to_vec(), content: Content::None, expiry_ms: None };
+        Ok(self.target.push(deletion)?)
     }
 
     /// The end of the primary's stream. Fails if it is no longer the same primary of the same slots.
@@ -323,7 +328,7 @@ impl Follower<'_> {
     }
 
     fn open_fetcher(&self) -> Result<Fetcher, Trouble> {
-        Fetcher::new(Connection::open(&self.shard.primary)?, self.job.database)
+        Fetcher::new(Connection::open(&self.shard.primary)?)
     }
 
     fn owns(&self, key: &[u8]) -> bool {

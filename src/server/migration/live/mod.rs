@@ -44,13 +44,13 @@ pub(super) fn import(url: &str, options: &Options, report: &mut Report) -> Resul
             "--merge is for files: following Redis may delete any key of the target",
         ));
     }
-    let (seed, database) = Endpoint::parse(url, options)?;
+    let (seed, databases) = Endpoint::parse(url, options)?;
     let topology = Topology::discover(&seed).map_err(|trouble| trouble.at(&seed))?;
-    Target::connect(options)?.check_empty(options)?;
+    Target::connect(options)?.check_empty(options, databases)?;
     let finish = Arc::new(AtomicBool::new(options.once));
     signal_hook::flag::register(SIGUSR1, Arc::clone(&finish)).map_err(Failure::failed)?;
     let job =
-        Arc::new(Job { options: options.clone(), database, topology, finish, stop: false.into() });
+        Arc::new(Job { options: options.clone(), databases, topology, finish, stop: false.into() });
     let (sender, events) = sync_channel(EVENTS_MAX);
     for number in 0..job.topology.shards.len() {
         let (job, sender) = (Arc::clone(&job), sender.clone());
