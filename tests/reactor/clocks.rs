@@ -99,6 +99,20 @@ fn an_outage_of_all_takes_the_time_it_took() {
     }
 }
 
+#[test]
+fn a_start_waits_for_a_wall_clock_that_is_a_little_behind_the_log() {
+    for (ahead, wait_ms) in [(0, 0..1), (-2_000_000, 1_900..2_001), (-DAY, 0..1), (DAY, 0..1)] {
+        let (mut cluster, mut client, key) = started(19);
+        call(&mut cluster, &mut client, &["SET", &key, "v"]);
+        let node = cluster.leader(G1).expect("undisturbed");
+        cluster.crash(node);
+        cluster.wall_ahead.insert(node, ahead);
+        cluster.start(node);
+        let lag = cluster.reactor(node).wall_clock_lag(cluster.now);
+        assert!(wait_ms.contains(&(lag.0 / 1_000)), "{ahead}: {lag:?}");
+    }
+}
+
 /// A leader of the first release stamps what its wall clock shows. What it did stays; time goes on from there.
 #[test]
 fn stamps_of_an_old_leader_that_are_ahead_do_not_stop_time() {

@@ -124,6 +124,7 @@ impl Start {
         let mut reactor = Reactor::new(node.clock.now(), config, recovered).map_err(|source| {
             RunError::Recover { core, directory: self.directory.clone(), source }
         })?;
+        self.await_wall_clock(&mut reactor);
         let newest = node.config.version_max;
         reactor.step(node.clock.now(), Input::HoldVersion { newest });
         reactor.step(node.clock.now(), Input::LimitMesh { nodes: FIRST_NODES_MAX });
@@ -144,6 +145,16 @@ impl Start {
         );
         node.starting.core_recovered(node.config.node);
         Ok(reactor)
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "the core's loop has not begun")]
+    fn await_wall_clock(&self, reactor: &mut Reactor) {
+        let lag = reactor.wall_clock_lag(self.node.clock.now());
+        if lag.0 >= 1_000 {
+            tracing::info!(core = %self.id, wait_ms = lag.0 / 1_000, "the wall clock is behind the log: waiting");
+            std::thread::sleep(lag.into());
+            reactor.restart_log_time(self.node.clock.now());
+        }
     }
 }
 

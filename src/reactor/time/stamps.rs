@@ -1,13 +1,18 @@
 //! Keeps each replica's `log_clock` current from its log and its peers, and tells the peers the time.
 
-use sunstar_base::{GroupId, Index, Mistake, NodeId, Time, WallTime, makes};
-use sunstar_raft::{EntryKind, Message, MessageBody};
+use sunstar_base::{GroupId, Index, Micros, Mistake, NodeId, Time, WallTime, makes};
+use sunstar_kv::Machine;
+use sunstar_raft::{EntryKind, Message, MessageBody, Raft};
 use sunstar_wire::movement::Order;
 use sunstar_wire::peer::PeerClock;
 
+use super::log_clock::LogClock;
 use crate::Reactor;
 use crate::core::Core;
 use crate::replica::Replica;
+
+/// How long a start waits for a wall clock that was set back. One that is further behind is taken to be right.
+const LAG_MAX: Micros = Micros::from_secs(5);
 
 impl Replica {
     /// The group's log time, as far as it is known here: what the next entry is stamped with if this replica leads.
@@ -19,12 +24,7 @@ impl Replica {
             let configuration = self.raft.configuration();
             let (raft, machine) = (&self.raft, &self.machine);
             let walls = || {
-                // After a start the log is not applied before somebody leads.
-                let log = (raft.first_index().0..=raft.last_index().0).rev();
-                let log = log.filter_map(|index| raft.entry(Index(index)));
-                let mut log = log.filter(|entry| entry.kind == EntryKind::Command);
-                let ahead = log.find_map(|entry| Order::sets_date(&entry.payload));
-                let ahead = ahead.unwrap_or(machine.date_ahead());
+                let ahead = logged_date_ahead(raft, machine);
                 let ahead = if makes(Mistake::OutageSetsClock) { 0 } else { ahead };
                 let voters = configuration.voters.iter().chain(&configuration.outgoing);
                 let walls = voters.filter_map(|&voter| core.wall_of(voter, now));
@@ -85,6 +85,28 @@ impl Reactor {
         self.replicas[i].log_time(&self.core, now)
     }
 
+    /// How long to wait after recovery, until the wall clock shows the dates of the last entries again.
+    ///
+    /// Log time cannot go back. If all members started with clocks that are behind their logs, the dates would have to,
+    /// and every key would report an earlier expiry than it was given. Call [`Self::restart_log_time`] after the wait.
+    pub fn wall_clock_lag(&self, now: Time) -> Micros {
+        let wall = self.core.config.wall(now);
+        let lags = self.replicas.iter().filter(|it| !it.lanes.is_stateless()).map(|replica| {
+            let ahead = logged_date_ahead(&replica.raft, &replica.machine);
+            let date = replica.time.log_clock.stamp.0.saturating_add_signed(ahead);
+            Micros(date.saturating_sub(wall.0))
+        });
+        lags.filter(|&lag| lag <= LAG_MAX).max().unwrap_or_default()
+    }
+
+    /// Lets log time go on from the last entries at `now`. Only before the first step.
+    pub fn restart_log_time(&mut self, now: Time) {
+        for replica in &mut self.replicas {
+            replica.time.log_clock = LogClock::default();
+            replica.note_log_time(now);
+        }
+    }
+
     /// Another node says what time it is.
     pub(crate) fn clock_told(&mut self, now: Time, from: NodeId, clock: PeerClock) {
         let PeerClock { group, log_time, .. } = clock;
@@ -133,4 +155,12 @@ fn tells_time(body: &MessageBody) -> bool {
         | MessageBody::SurveyResponse { .. } => true,
         _ => false,
     }
+}
+
+/// What the log says last is to be added to log time for the date. After a start it is not applied before somebody leads.
+fn logged_date_ahead(raft: &Raft, machine: &Machine) -> i64 {
+    let log = (raft.first_index().0..=raft.last_index().0).rev();
+    let log = log.filter_map(|index| raft.entry(Index(index)));
+    let mut log = log.filter(|entry| entry.kind == EntryKind::Command);
+    log.find_map(|entry| Order::sets_date(&entry.payload)).unwrap_or(machine.date_ahead())
 }
