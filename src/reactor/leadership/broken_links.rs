@@ -59,7 +59,7 @@ impl Reactor {
             let since = &mut replica.leadership.broken_links.since;
             *since = misses.then(|| since.unwrap_or(now));
             if misses {
-                replica.tell_voters(core, &Message::LinkBroken { node });
+                replica.tell_voters(core, replica.group, &Message::LinkBroken { node });
             }
             any |= misses;
         }

@@ -4,7 +4,7 @@
 //! So a member whose disk is full tells the others. The leader then takes in no slot that can stay where it is,
 //! and refuses clients' writes if the shortage lasts (`no_room`).
 
-use sunstar_base::{Micros, NodeId, Term, Time};
+use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
 use sunstar_placement::META;
 use sunstar_wire::movement::Message;
 use sunstar_wire::peer::PeerBody;
@@ -29,22 +29,23 @@ impl Reactor {
             _ => return,
         };
         self.movement.full_told_at = is_full.then(|| now + TELL_EVERY);
-        let has_slots = |it: &&Replica| it.is_here() && it.group != META && it.group.lane() == 0;
+        // A lane too: it may be alone on a core that is full before the others, and its group stops with it.
+        let has_slots = |it: &&Replica| it.is_here() && it.group != META;
         for replica in self.replicas.iter().filter(has_slots) {
-            replica.tell_voters(&mut self.core, &message);
+            replica.tell_voters(&mut self.core, replica.group.base(), &message);
         }
     }
 }
 
 impl Replica {
-    /// Says something to the other voters: any of them may lead the group, or one of its lanes.
-    pub(crate) fn tell_voters(&self, core: &mut Core, message: &Message<'_>) {
+    /// Says something to the other voters' replicas of `group`: any of them may lead the group, or one of its lanes.
+    pub(crate) fn tell_voters(&self, core: &mut Core, group: GroupId, message: &Message<'_>) {
         let mut frame = Vec::new();
         message.encode(&mut frame);
         // No other group's leader says it: there is nothing to be learnt of ways.
-        let body = PeerBody::Movement { body: &frame, sender: self.group, sent: 0 };
+        let body = PeerBody::Movement { body: &frame, sender: group, sent: 0 };
         for &voter in &self.raft.configuration().voters {
-            core.peers.send_body(voter, self.group, Term(0), &body);
+            core.peers.send_body(voter, group, Term(0), &body);
         }
     }
 
