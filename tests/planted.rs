@@ -33,6 +33,7 @@ const FOR_THE_SIMULATOR: &[Mistake] = &[
     Mistake::OutageSetsClock,
     Mistake::SlotSetsClock,
     Mistake::ReadsWhatIsDue,
+    Mistake::ScriptSeededLocally,
     Mistake::UncertainInvitesRetry,
     Mistake::ReadOvertakesWrite,
     Mistake::ChangesStayOnCore,
@@ -111,9 +112,25 @@ impl Suite {
 
 /// The suites, built with the mistakes to choose from.
 fn suites() -> Vec<Suite> {
+    let inner: [(_, &[_]); 5] = [
+        ("sunstar_merge", &[]),
+        ("sunstar_client", &[]),
+        ("sunstar_kv", &[]),
+        ("sunstar_wal", &[]),
+        ("sunstar_reactor", &["movement::"]),
+    ];
     let build = ["test", "--no-default-features", "--features", "planted-bugs", "--no-run"];
-    let output = Command::new(env!("CARGO"))
+    let mut cargo = Command::new(env!("CARGO"));
+    // Cargo sets these for this test. `ring` watches them, and would be built again with all that uses it.
+    let is_ours =
+        |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_ours)) {
+        cargo.env_remove(name);
+    }
+    let output = cargo
         .args(build)
+        .args(inner.map(|(name, _)| format!("--package={}", name.replace('_', "-"))))
+        .arg("--package=sunstar")
         .args(["--lib", "--test", "reactor", "--message-format", "json"])
         .stderr(Stdio::inherit())
         .output()
@@ -128,13 +145,6 @@ fn suites() -> Vec<Suite> {
         let mut ours = executables.filter(|path| path.contains(&format!("/deps/{name}-")));
         ours.next().unwrap_or_else(|| panic!("cargo says nothing of {name}")).into()
     };
-    let inner: [(_, &[_]); 5] = [
-        ("sunstar_merge", &[]),
-        ("sunstar_client", &[]),
-        ("sunstar_kv", &[]),
-        ("sunstar_wal", &[]),
-        ("sunstar_reactor", &["movement::"]),
-    ];
     // Backups, and those that try every byte, take long and find nothing that others do not.
     let outer: (_, &[_]) = ("reactor", &["--skip", "every_", "--skip", "backup::"]);
     let suite = |(name, arguments)| Suite { binary: binary(name), arguments };

@@ -193,6 +193,8 @@ pub enum Mistake {
     WaiterServedTwice,
     /// Changing a collection leaves its key's version as it was.
     EditKeepsVersion,
+    /// A script's random numbers follow from an address in the replica's process.
+    ScriptSeededLocally,
 
     // --- client ---
     /// What was sent on a lost connection is not in doubt.
@@ -304,6 +306,7 @@ impl Mistake {
         Self::NewestWaiterFirst,
         Self::WaiterServedTwice,
         Self::EditKeepsVersion,
+        Self::ScriptSeededLocally,
         Self::DoubtForgotten,
         Self::RefusalEndsDoubt,
         Self::ExpiryEndsDoubt,

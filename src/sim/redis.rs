@@ -13,13 +13,16 @@
 //! They use keys of their own, because RESP replies lack the log positions that the replay of a key needs.
 
 mod cache;
+mod caller;
 mod client;
 mod collections;
 mod connection;
 mod ledger;
 mod order;
 mod request;
+mod scripts;
 
 pub(super) use client::RedisClient;
 pub(super) use collections::Collections;
 pub(super) use ledger::Ledger;
+pub(super) use scripts::Scripts;

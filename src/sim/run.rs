@@ -25,7 +25,7 @@ use sunstar_history::Outcome;
 use super::client::{Client, Records, owner};
 use super::faults::Tally;
 use super::plan::Plan;
-use super::redis::{Collections, Ledger, RedisClient};
+use super::redis::{Collections, Ledger, RedisClient, Scripts};
 use super::siege::{Besieger, Siege};
 use super::verdict::{Commands, Failure, Limits, Report};
 use super::workload::OPEN_WRITES_MAX;
@@ -74,6 +74,7 @@ struct Run<'a, 'b> {
     clients: BTreeMap<u64, Client>,
     redis_clients: BTreeMap<u64, RedisClient>,
     collections: Collections,
+    scripts: Option<Scripts>,
     ledger: Ledger,
     /// Of the next client; zero is the run itself.
     next_client: u64,
@@ -123,6 +124,7 @@ impl<'a, 'b> Run<'a, 'b> {
             clients: BTreeMap::new(),
             redis_clients: BTreeMap::new(),
             collections: Collections::default(),
+            scripts: None,
             ledger: Ledger::default(),
             next_client: RUN + 1,
             busy: false,
@@ -136,7 +138,7 @@ impl<'a, 'b> Run<'a, 'b> {
     }
 
     fn all_phases(&mut self) -> Result<(), Failure> {
-        self.add_collection_clients();
+        self.add_patient_clients();
         match self.limits.siege {
             Some(kind) => self.siege(kind)?,
             None => self.storm()?,
@@ -149,7 +151,7 @@ impl<'a, 'b> Run<'a, 'b> {
         self.drain()?;
         self.settle()?;
         self.probe_redis()?;
-        self.audit_collections()?;
+        self.audit_patient_clients()?;
         self.judge()
     }
 
@@ -397,8 +399,16 @@ mod tests {
 
     #[test]
     fn redis_clients_meet_all_that_is_checked() {
-        let mut missing =
-            vec!["aborted", "committed", "invalidation", "moved", "repeated", "woken"];
+        let mut missing = vec![
+            "aborted",
+            "committed",
+            "function",
+            "invalidation",
+            "moved",
+            "repeated",
+            "script",
+            "woken",
+        ];
         let found = (0..30).filter(|&seed| Plan::of(seed).doors.is_some()).any(|seed| {
             let report = run_once(seed);
             assert_eq!(report.failure, None, "seed {seed}");

@@ -7,6 +7,7 @@ mod host;
 pub(super) mod registry;
 
 use sunstar_base::grants::Grants;
+use sunstar_base::{Mistake, makes};
 use sunstar_lua::Invocation;
 
 use self::host::Host;
@@ -32,12 +33,17 @@ pub(super) fn run(
     if !overruns.is_empty() && overruns.contains(&identity()) {
         return Err(fixed("ERR not executed: the same script has just exceeded a limit"));
     }
+    let seed = if makes(Mistake::ScriptSeededLocally) {
+        std::ptr::from_ref(space.tables()).addr()
+    } else {
+        space.draw(usize::MAX)
+    };
     let invocation = Invocation {
         source,
         function: (!function.is_empty()).then_some(function),
         keys,
         args,
-        seed: space.draw(usize::MAX) as u64,
+        seed: seed as u64,
         reply_max: ELEMENTS_BYTES_MAX.saturating_sub(reply.len()),
     };
     // As in Redis Cluster, a script may use keys that it did not declare if they are here.

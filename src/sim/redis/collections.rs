@@ -6,19 +6,18 @@
 //! | every element is popped exactly once, and in order | all share two queues, whose history `queue` judges |
 //! | a waiting client is never forgotten | some wait without a timeout, and in the end each is pushed an element |
 
-mod caller;
 mod model;
 mod queue;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use caller::Caller;
 use fastrand::Rng;
 use model::Model;
 use queue::Queue;
 use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Reply;
 
+use super::caller::Caller;
 use super::ledger::Ledger;
 use crate::witness::Broken;
 use crate::world::{Happened, World};
@@ -181,11 +180,7 @@ impl Client {
                 self.rests_until = now + Micros(self.random.u64(1..=2 * pause_us));
             }
         }
-        self.caller.serve(world);
-        let times = self.caller.due.into_iter().chain([self.rests_until]);
-        if let Some(at) = times.filter(|&at| at > now).min() {
-            world.set_timer(self.number, at);
-        }
+        self.caller.serve(self.rests_until, world);
     }
 
     fn choose(&mut self) -> String {

@@ -73,7 +73,7 @@ impl Run<'_, '_> {
             self.end_client(number);
         }
         self.collections.feed();
-        self.drain_collections()?;
+        self.drain_patient_clients()?;
         self.drain_redis()
     }
 

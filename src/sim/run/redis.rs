@@ -4,7 +4,7 @@ use sunstar_base::Micros;
 use sunstar_history::Operation;
 
 use super::Run;
-use crate::redis::{Collections, RedisClient};
+use crate::redis::{Collections, RedisClient, Scripts};
 use crate::siege::Siege;
 use crate::verdict::Failure;
 use crate::workload::REDIS_LIST;
@@ -25,9 +25,13 @@ impl Run<'_, '_> {
     }
 
     pub(super) fn handle_redis(&mut self, number: u64, happened: &Happened) -> Result<(), Failure> {
-        let handled = match self.redis_clients.get_mut(&number) {
-            Some(client) => client.handle(happened, &mut self.world, &mut self.ledger),
-            None => self.collections.handle(number, happened, &mut self.world, &mut self.ledger),
+        let (world, ledger) = (&mut self.world, &mut self.ledger);
+        let handled = if let Some(client) = self.redis_clients.get_mut(&number) {
+            client.handle(happened, world, ledger)
+        } else if let Some(scripts) = self.scripts.as_mut().filter(|it| it.number() == number) {
+            scripts.handle(happened, world, ledger)
+        } else {
+            self.collections.handle(number, happened, world, ledger)
         };
         handled.map_err(|(what, detail)| self.failure(what, detail))?;
         // All of them: one's reply can begin the audit of another's cache.
@@ -68,31 +72,44 @@ impl Run<'_, '_> {
         }
     }
 
-    /// Not where a group is lost for good: these clients never give up.
-    pub(super) fn add_collection_clients(&mut self) {
+    /// Those of collections and scripts. They never give up, so there are none where a group is lost for good.
+    pub(super) fn add_patient_clients(&mut self) {
         if self.plan.doors.is_some() && self.limits.siege != Some(Siege::Loss) {
             self.collections =
                 Collections::new(&mut self.next_client, &mut self.random, &mut self.world);
+            self.scripts = Some(Scripts::new(self.next_client, &mut self.random, &mut self.world));
+            self.next_client += 1;
         }
     }
 
-    pub(super) fn drain_collections(&mut self) -> Result<(), Failure> {
+    pub(super) fn drain_patient_clients(&mut self) -> Result<(), Failure> {
         let until = self.world.now() + ANSWERED_WITHIN;
-        self.go_on_while(until, |run| run.collections.outstanding().is_some())?;
-        self.collections.outstanding().map_or(Ok(()), |command| {
-            Err(self.failure("a command on a collection gets no reply", command.clone()))
+        self.go_on_while(until, |run| run.patient_command().is_some())?;
+        self.patient_command().map_or(Ok(()), |command| {
+            Err(self
+                .failure("a script or a command on a collection gets no reply", command.clone()))
         })
     }
 
-    pub(super) fn audit_collections(&mut self) -> Result<(), Failure> {
+    pub(super) fn audit_patient_clients(&mut self) -> Result<(), Failure> {
         self.collections.audit();
-        self.drain_collections()?;
+        if let Some(scripts) = &mut self.scripts {
+            scripts.audit(self.world.now());
+        }
+        self.drain_patient_clients()?;
         self.collections.check().map_err(|(what, detail)| self.failure(what, detail))
+    }
+
+    fn patient_command(&self) -> Option<&String> {
+        self.collections.outstanding().or_else(|| self.scripts.as_ref()?.outstanding())
     }
 
     fn serve_redis_clients(&mut self) {
         let habits = self.busy.then_some(&self.plan.redis_habits);
         self.collections.serve(habits.map(|it| it.pause_us / 2), &mut self.world);
+        if let Some(scripts) = &mut self.scripts {
+            scripts.serve(habits.map(|it| it.pause_us), &mut self.world);
+        }
         for client in self.redis_clients.values_mut() {
             client.serve(habits, &mut self.world, &self.ledger);
             self.records.append(&mut client.records);

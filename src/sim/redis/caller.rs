@@ -5,12 +5,12 @@ use sunstar_base::signature::{Signature, is_readonly};
 use sunstar_base::{ConnectionId, Micros, NodeId, Time};
 use sunstar_client::Reply;
 
+use super::connection::{Awaited, Connection};
+use super::ledger::Ledger;
+use super::request::is_refusal;
 use crate::client::OWN_BITS;
 use crate::node::Standing;
 use crate::packet::Port;
-use crate::redis::connection::{Awaited, Connection};
-use crate::redis::ledger::Ledger;
-use crate::redis::request::is_refusal;
 use crate::world::{Happened, World};
 
 /// One of so many attempts loses its connection, unless the reply comes first.
@@ -18,6 +18,7 @@ const MISHAP_IN: u32 = 8;
 
 #[derive(Debug)]
 pub(super) struct Caller {
+    number: u64,
     random: Rng,
     /// The connection of the attempt under way, or of the last one.
     link: Option<(NodeId, Connection)>,
@@ -26,7 +27,7 @@ pub(super) struct Caller {
     target: Option<NodeId>,
     session: Option<String>,
     sequence: u64,
-    /// The command, whose first argument is a key, and when it began.
+    /// The command, and when it began.
     pub(super) command: Option<(String, Time)>,
     /// Whether it is sent without `ONCE`.
     is_bare: bool,
@@ -34,12 +35,13 @@ pub(super) struct Caller {
     pub(super) unanswered: usize,
     failures: u32,
     /// When the next attempt begins, or the one under way loses its connection.
-    pub(super) due: Option<Time>,
+    due: Option<Time>,
 }
 
 impl Caller {
     pub(super) const fn new(number: u64, random: Rng) -> Self {
         Self {
+            number,
             random,
             link: None,
             last_connection: ConnectionId(number << OWN_BITS),
@@ -60,7 +62,8 @@ impl Caller {
         self.sequence += 1;
     }
 
-    pub(super) fn serve(&mut self, world: &mut World) {
+    /// Sends what is due, and has the client woken for the next attempt or at `rests_until`.
+    pub(super) fn serve(&mut self, rests_until: Time, world: &mut World) {
         // A machine that is switched off for good never resets its connections.
         if self
             .link
@@ -78,6 +81,10 @@ impl Caller {
         }
         if let Some((node, connection)) = &mut self.link {
             connection.flush(*node, world);
+        }
+        let now = world.now();
+        if let Some(at) = self.due.into_iter().chain([rests_until]).filter(|&at| at > now).min() {
+            world.set_timer(self.number, at);
         }
     }
 
@@ -133,11 +140,19 @@ impl Caller {
             world.connect(self.last_connection, &Port::Redis.of(node));
             (node, Connection::new(self.last_connection))
         });
-        let words: Vec<_> = command.splitn(3, ' ').collect();
+        let words: Vec<_> = command.splitn(5, ' ').collect();
+        let (key_at, reads) = match words[0] {
+            _ if self.is_bare => (0, false),
+            "EVAL" | "EVALSHA" | "FCALL" => (3, false),
+            "EVAL_RO" => (3, true),
+            name => (1, is_readonly(Signature::of(name).flags)),
+        };
         let line = match &self.session {
             None => "SESSION OPEN",
-            Some(_) if self.is_bare || is_readonly(Signature::of(words[0]).flags) => command,
-            Some(session) => &format!("ONCE {} {session} {} {command}", words[1], self.sequence),
+            Some(_) if self.is_bare || reads => command,
+            Some(session) => {
+                &format!("ONCE {} {session} {} {command}", words[key_at], self.sequence)
+            }
         };
         connection.ask(line, Awaited::Ignored);
         if self.random.u32(..MISHAP_IN) == 0 {
