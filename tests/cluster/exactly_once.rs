@@ -59,6 +59,8 @@ fn increments_happen_once_though_replies_are_lost_leaders_die_and_slots_move() {
             progress.await_more("with slots elsewhere", 10);
             let victim = cluster.busiest_leader();
             cluster.node(victim).kill();
+            // A change that is passed to a dead shard master has an unknown outcome.
+            cluster.await_loss_of(victim);
             done(&cluster, &["move", &slots, "--to", &back, "--wait"]);
             progress.await_more("with slots back and a leader dead", 10);
             cluster.node(victim).start();

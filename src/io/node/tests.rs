@@ -224,6 +224,10 @@ fn a_client_is_served_by_the_core_of_the_group_it_names() {
 }
 
 #[test]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the client waits while this thread starts the cores"
+)]
 fn a_client_that_waits_before_the_cores_run_is_let_in() {
     let directory = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).expect("the tree is writable");
     let config = NodeConfig { smp: 8, ..config(directory.path().join("data")) };

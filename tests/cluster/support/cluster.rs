@@ -177,6 +177,15 @@ impl Cluster {
         wait_for("all nodes agree on all leaders", || self.leaders())
     }
 
+    /// Waits until no node that answers takes the one at this position to be up.
+    pub(crate) fn await_loss_of(&self, position: usize) {
+        let lost = self.nodes[position].plan().id;
+        wait_until("the others notice the loss", || {
+            let statuses = self.nodes.iter().filter_map(|node| node.status(false));
+            statuses.flat_map(|status| status.peers).all(|peer| peer.node != lost || !peer.up)
+        });
+    }
+
     /// Which node, by position, leads most groups.
     pub(crate) fn busiest_leader(&self) -> usize {
         let led = |node: &Node| node.status(false).map_or(0, |status| status.led().len());

@@ -7,7 +7,15 @@ use sunstar::placement::META;
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct NodeStatus {
     pub(crate) cores: Vec<CoreStatus>,
+    pub(crate) peers: Vec<Peer>,
     pub(crate) refused: Vec<RefusedNode>,
+}
+
+/// Another node.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct Peer {
+    pub(crate) node: u64,
+    pub(crate) up: bool,
 }
 
 /// A node that is not let in.

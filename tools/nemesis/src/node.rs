@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::fs::File;
-use std::os::unix::process::CommandExt as _;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
@@ -36,6 +36,8 @@ pub(crate) struct Node {
     process: Option<Child>,
     /// Whether a SIGSTOP was the last signal.
     stopped: bool,
+    /// It was asked to stop in its first milliseconds, when SIGTERM still ends any process.
+    was_starting: bool,
     /// It asks to be taken in, and was not ready since: a start that fails is repeated, as whoever
     /// supervises it would do.
     is_joining: bool,
@@ -97,6 +99,7 @@ impl Node {
             log,
             process: None,
             stopped: false,
+            was_starting: false,
             is_joining,
             restarts: 0,
             disk,
@@ -200,8 +203,18 @@ impl Node {
     /// If it ended before.
     pub(crate) fn ask_to_stop(&mut self) -> Result<(), Trouble> {
         self.check_alive()?;
+        self.was_starting = !self.catches_term();
         self.signal(Signal::TERM);
         Ok(())
+    }
+
+    fn catches_term(&self) -> bool {
+        let process = self.process.as_ref().expect("a node that runs");
+        let status = std::fs::read_to_string(format!("/proc/{}/status", process.id()));
+        let status = status.unwrap_or_default();
+        let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
+        let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+        mask.is_none_or(|mask| mask >> (Signal::TERM.as_raw() - 1) & 1 == 1)
     }
 
     /// Whether it has ended after it was asked to.
@@ -213,7 +226,8 @@ impl Node {
         let ended = process.try_wait().map_err(at("wait for", &self.plan.server))?;
         let Some(status) = ended else { return Ok(None) };
         self.process = None;
-        if status.success() {
+        let was_ended = self.was_starting && status.signal() == Some(Signal::TERM.as_raw());
+        if status.success() || was_ended {
             return Ok(Some(()));
         }
         Err(Trouble::Broken(format!("{} was asked to stop: {status}", name(self.position))))
