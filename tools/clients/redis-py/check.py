@@ -289,8 +289,10 @@ def refusals(client, tag):
         client.set(a, 1, ex=0)
     with refused("bit offset is not an integer or out of range"):
         client.setbit(a, -1, 1)
-    with refused("DB index is out of range" if client is one_node(client) else "SELECT is not allowed in cluster mode"):
-        one_node(client).execute_command("SELECT", 99)
+    # Redis Cluster, against which this runs too, has no databases at all.
+    if client is one_node(client):
+        with refused("DB index is out of range"):
+            client.execute_command("SELECT", 99)
 
 
 def rights(client, tag):

@@ -8,10 +8,11 @@ pub(crate) fn reason(line: &[Vec<u8>], ours: &[u8], theirs: &[u8]) -> Option<&'s
     let says = |text: &str| ours.starts_with(text.as_bytes());
     Some(match (name.as_str(), word.as_str()) {
         _ if says("-CROSSSLOT") => "keys of several slots are for commands that say so",
-        _ if says("-ERR empty keys") => "a key has a byte at least",
+        _ if ours.windows(15).any(|part| part == b"-ERR empty keys") => "a key has a byte at least",
         _ if says("-ERR string exceeds") => "values have 1 MiB at most",
         _ if says("-ERR Command not allowed inside a transaction") => "it goes slot by slot",
-        ("acl" | "function" | "module", "help") => "not all of its commands are served",
+        ("acl" | "function" | "module" | "script", "help") => "not all of its commands are served",
+        ("pubsub", "help") => "some of its commands cover the cluster",
         ("command", "" | "count") | ("acl", "cat" | "dryrun") => "other commands are served",
         ("command", "list" | "info" | "getkeys" | "getkeysandflags")
             if theirs.len() > ours.len() || says("*1\r\n*-1") || says("-ERR Invalid command") =>
@@ -63,7 +64,8 @@ pub(crate) fn is_in_transaction(lines: &[Vec<Vec<u8>>], ours: &[Vec<u8>]) -> boo
 
 /// Whether keys may hold something else from there on: one server did what the other refused, or wrote another number.
 pub(crate) fn part_ways(line: &[Vec<u8>], ours: &[u8]) -> bool {
-    ours.starts_with(b"-") || line[0].eq_ignore_ascii_case(b"incrbyfloat")
+    let is = |name: &[u8]| line[0].eq_ignore_ascii_case(name);
+    ours.starts_with(b"-") || is(b"incrbyfloat") || is(b"eval")
 }
 
 fn ends_scan(reply: &[u8]) -> bool {

@@ -48,14 +48,29 @@ DECRBY key integer
 DEL key+
 DUMP key
 ECHO value
+EVAL script key-count key value
+EVAL script 1 key value
+EVAL script 1 key number
+EVAL_RO script 1 key value
+EVALSHA digest 1 key value
+EVALSHA_RO digest 1 key value
 EXISTS key+
 EXPIRE key lifetime condition*
 EXPIREAT key date condition*
 EXPIRETIME key
+FCALL function key-count key value
+FCALL function 1 key value
+FCALL_RO function 1 key value
 FLUSHALL flushing?
 FLUSHDB flushing?
+FUNCTION DELETE function
 FUNCTION FLUSH flushing?
+FUNCTION KILL
 FUNCTION LIST word*
+FUNCTION LOAD code
+FUNCTION LOAD REPLACE code
+FUNCTION RESTORE word word?
+FUNCTION STATS
 FUNCTION HELP
 GET key
 GETBIT key offset
@@ -80,6 +95,7 @@ MEMORY HELP
 MGET key+
 MODULE LIST
 MODULE HELP
+MOVE key database
 MSET key value
 MSET key value key value
 MSETNX key value
@@ -101,6 +117,13 @@ PEXPIRETIME key
 PING value?
 PSETEX key lifetime value
 PTTL key
+PUBLISH name value
+PUBSUB CHANNELS pattern?
+PUBSUB NUMPAT
+PUBSUB NUMSUB name*
+PUBSUB SHARDCHANNELS pattern?
+PUBSUB SHARDNUMSUB name*
+PUBSUB HELP
 READONLY
 READWRITE
 RENAME key key
@@ -110,7 +133,12 @@ RESTORE key date payload ABSTTL ABSTTL restoring*
 ROLE
 SCAN 0 scanning*
 SCAN integer scanning*
-SELECT integer
+SCRIPT EXISTS digest+
+SCRIPT FLUSH flushing?
+SCRIPT KILL
+SCRIPT LOAD script
+SCRIPT HELP
+SELECT database
 SET key value
 SET key value
 SET key number
@@ -121,8 +149,10 @@ SETNX key value
 SETRANGE key place value
 SLOWLOG RESET
 SLOWLOG HELP
+SPUBLISH name value
 STRLEN key
 SUBSTR key index index
+SWAPDB database database
 TOUCH key+
 TTL key
 TYPE key
@@ -165,6 +195,7 @@ const APART: &[(&str, &str)] = &[
     ("client|tracking", "when who is told what depends on time"),
     ("cluster", "the node serves as if it were alone"),
     ("command|docs", "there is more to say of Redis' commands, and more of them"),
+    ("function|dump", "libraries have no order"),
     ("info", "another server"),
     ("lastsave", "another server"),
     ("lolwut", "another picture"),
@@ -175,14 +206,58 @@ const APART: &[(&str, &str)] = &[
     ("memory|stats", "another server"),
     ("monitor", "it turns a connection into another one"),
     ("once", "only Sunstar has it"),
+    ("pfselftest", "it takes Redis seconds"),
+    ("psubscribe", "it turns a connection into another one"),
+    ("punsubscribe", "it has several replies"),
     ("quit", "nothing comes behind it"),
     ("randomkey", "chosen by chance"),
     ("reset", "every burst begins with it"),
+    ("script|debug", "there is no debugger"),
     ("session", "only Sunstar has it"),
     ("slowlog|get", "other commands were slow"),
     ("slowlog|len", "other commands were slow"),
+    ("ssubscribe", "it turns a connection into another one"),
+    ("subscribe", "it turns a connection into another one"),
+    ("sunsubscribe", "it has several replies"),
     ("time", "time passes"),
+    ("unsubscribe", "it has several replies"),
     ("wait", "it waits for replicas"),
+];
+
+/// Compared by `tools/types/streams.py`.
+const OF_STREAMS: &[&str] =
+    &["xadd", "xdel", "xlen", "xrange", "xread", "xrevrange", "xsetid", "xtrim"];
+
+/// Each gets a key and a value. The tests of `sunstar-lua` compare the language and its libraries.
+pub(crate) const SCRIPTS: &[&str] = &[
+    "return redis.call('get', KEYS[1])",
+    "return redis.call('set', KEYS[1], ARGV[1])",
+    "return redis.call('incrby', KEYS[1], ARGV[1])",
+    "return {redis.pcall('append', KEYS[1], ARGV[1]), redis.pcall('decr', KEYS[1]), #KEYS, #ARGV}",
+    "redis.setresp(3) return {redis.call('exists', KEYS[1]) == 1, redis.call('get', KEYS[1]), tonumber(ARGV[1])}",
+    "redis.call('select', 1) return redis.call('setnx', KEYS[1], ARGV[1])",
+    "redis.call('del', KEYS[1]) error(ARGV[1])",
+    "return redis.call('nosuch')",
+    "return (",
+    "#!lua flags=no-writes\nreturn redis.call('del', KEYS[1])",
+    "#!lua\nreturn redis.call('strlen', KEYS[1])",
+];
+
+/// Those of the first two scripts, and of none.
+const DIGESTS: &[&str] = &[
+    "4e6d8fc8bb01276962cce5371fa795a7763657ae",
+    "55B22C0D0CEDF3866879CE7C854970626DCEF0C3",
+    "ffffffffffffffffffffffffffffffffffffffff",
+    "x",
+];
+
+/// Those that load have one name, so that no reply depends on an order of libraries.
+pub(crate) const LIBRARIES: &[&str] = &[
+    "#!lua name=put\nredis.register_function('put', function(k, a) return redis.call('set', k[1], a[1]) end)",
+    "#!lua name=put\nredis.register_function{function_name = 'get', flags = {'no-writes'}, description = 'reads',
+        callback = function(k) return redis.call('get', k[1]) end}",
+    "#!lua name=none\nreturn 1",
+    "return 1",
 ];
 
 /// Keys, all of one slot: few, so that commands meet.
@@ -289,6 +364,20 @@ const WORDS: &[&str] = &[
     "RESET",
 ];
 
+/// Kinds of arguments that are one word of a list.
+const KINDS: &[(&str, &[&str])] = &[
+    ("code", LIBRARIES),
+    ("database", &["0", "0", "1", "1", "15", "16", "-1", "x", "2147483648"]),
+    ("digest", DIGESTS),
+    ("float", FLOATS),
+    ("function", &["put", "put", "get", "GET", "x"]),
+    ("integer", INTEGERS),
+    ("key", KEYS),
+    ("key-count", &["0", "3", "-1", "x"]),
+    ("script", SCRIPTS),
+    ("word", WORDS),
+];
+
 /// Lines that are made from a seed.
 #[derive(Debug)]
 pub(crate) struct Grammar {
@@ -372,16 +461,14 @@ impl Grammar {
 
     fn argument(&mut self, kind: &str, words: &mut Vec<Vec<u8>>) {
         let word = match kind {
-            "key" => self.one_of(KEYS),
             "absent" => b"{t}absent".to_vec(),
             "value" => VALUES[self.rng.usize(..VALUES.len())].to_vec(),
             "payload" => self.payload(),
             // None that overflows: Redis then reports a negative expiry.
             "ttl" => self.one_of(&["0", "0", "100000", "-1", "x"]),
             "restoring" => return self.words_of(RESTORING, words),
-            "integer" => self.one_of(INTEGERS),
+            _ if let Some((_, texts)) = KINDS.iter().find(|it| it.0 == kind) => self.one_of(texts),
             "number" => self.rng.i32(-20..20_000).to_string().into_bytes(),
-            "float" => self.one_of(FLOATS),
             "index" | "offset" if self.rng.u8(..20) == 0 => self.one_of(INTEGERS),
             "index" => self.rng.i32(-80..80).to_string().into_bytes(),
             "offset" => self.rng.u32(..100).to_string().into_bytes(),
@@ -467,7 +554,6 @@ impl Grammar {
                 ];
                 return self.words_of(&options, words);
             }
-            "word" => self.one_of(WORDS),
             // A name.
             _ if self.rng.u8(..8) == 0 => kind.to_ascii_lowercase().into_bytes(),
             _ => kind.as_bytes().to_vec(),
@@ -497,5 +583,7 @@ pub(crate) fn covers(name: &str) -> bool {
         own.next().is_some_and(|own| own.eq_ignore_ascii_case(command))
             && word.is_none_or(|word| own.next().is_some_and(|own| own.eq_ignore_ascii_case(word)))
     };
-    APART.iter().any(|(own, _)| is_apart(own)) || LINES.lines().any(is_line)
+    APART.iter().any(|(own, _)| is_apart(own))
+        || OF_STREAMS.contains(&name)
+        || LINES.lines().any(is_line)
 }

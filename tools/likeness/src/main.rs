@@ -146,9 +146,17 @@ fn perform(arguments: &Arguments) -> Result<BTreeMap<String, Difference>, Troubl
     Ok(differences)
 }
 
-/// Both begin each burst with the same: nothing.
+/// Both begin each burst with the same: no key, one script and one library.
 fn begin(connection: &mut Connection, protocol: &str) -> Result<(), Trouble> {
-    let lines = [&["RESET"][..], &["FLUSHALL"], &["HELLO", protocol]];
+    let lines = [
+        &["RESET"][..],
+        &["FLUSHALL"],
+        &["SCRIPT", "FLUSH"],
+        &["SCRIPT", "LOAD", grammar::SCRIPTS[1]],
+        &["FUNCTION", "FLUSH"],
+        &["FUNCTION", "LOAD", grammar::LIBRARIES[0]],
+        &["HELLO", protocol],
+    ];
     let lines = lines.map(|line| line.iter().map(|word| word.as_bytes().to_vec()).collect());
     connection.ask(&lines).map(drop)
 }

@@ -63,7 +63,7 @@ impl Servers {
         let mut cluster = Cluster::prepare(Shape { nodes: 1, smp: 1 });
         let redis = Command::new(program)
             .args(["--port", &redis_address.port().to_string(), "--bind", "127.0.0.1"])
-            .args(["--save", "", "--rdbcompression", "no", "--databases", "1", "--dir"])
+            .args(["--save", "", "--rdbcompression", "no", "--dir"])
             .arg(cluster.directory())
             .stdin(Stdio::null())
             .stdout(Stdio::null())
