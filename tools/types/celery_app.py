@@ -1,4 +1,4 @@
-"""Celery with its own Redis transport, connected to one node."""
+"""Celery with a prefix that gives its keys one slot, connected to one node."""
 
 import os
 
@@ -7,15 +7,12 @@ from celery import Celery
 from once import PORT
 
 app = Celery(broker=f"redis://{os.environ['HOSTS'].split()[0]}:{PORT}/0")
-app.conf.task_default_queue = KEY = "{jobs}"
-# Remote control needs Pub/Sub, and restoring unacknowledged messages needs a script. A transaction's keys share a slot.
-app.conf.worker_enable_remote_control = False
-app.conf.broker_transport_options = {"ack_emulation": False}
+app.conf.broker_transport_options = {"global_keyprefix": "{jobs}"}
+KEY = "{jobs}" + app.conf.task_default_queue
 
-WORKER = ["celery", "-A", __name__, "worker", "--pool=solo", "--without-gossip", "--without-mingle",
-          "--without-heartbeat"]
+WORKER = ["celery", "-A", __name__, "worker", "--pool=solo"]
 # Without ONCE, a reply that dies with the worker's own node takes its job along.
-VICTIMS = [1, 2]
+VICTIMS = [2, 3]
 
 
 @app.task

@@ -11,7 +11,7 @@ from huey.storage import RedisStorage
 from once import PORT, Once
 
 WORKER = ["huey.bin.huey_consumer", f"{__name__}.app", "--workers=4", "--no-periodic", "--quiet"]
-VICTIMS = [0, 1, 2]
+VICTIMS = [1, 2, 3]
 
 
 @functools.cache

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from once import connect
-from servers import Process, await_that, check, sunstar
+from servers import Cluster, check, wait_for
 
 PRODUCERS = 4
 
@@ -21,7 +21,7 @@ def enqueue_under_faults(cluster, app, jobs, done):
     victims, kills = itertools.cycle(app.VICTIMS), 0
     with ThreadPoolExecutor(PRODUCERS) as pool:
         sent = [pool.submit(app.enqueue, number) for number in range(jobs)]
-        await_that("a worker runs a job", done)
+        wait_for("a worker runs a job", done)
         while not kills or not sent[-1].done():
             cluster.kill_leader(app.KEY, next(victims))
             kills += 1
@@ -36,7 +36,7 @@ def main():
     parser.add_argument("queue", choices=["celery", "huey"])
     parser.add_argument("--jobs", type=int, default=10_000)
     options = parser.parse_args()
-    with sunstar(options.sunstar, 3, "--resp-forward") as cluster:
+    with Cluster(options.sunstar, 3) as cluster:
         path = cluster.folder / "done"
         os.environ.update(HOSTS=" ".join(cluster.hosts), DONE=str(path))
         app = importlib.import_module(f"{options.queue}_app")
@@ -44,13 +44,13 @@ def main():
         def done():
             return collections.Counter(path.read_text().split())
 
-        def worker(name):
-            return Process([sys.executable, "-m", *app.WORKER], cluster.folder / name, cwd=Path(__file__).parent)
-
-        with worker("first.log"), worker("second.log"):
-            kills = enqueue_under_faults(cluster, app, options.jobs, done)
-            await_that("the queue is empty", lambda: connect(cluster.hosts[0]).llen(app.KEY) == 0)
-            await_that("no job is lost", lambda: len(done()) == options.jobs, 20)
+        workers = [cluster.spawn(name, [sys.executable, "-m", *app.WORKER], cwd=Path(__file__).parent)
+                   for name in ("first", "second")]
+        kills = enqueue_under_faults(cluster, app, options.jobs, done)
+        wait_for("the queue is empty", lambda: connect(cluster.hosts[0]).llen(app.KEY) == 0)
+        wait_for("no job is lost", lambda: len(done()) == options.jobs, 20)
+        for worker in workers:
+            worker.kill()
         check(done().total() == options.jobs, f"jobs ran more than once: {done().most_common(9)}")
         cluster.check_states()
         print(f"{options.queue}: {options.jobs} jobs, each run once; {kills} leaders killed")

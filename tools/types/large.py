@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 import redis
 
 from once import connect
-from servers import await_that, check, encode, load, sunstar
+from servers import Cluster, check, encode, load, resident_bytes, wait_for
 
 KEY = "large"
 CHANGES = 50_000
@@ -39,7 +39,7 @@ def longest_wait_ms(host, commands, done):
 
 class Trial:
     def __init__(self, cluster, kind, elements):
-        self.cluster, self.host, self.node, self.elements = cluster, cluster.hosts[0], cluster.nodes[0], elements
+        self.cluster, self.host, self.node, self.elements = cluster, cluster.hosts[0], cluster[1], elements
         self.add, change, self.count, self.read, self.element = TYPES[kind]
         pick = random.Random(1).randrange
         self.changes = (change.format(at=pick(elements), value=pick(elements)) for _ in itertools.count())
@@ -48,7 +48,7 @@ class Trial:
         self.cluster.move(KEY, 1)
         thousand = encode(" ".join([self.add, *(self.element.format(f"#####{at:03}") for at in range(1000))]))
         load(self.host, (thousand.replace(b"#####", b"%05d" % at) for at in range(self.elements // 1000)), 8)
-        print(f"  resident: {self.node.resident_bytes() >> 20} MiB", flush=True)
+        print(f"  resident: {resident_bytes(self.node.process) >> 20} MiB", flush=True)
         changes = [encode(change) for change in itertools.islice(self.changes, CHANGES)]
         began = time.monotonic()
         load(self.host, iter(changes), 1000)
@@ -60,16 +60,19 @@ class Trial:
         self.step("DEL", self.delete, itertools.repeat("INCR {large}other"))
 
     def step(self, name, work, writes):
-        done, before = threading.Event(), self.node.resident_bytes()
+        done, before = threading.Event(), resident_bytes(self.node.process)
         with ThreadPoolExecutor() as pool:
             waits = [pool.submit(longest_wait_ms, self.host, it, done) for it in (itertools.repeat("PING"), writes)]
             time.sleep(0.1)
             began, working, peak = time.monotonic(), pool.submit(work), before
             working.add_done_callback(lambda _: done.set())
             while not done.wait(0.05):
-                peak = max(peak, self.node.resident_bytes())
+                peak = max(peak, resident_bytes(self.node.process))
         print(f"  {name}: {time.monotonic() - began:.2f} s, +{(peak - before) >> 20} MiB, longest PING "
               f"{waits[0].result():.0f} ms, write {waits[1].result():.0f} ms. {working.result() or ''}", flush=True)
+
+    def core(self):
+        return self.node.json("/status")["cores"][0]
 
     def read_all(self):
         try:
@@ -80,11 +83,11 @@ class Trial:
     def snapshot(self):
         """Fills the log until the group has a snapshot of the whole collection."""
         def group():
-            return next(it for it in self.cluster.groups() if it["group"] == 1)
+            return next(it for it in self.node.replicas() if it["group"] == 1)
 
         filled, filler = group()["applied_index"], encode("SET {large}filler " + "x" * 200_000)
         while group()["snapshot_index"] < filled:
-            if self.cluster.core(0)["makes_snapshot"]:
+            if self.core()["makes_snapshot"]:
                 time.sleep(0.05)
             else:
                 load(self.host, itertools.repeat(filler, 40), 4)
@@ -95,7 +98,7 @@ class Trial:
         began = time.monotonic()
         check(client.delete(KEY) == 1, "the key was gone")
         answered = time.monotonic() - began
-        await_that("the memory is freed", lambda: self.cluster.core(0)["state_bytes"] < 8 << 20)
+        wait_for("the memory is freed", lambda: self.core()["state_bytes"] < 8 << 20)
         time.sleep(1)
         return f"Answered in {answered * 1000:.1f} ms"
 
@@ -108,7 +111,7 @@ def main():
     options = parser.parse_args()
     for kind in options.types:
         print(f"{kind} of {options.thousands * 1000:,} elements")
-        with sunstar(options.sunstar, 1, "--resp-forward", "--memory", "8GiB") as cluster:
+        with Cluster(options.sunstar, 1, memory="8GiB") as cluster:
             Trial(cluster, kind, options.thousands * 1000).run()
 
 

@@ -8,7 +8,7 @@ that a node keeps in memory cancel out.
 import argparse
 import time
 
-from servers import encode, load, redis_server, sunstar
+from servers import Cluster, encode, lab, load, resident_bytes
 
 KEY = "key:" + "#" * 12
 
@@ -33,7 +33,7 @@ def bytes_per_key(host, process, command, keys):
     for first in 0, keys:
         load(host, (pattern % number for number in range(first, first + keys)), 1000)
         time.sleep(2)
-        sizes.append(process.resident_bytes())
+        sizes.append(resident_bytes(process))
     return (sizes[1] - sizes[0]) / keys
 
 
@@ -46,10 +46,11 @@ def main():
     print("| Value | Keys | Valkey | Sunstar | Ratio |\n|---|---:|---:|---:|---:|")
     for name, command, factor in SHAPES:
         keys = options.keys * factor
-        with redis_server(options.valkey) as (host, process):
-            theirs = bytes_per_key(host, process, command, keys)
-        with sunstar(options.sunstar, 1, "--resp-forward") as cluster:
-            ours = bytes_per_key(cluster.hosts[0], cluster.nodes[0], command, keys)
+        with lab.Scope() as scope:
+            valkey = scope.redis_server(options.valkey)
+            theirs = bytes_per_key(valkey.host, valkey.process, command, keys)
+        with Cluster(options.sunstar, 1) as cluster:
+            ours = bytes_per_key(cluster.hosts[0], cluster[1].process, command, keys)
         print(f"| {name} | {2 * keys:,} | {theirs:.0f} | {ours:.0f} | {ours / theirs:.2f} |", flush=True)
 
 

@@ -27,8 +27,11 @@ class Once:
         self.session = self.until_answered("SESSION", "OPEN")
 
     def __call__(self, name, key, *arguments):
+        return self.execute(key, name, key, *arguments)
+
+    def execute(self, key, *command):
         self.sequence += 1
-        return self.until_answered("ONCE", key, self.session, self.sequence, name, key, *arguments)
+        return self.until_answered("ONCE", key, self.session, self.sequence, *command)
 
     def until_answered(self, *command):
         end = time.monotonic() + PATIENCE_S

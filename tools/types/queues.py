@@ -15,7 +15,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from once import Once
-from servers import check, sunstar
+from servers import Cluster, check
 
 LIST, RANKED = "{queues}list", "{queues}ranked"
 POPS = {LIST: "LPOP", RANKED: "ZPOPMIN"}
@@ -90,12 +90,12 @@ def main():
     parser.add_argument("--kills", type=int, default=6)
     options = parser.parse_args()
     check(doctest.testmod().failed == 0, "the checker misjudges its examples")
-    with sunstar(options.sunstar, 3, "--resp-forward") as cluster, ThreadPoolExecutor(CLIENTS) as pool:
+    with Cluster(options.sunstar, 3) as cluster, ThreadPoolExecutor(CLIENTS) as pool:
         clients, serials, done = [Once(cluster.hosts) for _ in range(CLIENTS)], itertools.count(1), threading.Event()
         working = [pool.submit(work, once, random.Random(seed), serials, done) for seed, once in enumerate(clients)]
         try:
             for kill in range(options.kills):
-                cluster.kill_leader(LIST, kill % 3)
+                cluster.kill_leader(LIST, kill % 3 + 1)
         finally:
             done.set()
         calls = [call for future in working for call in future.result()]

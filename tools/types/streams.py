@@ -7,7 +7,7 @@ import socket
 import subprocess
 
 from once import PATIENCE_S, PORT, connect
-from servers import await_that, check, encode, redis_server, sunstar
+from servers import Cluster, check, encode, wait_for
 
 TOP = 2**64 - 1
 ROUND = 100
@@ -69,7 +69,7 @@ def waiting(hosts):
         reader.send(["XREAD BLOCK 10 STREAMS events $"])
         timeout = reader.receive()
         reader.send(["XREAD BLOCK 0 STREAMS events $"])
-        await_that("the reader waits", lambda it=client: it.info("clients")["blocked_clients"] == 1)
+        wait_for("the reader waits", lambda it=client: it.info("clients")["blocked_clients"] == 1)
         client.xadd("events", {"a": "new"}, "2")
         replies.append((timeout, reader.receive()))
     check(replies[0] == replies[1], replies)
@@ -101,8 +101,8 @@ def main():
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
     rng = random.Random(options.seed)
-    with sunstar(options.sunstar, 1, "--resp-forward") as cluster, redis_server(options.redis) as (redis, _):
-        hosts = cluster.hosts[0], redis
+    with Cluster(options.sunstar, 1) as cluster:
+        hosts = cluster.hosts[0], cluster.redis_server(options.redis).host
         pair = [Raw(host) for host in hosts]
         for number in range(options.commands // ROUND):
             exchange(pair, [f"HELLO {2 + number % 2}", "DEL {s}a {s}b {s}c"])

@@ -7,7 +7,7 @@ import statistics
 import subprocess
 
 from once import PORT
-from servers import redis_server, sunstar
+from servers import Cluster, lab
 
 TESTS = "set,lpush,rpush,lpop,rpop,sadd,hset,spop,zadd,zpopmin"
 
@@ -36,11 +36,11 @@ def main():
     flags = ["-r", options.members] if options.members else []
     theirs, ours = [], []
     for _ in range(options.rounds):
-        with redis_server(options.redis) as (host, _):
-            theirs.append(benchmark(host, options, *flags))
-        with sunstar(options.sunstar, 3, "--resp-forward", groups=1) as cluster:
+        with lab.Scope() as scope:
+            theirs.append(benchmark(scope.redis_server(options.redis).host, options, *flags))
+        with Cluster(options.sunstar, 3, groups=1) as cluster:
             # All slots on one leader, so that the same client sends the same keys to both.
-            cluster.await_preferred_leader(0)
+            cluster.await_preferred_leader(1)
             ours.append(benchmark(cluster.hosts[0], options, *flags))
     print("| Test | Redis | Sunstar | Ratio |\n|---|---:|---:|---:|")
     for name in theirs[0]:
