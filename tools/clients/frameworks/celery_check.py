@@ -11,8 +11,8 @@ from rounds import HAS_ONE_GROUP, PATIENCE_S, URL, expect, repeat
 
 app = Celery("check", broker=URL, backend=URL)
 if not HAS_ONE_GROUP:
-    # The broker's scripts use several keys.
-    app.conf.broker_transport_options = {"global_keyprefix": "{celery}"}
+    # The scripts of the broker, and those for chords, use several keys.
+    app.conf.broker_transport_options = app.conf.result_backend_transport_options = {"global_keyprefix": "{celery}"}
 runs = collections.Counter()
 
 
