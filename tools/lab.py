@@ -270,8 +270,13 @@ class Cluster(Scope):
         wait_for("all nodes serve", lambda: all(node.is_serving() for node in self.nodes))
 
     def leader(self, group=1):
-        asked = next(node for node in self.nodes if node.process.poll() is None)
-        return self[wait_for(f"g{group} has a leader", lambda: asked.json(f"/group/{group}").get("leader"))]
+        """By the nodes' own reports: a question that is passed on to a leader who has just died waits ten seconds."""
+        def newest():
+            terms = [(it["term"], node.number) for node in self.nodes if node.process.poll() is None
+                     for it in node.replicas() if (it["group"], it["role"]) == (group, "leader")]
+            return terms and self[max(terms)[1]]
+
+        return wait_for(f"g{group} has a leader", newest)
 
     def check_states(self):
         """Waits until all replicas have applied the same entries, and compares their state hashes."""

@@ -74,7 +74,7 @@ def change_leader(cluster, kills):
     old = cluster.leader()
     if kills:
         old.kill()
-        wait_for("a survivor leads", lambda: cluster.leader() is not old)
+        cluster.leader()
         old.start()
         cluster.await_service()
         return
