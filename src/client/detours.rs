@@ -9,6 +9,10 @@
 //!        pause, ask again                       served by neither just now; pauses grow
 //! ```
 //!
+//! Groups that once had a slot can also name each other after it has reached its owner. So a circle that
+//! lasts is left now and then for the group that the map names, and the map is fetched again: it names a former
+//! owner while the new one has no leader.
+//!
 //! An answer from a group that is not asked for the slot any more turns nobody: of many commands
 //! that come back together, the first turns the slot and the others follow.
 
@@ -53,6 +57,8 @@ pub(super) struct Turn {
     pub(super) asked: usize,
     /// The channel of the group that it named.
     pub(super) named: usize,
+    /// The channel of the slot's owner in the map.
+    pub(super) mapped: Option<usize>,
 }
 
 /// A slot that was not turned for this long stands still: what comes next is another movement.
@@ -60,6 +66,9 @@ const CALM: Micros = Micros::from_millis(100);
 
 /// A slot turned this often in a row goes round in a circle of more than two.
 const TURNS_MAX: u32 = 4;
+
+/// After so many pauses, some 60 ms, the map's owner is asked again. Handovers take less.
+const PAUSES_MAX: u32 = 20;
 
 /// The shortest pause between two groups that name each other, and the longest.
 const PAUSE_MIN: Micros = Micros::from_millis(1);
@@ -82,9 +91,16 @@ impl Detours {
         self.by_slot.get(&slot.number()).is_some_and(|detour| now < detour.resume_at)
     }
 
-    /// The channel that was asked for `slot`, as it should have been, named another one.
-    pub(super) fn turn(&mut self, slot: Slot, turn: Turn, now: Time, random: &mut fastrand::Rng) {
-        let Turn { asked, named } = turn;
+    /// The channel that was asked for `slot`, as it should have been, named another one. Returns whether
+    /// that is a circle that lasts.
+    pub(super) fn turn(
+        &mut self,
+        slot: Slot,
+        turn: Turn,
+        now: Time,
+        random: &mut fastrand::Rng,
+    ) -> bool {
+        let Turn { asked, mut named, mapped } = turn;
         let detour = self.by_slot.entry(slot.number()).or_insert_with(|| Detour {
             channel: asked,
             named_by: asked,
@@ -99,11 +115,15 @@ impl Detours {
         }
         let back = detour.turns > 0 && named == detour.named_by;
         detour.turns = detour.turns.saturating_add(1);
+        let mut lasts = false;
         if named == asked || back || detour.turns > TURNS_MAX {
             detour.pauses = detour.pauses.saturating_add(1);
             detour.resume_at = now + pause(detour.pauses, random);
+            lasts = detour.pauses.is_multiple_of(PAUSES_MAX);
+            named = mapped.filter(|_| lasts).unwrap_or(named);
         }
         (detour.channel, detour.named_by, detour.named_at) = (named, asked, now);
+        lasts
     }
 
     /// The group asked for `slot` names none: what the map says holds again.
@@ -181,7 +201,7 @@ mod tests {
         let mut now = Time(0);
         for &(at, asked, named) in moments {
             now = Time(0) + Micros::from_millis(at);
-            detours.turn(SLOT, Turn { asked, named }, now, &mut random);
+            detours.turn(SLOT, Turn { asked, named, mapped: Some(9) }, now, &mut random);
         }
         (detours.channel_of(SLOT), detours.is_paused(SLOT, now))
     }
@@ -197,6 +217,14 @@ mod tests {
         assert_eq!(turned(&round), (Some(2), false));
         let again = [round.as_slice(), &[(4, 2, 3)]].concat();
         assert_eq!(turned(&again), (Some(3), true), "three in a circle");
+    }
+
+    #[test]
+    fn a_circle_that_lasts_is_left_for_the_owner() {
+        let circle =
+            |turns| (0..turns).map(|at| (at as u64, 1 + at % 2, 2 - at % 2)).collect::<Vec<_>>();
+        assert_eq!(turned(&circle(20)), (Some(1), true));
+        assert_eq!(turned(&circle(21)), (Some(9), true));
     }
 
     #[test]

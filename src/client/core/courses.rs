@@ -65,8 +65,9 @@ impl Core {
             if self.channel_of(slot) != Some(asked) {
                 self.shared.strays.push(stray);
             } else if let Some(named) = self.listed_channel(named) {
-                let turn = Turn { asked, named };
-                self.detours.turn(slot, turn, self.shared.now, &mut self.shared.random);
+                let turn = Turn { asked, named, mapped: self.mapped_channel(slot) };
+                self.shared.map_stale |=
+                    self.detours.turn(slot, turn, self.shared.now, &mut self.shared.random);
                 self.shared.strays.push(stray);
             } else {
                 let waiting = self.detours.forget(slot);
@@ -109,8 +110,11 @@ impl Core {
 
     /// The channel of the group to be asked for `slot`, as far as is known.
     fn channel_of(&self, slot: Slot) -> Option<usize> {
-        let mapped = || self.shared.routing.as_ref()?.channel_of(slot);
-        self.detours.channel_of(slot).or_else(mapped)
+        self.detours.channel_of(slot).or_else(|| self.mapped_channel(slot))
+    }
+
+    fn mapped_channel(&self, slot: Slot) -> Option<usize> {
+        self.shared.routing.as_ref()?.channel_of(slot)
     }
 
     /// The channel of a group that the newest map lists.
