@@ -76,16 +76,16 @@ pub(crate) fn check(
     tally: &mut Tally,
 ) {
     let stage = Stage(AtomicU8::new(0));
+    nodes.await_settled_leaders();
     let (door, victim) = (nodes.door(), nodes.victim());
-    let cluster = &mut nodes.cluster;
     let records = observe(door, clients, libraries, &stage, |progress| {
         progress.await_more("at first", 1);
         stage.next();
-        cluster.node(victim).kill();
+        nodes.cluster.node(victim).kill();
         stage.next();
         progress.await_more("with a node dead", 2);
-        cluster.node(victim).start();
-        cluster.await_leaders();
+        nodes.cluster.node(victim).start();
+        nodes.await_settled_leaders();
         stage.next();
         progress.await_more("with the node back", 2);
     });

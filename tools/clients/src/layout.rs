@@ -1,5 +1,6 @@
 //! Three nodes, in one of the two ways in which clients of Redis can meet them.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -114,6 +115,16 @@ impl Nodes {
             }
         });
         outcome
+    }
+
+    /// Waits until every node leads a group. Until then a preferred leader may take its group back, and a
+    /// client that holds a connection for a transaction is told `MOVED`.
+    pub(crate) fn await_settled_leaders(&mut self) {
+        self.cluster.await_leaders();
+        wait_until("every node leads a group", || {
+            let leaders: BTreeSet<_> = self.cluster.await_leader_of_each().into_values().collect();
+            leaders.len() == NODES
+        });
     }
 
     /// Where clients connect first.

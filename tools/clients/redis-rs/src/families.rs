@@ -296,15 +296,17 @@ fn transactions(door: &mut Door, tag: &str) -> Outcome {
     expect("DISCARD", [own.text(&["DISCARD"])?, own.text(&["GET", a])?], ["OK", "changed"])
 }
 
-/// A connection to the node that has a key.
+/// A connection to the node that has a key. While its leader is elected none has, and the error is that of the last.
 fn owner(door: &mut Door, key: &str) -> Result<Door, Failure> {
+    let mut failure = Failure::Wrong("CLUSTER SLOTS names no node".to_owned());
     for address in nodes(door)? {
         let mut node = door.node(&address)?;
-        if node.say::<Value>(&["GET", key]).is_ok() {
-            return Ok(node);
+        match node.say::<Value>(&["GET", key]) {
+            Ok(_) => return Ok(node),
+            Err(error) => failure = error.into(),
         }
     }
-    Err(Failure::Wrong(format!("no node has {key}")))
+    Err(failure)
 }
 
 fn refusals(door: &mut Door, tag: &str) -> Outcome {
