@@ -122,3 +122,5 @@ def check_failures(tab, look, cluster):
     shows(tab, "#verdict", "Warning")
     shows(tab, "#problems", "g3 has 2 of 3 replicas")
     look("warning")
+    is_cut = "table => table.closest('.scroll').scrollWidth > table.closest('.scroll').clientWidth"
+    check(not tab.locator("#groups").evaluate(is_cut), "the ranges of slots wrap on a tablet")
