@@ -1,13 +1,13 @@
 //! Every mistake made on purpose must be found, each within a minute, by a test that has always been there.
 //!
 //! A process makes one mistake in all it does (`base::planted`), so the suites run as processes: the own tests
-//! of log, merge, state machine and client, and the tests and storms of whole reactors. Without a mistake they
-//! pass; with one the first test that fails has found it, and the process is ended. Prints which test that
+//! of log, merge, state machine and client, and the tests and storms of whole reactors. The first test that fails
+//! has found it, provided that it passes without the mistake. Prints which test that
 //! was, and after how long. The mistakes of Raft have a hunt of their own (`tests/raft/planted.rs`).
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use sunstar::base::Mistake;
@@ -39,8 +39,20 @@ const FOR_THE_SIMULATOR: &[Mistake] = &[
     Mistake::ChangesStayOnCore,
 ];
 
-/// Mistakes whose tests come late in the alphabet, and which those are: they run first.
+/// Mistakes that take whole reactors, and which of their tests run first.
 const FIRST_LOOKS: &[(Mistake, &[&str])] = &[
+    (Mistake::ReleasedWhenIssued, &["first_start::"]),
+    (Mistake::SnapshotDoneTooSoon, &["agreement::"]),
+    (Mistake::StatesNotCompared, &["agreement::"]),
+    (Mistake::QuarantinedServes, &["agreement::"]),
+    (Mistake::OwnTime, &["agreement::"]),
+    (Mistake::WritesWhenFull, &["disk_full::"]),
+    (Mistake::ReserveUsedUp, &["disk_full::"]),
+    (Mistake::BlankDiskVotes, &["expiry::"]),
+    (Mistake::ReadsUnasked, &["expiry::"]),
+    (Mistake::MapUnkept, &["birth::"]),
+    (Mistake::DropsBeforeTaken, &["birth::"]),
+    (Mistake::ExpiresByOwnClock, &["clocks::"]),
     (Mistake::ReadBeforeApplied, &["storm::"]),
     (Mistake::LostSnapshotIgnored, &["rot::", "--skip", "every_"]),
     (Mistake::AnyIncarnationCounts, &["replacement::"]),
@@ -51,18 +63,22 @@ const FIRST_LOOKS: &[(Mistake, &[&str])] = &[
 ];
 
 /// A test binary and what of it runs.
-struct Suite {
+struct Suite<'a> {
     binary: PathBuf,
-    arguments: &'static [&'static str],
+    arguments: &'a [&'a str],
+}
+
+/// How a suite failed.
+enum Failure {
+    Test(String),
+    /// A process that aborts says no test's name.
+    Abort(ExitStatus),
 }
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "how long it takes is what is measured")]
 fn planted_mistakes_are_all_found() {
-    let suites = suites();
-    for suite in &suites {
-        assert_eq!(suite.first_failure(None), None, "fails without any mistake");
-    }
+    let (mut inner, outer) = suites();
     let wanted = std::env::var("SUNSTAR_BUG").unwrap_or_default();
     let mistakes = Mistake::ALL.iter().filter(|it| format!("{it:?}").contains(&wanted));
     let mistakes = mistakes.filter(|it| !FOR_THE_SIMULATOR.contains(it));
@@ -70,11 +86,7 @@ fn planted_mistakes_are_all_found() {
     let mut missed = Vec::new();
     for &mistake in mistakes {
         let begun = Instant::now();
-        let first = FIRST_LOOKS.iter().find(|(it, _)| *it == mistake);
-        let reactor = &suites.last().expect("the reactor's is the last").binary;
-        let first = first.map(|&(_, arguments)| Suite { binary: reactor.clone(), arguments });
-        let found =
-            first.iter().chain(&suites).find_map(|suite| suite.first_failure(Some(mistake)));
+        let found = hunt(mistake, &mut inner, &outer);
         let seconds = begun.elapsed().as_secs_f64();
         let name = format!("{mistake:?}");
         println!("{name:<24} {seconds:>5.1}  {}", found.as_deref().unwrap_or("-"));
@@ -83,10 +95,40 @@ fn planted_mistakes_are_all_found() {
     assert!(missed.is_empty(), "not found: {missed:?}");
 }
 
-impl Suite {
+/// Mistakes are listed by module, so the inner suite that finds one is moved to the front for the next.
+fn hunt(mistake: Mistake, inner: &mut [Suite], outer: &Suite) -> Option<String> {
+    let first = FIRST_LOOKS.iter().find(|(it, _)| *it == mistake);
+    let first = first.map(|&(_, arguments)| Suite { binary: outer.binary.clone(), arguments });
+    if let Some(found) = first.and_then(|suite| suite.finds(mistake)) {
+        return Some(found);
+    }
+    for position in 0..inner.len() {
+        if let Some(found) = inner[position].finds(mistake) {
+            inner[..=position].rotate_right(1);
+            return Some(found);
+        }
+    }
+    outer.finds(mistake)
+}
+
+impl Suite<'_> {
+    /// What fails with the mistake. It must pass without.
+    fn finds(&self, mistake: Mistake) -> Option<String> {
+        let (found, fails_anyway) = match self.first_failure(Some(mistake))? {
+            Failure::Test(test) => {
+                let alone = Suite { binary: self.binary.clone(), arguments: &["--exact", &test] };
+                let fails_anyway = alone.first_failure(None).is_some();
+                (test, fails_anyway)
+            }
+            Failure::Abort(status) => (status.to_string(), self.first_failure(None).is_some()),
+        };
+        assert!(!fails_anyway, "{}: fails without any mistake: {found}", self.binary.display());
+        Some(found)
+    }
+
     /// The first test that fails in a process that makes `mistake`.
-    #[expect(clippy::disallowed_methods, reason = "a process that hangs is ended in time")]
-    fn first_failure(&self, mistake: Option<Mistake>) -> Option<String> {
+    #[expect(clippy::disallowed_methods, reason = "what is found late does not count")]
+    fn first_failure(&self, mistake: Option<Mistake>) -> Option<Failure> {
         let mut command = Command::new(&self.binary);
         command.args(self.arguments).stdout(Stdio::piped()).stderr(Stdio::null());
         if let Some(mistake) = mistake {
@@ -98,20 +140,19 @@ impl Suite {
         let mut lines = said.lines().map_while(Result::ok);
         let failed = lines.find_map(|line| {
             let test = line.strip_prefix("test ")?.strip_suffix(" ... FAILED")?;
-            Some(test.to_owned())
+            Some(Failure::Test(test.trim_end_matches(" - should panic").to_owned()))
         });
         if failed.is_some() {
             _ = process.kill();
         }
         let status = process.wait().expect("it ran");
-        // One that aborts says no test's name.
-        let failed = failed.or_else(|| (!status.success()).then(|| format!("{status}")));
-        failed.filter(|_| begun.elapsed() < PATIENCE)
+        let failed = failed.or_else(|| (!status.success()).then_some(Failure::Abort(status)));
+        failed.filter(|_| mistake.is_none() || begun.elapsed() < PATIENCE)
     }
 }
 
-/// The suites, built with the mistakes to choose from.
-fn suites() -> Vec<Suite> {
+/// The suites of single modules, and that of whole reactors, as `cargo test` builds them.
+fn suites() -> ([Suite<'static>; 5], Suite<'static>) {
     let inner: [(_, &[_]); 5] = [
         ("sunstar_merge", &[]),
         ("sunstar_client", &[]),
@@ -119,7 +160,6 @@ fn suites() -> Vec<Suite> {
         ("sunstar_wal", &[]),
         ("sunstar_reactor", &["movement::"]),
     ];
-    let build = ["test", "--no-default-features", "--features", "planted-bugs", "--no-run"];
     let mut cargo = Command::new(env!("CARGO"));
     // Cargo sets these for this test. `ring` watches them, and would be built again with all that uses it.
     let is_ours =
@@ -128,10 +168,7 @@ fn suites() -> Vec<Suite> {
         cargo.env_remove(name);
     }
     let output = cargo
-        .args(build)
-        .args(inner.map(|(name, _)| format!("--package={}", name.replace('_', "-"))))
-        .arg("--package=sunstar")
-        .args(["--lib", "--test", "reactor", "--message-format", "json"])
+        .args(["test", "--no-run", "--lib", "--test", "reactor", "--message-format", "json"])
         .stderr(Stdio::inherit())
         .output()
         .expect("cargo runs");
@@ -148,5 +185,5 @@ fn suites() -> Vec<Suite> {
     // Backups, and those that try every byte, take long and find nothing that others do not.
     let outer: (_, &[_]) = ("reactor", &["--skip", "every_", "--skip", "backup::"]);
     let suite = |(name, arguments)| Suite { binary: binary(name), arguments };
-    inner.into_iter().chain([outer]).map(suite).collect()
+    (inner.map(suite), suite(outer))
 }

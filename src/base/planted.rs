@@ -6,11 +6,11 @@
 //! every one:
 //!
 //! ```text
-//! cargo test --no-default-features --features planted-bugs --test planted -- --nocapture
+//! cargo test --test planted -- --nocapture
 //! ```
 //!
-//! Without the feature [`makes`] is a constant `false`, and nothing of this is compiled. The feature
-//! builds in no release profile.
+//! Without the feature [`makes`] is a constant `false`, and nothing of this is compiled. A build
+//! without debug assertions makes no mistake even with it.
 //!
 //! Not planted, since nothing comes of it: a batch's run left unchecked when it follows another. The run is in
 //! the header that the chain is made of, so that a batch of an earlier life hangs on another one anyway.
@@ -328,6 +328,8 @@ mod chosen {
     /// What `SUNSTAR_MISTAKE` names.
     static CHOSEN: LazyLock<Option<Mistake>> = LazyLock::new(|| {
         let name = std::env::var("SUNSTAR_MISTAKE").ok()?;
+        let may_err = cfg!(debug_assertions);
+        assert!(may_err, "SUNSTAR_MISTAKE={name}: only builds with debug assertions make mistakes");
         let known = Mistake::ALL.iter().copied().find(|mistake| format!("{mistake:?}") == name);
         Some(known.unwrap_or_else(|| panic!("SUNSTAR_MISTAKE={name}: no such mistake")))
     });

@@ -5,12 +5,12 @@
 //! long that takes says how good the suite is:
 //!
 //! ```text
-//! cargo test --no-default-features --features planted-bugs --test raft planted -- --nocapture
+//! cargo test --test raft planted -- --nocapture
 //! ```
 //!
 //! Without the feature [`RaftConfig::has`] is a constant `false`, and nothing of this is compiled.
-//! The feature builds in no release profile. What only a bug needs is computed here, so that
-//! the places where a bug is planted stay one line each.
+//! A build without debug assertions makes no mistake even with it. What only a bug needs is computed
+//! here, so that the places where a bug is planted stay one line each.
 //!
 //! Not planted, since the shape of this library leaves no place for them: an out-of-date leader's
 //! second answer counted twice in `quorum` (it asks each voter what it reached), a pre-candidate
@@ -22,9 +22,6 @@ use sunstar_base::{NodeId, Time};
 
 use super::lease::Promise;
 use super::{Configuration, Doubt, Message, MessageBody, Raft, RaftConfig};
-
-#[cfg(all(feature = "planted-bugs", not(debug_assertions)))]
-compile_error!("planted-bugs makes a replica lose data: never in a release");
 
 /// A mistake to make.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -283,7 +280,7 @@ impl RaftConfig {
     /// Whether this mistake is to be made.
     #[cfg(feature = "planted-bugs")]
     pub(super) fn has(&self, bug: Bug) -> bool {
-        self.planted == Some(bug)
+        cfg!(debug_assertions) && self.planted == Some(bug)
     }
 
     /// Whether this mistake is to be made: no.

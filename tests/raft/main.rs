@@ -8,7 +8,7 @@
 //! - `paper`: what the Raft paper says, sentence by sentence.
 //! - `matrix`: scenarios of replication, each with and without drops, pre-vote, a shared failure
 //!   detector, and disks and state machines that take their time.
-//! - `planted`: with the feature `planted-bugs`, storms must find every mistake made on purpose.
+//! - `planted`: storms or scripts must find every mistake made on purpose.
 
 mod calm;
 mod climate;
@@ -19,7 +19,7 @@ mod matrix;
 mod node;
 mod notation;
 mod paper;
-#[cfg(feature = "planted-bugs")]
+#[cfg(debug_assertions)]
 mod planted;
 mod scripts;
 mod storm;

@@ -1,24 +1,22 @@
-//! Every mistake made on purpose must be found, each within a minute: by the storms, or where the
-//! storms would take longer to bring about what it takes, by a golden script.
+//! Every mistake made on purpose must be found: by the storms, or where the storms would take long
+//! to bring about what it takes, by a golden script.
 //!
-//! Prints which seed finds it, by which law or assertion, how long that took, and the first script
-//! that says something else.
+//! Prints which seed finds it, by which law or assertion, and the first script that says something else.
 
 use std::cell::RefCell;
 use std::panic::{self, AssertUnwindSafe};
-use std::time::{Duration, Instant};
+use std::thread;
 
 use sunstar::raft::Bug;
 
 use crate::scripts;
 use crate::storm::Storm;
 
-const PATIENCE: Duration = Duration::from_mins(1);
+/// For so many seeds a mistake may stay unfound: about a minute.
+const PATIENCE: u64 = 25_000;
 
-/// The same for the storms, where a script has found it.
-const CURIOSITY: Duration = Duration::from_secs(5);
-
-const SEEDS_MAX: u64 = 1_000_000;
+/// The same, where a script has found it.
+const CURIOSITY: u64 = 100;
 
 thread_local! {
     /// What the last assertion of this thread said.
@@ -27,28 +25,33 @@ thread_local! {
 
 #[test]
 fn planted_bugs_are_all_found() {
-    panic::set_hook(Box::new(|info| SAID.with(|said| *said.borrow_mut() = said_by(info))));
+    // The hook is that of the whole process, in which other tests run meanwhile.
+    let (hunter, usual) = (thread::current().id(), panic::take_hook());
+    panic::set_hook(Box::new(move |info| {
+        if thread::current().id() == hunter {
+            SAID.with(|said| *said.borrow_mut() = said_by(info));
+        } else {
+            usual(info);
+        }
+    }));
     let wanted = std::env::var("SUNSTAR_RAFT_BUG").unwrap_or_default();
     let bugs = Bug::ALL.iter().filter(|bug| format!("{bug:?}").contains(&wanted));
-    println!("{:<30} {:>6} {:>5}  script / law or assertion", "bug", "seed", "s");
+    println!("{:<30} {:>6}  script / law or assertion", "bug", "seed");
     let missed: Vec<_> = bugs.filter(|bug| !is_found(**bug)).collect();
     _ = panic::take_hook();
     assert!(missed.is_empty(), "not found: {missed:?}");
 }
 
 /// Prints who found the bug, if anyone did.
-#[expect(clippy::disallowed_methods, reason = "how long it takes is what is measured")]
 fn is_found(bug: Bug) -> bool {
     let script = scripts::one_that_differs(&|config| config.planted = Some(bug));
     let patience = if script.is_some() { CURIOSITY } else { PATIENCE };
     SAID.with(RefCell::take);
-    let begun = Instant::now();
-    let mut seeds = (0..SEEDS_MAX).take_while(|_| begun.elapsed() < patience);
-    let found = seeds.find(|&seed| fails(bug, seed));
-    let (name, seconds) = (format!("{bug:?}"), begun.elapsed().as_secs_f64());
+    let found = (0..patience).find(|&seed| fails(bug, seed));
+    let name = format!("{bug:?}");
     let seed = found.map_or("-".to_owned(), |seed| seed.to_string());
     let (by_script, said) = (script.as_deref().unwrap_or("-"), SAID.with(RefCell::take));
-    println!("{name:<30} {seed:>6} {seconds:>5.1}  {by_script} / {said}");
+    println!("{name:<30} {seed:>6}  {by_script} / {said}");
     found.is_some() || script.is_some()
 }
 

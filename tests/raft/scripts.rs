@@ -74,7 +74,7 @@ fn every_script_is_in_the_index() {
 }
 
 /// A script that says something else with these settings.
-#[cfg(feature = "planted-bugs")]
+#[cfg(debug_assertions)]
 pub(crate) fn one_that_differs(settings: &dyn Fn(&mut RaftConfig)) -> Option<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts/raft");
     let differs = |path: &PathBuf| {
