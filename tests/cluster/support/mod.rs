@@ -10,7 +10,7 @@ mod node;
 mod place;
 mod proxy;
 mod raw;
-mod status;
+pub(crate) mod status;
 mod wait;
 
 pub(crate) use appends::{Ledger, Progress, append_during, assert_all_found, work_during};

@@ -195,13 +195,7 @@ impl Node {
 
     /// What it says of itself; nothing while it cannot be asked, or recovers.
     pub(crate) fn status(&self, with_hash: bool) -> Option<NodeStatus> {
-        let path = if with_hash { "/status?hash=1" } else { "/status" };
-        let (code, body) = http::get(self.plan.admin, path).ok()?;
-        if code == 503 && body.starts_with("recovering") {
-            return None;
-        }
-        assert_eq!(code, 200, "{body}");
-        Some(serde_json::from_str(&body).unwrap_or_else(|error| panic!("{error}: {body}")))
+        NodeStatus::at(self.plan.admin, with_hash)
     }
 
     /// What its administration port answers.

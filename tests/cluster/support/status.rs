@@ -1,7 +1,11 @@
 //! What a node says of itself at `/status`.
 
+use std::net::SocketAddr;
+
 use serde::Deserialize;
 use sunstar::placement::META;
+
+use super::http;
 
 /// All cores of one node.
 #[derive(Clone, Debug, Deserialize)]
@@ -67,6 +71,17 @@ impl CoreStatus {
 }
 
 impl NodeStatus {
+    /// Asks an administration port; nothing if no node serves there yet.
+    pub(crate) fn at(admin: SocketAddr, with_hash: bool) -> Option<Self> {
+        let path = if with_hash { "/status?hash=1" } else { "/status" };
+        let (code, body) = http::get(admin, path).ok()?;
+        if code == 503 && body.starts_with("recovering") {
+            return None;
+        }
+        assert_eq!(code, 200, "{body}");
+        Some(serde_json::from_str(&body).unwrap_or_else(|error| panic!("{error}: {body}")))
+    }
+
     /// All replicas of the node of groups that own slots, by group.
     pub(crate) fn groups(&self) -> Vec<&GroupStatus> {
         let all = self.cores.iter().flat_map(|core| &core.groups);

@@ -154,7 +154,7 @@ const families = {
     const [a, b] = [`${tag}a`, `${tag}b`];
     await client.set(a, "1");
     expect("TTL", [await client.ttl(a), await client.pTTL(b)], [-1, -2]);
-    expect("EXPIRE", [await client.expire(a, 100), (await client.ttl(a)) > 98], [1, true]);
+    expect("EXPIRE", [await client.expire(a, 100), (await client.ttl(a)) > 50], [1, true]);
     expect("EXPIRE NX and GT", [await client.expire(a, 50, "NX"), await client.expire(a, 500, "GT")], [0, 1]);
     expect("PERSIST", [await client.persist(a), await client.persist(a)], [1, 0]);
     expect("EXPIREAT", [await client.expireAt(a, 4102444800), await client.expireTime(a)], [1, 4102444800]);

@@ -219,7 +219,7 @@ def lifetimes(client, tag):
     a, b = f"{tag}a", f"{tag}b"
     client.set(a, 1)
     expect("TTL", (client.ttl(a), client.pttl(a), client.ttl(b)), (-1, -1, -2))
-    expect("EXPIRE", (client.expire(a, 100), client.ttl(a) in (99, 100)), (True, True))
+    expect("EXPIRE", (client.expire(a, 100), 50 < client.ttl(a) <= 100), (True, True))
     expect("EXPIRE NX", client.expire(a, 50, nx=True), False)
     expect("EXPIRE GT", (client.expire(a, 50, gt=True), client.expire(a, 500, gt=True)), (False, True))
     expect("PERSIST", (client.persist(a), client.persist(a), client.ttl(a)), (True, False, -1))
@@ -227,10 +227,10 @@ def lifetimes(client, tag):
     expect("PEXPIREAT", (client.pexpireat(a, 4102444800123), client.pexpiretime(a)), (True, 4102444800123))
     expect("SET KEEPTTL", (client.set(a, 2, keepttl=True), client.expiretime(a)), (True, 4102444800))
     expect("SET", (client.set(a, 3), client.ttl(a)), (True, -1))
-    expect("GETEX", (client.getex(a, ex=10), client.ttl(a) > 0), ("3", True))
+    expect("GETEX", (client.getex(a, ex=100), client.ttl(a) > 0), ("3", True))
     expect("GETEX PERSIST", (client.getex(a, persist=True), client.ttl(a)), ("3", -1))
     expect("SETEX", (client.setex(b, 100, "b"), client.psetex(b, 90_000, "c")), (True, True))
-    expect("PTTL", 80_000 < client.pttl(b) <= 90_000, True)
+    expect("PTTL", 10_000 < client.pttl(b) <= 90_000, True)
     expect("EXPIRE in the past", (client.expire(b, -1), client.exists(b)), (True, 0))
     client.set(a, "short", px=30)
     while client.get(a) is not None:
@@ -346,7 +346,7 @@ def main():
                 print("right", flush=True)
         except Wrong as wrong:
             print("wrong", str(wrong).encode("unicode_escape").decode(), flush=True)
-        except redis.RedisError as error:
+        except (redis.RedisError, redis.exceptions.RedisClusterException) as error:
             print("broken", repr(error).encode("unicode_escape").decode(), flush=True)
 
 

@@ -5,13 +5,16 @@
 //! cluster are connected to the one that dies, too. What they had asked it for may be told as an error, or be
 //! carried out a second time, since libraries ask again: that family is repeated, on new keys. Until the node
 //! is back they may meet errors, but no wrong answer; from then on neither.
+//!
+//! They also see elections, such as the one that gives the node its group back: a node answers `MOVED`, and its
+//! `SCAN` no longer covers the group. Such a family is repeated until it is right, so what lasts still fails.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use crate::conversation::{Answer, Conversation};
-use crate::layout::{Layout, Nodes};
+use crate::layout::{Layout, Leaders, Nodes};
 use crate::library::{Client, Libraries};
 use crate::restricted;
 use crate::support::{Progress, work_during};
@@ -32,6 +35,9 @@ const FAMILIES: [&str; 11] = [
     "cluster",
 ];
 
+/// How programs name the commands that cover only what a node leads.
+const BY_NODE: [&str; 5] = ["SCAN:", "KEYS:", "RANDOMKEY:", "DBSIZE:", "CLUSTER "];
+
 /// What has happened to the node that is killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Act {
@@ -42,17 +48,29 @@ enum Act {
 }
 
 /// The act that is on, for all threads.
-struct Stage(AtomicU8);
+struct Stage {
+    act: AtomicU8,
+    /// The administration port of a node that lives. Redis has none.
+    witness: Option<SocketAddr>,
+}
 
 impl Stage {
     const ACTS: [Act; 4] = [Act::Lives, Act::Dies, Act::IsDead, Act::IsBack];
 
+    const fn new(witness: Option<SocketAddr>) -> Self {
+        Self { act: AtomicU8::new(0), witness }
+    }
+
+    fn leaders(&self) -> Leaders {
+        self.witness.map(Leaders::known_at).unwrap_or_default()
+    }
+
     fn now(&self) -> Act {
-        Self::ACTS[usize::from(self.0.load(Ordering::SeqCst))]
+        Self::ACTS[usize::from(self.act.load(Ordering::SeqCst))]
     }
 
     fn next(&self) {
-        self.0.fetch_add(1, Ordering::SeqCst);
+        self.act.fetch_add(1, Ordering::SeqCst);
     }
 }
 
@@ -61,7 +79,7 @@ impl Stage {
 struct Record {
     /// How often each family was right.
     right: BTreeMap<&'static str, u32>,
-    /// Families that were repeated because a node was killed.
+    /// Families that were repeated because of the kill or an election.
     repeated: u32,
     /// What was said last of one that was.
     excused: String,
@@ -75,7 +93,7 @@ pub(crate) fn check(
     libraries: &Libraries,
     tally: &mut Tally,
 ) {
-    let stage = Stage(AtomicU8::new(0));
+    let stage = Stage::new(Some(nodes.witness()));
     nodes.await_settled_leaders();
     let (door, victim) = (nodes.door(), nodes.victim());
     let records = observe(door, clients, libraries, &stage, |progress| {
@@ -99,7 +117,7 @@ pub(crate) fn check_calmly(
     libraries: &Libraries,
     tally: &mut Tally,
 ) {
-    let stage = Stage(AtomicU8::new(0));
+    let stage = Stage::new(None);
     let records = observe(door, clients, libraries, &stage, |progress| {
         progress.await_more("in calm", 1);
     });
@@ -126,8 +144,9 @@ fn observe(
         // Nobody else's keys hold these numbers.
         let mut numbers = position * 1_000_000 + first..;
         while !progress.is_stopped() {
+            let leaders = stage.leaders();
             for family in families {
-                record.go_through(family, client, (stage, progress), || {
+                record.go_through(family, client, (stage, progress), &leaders, || {
                     let number = numbers.next().expect("there is no end");
                     conversation.order(&format!("{family} {number}"))
                 });
@@ -145,12 +164,13 @@ fn families(layout: Layout) -> &'static [&'static str] {
 }
 
 impl Record {
-    /// Has a family carried out, again if the kill excuses what became of it.
+    /// Has a family carried out, again if the kill, or an election since `leaders`, excuses what became of it.
     fn go_through(
         &mut self,
         family: &'static str,
         client: &Client,
         (stage, progress): (&Stage, &Progress),
+        leaders: &Leaders,
         mut order: impl FnMut() -> Answer,
     ) {
         loop {
@@ -163,16 +183,24 @@ impl Record {
                 }
                 Answer::Wrong(said) | Answer::Broken(said) => said,
             };
-            if client.layout == Layout::Forwarding || !is_excused(&answer, began, stage.now()) {
-                self.deviations.push(Deviation::of(client.name, &format!("{family}: {said}")));
-                return;
-            }
+            let cause = match client.layout {
+                Layout::Cluster if kill_excuses(&answer, began, stage.now()) => "the kill",
+                Layout::Cluster
+                    if election_excuses(&answer) && !leaders.are_still(&stage.leaders()) =>
+                {
+                    "an election"
+                }
+                _ => {
+                    self.deviations.push(Deviation::of(client.name, &format!("{family}: {said}")));
+                    return;
+                }
+            };
             if progress.is_stopped() {
                 return;
             }
             self.repeated += 1;
             if self.excused != *said {
-                println!("  {} meets the kill: {family}: {said}", client.name);
+                println!("  {} meets {cause}: {family}: {said}", client.name);
                 self.excused.clone_from(said);
             }
         }
@@ -180,11 +208,19 @@ impl Record {
 }
 
 /// Whether that can come of a kill, to which clients of the dead were connected.
-fn is_excused(answer: &Answer, began: Act, ended: Act) -> bool {
+fn kill_excuses(answer: &Answer, began: Act, ended: Act) -> bool {
     match answer {
         Answer::Right(_) => true,
         Answer::Wrong(_) => began <= Act::Dies && ended >= Act::Dies,
         Answer::Broken(_) => began < Act::IsBack && ended >= Act::Dies,
+    }
+}
+
+/// An election changes no value, only which node has it.
+fn election_excuses(answer: &Answer) -> bool {
+    match answer {
+        Answer::Right(_) | Answer::Broken(_) => true,
+        Answer::Wrong(said) => BY_NODE.iter().any(|command| said.starts_with(command)),
     }
 }
 
@@ -202,6 +238,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_election_excuses_no_wrong_value() {
+        assert!(election_excuses(&Answer::Wrong("SCAN: [] instead of [1]".to_owned())));
+        assert!(election_excuses(&Answer::Broken("MOVED 1 127.0.0.1:1".to_owned())));
+        assert!(!election_excuses(&Answer::Wrong("INCR: 83 instead of 42".to_owned())));
+    }
+
+    #[test]
     fn a_kill_excuses_what_it_can_cause() {
         let (wrong, broken) = (Answer::Wrong(String::new()), Answer::Broken(String::new()));
         for (began, ended, excuses_wrong, excuses_broken) in [
@@ -212,8 +255,8 @@ mod tests {
             (Act::IsDead, Act::IsBack, false, true),
             (Act::IsBack, Act::IsBack, false, false),
         ] {
-            assert_eq!(is_excused(&wrong, began, ended), excuses_wrong, "{began:?} {ended:?}");
-            assert_eq!(is_excused(&broken, began, ended), excuses_broken, "{began:?} {ended:?}");
+            assert_eq!(kill_excuses(&wrong, began, ended), excuses_wrong, "{began:?} {ended:?}");
+            assert_eq!(kill_excuses(&broken, began, ended), excuses_broken, "{began:?} {ended:?}");
         }
     }
 }

@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use crate::programs::{Trouble, run};
 use crate::proxy::Losses;
-use crate::support::{Cluster, Proxy, Shape, free_port, wait_until};
+use crate::support::status::NodeStatus;
+use crate::support::{Cluster, Proxy, Shape, free_port, wait_for, wait_until};
 
 /// What clients take the nodes for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +39,22 @@ pub(crate) struct Nodes {
     doors: Vec<SocketAddr>,
     /// Empty: clients are connected to the nodes themselves.
     _proxies: Vec<Proxy>,
+}
+
+/// Term and leader of each group, as one node knows them.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Leaders(Vec<(u64, Option<u64>)>);
+
+impl Leaders {
+    pub(crate) fn known_at(admin: SocketAddr) -> Self {
+        let status = wait_for("a node that lives answers", || NodeStatus::at(admin, false));
+        Self(status.groups().iter().map(|group| (group.term, group.leader)).collect())
+    }
+
+    /// Whether no election has begun, ended or gone on since.
+    pub(crate) fn are_still(&self, later: &Self) -> bool {
+        self == later && self.0.iter().all(|(_, leader)| leader.is_some())
+    }
 }
 
 const NODES: usize = 3;
@@ -88,7 +105,8 @@ impl Nodes {
             }
         }
         cluster.start_all();
-        let nodes = Self { cluster, config, doors, _proxies: proxies };
+        let mut nodes = Self { cluster, config, doors, _proxies: proxies };
+        nodes.await_settled_leaders();
         nodes.await_each_other(layout)?;
         Ok(nodes)
     }
@@ -130,6 +148,11 @@ impl Nodes {
     /// Where clients connect first.
     pub(crate) fn door(&self) -> SocketAddr {
         self.doors[0]
+    }
+
+    /// The administration port of that node.
+    pub(crate) fn witness(&self) -> SocketAddr {
+        self.cluster.all()[0].plan().admin
     }
 
     /// A node that leads and is not the one that clients connect to first, by position.

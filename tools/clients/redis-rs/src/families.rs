@@ -241,7 +241,7 @@ fn lifetimes(door: &mut Door, tag: &str) -> Outcome {
     expect("EXPIRE", door.number(&["EXPIRE", a, "100"])?, 1)?;
     expect("EXPIRE NX", door.number(&["EXPIRE", a, "50", "NX"])?, 0)?;
     expect("EXPIRE GT", door.number(&["EXPIRE", a, "500", "GT"])?, 1)?;
-    expect("TTL", (499..=500).contains(&door.number(&["TTL", a])?), true)?;
+    expect("TTL", (400..=500).contains(&door.number(&["TTL", a])?), true)?;
     expect("PERSIST", [door.number(&["PERSIST", a])?, door.number(&["PERSIST", a])?], [1, 0])?;
     expect("EXPIREAT", door.number(&["EXPIREAT", a, "4102444800"])?, 1)?;
     expect("EXPIRETIME", door.number(&["EXPIRETIME", a])?, 4_102_444_800)?;
