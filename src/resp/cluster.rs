@@ -160,10 +160,16 @@ impl Gateway {
     /// Redis.
     fn members(&self, group: GroupId) -> Vec<NodeId> {
         let primary = self.view.primary(group);
-        let members = self.view.map.group(group).map_or(&[][..], |group| &group.members);
+        let info = self.view.map.group(group);
+        let members = info.map_or(&[][..], |group| &group.members);
         let groups = &self.view.map.groups;
         let is_master = |node| groups.iter().any(|one| self.view.primary(one.id) == Some(node));
-        let others = members.iter().copied().filter(|&node| !is_master(node));
+        // redis-py takes `MOVED` to a replica for a failover, and asks the old master for no keys from then on.
+        // So the node that will take this group back is not named, if the master keeps another.
+        let keeps_another =
+            groups.iter().any(|one| one.id != group && self.view.primary(one.id) == primary);
+        let heir = info.filter(|_| keeps_another).map(|group| group.preferred_leader);
+        let others = members.iter().copied().filter(|&node| !is_master(node) && Some(node) != heir);
         let known = |node: &NodeId| self.view.address(*node, 0).is_some();
         primary.into_iter().chain(others).filter(known).collect()
     }

@@ -359,10 +359,21 @@ fn replies_that_nobody_wants_are_not_sent() {
 fn who_leads_anything_is_nobodys_replica() {
     let mut door = Door::new(Faults::default());
     let client = door.connect(1);
-    let members = |door: &mut Door| door.say(client, "CLUSTER SLOTS\r\n").matches("*4\r\n").count();
-    assert_eq!(members(&mut door), 9, "node 1 leads all three groups, the others none");
+    let members = |door: &mut Door| door.say(client, "CLUSTER SLOTS\r\n").matches("\nh").count();
+    assert_eq!(members(&mut door), 7, "node 1 leads all three groups, the others none");
     door.gateway.see(view(|group| Some(u64::from(group))));
     assert_eq!(members(&mut door), 3, "each leads one");
+}
+
+/// After its `MOVED`, redis-py would take node 2 for a replica, and `scan_iter` would miss the second group.
+#[test]
+fn who_will_take_a_group_back_is_not_its_replica() {
+    let mut door = Door::new(Faults::default());
+    let client = door.connect(1);
+    door.gateway.see(view(|group| Some(u64::from(group.min(2)))));
+    let heard = door.say(client, "CLUSTER SLOTS\r\n");
+    let hosts: Vec<_> = heard.lines().filter(|line| line.starts_with('h')).collect();
+    assert_eq!(hosts, ["h1", "h3", "h2", "h3", "h2"]);
 }
 
 /// Libraries take what they are told for all there is.
