@@ -105,6 +105,32 @@ fn an_answer_to_an_earlier_life_is_not_taken_for_another() {
 }
 
 #[test]
+fn reads_that_a_lost_leader_was_to_answer_are_refused_at_once_and_changes_are_not() {
+    let mut cluster = started(3, 3, 6);
+    let leader = cluster.leader(META).expect("settled");
+    let group =
+        (1..=3).map(GroupId).find(|&it| cluster.leader(it) == Some(leader)).expect("one each");
+    let other = cluster.ids().into_iter().find(|id| *id != leader).expect("three");
+    for input in [
+        Input::Govern { ticket: 1, operation: PlacementOperation::Query { epoch: None } },
+        Input::Govern { ticket: 2, operation: add_node(4) },
+        Input::Administer { ticket: 3, group, operation: GroupOperation::Members {} },
+        Input::Administer { ticket: 4, group, operation: GroupOperation::Transfer { node: other } },
+    ] {
+        cluster.step(other, input);
+    }
+    cluster.crash(leader);
+    cluster.round();
+    let refused = cluster.admin_answers.iter().map(|it| match &it.answer {
+        AdminOutcome::Group(Err(refusal)) | AdminOutcome::Placement(Err(refusal)) => {
+            (it.ticket, refusal.reason)
+        }
+        answer => panic!("{answer:?}"),
+    });
+    assert_eq!(refused.collect::<Vec<_>>(), [1, 3].map(|it| (it, GroupReason::NoLeader)));
+}
+
+#[test]
 fn a_node_that_was_away_or_missed_it_is_told_the_map() {
     let mut cluster = started(3, 1, 3);
     cluster.crash(NodeId(3));

@@ -39,11 +39,21 @@ pub(crate) enum Asked {
     Placement,
 }
 
+/// A request for a group's leader.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Question {
+    pub(crate) ticket: u64,
+    pub(crate) group: GroupId,
+    pub(crate) asked: Asked,
+    /// It changes nothing, so it can be refused even after it was sent.
+    pub(crate) only_reads: bool,
+}
+
 /// Requests on their way, and answers on their way out.
 #[derive(Debug, Default)]
 pub(crate) struct Administration {
-    /// Requests sent to leaders, by number: the ticket of each, and of whom what is asked.
-    waiting: BTreeMap<u64, (u64, (GroupId, Asked))>,
+    /// Requests sent to leaders, by number, each with the node that has it.
+    waiting: BTreeMap<u64, (NodeId, Question)>,
     /// Numbers requests. An answer may come for one of an earlier life: that has another number.
     numbered: u64,
     /// To be handed out at the end of the turn.

@@ -9,7 +9,7 @@ use sunstar_wire::peer::PeerBody;
 use super::words::{
     GroupAnswer, GroupOperation, GroupReason, GroupRefusal, refusal, unknown_group,
 };
-use super::{Asked, Asker};
+use super::{Asked, Asker, Question};
 use crate::Reactor;
 use crate::effects::{AdminAnswer, AdminOutcome};
 use crate::master::words::{MasterRequest, PlacementAnswer};
@@ -30,7 +30,9 @@ impl Reactor {
         let answer = if leads {
             self.operate(now, group, operation)
         } else {
-            match self.ask_leader(ticket, (group, Asked::Group), operation) {
+            let only_reads = *operation == GroupOperation::Members {};
+            let question = Question { ticket, group, asked: Asked::Group, only_reads };
+            match self.ask_leader(question, operation) {
                 Ok(()) => return,
                 Err(refusal) => Err(refusal),
             }
@@ -61,22 +63,35 @@ impl Reactor {
 
     /// A leader answers.
     pub(crate) fn admin_replied(&mut self, request: u64, body: &[u8]) {
-        let Some((ticket, (group, asked))) = self.administration.waiting.remove(&request) else {
-            return;
-        };
+        let Some((_, question)) = self.administration.waiting.remove(&request) else { return };
+        let Question { ticket, group, asked, .. } = question;
         match asked {
             Asked::Group => self.answer_admin(Asker::Here(ticket), group, answer_of(body)),
             Asked::Placement => self.placement_answered(ticket, answer_of(body)),
         }
     }
 
-    /// Sends a request to whoever leads `group`.
+    /// Refuses the reads that a lost node was to answer. Its changes may have begun, so they run out of time.
+    pub(crate) fn admin_contact_lost(&mut self, node: NodeId) {
+        let waiting = &mut self.administration.waiting;
+        let lost: Vec<_> =
+            waiting.extract_if(.., |_, (to, it)| *to == node && it.only_reads).collect();
+        for (_, (_, Question { ticket, group, asked, .. })) in lost {
+            let refusal = out_of_reach(node, group);
+            match asked {
+                Asked::Group => self.answer_admin(Asker::Here(ticket), group, Err(refusal)),
+                Asked::Placement => self.placement_answered(ticket, Err(refusal)),
+            }
+        }
+    }
+
+    /// Sends a request to whoever leads its group.
     pub(crate) fn ask_leader(
         &mut self,
-        ticket: u64,
-        (group, asked): (GroupId, Asked),
+        question: Question,
         operation: &impl Serialize,
     ) -> Result<(), GroupRefusal> {
+        let group = question.group;
         let known = self.core.known_leader(group).ok_or_else(|| unknown_group(group))?;
         let replica = self.position(group).and_then(|i| self.replicas[i].raft.leader());
         let leader = replica.unwrap_or(known);
@@ -84,17 +99,20 @@ impl Reactor {
         let administration = &mut self.administration;
         administration.numbered += 1;
         let request = administration.numbered;
-        let question = PeerBody::AdminRequest { request, body };
         let node = self.core.config.node;
         if leader == node {
             let message = format!("{node} led {group} last, and leads it no longer");
             return Err(refusal(GroupReason::NoLeader, message));
         }
-        if !self.core.peers.send_body(leader, group, Term(0), &question) {
-            let message = format!("{leader} led {group} last and cannot be reached");
-            return Err(refusal(GroupReason::NoLeader, message));
+        if !self.core.peers.send_body(
+            leader,
+            group,
+            Term(0),
+            &PeerBody::AdminRequest { request, body },
+        ) {
+            return Err(out_of_reach(leader, group));
         }
-        administration.waiting.insert(request, (ticket, (group, asked)));
+        administration.waiting.insert(request, (leader, question));
         if administration.waiting.len() > WAITING_MAX {
             administration.waiting.pop_first();
         }
@@ -140,6 +158,10 @@ impl Reactor {
         let answer = AdminOutcome::Placement(answer);
         self.administration.answers.push(AdminAnswer { ticket, answer });
     }
+}
+
+fn out_of_reach(leader: NodeId, group: GroupId) -> GroupRefusal {
+    refusal(GroupReason::NoLeader, format!("{leader} led {group} last and cannot be reached"))
 }
 
 /// What a node asks of the shard master, in either form.

@@ -9,10 +9,12 @@ use super::checks::Checks;
 use super::leader::Request;
 use super::state::Decision;
 use super::views::transition;
-use super::words::{GroupProgress, MasterRequest, PlacementView, refused_by_master};
+use super::words::{
+    GroupProgress, MasterRequest, PlacementOperation, PlacementView, refused_by_master,
+};
 use crate::Reactor;
 use crate::admin::words::{GroupReason, GroupRefusal, refusal};
-use crate::admin::{Asked, Asker};
+use crate::admin::{Asked, Asker, Question};
 use crate::clients::proposed::Awaited;
 use crate::convert::map::{decode_command, encode_command_by, encode_map};
 use crate::core::Core;
@@ -23,13 +25,18 @@ impl Reactor {
     pub(crate) fn ask_master(&mut self, now: Time, asker: Asker, request: MasterRequest) {
         let leader = self.position(META).filter(|&i| self.replicas[i].is_leader());
         let is_older = self.cluster_version() < ClusterVersion::THIRD;
-        let to = (META, Asked::Placement);
+        let only_reads = matches!(
+            request,
+            MasterRequest::Govern { operation: PlacementOperation::Query { .. }, .. }
+        );
+        let question =
+            |ticket| Question { ticket, group: META, asked: Asked::Placement, only_reads };
         let begun = match (leader, asker, request) {
             (Some(i), _, MasterRequest::Govern { author, operation }) => {
                 self.propose_request(now, i, Request { asker, operation }, author.as_deref())
             }
             (None, Asker::Here(ticket), MasterRequest::Govern { operation, .. }) if is_older => {
-                self.ask_leader(ticket, to, &operation)
+                self.ask_leader(question(ticket), &operation)
             }
             (_, Asker::Here(_), _) if is_older => {
                 let message = "this needs version 3 of the cluster: run the newest program on every node, without \
@@ -43,7 +50,7 @@ impl Reactor {
                 self.placement.leader.attribute(now, group, author, is_withdrawn);
                 return self.answer_placement(asker, Ok(PlacementView::default()));
             }
-            (None, Asker::Here(ticket), request) => self.ask_leader(ticket, to, &request),
+            (None, Asker::Here(ticket), request) => self.ask_leader(question(ticket), &request),
             (None, Asker::Node(..), _) => {
                 let message = format!("{} does not lead the meta group", self.core.config.node);
                 Err(refusal(GroupReason::NoLeader, message))

@@ -131,6 +131,7 @@ impl Reactor {
     pub(crate) fn node_down(&mut self, now: Time, node: NodeId) {
         self.core.peers.down(node);
         self.users_contact_lost(node);
+        self.admin_contact_lost(node);
         self.report_movements_to(node);
         self.node_changed(now, node);
     }
