@@ -1,5 +1,7 @@
 //! Doubles as text, with the same results on every machine.
 
+mod grisu;
+
 /// Reads a number in C's notation, without spaces around it. NaN is refused.
 pub fn parse(text: &[u8]) -> Option<f64> {
     let text = str::from_utf8(text).ok()?;
@@ -20,7 +22,7 @@ fn parse_hexadecimal(text: &str) -> Option<f64> {
     Some(if text.starts_with('-') { -number } else { number })
 }
 
-/// The shortest text that reads back as the number, with an exponent where Redis uses one.
+/// Text that reads back as the number, with the digits and the notation of Redis.
 pub fn text(number: f64) -> String {
     const INTEGER_MAX: f64 = 4_611_686_018_427_387_904.0;
     if number == 0.0 || !number.is_finite() {
@@ -30,14 +32,46 @@ pub fn text(number: f64) -> String {
         #[expect(clippy::cast_possible_truncation, reason = "a whole number within range")]
         return (number as i64).to_string();
     }
-    let scientific = format!("{number:e}");
-    let (mantissa, exponent) = scientific.split_once('e').expect("the format has an exponent");
-    let exponent: isize = exponent.parse().expect("written just now");
-    let digits = mantissa.bytes().filter(u8::is_ascii_digit).count().cast_signed();
-    let last_place = exponent + 1 - digits;
-    if (-6..8).contains(&last_place) || exponent.abs() < 4 {
-        number.to_string()
+    let (digits, last_place) = grisu::digits_of(number.abs());
+    let (digits, last_place) = (digits.to_string(), last_place as isize);
+    let sign = if number < 0.0 { "-" } else { "" };
+    let exponent = last_place + digits.len().cast_signed() - 1;
+    let zeros = |count: isize| "0".repeat(count.unsigned_abs());
+    if !(-6..8).contains(&last_place) && exponent.abs() >= 4 {
+        let (first, rest) = digits.split_at(1);
+        let point = if rest.is_empty() { "" } else { "." };
+        format!("{sign}{first}{point}{rest}e{exponent:+}")
+    } else if last_place >= 0 {
+        format!("{sign}{digits}{}", zeros(last_place))
+    } else if exponent < 0 {
+        format!("{sign}0.{}{digits}", zeros(exponent + 1))
     } else {
-        format!("{mantissa}e{exponent:+}")
+        let (whole, fraction) = digits.split_at(exponent.unsigned_abs() + 1);
+        format!("{sign}{whole}.{fraction}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn texts_are_those_of_redis() {
+        let texts = "-4516.5999999999995 5388.4000000000005 99999999999999990000000 1e+21 1.5e+300 \
+            0.30000000000000004 0.000012 1e-7 0.0012345678901234567 1.2345678901e-4 -2.5 5e-324 1.7976931348623157e+308";
+        for wanted in texts.split(' ') {
+            assert_eq!(text(wanted.parse().expect("a number")), wanted);
+        }
+    }
+
+    #[test]
+    fn texts_read_back() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        for _ in 0..20_000 {
+            for number in [f64::from_bits(rng.u64(..)), rng.f64() * 10_f64.powi(rng.i32(-9..25))] {
+                let back = parse(text(number).as_bytes());
+                assert_eq!(back, Some(number).filter(|it| !it.is_nan()));
+            }
+        }
     }
 }

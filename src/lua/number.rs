@@ -90,7 +90,7 @@ pub(crate) fn pow(base: f64, exponent: f64) -> f64 {
 }
 
 /// As Redis prints a double in a reply.
-pub(crate) fn shortest(number: f64) -> String {
+pub(crate) fn as_in_reply(number: f64) -> String {
     if number.is_nan() { "nan".into() } else { float::text(number) }
 }
 

@@ -84,7 +84,7 @@ impl Encoder<'_> {
             self.line(b'+', until_nul(&text.as_bytes()))?;
         } else if let Some(number) = number::of(&meter.get(table, "double")?) {
             meter.charge(number::print_work(number), 0)?;
-            self.line(b',', number::shortest(number).as_bytes())?;
+            self.line(b',', number::as_in_reply(number).as_bytes())?;
         } else if let Value::String(text) = meter.get(table, "big_number")? {
             self.line(b'(', &text.as_bytes())?;
         } else if let Value::Table(verbatim) = meter.get(table, "verbatim_string")?

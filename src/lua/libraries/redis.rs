@@ -69,7 +69,7 @@ fn with_command<T>(args: Arguments, host: impl FnOnce(&[&[u8]]) -> T) -> Result<
         } else if let Some(number) = number::of(value) {
             args.meter.charge(number::print_work(number), 0)?;
             // Adding zero turns -0 into 0.
-            args.meter.append(&mut bytes, number::shortest(number + 0.0).as_bytes())?;
+            args.meter.append(&mut bytes, number::as_in_reply(number + 0.0).as_bytes())?;
         } else {
             return Err(refuse("Lua redis lib command arguments must be strings or integers"));
         }
