@@ -320,8 +320,8 @@ impl Few {
 
 impl Many {
     fn push(&mut self, entry: Entry) {
-        let hash = found_by(entry.hash());
-        Rc::make_mut(&mut self.index).insert(hash, self.entries.len());
+        let hash_at = |position| hash_at(&self.entries, position);
+        Rc::make_mut(&mut self.index).push(found_by(entry.hash()), hash_at);
         self.entries.push(entry);
     }
 
@@ -329,10 +329,7 @@ impl Many {
     /// If there is no entry at `position`: a bug of the caller's.
     fn remove(&mut self, position: usize) {
         let last = self.entries.len() - 1;
-        let hash_at = |position| {
-            let entry = self.entries.get(position).expect("a position that was found");
-            found_by(entry.hash())
-        };
+        let hash_at = |position| hash_at(&self.entries, position);
         let index = Rc::make_mut(&mut self.index);
         index.remove(hash_at(position), position);
         if position != last {
@@ -341,6 +338,10 @@ impl Many {
         index.maybe_shrink();
         self.entries.swap_remove(position);
     }
+}
+
+fn hash_at(entries: &Chunks<Entry>, position: usize) -> u32 {
+    found_by(entries.get(position).expect("a position that was found").hash())
 }
 
 /// The bits of a key's hash by which it is found.
