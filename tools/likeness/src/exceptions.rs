@@ -40,6 +40,12 @@ pub(crate) fn reason(line: &[Vec<u8>], ours: &[u8], theirs: &[u8]) -> Option<&'s
         {
             "where a scan pauses depends on the server's hash table"
         }
+        ("scan", _) if says("-ERR value is not") && theirs.starts_with(b"-ERR syntax") => {
+            "of two mistakes, the other is named"
+        }
+        ("bitcount", _) if says("-ERR syntax") && theirs == b":0\r\n" && line.len() == 5 => {
+            "the unit is checked even if the range is empty"
+        }
         ("slowlog", "get" | "len") => "other commands were slow",
         ("keys" | "scan", _) if are_same_but_for_order(ours, theirs) => "keys have no order",
         ("object", "encoding") => "it follows from the value, not from how it came to be",

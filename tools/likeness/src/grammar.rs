@@ -383,6 +383,8 @@ const KINDS: &[(&str, &[&str])] = &[
 pub(crate) struct Grammar {
     lines: Vec<Vec<&'static str>>,
     rng: Rng,
+    /// Made so far. Each differs from those before it: of two equal ones, the clock decides which ends later.
+    lifetimes: u64,
 }
 
 impl Grammar {
@@ -396,6 +398,7 @@ impl Grammar {
         Self {
             lines: lines.map(|line| line.split(' ').collect()).collect(),
             rng: Rng::with_seed(seed),
+            lifetimes: 0,
         }
     }
 
@@ -478,7 +481,10 @@ impl Grammar {
             "unit" => self.one_of(&["BIT", "BYTE", "bit", "byte", "x"]),
             "operation" => self.one_of(&["AND", "OR", "xor", "NOT", "x"]),
             "lifetime" => {
-                self.one_of(&["100000", "1000000", "0", "-1", "x", "9223372036854775807"])
+                self.lifetimes += 1;
+                let [short, long] =
+                    [1, 10].map(|it| (it * 1_000_000 + self.lifetimes % 50 * 10_000).to_string());
+                self.one_of(&[&short, &long, "0", "-1", "x", "9223372036854775807"])
             }
             "date" => {
                 let dates =

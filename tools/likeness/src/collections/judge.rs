@@ -61,6 +61,8 @@ pub(super) fn counterpart(line: &Line, ours: &[u8]) -> Vec<Line> {
         ("HRANDFIELD", 2..) => "HKEYS key",
         ("ZRANDMEMBER", 4) => "ZRANGE key 0 -1 WITHSCORES",
         ("ZRANDMEMBER", 2..) => "ZRANGE key 0 -1",
+        // Redis 7.2 refuses to sort numbers while `errno` still tells of an earlier command's overflow. This clears it.
+        ("SORT" | "SORT_RO", _) => return vec![words("ZADD none XX 0.5 x"), line.clone()],
         _ => return vec![line.clone()],
     };
     if line[0] != "SPOP" || chosen().is_empty() {
@@ -85,6 +87,7 @@ pub(super) fn agree(line: &Line, ours: &[u8], replies: &[Vec<u8>]) -> bool {
     let mut pairs = ours.values.iter().zip(&theirs.values);
     ours.frame == theirs.frame
         && match line[0].as_str() {
+            "SORT" | "SORT_RO" => ours.values == theirs.values,
             _ if replies.len() > 1 => is_sample(line, &ours, &Parts::of(&replies[0])),
             "HKEYS" | "HVALS" | "SMEMBERS" | "SINTER" | "SUNION" | "SDIFF" | "SSCAN" | "ACL" => {
                 ours.sorted(1) == theirs.sorted(1)

@@ -43,10 +43,12 @@ impl Rules {
     /// One command, which is sometimes malformed, or a transaction.
     pub(super) fn command(&mut self) -> Vec<Line> {
         let mut lines = self.lines("<command>");
-        // A changed word could make these wait for ever, or stop at a cursor.
+        // A changed word could make these wait for ever, or stop at a cursor. Which keys a malformed command has
+        // is not defined.
         if let [line] = &mut lines[..]
             && !line[0].starts_with('B')
             && !line[0].ends_with("SCAN")
+            && line[0] != "COMMAND"
         {
             let (at, mistake) = (self.rng.usize(1..line.len()), self.lines("<mistake>").concat());
             let is_key = |at: usize| line[at].starts_with("{t}");
