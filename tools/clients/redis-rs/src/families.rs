@@ -261,6 +261,8 @@ fn lifetimes(door: &mut Door, tag: &str) -> Outcome {
 }
 
 fn pipelines(door: &mut Door, tag: &str) -> Outcome {
+    // The library's synchronous pipelines do not follow `MOVED`. A single command does, and renews its map.
+    expect("EXISTS", door.number(&["EXISTS", tag])?, 0)?;
     let (mut writes, mut reads) = (pipe(), pipe());
     let (mut lengths, mut values) = (Vec::new(), Vec::new());
     for number in 0..50 {
