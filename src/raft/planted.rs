@@ -1,8 +1,7 @@
 //! Mistakes that implementations of Raft before this one made, to be made again on purpose.
 //!
 //! A test suite that has never failed shows little. With the Cargo feature `planted-bugs` each
-//! mistake is a switch, `RaftConfig::planted`, and the suite must find every one of them; how
-//! long that takes says how good the suite is:
+//! mistake is a switch, `RaftConfig::planted`, and the suite must find every one of them:
 //!
 //! ```text
 //! cargo test --test raft planted -- --nocapture
