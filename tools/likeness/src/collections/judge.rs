@@ -62,7 +62,7 @@ pub(super) fn counterpart(line: &Line, ours: &[u8]) -> Vec<Line> {
         ("ZRANDMEMBER", 4) => "ZRANGE key 0 -1 WITHSCORES",
         ("ZRANDMEMBER", 2..) => "ZRANGE key 0 -1",
         // Redis 7.2 refuses to sort numbers while `errno` still tells of an earlier command's overflow. This clears it.
-        ("SORT" | "SORT_RO", _) => return vec![words("ZADD none XX 0.5 x"), line.clone()],
+        ("SORT" | "SORT_RO", 2..) => return vec![words("ZADD none XX 0.5 x"), line.clone()],
         _ => return vec![line.clone()],
     };
     if line[0] != "SPOP" || chosen().is_empty() {
