@@ -19,8 +19,26 @@ impl ClusterVersion {
     /// Users, restoring backups, collections, databases and scripts.
     pub const THIRD: Self = Self(3);
 
+    /// Calls that are metered, and undone when they meet a limit.
+    pub const FOURTH: Self = Self(4);
+
     /// The highest one that this program knows.
-    pub const NEWEST: Self = Self::THIRD;
+    pub const NEWEST: Self = Self::FOURTH;
+
+    /// Whether a call that meets a limit of Sunstar's own is undone.
+    pub const fn undoes_calls(self) -> bool {
+        self.0 >= Self::FOURTH.0
+    }
+
+    /// Whether an entry says how large it may make its group's state.
+    pub const fn has_allowances(self) -> bool {
+        self.0 >= Self::FOURTH.0
+    }
+
+    /// Whether an element that was popped for a client that has left can be put back.
+    pub const fn returns_elements(self) -> bool {
+        self.0 >= Self::FOURTH.0
+    }
 }
 
 impl Default for ClusterVersion {

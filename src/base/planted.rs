@@ -129,6 +129,18 @@ pub enum Mistake {
     PassedOnIsRefused,
     /// A taker that awaits a slot again accepts a freeze that it has refused.
     RefusedIsTaken,
+    /// After a lost majority, groups serve whatever slots their survivors remember.
+    RecoveryKeepsOwners,
+    /// A quarantined replica with the newest log neither leads nor lets another.
+    QuarantinedWithholdsLog,
+    /// A node promises the same memory to each of its groups.
+    RoomPromisedTwice,
+    /// Images are kept however much of the state has been overwritten since.
+    ImagesOutgrowRoom,
+    /// With full memory, a delete is refused with the writes that share its frame.
+    FullMemoryRefusesFrames,
+    /// Reads are answered in the middle of an entry whose call is suspended.
+    ReadsBesideSuspendedCall,
 
     // --- merge ---
     /// A lane has come as far as what its leader wrote, committed or not.
@@ -195,6 +207,12 @@ pub enum Mistake {
     EditKeepsVersion,
     /// A script's random numbers follow from an address in the replica's process.
     ScriptSeededLocally,
+    /// A call that meets a limit keeps what it has written.
+    LimitLeavesTrace,
+    /// A call may grow the state beyond its entry's allowance.
+    AllowanceIgnored,
+    /// A long call runs to its end without a pause.
+    LongCallHoldsCore,
 
     // --- client ---
     /// What was sent on a lost connection is not in doubt.
@@ -209,6 +227,8 @@ pub enum Mistake {
     ReplyToAnyFrame,
     /// Groups may forget what is still awaited.
     AwaitedForgotten,
+    /// A write whose reply did not fit is sent again as something new.
+    ExecutedSentAgain,
 
     // --- resp ---
     /// A command that may have run gets an error after which clients retry.
@@ -217,6 +237,10 @@ pub enum Mistake {
     ReadOvertakesWrite,
     /// Changes that another core applied do not invalidate this core's cached copies.
     ChangesStayOnCore,
+    /// An element that was popped for a client that has left is dropped.
+    PoppedForNobody,
+    /// A client that closes its sending half is cut off at once.
+    HalfCloseDropsCommands,
 }
 
 #[cfg(feature = "planted-bugs")]
@@ -276,6 +300,12 @@ impl Mistake {
         Self::NeverThaws,
         Self::PassedOnIsRefused,
         Self::RefusedIsTaken,
+        Self::RecoveryKeepsOwners,
+        Self::QuarantinedWithholdsLog,
+        Self::RoomPromisedTwice,
+        Self::ImagesOutgrowRoom,
+        Self::FullMemoryRefusesFrames,
+        Self::ReadsBesideSuspendedCall,
         Self::FrontierFromUncommitted,
         Self::FrontierFromPromise,
         Self::AnsweredWhenCommitted,
@@ -307,15 +337,21 @@ impl Mistake {
         Self::WaiterServedTwice,
         Self::EditKeepsVersion,
         Self::ScriptSeededLocally,
+        Self::LimitLeavesTrace,
+        Self::AllowanceIgnored,
+        Self::LongCallHoldsCore,
         Self::DoubtForgotten,
         Self::RefusalEndsDoubt,
         Self::ExpiryEndsDoubt,
         Self::RetriedAsNew,
         Self::ReplyToAnyFrame,
         Self::AwaitedForgotten,
+        Self::ExecutedSentAgain,
         Self::UncertainInvitesRetry,
         Self::ReadOvertakesWrite,
         Self::ChangesStayOnCore,
+        Self::PoppedForNobody,
+        Self::HalfCloseDropsCommands,
     ];
 }
 

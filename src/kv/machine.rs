@@ -9,6 +9,7 @@ use sunstar_base::{
 };
 
 use super::ahead::{AHEAD, Located, fetch};
+use super::allowance::{Allowance, Grant};
 use super::annex::Annex;
 use super::calls::{self, Origin};
 use super::command::{Place, SessionError, Status, WrongSlot};
@@ -48,6 +49,8 @@ pub struct Machine {
     tables: SlotTables,
     /// What the host keeps in the state.
     annex: Annex,
+    /// How large the current entry may make the state.
+    pub(super) grant: Grant,
 }
 
 /// The last entry that is part of a state.
@@ -111,7 +114,7 @@ impl Machine {
         (sessions, mut tables, annex): (Sessions, SlotTables, Annex),
     ) -> Self {
         tables.set_moment(applied.moment(group));
-        Self { group, applied, sessions, tables, annex }
+        Self { group, applied, sessions, tables, annex, grant: Grant::default() }
     }
 
     /// What takes memory of it.
@@ -136,6 +139,7 @@ impl Machine {
         let timestamp = timestamp.max(applied.timestamp);
         let clock = timestamp.max(applied.clock);
         self.applied = Applied { index, term, timestamp, clock, ..applied };
+        self.grant.allowance = Allowance::UNLIMITED;
         self.tables.served.clear();
         self.tables.overruns.clear();
         self.tables.set_moment(self.applied.moment(self.group));

@@ -51,6 +51,7 @@
 //! one `{tag}` gathers millions of keys.
 
 mod ahead;
+mod allowance;
 mod annex;
 mod atomic;
 mod calls;
@@ -84,6 +85,7 @@ mod snapshot;
 mod table;
 mod waiters;
 
+pub use allowance::Allowance;
 pub use calls::only_shrinks;
 pub use command::{Answer, Command, Operation, Place, SessionError, Status, WrongSlot};
 pub use events::Event;
