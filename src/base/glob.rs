@@ -42,6 +42,41 @@ pub fn matches_metered(
     (matcher.charge)(matcher.unreported as u64).then_some(fits)
 }
 
+/// What one request may spend on patterns outside the state machine, where nothing yields to the rest of its core.
+#[derive(Debug)]
+pub struct Budget {
+    steps: u64,
+}
+
+impl Budget {
+    /// What a new one has: some tens of milliseconds.
+    pub const STEPS: u64 = 1 << 25;
+
+    /// What a comparison costs before its first byte.
+    const CALL_STEPS: u64 = 4;
+
+    /// As [`matches()`]. Returns `None`, and leaves nothing, if that takes more than is left.
+    pub fn matches(&mut self, pattern: &[u8], text: &[u8]) -> Option<bool> {
+        self.steps = self.steps.saturating_sub(Self::CALL_STEPS);
+        matches_metered(pattern, text, &mut |steps| {
+            let left = self.steps.checked_sub(steps);
+            self.steps = left.unwrap_or(0);
+            left.is_some()
+        })
+    }
+
+    /// Raises what is left to `steps`, so that a cheap comparison does not fail for a dear one before it.
+    pub fn top_up(&mut self, steps: u64) {
+        self.steps = self.steps.max(steps);
+    }
+}
+
+impl Default for Budget {
+    fn default() -> Self {
+        Self { steps: Self::STEPS }
+    }
+}
+
 /// What stands for one byte of the text.
 #[derive(Clone, Copy)]
 enum Part {

@@ -133,6 +133,15 @@ fn nothing_is_done_after_a_refused_charge() {
     assert_eq!(matches_metered(b"", b"", &mut |_| false), None);
 }
 
+#[test]
+fn a_budget_is_shared_by_its_comparisons() {
+    let (mut budget, text) = (Budget { steps: 1_500 }, [b'a'; 1_000]);
+    assert_eq!(budget.matches(b"*b*", &text), Some(false));
+    assert_eq!((budget.matches(b"*b*", &text), budget.matches(b"*", &text)), (None, None));
+    budget.top_up(100);
+    assert_eq!((budget.matches(b"a*", &text), budget.matches(b"*b*", &text)), (Some(true), None));
+}
+
 /// The matcher by which entries of cluster versions 1 to 3 were first applied.
 fn by_backtracking(pattern: &[u8], text: &[u8]) -> bool {
     let (mut at, mut read) = (0, 0);
