@@ -30,16 +30,16 @@ pub struct Time(pub u64);
 pub struct WallTime(pub u64);
 
 impl Micros {
-    /// The span of `millis` milliseconds.
+    /// The span of `millis` milliseconds, or the longest there is.
     #[must_use]
     pub const fn from_millis(millis: u64) -> Self {
-        Self(millis * 1_000)
+        Self(millis.saturating_mul(1_000))
     }
 
-    /// The span of `seconds` seconds.
+    /// The span of `seconds` seconds, or the longest there is.
     #[must_use]
     pub const fn from_secs(seconds: u64) -> Self {
-        Self(seconds * 1_000_000)
+        Self(seconds.saturating_mul(1_000_000))
     }
 }
 
@@ -83,5 +83,16 @@ impl Sub<Micros> for Time {
 impl fmt::Display for Micros {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}µs", self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_span_that_a_client_chooses_cannot_overflow() {
+        let longest = Micros(u64::MAX);
+        assert_eq!([Micros::from_secs(1 << 62), Micros::from_millis(1 << 62)], [longest; 2]);
     }
 }
