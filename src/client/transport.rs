@@ -31,24 +31,26 @@ impl Transport {
         Ok(Self::Plain)
     }
 
-    /// What to write to the socket next.
+    /// What to write to the socket next. An error ends the connection.
     pub(super) fn unsent<'a>(
         &'a mut self,
         machine: &'a mut impl Machine,
         id: ConnectionId,
-    ) -> &'a [u8] {
+    ) -> io::Result<&'a [u8]> {
         match self {
-            Self::Plain => machine.unsent(id),
+            Self::Plain => Ok(machine.unsent(id)),
             #[cfg(feature = "tls")]
             Self::Tls { tunnel, output } => {
+                // First what the session itself has to say: after a failure, that is its alert.
+                tunnel.flush(output);
                 if output.is_empty() && !tunnel.is_handshaking() {
                     // In portions, so that the machine knows what has certainly not left.
                     let portion = machine.unsent(id).chunks(64 << 10).next().unwrap_or_default();
-                    tunnel.encrypt(portion);
+                    tunnel.encrypt(portion)?;
                     machine.handle_sent(id, portion.len());
+                    tunnel.flush(output);
                 }
-                tunnel.flush(output);
-                output
+                Ok(output)
             }
         }
     }
@@ -62,7 +64,7 @@ impl Transport {
         }
     }
 
-    /// Takes what was read. There may be something to write afterwards.
+    /// Takes what was read. There may be something to write afterwards. An error ends the connection.
     pub(super) fn received(
         &mut self,
         machine: &mut impl Machine,
@@ -75,7 +77,14 @@ impl Transport {
             #[cfg(feature = "tls")]
             Self::Tls { tunnel, .. } => {
                 let decrypted = tunnel.decrypt(bytes, |plain| machine.handle_bytes(id, plain, now));
-                decrypted.inspect_err(|error| machine.handle_refusal(&error.to_string()))?;
+                decrypted.inspect_err(|error| {
+                    if error.kind() == io::ErrorKind::PermissionDenied {
+                        machine.handle_refusal(&error.to_string());
+                    }
+                })?;
+                if tunnel.is_ended() {
+                    return Err(io::ErrorKind::UnexpectedEof.into());
+                }
             }
         }
         Ok(())

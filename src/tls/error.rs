@@ -34,6 +34,17 @@ pub(crate) fn refused(error: &Error) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, format!("TLS: {}", describe(error)))
 }
 
+/// The failure of a session that both sides had accepted.
+pub(crate) fn broken(error: &Error) -> io::Error {
+    let cause = match error {
+        Error::EncryptError => {
+            "the session has failed, or has sent all the records that TLS 1.2 allows".to_owned()
+        }
+        other => format!("the session has failed: {other}"),
+    };
+    io::Error::new(io::ErrorKind::ConnectionAborted, format!("TLS: {cause}"))
+}
+
 fn describe(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(cause) => format!("{cause}: {}", remedy(cause)),

@@ -1,8 +1,16 @@
 //! Certificates that are refused, and sessions without sockets.
 
+use std::io::ErrorKind::ConnectionAborted;
 use std::path::Path;
+use std::sync::Arc;
 use std::{fs, io};
 
+use rustls::crypto::{CipherSuiteCommon, CryptoProvider};
+use rustls::sign::SingleCertAndKey;
+use rustls::{
+    ClientConfig, ServerConfig, ServerConnection, SupportedCipherSuite, SupportedProtocolVersion,
+    Tls12CipherSuite, Tls13CipherSuite, version,
+};
 use sunstar_test_authority::Authority;
 
 use super::*;
@@ -22,7 +30,7 @@ const HOSTS: &[&str] = &["a.example", "::1"];
 /// What the server gets of `message`, with the records cut into small pieces.
 fn carry(mut client: Tunnel, server: &mut Tunnel, message: &[u8]) -> io::Result<Vec<u8>> {
     let mut received = Vec::new();
-    client.encrypt(message);
+    client.encrypt(message)?;
     let (mut from, mut to) = (&mut client, server);
     for _ in 0..4 {
         let mut records = Vec::new();
@@ -92,4 +100,132 @@ fn nodes_verify_each_other() {
     assert!(
         attempt("b.example:1", node.accept_client()).unwrap_err().to_string().contains("b.example")
     );
+}
+
+/// Records that the keys of [`pair`] are good for.
+const RECORDS_MAX: u64 = 1_024;
+
+fn short_lived(suite: SupportedCipherSuite) -> SupportedCipherSuite {
+    let common =
+        |own: &CipherSuiteCommon| CipherSuiteCommon { confidentiality_limit: RECORDS_MAX, ..*own };
+    match suite {
+        SupportedCipherSuite::Tls12(own) => {
+            let suite = Tls12CipherSuite { common: common(&own.common), ..*own };
+            SupportedCipherSuite::Tls12(Box::leak(Box::new(suite)))
+        }
+        SupportedCipherSuite::Tls13(own) => {
+            let suite = Tls13CipherSuite { common: common(&own.common), ..*own };
+            SupportedCipherSuite::Tls13(Box::leak(Box::new(suite)))
+        }
+    }
+}
+
+/// A client and a server that have exchanged one record of content each.
+fn pair(version: &'static SupportedProtocolVersion) -> [Tunnel; 2] {
+    let directory = tempfile::tempdir().unwrap();
+    let ca = Authority::new(directory.path(), "ca");
+    let file = ca.issue("node", HOSTS);
+    let cipher_suites = provider().cipher_suites.iter().copied().map(short_lived).collect();
+    let provider = Arc::new(CryptoProvider { cipher_suites, ..(*provider()).clone() });
+    let client = ClientConfig::builder_with_provider(provider.clone())
+        .with_protocol_versions(&[version])
+        .unwrap()
+        .with_root_certificates(pem::authorities(&[&ca.file]).unwrap())
+        .with_no_client_auth();
+    let server = ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(pem::identity(&file, &file).unwrap())));
+    let mut client = ClientTls::from(client).connect("a.example:1").unwrap();
+    let mut server = Tunnel::new(ServerConnection::new(Arc::new(server)).unwrap().into());
+    for content in [&b""[..], b"", b"x"] {
+        assert_eq!(send(&mut client, &mut server, content).unwrap(), content);
+        assert_eq!(send(&mut server, &mut client, content).unwrap(), content);
+    }
+    [client, server]
+}
+
+fn send(from: &mut Tunnel, to: &mut Tunnel, content: &[u8]) -> io::Result<Vec<u8>> {
+    let (mut records, mut received) = (Vec::new(), Vec::new());
+    from.encrypt(content)?;
+    from.flush(&mut records);
+    to.decrypt(&records, |plain| received.extend(plain))?;
+    Ok(received)
+}
+
+#[test]
+fn a_damaged_record_fails_the_session_in_both_directions() {
+    for version in [&version::TLS12, &version::TLS13] {
+        for victim in 0..2 {
+            let mut both = pair(version);
+            both.rotate_left(victim);
+            let ([victim, other], mut records, mut received) = (&mut both, Vec::new(), Vec::new());
+            for content in [b"sound", b"flaws"] {
+                other.encrypt(content).unwrap();
+            }
+            other.flush(&mut records);
+            *records.last_mut().unwrap() ^= 1;
+            let decrypted = victim.decrypt(&records, |plain| received.extend_from_slice(plain));
+            assert_eq!(
+                (decrypted.unwrap_err().kind(), &received[..]),
+                (ConnectionAborted, &b"sound"[..])
+            );
+            assert_eq!(victim.encrypt(b"answer").unwrap_err().kind(), ConnectionAborted);
+            victim.end();
+            assert!(send(victim, other, b"").unwrap_err().to_string().contains("BadRecordMac"));
+            assert!(other.encrypt(b"more").is_err());
+        }
+    }
+}
+
+#[test]
+fn tls_12_ends_at_its_last_record_and_tls_13_goes_on() {
+    let count = |from: &mut Tunnel, to: &mut Tunnel| {
+        (0..3 * RECORDS_MAX).take_while(|_| send(from, to, b"x").is_ok_and(|it| it == b"x")).count()
+    };
+    let [mut client, mut server] = pair(&version::TLS13);
+    assert_eq!([count(&mut client, &mut server), count(&mut server, &mut client)], [3_072; 2]);
+    for sender in 0..2 {
+        let mut both = pair(&version::TLS12);
+        both.rotate_left(sender);
+        let [from, to] = &mut both;
+        assert_eq!(count(from, to), 1_022, "the handshake and `pair` took one each");
+        assert!(send(from, to, b"").is_ok() && to.is_ended(), "the other side is told");
+    }
+}
+
+#[test]
+fn nothing_follows_content_that_did_not_fit_the_last_records() {
+    let [mut client, mut server] = pair(&version::TLS12);
+    assert!(server.encrypt(&vec![0; 1_024 << 14]).is_err() && server.encrypt(b"x").is_err());
+    assert_eq!(send(&mut server, &mut client, b"").unwrap(), b"");
+}
+
+#[test]
+fn a_server_takes_no_request_that_it_could_not_answer() {
+    let [mut client, mut server] = pair(&version::TLS12);
+    let mut answered = 0;
+    while send(&mut client, &mut server, b"?").unwrap() == b"?" {
+        // Answers are longer than requests, so the server is the first to run out.
+        let answer = vec![b'!'; 20_000];
+        assert!(send(&mut server, &mut client, &answer).unwrap() == answer);
+        answered += 1;
+    }
+    assert!(server.is_ended() && answered == 510, "{answered}");
+}
+
+#[test]
+fn a_blocking_session_that_fails_is_no_refusal() {
+    let [client, mut server] = pair(&version::TLS13);
+    let (own, mut other) = std::os::unix::net::UnixStream::pair().unwrap();
+    let (mut stream, mut records) = (client.over(own), Vec::new());
+    server.encrypt(b"x").unwrap();
+    server.flush(&mut records);
+    // The second time it is a replay.
+    let results = [(); 2].map(|()| {
+        io::Write::write_all(&mut other, &records).unwrap();
+        stream.read(&mut [0; 8]).map_err(|error| error.kind())
+    });
+    assert_eq!(results, [Ok(1), Err(ConnectionAborted)]);
 }

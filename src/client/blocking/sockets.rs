@@ -151,9 +151,9 @@ impl Sockets {
         if !self.establish(token, flags, core, now) {
             return;
         }
-        if flags.intersects(EventFlags::IN | EventFlags::RDHUP | EventFlags::HUP | EventFlags::ERR)
-        {
-            self.receive(token, core, now);
+        let is_ending = flags.intersects(EventFlags::RDHUP | EventFlags::HUP | EventFlags::ERR);
+        if is_ending || flags.contains(EventFlags::IN) {
+            self.receive(token, is_ending, core, now);
         }
         if flags.contains(EventFlags::OUT) {
             self.flush(token, core, now);
@@ -211,8 +211,8 @@ impl Sockets {
         false
     }
 
-    /// Hands the core what has arrived.
-    fn receive(&mut self, token: u64, core: &mut impl Machine, now: Time) {
+    /// Hands the core what has arrived. An end that came with the last bytes raises no edge of its own.
+    fn receive(&mut self, token: u64, is_ending: bool, core: &mut impl Machine, now: Time) {
         while let Some(socket) = self.open.get_mut(&token) {
             match socket.stream.read(&mut self.buffer) {
                 Ok(0) => return self.lose(token, core, now),
@@ -226,7 +226,7 @@ impl Sockets {
                         self.flush(token, core, now);
                         return self.lose(token, core, now);
                     }
-                    if count < self.buffer.len() {
+                    if count < self.buffer.len() && !is_ending {
                         // The socket is empty; more will raise another edge.
                         return;
                     }
@@ -243,7 +243,9 @@ impl Sockets {
     fn flush(&mut self, token: u64, core: &mut impl Machine, now: Time) {
         let Some(socket) = self.open.get_mut(&token) else { return };
         loop {
-            let unsent = socket.transport.unsent(core, socket.connection);
+            let Ok(unsent) = socket.transport.unsent(core, socket.connection) else {
+                return self.lose(token, core, now);
+            };
             if unsent.is_empty() || !socket.established {
                 return;
             }

@@ -56,7 +56,7 @@ impl Connection {
                 return Ok(true);
             }
         };
-        while let unsent @ [_, ..] = transport.unsent(core, id) {
+        while let unsent @ [_, ..] = transport.unsent(core, id)? {
             match stream.as_mut().poll_write(context, unsent)? {
                 Poll::Ready(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Poll::Ready(count) => transport.sent(core, id, count),

@@ -101,7 +101,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> hyper::rt::Write for Transport<S> {
             return Pin::new(&mut self.stream).poll_write(context, bytes);
         };
         let count = bytes.len().min(WRITE_BYTES);
-        tunnel.encrypt(&bytes[..count]);
+        tunnel.encrypt(&bytes[..count])?;
         Poll::Ready(Ok(count))
     }
 

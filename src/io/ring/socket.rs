@@ -273,7 +273,7 @@ impl Socket {
 
     pub(super) fn send(&mut self, mut bytes: Vec<u8>) -> io::Result<()> {
         if let Some(tunnel) = &mut self.tunnel {
-            tunnel.encrypt(&bytes);
+            tunnel.encrypt(&bytes)?;
             bytes.clear();
             tunnel.flush(&mut bytes);
         }
