@@ -99,7 +99,8 @@ impl Guard {
         if table.version <= self.users.version {
             return;
         }
-        if let Some(users) = Users::decode(table.version, &table.bytes) {
+        if let Some(mut users) = Users::decode(table.version, &table.bytes) {
+            users.share_unchanged(&self.users);
             self.users = users;
         } else {
             tracing::error!(
@@ -229,6 +230,11 @@ impl Login {
     /// Its user.
     pub fn user(&self) -> &User {
         &self.user
+    }
+
+    /// Whether it certainly has the rights that `earlier` had, so that nothing needs checking again.
+    pub fn is_unchanged_since(&self, earlier: &Self) -> bool {
+        Rc::ptr_eq(&self.user, &earlier.user)
     }
 
     /// Whether it may run every command on every key, so that nothing needs checking.

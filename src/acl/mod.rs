@@ -16,6 +16,7 @@ mod editor;
 mod guard;
 mod log;
 mod password;
+mod patterns;
 mod selector;
 mod session_cipher;
 #[cfg(test)]

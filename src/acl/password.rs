@@ -1,5 +1,6 @@
 //! Passwords, which are kept only as their SHA-256.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use sha2::{Digest as _, Sha256};
@@ -44,6 +45,39 @@ impl PartialEq for Digest {
 impl fmt::Debug for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("(redacted)")
+    }
+}
+
+/// A user's passwords while rules are applied. A login never looks here, so comparisons need not take constant time.
+#[derive(Default)]
+pub(crate) struct Passwords {
+    /// Each with its place in the order of their arrival.
+    places: BTreeMap<[u8; 32], usize>,
+    next_place: usize,
+}
+
+impl Passwords {
+    pub(crate) fn of(list: &[Digest]) -> Self {
+        Self {
+            places: list.iter().map(|digest| digest.0).zip(0..).collect(),
+            next_place: list.len(),
+        }
+    }
+
+    pub(crate) fn add(&mut self, digest: Digest) {
+        self.places.entry(digest.0).or_insert(self.next_place);
+        self.next_place += 1;
+    }
+
+    /// `None` if it is not among them.
+    pub(crate) fn remove(&mut self, digest: Digest) -> Option<()> {
+        self.places.remove(&digest.0).map(drop)
+    }
+
+    pub(crate) fn into_list(self) -> Vec<Digest> {
+        let mut all = Vec::from_iter(self.places);
+        all.sort_unstable_by_key(|&(_, place)| place);
+        all.into_iter().map(|(digest, _)| Digest(digest)).collect()
     }
 }
 

@@ -1,8 +1,11 @@
 //! A selector: a set of commands, together with the keys and channels that they may touch.
 
-use sunstar_base::glob;
+use std::collections::BTreeSet;
+
+use sunstar_base::glob::Budget;
 
 use crate::category::Categories;
+use crate::patterns::Patterns;
 
 /// Looks up a lower-case `command` or `command|subcommand`, and says whether it has subcommands.
 pub type Catalogue = fn(&[u8]) -> Option<bool>;
@@ -36,6 +39,8 @@ pub enum Denial<'a> {
     Key(usize, &'a [u8]),
     /// A channel, likewise.
     Channel(usize, &'a [u8]),
+    /// Comparing the user's patterns took too long, and was given up at this key or channel.
+    Undecided(&'a [u8]),
 }
 
 /// A Pub/Sub channel, or a pattern of channels.
@@ -55,9 +60,9 @@ pub struct Selector {
     /// The last one that matches decides.
     commands: Vec<CommandRule>,
     all_keys: bool,
-    keys: Vec<(Vec<u8>, KeyAccess)>,
+    keys: Patterns,
     all_channels: bool,
-    channels: Vec<Vec<u8>>,
+    channels: Patterns,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,11 +99,11 @@ impl KeyAccess {
     /// Both.
     pub const ALL: Self = Self { read: true, write: true };
 
-    const fn covers(self, wanted: Self) -> bool {
+    pub(crate) const fn covers(self, wanted: Self) -> bool {
         (self.read || !wanted.read) && (self.write || !wanted.write)
     }
 
-    const fn and(self, other: Self) -> Self {
+    pub(crate) const fn and(self, other: Self) -> Self {
         Self { read: self.read || other.read, write: self.write || other.write }
     }
 }
@@ -108,14 +113,37 @@ impl Selector {
         &self,
         demand: Demand<'_>,
         keys: impl Iterator<Item = (&'a [u8], KeyAccess)>,
+        budget: &mut Budget,
     ) -> Result<(), Denial<'a>> {
         if !self.permits(demand) {
             return Err(Denial::Command);
         }
-        let mut keys = keys.enumerate();
-        let denied =
-            keys.find(|&(_, (key, access))| !self.grants(access, |it| glob::matches(it, key)));
-        denied.map_or(Ok(()), |(position, (key, _))| Err(Denial::Key(position, key)))
+        for (position, (key, access)) in keys.enumerate().take_while(|_| !self.all_keys) {
+            if !self.keys.admit(key, access, budget).ok_or(Denial::Undecided(key))? {
+                return Err(Denial::Key(position, key));
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn check_channels<'a>(
+        &self,
+        channels: impl Iterator<Item = Channel<'a>>,
+        budget: &mut Budget,
+    ) -> Result<(), Denial<'a>> {
+        for (position, Channel { name, is_pattern }) in
+            channels.enumerate().take_while(|_| !self.all_channels)
+        {
+            let is_granted = if is_pattern {
+                self.channels.contains(name, KeyAccess::ALL)
+            } else {
+                self.channels.admit(name, KeyAccess::ALL, budget).ok_or(Denial::Undecided(name))?
+            };
+            if !is_granted {
+                return Err(Denial::Channel(position, name));
+            }
+        }
+        Ok(())
     }
 
     /// Whether it permits the command, on some keys at least.
@@ -124,14 +152,8 @@ impl Selector {
         last.map_or(self.all_commands, |rule| rule.allows)
     }
 
-    pub(crate) fn grants(&self, wanted: KeyAccess, fits: impl Fn(&[u8]) -> bool) -> bool {
-        self.all_keys
-            || self.keys.iter().any(|(pattern, access)| access.covers(wanted) && fits(pattern))
-    }
-
-    pub(crate) fn grants_channel(&self, Channel { name, is_pattern }: Channel<'_>) -> bool {
-        let fits = |own: &Vec<u8>| if is_pattern { own == name } else { glob::matches(own, name) };
-        self.all_channels || self.channels.iter().any(fits)
+    pub(crate) fn grants_all_keys(&self, wanted: KeyAccess) -> bool {
+        self.all_keys || self.keys.contains(b"*", wanted)
     }
 
     pub(crate) const fn grants_all_channels(&self) -> bool {
@@ -142,31 +164,43 @@ impl Selector {
         self.all_keys && self.all_commands && self.commands.iter().all(|rule| rule.allows)
     }
 
-    /// Applies one rule. Without a catalogue any command name is accepted.
+    /// Applies one rule. Without a catalogue any command name is accepted. [`settle`](Self::settle) must follow the last.
     pub(crate) fn apply(
         &mut self,
         rule: &[u8],
         catalogue: Option<Catalogue>,
     ) -> Result<(), &'static str> {
         match &rule.to_ascii_lowercase()[..] {
-            b"allkeys" | b"~*" => (self.all_keys, self.keys) = (true, Vec::new()),
-            b"resetkeys" => (self.all_keys, self.keys) = (false, Vec::new()),
-            b"allchannels" | b"&*" => (self.all_channels, self.channels) = (true, Vec::new()),
-            b"resetchannels" => (self.all_channels, self.channels) = (false, Vec::new()),
+            b"allkeys" | b"~*" => (self.all_keys, self.keys) = (true, Patterns::default()),
+            b"resetkeys" => (self.all_keys, self.keys) = (false, Patterns::default()),
+            b"allchannels" | b"&*" => {
+                (self.all_channels, self.channels) = (true, Patterns::default());
+            }
+            b"resetchannels" => (self.all_channels, self.channels) = (false, Patterns::default()),
             b"allcommands" | b"+@all" => (self.all_commands, self.commands) = (true, Vec::new()),
             b"nocommands" | b"-@all" => (self.all_commands, self.commands) = (false, Vec::new()),
             [b'~' | b'%', ..] => self.add_keys(rule)?,
             [b'&', ..] => self.add_channels(&rule[1..])?,
             [sign @ (b'+' | b'-'), target @ ..] => {
-                let rule = CommandRule::new(*sign == b'+', target, catalogue)?;
-                self.commands.retain(|old| {
-                    !matches!(old.target.strip_prefix(target), Some([] | [b'|', ..]))
-                });
-                self.commands.push(rule);
+                self.commands.push(CommandRule::new(*sign == b'+', target, catalogue)?);
             }
             _ => return Err(SYNTAX),
         }
         Ok(())
+    }
+
+    /// Drops the rules that later ones repeat or replace. Doing that for each rule would take quadratic time.
+    pub(crate) fn settle(&mut self) {
+        self.keys.settle();
+        self.channels.settle();
+        let mut later = BTreeSet::new();
+        self.commands.reverse();
+        self.commands.retain(|CommandRule { target, .. }| {
+            let is_replaced =
+                split_once(target, b'|').is_some_and(|(command, _)| later.contains(command));
+            !is_replaced && later.insert(target.clone())
+        });
+        self.commands.reverse();
     }
 
     fn add_keys(&mut self, rule: &[u8]) -> Result<(), &'static str> {
@@ -188,10 +222,7 @@ impl Selector {
         if has_spaces(pattern) {
             return Err(SYNTAX);
         }
-        match self.keys.iter_mut().find(|(own, _)| own == pattern) {
-            Some((_, granted)) => *granted = granted.and(access),
-            None => self.keys.push((pattern.to_vec(), access)),
-        }
+        self.keys.push(pattern, access);
         Ok(())
     }
 
@@ -202,9 +233,7 @@ impl Selector {
         if has_spaces(pattern) {
             return Err(SYNTAX);
         }
-        if !self.channels.iter().any(|own| own == pattern) {
-            self.channels.push(pattern.to_vec());
-        }
+        self.channels.push(pattern, KeyAccess::ALL);
         Ok(())
     }
 
@@ -238,7 +267,7 @@ impl Selector {
 
     /// Its rules for channels.
     pub fn channel_rules(&self) -> Vec<Vec<u8>> {
-        let rules = self.channels.iter().map(|pattern| [b"&", &pattern[..]].concat());
+        let rules = self.channels.iter().map(|(pattern, _)| [b"&", &pattern[..]].concat());
         rules.chain(self.all_channels.then(|| b"&*".to_vec())).collect()
     }
 }

@@ -165,3 +165,46 @@ fn limits_are_named_and_passwords_are_not() {
     assert!(error(&format!("u ~{}", "k".repeat(1 << 20))).contains("delete some"));
     assert_eq!(set("u on >secret +get").without_passwords(), "acl setuser u on >(redacted) +get");
 }
+
+#[test]
+fn rules_replace_and_merge_with_earlier_ones() {
+    let guard = guard_with(&[
+        "u >b >a >b >c %R~x ~y &m &n &m +get +select|0 +set -get +@read",
+        "u <b >b %W~x %R~y &m +select|1 -select +select|2 +set (~z ~z +get -get)",
+    ]);
+    let user = guard.users().get(b"u").unwrap();
+    assert!(user.passwords() == [b"a", b"c", b"b"].map(|it| Digest::of(it)));
+    let line = String::from_utf8(user.line()).unwrap();
+    let rules = " ~x ~y resetchannels &m &n -@all -get +@read -select +select|2 +set (~z resetchannels -@all -get)";
+    assert!(line.ends_with(rules), "{line}");
+}
+
+/// No edit can make such a user. With work that is quadratic in the rules, this would run for hours.
+#[test]
+fn a_user_with_very_many_rules_is_read_and_checked() {
+    let names: Vec<_> = (0..50_000).map(|number| format!("{number:064x}")).collect();
+    let rules = names.iter().flat_map(|it| {
+        [format!("#{it}"), format!("~{it}:*"), format!("&{it}"), format!("+get|{it}")]
+    });
+    let mut user = User::new(b"u", 0);
+    user.apply(&rules.chain(["+mget".to_owned()]).collect::<Vec<_>>(), None).unwrap();
+    assert_eq!(user.rules().len(), 200_005);
+    let keys: Vec<_> = names.iter().map(|name| format!("{name}:key")).collect();
+    let demand =
+        Demand { command: "mget", first_argument: None, categories: Categories::default() };
+    assert_eq!(
+        user.check(demand, &keys.iter().map(|key| (key.as_bytes(), KeyAccess::READ))),
+        Ok(())
+    );
+    assert!(
+        names.iter().all(|name| user.may_hear(Channel { name: name.as_bytes(), is_pattern: true }))
+    );
+}
+
+#[test]
+fn an_edit_of_one_user_leaves_the_logins_of_others_alone() {
+    let mut guard = guard_with(&["u on >pw", "v on >pw"]);
+    let logins = [b"u", b"v"].map(|name| guard.log_in((name, b"pw"), host(1), NOW).unwrap());
+    edit(&mut guard, &set("v ~k"));
+    assert_eq!(logins.map(|it| guard.renew(&it).unwrap().is_unchanged_since(&it)), [true, false]);
+}

@@ -1,6 +1,8 @@
 //! One user: passwords and selectors, and the rules that change them.
 
-use crate::password::Digest;
+use sunstar_base::glob::Budget;
+
+use crate::password::{Digest, Passwords};
 use crate::selector::{Catalogue, Channel, Demand, Denial, KeyAccess, SYNTAX, Selector};
 
 /// The user of a connection that names none.
@@ -22,6 +24,7 @@ pub struct User {
     selectors: Vec<Selector>,
 }
 
+const NO_SUCH_PASSWORD: &str = "The password you are trying to remove from the user does not exist";
 const BAD_HASH: &str = "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters";
 
 impl User {
@@ -42,12 +45,8 @@ impl User {
     /// An enabled user with all rights.
     pub(crate) fn unrestricted(name: &[u8], created: u64, password: Option<Digest>) -> Self {
         let mut user = Self::new(name, created);
-        for rule in ["on", "nopass", "~*", "&*", "+@all"] {
-            user.apply(rule.as_bytes(), None).expect("a valid rule");
-        }
-        if let Some(password) = password {
-            user.add_password(password);
-        }
+        user.apply(&["on", "nopass", "~*", "&*", "+@all"], None).expect("valid rules");
+        (user.nopass, user.passwords) = (password.is_none(), Vec::from_iter(password));
         user
     }
 
@@ -65,12 +64,7 @@ impl User {
         demand: Demand<'_>,
         keys: &(impl Iterator<Item = (&'a [u8], KeyAccess)> + Clone),
     ) -> Result<(), Denial<'a>> {
-        let mut nearest = Denial::Command;
-        for selector in &self.selectors {
-            let Err(denial) = selector.check(demand, keys.clone()) else { return Ok(()) };
-            nearest = nearest.max(denial);
-        }
-        Err(nearest)
+        self.any_selector(|selector, budget| selector.check(demand, keys.clone(), budget))
     }
 
     /// Checks that one selector permits the command and all its channels.
@@ -82,25 +76,37 @@ impl User {
         demand: Demand<'_>,
         channels: &(impl Iterator<Item = Channel<'a>> + Clone),
     ) -> Result<(), Denial<'a>> {
-        let mut nearest = Denial::Command;
-        for selector in self.selectors.iter().filter(|selector| selector.permits(demand)) {
-            let denied = channels.clone().enumerate().find(|&(_, it)| !selector.grants_channel(it));
-            let Some((position, channel)) = denied else { return Ok(()) };
-            nearest = nearest.max(Denial::Channel(position, channel.name));
-        }
-        Err(nearest)
+        self.any_selector(|selector, budget| {
+            if !selector.permits(demand) {
+                return Err(Denial::Command);
+            }
+            selector.check_channels(channels.clone(), budget)
+        })
     }
 
     /// Whether an existing subscription may go on.
     pub fn may_hear(&self, channel: Channel<'_>) -> bool {
-        self.selectors.iter().any(|selector| selector.grants_channel(channel))
+        self.any_selector(|selector, budget| selector.check_channels([channel].into_iter(), budget))
+            .is_ok()
+    }
+
+    fn any_selector<'a>(
+        &self,
+        check: impl Fn(&Selector, &mut Budget) -> Result<(), Denial<'a>>,
+    ) -> Result<(), Denial<'a>> {
+        let (mut nearest, mut budget) = (Denial::Command, Budget::default());
+        for selector in &self.selectors {
+            let Err(denial) = check(selector, &mut budget) else { return Ok(()) };
+            nearest = nearest.max(denial);
+        }
+        Err(nearest)
     }
 
     /// Whether one selector permits the command and, if asked, this access to every key.
     pub fn permits(&self, demand: Demand<'_>, all_keys: Option<KeyAccess>) -> bool {
         self.selectors.iter().any(|selector| {
             selector.permits(demand)
-                && all_keys.is_none_or(|access| selector.grants(access, |it| it == b"*"))
+                && all_keys.is_none_or(|access| selector.grants_all_keys(access))
         })
     }
 
@@ -157,48 +163,54 @@ impl User {
         flags.chain(passwords).chain(root.rules()).chain(others).collect()
     }
 
-    /// Applies one rule; a selector in parentheses is one.
-    pub(crate) fn apply(
+    /// Applies rules; a selector in parentheses is one. After an error, which names its rule, the user is of no use.
+    pub(crate) fn apply<'a, R: AsRef<[u8]>>(
+        &mut self,
+        rules: &'a [R],
+        catalogue: Option<Catalogue>,
+    ) -> Result<(), (&'a [u8], &'static str)> {
+        let mut passwords = Passwords::of(&self.passwords);
+        for rule in rules.iter().map(R::as_ref) {
+            self.apply_one(rule, &mut passwords, catalogue).map_err(|cause| (rule, cause))?;
+        }
+        self.passwords = passwords.into_list();
+        self.selectors[0].settle();
+        Ok(())
+    }
+
+    fn apply_one(
         &mut self,
         rule: &[u8],
+        passwords: &mut Passwords,
         catalogue: Option<Catalogue>,
     ) -> Result<(), &'static str> {
-        let hash = || Digest::from_hex(&rule[1..]).ok_or(BAD_HASH);
+        let digest = || match rule {
+            [b'>' | b'<', password @ ..] => Ok(Digest::of(password)),
+            _ => Digest::from_hex(&rule[1..]).ok_or(BAD_HASH),
+        };
         match &rule.to_ascii_lowercase()[..] {
             [] => {}
             b"on" => self.is_enabled = true,
             b"off" => self.is_enabled = false,
             b"sanitize-payload" => self.sanitizes = true,
             b"skip-sanitize-payload" => self.sanitizes = false,
-            b"nopass" => (self.nopass, self.passwords) = (true, Vec::new()),
-            b"resetpass" => (self.nopass, self.passwords) = (false, Vec::new()),
+            b"nopass" => (self.nopass, *passwords) = (true, Passwords::default()),
+            b"resetpass" => (self.nopass, *passwords) = (false, Passwords::default()),
             b"clearselectors" => self.selectors.truncate(1),
-            b"reset" => *self = Self::new(&self.name, self.created),
-            [b'>', ..] => self.add_password(Digest::of(&rule[1..])),
-            [b'#', ..] => self.add_password(hash()?),
-            [b'<', ..] => self.remove_password(Digest::of(&rule[1..]))?,
-            [b'!', ..] => self.remove_password(hash()?)?,
+            b"reset" => {
+                (*self, *passwords) = (Self::new(&self.name, self.created), Passwords::default());
+            }
+            [b'>' | b'#', ..] => {
+                passwords.add(digest()?);
+                self.nopass = false;
+            }
+            [b'<' | b'!', ..] => passwords.remove(digest()?).ok_or(NO_SUCH_PASSWORD)?,
             [b'(', .., b')'] => {
                 self.selectors.push(selector_of(&rule[1..rule.len() - 1], catalogue)?);
             }
             [b'(', ..] => return Err(SYNTAX),
             _ => self.selectors[0].apply(rule, catalogue)?,
         }
-        Ok(())
-    }
-
-    fn add_password(&mut self, password: Digest) {
-        self.nopass = false;
-        if !self.passwords.contains(&password) {
-            self.passwords.push(password);
-        }
-    }
-
-    fn remove_password(&mut self, password: Digest) -> Result<(), &'static str> {
-        let found = self.passwords.iter().position(|&own| own == password);
-        self.passwords.remove(
-            found.ok_or("The password you are trying to remove from the user does not exist")?,
-        );
         Ok(())
     }
 }
@@ -208,5 +220,6 @@ fn selector_of(rules: &[u8], catalogue: Option<Catalogue>) -> Result<Selector, &
     for rule in rules.split(u8::is_ascii_whitespace).filter(|rule| !rule.is_empty()) {
         selector.apply(rule, catalogue)?;
     }
+    selector.settle();
     Ok(selector)
 }

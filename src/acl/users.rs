@@ -14,7 +14,7 @@ use crate::user::{DEFAULT_USER, User};
 const FORMAT: &[u8] = b"1";
 /// Bytes of a name, at most: it has to fit a native client's handshake.
 pub(crate) const NAME_MAX: usize = 1_024;
-/// Rules of one user, at most. Applying them takes quadratic time, and checking a command linear time.
+/// Rules of one user, at most. Checking a command may look at each.
 const RULES_MAX: usize = 4_096;
 
 /// One version of the table.
@@ -52,11 +52,20 @@ impl Users {
         for record in records {
             let [name, created, ref rules @ ..] = arguments_of(record)?[..] else { return None };
             let mut user = User::new(name, u64::from_le_bytes(created.try_into().ok()?));
-            rules.iter().try_for_each(|rule| user.apply(rule, None)).ok()?;
+            user.apply(rules, None).ok()?;
             users.insert(name.to_vec(), Rc::new(user));
         }
         let node_key = Digest(key.try_into().ok()?);
         users.contains_key(DEFAULT_USER).then_some(Self { version, node_key, by_name: users })
+    }
+
+    /// Takes over from `earlier` the users that have not changed, so that their addresses tell that they have not.
+    pub(crate) fn share_unchanged(&mut self, earlier: &Self) {
+        for (name, user) in &mut self.by_name {
+            if let Some(same) = earlier.get(name).filter(|it| *it == user) {
+                *user = same.clone();
+            }
+        }
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -131,14 +140,12 @@ impl Users {
         check_count(rules)?;
         let mut user =
             self.get(name).map_or_else(|| User::new(name, self.version), |old| User::clone(old));
-        for rule in join_selectors(rules)? {
-            user.apply(&rule, Some(catalogue)).map_err(|cause| {
-                format!(
-                    "ERR Error in ACL SETUSER modifier '{}': {cause}",
-                    String::from_utf8_lossy(&rule)
-                )
-            })?;
-        }
+        user.apply(&join_selectors(rules)?, Some(catalogue)).map_err(|(rule, cause)| {
+            format!(
+                "ERR Error in ACL SETUSER modifier '{}': {cause}",
+                String::from_utf8_lossy(rule)
+            )
+        })?;
         check_count(&user.rules())?;
         self.by_name.insert(name.to_vec(), Rc::new(user));
         Ok(())

@@ -66,7 +66,14 @@ impl Gateway {
         for id in self.connections.iter().map(|state| state.id).collect::<Vec<_>>() {
             let state = self.connections.get_mut(id).expect("listed above");
             state.blocked_since = None;
-            match state.login.take().map(|login| guard.renew(&login)) {
+            let earlier = state.login.take();
+            match earlier.as_ref().map(|login| guard.renew(login)) {
+                Some(Some(renewed))
+                    if earlier.as_ref().is_some_and(|it| renewed.is_unchanged_since(it)) =>
+                {
+                    state.login = Some(renewed);
+                    continue;
+                }
                 // One that has only just connected is about to give its password.
                 Some(None) if state.last.is_some() => self.close_other(id),
                 Some(renewed) => state.login = renewed,
@@ -85,7 +92,7 @@ impl Gateway {
     fn review_wait(&mut self, id: ConnectionId) {
         if let Some(Connection { login: Some(login), blocked: Some(blocked), .. }) =
             self.connections.get(id)
-            && check_again(login.user(), &blocked.command).is_err()
+            && check_again(login.user(), [&blocked.command]).is_err()
         {
             self.unblock(id, Ending::Denied);
         }
@@ -124,11 +131,8 @@ impl Gateway {
         let user = login.user();
         // Rights may have been taken away since the commands were queued.
         let queued = state.transaction.as_ref().filter(|_| called.command.name == "exec");
-        let checked = check(user, called, &args.from(0).collect::<Vec<_>>()).and_then(|()| {
-            queued.map_or(Ok(()), |queued| {
-                queued.calls().iter().try_for_each(|call| check_again(user, call))
-            })
-        });
+        let checked = check(user, called, &args.from(0).collect::<Vec<_>>())
+            .and_then(|()| queued.map_or(Ok(()), |queued| check_again(user, queued.calls())));
         let Err(refusal) = checked else { return Ok(()) };
         let (error, event) = (refusal.error(user), refusal.into_event(user, context_of(state)));
         state.last = Some(called);

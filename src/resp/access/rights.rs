@@ -1,5 +1,6 @@
 //! What each command demands of a user. It all follows from the command's row, so a new command is covered too.
 
+use std::cell::LazyCell;
 use std::sync::LazyLock;
 
 use sunstar_acl::{Categories, Channel, Demand, Denial, Event, KeyAccess, Reason, User};
@@ -25,12 +26,31 @@ static CATEGORIES: LazyLock<Vec<Categories>> = LazyLock::new(|| {
     COMMANDS.iter().map(|it| Categories::of(&Called::from(it).categories())).collect()
 });
 
+/// The commands of which a script's grants speak, by their names.
+static OF_SCRIPTS: LazyLock<Vec<(String, Demand<'static>)>> = LazyLock::new(|| {
+    let all = COMMANDS.iter().flat_map(Called::with_words);
+    let named = |called: Called| {
+        let demand = Demand {
+            command: called.command.name,
+            first_argument: called.word.map(|word| word.name.as_bytes()),
+            categories: Categories::of(&called.categories()),
+        };
+        (called.to_string(), demand)
+    };
+    all.filter(|it| it.word.is_none() || !it.keys().is_empty()).map(named).collect()
+});
+
+const UNDECIDED: &str = "The user's patterns take too long to compare with this command: send fewer or shorter \
+                         names, or begin the patterns with fixed text";
+
 /// A command that a user may not run.
 #[derive(Debug)]
 pub(crate) struct Refusal {
     reason: Reason,
     /// The command's name, the key or the channel.
     object: Vec<u8>,
+    /// No rule denies it: the check was given up.
+    is_undecided: bool,
 }
 
 /// The commands that rules may name: a [`sunstar_acl::Catalogue`].
@@ -77,14 +97,18 @@ pub(super) fn check(user: &User, called: Called, args: &[&[u8]]) -> Result<(), R
     };
     checked.map_err(|denial| match denial {
         Denial::Command => Refusal::command(called.to_string().as_bytes()),
-        Denial::Key(_, key) => Refusal { reason: Reason::Key, object: key.to_vec() },
-        Denial::Channel(_, name) => Refusal { reason: Reason::Channel, object: name.to_vec() },
+        Denial::Key(_, key) => Refusal::of(Reason::Key, key),
+        Denial::Channel(_, name) => Refusal::of(Reason::Channel, name),
+        Denial::Undecided(name) => {
+            let reason = if called.has("pubsub") { Reason::Channel } else { Reason::Key };
+            Refusal { is_undecided: true, ..Refusal::of(reason, name) }
+        }
     })?;
     // Which keys a pattern of `SORT` reads is known only when it runs.
     if let Some(pattern) = called.keys().iter().find_map(|keys| keys.pattern(args))
         && !user.permits(demand, Some(KeyAccess::READ))
     {
-        return Err(Refusal { reason: Reason::Key, object: pattern.to_vec() });
+        return Err(Refusal::of(Reason::Key, pattern));
     }
     match args.get(INNER..) {
         Some(inner @ [_, ..]) if called.command.name == "once" => check_inner(user, inner),
@@ -118,13 +142,19 @@ pub(super) fn check_call(user: &User, args: &[&[u8]]) -> Result<(), Refusal> {
     check(user, find(name).expect("in the table").into(), args)
 }
 
-/// Checks a call that the gateway composed earlier. Restricted native clients cannot send its scope.
-pub(super) fn check_again(user: &User, call: &[u8]) -> Result<(), Refusal> {
-    match unscoped(&arguments_of(call).expect("the gateway wrote it")) {
-        [b"RUN" | b"RUN_RO", _, grants, ..] if *grants == grants_of(user) => Ok(()),
-        [b"RUN" | b"RUN_RO", ..] => Err(Refusal::command(b"eval")),
-        args => check_call(user, args),
-    }
+/// Checks calls that the gateway composed earlier. Restricted native clients cannot send their scope.
+pub(super) fn check_again(
+    user: &User,
+    calls: impl IntoIterator<Item: AsRef<[u8]>>,
+) -> Result<(), Refusal> {
+    let present = LazyCell::new(|| grants_of(user));
+    calls.into_iter().try_for_each(|call| {
+        match unscoped(&arguments_of(call.as_ref()).expect("the gateway wrote it")) {
+            [b"RUN" | b"RUN_RO", _, grants, ..] if *grants == *present => Ok(()),
+            [b"RUN" | b"RUN_RO", ..] => Err(Refusal::command(b"eval")),
+            args => check_call(user, args),
+        }
+    })
 }
 
 /// A user's rights as a script carries them. Nothing for a user who may do everything.
@@ -135,15 +165,9 @@ pub(crate) fn grants_of(user: &User) -> Vec<u8> {
     let ((root, others), mut grants) = (user.selectors(), call_of([user.name()]));
     for selector in [root].into_iter().chain(others) {
         let (mut allowed, mut denied) = (Vec::new(), Vec::new());
-        let all = COMMANDS.iter().flat_map(Called::with_words);
-        for called in all.filter(|it| it.word.is_none() || !it.keys().is_empty()) {
-            let demand = Demand {
-                command: called.command.name,
-                first_argument: called.word.map(|word| word.name.as_bytes()),
-                categories: Categories::of(&called.categories()),
-            };
-            let names = if selector.permits(demand) { &mut allowed } else { &mut denied };
-            names.push(called.to_string());
+        for (name, demand) in &*OF_SCRIPTS {
+            let names = if selector.permits(*demand) { &mut allowed } else { &mut denied };
+            names.push(name.clone());
         }
         let patterns = [selector.key_rules(), selector.channel_rules()].concat();
         Grants::push_selector(&mut grants, &allowed, &denied, &patterns);
@@ -186,11 +210,18 @@ fn access_of(flags: &str) -> KeyAccess {
 
 impl Refusal {
     pub(super) fn command(name: &[u8]) -> Self {
-        Self { reason: Reason::Command, object: name.to_ascii_lowercase() }
+        Self::of(Reason::Command, &name.to_ascii_lowercase())
+    }
+
+    fn of(reason: Reason, object: &[u8]) -> Self {
+        Self { reason, object: object.to_vec(), is_undecided: false }
     }
 
     /// What `ACL DRYRUN` says.
     pub(super) fn explanation(&self, user: &User) -> String {
+        if self.is_undecided {
+            return UNDECIDED.to_owned();
+        }
         let [name, object] = [user.name(), &self.object].map(String::from_utf8_lossy);
         let verb = if self.reason == Reason::Command { "run" } else { "access" };
         let noun = self.reason.name();
@@ -200,7 +231,7 @@ impl Refusal {
     /// What the client is told.
     pub(super) fn error(&self, user: &User) -> String {
         match self.reason {
-            Reason::Key | Reason::Channel => {
+            Reason::Key | Reason::Channel if !self.is_undecided => {
                 format!("NOPERM No permissions to access a {}", self.reason.name())
             }
             _ => format!("NOPERM {}", self.explanation(user)),

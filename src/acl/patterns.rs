@@ -1,0 +1,140 @@
+//! A selector's patterns of keys or of channels.
+//!
+//! A name can fit a pattern only if it begins with the pattern's *stem*, the bytes before its first special one. So
+//! patterns are sorted by their stems, and a name is compared with few of them, however many there are.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use sunstar_base::glob::Budget;
+
+use crate::selector::KeyAccess;
+
+/// Patterns, and what each permits. After a [`push`](Self::push), only [`settle`](Self::settle) makes them usable.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Patterns {
+    /// In the order in which they were first given.
+    rules: Vec<(Vec<u8>, KeyAccess)>,
+    /// One for each rule, sorted by stem and then by pattern.
+    stems: Vec<Stem>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Stem {
+    /// The position in `rules`.
+    rule: usize,
+    length: usize,
+    /// The nearest stem before this one with which this one begins.
+    parent: Option<usize>,
+}
+
+impl Patterns {
+    pub(crate) fn push(&mut self, pattern: &[u8], access: KeyAccess) {
+        self.rules.push((pattern.to_vec(), access));
+    }
+
+    /// Merges equal patterns into the first of them, and sorts the stems.
+    pub(crate) fn settle(&mut self) {
+        let mut positions = BTreeMap::new();
+        for (pattern, access) in std::mem::take(&mut self.rules) {
+            match positions.entry(pattern) {
+                Entry::Vacant(entry) => {
+                    self.rules.push((entry.key().clone(), access));
+                    entry.insert(self.rules.len() - 1);
+                }
+                Entry::Occupied(entry) => {
+                    let (_, granted) = &mut self.rules[*entry.get()];
+                    *granted = granted.and(access);
+                }
+            }
+        }
+        let stem = |(pattern, &rule): (&Vec<u8>, _)| Stem {
+            rule,
+            length: stem_of(pattern).len(),
+            parent: None,
+        };
+        let mut stems: Vec<_> = positions.iter().map(stem).collect();
+        stems.sort_by_key(|stem| self.text(stem));
+        for at in 1..stems.len() {
+            let mut parent = Some(at - 1);
+            while let Some(other) = parent.map(|it| stems[it])
+                && !self.text(&stems[at]).starts_with(self.text(&other))
+            {
+                parent = other.parent;
+            }
+            stems[at].parent = parent;
+        }
+        self.stems = stems;
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &(Vec<u8>, KeyAccess)> {
+        self.rules.iter()
+    }
+
+    /// Whether this very pattern is among them, with that access.
+    pub(crate) fn contains(&self, pattern: &[u8], wanted: KeyAccess) -> bool {
+        let sought = (stem_of(pattern), pattern);
+        let found =
+            self.stems.binary_search_by_key(&sought, |it| (self.text(it), &self.rules[it.rule].0));
+        found.is_ok_and(|at| self.rules[self.stems[at].rule].1.covers(wanted))
+    }
+
+    /// Whether a pattern with that access fits `name`; `None` if the budget does not suffice to tell.
+    pub(crate) fn admit(
+        &self,
+        name: &[u8],
+        wanted: KeyAccess,
+        budget: &mut Budget,
+    ) -> Option<bool> {
+        // Every stem with which `name` begins also begins the last stem that does not sort behind `name`.
+        let mut next = self.stems.partition_point(|stem| self.text(stem) <= name).checked_sub(1);
+        while let Some(stem) = next.map(|at| self.stems[at]) {
+            let (pattern, access) = &self.rules[stem.rule];
+            if budget.matches(pattern, name)? && access.covers(wanted) {
+                return Some(true);
+            }
+            next = stem.parent;
+        }
+        Some(false)
+    }
+
+    fn text(&self, stem: &Stem) -> &[u8] {
+        &self.rules[stem.rule].0[..stem.length]
+    }
+}
+
+fn stem_of(pattern: &[u8]) -> &[u8] {
+    pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use sunstar_base::glob;
+
+    use super::*;
+
+    #[test]
+    fn the_stems_hide_no_pattern() {
+        let mut random = fastrand::Rng::with_seed(1);
+        let mut word = |bytes: &[u8]| -> Vec<u8> {
+            (0..random.usize(..5)).map(|_| bytes[random.usize(..bytes.len())]).collect()
+        };
+        for round in 0..1_000 {
+            let given: Vec<_> = (0..round % 16).map(|_| word(b"aaabb*?[\\")).collect();
+            let mut patterns = Patterns::default();
+            for pattern in &given {
+                patterns.push(pattern, KeyAccess::READ);
+            }
+            patterns.settle();
+            for name in (0..20).map(|_| word(b"aabb*")) {
+                let fits = given.iter().any(|pattern| glob::matches(pattern, &name));
+                assert_eq!(
+                    patterns.admit(&name, KeyAccess::READ, &mut Budget::default()),
+                    Some(fits)
+                );
+                assert_eq!(patterns.contains(&name, KeyAccess::READ), given.contains(&name));
+                assert!(!patterns.contains(&name, KeyAccess::WRITE));
+            }
+        }
+    }
+}
