@@ -1,11 +1,11 @@
 //! `COMMAND`: what commands there are, from the table.
 
-use sunstar_base::glob;
 use sunstar_wire::resp::Writer;
 
 use super::connection::Connection;
 use super::gateway::Gateway;
 use super::keys;
+use super::patterns;
 use super::synopsis::Synopsis;
 use super::table::{
     Args, COMMANDS, Called, Keys, Search, Verdict, Word, accepts, find, find_called,
@@ -13,6 +13,11 @@ use super::table::{
 use super::tips::tips_for;
 
 const FLAGS: &str = "loading stale";
+
+/// Names in one `COMMAND INFO` or `DOCS`, at most: more than Redis has commands. A name of a few bytes is answered
+/// with kilobytes, so a command full of them would take gigabytes.
+const NAMES_MAX: usize = 1_024;
+const TOO_MANY_NAMES: &str = "ERR at most 1024 commands can be named: name none to get all";
 
 pub(super) static COMMAND: &[Word] = &[
     Word::new("", 1, FLAGS, "2.8.13", "Returns detailed information about all commands.", all),
@@ -71,6 +76,9 @@ fn all(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
 fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if args.len() == 2 {
         return all(gateway, state, args);
+    }
+    if args.len() - 2 > NAMES_MAX {
+        return gateway.refuse(state, TOO_MANY_NAMES);
     }
     state.reply(|writer| {
         writer.array(args.len() - 2);
@@ -186,7 +194,10 @@ fn tell_access(access: &str, writer: &mut Writer<'_>) {
 }
 
 /// What is told of no command that is not there: a smaller map.
-fn docs(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+fn docs(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    if args.len() - 2 > NAMES_MAX {
+        return gateway.refuse(state, TOO_MANY_NAMES);
+    }
     let told: Vec<Called> = if args.len() == 2 {
         COMMANDS.iter().map(Called::from).collect()
     } else {
@@ -272,28 +283,25 @@ fn get_keys_and_flags(gateway: &mut Gateway, state: &mut Connection, args: Args<
 }
 
 fn list(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let wanted: Box<dyn Fn(&Called) -> bool> = match args.len() {
-        2 => Box::new(|_| true),
-        5 if args.is(2, "filterby") => {
-            let value = args.at(4).to_vec();
-            if args.is(3, "module") {
-                Box::new(|_| false)
-            } else if args.is(3, "aclcat") {
-                let category = format!("@{}", args.text(4).to_ascii_lowercase());
-                Box::new(move |called| called.categories().contains(&category.as_str()))
-            } else if args.is(3, "pattern") {
-                Box::new(move |called| {
-                    glob::matches_ignoring_case(&value, called.to_string().as_bytes())
-                })
-            } else {
-                return gateway.refuse(state, "ERR syntax error");
-            }
-        }
-        _ => return gateway.refuse(state, "ERR syntax error"),
-    };
     let all = COMMANDS.iter().map(Called::from);
     let all = all.flat_map(|called| [called].into_iter().chain(words(called)));
-    let names: Vec<String> = all.filter(wanted).map(|called| called.to_string()).collect();
+    let is_filtered_by = |what| args.len() == 5 && args.is(2, "filterby") && args.is(3, what);
+    let wanted = if args.len() == 2 {
+        Ok(all.collect())
+    } else if is_filtered_by("module") {
+        Ok(Vec::new())
+    } else if is_filtered_by("aclcat") {
+        let category = format!("@{}", args.text(4).to_ascii_lowercase());
+        Ok(all.filter(|called| called.categories().contains(&category.as_str())).collect())
+    } else if is_filtered_by("pattern") {
+        patterns::select([args.at(4)], all, Called::to_string)
+    } else {
+        Err("ERR syntax error")
+    };
+    let names: Vec<String> = match wanted {
+        Ok(wanted) => wanted.iter().map(Called::to_string).collect(),
+        Err(error) => return gateway.refuse(state, error),
+    };
     state.reply(|writer| {
         writer.set(names.len());
         for name in &names {

@@ -2,13 +2,13 @@
 //! what it is.
 
 use sunstar_acl::{DEFAULT_USER, Edit};
-use sunstar_base::glob;
 use sunstar_base::limits::VALUE_MAX;
 
 use super::connection::{Connection, QUERY_MAX};
 use super::gateway::Gateway;
 use super::inquiry::Question;
 use super::parameters::{Change, Class, Parameter, Stamp};
+use super::patterns;
 use super::pubsub::{NOTIFY, letters_of, text_of};
 use super::table::{Args, Verdict, Word};
 
@@ -166,10 +166,10 @@ fn bytes(text: &str) -> Option<i64> {
 }
 
 fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let is_wanted = |name: &str| {
-        args.from(2).any(|wanted| glob::matches_ignoring_case(wanted, name.as_bytes()))
+    let found = match patterns::select(args.from(2), SETTINGS.iter(), |(name, _)| *name) {
+        Ok(found) => found,
+        Err(error) => return gateway.refuse(state, error),
     };
-    let found: Vec<_> = SETTINGS.iter().filter(|(name, _)| is_wanted(name)).collect();
     state.reply(|writer| {
         writer.map(found.len());
         for (name, kind) in found {

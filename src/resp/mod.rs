@@ -77,6 +77,7 @@ mod notes;
 mod object;
 mod once;
 mod parameters;
+mod patterns;
 mod pause;
 mod pubsub;
 mod reach;

@@ -6,6 +6,7 @@ mod copies;
 mod cores;
 mod deadlines;
 mod limits;
+mod patterns;
 mod pipelines;
 mod pubsub;
 mod server;

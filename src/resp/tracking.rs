@@ -4,6 +4,7 @@
 //! It is told on its own connection, in RESP3, or on another one (`redirection`).
 
 use std::collections::BTreeSet;
+use std::ops::Bound::{Included, Unbounded};
 
 use sunstar_base::{GroupId, Index};
 
@@ -28,7 +29,7 @@ pub(super) enum Mode {
     OptIn,
     /// Those that it reads, but not right after `CLIENT CACHING NO`.
     OptOut,
-    /// All that begin with one of these, whoever reads them.
+    /// All that begin with one of these, whoever reads them. None of them begins with another, but for the empty one.
     Broadcast(BTreeSet<Vec<u8>>),
 }
 
@@ -103,7 +104,7 @@ impl Tracking {
             Mode::Reads => true,
             Mode::OptIn => self.is_said,
             Mode::OptOut => !self.is_said,
-            Mode::Broadcast(prefixes) => prefixes.iter().any(|prefix| key.starts_with(prefix)),
+            Mode::Broadcast(prefixes) => prefix_of(prefixes, key).is_some(),
         }
     }
 
@@ -234,7 +235,6 @@ impl<'a> Options<'a> {
 
     /// The prefixes named here, beside those that there are. No two of them may have a key in common.
     fn add_prefixes(&self, mut prefixes: BTreeSet<Vec<u8>>) -> Result<Mode, String> {
-        let overlap = |one: &[u8], other: &[u8]| one.starts_with(other) || other.starts_with(one);
         let error = |one: &[u8], which: &str, other: &[u8]| {
             let [one, other] = [one, other].map(String::from_utf8_lossy);
             format!(
@@ -242,11 +242,18 @@ impl<'a> Options<'a> {
                  must not overlap."
             )
         };
-        for (at, own) in self.prefixes.iter().enumerate() {
-            if let Some(other) = prefixes.iter().find(|other| overlap(own, other)) {
+        let overlapping = overlapping(&self.prefixes);
+        for (at, &own) in self.prefixes.iter().enumerate() {
+            let longer = prefixes.range::<[u8], _>((Included(own), Unbounded)).next();
+            if let Some(other) =
+                prefix_of(&prefixes, own).or(longer.filter(|it| it.starts_with(own)))
+            {
                 return Err(error(own, "an existing", other));
             }
-            if let Some(other) = self.prefixes[at + 1..].iter().find(|other| overlap(own, other)) {
+            let mut later = self.prefixes[at + 1..].iter();
+            if overlapping.contains(own)
+                && let Some(other) = later.find(|it| it.starts_with(own) || own.starts_with(it))
+            {
                 return Err(error(own, "another provided", other));
             }
         }
@@ -256,6 +263,26 @@ impl<'a> Options<'a> {
         }
         Ok(Mode::Broadcast(prefixes))
     }
+}
+
+/// The prefix with which `key` begins. Unless it is the empty one, it is the last that does not sort behind the key.
+fn prefix_of<'a>(prefixes: &'a BTreeSet<Vec<u8>>, key: &[u8]) -> Option<&'a Vec<u8>> {
+    let nearest = prefixes.range::<[u8], _>((Unbounded, Included(key))).next_back();
+    prefixes.first().into_iter().chain(nearest).find(|prefix| key.starts_with(prefix))
+}
+
+/// Those that begin with another, or with which another begins.
+fn overlapping<'a>(prefixes: &[&'a [u8]]) -> BTreeSet<&'a [u8]> {
+    let (mut sorted, mut found) = (prefixes.to_vec(), BTreeSet::new());
+    sorted.sort_unstable();
+    let mut shortest = None;
+    for prefix in sorted {
+        match shortest {
+            Some(shortest) if prefix.starts_with(shortest) => found.extend([shortest, prefix]),
+            _ => shortest = Some(prefix),
+        }
+    }
+    found
 }
 
 pub(super) fn tracking(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {

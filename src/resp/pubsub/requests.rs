@@ -16,8 +16,8 @@ const SUBMITTED_MAX: usize = 8 << 20;
 const COMMAND_OVERHEAD: usize = 512;
 
 const TOO_OLD: &str = "ERR Pub/Sub needs cluster version 3: finish the upgrade of all nodes";
-const TOO_MANY: &str =
-    "ERR a node has more than 2 MiB of matching names: use a narrower pattern, or INFO";
+const TOO_MANY: &str = "ERR a node has more than 2 MiB of matching names, or matching takes too long: use a \
+                        narrower or simpler pattern, or INFO";
 
 /// What waits for the broker.
 #[derive(Debug)]

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use sunstar_base::{Micros, glob};
+use sunstar_base::Micros;
+use sunstar_base::glob::Budget;
 use sunstar_wire::pubsub::{Answer, Batch, Kind, Request};
 use sunstar_wire::resp::Writer;
 
@@ -14,6 +15,10 @@ use crate::parameters::Parameter;
 /// The least that the copies of one batch may take, whatever the node's memory.
 const COPIES_MIN: u64 = 32 << 20;
 
+/// What any one comparison may cost, even when others have spent the budget of their batch.
+const STEPS_FREE: u64 = 4_096;
+
+const UNDECIDED: &str = "its pattern takes too long to compare with a channel: use a simpler one";
 const LOST: &str = "it may have missed Pub/Sub messages";
 const NO_ROOM: &str = "the messages for this core's subscribers exceed a quarter of its memory";
 
@@ -21,22 +26,37 @@ impl Gateway {
     pub(super) fn serve_batch(&mut self, batch: &Batch) -> Vec<Answer> {
         // The sockets have the same bound, but notice only when every subscriber has its copy.
         let mut room = (self.settings.memory / u64::from(self.settings.smp) / 4).max(COPIES_MIN);
-        batch.requests().map(|request| self.serve_request(request, &mut room)).collect()
+        let mut budget = Budget::default();
+        batch
+            .requests()
+            .map(|request| self.serve_request(request, &mut room, &mut budget))
+            .collect()
     }
 
-    fn serve_request(&mut self, request: Request<'_>, room: &mut u64) -> Answer {
+    fn serve_request(
+        &mut self,
+        request: Request<'_>,
+        room: &mut u64,
+        budget: &mut Budget,
+    ) -> Answer {
         let (pubsub, mut answer) = (&mut self.pubsub, Answer::default());
         match request {
             Request::Publish(kind, channel, message) => {
-                answer.count = self.deliver(kind, [channel, message], room);
+                answer.count = self.deliver(kind, [channel, message], room, budget);
             }
             Request::Count(kind, channel) => {
                 let count = pubsub.subscribers[kind as usize].get(channel).map_or(0, BTreeSet::len);
                 answer.count = count.try_into().unwrap_or(u32::MAX);
             }
             Request::List(kind, pattern) => {
-                let names = pubsub.subscribers[kind as usize].keys();
-                answer.names = names.filter(|name| glob::matches(pattern, name)).cloned().collect();
+                for name in pubsub.subscribers[kind as usize].keys() {
+                    budget.top_up(STEPS_FREE.min(8 * (name.len() as u64 + 8)));
+                    match budget.matches(pattern, name) {
+                        Some(true) => _ = answer.names.insert(name.clone()),
+                        Some(false) => {}
+                        None => return Answer { is_partial: true, ..Answer::default() },
+                    }
+                }
             }
             Request::Configure(setting) => pubsub.notifications = pubsub.notifications.max(setting),
             Request::Lost(age) => self.cut_subscribers_older_than(age),
@@ -45,7 +65,13 @@ impl Gateway {
     }
 
     /// Returns the number of receivers.
-    fn deliver(&mut self, kind: Kind, [channel, message]: [&[u8]; 2], room: &mut u64) -> u32 {
+    fn deliver(
+        &mut self,
+        kind: Kind,
+        [channel, message]: [&[u8]; 2],
+        room: &mut u64,
+        budget: &mut Budget,
+    ) -> u32 {
         let limit = self.books.parameters.amount(Parameter::ListenerHard);
         let (subscribers, mut count) = (&self.pubsub.subscribers, 0);
         let mut send = |connections: &BTreeSet<_>, parts: &[&[u8]]| {
@@ -79,10 +105,21 @@ impl Gateway {
                 &[if kind == Kind::Shard { b"smessage" } else { b"message" }, channel, message],
             );
         }
-        if kind == Kind::Channel {
-            let patterns = subscribers[Kind::Pattern as usize].iter();
-            for (pattern, connections) in patterns.filter(|(it, _)| glob::matches(it, channel)) {
-                send(connections, &[b"pmessage", pattern, channel, message]);
+        let mut undecided = Vec::new();
+        for (pattern, connections) in
+            subscribers[Kind::Pattern as usize].iter().take_while(|_| kind == Kind::Channel)
+        {
+            budget.top_up(STEPS_FREE);
+            match budget.matches(pattern, channel) {
+                Some(true) => send(connections, &[b"pmessage", pattern, channel, message]),
+                Some(false) => {}
+                None => undecided.extend(connections),
+            }
+        }
+        for connection in undecided {
+            if let Some(state) = self.connections.get_mut(connection).filter(|it| !it.is_closing) {
+                state.is_closing = true;
+                self.outputs.push_back(Output::Cut { connection, reason: UNDECIDED });
             }
         }
         count

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use sunstar_base::call::{arguments_of, call_of};
-use sunstar_base::glob;
 use sunstar_lua::Library;
 use sunstar_rdb::payload;
 use sunstar_wire::resp::Writer;
@@ -18,6 +17,7 @@ use super::{Halt, Program};
 use crate::burst::too_many;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
+use crate::patterns;
 use crate::table::{Args, Verdict, Word};
 
 const GROWS: &str = "write denyoom noscript";
@@ -255,20 +255,26 @@ fn list(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdic
             return gateway
                 .refuse(state, &format!("ERR Unknown argument {}", String::from_utf8_lossy(word)));
         } else if let Some(given) = words.next() {
-            pattern = Some(given.to_ascii_lowercase());
+            pattern = Some(given);
         } else {
             return gateway.refuse(state, "ERR library name argument was not given");
         }
     }
-    let pattern = pattern.as_deref().unwrap_or(b"*");
-    gateway.tell_libraries(state, |libraries, writer| {
-        let listed = libraries
-            .all
-            .iter()
-            .filter(|(it, _)| glob::matches(pattern, it.name.to_ascii_lowercase().as_bytes()));
-        writer.array(listed.clone().count());
-        listed.for_each(|(library, source)| describe(library, with_code.then_some(source), writer));
-    })
+    let libraries = match gateway.libraries(state) {
+        Ok(libraries) => libraries,
+        Err(halt) => return gateway.halt(state, halt),
+    };
+    let pattern = pattern.unwrap_or(b"*");
+    match patterns::select([pattern], &libraries.all, |&(it, _)| &it.name) {
+        Ok(listed) => state.reply(|writer| {
+            writer.array(listed.len());
+            for (library, source) in listed {
+                describe(library, with_code.then_some(source), writer);
+            }
+        }),
+        Err(error) => return gateway.refuse(state, error),
+    }
+    Verdict::Done
 }
 
 fn describe(library: &Library, source: Option<&[u8]>, writer: &mut Writer<'_>) {
