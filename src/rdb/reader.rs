@@ -13,6 +13,7 @@ pub struct Reader<R> {
     version: u16,
     /// The database of the keys that follow.
     database: u64,
+    is_aof_base: bool,
 }
 
 /// Something that a snapshot holds. Size hints, eviction statistics and properties of the server are passed over.
@@ -55,7 +56,9 @@ impl<R: Read> Reader<R> {
         };
         let version = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
         match version.ok_or(Error::NotRdb)? {
-            version if known.contains(&version) => Ok(Self { input, version, database: 0 }),
+            version if known.contains(&version) => {
+                Ok(Self { input, version, database: 0, is_aof_base: false })
+            }
             version => Err(Error::Version(version)),
         }
     }
@@ -63,6 +66,12 @@ impl<R: Read> Reader<R> {
     /// Bytes read so far.
     pub const fn position(&self) -> u64 {
         self.input.position
+    }
+
+    /// Whether the snapshot has said that it begins an append-only log whose commands are in other files. Redis says
+    /// so before the first item.
+    pub const fn is_aof_base(&self) -> bool {
+        self.is_aof_base
     }
 
     /// The next item, or `None` at the end. Only then has the checksum been verified.
@@ -80,7 +89,11 @@ impl<R: Read> Reader<R> {
                     expiry_ms = Some(i64::from(i32::from_le_bytes(input.array()?)) * 1_000);
                 }
                 code::TABLE_SIZES => skip(input, &[Lengths(2)])?,
-                code::PROPERTY => skip(input, &[Text, Text])?,
+                code::PROPERTY => {
+                    let (name, value) = (input.string_within(16)?, input.string_within(1)?);
+                    self.is_aof_base |= name.is_some_and(|it| it == b"aof-base")
+                        && value.is_some_and(|it| it != b"0");
+                }
                 code::FREQUENCY => skip(input, &[Bytes(1)])?,
                 code::IDLE_TIME => skip(input, &[Lengths(1)])?,
                 code::SLOT_INFO => skip(input, &[Lengths(3)])?,

@@ -1,4 +1,6 @@
-//! `sunstar import` and `sunstar export` with files. `tools/migration` tests them against running Redis servers.
+//! `sunstar import` and `sunstar export` with files and a mock of Redis. `tools/migration` tests them against real ones.
+
+mod live;
 
 use std::fs;
 use std::process::Command;
@@ -13,9 +15,13 @@ const FIXTURE: &[u8] = include_bytes!("../../src/rdb/fixtures/valkey-9.rdb");
 /// The report of an import of these bytes.
 fn import(cluster: &Cluster, bytes: &[u8], flags: &[&str]) -> Value {
     fs::write(cluster.directory().join("in.rdb"), bytes).expect("room");
+    import_from(cluster, "in.rdb", flags)
+}
+
+fn import_from(cluster: &Cluster, source: &str, flags: &[&str]) -> Value {
     let output = Command::new(server())
         .current_dir(cluster.directory())
-        .args(["import", "in.rdb", "--output", "json", "--target", &cluster.targets()[0]])
+        .args(["import", source, "--output", "json", "--target", &cluster.targets()[0]])
         .args(flags)
         .output()
         .expect("it runs");
@@ -72,4 +78,45 @@ fn only_sound_files_are_imported_and_an_export_comes_back() {
     assert_eq!(score.value, Reply::Bulk(b"1.5".into()));
     let expiry = client.query(b"string:expires", &[b"EXPIRETIME", b"string:expires"]).unwrap();
     assert!(matches!(expiry.value, Reply::Integer(date) if date.abs_diff(4_102_444_800) < 60));
+}
+
+/// A snapshot of one string, without a checksum. `properties` go before it.
+fn snapshot(properties: &[u8], key: &str) -> Vec<u8> {
+    let length = u8::try_from(key.len()).expect("short");
+    [b"REDIS0011", properties, &[0xFE, 0, 0, length], key.as_bytes(), b"\x011\xff", &[0; 8]]
+        .concat()
+}
+
+#[test]
+fn the_base_of_an_append_only_log_is_imported_only_if_it_is_all() {
+    let cluster = Cluster::start(Shape { nodes: 1, smp: 1 });
+    let mut client = Client::connect(&cluster.targets(), Options::default()).unwrap();
+    client.put(b"earlier", b"1").unwrap();
+    let [unmarked, marked] =
+        [0, 1].map(|it| snapshot(&[b"\xfa\x08aof-base\xc0", &[it][..]].concat(), "k"));
+    fs::create_dir(cluster.directory().join("log")).unwrap();
+    let write = |name, bytes: &[u8]| fs::write(cluster.directory().join(name), bytes).unwrap();
+    let is_refused = |source| {
+        import_from(&cluster, source, &["--flush"])["error"].to_string().contains("append-only")
+    };
+    write("renamed.rdb", &marked);
+    write("a.2.base.rdb", &unmarked);
+    write("log/adopted", &unmarked);
+    write(
+        "log/a.manifest",
+        b"file adopted seq 2 type b\nfile a.1 seq 1 type i\nfile a.2 seq 2 type i\n",
+    );
+    write("log/a.1", b"");
+    assert!(is_refused("log/adopted"), "an increment is missing");
+    write("log/a.2", b"*2\r\n$3\r\nDEL\r\n$1\r\nk\r\n");
+    for source in ["renamed.rdb", "a.2.base.rdb", "log/adopted", "log", "log/a.manifest", "log/a.2"]
+    {
+        assert!(is_refused(source), "{source}");
+    }
+    assert!(client.get(b"earlier").unwrap().value.is_some());
+
+    write("log/adopted", &marked);
+    write("log/a.2", b"");
+    assert_eq!(import_from(&cluster, "log/adopted", &["--flush"])["keys"], 1);
+    assert_eq!(import(&cluster, &unmarked, &["--flush"])["keys"], 1);
 }

@@ -39,6 +39,10 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     }
     let mut backup = Unpacked::read(&store, arguments::choice(matches))?;
     let (id, cut) = (format!("{:016x}", backup.identity.backup), backup.cut.clone());
+    if replaces {
+        // Some damage shows only when the slots are put together. That must not be after the first has been replaced.
+        backup.for_each_slot("checking", |_| Ok(()))?;
+    }
     let mut target = Target::survey(matches)?;
     if !replaces {
         target.check_unused(Some(&id))?;

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use sunstar_rdb::Reader;
 
+use super::append_only::{self, APPEND_ONLY, Standing};
 use super::options::Options;
 use super::report::{Progress, Report, date_ms};
 use super::selection::{Databases, Selected, select_item};
@@ -34,6 +35,7 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
         })?;
     }
     report.skipped.check()?;
+    report.skipped.flush()?;
     if options.dry_run {
         return Ok(());
     }
@@ -59,19 +61,26 @@ struct Snapshot<'a> {
     path: &'a Path,
     file: File,
     databases: Databases,
+    standing: Standing,
 }
 
 impl<'a> Snapshot<'a> {
     fn open(path: &'a Path, databases: Databases) -> Result<Self, Failure> {
         let file = if path == "-" {
             spool(io::stdin())
+        } else if append_only::manifests(path)
+            .chain(append_only::manifests(&path.join("appendonlydir")))
+            .next()
+            .is_some()
+        {
+            Err(io::Error::other(append_only::DIRECTORY))
         } else if path.is_dir() {
             Err(io::Error::other("it is a directory: name the RDB files in it"))
         } else {
             File::open(path).and_then(|file| if path.is_file() { Ok(file) } else { spool(file) })
         };
         let unreadable = |error| Failure::usage(format!("cannot read {}: {error}", path.display()));
-        Ok(Self { path, file: file.map_err(unreadable)?, databases })
+        Ok(Self { path, file: file.map_err(unreadable)?, databases, standing: Standing::of(path) })
     }
 
     fn read(
@@ -89,7 +98,13 @@ impl<'a> Snapshot<'a> {
             progress.show(|| {
                 format!("{activity} {}: {}%", self.path.display(), at * 100 / size.max(1))
             });
-            match reader.next_item() {
+            let item = reader.next_item();
+            if self.standing == Standing::Base
+                || self.standing == Standing::Unknown && reader.is_aof_base()
+            {
+                return Err(self.failed(append_only::BASE));
+            }
+            match item {
                 Ok(Some(item)) => take(select_item(item, self.databases)?)?,
                 Ok(None) => return check_end(input).map_err(|error| self.failed(error)),
                 Err(error) => {
@@ -135,9 +150,6 @@ fn check_end(input: impl Read) -> io::Result<()> {
     }
 }
 
-const APPEND_ONLY: &str =
-    "it is an append-only file: start Redis on it, and import from that Redis";
-
 /// What to do with a file that begins like this instead of with an RDB header.
 fn advice(start: &[u8]) -> Option<&'static str> {
     const ARCHIVE: &str = "it is an archive: extract the RDB file first";
@@ -151,7 +163,7 @@ fn advice(start: &[u8]) -> Option<&'static str> {
         [b'B', b'Z', b'h', ..] => "it is compressed: use `bzip2 -dc FILE | sunstar import - …`",
         [b'P', b'K', ..] => ARCHIVE,
         _ if start.get(257..262) == Some(b"ustar") => ARCHIVE,
-        [b'*', ..] | [b'f', b'i', b'l', b'e', b' ', ..] => APPEND_ONLY,
+        [b'*' | b'#', ..] | [b'f', b'i', b'l', b'e', b' ', ..] => APPEND_ONLY,
         [0xFF, 0xFE, ..] | [0xEF, 0xBB, 0xBF, ..] => {
             "it was saved as text: copy it again in binary mode"
         }

@@ -6,6 +6,7 @@
 //! live ───┘              └─▶ skipped   everything else, counted and named
 //! ```
 
+mod append_only;
 mod collections;
 mod files;
 mod import;

@@ -38,6 +38,20 @@ impl Fetcher {
         Ok(Self { source, has_dates, selected: 0 })
     }
 
+    /// Fails if the source forbids what [`fetch`](Self::fetch) will ask. Other errors, such as `MOVED`, say that it does not.
+    pub(super) fn check_rights(&mut self, selects: bool) -> Result<(), Trouble> {
+        let on_key = ["STRLEN", "TYPE", "GET", "DUMP", self.expiry_command()]
+            .map(|it| [it, "sunstar:import"]);
+        for command in on_key.into_iter().chain(selects.then_some(["SELECT", "0"])) {
+            let reply = self.source.try_call(&command)?;
+            if matches!(&reply, Reply::Error(it) if it.starts_with("NOPERM") || it.starts_with("ERR unknown command"))
+            {
+                return Err(Trouble::reply(command[0], &reply));
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn fetch(
         &mut self,
         database: u8,

@@ -1,16 +1,20 @@
 //! Copies one primary's keys to the target and keeps them current, across broken connections.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufReader, BufWriter, Seek};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
+use sunstar_rdb::Item;
+
 use super::changes::{Changes, State};
 use super::connection::{Connection, PATIENCE, Trouble};
 use super::fetch::Fetcher;
 use super::key_positions::KeyPositions;
-use super::replication::{Link, Position, strings};
+use super::replication::{Link, Position, no_room, read_items, strings};
 use super::topology::{Shard, Topology, field};
 use crate::base::{Slot, Time, decimal};
 use crate::client::blocking::Clock;
@@ -27,6 +31,9 @@ pub(super) const FENCE: i64 = 999;
 /// How long changes are gathered before they are applied.
 const GATHERING: Duration = Duration::from_millis(50);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// How often Redis hears from a follower that is busy with a snapshot in its file.
+const HOLDING: Duration = Duration::from_secs(1);
+const SPOOL_BUFFER: usize = 256 << 10;
 
 /// A follower that is less than this behind has caught up.
 const CAUGHT_UP: Duration = Duration::from_secs(1);
@@ -41,6 +48,8 @@ pub(super) struct Job {
     pub(super) topology: Topology,
     /// Set by the user: finish without a fence.
     pub(super) finish: Arc<AtomicBool>,
+    /// The target has nothing to lose, or the supervisor has accepted every follower's first snapshot.
+    pub(super) may_write: AtomicBool,
     /// Set by the supervisor once all followers have finished.
     pub(super) stop: AtomicBool,
 }
@@ -67,6 +76,9 @@ pub(super) struct Status {
 pub(super) enum Phase {
     #[default]
     Connecting,
+    Checking,
+    /// Its snapshot is sound, and waits for `Job::may_write`.
+    Checked,
     Copying,
     CatchingUp,
     /// Caught up.
@@ -75,6 +87,15 @@ pub(super) enum Phase {
     Finished,
     /// The primary is fenced, and everything written before is applied.
     Fenced,
+}
+
+/// Why a snapshot is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    Checking,
+    Writing,
+    /// Both at once.
+    Only,
 }
 
 pub(super) struct Follower<'a> {
@@ -93,6 +114,10 @@ pub(super) struct Follower<'a> {
     clock: Clock,
     /// When data last came from the primary, or none was due.
     heard_at: Time,
+    /// When the supervisor last heard how far a snapshot is.
+    reported_at: Time,
+    /// When `hold` last wrote to the primary.
+    held_at: Time,
 }
 
 impl Follower<'_> {
@@ -111,6 +136,8 @@ impl Follower<'_> {
                 offset: None,
                 snapshots: 0,
                 heard_at: clock.now(),
+                reported_at: clock.now(),
+                held_at: clock.now(),
                 clock,
             };
             follower.persist().map_err(|trouble| trouble.at(&shard.primary))
@@ -166,9 +193,10 @@ impl Follower<'_> {
 
     /// Checks the primary before it is asked for a snapshot, and estimates its keys.
     fn survey(&mut self) -> Result<(), Trouble> {
-        let mut source = self.open_fetcher()?.source;
-        self.primary_offset(&mut source)?;
-        if is_fenced(&mut source)?.is_none() && self.history.is_none() {
+        let mut fetcher = self.open_fetcher()?;
+        let source = &mut fetcher.source;
+        self.primary_offset(source)?;
+        if is_fenced(source)?.is_none() && self.history.is_none() {
             let (primary, process) = (&self.shard.primary, std::process::id());
             eprintln!(
                 "warning: Redis at {primary} refuses CONFIG GET, so a fence cannot be seen. To \
@@ -180,7 +208,13 @@ impl Follower<'_> {
             let sizes = field(&info, &format!("db{database}"))?.strip_prefix("keys=")?;
             sizes.split(',').next()?.parse::<u64>().ok()
         };
-        self.status.keys_expected = self.job.databases.all().filter_map(keys_in).sum();
+        self.status.keys_expected =
+            self.job.databases.all().filter_map(keys_in).fold(0, u64::saturating_add);
+        if !self.job.may_write.load(Ordering::Relaxed) {
+            fetcher.check_rights(
+                self.job.databases.all().any(|it| it != 0 && keys_in(it).is_some()),
+            )?;
+        }
         Ok(())
     }
 
@@ -194,27 +228,70 @@ impl Follower<'_> {
         eprintln!("Redis at {}: reading a snapshot", self.shard.primary);
         (self.offset, self.status.keys, self.snapshots) = (None, 0, self.snapshots + 1);
         self.tell(Event::Snapshot);
-        self.target.clear(&self.shard.slots, self.job.databases.all())?;
-        let mut reported_at = self.clock.now();
-        link.read_snapshot(|item| {
-            self.heard_at = self.clock.now();
-            if self.heard_at.since(reported_at) > GATHERING.into() {
-                reported_at = self.heard_at;
-                self.enter(Phase::Copying);
-            }
-            let skip = match select_item(item, self.job.databases)? {
-                Selected::Write(write) if self.owns(&write.key) => {
-                    self.status.keys += 1;
-                    return Ok(self.target.push(write)?);
-                }
-                Selected::Write(write) => Skip { reason: Reason::ForeignSlot, name: write.key },
-                Selected::Skip(skip) => skip,
-            };
-            self.tell(Event::Skipped(skip, Origin::Snapshot(self.number)));
-            Ok(())
-        })?;
+        if self.job.may_write.load(Ordering::Relaxed) {
+            self.target.clear(&self.shard.slots, self.job.databases.all())?;
+            link.read_snapshot(io::sink(), |item| self.take(item, Pass::Only))?;
+        } else {
+            let snapshot = self.check(link)?;
+            self.target.clear(&self.shard.slots, self.job.databases.all())?;
+            self.status.keys = 0;
+            read_items(snapshot, |item| {
+                self.hold(link);
+                self.take(item, Pass::Writing)
+            })?;
+        }
         self.target.flush()?;
         self.offset = Some(link.position.offset);
+        Ok(())
+    }
+
+    /// Reads the snapshot into a temporary file, and returns that once the snapshots of all primaries are accepted.
+    #[expect(clippy::disallowed_methods, reason = "the other followers may take minutes")]
+    fn check(&mut self, link: &mut Link) -> Result<BufReader<File>, Trouble> {
+        let mut file = tempfile::tempfile().map_err(no_room)?;
+        let copy = BufWriter::with_capacity(SPOOL_BUFFER, &file);
+        link.read_snapshot(copy, |item| self.take(item, Pass::Checking))?;
+        file.rewind().map_err(no_room)?;
+        let mut fetcher = self.open_fetcher()?;
+        self.primary_offset(&mut fetcher.source)?;
+        self.enter(Phase::Checked);
+        while !self.job.may_write.load(Ordering::Relaxed) {
+            self.hold(link);
+            std::thread::sleep(GATHERING);
+        }
+        self.heard_at = self.clock.now();
+        Ok(BufReader::with_capacity(SPOOL_BUFFER, file))
+    }
+
+    /// Keeps Redis from dropping a link that is not being read. If it is dropped anyway, following it resumes it.
+    fn hold(&mut self, link: &mut Link) {
+        if self.clock.now().since(self.held_at) > HOLDING.into() {
+            self.held_at = self.clock.now();
+            _ = link.keep_alive();
+        }
+    }
+
+    fn take(&mut self, item: Item, pass: Pass) -> Result<(), Trouble> {
+        self.heard_at = self.clock.now();
+        if self.heard_at.since(self.reported_at) > GATHERING.into() {
+            self.reported_at = self.heard_at;
+            self.enter(if pass == Pass::Checking { Phase::Checking } else { Phase::Copying });
+        }
+        let skip = match select_item(item, self.job.databases)? {
+            Selected::Write(write) if self.owns(&write.key) => {
+                self.status.keys += 1;
+                return if pass == Pass::Checking {
+                    Ok(())
+                } else {
+                    Ok(self.target.push(write)?)
+                };
+            }
+            Selected::Write(write) => Skip { reason: Reason::ForeignSlot, name: write.key },
+            Selected::Skip(skip) => skip,
+        };
+        if pass != Pass::Writing {
+            self.tell(Event::Skipped(skip, Origin::Snapshot(self.number)));
+        }
         Ok(())
     }
 

@@ -9,6 +9,9 @@
 //! either gave its state, or was followed by a read. So once the primary refuses writes and its offset is reached,
 //! all keys are equal. Before that, the target is not a snapshot of any one moment.
 //!
+//! With `--flush` the target has something to lose. So every follower first reads its snapshot into a temporary file,
+//! and none touches the target before all snapshots are accepted.
+//!
 //! Source: "Redis replication" and the pages of `PSYNC` and `CLUSTER NODES` in Redis' documentation.
 
 mod changes;
@@ -49,8 +52,9 @@ pub(super) fn import(url: &str, options: &Options, report: &mut Report) -> Resul
     Target::connect(options)?.check_empty(options, databases)?;
     let finish = Arc::new(AtomicBool::new(options.once));
     signal_hook::flag::register(SIGUSR1, Arc::clone(&finish)).map_err(Failure::failed)?;
+    let (may_write, stop) = ((options.dry_run || !options.flush).into(), false.into());
     let job =
-        Arc::new(Job { options: options.clone(), databases, topology, finish, stop: false.into() });
+        Arc::new(Job { options: options.clone(), databases, topology, finish, may_write, stop });
     let (sender, events) = sync_channel(EVENTS_MAX);
     for number in 0..job.topology.shards.len() {
         let (job, sender) = (Arc::clone(&job), sender.clone());
@@ -80,8 +84,12 @@ fn supervise(
         report.changes = statuses.iter().map(|status| status.changes).sum();
         report.progress.show(|| describe(&statuses));
         let phase = slowest(&statuses);
-        if phase >= Phase::CatchingUp {
+        if phase == Phase::Checked || phase >= Phase::CatchingUp {
             report.skipped.check()?;
+        }
+        if phase == Phase::Checked {
+            report.skipped.flush()?;
+            job.may_write.store(true, Ordering::Relaxed);
         }
         if phase >= Phase::Finished {
             job.stop.store(true, Ordering::Relaxed);
@@ -107,9 +115,12 @@ fn slowest(statuses: &[Status]) -> Phase {
 }
 
 fn describe(statuses: &[Status]) -> String {
-    let sum = |field: fn(&Status) -> u64| statuses.iter().map(field).sum::<u64>();
+    let sum = |field: fn(&Status) -> u64| statuses.iter().map(field).fold(0, u64::saturating_add);
     match slowest(statuses) {
         Phase::Connecting => "waiting for Redis".to_owned(),
+        Phase::Checking | Phase::Checked => {
+            format!("checking: {} of about {} keys", sum(|it| it.keys), sum(|it| it.keys_expected))
+        }
         Phase::Copying => {
             format!("copying: {} of about {} keys", sum(|it| it.keys), sum(|it| it.keys_expected))
         }

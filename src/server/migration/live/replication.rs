@@ -1,6 +1,6 @@
 //! The replica's side of Redis' replication protocol.
 
-use std::io::Read;
+use std::io::{self, Read, Write};
 use std::time::Duration;
 
 use sunstar_rdb::{Item, Reader};
@@ -8,6 +8,7 @@ use sunstar_rdb::{Item, Reader};
 use super::connection::{Connection, Trouble};
 use super::endpoint::Endpoint;
 use crate::client::Reply;
+use crate::server::failure::Failure;
 
 /// A place in a primary's stream of writes.
 #[derive(Clone)]
@@ -34,7 +35,11 @@ impl Link {
         // Valkey sends hashes with expiring fields only to replicas that can read them. Redis refuses the option.
         connection.try_call(&["REPLCONF", "version", "9.0.0"])?;
         let reply = match resume {
-            Some(at) => connection.call(&["PSYNC", &at.history, &(at.offset + 1).to_string()])?,
+            Some(at) => connection.call(&[
+                "PSYNC",
+                &at.history,
+                &at.offset.saturating_add(1).to_string(),
+            ])?,
             None => connection.call(&["PSYNC", "?", "-1"])?,
         };
         let unexpected = || Trouble::reply("PSYNC", &reply);
@@ -54,26 +59,27 @@ impl Link {
         })
     }
 
-    /// Reads the snapshot, which either follows its length or stands between two copies of a marker.
+    /// Reads the snapshot, which either follows its length or stands between two copies of a marker. `copy` gets its bytes.
     pub(super) fn read_snapshot(
         &mut self,
-        mut take: impl FnMut(Item) -> Result<(), Trouble>,
+        copy: impl Write,
+        take: impl FnMut(Item) -> Result<(), Trouble>,
     ) -> Result<(), Trouble> {
         let header = self.connection.line()?;
         if let Some(error) = header.strip_prefix('-') {
             return Err(Trouble::Source(format!("it cannot take a snapshot: {error}")));
         }
         let mut input = self.connection.raw();
-        let mut reader = Reader::new(&mut input)?;
-        while let Some(item) = reader.next_item()? {
-            take(item)?;
-        }
+        let mut tee = Tee { input: &mut input, copy, failure: None };
+        let length = read_items(&mut tee, take);
+        tee.failure.map_or_else(|| tee.copy.flush(), Err).map_err(no_room)?;
+        let length = length?;
         let is_whole = if let Some(marker) = header.strip_prefix("$EOF:") {
             let mut end = vec![0; marker.len()];
             input.read_exact(&mut end)?;
             end == marker.as_bytes()
         } else {
-            header == format!("${}", reader.position())
+            header == format!("${length}")
         };
         if is_whole {
             Ok(())
@@ -95,7 +101,8 @@ impl Link {
         let mut command =
             command.ok_or_else(|| Trouble::source("its stream of writes is malformed"))?;
         command[0].make_ascii_uppercase();
-        self.position.offset += self.connection.consumed - before;
+        self.position.offset =
+            self.position.offset.saturating_add(self.connection.consumed - before);
         Ok(Some(command))
     }
 
@@ -105,6 +112,42 @@ impl Link {
         self.connection.queue(&["REPLCONF", "ACK", "0"]);
         self.connection.send()
     }
+}
+
+/// Hands over all items of a snapshot, and returns its length.
+pub(super) fn read_items(
+    input: impl Read,
+    mut take: impl FnMut(Item) -> Result<(), Trouble>,
+) -> Result<u64, Trouble> {
+    let mut reader = Reader::new(input)?;
+    while let Some(item) = reader.next_item()? {
+        take(item)?;
+    }
+    Ok(reader.position())
+}
+
+/// Copies what is read.
+struct Tee<R, W> {
+    input: R,
+    copy: W,
+    /// Why copying failed. The reader would blame the source.
+    failure: Option<io::Error>,
+}
+
+impl<R: Read, W: Write> Read for Tee<R, W> {
+    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+        let count = self.input.read(room)?;
+        self.failure = self.copy.write_all(&room[..count]).err();
+        if self.failure.is_some() { Err(io::ErrorKind::Other.into()) } else { Ok(count) }
+    }
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+pub(super) fn no_room(error: io::Error) -> Failure {
+    Failure::failed(format!(
+        "cannot keep the snapshot in {} while it is checked: {error}; set TMPDIR to a directory with room for it",
+        std::env::temp_dir().display()
+    ))
 }
 
 /// The elements of an array of strings.

@@ -1,0 +1,96 @@
+//! Live imports with `--flush`, from a mock of a Redis Cluster with two primaries.
+
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
+use std::thread;
+
+use serde_json::Value;
+use sunstar::client::{Options, blocking::Client};
+
+use super::{FIXTURE, import_from, snapshot};
+use crate::support::{Cluster, Shape};
+
+/// Keys of the first and of the second primary's slots.
+const KEYS: [&str; 2] = ["bar", "foo"];
+
+/// A command, and what is answered to it.
+type Answer = (&'static str, Vec<u8>);
+
+fn bulk(text: &str) -> Vec<u8> {
+    format!("${}\r\n{text}\r\n", text.len()).into_bytes()
+}
+
+fn full_sync(snapshot: &[u8]) -> Answer {
+    ("PSYNC", [format!("+FULLRESYNC a 0\r\n${}\r\n", snapshot.len()).as_bytes(), snapshot].concat())
+}
+
+/// Gives the first of `answers` that fits each command, and else `OK`.
+fn serve(mut stream: &TcpStream, answers: &[Answer]) -> io::Result<()> {
+    let mut lines = BufReader::new(stream).lines();
+    while let Some(count) = lines.next() {
+        let count: usize = count?[1..].parse().expect("an array");
+        let words: Vec<_> =
+            lines.by_ref().take(2 * count).skip(1).step_by(2).collect::<Result<_, _>>()?;
+        if words.get(1).is_none_or(|it| it != "ACK") {
+            let answer = answers.iter().find(|(command, _)| *command == words[0]);
+            stream.write_all(answer.map_or(b"+OK\r\n", |(_, bytes)| bytes))?;
+        }
+    }
+    Ok(())
+}
+
+/// Imports from a sound primary and one that differs by `odd`.
+#[expect(clippy::disallowed_methods, reason = "the import has several connections to each")]
+fn import(cluster: &Cluster, odd: &Answer, flags: &[&str]) -> Value {
+    let listeners = KEYS.map(|_| TcpListener::bind("127.0.0.1:0").expect("a port"));
+    let [first, second] = listeners.each_ref().map(|it| it.local_addr().expect("bound"));
+    let nodes = format!(
+        "a {first}@1 master - 0 0 1 connected 0-8191\nb {second}@1 master - 0 0 2 connected 8192-16383\n"
+    );
+    let info = "cluster_enabled:1\r\nrole:master\r\nmaster_replid:a\r\nmaster_repl_offset:0\r\n";
+    for ((listener, key), odd) in listeners.into_iter().zip(KEYS).zip([None, Some(odd.clone())]) {
+        let usual =
+            [("INFO", bulk(info)), ("CLUSTER", bulk(&nodes)), full_sync(&snapshot(b"", key))];
+        let answers: Vec<_> = odd.into_iter().chain(usual).collect();
+        thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let answers = answers.clone();
+                thread::spawn(move || serve(&stream, &answers));
+            }
+        });
+    }
+    import_from(cluster, &format!("redis://:pw@{first}"), &[&["--flush", "--once"], flags].concat())
+}
+
+#[test]
+fn the_target_is_flushed_only_when_every_primary_is_accepted() {
+    let cluster = Cluster::start(Shape { nodes: 1, smp: 1 });
+    let mut client = Client::connect(&cluster.targets(), Options::default()).unwrap();
+    let keys = ["{bar}old", "{foo}old", "bar", "foo"];
+    for key in &keys[..2] {
+        client.put(key.as_bytes(), b"1").unwrap();
+    }
+    let mut present = || keys.map(|key| client.get(key.as_bytes()).unwrap().value.is_some());
+    let mut damaged = snapshot(b"", "foo");
+    *damaged.last_mut().unwrap() = 1;
+    let error = |command, text: &str| (command, format!("-{text}\r\n").into_bytes());
+    let unsupported = full_sync(&snapshot(b"\xf5\x03lib", "foo"));
+    for (odd, cause) in [
+        (error("AUTH", "WRONGPASS"), "user or password"),
+        (error("PSYNC", "NOPERM"), "refuses PSYNC"),
+        (error("DUMP", "NOPERM"), "refuses DUMP"),
+        (("PSYNC", b"+FULLRESYNC a 0\r\n-ERR no fork\r\n".to_vec()), "cannot take a snapshot"),
+        (full_sync(b"REDIS0099\xff\0\0\0\0\0\0\0\0"), "version 99"),
+        (full_sync(&damaged), "checksum"),
+        (full_sync(&[&snapshot(b"", "foo")[..], b"x"].concat()), "does not end"),
+        (full_sync(FIXTURE), "--skip-unsupported"),
+        (unsupported.clone(), "--skip-unsupported"),
+    ] {
+        let report = import(&cluster, &odd, &[]);
+        assert!(report["error"].to_string().contains(cause), "{cause}: {report}");
+        assert_eq!(present(), [true, true, false, false], "{cause}");
+    }
+    let report = import(&cluster, &unsupported, &["--skip-unsupported"]);
+    assert!(report["keys"] == 2 && report["skipped"][0]["count"] == 1, "{report}");
+    assert_eq!(present(), [false, false, true, true]);
+}
