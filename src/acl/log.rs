@@ -10,6 +10,8 @@ use crate::users::NAME_MAX;
 const GROUPED_WITHIN: Micros = Micros::from_secs(60);
 /// How many of the newest entries are searched for an equal event.
 const SEARCHED: usize = 10;
+/// Bytes that are kept of a client's description. It holds names that the client chose, of megabytes if it likes.
+const CLIENT_MAX: usize = 4 << 10;
 
 /// What was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,12 +83,14 @@ impl Log {
     pub const ENTRIES_MAX: usize = 128;
 
     /// Records a refusal.
-    pub fn add(&mut self, mut event: Event, client: String, now: Time) {
+    pub fn add(&mut self, mut event: Event, mut client: String, now: Time) {
         self.totals[event.reason as usize] += 1;
         for text in [&mut event.object, &mut event.user] {
             text.truncate(NAME_MAX);
             text.shrink_to_fit();
         }
+        client.truncate(client.floor_char_boundary(CLIENT_MAX));
+        client.shrink_to_fit();
         let is_same =
             |old: &LogEntry| old.event == event && now.since(old.updated) <= GROUPED_WITHIN;
         let found = self.entries.iter().take(SEARCHED).position(is_same);

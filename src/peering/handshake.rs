@@ -39,6 +39,8 @@ pub(super) enum Refusal {
     NoSuchCore { wanted: CoreId, smp: u16 },
     #[error("the failure detector's connection belongs to core 0, not to {0}")]
     DetectorCore(CoreId),
+    #[error("the node says that it has no cores")]
+    NoCores,
 }
 
 impl From<Refusal> for Ending {
@@ -82,6 +84,10 @@ impl Local<'_> {
         self.check_other(reply.node)?;
         if reply.node != called {
             return Err(Refusal::WrongNode { wanted: called, actual: reply.node });
+        }
+        // Groups are assigned to its cores by division.
+        if reply.smp == 0 {
+            return Err(Refusal::NoCores);
         }
         Ok(())
     }

@@ -112,7 +112,7 @@ impl Incarnations {
         if known.is_some_and(|known| known.incarnation == incarnation && known.generation > 0) {
             return None;
         }
-        let generation = second.max(known.map_or(0, |known| known.generation) + 1);
+        let generation = second.max(known.map_or(0, |known| known.generation).saturating_add(1));
         Some(Known { incarnation, generation })
     }
 

@@ -1,5 +1,6 @@
 //! `CLIENT LIST`, `CLIENT INFO` and `CLIENT KILL`: the clients of all cores of the node.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 
@@ -16,7 +17,7 @@ const SYNTAX: &str = "ERR syntax error";
 /// Which clients are meant: those for which all holds that is said.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Filter {
-    clients: Option<Vec<u64>>,
+    clients: Option<BTreeSet<u64>>,
     address: Option<SocketAddr>,
     local: Option<SocketAddr>,
     user: Option<Vec<u8>>,
@@ -48,7 +49,7 @@ impl Filter {
             filter.read_kind(&args.text(3))?;
         } else if args.len() > 3 && args.is(2, "id") {
             let clients = args.from(3).map(|text| integer(text)?.try_into().ok());
-            let clients: Option<Vec<u64>> = clients.collect();
+            let clients: Option<BTreeSet<u64>> = clients.collect();
             filter.clients = Some(clients.ok_or("ERR Invalid client ID")?);
         } else if args.len() > 2 {
             return Err(SYNTAX.to_owned());
@@ -68,7 +69,7 @@ impl Filter {
                 let client = integer(args.at(at + 1)).and_then(|id| u64::try_from(id).ok());
                 let client = client.filter(|&id| id > 0);
                 filter.clients =
-                    Some(vec![client.ok_or("ERR client-id should be greater than 0")?]);
+                    Some([client.ok_or("ERR client-id should be greater than 0")?].into());
             } else if args.is(at, "addr") {
                 filter.address = value.parse().ok();
                 filter.nobody |= filter.address.is_none();

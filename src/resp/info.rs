@@ -284,7 +284,7 @@ fn command_stats(_: &Gateway, report: &Report, text: &mut String) {
     for (name, Figures { calls, took, rejected, failed, .. }) in report.statistics.of_commands() {
         let took = took.0;
         // Tenths of hundredths are not worth a float.
-        let mean = took * 100 / (*calls).max(1);
+        let mean = u128::from(took) * 100 / u128::from(*calls).max(1);
         let (whole, hundredths) = (mean / 100, mean % 100);
         line(
             text,

@@ -29,6 +29,9 @@ pub(super) static SLOWLOG: &[Word] = &[
 /// Entries that `SLOWLOG GET` shows unless it is told how many.
 const SHOWN: usize = 10;
 
+/// Bytes that an entry keeps of its client's name, which may have a megabyte.
+const NAME_MAX: usize = 1 << 10;
+
 /// A command that took long.
 #[derive(Clone, Debug)]
 pub(super) struct SlowCommand {
@@ -73,7 +76,8 @@ impl SlowLog {
         arguments: Vec<Vec<u8>>,
         max: u64,
     ) {
-        let (address, name) = (client.address, client.name.clone());
+        let (address, name) =
+            (client.address, client.name[..client.name.len().min(NAME_MAX)].to_vec());
         self.commands.push_back(SlowCommand { id: self.next, at, took, arguments, address, name });
         self.next += self.step;
         while self.commands.len() as u64 > max {

@@ -138,7 +138,7 @@ impl Statistics {
         self.commands += 1;
         let figures = self.of(called);
         figures.calls += 1;
-        figures.took.0 += took.0;
+        figures.took.0 = figures.took.0.saturating_add(took.0);
         figures.failed += u64::from(failed);
         if keeps_spread {
             figures.spread.get_or_insert_default().record(took.0);
@@ -246,7 +246,7 @@ impl Statistics {
 impl Figures {
     fn add(&mut self, other: &Self) {
         self.calls += other.calls;
-        self.took.0 += other.took.0;
+        self.took.0 = self.took.0.saturating_add(other.took.0);
         self.rejected += other.rejected;
         self.failed += other.failed;
         if let Some(spread) = &other.spread {

@@ -5,6 +5,7 @@ mod clients;
 mod copies;
 mod cores;
 mod deadlines;
+mod extremes;
 mod limits;
 mod patterns;
 mod pipelines;

@@ -10,6 +10,8 @@ use crate::io::GroupRefusal;
 
 /// Between two questions while waiting.
 const PAUSE: Duration = Duration::from_millis(100);
+/// As good as for ever. An instant much further away would overflow.
+const TIME_MAX: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// What to do where nobody answers.
 const ASK_ANOTHER: &str = "see whether the node runs, or name one that does with --admin-addr";
@@ -77,6 +79,7 @@ pub(super) struct Pauses {
 
 impl Pauses {
     pub(super) fn within(time: Duration) -> Self {
+        let time = time.min(TIME_MAX);
         Self { left: time.as_millis() / PAUSE.as_millis(), end: now() + time }
     }
 

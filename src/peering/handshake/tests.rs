@@ -85,6 +85,8 @@ fn an_answer_must_come_from_the_node_that_was_called() {
             local.judge_answer(NodeId(3), &reply()),
             Err(Refusal::WrongNode { wanted: NodeId(3), actual: NodeId(2) })
         );
+        let coreless = PeerHelloReply { smp: 0, ..reply() };
+        assert_eq!(local.judge_answer(NodeId(2), &coreless), Err(Refusal::NoCores));
         let myself = PeerHelloReply { node: NodeId(1), ..reply() };
         assert_eq!(local.judge_answer(NodeId(2), &myself), Err(Refusal::Myself(NodeId(1))));
     });

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{CoreId, Micros, NodeId, Time};
 
-use super::{Peering, Role};
+use super::Peering;
 use crate::detector::silence_max;
 use crate::output::{Dial, Ending, News, Output};
 
@@ -74,7 +74,8 @@ impl<S: Copy + Ord> Peering<S> {
         *releases += 1;
         if *releases == self.settings.smp && self.detectors.remove(&node).is_some() {
             tracing::debug!(%node, "node dormant");
-            self.close_all(now, |it| it == Role::Answered(Dial::Detector(node)), || Ending::Idle);
+            // Also a call that is not answered yet, as after `redial`: its answer would find no detector.
+            self.close_all(now, |it| it.dial() == Some(Dial::Detector(node)), || Ending::Idle);
             self.announce(now, News::Dormant(node));
         }
     }

@@ -177,6 +177,32 @@ fn strangers_are_connected_only_while_they_talk() {
 }
 
 #[test]
+fn a_node_may_become_dormant_while_it_is_redialled() {
+    let mut pair = Pair::met();
+    let (now, dial) = (pair.now, Dial::Detector(N2.node));
+    let is_detector = |(_, role): &(&u32, &Role)| **role == Role::Answered(dial);
+    let (&old, _) = pair.nodes[0].roles.iter().find(is_detector).unwrap();
+    pair.nodes[0].set_strangers(Time(0), &[N2.node].into());
+    pair.nodes[0].redial(now, old);
+    // The call is made, and the node is released before the answer comes.
+    for _ in 0..2 {
+        let output = pair.nodes[0].poll().unwrap();
+        pair.perform(0, output);
+    }
+    assert_eq!(pair.run(1_000), [""; 0]);
+    assert!(pair.nodes[0].is_dormant(N2.node));
+}
+
+#[test]
+fn the_highest_generation_that_a_node_may_tell_does_not_overflow() {
+    let mut incarnations =
+        Incarnations::parse(&format!("n2 {} {}", Incarnation(1), u64::MAX)).unwrap();
+    let next = incarnations.replacement(0, N2.node, Incarnation(2)).unwrap();
+    incarnations.believe(N2.node, next);
+    assert_eq!(incarnations.admit(Time(0), N2.node, Incarnation(2)), Ok(None));
+}
+
+#[test]
 fn a_dormant_node_that_does_not_answer_is_down_and_stays_watched() {
     let mut pair = with_dormant_n2();
     pair.is_cut = true;

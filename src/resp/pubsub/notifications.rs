@@ -31,7 +31,7 @@ pub(crate) fn text_of(setting: Notifications) -> String {
 impl Gateway {
     /// Changes the setting on all nodes. The inquiry that was asked last, that of `CONFIG SET`, waits for it.
     pub(crate) fn set_notifications(&mut self, letters: u128) {
-        let stamp = self.wall_time().0.max(self.pubsub.notifications.stamp + 1);
+        let stamp = self.wall_time().0.max(self.pubsub.notifications.stamp.saturating_add(1));
         let request =
             Request::Configure(Notifications { stamp, letters, spread: self.settings.forward });
         let inquiry = self.asked.pop_back().expect("the caller has asked");

@@ -1,0 +1,92 @@
+//! Arguments at the ends of their ranges, and counters after years: none ends the node or takes its memory.
+
+use sunstar_wire::resp::{Protocol, Writer};
+
+use super::*;
+use crate::table::{COMMANDS, Called, find};
+
+const EXTREMES: [&[u8]; 10] = [
+    b"",
+    b"0",
+    b"1",
+    b"-1",
+    b"4294967296",
+    b"9223372036854775807",
+    b"-9223372036854775808",
+    b"18446744073709551615",
+    b"\xff\xc3",
+    "€€€€€€€€€€€€€€€€€€€€€€€€€€€€€€€€€€€€€€€€€€€€€€€€€€".as_bytes(),
+];
+
+#[test]
+fn every_command_survives_extreme_arguments() {
+    let mut random = fastrand::Rng::with_seed(1);
+    for called in COMMANDS.iter().flat_map(Called::with_words) {
+        let mut door = Door::new(Faults::default());
+        let name = called.to_string();
+        for number in 1..=24 {
+            let mut words: Vec<_> = name.split('|').map(str::as_bytes).collect();
+            let count = called.arity().unsigned_abs() as usize
+                + random.usize(..3) * usize::from(called.arity() < 0);
+            words.resize_with(count, || EXTREMES[random.usize(..EXTREMES.len())]);
+            let mut request = Vec::new();
+            let mut writer = Writer::new(&mut request, Protocol::Resp2);
+            writer.array(words.len());
+            for word in words {
+                writer.bulk(word);
+            }
+            // Only the gateway is in question, so nothing reaches the cluster.
+            door.is_cut = true;
+            let client = door.connect(number);
+            door.gateway.received(client, &request, door.now);
+            door.pump();
+        }
+        door.now = door.now + Micros::from_secs(60);
+        door.gateway.tick(door.now);
+        door.pump();
+        let client = door.connect(99);
+        let heard = door.say(client, "PING\r\n");
+        assert!(heard == "+PONG\r\n" || name == "client|pause", "after {name}: {heard}");
+    }
+}
+
+#[test]
+fn a_soft_limit_may_be_passed_for_ever() {
+    let mut door = Door::new(Faults::default());
+    let client = door.connect(1);
+    let limit = format!("CONFIG SET client-output-buffer-limit 'normal 0 1 {}'\r\n", i64::MAX);
+    assert_eq!(door.say(client, &limit), "+OK\r\n");
+    door.gateway.unsent(client, 100, door.now);
+    door.gateway.tick(door.now + Micros::from_secs(60));
+    door.pump();
+    assert_eq!(door.closed, []);
+}
+
+#[test]
+fn the_time_of_all_calls_may_add_up_to_anything() {
+    let mut door = Door::new(Faults::default());
+    let (client, get) = (door.connect(1), find(b"get").expect("of the table"));
+    for _ in 0..2 {
+        door.gateway.books.statistics.done(get.into(), Micros(u64::MAX - 1), false, true);
+    }
+    assert!(
+        door.say(client, "INFO all\r\n").contains("cmdstat_get:calls=2,usec=18446744073709551615,")
+    );
+}
+
+#[test]
+fn short_commands_leave_no_long_replies_or_records() {
+    let mut door = Door::new(Faults::default());
+    let client = door.connect(1);
+    for word in ["INFO", "DOCS"] {
+        let heard = door.say(client, &format!("COMMAND {word}{}\r\n", " client".repeat(1_025)));
+        assert!(heard.starts_with("-ERR at most 1024"), "{heard:.99}");
+    }
+    let name = "n".repeat(60_000);
+    door.say(client, &format!("CLIENT SETNAME {name}\r\nCONFIG SET slowlog-log-slower-than 0\r\n"));
+    door.say(client, "AUTH nobody wrong\r\n");
+    for (question, part) in [("SLOWLOG GET 1\r\n", "AUTH"), ("ACL LOG\r\n", "nobody")] {
+        let heard = door.say(client, question);
+        assert!(heard.contains(part) && heard.len() < 5_000, "{} bytes", heard.len());
+    }
+}
