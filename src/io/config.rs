@@ -107,7 +107,7 @@ impl NodeConfig {
         u16::try_from(self.smp).expect("preflight limits the number of cores")
     }
 
-    /// A core's share of the memory.
+    /// The memory by the number of cores: what bounds each core's buffers.
     pub(super) fn core_memory(&self) -> u64 {
         self.memory / u64::from(self.cores())
     }

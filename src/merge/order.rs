@@ -204,6 +204,11 @@ impl Merge {
         self.lanes.get_mut(&id)
     }
 
+    /// The entry that [`Self::take_merged`] hands out, if it hands one out now.
+    pub fn peek(&self) -> Option<&Entry> {
+        self.first().map(|(_, waiting)| &waiting.entry)
+    }
+
     /// The entry that is next, as far as is known here: the one with the lowest timestamp, and of several the one
     /// of the lowest lane. All replicas must find the same one, so nothing else may count.
     fn first(&self) -> Option<(GroupId, &Waiting)> {

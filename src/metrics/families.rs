@@ -266,7 +266,7 @@ const CORES: &[Family] = &[
     ),
     gauge(
         "sunstar_core_state_limit_bytes",
-        "The core's share of `--memory`",
+        "The core's share of `--memory`, which follows its state",
         Core(|it| it.status.memory_max.into()),
     ),
     gauge(

@@ -44,7 +44,7 @@ pub struct ReactorConfig {
     /// Bytes of applied entries kept in memory for followers a little behind; those further behind
     /// have entries read back from the log.
     pub entries_memory_max: u64,
-    /// Bytes of state this core may hold; past it writes are refused.
+    /// Bytes of state that the node may hold, on all its cores together.
     pub memory_max: u64,
     /// Bytes of a piece of a slot on its way to another group, about. So much may be sent while the slot is
     /// served by nobody: a larger one is sent while it is served, and what changed meanwhile after it.

@@ -9,7 +9,7 @@ use sunstar_wire::client::{self as wire_client, EXPECT_ABSENT, OperationKind};
 use sunstar_wire::movement::Order;
 use sunstar_wire::peer::{
     AppendHead, Entries, PeerBatchBuilder, PeerBody, PeerEntry, PeerMessage, PeerRefusal,
-    StateMessage, UsersMessage,
+    RoomMessage, StateMessage, UsersMessage,
 };
 
 use crate::members::directory::Whereabouts;
@@ -161,6 +161,8 @@ pub(crate) enum Incoming<'a> {
     AdminReply { request: u64, body: &'a [u8] },
     /// About the state that replicas hold.
     State(StateMessage),
+    /// About memory for it.
+    Room(RoomMessage),
     /// About the table of users.
     Users(UsersMessage<'a>),
     /// A packet for the broker.
@@ -195,6 +197,7 @@ pub(crate) fn incoming(from: NodeId, to: NodeId, message: PeerMessage<'_>) -> Op
             return Some(Incoming::AdminReply { request, body });
         }
         PeerBody::State(message) => return Some(Incoming::State(message)),
+        PeerBody::Room(message) => return Some(Incoming::Room(message)),
         PeerBody::Users(message) => return Some(Incoming::Users(message)),
         PeerBody::PubSub(body) => return Some(Incoming::PubSub(body)),
         PeerBody::Map { epoch, body } => return Some(Incoming::Map { epoch, body }),

@@ -12,6 +12,7 @@ use crate::clients::Outbox;
 use crate::config::ReactorConfig;
 use crate::holdings::Holdings;
 use crate::members::directory::Directory;
+use crate::memory::Memory;
 use crate::peers::Peers;
 use crate::pubsub::Broker;
 use crate::snapshots::Snapshots;
@@ -40,6 +41,7 @@ pub(crate) struct Core {
 
     // The topics' own state.
     pub outbox: Outbox,
+    pub memory: Memory,
     pub peers: Peers,
     pub persistence: Persistence,
     pub retention: Retention,
@@ -60,6 +62,7 @@ impl Core {
                 config.smp,
                 config.seed.rotate_left(32) ^ config.wall_offset,
             ),
+            memory: Memory::new(&config),
             config,
             map,
             directory,

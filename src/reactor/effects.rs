@@ -14,6 +14,7 @@ use sunstar_wire::pubsub::{Packet, ToGateway};
 use crate::admin::words::GroupAnswer;
 use crate::master::words::PlacementAnswer;
 use crate::members::directory::Whereabouts;
+use crate::memory::MemoryWord;
 use crate::merging::words::LaneWord;
 use crate::users::UsersWord;
 
@@ -185,6 +186,8 @@ pub enum CoreMessage {
         /// See `schema/map.fbs`.
         bytes: Vec<u8>,
     },
+    /// About the node's memory.
+    Memory(Box<MemoryWord>),
     /// About the table of users.
     Users(Box<UsersWord>),
     /// From one Pub/Sub broker to another.

@@ -2,8 +2,8 @@
 //!
 //! | what | at most | past it |
 //! |---|---|---|
-//! | keys, values, sessions | `memory_max`, the core's share of `--memory`, and what is under way | writes: `MemoryFull` |
-//! | under way: commands, reads, pieces of slots, entries not applied | half of `memory_max`, but 16 to 128 MiB | `Overloaded`; pieces are asked for again |
+//! | keys, values, sessions | `--memory`, with the node's other cores (`memory`) | commands that grow them: `MemoryFull` |
+//! | under way: commands, reads, pieces of slots, entries not applied | half of `--memory` by the number of cores, but 16 to 128 MiB | `Overloaded`; pieces are asked for again |
 //! | the same, of one group | commands 32 MiB, orders 32 MiB, reads 8 MiB, entries without a quorum 64 MiB | `Overloaded` |
 //! | committed commands that wait for another lane of their group | 32 MiB of a group (`merging`) | `Overloaded` |
 //! | slots read out for other groups, as far as they were written over since | 64 of each group led here | they wait |
@@ -12,7 +12,7 @@
 //! | state that snapshots freeze, as far as it was written over since | the largest group's for the one being written; those being sent: `memory_max`, or one | followers ask again |
 //! | images for backups, as far as they were written over since | of a group: 3 cuts and an attempt for each of 4 backups, for 2 minutes after the last request | another backup is refused |
 //! | pieces of snapshots on their way to followers | 1 MiB to a node, and a piece of each of 8 | they wait |
-//! | states being received | `memory_max` and 64 MiB | refused, and sent again later |
+//! | states being received | `--memory` and 64 MiB, with the other cores | refused, and sent again later |
 //! | Pub/Sub messages that are not acknowledged | 32 MiB, shared by their destinations | the oldest are dropped, and subscribers there disconnected |
 //! | values read, in one turn | 16 MiB and one reply | answered in the next turn |
 //!
@@ -21,11 +21,13 @@
 //!
 //! A slot that nobody serves is taken in although memory is full: there was room when it was promised some.
 //!
-//! What is committed is applied, whatever it takes, or replicas would differ. So the bound on the state
-//! is a leader's, and what was under way when it was reached comes on top.
+//! Before version 4 of the cluster the bound on the state is a leader's, and what was under way when it was reached comes
+//! on top.
 
 use crate::Reactor;
 use crate::config::ReactorConfig;
+use crate::core::Core;
+use crate::replica::Replica;
 
 /// Bounds of what may be under way on a core: the smaller one is some of the largest frames.
 const UNDER_WAY_RANGE: (u64, u64) = (16 << 20, 128 << 20);
@@ -35,6 +37,8 @@ const UNDER_WAY_RANGE: (u64, u64) = (16 << 20, 128 << 20);
 pub(crate) struct Holdings {
     /// Keys, values and sessions.
     pub state: u64,
+    /// What is reserved for them beyond that.
+    pub reserved: u64,
     /// Log entries in memory, applied or not.
     pub entries: u64,
     /// Clients' frames and orders that are not yet in an entry.
@@ -50,6 +54,7 @@ impl Holdings {
     fn replace(&mut self, before: Self, after: Self) {
         let replace = |total: &mut u64, before, after| *total = *total - before + after;
         replace(&mut self.state, before.state, after.state);
+        replace(&mut self.reserved, before.reserved, after.reserved);
         replace(&mut self.entries, before.entries, after.entries);
         replace(&mut self.commands, before.commands, after.commands);
         replace(&mut self.reads, before.reads, after.reads);
@@ -60,23 +65,28 @@ impl Holdings {
 impl ReactorConfig {
     /// Bytes of commands, reads and entries that may be under way.
     pub(crate) fn under_way_max(&self) -> u64 {
-        (self.memory_max / 2).clamp(UNDER_WAY_RANGE.0, UNDER_WAY_RANGE.1)
+        (self.memory_max / u64::from(self.smp) / 2).clamp(UNDER_WAY_RANGE.0, UNDER_WAY_RANGE.1)
+    }
+}
+
+impl Replica {
+    /// Takes note of what it holds now.
+    pub(crate) fn count(&mut self, core: &mut Core) {
+        let held = self.holdings();
+        let before = std::mem::replace(&mut self.counted, held);
+        core.held.replace(before, held);
     }
 }
 
 impl Reactor {
     /// Takes note of what a replica holds now.
     pub(crate) fn count(&mut self, i: usize) {
-        let replica = &mut self.replicas[i];
-        let held = replica.holdings();
-        let before = std::mem::replace(&mut replica.counted, held);
-        self.core.held.replace(before, held);
+        self.replicas[i].count(&mut self.core);
     }
 
-    /// Whether writes that take memory are refused. Only leaders are asked: what is committed is
-    /// applied, whatever it takes.
-    pub(crate) fn is_memory_full(&self) -> bool {
-        self.core.held.state > self.core.config.memory_max
+    /// Whether the node holds more than it may.
+    pub(crate) const fn is_memory_full(&self) -> bool {
+        self.core.node_state() > self.core.config.memory_max
     }
 
     /// Whether a frame of `length` bytes would be too much beside what is under way.

@@ -44,6 +44,7 @@ mod input;
 mod leadership;
 mod master;
 mod members;
+mod memory;
 mod merging;
 mod movement;
 mod orders;
@@ -74,6 +75,7 @@ pub use master::words::{
     PlacementOperation, PlacementView,
 };
 pub use members::directory::Whereabouts;
+pub use memory::MemoryWord;
 pub use merging::words::LaneWord;
 pub use recovery::lost_quorum::{Offline, Survivor};
 pub use snapshots::stream::{LoadedSnapshot, SnapshotLoader};
@@ -192,6 +194,7 @@ impl Reactor {
         self.turns += 1;
         self.tick(now);
         self.review_backups(now);
+        self.review_memory(now);
         self.expire(now);
         self.move_slots(now);
         self.compare_states(now);
@@ -216,6 +219,7 @@ impl Reactor {
         }
         self.pin_images();
         self.reclaim(now);
+        self.settle_memory(now);
         self.let_go_of_entries(now);
         self.read_old_entries(now, effects);
         self.review_strangers(effects);
@@ -247,6 +251,7 @@ impl Reactor {
             self.comparisons.deadline(),
             self.movement.deadline(),
             self.core.backups.deadline(),
+            self.core.memory.deadline(),
             self.core.broker.deadline(),
         ];
         deadlines.into_iter().flatten().fold(self.handovers.deadline(), Time::min)
@@ -293,9 +298,11 @@ impl Reactor {
             changes: Changes::default(),
             turns: 0,
         };
-        (0..reactor.replicas.len()).for_each(|i| reactor.count(i));
         let Self { replicas, core, .. } = &mut reactor;
         for replica in replicas {
+            replica.reserve_for_log();
+            replica.count(core);
+            core.memory.add_replica();
             replica.note_log_time(now);
             replica.tell_state(core, now);
         }
@@ -411,6 +418,7 @@ impl Reactor {
                 self.rearm(i);
             }
             self.count(i);
+            self.note_memory(now, i);
             self.tell_whereabouts(i);
             self.ask_whereabouts(now, i);
             self.update_presence(now, i);
@@ -457,6 +465,7 @@ impl Reactor {
             self.merges.tell(i);
         }
         self.replicas.push(replica);
+        self.core.memory.add_replica();
         self.count(i);
         i
     }

@@ -15,6 +15,7 @@ use crate::leadership::Leadership;
 use crate::master::RaisedAt;
 use crate::master::state::MasterState;
 use crate::members::Membership;
+use crate::memory::Room;
 use crate::merging::Lanes;
 use crate::movement::Moves;
 use crate::movement::orders::Hosted;
@@ -56,6 +57,7 @@ pub(crate) struct Replica {
 
     // The topics' own state.
     pub requests: Requests,
+    pub room: Room,
     pub durable: Durable,
     pub reception: Reception,
     pub leadership: Leadership,
@@ -89,6 +91,7 @@ impl Replica {
             ordered: Index::ZERO,
             raised_at: RaisedAt::default(),
             requests: Requests::default(),
+            room: Room::default(),
             touched: false,
             apply_deferred: false,
             timer,
@@ -151,7 +154,7 @@ impl Replica {
         }
         // Kept for its storage.
         self.output.messages = messages;
-        if !self.apply_deferred {
+        if !self.apply_deferred && self.may_apply(core, now) {
             self.apply_committed(core, now);
         }
         self.publish_events(core, now);
@@ -198,6 +201,7 @@ impl Replica {
         self.slots = GroupState::of(&machine).expect("an annex is read where it is taken in");
         self.shard_master.reload(&machine);
         self.moves.forget();
+        self.end_stall(core);
         self.publisher.state_replaced();
         core.remains.add_machine(std::mem::replace(&mut self.machine, machine));
     }
@@ -213,7 +217,7 @@ impl Replica {
 
     /// Whether there is more to apply: Raft hands out what one turn may spend on it.
     pub(crate) fn has_more_to_apply(&self) -> bool {
-        !self.output.committed.is_empty()
+        !self.output.committed.is_empty() && (self.apply_deferred || !self.waits_to_apply())
     }
 
     fn apply_committed(&mut self, core: &mut Core, now: Time) {
@@ -255,8 +259,10 @@ impl Replica {
 
     /// What it holds in memory now.
     pub(crate) fn holdings(&self) -> Holdings {
+        let state = self.machine.bytes();
         Holdings {
-            state: self.machine.bytes(),
+            state,
+            reserved: self.room.reserved().saturating_sub(state),
             entries: self.raft.entries_bytes() as u64,
             commands: (self.requests.command_bytes() + self.orders.bytes()) as u64,
             reads: self.requests.read_bytes() as u64,

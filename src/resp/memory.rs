@@ -29,7 +29,7 @@ fn doctor(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict
     let (used, max) = (gateway.view.figures.state_bytes, gateway.settings.memory);
     let percent = used.saturating_mul(100) / max.max(1);
     let verdict = if percent >= SCARCE {
-        "writes are refused when a core's share is full: delete keys, or give the node more (--memory)"
+        "writes are refused when it is full: delete keys, or give the node more (--memory)"
     } else {
         "that is no problem"
     };

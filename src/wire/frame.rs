@@ -68,6 +68,8 @@ pub enum FrameKind {
     Order = 64,
     /// Between the leaders of two groups.
     Movement = 65,
+    /// In an entry: how large its commands may make the state.
+    Allowance = 66,
 }
 
 impl FrameKind {
@@ -92,6 +94,7 @@ impl FrameKind {
             36 => Self::Pong,
             64 => Self::Order,
             65 => Self::Movement,
+            66 => Self::Allowance,
             _ => return None,
         })
     }
@@ -198,6 +201,19 @@ pub fn trusted_frames(bytes: &[u8]) -> impl Iterator<Item = Frame<'_>> {
         rest = &rest[frame.bytes.len()..];
         Some(frame)
     })
+}
+
+/// The last of those frames that is of this kind. Reads nothing of the others but their lengths and kinds.
+#[inline]
+pub(super) fn last_of_kind(bytes: &[u8], kind: FrameKind) -> Option<Frame<'_>> {
+    let (mut rest, mut last) = (bytes, None);
+    while let Some(header) = rest.first_chunk().map(Header::read) {
+        if header.kind == kind as u8 {
+            last = header.frame(kind, rest);
+        }
+        rest = rest.get(header.frame_length()..).unwrap_or_default();
+    }
+    last
 }
 
 /// A header's fields as read, nothing of them checked.

@@ -13,6 +13,7 @@
 //!
 //! Sources: `FlatBuffers`, "Internals"; RFC 3720, appendix B.4 (CRC32C).
 
+pub mod allowance;
 pub mod backup;
 pub mod client;
 mod error;

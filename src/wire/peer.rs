@@ -7,10 +7,12 @@
 mod batch_builder;
 mod batch_view;
 mod packed;
+mod room;
 
 pub use batch_builder::{AppendHead, PeerBatchBuilder};
 pub use batch_view::{Messages, PeerBatchView, parse_peer_batch};
 pub use packed::Entries;
+pub use room::{RoomAsk, RoomMessage, RoomOffer, Verdict};
 
 use sunstar_base::{ClusterVersion, GroupId, Index, Micros, NodeId, Term, Time, WallTime};
 
@@ -228,6 +230,8 @@ pub enum PeerBody<'a> {
     },
     /// Members of a group compare their states.
     State(StateMessage),
+    /// Members of a group reserve memory for it.
+    Room(RoomMessage),
     /// How far the sender is with the table of users.
     Users(UsersMessage<'a>),
     /// An encoded [`Packet`](crate::pubsub::Packet).

@@ -1,5 +1,6 @@
 //! Frames of every kind, honest and damaged, through every parser.
 
+use crate::peer::{RoomAsk, RoomMessage, RoomOffer, Verdict};
 use sunstar_base::limits::PEER_FRAME_BODY_MAX;
 use sunstar_base::{
     AlignedBuf, ClusterId, CoreId, GroupId, Incarnation, Index, Micros, NodeId, Sequence,
@@ -63,7 +64,16 @@ pub(super) fn sample_map() -> ClusterView {
 
 pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
     let (last_index, last_term) = (Index(8), Term(3));
+    let ask = RoomAsk { number: 1, size: 2, least: 3, needed: 4, wanted: 5, fence: None };
+    let offer = |verdict| RoomMessage::Offer(RoomOffer { number: 1, bytes: 2, verdict, memory: 3 });
     vec![
+        PeerBody::Room(RoomMessage::Ask(ask)),
+        PeerBody::Room(RoomMessage::Ask(RoomAsk { fence: Some(last_index), ..ask })),
+        PeerBody::Room(offer(Verdict::Enough)),
+        PeerBody::Room(offer(Verdict::Pending)),
+        PeerBody::Room(offer(Verdict::Exhausted)),
+        PeerBody::Room(RoomMessage::Reclaim),
+        PeerBody::Room(RoomMessage::Stalled { bytes: 6 }),
         PeerBody::PreVote { last_index, last_term },
         PeerBody::PreVoteResponse { granted: true },
         PeerBody::Vote { last_index, last_term, transfer: true },
@@ -314,6 +324,7 @@ fn read_all(frame: &Frame<'_>) -> Result<String, super::WireError> {
         FrameKind::Backup => format!("{:?}", BackupRequest::parse(frame)?),
         FrameKind::Order => format!("{:?}", movement::parse_order(frame)?),
         FrameKind::Movement => format!("{:?}", movement::parse_message(frame)?),
+        FrameKind::Allowance => format!("{:?}", crate::allowance::AllowanceView::of(frame)),
         FrameKind::MapReply => format!("{:?}", parse_map_reply(frame)?),
         FrameKind::ClientHello => format!("{:?}", ClientHello::parse(frame)?),
         FrameKind::ClientHelloReply => format!("{:?}", ClientHelloReply::parse(frame)?),

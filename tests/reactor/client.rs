@@ -55,10 +55,17 @@ impl Client {
         key: &str,
         value: &[u8],
     ) -> Answer {
-        self.sequence += 1;
-        let frame = self.frame(kind, key, value);
-        let reply = self.until_applied(cluster, |request, out| frame(request, out));
-        reply.answers[0].0
+        for _ in 0..10 {
+            self.sequence += 1;
+            let frame = self.frame(kind, key, value);
+            let (answer, _) =
+                self.until_applied(cluster, |request, out| frame(request, out)).answers[0];
+            // Otherwise it was put off, until there is memory for it.
+            if answer.status != Status::WindowExceeded {
+                return answer;
+            }
+        }
+        panic!("{key} is put off again and again");
     }
 
     /// Puts many keys with one frame, retried until a leader has applied it.

@@ -138,7 +138,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "A core has used its share of `--memory`"
+          summary: "A node has used its `--memory`"
           description: "Delete keys, raise `--memory` or add nodes. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarMemoryHigh
         expr: sunstar_health_problems{rule="memory_high"} > 0
@@ -146,8 +146,16 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A core has used 90% of its share of `--memory`"
+          summary: "A node has used 90% of its `--memory`"
           description: "Delete keys, raise `--memory` or add nodes. The status page of {{ $labels.instance }} has the details."
+      - alert: SunstarReplicaStalled
+        expr: sunstar_health_problems{rule="replica_stalled"} > 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "A replica applies nothing, because its node has no memory for the next entry"
+          description: "Raise `--memory`, delete keys or move groups to other nodes. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarCoreStalling
         expr: sunstar_health_problems{rule="core_stalling"} > 0
         for: 5m

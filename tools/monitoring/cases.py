@@ -298,7 +298,7 @@ def disk_read_only(cluster):
 
 @trouble("memory_high", {"Memory is nearly full": [31]}, size=1, memory="32MiB")
 @trouble("memory_full", {"Memory is full": [40]}, size=1, memory="32MiB")
-@trouble("memory_full", {"One hash tag fills one core's memory": [40]}, size=1, smp=2, groups=2, memory="64MiB")
+@trouble("memory_full", {"One hash tag fills the memory of all cores": [72]}, size=1, smp=2, groups=2, memory="64MiB")
 def memory_fills(cluster, megabytes):
     cluster.start()
     for number in range(megabytes):

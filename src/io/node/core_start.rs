@@ -185,7 +185,7 @@ pub(super) fn reactor_config(
         log_writes_in_flight_max: LOG_WRITES_IN_FLIGHT_MAX,
         live_segments_max: LIVE_SEGMENTS_MAX,
         entries_memory_max: ENTRIES_MEMORY_MAX,
-        memory_max: config.core_memory(),
+        memory_max: config.memory,
         piece_bytes: PIECE_BYTES,
     }
 }

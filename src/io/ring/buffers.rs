@@ -2,7 +2,7 @@
 //!
 //! | what | one | all of a core | past it |
 //! |---|---|---|---|
-//! | clients: beginnings of frames | 4 MiB | a quarter of its share of `--memory`, but 32 MiB at least | the client that holds most is closed |
+//! | clients: beginnings of frames | 4 MiB | a quarter of `--memory` by the number of cores, but 32 MiB at least | the client that holds most is closed |
 //! | clients: replies not taken | 16 MiB; not read past 1 MiB | the same, together | the same |
 //! | clients of Redis: commands under way or not carried out, replies not taken | a burst each; nothing more is carried out past 1 MiB | the same, together | the same |
 //! | links to other nodes' cores: not taken | 64 MiB | 256 MiB | what is over a link's share is dropped: Raft sends it again |

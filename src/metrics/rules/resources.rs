@@ -62,11 +62,13 @@ pub(super) const RULES: &[Rule] = &[
         severity: Critical,
         grace_s: 0,
         alert_after: Some("30s"),
-        condition: "A core has used its share of `--memory`",
+        condition: "A node has used its `--memory`",
         remedy: "Delete keys, raise `--memory` or add nodes.",
-        check: Check::Core(|_, core| {
-            let is_full = core.status.state_bytes > core.status.memory_max;
-            is_full.then(|| "is out of memory: the groups it leads refuse writes".to_owned())
+        check: Check::Node(|facts| {
+            let node = facts.node;
+            is_memory_full(facts).then(|| {
+                format!("{node} is out of memory: its groups refuse writes that need more")
+            })
         }),
     },
     Rule {
@@ -74,12 +76,23 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 0,
         alert_after: Some("5m"),
-        condition: "A core has used 90% of its share of `--memory`",
+        condition: "A node has used 90% of its `--memory`",
         remedy: "Delete keys, raise `--memory` or add nodes.",
-        check: Check::Core(|_, core| {
-            let (used, max) = (core.status.state_bytes, core.status.memory_max);
-            let percent = (used * 100).checked_div(max).filter(|_| used <= max)?;
-            (percent >= 90).then(|| format!("has used {percent}% of its memory"))
+        check: Check::Node(|facts| {
+            let (used, max) = memory(facts);
+            let percent = (used * 100).checked_div(max).filter(|_| !is_memory_full(facts))?;
+            (percent >= 90).then(|| format!("{} has used {percent}% of its memory", facts.node))
+        }),
+    },
+    Rule {
+        name: "replica_stalled",
+        severity: Critical,
+        grace_s: 0,
+        alert_after: Some("30s"),
+        condition: "A replica applies nothing, because its node has no memory for the next entry",
+        remedy: "Raise `--memory`, delete keys or move groups to other nodes.",
+        check: Check::Replica(|it| {
+            it.stalled.then(|| format!("its replica of {} waits for memory", it.group))
         }),
     },
     Rule {
@@ -133,4 +146,15 @@ fn few_descriptors(facts: &Facts<'_>) -> Option<String> {
     let files = facts.report.sum(|core| FILES_PER_CORE + core.status.log_segments);
     (connections + files >= max / 4 * 3)
         .then(|| format!("{node} has {connections} connections and may open {max} files"))
+}
+
+/// Bytes of the node's states, and its `--memory`.
+fn memory(facts: &Facts<'_>) -> (u64, u64) {
+    let report = facts.report;
+    (report.sum(|core| core.status.state_bytes), report.sum(|core| core.status.memory_max))
+}
+
+fn is_memory_full(facts: &Facts<'_>) -> bool {
+    let (used, max) = memory(facts);
+    used > max || facts.report.cores.iter().any(|core| core.status.memory_full)
 }

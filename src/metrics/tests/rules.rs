@@ -19,7 +19,9 @@ fn rules_apply_from_their_thresholds_on() {
     type Change = fn(&mut Sample, u64, u64);
     let expires: Change =
         |it, _, seconds| it.report.security.certificate_expires_at = Some(START_S + seconds);
-    let cases: [(&str, u64, u64, Change); 12] = [
+    let cases: [(&str, u64, u64, Change); 14] = [
+        ("memory_full", 0, 1, |it, _, flag| it.report.cores[0].status.memory_full = flag == 1),
+        ("replica_stalled", 0, 1, |it, _, flag| replica(it).stalled = flag == 1),
         ("memory_high", 899, 900, |it, _, bytes| it.report.cores[0].status.state_bytes = bytes),
         ("memory_full", 1_000, 1_001, |it, _, bytes| it.report.cores[0].status.state_bytes = bytes),
         ("core_saturated", 90, 91, |it, n, percent| {

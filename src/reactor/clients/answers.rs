@@ -92,10 +92,14 @@ impl Answers {
         replies: &mut Replies,
     ) {
         hosted.machine.begin_entry(entry.index, entry.term, entry.timestamp);
+        hosted.machine.allow(crate::memory::allowance_of(&entry.payload));
         let mut rest: &[u8] = &entry.payload;
         let mut at = At::default();
         while let Some(frame) = frame::scan_trusted(rest) {
             rest = &rest[frame.bytes.len()..];
+            if frame.kind == FrameKind::Allowance {
+                continue;
+            }
             if frame.kind == FrameKind::Order {
                 hosted.obey(&frame);
                 continue;

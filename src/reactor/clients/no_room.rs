@@ -7,7 +7,7 @@
 use sunstar_base::{GroupId, Micros, Mistake, SlotSet, Time, makes};
 use sunstar_placement::ShardMap;
 use sunstar_wire::client::{Outcome, Request, parse_request};
-use sunstar_wire::frame::{Frame, trusted_frames};
+use sunstar_wire::frame::{Frame, FrameKind, trusted_frames};
 use sunstar_wire::map::SlotRun;
 
 use super::queue::Waiting;
@@ -22,7 +22,9 @@ impl Replica {
     /// Refuses the commands that wait to become entries: the disk has no room for them.
     pub(super) fn refuse_for_want_of_room(&mut self, core: &mut Core) {
         while let Some(draft) = self.requests.queue.pop() {
-            for (&waiting, frame) in draft.waiting.iter().zip(trusted_frames(&draft.payload)) {
+            let frames =
+                trusted_frames(&draft.payload).filter(|it| it.kind != FrameKind::Allowance);
+            for (&waiting, frame) in draft.waiting.iter().zip(frames) {
                 self.refuse_and_send_on(core, (waiting, &frame), Outcome::DiskFull);
             }
         }

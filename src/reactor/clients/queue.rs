@@ -14,6 +14,9 @@ use sunstar_base::{AlignedBuf, ConnectionId, CoreId};
 /// Bytes of drafts one group may hold, at most; past it clients are told to come back later.
 const QUEUE_BYTES_MAX: usize = 32 << 20;
 
+/// Room for the allowance that ends an entry, so that a draft of one frame is not moved for it.
+const ALLOWANCE_BYTES: usize = 48;
+
 /// Who awaits the fate of one frame.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Waiting {
@@ -62,7 +65,8 @@ impl Queue {
     pub(crate) fn push_unawaited(&mut self, frame: &[u8]) {
         let fits = |draft: &Draft| draft.payload.len() + frame.len() <= ENTRY_BYTES_MAX;
         if !self.drafts.back().is_some_and(fits) {
-            self.drafts.push_back(Draft::default());
+            let payload = AlignedBuf::with_capacity(frame.len() + ALLOWANCE_BYTES);
+            self.drafts.push_back(Draft { payload, waiting: Vec::new() });
         }
         let draft = self.drafts.back_mut().expect("pushed above if there was none");
         draft.payload.extend_from_slice(frame);

@@ -31,7 +31,16 @@ impl Replica {
         if core.persistence.is_full() && self.is_leader() && !makes(Mistake::WritesWhenFull) {
             return self.refuse_for_want_of_room(core);
         }
+        let waits = if self.is_leader() {
+            !self.prepare_allowance(core, now)
+        } else {
+            self.holds_for_lane()
+        };
+        if waits {
+            return;
+        }
         while let Some(mut draft) = self.requests.queue.pop() {
+            self.append_allowance(&mut draft.payload);
             let payload = Bytes::from(std::mem::take(&mut draft.payload));
             match self.raft.propose(now, wall, payload, &mut self.output) {
                 Ok((term, index)) => {

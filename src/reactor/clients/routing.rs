@@ -43,7 +43,8 @@ impl Reactor {
             Request::Write(batch) => {
                 let waiting = Waiting { origin, request: batch.request };
                 let grows = || !batch.operations().all(|operation| shrinks(&operation));
-                let refused = self.is_memory_full() && grows();
+                let refused =
+                    self.is_memory_full() && self.admits_by_memory(batch.group) && grows();
                 self.write(now, waiting, batch.group, frame, refused);
             }
             // Without a session nobody could delete.
@@ -52,6 +53,12 @@ impl Reactor {
                 self.write(now, Waiting { origin, request }, group, frame, false);
             }
         }
+    }
+
+    /// Whether full memory keeps a group's frames out of its log. With allowances each command has its own fate there.
+    fn admits_by_memory(&self, group: GroupId) -> bool {
+        let has_allowances = |i: usize| self.replicas[i].machine.version().has_allowances();
+        !self.position(group).is_some_and(has_allowances) || makes(Mistake::FullMemoryRefusesFrames)
     }
 
     /// Where a replica is in the tables that clients may use, if it is here. Lanes are none of their business.
@@ -83,6 +90,8 @@ impl Reactor {
         let leads = lane.is_some() || replica.is_leader() || replica.awaits_leader();
         let refusal = if !leads || replica.is_quarantined() {
             Some(Outcome::NotLeader)
+        } else if replica.is_stalled() {
+            Some(Outcome::MemoryFull)
         } else if too_much {
             return replica.refuse_and_send_on(
                 &mut self.core,
@@ -117,7 +126,7 @@ impl Reactor {
         let wrong = replica.is_quarantined() && !makes(Mistake::QuarantinedServes);
         // Its log stands still: what the leader has committed by now it may never see.
         let stands = behind && !replica.is_leader() && !replica.awaits_leader();
-        let refusal = if stands || wrong {
+        let refusal = if stands || wrong || replica.is_stalled() {
             Some(Outcome::NotLeader)
         } else if crowded || replica.requests.reads.is_full(frame.bytes.len()) {
             Some(Outcome::Overloaded)

@@ -118,9 +118,12 @@ impl Reactor {
             return;
         }
         for i in std::mem::take(&mut self.queued) {
-            if let Some(lane) = self.lane_for(i) {
+            if let Some(lane) = self.lane_for(i)
+                && self.replicas[i].prepare_allowance(&mut self.core, now)
+            {
                 let time = self.log_time(i, now);
-                while let Some(draft) = self.replicas[i].requests.take_draft() {
+                while let Some(mut draft) = self.replicas[i].requests.take_draft() {
+                    self.replicas[i].append_allowance(&mut draft.payload);
                     self.tell_lane(lane, ToLane::Commands(draft, time));
                 }
                 self.count(i);
@@ -157,7 +160,7 @@ impl Reactor {
         self.give_up_unmerged(&merging, inlets, is_quarantined);
         let before = merging.merge.index();
         let was_awaited = self.replicas[base].time.is_expiry_awaited();
-        let has_more = self.apply_merged(base, &mut merging, inlets, wall);
+        let has_more = self.apply_merged(base, &mut merging, inlets, (now, wall));
         let sees = |lane: Option<GroupId>, index| {
             matches!(merging.merge.read_index(lane.unwrap_or(group), index), Ok(Some(_)))
         };
@@ -191,12 +194,15 @@ impl Reactor {
         base: usize,
         merging: &mut Merging,
         inlets: &mut Inlets,
-        wall: WallTime,
+        (now, wall): (Time, WallTime),
     ) -> bool {
         let replica = &mut self.replicas[base];
         let (context, map) = (replica.context(&self.core), self.core.map.clone());
         let mut left = TURN_BYTES;
         while left > 0 {
+            if !replica.may_merge(&mut self.core, now, merging.next_commands()) {
+                return false;
+            }
             let Some(merged) = merging.merge.take_merged(wall) else { return false };
             merging.waits = merging.waits - merging.waits / 16 + merged.waited.0;
             let Entry { index, term, .. } = merged.entry;
@@ -249,6 +255,15 @@ impl Reactor {
 }
 
 impl Merging {
+    /// The payload of the entry that is merged next, if it has commands.
+    fn next_commands(&self) -> Option<&[u8]> {
+        if let Content::Commands(payload) = &self.merge.peek()?.content {
+            Some(payload)
+        } else {
+            None
+        }
+    }
+
     /// Takes from the group's own log what is new. Returns whether all of it that is needed was still there.
     fn take_from(&mut self, wall: WallTime, own: &Replica) -> bool {
         let (group, upto) = (own.group, own.raft.applied_index());

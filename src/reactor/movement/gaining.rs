@@ -178,6 +178,12 @@ impl Gaining {
         self.pulls.values().map(Pull::promised)
     }
 
+    /// If slots wait for room: the bytes that the most modest one lacks, and those that all do.
+    pub(super) fn lacking(&self) -> Option<(u64, u64)> {
+        let lacks = || self.pulls.values().map(Pull::lacking).filter(|&bytes| bytes > 0);
+        Some((lacks().min()?, lacks().fold(0, u64::saturating_add)))
+    }
+
     /// Has as many slots fetched as may be, each in its turn.
     fn fill_up(&mut self, view: View<'_>) {
         let arriving = view.slots.arriving();

@@ -42,6 +42,10 @@ pub(super) struct Pull {
     wanted: u64,
     /// Bytes that there is room for, whatever else comes.
     promised: u64,
+    /// Bytes that it was last denied.
+    lacking: u64,
+    /// Bytes of the piece that came, until it is applied.
+    landing: u64,
 }
 
 /// What is to be done for a slot next.
@@ -75,12 +79,19 @@ impl Pull {
             misfits: 0,
             wanted: 0,
             promised: 0,
+            lacking: 0,
+            landing: 0,
         }
     }
 
     /// Bytes that there is room for, whatever else comes.
     pub(super) const fn promised(&self) -> u64 {
-        self.promised
+        self.promised + self.landing
+    }
+
+    /// Bytes that it waits for.
+    pub(super) const fn lacking(&self) -> u64 {
+        self.lacking
     }
 
     /// Whether others may have its turn.
@@ -94,7 +105,8 @@ impl Pull {
         if self.promised < wanted && room.take(wanted - self.promised) {
             self.promised = wanted;
         }
-        self.promised >= wanted
+        self.lacking = wanted.saturating_sub(self.promised);
+        self.lacking == 0
     }
 
     /// There has to be room for so much before more comes. Returns whether there is, which is news: then it is to be
@@ -115,7 +127,8 @@ impl Pull {
             return false;
         }
         self.wanted = self.wanted.saturating_sub(bytes);
-        self.promised = self.promised.min(self.wanted.max(FIRST_MAX));
+        let kept = self.promised.min(self.wanted.max(FIRST_MAX));
+        (self.promised, self.landing) = (kept, self.promised - kept);
         true
     }
 
@@ -128,7 +141,12 @@ impl Pull {
         now: Time,
         doings: &mut Doings,
     ) -> Step {
-        let has_room = self.is_promised(room) || self.promised > 0;
+        let was_denied = self.promised < self.wanted && !self.came;
+        if self.is_promised(room) && was_denied {
+            // The old owner waits to hear it.
+            self.place = None;
+        }
+        let has_room = self.promised > 0;
         let is_urgent = self.frozen && !makes(Mistake::FrozenAwaitsMemory);
         if !is_urgent && (!has_room || view.means.disk_full) {
             // It is looked at again whenever something has come, too.
@@ -139,6 +157,7 @@ impl Pull {
         let due = self.asked_at + RETRY_AFTER;
         if self.place != Some(place) {
             (self.place, self.tries, self.misfits, self.came) = (Some(place), 0, 0, false);
+            self.landing = 0;
         } else if now < due {
             doings.wake(due);
             return Step::Wait;

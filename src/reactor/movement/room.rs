@@ -33,7 +33,7 @@ pub(super) struct Room {
 }
 
 impl Room {
-    /// `memory`: bytes free; `segment`: those of a log segment, or none if nothing may be promised of the disk.
+    /// `memory`: bytes that every member has reserved, and that are not promised; `segment`: those of a log segment, or none if nothing may be promised of the disk.
     pub(super) const fn new(memory: u64, segment: u64) -> Self {
         let log = segment / LOG_PART;
         let first = log / SLOTS;
@@ -58,9 +58,8 @@ impl Room {
         fits
     }
 
-    /// What a slot was promised is kept for it, whatever is left.
+    /// What a slot was promised is kept for it in the log, which the core's groups share, whatever is left.
     pub(super) fn keep(&mut self, bytes: u64) {
-        self.memory = self.memory.saturating_sub(bytes);
         self.log = self.log.saturating_sub(bytes.min(self.log_each));
     }
 }
@@ -78,7 +77,7 @@ mod tests {
         let mut room = Room::new(1_000, 800);
         assert!(room.take(500), "it takes half of the log's at most");
         room.keep(400);
-        assert_eq!(room, Room { memory: 100, log: 0, ..Room::new(1_000, 800) });
+        assert_eq!(room, Room { memory: 500, log: 0, ..Room::new(1_000, 800) });
         assert!(!Room::new(1_000, 0).take(1), "the disk is full");
     }
 }

@@ -107,6 +107,15 @@ impl Reactor {
         }
     }
 
+    /// Has slots that wait for memory looked at, if their group has got more.
+    #[inline]
+    pub(crate) fn note_room_for_slots(&mut self, i: usize) {
+        let replica = &mut self.replicas[i];
+        if replica.take_more_for_slots() && replica.moves.gaining.lacking().is_some() {
+            self.movement.ready.insert(i);
+        }
+    }
+
     /// Keys of dropped slots, and of states that are of no use any more, whose memory is not given back yet.
     pub(crate) fn unreclaimed_keys(&self) -> u64 {
         let reclaiming = self.movement.reclaiming.iter();
@@ -180,8 +189,7 @@ impl Reactor {
         let disk_full = persistence.is_full() || self.replicas[i].has_full_majority(Micros(0), now);
         let disk_full = disk_full && !makes(Mistake::FreezesForFullDisk);
         let segment = if disk_full { 0 } else { persistence.log().segment_bytes() };
-        let memory = config.memory_max.saturating_sub(self.core.held.state);
-        let mut room = Room::new(memory, segment);
+        let mut room = Room::new(self.replicas[i].room_for_slots(), segment);
         let promised = self.movement.promising.iter().flat_map(|&i| self.replicas[i].promised());
         promised.for_each(|bytes| room.keep(bytes));
         let time = self.replicas[i].time.read(now);
@@ -195,6 +203,10 @@ impl Reactor {
         } else {
             self.movement.promising.remove(&i);
         }
+        let replica = &mut self.replicas[i];
+        let (promised, lacking) = (replica.promised().sum(), replica.moves.gaining.lacking());
+        replica.reserve_for_slots(&mut self.core, now, promised, lacking);
+        self.note_room_for_slots(i);
         let Doings { messages, orders, inquiries, wake_at } = doings;
         for (frame, promised) in orders {
             self.order_frame(i, &frame, promised);

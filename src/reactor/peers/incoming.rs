@@ -58,7 +58,9 @@ impl Reactor {
                 let origin = Origin { sender, node: from.node };
                 self.movement_came(now, group, (origin, sent), body);
             }
-            (Some(Incoming::Raft(message)), Some(_)) if self.is_declined(&message) => {}
+            (Some(Incoming::Raft(message)), Some(i))
+                if self.is_declined(&message) || self.replicas[i].declines_for_memory(&message) => {
+            }
             (Some(Incoming::Raft(message)), Some(i)) if self.counts(i, &message) => {
                 if matches!(message.body, raft::MessageBody::AppendResponse { .. }) {
                     self.replicas[i].step(now, raft::Input::Message(message));
@@ -82,6 +84,9 @@ impl Reactor {
                 self.replicas[i].state_message(core, now, (from.node, term), message);
                 self.touch(i);
             }
+            (Some(Incoming::Room(message)), Some(i)) => {
+                self.room_message(now, i, (from.node, term), message);
+            }
             (Some(_), _) => {}
             (None, _) => tracing::warn!(%from, "entry of an unknown kind refused"),
         }
@@ -99,6 +104,7 @@ impl Reactor {
             CoreMessage::Whereabouts { group, told } => _ = self.learn(group, &told),
             CoreMessage::Map { bytes } => self.adopt_map(now, &bytes),
             CoreMessage::MapOverdue { bytes } => self.map_overdue(&bytes),
+            CoreMessage::Memory(word) => self.core.memory_word(now, from, &word),
             CoreMessage::Users(word) => self.users_word(from, *word),
             CoreMessage::PubSub(packet) => self.core.pubsub_from_core(now, from, *packet),
             CoreMessage::VersionInForce { version } => self.version_in_force(version, false),
@@ -149,6 +155,7 @@ impl Reactor {
         let input = self.core.peers.liveness(node);
         for i in 0..self.replicas.len() {
             self.step_raft(now, i, input.clone());
+            self.replicas[i].forget_offer_of(&self.core, now, node);
         }
     }
 

@@ -28,7 +28,7 @@ use crate::Reactor;
 use crate::core::Core;
 use crate::replica::Replica;
 
-/// Bytes of snapshots that a core takes in, at most, beyond what it may hold anyway.
+/// Bytes of snapshots that a node takes in, at most, beyond what it may hold anyway.
 const RECEIVED_SLACK: u64 = 64 << 20;
 
 /// Bytes of snapshots that one turn of a core restores, about: a millisecond or two, where keys are small.
@@ -115,7 +115,7 @@ impl Replica {
             .reception
             .receiving
             .get_or_insert_with(|| Box::new(Receiving::new(sender, covers)));
-        let others = core.held.received - self.counted.received;
+        let others = core.held.received - self.counted.received + core.received_elsewhere();
         let bytes_max = core.config.memory_max.saturating_add(RECEIVED_SLACK);
         match receiving.take(chunk, bytes_max.saturating_sub(others)) {
             Taken::Waits if core.snapshots.restoring.contains(&self.group) => {}

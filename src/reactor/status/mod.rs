@@ -18,8 +18,12 @@ pub struct CoreStatus {
     pub groups: Vec<GroupStatus>,
     /// Bytes of state held: keys, values, sessions.
     pub state_bytes: u64,
-    /// As many of them as may be held; past it writes are refused.
+    /// The core's share of the node's memory, which follows its states. The shares add up to `--memory`.
     pub memory_max: u64,
+    /// Bytes that are reserved for states beyond what they take.
+    pub reserved_bytes: u64,
+    /// Whether the node is out of memory: writes that need more are refused.
+    pub memory_full: bool,
     /// Whether writes are refused because the log cannot grow.
     pub disk_full: bool,
     /// Turns taken.
@@ -116,6 +120,8 @@ pub struct GroupStatus {
     pub sessions: u64,
     /// Its state is not that of the majority: it serves nothing, and waits for the leader's state.
     pub quarantined: bool,
+    /// The node has no memory for its next entry: it applies and serves nothing until there is room.
+    pub stalled: bool,
     /// How often it asked its leader for that, in this quarantine and in those shortly before: more than
     /// once or twice, and something keeps it from healing, as its log says.
     pub heal_attempts: u32,
@@ -191,6 +197,7 @@ impl GroupStatus {
     pub fn trouble(&self) -> Option<String> {
         let names: Vec<String> = self.awaits.iter().map(NodeId::to_string).collect();
         match (self.leader, self.doubt) {
+            _ if self.stalled => Some(format!("group {} waits for memory", self.group)),
             (Some(_), _) => None,
             (None, Some("everything")) if !names.is_empty() => Some(format!(
                 "group {} waits for {} at its first start, or after its data here was lost",

@@ -105,7 +105,9 @@ fn log_facts(part: &mut Part, logged: &RecoveredGroup, covered: Index) {
         asked.entries += 1;
         // Only commands hold frames, and not all of them are clients'; else an entry is counted alone.
         let payload = AlignedBuf::copy_of(&entry.payload);
-        let asked_for = |frame: &Frame<'_>| entry.kind == 0 && frame.kind != FrameKind::Order;
+        let asked_for = |frame: &Frame<'_>| {
+            entry.kind == 0 && !matches!(frame.kind, FrameKind::Order | FrameKind::Allowance)
+        };
         for frame in trusted_frames(&payload).filter(asked_for) {
             match parse_request(&frame) {
                 Ok(Request::OpenSession { .. }) => asked.opened += 1,

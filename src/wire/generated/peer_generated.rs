@@ -303,12 +303,116 @@ impl<'a> ::flatbuffers::Verifiable for StateTopic {
 
 impl ::flatbuffers::SimpleToVerifyInSlice for StateTopic {}
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MIN_BODY: u8 = 0;
+pub const ENUM_MIN_ROOM_TOPIC: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_BODY: u8 = 27;
+pub const ENUM_MAX_ROOM_TOPIC: u8 = 6;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_BODY: [Body; 28] = [
+pub const ENUM_VALUES_ROOM_TOPIC: [RoomTopic; 7] = [
+  RoomTopic::Ask,
+  RoomTopic::AskForLane,
+  RoomTopic::Enough,
+  RoomTopic::Pending,
+  RoomTopic::Exhausted,
+  RoomTopic::Reclaim,
+  RoomTopic::Stalled,
+];
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[repr(transparent)]
+pub struct RoomTopic(pub u8);
+#[allow(non_upper_case_globals)]
+impl RoomTopic {
+  pub const Ask: Self = Self(0);
+  pub const AskForLane: Self = Self(1);
+  pub const Enough: Self = Self(2);
+  pub const Pending: Self = Self(3);
+  pub const Exhausted: Self = Self(4);
+  pub const Reclaim: Self = Self(5);
+  pub const Stalled: Self = Self(6);
+
+  pub const ENUM_MIN: u8 = 0;
+  pub const ENUM_MAX: u8 = 6;
+  pub const ENUM_VALUES: &'static [Self] = &[
+    Self::Ask,
+    Self::AskForLane,
+    Self::Enough,
+    Self::Pending,
+    Self::Exhausted,
+    Self::Reclaim,
+    Self::Stalled,
+  ];
+  /// Returns the variant's name or "" if unknown.
+  pub fn variant_name(self) -> Option<&'static str> {
+    match self {
+      Self::Ask => Some("Ask"),
+      Self::AskForLane => Some("AskForLane"),
+      Self::Enough => Some("Enough"),
+      Self::Pending => Some("Pending"),
+      Self::Exhausted => Some("Exhausted"),
+      Self::Reclaim => Some("Reclaim"),
+      Self::Stalled => Some("Stalled"),
+      _ => None,
+    }
+  }
+}
+impl ::core::fmt::Debug for RoomTopic {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter) -> ::core::fmt::Result {
+    if let Some(name) = self.variant_name() {
+      f.write_str(name)
+    } else {
+      f.write_fmt(format_args!("<UNKNOWN {:?}>", self.0))
+    }
+  }
+}
+impl<'a> ::flatbuffers::Follow<'a> for RoomTopic {
+  type Inner = Self;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    let b = unsafe { ::flatbuffers::read_scalar_at::<u8>(buf, loc) };
+    Self(b)
+  }
+}
+
+impl ::flatbuffers::Push for RoomTopic {
+    type Output = RoomTopic;
+    #[inline]
+    unsafe fn push(&self, dst: &mut [u8], _written_len: usize) {
+        unsafe { ::flatbuffers::emplace_scalar::<u8>(dst, self.0) };
+    }
+}
+
+impl ::flatbuffers::EndianScalar for RoomTopic {
+  type Scalar = u8;
+  #[inline]
+  fn to_little_endian(self) -> u8 {
+    self.0.to_le()
+  }
+  #[inline]
+  #[allow(clippy::wrong_self_convention)]
+  fn from_little_endian(v: u8) -> Self {
+    let b = u8::from_le(v);
+    Self(b)
+  }
+}
+
+impl<'a> ::flatbuffers::Verifiable for RoomTopic {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    u8::run_verifier(v, pos)
+  }
+}
+
+impl ::flatbuffers::SimpleToVerifyInSlice for RoomTopic {}
+#[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
+pub const ENUM_MIN_BODY: u8 = 0;
+#[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
+pub const ENUM_MAX_BODY: u8 = 28;
+#[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
+#[allow(non_camel_case_types)]
+pub const ENUM_VALUES_BODY: [Body; 29] = [
   Body::NONE,
   Body::PreVote,
   Body::PreVoteResponse,
@@ -337,6 +441,7 @@ pub const ENUM_VALUES_BODY: [Body; 28] = [
   Body::Movement,
   Body::Users,
   Body::PubSub,
+  Body::Room,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -372,9 +477,10 @@ impl Body {
   pub const Movement: Self = Self(25);
   pub const Users: Self = Self(26);
   pub const PubSub: Self = Self(27);
+  pub const Room: Self = Self(28);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 27;
+  pub const ENUM_MAX: u8 = 28;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::NONE,
     Self::PreVote,
@@ -404,6 +510,7 @@ impl Body {
     Self::Movement,
     Self::Users,
     Self::PubSub,
+    Self::Room,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -436,6 +543,7 @@ impl Body {
       Self::Movement => Some("Movement"),
       Self::Users => Some("Users"),
       Self::PubSub => Some("PubSub"),
+      Self::Room => Some("Room"),
       _ => None,
     }
   }
@@ -4888,6 +4996,221 @@ impl ::core::fmt::Debug for PubSub<'_> {
       ds.finish()
   }
 }
+pub enum RoomOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct Room<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for Room<'a> {
+  type Inner = Room<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> Room<'a> {
+  pub const VT_TOPIC: ::flatbuffers::VOffsetT = 4;
+  pub const VT_NUMBER: ::flatbuffers::VOffsetT = 6;
+  pub const VT_BYTES: ::flatbuffers::VOffsetT = 8;
+  pub const VT_SIZE: ::flatbuffers::VOffsetT = 10;
+  pub const VT_LEAST: ::flatbuffers::VOffsetT = 12;
+  pub const VT_NEEDED: ::flatbuffers::VOffsetT = 14;
+  pub const VT_FENCE: ::flatbuffers::VOffsetT = 16;
+  pub const VT_MEMORY: ::flatbuffers::VOffsetT = 18;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    Room { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args RoomArgs
+  ) -> ::flatbuffers::WIPOffset<Room<'bldr>> {
+    let mut builder = RoomBuilder::new(_fbb);
+    builder.add_memory(args.memory);
+    builder.add_fence(args.fence);
+    builder.add_needed(args.needed);
+    builder.add_least(args.least);
+    builder.add_size(args.size);
+    builder.add_bytes(args.bytes);
+    builder.add_number(args.number);
+    builder.add_topic(args.topic);
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn topic(&self) -> RoomTopic {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<RoomTopic>(Room::VT_TOPIC, Some(RoomTopic::Ask)).unwrap()}
+  }
+  #[inline]
+  pub fn number(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Room::VT_NUMBER, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn bytes(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Room::VT_BYTES, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn size(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Room::VT_SIZE, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn least(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Room::VT_LEAST, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn needed(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Room::VT_NEEDED, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn fence(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Room::VT_FENCE, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn memory(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Room::VT_MEMORY, Some(0)).unwrap()}
+  }
+}
+
+impl ::flatbuffers::Verifiable for Room<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<RoomTopic>("topic", Self::VT_TOPIC, false)?
+     .visit_field::<u64>("number", Self::VT_NUMBER, false)?
+     .visit_field::<u64>("bytes", Self::VT_BYTES, false)?
+     .visit_field::<u64>("size", Self::VT_SIZE, false)?
+     .visit_field::<u64>("least", Self::VT_LEAST, false)?
+     .visit_field::<u64>("needed", Self::VT_NEEDED, false)?
+     .visit_field::<u64>("fence", Self::VT_FENCE, false)?
+     .visit_field::<u64>("memory", Self::VT_MEMORY, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct RoomArgs {
+    pub topic: RoomTopic,
+    pub number: u64,
+    pub bytes: u64,
+    pub size: u64,
+    pub least: u64,
+    pub needed: u64,
+    pub fence: u64,
+    pub memory: u64,
+}
+impl<'a> Default for RoomArgs {
+  #[inline]
+  fn default() -> Self {
+    RoomArgs {
+      topic: RoomTopic::Ask,
+      number: 0,
+      bytes: 0,
+      size: 0,
+      least: 0,
+      needed: 0,
+      fence: 0,
+      memory: 0,
+    }
+  }
+}
+
+pub struct RoomBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> RoomBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_topic(&mut self, topic: RoomTopic) {
+    self.fbb_.push_slot::<RoomTopic>(Room::VT_TOPIC, topic, RoomTopic::Ask);
+  }
+  #[inline]
+  pub fn add_number(&mut self, number: u64) {
+    self.fbb_.push_slot::<u64>(Room::VT_NUMBER, number, 0);
+  }
+  #[inline]
+  pub fn add_bytes(&mut self, bytes: u64) {
+    self.fbb_.push_slot::<u64>(Room::VT_BYTES, bytes, 0);
+  }
+  #[inline]
+  pub fn add_size(&mut self, size: u64) {
+    self.fbb_.push_slot::<u64>(Room::VT_SIZE, size, 0);
+  }
+  #[inline]
+  pub fn add_least(&mut self, least: u64) {
+    self.fbb_.push_slot::<u64>(Room::VT_LEAST, least, 0);
+  }
+  #[inline]
+  pub fn add_needed(&mut self, needed: u64) {
+    self.fbb_.push_slot::<u64>(Room::VT_NEEDED, needed, 0);
+  }
+  #[inline]
+  pub fn add_fence(&mut self, fence: u64) {
+    self.fbb_.push_slot::<u64>(Room::VT_FENCE, fence, 0);
+  }
+  #[inline]
+  pub fn add_memory(&mut self, memory: u64) {
+    self.fbb_.push_slot::<u64>(Room::VT_MEMORY, memory, 0);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> RoomBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    RoomBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<Room<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for Room<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("Room");
+      ds.field("topic", &self.topic());
+      ds.field("number", &self.number());
+      ds.field("bytes", &self.bytes());
+      ds.field("size", &self.size());
+      ds.field("least", &self.least());
+      ds.field("needed", &self.needed());
+      ds.field("fence", &self.fence());
+      ds.field("memory", &self.memory());
+      ds.finish()
+  }
+}
 pub enum MessageOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
@@ -5333,6 +5656,20 @@ impl<'a> Message<'a> {
     }
   }
 
+  #[inline]
+  #[allow(non_snake_case)]
+  pub fn body_as_room(&self) -> Option<Room<'a>> {
+    if self.body_type() == Body::Room {
+      let u = self.body();
+      // Safety:
+      // Created from a valid Table for this object
+      // Which contains a valid union in this slot
+      Some(unsafe { Room::init_from_table(u) })
+    } else {
+      None
+    }
+  }
+
 }
 
 impl ::flatbuffers::Verifiable for Message<'_> {
@@ -5372,6 +5709,7 @@ impl ::flatbuffers::Verifiable for Message<'_> {
           Body::Movement => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<Movement>>("Body::Movement", pos),
           Body::Users => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<Users>>("Body::Users", pos),
           Body::PubSub => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<PubSub>>("Body::PubSub", pos),
+          Body::Room => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<Room>>("Body::Room", pos),
           _ => Ok(()),
         }
      })?
@@ -5625,6 +5963,13 @@ impl ::core::fmt::Debug for Message<'_> {
         },
         Body::PubSub => {
           if let Some(x) = self.body_as_pub_sub() {
+            ds.field("body", &x)
+          } else {
+            ds.field("body", &"InvalidFlatbuffer: Union discriminant does not match value.")
+          }
+        },
+        Body::Room => {
+          if let Some(x) = self.body_as_room() {
             ds.field("body", &x)
           } else {
             ds.field("body", &"InvalidFlatbuffer: Union discriminant does not match value.")

@@ -257,6 +257,10 @@ impl PeerBatchBuilder {
                 let users = schema::Users::create(self.encoder.body(), &args);
                 (schema::Body::Users, users.as_union_value())
             }
+            PeerBody::Room(message) => {
+                let said = schema::Room::create(self.encoder.body(), &message.args());
+                (schema::Body::Room, said.as_union_value())
+            }
             PeerBody::PubSub(body) => {
                 let args = schema::PubSubArgs { body: Some(self.encoder.bytes(body)) };
                 let packet = schema::PubSub::create(self.encoder.body(), &args);
@@ -415,6 +419,7 @@ impl PeerBatchBuilder {
             | PeerBody::SurveyResponse { .. }
             | PeerBody::Users(_)
             | PeerBody::PubSub(_)
+            | PeerBody::Room(_)
             | PeerBody::Map { .. }
             | PeerBody::Movement { .. }
             | PeerBody::State(_) => unreachable!("encoded by others"),

@@ -238,6 +238,8 @@ fn body_of_node<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
             let (sender, sent) = (GroupId(said.sender()), said.sent());
             PeerBody::Movement { body: bytes_of(said.body()), sender, sent }
         }
+        schema::Body::Room => super::RoomMessage::of(&message.body_as_room().expect(THERE))
+            .map_or(PeerBody::Unknown { kind: schema::Body::Room.0 }, PeerBody::Room),
         schema::Body::State => state_of(&message.body_as_state().expect(THERE)),
         other => PeerBody::Unknown { kind: other.0 },
     }

@@ -1,0 +1,181 @@
+//! Whether a replica has room for what is committed.
+//!
+//! An entry names the members that had reserved its allowance, with their `--memory`. A member that is named applies
+//! it, unless it has far less memory now: so nothing here holds up a healthy cluster, or a node that restarts.
+//!
+//! Other entries were proposed while the member was away. It applies them while the node stays within its overdraft, and
+//! *stalls* otherwise. It never decides differently: it goes on when other groups have made room, or with its leader's
+//! state, if that is small enough by now. Meanwhile it takes no entries, serves no reads, and hands its leadership over.
+
+use sunstar_base::{Bytes, NodeId, Time};
+use sunstar_kv::Allowance;
+use sunstar_raft::{EntryKind, Message, MessageBody};
+use sunstar_wire::allowance::AllowanceView;
+use sunstar_wire::peer::RoomMessage;
+
+use crate::core::Core;
+use crate::replica::Replica;
+
+/// A member keeps its word while it lacks no more than this part of the memory with which it gave it.
+const LOWERED_PART: u64 = 5;
+
+/// What keeps a replica from applying.
+#[derive(Debug, Default)]
+pub(super) struct Gate {
+    stall: Option<Stall>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Stall {
+    /// The size that the next entries may give the state.
+    bytes_max: u64,
+    /// When to say so, or to look for a way out, next.
+    review_at: Time,
+    /// It lasts: a shorter one only waits for the other cores.
+    is_declared: bool,
+}
+
+/// The allowance of a command entry. One that names none puts off all that grows the state, to be sent again: its leader
+/// did not know yet by which rules it would be applied.
+#[inline]
+pub(crate) fn allowance_of(payload: &[u8]) -> Allowance {
+    let named = AllowanceView::of_entry(payload);
+    let (bytes_max, is_final) = named.map_or((0, false), |it| (it.bytes_max, it.is_final));
+    Allowance { bytes_max, is_final }
+}
+
+impl Replica {
+    /// Whether there is room for what Raft has handed out.
+    #[inline]
+    pub(crate) fn may_apply(&mut self, core: &mut Core, now: Time) -> bool {
+        let Some(first) = self.output.committed.first() else { return true };
+        let is_own = self.is_leader() && first.term == self.raft.term();
+        // Entries of lanes are looked at when they are merged.
+        if is_own && !self.waits_to_apply() || self.is_merged() {
+            return true;
+        }
+        let commands = self.output.committed.iter().filter(|it| it.kind == EntryKind::Command);
+        let bytes_max = commands.map(|entry| unreserved(&entry.payload, core)).max();
+        self.has_room_for(core, now, bytes_max.unwrap_or(0))
+    }
+
+    /// The same for the entry that is merged next; `None` if it has no commands.
+    pub(crate) fn may_merge(&mut self, core: &mut Core, now: Time, payload: Option<&[u8]>) -> bool {
+        let bytes_max = payload.map_or(0, |payload| unreserved(payload, core));
+        self.has_room_for(core, now, bytes_max)
+    }
+
+    #[inline]
+    fn has_room_for(&mut self, core: &mut Core, now: Time, bytes_max: u64) -> bool {
+        if bytes_max == 0 && self.room.gate.stall.is_none() {
+            return true;
+        }
+        self.count(core);
+        let growth = bytes_max.saturating_sub(self.machine.bytes());
+        if growth <= core.spare() {
+            self.end_stall(core);
+            return true;
+        }
+        let review_at = now + core.config.election_timeout;
+        let stall = Stall { bytes_max, review_at, is_declared: false };
+        self.room.gate.stall.get_or_insert(stall).bytes_max = bytes_max;
+        if core.memory.stalled.insert(self.group) {
+            core.memory.share.lack.stalled = growth;
+            core.want_round();
+            self.room.wake(&mut core.memory, self.group, review_at);
+        }
+        false
+    }
+
+    /// There is room, or another state, which does not go on with the same entries.
+    pub(crate) fn end_stall(&mut self, core: &mut Core) {
+        let Some(stall) = self.room.gate.stall.take() else { return };
+        core.memory.stalled.remove(&self.group);
+        if stall.is_declared {
+            tracing::info!(group = %self.group, "the replica has memory again: it goes on applying");
+        }
+    }
+
+    /// Whether committed entries wait for memory.
+    pub(crate) const fn waits_to_apply(&self) -> bool {
+        self.room.gate.stall.is_some()
+    }
+
+    /// Whether they have for a while.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.room.gate.stall.is_some_and(|stall| stall.is_declared)
+    }
+
+    /// By how much the entries that wait may grow the state.
+    pub(super) fn stalled_growth(&self) -> Option<u64> {
+        self.room.gate.stall.map(|stall| stall.bytes_max.saturating_sub(self.machine.bytes()))
+    }
+
+    /// Whether a message counts as lost: entries that cannot be applied would fill the memory by themselves.
+    pub(crate) fn declines_for_memory(&self, message: &Message) -> bool {
+        self.is_stalled()
+            && match &message.body {
+                MessageBody::TimeoutNow => true,
+                MessageBody::Append { entries, .. } => !entries.is_empty(),
+                _ => false,
+            }
+    }
+
+    /// Says that a stall lasts, and looks for a way out.
+    pub(super) fn review_stall(&mut self, core: &mut Core, now: Time) {
+        let Some(stall) = &mut self.room.gate.stall else { return };
+        let (group, is_due) = (self.group, stall.review_at <= now);
+        if is_due {
+            stall.review_at = now + core.config.election_timeout;
+        }
+        let Stall { bytes_max, review_at, is_declared } = *stall;
+        stall.is_declared |= is_due;
+        self.room.wake(&mut core.memory, group, review_at);
+        if !is_due {
+            return;
+        }
+        let (state, memory) = (self.machine.bytes(), core.config.memory_max);
+        if !is_declared {
+            tracing::error!(
+                %group,
+                state_bytes = state,
+                entry_may_take_bytes = bytes_max,
+                memory,
+                "this node has no memory for the next entry of the group: its replica applies and serves \
+                 nothing until there is room. Raise --memory, delete keys, or move groups to other nodes"
+            );
+            self.turn_everyone_away(core);
+        }
+        core.want_round();
+        if self.is_leader() {
+            self.move_off(core, now);
+        } else if let Some(leader) = self.raft.leader().filter(|_| !self.reception.is_active()) {
+            let others = core.node_state() - self.counted.state;
+            let bytes = core.config.overdrawn_max().saturating_sub(others);
+            self.say_of_room(core, now, leader, RoomMessage::Stalled { bytes });
+        }
+    }
+
+    /// A member cannot go through the entries, but has room for a state of so many bytes.
+    pub(super) fn help_stalled(&mut self, core: &mut Core, now: Time, node: NodeId, bytes: u64) {
+        let Some(matched) = self.raft.match_index(node) else { return };
+        if self.machine.bytes() > bytes || self.is_quarantined() || self.waits_to_apply() {
+            return;
+        }
+        if self.log_applied().0 > matched {
+            self.begin_sending(core, node, now);
+        } else if self.unapplied() == 0 && !core.persistence.is_full() {
+            // A member takes only a state that is ahead of its log.
+            let time = self.log_time(core, now);
+            let _ = self.raft.propose(now, time, Bytes::default(), &mut self.output);
+        }
+    }
+}
+
+/// The size that an entry may give the state, unless this node has reserved it; else 0.
+#[inline]
+fn unreserved(payload: &[u8], core: &Core) -> u64 {
+    let Some(allowance) = AllowanceView::of_entry(payload) else { return 0 };
+    let keeps = |then: u64| core.config.memory_max >= then - then / LOWERED_PART;
+    if allowance.memory_of(core.config.node).is_some_and(keeps) { 0 } else { allowance.bytes_max }
+}

@@ -1,0 +1,441 @@
+//! The side of who proposes commands: it asks the members for room, and writes the allowance into entries.
+//!
+//! That is the leader. In a group with several lanes it is the replica with the state, on each node that leads a lane:
+//! allowances bound the size of the whole state, so those of different lanes do not add up.
+//!
+//! Commands wait for the members' answers if they would probably be put off otherwise, or have been.
+
+use sunstar_base::{AlignedBuf, Index, Micros, NodeId, Term, Time};
+use sunstar_wire::allowance::encode_allowance;
+use sunstar_wire::peer::{RoomAsk, RoomMessage, RoomOffer};
+
+use super::offers::Offers;
+use crate::core::Core;
+use crate::replica::Replica;
+
+/// So long a member's refusal stands, and so long one that gave less than was wanted is not asked again.
+const REFUSAL_STANDS: Micros = Micros::from_millis(50);
+
+/// So long room is kept for a command that was stopped: its client sends it again at once.
+const NEED_STANDS: Micros = Micros::from_millis(500);
+
+/// Groups reserve ahead this part of the node's memory all together, and this part of their states.
+const HEADROOM_PART: u64 = 16;
+
+/// Of the former, one group reserves no more.
+const HEADROOM_MAX: u64 = 4 << 20;
+
+/// A request is sent again after this part of an election timeout.
+const RESEND_PART: u64 = 8;
+
+/// What a replica has asked for in one term, and got.
+#[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
+pub(super) struct Asking {
+    term: Term,
+    /// The configuration whose members are asked; nothing while entries have no allowances, and only this node is asked.
+    members_of: Option<Index>,
+    offers: Offers,
+    /// The last request, and when it was last sent.
+    ask: RoomAsk,
+    asked_at: Time,
+    /// Some member has yet to answer it.
+    is_open: bool,
+    /// It is on behalf of a command that was stopped.
+    is_for_command: bool,
+    /// The last one that was answered got less than it wanted.
+    is_short: bool,
+    /// The part of it that is for commands; the rest is for slots.
+    ceiling: u64,
+
+    /// The size that all members have room for.
+    offered: u64,
+    /// What entries get of that.
+    allowance: u64,
+    refusal: Option<Refusal>,
+    /// The frame that says both.
+    frame: AlignedBuf,
+    /// While the state and what waits stay below, there is nothing to decide; 0 if there is.
+    calm_below: u64,
+    /// A state below has freed so much that the reservation is lowered.
+    lower_below: u64,
+
+    /// The size that a command had reached when it was stopped, and until when that counts.
+    need: Option<(u64, Time)>,
+    /// Headroom for commands that grow the state by far more than their own bytes. Doubles whenever one is stopped.
+    boost: u64,
+    /// Bytes that arriving slots were promised.
+    promised: u64,
+    /// More can be promised than when that was last asked.
+    has_more_for_slots: bool,
+    /// Commands wait for the answers.
+    is_holding: bool,
+}
+
+/// A member has no more to give.
+#[derive(Clone, Copy, Debug)]
+struct Refusal {
+    at: Time,
+    /// What this node's other states took then.
+    others: u64,
+}
+
+/// What a request is to cover.
+#[derive(Clone, Copy, Debug, Default)]
+struct Wish {
+    /// Bytes beyond the state, for commands.
+    headroom: u64,
+    /// The same for slots, beyond what they were promised.
+    for_slots: u64,
+    /// What the most modest slot that waits lacks, and what all do.
+    lacking: Option<(u64, u64)>,
+}
+
+impl Replica {
+    /// Whether entries that are proposed now may be applied by rules with allowances. By earlier rules one does no harm:
+    /// once the version is in force, all programs know the frame.
+    fn writes_allowances(&self, core: &Core) -> bool {
+        core.peers.versions.in_force.has_allowances()
+            || self.machine.version().has_allowances()
+            || self.room.expects_allowances
+    }
+
+    /// Has room reserved for the commands that wait. Returns whether they are to be proposed now.
+    #[inline]
+    pub(crate) fn prepare_allowance(&mut self, core: &mut Core, now: Time) -> bool {
+        if !self.requests.has_commands() || !self.writes_allowances(core) {
+            return true;
+        }
+        // Most commands grow the state by less than twice their bytes, and entries in flight are of about the same size.
+        let growth = 2 * self.requests.command_bytes() as u64 * (1 + self.unapplied().min(8));
+        let is_calm = self.room.asking.as_deref().is_some_and(|asking| {
+            self.machine.bytes() + growth < asking.calm_below
+                && asking.term == self.raft.term()
+                && asking.members_of == Some(self.raft.configuration_index())
+        });
+        is_calm || self.lanes.is_stateless() || self.decide(core, now, growth)
+    }
+
+    /// Ends an entry's payload with the allowance.
+    #[inline]
+    pub(crate) fn append_allowance(&self, payload: &mut AlignedBuf) {
+        if let Some(asking) = &self.room.asking {
+            payload.extend_from_slice(&asking.frame);
+        }
+    }
+
+    /// Whether commands wait for the members' answers, to go on to a lane.
+    pub(crate) fn holds_for_lane(&self) -> bool {
+        self.is_merged()
+            && self.room.asking.as_deref().is_some_and(|it| it.is_holding && it.is_open)
+    }
+
+    fn decide(&mut self, core: &mut Core, now: Time, growth: u64) -> bool {
+        let (size, has_new_members) = (self.machine.bytes(), self.follow_members(core));
+        let others = core.node_state().saturating_sub(self.counted.state);
+        let asking = self.asking();
+        asking.forget_need(now, size);
+        // Those who have waited for an answer get it, however long ago it came.
+        let has_waited = std::mem::take(&mut asking.is_holding);
+        let lacking = asking.lacking();
+        let is_over = |refusal: &mut Refusal| {
+            let is_freed = lacking > 0 && refusal.others.saturating_sub(others) >= lacking;
+            !has_waited && (is_freed || now.since(refusal.at) >= REFUSAL_STANDS)
+        };
+        if asking.refusal.take_if(is_over).is_some() {
+            asking.write_frame();
+        }
+        let is_due = if lacking > 0 {
+            let is_fresh = |refusal: Refusal| now.since(refusal.at).0 < REFUSAL_STANDS.0 / 2;
+            let is_asked = asking.is_open && asking.is_for_command;
+            !is_asked && !asking.refusal.is_some_and(is_fresh)
+        } else {
+            let may_ask = !asking.is_short || now.since(asking.asked_at) >= REFUSAL_STANDS;
+            !asking.is_open && may_ask && size + growth >= asking.half_used()
+        };
+        if is_due || has_new_members {
+            let headroom = self.headroom(core) + 4 * growth + self.asking().boost;
+            let for_slots = self.slot_headroom(core);
+            self.ask_for_room(core, now, Wish { headroom, for_slots, lacking: None });
+        }
+        let asking = self.asking();
+        let is_short = if asking.lacking() > 0 {
+            asking.refusal.is_none()
+        } else {
+            !asking.is_short && size + growth > asking.allowance
+        };
+        asking.is_holding = is_short && asking.is_open;
+        asking.note_calm();
+        !asking.is_holding
+    }
+
+    fn asking(&mut self) -> &mut Asking {
+        self.room.asking.get_or_insert_default()
+    }
+
+    /// Takes note of the term and the members. Returns whether some of them have not been asked.
+    fn follow_members(&mut self, core: &Core) -> bool {
+        let term = self.raft.term();
+        let members_of = self.writes_allowances(core).then(|| self.raft.configuration_index());
+        let asking = self.room.asking.get_or_insert_default();
+        if asking.term != term || asking.members_of.is_some() != members_of.is_some() {
+            let Asking { promised, need, .. } = **asking;
+            **asking = Asking { term, need, promised, ..Asking::default() };
+        } else if asking.members_of == members_of && asking.ask.number > 0 {
+            return false;
+        }
+        asking.members_of = members_of;
+        let (own, members) = (core.config.node, self.raft.configuration().members());
+        let others = members.filter(|&node| node != own && members_of.is_some());
+        asking.offers.set_members(others.chain([own]));
+        true
+    }
+
+    /// What every group reserves ahead.
+    fn headroom(&self, core: &Core) -> u64 {
+        let each = core.config.memory_max / HEADROOM_PART / core.memory.node_replicas();
+        each.min(HEADROOM_MAX) + self.machine.bytes() / HEADROOM_PART
+    }
+
+    fn slot_headroom(&self, core: &Core) -> u64 {
+        if self.slots.arriving().is_empty() { 0 } else { self.headroom(core) }
+    }
+
+    fn ask_for_room(&mut self, core: &mut Core, now: Time, wish: Wish) {
+        let (size, own, usual) = (self.machine.bytes(), core.config.node, self.headroom(core));
+        let fence = (!self.is_merged()).then(|| self.raft.last_index());
+        let asking = self.asking();
+        asking.forget_need(now, size);
+        let base = size + asking.promised;
+        // A command may need more than it had when it was stopped: offers double.
+        let for_command = asking.need.map(|(least, _)| (least - size, 2 * (least - size)));
+        let for_slots = wish.lacking.map(|(least, all)| (least, all + wish.headroom));
+        let (least, needed) = for_command
+            .or(for_slots)
+            .map_or((0, 0), |(least, needed)| (base + least, base.saturating_add(needed)));
+        let wanted = base.saturating_add(wish.headroom).saturating_add(wish.for_slots);
+        asking.ask = RoomAsk { number: core.next_number(), size, least, needed, wanted, fence };
+        asking.ceiling = size + wish.headroom.max(for_command.map_or(0, |(_, needed)| needed));
+        asking.lower_below = size.saturating_sub(usual);
+        (asking.asked_at, asking.is_open) = (now, true);
+        asking.is_for_command = for_command.is_some();
+        asking.offers.asked(now, wanted.max(needed), |node| node == own || core.peers.is_up(node));
+        if asking.offered > wanted.max(needed) {
+            asking.refusal = None;
+        }
+        asking.take_offers();
+        let (ask, nodes) = (asking.ask, asking.offers.nodes());
+        for node in nodes {
+            self.say_of_room(core, now, node, RoomMessage::Ask(ask));
+        }
+        self.set_asking_alarm(core, now);
+    }
+
+    /// A member answers.
+    pub(super) fn take_offer(&mut self, core: &Core, now: Time, from: NodeId, offer: RoomOffer) {
+        let others = core.node_state().saturating_sub(self.counted.state);
+        if let Some(asking) = &mut self.room.asking {
+            asking.offers.hear(now, from, offer, asking.ask.number);
+            asking.conclude(Refusal { at: now, others });
+        }
+    }
+
+    /// A member needs what the group does not use.
+    pub(super) fn give_room_back(&mut self, core: &mut Core, now: Time) {
+        if !self.is_leader() && !self.is_merged() {
+            return;
+        }
+        self.follow_members(core);
+        let has_commands = self.requests.has_commands();
+        let asking = self.asking();
+        asking.is_holding &= has_commands;
+        // The answers are about to be used. The member says it again.
+        if asking.is_holding {
+            return;
+        }
+        // What was refused is not sent again.
+        asking.need.take_if(|(least, _)| asking.refusal.is_some() && *least > asking.allowance);
+        asking.boost = 0;
+        self.ask_for_room(core, now, Wish::default());
+    }
+
+    /// A node came up or went down.
+    pub(crate) fn forget_offer_of(&mut self, core: &Core, now: Time, node: NodeId) {
+        self.room.claims.forget_numbers(node);
+        let (is_up, others) = (core.peers.is_up(node), core.node_state() - self.counted.state);
+        if let Some(asking) = &mut self.room.asking
+            && asking.offers.forget(node, is_up)
+        {
+            // So all are asked again with the next commands.
+            asking.members_of =
+                asking.members_of.map(|index| if is_up { Index(u64::MAX) } else { index });
+            asking.refusal = None;
+            asking.conclude(Refusal { at: now, others });
+        }
+    }
+
+    /// Looks at what applying entries came to.
+    #[inline]
+    pub(super) fn note_growth(&mut self, core: &mut Core, now: Time) {
+        let stopped = self.machine.take_wanted_bytes();
+        let Some(asking) = self.room.asking.as_deref() else { return };
+        if stopped.is_some() || self.counted.state < asking.lower_below {
+            self.follow_growth(core, now, stopped);
+        }
+    }
+
+    fn follow_growth(&mut self, core: &mut Core, now: Time, stopped: Option<u64>) {
+        let size = self.machine.bytes();
+        if !self.is_leader() && !self.is_merged() {
+            self.room.asking = None;
+            return;
+        }
+        let asking = self.asking();
+        if let Some(least) = stopped.filter(|&least| least > size) {
+            // One that was put off must not be forgotten over a smaller one.
+            let earlier = asking.need.filter(|_| asking.refusal.is_none()).map_or(0, |it| it.0);
+            asking.need = Some((least.max(earlier), now + NEED_STANDS));
+            asking.boost = (2 * asking.boost).max(4 * (least - size)).min(core.config.memory_max);
+            asking.calm_below = 0;
+            self.set_asking_alarm(core, now);
+        } else if size < asking.lower_below {
+            self.lower_reservation(core, now);
+        }
+    }
+
+    fn lower_reservation(&mut self, core: &mut Core, now: Time) {
+        self.follow_members(core);
+        let headroom = self.headroom(core) + self.asking().boost;
+        let for_slots = self.slot_headroom(core);
+        self.ask_for_room(core, now, Wish { headroom, for_slots, lacking: None });
+    }
+
+    /// Asks again who has not answered, and gives back what was kept for a command.
+    pub(super) fn review_asking(&mut self, core: &mut Core, now: Time) {
+        let (timeout, size) = (core.config.election_timeout, self.machine.bytes());
+        let (others, term) = (core.node_state() - self.counted.state, self.raft.term());
+        let proposes = self.is_leader() || self.is_merged();
+        self.room.asking.take_if(|asking| !proposes || asking.term != term);
+        let Some(asking) = self.room.asking.as_deref_mut() else { return };
+        if asking.is_open {
+            asking.offers.leave_out_silent(now, timeout);
+            asking.conclude(Refusal { at: now, others });
+        }
+        if asking.is_open && now.since(asking.asked_at).0 >= timeout.0 / RESEND_PART {
+            asking.asked_at = now;
+            let (ask, awaited) = (asking.ask, asking.offers.awaited(asking.ask.number));
+            for node in awaited.collect::<Vec<_>>() {
+                self.say_of_room(core, now, node, RoomMessage::Ask(ask));
+            }
+        } else if asking.forget_need(now, size) {
+            asking.boost = asking.boost.min(core.config.memory_max / HEADROOM_PART);
+            self.lower_reservation(core, now);
+        }
+        self.set_asking_alarm(core, now);
+    }
+
+    fn set_asking_alarm(&mut self, core: &mut Core, now: Time) {
+        let asking = self.asking();
+        let resend = now + Micros(core.config.election_timeout.0.div_ceil(RESEND_PART));
+        let need_ends = asking.need.map(|(_, until)| until).filter(|&until| until > now);
+        if let Some(at) = asking.is_open.then_some(resend).into_iter().chain(need_ends).min() {
+            self.room.wake(&mut core.memory, self.group, at);
+        }
+    }
+
+    /// Bytes that can be promised to arriving slots beyond what they were: every member has room for them, whatever
+    /// entries in flight may take.
+    pub(crate) fn room_for_slots(&self) -> u64 {
+        let asking = self.room.asking.as_deref().filter(|it| it.term == self.raft.term());
+        let Some(asking) = asking else { return 0 };
+        let is_in_use = asking.members_of.is_some() && self.unapplied() > 0;
+        let taken = self.machine.bytes().max(if is_in_use { asking.allowance } else { 0 });
+        asking.offered.saturating_sub(taken + asking.promised)
+    }
+
+    /// Arriving slots were promised so many bytes. `lacking`: what the most modest one that waits lacks, and what all do.
+    pub(crate) fn reserve_for_slots(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        promised: u64,
+        lacking: Option<(u64, u64)>,
+    ) {
+        if let Some(asking) = self.room.asking.as_deref_mut().filter(|it| it.promised != promised) {
+            asking.promised = promised;
+            asking.take_offers();
+        }
+        if !self.is_leader() || promised == 0 && lacking.is_none() {
+            return;
+        }
+        let has_new_members = self.follow_members(core);
+        let (room, usual) = (self.room_for_slots(), self.headroom(core));
+        let lacking = lacking.filter(|&(_, all)| all > room);
+        let asking = self.asking();
+        asking.promised = promised;
+        let may_ask = !asking.is_short || now.since(asking.asked_at) >= REFUSAL_STANDS;
+        let is_low = lacking.is_some() || room < usual / 2;
+        if has_new_members || is_low && may_ask && !asking.is_open {
+            let headroom = if asking.members_of.is_some() { usual + asking.boost } else { 0 };
+            let for_slots = usual + promised + lacking.map_or(0, |(_, all)| all);
+            self.ask_for_room(core, now, Wish { headroom, for_slots, lacking });
+        }
+    }
+
+    /// Whether more can be promised to slots than when this was last asked.
+    pub(crate) fn take_more_for_slots(&mut self) -> bool {
+        self.room.asking.as_deref_mut().is_some_and(|it| std::mem::take(&mut it.has_more_for_slots))
+    }
+}
+
+impl Asking {
+    /// By how much a command that was stopped exceeds the allowance.
+    fn lacking(&self) -> u64 {
+        self.need.map_or(0, |(least, _)| least.saturating_sub(self.allowance))
+    }
+
+    /// The size at which half of the headroom is used.
+    fn half_used(&self) -> u64 {
+        self.allowance - self.allowance.saturating_sub(self.ask.size) / 2
+    }
+
+    /// Forgets a need that is met or old. Returns whether there was such a one.
+    fn forget_need(&mut self, now: Time, size: u64) -> bool {
+        // Its command may be among those that wait.
+        let is_old = |until| until <= now && !self.is_holding;
+        self.need.take_if(|&mut (least, until)| least <= size || is_old(until)).is_some()
+    }
+
+    /// Goes by the offers, and ends the request if nobody is awaited. `refusal`: what stands then if a member is exhausted.
+    fn conclude(&mut self, refusal: Refusal) {
+        if self.is_open && self.offers.awaited(self.ask.number).next().is_none() {
+            self.is_open = false;
+            self.is_short = self.offers.least(self.offered) < self.ask.wanted;
+            self.refusal = (self.is_for_command && self.offers.is_exhausted()).then_some(refusal);
+        }
+        self.take_offers();
+    }
+
+    fn take_offers(&mut self) {
+        let offered = self.offers.least(self.offered);
+        self.has_more_for_slots |= offered > self.offered;
+        self.offered = offered;
+        self.allowance = offered.saturating_sub(self.promised).min(self.ceiling);
+        self.write_frame();
+    }
+
+    fn note_calm(&mut self) {
+        let is_calm = self.need.is_none() && self.refusal.is_none() && !self.is_holding;
+        self.calm_below = if is_calm { self.half_used() } else { 0 };
+    }
+
+    fn write_frame(&mut self) {
+        self.note_calm();
+        let mut frame = Vec::new();
+        if self.members_of.is_some() {
+            let is_final = self.refusal.is_some();
+            encode_allowance(self.allowance, is_final, self.offers.sponsors(), &mut frame);
+        }
+        self.frame = AlignedBuf::copy_of(&frame);
+    }
+}

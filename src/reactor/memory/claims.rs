@@ -1,0 +1,294 @@
+//! A member's side: it reserves room for its replica's state, and gives it back.
+//!
+//! A reservation shrinks only after its claimant has said that it uses less, and the entries that were proposed before are
+//! applied here.
+
+use sunstar_base::{Index, NodeId, Term, Time};
+use sunstar_raft::EntryKind;
+use sunstar_wire::allowance::AllowanceView;
+use sunstar_wire::movement::Order;
+use sunstar_wire::peer::{RoomAsk, RoomMessage, RoomOffer, Verdict};
+
+use super::bank::Lack;
+use crate::core::Core;
+use crate::replica::Replica;
+
+/// With less than this part of its memory free, a node takes nothing back for a group whose command it refuses anyway.
+const CRUMBS_PART: u64 = 64;
+
+/// What a replica has reserved.
+#[derive(Debug, Default)]
+pub(super) struct Claims {
+    /// One for each node that proposes commands, or did.
+    by_node: Vec<Claim>,
+    /// What entries in flight may still use of reservations that were lowered.
+    fading: Vec<Fading>,
+    /// The largest of all those.
+    bytes: u64,
+}
+
+#[derive(Debug)]
+struct Claim {
+    node: NodeId,
+    /// The term in which it asked.
+    term: Term,
+    ask: RoomAsk,
+    /// The size that is reserved.
+    bytes: u64,
+    /// What was answered last; nothing while the request is unanswered.
+    verdict: Option<Verdict>,
+    /// The round of the cores that the answer waits for, if it has to.
+    round: Option<u64>,
+    /// Until when other groups are waited for, and when that was last looked at. It outlasts the request: room that was
+    /// not given back is not waited for again and again.
+    patience: Option<(Time, Time)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Fading {
+    bytes: u64,
+    until: Until,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Until {
+    /// This entry is applied, or one of a later term.
+    Applied(Term, Index),
+    /// Entries of other lanes have no place here before they are merged: they get time.
+    Time(Time),
+}
+
+/// Sizes that a member goes by when it answers.
+struct Aim {
+    /// It waits for other groups until it has so much.
+    must: u64,
+    /// It reserves so much if that is free.
+    may: u64,
+}
+
+impl Claims {
+    pub(super) const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Whether applying an entry may end a reservation.
+    pub(super) fn may_lapse(&self, term: Term) -> bool {
+        !self.fading.is_empty() || self.by_node.iter().any(|claim| claim.has_lapsed(term))
+    }
+
+    /// A node is another process, which numbers its requests anew.
+    pub(super) fn forget_numbers(&mut self, node: NodeId) {
+        self.by_node.iter_mut().filter(|it| it.node == node).for_each(|it| it.ask.number = 0);
+    }
+
+    fn add_up(&mut self) {
+        let all = self.by_node.iter().map(|it| it.bytes);
+        self.bytes = all.chain(self.fading.iter().map(|it| it.bytes)).max().unwrap_or(0);
+    }
+}
+
+impl Claim {
+    /// Whether all entries of its leader are applied, given the term of the last one that is.
+    fn has_lapsed(&self, applied: Term) -> bool {
+        self.ask.fence.is_some() && self.term < applied
+    }
+
+    fn is_open(&self) -> bool {
+        self.verdict.is_none_or(|verdict| verdict == Verdict::Pending)
+    }
+}
+
+impl Replica {
+    /// Reserves again what the log that it starts from may take.
+    pub(crate) fn reserve_for_log(&mut self) {
+        let indices = self.raft.first_index().0..=self.raft.last_index().0;
+        let entries = indices.rev().map_while(|index| self.raft.entry(Index(index)));
+        for entry in entries.filter(|entry| entry.kind == EntryKind::Command) {
+            if let Some(allowance) = AllowanceView::of_entry(&entry.payload) {
+                self.room.expects_allowances = true;
+                if !self.lanes.is_stateless() && entry.index > self.log_applied().0 {
+                    let until = Until::Applied(entry.term, entry.index);
+                    self.room.claims.fading.push(Fading { bytes: allowance.bytes_max, until });
+                }
+                break;
+            }
+            if let Some(version) = Order::raises(&entry.payload) {
+                self.room.expects_allowances = version.has_allowances();
+                break;
+            }
+        }
+        self.room.claims.add_up();
+    }
+
+    /// A node asks for room, this one or another.
+    pub(super) fn take_ask(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        (node, term): (NodeId, Term),
+        ask: RoomAsk,
+    ) {
+        let Claims { by_node: claims, fading, .. } = &mut self.room.claims;
+        let at = claims.iter().position(|claim| claim.node == node).unwrap_or_else(|| {
+            let (ask, verdict, round, patience) = Default::default();
+            claims.push(Claim { node, term, ask, bytes: 0, verdict, round, patience });
+            claims.len() - 1
+        });
+        let claim = &mut claims[at];
+        if (term, ask.number) < (claim.term, claim.ask.number) {
+            return;
+        }
+        let ceiling = ask.wanted.max(ask.needed);
+        if claim.bytes > ceiling {
+            let later = Until::Time(now + core.config.heartbeat_interval);
+            let until = ask.fence.map_or(later, |fence| Until::Applied(term, fence));
+            fading.push(Fading { bytes: claim.bytes, until });
+            claim.bytes = ceiling;
+        }
+        if (term, ask.number) > (claim.term, claim.ask.number) {
+            claim.round = None;
+        }
+        (claim.term, claim.ask, claim.verdict) = (term, ask, None);
+        self.let_claims_lapse(core, now);
+        let is_first = core.memory.waiting.first().is_none_or(|&first| first == self.group);
+        let mut lack = core.memory.share.lack;
+        if self.answer_claims(core, now, is_first, &mut lack) {
+            core.memory.share.lack = lack;
+            if !core.memory.waiting.contains(&self.group) {
+                core.memory.waiting.push(self.group);
+            }
+            // What the core lacks in all is added up anew then.
+            self.room.wake(&mut core.memory, self.group, now);
+        }
+    }
+
+    /// Reserves what can be had for the claims that are open, and answers them. Returns whether some still wait, and adds
+    /// what they lack. `is_first`: no other group has waited longer.
+    pub(super) fn answer_claims(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        is_first: bool,
+        lack: &mut Lack,
+    ) -> bool {
+        let mut offers = Vec::new();
+        for at in 0..self.room.claims.by_node.len() {
+            if self.room.claims.by_node[at].is_open() {
+                offers.extend(self.answer_claim(core, now, (at, is_first), lack));
+            }
+        }
+        let waits = self.room.claims.by_node.iter().any(Claim::is_open);
+        for (node, offer) in offers {
+            self.say_of_room(core, now, node, RoomMessage::Offer(offer));
+        }
+        waits
+    }
+
+    /// Returns what there is to say.
+    fn answer_claim(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        (at, is_first): (usize, bool),
+        lack: &mut Lack,
+    ) -> Option<(NodeId, RoomOffer)> {
+        self.count(core);
+        let (ask, state) = (self.room.claims.by_node[at].ask, self.machine.bytes());
+        // What the state could come to if no other had a reservation.
+        let limit = core.config.memory_max.saturating_sub(core.node_state() - state);
+        let Aim { must, may } = aim(&ask, limit, core);
+        let held = state.max(self.room.claims.bytes);
+        let free = if is_first || !core.is_squeezed() { core.free() } else { 0 };
+        let sure = must.min(held + free).max(held);
+        // Half of what is free stays for others, and all of it for those who wait.
+        let ahead = if core.is_squeezed() { 0 } else { (held + free - sure) / 2 };
+        let bytes = may.min(sure + ahead);
+        let claim = &mut self.room.claims.by_node[at];
+        claim.bytes = claim.bytes.max(bytes);
+
+        // What other cores hold is looked at anew before anything is denied.
+        let is_short = bytes < ask.wanted.max(ask.needed);
+        let round = is_short.then(|| *claim.round.get_or_insert_with(|| core.want_round()));
+        let is_known = round.is_none_or(|round| core.memory.share.has_settled(round));
+        let timeout = core.config.election_timeout;
+        let patience = claim.patience.filter(|&(_, seen)| now.since(seen) < timeout);
+        let until = patience.map_or(now + timeout, |(until, _)| until);
+        claim.patience = (bytes < must).then_some((until, now));
+        let verdict = if !is_known {
+            claim.verdict
+        } else if bytes < must && now < until {
+            Some(Verdict::Pending)
+        } else if bytes < ask.needed {
+            core.note_refusal(ask.least.saturating_sub(ask.size));
+            Some(Verdict::Exhausted)
+        } else {
+            Some(Verdict::Enough)
+        };
+        let is_news = std::mem::replace(&mut claim.verdict, verdict) != verdict;
+        if claim.is_open() {
+            lack.needed = lack.needed.saturating_add(must.saturating_sub(bytes));
+            lack.wanted = lack.wanted.saturating_add(2 * (may - must.max(bytes).min(may)));
+        }
+        let (node, memory) = (claim.node, core.config.memory_max);
+        self.room.claims.add_up();
+        self.count(core);
+        if verdict == Some(Verdict::Pending) {
+            let again = now + core.config.heartbeat_interval;
+            self.room.wake(&mut core.memory, self.group, again);
+        }
+        let verdict = verdict.filter(|_| is_news)?;
+        Some((node, RoomOffer { number: ask.number, bytes, verdict, memory }))
+    }
+
+    /// Ends the reservations that no entry can use any more.
+    pub(super) fn let_claims_lapse(&mut self, core: &mut Core, now: Time) {
+        let (applied, term) = self.log_applied();
+        let Claims { by_node: claims, fading, .. } = &mut self.room.claims;
+        claims.retain(|claim| !claim.has_lapsed(term));
+        let mut next = None;
+        fading.retain(|fading| match fading.until {
+            Until::Applied(its, index) => applied < index && term <= its,
+            Until::Time(at) => {
+                next = next.or((now < at).then_some(at));
+                now < at
+            }
+        });
+        if let Some(at) = next {
+            self.room.wake(&mut core.memory, self.group, at);
+        }
+        self.room.claims.add_up();
+        self.count(core);
+    }
+
+    /// Asks those for whom more is reserved than the state takes to do with less.
+    pub(super) fn reclaim_room(&mut self, core: &mut Core, now: Time) {
+        let (own, state) = (core.config.node, self.machine.bytes());
+        let configuration = self.raft.configuration();
+        let Claims { by_node: claims, fading, .. } = &mut self.room.claims;
+        let is_there =
+            |node| node == own || core.peers.is_up(node) && configuration.is_member(node);
+        for gone in claims.extract_if(.., |it| it.ask.fence.is_none() && !is_there(it.node)) {
+            let until = Until::Time(now + core.config.heartbeat_interval);
+            fading.push(Fading { bytes: gone.bytes, until });
+        }
+        let idle = claims.iter().filter(|claim| claim.bytes > state && !claim.is_open());
+        for node in idle.map(|claim| claim.node).collect::<Vec<_>>() {
+            self.say_of_room(core, now, node, RoomMessage::Reclaim);
+        }
+        self.let_claims_lapse(core, now);
+    }
+}
+
+fn aim(ask: &RoomAsk, limit: u64, core: &Core) -> Aim {
+    let may = ask.wanted.max(ask.needed).min(limit);
+    let free = limit.saturating_sub(ask.size);
+    let must = if ask.least <= limit {
+        ask.needed.min(limit)
+    } else if free < core.config.memory_max / CRUMBS_PART {
+        0
+    } else {
+        // The command is refused, but the group's smaller ones must not be refused with it.
+        (ask.size + free / (4 * core.memory.node_replicas())).min(may)
+    };
+    Aim { must, may }
+}

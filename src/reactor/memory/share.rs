@@ -1,0 +1,268 @@
+//! A core's share of the node's memory, and its side of the rounds that change it (`bank`).
+
+use sunstar_base::{CoreId, Mistake, Time, makes};
+
+use super::bank::{Bank, Lack, MemoryWord, Portion, Tally, Usage, Word, divide};
+use crate::config::ReactorConfig;
+use crate::core::Core;
+use crate::effects::{CoreMessage, CoreSend};
+
+/// The core that holds the rounds.
+const BANK: CoreId = CoreId(0);
+
+/// What the other cores do not know of a core's usage is about this part of the node's memory at most, all together.
+const UNTOLD_PART: u64 = 64;
+
+/// Less is not worth a round.
+const UNTOLD_MIN: u64 = 256;
+
+/// The node's states may exceed its memory by this part of it, and by `OVERDRAFT_BYTES`, through entries that it has
+/// reserved nothing for: replicas that catch up do so at different paces.
+const OVERDRAFT_PART: u64 = 4;
+const OVERDRAFT_BYTES: u64 = 8 << 20;
+
+/// What a core may hold, and what it knows of the others.
+#[derive(Debug)]
+pub(crate) struct Share {
+    /// Of the last round, but for what was given up in one that is under way.
+    portion: Portion,
+    /// What it reported last.
+    told: Tally,
+    /// It is to report at the end of the turn: by then those who waited have used the last portion.
+    is_collected: bool,
+    /// What its replicas lack.
+    pub(super) lack: Lack,
+    /// How many reports it has made, and how many of those rounds have ended.
+    reported: u64,
+    settled: u64,
+    /// The round that it has asked for last.
+    asked: u64,
+    /// The portion is new, and those who wait have not been told.
+    pub(super) is_news: bool,
+    /// So many bytes more were refused last for want of memory, and the node has not had them since.
+    refused: Option<u64>,
+    bank: Bank,
+    sends: Vec<CoreSend>,
+}
+
+impl ReactorConfig {
+    /// What the node's states may come to by entries that it has reserved nothing for.
+    pub(crate) const fn overdrawn_max(&self) -> u64 {
+        self.memory_max.saturating_add(self.memory_max / OVERDRAFT_PART + OVERDRAFT_BYTES)
+    }
+}
+
+impl Share {
+    pub(super) fn new(config: &ReactorConfig) -> Self {
+        let mut bank = Bank::default();
+        if config.core == BANK && config.smp > 1 {
+            bank.want();
+        }
+        Self {
+            portion: Portion {
+                shown: config.memory_max / u64::from(config.smp),
+                ..Portion::default()
+            },
+            told: Tally::default(),
+            is_collected: false,
+            lack: Lack::default(),
+            reported: 0,
+            settled: 0,
+            asked: 1,
+            is_news: false,
+            refused: None,
+            bank,
+            sends: Vec::new(),
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        if self.is_news { Some(Time(0)) } else { self.bank.deadline() }
+    }
+
+    /// What the other cores held in the last round.
+    pub(super) const fn others(&self) -> Usage {
+        self.portion.others
+    }
+
+    /// Whether the round of this number has ended.
+    pub(super) const fn has_settled(&self, round: u64) -> bool {
+        self.settled >= round
+    }
+
+    /// Hands out what is to be said to other cores.
+    pub(crate) fn take(&mut self, sends: &mut Vec<CoreSend>) {
+        if !self.sends.is_empty() {
+            sends.append(&mut self.sends);
+        }
+    }
+
+    fn send(&mut self, to: CoreId, word: Word) {
+        let message = CoreMessage::Memory(Box::new(MemoryWord(word)));
+        self.sends.push(CoreSend { to, message });
+    }
+}
+
+impl Core {
+    fn usage(&self) -> Usage {
+        let (held, replicas) = (&self.held, self.memory.replicas);
+        let reserved = if makes(Mistake::RoomPromisedTwice) { 0 } else { held.reserved };
+        let (state, received, images) = (held.state, held.received, 0);
+        Usage { state, held: state + reserved, received, images, replicas }
+    }
+
+    /// Bytes of all states of the node; those of other cores as of the last round.
+    pub(crate) const fn node_state(&self) -> u64 {
+        self.held.state + self.memory.share.portion.others.state
+    }
+
+    /// The core's part of the node's memory, for the status. Its states exceed that only if the node's exceed the whole.
+    pub(crate) fn shown_share(&self) -> u64 {
+        let has_room = self.node_state() <= self.config.memory_max;
+        self.portion().shown.max(if has_room { self.held.state } else { 0 })
+    }
+
+    /// Bytes of snapshots on their way in on other cores.
+    pub(crate) const fn received_elsewhere(&self) -> u64 {
+        self.memory.share.portion.others.received
+    }
+
+    /// What the core may reserve beyond what it holds.
+    pub(super) fn free(&self) -> u64 {
+        let bytes = if self.is_alone() { self.config.memory_max } else { self.portion().bytes };
+        bytes.saturating_sub(self.usage().held)
+    }
+
+    /// By how much entries that nothing was reserved for may grow its states.
+    pub(super) fn spare(&self) -> u64 {
+        let alone = self.is_alone().then(|| self.config.overdrawn_max());
+        alone.unwrap_or(self.portion().state_max).saturating_sub(self.held.state)
+    }
+
+    /// Whether something on the node waits for more than is free.
+    pub(super) fn is_squeezed(&self) -> bool {
+        if self.is_alone() { self.memory.share.lack.needed > 0 } else { self.portion().is_squeezed }
+    }
+
+    /// Whether writes that need memory are refused: the node holds more than it may, or next to as much, and has less
+    /// than it last refused.
+    pub(crate) fn is_out_of_memory(&self) -> bool {
+        let Some(free) = self.config.memory_max.checked_sub(self.node_state()) else { return true };
+        self.memory.share.refused.is_some_and(|bytes| free < bytes)
+    }
+
+    /// The node has refused a group so many bytes more.
+    pub(super) fn note_refusal(&mut self, bytes: u64) {
+        /// A node with this part of its memory free is not full, whatever it refuses.
+        const FREE_PART: u64 = 16;
+        self.memory.share.refused = Some(bytes.min(self.config.memory_max / FREE_PART));
+    }
+
+    const fn is_alone(&self) -> bool {
+        self.config.smp == 1
+    }
+
+    const fn portion(&self) -> &Portion {
+        &self.memory.share.portion
+    }
+
+    /// Asks for a round in which this core has yet to report. Returns its number: on a node with one core, of one that
+    /// has ended.
+    pub(super) fn want_round(&mut self) -> u64 {
+        if self.is_alone() {
+            return 0;
+        }
+        let share = &mut self.memory.share;
+        if share.asked <= share.reported {
+            share.asked = share.reported + 1;
+            if self.config.core == BANK {
+                share.bank.want();
+            } else {
+                share.send(BANK, Word::Wanted);
+            }
+        }
+        share.asked
+    }
+
+    /// Asks for a round if the others had better know what this core holds now, and begins one that is due.
+    pub(super) fn review_share(&mut self, now: Time) {
+        if self.memory.share.refused.is_some() && !self.is_out_of_memory() {
+            self.memory.share.refused = None;
+        }
+        if self.is_alone() {
+            return;
+        }
+        if std::mem::take(&mut self.memory.share.is_collected) {
+            self.report(now);
+        } else if self.has_news() {
+            self.want_round();
+        }
+        if self.memory.share.bank.maybe_begin(now, self.config.smp) {
+            for core in 1..self.config.smp {
+                self.memory.share.send(CoreId(core), Word::Collect);
+            }
+            self.report(now);
+        }
+    }
+
+    fn has_news(&self) -> bool {
+        let (usage, Tally { usage: told, lack }) = (self.usage(), self.memory.share.told);
+        // The others are to begin giving room back, or to stop.
+        let needs = self.memory.share.lack.needed > 0;
+        let is_settled = self.memory.share.has_settled(self.memory.share.reported);
+        if is_settled && needs != (lack.needed > 0 && self.portion().is_squeezed) {
+            return true;
+        }
+        if usage == told {
+            return false;
+        }
+        let (memory, smp) = (self.config.memory_max, u64::from(self.config.smp));
+        let much = (memory / UNTOLD_PART / smp).max(UNTOLD_MIN);
+        // The nearer the limit, the less it takes to cross it.
+        let near = (memory.abs_diff(self.node_state()) / 2 / smp).clamp(UNTOLD_MIN, much);
+        usage.state.abs_diff(told.state) >= near
+            || usage.received.abs_diff(told.received) >= much
+            || usage.images.abs_diff(told.images) >= much
+            || usage.held < told.held && self.portion().is_squeezed
+    }
+
+    /// Another core says something about memory.
+    pub(crate) fn memory_word(&mut self, now: Time, from: CoreId, word: &MemoryWord) {
+        match word.0 {
+            Word::Wanted => self.memory.share.bank.want(),
+            Word::Collect => self.memory.share.is_collected = true,
+            Word::Tally(tally) => self.take_tally(now, from, tally),
+            Word::Portion(portion) => self.take_portion(portion),
+        }
+    }
+
+    fn report(&mut self, now: Time) {
+        let usage = self.usage();
+        let share = &mut self.memory.share;
+        share.portion.bytes = share.portion.bytes.min(usage.held);
+        let tally = Tally { usage, lack: share.lack };
+        (share.told, share.reported) = (tally, share.reported + 1);
+        if self.config.core == BANK {
+            self.take_tally(now, BANK, tally);
+        } else {
+            share.send(BANK, Word::Tally(tally));
+        }
+    }
+
+    fn take_tally(&mut self, now: Time, from: CoreId, tally: Tally) {
+        let Some(tallies) = self.memory.share.bank.take(now, from, tally) else { return };
+        let portions = divide(&tallies, self.config.memory_max, self.config.overdrawn_max());
+        for (portion, core) in portions.into_iter().zip((0..).map(CoreId)) {
+            if core == BANK {
+                self.take_portion(portion);
+            } else {
+                self.memory.share.send(core, Word::Portion(portion));
+            }
+        }
+    }
+
+    const fn take_portion(&mut self, portion: Portion) {
+        let share = &mut self.memory.share;
+        (share.portion, share.settled, share.is_news) = (portion, share.reported, true);
+    }
+}

@@ -1,0 +1,110 @@
+//! The frame by which an entry says how large it may make its group's state. Format: `schema/README.md`.
+
+use sunstar_base::NodeId;
+
+use crate::frame::{Frame, FrameKind, append_written, last_of_kind};
+
+/// Bytes of the fields before the sponsors.
+const FIXED: usize = 12;
+
+/// Bytes of one sponsor.
+const SPONSOR: usize = 4;
+
+/// Bits of a sponsor's memory that are kept behind the highest one.
+const FRACTION_BITS: u32 = 8;
+
+/// An entry's allowance, read in place.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AllowanceView<'a> {
+    /// The size that the entry's commands may give the state.
+    pub bytes_max: u64,
+    /// Whether some member has no more to give.
+    pub is_final: bool,
+    sponsors: &'a [u8],
+}
+
+impl<'a> AllowanceView<'a> {
+    /// The allowance of the entry with this payload: the last one in it.
+    #[inline]
+    pub fn of_entry(payload: &'a [u8]) -> Option<Self> {
+        Self::of(&last_of_kind(payload, FrameKind::Allowance)?)
+    }
+
+    /// What a frame of this kind says; nothing if it is too short.
+    #[inline]
+    pub fn of(frame: &Frame<'a>) -> Option<Self> {
+        let (fixed, sponsors) = frame.body.split_first_chunk::<FIXED>()?;
+        let bytes_max = u64::from_le_bytes(*fixed.first_chunk()?);
+        Some(Self { bytes_max, is_final: fixed[8] & 1 == 1, sponsors })
+    }
+
+    /// If `node` had reserved the room: its `--memory` then, rounded down by less than a 256th.
+    pub fn memory_of(&self, node: NodeId) -> Option<u64> {
+        let name = name_of(node);
+        let sponsors = self.sponsors.as_chunks::<SPONSOR>().0;
+        let &[.., fraction, exponent] = sponsors.iter().find(|it| it[..2] == name)?;
+        let mantissa = 1 << FRACTION_BITS | u128::from(fraction);
+        u64::try_from(mantissa << (exponent % 64) >> FRACTION_BITS).ok()
+    }
+}
+
+/// Appends an allowance's frame to `out`, which holds whole frames only.
+///
+/// `sponsors`: the members that have reserved the room, each with its `--memory`.
+pub fn encode_allowance(
+    bytes_max: u64,
+    is_final: bool,
+    sponsors: impl Iterator<Item = (NodeId, u64)>,
+    out: &mut Vec<u8>,
+) {
+    append_written(FrameKind::Allowance, out, |out| {
+        out.extend_from_slice(&bytes_max.to_le_bytes());
+        out.extend_from_slice(&[u8::from(is_final), 0, 0, 0]);
+        for (node, memory) in sponsors {
+            let exponent = memory.max(1).ilog2();
+            let mantissa = u128::from(memory) << FRACTION_BITS >> exponent;
+            out.extend_from_slice(&name_of(node));
+            out.extend_from_slice(&[mantissa.to_le_bytes()[0], exponent.to_le_bytes()[0]]);
+        }
+    });
+}
+
+fn name_of(node: NodeId) -> [u8; 2] {
+    let bytes = node.0.to_le_bytes();
+    bytes.as_chunks::<2>().0.iter().fold([0; 2], |name, it| [name[0] ^ it[0], name[1] ^ it[1]])
+}
+
+#[cfg(test)]
+mod tests {
+    use sunstar_base::AlignedBuf;
+
+    use super::*;
+    use crate::frame::append_frame;
+
+    #[test]
+    fn the_last_allowance_of_an_entry_counts_and_names_its_sponsors() {
+        let sponsors = [(NodeId(1), 512 << 20), (NodeId(70_000), 3_000_000_001), (NodeId(3), 1)];
+        let mut payload = Vec::new();
+        append_frame(FrameKind::Write, b"commands", &mut payload);
+        assert_eq!(AllowanceView::of_entry(&AlignedBuf::copy_of(&payload)), None);
+        encode_allowance(5, false, std::iter::empty(), &mut payload);
+        encode_allowance(u64::MAX, true, sponsors.into_iter(), &mut payload);
+        append_frame(FrameKind::Write, b"more", &mut payload);
+        let payload = AlignedBuf::copy_of(&payload);
+        let read = AllowanceView::of_entry(&payload).expect("it has one");
+        assert_eq!((read.bytes_max, read.is_final), (u64::MAX, true));
+        for (node, memory) in sponsors {
+            let said = read.memory_of(node).expect("it is a sponsor");
+            assert!(said <= memory && said >= memory - memory / 256, "{said} for {memory}");
+        }
+        assert_eq!(read.memory_of(NodeId(2)), None);
+    }
+
+    #[test]
+    fn the_bytes_are_those_of_the_schema() {
+        let mut frame = Vec::new();
+        encode_allowance(0x0102, true, [(NodeId(3), 3 << 29)].into_iter(), &mut frame);
+        assert_eq!(frame[4], 66);
+        assert_eq!(frame[16..], [2, 1, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 3, 0, 128, 30]);
+    }
+}

@@ -1,0 +1,111 @@
+//! What the members of a group say to each other about memory.
+
+use sunstar_base::Index;
+
+use crate::generated::peer as schema;
+
+/// About room for a group's state. All sizes are of the whole state, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RoomMessage {
+    /// Who proposes commands asks a member to reserve room.
+    Ask(RoomAsk),
+    /// The member's answer.
+    Offer(RoomOffer),
+    /// The member needs the room that the group does not use.
+    Reclaim,
+    /// The member has no room for the next entry, and asks its leader for the present state.
+    Stalled {
+        /// The largest state that it can take.
+        bytes: u64,
+    },
+}
+
+/// A request for room. It takes the place of the sender's earlier ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RoomAsk {
+    /// Increases with each request of a process.
+    pub number: u64,
+    /// The size of the sender's state.
+    pub size: u64,
+    /// Less is of no use to a command or slot that waits; 0 if none does.
+    pub least: u64,
+    /// What that one is to get, even if other groups must give room back for it.
+    pub needed: u64,
+    /// What is to be reserved if it is free. The sender uses no more than this, or `needed`, from now on.
+    pub wanted: u64,
+    /// The last entry that may bear an earlier allowance; `None` in a group with several lanes.
+    pub fence: Option<Index>,
+}
+
+/// A member's answer to a [`RoomAsk`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RoomOffer {
+    /// The request's.
+    pub number: u64,
+    /// What is reserved.
+    pub bytes: u64,
+    /// Whether more is to come.
+    pub verdict: Verdict,
+    /// The member's `--memory`.
+    pub memory: u64,
+}
+
+/// What a member says of its offer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// It covers what is needed.
+    Enough,
+    /// Other groups are giving room back: another offer follows.
+    Pending,
+    /// The node does not have what is needed.
+    Exhausted,
+}
+
+impl RoomMessage {
+    pub(super) fn args(self) -> schema::RoomArgs {
+        use schema::RoomTopic as Topic;
+        let none = schema::RoomArgs::default();
+        match self {
+            Self::Ask(RoomAsk { number, size, least, needed, wanted, fence }) => schema::RoomArgs {
+                topic: if fence.is_some() { Topic::Ask } else { Topic::AskForLane },
+                number,
+                size,
+                least,
+                needed,
+                bytes: wanted,
+                fence: fence.unwrap_or_default().0,
+                ..none
+            },
+            Self::Offer(RoomOffer { number, bytes, verdict, memory }) => {
+                let topic = match verdict {
+                    Verdict::Enough => Topic::Enough,
+                    Verdict::Pending => Topic::Pending,
+                    Verdict::Exhausted => Topic::Exhausted,
+                };
+                schema::RoomArgs { topic, number, bytes, memory, ..none }
+            }
+            Self::Reclaim => schema::RoomArgs { topic: Topic::Reclaim, ..none },
+            Self::Stalled { bytes } => schema::RoomArgs { topic: Topic::Stalled, bytes, ..none },
+        }
+    }
+
+    /// Nothing if only newer programs know the topic.
+    pub(super) fn of(said: &schema::Room<'_>) -> Option<Self> {
+        use schema::RoomTopic as Topic;
+        let (number, bytes) = (said.number(), said.bytes());
+        let (size, least, needed) = (said.size(), said.least(), said.needed());
+        let ask = |fence| Self::Ask(RoomAsk { number, size, least, needed, wanted: bytes, fence });
+        let offer =
+            |verdict| Self::Offer(RoomOffer { number, bytes, verdict, memory: said.memory() });
+        Some(match said.topic() {
+            Topic::Ask => ask(Some(Index(said.fence()))),
+            Topic::AskForLane => ask(None),
+            Topic::Enough => offer(Verdict::Enough),
+            Topic::Pending => offer(Verdict::Pending),
+            Topic::Exhausted => offer(Verdict::Exhausted),
+            Topic::Reclaim => Self::Reclaim,
+            Topic::Stalled => Self::Stalled { bytes },
+            _ => return None,
+        })
+    }
+}
