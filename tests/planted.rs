@@ -60,6 +60,8 @@ const FIRST_LOOKS: &[(Mistake, &[&str])] = &[
     (Mistake::UsersAnsweredEarly, &["users::"]),
     (Mistake::SkipsLastRound, &["movement::"]),
     (Mistake::LaneForgetsTooSoon, &["merged::"]),
+    (Mistake::PoppedForNobody, &["redis::leaving::"]),
+    (Mistake::HalfCloseDropsCommands, &["redis::leaving::all_that"]),
 ];
 
 /// A test binary and what of it runs.

@@ -176,6 +176,10 @@ impl<R: Runtime> Client<R> {
 
     operations!();
 
+    fn operation_timeout(&self) -> Micros {
+        self.shared.state.borrow().core.operation_timeout()
+    }
+
     /// Executes commands on keys of one slot, all of them or none.
     ///
     /// # Errors

@@ -214,7 +214,7 @@ impl Client {
     /// # Errors
     /// If the command failed, was rejected, or its outcome is unknown.
     pub fn run<T>(&mut self, mut request: Request<'_, T>) -> Result<At<T>, RequestError> {
-        request.start();
+        request.start(self.core.operation_timeout());
         loop {
             let outcome = self.execute(request.command());
             let Some(answer) = request.advance(outcome)? else { continue };

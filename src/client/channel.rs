@@ -11,6 +11,7 @@
 //! did not happen is staged anew, and what may have happened becomes `Unknown`.
 
 mod expiry;
+mod lingering;
 mod nearest;
 mod parting;
 mod reply;

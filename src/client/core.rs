@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use map::MapFetch;
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
-use sunstar_base::{ConnectionId, GroupId, Slot, Time};
+use sunstar_base::{ConnectionId, GroupId, Micros, Slot, Time};
 use sunstar_wire::client::parse_reply;
 use sunstar_wire::frame::{Frame, FrameKind, Scan, scan};
 use sunstar_wire::handshake::{ClientHelloReply, is_lasting_refusal};
@@ -192,6 +192,22 @@ impl Core {
     #[doc(hidden)]
     pub fn hurry(&mut self, ticket: u64, is_hurried: bool) {
         self.shared.hurry(ticket, is_hurried);
+    }
+
+    /// Takes back a call of `BLOCK` that was answered and whose client waits. Returns whether it was one; then no outcome comes.
+    #[doc(hidden)]
+    pub fn withdraw(&mut self, ticket: u64) -> bool {
+        self.shared.withdraw(ticket)
+    }
+
+    /// Sets how long past its deadline a call of `BLOCK` may stay in doubt.
+    #[doc(hidden)]
+    pub const fn linger_for(&mut self, span: Micros) {
+        self.shared.linger_for(span);
+    }
+
+    pub(super) const fn operation_timeout(&self) -> Micros {
+        self.shared.options.operation_timeout
     }
 
     /// Whether a shard map is known. Before, commands wait.

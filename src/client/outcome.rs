@@ -129,6 +129,21 @@ pub enum Rejection {
     Closed,
 }
 
+impl Rejection {
+    /// Whether the group could not be reached, or could not serve, until the command's deadline.
+    #[doc(hidden)]
+    pub const fn is_outage(self) -> bool {
+        matches!(
+            self,
+            Self::Unreachable
+                | Self::NoLeader
+                | Self::SlotMoving
+                | Self::TimedOut
+                | Self::Overloaded
+        )
+    }
+}
+
 /// Why the outcome of a command is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Doubt {

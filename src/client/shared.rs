@@ -2,6 +2,8 @@
 
 mod held;
 
+pub(super) use held::pause_of;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, PeerCore, Time};

@@ -50,6 +50,7 @@ pub struct Client {
     /// Unbounded so that `execute` need not wait. The driver drains it whatever the cluster does.
     requests: mpsc::UnboundedSender<Request>,
     status: watch::Receiver<Status>,
+    operation_timeout: sunstar_base::Micros,
 }
 
 /// The future outcome of a submitted command.
@@ -100,7 +101,7 @@ impl Client {
         }
         let start = status.borrow().start.clone();
         start.transpose().map_err(ConnectError::Refused)?;
-        Ok(Self { requests, status })
+        Ok(Self { requests, status, operation_timeout: options.operation_timeout })
     }
 
     /// Submits a command now and returns its future outcome. Submit several before awaiting them to
@@ -120,6 +121,10 @@ impl Client {
     }
 
     operations!();
+
+    const fn operation_timeout(&self) -> sunstar_base::Micros {
+        self.operation_timeout
+    }
 
     /// Executes commands on keys of one slot atomically.
     ///

@@ -26,7 +26,24 @@ pub(super) struct Waiter {
     pub(super) call: Vec<u8>,
     /// Empty until it is served.
     pub(super) reply: Vec<u8>,
+    /// Present once it is served, under rules that return elements.
+    pub(super) source: Option<Source>,
 }
+
+/// What a waiter was served from: enough to put its elements back as they were.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Source {
+    /// The key's line, and its expiry before the pop.
+    pub(super) line: u64,
+    pub(super) expiry: u64,
+    pub(super) stamp: Stamp,
+}
+
+/// Ascends with the pops of a slot: its time, the entry's index, and the place within the entry.
+pub(super) type Stamp = [u64; 3];
+
+/// Set in a record's length of the command if a [`Source`] follows.
+const HAS_SOURCE: u64 = 1 << 63;
 
 /// The reply to a call that leaves its client waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,8 +98,12 @@ impl Waiter {
     pub(super) fn encode(&self) -> Vec<u8> {
         let [lines, positions, call] =
             [self.lines.len(), self.positions.len(), self.call.len()].map(|count| count as u64);
+        let call = call | self.source.map_or(0, |_| HAS_SOURCE);
         let head = [self.deadline, self.lease, self.leadership, lines, positions, call];
-        let words = head.iter().chain(&self.lines).flat_map(|word| word.to_le_bytes());
+        let source =
+            self.source.map(|Source { line, expiry, stamp: [a, b, c] }| [line, expiry, a, b, c]);
+        let words = head.iter().chain(source.iter().flatten()).chain(&self.lines);
+        let words = words.flat_map(|word| word.to_le_bytes());
         let words = words.chain(self.positions.iter().flat_map(|id| id.to_bytes()));
         [&words.collect::<Vec<_>>()[..], &self.call, &self.reply].concat()
     }
@@ -91,10 +112,21 @@ impl Waiter {
         let mut reader = Reader(bytes);
         let (deadline, lease, leadership) = (reader.word()?, reader.word()?, reader.word()?);
         let (lines, positions, call) = (reader.word()?, reader.word()?, reader.word()?);
+        let mut source = None;
+        if call & HAS_SOURCE != 0 {
+            let (line, expiry) = (reader.word()?, reader.word()?);
+            source = Some(Source {
+                line,
+                expiry,
+                stamp: [reader.word()?, reader.word()?, reader.word()?],
+            });
+        }
         let lines = (0..lines).map(|_| reader.word()).collect::<Result<_, _>>()?;
         let positions = (0..positions).map(|_| reader.take(16).map(StreamId::from_bytes));
         let positions = positions.collect::<Result<_, _>>()?;
-        let call = reader.take(usize::try_from(call).map_err(|_| CutShort)?)?.to_vec();
-        Ok(Self { deadline, lease, leadership, lines, positions, call, reply: reader.0.to_vec() })
+        let call =
+            reader.take(usize::try_from(call & !HAS_SOURCE).map_err(|_| CutShort)?)?.to_vec();
+        let reply = reader.0.to_vec();
+        Ok(Self { deadline, lease, leadership, lines, positions, call, reply, source })
     }
 }

@@ -119,6 +119,7 @@ impl Gateway {
             if state.passing.is_some() {
                 taken += self.pass_over(state, &bytes[taken..]);
                 if state.passing.is_some() {
+                    state.run_dry();
                     break;
                 }
                 continue;
@@ -142,7 +143,10 @@ impl Gateway {
                 None => parser.step(&bytes[taken..], &STRANGERS_LIMITS),
             };
             match step {
-                Ok(Step::Incomplete) => break,
+                Ok(Step::Incomplete) => {
+                    state.run_dry();
+                    break;
+                }
                 Ok(Step::Command(length)) => {
                     state.command_offset = taken;
                     let args = Args::new(&parser, &bytes[taken..]);

@@ -7,12 +7,14 @@ use sunstar_acl::{DEFAULT_USER, Login};
 use sunstar_base::{ConnectionId, Slot, Time};
 use sunstar_wire::resp::{Passing, Protocol, RequestParser, Writer};
 
+use super::answers::Pending;
 use super::blocking::Blocked;
 use super::errand::Prelude;
 use super::logged_reads::LoggedReads;
 use super::notes::Notes;
 use super::pubsub::Subscriber;
 use super::reach::{Reach, Reached};
+use super::returns::Parcel;
 use super::scripting::KnownLibraries;
 use super::table::{Args, Called};
 use super::tracking::Tracking;
@@ -135,6 +137,12 @@ pub(super) struct Connection {
     pub(super) is_full: bool,
     /// Nothing is carried out any more, and the connection is closed once all is answered.
     pub(super) is_closing: bool,
+    /// The client sends nothing more. What it has sent is executed, and then the connection is closed.
+    pub(super) has_ended: bool,
+    /// Since then it was tested for whether it still listens (`handing`).
+    pub(super) is_probed: bool,
+    /// Replies with popped elements that its socket has not taken, oldest first.
+    pub(super) parcels: VecDeque<(Parcel, Pending)>,
     /// The client has left while commands were under way.
     pub(super) is_gone: bool,
     /// Commands under way, for the slow log.
@@ -225,6 +233,9 @@ impl Connection {
             is_postponed: false,
             is_full: false,
             is_closing: false,
+            has_ended: false,
+            is_probed: false,
+            parcels: VecDeque::new(),
             is_gone: false,
             notes: Notes::default(),
             failure: None,
@@ -301,6 +312,11 @@ impl Connection {
         (self.is_gone, self.is_closing, self.tracking) = (true, true, None);
         self.script = None;
         (self.query, self.out, self.unsent) = (Vec::new(), Vec::new(), 0);
+    }
+
+    /// No whole command is left. If none can come either, the connection is done.
+    pub(super) const fn run_dry(&mut self) {
+        self.is_closing |= self.has_ended && self.under_way == 0;
     }
 
     /// Whether its commands wait for anything.

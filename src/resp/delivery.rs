@@ -46,7 +46,10 @@ impl Gateway {
             if pending.is_blocking() {
                 let progress = Progress::of(&completion.outcome);
                 current = None;
-                self.advance_blocked(pending, &progress);
+                match self.returns.take(ticket) {
+                    Some(it) => self.advance_return(ticket, it, progress),
+                    None => self.advance_blocked(pending, progress),
+                }
                 continue;
             }
             if current.as_ref().is_none_or(|state| state.id != pending.connection) {
@@ -98,7 +101,8 @@ impl Gateway {
             state.end_reads();
         }
         self.touched.push(connection);
-        if is_idle && (state.is_paused || !state.query.is_empty() || state.script.is_some()) {
+        let has_more = state.is_paused || !state.query.is_empty() || state.script.is_some();
+        if is_idle && (has_more || state.has_ended && !state.is_closing) {
             self.ready.push_back(connection);
         } else if is_idle && let Some(bytes) = state.take_held() {
             self.outputs.push_back(Output::Hold { connection, bytes });

@@ -63,6 +63,8 @@ pub(super) struct Prelude {
     pub(super) began: Option<Time>,
     /// The errand has written the command's reply.
     pub(super) is_answered: bool,
+    /// The command has looked for an element in vain.
+    pub(super) has_waited: bool,
 }
 
 /// Which call it was.
@@ -81,8 +83,6 @@ pub(super) struct Steps<'a> {
     forward: bool,
     /// That of `read` and `write`; at first the connection's.
     pub(super) database: u8,
-    /// The client has left.
-    pub(super) is_abandoned: bool,
     requests: Vec<Request>,
 }
 
@@ -179,7 +179,6 @@ impl Gateway {
             view: &self.view,
             forward: self.settings.forward,
             database: 0,
-            is_abandoned: false,
             requests: Vec::new(),
         }
     }
@@ -219,8 +218,7 @@ impl Gateway {
     ) {
         let mut under_way = self.errands.remove(&number).expect("a step is awaited");
         under_way.awaited -= 1;
-        let is_abandoned = self.connections.get(pending.connection).is_none_or(|it| it.is_closing);
-        let mut steps = Steps { database: under_way.database, is_abandoned, ..self.steps() };
+        let mut steps = Steps { database: under_way.database, ..self.steps() };
         under_way.errand.take(step, outcome, &mut steps);
         let requests = steps.requests;
         self.take_steps(&mut under_way, number, requests, pending);

@@ -1,7 +1,7 @@
 //! One core's front door for clients of Redis, as a pure machine.
 //!
 //! Call order:
-//! - **Events**: `connected`, `received`, `unsent`, `closed` for clients; `core_*` for the connections that the
+//! - **Events**: `connected`, `received`, `ended`, `unsent`, `written`, `closed` for clients; `core_*` for the connections that the
 //!   gateway asked for; `heard` for the node's other cores; `tick`; `see` when the view of the cluster changed;
 //!   `changed` behind the replies of a turn of the reactor's, and `end_turn` behind that of every core.
 //! - **Outputs**, after any of these: `poll` until `None`. Then wait for events, until `deadline` at most.
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
 use sunstar_acl::{Edit, LoginError};
-use sunstar_base::{ConnectionId, Micros, Time, WallTime};
+use sunstar_base::{ConnectionId, Micros, Mistake, Time, WallTime, makes};
 use sunstar_client::Options;
 use sunstar_client::core::{Action, Core};
 use sunstar_wire::pubsub::ToBroker;
@@ -19,14 +19,16 @@ use super::access::Access;
 use super::answers::Pending;
 use super::blocking::Ending;
 use super::books::Books;
-use super::connection::{AHEAD_MAX, Connection};
+use super::connection::{AHEAD_MAX, Connection, QUERY_MAX};
 use super::connections::Connections;
 use super::copies::Copies;
 use super::errand::UnderWay;
+use super::handing::Probes;
 use super::inquiry::{Inquiry, Message, Question};
 use super::monitor::Monitors;
 use super::pause::Pause;
 use super::pubsub::PubSub;
+use super::returns::{PERSISTENCE, Returns};
 use super::scripting::Scripting;
 use super::spread::Spreading;
 use super::view::{NodeFigures, View};
@@ -91,6 +93,14 @@ pub enum Output {
         /// Which.
         connection: ConnectionId,
         /// Whole replies.
+        bytes: Vec<u8>,
+    },
+    /// The same, and `written` is to follow when the socket has taken the last byte. If `closed` comes first, what the
+    /// last reply has popped goes back.
+    Deliver {
+        /// Which.
+        connection: ConnectionId,
+        /// Replies.
         bytes: Vec<u8>,
     },
     /// A client's socket is not to be read until `Resume`.
@@ -161,6 +171,8 @@ pub struct Gateway {
     pub(super) errands: BTreeMap<u64, UnderWay>,
     /// Errands so far.
     pub(super) errands_begun: u64,
+    pub(super) returns: Returns,
+    pub(super) probes: Probes,
     pub(super) spreading: Spreading,
     pub(super) scripting: Scripting,
     pub(super) random: fastrand::Rng,
@@ -218,7 +230,8 @@ impl Gateway {
             ..Options::default()
         };
         let random = fastrand::Rng::with_seed(settings.seed);
-        let core = Core::new(std::slice::from_ref(&settings.client_address), options);
+        let mut core = Core::new(std::slice::from_ref(&settings.client_address), options);
+        core.linger_for(PERSISTENCE);
         let books = Books::new(settings.core, settings.smp);
         Self {
             settings,
@@ -231,6 +244,8 @@ impl Gateway {
             free_tickets: Vec::new(),
             errands: BTreeMap::new(),
             errands_begun: 0,
+            returns: Returns::default(),
+            probes: Probes::new(),
             spreading: Spreading::default(),
             scripting: Scripting::default(),
             random,
@@ -307,9 +322,23 @@ impl Gateway {
         self.serve(connection, bytes);
     }
 
+    /// A client sends nothing more; it may still listen. What it has sent is executed and answered, as far as that needs
+    /// no waiting for an element, and [`Output::Close`] follows.
+    pub fn ended(&mut self, connection: ConnectionId, now: Time) {
+        self.now = self.now.max(now);
+        let Some(state) = self.connections.get_mut(connection) else { return };
+        state.has_ended = true;
+        if makes(Mistake::HalfCloseDropsCommands) {
+            return self.outputs.push_back(Output::Cut { connection, reason: "it has left" });
+        }
+        self.end_wait(connection);
+        self.ready.push_back(connection);
+    }
+
     /// A client's connection is gone. What it has under way goes on.
     pub fn closed(&mut self, connection: ConnectionId) {
         self.abandon_wait(connection);
+        self.give_back_unwritten(connection);
         self.end_monitor(connection);
         self.end_tracking(connection);
         if let Some(state) = self.connections.get_mut(connection) {
@@ -334,7 +363,13 @@ impl Gateway {
         if self.access.retry_at.take_if(|at| *at <= self.now).is_some() {
             self.release_postponed();
         }
+        self.end_probes();
+        self.resume_returns();
+        let watched = self.watched;
         self.watch_clients();
+        if self.watched != watched {
+            self.abandon_overdue_waits();
+        }
     }
 
     /// When `tick` is due if nothing else happens; `None`: never. Valid once `poll` has returned `None`.
@@ -347,11 +382,17 @@ impl Gateway {
             pause,
             self.access.retry_at,
             self.next_watch(),
+            self.next_for_parcels(),
             self.books.statistics.next_sample(),
         ]
         .into_iter()
         .flatten()
         .min()
+    }
+
+    /// When a reply with popped elements is next to be sent on, or put back.
+    fn next_for_parcels(&self) -> Option<Time> {
+        self.probes.front().map(|probe| probe.0).into_iter().chain(self.returns.deadline()).min()
     }
 
     /// Where native clients reach this node, as it was told at first.
@@ -367,7 +408,8 @@ impl Gateway {
     /// Whether commands are under way, or held back.
     pub fn is_busy(&self) -> bool {
         let under_way = self.pending.len() > self.free_tickets.len() || self.pubsub.is_busy();
-        under_way || !self.inquiries.is_empty() || !self.postponed.is_empty()
+        let is_held = !self.postponed.is_empty() || self.next_for_parcels().is_some();
+        under_way || !self.inquiries.is_empty() || is_held
     }
 
     /// The node stops, and leads nothing any more if that could be helped. Clients of a cluster are sent on by `MOVED`;
@@ -375,6 +417,7 @@ impl Gateway {
     pub fn part(&mut self) {
         self.is_parting = self.settings.forward || self.view.map.nodes.len() == 1;
         self.is_stopping = true;
+        self.core.linger_for(Micros(0));
         self.unblock_clients(None, Ending::Stopping);
     }
 
@@ -384,6 +427,7 @@ impl Gateway {
         self.pending.len() == self.free_tickets.len()
             && self.inquiries.is_empty()
             && !self.pubsub.is_busy()
+            && self.next_for_parcels().is_none()
             && self.ready.is_empty()
             && self.outputs.is_empty()
     }
@@ -459,7 +503,10 @@ impl Gateway {
     fn serve(&mut self, connection: ConnectionId, bytes: &[u8]) {
         let Some(mut state) = self.connections.take_out(connection) else { return };
         self.take_commands(&mut state, bytes);
-        let ahead = state.query.len() >= AHEAD_MAX && state.is_waiting();
+        // The end of a waiting client's input lies behind whatever else it has sent.
+        let ahead = state.query.len() >= AHEAD_MAX
+            && state.is_waiting()
+            && (state.query.len() >= QUERY_MAX / 2 || !state.awaits_element());
         if ahead != state.is_paused {
             state.is_paused = ahead;
             self.outputs.push_back(if ahead {
@@ -486,7 +533,7 @@ impl Gateway {
 
     /// Closes a connection once what it was answered is sent.
     pub(super) fn close_other(&mut self, connection: ConnectionId) {
-        self.unblock(connection, Ending::Closing);
+        self.abandon_wait(connection);
         if let Some(state) = self.connections.get_mut(connection) {
             state.is_closing = true;
             self.touched.push(connection);

@@ -27,7 +27,8 @@
 //! **Certainty.** What was given to the `Core` happens at most once. `MOVED` and the other errors that
 //! clients answer by sending a command again are said only of commands that did not and will not
 //! happen; at the deadline the answer is `-UNCERTAIN outcome unknown`, and no connection is closed
-//! instead.
+//! instead. Only a command that waits for an element waits on (`blocking`), and what was popped for a client that has left
+//! goes back (`handing`, `returns`).
 //!
 //! **The node.** What concerns all its cores (`CLIENT LIST`, `INFO`, `SLOWLOG`, `CONFIG SET`) is asked of each
 //! core's gateway, and answered when all have spoken (`inquiry`).
@@ -62,6 +63,7 @@ mod door;
 mod errand;
 mod gateway;
 mod graph;
+mod handing;
 mod hello;
 mod help;
 mod histogram;
@@ -82,6 +84,7 @@ mod pause;
 mod pubsub;
 mod reach;
 mod redirection;
+mod returns;
 mod scripting;
 mod server;
 mod session;

@@ -162,6 +162,7 @@ impl Door {
                     self.sent.entry(connection).or_default().extend(&bytes);
                     self.gateway.recycle(bytes);
                 }
+                Output::Deliver { .. } => unreachable!("this cluster has no collections"),
                 Output::Pause { connection } => self.paused.push(connection),
                 Output::Resume { connection } => self.paused.retain(|own| *own != connection),
                 Output::Close { connection } | Output::Cut { connection, .. } => {

@@ -101,6 +101,10 @@ impl Process {
             Output::Send { connection, bytes } => {
                 self.send_bytes(reach.out, wire_of(connection), &bytes);
             }
+            Output::Deliver { connection, bytes } => {
+                self.send_bytes(reach.out, wire_of(connection), &bytes);
+                self.core(core).door().gateway.written(connection);
+            }
             // A simulated socket takes all bytes at once, so none are left to wait for.
             Output::Close { connection } | Output::Cut { connection, .. } => {
                 self.close(core, reach, wire_of(connection));

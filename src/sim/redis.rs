@@ -9,6 +9,7 @@
 //! | pipelined commands on one slot run in order | `order` |
 //! | a cached value is invalidated | `cache` |
 //! | every command gets a reply | clients have no timeout, and the run waits for them |
+//! | a client that leaves loses no job, and one that only stops sending no reply | `leavers` |
 //!
 //! They use keys of their own, because RESP replies lack the log positions that the replay of a key needs.
 
@@ -17,6 +18,7 @@ mod caller;
 mod client;
 mod collections;
 mod connection;
+mod leavers;
 mod ledger;
 mod order;
 mod request;
@@ -24,5 +26,6 @@ mod scripts;
 
 pub(super) use client::RedisClient;
 pub(super) use collections::Collections;
+pub(super) use leavers::Leavers;
 pub(super) use ledger::Ledger;
 pub(super) use scripts::Scripts;

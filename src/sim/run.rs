@@ -14,6 +14,7 @@
 
 mod besieged;
 mod ending;
+mod leaving;
 mod redis;
 
 use std::collections::BTreeMap;
@@ -25,7 +26,7 @@ use sunstar_history::Outcome;
 use super::client::{Client, Records, owner};
 use super::faults::Tally;
 use super::plan::Plan;
-use super::redis::{Collections, Ledger, RedisClient, Scripts};
+use super::redis::{Collections, Leavers, Ledger, RedisClient, Scripts};
 use super::siege::{Besieger, Siege};
 use super::verdict::{Commands, Failure, Limits, Report};
 use super::workload::OPEN_WRITES_MAX;
@@ -74,6 +75,7 @@ struct Run<'a, 'b> {
     clients: BTreeMap<u64, Client>,
     redis_clients: BTreeMap<u64, RedisClient>,
     collections: Collections,
+    leavers: Leavers,
     scripts: Option<Scripts>,
     ledger: Ledger,
     /// Of the next client; zero is the run itself.
@@ -124,6 +126,7 @@ impl<'a, 'b> Run<'a, 'b> {
             clients: BTreeMap::new(),
             redis_clients: BTreeMap::new(),
             collections: Collections::default(),
+            leavers: Leavers::default(),
             scripts: None,
             ledger: Ledger::default(),
             next_client: RUN + 1,
@@ -152,6 +155,7 @@ impl<'a, 'b> Run<'a, 'b> {
         self.settle()?;
         self.probe_redis()?;
         self.audit_patient_clients()?;
+        self.let_redis_clients_leave()?;
         self.judge()
     }
 

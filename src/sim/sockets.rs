@@ -134,7 +134,12 @@ impl Process {
         let Some(socket) = self.sockets.get_mut(&wire) else { return };
         input.consume(taken);
         socket.input = input;
-        if socket.has_ended && socket.core == Some(core) {
+        if !socket.has_ended || socket.core != Some(core) {
+            return;
+        }
+        if socket.role == Role::Redis {
+            self.core(core).door().gateway.ended(token(wire), reach.now);
+        } else {
             self.close(core, reach, wire);
         }
     }

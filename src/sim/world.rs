@@ -184,6 +184,13 @@ impl World {
         }
     }
 
+    /// Says that nothing more is sent on a connection. What comes back is still told.
+    pub(super) fn close_sending(&mut self, connection: ConnectionId) {
+        if let Some(&wire) = self.wires.get(&connection) {
+            self.out.send(wire, Side::Caller, Packet::End);
+        }
+    }
+
     /// Ends a connection; nothing more is told of it.
     pub fn close(&mut self, connection: ConnectionId) {
         if let Some(wire) = self.wires.remove(&connection) {

@@ -13,6 +13,7 @@ mod history;
 mod importing;
 mod inspect;
 mod kill;
+mod leaving;
 mod lifecycle;
 mod machine;
 mod manual;

@@ -28,13 +28,24 @@ pub(crate) struct Door {
     nodes: BTreeMap<ConnectionId, NodeId>,
     /// What clients were sent and have not looked at.
     sent: BTreeMap<ConnectionId, Vec<u8>>,
+    /// Clients whose sockets take nothing, and those that the gateway has closed.
+    pub(crate) stuck: Vec<ConnectionId>,
+    pub(crate) closed: Vec<ConnectionId>,
 }
 
 impl Door {
     pub(crate) fn new(nodes: u64, forward: bool) -> Self {
+        Self::of_version(nodes, forward, ClusterVersion::NEWEST)
+    }
+
+    /// The same of a cluster that stays at a version.
+    pub(crate) fn of_version(nodes: u64, forward: bool, newest: ClusterVersion) -> Self {
         let mut cluster = Cluster::new(nodes, 3, 4 << 20, 7);
+        for node in cluster.ids().into_iter().filter(|_| newest != ClusterVersion::NEWEST) {
+            cluster.step(node, Input::HoldVersion { newest });
+        }
         cluster.run_until(ROUNDS, |cluster| {
-            let is_newest = |status: &GroupStatus| status.version == ClusterVersion::NEWEST.0;
+            let is_newest = |status: &GroupStatus| status.version == newest.0;
             (1..=3).all(|group| cluster.leader(GroupId(group)).is_some())
                 && cluster.groups().iter().all(|(_, status)| is_newest(status))
                 && cluster.is_settled()
@@ -58,7 +69,8 @@ impl Door {
         };
         let gateway = Gateway::new(settings.clone(), view(&cluster));
         cluster.gateway = Some((gateway.view().node, Vec::new()));
-        Self { cluster, gateway, settings, nodes: BTreeMap::new(), sent: BTreeMap::new() }
+        let (nodes, sent, stuck, closed) = Default::default();
+        Self { cluster, gateway, settings, nodes, sent, stuck, closed }
     }
 
     /// Client number `client` connects.
@@ -183,7 +195,13 @@ impl Door {
                 Output::Send { connection, bytes } => {
                     self.sent.entry(connection).or_default().extend(bytes);
                 }
+                Output::Deliver { connection, .. } if self.stuck.contains(&connection) => {}
+                Output::Deliver { connection, bytes } => {
+                    self.sent.entry(connection).or_default().extend(bytes);
+                    self.gateway.written(connection);
+                }
                 Output::Close { connection } | Output::Cut { connection, .. } => {
+                    self.closed.push(connection);
                     self.gateway.closed(connection);
                 }
                 Output::Pause { .. } | Output::Resume { .. } | Output::Hold { .. } => {}

@@ -1,6 +1,7 @@
 //! Redis' commands as its clients send them, each with what Redis answers.
 
 mod collections;
+mod leaving;
 
 use super::front_door::Door;
 

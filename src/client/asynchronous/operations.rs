@@ -105,7 +105,7 @@ macro_rules! operations {
             &self,
             mut request: super::collections::Request<'_, T>,
         ) -> Result<At<T>, super::collections::RequestError> {
-            request.start();
+            request.start(self.operation_timeout());
             loop {
                 let outcome = self.execute(request.command()).await;
                 let Some(answer) = request.advance(outcome)? else { continue };

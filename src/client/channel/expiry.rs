@@ -33,9 +33,12 @@ impl Channel {
                 at += 1;
                 continue;
             }
+            shared.map_stale = true;
+            if self.maybe_linger(at, shared) {
+                continue;
+            }
             let batch = self.in_flight.remove(at).expect("at is in range");
             let outcome = last_word(&batch, refusal, Doubt::TimedOut);
-            shared.map_stale = true;
             settle(batch, outcome, shared);
         }
         for queue in [&mut self.staged_writes, &mut self.staged_reads] {

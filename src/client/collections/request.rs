@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use sunstar_base::Micros;
 use sunstar_base::call::{call_of, push_argument};
 
 use super::super::answer::{Answer, At, ClientError};
@@ -17,7 +18,8 @@ use super::wait::Wait;
 pub struct Request<'a, T> {
     key: &'a [u8],
     pub(super) call: Vec<u8>,
-    pub(super) blocks: bool,
+    /// How long it may wait for an element, if at all.
+    pub(super) timeout: Option<Micros>,
     /// Present while a client runs a request that blocks.
     pub(super) wait: Option<Wait>,
     reads: bool,
@@ -44,7 +46,7 @@ pub(super) fn write<'a, T: Decode>(name: &str, key: &'a [u8]) -> Request<'a, T> 
     Request {
         key,
         call: call_of([name.as_bytes(), key]),
-        blocks: false,
+        timeout: None,
         wait: None,
         reads: false,
         decode: T::decode,
@@ -90,7 +92,9 @@ impl<T> Request<'_, T> {
 
     pub(super) fn waiting(self, timeout: Duration) -> Self {
         // A server takes zero for no limit, and refuses a deadline that overflows.
-        Self { blocks: true, ..self.number(timeout.as_secs_f64().clamp(0.001, 1e9)) }
+        let seconds = timeout.as_secs_f64().clamp(0.001, 1e9);
+        let timeout = Some(Micros(timeout.as_micros().try_into().unwrap_or(u64::MAX)));
+        Self { timeout, ..self.number(seconds) }
     }
 
     pub(super) fn decoded_by(self, decode: fn(Reply) -> Option<T>) -> Self {

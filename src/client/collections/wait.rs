@@ -1,10 +1,12 @@
 //! The steps by which a client waits for an element (`schema/collections.md`). Other requests take one step.
 
+use sunstar_base::Micros;
 use sunstar_base::call::call_of;
 
 use super::super::answer::{Answer, ClientError};
 use super::super::outcome::{Applied, Doubt};
 use super::super::seed::random;
+use super::super::shared::pause_of;
 use super::request::Request;
 
 /// A request that may wait.
@@ -14,6 +16,10 @@ pub(super) struct Wait {
     command: Vec<u8>,
     /// From then on an element may be popped at any time, so a failure leaves the outcome unknown.
     has_waited: bool,
+    /// What is left of its timeout, at most. Requests have no clock: pauses and timed-out steps are subtracted.
+    left: Micros,
+    /// How long a step takes that finds no majority.
+    step_timeout: Micros,
 }
 
 impl Wait {
@@ -24,10 +30,11 @@ impl Wait {
 
 impl<T> Request<'_, T> {
     /// Makes its command the first step.
-    pub(crate) fn start(&mut self) {
-        if self.blocks {
+    pub(crate) fn start(&mut self, step_timeout: Micros) {
+        if let Some(left) = self.timeout {
             let id = format!("{:016x}{:016x}", random(), random());
-            let wait = Wait { id, command: std::mem::take(&mut self.call), has_waited: false };
+            let command = std::mem::take(&mut self.call);
+            let wait = Wait { id, command, has_waited: false, left, step_timeout };
             self.call = self.wait.insert(wait).call("START");
         }
     }
@@ -41,6 +48,12 @@ impl<T> Request<'_, T> {
         match outcome {
             Ok(answer) if answer.value.starts_with(b"+WAITING") => {
                 (self.call, wait.has_waited) = (wait.call("RENEW"), true);
+                wait.left.0 = wait.left.0.saturating_sub(pause_of(&answer.value).0);
+                Ok(None)
+            }
+            // The step did nothing, and is taken again.
+            Err(ClientError::Rejected(why)) if why.is_outage() && wait.left > wait.step_timeout => {
+                wait.left.0 -= wait.step_timeout.0;
                 Ok(None)
             }
             Ok(answer) if answer.value.starts_with(b"-UNCERTAIN") => {

@@ -21,6 +21,8 @@ pub(crate) struct Held {
     due: BTreeSet<(Time, Key)>,
     /// Tickets whose outcomes are not to be held.
     hurried: BTreeSet<u64>,
+    /// How long past its deadline a call of `BLOCK` stays in doubt; by default for the whole seconds of its own timeout.
+    lingering: Option<Micros>,
 }
 
 #[derive(Debug)]
@@ -30,15 +32,33 @@ struct Call {
     notice: Vec<u8>,
 }
 
+/// The last word of a `+WAITING`: after how long the wait is to be renewed.
+pub(crate) fn pause_of(notice: &[u8]) -> Micros {
+    let pause =
+        str::from_utf8(notice).ok().and_then(|it| it.split_whitespace().last()?.parse().ok());
+    Micros::from_millis(pause.unwrap_or(0_u16).into())
+}
+
+impl Held {
+    fn key_of(&self, ticket: u64) -> Option<Key> {
+        self.calls.range((ticket, i64::MIN)..=(ticket, i64::MAX)).next().map(|(&key, _)| key)
+    }
+
+    fn remove(&mut self, key @ (_, token): Key) -> Call {
+        let call = self.calls.remove(&key).expect("it is indexed");
+        self.tickets.remove(&token);
+        self.due.remove(&(call.until, key));
+        call
+    }
+}
+
 impl Shared {
-    /// `notice` is the reply, whose last word is the pause in milliseconds.
+    /// `notice` is the reply.
     pub(crate) fn hold(&mut self, key @ (ticket, token): Key, evidence: Evidence, notice: &[u8]) {
         if self.held.hurried.contains(&ticket) || self.held.tickets.contains_key(&token) {
             return self.completions.applied(ticket, (Effect::Done, 0), evidence, notice);
         }
-        let pause =
-            str::from_utf8(notice).ok().and_then(|it| it.split_whitespace().last()?.parse().ok());
-        let until = self.now + Micros::from_millis(pause.unwrap_or(0_u16).into());
+        let until = self.now + pause_of(notice);
         self.held.calls.insert(key, Call { until, evidence, notice: notice.to_vec() });
         self.held.tickets.insert(token, ticket);
         self.held.due.insert((until, key));
@@ -68,17 +88,26 @@ impl Shared {
             return;
         }
         self.held.hurried.insert(ticket);
-        if let Some((&key, _)) =
-            self.held.calls.range((ticket, i64::MIN)..=(ticket, i64::MAX)).next()
-        {
+        if let Some(key) = self.held.key_of(ticket) {
             self.release(key, None);
         }
     }
 
-    fn release(&mut self, key @ (ticket, token): Key, served: Option<&[u8]>) {
-        let Call { until, evidence, notice } = self.held.calls.remove(&key).expect("it is indexed");
-        self.held.tickets.remove(&token);
-        self.held.due.remove(&(until, key));
+    /// Drops a held call without an outcome; returns whether it was held.
+    pub(crate) fn withdraw(&mut self, ticket: u64) -> bool {
+        self.held.key_of(ticket).map(|key| self.held.remove(key)).is_some()
+    }
+
+    pub(crate) const fn lingering(&self) -> Option<Micros> {
+        self.held.lingering
+    }
+
+    pub(crate) const fn linger_for(&mut self, span: Micros) {
+        self.held.lingering = Some(span);
+    }
+
+    fn release(&mut self, key @ (ticket, _): Key, served: Option<&[u8]>) {
+        let Call { evidence, notice, .. } = self.held.remove(key);
         let (number, reply) = served.map_or((0, &notice[..]), |reply| (Applied::SERVED, reply));
         self.completions.applied(ticket, (Effect::Done, number), evidence, reply);
     }

@@ -141,14 +141,18 @@ impl Core {
         }
     }
 
-    /// Closes clients that neither greeted nor left in time.
+    /// Closes clients that neither greeted nor left in time, and those that send no more and were not answered in time.
     pub(super) fn expire_clients(&mut self) {
         while let Some(token) = self.deadlines.pop_due(self.now) {
-            if matches!(
-                self.sockets.get(token).map(|it| it.role),
-                Some(Role::Arriving(_) | Role::ClientGreeting | Role::Parted)
-            ) {
-                self.end_handshake(token, &Ending::Silent.into());
+            match self.sockets.get(token).map(|it| (it.role, it.exhausted.is_some())) {
+                Some((Role::Arriving(_) | Role::ClientGreeting | Role::Parted, _)) => {
+                    self.end_handshake(token, &Ending::Silent.into());
+                }
+                Some((Role::Client, true)) => self.write(token, |socket| {
+                    socket.unanswered = 0;
+                    Ok(())
+                }),
+                _ => {}
             }
         }
     }

@@ -3,6 +3,7 @@
 use super::core::Core;
 use super::encryption::HANDSHAKES_PER_TURN;
 use super::role::{CloseReason, Role};
+use super::socket::Socket;
 use super::sockets::Token;
 use crate::base::ConnectionId;
 use crate::base::limits::{CLIENT_FRAME_BODY_MAX, HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
@@ -27,9 +28,9 @@ impl Core {
         self.now = self.node.clock.now();
         if !bytes.is_empty() {
             self.received(token, bytes, false);
-            // Now, or many sockets could hold a whole read each.
-            self.take_input(token);
         }
+        // Now, or many sockets could hold a whole read each, and a client that has left could still be served.
+        self.take_input(token);
         self.read_buffer = buffer;
     }
 
@@ -37,7 +38,12 @@ impl Core {
     pub(super) fn received(&mut self, token: Token, bytes: &[u8], continues: bool) {
         let Some(socket) = self.sockets.get(token) else { return };
         match socket.role {
-            _ if socket.tunnel.is_some() => self.decrypt(token, bytes, continues),
+            _ if socket.tunnel.is_some() => {
+                self.decrypt(token, bytes, continues);
+                if self.sockets.get(token).is_some_and(Socket::has_ended) {
+                    self.take_input(token);
+                }
+            }
             Role::Arriving(port) => self.arrived(token, port, bytes),
             _ => self.received_plain(token, bytes, continues),
         }
@@ -52,14 +58,36 @@ impl Core {
         }
     }
 
-    /// Consumes what a socket has kept, or closes it at its end.
+    /// Consumes what a socket has kept, and then its end.
     pub(super) fn take_input(&mut self, token: Token) {
-        let Some(socket) = self.sockets.get_mut(token).filter(|socket| socket.is_unread()) else {
-            return;
-        };
-        match socket.take_input() {
-            Ok(input) => self.consume(token, &input),
-            Err(reason) => self.close(token, &reason),
+        while let Some(socket) = self.sockets.get_mut(token).filter(|socket| socket.is_unread()) {
+            match socket.take_input() {
+                Ok(input) => self.consume(token, &input),
+                Err(reason) => self.end_input(token, reason),
+            }
+        }
+    }
+
+    /// Nothing more arrives. A client may have closed only its sending half, so it is closed when it has its answers.
+    fn end_input(&mut self, token: Token, reason: CloseReason) {
+        self.serve_held();
+        let Some(socket) = self.sockets.get_mut(token) else { return };
+        let connection = ConnectionId(token.0);
+        match (socket.role, &mut self.front) {
+            (Role::Resp, Some(front)) if reason.is_end_of_input() => {
+                socket.exhausted = Some(reason);
+                front.door.gateway.ended(connection, self.now);
+            }
+            (Role::Client, _)
+                if reason.is_end_of_input() && socket.unanswered + socket.unsent() > 0 =>
+            {
+                socket.exhausted = Some(reason);
+                // Some requests are never answered, such as those that a deposed leader has logged.
+                self.deadlines.begin(self.now, token);
+                // Nothing is to be popped for it from now on.
+                self.step(Input::ClientClosed { connection });
+            }
+            _ => self.close(token, &reason),
         }
     }
 
@@ -100,6 +128,7 @@ impl Core {
                 Scan::Incomplete { needed } => socket.keep(std::mem::take(&mut rest), needed),
                 Scan::Frame(frame) => {
                     rest = &rest[frame.bytes.len()..];
+                    socket.unanswered += usize::from(role == Role::Client);
                     self.take_frame(token, role, &frame, rest)?;
                 }
             }

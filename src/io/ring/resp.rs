@@ -70,6 +70,7 @@ impl Core {
     fn obey_gateway(&mut self, output: Output) {
         match output {
             Output::Send { connection, bytes } => self.reply(connection, bytes),
+            Output::Deliver { connection, bytes } => self.deliver(Token(connection.0), bytes),
             Output::Pause { connection } | Output::Resume { connection } => {
                 if let Some(socket) = self.sockets.get_mut(Token(connection.0)) {
                     socket.is_paused = matches!(output, Output::Pause { .. });

@@ -100,7 +100,20 @@ pub(super) enum CloseReason {
     Reactor(String),
 }
 
+/// Whether the other side has closed its socket, with bytes unread or before they came.
+pub(super) fn is_hang_up(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset)
+}
+
 impl CloseReason {
+    /// Whether the other side has chosen to send no more. What it has sent counts.
+    pub(super) fn is_end_of_input(&self) -> bool {
+        match self {
+            Self::Io(error) => is_hang_up(error),
+            other => matches!(other, Self::Ended | Self::Truncated(_)),
+        }
+    }
+
     /// The same, seen after the first `kept` bytes of a frame.
     pub(super) fn after(self, kept: usize) -> Self {
         match self {
@@ -120,6 +133,7 @@ impl CloseReason {
             | Self::Protocol(Ending::Idle | Ending::Removed | Ending::Superseded) => true,
             // Clients of Redis say that they leave, and are answered first.
             Self::Reactor(_) => role == Role::Resp,
+            Self::Io(error) if role.is_client() && is_hang_up(error) => true,
             Self::Io(_) | Self::Protocol(Ending::Silent | Ending::Lost) => role.is_call(),
             _ => false,
         }

@@ -3,11 +3,12 @@
 use std::io;
 
 use super::core::Core;
-use super::role::{CloseReason, Role};
+use super::role::{CloseReason, Role, is_hang_up};
 use super::socket::Socket;
 use super::sockets::Token;
 use crate::base::ConnectionId;
 use crate::reactor::Input;
+use crate::wire::frame::trusted_frames;
 
 /// A native client that has not taken so many bytes of replies is closed.
 const UNSENT_MAX: usize = 16 << 20;
@@ -26,9 +27,19 @@ impl Core {
         self.gather.answered(self.now, &mut socket.habit);
         if socket.role == Role::Client {
             self.meters.requests.answered(self.now, connection, &bytes);
+            socket.unanswered = socket.unanswered.saturating_sub(trusted_frames(&bytes).count());
             bytes = self.gate.clients[&token].conceal_sessions(bytes);
         }
         self.send(token, bytes);
+    }
+
+    /// Sends a Redis client answers, and tells the gateway when they are written.
+    pub(super) fn deliver(&mut self, token: Token, bytes: Vec<u8>) {
+        let Some(socket) = self.sockets.get_mut(token) else { return };
+        self.parting.heard(socket.role, self.now);
+        self.gather.answered(self.now, &mut socket.habit);
+        self.write(token, |socket| socket.deliver(bytes));
+        self.relieve_buffers();
     }
 
     /// The ring has sent some or all of `bytes`.
@@ -51,23 +62,40 @@ impl Core {
     ) {
         let Some(socket) = self.sockets.get_mut(token) else { return };
         let before = socket.backlog();
-        if let Err(error) = change(socket) {
-            return self.close(token, &error.into());
+        match change(socket) {
+            Ok(()) => {}
+            // A client that does not wait for its replies still has its commands executed.
+            Err(error)
+                if is_hang_up(&error) && matches!(socket.role, Role::Resp | Role::Client) =>
+            {
+                socket.discard_output();
+            }
+            Err(error) => return self.close(token, &error.into()),
         }
         let backlog = socket.backlog();
         match (socket.role, &mut self.front) {
-            (Role::Resp, Some(front)) if backlog != before => {
-                front.door.gateway.unsent(ConnectionId(token.0), backlog, self.now);
+            (Role::Resp, Some(front)) => {
+                let (gateway, connection) = (&mut front.door.gateway, ConnectionId(token.0));
+                (0..socket.take_receipts()).for_each(|_| gateway.written(connection));
+                if backlog != before {
+                    gateway.unsent(connection, backlog, self.now);
+                }
             }
             (Role::Client, _) if backlog > UNSENT_MAX => {
                 return self.close(token, &CloseReason::TooSlow(backlog));
             }
             _ => {}
         }
-        if socket.unsent() == 0
-            && let Some(reason) = socket.closing.take()
-        {
+        if socket.unsent() > 0 {
+            return;
+        }
+        if let Some(reason) = socket.closing.take() {
             self.take_leave_of(token, reason);
+        } else if socket.role == Role::Client
+            && socket.unanswered == 0
+            && let Some(reason) = socket.exhausted.take()
+        {
+            self.close(token, &reason);
         }
     }
 
@@ -91,6 +119,9 @@ impl Core {
     /// unread, the system would reset it, and the last answer, which says why, might not be seen.
     fn take_leave_of(&mut self, token: Token, reason: String) {
         match self.sockets.get_mut(token) {
+            Some(socket) if socket.role == Role::Resp && socket.exhausted.is_some() => {
+                self.close(token, &CloseReason::Ended);
+            }
             Some(socket) if socket.role == Role::Resp => {
                 tracing::debug!(core = %self.id, address = %socket.address, reason, "parting");
                 (socket.role, socket.is_paused) = (Role::Parted, false);
@@ -107,7 +138,10 @@ impl Core {
     pub(super) fn close(&mut self, token: Token, reason: &CloseReason) {
         let Some(socket) = self.sockets.remove(token) else { return };
         let (core, address, role) = (self.id, socket.address, socket.role);
-        socket.close(token.0, &mut self.ring);
+        let receipts = socket.close(token.0, &mut self.ring);
+        if let Some(front) = &mut self.front {
+            (0..receipts).for_each(|_| front.door.gateway.written(ConnectionId(token.0)));
+        }
         self.gate.handshakes.end(token);
         self.gate.clients.remove(&token);
         self.meters.closed(token, role, reason);

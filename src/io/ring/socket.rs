@@ -57,6 +57,10 @@ pub(super) struct Socket {
     needed: usize,
     /// Why nothing follows `input`.
     ended: Option<CloseReason>,
+    /// The same, once the consumer was told and goes on answering. The socket is not read any more.
+    pub(super) exhausted: Option<CloseReason>,
+    /// Frames of a native client that have no reply yet.
+    pub(super) unanswered: usize,
     reading: Reading,
     /// Its consumer takes no input for now.
     pub(super) is_paused: bool,
@@ -68,6 +72,11 @@ pub(super) struct Socket {
     /// Bytes in `output` or in the ring.
     unsent: usize,
     writing: Writing,
+    /// Bytes that the system has taken, and the counts at which somebody is to hear of it, ascending.
+    taken: u64,
+    receipts: VecDeque<u64>,
+    /// The other side takes no more, and output is discarded. What it has sent is still read.
+    is_deaf: bool,
     /// To be closed once all is sent, and why.
     pub(super) closing: Option<String>,
 
@@ -103,6 +112,7 @@ impl Socket {
     ) -> io::Result<Self> {
         stream.set_nonblocking(true)?;
         stream.set_nodelay(true)?;
+        let ended = tunnel.as_ref().is_some_and(|it| it.is_ended()).then_some(CloseReason::Ended);
         Ok(Self {
             stream,
             address,
@@ -111,13 +121,18 @@ impl Socket {
             tunnel,
             input: rest,
             needed: 1,
-            ended: None,
+            ended,
+            exhausted: None,
+            unanswered: 0,
             reading: Reading::Unwatched,
             is_paused: false,
             output: VecDeque::new(),
             sent: 0,
             unsent: 0,
             writing: if role.is_call() { Writing::Blocked } else { Writing::Open },
+            taken: 0,
+            receipts: VecDeque::new(),
+            is_deaf: false,
             closing: None,
             aside: 0,
             held,
@@ -138,7 +153,7 @@ impl Socket {
             }
             _ => {}
         }
-        match (self.reading, self.takes_input() && self.ended.is_none()) {
+        match (self.reading, self.takes_input() && !self.has_ended()) {
             (Reading::Unwatched, true) => {
                 // Bytes that this ring has received could not follow the socket to another core.
                 let streams = ring.features().multishot && !self.role.may_move();
@@ -154,8 +169,8 @@ impl Socket {
         }
     }
 
-    /// Closes it, after sending what it takes at once.
-    pub(super) fn close(mut self, tag: u64, ring: &mut Ring) {
+    /// Closes it, after sending what it takes at once. Returns its last [receipts](Self::take_receipts).
+    pub(super) fn close(mut self, tag: u64, ring: &mut Ring) -> usize {
         if self.writing == Writing::Watched {
             ring.cancel(tag, Interest::Writable);
         }
@@ -163,7 +178,13 @@ impl Socket {
             ring.cancel(tag, interest);
         }
         self.send_last_bytes();
+        if self.writing == Writing::InRing {
+            // Nobody will learn what became of it, so it may have been taken.
+            self.taken += (self.unsent - self.output.iter().map(Vec::len).sum::<usize>()) as u64;
+        }
+        let receipts = self.take_receipts();
         ring.close(self.stream.into());
+        receipts
     }
 
     /// Whether the ring has nothing to do with its output. Only a TLS handshake can have left some before the greeting.
@@ -193,6 +214,11 @@ impl Socket {
         !self.input.is_empty()
     }
 
+    /// Whether nothing more will arrive.
+    pub(super) const fn has_ended(&self) -> bool {
+        self.ended.is_some() || self.exhausted.is_some()
+    }
+
     /// Whether there is something to take: bytes, or the connection's end.
     pub(super) fn is_unread(&self) -> bool {
         (self.input.len() >= self.needed || self.ended.is_some()) && self.takes_input()
@@ -201,7 +227,7 @@ impl Socket {
     /// After `Completion::Readable`: reads what has arrived, unless input is not wanted.
     pub(super) fn read<'a>(&mut self, buffer: &'a mut [u8]) -> &'a [u8] {
         self.reading = Reading::Unwatched;
-        if self.takes_input() {
+        if self.takes_input() && !self.has_ended() {
             calls::count();
             match self.stream.read(buffer) {
                 Ok(0) => self.end(CloseReason::Ended),
@@ -226,7 +252,7 @@ impl Socket {
     pub(super) fn decrypt(&mut self, records: &[u8], plain: &mut AlignedBuf) -> io::Result<()> {
         let tunnel = self.tunnel.as_mut().expect("checked by the caller");
         tunnel.decrypt(records, |bytes| plain.extend_from_slice(bytes))?;
-        if tunnel.is_ended() {
+        if tunnel.is_ended() && self.exhausted.is_none() {
             self.ended = Some(CloseReason::Ended);
         }
         let before = self.unsent;
@@ -236,7 +262,8 @@ impl Socket {
 
     /// The watch for input is over, and nothing more will arrive.
     pub(super) fn end(&mut self, reason: CloseReason) {
-        (self.reading, self.ended) = (Reading::Unwatched, Some(reason));
+        (self.reading, self.ended) =
+            (Reading::Unwatched, self.exhausted.is_none().then_some(reason));
     }
 
     pub(super) fn append_input(&mut self, bytes: &[u8]) {
@@ -272,6 +299,9 @@ impl Socket {
     }
 
     pub(super) fn send(&mut self, mut bytes: Vec<u8>) -> io::Result<()> {
+        if self.is_deaf {
+            return Ok(());
+        }
         if let Some(tunnel) = &mut self.tunnel {
             tunnel.encrypt(&bytes)?;
             bytes.clear();
@@ -289,14 +319,36 @@ impl Socket {
         if self.unsent > SMALL_BYTES { self.flush() } else { Ok(()) }
     }
 
+    /// The same, and counts a receipt when the system has taken the last byte.
+    pub(super) fn deliver(&mut self, bytes: Vec<u8>) -> io::Result<()> {
+        self.send(bytes)?;
+        self.receipts.extend((!self.is_deaf).then_some(self.taken + self.unsent as u64));
+        Ok(())
+    }
+
+    /// How many deliveries the system has taken since the last call.
+    pub(super) fn take_receipts(&mut self) -> usize {
+        std::iter::from_fn(|| self.receipts.pop_front_if(|end| *end <= self.taken)).count()
+    }
+
+    /// After a write that failed because the other side is gone.
+    pub(super) fn discard_output(&mut self) {
+        (self.output, self.sent, self.unsent) = (VecDeque::new(), 0, 0);
+        (self.writing, self.is_deaf) = (Writing::Open, true);
+        self.count();
+    }
+
     /// After `Completion::Sent`. Returns the buffer if all of it was taken.
     pub(super) fn sent(
         &mut self,
         mut bytes: Vec<u8>,
         result: io::Result<usize>,
     ) -> io::Result<Option<Vec<u8>>> {
+        // Whatever it has done, the ring is done with these bytes.
+        self.writing = Writing::Blocked;
         let taken = result.or_else(|error| if passes(&error) { Ok(0) } else { Err(error) })?;
         self.unsent -= taken;
+        self.taken += taken as u64;
         let is_whole = taken == bytes.len();
         if !is_whole {
             self.sent = taken;
@@ -394,6 +446,7 @@ impl Socket {
 
     fn forget_sent(&mut self, mut taken: usize) {
         self.unsent -= taken;
+        self.taken += taken as u64;
         while let Some(first) = self.output.front() {
             let left = first.len() - self.sent;
             if taken < left {

@@ -75,6 +75,7 @@ impl Core {
                 if let Some(socket) = self.sockets.get_mut(Token(tag)) {
                     socket.end(error.into());
                 }
+                self.take_input(Token(tag));
             }
             Completion::NotWoken(core) => {
                 self.node.bell(CoreId(core.try_into().expect("it was a core"))).ring();

@@ -11,17 +11,18 @@
 //!
 //! An element popped for a dead client is lost. So a waiter is served only while it holds a *lease*, which ends after
 //! a few seconds, with the leader's term, when the slot moves, and when the leader loses the connection. Without one it
-//! keeps its place, and tries again when it is renewed.
+//! keeps its place, and tries again when it is renewed. What is popped for a client that its node has seen leave goes
+//! back (`returns`).
 
 use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::scope::Scope;
 use sunstar_base::{Mistake, SLOT_COUNT, Slot, makes};
 use sunstar_rdb::StreamId;
 
-use super::commands;
 use super::failure::{Failure, SYNTAX, fixed};
 use super::keyspace::Keyspace;
 use super::reply::Reply;
+use super::{commands, returns};
 use crate::collection::{Collection, Kind};
 use crate::content_hash;
 use crate::table::Name;
@@ -30,7 +31,7 @@ use crate::waiters::{LINE, Notice, WAITER, Waiter, token_of};
 /// How often a waiter is to be renewed, how long its lease lasts, and how long its record stays. In milliseconds.
 const RENEWAL_MS: u64 = 1_000;
 const LEASE_MS: u64 = 3_000;
-const KEPT_MS: u64 = 60_000;
+pub(super) const KEPT_MS: u64 = 60_000;
 
 const ID_MAX: usize = 128;
 const COMMAND_MAX: usize = 64 << 10;
@@ -74,13 +75,17 @@ impl Wait {
     }
 }
 
-/// `BLOCK START|RENEW|CANCEL id command…`.
+/// `BLOCK START|RENEW|CANCEL|RETURN|PUSH id command…`.
 pub(super) fn block(
     space: &mut Keyspace<'_>,
     args: &[&[u8]],
     reply: &mut Reply,
 ) -> Result<(), Failure> {
     let (step, id, command) = (args[1], args[2], &args[3..]);
+    let may_return = space.tables().moment().rules.returns_elements();
+    if step == b"PUSH" && may_return {
+        return returns::push(space, command, reply);
+    }
     if id.len() > ID_MAX || !commands::blocks(command) {
         return Err(SYNTAX);
     }
@@ -91,13 +96,16 @@ pub(super) fn block(
         return Err(fixed("ERR another command waits under this ID"));
     }
     match (step, waiter) {
+        (b"RETURN", _) if !may_return => return Err(SYNTAX),
         (b"START", None) => return start(space, &name, command, reply),
-        (b"RENEW" | b"CANCEL", None) => {
+        (b"RENEW" | b"CANCEL" | b"RETURN", None) => {
             return Err(fixed("UNCERTAIN the wait was interrupted, and its outcome is forgotten"));
         }
         (b"RENEW", Some(waiter)) if waiter.reply.is_empty() => renew(space, &name, waiter, reply),
-        (b"RENEW" | b"CANCEL", Some(waiter)) => {
-            reply.encoded(if waiter.reply.is_empty() { b"+CANCELLED\r\n" } else { &waiter.reply });
+        (b"RENEW" | b"CANCEL" | b"RETURN", Some(waiter)) => {
+            let is_void = waiter.reply.is_empty()
+                || step == b"RETURN" && returns::put_back(space, command, &waiter);
+            reply.encoded(if is_void { b"+CANCELLED\r\n" } else { &waiter.reply });
             forget(space, &name, &waiter);
         }
         _ => return Err(SYNTAX),
@@ -171,20 +179,25 @@ fn wait(space: &mut Keyspace<'_>, name: &[u8], mut waiter: Waiter, reply: &mut R
 
 /// Serves those who wait for the keys that a command has created, longest first. Serving may create more keys.
 pub(super) fn serve(space: &mut Keyspace<'_>) {
+    let mut serial = 0;
     while let Some((kind, database, key)) = space.created.pop_front() {
-        space.within(Slot::of_key(&key), Scope::of(database), |space| serve_key(space, kind, &key));
+        space.within(Slot::of_key(&key), Scope::of(database), |space| {
+            serve_key(space, kind, &key, &mut serial);
+        });
     }
 }
 
-fn serve_key(space: &mut Keyspace<'_>, kind: Kind, key: &[u8]) {
+fn serve_key(space: &mut Keyspace<'_>, kind: Kind, key: &[u8], serial: &mut u32) {
     let (line, mut rank) = (line_of(kind, space.scope.database, key), 0);
     let bytes_max = space.tables().bytes() + COPIES_MAX;
     while (kind != Kind::Stream || space.tables().bytes() < bytes_max)
         && space.collection(key, kind).is_ok_and(|elements| !elements.is_empty())
         && let Some((slot, name, waiter)) = waiter_at(space, line, rank)
     {
+        *serial += 1;
+        let source = returns::source_of(space, (key, line), *serial);
         space.within(slot, Scope::default(), |space| {
-            if waiter.is_none_or(|waiter| maybe_serve(space, &name, waiter)) {
+            if waiter.is_none_or(|waiter| maybe_serve(space, &name, Waiter { source, ..waiter })) {
                 leave(space, &name, &[line]);
             } else {
                 rank += 1;
@@ -273,12 +286,12 @@ fn line_in<'a>(space: &'a Keyspace<'_>, line: u64) -> Option<Collection<'a>> {
 }
 
 /// A hash, with the key's slot in its low bits. Keys with equal hashes share a line, which only costs futile attempts.
-fn line_of(kind: Kind, database: u8, key: &[u8]) -> u64 {
+pub(super) fn line_of(kind: Kind, database: u8, key: &[u8]) -> u64 {
     let hash = content_hash::of_bytes(kind as u64, key).wrapping_add(database.into());
     hash.wrapping_mul(SLOT_COUNT.into()) | u64::from(Slot::of_key(key).number())
 }
 
-fn place_of(line: u64) -> (Slot, [u8; 9]) {
+pub(super) fn place_of(line: u64) -> (Slot, [u8; 9]) {
     let mut name = [LINE; 9];
     name[1..].copy_from_slice(&line.to_le_bytes());
     let slot = Slot::new(u16::from_le_bytes([name[1], name[2]]) % SLOT_COUNT);

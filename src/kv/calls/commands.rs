@@ -281,7 +281,7 @@ pub fn only_shrinks(call: &[u8]) -> bool {
         [b"DEL" | b"UNLINK" | b"GETDEL" | b"FLUSHSLOT", ..]
         | [b"RUN", b"allow-oom", ..]
         | [b"REGISTRY", b"FORGET", ..]
-        | [b"BLOCK", b"RENEW" | b"CANCEL", ..] => true,
+        | [b"BLOCK", b"RENEW" | b"CANCEL" | b"RETURN" | b"PUSH", ..] => true,
         [name, ..] => Row::of(name).is_some_and(|row| {
             row.takes_elements && !is_readonly(row.flags) && !row.flags.contains("denyoom")
         }),

@@ -48,6 +48,7 @@ mod once;
 mod pops;
 mod ranges;
 mod reply;
+mod returns;
 mod scripts;
 mod sets;
 mod slots;

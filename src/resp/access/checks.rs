@@ -8,7 +8,7 @@ use sunstar_base::{ConnectionId, Freshness, Micros, Time};
 use sunstar_client::Credentials;
 
 use super::rights::{check, check_again};
-use crate::blocking::Ending;
+use crate::blocking::{Ending, NO_MAJORITY, OUTAGE_MAX};
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::notes::told;
@@ -92,7 +92,7 @@ impl Gateway {
     fn review_wait(&mut self, id: ConnectionId) {
         if let Some(Connection { login: Some(login), blocked: Some(blocked), .. }) =
             self.connections.get(id)
-            && check_again(login.user(), [&blocked.command]).is_err()
+            && check_again(login.user(), [&blocked.wait.command]).is_err()
         {
             self.unblock(id, Ending::Denied);
         }
@@ -149,7 +149,11 @@ impl Gateway {
         if self.access.freshness == Freshness::Current {
             return Ok(());
         }
-        if self.now.since(*state.blocked_since.get_or_insert(self.now)) < self.settings.patience {
+        // Workers exit on `CLUSTERDOWN`.
+        let blocks = called.has("blocking") && state.transaction.is_none();
+        let (patience, error) =
+            if blocks { (OUTAGE_MAX, NO_MAJORITY) } else { (self.settings.patience, CUT_OFF) };
+        if self.now.since(*state.blocked_since.get_or_insert(self.now)) < patience {
             return Err(self.try_later(state));
         }
         // Only `EXEC` refuses a transaction. Without its `MULTI`, the pipelined rest could run command by command.
@@ -159,7 +163,7 @@ impl Gateway {
             _ if state.transaction.is_some() => return Ok(()),
             _ => {}
         }
-        Err(self.reject(state, called.command, CUT_OFF))
+        Err(self.reject(state, called.command, error))
     }
 
     /// `AUTH`, also as part of `HELLO`. A failure leaves the connection's user as it was.

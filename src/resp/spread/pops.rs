@@ -3,30 +3,26 @@
 //! A client that waited in several groups could be served by each. So the gateway asks which keys exist, pops from the
 //! first, and otherwise looks again a little later. Each element is still popped once, but there is no line.
 
-use std::collections::BTreeSet;
-
+use sunstar_base::call::call_of;
+use sunstar_base::scope::Scope;
 use sunstar_base::{Micros, Slot};
 use sunstar_wire::resp::Writer;
 
 use crate::answers::write_encoded;
+use crate::blocking::{NO_MAJORITY, NOTHING, OUTAGE_MAX};
 use crate::connection::{Connection, Way};
 use crate::errand::{EncodedErrand, Step, Steps};
 use crate::gateway::Gateway;
 use crate::keys::CROSS_SLOT;
 use crate::table::{Args, Command, Verdict};
 
-const NOTHING: &[u8] = b"*-1\r\n";
-
 /// One look at all keys.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Poll {
-    name: String,
-    keys: Vec<Vec<u8>>,
-    /// Keys of which it is not known yet whether they exist.
-    unknown: usize,
-    /// The positions of those that do, and have not been tried.
-    present: BTreeSet<u32>,
-    outcome: Option<Result<Vec<u8>, String>>,
+    /// The position of the first key that exists.
+    present: Option<u32>,
+    /// Why a key could not be looked at.
+    error: Option<String>,
 }
 
 impl Gateway {
@@ -48,58 +44,87 @@ impl Gateway {
         };
         let prelude = state.prelude.get_or_insert_default();
         let waited = self.now.since(*prelude.began.get_or_insert(self.now));
-        if prelude.outcome.take().is_some() {
-            state.heard = self.now;
-            if timeout == Micros(0) || waited < timeout {
-                return self.try_later(state);
-            }
-            state.reply(|writer| write_encoded(NOTHING, writer));
-            return Verdict::Done;
+        let outcome = prelude.outcome.take();
+        prelude.has_waited |=
+            outcome.as_ref().is_some_and(|it| !it.as_ref().is_ok_and(|it| !it.is_empty()));
+        if state.has_ended && prelude.has_waited {
+            state.is_closing = true;
+            return Verdict::Wait;
         }
-        let (name, unknown) = (command.name.to_ascii_uppercase(), args.len() - 2);
-        let keys = args.from(1).take(unknown);
-        let own = keys.clone().map(Vec::from).collect();
-        let poll = Poll { name, keys: own, unknown, present: BTreeSet::new(), outcome: None };
-        self.send_out(state, (command, Way::Node), poll, |steps| {
-            for (key, part) in keys.zip(0..) {
+        let is_within =
+            |grace: Micros| timeout == Micros(0) || waited.0 < timeout.0.saturating_add(grace.0);
+        state.heard = self.now;
+        match outcome.as_ref().map(Result::as_deref) {
+            None => self.look_at_keys(state, command, args),
+            Some(Ok([])) if is_within(Micros(0)) => self.try_later(state),
+            Some(Ok([])) => {
+                state.reply(|writer| write_encoded(NOTHING, writer));
+                Verdict::Done
+            }
+            Some(Ok(position)) => {
+                let position =
+                    u32::from_le_bytes(position.try_into().expect("as `leave_with` wrote it"));
+                self.pop_from(state, command, args.at(1 + position as usize))
+            }
+            Some(Err(error)) if !is_outage(error) => self.refuse(state, error),
+            Some(Err(_)) if is_within(OUTAGE_MAX) => self.try_later(state),
+            Some(Err(_)) => self.refuse(state, NO_MAJORITY),
+        }
+    }
+
+    fn look_at_keys(
+        &mut self,
+        state: &mut Connection,
+        command: &'static Command,
+        args: Args<'_>,
+    ) -> Verdict {
+        self.send_out(state, (command, Way::Node), Poll::default(), |steps| {
+            for (key, part) in args.from(1).take(args.len() - 2).zip(0..) {
                 steps.read(Step { slot: Slot::of_key(key), part }, [b"EXISTS", key]);
             }
         });
         Verdict::Wait
     }
+
+    /// Pops by the shortest of waits, so that the element goes back if the client leaves.
+    fn pop_from(
+        &mut self,
+        state: &mut Connection,
+        command: &'static Command,
+        key: &[u8],
+    ) -> Verdict {
+        let call = call_of([command.name.to_ascii_uppercase().as_bytes(), key, b"0.001"]);
+        match self.block(state, command, Slot::of_key(key), Scope::of(state.database).around(&call))
+        {
+            Verdict::Begun => Verdict::Wait,
+            verdict => verdict,
+        }
+    }
 }
 
 impl EncodedErrand for Poll {
-    fn take(&mut self, step: Step, outcome: Result<Vec<u8>, String>, steps: &mut Steps<'_>) {
-        self.unknown = self.unknown.saturating_sub(1);
-        match outcome.as_deref() {
-            Ok(b":1\r\n") => _ = self.present.insert(step.part),
-            Ok(b":0\r\n" | NOTHING) => {}
-            _ => self.outcome = Some(outcome),
-        }
-        if self.unknown == 0
-            && self.outcome.is_none()
-            && !steps.is_abandoned
-            && let Some(part) = self.present.pop_first()
-        {
-            // Outside `BLOCK` the command does not wait.
-            let key = &self.keys[part as usize];
-            steps.write(Step { slot: Slot::of_key(key), part }, [self.name.as_bytes(), key, b"0"]);
+    fn take(&mut self, step: Step, outcome: Result<Vec<u8>, String>, _: &mut Steps<'_>) {
+        match outcome {
+            Ok(reply) if reply == b":0\r\n" => {}
+            Ok(_) => self.present = Some(self.present.map_or(step.part, |it| it.min(step.part))),
+            Err(error) => self.error = Some(error),
         }
     }
 
+    /// Leaves the position of a key to pop from, or no bytes if there is none.
     fn leave_with(&mut self, _: &mut Gateway, state: &mut Connection) {
-        let prelude = state.prelude.get_or_insert_default();
-        (prelude.is_answered, prelude.outcome) = (self.outcome.is_some(), Some(Ok(Vec::new())));
+        state.prelude.get_or_insert_default().outcome =
+            Some(match (self.present, self.error.take()) {
+                (None, Some(error)) => Err(error),
+                (present, _) => Ok(present.into_iter().flat_map(u32::to_le_bytes).collect()),
+            });
     }
 
-    fn answer(&self, writer: &mut Writer<'_>) {
-        match &self.outcome {
-            Some(Ok(reply)) => write_encoded(reply, writer),
-            Some(Err(error)) => writer.error(error),
-            None => {}
-        }
-    }
+    fn answer(&self, _: &mut Writer<'_>) {}
+}
+
+fn is_outage(error: &str) -> bool {
+    error.starts_with("CLUSTERDOWN") || error.starts_with("TRYAGAIN")
 }
 
 fn timeout_of(seconds: &str) -> Result<Micros, &'static str> {

@@ -13,7 +13,7 @@ use crate::node::Standing;
 use crate::packet::Port;
 use crate::world::{Happened, World};
 
-/// One of so many attempts loses its connection, unless the reply comes first.
+/// One of so many attempts loses its connection or closes its sending half, unless the reply comes first.
 const MISHAP_IN: u32 = 8;
 
 #[derive(Debug)]
@@ -22,6 +22,8 @@ pub(super) struct Caller {
     random: Rng,
     /// The connection of the attempt under way, or of the last one.
     link: Option<(NodeId, Connection)>,
+    /// Whether its sending half is closed.
+    has_ended: bool,
     last_connection: ConnectionId,
     /// Where `MOVED` sent it.
     target: Option<NodeId>,
@@ -44,6 +46,7 @@ impl Caller {
             number,
             random,
             link: None,
+            has_ended: false,
             last_connection: ConnectionId(number << OWN_BITS),
             target: None,
             session: None,
@@ -73,10 +76,13 @@ impl Caller {
             self.fail(world);
         }
         if self.due.take_if(|due| *due <= world.now()).is_some() {
-            if self.link.as_ref().is_some_and(|(_, it)| !it.awaited.is_empty()) {
-                self.fail(world);
-            } else {
-                self.attempt(world);
+            match self.link.as_ref().filter(|(_, it)| !it.awaited.is_empty()) {
+                Some((_, connection)) if connection.is_established && self.random.bool() => {
+                    world.close_sending(connection.id);
+                    self.has_ended = true;
+                }
+                Some(_) => self.fail(world),
+                None => self.attempt(world),
             }
         }
         if let Some((node, connection)) = &mut self.link {
@@ -112,6 +118,9 @@ impl Caller {
 
     fn replied(&mut self, reply: Reply, world: &mut World) -> Option<Reply> {
         self.due = None;
+        if let Some((_, connection)) = self.link.take_if(|_| std::mem::take(&mut self.has_ended)) {
+            world.close(connection.id);
+        }
         match &reply {
             Reply::Error(error) if is_refusal(error) || error.starts_with("UNCERTAIN") => {
                 self.unanswered += usize::from(self.is_bare && !is_refusal(error));
@@ -169,6 +178,7 @@ impl Caller {
             }
         }
         self.failures += 1;
+        self.has_ended = false;
         self.due = Some(world.now() + Micros(200 << (2 * self.failures.min(6))));
     }
 }

@@ -26,6 +26,9 @@ impl Run<'_, '_> {
 
     pub(super) fn handle_redis(&mut self, number: u64, happened: &Happened) -> Result<(), Failure> {
         let (world, ledger) = (&mut self.world, &mut self.ledger);
+        if self.leavers.handle(happened, world, ledger) {
+            return Ok(());
+        }
         let handled = if let Some(client) = self.redis_clients.get_mut(&number) {
             client.handle(happened, world, ledger)
         } else if let Some(scripts) = self.scripts.as_mut().filter(|it| it.number() == number) {

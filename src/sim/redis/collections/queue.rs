@@ -16,7 +16,7 @@ pub(super) struct Queue {
     pub(super) pushes: BTreeMap<u64, Span>,
     /// With the element, if there was one.
     pub(super) pops: Vec<(Option<u64>, Span)>,
-    /// Pops without `ONCE` that had no reply. Each may have taken one element.
+    /// Pops without `ONCE` that had no reply. Each may have taken one element, for good or until it went back.
     pub(super) unanswered: usize,
 }
 
@@ -39,6 +39,7 @@ impl Queue {
                 format!("{lost:?}, by {} unanswered pops", self.unanswered),
             ));
         }
+        let mut excuses = self.unanswered - lost.len();
         for (element, own) in &popped {
             let push = &self.pushes[element];
             let mut earlier = self.pops.iter().filter(|(_, pop)| pop.end < own.start);
@@ -48,7 +49,8 @@ impl Queue {
                 None => push.end < pop.start,
             });
             if let Some(pop) = overtaking {
-                return Err(("a pop passes over an element", format!("{element}, by {pop:?}")));
+                let passed = || ("a pop passes over an element", format!("{element}, by {pop:?}"));
+                excuses = excuses.checked_sub(1).ok_or_else(passed)?;
             }
         }
         Ok(())

@@ -1,0 +1,252 @@
+//! Clients that leave while they wait or before they are answered, and waits that meet an outage.
+
+use sunstar::base::{ClusterVersion, ConnectionId, GroupId, NodeId, Slot};
+use sunstar::reactor::PlacementOperation;
+
+use crate::front_door::Door;
+
+/// Clients 1 and 2 of three nodes. Another node than the gateway's leads the group of `{t}`.
+fn door_of(version: ClusterVersion) -> (Door, ConnectionId, ConnectionId) {
+    let mut door = Door::of_version(3, true, version);
+    let (worker, other) = (door.connect(1), door.connect(2));
+    assert_eq!(door.say(other, "DEL {t}q"), ":0");
+    (door, worker, other)
+}
+
+fn door() -> (Door, ConnectionId, ConnectionId) {
+    door_of(ClusterVersion::NEWEST)
+}
+
+fn end(door: &mut Door, client: ConnectionId) {
+    door.gateway.ended(client, door.cluster.now);
+}
+
+/// The worker's command waits, and the push that serves it is on its way when the worker leaves.
+fn race(door: &mut Door, command: &str, push: &str, leave: fn(&mut Door, ConnectionId)) {
+    let (worker, pusher) = (door.connect(8), door.connect(9));
+    door.ask(worker, command);
+    door.pass(20);
+    door.ask(pusher, push);
+    leave(door, worker);
+    door.settle();
+    assert_eq!(door.heard(worker), "", "{command}");
+    door.gateway.closed(pusher);
+}
+
+fn cut(door: &mut Door, is_cut: bool) {
+    let pairs = (1..=3).flat_map(|from| (1..=3).map(move |to| (NodeId(from), NodeId(to))));
+    door.cluster.cuts = pairs.filter(|_| is_cut).collect();
+}
+
+const LIST: (&str, &str) = ("RPUSH {t}q a b c", "LRANGE {t}q 0 -1 => *3 $1 a $1 b $1 c");
+const SORTED: (&str, &str) = (
+    "ZADD {t}q -inf a 0.1 b 3 c",
+    "ZRANGE {t}q 0 -1 WITHSCORES => *6 $1 a $4 -inf $1 b $3 0.1 $1 c $1 3",
+);
+const POPS: [(&str, (&str, &str)); 9] = [
+    ("BLPOP {t}none {t}q 0", LIST),
+    ("BRPOP {t}q 0", LIST),
+    ("BLMPOP 0 2 {t}none {t}q LEFT COUNT 2", LIST),
+    ("BLMPOP 0 1 {t}q right COUNT 5", LIST),
+    ("BZPOPMIN {t}q 0", SORTED),
+    ("BZPOPMAX {t}q 0", SORTED),
+    ("BZMPOP 0 1 {t}q MAX COUNT 2", SORTED),
+    ("BZMPOP 0 1 {t}q MIN COUNT 9", SORTED),
+    ("BRPOP {t}q {t}q 9", LIST),
+];
+
+#[test]
+fn what_is_popped_for_a_client_that_has_left_goes_back_as_it_was() {
+    for version in [ClusterVersion::THIRD, ClusterVersion::NEWEST] {
+        let (mut door, _, other) = door_of(version);
+        for leave in [end, |door: &mut Door, client| door.gateway.closed(client)] {
+            for (command, (push, check)) in POPS {
+                race(&mut door, command, push, leave);
+                door.script(other, &format!("{check}\nDEL {{t}}q => :1"));
+            }
+        }
+        assert!(!door.say(other, "INFO errorstats").contains("errorstat_"), "leaving is no error");
+    }
+}
+
+#[test]
+fn replies_that_were_never_written_go_back_last_first() {
+    for version in [ClusterVersion::THIRD, ClusterVersion::NEWEST] {
+        let (mut door, _, other) = door_of(version);
+        door.script(other, "SELECT 2 => +OK");
+        for (command, (push, check)) in POPS {
+            let worker = door.connect(1);
+            door.stuck.push(worker);
+            door.say(other, push);
+            door.ask(worker, &format!("SELECT 2\r\n{command}\r\n{command}"));
+            door.pass(40);
+            let (read, whole) = check.split_once(" => ").expect("a command and its reply");
+            door.ask(other, read);
+            door.pass(20);
+            assert_ne!(door.heard(other), whole, "{command}");
+            door.gateway.closed(worker);
+            door.settle();
+            door.script(other, &format!("{check}\nDEL {{t}}q => :1"));
+        }
+    }
+}
+
+#[test]
+fn elements_of_several_clients_keep_their_order_and_their_lifetime() {
+    for (pop, order) in [("BLPOP", [3, 4, 5, 6]), ("BRPOP", [4, 6, 3, 5])] {
+        let (mut door, _, other) = door();
+        for worker in (3..=6).map(|number| door.connect(number)).collect::<Vec<_>>() {
+            door.ask(worker, &format!("{pop} {{t}}q 0"));
+            door.pass(20);
+        }
+        door.ask(other, "MULTI\r\nRPUSH {t}q a b c d\r\nEXPIRE {t}q 100\r\nEXEC");
+        for worker in order {
+            end(&mut door, ConnectionId(worker));
+        }
+        door.settle();
+        door.heard(other);
+        door.script(other, "LRANGE {t}q 0 -1 => *4 $1 a $1 b $1 c $1 d\nTTL {t}q => :100");
+    }
+}
+
+#[test]
+fn a_move_is_undone_and_a_pop_under_once_is_not() {
+    let (mut door, worker, other) = door();
+    door.say(other, "RPUSH {t}to a z");
+    for command in ["BLMOVE {t}q {t}to LEFT RIGHT 0", "BRPOPLPUSH {t}q {t}to 0"] {
+        race(&mut door, command, LIST.0, end);
+        door.script(other, LIST.1);
+        door.script(other, "LRANGE {t}to 0 -1 => *2 $1 a $1 z\nDEL {t}q => :1");
+    }
+    race(&mut door, "XREAD BLOCK 0 STREAMS {t}s $", "XADD {t}s * f v", end);
+    door.script(other, "XLEN {t}s => :1");
+    let session = door.say(other, "SESSION OPEN");
+    let once =
+        format!("ONCE {{t}}q {} 1 BLPOP {{t}}q 0", session.split(' ').nth(1).expect("a token"));
+    race(&mut door, &once, LIST.0, end);
+    door.script(worker, &format!("LLEN {{t}}q => :2\n{once} => *2 $4 {{t}}q $1 a"));
+}
+
+#[test]
+fn the_next_waiter_gets_what_goes_back() {
+    let (mut door, first, second) = door();
+    for worker in [first, second] {
+        door.ask(worker, "BLPOP {t}q 0\r\nSET {t}behind 1");
+        door.pass(20);
+    }
+    let pusher = door.connect(3);
+    door.ask(pusher, "RPUSH {t}q x");
+    end(&mut door, first);
+    door.settle();
+    assert_eq!([door.heard(first), door.heard(second)], ["", "*2 $4 {t}q $1 x +OK"]);
+    assert_eq!((door.say(pusher, "LLEN {t}q"), door.closed), (":1 :0".to_owned(), vec![first]));
+}
+
+#[test]
+fn an_element_goes_back_once_whatever_happens_meanwhile() {
+    let troubles: [fn(&mut Door); 3] = [
+        |door| {
+            let leader = door.cluster.leader(door.cluster.map().group_of(Slot::of_key(b"t")));
+            door.crash(leader.filter(|&node| node != NodeId(1)).expect("another node leads"));
+        },
+        |door| {
+            let slot = Slot::of_key(b"t").number();
+            let operation = PlacementOperation::Move { slots: vec![(slot, slot)], to: GroupId(1) };
+            door.cluster.governed(NodeId(1), &operation);
+        },
+        |door| {
+            cut(door, true);
+            door.pass(6_000);
+            cut(door, false);
+        },
+    ];
+    for version in [ClusterVersion::THIRD, ClusterVersion::NEWEST] {
+        for trouble in troubles {
+            let (mut door, worker, other) = door_of(version);
+            door.stuck.push(worker);
+            door.ask(worker, "BLPOP {t}q 0");
+            door.pass(20);
+            door.script(other, "RPUSH {t}q a b c => :3");
+            door.gateway.closed(worker);
+            door.pass(1);
+            trouble(&mut door);
+            door.settle();
+            door.script(other, LIST.1);
+        }
+    }
+}
+
+#[test]
+fn a_pop_on_several_groups_loses_nothing_either() {
+    let (mut door, worker, other) = door();
+    let group = |key: &[u8]| door.cluster.map().group_of(Slot::of_key(key));
+    assert_ne!(group(b"b"), group(b"t"));
+    door.stuck.push(worker);
+    door.ask(worker, "BLPOP b {t}q 0");
+    door.pass(20);
+    door.script(other, "RPUSH {t}q a b c => :3");
+    door.script(other, "LLEN {t}q => :2");
+    door.gateway.closed(worker);
+    door.settle();
+    door.script(other, &format!("{}\nDEL {{t}}q => :1", LIST.1));
+    race(&mut door, "BLPOP b {t}q 0", LIST.0, end);
+    door.script(other, LIST.1);
+}
+
+#[test]
+fn waits_outlast_an_outage() {
+    let (mut door, _, pusher) = door();
+    let commands = ["BLPOP {t}q 0", "BLPOP {t}q 0", "BLPOP b {t}q 0", "BLPOP {t}none 2"];
+    let workers = [3, 4, 5, 6].map(|number| door.connect(number));
+    door.ask(workers[0], commands[0]);
+    door.pass(1_100);
+    cut(&mut door, true);
+    // It is in the leader's log, in one frame with a pop that will take one of its elements.
+    door.ask(pusher, "RPUSH {t}q x x x");
+    workers.iter().zip(commands).skip(1).for_each(|(&it, command)| door.ask(it, command));
+    door.pass(13_000);
+    assert_eq!(workers.map(|it| door.heard(it)), [""; 4]);
+    assert_eq!(door.heard(pusher), "-UNCERTAIN outcome unknown");
+    cut(&mut door, false);
+    door.pass(6_000);
+    door.ask(pusher, "RPUSH {t}q x x x");
+    door.settle();
+    let job = "*2 $4 {t}q $1 x";
+    assert_eq!(workers.map(|it| door.heard(it)), [job, job, job, "*-1"]);
+    door.heard(pusher);
+    assert!([":0", ":3"].contains(&&*door.say(pusher, "LLEN {t}q")));
+}
+
+#[test]
+fn a_wait_far_beyond_its_timeout_ends_with_its_connection_and_loses_nothing() {
+    let (mut door, worker, other) = door();
+    door.say(other, LIST.0);
+    cut(&mut door, true);
+    door.ask(worker, "BLPOP {t}q 1");
+    door.pass(33_000);
+    assert_eq!((door.heard(worker), &door.closed), (String::new(), &vec![worker]));
+    cut(&mut door, false);
+    door.settle();
+    door.script(other, LIST.1);
+}
+
+#[test]
+fn all_that_was_sent_before_the_end_of_input_is_answered() {
+    let (mut door, client, other) = door();
+    let pushes = "RPUSH {t}q x\r\n".repeat(300);
+    door.ask(
+        client,
+        &format!("{pushes}BLPOP {{t}}q 0\r\nMULTI\r\nLLEN {{t}}q\r\nEXEC\r\nSUBSCRIBE c"),
+    );
+    door.gateway.received(client, b"*2\r\n$3\r\nDEL\r\n$4\r\n{t}", door.cluster.now);
+    end(&mut door, client);
+    door.settle();
+    let heard = door.heard(client);
+    let tail = ":300 *2 $4 {t}q $1 x +OK +QUEUED *1 :299 *3 $9 subscribe $1 c :1";
+    assert!(heard.ends_with(tail), "{heard}");
+    // A command that would have to wait is the end.
+    door.ask(other, "INCR {t}n\r\nBLPOP {t}none 0\r\nINCR {t}n");
+    end(&mut door, other);
+    door.settle();
+    assert_eq!((door.heard(other), door.closed), (":1".to_owned(), vec![client, other]));
+}
