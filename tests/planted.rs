@@ -45,6 +45,7 @@ const FIRST_LOOKS: &[(Mistake, &[&str])] = &[
     (Mistake::SnapshotDoneTooSoon, &["agreement::"]),
     (Mistake::StatesNotCompared, &["agreement::"]),
     (Mistake::QuarantinedServes, &["agreement::"]),
+    (Mistake::QuarantinedWithholdsLog, &["agreement::"]),
     (Mistake::OwnTime, &["agreement::"]),
     (Mistake::WritesWhenFull, &["disk_full::"]),
     (Mistake::ReserveUsedUp, &["disk_full::"]),

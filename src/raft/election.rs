@@ -29,9 +29,23 @@ use super::{Entry, EntryKind, HardState, Message, MessageBody, Output, Raft, Rol
 impl Raft {
     /// Stands for election, or first asks whether it could be won.
     pub(super) fn campaign(&mut self, now: Time, output: &mut Output) {
+        self.campaign_if(self.may_stand(), now, output);
+    }
+
+    /// Stands for election once, although this replica is barred. For a host that has seen no leader for long: if this
+    /// log is the newest of those that are up, nobody else can win. Elected, it is to pass the log on and hand over.
+    ///
+    /// Does nothing where the leader is known to be alive, or anything but the bar keeps this replica from standing.
+    pub fn stand_in(&mut self, now: Time, output: &mut Output) {
+        if self.role() == RoleKind::Follower && !self.leader_is_alive() {
+            self.campaign_if(self.is_electable(), now, output);
+        }
+    }
+
+    fn campaign_if(&mut self, may_stand: bool, now: Time, output: &mut Output) {
         match self.role {
             Role::Leader(_) => return,
-            _ if self.may_stand() => {
+            _ if may_stand => {
                 if let Some(until) = self.promised_until(now) {
                     return self.postpone_election(until);
                 }

@@ -136,11 +136,16 @@ impl Raft {
         self.membership.at(index)
     }
 
-    /// Whether this replica may stand for election. One that is being removed may while that is
+    /// Whether this replica may stand for election of its own accord.
+    pub(super) fn may_stand(&self) -> bool {
+        !self.barred && self.is_electable()
+    }
+
+    /// Whether Raft's own rules let this replica stand. One that is being removed may while that is
     /// not committed: perhaps nobody else has the entry, and nobody can win without its vote
     /// (scylla 7533c84). Nor may one that is in doubt of what it has.
-    pub(super) fn may_stand(&self) -> bool {
-        if self.is_provisional() || self.barred {
+    pub(super) fn is_electable(&self) -> bool {
+        if self.is_provisional() {
             return false;
         }
         let own = self.config.node;

@@ -136,6 +136,8 @@ impl Raft {
     /// Keeps this replica from standing for election, or no longer does, for a reason that only the
     /// host knows. It votes, acknowledges and applies as before; one that leads is to hand over. A learner
     /// is not to vote before it is over, and members do not change by its vote: its acknowledgements count nowhere.
+    ///
+    /// It refuses its vote to a shorter log, too. So that this leaves no majority without a leader, see [`Raft::stand_in`].
     pub fn bar(&mut self, barred: bool) {
         self.barred = barred;
     }

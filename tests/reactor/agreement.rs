@@ -188,3 +188,70 @@ fn two_that_differ_wait_for_the_third() {
     cluster.run_until(ROUNDS, |cluster| !is_quarantined(cluster, victim) && cluster.is_settled());
     cluster.assert_replicas_agree();
 }
+
+/// A follower is quarantined and cannot heal yet; the leader and it alone have `writes` more. Returns the leader, that
+/// follower, and the other one, which is down.
+fn quarantined_and_ahead(
+    (cluster, client, key): &mut (Cluster, Client, String),
+    writes: usize,
+) -> [NodeId; 3] {
+    let victim = follower(cluster);
+    cluster.crash(victim);
+    cluster.forge_snapshot(victim, G1);
+    cluster.full.insert(victim);
+    cluster.crowded = true;
+    cluster.start(victim);
+    cluster.run_until(ROUNDS, |cluster| is_quarantined(cluster, victim));
+    let leader = cluster.leader(G1).expect("undisturbed");
+    let other = cluster.ids().into_iter().find(|id| ![leader, victim].contains(id));
+    let other = other.expect("three nodes");
+    cluster.crash(other);
+    for _ in 0..writes {
+        client.write(cluster, OperationKind::Append, key, b"y");
+    }
+    [leader, victim, other]
+}
+
+#[test]
+fn a_quarantined_replica_with_the_newest_log_passes_it_on() {
+    for (seed, writes) in [(7, 1), (8, 100)] {
+        let mut world = started(seed);
+        let [leader, victim, other] = quarantined_and_ahead(&mut world, writes);
+        let (mut cluster, mut client, key) = world;
+        cluster.crash(leader);
+        cluster.start(other);
+        cluster.run_until(ROUNDS, |cluster| cluster.leader(G1) == Some(victim));
+        assert_eq!(client.read(&mut cluster, victim, &key).outcome, Outcome::NotLeader);
+        cluster.run_until(ROUNDS, |cluster| cluster.leader(G1) == Some(other));
+        client.write(&mut cluster, OperationKind::Append, &key, b"z");
+        assert_eq!(client.get(&mut cluster, &key).expect("there").len(), 10 + writes + 1);
+        cluster.full.clear();
+        cluster.run_until(ROUNDS, |cluster| !is_quarantined(cluster, victim));
+        cluster.run_until(ROUNDS, |cluster| cluster.is_settled());
+        cluster.assert_replicas_agree();
+    }
+}
+
+#[test]
+fn a_quarantined_replica_with_the_newest_log_ends_the_doubt_of_another() {
+    let mut world = started(9);
+    let [leader, victim, other] = quarantined_and_ahead(&mut world, 3);
+    let (mut cluster, mut client, key) = world;
+    cluster.crash(leader);
+    cluster.forget(leader);
+    cluster.start(leader);
+    for _ in 0..1_000 {
+        cluster.round();
+        assert_eq!(cluster.leader(G1), None, "a replica in doubt makes no majority");
+    }
+    cluster.start(other);
+    // The blank one needs a snapshot, and must not get the quarantined one's.
+    cluster.run_until(ROUNDS, |cluster| cluster.leader(G1) == Some(other));
+    assert!(is_quarantined(&cluster, victim));
+    assert_eq!(cluster.status(leader).divergences, 0);
+    cluster.run_until(ROUNDS, |cluster| status(cluster, leader).doubt.is_none());
+    assert_eq!(client.get(&mut cluster, &key).expect("there").len(), 13);
+    cluster.full.clear();
+    cluster.run_until(ROUNDS, |cluster| !is_quarantined(cluster, victim) && cluster.is_settled());
+    cluster.assert_replicas_agree();
+}

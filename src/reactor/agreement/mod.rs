@@ -1,8 +1,8 @@
 //! Detecting and repairing a replica whose state differs from its group's.
 //!
 //! Owns each replica's [`Agreement`], and the core's [`Comparisons`] and [`Divergences`]. `hashes` decides who is wrong,
-//! `healing` when to ask for another state, and `quarantine` acts on both. Offers `is_quarantined` and `distrusts`, which
-//! other topics ask before they use a state or choose a leader.
+//! `healing` when to ask for another state, and `quarantine` acts on both. Offers `is_quarantined`, `governs` and
+//! `distrusts`, which other topics ask before they use a state or choose a leader.
 
 pub(crate) mod hashes;
 mod healing;
@@ -52,10 +52,11 @@ impl Agreement {
 }
 
 /// A replica whose state is wrong, or cannot go on.
-#[derive(Default)]
 struct Quarantine {
     /// The right state, durable here, while it is yet to be brought up to where this replica is.
     healing: Option<(SnapshotMeta, Install)>,
+    /// When the group was last seen to have a leader.
+    led_at: Time,
 }
 
 /// Groups whose replicas here have something to compare, or to be healed of.

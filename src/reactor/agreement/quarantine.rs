@@ -4,8 +4,11 @@
 //!   healthy ──verdict: a majority has another state──▶ quarantined ──the leader's state, caught up──▶ healthy
 //!                                                      │ its log is sound: it acknowledges and votes
 //!                                                      │ its state is not: no reads, no answers, no
-//!                                                      │ leadership, no snapshots of it
+//!                                                      │ decisions, no snapshots of it
 //! ```
+//!
+//! It does not stand for election while another can win. But it votes for no shorter log, so its own may be the only
+//! one that can. After a while without a leader it therefore *stands in*: it leads to pass its log on, and hands over.
 //!
 //! A quarantined replica asks its leader for the state itself, as a snapshot. It goes on applying to its
 //! wrong state meanwhile, so that nothing else need know: when the right one is here, durable, it is
@@ -21,11 +24,12 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::{Index, NodeId, Term, Time};
+use sunstar_base::{Index, Micros, Mistake, NodeId, Term, Time, makes};
 use sunstar_kv::Machine;
 use sunstar_raft::{EntryKind, SnapshotMeta};
 use sunstar_wire::peer::{PeerBody, StateMessage};
 
+use super::Quarantine;
 use super::hashes::Judgement;
 use crate::Reactor;
 use crate::core::Core;
@@ -35,9 +39,17 @@ use crate::movement::state::GroupState;
 use crate::replica::Replica;
 use crate::snapshots::Install;
 
+/// Election timeouts without a leader after which a quarantined replica stands: a sound one that can win has by then.
+const STAND_IN_TIMEOUTS: u64 = 2;
+
 impl Replica {
     pub(crate) fn is_quarantined(&self) -> bool {
         self.agreement.quarantine.is_some()
+    }
+
+    /// Whether it leads, with a state that it may decide by.
+    pub(crate) fn governs(&self) -> bool {
+        self.is_leader() && !self.is_quarantined()
     }
 
     /// Whether a state at `index` is wanted in the place of this one. Not one before the newest snapshot
@@ -137,7 +149,7 @@ impl Replica {
             }
             StateMessage::Answer { index, hash } => self.hear(core, now, from, index, Some(hash)),
             StateMessage::Quarantined { index } => self.hear(core, now, from, index, None),
-            StateMessage::Wants if self.is_leader() && !self.is_quarantined() => {
+            StateMessage::Wants if self.governs() => {
                 if self.raft.configuration().is_member(from) {
                     self.begin_sending(core, from, now);
                 }
@@ -253,7 +265,7 @@ impl Replica {
     }
 
     fn set_aside(&mut self, core: &mut Core, now: Time) {
-        self.agreement.quarantine = Some(Box::default());
+        self.agreement.quarantine = Some(Box::new(Quarantine { healing: None, led_at: now }));
         self.agreement.healing.begin(now, core.config.election_timeout);
         self.raft.bar(true);
         self.turn_everyone_away(core);
@@ -262,6 +274,7 @@ impl Replica {
 
     /// Goes on with what ends the quarantine.
     fn seek_health(&mut self, core: &mut Core, now: Time) {
+        self.stand_in_if_leaderless(core, now);
         if self.is_leader() {
             return self.hand_over(core, now);
         }
@@ -277,6 +290,19 @@ impl Replica {
         {
             self.report_attempt(leader);
             self.say(core, leader, StateMessage::Wants);
+        }
+    }
+
+    fn stand_in_if_leaderless(&mut self, core: &Core, now: Time) {
+        let is_led = self.is_leader() || self.raft.leader().is_some_and(|it| core.peers.is_up(it));
+        let Some(quarantine) = &mut self.agreement.quarantine else { return };
+        let patience = Micros(core.config.election_timeout.0 * STAND_IN_TIMEOUTS);
+        if is_led {
+            quarantine.led_at = now;
+        } else if now.since(quarantine.led_at) >= patience
+            && !makes(Mistake::QuarantinedWithholdsLog)
+        {
+            self.raft.stand_in(now, &mut self.output);
         }
     }
 

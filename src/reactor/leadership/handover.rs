@@ -134,7 +134,11 @@ impl Replica {
             return;
         }
         let may = |node| core.peers.is_up(node) && !self.agreement.distrusts(node);
-        if let Some(successor) = self.raft.successor(may) {
+        // A transfer that takes too long ends a quarantined leader's term, and the copying of its log with it.
+        let is_near = |node: &NodeId| {
+            !self.is_quarantined() || self.raft.lag(*node).is_some_and(|lag| lag <= LAG_MAX)
+        };
+        if let Some(successor) = self.raft.successor(may).filter(is_near) {
             self.leadership.leaving_attempts += u32::from(!self.is_quarantined());
             self.transfer(successor, now);
         }

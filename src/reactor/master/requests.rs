@@ -23,7 +23,7 @@ use crate::movement::ways::{By, Origin};
 impl Reactor {
     /// An administrator asks something of the shard master.
     pub(crate) fn ask_master(&mut self, now: Time, asker: Asker, request: MasterRequest) {
-        let leader = self.position(META).filter(|&i| self.replicas[i].is_leader());
+        let leader = self.position(META).filter(|&i| self.replicas[i].governs());
         let is_older = self.cluster_version() < ClusterVersion::THIRD;
         let only_reads = matches!(
             request,
@@ -70,6 +70,9 @@ impl Reactor {
         origin: Option<Origin>,
         message: &Message<'_>,
     ) {
+        if self.replicas[i].is_quarantined() {
+            return;
+        }
         match *message {
             Message::TransitionWanted { group, epoch } => {
                 let Some(master) = &self.replicas[i].shard_master.master else { return };
@@ -123,7 +126,7 @@ impl Reactor {
         let Some(i) = self.position(META).filter(|&i| self.replicas[i].touched) else { return };
         let replica = &self.replicas[i];
         let term = replica.raft.term();
-        let wanted = replica.is_leader() && replica.shard_master.master.is_none();
+        let wanted = replica.governs() && replica.shard_master.master.is_none();
         if !wanted
             || self.placement.leader.founded_in == Some(term)
             || self.core.persistence.is_full()
@@ -143,7 +146,7 @@ impl Reactor {
         }
         let replica = &mut self.replicas[i];
         let decisions = std::mem::take(&mut replica.shard_master.decisions);
-        let leads = replica.is_leader().then(|| replica.raft.term());
+        let leads = replica.governs().then(|| replica.raft.term());
         if self.placement.leader.observe(leads) {
             self.say_progress_again();
         }
@@ -194,7 +197,8 @@ impl Reactor {
     /// Tells the newest map to this node and, leading, to all that are up.
     fn tell_map(&mut self, now: Time, i: usize) {
         self.placement.leader.tell_at = None;
-        let Some(epoch) = self.replicas[i].shard_master.epoch() else {
+        let replica = &self.replicas[i];
+        let Some(epoch) = replica.shard_master.epoch().filter(|_| !replica.is_quarantined()) else {
             return;
         };
         let nodes = self.placement.leader.nodes_to_tell(now, epoch, &self.core.peers);

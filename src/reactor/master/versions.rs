@@ -128,7 +128,7 @@ impl Reactor {
     fn raise_wanted(&self, i: usize) -> Option<Order<'static>> {
         let replica = &self.replicas[i];
         let (applied, term) = replica.log_applied();
-        let decides = replica.is_leader() && replica.is_here() && term == replica.raft.term();
+        let decides = replica.governs() && replica.is_here() && term == replica.raft.term();
         // A lane that is not its group's first has no state.
         if !decides || replica.group.lane() > 0 || replica.raised_at.0 > applied {
             return None;

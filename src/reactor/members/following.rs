@@ -69,7 +69,7 @@ impl View<'_> {
 
     /// Whether a group led here has other members than the map names, or fewer lanes.
     fn is_unsettled(&self) -> bool {
-        self.replica.is_leader()
+        self.replica.governs()
             && (self.has_other_members() || self.replica.missing_lane(self.map).is_some())
     }
 

@@ -19,7 +19,7 @@ use crate::replica::Replica;
 impl Replica {
     /// Whether it decides about its group's slots.
     pub(super) fn leads_movement(&self) -> bool {
-        let leads = self.is_leader() && self.is_here() && !self.is_quarantined();
+        let leads = self.governs() && self.is_here();
         let has_slots = self.group != META && self.group.lane() == 0;
         // Before that there may be more of its predecessors' in its log than in its state.
         leads && has_slots && self.log_applied().1 == self.raft.term()

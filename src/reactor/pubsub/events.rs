@@ -41,7 +41,7 @@ impl Replica {
     /// In each of the replica's turns. A leader has one before any entry of its term is durable.
     #[inline]
     pub(crate) fn publish_events(&mut self, core: &mut Core, now: Time) {
-        if self.is_leader() {
+        if self.governs() {
             self.publisher.led = Some(self.raft.term());
         }
         let events = self.machine.take_events();

@@ -42,6 +42,7 @@ impl Replica {
         }
         let frozen_max = FrozenMax(core.config.memory_max);
         if !core.peers.is_up(to)
+            || self.is_quarantined()
             || core.snapshots.sendings.is_full(self.machine.bytes(), frozen_max)
         {
             self.step(now, raft::Input::SnapshotFailed { to });
@@ -76,7 +77,7 @@ impl Replica {
     /// Ends transfers of another term: their sender leads no more.
     pub(crate) fn end_transfers_of_other_terms(&mut self, core: &mut Core) {
         let term = self.raft.term();
-        core.snapshots.sendings.end_but_of(self.group, self.is_leader().then_some(term));
+        core.snapshots.sendings.end_but_of(self.group, self.governs().then_some(term));
         if let Some(receiving) =
             self.reception.receiving.take_if(|receiving| receiving.sender.term != term)
         {

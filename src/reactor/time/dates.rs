@@ -44,7 +44,7 @@ impl Reactor {
             let replica = &self.replicas[i];
             let has_dates = replica.machine.version() > ClusterVersion::FIRST;
             if !has_dates
-                || !replica.is_leader()
+                || !replica.governs()
                 || !replica.is_here()
                 || replica.lanes.is_stateless()
             {

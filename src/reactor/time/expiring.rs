@@ -58,7 +58,7 @@ impl Reactor {
 impl Replica {
     /// When log time reaches the expiry of the first key, or a pause is over.
     fn next_expiry(&mut self, core: &Core, now: Time) -> Option<Time> {
-        if !self.is_leader() || !self.slots.is_born() {
+        if !self.governs() || !self.slots.is_born() {
             (self.time.expiring.proposed, self.time.expiring.is_awaited) = (Index::ZERO, false);
             return None;
         }
