@@ -59,6 +59,7 @@ const FIRST_LOOKS: &[(Mistake, &[&str])] = &[
     (Mistake::AnyIncarnationCounts, &["replacement::"]),
     (Mistake::UsersTrustedAlone, &["users::"]),
     (Mistake::UsersAnsweredEarly, &["users::"]),
+    (Mistake::RecoveryKeepsOwners, &["lost_quorum::"]),
     (Mistake::SkipsLastRound, &["movement::"]),
     (Mistake::LaneForgetsTooSoon, &["merged::"]),
     (Mistake::PoppedForNobody, &["redis::leaving::"]),

@@ -38,6 +38,6 @@ pub use security::{Port, Reloader, Security, TlsMode};
 
 // What is said on the administration port.
 pub use crate::reactor::{
-    EpochView, GroupMembers, GroupOperation, GroupPlacement, GroupProgress, GroupReason,
+    EpochView, Forcing, GroupMembers, GroupOperation, GroupPlacement, GroupProgress, GroupReason,
     GroupRefusal, MemberProgress, NodePlacement, PlacementOperation, PlacementView, Survivor,
 };

@@ -281,6 +281,34 @@ impl Machine {
         Ok(())
     }
 
+    /// Whether a round of a slot's arrival has ended with the content that its source had then.
+    pub fn has_copy(&self, slot: Slot) -> bool {
+        let SlotState::Arriving(arrival) = self.slot_state(slot) else { return false };
+        arrival.is_whole && arrival.next > 0 && self.check_content(slot, arrival.target).is_ok()
+    }
+
+    /// Serves whatever there is of a slot: what was frozen, a [copy](Self::has_copy), or else nothing. The caller must
+    /// know that no other group serves it, or will.
+    pub fn keep_slot(&mut self, slot: Slot) {
+        if matches!(self.slot_state(slot), SlotState::Arriving(_)) && !self.has_copy(slot) {
+            // Part of a round may hold part of a collection.
+            self.discard_slot(slot);
+        }
+        self.set_slot(slot, SlotState::Served);
+    }
+
+    /// Drops whatever there is of a slot, even if it is served.
+    pub fn discard_slot(&mut self, slot: Slot) {
+        let name = match self.slot_state(slot) {
+            SlotState::Absent => return,
+            SlotState::Arriving(arrival) => arrival.since,
+            SlotState::Served | SlotState::Frozen { .. } => {
+                self.freeze_slot(slot).expect("it is here")
+            }
+        };
+        self.drop_slot(slot, name).expect("it has that name");
+    }
+
     /// Gives back the memory of about `keys_max` keys of slots that were dropped; returns whether there
     /// is more to give back now. To be called between turns until there is not: some 50 ns a key.
     ///

@@ -5,7 +5,7 @@ use std::fmt;
 use sunstar_base::limits::{ADDRESS_MAX, FIRST_NODES_MAX, NODES_MAX};
 use sunstar_base::{GroupId, Incarnation, NodeId, Slot};
 
-use super::{GROUPS_MAX, NodeInfo};
+use super::{GROUPS_MAX, Losses, NodeInfo};
 
 /// What an administrator asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -132,6 +132,9 @@ pub enum Refusal {
     /// The node may hold replicas.
     #[error("{0} is not drained")]
     NotDrained(NodeId),
+    /// Group 0 was recovered, and may have lost epochs that others know.
+    #[error("the shard map changes again once the groups are reconciled after `recover-quorum`")]
+    Recovering,
 }
 
 impl Refusal {
@@ -154,6 +157,7 @@ impl Refusal {
             Self::LongAddress { .. } => "give the node a shorter name",
             Self::AddressTaken { .. } => "see which of the two is to listen there",
             Self::TooFewNodes { .. } => "let another node join first: `sunstar start --join`",
+            Self::Recovering => "the log of the leader of g0 says which groups it waits for",
             Self::NotDrained(_) => {
                 "drain it first: `sunstar ctl drain`, or `decommission` for both"
             }
@@ -200,6 +204,8 @@ pub enum Reason {
         /// Who leads.
         leader: NodeId,
     },
+    /// [`Master::reconcile`](super::Master::reconcile).
+    Recover(Losses),
 }
 
 impl fmt::Display for Reason {
@@ -218,6 +224,7 @@ impl fmt::Display for Reason {
             Self::Forget(group) => write!(f, "forget {group}"),
             Self::SetMembers(group) => write!(f, "members of {group} set by hand"),
             Self::SetLeader { group, leader } => write!(f, "{group} led by {leader} by hand"),
+            Self::Recover(losses) => write!(f, "recovery; {losses}"),
         }
     }
 }

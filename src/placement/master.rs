@@ -20,7 +20,7 @@ use sunstar_base::{GroupId, Incarnation, NodeId, Slot, UserTable, WallTime};
 use super::balance::{even_out, keep_meta, place_lanes, spread_leaders, spread_replicas};
 use super::past::Past;
 use super::{
-    Change, Command, GroupInfo, META, MapParts, NodeInfo, PlacementError, REPLICAS, Reason,
+    Change, Command, GroupInfo, Losses, META, MapParts, NodeInfo, PlacementError, REPLICAS, Reason,
     Refusal, ShardMap,
 };
 
@@ -38,6 +38,9 @@ pub struct Master {
     next_group: GroupId,
     /// Beside the map and not in it, because clients fetch the map.
     users: UserTable,
+    /// From the recovery of group 0 until [`Master::reconcile`]: the groups that were declared lost. Epochs that
+    /// began meanwhile might have numbers that others know with other contents, so none does.
+    recovered: Option<Vec<GroupId>>,
 }
 
 /// What a master is made of, as another node told it: nothing of it is checked.
@@ -51,13 +54,21 @@ pub struct MasterParts {
     pub next_group: GroupId,
     /// See [`Master::users`].
     pub users: UserTable,
+    /// See [`Master::recovered`].
+    pub recovered: Option<Vec<GroupId>>,
 }
 
 impl Master {
     /// Begins with the map of a first start.
     pub fn new(map: ShardMap) -> Self {
         let next_group = map.groups.last().map_or(GroupId(1), |group| GroupId(group.id.0 + 1));
-        Self { map, past: Past::default(), next_group, users: UserTable::default() }
+        Self {
+            map,
+            past: Past::default(),
+            next_group,
+            users: UserTable::default(),
+            recovered: None,
+        }
     }
 
     /// A master as another node told it.
@@ -65,7 +76,7 @@ impl Master {
     /// # Errors
     /// If the map is none, the history does not lead to it, or the next group's id was given before.
     pub fn from_parts(parts: MasterParts) -> Result<Self, PlacementError> {
-        let MasterParts { map, history, next_group: next, users } = parts;
+        let MasterParts { map, history, next_group: next, users, recovered } = parts;
         let map = ShardMap::from_parts(map)?;
         if let Some(&GroupInfo { id: group, .. }) = map.groups.last()
             && group >= next
@@ -73,7 +84,7 @@ impl Master {
             return Err(PlacementError::NextGroup { next, group });
         }
         let past = Past::leading_to(&map, history)?;
-        Ok(Self { map, past, next_group: next, users })
+        Ok(Self { map, past, next_group: next, users, recovered })
     }
 
     /// The latest epoch.
@@ -115,6 +126,45 @@ impl Master {
         Ok(self.users.version)
     }
 
+    /// The groups that were declared lost, if group 0 was recovered and the groups are not reconciled yet.
+    pub fn recovered(&self) -> Option<&[GroupId]> {
+        self.recovered.as_deref()
+    }
+
+    /// Group 0 may have lost entries. Refuses all commands until [`reconcile`](Self::reconcile).
+    pub fn recover(&mut self, abandoned: Vec<GroupId>) {
+        self.recovered = Some(abandoned);
+    }
+
+    /// Ends a recovery: goes on from `newest`, the newest map that any node has, to `epoch`, without the `abandoned`
+    /// groups. The history begins anew if it does not lead there.
+    ///
+    /// # Errors
+    /// If `newest` is older than the latest map or not older than `epoch`, or no group would be left.
+    pub fn reconcile(
+        &mut self,
+        (newest, epoch): (ShardMap, u64),
+        abandoned: &[GroupId],
+        losses: Losses,
+        at: WallTime,
+    ) -> Result<u64, Refusal> {
+        if newest.epoch < self.map.epoch || epoch <= newest.epoch {
+            return Err(Refusal::NoChange);
+        }
+        let mut before = if newest.epoch > self.map.epoch { newest } else { self.map.clone() };
+        before.epoch = epoch - 1;
+        let formers = before.handovers().flat_map(|it| &it.ranges).map(|run| run.2);
+        let known = before.groups.iter().map(|info| info.id).chain(formers);
+        let next_group = known.map(|id| GroupId(id.0 + 1)).fold(self.next_group, GroupId::max);
+        let mut draft = Draft { map: before.clone(), next_group, noted: None };
+        draft.abandon(abandoned)?;
+        if before.epoch != self.map.epoch {
+            self.past = Past::default();
+        }
+        (self.map, self.recovered) = (before, None);
+        Ok(self.begin(draft, Reason::Recover(losses), at, None))
+    }
+
     /// Applies a command at `at`, the time in the log; returns the epoch that it begins.
     ///
     /// # Errors
@@ -133,10 +183,24 @@ impl Master {
         at: WallTime,
         author: Option<&str>,
     ) -> Result<u64, Refusal> {
+        if self.recovered.is_some() {
+            return Err(Refusal::Recovering);
+        }
         // Made of a copy, so that a refusal half-way leaves no trace.
         let (map, next_group) = (self.map.clone(), self.next_group);
         let mut draft = Draft { map, next_group, noted: None };
         let reason = draft.apply(command)?;
+        Ok(self.begin(draft, reason, at, author))
+    }
+
+    /// Makes a draft the next epoch.
+    fn begin(
+        &mut self,
+        mut draft: Draft,
+        reason: Reason,
+        at: WallTime,
+        author: Option<&str>,
+    ) -> u64 {
         draft.map.epoch += 1;
         draft.date_members(&self.map);
         let author = author.map(|it| it[..it.floor_char_boundary(AUTHOR_MAX)].to_owned());
@@ -144,7 +208,7 @@ impl Master {
         draft.map.handovers.push(change.epoch, &change.ranges);
         self.past.push(change);
         Draft { map: self.map, next_group: self.next_group, .. } = draft;
-        Ok(self.map.epoch)
+        self.map.epoch
     }
 }
 
@@ -343,6 +407,24 @@ impl Draft {
         self.map.lanes.retain(|lane| lane.id.base() != group);
         self.place_replicas();
         Ok(Reason::Forget(group))
+    }
+
+    /// Groups leave and are forgotten at once: nothing is left of them that could be asked.
+    fn abandon(&mut self, groups: &[GroupId]) -> Result<(), Refusal> {
+        let listed = self.map.groups.iter().map(|info| info.id);
+        let (lost, left): (Vec<_>, Vec<_>) = listed.partition(|id| groups.contains(id));
+        if left.is_empty() {
+            return Err(Refusal::LastGroup);
+        }
+        if lost.is_empty() {
+            return Ok(());
+        }
+        if left.iter().all(|id| self.map.leaving.contains(id)) {
+            self.map.leaving.clear();
+        }
+        self.map.leaving.extend(&lost);
+        self.even_slots();
+        lost.into_iter().try_for_each(|group| self.forget(group).map(|_| ()))
     }
 
     fn set_members(

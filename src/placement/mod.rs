@@ -19,6 +19,7 @@ mod handovers;
 mod initial;
 mod master;
 mod past;
+mod reconciliation;
 mod shard_map;
 mod transition;
 
@@ -27,6 +28,7 @@ pub use error::PlacementError;
 pub use handovers::{HANDOVER_RUNS_KEPT, HANDOVERS_KEPT, Handover};
 pub use master::{GROUPS_MAX, Master, MasterParts};
 pub use past::{Change, Former, PIECES_KEPT};
+pub use reconciliation::{Held, Holding, Inventory, Losses, Reconciliation, slots_text};
 pub use shard_map::{GroupInfo, MapParts, NodeInfo, ShardMap, SlotRange};
 pub use transition::Transition;
 

@@ -83,7 +83,11 @@ impl Change {
 
     /// What counts towards `PIECES_KEPT`.
     fn pieces(&self) -> usize {
-        let in_reason = if let Reason::Leave { groups } = &self.reason { groups.len() } else { 0 };
+        let in_reason = match &self.reason {
+            Reason::Leave { groups } => groups.len(),
+            Reason::Recover(losses) => losses.doubted.len() + losses.emptied.len(),
+            _ => 0,
+        };
         let slots = self.ranges.len() + self.leaving.len() + in_reason;
         slots + self.nodes.pieces() + self.groups.pieces() + self.draining.len()
     }

@@ -14,7 +14,7 @@
 //! survivor had received and nobody had committed becomes committed. Were a lost node to come back
 //! with its old configuration, two groups would go on under one name. Hence never automatic.
 
-use sunstar_base::{NodeId, Term};
+use sunstar_base::{Bytes, NodeId, Term, WallTime};
 
 use super::replication::hand_out;
 use super::{Configuration, ConfigurationError, Entry, EntryKind, HardState, Output, Raft};
@@ -83,5 +83,21 @@ impl Raft {
         hand_out(&entry, output);
         self.log.append(entry);
         Ok(())
+    }
+
+    /// Appends a command behind the entry of [`Raft::force_configuration`], stamped no earlier than `wall`. The state
+    /// machine learns by it that entries may be lost, before it applies anything that a new leader proposes.
+    ///
+    /// # Panics
+    /// Unless the last entry is a configuration of this replica's own term, as it is right after that call.
+    pub fn force_command(&mut self, wall: WallTime, payload: Bytes, output: &mut Output) {
+        let (term, last) = (self.hard_state.term, self.log.last_index());
+        assert_eq!(self.hard_state.vote, Some(self.config.node), "{term} is another's");
+        assert_eq!(self.configuration_place(), (term, last), "no configuration was forced");
+        let timestamp = self.log.next_timestamp(wall);
+        let entry =
+            Entry { term, index: last.next(), timestamp, kind: EntryKind::Command, payload };
+        hand_out(&entry, output);
+        self.log.append(entry);
     }
 }

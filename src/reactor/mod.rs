@@ -77,7 +77,7 @@ pub use master::words::{
 pub use members::directory::Whereabouts;
 pub use memory::MemoryWord;
 pub use merging::words::LaneWord;
-pub use recovery::lost_quorum::{Offline, Survivor};
+pub use recovery::lost_quorum::{Forcing, Offline, Survivor};
 pub use snapshots::stream::{LoadedSnapshot, SnapshotLoader};
 pub use status::{CoreStatus, DifferenceStatus, GroupStatus, LaneStatus, ReplicaView};
 pub use users::UsersWord;
@@ -199,6 +199,7 @@ impl Reactor {
         self.move_slots(now);
         self.compare_states(now);
         self.found_master(now);
+        self.take_census(now);
         self.raise_versions(now);
         self.correct_dates(now);
         self.propose(now);

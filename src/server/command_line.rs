@@ -145,6 +145,14 @@ fn recover_quorum() -> Command {
                 .help("The new voters: surviving nodes, including this one"),
         )
         .arg(
+            Arg::new(ABANDON)
+                .long(ABANDON)
+                .value_name("GROUP,…")
+                .value_delimiter(',')
+                .value_parser(clap::value_parser!(GroupId))
+                .help("Groups of which no replica is left on any node; their slots begin empty"),
+        )
+        .arg(
             Arg::new(CONSENT)
                 .long(CONSENT)
                 .action(ArgAction::SetTrue)
@@ -158,6 +166,8 @@ pub(crate) const GROUPS: &str = "group";
 pub(crate) const GROUP: &str = "group";
 /// Who is to vote in them.
 pub(crate) const VOTERS: &str = "voters";
+/// Which groups are lost altogether.
+pub(crate) const ABANDON: &str = "abandon";
 /// That it is meant.
 pub(crate) const CONSENT: &str = "i-understand-that-data-may-be-lost";
 

@@ -4,13 +4,14 @@ use std::process::ExitCode;
 
 use clap::ArgMatches;
 
-use super::command_line::{CONSENT, GROUPS, VOTERS};
+use super::command_line::{ABANDON, CONSENT, GROUPS, VOTERS};
 use super::config::Config;
 use super::failure::Failure;
 use super::logging;
 use super::start::node_config;
 use crate::base::{GroupId, NodeId};
-use crate::io::{OfflineNode, Survivor};
+use crate::io::{Forcing, OfflineNode, Survivor};
+use crate::placement::{META, ShardMap, slots_text};
 
 /// Shows what the node's replicas have; with consent, makes the voters that were named the whole of
 /// each group.
@@ -20,10 +21,13 @@ pub(crate) fn recover_quorum(config: &Config, matches: &ArgMatches) -> Result<Ex
     let voters: Vec<NodeId> = voters.copied().collect();
     let node = OfflineNode::open(node_config(config)?);
     let node = node.map_err(Failure::failed)?;
-    let survivors = wanted(matches, node.survivors().map_err(Failure::failed)?)?;
+    let here = node.survivors().map_err(Failure::failed)?;
+    let forcing = Forcing::new(&voters, &abandoned(matches, &here)?, &here);
+    let survivors = wanted(matches, here)?;
     for survivor in &survivors {
         println!("found {}", described(survivor));
     }
+    tell_consequences(&survivors, node.map());
     if !matches.get_flag(CONSENT) {
         return Err(Failure::usage(format!(
             "nothing was changed. This makes {} the only voters of the groups above. What the other \
@@ -35,7 +39,7 @@ pub(crate) fn recover_quorum(config: &Config, matches: &ArgMatches) -> Result<Ex
         )));
     }
     for Survivor { group, .. } in survivors {
-        let forced = node.force(group, &voters).map_err(Failure::failed)?;
+        let forced = node.force(group, &forcing).map_err(Failure::failed)?;
         tracing::warn!(
             %group,
             voters = named(&voters),
@@ -53,7 +57,52 @@ pub(crate) fn recover_quorum(config: &Config, matches: &ArgMatches) -> Result<Ex
     Ok(ExitCode::SUCCESS)
 }
 
-/// Those of the groups that were named.
+/// Says which slots are at stake, as far as this node knows, and what happens to them next.
+fn tell_consequences(survivors: &[Survivor], map: &ShardMap) {
+    let groups = || survivors.iter().filter(|it| it.group.lane() == 0);
+    for Survivor { group, slots, .. } in groups().filter(|it| it.group != META) {
+        let mut slots = slots.clone();
+        map.owned(*group).iter().for_each(|slot| slots.insert(slot));
+        let slots = slots_text(slots.iter().map(|slot| (slot.number(), slot.number())));
+        println!("{group}: slots that may have lost data: {slots}");
+    }
+    let (newer, older): (Vec<_>, Vec<_>) = groups().partition(|it| it.reconciles());
+    if !newer.is_empty() {
+        println!(
+            "Slots that moved without this node's knowledge may have lost data too. Recovered groups \
+             serve again once g0 and every other group have a leader, and each slot has been given one \
+             owner. `sunstar ctl epochs` then lists all slots that may have lost data."
+        );
+    }
+    for Survivor { group, version, .. } in older {
+        println!(
+            "warning: the log of {group} ends in cluster version {version}, and slots are reconciled \
+             only from version 4 on. If this node missed a move, a slot may have two owners or none. \
+             Keep clients away unless the `slots` of all groups in /status add up to 16384; if they do \
+             not, finish the upgrade and repeat this command."
+        );
+    }
+}
+
+/// The groups that were declared lost.
+fn abandoned(matches: &ArgMatches, here: &[Survivor]) -> Result<Vec<GroupId>, Failure> {
+    let groups: Vec<GroupId> = matches.get_many(ABANDON).into_iter().flatten().copied().collect();
+    for &group in &groups {
+        if group == META || group.lane() > 0 {
+            return Err(Failure::usage(format!(
+                "--{ABANDON} {group}: only a group that owns slots can be abandoned"
+            )));
+        }
+        if here.iter().any(|survivor| survivor.group == group) {
+            return Err(Failure::usage(format!(
+                "--{ABANDON} {group}: this node has a replica of it; recover it with --{GROUPS}"
+            )));
+        }
+    }
+    Ok(groups)
+}
+
+/// Those of the groups that were named, each with all its lanes.
 fn wanted(matches: &ArgMatches, survivors: Vec<Survivor>) -> Result<Vec<Survivor>, Failure> {
     let named: Vec<&String> = matches.get_many(GROUPS).expect("required").collect();
     if named == ["all"] {
@@ -62,17 +111,18 @@ fn wanted(matches: &ArgMatches, survivors: Vec<Survivor>) -> Result<Vec<Survivor
     let find = |text: &&String| {
         let group = text.parse::<GroupId>().ok();
         let found = survivors.iter().find(|survivor| Some(survivor.group) == group);
-        found.cloned().ok_or_else(|| {
+        found.map(|survivor| survivor.group.base()).ok_or_else(|| {
             let here: Vec<String> = survivors.iter().map(|one| one.group.to_string()).collect();
             let here = here.join(", ");
             Failure::usage(format!("--{GROUPS} {text}: this node has replicas of {here}"))
         })
     };
-    named.iter().map(find).collect()
+    let groups: Vec<GroupId> = named.iter().map(find).collect::<Result<_, _>>()?;
+    Ok(survivors.into_iter().filter(|survivor| groups.contains(&survivor.group.base())).collect())
 }
 
 fn described(survivor: &Survivor) -> String {
-    let Survivor { group, term, last_index, last_term, configuration } = survivor;
+    let Survivor { group, term, last_index, last_term, configuration, .. } = survivor;
     let mut text = format!(
         "{group}: term {term}, last entry {last_index} of term {last_term}, voters {}",
         named(&configuration.voters)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use sunstar_base::limits::SESSIONS_MAX;
 use sunstar_base::{AlignedBuf, ConnectionId, GroupId, Micros, NodeId};
 use sunstar_placement::{META, ShardMap};
-use sunstar_reactor::{Effects, GroupOperation, Input, Offline, Survivor};
+use sunstar_reactor::{Effects, Forcing, GroupOperation, Input, Offline, Survivor};
 use sunstar_wire::client::encode_open_session;
 
 use super::disk::Done;
@@ -48,8 +48,9 @@ impl World {
         };
         self.tally.count(Fault::QuorumLost);
         self.out.trace.say(self.out.now, || format!("only {survivor} survives"));
+        let forcing = Forcing::new(&[survivor], &[], &logs[&survivor]);
         for log in &logs[&survivor] {
-            self.force(survivor, log.group);
+            self.force(survivor, log.group, &forcing);
         }
         for id in nodes.into_iter().filter(|&id| id != survivor) {
             self.lose_disk(id);
@@ -97,10 +98,10 @@ impl World {
     }
 
     /// Makes a stopped node the only voter of a group, durably.
-    fn force(&mut self, id: NodeId, group: GroupId) {
+    fn force(&mut self, id: NodeId, group: GroupId, forcing: &Forcing) {
         let core = ShardMap::home_core(group, self.nodes[&id].smp());
         let mut offline = self.offline(id).swap_remove(usize::from(core.0));
-        offline.force(group, &[id]).expect("the survivor is a voter");
+        offline.force(group, forcing).expect("the survivor is a voter");
         let now = self.out.now;
         let disk = &mut self.node_mut(id).disk;
         while !offline.is_durable() {

@@ -6,10 +6,11 @@
 mod message;
 mod order;
 
-pub use message::{Message, parse_message};
-pub use order::{Order, parse_order};
+pub use message::{Message, Return, parse_message};
+pub use order::{Award, Order, parse_order};
 
 use sunstar_base::{GroupId, Index, SLOT_COUNT, Slot};
+use sunstar_placement::{Held, Holding};
 
 use super::WireError;
 use super::error::check_count;
@@ -33,6 +34,8 @@ struct Fields<'a> {
     data: &'a [u8],
     version: u8,
     room: u64,
+    groups: &'a [GroupId],
+    holdings: &'a [Holding],
 }
 
 impl Fields<'_> {
@@ -41,6 +44,8 @@ impl Fields<'_> {
         let run = |run: &SlotRun| schema::Run::new(run.first, run.last, run.group.0);
         let gained: Vec<_> = self.gained.iter().map(run).collect();
         let lost: Vec<_> = self.lost.iter().map(run).collect();
+        let groups: Vec<_> = self.groups.iter().map(|group| group.0).collect();
+        let holdings: Vec<_> = self.holdings.iter().map(holding_built).collect();
         let data = (!self.data.is_empty()).then(|| encoder.bytes(self.data));
         let body = encoder.body();
         let args = schema::StepArgs {
@@ -57,10 +62,49 @@ impl Fields<'_> {
             data,
             version: self.version,
             room: self.room,
+            groups: (!groups.is_empty()).then(|| body.create_vector(&groups)),
+            holdings: (!holdings.is_empty()).then(|| body.create_vector(&holdings)),
         };
         let root = schema::Step::create(body, &args);
         encoder.finish(kind, root, out);
     }
+}
+
+fn holding_built(&Holding { first, last, held, epoch }: &Holding) -> schema::Holding {
+    let held = match held {
+        Held::Copied => schema::Held::Copied,
+        Held::Frozen => schema::Held::Frozen,
+        Held::Leaving => schema::Held::Leaving,
+        Held::Served => schema::Held::Served,
+    };
+    schema::Holding::new(epoch, first, last, held)
+}
+
+fn holdings_of(step: &schema::Step<'_>) -> Result<Vec<Holding>, WireError> {
+    let mut free_from = 0;
+    let holding = |holding: &schema::Holding| {
+        let (first, last) = (holding.first(), holding.last());
+        if free_from > first || first > last || last >= SLOT_COUNT {
+            return Err(WireError::SlotRange { first, last });
+        }
+        free_from = last + 1;
+        let held = match holding.held() {
+            schema::Held::Copied => Held::Copied,
+            schema::Held::Frozen => Held::Frozen,
+            schema::Held::Leaving => Held::Leaving,
+            schema::Held::Served => Held::Served,
+            schema::Held(number) => {
+                return Err(WireError::Unknown { what: "the state of a slot", number });
+            }
+        };
+        Ok(Holding { first, last, held, epoch: holding.epoch() })
+    };
+    step.holdings().into_iter().flatten().map(holding).collect()
+}
+
+fn groups_of(step: &schema::Step<'_>) -> Result<Vec<GroupId>, WireError> {
+    check_count("groups", step.groups().map_or(0, |it| it.len()), usize::from(SLOT_COUNT))?;
+    Ok(step.groups().into_iter().flatten().map(GroupId).collect())
 }
 
 fn slot_of(step: &schema::Step<'_>) -> Result<Slot, WireError> {
@@ -99,7 +143,18 @@ mod tests {
     fn what_is_written_is_read() {
         let (slot, name) = (Slot::new(7).expect("a slot"), Index(11));
         let (gained, lost) = (vec![run(0, 3, 2), run(9, 9, 3)], vec![run(4, 8, 1)]);
+        let award = Award { epoch: 8, round: 5, halt: name, slots: gained.clone() };
         let orders = [
+            Order::Recovered { abandoned: vec![GroupId(2), GroupId(7)] },
+            Order::Halt { round: 5 },
+            Order::Settle(award.clone()),
+            Order::Reconcile {
+                epoch: 9,
+                map: b"map",
+                abandoned: vec![GroupId(2)],
+                doubted: gained.clone(),
+                emptied: lost.clone(),
+            },
             Order::BeginEpoch { epoch: 3, gained: gained.clone(), lost: lost.clone() },
             Order::Adopt { epoch: 9, born: 2, owned: gained.clone(), lost: lost.clone() },
             Order::Expect { slots: gained.clone() },
@@ -128,7 +183,21 @@ mod tests {
             assert_eq!(parse_order(&frame), Ok(Some(order)));
         }
         let group = GroupId(5);
+        let holding = |(held, first)| Holding { first, last: first + 1, held, epoch: 4 };
+        let states = [Held::Copied, Held::Frozen, Held::Leaving, Held::Served];
+        let holdings = states.into_iter().zip([0, 2, 7, 9]).map(holding).collect();
         let messages = [
+            Message::Census { round: 5 },
+            Message::Award(award),
+            Message::Inventory(Return {
+                group,
+                epoch: 4,
+                map_epoch: 6,
+                round: 5,
+                halt: name,
+                abandoned: vec![GroupId(2)],
+                inventory: sunstar_placement::Inventory { is_recovered: true, holdings },
+            }),
             Message::TransitionWanted { group, epoch: 3 },
             Message::Transition { epoch: 3, gained, lost: lost.clone() },
             Message::Pull { epoch: 3, group, slot, arrival: name, next: 2, room: 5 },

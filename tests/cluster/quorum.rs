@@ -34,9 +34,13 @@ fn a_survivor_serves_what_it_had_after_the_others_are_lost() {
     assert_eq!(status.code(), Some(2), "no such group: {said}");
     let (status, said) = plan.run("recover-quorum", &["--group=all", "--voters=n2", FORCE]);
     assert!(!status.success() && said.contains("not among the voters"), "{said}");
+    let abandoning = ["--group=all", "--voters=n1", "--abandon=g1", FORCE];
+    let (status, said) = plan.run("recover-quorum", &abandoning);
+    assert!(status.code() == Some(2) && said.contains("has a replica of it"), "{said}");
     let (status, said) = plan.run("recover-quorum", &arguments);
     assert!(status.success(), "{said}");
     assert!(said.contains("rewritten by force"), "loud: {said}");
+    assert!(said.contains("g1: slots that may have lost data: 0-"), "{said}");
 
     cluster.node(0).start();
     assert_all_found(&targets[..1], &ledgers);

@@ -236,6 +236,14 @@ groups:
         annotations:
           summary: "Replicas were found to differ within the last minute"
           description: "Find the differing node in the logs and test its RAM. The status page of {{ $labels.instance }} has the details."
+      - alert: SunstarGroupRecovering
+        expr: sunstar_health_problems{rule="group_recovering"} > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A group serves nothing until all groups are reconciled after recover-quorum"
+          description: "Start or recover g0 and the groups that the log of its leader names. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarReplicaQuarantined
         expr: sunstar_health_problems{rule="replica_quarantined"} > 0
         for: 5m

@@ -5,7 +5,7 @@
 
 use super::core_start::reactor_config;
 use super::error::RunError;
-use crate::base::{CoreId, GroupId, NodeId};
+use crate::base::{CoreId, GroupId};
 use crate::io::config::NodeConfig;
 use crate::io::data_dir::{
     DataDir, DataDirError, Progress, create_segment, kept_map, newer, recover, write_durably,
@@ -13,7 +13,7 @@ use crate::io::data_dir::{
 use crate::io::system::Clock;
 use crate::placement::ShardMap;
 use crate::raft::ForceError;
-use crate::reactor::{Effects, Offline, Survivor};
+use crate::reactor::{Effects, Forcing, Offline, Survivor};
 
 /// Why a group's members could not be rewritten.
 #[derive(Debug, thiserror::Error)]
@@ -58,6 +58,11 @@ impl OfflineNode {
         Ok(Self { config, data_dir, clock: Clock::start() })
     }
 
+    /// The newest map that the node has.
+    pub fn map(&self) -> &ShardMap {
+        &self.config.shard_map
+    }
+
     /// What the node's replicas have, by group.
     ///
     /// # Errors
@@ -71,17 +76,17 @@ impl OfflineNode {
         Ok(survivors)
     }
 
-    /// Makes `voters` the whole of `group`, durably. Returns what the replica has then.
+    /// Makes the voters the whole of `group`, durably. Returns what the replica has then.
     ///
     /// # Errors
     /// If it cannot be done. Unless writing failed, nothing has changed.
     ///
     /// # Panics
     /// If it is not the group of one of the survivors.
-    pub fn force(&self, group: GroupId, voters: &[NodeId]) -> Result<Survivor, RecoverQuorumError> {
+    pub fn force(&self, group: GroupId, forcing: &Forcing) -> Result<Survivor, RecoverQuorumError> {
         let core = ShardMap::home_core(group, self.config.cores());
         let mut offline = self.recover(core)?;
-        let forced = offline.force(group, voters);
+        let forced = offline.force(group, forcing);
         let forced = forced.map_err(|source| RecoverQuorumError::Force { group, source })?;
         let directory = self.data_dir.layout().core_dir(core.0);
         while !offline.is_durable() {

@@ -57,6 +57,17 @@ pub(super) const RULES: &[Rule] = &[
         }),
     },
     Rule {
+        name: "group_recovering",
+        severity: Critical,
+        grace_s: 0,
+        alert_after: Some("1m"),
+        condition: "A group serves nothing until all groups are reconciled after recover-quorum",
+        remedy: "Start or recover g0 and the groups that the log of its leader names.",
+        check: Check::Replica(|it| {
+            it.recovering.then(|| format!("{} waits for the other groups", it.group))
+        }),
+    },
+    Rule {
         name: "replica_quarantined",
         severity: Warning,
         grace_s: 0,

@@ -86,6 +86,7 @@ pub struct Replica<'a> {
     #[serde(borrow)]
     doubt: Option<&'a str>,
     quarantined: bool,
+    recovering: bool,
     stalled: bool,
     lanes: Vec<Lane>,
 }
@@ -239,9 +240,9 @@ impl Severity {
 
 impl Replica<'_> {
     fn of(status: &GroupStatus) -> Self {
-        let GroupStatus { group, doubt, quarantined, stalled, .. } = *status;
+        let GroupStatus { group, doubt, quarantined, recovering, stalled, .. } = *status;
         let lanes = status.lanes.iter().map(|it| Lane { lane: it.lane, lag_us: it.lag_us });
-        Self { group, doubt, quarantined, stalled, lanes: lanes.collect() }
+        Self { group, doubt, quarantined, recovering, stalled, lanes: lanes.collect() }
     }
 
     fn check(

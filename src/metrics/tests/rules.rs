@@ -19,7 +19,7 @@ fn rules_apply_from_their_thresholds_on() {
     type Change = fn(&mut Sample, u64, u64);
     let expires: Change =
         |it, _, seconds| it.report.security.certificate_expires_at = Some(START_S + seconds);
-    let cases: [(&str, u64, u64, Change); 14] = [
+    let cases: [(&str, u64, u64, Change); 15] = [
         ("memory_full", 0, 1, |it, _, flag| it.report.cores[0].status.memory_full = flag == 1),
         ("replica_stalled", 0, 1, |it, _, flag| replica(it).stalled = flag == 1),
         ("memory_high", 899, 900, |it, _, bytes| it.report.cores[0].status.state_bytes = bytes),
@@ -30,6 +30,7 @@ fn rules_apply_from_their_thresholds_on() {
         ("replica_lagging", 1_000, 1_001, |it, _, lag| {
             it.report.cores[0].meters.led[0].replicas[1].lag = lag;
         }),
+        ("group_recovering", 0, 1, |it, _, flag| replica(it).recovering = flag == 1),
         ("replica_quarantined", 0, 1, |it, _, flag| replica(it).quarantined = flag == 1),
         ("version_changing", 0, 1, |it, _, flag| replica(it).version -= u8::from(flag == 1)),
         ("lane_lagging", 3_000_000, 3_001_000, |it, _, lag_us| {

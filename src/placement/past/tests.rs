@@ -72,6 +72,7 @@ fn a_history_that_does_not_lead_to_the_map_is_refused() {
     master.apply(&Command::Drain(NodeId(2)), WallTime(9)).expect("accepted");
     let parts = MasterParts {
         users: master.users().clone(),
+        recovered: None,
         map: master.latest().parts(),
         history: master.history().cloned().collect(),
         next_group: master.next_group(),

@@ -230,6 +230,8 @@ impl Answers {
     ) -> ReplyHead {
         let mut head = context.head(0, Outcome::Ok);
         match parse_request(frame) {
+            // Proposed before its leader had applied the entry that says that the group was recovered.
+            Ok(Request::Write(_)) if hosted.slots.is_fenced() => head.outcome = Outcome::NotLeader,
             Ok(Request::Write(batch)) => {
                 head.outcome = self.apply_batch(hosted, &batch, at);
             }

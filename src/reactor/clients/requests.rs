@@ -122,8 +122,12 @@ impl Replica {
         sees: impl Fn(Option<GroupId>, Index) -> bool,
     ) -> bool {
         let (context, clock) = (self.context(core), self.machine.clock());
-        let own = (&self.machine, (&self.slots, &*core.map));
         while let Some(mut round) = self.requests.reads.pop_confirmed(clock, &sees) {
+            if self.is_fenced(core) {
+                self.refuse_all(core, &round.waiting[round.answered..], Outcome::NotLeader);
+                continue;
+            }
+            let own = (&self.machine, (&self.slots, &*core.map));
             match core.outbox.answers.read(own, time, &mut round, context, &mut core.outbox.replies)
             {
                 Answered::Wholly => {}

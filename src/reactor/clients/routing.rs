@@ -88,7 +88,7 @@ impl Reactor {
         }
         let replica = &mut self.replicas[i];
         let leads = lane.is_some() || replica.is_leader() || replica.awaits_leader();
-        let refusal = if !leads || replica.is_quarantined() {
+        let refusal = if !leads || replica.is_quarantined() || replica.is_fenced(&self.core) {
             Some(Outcome::NotLeader)
         } else if replica.is_stalled() {
             Some(Outcome::MemoryFull)

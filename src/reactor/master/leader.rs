@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
 use sunstar_placement::{FIRST_EPOCH, ShardMap};
 
+use super::census::Census;
 use super::words::{GroupProgress, PlacementOperation};
 use crate::admin::Asker;
 use crate::clients::proposed::Proposed;
@@ -35,6 +36,10 @@ pub(super) struct Leader {
     pub(super) leads: Option<Term>,
     /// The term in which it had the log say which map the shard master begins with.
     pub(super) founded_in: Option<Term>,
+    /// The census under way, or the last one. Forgotten with the leadership.
+    pub(super) census: Option<Census>,
+    /// When to take it further.
+    pub(super) census_at: Option<Time>,
     /// Who has asked to change a group by hand, and when; oldest first. Forgotten with the leadership.
     authors: VecDeque<(GroupId, String, Time)>,
 }
@@ -56,6 +61,7 @@ impl Leader {
         self.told.clear();
         self.known.clear();
         self.authors.clear();
+        (self.census, self.census_at) = (None, None);
         self.leads = leads;
         leads.is_some()
     }
@@ -106,6 +112,11 @@ impl Leader {
     /// Whether it is for this node to tell every other one the newest map, again and again.
     pub(super) fn tells_maps(&self) -> bool {
         self.leads.is_some()
+    }
+
+    /// The epoch of the map that a node said to have.
+    pub(super) fn map_of(&self, node: NodeId) -> Option<u64> {
+        self.known.get(&node).copied()
     }
 
     /// A node may have missed what it was told.

@@ -1,7 +1,7 @@
 //! What an administrator asks of the shard master: nodes, groups, and who owns which slots.
 //!
 //! Owns the replicated shard master (`state`) and the core's [`Placement`]. Offers to decide `requests`, to store and
-//! spread each new `map`, and to raise the cluster's version (`versions`).
+//! spread each new `map`, to raise the cluster's version (`versions`), and to reconcile groups after a recovery (`census`).
 //!
 //! ```text
 //!  any node ────▶ leader of group 0: Order::Govern in its log ──applied──▶ Master: the next epoch, or a refusal
@@ -12,6 +12,7 @@
 //! epoch there was when it was asked for. Group 0 begins without a shard master: its first leader
 //! has the log say which map it was started with.
 
+mod census;
 mod checks;
 mod leader;
 mod map;
@@ -43,7 +44,8 @@ pub(crate) struct Placement {
 
 impl Placement {
     pub(crate) fn deadline(&self) -> Option<Time> {
-        if self.raising.is_empty() { self.leader.tell_at } else { Some(Time(0)) }
+        let due = self.leader.tell_at.into_iter().chain(self.leader.census_at).min();
+        if self.raising.is_empty() { due } else { Some(Time(0)) }
     }
 
     /// Hands out the map that is to be written, and the one that was adopted.

@@ -1,7 +1,7 @@
 //! What the leader of group 0 does: it proposes requests, answers them, and announces each new map.
 
 use sunstar_base::{AlignedBuf, ClusterVersion, Term, Time};
-use sunstar_placement::{Command, META};
+use sunstar_placement::{Command, META, Refusal};
 use sunstar_wire::movement::{Message, Order};
 use sunstar_wire::peer::PeerBody;
 
@@ -70,7 +70,8 @@ impl Reactor {
         origin: Option<Origin>,
         message: &Message<'_>,
     ) {
-        if self.replicas[i].is_quarantined() {
+        let replica = &self.replicas[i];
+        if replica.is_quarantined() || replica.is_fenced(&self.core) {
             return;
         }
         match *message {
@@ -94,6 +95,7 @@ impl Reactor {
                 // Perhaps it was the last one that a newer version waited for.
                 self.touch(i);
             }
+            Message::Inventory(ref answer) => self.census_answered(now, i, answer),
             // Leaders of groups may give no other commands.
             Message::DoneByHand { command }
                 if let Ok(
@@ -151,6 +153,7 @@ impl Reactor {
             self.say_progress_again();
         }
         self.settle_requests(i, &decisions);
+        self.note_census(now, i, &decisions);
         self.note_users(now, i, &decisions);
         self.tell_map(now, i);
     }
@@ -167,6 +170,9 @@ impl Reactor {
         let (replica, progress) = (&self.replicas[i], &self.placement.leader.progress);
         let command =
             Checks { replica, config, peers, directory, progress }.command(&request.operation)?;
+        if command.is_some() && replica.is_fenced(&self.core) {
+            return Err(refused_by_master(&Refusal::Recovering));
+        }
         let bytes = command.map(|it| encode_command_by(&it, author)).unwrap_or_default();
         let (term, index) = self.propose_order(now, i, &Order::Govern { command: &bytes })?;
         self.placement.leader.proposed.push(term, index, request);

@@ -1,9 +1,9 @@
 //! The shard master as replicated state: what the entries of group 0 do to it.
 
 use sunstar_base::limits::{FIRST_NODES_MAX, USER_TABLE_MAX};
-use sunstar_base::{Bytes, ClusterVersion, Index, Term, UserTable};
+use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, Term, UserTable};
 use sunstar_kv::Machine;
-use sunstar_placement::{Command, META, Master, Refusal};
+use sunstar_placement::{Command, Losses, META, Master, Refusal};
 
 use crate::convert::map::{
     MapBytesError, author_of_command, decode_command, decode_map, decode_master, encode_master,
@@ -83,6 +83,31 @@ impl MasterState {
             }
         };
         self.decide(machine, result);
+    }
+
+    /// Whether it was recovered, and the groups are not reconciled yet.
+    pub(crate) fn is_recovered(&self) -> bool {
+        self.master.as_ref().is_some_and(|master| master.recovered().is_some())
+    }
+
+    /// The log of group 0 may have lost entries.
+    pub(crate) fn recover(&mut self, machine: &mut Machine, abandoned: Vec<GroupId>) {
+        let Some(master) = self.master.as_mut() else { return };
+        master.recover(abandoned);
+        self.keep(machine);
+    }
+
+    /// The shard master takes note of a census, or refuses: see `Master::reconcile`.
+    pub(crate) fn reconcile(
+        &mut self,
+        machine: &mut Machine,
+        (newest, epoch): (&[u8], u64),
+        abandoned: &[GroupId],
+        losses: Losses,
+    ) {
+        let (Some(master), Ok(newest)) = (self.master.as_mut(), decode_map(newest)) else { return };
+        let result = master.reconcile((newest, epoch), abandoned, losses, machine.applied().2);
+        self.decide(machine, result.map(Some));
     }
 
     fn decide(&mut self, machine: &mut Machine, result: Result<Option<u64>, Refusal>) {

@@ -139,7 +139,8 @@ impl Reactor {
         // A group of the first start gets its slots from nobody, and only the first rules create them.
         let joined = || self.core.map.group(replica.group).is_some_and(|it| it.born > FIRST_EPOCH);
         let version = self.version_wanted();
-        let wanted = version > replica.machine.version() && (replica.slots.is_born() || joined());
+        let may = replica.slots.is_born() || joined() || replica.owes_recovery(version);
+        let wanted = version > replica.machine.version() && may;
         wanted.then_some(Order::Raise { epoch: 0, version })
     }
 
@@ -147,6 +148,10 @@ impl Reactor {
     /// from then on the shard master may forget the first epoch.
     fn raise_of_cluster(&self, i: usize) -> Option<Order<'static>> {
         let map = self.replicas[i].shard_master.master.as_ref()?.latest();
+        // After `recover-quorum` this log may lack a version that is in force, and lost nodes say nothing.
+        if self.version_wanted() > self.replicas[i].machine.version() {
+            return Some(Order::Raise { epoch: map.epoch, version: self.version_wanted() });
+        }
         let version = self.known_by_all(map);
         let wanted = version > self.replicas[i].machine.version()
             && self.placement.leader.all_slots_created(map);

@@ -262,6 +262,7 @@ fn slots_of(runs: &[(u16, u16)]) -> Result<Vec<Slot>, GroupRefusal> {
 pub(super) fn refused_by_master(refused: &Refusal) -> GroupRefusal {
     let reason = match refused {
         Refusal::NoChange => GroupReason::NoChange,
+        Refusal::Recovering => GroupReason::NotReady,
         Refusal::UnknownNode(_) => GroupReason::UnknownNode,
         Refusal::UnknownGroup(_) => GroupReason::UnknownGroup,
         _ => GroupReason::Refused,

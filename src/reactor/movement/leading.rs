@@ -1,12 +1,12 @@
 //! What a group's leader decides about its slots, when time passes and when a message comes.
 
-use sunstar_base::{Index, Time};
+use sunstar_base::{ClusterVersion, Index, Time};
 use sunstar_placement::{FIRST_EPOCH, META, ShardMap};
 use sunstar_wire::movement::{Message, Order};
 
 use super::Moves;
 use super::doings::Doings;
-use super::gaining::tell_verdicts;
+use super::gaining::{Gaining, tell_verdicts};
 use super::giving::Giving;
 use super::legs::Leg;
 use super::pull::RETRY_AFTER;
@@ -36,9 +36,14 @@ impl Replica {
             || self.moves.report.said.is_some_and(|(said, _)| said != progress_of(&self.slots))
     }
 
+    /// Whether no slot moves until a census is over.
+    fn is_halted(&self, in_force: ClusterVersion) -> bool {
+        self.slots.halt().is_some() || self.owes_recovery(in_force)
+    }
+
     /// Whether there is something new to be looked at.
-    pub(super) fn has_moved(&self, newest: u64) -> bool {
-        if !self.leads_movement() || !self.is_to_move(newest) {
+    pub(super) fn has_moved(&self, newest: u64, in_force: ClusterVersion) -> bool {
+        if !self.leads_movement() || !(self.is_to_move(newest) || self.is_halted(in_force)) {
             return self.moves.term.is_some();
         }
         self.moves.term != Some(self.raft.term()) || self.moves.seen != self.slots.changes()
@@ -53,12 +58,18 @@ impl Replica {
     pub(super) fn move_on(&mut self, (map, means): (&ShardMap, Means), now: Time) -> Doings {
         let newest = map.epoch;
         let mut doings = Doings::default();
-        if !self.leads_movement() || !self.is_to_move(newest) {
+        let is_halted = self.is_halted(means.in_force);
+        if !self.leads_movement() || !(self.is_to_move(newest) || is_halted) {
             self.moves.forget();
             return doings;
         }
         let (moves, view) = self.moves_and_view(means);
         moves.seen = view.slots.changes();
+        if is_halted {
+            (moves.gaining, moves.giving) = (Gaining::default(), Giving::default());
+            moves.pleading.go_on(view, now, &mut doings);
+            return doings;
+        }
         moves.gaining.go_on(view, now, &mut doings);
         moves.giving.go_on(view, now, &mut doings);
         if view.skips_epochs() {
@@ -77,8 +88,13 @@ impl Replica {
         if !self.leads_movement() {
             return doings;
         }
+        let is_halted = self.is_halted(means.in_force);
         let (moves, view) = self.moves_and_view(means);
         match message {
+            Message::Census { round } => view.counted(round, &mut doings),
+            Message::Award(award) => view.awarded(award, &mut doings),
+            // What it would answer may be a verdict that it has given otherwise, and forgotten.
+            _ if is_halted => {}
             Message::Transition { epoch, gained, lost } => {
                 let next = view.slots.goes_on_to(epoch);
                 if next && view.slots.is_done() && !view.in_flight && !view.skips_epochs() {
@@ -117,6 +133,7 @@ impl Replica {
             | Message::DiskHasRoom { .. }
             | Message::LinkBroken { .. }
             | Message::Progress { .. }
+            | Message::Inventory(_)
             | Message::DoneByHand { .. } => {}
         }
         doings

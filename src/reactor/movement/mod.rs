@@ -35,12 +35,15 @@
 //! is not answered: whatever they hold in memory may be lost. `orders` says what the entries do, `state` what
 //! they leave behind. **A group that is where the map has it costs nothing**: no timer, no message.
 //!
+//! All of this rests on logs that forget nothing. After `recover-quorum` the groups `halt`, and start afresh.
+//!
 //! A message that comes is kept for the end of the turn: pieces are made and taken by a bounded number of
 //! bytes a turn, so that clients are served beside them.
 
 mod doings;
 mod gaining;
 mod giving;
+pub(crate) mod halt;
 mod leading;
 mod legs;
 mod members;
@@ -60,6 +63,7 @@ use sunstar_base::{AlignedBuf, GroupId, NodeId, Term, Time};
 
 use self::gaining::Gaining;
 use self::giving::Giving;
+use self::halt::Pleading;
 use self::offers::Offers;
 use self::report::Report;
 use self::ways::{Origin, Ways};
@@ -138,6 +142,7 @@ pub(crate) struct Moves {
     gaining: Gaining,
     giving: Giving,
     offers: Offers,
+    pleading: Pleading,
     /// Members whose disks are full, and when they said so first and last.
     full: BTreeMap<NodeId, (Time, Time)>,
     /// In which epoch it last tried to begin a later one, and when.

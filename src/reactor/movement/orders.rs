@@ -4,14 +4,15 @@
 //! is how it ought to be, too: a leader says again what it cannot know to have been done, and one that was
 //! deposed may have said something that has become wrong.
 
-use sunstar_base::{ClusterVersion, GroupId, Slot};
+use sunstar_base::{ClusterVersion, GroupId, Mistake, Slot, SlotSet, makes};
 use sunstar_kv::{Machine, PiecePlace, SlotError, SlotState};
-use sunstar_placement::{META, ShardMap};
+use sunstar_placement::{Losses, META, ShardMap};
 use sunstar_wire::WireError;
 use sunstar_wire::frame::Frame;
 use sunstar_wire::map::SlotRun;
-use sunstar_wire::movement::{Order, parse_order};
+use sunstar_wire::movement::{Award, Order, parse_order};
 
+use super::halt::{Halt, reconciles};
 use super::legs::Legs;
 use super::state::{GroupState, NOBODY, slots_of};
 use crate::master::state::MasterState;
@@ -39,6 +40,10 @@ enum Unfit {
     Pending(u64),
     #[error("slot {0} does not change hands in this epoch")]
     NotMoving(Slot),
+    #[error("the group is halted")]
+    Halted,
+    #[error("it is meant for another halt")]
+    OtherHalt,
     #[error("it is said already")]
     Known,
     #[error("it is of a kind not known here, or not for this group")]
@@ -62,6 +67,11 @@ impl Hosted<'_> {
 
     fn apply(&mut self, order: Order<'_>) -> Result<(), Unfit> {
         match order {
+            Order::Recovered { .. }
+            | Order::Halt { .. }
+            | Order::Settle(_)
+            | Order::Reconcile { .. } => self.apply_to_census(order),
+            _ if self.slots.halt().is_some() && moves_slots(&order) => Err(Unfit::Halted),
             Order::BeginEpoch { epoch, gained, lost } => self.begin_epoch(epoch, &gained, &lost),
             Order::Adopt { .. } | Order::Expect { .. } | Order::Thaw { .. }
                 if self.machine.version() == ClusterVersion::FIRST || self.group == META =>
@@ -152,6 +162,63 @@ impl Hosted<'_> {
                 Err(Unfit::Unknown)
             }
         }
+    }
+
+    fn apply_to_census(&mut self, order: Order<'_>) -> Result<(), Unfit> {
+        let (since, is_meta) = (self.machine.applied().0, self.group == META);
+        let is_known = reconciles(self.machine.version());
+        match order {
+            Order::Recovered { .. } if makes(Mistake::RecoveryKeepsOwners) => {}
+            Order::Recovered { abandoned } if !is_known => {
+                self.slots.set_early_recovery(Some(abandoned));
+            }
+            _ if !is_known => return Err(Unfit::Unknown),
+            Order::Recovered { abandoned } => {
+                self.slots.set_early_recovery(None);
+                if is_meta {
+                    self.shard_master.recover(self.machine, abandoned);
+                } else {
+                    self.slots.set_halt(Halt { round: 0, since, is_recovered: true, abandoned });
+                    self.write_annex();
+                }
+            }
+            Order::Halt { round } if !is_meta => {
+                let before = self.slots.halt().cloned().unwrap_or_default();
+                if before.round == round {
+                    return Err(Unfit::Known);
+                }
+                self.slots.set_halt(Halt { round, since, ..before });
+                self.write_annex();
+            }
+            Order::Settle(award) => self.settle(&award)?,
+            Order::Reconcile { epoch, map, abandoned, doubted, emptied } if is_meta => {
+                let ranges = |runs: Vec<SlotRun>| {
+                    runs.into_iter().map(|run| (run.first, run.last, run.group)).collect()
+                };
+                let losses = Losses { doubted: ranges(doubted), emptied: ranges(emptied) };
+                self.shard_master.reconcile(self.machine, (map, epoch), &abandoned, losses);
+            }
+            _ => return Err(Unfit::Unknown),
+        }
+        Ok(())
+    }
+
+    /// The group serves what it was awarded, and has nothing of any other slot.
+    fn settle(&mut self, award: &Award) -> Result<(), Unfit> {
+        if !self.slots.is_halted_for(award) {
+            return Err(Unfit::OtherHalt);
+        }
+        let kept: SlotSet = slots_of(&award.slots).collect();
+        for slot in Slot::all() {
+            if kept.contains(slot) {
+                self.machine.keep_slot(slot);
+            } else {
+                self.machine.discard_slot(slot);
+            }
+        }
+        self.slots.settle(award.epoch);
+        self.write_annex();
+        Ok(())
     }
 
     /// All of it or nothing.
@@ -260,6 +327,21 @@ impl Hosted<'_> {
     fn write_annex(&mut self) {
         self.machine.set_annex(self.slots.encode());
     }
+}
+
+/// Whether an order may change the state of a slot, or the group's epoch.
+const fn moves_slots(order: &Order<'_>) -> bool {
+    matches!(
+        order,
+        Order::BeginEpoch { .. }
+            | Order::Adopt { .. }
+            | Order::Thaw { .. }
+            | Order::Piece { .. }
+            | Order::Serve { .. }
+            | Order::RestartArrival { .. }
+            | Order::Freeze { .. }
+            | Order::Drop { .. }
+    )
 }
 
 #[cfg(test)]

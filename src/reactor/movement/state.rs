@@ -21,7 +21,9 @@ use sunstar_base::{Bytes, GroupId, Mistake, Slot, makes};
 use sunstar_kv::{Machine, SlotState};
 use sunstar_placement::{META, ShardMap};
 use sunstar_wire::map::SlotRun;
+use sunstar_wire::movement::Award;
 
+use super::halt::Halt;
 use super::legs::{Leg, Legs, array};
 
 /// Version of the annex of a group that has taken every epoch in its turn, and bytes before its runs.
@@ -42,7 +44,7 @@ pub(crate) enum StateError {
     #[error("the annex of a group has {0} bytes, which is not what it says of itself")]
     Length(usize),
     /// Another version wrote it.
-    #[error("the annex of a group has format {0}; this version reads formats up to {FORMAT}")]
+    #[error("the annex of a group has format {0}; this version reads formats up to 3")]
     Format(u32),
     /// A run of slots that is none, or not behind the one before it.
     #[error("the annex of a group has a run of slots {first} to {last}, which cannot be there")]
@@ -85,6 +87,11 @@ pub(crate) struct GroupState {
     lost: Legs,
     /// The last freeze of each slot that it did not serve when the epoch began, and has not thawed: taker and number.
     gone: Legs,
+    /// From a recovery or a census until it is settled.
+    halt: Option<Halt>,
+    /// The groups declared lost by a recovery under rules that know no census, until the log says it again under
+    /// newer ones. Those rules have no place for it in the state: a snapshot forgets it.
+    early_recovery: Option<Vec<GroupId>>,
     /// Slots gained that are not served yet.
     arriving: BTreeSet<Slot>,
     /// Slots lost that are not dropped yet.
@@ -106,7 +113,8 @@ impl GroupState {
             // Its annex is the shard master's.
             return Ok(Self::default());
         }
-        let mut state = Self::decode(machine.annex())?;
+        let (halt, annex) = Halt::decode(machine.annex())?;
+        let mut state = Self { halt, ..Self::decode(annex)? };
         state.look_at_all(machine);
         Ok(state)
     }
@@ -119,6 +127,41 @@ impl GroupState {
     /// Whether it has begun the epoch in which it came to be.
     pub(crate) const fn is_born(&self) -> bool {
         self.epoch > 0
+    }
+
+    /// Whether it was recovered and is not settled yet: it serves nothing.
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.halt.as_ref().is_some_and(|halt| halt.is_recovered)
+    }
+
+    pub(super) const fn halt(&self) -> Option<&Halt> {
+        self.halt.as_ref()
+    }
+
+    /// Whether an award is meant for its present halt.
+    pub(super) fn is_halted_for(&self, award: &Award) -> bool {
+        self.halt.as_ref().is_some_and(|halt| (halt.round, halt.since) == (award.round, award.halt))
+    }
+
+    /// See the field.
+    pub(crate) fn early_recovery(&self) -> Option<&[GroupId]> {
+        self.early_recovery.as_deref()
+    }
+
+    pub(super) fn set_early_recovery(&mut self, abandoned: Option<Vec<GroupId>>) {
+        self.early_recovery = abandoned;
+        self.changes += 1;
+    }
+
+    pub(super) fn set_halt(&mut self, halt: Halt) {
+        self.halt = Some(halt);
+        self.changes += 1;
+    }
+
+    /// Starts afresh in `epoch`, with nothing on its way. Later freezes have higher numbers than any that it knew.
+    pub(super) fn settle(&mut self, epoch: u64) {
+        let (members_epoch, changes) = (self.members_epoch, self.changes + 1);
+        *self = Self { epoch, stepped_to: epoch, members_epoch, changes, ..Self::default() };
     }
 
     /// Whether it may begin that epoch next.
@@ -327,6 +370,9 @@ impl GroupState {
     pub(crate) fn encode(&self) -> Bytes {
         let has_adopted = self.has_adopted();
         let mut out = Vec::with_capacity(HEADER_BYTES);
+        if let Some(halt) = &self.halt {
+            halt.encode(&mut out);
+        }
         out.extend_from_slice(&if has_adopted { FORMAT } else { FIRST_FORMAT }.to_le_bytes());
         out.extend_from_slice(&self.epoch.to_le_bytes());
         out.extend_from_slice(&self.members_epoch.to_le_bytes());
@@ -380,7 +426,7 @@ impl GroupState {
 }
 
 /// All slots of some runs.
-pub(super) fn slots_of(runs: &[SlotRun]) -> impl Iterator<Item = Slot> {
+pub(crate) fn slots_of(runs: &[SlotRun]) -> impl Iterator<Item = Slot> {
     runs.iter().flat_map(|run| run.first..=run.last).filter_map(Slot::new)
 }
 

@@ -98,7 +98,7 @@ impl Reactor {
         let term = replica.raft.term();
         if replica.leads_movement() && replica.moves.reported_in != term {
             self.report_movement(i);
-        } else if replica.has_moved(self.map_for_slots().epoch) {
+        } else if replica.has_moved(self.map_for_slots().epoch, self.cluster_version()) {
             self.movement.ready.insert(i);
         }
         let machine = &self.replicas[i].machine;
@@ -193,7 +193,8 @@ impl Reactor {
         let promised = self.movement.promising.iter().flat_map(|&i| self.replicas[i].promised());
         promised.for_each(|bytes| room.keep(bytes));
         let time = self.replicas[i].time.read(now);
-        Means { room, disk_full, piece_bytes: config.piece_bytes, time }
+        let (map_epoch, in_force) = (self.map_for_slots().epoch, self.cluster_version());
+        Means { room, disk_full, piece_bytes: config.piece_bytes, time, map_epoch, in_force }
     }
 
     /// `origin`: where the message came from that is answered, if one is.

@@ -1,6 +1,6 @@
 //! All that a leader's decisions about slots may read.
 
-use sunstar_base::{GroupId, WallTime};
+use sunstar_base::{ClusterVersion, GroupId, WallTime};
 use sunstar_kv::Machine;
 
 use super::room::Room;
@@ -29,4 +29,8 @@ pub(super) struct Means {
     pub piece_bytes: usize,
     /// The group's log time.
     pub time: WallTime,
+    /// The epoch of the map that slots move by here.
+    pub map_epoch: u64,
+    /// The version that is in force in the cluster.
+    pub in_force: ClusterVersion,
 }

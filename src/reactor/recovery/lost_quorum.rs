@@ -6,14 +6,23 @@
 //!
 //! The log is written as a running core writes it, so that the node, started again, finds an entry
 //! like any other. No time passes here and nobody is talked to: no replica stands for election.
+//!
+//! Behind the new voters the log says `Recovered`, so that the group serves nothing before it is reconciled with the
+//! others (`master::census`).
 
-use sunstar_base::{GroupId, Index, NodeId, Term, Time};
-use sunstar_raft::{Configuration, ForceError};
+use std::collections::BTreeMap;
+
+use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, NodeId, SlotSet, Term, Time, WallTime};
+use sunstar_raft::{Configuration, EntryKind, ForceError};
 use sunstar_wal::{SegmentId, WriteId};
+use sunstar_wire::frame::{FrameKind, scan_trusted};
+use sunstar_wire::movement::{Order, parse_order};
 
 use crate::config::{ReactorConfig, RecoverError, Recovered};
 use crate::core::Core;
 use crate::effects::Effects;
+use crate::movement::halt::reconciles;
+use crate::movement::state::slots_of;
 use crate::recovery;
 use crate::replica::Replica;
 
@@ -33,6 +42,41 @@ pub struct Survivor {
     pub last_term: Term,
     /// The members, as its log says.
     pub configuration: Configuration,
+    /// The stamp of its last entry.
+    pub last_timestamp: WallTime,
+    /// The version that its log ends in.
+    pub version: ClusterVersion,
+    /// The slots that it holds or awaits in the epoch that its log ends in.
+    pub slots: SlotSet,
+}
+
+impl Survivor {
+    /// Whether its group is reconciled with the others before it serves again.
+    pub fn reconciles(&self) -> bool {
+        reconciles(self.version)
+    }
+}
+
+/// What the operator decides, and what follows from it for all groups of a node alike.
+#[derive(Clone, Debug)]
+pub struct Forcing {
+    voters: Vec<NodeId>,
+    abandoned: Vec<GroupId>,
+    /// Of each group: a stamp after all that its lanes hold, and after the entries that name the voters. Lanes are
+    /// merged by stamp, and `Recovered` must come behind every old entry and before every new one.
+    stamps: BTreeMap<GroupId, WallTime>,
+}
+
+impl Forcing {
+    /// `abandoned`: groups of which no replica is left anywhere. `survivors`: those of all cores of the node.
+    pub fn new(voters: &[NodeId], abandoned: &[GroupId], survivors: &[Survivor]) -> Self {
+        let mut stamps: BTreeMap<GroupId, WallTime> = BTreeMap::new();
+        for survivor in survivors {
+            let stamp = stamps.entry(survivor.group.base()).or_default();
+            stamp.0 = stamp.0.max(survivor.last_timestamp.0.saturating_add(2));
+        }
+        Self { voters: voters.to_vec(), abandoned: abandoned.to_vec(), stamps }
+    }
 }
 
 /// The replicas of a core whose node does not run.
@@ -58,7 +102,7 @@ impl Offline {
         self.replicas.iter().map(survivor).collect()
     }
 
-    /// Makes `voters` the whole group: see `Raft::force_configuration`. Durable once what `issue`
+    /// Makes the voters the whole group: see `Raft::force_configuration`. Durable once what `issue`
     /// asks for is done.
     ///
     /// # Errors
@@ -66,10 +110,16 @@ impl Offline {
     ///
     /// # Panics
     /// If the group is not among the survivors.
-    pub fn force(&mut self, group: GroupId, voters: &[NodeId]) -> Result<Survivor, ForceError> {
+    pub fn force(&mut self, group: GroupId, forcing: &Forcing) -> Result<Survivor, ForceError> {
         let replica = self.replicas.iter_mut().find(|replica| replica.group == group);
         let replica = replica.expect("one of the survivors");
-        replica.raft.force_configuration(voters, &mut replica.output)?;
+        replica.raft.force_configuration(&forcing.voters, &mut replica.output)?;
+        let mut payload = Vec::new();
+        if group.lane() == 0 {
+            Order::Recovered { abandoned: forcing.abandoned.clone() }.encode(&mut payload);
+        }
+        let stamp = forcing.stamps[&group.base()];
+        replica.raft.force_command(stamp, Bytes::copy_of(&payload), &mut replica.output);
         self.core.persistence.stage(group, &mut replica.output);
         Ok(survivor(replica))
     }
@@ -98,11 +148,42 @@ impl Offline {
 
 fn survivor(replica: &Replica) -> Survivor {
     let (raft, last_index) = (&replica.raft, replica.raft.last_index());
+    let (version, slots) = foresee(replica);
     Survivor {
+        last_timestamp: raft.last_timestamp(),
+        version,
+        slots,
         group: replica.group,
         term: raft.term(),
         last_index,
         last_term: raft.term_at(last_index).expect("the last entry's, or the snapshot's"),
         configuration: raft.configuration().clone(),
     }
+}
+
+/// The version and the slots that the orders in a replica's log lead to, without executing anything.
+fn foresee(replica: &Replica) -> (ClusterVersion, SlotSet) {
+    let (machine, raft) = (&replica.machine, &replica.raft);
+    let (mut version, mut slots) = (machine.version(), machine.served_slots().clone());
+    machine.moving_slots().for_each(|(slot, _)| slots.insert(slot));
+    let entries = raft.entries_between(replica.durable.snapshot_index(), raft.last_index());
+    for entry in entries.into_iter().flatten().filter(|it| it.kind == EntryKind::Command) {
+        let mut rest: &[u8] = &entry.payload;
+        while let Some(frame) = scan_trusted(rest) {
+            rest = &rest[frame.bytes.len()..];
+            let order = (frame.kind == FrameKind::Order).then(|| parse_order(&frame).ok()?);
+            match order.flatten() {
+                Some(Order::Raise { version: raised, .. }) => version = version.max(raised),
+                Some(Order::BeginEpoch { gained, .. }) => {
+                    slots_of(&gained).for_each(|slot| slots.insert(slot));
+                }
+                Some(Order::Adopt { owned, lost, .. }) => {
+                    slots = slots_of(&owned).chain(slots_of(&lost)).collect();
+                }
+                Some(Order::Settle(award)) => slots = slots_of(&award.slots).collect(),
+                _ => {}
+            }
+        }
+    }
+    (version, slots)
 }

@@ -118,6 +118,8 @@ pub struct GroupStatus {
     pub expiring_in_ms: u64,
     /// Sessions open.
     pub sessions: u64,
+    /// Its group was recovered by force, and serves nothing until all groups are reconciled.
+    pub recovering: bool,
     /// Its state is not that of the majority: it serves nothing, and waits for the leader's state.
     pub quarantined: bool,
     /// The node has no memory for its next entry: it applies and serves nothing until there is room.

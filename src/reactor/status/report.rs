@@ -106,6 +106,7 @@ impl Replica {
             expiring_keys: self.machine.expiring_keys(),
             expiring_in_ms: self.machine.mean_lifetime().unwrap_or(0),
             sessions: self.machine.sessions() as u64,
+            recovering: self.slots.is_fenced() || self.shard_master.is_recovered(),
             quarantined: self.is_quarantined(),
             stalled: self.is_stalled(),
             heal_attempts: self.agreement.heal_attempts(),

@@ -135,10 +135,10 @@ pub struct OrderUnionTableOffset {}
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_REFUSAL: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_REFUSAL: u8 = 15;
+pub const ENUM_MAX_REFUSAL: u8 = 16;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_REFUSAL: [Refusal; 16] = [
+pub const ENUM_VALUES_REFUSAL: [Refusal; 17] = [
   Refusal::None,
   Refusal::NoChange,
   Refusal::MetaGroup,
@@ -155,6 +155,7 @@ pub const ENUM_VALUES_REFUSAL: [Refusal; 16] = [
   Refusal::TooFewNodes,
   Refusal::NotDrained,
   Refusal::TooManyLanes,
+  Refusal::Recovering,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -178,9 +179,10 @@ impl Refusal {
   pub const TooFewNodes: Self = Self(13);
   pub const NotDrained: Self = Self(14);
   pub const TooManyLanes: Self = Self(15);
+  pub const Recovering: Self = Self(16);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 15;
+  pub const ENUM_MAX: u8 = 16;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::None,
     Self::NoChange,
@@ -198,6 +200,7 @@ impl Refusal {
     Self::TooFewNodes,
     Self::NotDrained,
     Self::TooManyLanes,
+    Self::Recovering,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -218,6 +221,7 @@ impl Refusal {
       Self::TooFewNodes => Some("TooFewNodes"),
       Self::NotDrained => Some("NotDrained"),
       Self::TooManyLanes => Some("TooManyLanes"),
+      Self::Recovering => Some("Recovering"),
       _ => None,
     }
   }
@@ -275,10 +279,10 @@ impl ::flatbuffers::SimpleToVerifyInSlice for Refusal {}
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_REASON: u8 = 1;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_REASON: u8 = 10;
+pub const ENUM_MAX_REASON: u8 = 11;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_REASON: [Reason; 10] = [
+pub const ENUM_VALUES_REASON: [Reason; 11] = [
   Reason::Join,
   Reason::Leave,
   Reason::Move,
@@ -289,6 +293,7 @@ pub const ENUM_VALUES_REASON: [Reason; 10] = [
   Reason::Forget,
   Reason::SetMembers,
   Reason::SetLeader,
+  Reason::Recover,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -306,9 +311,10 @@ impl Reason {
   pub const Forget: Self = Self(8);
   pub const SetMembers: Self = Self(9);
   pub const SetLeader: Self = Self(10);
+  pub const Recover: Self = Self(11);
 
   pub const ENUM_MIN: u8 = 1;
-  pub const ENUM_MAX: u8 = 10;
+  pub const ENUM_MAX: u8 = 11;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::Join,
     Self::Leave,
@@ -320,6 +326,7 @@ impl Reason {
     Self::Forget,
     Self::SetMembers,
     Self::SetLeader,
+    Self::Recover,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -334,6 +341,7 @@ impl Reason {
       Self::Forget => Some("Forget"),
       Self::SetMembers => Some("SetMembers"),
       Self::SetLeader => Some("SetLeader"),
+      Self::Recover => Some("Recover"),
       _ => None,
     }
   }
@@ -3122,6 +3130,8 @@ impl<'a> Change<'a> {
   pub const VT_DRAINING: ::flatbuffers::VOffsetT = 30;
   pub const VT_LEAVING: ::flatbuffers::VOffsetT = 32;
   pub const VT_AUTHOR: ::flatbuffers::VOffsetT = 34;
+  pub const VT_DOUBTED: ::flatbuffers::VOffsetT = 36;
+  pub const VT_EMPTIED: ::flatbuffers::VOffsetT = 38;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -3136,6 +3146,8 @@ impl<'a> Change<'a> {
     builder.add_node(args.node);
     builder.add_at(args.at);
     builder.add_epoch(args.epoch);
+    if let Some(x) = args.emptied { builder.add_emptied(x); }
+    if let Some(x) = args.doubted { builder.add_doubted(x); }
     if let Some(x) = args.author { builder.add_author(x); }
     if let Some(x) = args.leaving { builder.add_leaving(x); }
     if let Some(x) = args.draining { builder.add_draining(x); }
@@ -3265,6 +3277,20 @@ impl<'a> Change<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Change::VT_AUTHOR, None)}
   }
+  #[inline]
+  pub fn doubted(&self) -> Option<::flatbuffers::Vector<'a, SlotRun>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, SlotRun>>>(Change::VT_DOUBTED, None)}
+  }
+  #[inline]
+  pub fn emptied(&self) -> Option<::flatbuffers::Vector<'a, SlotRun>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, SlotRun>>>(Change::VT_EMPTIED, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Change<'_> {
@@ -3289,6 +3315,8 @@ impl ::flatbuffers::Verifiable for Change<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("draining", Self::VT_DRAINING, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u32>>>("leaving", Self::VT_LEAVING, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("author", Self::VT_AUTHOR, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, SlotRun>>>("doubted", Self::VT_DOUBTED, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, SlotRun>>>("emptied", Self::VT_EMPTIED, false)?
      .finish();
     Ok(())
   }
@@ -3310,6 +3338,8 @@ pub struct ChangeArgs<'a> {
     pub draining: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
     pub leaving: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u32>>>,
     pub author: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub doubted: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, SlotRun>>>,
+    pub emptied: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, SlotRun>>>,
 }
 impl<'a> Default for ChangeArgs<'a> {
   #[inline]
@@ -3331,6 +3361,8 @@ impl<'a> Default for ChangeArgs<'a> {
       draining: None,
       leaving: None,
       author: None,
+      doubted: None,
+      emptied: None,
     }
   }
 }
@@ -3405,6 +3437,14 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ChangeBuilder<'a, 'b, A> {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Change::VT_AUTHOR, author);
   }
   #[inline]
+  pub fn add_doubted(&mut self, doubted: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , SlotRun>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Change::VT_DOUBTED, doubted);
+  }
+  #[inline]
+  pub fn add_emptied(&mut self, emptied: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , SlotRun>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Change::VT_EMPTIED, emptied);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ChangeBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ChangeBuilder {
@@ -3438,6 +3478,8 @@ impl ::core::fmt::Debug for Change<'_> {
       ds.field("draining", &self.draining());
       ds.field("leaving", &self.leaving());
       ds.field("author", &self.author());
+      ds.field("doubted", &self.doubted());
+      ds.field("emptied", &self.emptied());
       ds.finish()
   }
 }
@@ -3462,6 +3504,7 @@ impl<'a> Master<'a> {
   pub const VT_NEXT_GROUP: ::flatbuffers::VOffsetT = 8;
   pub const VT_USERS_VERSION: ::flatbuffers::VOffsetT = 10;
   pub const VT_USERS: ::flatbuffers::VOffsetT = 12;
+  pub const VT_RECOVERED: ::flatbuffers::VOffsetT = 14;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -3474,6 +3517,7 @@ impl<'a> Master<'a> {
   ) -> ::flatbuffers::WIPOffset<Master<'bldr>> {
     let mut builder = MasterBuilder::new(_fbb);
     builder.add_users_version(args.users_version);
+    if let Some(x) = args.recovered { builder.add_recovered(x); }
     if let Some(x) = args.users { builder.add_users(x); }
     builder.add_next_group(args.next_group);
     if let Some(x) = args.history { builder.add_history(x); }
@@ -3517,6 +3561,13 @@ impl<'a> Master<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(Master::VT_USERS, None)}
   }
+  #[inline]
+  pub fn recovered(&self) -> Option<::flatbuffers::Vector<'a, u32>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u32>>>(Master::VT_RECOVERED, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Master<'_> {
@@ -3530,6 +3581,7 @@ impl ::flatbuffers::Verifiable for Master<'_> {
      .visit_field::<u32>("next_group", Self::VT_NEXT_GROUP, false)?
      .visit_field::<u64>("users_version", Self::VT_USERS_VERSION, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("users", Self::VT_USERS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u32>>>("recovered", Self::VT_RECOVERED, false)?
      .finish();
     Ok(())
   }
@@ -3540,6 +3592,7 @@ pub struct MasterArgs<'a> {
     pub next_group: u32,
     pub users_version: u64,
     pub users: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub recovered: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u32>>>,
 }
 impl<'a> Default for MasterArgs<'a> {
   #[inline]
@@ -3550,6 +3603,7 @@ impl<'a> Default for MasterArgs<'a> {
       next_group: 0,
       users_version: 0,
       users: None,
+      recovered: None,
     }
   }
 }
@@ -3580,6 +3634,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> MasterBuilder<'a, 'b, A> {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Master::VT_USERS, users);
   }
   #[inline]
+  pub fn add_recovered(&mut self, recovered: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u32>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Master::VT_RECOVERED, recovered);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> MasterBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     MasterBuilder {
@@ -3604,6 +3662,7 @@ impl ::core::fmt::Debug for Master<'_> {
       ds.field("next_group", &self.next_group());
       ds.field("users_version", &self.users_version());
       ds.field("users", &self.users());
+      ds.field("recovered", &self.recovered());
       ds.finish()
   }
 }

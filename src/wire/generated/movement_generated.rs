@@ -11,12 +11,104 @@ pub mod movement {
 
 
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MIN_KIND: u8 = 0;
+pub const ENUM_MIN_HELD: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_KIND: u8 = 46;
+pub const ENUM_MAX_HELD: u8 = 3;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_KIND: [Kind; 32] = [
+pub const ENUM_VALUES_HELD: [Held; 4] = [
+  Held::Copied,
+  Held::Frozen,
+  Held::Leaving,
+  Held::Served,
+];
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[repr(transparent)]
+pub struct Held(pub u8);
+#[allow(non_upper_case_globals)]
+impl Held {
+  pub const Copied: Self = Self(0);
+  pub const Frozen: Self = Self(1);
+  pub const Leaving: Self = Self(2);
+  pub const Served: Self = Self(3);
+
+  pub const ENUM_MIN: u8 = 0;
+  pub const ENUM_MAX: u8 = 3;
+  pub const ENUM_VALUES: &'static [Self] = &[
+    Self::Copied,
+    Self::Frozen,
+    Self::Leaving,
+    Self::Served,
+  ];
+  /// Returns the variant's name or "" if unknown.
+  pub fn variant_name(self) -> Option<&'static str> {
+    match self {
+      Self::Copied => Some("Copied"),
+      Self::Frozen => Some("Frozen"),
+      Self::Leaving => Some("Leaving"),
+      Self::Served => Some("Served"),
+      _ => None,
+    }
+  }
+}
+impl ::core::fmt::Debug for Held {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter) -> ::core::fmt::Result {
+    if let Some(name) = self.variant_name() {
+      f.write_str(name)
+    } else {
+      f.write_fmt(format_args!("<UNKNOWN {:?}>", self.0))
+    }
+  }
+}
+impl<'a> ::flatbuffers::Follow<'a> for Held {
+  type Inner = Self;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    let b = unsafe { ::flatbuffers::read_scalar_at::<u8>(buf, loc) };
+    Self(b)
+  }
+}
+
+impl ::flatbuffers::Push for Held {
+    type Output = Held;
+    #[inline]
+    unsafe fn push(&self, dst: &mut [u8], _written_len: usize) {
+        unsafe { ::flatbuffers::emplace_scalar::<u8>(dst, self.0) };
+    }
+}
+
+impl ::flatbuffers::EndianScalar for Held {
+  type Scalar = u8;
+  #[inline]
+  fn to_little_endian(self) -> u8 {
+    self.0.to_le()
+  }
+  #[inline]
+  #[allow(clippy::wrong_self_convention)]
+  fn from_little_endian(v: u8) -> Self {
+    let b = u8::from_le(v);
+    Self(b)
+  }
+}
+
+impl<'a> ::flatbuffers::Verifiable for Held {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    u8::run_verifier(v, pos)
+  }
+}
+
+impl ::flatbuffers::SimpleToVerifyInSlice for Held {}
+#[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
+pub const ENUM_MIN_KIND: u8 = 0;
+#[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
+pub const ENUM_MAX_KIND: u8 = 49;
+#[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
+#[allow(non_camel_case_types)]
+pub const ENUM_VALUES_KIND: [Kind; 39] = [
   Kind::None,
   Kind::BeginEpoch,
   Kind::Piece,
@@ -34,6 +126,10 @@ pub const ENUM_VALUES_KIND: [Kind; 32] = [
   Kind::Thaw,
   Kind::SetDate,
   Kind::SetUsers,
+  Kind::Recovered,
+  Kind::Halt,
+  Kind::Settle,
+  Kind::Reconcile,
   Kind::TransitionWanted,
   Kind::Transition,
   Kind::Pull,
@@ -49,6 +145,9 @@ pub const ENUM_VALUES_KIND: [Kind; 32] = [
   Kind::Refused,
   Kind::LinkBroken,
   Kind::DiskHasRoom,
+  Kind::Census,
+  Kind::Inventory,
+  Kind::Award,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -73,6 +172,10 @@ impl Kind {
   pub const Thaw: Self = Self(14);
   pub const SetDate: Self = Self(24);
   pub const SetUsers: Self = Self(25);
+  pub const Recovered: Self = Self(26);
+  pub const Halt: Self = Self(27);
+  pub const Settle: Self = Self(28);
+  pub const Reconcile: Self = Self(29);
   pub const TransitionWanted: Self = Self(32);
   pub const Transition: Self = Self(33);
   pub const Pull: Self = Self(34);
@@ -88,9 +191,12 @@ impl Kind {
   pub const Refused: Self = Self(44);
   pub const LinkBroken: Self = Self(45);
   pub const DiskHasRoom: Self = Self(46);
+  pub const Census: Self = Self(47);
+  pub const Inventory: Self = Self(48);
+  pub const Award: Self = Self(49);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 46;
+  pub const ENUM_MAX: u8 = 49;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::None,
     Self::BeginEpoch,
@@ -109,6 +215,10 @@ impl Kind {
     Self::Thaw,
     Self::SetDate,
     Self::SetUsers,
+    Self::Recovered,
+    Self::Halt,
+    Self::Settle,
+    Self::Reconcile,
     Self::TransitionWanted,
     Self::Transition,
     Self::Pull,
@@ -124,6 +234,9 @@ impl Kind {
     Self::Refused,
     Self::LinkBroken,
     Self::DiskHasRoom,
+    Self::Census,
+    Self::Inventory,
+    Self::Award,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -145,6 +258,10 @@ impl Kind {
       Self::Thaw => Some("Thaw"),
       Self::SetDate => Some("SetDate"),
       Self::SetUsers => Some("SetUsers"),
+      Self::Recovered => Some("Recovered"),
+      Self::Halt => Some("Halt"),
+      Self::Settle => Some("Settle"),
+      Self::Reconcile => Some("Reconcile"),
       Self::TransitionWanted => Some("TransitionWanted"),
       Self::Transition => Some("Transition"),
       Self::Pull => Some("Pull"),
@@ -160,6 +277,9 @@ impl Kind {
       Self::Refused => Some("Refused"),
       Self::LinkBroken => Some("LinkBroken"),
       Self::DiskHasRoom => Some("DiskHasRoom"),
+      Self::Census => Some("Census"),
+      Self::Inventory => Some("Inventory"),
+      Self::Award => Some("Award"),
       _ => None,
     }
   }
@@ -373,6 +493,197 @@ impl<'a> Run {
 
 }
 
+// struct Holding, aligned to 8
+#[repr(transparent)]
+#[derive(Clone, Copy, PartialEq)]
+pub struct Holding(pub [u8; 16]);
+impl Default for Holding { 
+  fn default() -> Self { 
+    Self([0; 16])
+  }
+}
+impl ::core::fmt::Debug for Holding {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter) -> ::core::fmt::Result {
+    f.debug_struct("Holding")
+      .field("epoch", &self.epoch())
+      .field("first", &self.first())
+      .field("last", &self.last())
+      .field("held", &self.held())
+      .finish()
+  }
+}
+
+impl ::flatbuffers::SimpleToVerifyInSlice for Holding {}
+impl<'a> ::flatbuffers::Follow<'a> for Holding {
+  type Inner = &'a Holding;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    unsafe { <&'a Holding>::follow(buf, loc) }
+  }
+}
+impl<'a> ::flatbuffers::Follow<'a> for &'a Holding {
+  type Inner = &'a Holding;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    unsafe { ::flatbuffers::follow_cast_ref::<Holding>(buf, loc) }
+  }
+}
+impl<'b> ::flatbuffers::Push for Holding {
+    type Output = Holding;
+    #[inline]
+    unsafe fn push(&self, dst: &mut [u8], _written_len: usize) {
+        let src = unsafe { ::core::slice::from_raw_parts(self as *const Holding as *const u8, <Self as ::flatbuffers::Push>::size()) };
+        dst.copy_from_slice(src);
+    }
+    #[inline]
+    fn alignment() -> ::flatbuffers::PushAlignment {
+        ::flatbuffers::PushAlignment::new(8)
+    }
+}
+
+impl<'a> ::flatbuffers::Verifiable for Holding {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.in_buffer::<Self>(pos)
+  }
+}
+
+impl<'a> Holding {
+  #[allow(clippy::too_many_arguments)]
+  pub fn new(
+    epoch: u64,
+    first: u16,
+    last: u16,
+    held: Held,
+  ) -> Self {
+    let mut s = Self([0; 16]);
+    s.set_epoch(epoch);
+    s.set_first(first);
+    s.set_last(last);
+    s.set_held(held);
+    s
+  }
+
+  pub fn epoch(&self) -> u64 {
+    let mut mem = ::core::mem::MaybeUninit::<<u64 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[0..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_epoch(&mut self, x: u64) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[0..].as_mut_ptr(),
+        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn first(&self) -> u16 {
+    let mut mem = ::core::mem::MaybeUninit::<<u16 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[8..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u16 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_first(&mut self, x: u16) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[8..].as_mut_ptr(),
+        ::core::mem::size_of::<<u16 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn last(&self) -> u16 {
+    let mut mem = ::core::mem::MaybeUninit::<<u16 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[10..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u16 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_last(&mut self, x: u16) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[10..].as_mut_ptr(),
+        ::core::mem::size_of::<<u16 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn held(&self) -> Held {
+    let mut mem = ::core::mem::MaybeUninit::<<Held as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[12..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<Held as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_held(&mut self, x: Held) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[12..].as_mut_ptr(),
+        ::core::mem::size_of::<<Held as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+}
+
 pub enum StepOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
@@ -402,6 +713,8 @@ impl<'a> Step<'a> {
   pub const VT_DATA: ::flatbuffers::VOffsetT = 24;
   pub const VT_VERSION: ::flatbuffers::VOffsetT = 26;
   pub const VT_ROOM: ::flatbuffers::VOffsetT = 28;
+  pub const VT_GROUPS: ::flatbuffers::VOffsetT = 30;
+  pub const VT_HOLDINGS: ::flatbuffers::VOffsetT = 32;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -417,6 +730,8 @@ impl<'a> Step<'a> {
     builder.add_next(args.next);
     builder.add_name(args.name);
     builder.add_epoch(args.epoch);
+    if let Some(x) = args.holdings { builder.add_holdings(x); }
+    if let Some(x) = args.groups { builder.add_groups(x); }
     if let Some(x) = args.data { builder.add_data(x); }
     if let Some(x) = args.lost { builder.add_lost(x); }
     if let Some(x) = args.gained { builder.add_gained(x); }
@@ -521,6 +836,20 @@ impl<'a> Step<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<u64>(Step::VT_ROOM, Some(0)).unwrap()}
   }
+  #[inline]
+  pub fn groups(&self) -> Option<::flatbuffers::Vector<'a, u32>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u32>>>(Step::VT_GROUPS, None)}
+  }
+  #[inline]
+  pub fn holdings(&self) -> Option<::flatbuffers::Vector<'a, Holding>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, Holding>>>(Step::VT_HOLDINGS, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Step<'_> {
@@ -542,6 +871,8 @@ impl ::flatbuffers::Verifiable for Step<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("data", Self::VT_DATA, false)?
      .visit_field::<u8>("version", Self::VT_VERSION, false)?
      .visit_field::<u64>("room", Self::VT_ROOM, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u32>>>("groups", Self::VT_GROUPS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, Holding>>>("holdings", Self::VT_HOLDINGS, false)?
      .finish();
     Ok(())
   }
@@ -560,6 +891,8 @@ pub struct StepArgs<'a> {
     pub data: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
     pub version: u8,
     pub room: u64,
+    pub groups: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u32>>>,
+    pub holdings: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, Holding>>>,
 }
 impl<'a> Default for StepArgs<'a> {
   #[inline]
@@ -578,6 +911,8 @@ impl<'a> Default for StepArgs<'a> {
       data: None,
       version: 0,
       room: 0,
+      groups: None,
+      holdings: None,
     }
   }
 }
@@ -640,6 +975,14 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> StepBuilder<'a, 'b, A> {
     self.fbb_.push_slot::<u64>(Step::VT_ROOM, room, 0);
   }
   #[inline]
+  pub fn add_groups(&mut self, groups: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u32>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Step::VT_GROUPS, groups);
+  }
+  #[inline]
+  pub fn add_holdings(&mut self, holdings: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , Holding>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Step::VT_HOLDINGS, holdings);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> StepBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     StepBuilder {
@@ -670,6 +1013,8 @@ impl ::core::fmt::Debug for Step<'_> {
       ds.field("data", &self.data());
       ds.field("version", &self.version());
       ds.field("room", &self.room());
+      ds.field("groups", &self.groups());
+      ds.field("holdings", &self.holdings());
       ds.finish()
   }
 }

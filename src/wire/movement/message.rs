@@ -1,8 +1,9 @@
 //! Messages between groups.
 
 use sunstar_base::{GroupId, Index, NodeId, Slot};
+use sunstar_placement::Inventory;
 
-use super::{Fields, runs_of, slot_of};
+use super::{Award, Fields, groups_of, holdings_of, runs_of, slot_of};
 use crate::WireError;
 use crate::error::verified_root;
 use crate::frame::{Frame, FrameKind};
@@ -140,6 +141,34 @@ pub enum Message<'a> {
         /// See `schema/map.fbs`.
         command: &'a [u8],
     },
+    /// From the meta group: halt, and say what you have.
+    Census {
+        /// Which census; 0 only asks whether the group is there.
+        round: u64,
+    },
+    /// To the meta group: the answer, which a halted group also gives unasked.
+    Inventory(Return),
+    /// From the meta group: the outcome.
+    Award(Award),
+}
+
+/// A group's answer to a census.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Return {
+    /// Which group.
+    pub group: GroupId,
+    /// Its epoch.
+    pub epoch: u64,
+    /// The epoch of its leader's map.
+    pub map_epoch: u64,
+    /// The census that it is halted for; 0 if none.
+    pub round: u64,
+    /// The entry that halted it; 0 if it is not halted.
+    pub halt: Index,
+    /// The groups that were declared lost when it was recovered.
+    pub abandoned: Vec<GroupId>,
+    /// What it has; no holdings unless it is halted for a census.
+    pub inventory: Inventory,
 }
 
 impl Message<'_> {
@@ -195,6 +224,20 @@ impl Message<'_> {
                 let (kind, name) = (Kind::Progress, Index(members_epoch));
                 Fields { kind, epoch, group, name, arriving, leaving, ..none }
             }
+            Message::Census { round } => Fields { kind: Kind::Census, next: round, ..none },
+            Message::Award(ref award) => award.fields(Kind::Award),
+            Message::Inventory(ref it) => Fields {
+                kind: Kind::Inventory,
+                group: it.group,
+                epoch: it.epoch,
+                room: it.map_epoch,
+                next: it.round,
+                name: it.halt,
+                groups: &it.abandoned,
+                arriving: it.inventory.is_recovered.into(),
+                holdings: &it.inventory.holdings,
+                ..none
+            },
             Message::DoneByHand { command } => {
                 Fields { kind: Kind::DoneByHand, data: command, ..none }
             }
@@ -236,6 +279,20 @@ pub fn parse_message<'a>(frame: &Frame<'a>) -> Result<Option<Message<'a>>, WireE
         Kind::LinkBroken => Message::LinkBroken { node: NodeId(name.0) },
         Kind::DiskHasRoom => Message::DiskHasRoom { node: NodeId(name.0) },
         Kind::DiskFull => Message::DiskFull { node: NodeId(name.0) },
+        Kind::Census => Message::Census { round: next },
+        Kind::Award => Message::Award(Award::of(&step)?),
+        Kind::Inventory => Message::Inventory(Return {
+            group,
+            epoch,
+            map_epoch: step.room(),
+            round: next,
+            halt: name,
+            abandoned: groups_of(&step)?,
+            inventory: Inventory {
+                is_recovered: step.arriving() > 0,
+                holdings: holdings_of(&step)?,
+            },
+        }),
         Kind::DoneByHand => Message::DoneByHand { command: data },
         _ => return Ok(None),
     }))

@@ -2,7 +2,7 @@
 
 use sunstar_base::{ClusterVersion, GroupId, Index, Slot};
 
-use super::{Fields, runs_of, slot_of};
+use super::{Fields, groups_of, runs_of, slot_of};
 use crate::WireError;
 use crate::error::verified_root;
 use crate::frame::{Frame, FrameKind, scan_trusted};
@@ -128,6 +128,56 @@ pub enum Order<'a> {
         /// Which.
         lane: GroupId,
     },
+    /// The log may have lost entries before this one: `recover-quorum` wrote it.
+    Recovered {
+        /// The groups of which, the operator says, no replica is left.
+        abandoned: Vec<GroupId>,
+    },
+    /// No slot changes its state until `Settle`.
+    Halt {
+        /// Of the census that asks for it.
+        round: u64,
+    },
+    /// A halt ends.
+    Settle(Award),
+    /// A census has an outcome, and an epoch begins. In the meta group only.
+    Reconcile {
+        /// Which.
+        epoch: u64,
+        /// The newest map that any node has: see `schema/map.fbs`.
+        map: &'a [u8],
+        /// The groups to forget.
+        abandoned: Vec<GroupId>,
+        /// The slots that may lack writes.
+        doubted: Vec<SlotRun>,
+        /// The slots that begin empty.
+        emptied: Vec<SlotRun>,
+    },
+}
+
+/// What a census leaves to one group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Award {
+    /// The epoch that the group goes on from.
+    pub epoch: u64,
+    /// The census.
+    pub round: u64,
+    /// The entry that halted the group for it.
+    pub halt: Index,
+    /// All slots that it is to serve.
+    pub slots: Vec<SlotRun>,
+}
+
+impl Award {
+    pub(super) fn fields(&self, kind: schema::Kind) -> Fields<'_> {
+        let Self { epoch, round: next, halt: name, slots: ref gained } = *self;
+        Fields { kind, epoch, name, next, gained, ..Fields::default() }
+    }
+
+    pub(super) fn of(step: &schema::Step<'_>) -> Result<Self, WireError> {
+        let (epoch, round, halt) = (step.epoch(), step.next(), Index(step.name()));
+        Ok(Self { epoch, round, halt, slots: runs_of(step.gained())? })
+    }
 }
 
 impl Order<'_> {
@@ -171,6 +221,15 @@ impl Order<'_> {
             }
             Order::Adopt { epoch, born, ref owned, ref lost } => {
                 Fields { kind: Kind::Adopt, epoch, next: born, gained: owned, lost, ..none }
+            }
+            Order::Recovered { abandoned: ref groups } => {
+                Fields { kind: Kind::Recovered, groups, ..none }
+            }
+            Order::Halt { round } => Fields { kind: Kind::Halt, next: round, ..none },
+            Order::Settle(ref award) => award.fields(Kind::Settle),
+            Order::Reconcile { epoch, map: data, ref abandoned, ref doubted, ref emptied } => {
+                let (groups, gained, lost) = (abandoned, doubted, emptied);
+                Fields { kind: Kind::Reconcile, epoch, data, groups, gained, lost, ..none }
             }
             Order::Expect { ref slots } => Fields { kind: Kind::Expect, gained: slots, ..none },
             Order::Thaw { slot, freeze } => Fields { kind: Kind::Thaw, slot, name: freeze, ..none },
@@ -224,6 +283,16 @@ pub fn parse_order<'a>(frame: &Frame<'a>) -> Result<Option<Order<'a>>, WireError
             born: step.next(),
             owned: runs_of(step.gained())?,
             lost: runs_of(step.lost())?,
+        },
+        Kind::Recovered => Order::Recovered { abandoned: groups_of(&step)? },
+        Kind::Halt => Order::Halt { round: step.next() },
+        Kind::Settle => Order::Settle(Award::of(&step)?),
+        Kind::Reconcile => Order::Reconcile {
+            epoch,
+            map: data,
+            abandoned: groups_of(&step)?,
+            doubted: runs_of(step.gained())?,
+            emptied: runs_of(step.lost())?,
         },
         Kind::Expect => Order::Expect { slots: runs_of(step.gained())? },
         Kind::Thaw => Order::Thaw { slot, freeze: name },

@@ -53,6 +53,7 @@ fn refusal_args(refusal: &Refusal, body: &mut Body) -> AnswerArgs<'static> {
         },
         Refusal::UnknownNode(node) => of_node(Code::UnknownNode, node),
         Refusal::TooManyNodes => plain(Code::TooManyNodes),
+        Refusal::Recovering => plain(Code::Recovering),
         Refusal::ZeroNode => plain(Code::ZeroNode),
         Refusal::LongAddress { length } => {
             AnswerArgs { count: count_of(length), ..plain(Code::LongAddress) }
@@ -90,6 +91,7 @@ fn refusal_of(answer: &schema::Answer<'_>) -> Result<Refusal, WireError> {
         Code::TooManyLanes => Refusal::TooManyLanes { lanes: count, replicas: left },
         Code::UnknownNode => Refusal::UnknownNode(node),
         Code::TooManyNodes => Refusal::TooManyNodes,
+        Code::Recovering => Refusal::Recovering,
         Code::ZeroNode => Refusal::ZeroNode,
         Code::LongAddress => Refusal::LongAddress { length: count },
         Code::AddressTaken => Refusal::AddressTaken { node, address },

@@ -3,7 +3,7 @@
 use flatbuffers::{Push, Vector, WIPOffset};
 use sunstar_base::limits::EPOCHS_MAX;
 use sunstar_base::{GroupId, NodeId, UserTable, WallTime};
-use sunstar_placement::{Change, Former, Master, MasterParts, Reason};
+use sunstar_placement::{Change, Former, Losses, Master, MasterParts, Reason};
 
 use super::{
     Body, Map, MapBytesError, aligned, finish, group_built, group_ids_built, group_ids_of,
@@ -21,6 +21,7 @@ pub fn encode_master(master: &Master) -> Vec<u8> {
         master.history(),
         master.next_group(),
         master.users(),
+        master.recovered(),
     )
 }
 
@@ -37,6 +38,7 @@ pub(super) fn encode_master_parts<'a>(
     history: impl Iterator<Item = &'a Change>,
     GroupId(next_group): GroupId,
     users: &UserTable,
+    recovered: Option<&[GroupId]>,
 ) -> Vec<u8> {
     let mut body = Body::new();
     let map = Some(map_built(map, &mut body));
@@ -44,7 +46,8 @@ pub(super) fn encode_master_parts<'a>(
     let history = Some(body.create_vector(&history));
     let users_version = users.version;
     let users = (users_version > 0).then(|| body.create_vector(&users.bytes));
-    let args = schema::MasterArgs { map, history, next_group, users_version, users };
+    let recovered = recovered.map(|groups| group_ids_built(groups, &mut body));
+    let args = schema::MasterArgs { map, history, next_group, users_version, users, recovered };
     let root = schema::Master::create(&mut body, &args);
     finish(body, root)
 }
@@ -57,6 +60,7 @@ pub(super) fn decode_master_parts(bytes: &[u8]) -> Result<MasterParts, WireError
         map: map_of(&master.map())?,
         history: master.history().iter().map(change_of).collect::<Result<_, _>>()?,
         next_group: GroupId(master.next_group()),
+        recovered: master.recovered().map(|groups| group_ids_of(Some(groups))).transpose()?,
         users: UserTable {
             version: master.users_version(),
             bytes: master.users().map_or_else(Vec::new, |users| users.bytes().to_vec()),
@@ -121,6 +125,11 @@ fn reason_args(reason: &Reason, body: &mut Body) -> ChangeArgs<'static> {
             ChangeArgs { left: unless_empty(groups, body, group_ids_built), ..plain(Code::Leave) }
         }
         Reason::Move { slots, to } => ChangeArgs { count: slots, ..of_group(Code::Move, to) },
+        Reason::Recover(Losses { ref doubted, ref emptied }) => ChangeArgs {
+            doubted: unless_empty(doubted, body, runs_built),
+            emptied: unless_empty(emptied, body, runs_built),
+            ..plain(Code::Recover)
+        },
         Reason::AddNode(node) => of_node(Code::AddNode, node),
         Reason::Drain(node) => of_node(Code::Drain, node),
         Reason::Undrain(node) => of_node(Code::Undrain, node),
@@ -140,6 +149,10 @@ fn reason_of(change: &schema::Change<'_>) -> Result<Reason, WireError> {
         Code::Join => Reason::Join { groups: count },
         Code::Leave => Reason::Leave { groups: left },
         Code::Move => Reason::Move { slots: count, to: group },
+        Code::Recover => Reason::Recover(Losses {
+            doubted: runs_of(change.doubted())?,
+            emptied: runs_of(change.emptied())?,
+        }),
         Code::AddNode => Reason::AddNode(node),
         Code::Drain => Reason::Drain(node),
         Code::Undrain => Reason::Undrain(node),

@@ -76,11 +76,13 @@ fn master() -> Master {
         history: vec![empty_change(), change()],
         next_group: GroupId(9),
         users: UserTable { version: 3, bytes: b"users".to_vec() },
+        recovered: Some(vec![GroupId(4)]),
     }
 }
 
 fn encoded(master: &Master) -> Vec<u8> {
-    encode_master_parts(&master.map, master.history.iter(), master.next_group, &master.users)
+    let Master { map, history, next_group, users, recovered } = master;
+    encode_master_parts(map, history.iter(), *next_group, users, recovered.as_deref())
 }
 
 fn commands() -> Vec<Command> {

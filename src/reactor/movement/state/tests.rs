@@ -60,3 +60,17 @@ fn slots_make_runs() {
     assert_eq!(runs, [run(1, 2, 5), run(3, 3, 6), run(9, 9, 6)]);
     assert!(slots_of(&runs).eq([1, 2, 3, 9].map(slot)));
 }
+
+#[test]
+fn a_halt_is_part_of_the_annex() {
+    let mut machine = Machine::new(GROUP, &SlotSet::new());
+    let mut state = GroupState::settled(3);
+    let abandoned = vec![GroupId(2), GroupId(9)];
+    state.set_halt(Halt { round: 7, since: Index(11), is_recovered: true, abandoned });
+    let annex = state.encode();
+    machine.set_annex(annex.clone());
+    let mut read = GroupState::of(&machine).expect("as written");
+    read.same_count(&state);
+    assert_eq!(read, state);
+    assert_eq!(Halt::decode(&annex[..30]), Err(StateError::Length(30)));
+}

@@ -61,6 +61,7 @@ fn answers() -> Vec<Answer> {
         Refusal::NotLeaving(group),
         Refusal::LastGroup,
         Refusal::TooManyGroups,
+        Refusal::Recovering,
         Refusal::TooManyLanes { lanes: 4, replicas: 3 },
         Refusal::UnknownNode(node),
         Refusal::TooManyNodes,
@@ -197,6 +198,7 @@ fn the_largest_state_fits_where_it_is_kept() {
         history.iter(),
         GroupId(most + 1),
         &UserTable { version: 1, bytes: vec![0; USER_TABLE_MAX] },
+        None,
     );
     assert!(bytes.len() < ANNEX_MAX, "{} bytes, and {ANNEX_MAX} fit", bytes.len());
 }

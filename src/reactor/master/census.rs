@@ -1,0 +1,342 @@
+//! After `recover-quorum`, the leader of group 0 finds out what every group has, and leaves each slot to one of them.
+//!
+//! # The problem
+//! Moving slots rests on logs that forget nothing. A recovered group may have forgotten that it gave a slot away, or
+//! took one; a recovered shard master, whole epochs and the groups that they added.
+//!
+//! # The model
+//! ```text
+//!  group 0    roll call ──all are there──▶ count ──all are halted──▶ Reconcile in its log ──▶ awards
+//!                 ▲                          │ ▲                                                │
+//!  a group    Recovered: serves nothing     Halt: its inventory                  Settle: serves its award
+//! ```
+//! Inventories are all true at one moment, because no slot changes its state in a halted group (`movement::halt`). The
+//! newest copy of each slot is kept (`placement::Reconciliation`), and ordinary moves then bring it where the map wants
+//! it. The roll call comes first so that a group that is down holds up no move between others.
+//!
+//! Nothing of a census is durable but its epoch and its losses. A halted group asks until it is settled, and a leader
+//! that does not know its halt begins anew. That is safe: a settled group is in a later epoch than any copy that was
+//! ruled out. Awards leave only once `Reconcile` is committed, so no later leader has counted before this one did.
+//!
+//! # Deliberately absent
+//! No group is given up for being silent: it may hold the newest copy of any slot. Only the operator can abandon one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sunstar_base::{AlignedBuf, GroupId, Index, Micros, NodeId, Time, WallTime};
+use sunstar_placement::{Losses, META, Master, Reconciliation, ShardMap, SlotRange};
+use sunstar_wire::map::SlotRun;
+use sunstar_wire::movement::{Award, Message, Order, Return};
+
+use super::state::Decision;
+use crate::Reactor;
+use crate::convert::map::encode_map;
+use crate::movement::halt::reconciles;
+use crate::movement::ways::By;
+
+/// How often groups are asked that have not answered.
+const ASK_EVERY: Micros = Micros::from_millis(100);
+
+/// How long nodes are waited for that may have a newer map, and groups that were declared lost.
+const PATIENCE: Micros = Micros::from_secs(5);
+
+/// How often the log says who is awaited.
+const LINE_INTERVAL: Micros = Micros::from_secs(5);
+
+/// Epochs that a recovered shard master skips if a node is not heard, so that no map of that node's is newer.
+const EPOCHS_SKIPPED: u64 = 1_000;
+
+/// One attempt at reconciling all groups.
+#[derive(Debug)]
+pub(super) struct Census {
+    stage: Stage,
+    /// Tells its answers from those to any other census; not 0.
+    round: u64,
+    begun_at: Time,
+    /// When groups are asked next, and when the log is told next who is awaited.
+    ask_at: Time,
+    line_at: Time,
+    /// The last answer of each group.
+    returns: BTreeMap<GroupId, Return>,
+}
+
+#[derive(Debug)]
+enum Stage {
+    RollCall,
+    Count,
+    /// `Reconcile` is in the log, at this index.
+    Proposed(Index, Outcome),
+    Decided(Outcome),
+}
+
+#[derive(Clone, Debug)]
+struct Outcome {
+    /// The epoch that groups go on from: none is further, and the next map is the one after it.
+    epoch: u64,
+    reconciliation: Reconciliation,
+}
+
+impl Census {
+    fn new(now: Time, round: u64) -> Self {
+        let (stage, returns, line_at) = (Stage::RollCall, BTreeMap::new(), now + LINE_INTERVAL);
+        Self { stage, round: round.max(1), begun_at: now, ask_at: now, line_at, returns }
+    }
+
+    fn is_open(&self) -> bool {
+        matches!(self.stage, Stage::RollCall | Stage::Count)
+    }
+
+    /// The groups of `map` whose answer is missing at this stage.
+    fn unheard(&self, map: &ShardMap) -> Vec<GroupId> {
+        let counts = |it: &Return| matches!(self.stage, Stage::RollCall) || it.round == self.round;
+        let groups = map.groups.iter().map(|info| info.id);
+        groups.filter(|group| !self.returns.get(group).is_some_and(counts)).collect()
+    }
+
+    /// The groups that the operator declared lost and that have not answered for long.
+    fn abandoned(&self, master: &Master, now: Time) -> Vec<GroupId> {
+        let named = self.returns.values().flat_map(|it| &it.abandoned);
+        let named: BTreeSet<_> = named.chain(master.recovered().unwrap_or_default()).collect();
+        let is_lost = |it: &GroupId| !self.returns.contains_key(it) && !self.is_patient(now);
+        named.into_iter().copied().filter(is_lost).collect()
+    }
+
+    fn is_patient(&self, now: Time) -> bool {
+        now < self.begun_at + PATIENCE
+    }
+
+    /// What is left to a group, once that is decided.
+    fn award(&self, group: GroupId) -> Option<Award> {
+        let Stage::Decided(Outcome { epoch, reconciliation }) = &self.stage else { return None };
+        let mut slots = runs_of(&reconciliation.keepers);
+        slots.retain(|run| run.group == group);
+        Some(Award {
+            epoch: *epoch,
+            round: self.round,
+            halt: self.returns.get(&group)?.halt,
+            slots,
+        })
+    }
+}
+
+impl Reactor {
+    /// A group answers a census, or asks for one because it is halted.
+    pub(super) fn census_answered(&mut self, now: Time, i: usize, answer: &Return) {
+        let group = answer.group;
+        if self.census_master(i).is_none_or(|it| self.newest_of(it).group(group).is_none()) {
+            return;
+        }
+        let is_counted = |census: &Census| {
+            let known = census.returns.get(&group);
+            known.is_some_and(|it| (it.round, it.halt) == (answer.round, answer.halt))
+        };
+        match &self.placement.leader.census {
+            Some(census) if census.is_open() => {}
+            Some(census) if is_counted(census) => return self.send_award(now, group),
+            // The group asks again when that is over.
+            Some(Census { stage: Stage::Proposed(..), .. }) => return,
+            _ if answer.halt == Index::ZERO => return,
+            _ => self.begin_census(now, i),
+        }
+        let leader = &mut self.placement.leader;
+        leader.census.as_mut().expect("it is open").returns.insert(group, answer.clone());
+        leader.census_at = Some(now);
+    }
+
+    /// After a turn's entries of group 0 were applied: gives out awards, or begins the census that the shard master needs.
+    pub(super) fn note_census(&mut self, now: Time, i: usize, decisions: &[Decision]) {
+        let applied = self.replicas[i].applied_index();
+        let leader = &mut self.placement.leader;
+        if let Some(census) = &mut leader.census
+            && let Stage::Proposed(index, outcome) = &census.stage
+            && *index <= applied
+        {
+            if decisions.iter().any(|it| it.index == *index && it.result.is_ok()) {
+                tracing::warn!(
+                    epoch = outcome.epoch + 1,
+                    "the groups are reconciled after a recovery; {}",
+                    outcome.reconciliation.losses
+                );
+                census.stage = Stage::Decided(outcome.clone());
+                leader.census_at = Some(now);
+            } else {
+                leader.census = None;
+            }
+        }
+        let is_over = |it: &Census| matches!(it.stage, Stage::Decided(_));
+        let is_idle = leader.census_at.is_none() && leader.census.as_ref().is_none_or(is_over);
+        if is_idle && self.census_master(i).is_some_and(|master| self.needs_census(i, master)) {
+            self.begin_census(now, i);
+        }
+    }
+
+    /// Takes the census a step further, if that is due.
+    pub(crate) fn take_census(&mut self, now: Time) {
+        if self.placement.leader.census_at.take_if(|at| *at <= now).is_none() {
+            return;
+        }
+        let Some(i) = self.position(META) else { return };
+        let Some(mut census) = self.placement.leader.census.take() else { return };
+        let Some(master) = self.census_master(i).cloned() else { return };
+        if census.is_open() && !self.advance_census(now, i, &master, &mut census) {
+            return;
+        }
+        let groups: Vec<GroupId> = census.returns.keys().copied().collect();
+        self.placement.leader.census_at = census.is_open().then_some(census.ask_at);
+        self.placement.leader.census = Some(census);
+        for group in groups {
+            self.send_award(now, group);
+        }
+    }
+
+    /// The shard master, if this replica leads it, has applied all of earlier terms, and goes by rules that know a census.
+    fn census_master(&self, i: usize) -> Option<&Master> {
+        let replica = &self.replicas[i];
+        let leads = self.placement.leader.leads == Some(replica.raft.term()) && replica.governs();
+        let is_current = replica.log_applied().1 == replica.raft.term();
+        let master = replica.shard_master.master.as_deref();
+        master.filter(|_| leads && is_current && reconciles(replica.machine.version()))
+    }
+
+    /// Whether the shard master may have lost epochs, or has.
+    fn needs_census(&self, i: usize, master: &Master) -> bool {
+        master.recovered().is_some()
+            || self.replicas[i].slots.early_recovery().is_some()
+            || master.latest().epoch < self.map_for_slots().epoch
+    }
+
+    fn newest_of<'a>(&'a self, master: &'a Master) -> &'a ShardMap {
+        let here = self.map_for_slots();
+        if here.epoch > master.latest().epoch { here } else { master.latest() }
+    }
+
+    fn begin_census(&mut self, now: Time, i: usize) {
+        // Not the term alone: a recovered group 0 may come to the same one twice.
+        let seed = self.core.config.seed ^ self.replicas[i].raft.term().0.rotate_left(48);
+        let round = fastrand::Rng::with_seed(seed ^ self.core.config.wall(now).0).u64(..);
+        let round = round.wrapping_add(self.core.next_number());
+        self.placement.leader.census = Some(Census::new(now, round));
+        self.placement.leader.census_at = Some(now);
+    }
+
+    /// Asks, and goes on to the next stage when all have answered. Returns whether the census is needed at all.
+    fn advance_census(
+        &mut self,
+        now: Time,
+        i: usize,
+        master: &Master,
+        census: &mut Census,
+    ) -> bool {
+        let map = self.newest_of(master).clone();
+        census.returns.retain(|&group, _| map.group(group).is_some());
+        let abandoned = census.abandoned(master, now);
+        let mut groups = census.unheard(&map);
+        groups.retain(|group| !abandoned.contains(group));
+        let is_suspect = self.needs_census(i, master);
+        let nodes = if is_suspect { self.nodes_unheard(census, &map) } else { Vec::new() };
+        let early = self.replicas[i].slots.early_recovery().map(<[_]>::to_vec);
+        let is_complete = groups.is_empty()
+            && early.is_none()
+            && (nodes.is_empty() || !census.is_patient(now))
+            && census.returns.values().all(|it| it.map_epoch <= map.epoch);
+        if is_complete && matches!(census.stage, Stage::RollCall) {
+            (census.stage, census.ask_at) = (Stage::Count, now);
+            // Otherwise what asked for it came late.
+            return is_suspect || census.returns.values().any(|it| it.halt > Index::ZERO);
+        }
+        if is_complete {
+            let skipped = if nodes.is_empty() { 0 } else { EPOCHS_SKIPPED };
+            self.propose_outcome(now, (i, master), census, (&map, skipped), abandoned);
+        }
+        if now >= census.ask_at {
+            census.ask_at = now + ASK_EVERY;
+            let round = if matches!(census.stage, Stage::Count) { census.round } else { 0 };
+            for &group in &groups {
+                self.tell_group(now, group, By::Any, &Message::Census { round });
+            }
+            if let Some(abandoned) = early.filter(|_| !self.replicas[i].has_orders_in_flight()) {
+                self.order(i, &Order::Recovered { abandoned });
+            }
+        }
+        if now >= census.line_at && !groups.is_empty() {
+            census.line_at = now + LINE_INTERVAL;
+            for &group in &groups {
+                self.inquire(group);
+            }
+            report_unheard(&groups);
+        }
+        true
+    }
+
+    /// The nodes that may have a newer map than `map`. Those that a recovery left out of a group are taken as lost.
+    fn nodes_unheard(&self, census: &Census, map: &ShardMap) -> Vec<NodeId> {
+        let recovered = census.returns.values().filter(|it| it.inventory.is_recovered);
+        let recovered: Vec<GroupId> = recovered.map(|it| it.group).chain([META]).collect();
+        let leaves_out = |group: GroupId, node: NodeId| {
+            let known = self.core.directory.find(group).filter(|known| known.is_led());
+            map.group(group).is_some_and(|info| info.members.contains(&node))
+                && known.is_some_and(|known| !known.configuration.is_voter(node))
+        };
+        let is_unheard = |&node: &NodeId| match self.placement.leader.map_of(node) {
+            Some(epoch) => epoch > map.epoch,
+            None if self.core.peers.is_up(node) => true,
+            None => !recovered.iter().any(|&group| leaves_out(group, node)),
+        };
+        let others = map.nodes.iter().map(|it| it.id).filter(|&it| it != self.core.config.node);
+        others.filter(is_unheard).collect()
+    }
+
+    fn propose_outcome(
+        &mut self,
+        now: Time,
+        (i, master): (usize, &Master),
+        census: &mut Census,
+        (newest, skipped): (&ShardMap, u64),
+        abandoned: Vec<GroupId>,
+    ) {
+        let epoch =
+            census.returns.values().map(|it| it.epoch).fold(newest.epoch, u64::max) + skipped;
+        let mut next = master.clone();
+        let target = (newest.clone(), epoch + 1);
+        if next.reconcile(target, &abandoned, Losses::default(), WallTime(0)).is_err() {
+            return;
+        }
+        let inventories = census.returns.iter().map(|(&group, it)| (group, &it.inventory));
+        let reconciliation = Reconciliation::of(&inventories.collect(), next.latest());
+        let order = Order::Reconcile {
+            epoch: epoch + 1,
+            map: &encode_map(newest),
+            abandoned,
+            doubted: runs_of(&reconciliation.losses.doubted),
+            emptied: runs_of(&reconciliation.losses.emptied),
+        };
+        if let Ok((_, index)) = self.propose_order(now, i, &order) {
+            census.stage = Stage::Proposed(index, Outcome { epoch, reconciliation });
+        }
+    }
+
+    fn send_award(&mut self, now: Time, group: GroupId) {
+        if let Some(award) = self.placement.leader.census.as_ref().and_then(|it| it.award(group)) {
+            self.tell_group(now, group, By::Usual, &Message::Award(award));
+        }
+    }
+
+    fn tell_group(&mut self, now: Time, group: GroupId, by: By, message: &Message<'_>) {
+        let mut frame = Vec::new();
+        message.encode(&mut frame);
+        self.send_to_leader(now, (META, group), by, AlignedBuf::copy_of(&frame));
+    }
+}
+
+fn report_unheard(groups: &[GroupId]) {
+    let names: Vec<String> = groups.iter().map(GroupId::to_string).collect();
+    tracing::error!(
+        "recovered groups serve nothing until all groups have said which slots they have; waiting for {}. Start or \
+         recover them. If no replica of one is left, repeat `sunstar recover-quorum` with --abandon",
+        names.join(", ")
+    );
+}
+
+fn runs_of(ranges: &[SlotRange]) -> Vec<SlotRun> {
+    ranges.iter().map(|&(first, last, group)| SlotRun { first, last, group }).collect()
+}

@@ -1,0 +1,419 @@
+//! `recover-quorum` from survivors that lag: each slot gets one owner, and the operator learns what may be lost.
+//!
+//! Group 0 is on n1 to n3, `A` on n4 to n6 and `B` on n7 to n9, so that each can lose its majority alone. A survivor that
+//! lags is a node with a copy of its disk from earlier.
+
+use std::collections::BTreeMap;
+
+use sunstar::base::{GroupId, NodeId, SLOT_COUNT, Slot, Time};
+use sunstar::placement::META;
+use sunstar::reactor::{GroupOperation, GroupReason, Input, PlacementOperation};
+use sunstar::wire::client::{OperationKind, Outcome, Status};
+
+use super::client::Client;
+use super::cluster::{Cluster, Faults};
+use super::disk::Disk;
+
+const A: GroupId = GroupId(1);
+const B: GroupId = GroupId(2);
+
+/// Of a slot that is A's at first.
+const KEY: &str = "b";
+
+const SEGMENT_BYTES: usize = 2 << 20;
+const ROUNDS: usize = 8_000;
+
+fn slot() -> Slot {
+    Slot::of_key(KEY.as_bytes())
+}
+
+fn members(group: GroupId) -> [NodeId; 3] {
+    [1, 2, 3].map(|place| NodeId(u64::from(group.0) * 3 + place))
+}
+
+fn survivor(group: GroupId) -> NodeId {
+    members(group)[0]
+}
+
+fn moving_to(to: GroupId) -> PlacementOperation {
+    PlacementOperation::Move { slots: vec![(slot().number(), slot().number())], to }
+}
+
+/// The groups whose leaders have the slot as served.
+fn servers(cluster: &Cluster) -> Vec<GroupId> {
+    let groups = cluster.groups().into_iter().filter(|(_, status)| status.role == "leader");
+    let serves = |node, group| {
+        cluster.reactor(node).served_slots(group).is_some_and(|slots| slots.contains(slot()))
+    };
+    groups.filter(|(node, it)| serves(*node, it.group)).map(|(_, it)| it.group).collect()
+}
+
+/// Whether all groups are where the newest map has them, and serve each slot once.
+fn is_at_rest(cluster: &Cluster) -> bool {
+    let Some(master) = cluster.leader(META) else { return false };
+    let epoch = cluster.reactor(master).map_epoch();
+    let mut leaders = cluster.groups();
+    leaders.retain(|(_, it)| it.role == "leader" && it.group.lane() == 0);
+    cluster.replicas(master).iter().all(|it| !it.recovering && it.unapplied == 0)
+        && leaders.iter().map(|(_, it)| it.slots).sum::<u32>() == u32::from(SLOT_COUNT)
+        && leaders.iter().all(|(_, it)| {
+            it.epoch == epoch
+                && it.arriving + it.leaving == 0
+                && !it.recovering
+                && it.unapplied == 0
+        })
+}
+
+fn write(cluster: &mut Cluster, group: GroupId, key: &str, value: &[u8]) {
+    let mut client = Client::open(cluster, cluster.now.0, group);
+    assert_eq!(client.write(cluster, OperationKind::Put, key, value).status, Status::Ok);
+}
+
+fn place(cluster: &mut Cluster, group: GroupId, voters: [NodeId; 3]) {
+    while cluster.map_of(NodeId(1)).group(group).expect("listed").members != voters
+        || cluster.holders(group) != voters
+    {
+        cluster.administer(NodeId(1), group, GroupOperation::Set { voters: voters.to_vec() });
+        (0..100).for_each(|_| cluster.round());
+    }
+}
+
+/// A cluster's life before the loss.
+struct Past {
+    cluster: Cluster,
+    /// Of each group: its survivor's disk whenever its log had grown.
+    images: BTreeMap<GroupId, Vec<Disk>>,
+}
+
+impl Past {
+    fn new() -> Self {
+        let mut cluster = Cluster::new(9, 2, SEGMENT_BYTES, 1);
+        place(&mut cluster, A, members(A));
+        place(&mut cluster, B, members(B));
+        cluster.run_until(ROUNDS, |cluster| is_at_rest(cluster));
+        write(&mut cluster, A, KEY, b"0");
+        let mut past = Self { cluster, images: BTreeMap::new() };
+        past.rest();
+        past
+    }
+
+    /// Waits until all have everything, and keeps the disks of then.
+    fn rest(&mut self) {
+        (0..30).for_each(|_| self.cluster.round());
+        for group in [META, A, B] {
+            self.keep(group);
+        }
+    }
+
+    fn keep(&mut self, group: GroupId) {
+        self.images.entry(group).or_default().push(self.cluster.disk(survivor(group)).clone());
+    }
+
+    /// Moves the slot, and writes `value` there.
+    fn move_to(&mut self, to: GroupId, value: &[u8]) {
+        let last = |cluster: &Cluster, group| cluster.brief(survivor(group))[0].last_index;
+        let mut seen = [A, B].map(|group| last(&self.cluster, group));
+        let operation = moving_to(to);
+        self.cluster.step(NodeId(1), Input::Govern { ticket: 0, operation });
+        while servers(&self.cluster) != [to] || !is_at_rest(&self.cluster) {
+            let appended = [A, B].map(|group| last(&self.cluster, group));
+            self.cluster.round();
+            for (at, group) in [A, B].into_iter().enumerate() {
+                if std::mem::replace(&mut seen[at], appended[at]) != appended[at] {
+                    self.keep(group);
+                }
+            }
+        }
+        write(&mut self.cluster, to, KEY, value);
+        self.rest();
+    }
+
+    /// All nodes are stopped. The groups in `lags` have lost two members, and their survivors have these images.
+    fn after_loss(&self, lags: &[(GroupId, usize)], seed: u64) -> Cluster {
+        let mut cluster = Cluster::new(9, 2, SEGMENT_BYTES, 1);
+        cluster.before_the_first_start();
+        cluster.now = Time(self.cluster.now.0 + 1_000_000 + seed);
+        for id in self.cluster.ids() {
+            *cluster.disk_mut(id) = self.cluster.disk(id).clone();
+        }
+        for &(group, image) in lags {
+            *cluster.disk_mut(survivor(group)) = self.images[&group][image].clone();
+        }
+        cluster
+    }
+
+    /// The same, recovered and started.
+    fn recovered(&self, lags: &[(GroupId, usize)], seed: u64) -> Cluster {
+        let mut cluster = self.after_loss(lags, seed);
+        for group in [META, A, B] {
+            if lags.iter().any(|lag| lag.0 == group) {
+                recover(&mut cluster, group);
+            } else {
+                start(&mut cluster, group);
+            }
+        }
+        cluster
+    }
+}
+
+fn recover(cluster: &mut Cluster, group: GroupId) {
+    cluster.force(survivor(group), &[group], &[]);
+    cluster.start(survivor(group));
+}
+
+fn start(cluster: &mut Cluster, group: GroupId) {
+    for id in members(group) {
+        cluster.start(id);
+    }
+}
+
+/// What a group answers for the key, if it does.
+fn read(cluster: &mut Cluster, group: GroupId) -> Option<(Status, Vec<u8>)> {
+    let leader = cluster.leader(group)?;
+    let mut client = Client::reader(cluster.now.0, group);
+    let mut reply = client.read(cluster, leader, KEY);
+    let (answer, value) = reply.answers.pop().filter(|_| reply.outcome == Outcome::Ok)?;
+    (answer.status != Status::WrongSlot).then_some((answer.status, value))
+}
+
+/// Reads everywhere until all is at rest, and demands that every answer is the last one. Returns that value.
+fn reconciled(cluster: &mut Cluster, case: &str) -> Option<Vec<u8>> {
+    let mut answers = Vec::new();
+    let begun = cluster.now;
+    while !is_at_rest(cluster) || history(cluster).is_empty() {
+        assert!(cluster.now.since(begun).0 < 10_000_000, "{case}: {:#?}", cluster.groups());
+        answers.extend([A, B].into_iter().filter_map(|group| read(cluster, group)));
+        answers.dedup();
+        assert!(answers.len() <= 1, "{case}: {answers:?}");
+        cluster.round();
+    }
+    let [owner] = servers(cluster)[..] else { panic!("{case}: {:?}", servers(cluster)) };
+    let last = loop {
+        if let Some(answer) = read(cluster, owner) {
+            break answer;
+        }
+    };
+    assert!(answers.iter().all(|it| *it == last), "{case}: {answers:?}, and then {last:?}");
+    (last.0 == Status::Ok).then_some(last.1)
+}
+
+/// What `sunstar ctl epochs` says of recoveries.
+fn history(cluster: &mut Cluster) -> Vec<String> {
+    let view = cluster.govern(NodeId(1), &PlacementOperation::History { last: 10 });
+    let epochs = view.and_then(Result::ok).into_iter().flat_map(|view| view.history);
+    epochs.map(|it| it.what).filter(|what| what.starts_with("recovery")).collect()
+}
+
+/// Whether the operator is told that the slot may have lost data.
+fn is_reported(cluster: &mut Cluster) -> bool {
+    let covers = |word: &str| {
+        let (first, last) = word.split_once('-').unwrap_or((word, word));
+        let ends = first.parse::<u16>().ok().zip(last.parse().ok());
+        ends.is_some_and(|(first, last)| (first..=last).contains(&slot().number()))
+    };
+    history(cluster).iter().any(|what| what.split([' ', ',', ';']).any(covers))
+}
+
+/// The slot goes to the other group with what it has.
+fn assert_moves_on(cluster: &mut Cluster) {
+    let from = servers(cluster)[0];
+    let to = if from == A { B } else { A };
+    write(cluster, from, KEY, b"later");
+    cluster.governed(NodeId(1), &moving_to(to));
+    cluster.run_until(ROUNDS, |cluster| servers(cluster) == [to] && is_at_rest(cluster));
+    assert_eq!(Client::reader(7, to).get(cluster, KEY).as_deref(), Some(&b"later"[..]));
+    cluster.assert_replicas_agree();
+}
+
+#[test]
+fn a_giver_that_lags_at_any_step_serves_nothing_stale() {
+    let mut past = Past::new();
+    past.move_to(B, b"1");
+    assert!(past.images[&A].len() >= 5, "before, adopted, frozen, dropped, after");
+    for image in 0..past.images[&A].len() {
+        let (mut cluster, case) = (past.recovered(&[(A, image)], 0), format!("image {image}"));
+        assert_eq!(reconciled(&mut cluster, &case).as_deref(), Some(&b"1"[..]), "{case}");
+        assert_eq!(servers(&cluster), [B]);
+        assert!(!is_reported(&mut cluster), "{case}: it has lost nothing");
+        assert_moves_on(&mut cluster);
+    }
+}
+
+#[test]
+fn a_taker_that_lags_at_any_step_serves_the_slot_and_says_what_is_lost() {
+    let mut past = Past::new();
+    // Several pieces, and more than one round.
+    for number in 0..3 {
+        write(&mut past.cluster, A, &format!("{{{KEY}}}{number}"), &vec![7; 200 << 10]);
+    }
+    past.move_to(B, b"1");
+    let mut values = Vec::new();
+    for image in 0..past.images[&B].len() {
+        let (mut cluster, case) = (past.recovered(&[(B, image)], 0), format!("image {image}"));
+        let value = reconciled(&mut cluster, &case);
+        let keys = cluster.brief(survivor(B))[0].keys;
+        assert_eq!(keys, if value.is_some() { 4 } else { 0 }, "{case}: part of a slot");
+        values.push(value);
+        assert!(is_reported(&mut cluster), "{case}");
+        assert_moves_on(&mut cluster);
+    }
+    values.dedup();
+    assert_eq!(values, [None, Some(b"0".to_vec()), Some(b"1".to_vec())]);
+}
+
+#[test]
+fn any_survivors_of_a_slot_that_went_to_and_fro_leave_it_one_owner() {
+    let mut past = Past::new();
+    past.move_to(B, b"1");
+    past.move_to(A, b"2");
+    past.move_to(B, b"3");
+    for seed in 0..12 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let lost = random.u8(1..8);
+        let groups = [META, A, B].into_iter().filter(|group| lost >> group.0 & 1 == 1);
+        let lags: Vec<_> = groups.map(|it| (it, random.usize(..past.images[&it].len()))).collect();
+        let case = format!("seed {seed}, {lags:?}");
+        let mut cluster = past.recovered(&lags, seed);
+        cluster.faults = Faults { lost_percent: 0, doubled_percent: 10, delay_max: 4 };
+        // Whatever step the census has come to.
+        (0..random.u32(..300)).for_each(|_| cluster.round());
+        let restarted = survivor(GroupId(random.u32(..3)));
+        cluster.crash(restarted);
+        cluster.start(restarted);
+        let is_whole = reconciled(&mut cluster, &case).as_deref() == Some(b"3");
+        assert!(is_whole || lags.iter().any(|lag| lag.0 == B), "{case}: the owner lost a write");
+        assert!(is_whole || is_reported(&mut cluster), "{case}: {:?}", history(&mut cluster));
+        assert_moves_on(&mut cluster);
+    }
+}
+
+#[test]
+fn a_recovered_group_waits_for_one_that_is_recovered_later() {
+    let mut past = Past::new();
+    past.move_to(B, b"1");
+    let newest = past.images[&B].len() - 1;
+    let mut cluster = past.after_loss(&[(META, 0), (A, 0), (B, newest)], 0);
+    recover(&mut cluster, META);
+    recover(&mut cluster, A);
+    (0..6_000).for_each(|_| cluster.round());
+    assert!(cluster.brief(survivor(A))[0].recovering);
+    assert_eq!(read(&mut cluster, A), None);
+    let refused = cluster.govern(NodeId(1), &moving_to(B)).expect("answered");
+    assert_eq!(refused.map_err(|it| it.reason).err(), Some(GroupReason::NotReady));
+    recover(&mut cluster, B);
+    assert_eq!(reconciled(&mut cluster, "later").as_deref(), Some(&b"1"[..]));
+    assert_eq!(servers(&cluster), [B], "the move is remembered");
+    assert_moves_on(&mut cluster);
+}
+
+#[test]
+fn the_slots_of_an_abandoned_group_begin_empty() {
+    let mut past = Past::new();
+    past.move_to(B, b"1");
+    let mut cluster = past.after_loss(&[], 0);
+    start(&mut cluster, META);
+    cluster.force(survivor(A), &[A], &[B]);
+    cluster.start(survivor(A));
+    assert_eq!(reconciled(&mut cluster, "abandoned"), None);
+    assert!(history(&mut cluster)[0].ends_with("lost all data: 3300,8192-16383"));
+    assert!(cluster.map_of(NodeId(1)).group(B).is_none());
+    write(&mut cluster, A, KEY, b"later");
+}
+
+#[test]
+fn a_shard_master_that_lags_learns_of_groups_that_came_and_went() {
+    let mut past = Past::new();
+    let added = GroupId(3);
+    past.cluster.governed(NodeId(1), &PlacementOperation::Join { groups: 1, lanes: 1 });
+    past.cluster.governed(NodeId(1), &PlacementOperation::Leave { groups: vec![A] });
+    past.cluster.governed(NodeId(1), &moving_to(added));
+    past.cluster.governed(NodeId(1), &PlacementOperation::Forget { group: A });
+    write(&mut past.cluster, added, KEY, b"1");
+    place(&mut past.cluster, added, members(A));
+    place(&mut past.cluster, B, members(B));
+    let map = past.cluster.map_of(NodeId(1));
+
+    let mut cluster = past.recovered(&[(META, 0)], 0);
+    assert_eq!(reconciled(&mut cluster, "groups").as_deref(), Some(&b"1"[..]));
+    assert_eq!(servers(&cluster), [added]);
+    let after = cluster.map_of(NodeId(1));
+    assert!(after.epoch > map.epoch && after.ranges() == map.ranges());
+}
+
+/// Three nodes that hold everything, and a group with three lanes that has the slot.
+#[test]
+fn a_group_with_lanes_keeps_what_every_lane_has() {
+    let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, 2);
+    cluster.governed(NodeId(1), &PlacementOperation::Join { groups: 1, lanes: 3 });
+    cluster.governed(NodeId(1), &moving_to(B));
+    cluster.run_until(ROUNDS, |cluster| {
+        let mut replicas = cluster.groups().into_iter().filter(|(_, it)| it.group == B);
+        servers(cluster) == [B]
+            && is_at_rest(cluster)
+            && replicas.all(|(_, it)| it.lanes.len() == 3)
+    });
+    let mut client = Client::open(&mut cluster, 1, B);
+    for lane in 0..3 {
+        client.sequence += 1;
+        let frame = client.frame(OperationKind::Append, KEY, b"x");
+        let node = cluster.leader(B.with_lane(lane)).expect("it takes part");
+        let connection = client.send(&mut cluster, node, &frame);
+        let reply = Client::answer(&mut cluster, connection, ROUNDS).expect("answered");
+        assert_eq!(reply.outcome, Outcome::Ok);
+    }
+    (0..30).for_each(|_| cluster.round());
+    cluster.ids().into_iter().for_each(|id| cluster.crash(id));
+    cluster.force(NodeId(1), &[META, A, B], &[]);
+    cluster.start(NodeId(1));
+    assert_eq!(reconciled(&mut cluster, "lanes").as_deref(), Some(&b"xxx"[..]));
+    assert_moves_on(&mut cluster);
+}
+
+#[test]
+fn a_cluster_of_an_older_version_serves_at_once() {
+    let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, 3);
+    cluster.before_the_first_start();
+    cluster.older.insert(NodeId(1));
+    start(&mut cluster, META);
+    write(&mut cluster, A, KEY, b"0");
+    (0..30).for_each(|_| cluster.round());
+    cluster.ids().into_iter().for_each(|id| cluster.crash(id));
+    cluster.force(NodeId(1), &[META, A], &[]);
+    cluster.start(NodeId(1));
+    assert_eq!(Client::reader(1, A).get(&mut cluster, KEY).as_deref(), Some(&b"0"[..]));
+    assert_eq!(cluster.brief(NodeId(1))[0].version, 1);
+}
+
+#[test]
+fn survivors_that_missed_the_upgrade_are_reconciled_too() {
+    let mut cluster = Cluster::new(6, 4, SEGMENT_BYTES, 4);
+    cluster.before_the_first_start();
+    cluster.older.insert(NodeId(6));
+    (1..=6).for_each(|id| cluster.start(NodeId(id)));
+    write(&mut cluster, A, KEY, b"0");
+    (0..300).for_each(|_| cluster.round());
+    let early = cluster.disk(NodeId(1)).clone();
+    cluster.older.clear();
+    cluster.restart_all();
+    let taker = GroupId(4);
+    cluster.governed(NodeId(1), &moving_to(taker));
+    cluster.run_until(ROUNDS, |cluster| {
+        let is_upgraded = cluster.groups().iter().all(|(_, it)| it.version >= 4);
+        is_upgraded && servers(cluster) == [taker] && is_at_rest(cluster)
+    });
+    write(&mut cluster, taker, KEY, b"1");
+    cluster.ids().into_iter().for_each(|id| cluster.crash(id));
+    *cluster.disk_mut(NodeId(1)) = early;
+    cluster.force(NodeId(1), &[META, A], &[]);
+    for info in cluster.map().groups.clone().iter().filter(|info| info.id != A) {
+        let left: Vec<_> = info.members.iter().filter(|it| it.0 > 3).collect();
+        if let [&only] = left[..] {
+            cluster.force(only, &[info.id], &[]);
+        }
+    }
+    for id in [1, 4, 5, 6] {
+        cluster.start(NodeId(id));
+    }
+    assert_eq!(reconciled(&mut cluster, "upgrade").as_deref(), Some(&b"1"[..]));
+    assert_eq!(servers(&cluster), [taker]);
+}
