@@ -153,8 +153,8 @@ pub enum Doubt {
     /// Its session ended while an attempt was in doubt.
     #[error("the session ended while the outcome was in doubt")]
     SessionExpired,
-    /// The group had already forgotten its result.
-    #[error("the group had forgotten the result")]
+    /// The group had already forgotten its result, or the result was too large to be sent.
+    #[error("the group had forgotten the result, or could not send it")]
     Forgotten,
     /// The client was closed while it was outstanding.
     #[error("the client was closed while the command was outstanding")]

@@ -38,6 +38,8 @@ pub struct Faults {
     pub slots_move: u32,
     /// Of writes: there is no room for this one's reply, nor for those behind it.
     pub replies_full: u32,
+    /// Of writes: it is executed, and answered `ReplyFull` as by a server of commit d15a47d.
+    pub replies_left_out: u32,
     /// Answers about slots served elsewhere that do not say where.
     pub owner_unsaid: u32,
 }
@@ -435,7 +437,11 @@ impl FakeCluster {
                 let reply = has_reply.then(|| self.reply_to_get(&operation));
                 (Answer { status, number, index, position }, reply)
             };
-            builder.push(answer, reply.as_deref());
+            if self.faults.replies_left_out > 0 && self.happens(self.faults.replies_left_out) {
+                builder.push_written(Answer { status: Status::ReplyFull, ..answer }, None);
+            } else {
+                builder.push_written(answer, reply.as_deref());
+            }
             results.insert(sequence, (answer, reply));
         }
         self.groups.get_mut(&id).expect("known").sessions.insert(batch.session, results);

@@ -1,11 +1,12 @@
 //! What a channel makes of replies, refusals and lost connections.
 
-use sunstar_base::{ConnectionId, GroupId, Mistake, NodeId, makes};
+use sunstar_base::{ConnectionId, Mistake, NodeId, makes};
 use sunstar_wire::client::{Answer, Outcome as Fate, ReplyView, Status};
 
 use super::super::batch::{Batch, BatchState, strays_of};
-use super::super::outcome::{Doubt, Effect, Evidence, Outcome, Place, Rejection};
+use super::super::outcome::{Doubt, Evidence, Outcome, Place, Rejection};
 use super::super::shared::{Misplaced, Shared};
+use super::verdict::Verdict;
 use super::{Channel, Session, TRIES_PER_MEMBER};
 
 /// The reply does not match its request: the connection cannot be trusted any more.
@@ -163,7 +164,7 @@ impl Channel {
         shared: &mut Shared,
     ) -> Result<(), Mismatch> {
         let batch = &self.in_flight[at];
-        if reply.len() != batch.callers.len() || batch.atomic && splits(reply) {
+        if reply.len() != batch.callers.len() || batch.atomic && splits(batch, reply) {
             return Err(Mismatch);
         }
         let batch = self.in_flight.remove(at).expect("found by the caller");
@@ -173,9 +174,11 @@ impl Channel {
         for ((caller, evidence), (row, value)) in
             batch.callers.iter().zip(evidence).zip(reply.answers())
         {
-            again |= is_to_repeat(row.status);
+            let verdict = Verdict::of(row, &batch);
+            again |= verdict.is_again();
             let place = Place { group: self.group, index: row.index, position: row.position };
-            settle_answer(caller.ticket, Evidence { place, ..evidence }, row, value, shared);
+            let evidence = Evidence { place, ..evidence };
+            settle_answer(caller.ticket, evidence, &verdict, (row.number, value), shared);
         }
         if again {
             self.send_back(&batch, reply, shared);
@@ -188,9 +191,7 @@ impl Channel {
         Ok(())
     }
 
-    /// Gives back what is to be repeated. Of a write that is definitive although earlier attempts
-    /// were in doubt: the group remembers, with the sequence, that it did not execute it, and will
-    /// say so to whatever copy of the frame is still on its way.
+    /// Gives back what is to be submitted anew.
     fn send_back(&self, batch: &Batch, reply: &ReplyView<'_>, shared: &mut Shared) {
         let mut strays = Vec::new();
         strays_of(&batch.frame, &batch.callers, &mut strays);
@@ -198,14 +199,8 @@ impl Channel {
         for stray in strays {
             // Those of an atomic batch are alike.
             let (row, _) = rows.nth(stray.len() - 1).expect("one for each command");
-            match row.status {
-                Status::WrongSlot => {
-                    let named = GroupId(u32::try_from(row.number).unwrap_or_default());
-                    let asked = self.position;
-                    shared.misplaced.push(Misplaced { stray, asked, named });
-                }
-                status if is_to_repeat(status) => shared.strays.push(stray),
-                _ => {}
+            if let Verdict::Again(no_effect) = Verdict::of(row, batch) {
+                no_effect.submit_anew(stray, self.position, shared);
             }
         }
     }
@@ -304,8 +299,8 @@ impl Channel {
 }
 
 /// Whether the reply to an atomic batch says of a part of it that it is to be sent elsewhere.
-fn splits(reply: &ReplyView<'_>) -> bool {
-    let is_elsewhere = |(row, _): (Answer, &[u8])| is_to_repeat(row.status);
+fn splits(batch: &Batch, reply: &ReplyView<'_>) -> bool {
+    let is_elsewhere = |(row, _): (Answer, &[u8])| Verdict::of(row, batch).is_again();
     reply.answers().any(is_elsewhere) && !reply.answers().all(is_elsewhere)
 }
 
@@ -315,32 +310,30 @@ pub(super) fn settle(batch: Batch, outcome: Outcome<'static>, shared: &mut Share
     shared.recycle_batch(batch.frame, batch.callers);
 }
 
-/// Gives one command its outcome; one that is to be repeated gets none yet.
-fn settle_answer(ticket: u64, evidence: Evidence, row: Answer, value: &[u8], shared: &mut Shared) {
-    let effect = match row.status {
-        Status::Ok => Effect::Done,
-        Status::Waiting => return shared.hold((ticket, row.number), evidence, value),
-        Status::NotFound => Effect::NotFound,
-        Status::CompareFailed => Effect::CompareFailed,
-        status if is_to_repeat(status) => return,
-        Status::Forgotten => {
-            // The place is that of the refusal.
+/// Gives one command its outcome; one that is to be submitted anew gets none yet.
+#[inline]
+fn settle_answer(
+    ticket: u64,
+    evidence: Evidence,
+    verdict: &Verdict,
+    (number, value): (i64, &[u8]),
+    shared: &mut Shared,
+) {
+    match *verdict {
+        Verdict::Applied(effect) => {
+            shared.completions.applied(ticket, (effect, number), evidence, value);
+        }
+        Verdict::Waiting => shared.hold((ticket, number), evidence, value),
+        Verdict::Rejected(rejection) => {
+            shared.completions.failed(ticket, Outcome::Rejected(rejection), evidence);
+        }
+        Verdict::Unknown(doubt) => {
+            // The place may be that of the refusal.
             let evidence = Evidence { place: Place::default(), ..evidence };
-            return shared.completions.failed(ticket, Outcome::Unknown(Doubt::Forgotten), evidence);
+            shared.completions.failed(ticket, Outcome::Unknown(doubt), evidence);
         }
-        other => {
-            let outcome = Outcome::Rejected(command_rejection(other));
-            return shared.completions.failed(ticket, outcome, evidence);
-        }
-    };
-    shared.completions.applied(ticket, (effect, row.number), evidence, value);
-}
-
-/// Whether the command is to be submitted anew: its slot belongs to another group and nothing was
-/// done, or its value no longer fitted into the reply, or the replies to calls before it left no room for
-/// its own, so that it was not carried out. No sequence is sent that lies beyond its session's window.
-const fn is_to_repeat(status: Status) -> bool {
-    matches!(status, Status::WrongSlot | Status::ReplyFull | Status::WindowExceeded)
+        Verdict::Again(_) => {}
+    }
 }
 
 /// Whether a frame with this fate certainly did not happen in this attempt.
@@ -369,16 +362,5 @@ fn rejection(fate: Fate) -> Rejection {
         Fate::MemoryFull => Rejection::MemoryFull,
         Fate::DiskFull => Rejection::DiskFull,
         _ => Rejection::TimedOut,
-    }
-}
-
-fn command_rejection(status: Status) -> Rejection {
-    match status {
-        Status::NotANumber => Rejection::NotANumber,
-        Status::Overflow => Rejection::Overflow,
-        Status::ValueTooLarge => Rejection::ValueTooLarge,
-        Status::Aborted => Rejection::Aborted,
-        // Also `WrongType`: released programs match the variants exhaustively.
-        _ => Rejection::UnknownCommand,
     }
 }

@@ -461,6 +461,7 @@ fn storm_faults() -> Faults {
         slots_move: 4,
         owner_unsaid: 20,
         replies_full: 3,
+        replies_left_out: 0,
     }
 }
 

@@ -121,7 +121,7 @@ impl Answers {
                 index: entry.index,
                 position: 0,
             };
-            self.builder.push(answer, Some(&reply));
+            self.builder.push_written(answer, Some(&reply));
             self.builder.encode(&context.head(0, Outcome::Ok), replies.buffer(origin));
         }
     }
@@ -294,7 +294,7 @@ impl Answers {
                     number: token.cast_signed(),
                     ..convert::row_of(&answer)
                 };
-                self.builder.push(row, answer.reply.as_deref());
+                self.builder.push_written(row, answer.reply.as_deref());
             } else {
                 self.push_write(&answer, signpost, command.map(|it| it.operation.slot()), group);
             }
@@ -313,7 +313,7 @@ impl Answers {
         if row.status == Status::WrongSlot {
             row.number = whom_to_ask(signpost, group, slot);
         }
-        self.builder.push(row, answer.reply.as_deref());
+        self.builder.push_written(row, answer.reply.as_deref());
     }
 
     fn push_read(

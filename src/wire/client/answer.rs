@@ -86,7 +86,8 @@ fate! {
         Overflow,
         /// The value would exceed the limit.
         ValueTooLarge,
-        /// The sequence lies below `lowest_awaited`: its result was given and forgotten.
+        /// It may have been executed, but its result cannot be told: the sequence lies below `lowest_awaited`, or
+        /// its reply does not fit the frame.
         Forgotten,
         /// The sequence lies too far above `lowest_awaited`.
         WindowExceeded,

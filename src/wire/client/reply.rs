@@ -15,7 +15,7 @@ use crate::frame::{Frame, FrameKind, HEADER};
 use crate::generated::client as schema;
 use crate::map::SlotRun;
 
-/// Bytes of values in one reply, at most; what does not fit is answered by `Status::ReplyFull`.
+/// Bytes of values in one reply, at most.
 pub const REPLY_VALUES_MAX: usize =
     CLIENT_FRAME_BODY_MAX - FRAME_COMMANDS_MAX * size_of::<schema::Answer>() - DETAIL_MAX - 256;
 
@@ -68,17 +68,31 @@ impl ReplyBuilder {
         self.answers.is_empty()
     }
 
-    /// Adds the next command's answer, with the value it read. A value that does not fit any more is
-    /// left out and the answer says so: `Status::ReplyFull`.
+    /// Adds the answer to the next read, with its value. A value that does not fit any more is
+    /// left out and the answer says so: `Status::ReplyFull`, upon which clients read again.
     ///
     /// # Panics
     /// If there are more answers than a request can hold commands.
     pub fn push(&mut self, answer: Answer, value: Option<&[u8]>) {
+        self.push_or(Status::ReplyFull, answer, value);
+    }
+
+    /// Adds the answer to the next write, with its reply. If that does not fit any more, the answer is
+    /// `Status::Forgotten`, which clients of every release report as an unknown outcome. Upon `Status::ReplyFull` those of
+    /// the first two would execute the write again.
+    ///
+    /// # Panics
+    /// If there are more answers than a request can hold commands.
+    pub fn push_written(&mut self, answer: Answer, reply: Option<&[u8]>) {
+        self.push_or(Status::Forgotten, answer, reply);
+    }
+
+    #[inline]
+    fn push_or(&mut self, without_room: Status, answer: Answer, value: Option<&[u8]>) {
         assert!(self.answers.len() < FRAME_COMMANDS_MAX, "more answers than commands");
         let value = value.unwrap_or_default();
         if self.data.len() + value.len() > REPLY_VALUES_MAX {
-            let full = Answer { status: Status::ReplyFull, ..answer };
-            self.answers.push(full.to_schema(0).0);
+            self.answers.push(Answer { status: without_room, ..answer }.to_schema(0).0);
             return;
         }
         self.answers.push(answer.to_schema(value.len()).0);

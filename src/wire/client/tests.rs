@@ -356,6 +356,18 @@ fn values_that_do_not_fit_a_reply_are_asked_for_again() {
 }
 
 #[test]
+fn a_write_whose_reply_does_not_fit_is_not_asked_for_again() {
+    let mut builder = ReplyBuilder::new();
+    for _ in 0..4 {
+        builder.push_written(ANSWER, Some(&vec![7; VALUE_MAX]));
+    }
+    let buffer = encoded(|out| builder.encode(&HEAD, out));
+    let reply = parse_reply(&sole_frame(&buffer)).expect("a reply");
+    let statuses: Vec<Status> = reply.answers().map(|(answer, _)| answer.status).collect();
+    assert_eq!(statuses, [ANSWER.status, ANSWER.status, ANSWER.status, Status::Forgotten]);
+}
+
+#[test]
 fn a_reply_whose_lengths_lie_is_refused() {
     let mut encoder = FrameEncoder::default();
     let body = encoder.body();

@@ -4,7 +4,7 @@ use sunstar_base::{GroupId, Micros};
 use sunstar_fake_cluster::cluster::Faults;
 
 use super::{Kept, World};
-use crate::{Command, Options};
+use crate::{Command, Doubt, Options};
 
 const BURSTS: u64 = 12;
 const BURST_SIZE: u64 = 6;
@@ -52,4 +52,20 @@ fn while_sessions_end() {
 #[test]
 fn when_a_group_is_removed() {
     check_order(Faults::default(), |world| world.cluster.merge_into(GroupId(1)));
+}
+
+#[test]
+fn a_write_whose_reply_is_left_out_is_not_sent_again() {
+    let mut world = World::new(1, 0, Options::default());
+    world.cluster.faults = Faults { replies_left_out: 30, ..Faults::default() };
+    for ticket in 0..40 {
+        world.submit(ticket, Command::Increment { key: b"visits", delta: 1 });
+    }
+    world.run_until(40);
+    let is_unknown = |kept: &Kept| *kept == Kept::Unknown(Doubt::Forgotten);
+    assert!(world.outcomes.values().any(is_unknown));
+    for (ticket, kept) in world.outcomes.iter().filter(|(_, kept)| !is_unknown(kept)) {
+        let Kept::Applied { number, .. } = kept else { panic!("{kept:?}") };
+        assert_eq!(number.cast_unsigned(), ticket + 1);
+    }
 }

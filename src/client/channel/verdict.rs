@@ -1,0 +1,73 @@
+//! What an answer means for its command: the caller's outcome, or that it had no effect and is to be submitted anew.
+//!
+//! A command that is submitted anew gets another sequence, under which no session knows it. So only a [`NoEffect`] leads
+//! there, and only this file makes one.
+
+use sunstar_base::{GroupId, Mistake, makes};
+use sunstar_wire::client::{Answer, Status};
+
+use super::super::batch::Batch;
+use super::super::command::Stray;
+use super::super::outcome::{Doubt, Effect, Rejection};
+use super::super::shared::{Misplaced, Shared};
+
+/// What a group says of one command.
+pub(super) enum Verdict {
+    Applied(Effect),
+    /// It waits for an element.
+    Waiting,
+    Rejected(Rejection),
+    Unknown(Doubt),
+    Again(NoEffect),
+}
+
+/// Proof that a command changed nothing, and never will under its sequence. That holds for a write even if earlier
+/// attempts were in doubt: its session remembers the answer, and gives it to any copy of the frame that is still on its way.
+pub(super) struct NoEffect {
+    /// The group to ask instead, if the slot is not served where it was sent.
+    elsewhere: Option<GroupId>,
+}
+
+impl Verdict {
+    /// Of the answer `row` to one of the commands of `batch`.
+    #[inline]
+    pub(super) fn of(row: Answer, batch: &Batch) -> Self {
+        let is_read = batch.identity.is_none();
+        match row.status {
+            Status::Ok => Self::Applied(Effect::Done),
+            Status::NotFound => Self::Applied(Effect::NotFound),
+            Status::CompareFailed => Self::Applied(Effect::CompareFailed),
+            Status::Waiting => Self::Waiting,
+            Status::WrongSlot => {
+                let named = GroupId(u32::try_from(row.number).unwrap_or_default());
+                Self::Again(NoEffect { elsewhere: Some(named) })
+            }
+            // It was put off. No sequence is sent that lies beyond its session's window.
+            Status::WindowExceeded => Self::Again(NoEffect { elsewhere: None }),
+            Status::ReplyFull if is_read || makes(Mistake::ExecutedSentAgain) => {
+                Self::Again(NoEffect { elsewhere: None })
+            }
+            Status::ReplyFull | Status::Forgotten => Self::Unknown(Doubt::Forgotten),
+            Status::NotANumber => Self::Rejected(Rejection::NotANumber),
+            Status::Overflow => Self::Rejected(Rejection::Overflow),
+            Status::ValueTooLarge => Self::Rejected(Rejection::ValueTooLarge),
+            Status::Aborted => Self::Rejected(Rejection::Aborted),
+            // Also `WrongType`: released programs match the variants exhaustively.
+            _ => Self::Rejected(Rejection::UnknownCommand),
+        }
+    }
+
+    pub(super) const fn is_again(&self) -> bool {
+        matches!(self, Self::Again(_))
+    }
+}
+
+impl NoEffect {
+    /// Has the command routed anew. `asked`: the position of the channel that sent it.
+    pub(super) fn submit_anew(self, stray: Stray, asked: usize, shared: &mut Shared) {
+        match self.elsewhere {
+            Some(named) => shared.misplaced.push(Misplaced { stray, asked, named }),
+            None => shared.strays.push(stray),
+        }
+    }
+}
