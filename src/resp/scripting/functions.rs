@@ -53,7 +53,7 @@ pub(crate) static FUNCTION: &[Word] = &[
 pub(crate) struct Libraries {
     /// Names this state in the registry.
     tag: Vec<u8>,
-    all: Vec<(Library, Rc<[u8]>)>,
+    all: Vec<(Rc<Library>, Rc<[u8]>)>,
     /// By their names in lower case.
     functions: BTreeMap<Vec<u8>, Program>,
 }
@@ -72,10 +72,15 @@ impl Libraries {
         (self.all.len(), self.functions.len())
     }
 
-    fn read(parts: &[&[u8]]) -> Result<Self, String> {
+    /// Only the libraries that are not among the `known` ones are run.
+    fn read(parts: &[&[u8]], known: &Self) -> Result<Self, String> {
+        let known: BTreeMap<&[u8], _> = known.all.iter().map(|it| (&it.1[..], it)).collect();
         let mut libraries = Self { tag: parts[0].to_vec(), ..Self::default() };
         for source in parts[1..].iter().filter_map(|it| arguments_of(it)?.get(1).copied()) {
-            let (library, source) = (sunstar_lua::describe(source)?, Rc::<[u8]>::from(source));
+            let (library, source) = match known.get(source) {
+                Some(&known) => known.clone(),
+                None => (Rc::new(sunstar_lua::describe(source)?), source.into()),
+            };
             for it in &library.functions {
                 let program = Program {
                     source: source.clone(),
@@ -127,7 +132,7 @@ impl Gateway {
     fn adopt_libraries(&mut self, record: &[u8]) -> Result<Rc<Libraries>, String> {
         let parts = arguments_of(record).unwrap_or_else(|| vec![b""]);
         if parts[0] != self.scripting.libraries.tag {
-            self.scripting.libraries = Rc::new(Libraries::read(&parts)?);
+            self.scripting.libraries = Rc::new(Libraries::read(&parts, &self.scripting.libraries)?);
         }
         Ok(self.scripting.libraries.clone())
     }
