@@ -60,6 +60,7 @@ const FIRST_LOOKS: &[(Mistake, &[&str])] = &[
     (Mistake::UsersTrustedAlone, &["users::"]),
     (Mistake::UsersAnsweredEarly, &["users::"]),
     (Mistake::RecoveryKeepsOwners, &["lost_quorum::"]),
+    (Mistake::LongCallHoldsCore, &["long_calls::"]),
     (Mistake::SkipsLastRound, &["movement::"]),
     (Mistake::LaneForgetsTooSoon, &["merged::"]),
     (Mistake::PoppedForNobody, &["redis::leaving::"]),

@@ -139,8 +139,6 @@ pub enum Mistake {
     ImagesOutgrowRoom,
     /// With full memory, a delete is refused with the writes that share its frame.
     FullMemoryRefusesFrames,
-    /// Reads are answered in the middle of an entry whose call is suspended.
-    ReadsBesideSuspendedCall,
 
     // --- merge ---
     /// A lane has come as far as what its leader wrote, committed or not.
@@ -305,7 +303,6 @@ impl Mistake {
         Self::RoomPromisedTwice,
         Self::ImagesOutgrowRoom,
         Self::FullMemoryRefusesFrames,
-        Self::ReadsBesideSuspendedCall,
         Self::FrontierFromUncommitted,
         Self::FrontierFromPromise,
         Self::AnsweredWhenCommitted,

@@ -1,11 +1,11 @@
 //! Commands that happen all, or none of them.
 //!
 //! ```text
-//!   new to the session? ──▶ rehearsed: each judged by what those before it would leave
-//!        │ no                  │ all done                    │ one fails
-//!        ▼                     ▼                             ▼
-//!   what is remembered      executed, one after another    nothing is changed: it says why,
-//!                                                          the others are `Aborted`
+//!   new to the session? ──▶ executed one after another, with a journal
+//!        │ no                  │ all done       │ one fails                       │ beyond the allowance
+//!        ▼                     ▼                ▼                                 ▼
+//!   what is remembered      committed        undone: it says why, the others   undone: all say so
+//!                                            are `Aborted`
 //! ```
 //!
 //! Nothing comes between two of them, for they stand in one entry, and nothing sees a part of them, for
@@ -16,16 +16,12 @@
 //! A client that gives up some and asks for the others again is beyond its rights, and gets `Aborted` for
 //! what is not remembered.
 
-use std::collections::BTreeMap;
-
 use sunstar_base::{Mistake, Slot, makes};
 
 use super::command::{Answer, Command, Operation, Place, Status};
-use super::execute::{Outcome, execute, is_wrong_type, judge};
+use super::execute::{Outcome, execute};
 use super::machine::Batch;
 use super::session::{Recall, Remembered};
-use super::slot_tables::SlotTables;
-use super::table::Name;
 
 impl Batch<'_> {
     /// Executes all of the commands or none, unless the session has seen their sequences: then the
@@ -51,12 +47,36 @@ impl Batch<'_> {
         };
         let mut recalls = known.iter().map(|command| self.session.recall(command.sequence));
         let outcomes = if recalls.all(|recall| matches!(recall, Recall::New)) {
-            execute_all(self.tables, &known)
+            self.execute_all(&known)
         } else {
             vec![(Status::Aborted, 0); known.len()]
         };
         let rows = places.zip(&known).zip(outcomes);
         rows.map(|((place, command), outcome)| self.answer(place, command, outcome)).collect()
+    }
+
+    fn execute_all(&mut self, commands: &[Command<'_>]) -> Vec<Outcome> {
+        let slots = commands.iter().map(|command| command.operation.slot());
+        let Some(slot) = one_of(slots) else { return Vec::new() };
+        if !self.tables.serves(slot) {
+            return vec![(Status::WrongSlot, 0); commands.len()];
+        }
+        let (room, mut outcomes) = (self.room(), Vec::with_capacity(commands.len()));
+        self.tables.begin_journal();
+        for command in commands {
+            let (status, number) = execute(self.tables, &command.operation);
+            if !status.is_done() {
+                if makes(Mistake::HalfBatch) {
+                    self.tables.commit();
+                } else {
+                    self.tables.undo();
+                }
+                let failed = |at| if at == outcomes.len() { status } else { Status::Aborted };
+                return (0..commands.len()).map(|at| (failed(at), 0)).collect();
+            }
+            outcomes.push((status, number));
+        }
+        self.commit_within(room).map_or_else(|refusal| vec![refusal; commands.len()], |()| outcomes)
     }
 
     /// What is remembered of the command, or else that this was its outcome, which is remembered.
@@ -81,60 +101,10 @@ const fn unknown_kind(place: Place, known: bool) -> Answer {
     Answer::refused(if known { Status::Aborted } else { Status::UnknownCommand }, place)
 }
 
-fn execute_all(tables: &mut SlotTables, commands: &[Command<'_>]) -> Vec<Outcome> {
-    let slots = commands.iter().map(|command| command.operation.slot());
-    let Some(slot) = one_of(slots) else { return Vec::new() };
-    if !tables.serves(slot) {
-        return vec![(Status::WrongSlot, 0); commands.len()];
-    }
-    if let Err(failure) = rehearse(tables, slot, commands) {
-        let failed = |at| if at == failure.position { failure.status } else { Status::Aborted };
-        if makes(Mistake::HalfBatch) {
-            commands.iter().take(failure.position).for_each(|command| {
-                execute(tables, &command.operation);
-            });
-        }
-        return (0..commands.len()).map(|at| (failed(at), 0)).collect();
-    }
-    let outcomes = commands.iter().map(|command| execute(tables, &command.operation));
-    let outcomes: Vec<Outcome> = outcomes.collect();
-    let done = outcomes.iter().all(|(status, _)| status.is_done());
-    assert!(done, "a batch of {slot} that was rehearsed went otherwise: {outcomes:?}");
-    outcomes
-}
-
 /// The slot that all of `slots` are; `None` if there are none.
 fn one_of(mut slots: impl Iterator<Item = Slot>) -> Option<Slot> {
     let first = slots.next()?;
     let other = slots.find(|&slot| slot != first);
     assert!(other.is_none(), "an atomic batch of slots {first} and {other:?}");
     Some(first)
-}
-
-/// The first command that fails.
-struct Failure {
-    position: usize,
-    status: Status,
-}
-
-/// Judges each command by what those before it would leave, and changes nothing.
-fn rehearse(tables: &SlotTables, slot: Slot, commands: &[Command<'_>]) -> Result<(), Failure> {
-    // What the keys touched so far would hold.
-    let mut drafts: BTreeMap<&[u8], Option<Vec<u8>>> = BTreeMap::new();
-    for (position, Command { operation, .. }) in commands.iter().enumerate() {
-        let draft = drafts.get(operation.key());
-        if draft.is_none()
-            && is_wrong_type(operation, || tables.live(slot, Name::of_key(operation.key())))
-        {
-            return Err(Failure { position, status: Status::WrongType });
-        }
-        let held = draft.map_or_else(|| tables.get(slot, operation.key()), Option::as_deref);
-        let ((status, _), change) = judge(operation, || held);
-        if !status.is_done() {
-            return Err(Failure { position, status });
-        }
-        let draft = change.draft(held);
-        drafts.insert(operation.key(), draft);
-    }
-    Ok(())
 }

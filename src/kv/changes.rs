@@ -51,6 +51,13 @@ impl Changes {
         }
     }
 
+    /// What was noted from the position `length` on has not happened. That any key may have changed stays said.
+    pub(super) fn truncate(&mut self, length: usize) {
+        if self.noted.first() != Some(&Change::Any) {
+            self.noted.truncate(length);
+        }
+    }
+
     pub(super) fn take(&mut self) -> Vec<Change> {
         self.bytes = 0;
         std::mem::take(&mut self.noted)

@@ -90,17 +90,18 @@ impl<T: Clone + Default> Chunks<T> {
     ///
     /// # Panics
     /// If there is none.
-    pub(super) fn swap_remove(&mut self, position: usize) {
-        let last = mem::take(self.get_mut(self.len - 1));
+    pub(super) fn swap_remove(&mut self, position: usize) -> T {
+        let mut item = mem::take(self.get_mut(self.len - 1));
         self.len -= 1;
         if position != self.len {
             assert!(position < self.len, "item {position} of {}", self.len + 1);
-            *self.get_mut(position) = last;
+            mem::swap(self.get_mut(position), &mut item);
         }
         self.chunks.truncate(self.len.div_ceil(CHUNK));
         if self.chunks.len() * 4 < self.chunks.capacity() {
             self.chunks.shrink_to(self.chunks.len() * 2);
         }
+        item
     }
 }
 

@@ -69,6 +69,17 @@ impl<'a> Operation<'a> {
         }
     }
 
+    /// Bytes of the key and the value that it may store.
+    #[inline]
+    pub(super) const fn size(&self) -> usize {
+        match *self {
+            Self::Put { key, value }
+            | Self::Append { key, value }
+            | Self::CompareAndSet { key, value, .. } => key.len() + value.len(),
+            _ => self.key().len(),
+        }
+    }
+
     /// The key it concerns; no bytes for a call, which has its own.
     #[inline]
     pub const fn key(&self) -> &'a [u8] {
@@ -137,8 +148,8 @@ pub enum Status {
     Forgotten = 7,
     /// The sequence lies `SESSION_WINDOW_MAX` or more above the lowest awaited: not executed and not
     /// remembered, so the same sequence may be tried again once the window has moved. Or the
-    /// replies of the session's calls, or of those in the same frame, fill what is kept of them: then this is
-    /// said of a call and of all commands behind it, none is executed, and that is remembered.
+    /// replies of the session's calls, or of those in the same frame, fill what is kept of them, or the command needs
+    /// more than an allowance that is not final: then this is said of it and of all commands behind it, none is executed, and that is remembered.
     WindowExceeded = 8,
     /// A command of this kind is not known here; not executed and not remembered.
     UnknownCommand = 9,
@@ -147,6 +158,8 @@ pub enum Status {
     Aborted = 11,
     /// The command needs a string, and the key holds a collection; nothing was done.
     WrongType = 13,
+    /// It would take the state beyond its entry's allowance, which is final; nothing was done.
+    MemoryFull = 15,
 }
 
 impl Status {
@@ -175,6 +188,7 @@ impl Status {
             9 => Self::UnknownCommand,
             11 => Self::Aborted,
             13 => Self::WrongType,
+            15 => Self::MemoryFull,
             _ => return None,
         })
     }

@@ -6,7 +6,7 @@
 use super::collection::{Kind, Large};
 
 /// Bytes held in place, at most.
-const INLINE_MAX: usize = 35;
+pub(super) const INLINE_MAX: usize = 35;
 
 /// Heap storage comes in multiples of it, as allocators hand it out.
 const GRAIN: usize = 16;
@@ -129,7 +129,7 @@ impl Compact {
         }
     }
 
-    /// Replaces all but the key, in the storage at hand if that fits and is not left mostly unused.
+    /// Replaces all but the key, in the storage at hand if that fits closely: only the content is counted.
     #[inline]
     pub(super) fn set(&mut self, new_kind: Option<Kind>, content: [&[u8]; 2]) {
         let new = self.key().len() + content[0].len() + content[1].len();
@@ -138,7 +138,7 @@ impl Compact {
                 (*kind, *end) = (new_kind, short(new));
             }
             Self::Heap { kind, end, storage, large, .. }
-                if (new..=2 * new + 4 * GRAIN).contains(&storage.len()) =>
+                if new > INLINE_MAX && (new..=room_for(new)).contains(&storage.len()) =>
             {
                 (*kind, *end, *large) = (new_kind, long(new), None);
             }
@@ -150,7 +150,7 @@ impl Compact {
         fill(self.content_mut(), content);
     }
 
-    /// Puts `tail` behind the content; storage grows by half, so that many appends cost one copy each
+    /// Puts `tail` behind the content; storage grows by a fraction, so that many appends cost a few copies each
     /// on average.
     pub(super) fn append(&mut self, tail: &[u8]) {
         let old = self.len();
@@ -162,15 +162,29 @@ impl Compact {
             }
             Self::Inline { .. } => {
                 *self =
-                    Self::on_heap(self.kind(), [self.key(), self.content(), tail], new + new / 2)
+                    Self::on_heap(self.kind(), [self.key(), self.content(), tail], room_for(new))
                         .in_database(self.database());
             }
             Self::Heap { end, storage, .. } => {
                 if new > storage.len() {
-                    grow(storage, new + new / 2);
+                    grow(storage, room_for(new));
                 }
                 storage[old..new].copy_from_slice(tail);
                 *end = long(new);
+            }
+        }
+    }
+
+    /// Keeps the first `length` bytes of the content.
+    pub(super) fn truncate(&mut self, length: usize) {
+        let new = self.key().len() + length;
+        match self {
+            Self::Heap { end, storage, .. } if storage.len() <= room_for(room_for(new)) => {
+                *end = long(new);
+            }
+            _ => {
+                *self = Self::new(self.kind(), self.key(), [&self.content()[..length], &[]])
+                    .in_database(self.database());
             }
         }
     }
@@ -186,6 +200,12 @@ impl Compact {
         storage.resize(room, 0);
         Self::Heap { kind, database: 0, key, end, storage: storage.into_boxed_slice(), large: None }
     }
+}
+
+/// Storage that so many bytes may take.
+#[inline]
+const fn room_for(bytes: usize) -> usize {
+    bytes + bytes / 8 + GRAIN
 }
 
 #[inline]
@@ -226,6 +246,9 @@ mod tests {
             if rng.u8(..4) == 0 {
                 compact.set(None, [b"", &content]);
                 model.clone_from(&content);
+            } else if rng.u8(..8) == 0 {
+                model.truncate(content.len());
+                compact.truncate(model.len());
             } else {
                 compact.append(&content);
                 model.extend_from_slice(&content);
@@ -236,14 +259,14 @@ mod tests {
     }
 
     #[test]
-    fn storage_is_reused_while_it_fits_and_given_back_when_mostly_unused() {
+    fn storage_is_reused_while_it_fits_and_given_back_when_much_is_unused() {
         let room = |compact: &Compact| match compact {
             Compact::Inline { .. } => 0,
             Compact::Heap { storage, .. } => storage.len(),
         };
         let mut compact = Compact::new(None, b"key", [b"", &[1; 1000]]);
         let before = compact.content().as_ptr();
-        compact.set(None, [b"", &[2; 600]]);
+        compact.set(None, [b"", &[2; 900]]);
         assert_eq!(compact.content().as_ptr(), before, "reused");
         compact.set(None, [b"", &[3; 100]]);
         assert_eq!(room(&compact), 112);

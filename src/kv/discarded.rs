@@ -15,7 +15,7 @@ use super::collection::{Chute, Garbage};
 use super::table::Table;
 
 /// A table of so many keys is freed at once.
-const AT_ONCE: usize = 1_024;
+pub(super) const AT_ONCE: usize = 1_024;
 
 /// Tables waiting to be freed.
 #[derive(Default)]

@@ -62,7 +62,29 @@ pub(crate) struct Recorder {
     bytes: usize,
 }
 
+/// How much was recorded at some moment.
+#[derive(Clone, Copy)]
+pub(crate) struct RecorderMark {
+    events: usize,
+    bytes: usize,
+}
+
 impl Recorder {
+    pub(crate) const fn mark(&self) -> RecorderMark {
+        RecorderMark { events: self.events.len(), bytes: self.bytes }
+    }
+
+    /// What was recorded since `mark` has not happened.
+    pub(crate) fn truncate(&mut self, mark: RecorderMark) {
+        self.events.truncate(mark.events);
+        self.bytes = mark.bytes;
+    }
+
+    /// Moves what was recorded to the end of `events`. It goes on counting until the host takes it.
+    pub(crate) fn move_events(&mut self, events: &mut Vec<Event>) {
+        events.append(&mut self.events);
+    }
+
     #[inline]
     pub(crate) const fn wants_keys(&self) -> bool {
         self.classes != 0
@@ -105,8 +127,12 @@ impl Machine {
     /// What was recorded since the last time, in order.
     #[inline]
     pub fn take_events(&mut self) -> Vec<Event> {
-        let recorder = &mut self.tables_mut().recorder;
-        recorder.bytes = 0;
-        std::mem::take(&mut recorder.events)
+        let mut events = std::mem::take(&mut self.untold.events);
+        if !self.is_suspended() {
+            let recorder = &mut self.tables_mut().recorder;
+            recorder.bytes = 0;
+            events.extend(std::mem::take(&mut recorder.events));
+        }
+        events
     }
 }

@@ -30,7 +30,7 @@ pub(super) type Outcome = (Status, i64);
 
 /// What becomes of an operation's key.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Change<'a> {
+enum Change<'a> {
     /// Nothing.
     Keep,
     /// It is gone.
@@ -73,17 +73,14 @@ pub(super) fn execute_at(
 
 /// Whether `operation` needs a string, and its key holds a collection.
 #[inline]
-pub(super) fn is_wrong_type<'e>(
-    operation: &Operation<'_>,
-    entry: impl FnOnce() -> Option<&'e Entry>,
-) -> bool {
+fn is_wrong_type<'e>(operation: &Operation<'_>, entry: impl FnOnce() -> Option<&'e Entry>) -> bool {
     !matches!(operation, Operation::Put { .. } | Operation::Delete { .. })
         && entry().is_some_and(|entry| entry.kind().is_some())
 }
 
 /// What `operation` finds and does, given what its key holds.
 #[inline]
-pub(super) fn judge<'a, 'h>(
+fn judge<'a, 'h>(
     operation: &Operation<'a>,
     held: impl Fn() -> Option<&'h [u8]>,
 ) -> (Outcome, Change<'a>) {
@@ -159,17 +156,6 @@ impl Change<'_> {
         }
         cursor.record_event(label);
     }
-
-    /// What the key would hold, if it held `held` before.
-    pub(super) fn draft(self, held: Option<&[u8]>) -> Option<Vec<u8>> {
-        match self {
-            Self::Keep => held.map(<[u8]>::to_vec),
-            Self::Remove => None,
-            Self::Put(value) => Some(value.to_vec()),
-            Self::PutNumber(number) => Some(Decimal::new(number).as_slice().to_vec()),
-            Self::Append(tail) => Some([held.unwrap_or_default(), tail].concat()),
-        }
-    }
 }
 
 #[cfg(test)]
@@ -184,7 +170,7 @@ mod tests {
         let mut tables = SlotTables::new(Ownership::new(&SlotSet::full()));
         let outcomes = operations.iter().map(|operation| execute(&mut tables, operation)).collect();
         let key = operations[0].key();
-        (outcomes, tables.get(Slot::of_key(key), key).map(<[u8]>::to_vec))
+        (outcomes, tables.live(Slot::of_key(key), Name::of_key(key)).map(|it| it.value().to_vec()))
     }
 
     #[test]

@@ -18,11 +18,8 @@ use sunstar_base::Slot;
 
 use super::offsets::Offsets;
 
-/// What an expiry costs beside its bytes in the entry, about.
-pub(super) const EXPIRY_OVERHEAD: u64 = 40;
-
 /// A slot's expiries, each with its key's hash, and how many keys have both.
-type Soonest = BTreeMap<(u64, u64), u32>;
+pub(super) type Soonest = BTreeMap<(u64, u64), u32>;
 
 /// The expiries of all slots.
 #[derive(Default)]
@@ -33,6 +30,8 @@ pub(super) struct Expiries {
     firsts: BTreeSet<(u64, Slot)>,
     /// What lies between the two. Unlike the rest it is part of the state.
     offsets: Offsets,
+    /// The rows of all slots.
+    count: usize,
     /// Of slots that were dropped, to be freed in steps. No part of the state.
     discarded: Vec<Soonest>,
 }
@@ -49,16 +48,32 @@ impl Expiries {
             self.remove(slot, (old, hash));
         }
         if new != 0 {
-            *self.slots.entry(slot).or_default().entry((new, hash)).or_default() += 1;
+            let keys = self.slots.entry(slot).or_default().entry((new, hash)).or_default();
+            self.count += usize::from(*keys == 0);
+            *keys += 1;
         }
         self.file(slot, before);
     }
 
-    /// All of a slot's keys are gone.
-    pub(super) fn clear(&mut self, slot: Slot) {
-        let before = self.first_of(slot);
-        self.discarded.extend(self.slots.remove(&slot));
+    /// All of a slot's keys are gone. Returns their expiries, to be discarded or put back.
+    pub(super) fn clear(&mut self, slot: Slot) -> Option<Soonest> {
+        let (before, soonest) = (self.first_of(slot), self.slots.remove(&slot));
+        self.count -= soonest.as_ref().map_or(0, BTreeMap::len);
         self.file(slot, before);
+        soonest
+    }
+
+    /// The reverse of [`Self::clear`].
+    pub(super) fn put_back(&mut self, slot: Slot, soonest: Option<Soonest>) {
+        assert!(!self.slots.contains_key(&slot), "slot {slot} is empty");
+        self.count += soonest.as_ref().map_or(0, BTreeMap::len);
+        self.slots.extend(soonest.map(|soonest| (slot, soonest)));
+        self.file(slot, None);
+    }
+
+    /// Has expiries freed by [`Self::reclaim`].
+    pub(super) fn discard(&mut self, soonest: Option<Soonest>) {
+        self.discarded.extend(soonest);
     }
 
     /// How far the time of each slot is ahead of the group's.
@@ -79,8 +94,8 @@ impl Expiries {
     }
 
     /// How many there are: two keys of one slot with one hash and one expiry count as one.
-    pub(super) fn count(&self) -> usize {
-        self.slots.values().map(BTreeMap::len).sum()
+    pub(super) const fn count(&self) -> usize {
+        self.count
     }
 
     pub(super) fn count_in(&self, slot: Slot) -> u64 {
@@ -113,6 +128,7 @@ impl Expiries {
         *count -= 1;
         if *count == 0 {
             soonest.remove(&row);
+            self.count -= 1;
         }
         if soonest.is_empty() {
             self.slots.remove(&slot);
@@ -144,7 +160,8 @@ mod tests {
         for step in 0..5_000 {
             let (at, hash) = (rng.u16(..5), rng.u64(..30));
             if rng.u8(..200) == 0 {
-                expiries.clear(slot(at));
+                let cleared = expiries.clear(slot(at));
+                expiries.discard(cleared);
                 model.retain(|&(held, _), _| held != at);
             } else {
                 let new = rng.u64(..6);
@@ -159,6 +176,7 @@ mod tests {
             let mut firsts: Vec<_> = firsts.into_iter().map(|(at, e)| (e, slot(at))).collect();
             firsts.sort_unstable();
             assert!(expiries.firsts().eq(firsts), "step {step}");
+            assert_eq!(expiries.count(), model.values().filter(|expiry| **expiry != 0).count());
         }
         while expiries.reclaim(7) {}
     }

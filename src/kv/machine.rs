@@ -1,6 +1,7 @@
 //! One replica's state and how entries change it.
 
 mod batch;
+mod slices;
 
 use sunstar_base::limits::DATABASES;
 use sunstar_base::{
@@ -14,6 +15,7 @@ use super::annex::Annex;
 use super::calls::{self, Origin};
 use super::command::{Place, SessionError, Status, WrongSlot};
 use super::content_hash;
+use super::limits::Limits;
 use super::lookups::Lookups;
 use super::ownership::{Ownership, SlotState};
 use super::session::{SessionView, Sessions};
@@ -22,6 +24,8 @@ use super::snapshot::Snapshot;
 use super::table::{Entry, Name, VERSION_END};
 
 pub use batch::Batch;
+use slices::{Counts, Outline, Untold};
+pub use slices::{Sliced, Suspended};
 
 /// Keys that one entry removes because they are due, at most; by the first rules that is all.
 const DUE_PER_ENTRY: usize = 512;
@@ -41,17 +45,32 @@ const ORDINAL_BITS: u32 = 16;
 /// [`drop_slot`](Self::drop_slot). Between turns, whatever the log:
 /// [`reclaim`](Self::reclaim), and for who wants to know what changes [`note_changes`](Self::note_changes),
 /// [`take_changes`](Self::take_changes) and [`ignore_changes`](Self::ignore_changes). Everything else is a query.
+///
+/// While it [is suspended](Self::is_suspended), it takes no entry and answers no question about keys or sessions.
 pub struct Machine {
     group: GroupId,
     /// Place and time of the last entry begun.
     applied: Applied,
-    sessions: Sessions,
-    tables: SlotTables,
+    /// The entry before that, and the state's hash behind it.
+    last_whole: (Applied, u64),
+    /// `None` while a suspended task has it. Then, and only then, there is an `outline`.
+    content: Option<Box<Content>>,
+    outline: Option<Outline>,
+    pub(super) untold: Untold,
+    limits: Limits,
     /// What the host keeps in the state.
     annex: Annex,
     /// How large the current entry may make the state.
     pub(super) grant: Grant,
 }
+
+/// What calls read and change.
+struct Content {
+    sessions: Sessions,
+    tables: SlotTables,
+}
+
+const SUSPENDED: &str = "nothing reads or changes a state while one of its calls is suspended";
 
 /// The last entry that is part of a state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -114,12 +133,20 @@ impl Machine {
         (sessions, mut tables, annex): (Sessions, SlotTables, Annex),
     ) -> Self {
         tables.set_moment(applied.moment(group));
-        Self { group, applied, sessions, tables, annex, grant: Grant::default() }
+        let content = Some(Box::new(Content { sessions, tables }));
+        let (last_whole, outline, untold, limits, grant) = Default::default();
+        Self { group, applied, last_whole, content, outline, untold, limits, annex, grant }
     }
 
     /// What takes memory of it.
     pub(super) fn into_parts(self) -> (SlotTables, Sessions) {
-        (self.tables, self.sessions)
+        let Content { sessions, tables } = *self.content.expect(SUSPENDED);
+        (tables, sessions)
+    }
+
+    /// Calls have these limits from now on. All replicas must be given the same ones.
+    pub const fn set_limits(&mut self, limits: Limits) {
+        self.limits = limits;
     }
 
     /// Whose state it is.
@@ -138,12 +165,13 @@ impl Machine {
         assert!(term >= applied.term, "entry of term {term} begun after {}", applied.term);
         let timestamp = timestamp.max(applied.timestamp);
         let clock = timestamp.max(applied.clock);
+        self.last_whole = (applied, self.state_hash());
         self.applied = Applied { index, term, timestamp, clock, ..applied };
         self.grant.allowance = Allowance::UNLIMITED;
-        self.tables.served.clear();
-        self.tables.overruns.clear();
-        self.tables.set_moment(self.applied.moment(self.group));
-        self.tables.remove_due(DUE_PER_ENTRY);
+        self.tables_mut().served.clear();
+        self.tables_mut().overruns.clear();
+        self.tell_moment();
+        self.tables_mut().remove_due(DUE_PER_ENTRY);
     }
 
     /// By whose rules the next entry goes.
@@ -159,7 +187,7 @@ impl Machine {
         assert!(version <= ClusterVersion::NEWEST, "raised to version {version}");
         self.applied.version = self.applied.version.max(version);
         // Reads may come before the next entry does.
-        self.tables.set_moment(self.applied.moment(self.group));
+        self.tell_moment();
     }
 
     /// What is to be added to log time for the time of day, µs.
@@ -173,7 +201,7 @@ impl Machine {
         let is_known = self.applied.version > ClusterVersion::FIRST;
         if is_known {
             self.applied.date_ahead = ahead;
-            self.tables.set_moment(self.applied.moment(self.group));
+            self.tell_moment();
         }
         is_known
     }
@@ -187,22 +215,30 @@ impl Machine {
     /// It is at least `time`: so late was it for another group whose content comes here.
     pub(super) fn advance_clock(&mut self, time: WallTime) {
         self.applied.clock = self.applied.clock.max(time);
-        self.tables.set_moment(self.applied.moment(self.group));
+        self.tell_moment();
+    }
+
+    fn tell_moment(&mut self) {
+        let moment = self.applied.moment(self.group);
+        self.tables_mut().set_moment(moment);
     }
 
     /// A mistake made on purpose: what a replica's own clock says is due is gone.
     pub fn expire_by_own_clock(&mut self, now: WallTime) {
-        let now_ms = now.0 / 1_000;
-        self.tables.set_moment(Moment { now_ms, ..self.applied.moment(self.group) });
-        self.tables.remove_due(DUE_PER_ENTRY);
-        self.tables.set_moment(self.applied.moment(self.group));
+        if self.is_suspended() {
+            return;
+        }
+        let moment = Moment { now_ms: now.0 / 1_000, ..self.applied.moment(self.group) };
+        self.tables_mut().set_moment(moment);
+        self.tables_mut().remove_due(DUE_PER_ENTRY);
+        self.tell_moment();
     }
 
     /// When the next key is to go, in log time of milliseconds since the Unix epoch. Once it is past, an
     /// entry, whatever it holds, removes the key, and with it no more than some hundreds of others that are
     /// due: none of them is there for anybody as soon as an entry's time says so.
     pub fn next_expiry(&self) -> Option<u64> {
-        self.tables.next_expiry()
+        self.tables_if_here()?.next_expiry()
     }
 
     /// Opens a session: the `ordinal`-th, from 0, of the entry. Its id is never given again.
@@ -217,13 +253,14 @@ impl Machine {
     pub fn open_session(&mut self, ordinal: u32) -> Result<SessionId, SessionError> {
         assert!(ordinal >> ORDINAL_BITS == 0, "ordinal {ordinal} in entry {}", self.applied.index);
         let id = SessionId(self.applied.index.0 << ORDINAL_BITS | u64::from(ordinal));
-        self.sessions.open(id, self.applied.timestamp)?;
+        let timestamp = self.applied.timestamp;
+        self.content_mut().sessions.open(id, timestamp)?;
         Ok(id)
     }
 
     /// Closes a session and forgets its results; one that is not open stays so.
     pub fn close_session(&mut self, session: SessionId) {
-        self.sessions.close(session);
+        self.content_mut().sessions.close(session);
     }
 
     /// Keeps other bytes of the host's than those before. Costs a look at all of them.
@@ -246,9 +283,9 @@ impl Machine {
     /// If it met something that is due by then, but not by the log: whether that is gone is for the log to say. What
     /// was read is of no use; it is to be read again once [`clock`](Self::clock) shows the time returned.
     pub fn read_at<T>(&self, now: WallTime, read: impl FnOnce() -> T) -> Result<T, WallTime> {
-        self.tables.begin_reading(now.0 / 1_000);
+        self.tables().begin_reading(now.0 / 1_000);
         let answer = read();
-        let due_ms = self.tables.end_reading();
+        let due_ms = self.tables().end_reading();
         if due_ms == 0 { Ok(answer) } else { Err(WallTime(due_ms.saturating_mul(1_000))) }
     }
 
@@ -262,8 +299,8 @@ impl Machine {
 
     fn get_at(&self, at: Located, key: &[u8]) -> Result<Option<&Entry>, WrongSlot> {
         let frozen = || matches!(self.slot_state(at.slot), SlotState::Frozen { .. });
-        let read = self.tables.serves(at.slot) || makes(Mistake::FrozenRead) && frozen();
-        let value = || self.tables.live_at(at, Name::of_key(key));
+        let read = self.tables().serves(at.slot) || makes(Mistake::FrozenRead) && frozen();
+        let value = || self.tables().live_at(at, Name::of_key(key));
         if read { Ok(value()) } else { Err(WrongSlot) }
     }
 
@@ -278,7 +315,7 @@ impl Machine {
             let located = next.iter_mut().zip(&mut keys);
             let count = located.map(|(at, key)| *at = (Located::of_key(key), key)).count();
             if count > 1 {
-                fetch(&self.tables, &next[..count].iter().map(|(at, _)| *at));
+                fetch(self.tables(), &next[..count].iter().map(|(at, _)| *at));
             }
             for (at, key) in &next[..count] {
                 tell(match self.get_at(*at, key) {
@@ -299,39 +336,53 @@ impl Machine {
     /// # Errors
     /// [`WrongSlot`] if the group does not serve the slot.
     pub fn call(&self, slot: Slot, call: &[u8]) -> Result<(Status, Vec<u8>), WrongSlot> {
-        if !self.tables.serves(slot) {
+        if !self.tables().serves(slot) {
             return Err(WrongSlot);
         }
         let place = Place { index: self.applied.index, position: 0 };
-        Ok(calls::read(&self.tables, slot, call, Origin { group: self.group, place }))
+        Ok(calls::read(
+            self.tables(),
+            slot,
+            call,
+            (Origin { group: self.group, place }, &self.limits),
+        ))
     }
 
     /// What calls looked up since this was last asked.
     pub fn take_lookups(&self) -> Lookups {
-        self.tables.lookups.take()
+        self.tables().lookups.take()
     }
 
     /// How many keys were removed for being due since this was last asked. It depends on where this replica
     /// began, and is no part of the state.
-    pub const fn take_expired(&mut self) -> u64 {
-        std::mem::replace(&mut self.tables.expired, 0)
+    pub fn take_expired(&mut self) -> u64 {
+        self.content.as_mut().map_or(0, |content| std::mem::take(&mut content.tables.expired))
     }
 
-    /// From now on notes what changes; returns whether it did not before.
+    /// From now on notes what changes; returns whether it did not before. To be repeated if it is suspended.
     pub fn note_changes(&mut self) -> bool {
-        let is_new = self.tables.changes.is_none();
-        self.tables.changes.get_or_insert_default();
+        if self.is_suspended() {
+            return false;
+        }
+        let is_new = self.tables().changes.is_none();
+        self.tables_mut().changes.get_or_insert_default();
         is_new
     }
 
     /// Notes changes no longer.
     pub fn ignore_changes(&mut self) {
-        self.tables.changes = None;
+        self.untold.changes.clear();
+        if let Some(content) = &mut self.content {
+            content.tables.changes = None;
+        }
     }
 
     /// What has changed since the last time, if that is noted.
     pub fn take_changes(&mut self) -> Vec<Change> {
-        self.tables.changes.as_mut().map(|changes| changes.take()).unwrap_or_default()
+        let mut all = std::mem::take(&mut self.untold.changes);
+        let changes = self.content.as_mut().and_then(|content| content.tables.changes.as_mut());
+        all.extend(changes.map(|changes| changes.take()).unwrap_or_default());
+        all
     }
 
     /// Index and term of the last entry begun, and the latest time stamp so far.
@@ -339,74 +390,119 @@ impl Machine {
         (self.applied.index, self.applied.term, self.applied.timestamp)
     }
 
-    pub(super) const fn tables(&self) -> &SlotTables {
-        &self.tables
+    #[inline]
+    const fn content(&self) -> &Content {
+        self.content.as_ref().expect(SUSPENDED)
     }
 
+    #[inline]
+    const fn content_mut(&mut self) -> &mut Content {
+        self.content.as_mut().expect(SUSPENDED)
+    }
+
+    #[inline]
+    pub(super) const fn tables(&self) -> &SlotTables {
+        &self.content().tables
+    }
+
+    #[inline]
     pub(super) const fn tables_mut(&mut self) -> &mut SlotTables {
-        &mut self.tables
+        &mut self.content_mut().tables
+    }
+
+    /// The tables, unless it is suspended.
+    pub(super) fn tables_if_here(&self) -> Option<&SlotTables> {
+        self.content.as_ref().map(|content| &content.tables)
+    }
+
+    /// The states of all slots, which no call changes.
+    pub(super) fn ownership(&self) -> &Ownership {
+        self.outline.as_ref().map_or_else(|| self.tables().ownership(), |it| &it.ownership)
+    }
+
+    #[inline]
+    fn counts(&self) -> Counts {
+        if let Some(outline) = &self.outline {
+            return outline.counts;
+        }
+        let Content { sessions, tables } = self.content();
+        Counts {
+            keys: tables.keys() - tables.records(),
+            expiring_keys: tables.expiring_keys(),
+            records: tables.records() - tables.marks(),
+            bytes: tables.bytes() + sessions.bytes() + self.annex().len() as u64,
+            sessions: sessions.len(),
+        }
     }
 
     /// Keys held, those of frozen and arriving slots too, and those that are due and not removed yet.
-    pub const fn keys(&self) -> u64 {
-        self.tables.keys() - self.tables.records()
+    pub fn keys(&self) -> u64 {
+        self.counts().keys
     }
 
     /// Keys of those that have an expiry.
     pub fn expiring_keys(&self) -> u64 {
-        self.tables.expiring_keys()
+        self.counts().expiring_keys
     }
 
-    /// Adds the keys, and the expiring keys, of databases 1 and up to `totals`.
+    /// Adds the keys, and the expiring keys, of databases 1 and up to `totals`; none while it is suspended.
     pub fn add_database_sizes(&self, totals: &mut [(u64, u64); DATABASES as usize]) {
-        self.tables.add_database_sizes(totals);
+        if let Some(tables) = self.tables_if_here() {
+            tables.add_database_sizes(totals);
+        }
     }
 
     /// How long expiring keys have on average, in milliseconds of log time, going by some of them; `None` if there are none.
     pub fn mean_lifetime(&self) -> Option<u64> {
-        self.tables.mean_lifetime()
+        self.tables_if_here()?.mean_lifetime()
     }
 
     /// Records held of what clients were told of their `ONCE`s, one for each of their sessions and slots.
-    pub const fn records(&self) -> u64 {
-        self.tables.records() - self.tables.marks()
+    pub fn records(&self) -> u64 {
+        self.counts().records
     }
 
     /// Bytes of keys, values and sessions, with a fixed overhead for each, and of the annex: about the
     /// memory they take, the same on every replica.
     pub fn bytes(&self) -> u64 {
-        self.tables.bytes() + self.sessions.bytes() + self.annex().len() as u64
+        self.counts().bytes
     }
 
     /// Sessions open.
-    pub const fn sessions(&self) -> usize {
-        self.sessions.len()
+    pub fn sessions(&self) -> usize {
+        self.counts().sessions
     }
 
     /// The sessions open, by id.
     pub fn session_views(&self) -> impl Iterator<Item = SessionView> {
-        self.sessions.views()
+        self.content().sessions.views()
     }
 
     /// Slots served.
     pub fn slots(&self) -> u32 {
-        self.tables.ownership().served_count()
+        self.ownership().served_count()
     }
 
     /// A hash of slots, keys, values, sessions with their remembered results, the annex, and the applied
     /// entry: equal on all replicas that have applied the same entries. Kept up to date with every
     /// change, at the cost of what the change touches.
     pub fn state_hash(&self) -> u64 {
-        let Self { tables, sessions, annex, .. } = self;
+        if let Some(outline) = &self.outline {
+            return outline.state_hash;
+        }
+        let (Content { tables, sessions }, annex) = (self.content(), &self.annex);
         let (content, slots) = (tables.content_hash(), tables.ownership().hash());
         let slots = slots.wrapping_add(tables.offsets().hash());
         self.hash_of([content, sessions.content_hash(), slots, annex.hash()])
     }
 
     /// The same hash, made by looking at everything that is held: it differs from
-    /// [`Self::state_hash`] only if memory changed by itself, or by our bug.
+    /// [`Self::state_hash`] only if memory changed by itself, or by our bug. While it is suspended, nothing is looked at.
     pub fn recomputed_state_hash(&self) -> u64 {
-        let Self { tables, sessions, annex, .. } = self;
+        if let Some(outline) = &self.outline {
+            return outline.state_hash;
+        }
+        let (Content { tables, sessions }, annex) = (self.content(), &self.annex);
         let (content, slots) =
             (tables.recomputed_content_hash(), tables.ownership().recomputed_hash());
         let slots = slots.wrapping_add(tables.offsets().recomputed_hash());
@@ -418,7 +514,7 @@ impl Machine {
     fn hash_of(&self, parts: [u64; 4]) -> u64 {
         let Applied { index, term, timestamp, clock, version, date_ahead } = self.applied;
         let place = [u64::from(self.group.0), index.0, term.0, timestamp.0, clock.0];
-        let counts = [self.tables.keys(), self.sessions() as u64];
+        let counts = [self.tables().keys(), self.sessions() as u64];
         let mut seed = content_hash::of_words(content_hash::of_words(0, &place), &counts);
         if version > ClusterVersion::FIRST {
             seed = content_hash::of_words(seed, &[version.0.into(), date_ahead.cast_unsigned()]);
@@ -429,14 +525,14 @@ impl Machine {
     /// The state as it is now, for writing it out while it goes on changing. Takes time in
     /// proportion to the number of sessions, not of keys.
     pub fn snapshot(&self) -> Snapshot {
-        let (pages, sessions) = (self.tables.share(), self.sessions.share());
-        let (ownership, annex) = (self.tables.ownership().clone(), self.annex.clone());
-        let parts = [self.tables.content_hash(), self.sessions.content_hash()];
-        let offsets = self.tables.offsets().clone();
+        let (pages, sessions) = (self.tables().share(), self.content().sessions.share());
+        let (ownership, annex) = (self.tables().ownership().clone(), self.annex.clone());
+        let parts = [self.tables().content_hash(), self.content().sessions.content_hash()];
+        let offsets = self.tables().offsets().clone();
         let parts = parts.into_iter().chain([ownership.hash(), offsets.hash(), annex.hash()]);
         let hashes = (self.state_hash(), parts.fold(0, u64::wrapping_add));
         let contents = (annex, ownership, offsets, sessions, pages);
-        Snapshot::new(self.group, self.applied, self.tables.keys(), contents, hashes)
+        Snapshot::new(self.group, self.applied, self.tables().keys(), contents, hashes)
     }
 }
 

@@ -31,7 +31,10 @@
 //!
 //! **Hashes, lists, sets and sorted sets** are values like strings: `collection`.
 //!
-//! **Batches** that happen all or not at all: `atomic`.
+//! **Whole or not at all.** A call that meets one of its [`Limits`] or its entry's [`Allowance`] of memory is undone
+//! (`calls/whole`, `slot_tables/journal`), and so is an atomic batch of which a command fails (`atomic`).
+//!
+//! **Long calls** run in slices, between which the core does other things: `machine/slices`.
 //!
 //! **Keys that expire** are gone as soon as an entry's time says so, on every replica at the same entry:
 //! nothing that is due is seen by a command or a read, and entries remove it little by little
@@ -66,8 +69,10 @@ mod events;
 mod execute;
 mod expiries;
 mod export;
+mod footprint;
 mod hash_index;
 mod image;
+mod limits;
 mod lookups;
 mod machine;
 mod marks;
@@ -91,8 +96,9 @@ pub use command::{Answer, Command, Operation, Place, SessionError, Status, Wrong
 pub use events::Event;
 pub use export::{SlotExport, SlotPieces};
 pub use image::Image;
+pub use limits::Limits;
 pub use lookups::Lookups;
-pub use machine::{Batch, Machine};
+pub use machine::{Batch, Machine, Sliced, Suspended};
 pub use movement::SlotError;
 pub use ownership::{Arrival, SlotCounts, SlotState};
 pub use piece::{PieceError, PiecePlace};
@@ -101,4 +107,5 @@ pub use restore::{Restore, RestoreError};
 pub use session::{SESSION_IDLE_MAX, SessionView};
 pub use slot_content::{PieceSummary, SlotContent};
 pub use snapshot::Snapshot;
+pub use sunstar_meter::Progress;
 pub use waiters::Notice;

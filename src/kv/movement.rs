@@ -12,6 +12,7 @@ use super::machine::Machine;
 use super::offsets::Offsets;
 use super::ownership::{Arrival, SlotCounts, SlotState};
 use super::piece::{Change, Header, Piece, PieceError, set_time};
+use super::slot_tables::SlotTables;
 
 /// Why a slot stays as it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -86,22 +87,22 @@ fn name_of(state: &SlotState) -> &'static str {
 impl Machine {
     /// What there is of a slot.
     pub fn slot_state(&self, slot: Slot) -> SlotState {
-        self.tables().ownership().state(slot)
+        self.ownership().state(slot)
     }
 
     /// The slots on their way in or out, ascending: what a new leader has to see to.
     pub fn moving_slots(&self) -> impl Iterator<Item = (Slot, SlotState)> {
-        self.tables().ownership().moving_from(Slot::default())
+        self.ownership().moving_from(Slot::default())
     }
 
     /// The slots that are served.
-    pub const fn served_slots(&self) -> &SlotSet {
-        self.tables().ownership().served()
+    pub fn served_slots(&self) -> &SlotSet {
+        self.ownership().served()
     }
 
     /// How many slots are in which state.
     pub fn slot_counts(&self) -> SlotCounts {
-        self.tables().ownership().counts()
+        self.ownership().counts()
     }
 
     /// The content of a slot as it is now, to be read out while it goes on changing. Takes no time to
@@ -314,13 +315,13 @@ impl Machine {
     ///
     /// No part of the state, which has lost the keys before; [`Self::bytes`] does not count them.
     pub fn reclaim(&mut self, keys_max: usize) -> bool {
-        self.tables_mut().reclaim(keys_max)
+        !self.is_suspended() && self.tables_mut().reclaim(keys_max)
     }
 
     /// Keys of dropped slots whose memory is not given back yet, be it that a snapshot or an export
     /// still holds them.
     pub fn unreclaimed_keys(&self) -> usize {
-        self.tables().unreclaimed_keys()
+        self.tables_if_here().map_or(0, SlotTables::unreclaimed_keys)
     }
 
     /// The time of a slot at a log time.

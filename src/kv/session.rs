@@ -130,6 +130,11 @@ impl Session {
         self.replies_bytes
     }
 
+    /// What all that it remembers costs, about.
+    pub(super) fn bytes(&self) -> u64 {
+        self.span() as u64 * RESULT_BYTES + self.replies_bytes
+    }
+
     /// Remembers what a call was told, whose result is remembered already.
     ///
     /// # Panics
@@ -430,6 +435,11 @@ impl Sessions {
     pub(super) const fn bytes(&self) -> u64 {
         let results = self.sums.spans * RESULT_BYTES;
         self.list.len() as u64 * SESSION_OVERHEAD + results + self.sums.replies
+    }
+
+    /// The same without what the session `id` remembers.
+    pub(super) fn bytes_beside(&self, id: SessionId) -> u64 {
+        self.bytes() - self.position(id).map_or(0, |position| self.list[position].1.bytes())
     }
 
     /// A hash of all that is remembered.

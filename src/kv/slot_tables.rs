@@ -8,18 +8,20 @@
 
 mod cursor;
 mod databases;
+mod journal;
 
 use std::cell::Cell;
 use std::rc::Rc;
 
 use sunstar_base::{ClusterVersion, Mistake, SLOT_COUNT, Slot, makes};
+use sunstar_meter as meter;
 
+use self::journal::{Cleared, Journal, Step};
 use super::ahead::Located;
 use super::changes::Changes;
-use super::collection::Large;
-use super::discarded::Discarded;
+use super::discarded::{AT_ONCE, Discarded};
 use super::events::Recorder;
-use super::expiries::{EXPIRY_OVERHEAD, Expiries};
+use super::expiries::Expiries;
 use super::lookups::Lookups;
 use super::offsets::Offsets;
 use super::ownership::Ownership;
@@ -36,9 +38,6 @@ const SAMPLES_MAX: usize = 16;
 
 /// Pages of all slots.
 pub(super) const PAGES: usize = SLOT_COUNT as usize / PAGE_SLOTS;
-
-/// What a key costs besides its bytes and its value's, about: its share of table and index.
-const KEY_OVERHEAD: u64 = 72;
 
 /// The pages; a missing one holds no keys.
 pub(super) type Pages = Vec<Option<Rc<Page>>>;
@@ -110,11 +109,13 @@ pub(super) struct SlotTables {
     /// `PAGES` of them.
     pages: Pages,
     /// The states of all slots; those that are absent are empty.
-    ownership: Ownership,
+    ownership: Rc<Ownership>,
     /// Keys in all tables.
     keys: u64,
-    /// Bytes of all keys and values, plus `KEY_OVERHEAD` for each key: a function of content alone.
+    /// What all entries count for (`footprint`): a function of content alone.
     bytes: u64,
+    /// Follows their nominal cost as single keys change. Only its differences within a call mean anything.
+    nominal_bytes: i64,
     /// The sum of the hashes of all entries, each under its name: equal content, equal sum, whatever the
     /// order.
     content: u64,
@@ -131,6 +132,7 @@ pub(super) struct SlotTables {
     reading: Reading,
     /// What was dropped and is not freed yet. No part of the state.
     discarded: Discarded,
+    journal: Journal,
     /// What changed, if anybody wants to know. No part of the state.
     pub(super) changes: Option<Box<Changes>>,
     /// Events for subscribers. No part of the state.
@@ -152,9 +154,10 @@ impl SlotTables {
     pub(super) fn new(ownership: Ownership) -> Self {
         Self {
             pages: vec![None; PAGES],
-            ownership,
+            ownership: Rc::new(ownership),
             keys: 0,
             bytes: 0,
+            nominal_bytes: 0,
             content: 0,
             records: 0,
             marks: 0,
@@ -163,6 +166,7 @@ impl SlotTables {
             moment: Moment::default(),
             reading: Reading::default(),
             discarded: Discarded::default(),
+            journal: Journal::default(),
             changes: None,
             recorder: Recorder::default(),
             lookups: Cell::default(),
@@ -191,6 +195,9 @@ impl SlotTables {
 
     /// The slot's time is so many milliseconds ahead of the group's from now on.
     pub(super) fn set_offset(&mut self, slot: Slot, offset: i64) {
+        if self.journal.is_open() {
+            self.journal.add((slot, 0), Sums::default(), Step::Offset(self.offsets().of(slot)));
+        }
         self.expiries.set_offset(slot, offset);
     }
 
@@ -283,13 +290,18 @@ impl SlotTables {
     }
 
     /// The states of all slots.
-    pub(super) const fn ownership(&self) -> &Ownership {
+    pub(super) fn ownership(&self) -> &Ownership {
         &self.ownership
     }
 
+    /// The same as they are now.
+    pub(super) fn share_ownership(&self) -> Rc<Ownership> {
+        self.ownership.clone()
+    }
+
     /// The states of all slots, to change them.
-    pub(super) const fn ownership_mut(&mut self) -> &mut Ownership {
-        &mut self.ownership
+    pub(super) fn ownership_mut(&mut self) -> &mut Ownership {
+        Rc::make_mut(&mut self.ownership)
     }
 
     /// Entries held: keys, what is due and not removed yet included, and records.
@@ -308,7 +320,7 @@ impl SlotTables {
     }
 
     /// Keys that are to go by themselves, about.
-    pub(super) fn expiring_keys(&self) -> u64 {
+    pub(super) const fn expiring_keys(&self) -> u64 {
         // Most records are to go, too.
         (self.expiries.count() as u64 + self.databases.orders).saturating_sub(self.records)
     }
@@ -340,6 +352,11 @@ impl SlotTables {
         self.bytes
     }
 
+    /// A count that has grown by the nominal cost of what single keys gained, since any earlier reading.
+    pub(super) const fn nominal_bytes(&self) -> i64 {
+        self.nominal_bytes
+    }
+
     /// A hash of all keys and values.
     pub(super) const fn content_hash(&self) -> u64 {
         self.content
@@ -368,7 +385,10 @@ impl SlotTables {
     /// The entries of a slot, from the position `from` on, in the table's order.
     pub(super) fn slot_entries(&self, slot: Slot, from: usize) -> impl Iterator<Item = &Entry> {
         let table = self.table(slot);
-        (from..).map_while(move |position| table?.entry(position))
+        (from..).map_while(move |position| {
+            meter::charge(6);
+            table?.entry(position)
+        })
     }
 
     /// Meets entries of a slot: see [`Table::scan`].
@@ -392,14 +412,24 @@ impl SlotTables {
             changes.add_any();
         }
         let table = self.table_place(slot).take().expect("looked at above");
-        let Sums { bytes, content, records, marks } = table.sums();
+        let sums @ Sums { bytes, content, records, marks } = table.sums();
         self.keys -= table.len() as u64;
         self.records -= records;
         self.marks -= marks;
-        self.expiries.clear(slot);
-        self.databases.clear(slot, &table);
+        let (expiries, sizes) = (self.expiries.clear(slot), self.databases.clear(slot, &table));
         self.bytes -= bytes;
         self.replace_hash(content, 0);
+        let cleared = Cleared { table, expiries, sizes };
+        if self.journal.is_open() {
+            self.journal.add((slot, 0), sums, Step::Cleared(Box::new(cleared)));
+        } else {
+            self.discard(cleared);
+        }
+    }
+
+    fn discard(&mut self, Cleared { table, expiries, .. }: Cleared) {
+        meter::pace(10 * table.len().min(AT_ONCE) as u64);
+        self.expiries.discard(expiries);
         self.discarded.push(table);
     }
 
@@ -430,12 +460,6 @@ impl SlotTables {
             .flatten()
             .flat_map(|page| page.tables.iter().flatten())
             .flat_map(Table::entries)
-    }
-
-    /// The value of `key`, whose slot is `slot`; nothing if it is due.
-    #[inline]
-    pub(super) fn get(&self, slot: Slot, key: &[u8]) -> Option<&[u8]> {
-        self.live(slot, Name::of_key(key)).map(Entry::value)
     }
 
     /// What is there under that name, and not due.
@@ -479,11 +503,4 @@ impl SlotTables {
     fn table_mut(&mut self, slot: Slot) -> &mut Table {
         self.table_place(slot).get_or_insert_with(Table::new)
     }
-}
-
-/// Bytes that an entry takes, about.
-#[inline]
-pub(super) fn cost_of(entry: &Entry) -> u64 {
-    let expiry = if entry.expiry() == 0 { 0 } else { EXPIRY_OVERHEAD };
-    KEY_OVERHEAD + entry.len() as u64 + expiry + entry.large().map_or(0, Large::cost)
 }

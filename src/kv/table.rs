@@ -254,7 +254,11 @@ impl Table {
 
     /// Adds a key that is not there yet; returns its position.
     pub(super) fn push(&mut self, name: Name<'_>, value: &[u8], meta: Meta) -> usize {
-        let entry = Entry::new(name, value, meta);
+        self.push_entry(Entry::new(name, value, meta))
+    }
+
+    #[inline]
+    fn push_entry(&mut self, entry: Entry) -> usize {
         let position = self.len();
         match self {
             Self::Few(few) if position < FEW => Rc::make_mut(few).push(entry),
@@ -270,10 +274,24 @@ impl Table {
     }
 
     /// Removes the entry at `position`; the last one takes its place.
-    pub(super) fn remove(&mut self, position: usize) {
+    pub(super) fn remove(&mut self, position: usize) -> Entry {
         match self {
             Self::Few(few) => Rc::make_mut(few).remove(position),
             Self::Many(many) => Rc::make_mut(many).remove(position),
+        }
+    }
+
+    /// The reverse of [`Self::remove`]: the entry at `position` goes to the end again.
+    pub(super) fn put_back(&mut self, position: usize, entry: Entry) {
+        let last = self.push_entry(entry);
+        match self {
+            _ if position == last => {}
+            Self::Few(few) => {
+                let few = Rc::make_mut(few);
+                few.entries.swap(position, last);
+                few.tags.swap(position, last);
+            }
+            Self::Many(many) => Rc::make_mut(many).swap_with_last(position),
         }
     }
 }
@@ -309,12 +327,12 @@ impl Few {
         self.count += 1;
     }
 
-    fn remove(&mut self, position: usize) {
+    fn remove(&mut self, position: usize) -> Entry {
         let last = usize::from(self.count) - 1;
         self.entries.swap(position, last);
         self.tags[position] = self.tags[last];
-        self.entries[last] = Entry::EMPTY;
         self.count -= 1;
+        mem::take(&mut self.entries[last])
     }
 }
 
@@ -327,7 +345,7 @@ impl Many {
 
     /// # Panics
     /// If there is no entry at `position`: a bug of the caller's.
-    fn remove(&mut self, position: usize) {
+    fn remove(&mut self, position: usize) -> Entry {
         let last = self.entries.len() - 1;
         let hash_at = |position| hash_at(&self.entries, position);
         let index = Rc::make_mut(&mut self.index);
@@ -336,7 +354,12 @@ impl Many {
             index.relocate(hash_at(last), last, position);
         }
         index.maybe_shrink();
-        self.entries.swap_remove(position);
+        self.entries.swap_remove(position)
+    }
+
+    fn swap_with_last(&mut self, position: usize) {
+        let entry = self.remove(position);
+        self.push(entry);
     }
 }
 

@@ -8,11 +8,13 @@ use sunstar_base::collections::Map;
 use crate::environment::Environment;
 use crate::libraries::{self, Run};
 use crate::native::{Arguments, Fault, Meter, Result, ending, until_nul};
-use crate::{Host, Invocation, Library, number, reply, sha1_hex, shebang};
+use crate::suspension::Suspension;
+use crate::{Exceeded, Host, Invocation, Library, number, reply, sha1_hex, shebang};
 
 /// What a run may request. Compiling has a budget of its own, because a cached chunk skips it.
 #[derive(Clone, Copy)]
 pub(crate) struct Limits {
+    /// Of a library's top level while it is described. An [`Invocation`] has its own.
     pub(crate) work: usize,
     pub(crate) compile_work: usize,
     pub(crate) memory: usize,
@@ -55,6 +57,7 @@ pub(crate) struct Interpreter {
     pub(crate) reading: (i64, i64),
     environment: Environment,
     sandbox: Table,
+    suspension: Suspension,
     eval: Function,
     load: Function,
     invoke: Function,
@@ -78,6 +81,7 @@ impl Interpreter {
             #[cfg(test)]
             reading: (0, 0),
             environment: Environment::new(&lua, &sandbox)?,
+            suspension: Suspension::new(&lua)?,
             live_bytes: lua.used_memory(),
             eval: sandbox.get("eval")?,
             load: sandbox.get("load")?,
@@ -88,9 +92,17 @@ impl Interpreter {
         })
     }
 
-    pub(crate) fn run(&mut self, invocation: &Invocation, host: &mut dyn Host) -> Vec<u8> {
+    pub(crate) fn run(
+        &mut self,
+        invocation: &Invocation,
+        host: &mut dyn Host,
+    ) -> std::result::Result<Vec<u8>, Exceeded> {
         let result = self.execute(invocation, host);
-        self.finish(result).unwrap_or_else(|text| reply::error(text.as_bytes()))
+        let result = result.or_else(|fault| {
+            self.explain(fault, invocation.work_max).map(|text| reply::error(text.as_bytes()))
+        });
+        self.tidy_up();
+        result
     }
 
     pub(crate) fn check(&mut self, source: &[u8]) -> std::result::Result<(), String> {
@@ -102,7 +114,7 @@ impl Interpreter {
         let name = shebang::library_name(source)?;
         let result = self.chunk(source, Kind::Library).and_then(|chunk| {
             self.with_run(None, 0, |run, dispatcher| {
-                self.load_library(&chunk, dispatcher)?;
+                self.load_library(&chunk, dispatcher, self.limits.work)?;
                 Ok(run.borrow_mut().registry.close().map(|(function, _)| function).collect())
             })
         });
@@ -118,10 +130,11 @@ impl Interpreter {
         let chunk = self.chunk(invocation.source, kind)?;
         let (keys, args) = (self.strings(invocation.keys)?, self.strings(invocation.args)?);
         self.with_run(Some(host), invocation.seed, |run, dispatcher| {
-            let (Limits { work, memory, .. }, globals) = (self.limits, &self.environment);
+            let (work, memory, globals) =
+                (invocation.work_max, self.limits.memory, &self.environment);
             let mut name = None;
             let outcome: Outcome = if let Some(wanted) = invocation.function {
-                self.load_library(&chunk, dispatcher)?;
+                self.load_library(&chunk, dispatcher, work)?;
                 let (function, callback) = run.borrow_mut().registry.close_and_take(wanted)?;
                 name = Some(function.name);
                 self.invoke.call((&globals.function, callback, keys, args))?
@@ -151,7 +164,7 @@ impl Interpreter {
         seed: u64,
         body: impl FnOnce(&RefCell<Run>, &Function) -> Result<T>,
     ) -> Result<T> {
-        let run = RefCell::new(Run::new(&self.sandbox, host, seed));
+        let run = RefCell::new(Run::new(&self.sandbox, &self.suspension, host, seed));
         self.lua.scope(|scope| {
             let dispatcher =
                 scope.create_function(|_, (native, values): (usize, Variadic<Value>)| {
@@ -167,8 +180,8 @@ impl Interpreter {
         })?
     }
 
-    fn load_library(&self, chunk: &Function, dispatcher: &Function) -> Result<()> {
-        let Limits { work, memory, .. } = self.limits;
+    fn load_library(&self, chunk: &Function, dispatcher: &Function, work: usize) -> Result<()> {
+        let memory = self.limits.memory;
         let Environment { proxy, loading, .. } = &self.environment;
         match self.load.call::<Outcome>((work, memory, dispatcher, chunk, proxy, loading))? {
             (ending::RETURNED, ..) => Ok(()),
@@ -246,9 +259,16 @@ impl Interpreter {
         Meter::new(&self.lua, &self.spend)
     }
 
-    /// Ends every use of the state: words a fault, and collects garbage if there is enough.
+    /// Ends a use of the state that was no run.
     fn finish<T>(&mut self, result: Result<T>) -> std::result::Result<T, String> {
-        let result = result.map_err(|fault| self.explain(fault));
+        let explain = |fault| self.explain(fault, self.limits.work);
+        let result = result.map_err(|fault| explain(fault).unwrap_or_else(Exceeded::into_text));
+        self.tidy_up();
+        result
+    }
+
+    /// Collects garbage if there is enough.
+    fn tidy_up(&mut self) {
         #[cfg(test)]
         {
             self.reading = self.sandbox.get::<Function>("reading").unwrap().call(()).unwrap();
@@ -260,20 +280,27 @@ impl Interpreter {
             self.lua.gc_collect().expect("scripts cannot set finalizers");
             self.live_bytes = self.lua.used_memory();
         }
-        result
     }
 
-    fn explain(&self, fault: Fault) -> String {
-        let limit = match fault {
-            Fault::Reply(text) => return text,
-            Fault::Message(text) | Fault::Argument(_, text) => return format!("ERR {text}"),
-            Fault::Thrown(_) => return "ERR unknown error".into(),
-            Fault::Exhausted(ending::OUT_OF_MEMORY) => {
-                format!("{} MiB of memory", self.limits.memory >> 20)
+    /// The text of an error, or the limit that was reached.
+    fn explain(&self, fault: Fault, work_max: usize) -> std::result::Result<String, Exceeded> {
+        let exceeded =
+            |limit| format!("ERR Script exceeded the limit of {limit}: do less in each call");
+        match fault {
+            Fault::Reply(text) => Ok(text),
+            Fault::Message(text) | Fault::Argument(_, text) => Ok(format!("ERR {text}")),
+            Fault::Thrown(_) => Ok("ERR unknown error".into()),
+            Fault::Exhausted(ending::OUT_OF_MEMORY) => Err(Exceeded::Memory(exceeded(format!(
+                "{} MiB of memory",
+                self.limits.memory >> 20
+            )))),
+            Fault::Exhausted(_) => {
+                Err(Exceeded::Work(exceeded(format!("{work_max} instructions"))))
             }
-            Fault::Exhausted(_) => format!("{} instructions", self.limits.work),
-        };
-        format!("ERR Script exceeded the limit of {limit}: do less in each call")
+            Fault::ReplyTooLong(bytes) => Err(Exceeded::Reply(format!(
+                "ERR Script reply would exceed {bytes} bytes: return less in each call"
+            ))),
+        }
     }
 }
 
@@ -288,6 +315,10 @@ fn shorten(text: &LuaString) -> Vec<u8> {
 
 #[cfg(test)]
 impl Interpreter {
+    pub(crate) const fn work_max(&self) -> usize {
+        self.limits.work
+    }
+
     pub(crate) fn used_memory(&self) -> usize {
         self.lua.used_memory()
     }

@@ -11,6 +11,7 @@
 //! - `vm/edits.txt` lists each change to Lua with its reason.
 //! - Everything that outlives a run is read-only. The libraries keep their state in a `Run`.
 //! - Garbage is collected only between runs.
+//! - A run is charged to the meter of its call, and can be suspended (`suspension`). It keeps its interpreter meanwhile.
 //!
 //! Any change that a script can observe, even to the price of an operation, needs a new cluster version.
 
@@ -21,15 +22,16 @@ mod native;
 mod number;
 mod reply;
 mod shebang;
+mod suspension;
 
-use std::cell::RefCell;
+use std::cell::Cell;
 
 use interpreter::{Interpreter, LIMITS};
 pub use shebang::{Flags, flags_of};
 
 /// The server, as a script sees it. Its methods must not call [`run`], [`check`] or [`describe`].
 pub trait Host {
-    /// Executes a command and returns its work, in instructions of about 5 ns.
+    /// Executes a command and returns what it takes of [`Invocation::work_max`]. More than is left ends the script.
     ///
     /// `args` begins with the name in upper case. `reply` is empty and takes one reply in stored RESP3.
     fn call(&mut self, args: &[&[u8]], reply: &mut Vec<u8>) -> u64;
@@ -54,8 +56,29 @@ pub struct Invocation<'a> {
     pub args: &'a [&'a [u8]],
     /// Seeds `math.random`.
     pub seed: u64,
-    /// A reply with more bytes is replaced by an error.
+    /// Bytes of the reply, at most.
     pub reply_max: usize,
+    /// Instructions of about 5 ns, at most. The meter of the call may end the script sooner.
+    pub work_max: usize,
+}
+
+/// A limit that a script has reached, and the error that says so. The script's commands have had their effects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Exceeded {
+    /// That of work.
+    Work(String),
+    /// That of memory.
+    Memory(String),
+    /// That of the reply.
+    Reply(String),
+}
+
+impl Exceeded {
+    /// The error, which begins with its code.
+    pub fn into_text(self) -> String {
+        let (Self::Work(text) | Self::Memory(text) | Self::Reply(text)) = self;
+        text
+    }
 }
 
 /// What a library registers.
@@ -79,12 +102,23 @@ pub struct Function {
 }
 
 thread_local! {
-    static INTERPRETER: RefCell<Interpreter> = RefCell::new(Interpreter::new(LIMITS));
+    /// Absent while it is in use. A script that starts while another is suspended opens one of its own.
+    static SPARE: Cell<Option<Box<Interpreter>>> = const { Cell::new(None) };
 }
 
-/// Runs a script or function, and returns its reply or error in stored RESP3.
-pub fn run(invocation: &Invocation, host: &mut dyn Host) -> Vec<u8> {
-    INTERPRETER.with_borrow_mut(|interpreter| interpreter.run(invocation, host))
+fn with_interpreter<T>(work: impl FnOnce(&mut Interpreter) -> T) -> T {
+    let mut interpreter = SPARE.take().unwrap_or_else(|| Box::new(Interpreter::new(LIMITS)));
+    let result = work(&mut interpreter);
+    SPARE.set(Some(interpreter));
+    result
+}
+
+/// Runs a script or function as part of the meter's current call, and returns its reply or error in stored RESP3.
+///
+/// # Errors
+/// If it reaches a limit.
+pub fn run(invocation: &Invocation, host: &mut dyn Host) -> Result<Vec<u8>, Exceeded> {
+    with_interpreter(|interpreter| interpreter.run(invocation, host))
 }
 
 /// Compiles a script, for `SCRIPT LOAD`.
@@ -92,7 +126,7 @@ pub fn run(invocation: &Invocation, host: &mut dyn Host) -> Vec<u8> {
 /// # Errors
 /// If its shebang or syntax is wrong.
 pub fn check(source: &[u8]) -> Result<(), String> {
-    INTERPRETER.with_borrow_mut(|interpreter| interpreter.check(source))
+    with_interpreter(|interpreter| interpreter.check(source))
 }
 
 /// Runs a library's top level, for `FUNCTION LOAD`.
@@ -100,7 +134,8 @@ pub fn check(source: &[u8]) -> Result<(), String> {
 /// # Errors
 /// If it does not compile, fails, or registers nothing.
 pub fn describe(source: &[u8]) -> Result<Library, String> {
-    INTERPRETER.with_borrow_mut(|interpreter| interpreter.describe(source))
+    sunstar_meter::begin_call(u64::MAX);
+    with_interpreter(|interpreter| interpreter.describe(source))
 }
 
 /// The name of a script: its SHA-1 digest in lower case.

@@ -37,6 +37,8 @@ pub(crate) enum Fault {
     Thrown(Value),
     /// A limit was reached, with this [`ending`].
     Exhausted(u8),
+    /// The script's reply would have more than so many bytes.
+    ReplyTooLong(usize),
 }
 
 impl From<&str> for Fault {
@@ -161,7 +163,7 @@ impl<'a> Meter<'a> {
                     Fault::Argument(index, text) => (index.cast_signed() + 1, self.string(text)),
                     Fault::Reply(text) => (-2, self.error_reply(text.as_bytes())),
                     Fault::Thrown(value) => (-2, Ok(value)),
-                    Fault::Exhausted(_) => (-2, Ok(Value::Nil)),
+                    Fault::Exhausted(_) | Fault::ReplyTooLong(_) => (-2, Ok(Value::Nil)),
                 };
                 (status, vec![value.unwrap_or_default()])
             }

@@ -141,11 +141,7 @@ impl Encoder<'_> {
 
     fn reserve(&mut self, size: usize) -> Result<()> {
         if self.out.len() + size > self.size_max {
-            return Err(format!(
-                "Script reply would exceed {} bytes: return less in each call",
-                self.size_max
-            )
-            .into());
+            return Err(Fault::ReplyTooLong(self.size_max));
         }
         self.out.reserve(size);
         Ok(())

@@ -319,6 +319,7 @@ pub(crate) fn status_of(status: kv::Status) -> wire_client::Status {
         kv::Status::WindowExceeded => wire_client::Status::WindowExceeded,
         kv::Status::UnknownCommand => wire_client::Status::UnknownCommand,
         kv::Status::Aborted => wire_client::Status::Aborted,
+        kv::Status::MemoryFull => wire_client::Status::MemoryFull,
     }
 }
 

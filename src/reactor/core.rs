@@ -8,7 +8,7 @@ use sunstar_placement::ShardMap;
 
 use crate::agreement::Divergences;
 use crate::backups::Backups;
-use crate::clients::Outbox;
+use crate::clients::{LongCalls, Outbox};
 use crate::config::ReactorConfig;
 use crate::holdings::Holdings;
 use crate::members::directory::Directory;
@@ -42,6 +42,7 @@ pub(crate) struct Core {
     // The topics' own state.
     pub outbox: Outbox,
     pub memory: Memory,
+    pub long_calls: LongCalls,
     pub peers: Peers,
     pub persistence: Persistence,
     pub retention: Retention,
@@ -69,6 +70,7 @@ impl Core {
             persistence,
             peers: Peers::default(),
             outbox: Outbox::default(),
+            long_calls: LongCalls::default(),
             held: Holdings::default(),
             retention: Retention::default(),
             remains: Remains::default(),

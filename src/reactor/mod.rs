@@ -192,6 +192,7 @@ impl Reactor {
     /// `effects`.
     pub fn finish_turn(&mut self, now: Time, effects: &mut Effects) {
         self.turns += 1;
+        self.core.long_calls.begin_turn();
         self.tick(now);
         self.review_backups(now);
         self.review_memory(now);

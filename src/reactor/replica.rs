@@ -18,7 +18,6 @@ use crate::members::Membership;
 use crate::memory::Room;
 use crate::merging::Lanes;
 use crate::movement::Moves;
-use crate::movement::orders::Hosted;
 use crate::movement::state::GroupState;
 use crate::pubsub::Publisher;
 use crate::snapshots::Reception;
@@ -154,7 +153,11 @@ impl Replica {
         }
         // Kept for its storage.
         self.output.messages = messages;
-        if !self.apply_deferred && self.may_apply(core, now) {
+        self.begin_slice(core, now);
+        if !self.apply_deferred
+            && (self.is_merged() || self.may_begin(core))
+            && self.may_apply(core, now)
+        {
             self.apply_committed(core, now);
         }
         self.publish_events(core, now);
@@ -197,6 +200,7 @@ impl Replica {
 
     /// Puts a state in the place of this one, which is freed little by little.
     pub(crate) fn take_state(&mut self, (machine, cut): (Machine, Option<Cut>), core: &mut Core) {
+        self.abandon_suspended(core);
         self.take_place(cut);
         self.slots = GroupState::of(&machine).expect("an annex is read where it is taken in");
         self.shard_master.reload(&machine);
@@ -218,42 +222,70 @@ impl Replica {
     /// Whether there is more to apply: Raft hands out what one turn may spend on it.
     pub(crate) fn has_more_to_apply(&self) -> bool {
         !self.output.committed.is_empty() && (self.apply_deferred || !self.waits_to_apply())
+            || self.machine.is_suspended()
     }
 
+    /// Applies committed entries until one is suspended; those behind it stay in the output.
     fn apply_committed(&mut self, core: &mut Core, now: Time) {
-        let Some(last) = self.output.committed.last().map(|entry| entry.index) else { return };
-        let (context, map) = (self.context(core), core.map.clone());
-        let cost: usize = self.output.committed.iter().map(raft::Entry::cost).sum();
-        core.retention.applied(self.group, last, cost as u64);
         let mut committed = std::mem::take(&mut self.output.committed);
-        for entry in committed.drain(..) {
+        let mut done = 0;
+        for entry in &committed {
             // From there on the merge takes them, out of the log.
-            if self.is_merged() || self.begins_to_merge(&entry) {
+            if self.is_merged() || self.begins_to_merge(entry) {
+                done = committed.len();
                 break;
             }
-            let applied = self.applied_index();
-            assert_eq!(entry.index, applied.next(), "{}: entries apply in order", self.group);
-            let waiting = self.settle(core, (entry.term, entry.index));
-            self.prepare_events(core, Some(entry.term));
-            match entry.kind {
-                EntryKind::Command => {
-                    let Self { group, machine, slots, shard_master, .. } = self;
-                    let (group, map) = (*group, &*map);
-                    let hosted = Hosted { group, machine, slots, shard_master, map };
-                    core.outbox.apply(hosted, &entry, &waiting, context);
-                }
-                EntryKind::Noop | EntryKind::Configuration => {
-                    let own = makes(Mistake::OwnTime);
-                    let timestamp = if own { core.config.wall(now) } else { entry.timestamp };
-                    self.machine.begin_entry(entry.index, entry.term, timestamp);
-                }
+            if !self.apply_entry(core, now, entry) {
+                committed.remove(done);
+                break;
             }
-            self.note_applied(entry.index);
+            done += 1;
         }
+        let cost = committed[..done].iter().map(raft::Entry::cost).sum();
+        let last = committed.drain(..done).next_back().map(|entry| entry.index);
         // Kept for its storage, unless it was much.
         committed.shrink_to(COMMITTED_KEPT_MAX);
         self.output.committed = committed;
+        if let Some(last) = last {
+            self.count_expired(core);
+            self.tell_applied(core, now, last, cost);
+        }
+    }
+
+    /// Returns whether the entry is applied, and not suspended.
+    fn apply_entry(&mut self, core: &mut Core, now: Time, entry: &raft::Entry) -> bool {
+        let applied = self.applied_index();
+        assert_eq!(entry.index, applied.next(), "{}: entries apply in order", self.group);
+        let waiting = self.settle(core, (entry.term, entry.index));
+        self.prepare_events(core, Some(entry.term));
+        match entry.kind {
+            EntryKind::Command => {
+                if !self.apply_commands(core, entry, waiting) {
+                    return false;
+                }
+            }
+            EntryKind::Noop | EntryKind::Configuration => {
+                let own = makes(Mistake::OwnTime);
+                let timestamp = if own { core.config.wall(now) } else { entry.timestamp };
+                self.machine.begin_entry(entry.index, entry.term, timestamp);
+            }
+        }
+        self.note_applied(entry.index);
+        true
+    }
+
+    /// An entry that was suspended is applied. Raft has been told of a merged one when the merge took it.
+    pub(crate) fn end_suspended_entry(&mut self, core: &mut Core, now: Time, entry: &raft::Entry) {
+        self.note_applied(entry.index);
         self.count_expired(core);
+        if !self.is_merged() {
+            self.tell_applied(core, now, entry.index, entry.cost());
+        }
+    }
+
+    /// Entries of this `cost` are applied, up to `last`.
+    fn tell_applied(&mut self, core: &mut Core, now: Time, last: Index, cost: usize) {
+        core.retention.applied(self.group, last, cost as u64);
         self.step(now, raft::Input::Applied { index: last });
     }
 

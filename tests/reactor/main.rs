@@ -20,6 +20,7 @@ mod front_door;
 mod governance;
 mod holdings;
 mod leadership;
+mod long_calls;
 mod lost_quorum;
 mod membership;
 mod merged;

@@ -94,6 +94,10 @@ impl Storm {
     fn new(seed: u64) -> Self {
         let lease = seed.is_multiple_of(3).then_some(Lease { drift_percent: 10 });
         let mut cluster = Cluster::with_leases(NODES, GROUPS, SEGMENT_BYTES, seed, lease);
+        // With tiny slices even plain writes are suspended, at every point of the storm.
+        if seed % 3 == 1 {
+            cluster.set_limits(sunstar::kv::Limits { slice_work: 150, ..Default::default() });
+        }
         cluster.live_segments_max = 3;
         // So few that most followers that were away need what left memory.
         cluster.entries_memory_max = 2 << 10;

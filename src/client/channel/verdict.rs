@@ -51,6 +51,7 @@ impl Verdict {
             Status::NotANumber => Self::Rejected(Rejection::NotANumber),
             Status::Overflow => Self::Rejected(Rejection::Overflow),
             Status::ValueTooLarge => Self::Rejected(Rejection::ValueTooLarge),
+            Status::MemoryFull => Self::Rejected(Rejection::MemoryFull),
             Status::Aborted => Self::Rejected(Rejection::Aborted),
             // Also `WrongType`: released programs match the variants exhaustively.
             _ => Self::Rejected(Rejection::UnknownCommand),

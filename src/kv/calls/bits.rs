@@ -1,6 +1,8 @@
 //! Values as rows of bits: bit 0 is the highest of the first byte.
 
-use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed};
+use sunstar_meter as meter;
+
+use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, fixed_limit};
 use super::keyspace::{Keyspace, check_length};
 use super::number;
 use super::reply::Reply;
@@ -99,6 +101,7 @@ pub(super) fn bitcount(
     }
     let count = bits_of(&args[2..], value.len(), range_of)?.map_or(0, |(first, last)| {
         let (from, to) = (first / 8, last / 8);
+        meter::charge((to - from) as u64 / 8);
         let all: u32 = value[from..=to].iter().map(|byte| byte.count_ones()).sum();
         let before = value[from] & !(0xff_u8 >> (first % 8));
         let behind = value[to] & (0x7f_u8 >> (last % 8));
@@ -133,6 +136,7 @@ pub(super) fn bitpos(
     let range_of = if space.is_amended() { nearest_range } else { range_of };
     let range = bits_of(&args[3..], value.len(), range_of)?;
     let found = range.and_then(|range| first_bit(value, bit, range));
+    meter::charge(range.map_or(0, |(first, last)| found.unwrap_or(last) - first) as u64 / 32);
     match found {
         Some(at) => reply.count(at),
         // Zeros go on behind the end, unless an end was named.
@@ -177,13 +181,14 @@ pub(super) fn bitop(
     let lengths = sources.iter().flat_map(|key| space.length(key));
     let longest = lengths.max().unwrap_or(0);
     if longest * sources.len() > OPERANDS_MAX {
-        return Err(fixed("ERR the source keys of one BITOP have more than 64 MiB in all"));
+        return Err(fixed_limit("ERR the source keys of one BITOP have more than 64 MiB in all"));
     }
     let padded = |key: &[u8]| {
         let mut value = space.entry(key).map_or_else(Vec::new, |entry| entry.value().to_vec());
         value.resize(longest, 0);
         value
     };
+    meter::charge(longest as u64 / 4);
     let mut result = padded(sources[0]);
     if name == b"NOT" {
         for byte in &mut result {
@@ -191,6 +196,7 @@ pub(super) fn bitop(
         }
     }
     for source in &sources[1..] {
+        meter::charge(longest as u64 / 2);
         let other = space.value(source)?.unwrap_or_default();
         let other = other.iter().chain(std::iter::repeat(&0));
         for (byte, other) in result.iter_mut().zip(other) {

@@ -40,7 +40,7 @@ const COMMAND_MAX: usize = 64 << 10;
 const LINE_MAX: usize = 65_536;
 
 /// Every reader of a stream gets a copy of its entries. Beyond so many bytes, the others wait for their renewals.
-const COPIES_MAX: u64 = 16 << 20;
+const COPIES_MAX: i64 = 16 << 20;
 
 /// Which execution of a blocking command this is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -189,8 +189,8 @@ pub(super) fn serve(space: &mut Keyspace<'_>) {
 
 fn serve_key(space: &mut Keyspace<'_>, kind: Kind, key: &[u8], serial: &mut u32) {
     let (line, mut rank) = (line_of(kind, space.scope.database, key), 0);
-    let bytes_max = space.tables().bytes() + COPIES_MAX;
-    while (kind != Kind::Stream || space.tables().bytes() < bytes_max)
+    let bytes_max = space.tables().nominal_bytes() + COPIES_MAX;
+    while (kind != Kind::Stream || space.tables().nominal_bytes() < bytes_max)
         && space.collection(key, kind).is_ok_and(|elements| !elements.is_empty())
         && let Some((slot, name, waiter)) = waiter_at(space, line, rank)
     {

@@ -5,11 +5,11 @@ use super::{algebra, elements, hashes, lists, pops, ranges, sets, sort, sorted_s
 
 /// By name.
 pub(super) const ROWS: &[Row] = &[
-    third("BLMOVE", pops::transfer),
+    third("BLMOVE", pops::transfer).bringing_data(false),
     third("BLMPOP", pops::many_of_any),
     third("BLPOP", pops::one_of_any),
     third("BRPOP", pops::one_of_any),
-    third("BRPOPLPUSH", pops::transfer),
+    third("BRPOPLPUSH", pops::transfer).bringing_data(false),
     third("BZMPOP", pops::many_of_any),
     third("BZPOPMAX", pops::one_of_any),
     third("BZPOPMIN", pops::one_of_any),
@@ -32,7 +32,7 @@ pub(super) const ROWS: &[Row] = &[
     third("LINDEX", lists::get),
     third("LINSERT", lists::insert),
     third("LLEN", elements::length),
-    third("LMOVE", pops::transfer),
+    third("LMOVE", pops::transfer).bringing_data(false),
     third("LMPOP", pops::many_of_any),
     third("LPOP", pops::list),
     third("LPOS", lists::position),
@@ -43,7 +43,7 @@ pub(super) const ROWS: &[Row] = &[
     third("LSET", lists::set),
     third("LTRIM", lists::trim),
     third("RPOP", pops::list),
-    third("RPOPLPUSH", pops::transfer),
+    third("RPOPLPUSH", pops::transfer).bringing_data(false),
     third("RPUSH", lists::push),
     third("RPUSHX", lists::push),
     third("SADD", sets::add),

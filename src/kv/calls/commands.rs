@@ -7,8 +7,9 @@ use sunstar_base::limits::KEY_MAX;
 use sunstar_base::scope::unscoped;
 use sunstar_base::signature::{Keys, Signature, accepts, is_readonly};
 use sunstar_base::{ClusterVersion, Slot};
+use sunstar_meter as meter;
 
-use super::failure::{CROSS_SLOT, ELSEWHERE, Failure, fixed, unknown_command, worded, wrong_arity};
+use super::failure::{CROSS_SLOT, ELSEWHERE, Failure, fixed, limit, unknown_command, wrong_arity};
 use super::keyspace::{Keyspace, check_length};
 use super::reply::Reply;
 use super::{
@@ -19,6 +20,10 @@ use super::{
 /// What carries a command out: the arguments are as many as its row says, the name first and in upper case.
 /// One that fails has changed nothing.
 type Run = fn(&mut Keyspace<'_>, &[&[u8]], &mut Reply) -> Result<(), Failure>;
+
+/// Instructions of the simplest command, and of each argument.
+const COMMAND_WORK: u64 = 30;
+const ARGUMENT_WORK: u64 = 8;
 
 /// Bytes that are no call.
 pub(super) const MALFORMED: Failure = fixed("ERR Protocol error: malformed call");
@@ -38,12 +43,14 @@ pub(super) struct Row {
     since: ClusterVersion,
     /// Any argument may become an element, so none may be longer than a value.
     takes_elements: bool,
+    /// Whether it stores what the client sent. With full memory it then runs only if the state does not grow.
+    brings_data: bool,
 }
 
 /// A command that arrives as a Redis client sent it.
 const fn shared(name: &'static str, run: Run) -> Row {
     let Signature { arity, flags, keys, .. } = Signature::of(name);
-    own(name, arity, flags, keys, run).scriptable(true)
+    own(name, arity, flags, keys, run).scriptable(true).bringing_data(has_flag(flags, "denyoom"))
 }
 
 /// Such a command on the types that came with cluster version 3.
@@ -68,6 +75,7 @@ pub(super) const fn own(
         is_scriptable: false,
         since: ClusterVersion::FIRST,
         takes_elements: false,
+        brings_data: false,
     }
 }
 
@@ -119,14 +127,14 @@ const ROWS: &[Row] = &[
     shared("INCRBYFLOAT", numbers::count_decimal),
     own("KEYSSLOT", 2, "readonly", &[], slots::keys),
     shared("LCS", lcs::lcs),
-    own("LOADSLOT", -1, "write", &[], super::load::load),
+    own("LOADSLOT", -1, "write", &[], super::load::load).bringing_data(true),
     own("MEMORY", -2, "readonly", SECOND, keys::memory).scriptable(true),
     shared("MGET", strings::mget),
     shared("MOVE", keys::move_key).since(ClusterVersion::THIRD),
     shared("MSET", strings::mset),
     shared("MSETNX", strings::mset),
     own("OBJECT", -2, "readonly", SECOND, keys::object).scriptable(true),
-    shared("ONCE", once::once).scriptable(false),
+    shared("ONCE", once::once).scriptable(false).bringing_data(false),
     shared("PERSIST", lifetimes::persist),
     shared("PEXPIRE", lifetimes::expire),
     shared("PEXPIREAT", lifetimes::expire),
@@ -191,6 +199,18 @@ const fn place_of(mut name: &[u8]) -> usize {
     hash % PLACES
 }
 
+/// `flags` are separated by spaces.
+const fn has_flag(flags: &str, flag: &str) -> bool {
+    let mut rest = flags.as_bytes();
+    while let Some((start, _)) = rest.split_at_checked(flag.len()) {
+        if start.eq_ignore_ascii_case(flag.as_bytes()) {
+            return true;
+        }
+        rest = rest.split_at(1).1;
+    }
+    false
+}
+
 impl Row {
     const fn since(self, since: ClusterVersion) -> Self {
         Self { since, ..self }
@@ -198,6 +218,10 @@ impl Row {
 
     pub(super) const fn scriptable(self, is_scriptable: bool) -> Self {
         Self { is_scriptable, ..self }
+    }
+
+    pub(super) const fn bringing_data(self, brings_data: bool) -> Self {
+        Self { brings_data, ..self }
     }
 
     /// The row of a command that the rules of the current entry know.
@@ -242,9 +266,12 @@ pub(super) fn run_row(
     args: &[&[u8]],
     reply: &mut Reply,
 ) -> Result<(), Failure> {
+    let bytes: usize = args.iter().map(|argument| argument.len()).sum();
+    meter::charge_bytes(COMMAND_WORK + ARGUMENT_WORK * args.len() as u64, bytes);
     if !accepts(row.arity, args.len()) {
         return Err(wrong_arity(args[0]));
     }
+    space.brings_data |= row.brings_data;
     row.keys(args).try_for_each(|key| check_key(space, key))?;
     if row.takes_elements {
         args.iter().try_for_each(|argument| check_length(argument.len()))?;
@@ -273,7 +300,8 @@ pub(super) fn blocks(args: &[&[u8]]) -> bool {
     Row::of(name).is_some_and(|row| row.flags.contains("blocking"))
 }
 
-/// Whether a call removes data, goes on with a wait or is a script with `allow-oom`. Such calls are accepted when memory is full.
+/// Whether a call removes data, goes on with a wait or is a script with `allow-oom`. Before cluster version 4, only such
+/// calls are accepted when memory is full.
 pub fn only_shrinks(call: &[u8]) -> bool {
     let args = arguments_of(call).unwrap_or_default();
     let ([b"BLOCK", b"START", _, args @ ..] | args) = &args[..];
@@ -302,7 +330,7 @@ pub(super) fn reads(args: &[&[u8]]) -> bool {
 pub(super) fn check_key(space: &Keyspace<'_>, key: &[u8]) -> Result<(), Failure> {
     if key.len() > KEY_MAX {
         let length = key.len();
-        return Err(worded(format!("ERR the key has {length} bytes: {KEY_MAX} at most")));
+        return Err(limit(format!("ERR the key has {length} bytes: {KEY_MAX} at most")));
     }
     match Slot::of_key(key) {
         slot if slot == space.slot => Ok(()),

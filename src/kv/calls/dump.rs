@@ -2,7 +2,7 @@
 
 use sunstar_rdb::{Error, Value, payload};
 
-use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, worded};
+use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, limit};
 use super::keyspace::Keyspace;
 use super::lifetimes::Until;
 use super::reply::{ELEMENTS_BYTES_MAX, Reply, TOO_LONG};
@@ -69,9 +69,7 @@ fn decode(bytes: &[u8]) -> Result<Decoded, Failure> {
             Collection::from_rdb(&collection).map(Decoded::Collection).ok_or(BAD_FORMAT)
         }
         Ok(Value::TooLarge) => Err(Failure::TooLarge),
-        Ok(Value::Unsupported(kind)) => {
-            Err(worded(format!("ERR the type {kind} is not supported")))
-        }
+        Ok(Value::Unsupported(kind)) => Err(limit(format!("ERR the type {kind} is not supported"))),
         Err(Error::Checksum | Error::Version(_)) => {
             Err(fixed("ERR DUMP payload version or checksum are wrong"))
         }

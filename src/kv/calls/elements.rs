@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::glob;
 use sunstar_base::limits::CALL_REPLY_MAX;
 
 use super::arguments::{integer, is, magnitude, signed};
@@ -157,13 +156,14 @@ pub(super) fn scan(
     let (count, pattern) = scan_options(if all.is_empty() { &[] } else { &args[3..] })?;
     let (mut found, mut visited, mut bytes) = (Vec::new(), 0, 0);
     let cursor = all.scan(cursor, |element| {
-        if pattern.is_none_or(|pattern| glob::matches(pattern, element.name)) {
+        if pattern.is_none_or(|pattern| work::matches(pattern, element.name)) {
             found.push(element);
         }
         visited += 1;
         bytes += element.name.len() + element.value.len();
         visited >= count || bytes >= SCAN_BYTES_MAX
     });
+    work::check(0)?;
     reply.array(2);
     reply.bulk(cursor.to_string().as_bytes());
     reply.array(found.len() * if kind == Kind::Set { 1 } else { 2 });

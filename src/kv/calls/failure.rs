@@ -3,12 +3,17 @@
 use std::borrow::Cow;
 
 use super::blocking::Wait;
+use crate::allowance::Shortage;
 
 /// Why a command did nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
-    /// A code, and words for people.
+    /// An error that Redis has too: a code, and words for people.
     Error(Cow<'static, str>),
+    /// The same of a limit of Sunstar's own.
+    Limit(Cow<'static, str>),
+    /// The call needs more memory than its entry allows.
+    NoRoom(Shortage),
     /// A value would exceed `VALUE_MAX`.
     TooLarge,
     /// A blocking command found nothing. Only `BLOCK` lets this happen, and no client is told.
@@ -36,11 +41,38 @@ pub(super) const fn worded(text: String) -> Failure {
     Failure::Error(Cow::Owned(text))
 }
 
+/// A limit of Sunstar's own whose words never change.
+pub(super) const fn fixed_limit(text: &'static str) -> Failure {
+    Failure::Limit(Cow::Borrowed(text))
+}
+
+/// The same with words made for the case.
+pub(super) const fn limit(text: String) -> Failure {
+    Failure::Limit(Cow::Owned(text))
+}
+
+impl From<Shortage> for Failure {
+    fn from(shortage: Shortage) -> Self {
+        Self::NoRoom(shortage)
+    }
+}
+
 impl Failure {
+    /// Whether Redis would not have failed. From cluster version 4 on, such a failure undoes its whole call.
+    pub(super) const fn is_limit(&self) -> bool {
+        matches!(self, Self::Limit(_) | Self::TooLarge | Self::NoRoom(_))
+    }
+
+    /// A limit in other words. Want of memory has none here: clients learn it by a status.
+    pub(super) fn reworded(self, words: impl FnOnce(&str) -> String) -> Self {
+        if matches!(self, Self::NoRoom(_)) { self } else { limit(words(self.text())) }
+    }
+
     /// The words for it.
     pub(super) fn text(&self) -> &str {
         match self {
-            Self::Error(text) => text,
+            Self::Error(text) | Self::Limit(text) => text,
+            Self::NoRoom(_) => "OOM command not allowed when used memory > 'maxmemory'.",
             Self::TooLarge => TOO_LARGE_TEXT,
             Self::WouldBlock(_) => "ERR the command would block",
         }

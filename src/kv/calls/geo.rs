@@ -112,6 +112,7 @@ fn find<'a>(index: &'a Collection<'_>, query: &Query<'_>) -> Result<Vec<Found<'a
         cells.flat_map(|cell| index.range(rank(cell.start)..rank(cell.end))).enumerate()
     {
         work::check(visited)?;
+        sunstar_meter::charge(40);
         let (name, score) = (element.name, element.score());
         found.extend(area.distance_within(centre, Point::of_score(score)).map(|metres| Found {
             name,
@@ -124,8 +125,8 @@ fn find<'a>(index: &'a Collection<'_>, query: &Query<'_>) -> Result<Vec<Found<'a
     }
     let wants_nearest = query.count.is_some() && !query.takes_any;
     match query.ascends.or(wants_nearest.then_some(true)) {
-        Some(true) => found.sort_by(|one, other| one.metres.total_cmp(&other.metres)),
-        Some(false) => found.sort_by(|one, other| other.metres.total_cmp(&one.metres)),
+        Some(true) => work::sort_by(&mut found, |one, other| one.metres.total_cmp(&other.metres)),
+        Some(false) => work::sort_by(&mut found, |one, other| other.metres.total_cmp(&one.metres)),
         None => {}
     }
     found.truncate(count);

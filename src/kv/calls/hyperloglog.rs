@@ -6,6 +6,8 @@ mod sketch;
 
 use sketch::{Flaw, REGISTERS, Sketch, describe_runs};
 
+use sunstar_meter as meter;
+
 use super::commands::{Row, third};
 use super::failure::{Failure, fixed, worded};
 use super::keyspace::Keyspace;
@@ -23,11 +25,16 @@ pub(super) const ROWS: &[Row] = &[
 /// Merging one sketch takes about as long as visiting so many elements of a collection.
 const MERGE_WORK: usize = 250;
 
+/// Instructions of one pass over a sketch's registers.
+const PASS_WORK: u64 = 8_000;
+
 fn add(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<(), Failure> {
     let value = space.value(args[1])?;
     let mut sketch = decode(value)?;
-    let changed =
-        args[2..].iter().fold(value.is_none(), |changed, element| sketch.add(element) || changed);
+    let changed = args[2..].iter().fold(value.is_none(), |changed, element| {
+        meter::charge(if sketch.is_dense() { 10 } else { 100 });
+        sketch.add(element) || changed
+    });
     if changed {
         let bytes = sketch.encode();
         space.put_keeping(args[1], &bytes);
@@ -52,6 +59,7 @@ fn merge(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<
 fn debug(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<(), Failure> {
     let value = space.value(args[2])?.ok_or(fixed("ERR The specified key does not exist"))?;
     let mut sketch = decode(Some(value))?;
+    meter::charge(4 * PASS_WORK);
     let (action, was_sparse) = (args[1].to_ascii_uppercase(), !sketch.is_dense());
     match &action[..] {
         b"ENCODING" => reply.simple(if was_sparse { "sparse" } else { "dense" }),
@@ -84,6 +92,7 @@ fn self_test(_: &mut Keyspace<'_>, _: &[&[u8]], reply: &mut Reply) -> Result<(),
     let (mut sparse, mut dense) = (Sketch::EMPTY, Sketch::EMPTY);
     dense.make_dense();
     for count in 1..=1_u32 << 16 {
+        meter::charge(30);
         sparse.add(&count.to_le_bytes());
         dense.add(&count.to_le_bytes());
         if count.is_power_of_two() {
@@ -99,14 +108,17 @@ fn self_test(_: &mut Keyspace<'_>, _: &[&[u8]], reply: &mut Reply) -> Result<(),
 
 fn union<'a>(space: &'a Keyspace<'_>, keys: &[&[u8]]) -> Result<Sketch<'a>, Failure> {
     work::check(keys.len() * MERGE_WORK)?;
+    meter::charge(PASS_WORK);
     let mut union = decode(space.look_up_value(keys[0])?)?;
     for key in &keys[1..] {
+        meter::charge(PASS_WORK);
         union.merge(&decode(space.look_up_value(key)?)?);
     }
     Ok(union)
 }
 
 fn decode(value: Option<&[u8]>) -> Result<Sketch<'_>, Failure> {
+    meter::charge_bytes(0, value.map_or(0, <[u8]>::len));
     value.map_or(Ok(Sketch::EMPTY), Sketch::decode).map_err(|flaw| match flaw {
         Flaw::Foreign => fixed("WRONGTYPE Key is not a valid HyperLogLog string value."),
         Flaw::Corrupt => fixed("INVALIDOBJ Corrupted HLL object detected"),

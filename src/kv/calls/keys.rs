@@ -7,8 +7,8 @@ use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, unknown_subcommand,
 use super::keyspace::Keyspace;
 use super::number;
 use super::reply::Reply;
-use crate::collection::Collection;
-use crate::slot_tables::cost_of;
+use crate::collection::{Collection, Large};
+use crate::footprint::{cost_of, nominal_cost_of};
 use crate::table::Entry;
 
 const SAME_OBJECT: Failure = fixed("ERR source and destination objects are the same");
@@ -56,8 +56,7 @@ pub(super) fn rename(
     }
     let refused = only_absent && space.has(to);
     if !refused && from != to {
-        copy_value(space, from, (space.scope.database, to));
-        space.remove(from);
+        move_value(space, from, (space.scope.database, to));
     }
     if only_absent {
         reply.integer(i64::from(!refused));
@@ -65,6 +64,13 @@ pub(super) fn rename(
         reply.ok();
     }
     Ok(())
+}
+
+fn move_value(space: &mut Keyspace<'_>, from: &[u8], to: (u8, &[u8])) {
+    let shared = space.entry(from).and_then(Entry::large).map_or(0, Large::cost);
+    copy_value(space, from, to);
+    space.remove(from);
+    space.tables_mut().note_shared(shared);
 }
 
 fn copy_value(space: &mut Keyspace<'_>, from: &[u8], (database, to): (u8, &[u8])) {
@@ -94,8 +100,7 @@ pub(super) fn move_key(
     }
     let moves = space.has(key) && !space.in_database(database, |space| space.has(key));
     if moves {
-        copy_value(space, key, (database, key));
-        space.remove(key);
+        move_value(space, key, (database, key));
     }
     reply.integer(moves.into());
     Ok(())
@@ -201,7 +206,8 @@ pub(super) fn memory(
         [] => return Err(wrong_arity(b"memory|usage")),
         _ => return Err(SYNTAX),
     }
-    match space.entry(args[2]).map(cost_of) {
+    let has_allowances = space.tables().moment().rules.has_allowances();
+    match space.entry(args[2]).map(if has_allowances { cost_of } else { nominal_cost_of }) {
         Some(bytes) => reply.integer(bytes.cast_signed()),
         None => reply.null(),
     }

@@ -6,16 +6,22 @@ use std::collections::VecDeque;
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::scope::Scope;
 use sunstar_base::{ClusterVersion, GroupId, SLOT_COUNT, Slot};
+use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 
 use super::blocking::Attempt;
 use super::failure::{Failure, WRONG_TYPE};
+use crate::allowance::Room;
 use crate::collection::{Collection, Kind};
 use crate::command::Place;
 use crate::content_hash;
+use crate::limits::Limits;
 use crate::marks::Mark;
 use crate::slot_tables::{KeyCursor, SlotTables};
 use crate::table::{Entry, Name};
+
+/// Instructions to find a key.
+const LOOKUP_WORK: u64 = 20;
 
 /// The keys of one database, in one slot or in all that are served.
 pub(super) struct Keyspace<'a> {
@@ -24,6 +30,10 @@ pub(super) struct Keyspace<'a> {
     pub(super) slot: Slot,
     pub(super) scope: Scope,
     pub(super) origin: Origin,
+    pub(super) limits: &'a Limits,
+    pub(super) room: Room,
+    /// Whether one of its commands stores what the client sent, so that the call may not use the reserve.
+    pub(super) brings_data: bool,
     /// Whether a script runs the current command.
     pub(super) is_scripted: bool,
     /// Whether a blocking command may wait.
@@ -53,23 +63,33 @@ pub(crate) struct Origin {
     pub(crate) place: Place,
 }
 
+/// Where a call stands, and what it may take.
+pub(crate) type Bounds<'a> = (Origin, &'a Limits, Room);
+
 impl<'a> Keyspace<'a> {
     /// To be read.
-    pub(super) const fn read(tables: &'a SlotTables, slot: Slot, origin: Origin) -> Self {
-        Self::of(Tables::Read(tables), slot, origin)
+    pub(super) const fn read(
+        tables: &'a SlotTables,
+        slot: Slot,
+        (origin, limits): (Origin, &'a Limits),
+    ) -> Self {
+        Self::of(Tables::Read(tables), slot, (origin, limits, Room::UNLIMITED))
     }
 
     /// To be changed.
-    pub(super) const fn write(tables: &'a mut SlotTables, slot: Slot, origin: Origin) -> Self {
-        Self::of(Tables::Write(tables), slot, origin)
+    pub(super) const fn write(tables: &'a mut SlotTables, slot: Slot, bounds: Bounds<'a>) -> Self {
+        Self::of(Tables::Write(tables), slot, bounds)
     }
 
-    const fn of(tables: Tables<'a>, slot: Slot, origin: Origin) -> Self {
+    const fn of(tables: Tables<'a>, slot: Slot, (origin, limits, room): Bounds<'a>) -> Self {
         Self {
             tables,
             slot,
             scope: Scope::of(0),
             origin,
+            limits,
+            room,
+            brings_data: false,
             is_scripted: false,
             attempt: Attempt::Only,
             positions: Vec::new(),
@@ -134,6 +154,7 @@ impl<'a> Keyspace<'a> {
 
     /// A random number below `end`. Within an entry it follows from the call's place in the log.
     pub(super) fn draw(&self, end: usize) -> usize {
+        meter::charge(40);
         let draws =
             if let Tables::Read(tables) = self.tables { &tables.draws } else { &self.draws };
         let Place { index, position } = self.origin.place;
@@ -176,6 +197,7 @@ impl<'a> Keyspace<'a> {
     /// What a key holds, for a command that is asked for it: that it looked there is counted. Once for each key
     /// and command.
     pub(super) fn look_up(&self, key: &[u8]) -> Option<&Entry> {
+        meter::charge_bytes(LOOKUP_WORK, key.len());
         let entry = self.entry(key);
         let lookups = &self.tables().lookups;
         lookups.set(lookups.get().and(entry.is_some()));
@@ -346,6 +368,20 @@ impl<'a> Keyspace<'a> {
         match &self.tables {
             Tables::Read(_) => true,
             Tables::Write(tables) => tables.moment().rules >= ClusterVersion::SECOND,
+        }
+    }
+
+    /// Whether a limit ends the whole call. Under earlier rules it is an error of one command like any other.
+    pub(super) fn is_whole(&self) -> bool {
+        self.tables().moment().rules.undoes_calls()
+    }
+
+    /// The instructions that the call may take.
+    pub(super) fn work_max(&self) -> u64 {
+        match self.tables {
+            _ if !self.is_whole() => u64::MAX,
+            Tables::Read(_) => self.limits.work_max / 2,
+            Tables::Write(_) => self.limits.work_max,
         }
     }
 

@@ -1,6 +1,6 @@
 //! The longest common subsequence of two values: `LCS`.
 
-use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed};
+use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, fixed_limit};
 use super::keyspace::Keyspace;
 use super::number;
 use super::reply::Reply;
@@ -60,7 +60,9 @@ pub(super) fn lcs(
     let value = |key| space.look_up_value(key).map(Option::unwrap_or_default);
     let (first, second) = (value(args[1])?, value(args[2])?);
     if (first.len() + 1) * (second.len() + 1) > CELLS_MAX {
-        return Err(fixed("ERR Insufficient memory, failed allocating transient memory for LCS"));
+        return Err(fixed_limit(
+            "ERR Insufficient memory, failed allocating transient memory for LCS",
+        ));
     }
     let lengths = Lengths::of(first, second);
     let total = lengths.at(first.len(), second.len()) as usize;
@@ -108,6 +110,7 @@ impl Lengths {
         let row = second.len() + 1;
         let mut lengths = Self { cells: vec![0; (first.len() + 1) * row], row };
         for i in 1..=first.len() {
+            sunstar_meter::charge(4 + row as u64 / 2);
             for j in 1..row {
                 lengths.cells[i * row + j] = if first[i - 1] == second[j - 1] {
                     lengths.at(i - 1, j - 1) + 1

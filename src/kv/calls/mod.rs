@@ -12,8 +12,8 @@
 //! Redis 7.2 says; front doors pass it on. What the calls are that no client sends is in `schema/values.md`.
 //!
 //! A command is carried out on one slot, where its entry is applied, and does the same on every replica: times
-//! are the log's, numbers are rounded alike, and no order is taken from memory. What one command can
-//! cost is bounded: by the bytes of its values, or by a limit of its own.
+//! are the log's, numbers are rounded alike, and no order is taken from memory. Its work is charged to the meter
+//! (`work`), and a call that meets a limit is undone (`whole`).
 //!
 //! Source: the Redis 7.2 documentation and, where it is silent, its replies.
 
@@ -58,6 +58,7 @@ mod streams;
 mod strings;
 mod transaction;
 mod watch;
+mod whole;
 mod work;
 
 pub use commands::only_shrinks;
@@ -65,30 +66,47 @@ pub(super) use keyspace::Origin;
 pub(super) use scripts::registry::LIBRARIES;
 
 use failure::Failure;
-use keyspace::Keyspace;
+use keyspace::{Bounds, Keyspace};
 use reply::Reply;
 use sunstar_base::call::arguments_of;
 use sunstar_base::{ClusterVersion, Slot};
+use sunstar_meter as meter;
 
+use super::allowance::Shortage;
 use super::command::Status;
+use super::limits::Limits;
 use super::slot_tables::SlotTables;
 
-/// Carries out a call of the slot `slot`, within an entry. The reply is empty unless the status is `Ok`.
+/// Carries out a call of the slot `slot`, within an entry. `buffer` takes the reply, if the status is `Ok`.
+///
+/// # Errors
+/// If it needs more memory than it has room for. It has then changed nothing.
 pub(super) fn execute(
     tables: &mut SlotTables,
     slot: Slot,
     call: &[u8],
-    origin: Origin,
-    buffer: Vec<u8>,
-) -> (Status, Vec<u8>) {
+    bounds: Bounds<'_>,
+    buffer: &mut Vec<u8>,
+) -> Result<Status, Shortage> {
     if !tables.serves(slot) {
-        return (Status::WrongSlot, Vec::new());
+        return Ok(Status::WrongSlot);
     }
-    let mut space = Keyspace::write(tables, slot, origin);
-    match arguments_of(call) {
-        Some(args) => carry_out(&mut space, &args, buffer),
-        None => refused(&commands::MALFORMED),
+    let mut space = Keyspace::write(tables, slot, bounds);
+    let mut reply = Reply::reusing(std::mem::take(buffer));
+    meter::begin_call(space.work_max());
+    let outcome = match arguments_of(call) {
+        None => Err(commands::MALFORMED),
+        Some(args) if space.is_whole() => {
+            whole::run(&mut space, &mut reply, |space, reply| carry_out(space, &args, reply))
+        }
+        Some(args) => carry_out(&mut space, &args, &mut reply),
+    };
+    if let Err(Failure::NoRoom(shortage)) = outcome {
+        return Err(shortage);
     }
+    let status;
+    (status, *buffer) = conclude(outcome, reply);
+    Ok(status)
 }
 
 /// Carries out a call of the slot `slot` that changes nothing; one that may change something is unknown.
@@ -97,37 +115,47 @@ pub(super) fn read(
     tables: &SlotTables,
     slot: Slot,
     call: &[u8],
-    origin: Origin,
+    bounds: (Origin, &Limits),
 ) -> (Status, Vec<u8>) {
-    let Some(args) = arguments_of(call) else { return refused(&commands::MALFORMED) };
+    let mut reply = Reply::reusing(Vec::with_capacity(64));
+    let Some(args) = arguments_of(call) else { return conclude(Err(commands::MALFORMED), reply) };
     if !commands::reads(&args) {
         return (Status::UnknownCommand, Vec::new());
     }
-    carry_out(&mut Keyspace::read(tables, slot, origin), &args, Vec::with_capacity(64))
+    let mut space = Keyspace::read(tables, slot, bounds);
+    meter::begin_call(space.work_max());
+    let mut outcome = carry_out(&mut space, &args, &mut reply);
+    if space.is_whole() {
+        outcome = outcome.and_then(|()| whole::check_running(&space, reply.len()));
+    }
+    conclude(outcome, reply)
 }
 
-fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], buffer: Vec<u8>) -> (Status, Vec<u8>) {
-    let mut reply = Reply::reusing(buffer);
+fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<(), Failure> {
     // `BLOCK` has no row, so that no other call can contain it.
     let outcome = match args {
         [b"BLOCK", _, _, _, ..] if space.tables().moment().rules >= ClusterVersion::THIRD => {
-            blocking::block(space, args, &mut reply)
+            let outcome = blocking::block(space, args, reply);
+            // Blocking commands only move elements, and one that is given back must not be refused.
+            space.brings_data = false;
+            outcome
         }
-        _ => commands::run(space, args, &mut reply),
+        _ => commands::run(space, args, reply),
     };
-    blocking::serve(space);
-    match outcome {
-        Ok(()) => (Status::Ok, reply.into_bytes()),
-        Err(failure) => refused(&failure),
+    if !(space.is_whole() && outcome.as_ref().is_err_and(Failure::is_limit)) {
+        blocking::serve(space);
     }
+    outcome
 }
 
-fn refused(failure: &Failure) -> (Status, Vec<u8>) {
-    if *failure == Failure::TooLarge {
-        return (Status::ValueTooLarge, Vec::new());
+fn conclude(outcome: Result<(), Failure>, mut reply: Reply) -> (Status, Vec<u8>) {
+    if let Err(failure) = outcome {
+        reply.truncate(0);
+        if failure == Failure::TooLarge {
+            return (Status::ValueTooLarge, reply.into_bytes());
+        }
+        reply.error(failure.text());
     }
-    let mut reply = Reply::default();
-    reply.error(failure.text());
     (Status::Ok, reply.into_bytes())
 }
 

@@ -15,11 +15,15 @@
 //! | is at or below the floor | `-UNCERTAIN`; nothing is executed |
 //! | is another | it is executed and remembered |
 //!
+//! A command that meets a limit of Sunstar's own is undone, and is not remembered either.
+//!
 //! A record holds the newest 128 sequences and 64 KiB; what is dropped raises the floor. It goes when its token
 //! has ended, and from then on the token itself says so: `-SESSION_EXPIRED`, and nothing is executed.
 
 use super::commands;
-use super::failure::{Failure, NOT_AN_INTEGER, fixed, unknown_subcommand, worded, wrong_arity};
+use super::failure::{
+    Failure, NOT_AN_INTEGER, fixed, fixed_limit, unknown_subcommand, worded, wrong_arity,
+};
 use super::keyspace::Keyspace;
 use super::number;
 use super::reply::Reply;
@@ -47,7 +51,8 @@ const BAD_TOKEN: Failure = fixed("ERR invalid session: ask for one with SESSION 
 const BELOW: Failure = fixed(
     "UNCERTAIN the result of this sequence is not remembered any more; it was not executed this time",
 );
-const TOO_MANY: Failure = fixed("ERR too many sessions have records in this slot; not executed");
+const TOO_MANY: Failure =
+    fixed_limit("ERR too many sessions have records in this slot; not executed");
 
 /// `ONCE key token sequence COMMAND …`.
 pub(super) fn once(
@@ -75,7 +80,7 @@ pub(super) fn once(
     check_room(space, token)?;
     let start = reply.len();
     if let Err(failure) = commands::run(space, call, reply) {
-        if matches!(failure, Failure::WouldBlock(_)) {
+        if matches!(failure, Failure::WouldBlock(_)) || failure.is_limit() && space.is_whole() {
             return Err(failure);
         }
         reply.truncate(start);

@@ -2,15 +2,17 @@
 
 use sunstar_base::decimal::Decimal;
 use sunstar_base::limits::CALL_REPLY_MAX;
+use sunstar_meter as meter;
 
-use super::failure::{Failure, fixed};
+use super::failure::{Failure, fixed_limit};
 use super::float;
 
 /// Bytes of a reply with elements, at most. The rest is left for what follows it in a transaction.
 pub(super) const ELEMENTS_BYTES_MAX: usize = CALL_REPLY_MAX - (32 << 10);
 
-pub(super) const TOO_LONG: Failure =
-    fixed("ERR the reply would exceed 2 MiB: ask for less at a time, or use HSCAN, SSCAN or ZSCAN");
+pub(super) const TOO_LONG: Failure = fixed_limit(
+    "ERR the reply would exceed 2 MiB: ask for less at a time, or use HSCAN, SSCAN or ZSCAN",
+);
 
 /// A reply in the making: whole values, one after another within an array or a map that was begun.
 #[derive(Default)]
@@ -76,6 +78,7 @@ impl Reply {
 
     /// Bytes.
     pub(super) fn bulk(&mut self, bytes: &[u8]) {
+        meter::charge_bytes(4, bytes.len());
         self.sized(b'$', bytes.len());
         self.0.extend_from_slice(bytes);
         self.0.extend_from_slice(b"\r\n");
@@ -127,6 +130,7 @@ impl Reply {
     }
 
     pub(super) fn double(&mut self, number: f64) {
+        meter::charge(40);
         self.line(b',', float::text(number).as_bytes());
     }
 

@@ -1,15 +1,14 @@
 //! What is asked of a slot as a whole: of these a front door makes what Redis asks of a whole keyspace.
 
 use sunstar_base::Slot;
-use sunstar_base::glob;
 use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_base::scope::database_of;
 
 use super::arguments::is;
 use super::failure::{ELSEWHERE, Failure, NOT_AN_INTEGER, SYNTAX, fixed};
 use super::keyspace::Keyspace;
-use super::number;
 use super::reply::Reply;
+use super::{number, work};
 use crate::slot_tables::SlotTables;
 use crate::table::Entry;
 
@@ -50,7 +49,7 @@ impl<'a> Search<'a> {
 
     pub(super) fn matches(&self, entry: &Entry) -> bool {
         self.type_name.is_none_or(|name| is(name, entry.type_name()))
-            && self.pattern.is_none_or(|pattern| glob::matches(pattern, entry.key()))
+            && self.pattern.is_none_or(|pattern| work::matches(pattern, entry.key()))
     }
 }
 
@@ -76,6 +75,7 @@ impl<'a> Met<'a> {
         loop {
             cursor = tables.scan(slot, cursor, |entry| {
                 self.steps += 1;
+                sunstar_meter::pace(10);
                 let is_meant = entry.is_key_in(stored)
                     && search.matches(entry)
                     && !tables.is_gone(slot, entry);
@@ -201,6 +201,7 @@ pub(super) fn count_on(
 }
 
 pub(super) fn keys_of(space: &Keyspace<'_>, slot: Slot) -> usize {
+    sunstar_meter::charge(2);
     usize::try_from(space.tables().keys_in(slot, space.scope.database)).expect("they are in memory")
 }
 
@@ -228,6 +229,7 @@ pub(super) fn swap_on(
     }
     let run: Vec<Slot> = served_from(space.tables(), space.slot).collect();
     for &slot in &run {
+        sunstar_meter::charge(10);
         space.tables_mut().swap_databases(slot, one, other);
     }
     reply.count(space.slot.position() + run.len());

@@ -52,6 +52,7 @@ pub(super) fn sort(
         reply.array(count);
         return wanted.try_for_each(|(pattern, element)| {
             reply.maybe_bulk(fetch(space, pattern, element).as_deref());
+            work::check(0)?;
             reply.check()
         });
     };
@@ -126,7 +127,8 @@ impl<'a> Options<'a> {
             };
             rows.push((key, element));
         }
-        rows.sort_by(|(one, _), (other, _)| {
+        work::sort_by(&mut rows, |(one, _), (other, _)| {
+            sunstar_meter::pace(one.1.as_ref().map_or(one.2.len(), Vec::len) as u64 / 64);
             let order = one.partial_cmp(other).expect("no weight is NaN");
             if self.descending { order.reverse() } else { order }
         });
@@ -160,6 +162,7 @@ fn confined<'a>(
 
 /// What a pattern names for an element: itself (`#`), a string (`a*b`), or a field (`a*b->field`).
 fn fetch(space: &Keyspace<'_>, pattern: &[u8], element: &[u8]) -> Option<Vec<u8>> {
+    sunstar_meter::charge(30 + pattern.len() as u64 / 2);
     if pattern == b"#" {
         return Some(element.to_vec());
     }

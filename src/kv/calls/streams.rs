@@ -37,7 +37,7 @@ pub(super) fn add(
     let date = space.now_ms().saturating_add_signed(space.date_ahead());
     let added = space.edit(args[1], Stream, |stream| {
         if stream.is_empty() && options.needs_stream {
-            return Ok(None);
+            return Ok::<_, Failure>(None);
         }
         let header = stream.header();
         let last = id.after(header.last, date)?;

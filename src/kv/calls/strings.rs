@@ -2,7 +2,7 @@
 
 use sunstar_base::limits::CALL_REPLY_MAX;
 
-use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, wrong_arity};
+use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, fixed_limit, wrong_arity};
 use super::keyspace::{Keyspace, check_length};
 use super::lifetimes::{Until, expiry_of};
 use super::number;
@@ -176,7 +176,7 @@ pub(super) fn mget(
 ) -> Result<(), Failure> {
     let bytes: usize = args[1..].iter().map(|key| space.length(key).unwrap_or(0) + 16).sum();
     if bytes > CALL_REPLY_MAX {
-        return Err(fixed("ERR the values together exceed what one reply may hold"));
+        return Err(fixed_limit("ERR the values together exceed what one reply may hold"));
     }
     reply.array(args.len() - 1);
     for key in &args[1..] {

@@ -6,6 +6,7 @@ mod recorded;
 mod scopes;
 mod scripts;
 mod streams;
+mod whole;
 
 use std::collections::BTreeMap;
 
@@ -247,7 +248,7 @@ fn keys_and_what_is_said_of_them() {
          OBJECT REFCOUNT {t}c => :1
          OBJECT NOSUCH {t}c => -ERR unknown subcommand 'NOSUCH'. Try OBJECT HELP.
          OBJECT ENCODING => -ERR wrong number of arguments for 'object|encoding' command
-         MEMORY USAGE {t}c => :79
+         MEMORY USAGE {t}c => :60
          MEMORY USAGE {t}none => _
          VERSION {t}a {t}c {t}none => *3 $14 35184372088842 $14 35184372088844 _
          DEL {t}a {t}c {t}none => :2",

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Everything is in one entry of one group's log, so nothing comes between. A command that fails does not undo
-//! those before it, as in Redis.
+//! those before it, as in Redis, unless it has met a limit of Sunstar's own (`whole`).
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::limits::{CALL_REPLY_MAX, VALUE_MAX};
@@ -18,9 +18,10 @@ use super::keyspace::Keyspace;
 use super::number;
 use super::reply::Reply;
 use super::watch::{forget, is_unchanged};
+use super::whole;
 
-/// Bytes of the replies to one transaction's commands: past it, no more of them are executed. The last may
-/// bring a value and the words around it.
+/// Before cluster version 4, no more of a transaction's commands are executed once their replies have so many bytes. The
+/// last may bring a value and the words around it.
 const REPLIES_MAX: usize = CALL_REPLY_MAX - VALUE_MAX - 64 * 1_024;
 
 pub(super) fn exec(
@@ -39,6 +40,7 @@ pub(super) fn exec(
     }
     let mut unchanged = true;
     for [key, sign] in watched {
+        sunstar_meter::charge_bytes(100, key.len());
         commands::check_key(space, key)?;
         unchanged &= is_unchanged(space, key, sign)?;
     }
@@ -52,16 +54,33 @@ pub(super) fn exec(
     reply.array(queued.len());
     for call in queued {
         let start = reply.len();
-        if let Err(failure) = run_queued(space, call, reply) {
-            reply.truncate(start);
-            reply.error(failure.text());
+        match run_queued(space, call, reply) {
+            Ok(()) => {}
+            Err(failure) if failure.is_limit() && space.is_whole() => {
+                return Err(discarded(failure));
+            }
+            Err(failure) => {
+                reply.truncate(start);
+                reply.error(failure.text());
+            }
+        }
+        if space.is_whole() {
+            whole::check_running(space, reply.len()).map_err(discarded)?;
         }
     }
     Ok(())
 }
 
+/// As Redis words it when it executes none of a transaction.
+fn discarded(limit: Failure) -> Failure {
+    limit.reworded(|text| {
+        let cause = text.strip_prefix("ERR ").unwrap_or(text);
+        format!("EXECABORT Transaction discarded because of: {cause}")
+    })
+}
+
 fn run_queued(space: &mut Keyspace<'_>, call: &[u8], reply: &mut Reply) -> Result<(), Failure> {
-    if reply.len() > REPLIES_MAX {
+    if !space.is_whole() && reply.len() > REPLIES_MAX {
         let text = "ERR not executed: the replies before it fill the transaction's";
         return Err(fixed(text));
     }

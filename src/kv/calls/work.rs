@@ -1,6 +1,12 @@
-//! Limits on what one command may do to large collections. Its core serves nobody else meanwhile, on every replica.
+//! What commands pay the meter, and limits on what one command may do to large collections.
+//!
+//! The meter ends a call only where the call asks. A command asks by [`check`], in each loop whose length neither its
+//! arguments nor its reply bound. The limits on elements and bytes bound the memory of results in the making.
 
-use super::failure::{Failure, worded};
+use sunstar_base::glob;
+use sunstar_meter as meter;
+
+use super::failure::{Failure, limit};
 use crate::collection::Collection;
 
 /// Elements that one command may copy, sort, combine or remove one by one, and their bytes.
@@ -11,11 +17,14 @@ const BYTES_MAX: usize = 128 << 20;
 pub(super) const SEARCH_DISCOUNT: usize = 32;
 
 pub(super) fn check(elements: usize) -> Result<(), Failure> {
-    if elements <= ELEMENTS_MAX { Ok(()) } else { Err(too_much()) }
+    if elements > ELEMENTS_MAX {
+        return Err(too_much());
+    }
+    if meter::is_exhausted() { Err(exhausted()) } else { Ok(()) }
 }
 
 pub(super) fn check_bytes(bytes: usize) -> Result<(), Failure> {
-    if bytes <= BYTES_MAX { Ok(()) } else { Err(too_much()) }
+    if bytes <= BYTES_MAX { check(0) } else { Err(too_much()) }
 }
 
 /// Checks work on `count` elements of the collection's mean size.
@@ -29,9 +38,32 @@ pub(super) fn check_cut(collection: &Collection<'_>, count: usize) -> Result<(),
     check_share(collection, count.min(collection.len() - count))
 }
 
+/// Whether a text matches a glob. Once the call is exhausted none does, so the command must [`check`] before it replies.
+pub(super) fn matches(pattern: &[u8], text: &[u8]) -> bool {
+    let mut charge = |steps: u64| {
+        meter::charge(4 + steps / 2);
+        !meter::is_exhausted()
+    };
+    glob::matches_metered(pattern, text, &mut charge) == Some(true)
+}
+
+/// Sorts stably, in slices. How often the library compares is not the same in every build, so that counts for no limit.
+pub(super) fn sort_by<T>(items: &mut [T], mut order: impl FnMut(&T, &T) -> std::cmp::Ordering) {
+    meter::charge(items.len() as u64 * u64::from(items.len().max(1).ilog2()) * 4);
+    items.sort_by(|one, other| {
+        meter::pace(4);
+        order(one, other)
+    });
+}
+
+#[cold]
+pub(super) fn exhausted() -> Failure {
+    limit("ERR too much work for one call: do less in each transaction, script or command".into())
+}
+
 #[cold]
 fn too_much() -> Failure {
-    worded(format!(
+    limit(format!(
         "ERR too much work for one command (the limit is {ELEMENTS_MAX} elements or {} MiB): \
          work on smaller ranges or keys",
         BYTES_MAX >> 20

@@ -13,18 +13,28 @@
 
 use std::ops::{Deref, Range};
 
+use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 
 use super::garbage::Chute;
 use super::leaf::{Item, Key};
+use super::trail::{Trail, Trailing};
 use super::tree::Tree;
-use super::{Element, Kind, score};
+use super::{Element, Kind, LOOKUP_WORK, score};
 use crate::content_hash;
 
 const NAME_SEED: u64 = 0x3c6e_f372_fe94_f82b;
 
-/// What an item costs beside its bytes, about.
-const ITEM_OVERHEAD: u64 = 24;
+/// Memory of a collection besides its trees, of an item besides its bytes, and of a leaf with its share of the branches.
+const COLLECTION_BYTES: u64 = 100;
+const ITEM_BYTES: u64 = 19;
+const LEAF_BYTES: u64 = 120;
+
+/// What an item cost beside its bytes by the count of cluster versions 1 to 3.
+const NOMINAL_ITEM_BYTES: u64 = 24;
+
+/// Instructions to add or remove an item in one tree.
+const CHANGE_WORK: u64 = 120;
 
 /// The label of a list's first element, and the distance between pushed ones.
 const FIRST_LABEL: u64 = 1 << 63;
@@ -39,6 +49,7 @@ pub(crate) struct Large {
     by_score: Tree,
     totals: Totals,
     chute: Chute,
+    trailing: Trailing,
 }
 
 /// A large collection that a command reads, changes in its key, or has made.
@@ -57,8 +68,8 @@ struct Totals {
 
 impl Large {
     pub(crate) fn new(kind: Kind) -> Self {
-        let (items, by_score, totals, chute) = Default::default();
-        Self { kind, items, by_score, totals, chute }
+        let (items, by_score, totals, chute, trailing) = Default::default();
+        Self { kind, items, by_score, totals, chute, trailing }
     }
 
     pub(crate) const fn kind(&self) -> Kind {
@@ -86,8 +97,40 @@ impl Large {
 
     /// Bytes of memory, about. It depends on the content alone.
     pub(crate) fn cost(&self) -> u64 {
-        let trees = if self.kind == Kind::SortedSet { 2 } else { 1 };
-        trees * (self.size() as u64 + self.len() as u64 * ITEM_OVERHEAD)
+        let (size, len) = (self.size() as u64, self.len() as u64);
+        // What grows at its ends leaves full leaves behind. Other leaves are about two thirds full.
+        let (items, bytes) = if self.grows_at_ends() { (31, 1_900) } else { (21, 1_400) };
+        let leaves = len.div_ceil(items).max(len.min(size / bytes));
+        let tree = size + size / 6 + len * ITEM_BYTES + leaves * LEAF_BYTES;
+        COLLECTION_BYTES + self.trees() * tree
+    }
+
+    /// The same as cluster versions 1 to 3 count it.
+    pub(crate) fn nominal_cost(&self) -> u64 {
+        self.trees() * (self.size() as u64 + self.len() as u64 * NOMINAL_ITEM_BYTES)
+    }
+
+    fn trees(&self) -> u64 {
+        if self.kind == Kind::SortedSet { 2 } else { 1 }
+    }
+
+    const fn grows_at_ends(&self) -> bool {
+        matches!(self.kind, Kind::List | Kind::Stream)
+    }
+
+    /// Its changes leave a trail from now on.
+    pub(crate) fn begin_trail(&mut self) {
+        self.trailing.0 = Some(Box::default());
+    }
+
+    /// The trail, if one was begun. Further changes leave none.
+    pub(crate) const fn take_trail(&mut self) -> Option<Box<Trail>> {
+        self.trailing.0.take()
+    }
+
+    fn charge_change(&self, size: usize) {
+        let work = if self.grows_at_ends() { CHANGE_WORK / 4 } else { CHANGE_WORK * self.trees() };
+        meter::charge_bytes(work, 2 * size);
     }
 
     pub(crate) fn discard_into(&mut self, chute: Chute) {
@@ -101,8 +144,12 @@ impl Large {
 
     /// Adds or replaces an item.
     pub(super) fn put(&mut self, item: Item<'_>) {
-        let Self { kind, items, by_score, totals, .. } = self;
-        items.put(item, &mut |old| forget(old, totals, by_score));
+        self.charge_change(item.size());
+        let (before, Self { kind, items, by_score, totals, trailing, .. }) = (self.len(), self);
+        items.put(item, &mut |old| forget(old, totals, by_score, trailing));
+        if let Some(trail) = trailing.0.as_mut().filter(|_| items.len() > before) {
+            trail.added(item);
+        }
         totals.hash = totals.hash.wrapping_add(hash_of(item));
         totals.size += item.size();
         if *kind == Kind::SortedSet {
@@ -112,6 +159,7 @@ impl Large {
 
     /// Returns whether there was such an item.
     pub(super) fn remove(&mut self, key: Key<'_>) -> bool {
+        meter::charge_bytes(LOOKUP_WORK, key.1.len());
         let is_there = self.items.get(key).is_some();
         if is_there {
             self.remove_item(self.items.rank(key));
@@ -126,7 +174,11 @@ impl Large {
             kept.put(if self.kind == Kind::List { item } else { named(self.kind, item.into()) });
         }
         kept.chute = self.chute.clone();
-        *self = kept;
+        let mut old = std::mem::replace(self, kept);
+        if let Some(mut trail) = old.take_trail() {
+            trail.rebuilt(old, self);
+            self.trailing.0 = Some(trail);
+        }
     }
 
     pub(super) fn remove_at(&mut self, mut rank: usize) {
@@ -137,8 +189,9 @@ impl Large {
     }
 
     fn remove_item(&mut self, rank: usize) {
-        let Self { items, by_score, totals, .. } = self;
-        items.remove(rank, &mut |old| forget(old, totals, by_score));
+        let (before, Self { items, by_score, totals, trailing, .. }) = (self.size(), &mut *self);
+        items.remove(rank, &mut |old| forget(old, totals, by_score, trailing));
+        self.charge_change(before - self.size());
     }
 
     /// Inserts an element into a list, before the one at `rank`.
@@ -225,7 +278,10 @@ impl Drop for Large {
     }
 }
 
-fn forget(item: Item<'_>, totals: &mut Totals, by_score: &mut Tree) {
+fn forget(item: Item<'_>, totals: &mut Totals, by_score: &mut Tree, trailing: &mut Trailing) {
+    if let Some(trail) = &mut trailing.0 {
+        trail.dropped(item);
+    }
     totals.hash = totals.hash.wrapping_sub(hash_of(item));
     totals.size -= item.size();
     if by_score.len() > 0 {

@@ -72,7 +72,7 @@ impl Leaf {
     pub(super) fn insert(&mut self, at: usize, item: Item<'_>) {
         let (start, end, size) = (self.start(at), self.bytes.len(), item.size());
         if end + size > self.bytes.capacity() {
-            self.bytes.reserve_exact(size + (end / 4).max(32));
+            self.bytes.reserve_exact(size + end / 8);
         }
         self.bytes.resize(end + size, 0);
         self.bytes.copy_within(start..end, start + size);
@@ -81,7 +81,7 @@ impl Leaf {
         value.copy_from_slice(item.value);
         self.shift(at, narrow(size));
         if self.len() == self.cells.capacity() {
-            self.cells.reserve_exact(8);
+            self.cells.reserve_exact(self.len().clamp(1, 4));
         }
         let (start, name_size) = (narrow(start), narrow(item.name.len()));
         self.cells.insert(at, Cell { order: item.order, start, name_size });
@@ -91,8 +91,9 @@ impl Leaf {
         let size = self.bytes.drain(self.start(at)..self.start(at + 1)).len();
         self.cells.remove(at);
         self.shift(at, narrow(size).wrapping_neg());
-        if size > BYTES_MAX {
-            self.bytes.shrink_to_fit();
+        // Only the items are counted as memory.
+        if self.bytes.len() < self.bytes.capacity() / 2 {
+            self.shrink(self.len());
         }
     }
 
@@ -114,9 +115,14 @@ impl Leaf {
             if newest == 0 || newest == self.len() - 1 { newest.max(1) } else { self.len() / 2 };
         let mut right = Self::default();
         right.extend(self, at);
-        // Allocators do not give back what a small reduction leaves over.
-        *self = Self { cells: self.cells[..at].into(), bytes: self.bytes[..self.start(at)].into() };
+        self.shrink(at);
         Some(right)
+    }
+
+    /// Keeps the first `len` items, in new storage: allocators do not give back what a small reduction leaves over.
+    fn shrink(&mut self, len: usize) {
+        *self =
+            Self { cells: self.cells[..len].into(), bytes: self.bytes[..self.start(len)].into() };
     }
 
     /// Wraps, so that the loop has no overflow check and is unrolled.

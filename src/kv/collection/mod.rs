@@ -3,6 +3,8 @@
 //! All five are sequences of elements with a name, a value or both. A small collection is one run of bytes (`packed`),
 //! which is stored and hashed like a string. A large one is a copy-on-write tree (`large`). Which of the two it is
 //! follows from the commands alone, and is part of the replicated state.
+//!
+//! Each operation is charged to the meter here, by elements and bytes and never by a tree's shape.
 
 mod digits;
 mod garbage;
@@ -13,16 +15,24 @@ mod parts;
 mod rdb;
 mod score;
 mod stream;
+mod trail;
 mod tree;
 
 use std::borrow::Cow;
 use std::ops::Range;
+
+use sunstar_meter as meter;
 
 pub(crate) use garbage::{Chute, Garbage};
 pub(crate) use large::{Held, Large};
 use leaf::{Item, Key};
 pub(crate) use parts::{Form, PART_MAX, Progress, hash_under};
 pub(crate) use stream::Header;
+pub(crate) use trail::Trail;
+
+/// Instructions to find an item in a tree, and to go on to the next one.
+const LOOKUP_WORK: u64 = 50;
+const STEP_WORK: u64 = 4;
 
 /// The type of a collection. The numbers are those of `schema/collections.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -182,6 +192,7 @@ impl<'a> Collection<'a> {
         &self,
         ranks: Range<usize>,
     ) -> impl DoubleEndedIterator<Item = Element<'_>> {
+        self.charge_lookup(&[]);
         match &self.storage {
             Storage::Packed(bytes) => {
                 let mut found = Vec::with_capacity(ranks.len().min(packed::len(bytes)));
@@ -204,6 +215,7 @@ impl<'a> Collection<'a> {
 
     /// The element of a rank that exists.
     pub(crate) fn at(&self, rank: usize) -> Element<'_> {
+        self.charge_lookup(&[]);
         match &self.storage {
             Storage::Packed(bytes) => {
                 packed::elements(self.kind, bytes).nth(rank).expect("it exists")
@@ -214,6 +226,7 @@ impl<'a> Collection<'a> {
 
     /// The value of a field or member.
     pub(crate) fn get(&self, name: &[u8]) -> Option<&[u8]> {
+        self.charge_lookup(name);
         match &self.storage {
             Storage::Packed(bytes) => {
                 packed::elements(self.kind, bytes).find(|it| it.name == name).map(|it| it.value)
@@ -248,6 +261,7 @@ impl<'a> Collection<'a> {
     }
 
     fn rank_of(&self, key: Key<'_>) -> usize {
+        self.charge_lookup(key.1);
         match &self.storage {
             Storage::Packed(bytes) => {
                 packed::elements(self.kind, bytes).take_while(|it| it.by_score() < key).count()
@@ -272,9 +286,19 @@ impl<'a> Collection<'a> {
             if last.is_some_and(|last| last != item.order) {
                 return item.order;
             }
-            last = visit(item.into()).then_some(item.order);
+            last = visit(charged(item.into())).then_some(item.order);
         }
         0
+    }
+
+    /// A small collection is searched from its beginning.
+    #[inline]
+    fn charge_lookup(&self, name: &[u8]) {
+        let work = match &self.storage {
+            Storage::Packed(bytes) => STEP_WORK + packed::len(bytes) as u64,
+            Storage::Large(_) => LOOKUP_WORK,
+        };
+        meter::charge_bytes(work, name.len());
     }
 }
 
@@ -318,6 +342,7 @@ impl Collection<'_> {
     pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
         let was_there = match &mut self.storage {
             Storage::Packed(bytes) => {
+                meter::charge(STEP_WORK + packed::len(bytes) as u64);
                 let rank = packed::elements(self.kind, bytes).position(|it| it.name == name);
                 rank.inspect(|&rank| self.remove_range(rank..rank + 1)).is_some()
             }
@@ -392,6 +417,7 @@ impl<'a> Iterator for Elements<'a> {
             Self::Packed(elements) => elements.next(),
             Self::Large(items) => items.next().map(Element::from),
         }
+        .map(charged)
     }
 }
 
@@ -402,7 +428,14 @@ impl DoubleEndedIterator for Elements<'_> {
             Self::Packed(elements) => elements.next_back(),
             Self::Large(items) => items.next_back().map(Element::from),
         }
+        .map(charged)
     }
+}
+
+#[inline]
+fn charged(element: Element<'_>) -> Element<'_> {
+    meter::charge_bytes(STEP_WORK, element.name.len() + element.value.len());
+    element
 }
 
 #[cfg(test)]

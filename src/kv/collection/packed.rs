@@ -51,6 +51,8 @@ pub(super) fn splice(
     ranks: Range<usize>,
     new: Option<Element<'_>>,
 ) {
+    // With the searches that lead here.
+    sunstar_meter::charge_bytes(20 + 3 * len(bytes) as u64, bytes.len());
     let count = len(bytes) - ranks.len() + usize::from(new.is_some());
     let mut run = elements(kind, bytes);
     let [start, end] = [ranks.start, ranks.len()].map(|skipped| {

@@ -3,11 +3,13 @@
 use sunstar_base::limits::{CALL_REPLY_MAX, FRAME_REPLIES_MAX, SESSION_REPLIES_MAX};
 use sunstar_base::{ClusterVersion, GroupId, Index, Mistake, Sequence, SessionId, makes};
 
-use super::{Applied, Machine};
+use super::{Applied, Content, Machine, SUSPENDED};
 use crate::ahead::{AHEAD, Located, fetch};
+use crate::allowance::{Grant, Room, Shortage};
 use crate::calls::{self, Origin};
 use crate::command::{Answer, Command, Operation, Place, SessionError, Status};
-use crate::execute::{execute, execute_at};
+use crate::execute::{Outcome, execute, execute_at};
+use crate::limits::Limits;
 use crate::session::{Recall, Remembered, ReplyBytes, Session, Sums};
 use crate::slot_tables::SlotTables;
 
@@ -27,9 +29,15 @@ pub struct Batch<'a> {
     group: GroupId,
     /// By whose rules it goes.
     version: ClusterVersion,
+    grant: &'a mut Grant,
+    limits: &'a Limits,
+    /// What sessions and annex counted for when it began.
+    other_bytes: u64,
+    /// See [`Room::safe_bytes`].
+    safe_bytes: u64,
     /// Bytes of replies that its calls were given: one frame is to hold them.
     replied: usize,
-    /// A call had to be refused for want of room, so what follows it is not executed either.
+    /// A command had to be put off for want of room, so what follows it is not executed either.
     is_full: bool,
     /// Storage that each call reuses for its reply.
     buffer: Vec<u8>,
@@ -47,8 +55,10 @@ impl Machine {
         lowest_awaited: Sequence,
     ) -> Result<Batch<'_>, SessionError> {
         let (Applied { index, timestamp, version, .. }, group) = (self.applied, self.group);
-        let (session, sums) = self.sessions.begin_batch(session, lowest_awaited, timestamp)?;
-        let tables = &mut self.tables;
+        let Content { sessions, tables } = self.content.as_deref_mut().expect(SUSPENDED);
+        let (held, annex) = (sessions.bytes_beside(session), self.annex.bytes().len() as u64);
+        let (session, sums) = sessions.begin_batch(session, lowest_awaited, timestamp)?;
+        let other_bytes = held + session.bytes() + annex;
         Ok(Batch {
             tables,
             session,
@@ -56,6 +66,10 @@ impl Machine {
             index,
             group,
             version,
+            safe_bytes: Room::safe_bytes(self.grant.allowance, other_bytes),
+            grant: &mut self.grant,
+            limits: if version.undoes_calls() { &self.limits } else { &Limits::STANDARD },
+            other_bytes,
             replied: 0,
             is_full: false,
             buffer: Vec::new(),
@@ -144,13 +158,19 @@ impl Batch<'_> {
             // Remembered: a copy that comes late, when there is room, must not be executed either.
             _ if self.is_full => ((Status::WindowExceeded, 0), None),
             Operation::Call { slot, call } => {
-                let origin = Origin { group: self.group, place };
-                let buffer = std::mem::take(&mut self.buffer);
-                let (status, reply) = calls::execute(self.tables, slot, call, origin, buffer);
-                self.buffer = reply;
-                ((status, 0), (status == Status::Ok).then(|| ReplyBytes::from(&self.buffer[..])))
+                let bounds = (Origin { group: self.group, place }, self.limits, self.room());
+                match calls::execute(self.tables, slot, call, bounds, &mut self.buffer) {
+                    Ok(Status::Ok) => ((Status::Ok, 0), Some(ReplyBytes::from(&self.buffer[..]))),
+                    Ok(status) => ((status, 0), None),
+                    Err(shortage) => (self.without_room(shortage), None),
+                }
             }
-            _ => (execute_at(self.tables, &command.operation, at), None),
+            ref operation
+                if self.tables.bytes() + 2 * operation.size() as u64 <= self.safe_bytes =>
+            {
+                (execute_at(self.tables, operation, at), None)
+            }
+            ref operation => (self.execute_near_limit(operation), None),
         };
         let looked_up = if is_call { self.tables.lookups.take().number() } else { 0 };
         let (Place { index, position }, (status, number)) = (place, outcome);
@@ -170,9 +190,43 @@ impl Batch<'_> {
         Answer { reply, number: number | looked_up, ..result.answer(false) }
     }
 
-    /// Whether another call's reply can be remembered, and sent with those before it.
+    #[cold]
+    fn execute_near_limit(&mut self, operation: &Operation<'_>) -> Outcome {
+        let room = self.room();
+        self.tables.begin_journal();
+        let outcome = execute(self.tables, operation);
+        self.commit_within(room).map_or_else(|refusal| refusal, |()| outcome)
+    }
+
+    /// Ends the journal of commands that are no calls: commits them if they fit `room`, or else undoes them and
+    /// returns their outcome.
+    pub(crate) fn commit_within(&mut self, room: Room) -> Result<(), Outcome> {
+        if let Err(shortage) = room.check(self.tables.bytes(), true) {
+            self.tables.undo();
+            return Err(self.without_room(shortage));
+        }
+        self.tables.commit();
+        Ok(())
+    }
+
+    /// What the entry's allowance leaves to the next command.
+    pub(crate) fn room(&self) -> Room {
+        let held = (self.tables.bytes(), self.other_bytes + self.replied as u64);
+        Room::new(self.grant.allowance, self.limits, held)
+    }
+
+    /// The outcome of a command that was undone for want of memory.
+    fn without_room(&mut self, shortage: Shortage) -> Outcome {
+        self.is_full = !self.grant.note(shortage);
+        (if self.is_full { Status::WindowExceeded } else { Status::MemoryFull }, 0)
+    }
+
+    /// Whether another call's reply can be remembered, and sent with those before it. Both bounds shrink with the
+    /// limit of one reply.
     const fn has_room(&self) -> bool {
-        self.replied + CALL_REPLY_MAX <= FRAME_REPLIES_MAX
-            && self.session.replies_bytes() <= SESSION_REPLIES_MAX as u64
+        let reply_max = self.limits.reply_max;
+        self.replied + reply_max <= FRAME_REPLIES_MAX * reply_max / CALL_REPLY_MAX
+            && self.session.replies_bytes()
+                <= (SESSION_REPLIES_MAX * reply_max / CALL_REPLY_MAX) as u64
     }
 }

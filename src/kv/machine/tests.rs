@@ -262,7 +262,7 @@ fn writing_out_lets_go_of_what_is_shared() {
     }
     let mut snapshot = machine.snapshot();
     let shared = |machine: &Machine| {
-        let pages = machine.tables.share();
+        let pages = machine.tables().share();
         pages.iter().flatten().filter(|page| Rc::strong_count(page) > 2).count()
     };
     let all = shared(&machine);

@@ -1,14 +1,21 @@
-//! Changing one key, and keeping the counts, hashes and expiries of its table and its group up to date.
+//! Changing one key, and keeping the counts, hashes and expiries of its table and its group up to date, and the
+//! journal if one is open.
 
 use sunstar_base::limits::DATABASES;
 use sunstar_base::{Mistake, Slot, makes};
+use sunstar_meter as meter;
 
-use super::{SlotTables, cost_of};
+use super::SlotTables;
+use super::journal::Step;
 use crate::ahead::Located;
 use crate::collection::{Collection, Form, Kind};
 use crate::content_hash::{of_value_end, of_value_range};
 use crate::events::{Label, Touch};
+use crate::footprint::{cost_of, nominal_cost_of};
 use crate::table::{Entry, Meta, Name};
+
+/// Instructions to add, change or remove an entry, besides hashing its bytes.
+const CHANGE_WORK: u64 = 25;
 
 /// One key, found or not, on its way to be read or changed. Reading copies nothing.
 ///
@@ -122,13 +129,13 @@ impl KeyCursor<'_> {
 
     /// Gives a key that is there another expiry.
     pub(crate) fn set_expiry(&mut self, expiry: u64) {
-        if let Some(collection) =
-            self.entry().and_then(Entry::collection).map(Collection::into_owned)
-        {
-            self.put_collection(collection, expiry);
-        } else if let Some(value) = self.value().map(<[u8]>::to_vec) {
-            self.put_until(&value, expiry);
+        let Some(entry) = self.entry() else { return };
+        if let Some(small) = entry.collection().filter(|_| entry.large().is_none()) {
+            return self.put_collection(small.into_owned(), expiry);
         }
+        let meta = Meta { version: self.tables.moment.version, expiry };
+        self.record(|entry| Step::Restamped(entry.meta()));
+        self.change_whole(|entry| entry.restamp(meta));
     }
 
     /// Changes the key's collection, or a new one if it has none of this type. The expiry stays.
@@ -150,13 +157,21 @@ impl KeyCursor<'_> {
     }
 
     fn edit_large<T>(&mut self, version: u64, edit: impl FnOnce(&mut Collection<'_>) -> T) -> T {
-        let (hash, entry) = (self.hash, self.entry_mut());
-        let before = whole(entry, hash);
+        let (hash, is_recorded) = (self.hash, self.is_recorded());
+        let entry = self.entry_mut();
+        let (before, old_version) = (whole(entry, hash), entry.meta().version);
+        if is_recorded {
+            entry.large_in_place().expect("it is large").begin_trail();
+        }
         let mut collection = entry.large_mut().expect("it is large");
         let result = edit(&mut collection);
         let (is_changed, is_empty) = (collection.is_changed(), collection.is_empty());
+        let trail = entry.large_in_place().expect("it is large").take_trail();
         if is_changed {
             entry.set_version(version);
+            if let Some(trail) = trail {
+                self.record(|_| Step::Edited { trail, version: old_version });
+            }
             self.change(|entry, hash| (before, whole(entry, hash)));
         }
         if is_empty {
@@ -175,11 +190,40 @@ impl KeyCursor<'_> {
         if self.position.is_none() {
             self.insert(&[], Meta::default());
         }
+        self.record(|entry| Step::Replaced(entry.clone()));
+        self.change_whole(rewrite);
+    }
+
+    #[inline]
+    fn change_whole(&mut self, rewrite: impl FnOnce(&mut Entry)) {
         self.change(|entry, hash| {
-            let before = whole(entry, hash);
+            let (before, length) = (whole(entry, hash), entry.len());
             rewrite(entry);
+            meter::charge_bytes(CHANGE_WORK, length + entry.len());
             (before, whole(entry, hash))
         });
+    }
+
+    /// Whether the journal wants to know of a change of the entry, which is there.
+    #[inline]
+    fn is_recorded(&self) -> bool {
+        self.position.is_some_and(|position| self.tables.journal.wants(self.slot, position))
+    }
+
+    /// Tells the journal, if it wants to know, how to undo a change that the table's sums do not have yet.
+    #[inline]
+    fn record(&mut self, step: impl FnOnce(&Entry) -> Step) {
+        if self.tables.journal.is_open() {
+            self.record_if_wanted(step);
+        }
+    }
+
+    #[inline(never)]
+    fn record_if_wanted(&mut self, step: impl FnOnce(&Entry) -> Step) {
+        let Some(position) = self.position.filter(|_| self.is_recorded()) else { return };
+        let step = step(self.entry().expect("it was found"));
+        let (sums, _) = self.tables.slot_sums(self.slot);
+        self.tables.journal.add((self.slot, position), sums, step);
     }
 
     /// Puts `tail` behind the value; an absent key counts as an empty value. The expiry stays.
@@ -188,11 +232,13 @@ impl KeyCursor<'_> {
         if self.position.is_none() {
             return self.insert(tail, Meta { version, expiry: 0 });
         }
+        meter::charge_bytes(CHANGE_WORK, tail.len());
+        self.record(|it| Step::Appended { length: it.value().len(), version: it.meta().version });
         self.change(|entry, hash| {
             let (old, expiry) = (entry.value().len(), entry.expiry());
             let part = |entry: &Entry| {
                 let end = of_value_end(hash, entry.value(), old);
-                (cost_of(entry), end.wrapping_add(entry.stamp_hash(hash)), expiry)
+                (Cost::of(entry), end.wrapping_add(entry.stamp_hash(hash)), expiry)
             };
             let before = part(entry);
             entry.append(tail, version);
@@ -209,10 +255,15 @@ impl KeyCursor<'_> {
             self.append(&vec![0; end.saturating_sub(held)]);
         }
         let version = self.tables.moment.version;
+        meter::charge_bytes(CHANGE_WORK, 2 * bytes.len());
+        self.record(|entry| {
+            let bytes = entry.value()[at..end].into();
+            Step::Overwritten { at, bytes, version: entry.meta().version }
+        });
         self.change(|entry, hash| {
             let part = |entry: &Entry| {
                 let words = of_value_range(hash, entry.value(), (at, end));
-                (cost_of(entry), words.wrapping_add(entry.stamp_hash(hash)), entry.expiry())
+                (Cost::of(entry), words.wrapping_add(entry.stamp_hash(hash)), entry.expiry())
             };
             let before = part(entry);
             entry.value_mut()[at..end].copy_from_slice(bytes);
@@ -237,25 +288,30 @@ impl KeyCursor<'_> {
             return;
         }
         let entry = self.entry().expect("the key was found there");
-        let (cost, hash) = (cost_of(entry), entry.content_hash_under(self.hash));
-        let expiry = entry.expiry();
+        meter::charge_bytes(CHANGE_WORK, entry.len());
+        let (Cost { bytes: cost, nominal }, hash, expiry) = whole(entry, self.hash);
         let position = self.position.take().expect("looked at above");
         let table = self.tables.table_mut(self.slot);
-        table.remove(position);
+        let (before, removed) = (table.sums(), table.remove(position));
         let sums = table.sums_mut();
         sums.bytes -= cost;
         sums.content = sums.content.wrapping_sub(hash);
         let (records, marks) = (u64::from(self.name.is_record), u64::from(self.name.is_mark()));
         sums.records -= records;
         sums.marks -= marks;
-        if table.len() == 0 {
+        let last = table.len();
+        if last == 0 {
             *self.tables.table_place(self.slot) = None;
+        }
+        if self.tables.journal.is_open() {
+            self.tables.journal.add_removal((self.slot, position), last, before, removed);
         }
         self.note_change(false);
         self.tables.keys -= 1;
         self.tables.records -= records;
         self.tables.marks -= marks;
         self.tables.bytes -= cost;
+        self.tables.nominal_bytes -= nominal;
         self.tables.replace_hash(hash, 0);
         self.tables.expiries.replace(self.slot, self.hash, (expiry, 0));
         self.tables.databases.replace(self.slot, self.name, [Some(expiry), None]);
@@ -308,9 +364,10 @@ impl KeyCursor<'_> {
         let position = self.position.expect("there is an entry to change");
         let (entry, sums) = self.tables.table_mut(self.slot).entry_mut(position);
         let ((old_cost, old_hash, old), (cost, hash, new)) = change(entry, self.hash);
-        sums.replace((old_cost, cost), (old_hash, hash));
+        sums.replace((old_cost.bytes, cost.bytes), (old_hash, hash));
         self.note_change(false);
-        self.tables.bytes = self.tables.bytes - old_cost + cost;
+        self.tables.bytes = self.tables.bytes - old_cost.bytes + cost.bytes;
+        self.tables.nominal_bytes += cost.nominal - old_cost.nominal;
         self.tables.replace_hash(old_hash, hash);
         self.tables.expiries.replace(self.slot, self.hash, (old, new));
         self.tables.databases.replace(self.slot, self.name, [Some(old), Some(new)]);
@@ -322,9 +379,10 @@ impl KeyCursor<'_> {
             self.tables.unmark(self.slot, self.hash);
             table = self.tables.table_mut(self.slot);
         }
-        let position = table.push(self.name, value, meta);
+        let (before, position) = (table.sums(), table.push(self.name, value, meta));
         let entry = table.entry(position).expect("pushed just now");
-        let (cost, hash) = (cost_of(entry), entry.content_hash_under(self.hash));
+        meter::charge_bytes(CHANGE_WORK, entry.len());
+        let (Cost { bytes: cost, nominal }, hash, _) = whole(entry, self.hash);
         let (records, marks) = (u64::from(self.name.is_record), u64::from(self.name.is_mark()));
         self.position = Some(position);
         let sums = table.sums_mut();
@@ -332,11 +390,15 @@ impl KeyCursor<'_> {
         sums.content = sums.content.wrapping_add(hash);
         sums.records += records;
         sums.marks += marks;
+        if self.tables.journal.is_open() {
+            self.tables.journal.add((self.slot, position), before, Step::Inserted);
+        }
         self.note_change(true);
         self.tables.keys += 1;
         self.tables.records += records;
         self.tables.marks += marks;
         self.tables.bytes += cost;
+        self.tables.nominal_bytes += nominal;
         self.tables.replace_hash(0, hash);
         self.tables.expiries.replace(self.slot, self.hash, (0, meta.expiry));
         self.tables.databases.replace(self.slot, self.name, [None, Some(meta.expiry)]);
@@ -344,9 +406,22 @@ impl KeyCursor<'_> {
 }
 
 /// Cost, hash or a part of it, expiry.
-type Part = (u64, u64, u64);
+type Part = (Cost, u64, u64);
+
+#[derive(Clone, Copy)]
+struct Cost {
+    bytes: u64,
+    nominal: i64,
+}
+
+impl Cost {
+    #[inline]
+    fn of(entry: &Entry) -> Self {
+        Self { bytes: cost_of(entry), nominal: nominal_cost_of(entry).cast_signed() }
+    }
+}
 
 #[inline]
 fn whole(entry: &Entry, hash: u64) -> Part {
-    (cost_of(entry), entry.content_hash_under(hash), entry.expiry())
+    (Cost::of(entry), entry.content_hash_under(hash), entry.expiry())
 }

@@ -21,11 +21,14 @@ pub(crate) struct Order([u8; DATABASES as usize]);
 /// Keys, and those of them that expire.
 pub(crate) type Size = (u64, u64);
 
+/// Those of one slot, by stored number.
+pub(super) type Sizes = [Size; DATABASES as usize];
+
 /// Follows from the content of the tables, so it is in no snapshot.
 #[derive(Default)]
 pub(super) struct Databases {
     /// By stored number. Number 0 is not counted, so that it costs nothing.
-    sizes: BTreeMap<Slot, [Size; DATABASES as usize]>,
+    sizes: BTreeMap<Slot, Sizes>,
     /// Slots that have an order.
     pub(super) orders: u64,
 }
@@ -63,9 +66,15 @@ impl Databases {
         }
     }
 
-    pub(super) fn clear(&mut self, slot: Slot, table: &Table) {
-        self.sizes.remove(&slot);
+    pub(super) fn clear(&mut self, slot: Slot, table: &Table) -> Option<Box<Sizes>> {
         self.orders -= u64::from(table.named(ORDER).is_some());
+        self.sizes.remove(&slot).map(Box::new)
+    }
+
+    /// The reverse of [`Self::clear`].
+    pub(super) fn put_back(&mut self, slot: Slot, table: &Table, sizes: Option<Box<Sizes>>) {
+        self.orders += u64::from(table.named(ORDER).is_some());
+        self.sizes.extend(sizes.map(|sizes| (slot, *sizes)));
     }
 }
 

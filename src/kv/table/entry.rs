@@ -63,7 +63,7 @@ pub(crate) struct Name<'a> {
 impl Entry {
     pub(super) const EMPTY: Self = Self { bytes: Compact::EMPTY, stamp: 0 };
 
-    pub(super) fn new(name: Name<'_>, value: &[u8], meta: Meta) -> Self {
+    pub(crate) fn new(name: Name<'_>, value: &[u8], meta: Meta) -> Self {
         let bytes = Compact::new(None, name.key, [head_of(&meta.expiry.to_le_bytes()), value]);
         let bytes = bytes.in_database(name.database);
         let mut entry = Self { bytes, stamp: if name.is_record { RECORD } else { 0 } };
@@ -174,7 +174,13 @@ impl Entry {
         })
     }
 
-    /// Its large collection, to be changed where it is.
+    /// The tree of its large collection, to be changed where it is.
+    #[inline]
+    pub(crate) fn large_in_place(&mut self) -> Option<&mut Large> {
+        self.bytes.large_mut()
+    }
+
+    /// The same as a collection.
     #[inline]
     pub(crate) fn large_mut(&mut self) -> Option<Collection<'_>> {
         let large = self.bytes.large_mut()?;
@@ -233,6 +239,21 @@ impl Entry {
     pub(crate) fn append(&mut self, tail: &[u8], version: u64) {
         self.bytes.append(tail);
         self.set_stamp(Meta { version, ..self.meta() });
+    }
+
+    /// Has only the first `length` bytes of its value, and another version.
+    pub(crate) fn truncate(&mut self, length: usize, version: u64) {
+        self.bytes.truncate(self.head_bytes() + length);
+        self.set_version(version);
+    }
+
+    /// Has another version and expiry.
+    pub(crate) fn restamp(&mut self, meta: Meta) {
+        let (value, large) = (self.value().to_vec(), self.bytes.take_large());
+        self.set_typed(self.kind(), &value, meta);
+        if let Some(large) = large {
+            self.bytes.set_large(large);
+        }
     }
 
     /// Has another version.

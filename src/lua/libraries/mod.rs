@@ -16,6 +16,7 @@ use mlua::{Function, Table, Value};
 
 use crate::Host;
 use crate::native::{Arguments, Result};
+use crate::suspension::Suspension;
 
 type Natives = &'static [(&'static str, fn(&mut Run, Arguments) -> Result)];
 
@@ -48,6 +49,7 @@ const GROUPS: [Natives; 9] = [
 /// All that natives can change. It lasts for one run.
 pub(crate) struct Run<'a> {
     sandbox: &'a Table,
+    suspension: &'a Suspension,
     /// Absent while a library is only described.
     host: Option<&'a mut dyn Host>,
     /// Reused for the host's replies.
@@ -63,9 +65,15 @@ pub(crate) struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    pub(crate) fn new(sandbox: &'a Table, host: Option<&'a mut dyn Host>, seed: u64) -> Self {
+    pub(crate) fn new(
+        sandbox: &'a Table,
+        suspension: &'a Suspension,
+        host: Option<&'a mut dyn Host>,
+        seed: u64,
+    ) -> Self {
         Self {
             sandbox,
+            suspension,
             host,
             reply: Vec::new(),
             is_resp3: false,

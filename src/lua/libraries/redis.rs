@@ -37,7 +37,8 @@ pub(super) fn refuse(message: &str) -> Fault {
 fn call(run: &mut Run, args: Arguments, raises: bool) -> Result {
     let host = run.host.as_mut().ok_or(NO_HOST)?;
     run.reply.clear();
-    let work = with_command(args, |command| host.call(command, &mut run.reply))?;
+    let work =
+        with_command(args, |command| run.suspension.allow(|| host.call(command, &mut run.reply)))?;
     args.meter.charge(work.try_into().unwrap_or(usize::MAX), 0)?;
     let value = reply::decode(args.meter, &run.reply, run.is_resp3)?;
     if raises && run.reply.starts_with(b"-") { Err(Fault::Thrown(value)) } else { Ok(vec![value]) }

@@ -84,6 +84,7 @@ fn each_limit_is_named() {
 #[test]
 fn the_deepest_reply_fits_into_a_transaction() {
     let reply = crate::run(&invocation("local t = {} t[1] = t return t"), &mut Fixture::default());
+    let reply = reply.expect("within the limits");
     assert!(reply.ends_with(b"*1\r\n-ERR reached lua stack limit\r\n"));
     assert_eq!(elements_of(&[b"*1\r\n", &reply[..]].concat()), Some(vec![&reply[..]]));
 }

@@ -6,7 +6,7 @@ mod replicas;
 use sunstar_wire::resp::{Protocol, Writer, convert};
 
 use crate::interpreter::{Interpreter, LIMITS, Limits};
-use crate::{Host, Invocation};
+use crate::{Exceeded, Host, Invocation};
 
 /// Small enough to reach quickly without optimisation.
 const SMALL: Limits = Limits { work: 500_000, compile_work: 500_000, memory: 2 << 20 };
@@ -20,6 +20,7 @@ struct Fixture {
 impl Host for Fixture {
     fn call(&mut self, args: &[&[u8]], reply: &mut Vec<u8>) -> u64 {
         self.calls.push(args.join(&b' '));
+        sunstar_meter::pace(1_000);
         let fixed: &[u8] = match args[0] {
             b"ECHO" => {
                 Writer::new(reply, Protocol::Resp3).bulk(args[1]);
@@ -57,11 +58,16 @@ fn invocation(source: &str) -> Invocation<'_> {
         args: &[b"one", b"2"],
         seed: 7,
         reply_max: 1 << 16,
+        work_max: LIMITS.work,
     }
 }
 
 fn eval(source: &str) -> String {
-    show(&crate::run(&invocation(source), &mut Fixture::default()))
+    show(&told(crate::run(&invocation(source), &mut Fixture::default())))
+}
+
+fn told(result: Result<Vec<u8>, Exceeded>) -> Vec<u8> {
+    result.unwrap_or_else(|limit| crate::reply::error(limit.into_text().as_bytes()))
 }
 
 /// As in `redis.txt`.
@@ -108,7 +114,8 @@ impl Case {
             return crate::reply::error(text.as_bytes());
         }
         let function = self.is_library.then_some(&b"f"[..]);
-        interpreter.run(&Invocation { function, ..invocation(&self.source) }, host)
+        let work_max = interpreter.work_max();
+        told(interpreter.run(&Invocation { function, work_max, ..invocation(&self.source) }, host))
     }
 }
 

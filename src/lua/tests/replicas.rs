@@ -1,6 +1,7 @@
 //! Interpreters with different pasts agree on replies, calls and the exact work.
 
 use expect_test::expect;
+use sunstar_meter::{Progress, Task, begin_slice};
 
 use super::limits::GREEDY;
 use super::{Case, Fixture, Interpreter, Invocation, Limits, SMALL, eval, invocation, show};
@@ -57,6 +58,34 @@ fn the_past_does_not_show() {
         .assert_eq(&compare(&cases, Limits { work: 3_000_000, memory: 8 << 20, ..SMALL }));
     let cases: Vec<_> = GREEDY.iter().copied().map(Case::script).collect();
     expect!["d1ac44f1f1dca311afa467e9294441b859adec47"].assert_eq(&compare(&cases, SMALL));
+}
+
+/// Another script runs in each pause, and leaves the thread's counts and identities as it likes.
+#[test]
+fn a_suspension_does_not_show() {
+    let mut cases = Case::recorded();
+    cases.extend(CURIOUS.iter().chain(GREEDY).copied().map(Case::script));
+    let (mut used, mut pauses) = (Interpreter::new(SMALL), 0);
+    for case in cases {
+        let (alone, source) = (observe(&case, &mut Interpreter::new(SMALL)), case.source.clone());
+        begin_slice(1);
+        let mut progress = Task::start(move || (observe(&case, &mut used), used));
+        let sliced;
+        (sliced, used) = loop {
+            match progress {
+                Progress::Done(result) => break result,
+                Progress::Suspended(task) => {
+                    pauses += 1;
+                    let other = eval("return tostring(redis) .. tostring({})");
+                    assert_eq!(other, "$34|table: 0x00000001table: 0x00000002|");
+                    begin_slice(20_000);
+                    progress = task.resume();
+                }
+            }
+        };
+        assert_eq!(sliced, alone, "{source}");
+    }
+    assert!(pauses > 500, "{pauses} pauses");
 }
 
 #[test]

@@ -4,8 +4,13 @@
  * Every amount follows from the script and its input alone, and belongs to the cluster version.
  */
 
-static _Thread_local struct {
+/* So much work is reported to the host's meter at a time: about 20 microseconds. */
+#define REPORT_WORK 4096
+
+static _Thread_local struct Meter {
   int64_t work;         /* Left. Once negative it stays so, which is why catching the error does not help. */
+  int64_t reported;     /* What `work` was when the host's meter was last told. */
+  int64_t report_below; /* It is told again when `work` falls below this. Never negative. */
   int64_t memory;       /* Bytes requested so far. */
   int64_t memory_max;
   int has_script;       /* A script is running, or a native that it called. */
@@ -17,9 +22,16 @@ static _Thread_local struct {
 
 LUAI_FUNC void luaD_throw(lua_State *L, int errcode);
 
+static void report(void);
+
 /* LUA_ERRMEM is the one error that runs no handler. */
+static __attribute__((noinline, cold)) void report_or_stop(void) {
+  if (meter.work >= 0) report();
+  if (meter.work < 0) luaD_throw(meter.running, LUA_ERRMEM);
+}
+
 static inline void stop_if_exhausted(void) {
-  if (meter.work < 0 && meter.is_on) luaD_throw(meter.running, LUA_ERRMEM);
+  if (meter.work < meter.report_below && meter.is_on) report_or_stop();
 }
 
 /* For places that must not throw. The next instruction or call does. */

@@ -11,13 +11,55 @@ enum { RETURNED, FAILED, OUT_OF_WORK, OUT_OF_MEMORY };
 enum { NATIVE_RETURNED = 0, NATIVE_MESSAGE = -1, NATIVE_THROWN = -2 };
 
 /* The collector does not run during a script, so these references need no anchor. */
-static _Thread_local struct {
+static _Thread_local struct Run {
   TValue dispatcher;  /* The Rust function behind all natives. */
   TValue panic;       /* What it panicked with, or nil. */
   int has_overflowed; /* The handler of a stack overflow is running. */
   const char *error_source;
   int error_line;
 } run;
+
+/* ---- Suspension. Other scripts may run on this thread meanwhile, each in a Lua state of its own ---- */
+
+/* Charges the host's meter, which may suspend the script. Returns whether the script is to stop. */
+static _Thread_local int (*charge_host)(int64_t work);
+
+/* No object of any state on this thread has a higher identity, except for those of the running script. */
+static _Thread_local uint64_t serial_max;
+
+struct Suspended {
+  struct Meter meter;
+  struct Run run;
+};
+
+static void note_serial(void) {
+  if (meter.serial > serial_max) serial_max = meter.serial;
+}
+
+static void put_aside(struct Suspended *script) {
+  *script = (struct Suspended){meter, run};
+  meter.is_on = meter.has_script = 0;
+}
+
+static void take_back(const struct Suspended *script) {
+  note_serial();
+  meter = script->meter;
+  run = script->run;
+}
+
+static void await_report(void) {
+  meter.reported = meter.work;
+  meter.report_below = meter.work > REPORT_WORK ? meter.work - REPORT_WORK : 0;
+}
+
+static void report(void) {
+  struct Suspended script;
+  put_aside(&script);
+  int is_to_stop = charge_host(meter.reported - meter.work);
+  take_back(&script);
+  if (is_to_stop) meter.work = -1;
+  await_report();
+}
 
 /* ---- Called from Lua's files ---- */
 
@@ -111,7 +153,9 @@ static void begin(lua_State *L) {
   meter.work = lua_tointeger(L, 1);
   meter.memory_max = lua_tointeger(L, 2);
   meter.memory = 0;
-  meter.serial_base = meter.serial;
+  note_serial();
+  meter.serial_base = meter.serial = serial_max;
+  await_report();
   setnilvalue(&run.panic);
 }
 
@@ -155,7 +199,9 @@ static int call_metered(lua_State *L, int arguments) {
   lua_pushvalue(L, lua_upvalueindex(1));
   lua_insert(L, 1);
   turn_on(L);
-  return turn_off(L, lua_pcall(L, arguments, 1, 1));
+  int status = lua_pcall(L, arguments, 1, 1);
+  if (meter.work >= 0) report();
+  return turn_off(L, status);
 }
 
 /* Overwrites a field that a read-only table has. */
@@ -167,6 +213,7 @@ static void overwrite(lua_State *L, Table *table, const char *name, const TValue
 /* compile(work, memory, source, name) */
 static int sandbox_compile(lua_State *L) {
   begin(L);
+  meter.report_below = 0; /* Whether a chunk is compiled or cached depends on earlier runs. */
   turn_on(L);
   return turn_off(L, luaL_loadbuffer(L, lua_tostring(L, 3), lua_objlen(L, 3), lua_tostring(L, 4)));
 }
@@ -206,8 +253,31 @@ static int sandbox_invoke(lua_State *L) {
 /* spend(work, memory) -> ending */
 static int sandbox_spend(lua_State *L) {
   settle(L);
+  if (meter.work >= 0 && meter.work < meter.report_below) report();
   lua_pushinteger(L, ending(0));
   return 1;
+}
+
+/* put_aside() -> script: before a native is suspended. */
+static int sandbox_put_aside(lua_State *L) {
+  struct Suspended script;
+  put_aside(&script);
+  lua_pushlstring(L, (const char *)&script, sizeof script);
+  return 1;
+}
+
+/* take_back(script) */
+static int sandbox_take_back(lua_State *L) {
+  struct Suspended script;
+  memcpy(&script, lua_tostring(L, 1), sizeof script);
+  take_back(&script);
+  return 0;
+}
+
+/* set_host(charge) */
+static int sandbox_set_host(lua_State *L) {
+  charge_host = lua_touserdata(L, 1);
+  return 0;
 }
 
 /* reading() -> work, memory */
@@ -253,7 +323,17 @@ static void open_sandbox(lua_State *L) {
       {"spend", sandbox_spend},
       {NULL, NULL},
   };
+  /* Apart from those, because a run can pay for a lookup among them. */
+  static const luaL_Reg suspension[] = {
+      {"put_aside", sandbox_put_aside},
+      {"set_host", sandbox_set_host},
+      {"take_back", sandbox_take_back},
+      {NULL, NULL},
+  };
   hvalue(registry(L))->is_metered = 0; /* mlua's keys are addresses. */
+  lua_newtable(L);
+  luaI_openlib(L, NULL, suspension, 0);
+  lua_setfield(L, LUA_REGISTRYINDEX, "suspension");
   lua_pushcfunction(L, note_position);
   luaI_openlib(L, "sandbox", functions, 1);
   lua_pop(L, 1);

@@ -331,6 +331,9 @@ impl Replica {
 
     /// Puts the right state in the place of the wrong one, once that has come as far.
     pub(crate) fn heal(&mut self, core: &mut Core, now: Time) {
+        if self.machine.is_suspended() {
+            return;
+        }
         let applied = self.raft.applied_index();
         let healing =
             self.agreement.quarantine.as_mut().and_then(|quarantine| {
@@ -368,7 +371,7 @@ impl Replica {
                     let (machine, slots, map) = (&mut machine, &mut slots, &*map);
                     let shard_master = &mut shard_master;
                     let hosted = Hosted { group, machine, slots, shard_master, map };
-                    core.outbox.apply(hosted, entry, &[], context);
+                    core.outbox.apply_whole(hosted, entry, context);
                 }
                 EntryKind::Noop | EntryKind::Configuration => {
                     machine.begin_entry(entry.index, entry.term, entry.timestamp);

@@ -150,7 +150,7 @@ impl Reactor {
             let (replica, backups) = (&self.replicas[i], &mut self.core.backups);
             let session = backups.sessions.get_mut(&key).expect("kept while a request waits");
             let is_paused = session.paused_until.is_some();
-            if is_paused && replica.is_draining() {
+            if is_paused && replica.is_draining() || replica.machine.is_suspended() {
                 backups.pins.insert(key, waiting);
                 continue;
             }

@@ -1,12 +1,14 @@
 //! Clients' requests, from the frame that arrives to the reply that leaves.
 //!
 //! Owns each replica's [`Requests`], and the core's [`Outbox`] and [`Changes`]. Offers to accept a frame (`routing`), to
-//! propose, answer or refuse what waits (`requests`), and to apply an entry and reply (`answers`).
+//! propose, answer or refuse what waits (`requests`), to apply an entry and reply (`answers`), and to go on with what
+//! takes longer than a slice (`long_calls`).
 //!
 //! A follower refuses a write with `NotLeader` and serves a read: see `write` and `read` in `routing`.
 
 pub(crate) mod answers;
 mod changes;
+mod long_calls;
 mod no_room;
 pub(crate) mod proposed;
 pub(crate) mod queue;
@@ -20,7 +22,9 @@ use sunstar_base::{Change, ConnectionId, GroupId, Index};
 use sunstar_raft as raft;
 use sunstar_wire::client::Outcome;
 
-use self::answers::{Answers, Context, Counters};
+use self::answers::{Answers, Applying, Context, Counters};
+pub(crate) use self::long_calls::LongCalls;
+use self::long_calls::Suspension;
 use self::proposed::Proposed;
 use self::queue::{Draft, Origin, Queue, Waiting};
 use self::reads::Reads;
@@ -38,6 +42,7 @@ pub(crate) struct Requests {
     /// Proposed entries whose outcome is awaited here.
     proposed: Proposed<Vec<Waiting>>,
     reads: Reads,
+    suspension: Suspension,
 }
 
 impl Requests {
@@ -90,15 +95,19 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
-    /// Applies a command entry, and replies to those `waiting`: one for each of its frames, or nobody.
-    pub(crate) fn apply(
+    /// Applies a command entry that nobody awaits, to its end however long that takes.
+    pub(crate) fn apply_whole(
         &mut self,
-        hosted: Hosted<'_>,
+        mut hosted: Hosted<'_>,
         entry: &raft::Entry,
-        waiting: &[Waiting],
         context: Context,
     ) {
-        self.answers.apply(hosted, entry, waiting, context, &mut self.replies);
+        let (applying, replies) = (Applying { entry, waiting: &[], context }, &mut self.replies);
+        let mut rest = self.answers.apply(hosted.reborrow(), applying, replies);
+        while let Some(suspended) = rest {
+            hosted.machine.begin_slice();
+            rest = self.answers.resume_entry(hosted.reborrow(), applying, suspended, replies);
+        }
     }
 
     /// Replies with one value, or with a refusal and its reason.

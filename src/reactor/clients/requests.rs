@@ -4,7 +4,7 @@ use sunstar_base::{Bytes, GroupId, Index, Mistake, Term, Time, WallTime, makes};
 use sunstar_raft::{ProposeError, ReadError};
 use sunstar_wire::client::Outcome;
 
-use super::answers::{Answered, Context};
+use super::answers::{Answered, Context, ReadRest};
 use super::queue::Waiting;
 use super::reads::Round;
 use crate::core::Core;
@@ -121,26 +121,40 @@ impl Replica {
         time: WallTime,
         sees: impl Fn(Option<GroupId>, Index) -> bool,
     ) -> bool {
-        let (context, clock) = (self.context(core), self.machine.clock());
-        while let Some(mut round) = self.requests.reads.pop_confirmed(clock, &sees) {
+        if !self.may_begin(core) {
+            return self.requests.reads.has_confirmed();
+        }
+        let clock = self.machine.clock();
+        while let Some(round) = self.requests.reads.pop_confirmed(clock, &sees) {
             if self.is_fenced(core) {
                 self.refuse_all(core, &round.waiting[round.answered..], Outcome::NotLeader);
-                continue;
+            } else if !self.answer_round(core, time, round, None) {
+                return true;
             }
-            let own = (&self.machine, (&self.slots, &*core.map));
-            match core.outbox.answers.read(own, time, &mut round, context, &mut core.outbox.replies)
-            {
-                Answered::Wholly => {}
-                Answered::Partly => {
-                    self.requests.reads.put_back(round);
-                    return true;
-                }
-                Answered::UpTo(due) => {
-                    round.due = due;
-                    self.time.await_expiry();
-                    self.requests.reads.put_back(round);
-                }
+        }
+        false
+    }
+
+    /// Answers a round, or goes on with the `rest` of one of its frames. Returns whether the next round may follow.
+    pub(super) fn answer_round(
+        &mut self,
+        core: &mut Core,
+        time: WallTime,
+        mut round: Round,
+        rest: Option<ReadRest>,
+    ) -> bool {
+        let (context, replies) = (self.context(core), &mut core.outbox.replies);
+        let own = (&mut self.machine, (&self.slots, &*core.map));
+        match core.outbox.answers.read(own, time, (&mut round, rest), context, replies) {
+            Answered::Wholly => return true,
+            Answered::UpTo(due) => {
+                round.due = due;
+                self.time.await_expiry();
+                self.requests.reads.put_back(round);
+                return true;
             }
+            Answered::Partly => self.requests.reads.put_back(round),
+            Answered::Suspended(rest) => self.suspend_read(round, time, rest),
         }
         false
     }
@@ -161,6 +175,7 @@ impl Replica {
     /// Whoever waits for anything here waits in vain. What became of commands on their way cannot be
     /// told; a retry within the session settles it.
     pub(crate) fn turn_everyone_away(&mut self, core: &mut Core) {
+        self.disown_suspended(core);
         self.refuse_proposed(core, Outcome::Unknown);
         while let Some(draft) = self.requests.queue.pop() {
             self.refuse_all(core, &draft.waiting, Outcome::NotLeader);
@@ -181,6 +196,7 @@ impl Replica {
         self.requests.queue.is_empty()
             && self.requests.proposed.is_empty()
             && self.requests.reads.is_idle()
+            && !self.machine.is_suspended()
     }
 
     /// Of all replicas that remove a key because it is due, the leader's counts.

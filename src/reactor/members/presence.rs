@@ -173,6 +173,7 @@ impl Reactor {
         let (group, hard_state) = (replica.group, replica.raft.hard_state());
         let votes = (hard_state, losses::after_leaving(replica.raft.doubt()));
         assert!(replica.output.hard_state.is_none(), "{group}: term and vote are in the log");
+        replica.abandon_suspended(&mut self.core);
         replica.turn_everyone_away(&mut self.core);
         replica.give_up_receiving(&mut self.core);
         self.core.persistence.stage_retirement(group);

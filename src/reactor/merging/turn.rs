@@ -2,18 +2,15 @@
 
 use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, Time, WallTime};
 use sunstar_merge::{Content, Entry, Merged, Refusal};
-use sunstar_placement::ShardMap;
 use sunstar_raft::{self as raft, EntryKind};
 
 use super::ends::{Inlet, Inlets};
 use super::words::{LaneWord, Role, ToLane, Word};
 use super::{Lanes, Merging, entry_of};
 use crate::Reactor;
-use crate::clients::answers::Context;
 use crate::clients::queue::Waiting;
 use crate::core::Core;
 use crate::effects::Effects;
-use crate::movement::orders::Hosted;
 use crate::replica::Replica;
 
 /// Bytes of entries that a group applies at once, about: as many as one with one lane does in a turn.
@@ -160,11 +157,16 @@ impl Reactor {
         self.give_up_unmerged(&merging, inlets, is_quarantined);
         let before = merging.merge.index();
         let was_awaited = self.replicas[base].time.is_expiry_awaited();
-        let has_more = self.apply_merged(base, &mut merging, inlets, (now, wall));
-        let sees = |lane: Option<GroupId>, index| {
-            matches!(merging.merge.read_index(lane.unwrap_or(group), index), Ok(Some(_)))
+        let answer = |replica: &mut Replica, core: &mut Core, merging: &Merging| {
+            replica.answer_confirmed(core, wall, |lane, index| {
+                matches!(merging.merge.read_index(lane.unwrap_or(group), index), Ok(Some(_)))
+            })
         };
-        if self.replicas[base].answer_confirmed(&mut self.core, wall, sees) || has_more {
+        let replica = &mut self.replicas[base];
+        replica.machine.begin_slice();
+        replica.answer_reads_first(&mut self.core, |it, core| _ = answer(it, core, &merging));
+        let has_more = self.apply_merged(base, &mut merging, inlets, (now, wall));
+        if answer(&mut self.replicas[base], &mut self.core, &merging) || has_more {
             self.merges.due.insert(group);
         }
         let lacks = self.tell_lanes(&mut merging, inlets) || !whole;
@@ -176,6 +178,7 @@ impl Reactor {
         let replica = &mut self.replicas[base];
         let mut touched = merging.merge.index() > before
             || !replica.output.is_empty()
+            || replica.machine.is_suspended()
             || replica.time.is_expiry_awaited() && !was_awaited;
         replica.lanes.merging = Some(merging);
         if lacks && !is_quarantined {
@@ -197,9 +200,8 @@ impl Reactor {
         (now, wall): (Time, WallTime),
     ) -> bool {
         let replica = &mut self.replicas[base];
-        let (context, map) = (replica.context(&self.core), self.core.map.clone());
         let mut left = TURN_BYTES;
-        while left > 0 {
+        while left > 0 && replica.may_begin(&self.core) {
             if !replica.may_merge(&mut self.core, now, merging.next_commands()) {
                 return false;
             }
@@ -211,7 +213,7 @@ impl Reactor {
                 Some(inlet) => inlet.settle(index),
                 None => replica.settle(&mut self.core, (term, index)),
             };
-            replica.apply_merged(&mut self.core, merged, &waiting, (context, &map));
+            replica.apply_merged(&mut self.core, merged, waiting);
         }
         true
     }
@@ -243,7 +245,8 @@ impl Reactor {
     pub(crate) fn cover_lanes(&mut self, effects: &mut Effects) {
         for group in self.merges.crowded.clone() {
             let state = self.position(group);
-            if state.is_some_and(|i| !self.may_cover(i)) {
+            if state.is_some_and(|i| !self.may_cover(i) || self.replicas[i].machine.is_suspended())
+            {
                 continue;
             }
             self.merges.crowded.remove(&group);
@@ -310,22 +313,16 @@ impl Replica {
     }
 
     /// Applies an entry in its place in the merged order.
-    fn apply_merged(
-        &mut self,
-        core: &mut Core,
-        merged: Merged,
-        waiting: &[Waiting],
-        (context, map): (Context, &ShardMap),
-    ) {
+    fn apply_merged(&mut self, core: &mut Core, merged: Merged, waiting: Vec<Waiting>) {
         self.prepare_events(core, (merged.lane == self.group).then_some(merged.entry.term));
         let Merged { index, entry: Entry { term, timestamp, content, .. }, .. } = merged;
         // Terms are a lane's own. The state wants them in order, and makes nothing else of them.
         let term = term.max(self.machine.applied().1);
         if let Content::Commands(payload) = content {
-            let Self { group, machine, slots, shard_master, .. } = self;
-            let hosted = Hosted { group: *group, machine, slots, shard_master, map };
             let entry = raft::Entry { term, index, timestamp, kind: EntryKind::Command, payload };
-            core.outbox.apply(hosted, &entry, waiting, context);
+            if !self.apply_commands(core, &entry, waiting) {
+                return;
+            }
         } else {
             self.machine.begin_entry(index, term, timestamp);
         }

@@ -55,6 +55,11 @@ enum Unfit {
 }
 
 impl Hosted<'_> {
+    pub(crate) const fn reborrow(&mut self) -> Hosted<'_> {
+        let Self { group, machine, slots, shard_master, map } = self;
+        Hosted { group: *group, machine, slots, shard_master, map }
+    }
+
     /// Does what an order says, if it fits.
     pub(crate) fn obey(&mut self, frame: &Frame<'_>) {
         let order = parse_order(frame).map_err(Unfit::from);

@@ -68,8 +68,16 @@ impl Reactor {
     pub(crate) fn move_slots(&mut self, now: Time) {
         self.tell_disk_full(now);
         let mut left = TURN_BYTES;
-        while left > 0 {
-            let Some((group, origin, frame)) = self.movement.pop() else { break };
+        for _ in 0..self.movement.inbox.len() {
+            let Some((group, origin, frame)) = (left > 0).then(|| self.movement.pop()).flatten()
+            else {
+                break;
+            };
+            if self.position(group).is_some_and(|i| self.replicas[i].machine.is_suspended()) {
+                self.movement.inbox_bytes += frame.len();
+                self.movement.inbox.push_back((group, origin, frame));
+                continue;
+            }
             let made = self.take_message(now, group, origin, &frame);
             left = left.saturating_sub(frame.len().max(made));
         }
@@ -82,6 +90,10 @@ impl Reactor {
             return;
         }
         for i in std::mem::take(&mut self.movement.ready) {
+            if self.replicas[i].machine.is_suspended() {
+                self.movement.ready.insert(i);
+                continue;
+            }
             if let Some(due) = self.replicas[i].moves.due.take() {
                 self.movement.due.remove(&(due, i));
             }

@@ -40,6 +40,12 @@ impl Replica {
         if core.snapshots.sendings.contains(self.group, to) {
             return;
         }
+        if self.machine.is_suspended() {
+            // Asked again in each turn, until the call has ended.
+            let is_asked = self.output.snapshots.iter().any(|request| request.to == to);
+            let request = (self.is_leader() && !is_asked).then_some(raft::SnapshotRequest { to });
+            return self.output.snapshots.extend(request);
+        }
         let frozen_max = FrozenMax(core.config.memory_max);
         if !core.peers.is_up(to)
             || self.is_quarantined()

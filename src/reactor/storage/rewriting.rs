@@ -72,7 +72,10 @@ impl Reactor {
         if little && readable && !heaviest.is_some_and(is_better_covered) {
             self.begin_rewriting(segment);
         } else if let Some((_, i)) = heaviest {
-            self.core.make_trim(&self.replicas[i], effects);
+            // If not now, then in the turn in which its call ends.
+            if !self.replicas[i].machine.is_suspended() {
+                self.core.make_trim(&self.replicas[i], effects);
+            }
         } else if holders.iter().any(|holder| self.is_to_be_covered(now, holder.group)) {
             // The state of a lane's group is elsewhere: its snapshot is awaited.
         } else if readable {

@@ -55,8 +55,7 @@ fate! {
         Superseded,
         /// The group holds as many sessions as it may.
         SessionsFull,
-        /// The leader holds as much as it may; reads and frames of nothing but deletes and
-        /// compares go on.
+        /// None of its commands has room in memory. Reads, and writes that do not grow the state, go on.
         MemoryFull,
         /// May or may not have happened.
         Unknown,
@@ -103,6 +102,8 @@ fate! {
         WrongType,
         /// A call left its client waiting; the number is the waiter's token.
         Waiting,
+        /// It needs more memory than a member of the group has; nothing was done.
+        MemoryFull,
     } else
     /// From a newer server.
     Other

@@ -99,6 +99,23 @@ impl ReplyBuilder {
         self.data.extend_from_slice(value);
     }
 
+    /// The status of the answer that was added last.
+    pub fn last_status(&self) -> Option<Status> {
+        self.answers.last().map(|&row| Status::from_number(schema::Answer(row).status()))
+    }
+
+    /// Replaces the number of each answer of this status by what `number` makes of it.
+    #[inline]
+    pub fn renumber(&mut self, status: Status, number: impl Fn(i64) -> i64) {
+        for row in &mut self.answers {
+            let mut answer = schema::Answer(*row);
+            if answer.status() == status.number() {
+                answer.set_number(number(answer.number()));
+                *row = answer.0;
+            }
+        }
+    }
+
     /// Appends a `Reply` frame with the answers to `out`, and is empty again.
     pub fn encode(&mut self, head: &ReplyHead, out: &mut Vec<u8>) {
         self.encode_with(head, None, out);

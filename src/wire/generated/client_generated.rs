@@ -245,10 +245,10 @@ impl ::flatbuffers::SimpleToVerifyInSlice for Outcome {}
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_STATUS: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_STATUS: u8 = 14;
+pub const ENUM_MAX_STATUS: u8 = 15;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_STATUS: [Status; 15] = [
+pub const ENUM_VALUES_STATUS: [Status; 16] = [
   Status::Ok,
   Status::NotFound,
   Status::CompareFailed,
@@ -264,6 +264,7 @@ pub const ENUM_VALUES_STATUS: [Status; 15] = [
   Status::Denied,
   Status::WrongType,
   Status::Waiting,
+  Status::MemoryFull,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -286,9 +287,10 @@ impl Status {
   pub const Denied: Self = Self(12);
   pub const WrongType: Self = Self(13);
   pub const Waiting: Self = Self(14);
+  pub const MemoryFull: Self = Self(15);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 14;
+  pub const ENUM_MAX: u8 = 15;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::Ok,
     Self::NotFound,
@@ -305,6 +307,7 @@ impl Status {
     Self::Denied,
     Self::WrongType,
     Self::Waiting,
+    Self::MemoryFull,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -324,6 +327,7 @@ impl Status {
       Self::Denied => Some("Denied"),
       Self::WrongType => Some("WrongType"),
       Self::Waiting => Some("Waiting"),
+      Self::MemoryFull => Some("MemoryFull"),
       _ => None,
     }
   }

@@ -6,7 +6,7 @@ use sunstar_base::{SLOT_COUNT, Slot};
 
 use super::host::ELEMENT_COST;
 use crate::calls::commands::{Row, own};
-use crate::calls::failure::{Failure, fixed, wrong_arity};
+use crate::calls::failure::{Failure, fixed, fixed_limit, wrong_arity};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::slots::{self, Search, keys_of, live_keys};
@@ -110,6 +110,7 @@ fn write_keys(
 ) -> Result<(), Failure> {
     let found: Vec<_> =
         slots.flat_map(|slot| live_keys(space, slot, 0)).filter(|it| search.matches(it)).collect();
+    work::check(0)?;
     reply.array(found.len());
     found.iter().try_for_each(|entry| reply.element(entry.key()))
 }
@@ -120,6 +121,7 @@ fn flush(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<
     for database in (0..DATABASES).filter(|&it| it == own.database || args[0] == b"FLUSHALL") {
         for slot in all_slots(space)? {
             while space.tables().keys_in(slot, database) > 0 {
+                work::check(0)?;
                 space.within(slot, Scope::of(database), |it| {
                     slots::flush(it, &[], &mut Reply::default())
                 })?;
@@ -133,7 +135,8 @@ fn flush(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<
 /// Part of the keyspace would pass for all of it, and a script that deletes by pattern would miss keys.
 fn all_slots(space: &Keyspace<'_>) -> Result<impl Iterator<Item = Slot> + use<>, Failure> {
     let error = "ERR a script can use the whole keyspace only if one group has all slots";
-    space.sees_all_slots().then(Slot::all).ok_or(fixed(error))
+    let all = || Slot::all().inspect(|_| sunstar_meter::charge(2));
+    space.sees_all_slots().then(all).ok_or(fixed_limit(error))
 }
 
 fn check_entries(entries: u64) -> Result<(), Failure> {

@@ -1,4 +1,7 @@
 //! `redis.call`: which commands a script may run, and what each adds to its count of instructions.
+//!
+//! From cluster version 4 on that is nothing, because commands pay the meter of the call themselves. Before, it is an
+//! estimate by the command's name.
 
 use std::mem;
 
@@ -8,9 +11,10 @@ use sunstar_base::signature::{accepts, is_readonly};
 
 use super::builtins;
 use crate::calls::commands::{self, Row};
-use crate::calls::failure::{ELSEWHERE, Failure, fixed, worded};
+use crate::calls::failure::{ELSEWHERE, Failure, fixed, fixed_limit, worded};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
+use crate::calls::whole;
 
 /// Instructions that take about as long as a simple command, and as work on one element.
 const COMMAND_COST: u64 = 100;
@@ -33,22 +37,34 @@ pub(super) struct Host<'h, 'k> {
     pub(super) space: &'h mut Keyspace<'k>,
     /// `None`: everything is permitted.
     pub(super) grants: Option<Grants<'h>>,
+    /// Their size: each key is compared with all of them.
+    pub(super) grants_bytes: usize,
     pub(super) may_write: bool,
+    /// The limit that a command has met, which has ended the script.
+    pub(super) limit: Option<Failure>,
 }
 
 impl sunstar_lua::Host for Host<'_, '_> {
     fn call(&mut self, args: &[&[u8]], out: &mut Vec<u8>) -> u64 {
         let (mut reply, mut work) = (Reply::reusing(mem::take(out)), COMMAND_COST);
-        let held = self.space.tables().bytes();
-        if let Err(failure) = self.execute(args, &mut reply, &mut work) {
+        let (held, is_whole) = (self.space.tables().nominal_bytes(), self.space.is_whole());
+        let mut outcome = self.execute(args, &mut reply, &mut work);
+        if is_whole && !outcome.as_ref().is_err_and(Failure::is_limit) {
+            outcome = whole::check_running(self.space, reply.len()).and(outcome);
+        }
+        if let Err(failure) = outcome {
+            if is_whole && failure.is_limit() {
+                self.limit = Some(failure);
+                return u64::MAX;
+            }
             work += reply.len() as u64;
             reply.truncate(0);
             // The script may have written already, so no client must be invited to send it again.
             reply.error(if failure == ELSEWHERE { NON_LOCAL } else { failure }.text());
         }
         *out = reply.into_bytes();
-        let bytes = self.space.tables().bytes().saturating_sub(held) + out.len() as u64;
-        work + bytes / BYTES_PER_INSTRUCTION
+        let grown = u64::try_from(self.space.tables().nominal_bytes() - held).unwrap_or(0);
+        if is_whole { 0 } else { work + (grown + out.len() as u64) / BYTES_PER_INSTRUCTION }
     }
 
     fn permits(&mut self, args: &[&[u8]]) -> Result<bool, String> {
@@ -79,9 +95,11 @@ impl Host<'_, '_> {
             return Err(Failure::TooLarge);
         }
         if row.keys(args).any(<[u8]>::is_empty) && row.flags.contains("denyoom") {
-            return Err(fixed("ERR empty keys are not supported"));
+            return Err(fixed_limit("ERR empty keys are not supported"));
         }
-        *work += bytes as u64 / BYTES_PER_INSTRUCTION + self.work_of(row, args);
+        if !self.space.is_whole() {
+            *work += bytes as u64 / BYTES_PER_INSTRUCTION + self.work_of(row, args);
+        }
         // The scope is not restored: `SELECT` lasts until the script ends.
         let slot = self.space.slot;
         let outcome = commands::run_row(self.space, row, args, reply);
@@ -114,6 +132,7 @@ impl Host<'_, '_> {
         if row.name.ends_with("PUBLISH") {
             needs = vec![Need::Channel(args[1])];
         }
+        sunstar_meter::charge_bytes(0, self.grants_bytes * (1 + needs.len()));
         grants.check(&name, &needs).map_err(|unmet| {
             let [user, name] = [grants.user, &name].map(String::from_utf8_lossy);
             let reason = match unmet {

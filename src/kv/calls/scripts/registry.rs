@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::limits::VALUE_MAX;
 
-use crate::calls::failure::{Failure, SYNTAX, fixed, worded};
+use crate::calls::failure::{Failure, SYNTAX, fixed, fixed_limit, worded};
 use crate::calls::keyspace::{Keyspace, check_length};
 use crate::calls::reply::Reply;
 use crate::collection::{Collection, Form, Kind};
@@ -133,11 +133,14 @@ fn add_libraries(
     new: &[Library<'_>],
     quote: &str,
 ) -> Result<(), Failure> {
+    space.brings_data = true;
+    let (new_names, new_ones): (BTreeSet<_>, BTreeSet<_>) =
+        new.iter().map(|library| (library[0], library)).unzip();
     edit_libraries(space, new, |all| {
         all.retain(|old| match policy {
             b"FLUSH" => false,
-            b"REPLACE" => new.iter().all(|library| library[0] != old[0]),
-            b"ENSURE" => !new.contains(old),
+            b"REPLACE" => !new_names.contains(old[0]),
+            b"ENSURE" => !new_ones.contains(old),
             _ => true,
         });
         let (mut names, mut functions) = (BTreeSet::new(), BTreeSet::new());
@@ -164,6 +167,7 @@ fn edit_libraries(
     new: &[Library<'_>],
     edit: impl FnOnce(&mut Vec<Library<'_>>) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
+    sunstar_meter::charge(stored_libraries(space).len() as u64);
     let stored = arguments_of(stored_libraries(space)).unwrap_or_default();
     let mut all = stored.into_iter().skip(1).flat_map(library_of).collect();
     edit(&mut all)?;
@@ -171,7 +175,7 @@ fn edit_libraries(
     let record =
         [&call_of([content_hash::of_bytes(0, &libraries).to_le_bytes()])[..], &libraries].concat();
     if record.len() > VALUE_MAX {
-        return Err(fixed(
+        return Err(fixed_limit(
             "ERR all function libraries together would exceed 1 MiB: delete or shorten one",
         ));
     }

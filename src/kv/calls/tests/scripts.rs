@@ -10,10 +10,17 @@ fn run(host: &mut Host, grants: &[u8], source: &str) -> String {
 
 #[test]
 fn a_restored_replica_scans_and_gives_up_at_the_same_place() {
-    let mut host = Host::new();
+    for version in [ClusterVersion::THIRD, ClusterVersion::FOURTH] {
+        scan_and_give_up(Host::of_version(version));
+    }
+}
+
+fn scan_and_give_up(mut host: Host) {
     run(&mut host, b"", "for i = 1, 300 do redis.call('mset', i, i, '{t}' .. i, i) end");
     run(&mut host, b"", "for i = 21, 300 do redis.call('del', '{t}' .. i) end");
     let mut twin = host.restored();
+    host.machine.set_limits(whole::SMALL);
+    twin.machine.set_limits(whole::SMALL);
     let scan = "local all, step = {}, {0}
         repeat step = redis.call('scan', step[1]) for _, key in ipairs(step[2]) do all[#all + 1] = key end
         until step[1] == '0'
@@ -72,7 +79,7 @@ fn scripts_of_eval_are_evicted_and_loaded_ones_are_not() {
 
 #[test]
 fn a_script_exceeds_its_limits_once_per_entry() {
-    let mut host = Host::new();
+    let mut host = Host::of_version(ClusterVersion::THIRD);
     let greedy = call_of(["RUN", "", "", "", "redis.call('incr', 'n') string.rep('x', 1e9)", "0"]);
     let other = call_of(["RUN", "", "", "", "return redis.call('get', 'n')", "0"]);
     for runs in ["1", "2"] {

@@ -1,0 +1,336 @@
+//! A call that meets a limit changes nothing, and one that is suspended does what it would have done at once.
+
+use super::*;
+use crate::{Allowance, Limits, Progress};
+
+/// Small enough to reach quickly without optimisation.
+pub(super) const SMALL: Limits = Limits { work_max: 2_000_000, ..Limits::STANDARD };
+
+/// Every way in which a command changes the tables. `K` and `L` stand for keys, `N` for a number, `V` for a value.
+const COMMANDS: &[&str] = &[
+    "SET sK V",
+    "SET sK V PX N",
+    "SET hK V",
+    "APPEND sK V",
+    "SETRANGE sK N V",
+    "SETBIT sK N 1",
+    "INCR nK",
+    "DEL sK hK lL",
+    "DEL zK xK tK",
+    "PEXPIRE sK N",
+    "PEXPIRE hK N",
+    "PEXPIRE lK N",
+    "PERSIST hK",
+    "RENAME hK hL",
+    "RENAME sK sL",
+    "COPY lK lL REPLACE",
+    "MOVE zK 1",
+    "HSET hK N V",
+    "HSET hK V N",
+    "HDEL hK N",
+    "RPUSH lK V N V",
+    "LINSERT lK BEFORE N V",
+    "LPOP lK 2",
+    "LTRIM lK 0 2",
+    "LMOVE lK lL LEFT RIGHT",
+    "SADD tK N V",
+    "SPOP tK",
+    "ZADD zK N V N N",
+    "ZPOPMIN zK",
+    "ZREMRANGEBYRANK zK 1 -1",
+    "ZUNIONSTORE zK 2 zK zL",
+    "XADD xK MAXLEN 5 * V N",
+    "PUBLISH news V",
+    "SWAPSLOTS 0 1",
+];
+
+fn command(random: &mut fastrand::Rng) -> Vec<u8> {
+    let template =
+        if random.u16(..400) == 0 { "FLUSHSLOT" } else { random.choice(COMMANDS).unwrap() };
+    call_of(template.split(' ').map(|word| match word.as_bytes() {
+        [b'N'] => random.u32(1..40).to_string(),
+        [b'V'] => {
+            random.alphanumeric().to_string().repeat(random.choice([1, 20, 70, 900]).unwrap())
+        }
+        [kind, b'K' | b'L'] => format!("{{t}}{}{}", char::from(*kind), random.u8(..4)),
+        _ => word.to_owned(),
+    }))
+}
+
+/// Up to 60 commands. `SWAPSLOTS` visits every slot, so it is rare.
+fn transaction(random: &mut fastrand::Rng) -> Vec<Vec<u8>> {
+    let mut words = vec![b"EXEC".to_vec(), b"0".to_vec()];
+    for _ in 0..random.usize(1..60) {
+        let call = command(random);
+        words.extend((!call[4..].starts_with(b"SWAP") || random.u8(..10) == 0).then_some(call));
+    }
+    words
+}
+
+fn script(source: &str) -> Vec<u8> {
+    call_of(["RUN", "", "", "", source, "0"])
+}
+
+impl Host {
+    pub(super) fn with_limits(limits: Limits) -> Self {
+        let mut host = Self::new();
+        host.machine.set_limits(limits);
+        host
+    }
+
+    /// All that the tables hold and that follows from it, in their order.
+    fn picture(&self) -> String {
+        let tables = self.machine.tables();
+        let entries: Vec<_> =
+            tables.entries().map(|it| (it.name(), it.recomputed_content_hash())).collect();
+        let databases = [0, 1].map(|database| tables.keys_in(slot(), database));
+        let totals = (tables.content_hash(), tables.bytes(), tables.keys(), tables.records());
+        let expiries = (tables.next_expiry(), tables.expiring_keys());
+        format!("{totals:?} {:?} {expiries:?} {databases:?} {entries:?}", tables.slot_sums(slot()))
+    }
+
+    /// Applies an entry of calls that may give the state `more` bytes than it has.
+    fn allowed(
+        &mut self,
+        (more, is_final): (u64, bool),
+        operations: &[Operation<'_>],
+    ) -> Vec<Answer> {
+        let index = self.machine.applied().0.next();
+        self.machine.begin_entry(index, Term(1), WallTime(self.now_ms * 1_000));
+        let lowest = Sequence(self.sequence + 1);
+        // Results that are forgotten make no room.
+        self.machine.begin_batch(self.session, lowest).expect("open");
+        self.machine.allow(Allowance { bytes_max: self.machine.bytes() + more, is_final });
+        let mut batch = self.machine.begin_batch(self.session, lowest).expect("open");
+        let apply = |(&operation, position)| {
+            self.sequence += 1;
+            let command = Command { sequence: Sequence(self.sequence), operation };
+            batch.apply(Place { index, position }, Some(command))
+        };
+        operations.iter().zip(0..).map(apply).collect()
+    }
+
+    /// The status of a call when memory is full.
+    fn when_full(&mut self, call: &[u8]) -> Status {
+        self.allowed((0, true), &[Operation::Call { slot: slot(), call }])[0].status
+    }
+}
+
+#[test]
+fn an_undone_transaction_leaves_no_trace() {
+    let too_long = call_of(["SETRANGE", "{t}long", "1048576", "x"]);
+    for seed in 0..6 {
+        let (mut random, mut host) = (fastrand::Rng::with_seed(seed), Host::new());
+        host.machine.record_events(Some(u128::MAX));
+        host.machine.note_changes();
+        for round in 0..60 {
+            host.call(&transaction(&mut random));
+            host.call(&["BLOCK", "START", &round.to_string(), "BLPOP", "{t}l0", "0"]);
+            host.now_ms += random.u64(..8);
+            // What is due goes with this entry, and not with the next.
+            host.say("EXISTS {t}");
+            let (before, snapshot) =
+                (host.picture(), random.bool().then(|| host.machine.snapshot()));
+            let _ = (host.machine.take_events(), host.machine.take_changes());
+            let mut words = transaction(&mut random);
+            words.push(too_long.clone());
+            let reply = host.call(&words);
+            assert!(
+                reply.starts_with("-EXECABORT Transaction discarded because of: string"),
+                "{reply}"
+            );
+            assert_eq!(host.picture(), before, "seed {seed}, round {round}");
+            assert_eq!((host.machine.take_events(), host.machine.take_served()), (vec![], vec![]));
+            let changes = host.machine.take_changes();
+            assert!(changes.iter().all(|it| *it == sunstar_base::Change::Any), "{changes:?}");
+            drop(snapshot);
+            host.check();
+        }
+        assert_eq!(host.restored().picture(), host.picture());
+    }
+}
+
+#[test]
+fn each_limit_undoes_a_transaction_a_script_and_a_command_under_once() {
+    let mut host = Host::with_limits(SMALL);
+    let element = "e".repeat(700_000);
+    host.call(&["RPUSH", "{t}events", &element, &element, &element]);
+    host.call(&["SET", "{t}page", &element]);
+    let token = host.say("SESSION OPEN").split(' ').nth(1).unwrap().to_owned();
+    let (before, long_key) = (host.picture(), format!("{{t}}{}", "k".repeat(17_000)));
+    for (cause, words) in [
+        ("reply would exceed", vec!["LRANGE", "{t}events", "0", "-1"]),
+        ("values together exceed", vec!["MGET", "{t}page", "{t}page", "{t}page", "{t}page"]),
+        ("string exceeds", vec!["APPEND", "{t}page", &element]),
+        ("the key has", vec!["GET", &long_key]),
+        ("too much work", vec!["SRANDMEMBER", "{t}set", "-600000"]),
+        ("memory for LCS", vec!["LCS", "{t}page", "{t}page"]),
+    ] {
+        let (write, limited) = (call_of(["SADD", "{t}set", "m"]), call_of(&words));
+        let exec = [&b"EXEC"[..], b"0", &write, &limited, &call_of(["DEL", "{t}events"])];
+        let source = "redis.call('sadd', '{t}set', 'm') redis.pcall(unpack(ARGV)) return 1";
+        let run = [&["RUN", "", "", "", source, "0"], &words[..]].concat();
+        let once = [&["ONCE", "{t}", &token, "1"], &run[..]].concat();
+        for reply in [host.call(&exec), host.call(&run), host.call(&once)] {
+            assert!(reply.starts_with('-') && reply.contains(cause), "{cause}: {reply:.200}");
+            assert_eq!(host.picture(), before, "{cause}");
+        }
+    }
+    for (cause, source) in [
+        ("instructions", "while true do end"),
+        ("instructions", "while true do redis.call('sscan', '{t}set', 0, 'match', 'x*') end"),
+        ("of memory", "string.rep('x', 1e9)"),
+        (
+            "reply would exceed",
+            "local page = redis.call('get', '{t}page') return {page, page, page}",
+        ),
+    ] {
+        let source = format!("redis.call('sadd', '{{t}}set', 'm') {source}");
+        let reply = host.call(&["RUN", "", "", "", &source, "0"]);
+        assert!(reply.contains(cause) && reply.ends_with("changed nothing"), "{reply:.200}");
+        assert_eq!(host.picture(), before, "{source}");
+    }
+}
+
+#[test]
+fn a_script_that_has_exceeded_a_limit_does_not_run_again_in_its_entry() {
+    let endless = Operation::Call { slot: slot(), call: &script("while true do end") };
+    let answers = Host::with_limits(SMALL).allowed((0, true), &[endless, endless]);
+    assert!(text(answers[1].reply.as_ref().unwrap()).ends_with("has just exceeded a limit"));
+}
+
+#[test]
+fn errors_that_redis_has_too_undo_nothing() {
+    let (mut host, add) = (Host::new(), call_of(["INCR", "{t}n"]));
+    let reply = host.call(&[&b"EXEC"[..], b"0", &add, &call_of(["LPOP", "{t}n"]), &add]);
+    assert!(reply.starts_with("*3 :1 -WRONGTYPE") && reply.ends_with(":2"), "{reply}");
+    host.call(&["RUN", "", "", "", "redis.call('incr', '{t}n') error('no')", "0"]);
+    assert_eq!(host.say("GET {t}n"), "$1 3");
+}
+
+#[test]
+fn a_transaction_may_fill_the_whole_reply() {
+    for (version, executed) in [(ClusterVersion::THIRD, "$1 1"), (ClusterVersion::FOURTH, "$1 2")] {
+        let mut host = Host::of_version(version);
+        host.call(&["SET", "{t}page", &"p".repeat(1_000_000)]);
+        let (add, get) = (call_of(["INCR", "{t}n"]), call_of(["GET", "{t}page"]));
+        host.call(&[&b"EXEC"[..], b"0", &add, &get, &get, &add]);
+        assert_eq!(host.say("GET {t}n"), executed, "version {version}");
+    }
+}
+
+#[test]
+fn replicas_stop_a_transaction_at_the_same_work() {
+    let mut host = Host::with_limits(SMALL);
+    for member in 0..400 {
+        host.say(&format!("ZADD {{t}}z {member} player:{member}"));
+    }
+    let mut twin = host.restored();
+    twin.machine.set_limits(SMALL);
+    twin.machine.record_events(Some(u128::MAX));
+    let (union, mut replies) = (call_of(["ZUNIONSTORE", "{t}all", "1", "{t}z"]), Vec::new());
+    for count in [1, 8, 12, 16, 100] {
+        let exec = [vec![&b"EXEC"[..], b"0"], vec![&union[..]; count]].concat();
+        replies.push(host.call(&exec));
+        let used = sunstar_meter::used();
+        assert_eq!((&twin.call(&exec), sunstar_meter::used()), (replies.last().unwrap(), used));
+    }
+    assert_eq!(replies[0], "*1 :400");
+    assert!(replies[4].starts_with("-EXECABORT") && replies[4].contains("too much work"));
+}
+
+#[test]
+fn with_full_memory_what_brings_no_more_data_runs() {
+    let mut host = Host::with_limits(Limits { journal_max: 100_000, ..SMALL });
+    let value = "v".repeat(2_000);
+    for number in 0..300 {
+        host.call(&["RPUSH", "{t}jobs", &value]);
+        host.call(&["HSET", "{t}index", &number.to_string(), &value]);
+    }
+    host.script("SET {t}lock me => +OK \n SET {t}other me => +OK");
+    let exec = |commands: &[&str]| {
+        let calls = commands.iter().map(|words| call_of(words.split(' ')));
+        call_of([b"EXEC".to_vec(), b"0".to_vec()].into_iter().chain(calls))
+    };
+    let words = |words: &str| call_of(words.split(' '));
+    for call in [
+        words("EXPIRE {t}other 100"),
+        words("LMOVE {t}jobs {t}taken LEFT RIGHT"),
+        words("WATCH {t}absent"),
+        words("BLOCK START id BLPOP {t}empty 0"),
+        words("SET {t}lock us"),
+        script(
+            "if redis.call('get', '{t}lock') == 'us' then return redis.call('del', '{t}lock') end",
+        ),
+        exec(&["SET {t}new 1", "DEL {t}other"]),
+        exec(&["EXPIRE {t}index 100", "RENAME {t}index {t}old", "HDEL {t}old 1", "TTL {t}old"]),
+        script("for i = 1, 290 do redis.call('lpop', '{t}jobs') end"),
+        exec(&["DEL {t}old", "DEL {t}jobs"]),
+    ] {
+        let answers = host.allowed((0, true), &[Operation::Call { slot: slot(), call: &call }]);
+        let reply = answers[0].reply.as_deref().map(text);
+        assert!(reply.is_some_and(|it| !it.contains('-')), "{}", call.escape_ascii());
+    }
+    let before = host.picture();
+    for call in [
+        words("SET {t}more 1"),
+        call_of(["RPUSH", "{t}taken", &value]),
+        exec(&["DEL {t}new", "SETBIT {t}bits 9000 1"]),
+        script("for i = 1, 1e9 do redis.call('setbit', '{t}' .. i, 80000, 1) end"),
+    ] {
+        assert_eq!(host.when_full(&call), Status::MemoryFull, "{}", call.escape_ascii());
+        assert_eq!(host.picture(), before);
+    }
+}
+
+#[test]
+fn a_command_beyond_its_allowance_is_refused_alone_or_put_off_with_those_behind_it() {
+    let (mut host, large) = (Host::new(), [7; 5_000]);
+    let put = |key, value| Operation::Put { key, value };
+    let frame = [put(b"a", b"1"), put(b"b", &large), Operation::Delete { key: b"a" }];
+    let statuses = |answers: Vec<Answer>| answers.iter().map(|it| it.status).collect::<Vec<_>>();
+    let put_off = [Status::Ok, Status::WindowExceeded, Status::WindowExceeded];
+    assert_eq!(statuses(host.allowed((1_000, false), &frame)), put_off);
+    assert!(host.machine.take_wanted_bytes() > Some(5_000));
+    assert_eq!(
+        statuses(host.allowed((1_000, true), &frame)),
+        [Status::Ok, Status::MemoryFull, Status::Ok]
+    );
+    assert_eq!(host.machine.keys(), 0);
+    assert_eq!(statuses(host.allowed((6_000, true), &frame)), [Status::Ok; 3]);
+}
+
+#[test]
+fn slices_change_no_result() {
+    let (mut random, mut pauses) = (fastrand::Rng::with_seed(1), 0);
+    let (mut host, mut sliced) =
+        (Host::with_limits(SMALL), Host::with_limits(Limits { slice_work: 700, ..SMALL }));
+    let endless = script("for i = 1, 1e9 do redis.call('hset', '{t}h', i % 900, tostring({})) end");
+    for round in 0..40 {
+        let call = if round == 20 { endless.clone() } else { call_of(transaction(&mut random)) };
+        let expected = host.entry(Operation::Call { slot: slot(), call: &call });
+        let (machine, session, sequence) =
+            (&mut sliced.machine, sliced.session, Sequence(round + 1));
+        let (place, before) = (expected.place, (machine.applied(), machine.state_hash()));
+        machine.begin_entry(place.index, Term(1), WallTime(host.now_ms * 1_000));
+        machine.begin_slice();
+        let mut progress = machine.apply_in_slices(move |machine| {
+            let operation = Operation::Call { slot: slot(), call: &call };
+            let mut batch = machine.begin_batch(session, sequence).expect("open");
+            batch.apply(place, Some(Command { sequence, operation }))
+        });
+        let answer = loop {
+            match progress {
+                Progress::Done(answer) => break answer,
+                Progress::Suspended(rest) => {
+                    assert_eq!((machine.applied(), machine.state_hash()), before);
+                    pauses += 1;
+                    machine.begin_slice();
+                    progress = rest.resume(machine);
+                }
+            }
+        };
+        assert_eq!((answer, machine.state_hash()), (expected, host.machine.state_hash()));
+    }
+    assert!(pauses > 500, "{pauses} pauses");
+}

@@ -1,0 +1,60 @@
+//! A call happens whole or not at all: from cluster version 4 on, one that meets a limit of Sunstar's own is undone.
+//!
+//! ```text
+//! begin: meter, journal ─▶ command, command, … ─▶ waiters ─▶ within all limits? ─ yes ─▶ commit
+//!                             └─ after each: work, reply, memory ──────┴─ no ─▶ undo
+//! ```
+//!
+//! Errors that Redis has too undo nothing, as in Redis: a transaction goes on behind them, and a script keeps what it
+//! has written.
+
+use sunstar_meter as meter;
+
+use super::failure::{Failure, limit};
+use super::keyspace::Keyspace;
+use super::reply::Reply;
+use super::work;
+
+/// Runs a call that is part of an entry.
+pub(super) fn run(
+    space: &mut Keyspace<'_>,
+    reply: &mut Reply,
+    call: impl FnOnce(&mut Keyspace<'_>, &mut Reply) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    space.tables_mut().begin_journal();
+    let mut outcome = call(space, reply);
+    if !outcome.as_ref().is_err_and(Failure::is_limit) {
+        outcome = check_work_and_reply(space, reply.len())
+            .and_then(|()| {
+                let (room, tables) = (&space.room, space.tables());
+                room.check(tables.bytes(), space.brings_data)?;
+                Ok(room.check_reply(tables.bytes(), reply.len())?)
+            })
+            .and(outcome);
+    }
+    if outcome.as_ref().is_err_and(Failure::is_limit) {
+        space.tables_mut().undo();
+    } else {
+        space.tables_mut().commit();
+    }
+    outcome
+}
+
+/// Between two commands of a transaction or a script, whose reply has so many bytes by now: whether it may go on.
+pub(super) fn check_running(space: &Keyspace<'_>, reply_bytes: usize) -> Result<(), Failure> {
+    check_work_and_reply(space, reply_bytes)?;
+    let tables = space.tables();
+    Ok(space.room.check_running(tables.bytes() + tables.journal_bytes())?)
+}
+
+fn check_work_and_reply(space: &Keyspace<'_>, reply_bytes: usize) -> Result<(), Failure> {
+    if meter::is_exhausted() {
+        return Err(work::exhausted());
+    }
+    match space.limits.reply_max {
+        bytes_max if reply_bytes > bytes_max => Err(limit(format!(
+            "ERR the reply would exceed {bytes_max} bytes: ask for less in each call"
+        ))),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,138 @@
+//! Long work on a machine, in slices between which its core does other things.
+//!
+//! ```text
+//! Machine ──keys and sessions──▶ task on a stack of its own ──▶ Done: they come back
+//!    │ keeps an outline               │ slice over    ▲
+//!    ▼                                ▼               │ resume
+//! counts, slots, last whole entry    Suspended ───────┘
+//! ```
+//!
+//! Half of a call must never be seen. So the task owns keys and sessions while it is suspended, and the machine answers
+//! only what its outline holds: the last entry that it applied whole with that entry's hash, and the counts and the
+//! states of slots from before the work began. Whatever else is asked of it then is a bug of the host's, and panics.
+
+use std::rc::Rc;
+
+use sunstar_base::{Change, Mistake, makes};
+use sunstar_meter::{self as meter, Progress, Task};
+
+use super::{Applied, Content, Machine};
+use crate::events::Event;
+use crate::ownership::Ownership;
+
+/// Work on a machine that has used up a slice. The machine is [suspended](Machine::is_suspended) until it ends.
+pub struct Suspended<T>(Task<(Machine, T)>);
+
+/// The result of work on a machine, or the rest of the work.
+pub type Sliced<T> = Progress<T, Suspended<T>>;
+
+/// What is known of a machine whose content is with a task.
+pub(super) struct Outline {
+    pub(super) ownership: Rc<Ownership>,
+    pub(super) counts: Counts,
+    pub(super) state_hash: u64,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Counts {
+    pub(super) keys: u64,
+    pub(super) expiring_keys: u64,
+    pub(super) records: u64,
+    pub(super) bytes: u64,
+    pub(super) sessions: usize,
+}
+
+/// What finished calls have left for the host, which need not wait for a suspended one.
+#[derive(Default)]
+pub(crate) struct Untold {
+    pub(crate) events: Vec<Event>,
+    pub(crate) changes: Vec<Change>,
+}
+
+impl Machine {
+    /// Work from now on is suspended after [`Limits::slice_work`](crate::Limits::slice_work).
+    pub fn begin_slice(&self) {
+        let is_endless = makes(Mistake::LongCallHoldsCore);
+        meter::begin_slice(if is_endless { u64::MAX } else { self.limits.slice_work });
+    }
+
+    /// Whether the slice is used up, so that further work had better be such as can be suspended.
+    #[inline]
+    pub fn is_slice_over(&self) -> bool {
+        meter::is_slice_over()
+    }
+
+    /// Whether a [`Suspended`] has this machine's content.
+    #[inline]
+    pub const fn is_suspended(&self) -> bool {
+        self.outline.is_some()
+    }
+
+    /// Has `apply` go on with the entry that was begun. While it is suspended, the entry does not count as applied.
+    pub fn apply_in_slices<T: 'static>(
+        &mut self,
+        apply: impl FnOnce(&mut Self) -> T + 'static,
+    ) -> Sliced<T> {
+        self.lend(self.last_whole, apply)
+    }
+
+    /// Has `read` look at the machine between two entries. While it is suspended, no entry can be begun.
+    pub fn read_in_slices<T: 'static>(
+        &mut self,
+        read: impl FnOnce(&Self) -> T + 'static,
+    ) -> Sliced<T> {
+        self.lend((self.applied, self.state_hash()), |machine| read(machine))
+    }
+
+    fn lend<T: 'static>(
+        &mut self,
+        (applied, state_hash): (Applied, u64),
+        work: impl FnOnce(&mut Self) -> T + 'static,
+    ) -> Sliced<T> {
+        let (ownership, counts) = (self.tables().share_ownership(), self.counts());
+        let mut content = self.content.take();
+        let Content { tables, .. } = content.as_deref_mut().expect("its counts were read");
+        tables.recorder.move_events(&mut self.untold.events);
+        self.untold.changes.extend(tables.changes.iter_mut().flat_map(|changes| changes.take()));
+        let (annex, untold) = (self.annex.clone(), Untold::default());
+        let mut twin = Self { content, annex, untold, outline: None, ..*self };
+        (self.applied, self.outline) = (applied, Some(Outline { ownership, counts, state_hash }));
+        let progress = Task::start(move || {
+            let result = work(&mut twin);
+            (twin, result)
+        });
+        self.go_on(progress)
+    }
+
+    fn go_on<T>(&mut self, progress: Progress<(Self, T), Task<(Self, T)>>) -> Sliced<T> {
+        match progress {
+            Progress::Done((twin, result)) => {
+                self.take_back(twin);
+                Progress::Done(result)
+            }
+            Progress::Suspended(task) => Progress::Suspended(Suspended(task)),
+        }
+    }
+
+    fn take_back(&mut self, twin: Self) {
+        assert!(self.outline.take().is_some(), "{}: the work is another machine's", self.group);
+        (self.content, self.applied, self.grant) = (twin.content, twin.applied, twin.grant);
+    }
+}
+
+impl<T> Suspended<T> {
+    /// Goes on for the rest of the slice. `machine` is the one that the work was begun on.
+    pub fn resume(self, machine: &mut Machine) -> Sliced<T> {
+        machine.go_on(self.0.resume())
+    }
+
+    /// The instructions of the call in which it is suspended, so far.
+    pub const fn call_work(&self) -> u64 {
+        self.0.used()
+    }
+
+    /// Ends the work as soon as it can. `machine` is then good only for being freed.
+    pub fn abandon(self, machine: &mut Machine) {
+        machine.take_back(self.0.cancel().0);
+    }
+}

@@ -1,0 +1,107 @@
+//! Large and long calls through a gateway: never twice, never half, and never in the way of another group.
+
+use sunstar::base::{ClusterVersion, GroupId, Term};
+use sunstar::kv::Limits;
+
+use super::front_door::Door;
+use super::redis_databases::{play, with_keys};
+
+/// A script that loops takes two hundred slices.
+const LIMITS: Limits = Limits { work_max: 4_000_000, slice_work: 20_000, ..Limits::STANDARD };
+
+fn door() -> Door {
+    let mut door = Door::new(3, true);
+    door.cluster.set_limits(LIMITS);
+    door
+}
+
+fn terms(door: &Door) -> Vec<(GroupId, Term)> {
+    door.cluster.groups().iter().map(|(_, status)| (status.group, status.term)).collect()
+}
+
+#[test]
+fn another_group_answers_while_a_call_runs() {
+    for endless in [
+        r#"EVAL "redis.call('set', KEYS[1], 'half') while true do end" 1 $a"#,
+        r#"EVAL_RO "while true do redis.call('get', KEYS[1]) end" 1 $a"#,
+    ] {
+        let mut door = door();
+        let (heavy, same, other) = (door.connect(1), door.connect(2), door.connect(3));
+        let before = terms(&door);
+        let lines = [endless, "GET $a", "INCR $z", "SET $a whole; INCR $z"];
+        let [endless, get, increment, first] =
+            lines.map(|line| with_keys(&door, line).replace("; ", "\r\n"));
+        assert_eq!(door.say(other, &first), "+OK :1");
+        door.ask(heavy, &endless);
+        door.pass(10);
+        door.ask(same, &get);
+        door.ask(other, &increment);
+        door.pass(20);
+        assert_eq!([heavy, same, other].map(|client| door.heard(client)), ["", "", ":2"]);
+        door.settle();
+        assert!(door.heard(heavy).starts_with("-ERR Script exceeded the limit"));
+        assert_eq!(door.heard(same), "$5 whole");
+        door.pass(100);
+        assert_eq!(terms(&door), before);
+        door.cluster.assert_replicas_agree();
+    }
+}
+
+#[test]
+fn reads_are_answered_between_long_calls() {
+    let mut door = door();
+    let (writer, reader) = (door.connect(1), door.connect(2));
+    let script = with_keys(
+        &door,
+        r#"EVAL "for i = 1, 300000 do end return redis.call('incr', KEYS[1])" 1 $a"#,
+    );
+    let writers: Vec<_> = (3..9).map(|client| door.connect(client)).chain([writer]).collect();
+    for &writer in &writers {
+        door.ask(writer, &script);
+        door.pass(3);
+    }
+    door.ask(reader, &with_keys(&door, "GET $a"));
+    for _ in 0..12 {
+        door.ask(writer, &script);
+    }
+    door.settle();
+    let read: u32 =
+        door.heard(reader).split(' ').nth(1).expect("a value").parse().expect("a number");
+    assert!(read <= 8, "the read waited for {read} scripts");
+}
+
+#[test]
+fn a_leader_that_dies_in_a_call_leaves_it_to_the_others() {
+    let mut door = door();
+    let client = door.connect(1);
+    let script = r#"EVAL "redis.call('incr', KEYS[1]) for i = 1, 2e6 do end return redis.call('incr', KEYS[1])" 1 $z"#;
+    door.ask(client, &with_keys(&door, script));
+    door.pass(20);
+    let key = with_keys(&door, "$z");
+    let group = door.cluster.map().group_of(sunstar::base::Slot::of_key(key.as_bytes()));
+    let leader = door.cluster.leader(group).expect("it has one");
+    assert_ne!(leader, door.gateway.view().node);
+    door.crash(leader);
+    door.settle();
+    assert_eq!(door.heard(client), ":2");
+    play(&mut door, "1 GET $z => $1 2");
+}
+
+#[test]
+fn a_transaction_whose_reply_does_not_fit_runs_at_most_once() {
+    for (version, start, visits) in
+        [(ClusterVersion::THIRD, "-UNCERTAIN", "$1 1"), (ClusterVersion::FOURTH, "-EXECABORT", "_")]
+    {
+        let mut door = Door::of_version(1, true, version);
+        let client = door.connect(1);
+        for (key, size) in [("a", 1_000_000), ("b", 950_000), ("c", 1_000_000), ("d", 1_000_000)] {
+            door.say(client, &format!("SETRANGE {{u}}{key} {} x", size - 1));
+        }
+        let commands =
+            "GETSET {u}a y\r\nMULTI\r\nINCR {u}visits\r\nGET {u}b\r\nMGET {u}c {u}d\r\nEXEC";
+        let replies = door.say(client, commands);
+        let (_, exec) = replies.rsplit_once("+QUEUED ").expect("all were queued");
+        assert!(exec.starts_with(start), "{exec:.100}");
+        assert_eq!(door.say(client, "GET {u}visits").replace("$-1", "_"), visits);
+    }
+}
