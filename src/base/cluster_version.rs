@@ -35,6 +35,11 @@ impl ClusterVersion {
         self.0 >= Self::FOURTH.0
     }
 
+    /// Whether groups are reconciled with each other after one has lost its majority.
+    pub const fn reconciles(self) -> bool {
+        self.0 >= Self::FOURTH.0
+    }
+
     /// Whether an element that was popped for a client that has left can be put back.
     pub const fn returns_elements(self) -> bool {
         self.0 >= Self::FOURTH.0

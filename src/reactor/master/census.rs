@@ -31,7 +31,6 @@ use sunstar_wire::movement::{Award, Message, Order, Return};
 use super::state::Decision;
 use crate::Reactor;
 use crate::convert::map::encode_map;
-use crate::movement::halt::reconciles;
 use crate::movement::ways::By;
 
 /// How often groups are asked that have not answered.
@@ -195,7 +194,7 @@ impl Reactor {
         let leads = self.placement.leader.leads == Some(replica.raft.term()) && replica.governs();
         let is_current = replica.log_applied().1 == replica.raft.term();
         let master = replica.shard_master.master.as_deref();
-        master.filter(|_| leads && is_current && reconciles(replica.machine.version()))
+        master.filter(|_| leads && is_current && replica.machine.version().reconciles())
     }
 
     /// Whether the shard master may have lost epochs, or has.

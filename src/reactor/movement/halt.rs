@@ -43,11 +43,6 @@ pub(super) struct Halt {
     pub abandoned: Vec<GroupId>,
 }
 
-/// Whether groups are reconciled after a recovery.
-pub(crate) fn reconciles(version: ClusterVersion) -> bool {
-    version >= ClusterVersion::FOURTH
-}
-
 impl Halt {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let count = u32::try_from(self.abandoned.len()).expect("an order names few groups");
@@ -88,7 +83,7 @@ impl Replica {
     /// Whether its log has to say again that it was recovered: it went by rules that know no census then, but the
     /// cluster does by now.
     pub(crate) fn owes_recovery(&self, in_force: ClusterVersion) -> bool {
-        self.slots.early_recovery().is_some() && reconciles(in_force)
+        self.slots.early_recovery().is_some() && in_force.reconciles()
     }
 }
 
@@ -107,7 +102,7 @@ impl Pleading {
         self.0 = Some((name, now));
         doings.wake(now + REPORT_EVERY);
         match view.slots.early_recovery() {
-            Some(_) if view.in_flight || !reconciles(view.machine.version()) => {}
+            Some(_) if view.in_flight || !view.machine.version().reconciles() => {}
             Some(groups) => doings.order_if(&Order::Recovered { abandoned: groups.to_vec() }, true),
             None => doings.say_again(META, &view.census_return(), last.is_some()),
         }
@@ -117,7 +112,7 @@ impl Pleading {
 impl View<'_> {
     /// The leader of group 0 takes a census.
     pub(super) fn counted(self, round: u64, doings: &mut Doings) {
-        if !reconciles(self.machine.version()) || self.slots.early_recovery().is_some() {
+        if !self.machine.version().reconciles() || self.slots.early_recovery().is_some() {
             return;
         }
         if round == 0 || self.slots.halt().is_some_and(|halt| halt.round == round) {

@@ -12,7 +12,7 @@ use sunstar_wire::frame::Frame;
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Award, Order, parse_order};
 
-use super::halt::{Halt, reconciles};
+use super::halt::Halt;
 use super::legs::Legs;
 use super::state::{GroupState, NOBODY, slots_of};
 use crate::master::state::MasterState;
@@ -171,7 +171,7 @@ impl Hosted<'_> {
 
     fn apply_to_census(&mut self, order: Order<'_>) -> Result<(), Unfit> {
         let (since, is_meta) = (self.machine.applied().0, self.group == META);
-        let is_known = reconciles(self.machine.version());
+        let is_known = self.machine.version().reconciles();
         match order {
             Order::Recovered { .. } if makes(Mistake::RecoveryKeepsOwners) => {}
             Order::Recovered { abandoned } if !is_known => {

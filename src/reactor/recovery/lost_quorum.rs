@@ -21,7 +21,6 @@ use sunstar_wire::movement::{Order, parse_order};
 use crate::config::{ReactorConfig, RecoverError, Recovered};
 use crate::core::Core;
 use crate::effects::Effects;
-use crate::movement::halt::reconciles;
 use crate::movement::state::slots_of;
 use crate::recovery;
 use crate::replica::Replica;
@@ -53,7 +52,7 @@ pub struct Survivor {
 impl Survivor {
     /// Whether its group is reconciled with the others before it serves again.
     pub fn reconciles(&self) -> bool {
-        reconciles(self.version)
+        self.version.reconciles()
     }
 }
 
