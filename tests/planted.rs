@@ -65,6 +65,9 @@ const FIRST_LOOKS: &[(Mistake, &[&str])] = &[
     (Mistake::LaneForgetsTooSoon, &["merged::"]),
     (Mistake::PoppedForNobody, &["redis::leaving::"]),
     (Mistake::HalfCloseDropsCommands, &["redis::leaving::all_that"]),
+    (Mistake::RoomPromisedTwice, &["memory::groups_"]),
+    (Mistake::ImagesOutgrowRoom, &["memory::images::"]),
+    (Mistake::FullMemoryRefusesFrames, &["refusals::"]),
 ];
 
 /// A test binary and what of it runs.

@@ -82,13 +82,17 @@ impl Backup {
                 let fetch = Fetch { index, bytes, piece: *piece, slots };
                 Question::Step(self.id, BackupStep::Fetch(fetch))
             });
-            let mut whole_bytes = 0;
+            let (mut whole_bytes, mut is_hurried) = (0, false);
             for (source, response) in sources.into_iter().zip(responses) {
                 let task = tasks.get_mut(&source).expect("each turn has its task");
-                whole_bytes += self.accept(host, (source, task), &response?.value)?;
+                let response = response?;
+                let bytes = self.accept(host, (source, task), &response.value)?;
+                is_hurried |= response.is_hurried;
+                whole_bytes += bytes;
                 turns.extend((!task.slots.is_empty()).then_some(source));
             }
             let slots_left = tasks.values().map(|task| task.slots.len()).sum();
+            let whole_bytes = if is_hurried { 0 } else { whole_bytes };
             host.progress(Progress { slots_left, whole_bytes })?;
             self.renew(host, &mut renewed);
         }

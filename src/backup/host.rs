@@ -52,7 +52,7 @@ pub enum BackupError {
 pub struct Progress {
     /// Slots that are not up to date yet.
     pub slots_left: usize,
-    /// Bytes received since the last report for slots that are copied whole.
+    /// Bytes received since the last report for slots that are copied whole, by sources that can wait.
     pub whole_bytes: usize,
 }
 
@@ -102,6 +102,8 @@ pub struct Response {
     pub index: Index,
     /// The result of a step.
     pub value: Vec<u8>,
+    /// The images take so much of the node's memory that the copy must not be paced.
+    pub is_hurried: bool,
 }
 
 impl Response {
@@ -111,9 +113,11 @@ impl Response {
     /// The reason, if it is a refusal.
     pub fn of(reply: &ReplyView<'_>) -> Result<Self, String> {
         match (reply.head.outcome, reply.answers().next()) {
-            (Outcome::Ok, Some((answer, value))) => {
-                Ok(Self { index: answer.index, value: value.to_vec() })
-            }
+            (Outcome::Ok, Some((answer, value))) => Ok(Self {
+                index: answer.index,
+                value: value.to_vec(),
+                is_hurried: answer.number == 1,
+            }),
             _ if !reply.detail.is_empty() => Err(reply.detail.to_owned()),
             (Outcome::NotLeader, _) => Err("the group has no leader".to_owned()),
             (Outcome::Denied, _) => Err(DENIED.to_owned()),

@@ -22,6 +22,8 @@
 use sunstar_base::{Index, Slot, WallTime};
 
 use super::collection::Progress;
+use super::machine::Machine;
+use super::overwritten::of_table;
 use super::piece::{Change, Header, mark_last};
 use super::table::Table;
 
@@ -127,6 +129,12 @@ impl SlotPieces {
     /// The number of the piece that comes next.
     pub const fn number(&self) -> u64 {
         self.header.number
+    }
+
+    /// Bytes that it holds and `machine` does not, about.
+    pub fn overwritten_bytes(&self, machine: &Machine) -> u64 {
+        let present = machine.tables().table(self.header.slot);
+        of_table(&self.from, Some(&self.to)) + of_table(&self.to, present)
     }
 
     /// Whether the last piece has been given out.

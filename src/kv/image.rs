@@ -1,9 +1,13 @@
 //! A group's slots at one entry, for a backup to read while they go on changing.
 
+use std::ops::Range;
+
 use sunstar_base::{Index, Slot, WallTime};
 
 use super::export::{SlotExport, SlotPieces};
 use super::machine::Machine;
+use super::overwritten::Overwritten;
+use super::remains::Remains;
 use super::slot_tables::{PAGE_SLOTS, Pages};
 use super::table::Table;
 
@@ -12,12 +16,25 @@ use super::table::Table;
 pub struct Image {
     index: Index,
     pub(super) pages: Pages,
+    overwritten: Overwritten,
 }
 
 impl Machine {
     /// The slots as they are now. Takes constant time.
     pub fn image(&self) -> Image {
-        Image { index: self.applied().0, pages: self.tables().share() }
+        Image {
+            index: self.applied().0,
+            pages: self.tables().share(),
+            overwritten: Overwritten::default(),
+        }
+    }
+
+    /// Has all keys freed, of a state that is about to be replaced. It is no replica's state any more.
+    pub fn discard_keys(&mut self, remains: &mut Remains) {
+        // While the image holds the tables, nothing is freed in one go.
+        let image = self.image();
+        Slot::all().for_each(|slot| self.tables_mut().clear(slot));
+        remains.add_image(image);
     }
 
     /// The wrapping sum of the content hashes of all slots, moving ones included.
@@ -35,6 +52,36 @@ impl Image {
     /// The last entry applied to it.
     pub const fn index(&self) -> Index {
         self.index
+    }
+
+    /// The page that has a slot, of [`IMAGE_PAGES`](super::IMAGE_PAGES).
+    pub const fn page_of(slot: Slot) -> usize {
+        slot.position() / PAGE_SLOTS
+    }
+
+    /// Finds out how much of these pages `machine` has written over.
+    pub fn measure(&mut self, machine: &Machine, pages: Range<usize>) {
+        self.overwritten.measure(&self.pages, machine, pages);
+    }
+
+    /// Bytes that it holds and the state does not, as far as that was measured.
+    pub const fn overwritten_bytes(&self) -> u64 {
+        self.overwritten.bytes()
+    }
+
+    /// Lets go of pages among these that cost something, until about `bytes` are freed; their slots count as empty from
+    /// then on. Returns how many bytes are.
+    pub fn release(&mut self, pages: Range<usize>, bytes: u64, remains: &mut Remains) -> u64 {
+        let mut freed = 0;
+        for page in pages {
+            let cost = self.overwritten.of_page(page);
+            if freed < bytes && cost > 0 {
+                freed += cost;
+                self.overwritten.set(page, 0);
+                remains.add_page(self.pages[page].take());
+            }
+        }
+        freed
     }
 
     /// The content hash of a slot; 0 if it is empty.

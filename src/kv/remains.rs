@@ -52,6 +52,10 @@ impl Remains {
         self.add((SessionList::default(), image.pages));
     }
 
+    pub(super) fn add_page(&mut self, page: Option<Rc<Page>>) {
+        self.pages.extend(page);
+    }
+
     fn add(&mut self, (sessions, pages): (SessionList, Pages)) {
         self.sessions.extend(sessions);
         self.pages.extend(pages.into_iter().flatten());

@@ -372,6 +372,11 @@ impl SlotTables {
         self.pages.clone()
     }
 
+    /// The page of this number, if it holds keys.
+    pub(super) fn page(&self, number: usize) -> Option<&Page> {
+        self.pages[number].as_deref()
+    }
+
     /// A reference to the table of one slot as it is now.
     pub(super) fn share_table(&self, slot: Slot) -> Table {
         self.table(slot).map_or_else(Table::new, Table::clone)

@@ -2,6 +2,7 @@
 //!
 //! The bytes are laid out in `schema/state.md`. They are the same on every replica.
 
+use std::ops::Range;
 use std::rc::Rc;
 
 use sunstar_base::{
@@ -10,8 +11,9 @@ use sunstar_base::{
 
 use super::annex::Annex;
 use super::collection::{Form, Progress};
-use super::machine::Applied;
+use super::machine::{Applied, Machine};
 use super::offsets::{self, Offsets};
+use super::overwritten::Overwritten;
 use super::ownership::{Arrival, Ownership, SlotState, hash_of};
 use super::session::{Remembered, SessionList};
 use super::slot_tables::{PAGE_SLOTS, PAGES, Page, Pages};
@@ -64,6 +66,7 @@ pub struct Snapshot {
     offsets: Offsets,
     /// The tables; a page is let go once written.
     pages: Pages,
+    overwritten: Overwritten,
     /// The sessions, let go together once written.
     sessions: SessionList,
     /// How many sessions there were, for the end record.
@@ -124,6 +127,7 @@ impl Snapshot {
             ownership,
             offsets,
             pages,
+            overwritten: Overwritten::default(),
             session_count: sessions.len() as u64,
             sessions,
             state_hash,
@@ -137,6 +141,16 @@ impl Snapshot {
     /// What it still holds of the state, to be freed.
     pub(super) fn into_parts(self) -> (SessionList, Pages) {
         (self.sessions, self.pages)
+    }
+
+    /// Finds out how much of these pages `machine` has written over.
+    pub fn measure(&mut self, machine: &Machine, pages: Range<usize>) {
+        self.overwritten.measure(&self.pages, machine, pages);
+    }
+
+    /// Bytes that it still holds and the state does not, as far as that was measured.
+    pub const fn overwritten_bytes(&self) -> u64 {
+        self.overwritten.bytes()
     }
 
     /// Index and term of the last entry that is part of it, and the latest time stamp up to there.
@@ -287,6 +301,7 @@ impl Snapshot {
             }
             None if page.is_none() || place + 1 == PAGE_SLOTS => {
                 *page = None::<Rc<Page>>;
+                self.overwritten.set(number, 0);
                 Next::Slot((number + 1) * PAGE_SLOTS, 0)
             }
             None => Next::Slot(slot + 1, 0),

@@ -79,7 +79,7 @@ pub use memory::MemoryWord;
 pub use merging::words::LaneWord;
 pub use recovery::lost_quorum::{Forcing, Offline, Survivor};
 pub use snapshots::stream::{LoadedSnapshot, SnapshotLoader};
-pub use status::{CoreStatus, DifferenceStatus, GroupStatus, LaneStatus, ReplicaView};
+pub use status::{CoreStatus, DifferenceStatus, GroupStatus, LaneStatus, MemoryView, ReplicaView};
 pub use users::UsersWord;
 
 use sunstar_base::collections::Map;
@@ -220,6 +220,7 @@ impl Reactor {
             self.core.persistence.issue(now, effects);
         }
         self.pin_images();
+        self.review_images(now);
         self.reclaim(now);
         self.settle_memory(now);
         self.let_go_of_entries(now);

@@ -44,7 +44,7 @@ pub(super) struct Node {
     pub(super) answers: Vec<AdminAnswer>,
     /// What it is to the cluster.
     pub(super) standing: Standing,
-    /// The memory that its cores are started with, if it is not the shape's.
+    /// The memory that it is started with, for all its cores, if it is not the shape's.
     pub(super) memory_max: Option<u64>,
 }
 

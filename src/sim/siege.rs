@@ -102,7 +102,7 @@ pub(super) struct Besieger {
 /// The nodes that a lasting fault has struck.
 #[derive(Debug, Default)]
 pub(super) struct Victims {
-    /// They have no memory to spare: a group takes no writes while one of them leads it.
+    /// They have no memory to spare: a group takes no writes that need some while one of them is a member.
     short_of_memory: BTreeSet<NodeId>,
     /// Their disks are full.
     full: BTreeSet<NodeId>,

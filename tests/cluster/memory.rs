@@ -53,6 +53,30 @@ fn writes_past_the_bound_are_refused_until_deletes_make_room() {
     cluster.assert_replicas_agree();
 }
 
+/// The memory is the node's, however many cores it has and wherever its groups are.
+#[test]
+fn one_slot_gets_the_memory_of_all_cores_and_gives_it_back() {
+    let mut cluster = Cluster::start_with(Shape { nodes: 1, smp: 2 }, &["--memory=64MiB"]);
+    let mut client = Client::connect(&cluster.targets(), Options::default()).expect("it serves");
+    let map = RawConnection::greet(cluster.node(0).plan().client, GroupId(1)).0.map();
+    for group in [GroupId(1), GroupId(2)] {
+        let tag = String::from_utf8(key_of(&map, group)).expect("text");
+        let key = |number: usize| format!("{{{tag}}}{number}").into_bytes();
+        let is_refused = |&number: &usize| match client.put(&key(number), &VALUE) {
+            Ok(_) => false,
+            Err(ClientError::Rejected(Rejection::MemoryFull)) => true,
+            Err(error) => panic!("{error}"),
+        };
+        let written = (0..1_000).find(is_refused).expect("the memory fills up");
+        let cores = cluster.node(0).status(false).expect("it runs").cores;
+        let used: u64 = cores.iter().map(|core| core.state_bytes).sum();
+        assert!((62 << 20..=64 << 20).contains(&used), "{group} is refused at {used} bytes");
+        for number in 0..written {
+            client.delete(&key(number)).expect("deletes go on");
+        }
+    }
+}
+
 /// Frames that never end and replies that nobody takes, from many connections: together some ten times
 /// what the node may hold of them.
 #[test]

@@ -23,6 +23,7 @@ mod leadership;
 mod long_calls;
 mod lost_quorum;
 mod membership;
+mod memory;
 mod merged;
 mod movement;
 mod quiet;

@@ -28,8 +28,12 @@ struct Setting {
 }
 
 impl Setting {
-    fn new(seed: u64) -> Self {
+    /// `older`: a node that keeps to the first version of the cluster.
+    fn new(seed: u64, older: Option<NodeId>) -> Self {
         let mut cluster = Cluster::new(1, 2, 256 << 10, seed);
+        cluster.before_the_first_start();
+        cluster.older.extend(older);
+        cluster.start(ONE);
         cluster.run_until(2_000, is_led);
         let mut client = Client::open(&mut cluster, 1, G1);
         let keys = ["a", "b", "c"].map(|prefix| key_of(&cluster, G1, prefix));
@@ -101,10 +105,27 @@ fn reply_of_request(frame: &[u8]) -> (u64, (Outcome, Vec<Status>)) {
     (request, (reply.outcome, statuses))
 }
 
-/// A frame that takes memory is refused whole, deletes in it and all; the others beside it are served.
+/// What does not grow the state runs, whatever shares its frame.
 #[test]
-fn without_memory_each_frame_has_its_own_fate() {
-    let mut setting = Setting::new(1);
+fn without_memory_each_command_has_its_own_fate() {
+    let mut setting = Setting::new(1, None);
+    setting.cluster.memory_max = 1;
+    setting.cluster.restart_all();
+    setting.cluster.run_until(2_000, is_led);
+    let [a, b, _] = setting.keys.clone();
+    let new = key_of(&setting.cluster, G1, "new");
+    // The first one finds out that there is no more.
+    setting.write(G1, &[(PUT, &new)]);
+    assert_eq!(setting.outcomes(), [(Outcome::Ok, vec![Status::WindowExceeded])]);
+    setting.write(G1, &[(PUT, &new), (DELETE, &a), (PUT, &b)]);
+    let statuses = vec![Status::MemoryFull, Status::Ok, Status::Ok];
+    assert_eq!(setting.outcomes(), [(Outcome::Ok, statuses)]);
+}
+
+/// By earlier rules a frame that takes memory is refused whole, deletes in it and all; the others beside it are served.
+#[test]
+fn without_memory_or_allowances_each_frame_has_its_own_fate() {
+    let mut setting = Setting::new(1, Some(ONE));
     setting.cluster.memory_max = 1;
     setting.cluster.restart_all();
     setting.cluster.run_until(2_000, is_led);
@@ -131,7 +152,7 @@ fn without_memory_each_frame_has_its_own_fate() {
 /// Without room in the log nothing can be written, not even that something is deleted.
 #[test]
 fn without_room_on_the_disk_writes_are_refused_and_reads_are_not() {
-    let mut setting = Setting::new(2);
+    let mut setting = Setting::new(2, None);
     setting.cluster.full.insert(ONE);
     let [a, b, _] = setting.keys.clone();
     for _ in 0..1_000 {
@@ -158,7 +179,7 @@ fn without_room_on_the_disk_writes_are_refused_and_reads_are_not() {
 /// A key of another group is a matter of its command alone.
 #[test]
 fn keys_of_another_group_are_answered_one_by_one() {
-    let mut setting = Setting::new(3);
+    let mut setting = Setting::new(3, None);
     let [a, b, _] = setting.keys.clone();
     let foreign = key_of(&setting.cluster, G2, "f");
     setting.write(G1, &[(PUT, &a), (PUT, &foreign), (DELETE, &b)]);

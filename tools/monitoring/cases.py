@@ -311,6 +311,14 @@ def memory_unequal(cluster):
     memory_fills(cluster, 40)
 
 
+@trouble("replica_stalled", {"A node restarts with far less memory": []}, size=1, groups=1, memory="256MiB")
+def memory_lowered(cluster):
+    memory_fills(cluster, 100)
+    cluster[1].kill()
+    cluster[1].flags["memory"] = "32MiB"
+    cluster[1].start()
+
+
 # Changes to the cluster
 
 

@@ -14,6 +14,7 @@ mod packed;
 mod parts;
 mod rdb;
 mod score;
+mod sharing;
 mod stream;
 mod trail;
 mod tree;

@@ -1,7 +1,9 @@
 //! The images that one backup holds of one group, and the differences between them.
 
+use std::ops::Range;
+
 use sunstar_base::{Index, Slot};
-use sunstar_kv::{Image, Remains, SlotPieces};
+use sunstar_kv::{IMAGE_PAGES, Image, Machine, Remains, SlotPieces};
 use sunstar_wire::backup::{Fetch, Fetched};
 
 /// The cut being copied, the last one stored, and one whose copy was interrupted in between.
@@ -18,6 +20,10 @@ pub(super) struct Images {
     cuts: Vec<Image>,
     /// The round that the last reply left unfinished.
     unfinished: Option<(Slot, SlotPieces)>,
+    /// The pages of the last cut that are sent: a backup asks for slots in their order, and for none twice.
+    sent: usize,
+    /// Some pages below this one are gone from the last cut.
+    released: usize,
 }
 
 impl Images {
@@ -36,7 +42,7 @@ impl Images {
         if cut != Some(image.index()) {
             return remains.add_image(image);
         }
-        self.unfinished = None;
+        (self.unfinished, self.sent, self.released) = (None, 0, 0);
         self.cuts.push(image);
         if self.cuts.len() > IMAGES_MAX {
             // Slots that no interrupted copy has reached still need the oldest.
@@ -48,6 +54,43 @@ impl Images {
     pub(super) fn keep(&mut self, count: usize, remains: &mut Remains) {
         let surplus = self.cuts.len().saturating_sub(count);
         self.cuts.drain(..surplus).for_each(|image| remains.add_image(image));
+        // A backup keeps one when it has stored the cut.
+        if count <= 1 {
+            (self.unfinished, self.sent) = (None, IMAGE_PAGES);
+        }
+    }
+
+    /// Measures these pages, if the state can be looked at. Returns what all images cost, and how many there are.
+    pub(super) fn measure(&mut self, state: Option<&Machine>, pages: &Range<usize>) -> (u64, u64) {
+        let (mut bytes, mut count) = (0, 0);
+        for image in self.cuts.iter_mut().chain(&mut self.pinned) {
+            if let Some(machine) = state {
+                image.measure(machine, pages.clone());
+            }
+            (bytes, count) = (bytes + image.overwritten_bytes(), count + 1);
+        }
+        (bytes, count)
+    }
+
+    /// Frees about `bytes` of what is kept only to find differences. Returns how many are freed.
+    pub(super) fn release(&mut self, bytes: u64, remains: &mut Remains) -> u64 {
+        let Some((last, earlier)) = self.cuts.split_last_mut() else { return 0 };
+        let mut freed = 0;
+        for image in earlier {
+            freed += image.release(0..IMAGE_PAGES, bytes.saturating_sub(freed), remains);
+        }
+        let of_last = last.release(0..self.sent, bytes.saturating_sub(freed), remains);
+        if of_last > 0 {
+            self.released = self.sent;
+        }
+        freed + of_last
+    }
+
+    /// Frees all that costs something. What is left still serves to find differences.
+    pub(super) fn abandon(&mut self, remains: &mut Remains) {
+        self.decide(None, remains);
+        (self.unfinished, self.sent) = (None, IMAGE_PAGES);
+        self.release(u64::MAX, remains);
     }
 
     /// The next pieces; `None` if the image or the round that is asked for is not here.
@@ -55,7 +98,12 @@ impl Images {
         let (image, earlier) = self.cuts.split_last().filter(|it| it.0.index() == fetch.index)?;
         let mut room = (fetch.bytes as usize).clamp(1, FETCH_BYTES_MAX);
         let mut fetched = Fetched { complete: 0, pieces: Vec::new() };
+        // Those would pass for empty.
+        if fetch.slots.iter().any(|&(slot, _)| Image::page_of(slot) < self.released) {
+            return None;
+        }
         for &(slot, stored) in &fetch.slots {
+            self.sent = self.sent.max(Image::page_of(slot));
             let mut round = if fetched.complete == 0 && fetch.piece > 0 {
                 self.unfinished.take_if(|it| (it.0, it.1.number()) == (slot, fetch.piece))?.1
             } else if image.content_hash(slot) == stored {

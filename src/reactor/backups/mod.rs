@@ -7,9 +7,10 @@
 mod images;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use sunstar_base::{GroupId, Micros, Time};
-use sunstar_kv::SlotState;
+use sunstar_kv::{Machine, SlotState};
 use sunstar_wire::backup::{BackupRequest, BackupStep, IMAGE_LIFETIME, PAUSE_MAX, Pinned};
 use sunstar_wire::client::Outcome;
 
@@ -17,6 +18,8 @@ use self::images::Images;
 use crate::Reactor;
 use crate::clients::answers::Context;
 use crate::clients::queue::{Origin, Waiting};
+use crate::core::Core;
+use crate::memory::{Cost, Holder, READ_WITHIN};
 use crate::replica::Replica;
 
 /// Backups of one group at a time.
@@ -25,7 +28,10 @@ const BACKUPS_MAX: usize = 4;
 type Refusal = (Outcome, &'static str);
 
 const NO_REPLICA: Refusal = (Outcome::WrongGroup, "the node has no replica of the group");
-const NO_IMAGE: Refusal = (Outcome::SessionExpired, "the node no longer has the state at the cut");
+const NO_IMAGE: Refusal = (
+    Outcome::SessionExpired,
+    "the node no longer has the state at the cut: it restarted, or needed the memory",
+);
 const BUSY: Refusal = (Outcome::Overloaded, "the node has too much to send");
 const TOO_MANY: Refusal = (
     Outcome::Overloaded,
@@ -51,6 +57,10 @@ struct Session {
     paused_until: Option<Time>,
     ends: Time,
     images: Images,
+    /// When it last began a cut or fetched something.
+    read_at: Time,
+    /// A cut was dropped for its cost: writes wait for the later ones.
+    was_dropped: bool,
 }
 
 impl Backups {
@@ -61,6 +71,45 @@ impl Backups {
 
     pub(crate) const fn deadline(&self) -> Option<Time> {
         self.deadline
+    }
+
+    pub(crate) fn has_images(&self) -> bool {
+        !self.sessions.is_empty()
+    }
+
+    /// Measures these pages of the images, and says what they cost.
+    pub(crate) fn measure<'a>(
+        &mut self,
+        now: Time,
+        (state, pages): (&impl Fn(GroupId) -> Option<&'a Machine>, &Range<usize>),
+        costs: &mut Vec<Cost>,
+    ) {
+        for (&(group, backup), session) in &mut self.sessions {
+            let machine = state(group);
+            let (bytes, count) = session.images.measure(machine, pages);
+            let bytes_max = bytes + count * machine.map_or(0, Machine::bytes);
+            let is_kept = session.was_dropped && now.since(session.read_at) < READ_WITHIN;
+            costs.push(Cost { group, holder: Holder::Backup(backup), bytes, bytes_max, is_kept });
+        }
+    }
+}
+
+impl Core {
+    /// Frees about `bytes` that a backup of a group can do without. Returns how many are freed.
+    pub(crate) fn release_for_backup(&mut self, key: (GroupId, u64), bytes: u64) -> u64 {
+        let session = self.backups.sessions.get_mut(&key);
+        session.map_or(0, |session| session.images.release(bytes, &mut self.remains))
+    }
+
+    /// Drops the cut that a backup copies of a group. It takes another.
+    pub(crate) fn drop_for_backup(&mut self, key: (GroupId, u64)) {
+        if let Some(session) = self.backups.sessions.get_mut(&key) {
+            session.images.abandon(&mut self.remains);
+        }
+        // Its attempt fails for all groups: it is not to fail once for each.
+        for (_, session) in self.backups.sessions.iter_mut().filter(|(its, _)| its.1 == key.1) {
+            session.was_dropped = true;
+        }
     }
 }
 
@@ -73,6 +122,9 @@ impl Reactor {
         let mut session = core.backups.sessions.get_mut(&key);
         if let Some(session) = &mut session {
             session.ends = now + IMAGE_LIFETIME;
+            if !matches!(step, BackupStep::Keep { .. }) {
+                session.read_at = now;
+            }
         }
         let result = match (step, session) {
             (BackupStep::Pin { pause }, _) => match self.begin_pin(now, key, pause, waiting) {
@@ -167,7 +219,8 @@ impl Reactor {
         result: Result<Vec<u8>, Refusal>,
     ) {
         let context = Context { group, epoch: self.core.map.epoch, leader: self.leader_of(group) };
-        self.core.outbox.answer(waiting, result, context);
+        let number = i64::from(self.core.is_hurried());
+        self.core.outbox.answer(waiting, result.map(|value| (number, value)), context);
     }
 }
 

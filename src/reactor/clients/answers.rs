@@ -63,11 +63,11 @@ impl Answers {
     pub(super) fn give(
         &mut self,
         waiting: Waiting,
-        value: &[u8],
+        (number, value): (i64, &[u8]),
         context: Context,
         replies: &mut Replies,
     ) {
-        let answer = Answer { status: Status::Ok, number: 0, index: Index::ZERO, position: 0 };
+        let answer = Answer { status: Status::Ok, number, index: Index::ZERO, position: 0 };
         self.builder.push(answer, Some(value));
         let head = context.head(waiting.request, Outcome::Ok);
         replies.append_values(waiting.origin, |out| self.builder.encode(&head, out));

@@ -110,16 +110,16 @@ impl Outbox {
         }
     }
 
-    /// Replies with one value, or with a refusal and its reason.
+    /// Replies with a number and a value, or with a refusal and its reason.
     pub(crate) fn answer(
         &mut self,
         waiting: Waiting,
-        result: Result<Vec<u8>, (Outcome, &str)>,
+        result: Result<(i64, Vec<u8>), (Outcome, &str)>,
         context: Context,
     ) {
         let Self { answers, replies } = self;
         match result {
-            Ok(value) => answers.give(waiting, &value, context, replies),
+            Ok((number, value)) => answers.give(waiting, (number, &value), context, replies),
             Err((outcome, why)) => answers.refuse(waiting, outcome, Some(why), context, replies),
         }
     }

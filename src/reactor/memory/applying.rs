@@ -13,6 +13,7 @@ use sunstar_raft::{EntryKind, Message, MessageBody};
 use sunstar_wire::allowance::AllowanceView;
 use sunstar_wire::peer::RoomMessage;
 
+use crate::Reactor;
 use crate::core::Core;
 use crate::replica::Replica;
 
@@ -23,6 +24,8 @@ const LOWERED_PART: u64 = 5;
 #[derive(Debug, Default)]
 pub(super) struct Gate {
     stall: Option<Stall>,
+    /// An image of the state costs too much (`images`).
+    pub(super) is_paused: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -67,6 +70,9 @@ impl Replica {
 
     #[inline]
     fn has_room_for(&mut self, core: &mut Core, now: Time, bytes_max: u64) -> bool {
+        if self.room.gate.is_paused {
+            return false;
+        }
         if bytes_max == 0 && self.room.gate.stall.is_none() {
             return true;
         }
@@ -98,7 +104,7 @@ impl Replica {
 
     /// Whether committed entries wait for memory.
     pub(crate) const fn waits_to_apply(&self) -> bool {
-        self.room.gate.stall.is_some()
+        self.room.gate.stall.is_some() || self.room.gate.is_paused
     }
 
     /// Whether they have for a while.
@@ -112,8 +118,8 @@ impl Replica {
     }
 
     /// Whether a message counts as lost: entries that cannot be applied would fill the memory by themselves.
-    pub(crate) fn declines_for_memory(&self, message: &Message) -> bool {
-        self.is_stalled()
+    fn declines(&self, message: &Message, is_crowded: impl Fn() -> bool) -> bool {
+        (self.is_stalled() || self.room.gate.is_paused && is_crowded())
             && match &message.body {
                 MessageBody::TimeoutNow => true,
                 MessageBody::Append { entries, .. } => !entries.is_empty(),
@@ -169,6 +175,14 @@ impl Replica {
             let time = self.log_time(core, now);
             let _ = self.raft.propose(now, time, Bytes::default(), &mut self.output);
         }
+    }
+}
+
+impl Reactor {
+    /// Whether a message for a replica counts as lost for want of memory.
+    #[inline]
+    pub(crate) fn declines_for_memory(&self, i: usize, message: &Message) -> bool {
+        self.replicas[i].declines(message, || self.is_crowded(0))
     }
 }
 

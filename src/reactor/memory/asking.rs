@@ -36,8 +36,9 @@ pub(super) struct Asking {
     /// The configuration whose members are asked; nothing while entries have no allowances, and only this node is asked.
     members_of: Option<Index>,
     offers: Offers,
-    /// The last request, and when it was last sent.
+    /// The last request, and when it was sent first and last.
     ask: RoomAsk,
+    opened_at: Time,
     asked_at: Time,
     /// Some member has yet to answer it.
     is_open: bool,
@@ -217,7 +218,7 @@ impl Replica {
         asking.ask = RoomAsk { number: core.next_number(), size, least, needed, wanted, fence };
         asking.ceiling = size + wish.headroom.max(for_command.map_or(0, |(_, needed)| needed));
         asking.lower_below = size.saturating_sub(usual);
-        (asking.asked_at, asking.is_open) = (now, true);
+        (asking.opened_at, asking.asked_at, asking.is_open) = (now, now, true);
         asking.is_for_command = for_command.is_some();
         asking.offers.asked(now, wanted.max(needed), |node| node == own || core.peers.is_up(node));
         if asking.offered > wanted.max(needed) {
@@ -246,12 +247,18 @@ impl Replica {
             return;
         }
         self.follow_members(core);
-        let has_commands = self.requests.has_commands();
+        let (group, has_commands) = (self.group, self.requests.has_commands());
+        let resend = core.config.election_timeout.0 / RESEND_PART;
         let asking = self.asking();
         asking.is_holding &= has_commands;
-        // The answers are about to be used. The member says it again.
         if asking.is_holding {
-            return;
+            // Two groups may each have on one node what the other waits for. One of them gives way first, and its
+            // command is put off once more. Until then the member says it again.
+            let patience = resend * (1 + (asking.ask.number + u64::from(group.0)) % 4);
+            if !asking.is_open || now.since(asking.opened_at).0 < patience {
+                return;
+            }
+            (asking.need, asking.is_holding) = (None, false);
         }
         // What was refused is not sent again.
         asking.need.take_if(|(least, _)| asking.refusal.is_some() && *least > asking.allowance);

@@ -3,7 +3,7 @@
 //! A reservation shrinks only after its claimant has said that it uses less, and the entries that were proposed before are
 //! applied here.
 
-use sunstar_base::{Index, NodeId, Term, Time};
+use sunstar_base::{Index, Micros, NodeId, Term, Time};
 use sunstar_raft::EntryKind;
 use sunstar_wire::allowance::AllowanceView;
 use sunstar_wire::movement::Order;
@@ -15,6 +15,9 @@ use crate::replica::Replica;
 
 /// With less than this part of its memory free, a node takes nothing back for a group whose command it refuses anyway.
 const CRUMBS_PART: u64 = 64;
+
+/// Other groups are waited for so long at least: longer than they keep room for a command that is not sent again.
+const PATIENCE_MIN: Micros = Micros::from_secs(1);
 
 /// What a replica has reserved.
 #[derive(Debug, Default)]
@@ -210,20 +213,25 @@ impl Replica {
         let is_short = bytes < ask.wanted.max(ask.needed);
         let round = is_short.then(|| *claim.round.get_or_insert_with(|| core.want_round()));
         let is_known = round.is_none_or(|round| core.memory.share.has_settled(round));
-        let timeout = core.config.election_timeout;
+        let timeout = core.config.election_timeout.max(PATIENCE_MIN);
         let patience = claim.patience.filter(|&(_, seen)| now.since(seen) < timeout);
         let until = patience.map_or(now + timeout, |(until, _)| until);
         claim.patience = (bytes < must).then_some((until, now));
+        let brief = core.config.heartbeat_interval;
         let verdict = if !is_known {
             claim.verdict
+        } else if bytes < must && bytes >= ask.least && now + timeout >= until + brief {
+            // Others are busy with theirs, and this may well do.
+            Some(Verdict::Enough)
         } else if bytes < must && now < until {
             Some(Verdict::Pending)
         } else if bytes < ask.needed {
-            core.note_refusal(ask.least.saturating_sub(ask.size));
+            core.note_refusal(ask.needed.saturating_sub(ask.size));
             Some(Verdict::Exhausted)
         } else {
             Some(Verdict::Enough)
         };
+        claim.patience.take_if(|_| verdict == Some(Verdict::Enough));
         let is_news = std::mem::replace(&mut claim.verdict, verdict) != verdict;
         if claim.is_open() {
             lack.needed = lack.needed.saturating_add(must.saturating_sub(bytes));

@@ -16,7 +16,7 @@
 //! a moment, then it is asked for again: nobody has to remember whom to tell of room that became free.
 //!
 //! A member that is down or silent is left out. When it meets entries that it has reserved nothing for, it applies them as
-//! far as it has room, and *stalls* otherwise (`applying`).
+//! far as it has room, and *stalls* otherwise (`applying`). Copies of states have room of their own (`images`).
 //!
 //! **Invariant:** the shares of a node's cores add up to `--memory` at most, and no reservation grows beyond its core's
 //! share. Nothing here is durable, and only the allowance is replicated. An idle group costs no message and no timer.
@@ -27,8 +27,10 @@ mod applying;
 mod asking;
 mod bank;
 mod claims;
+mod images;
 mod offers;
 mod share;
+mod shrinking;
 mod turn;
 
 use std::collections::BTreeSet;
@@ -40,6 +42,8 @@ pub(crate) use self::applying::allowance_of;
 use self::asking::Asking;
 pub use self::bank::MemoryWord;
 use self::claims::Claims;
+use self::images::Images;
+pub(crate) use self::images::{Cost, Holder, READ_WITHIN};
 pub(crate) use self::share::Share;
 use crate::config::ReactorConfig;
 
@@ -56,6 +60,9 @@ pub(crate) struct Memory {
     reclaim_at: Time,
     /// Replicas in the core's tables.
     replicas: u64,
+    images: Images,
+    /// Groups whose states are to get a snapshot for having shrunk.
+    shrunk: BTreeSet<GroupId>,
 }
 
 impl Memory {
@@ -67,13 +74,15 @@ impl Memory {
             alarms: BTreeSet::new(),
             reclaim_at: Time(0),
             replicas: 0,
+            images: Images::default(),
+            shrunk: BTreeSet::new(),
         }
     }
 
     /// When a turn is wanted.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let alarm = self.alarms.first().map(|&(at, _)| at);
-        alarm.into_iter().chain(self.share.deadline()).min()
+        alarm.into_iter().chain(self.share.deadline()).chain(self.images.due).min()
     }
 
     /// The core's tables have another replica.
@@ -95,6 +104,8 @@ pub(crate) struct Room {
     /// What it has asked of the members, if it proposes commands or takes slots in.
     asking: Option<Box<Asking>>,
     gate: Gate,
+    /// The largest size of the state since it last got a snapshot for having shrunk.
+    peak: u64,
     /// The log that it started from goes by rules with allowances, though the state may not have come so far.
     expects_allowances: bool,
     /// As it stands in `Memory::alarms`.

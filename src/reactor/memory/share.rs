@@ -107,7 +107,7 @@ impl Core {
     fn usage(&self) -> Usage {
         let (held, replicas) = (&self.held, self.memory.replicas);
         let reserved = if makes(Mistake::RoomPromisedTwice) { 0 } else { held.reserved };
-        let (state, received, images) = (held.state, held.received, 0);
+        let (state, received, images) = (held.state, held.received, self.image_bytes());
         Usage { state, held: state + reserved, received, images, replicas }
     }
 

@@ -46,6 +46,7 @@ impl Reactor {
             replica.let_claims_lapse(core, now);
         }
         replica.note_growth(core, now);
+        replica.note_size(core);
         self.note_room_for_slots(i);
     }
 

@@ -17,10 +17,10 @@
 //! The new owner says with each question how much it has room for. Where a round may be more, it is told so, and
 //! nothing is sent or frozen before it has that much.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{GroupId, Index, Micros, Mistake, Slot, Time, makes};
-use sunstar_kv::{SlotExport, SlotPieces, SlotState};
+use sunstar_kv::{Machine, SlotExport, SlotPieces, SlotState};
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
 
@@ -29,6 +29,7 @@ use super::legs::Leg;
 use super::pull::RETRY_AFTER;
 use super::state::{runs_of, slots_of};
 use super::view::{Means, View};
+use crate::memory::{Cost, Holder, READ_WITHIN};
 
 /// After so many rounds the slot is frozen however much there is left: it is written to faster than it is
 /// sent, and that would never end.
@@ -60,6 +61,8 @@ pub(super) struct Giving {
     asked_at: Option<Time>,
     /// How often since nothing was frozen.
     asked: u32,
+    /// Slots whose exports were dropped for their cost.
+    dropped: BTreeSet<Slot>,
 }
 
 /// A slot being read out for one arrival.
@@ -80,6 +83,10 @@ struct Export {
     freeze_asked_at: Option<Time>,
     /// When it was asked for last.
     used_at: Time,
+    /// When a piece was sent last.
+    sent_at: Time,
+    /// Bytes that it held and the state did not, when that was last measured.
+    cost: u64,
 }
 
 /// A round of pieces.
@@ -169,12 +176,41 @@ impl Giving {
                     room,
                     freeze_asked_at: None,
                     used_at: now,
+                    sent_at: now,
+                    cost: 0,
                 };
                 self.exports.insert(slot, export);
             }
         }
         doings.wake(now + KEPT_FOR);
         self.answer(view, slot, now, doings);
+    }
+
+    pub(super) fn has_exports(&self) -> bool {
+        !self.exports.is_empty()
+    }
+
+    /// Says what the exports of slots that are still written to cost.
+    pub(super) fn measure(&mut self, now: Time, machine: &Machine, costs: &mut Vec<Cost>) {
+        for (&slot, export) in self.exports.iter_mut().filter(|(_, it)| it.freeze.is_none()) {
+            let Some(round) = &export.round else { continue };
+            if !machine.is_suspended() {
+                export.cost = round.before.overwritten_bytes(machine);
+            }
+            costs.push(Cost {
+                group: machine.group(),
+                holder: Holder::Move(slot),
+                bytes: export.cost,
+                bytes_max: 2 * round.latest.bytes(),
+                is_kept: self.dropped.contains(&slot) && now.since(export.sent_at) < READ_WITHIN,
+            });
+        }
+    }
+
+    /// Lets go of an export that costs too much.
+    pub(super) fn drop_dear(&mut self, slot: Slot) {
+        self.exports.remove(&slot);
+        self.dropped.insert(slot);
     }
 
     /// The new owner says that it serves these slots: they may go.
@@ -198,11 +234,17 @@ impl Giving {
         let Leg { group, epoch } = handover_of(view, slot).expect("its export is current");
         export.freeze = freeze_of(view, slot);
         let (arrival, is_served) = (export.arrival, export.freeze.is_none());
-        if is_served && now < self.free_at {
+        if view.means.is_hurried {
+            self.free_at = now;
+        } else if is_served && now < self.free_at {
             return doings.wake(self.free_at);
         }
+        let is_new = export.round.as_ref().is_none_or(|it| export.wanted == Some(it.next.number()));
         match export.next(view, slot) {
             Answer::Piece(mut bytes) => {
+                if is_new {
+                    export.sent_at = now;
+                }
                 view.machine.stamp_piece(slot, &mut bytes, view.means.time);
                 let micros = bytes.len() as u64 * 1_000_000 / BYTES_PER_SECOND;
                 self.free_at = self.free_at.max(now) + Micros(micros);

@@ -82,6 +82,8 @@ pub(crate) struct Movement {
     due: BTreeSet<(Time, usize)>,
     /// Replicas that lead groups which have promised room to slots.
     promising: BTreeSet<usize>,
+    /// Replicas that read slots out.
+    exporting: BTreeSet<usize>,
     /// Replicas that have dropped slots whose memory is not given back yet.
     reclaiming: BTreeSet<usize>,
     /// When to give it back.
@@ -100,6 +102,7 @@ impl Movement {
             ready: BTreeSet::new(),
             due: BTreeSet::new(),
             promising: BTreeSet::new(),
+            exporting: BTreeSet::new(),
             reclaiming: BTreeSet::new(),
             reclaim_at: None,
             full_told_at: None,
@@ -114,6 +117,11 @@ impl Movement {
         }
         let due = self.due.first().map(|(at, _)| *at);
         due.into_iter().chain(self.reclaim_at).chain(self.full_told_at).min()
+    }
+
+    /// Whether slots may be being read out.
+    pub(crate) fn has_exports(&self) -> bool {
+        !self.exporting.is_empty()
     }
 
     /// Bytes of messages held.

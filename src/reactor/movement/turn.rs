@@ -1,6 +1,6 @@
 //! Movement's part of a turn: hands messages to the leaders here, and carries out their `Doings`.
 
-use sunstar_base::{AlignedBuf, GroupId, Micros, Mistake, NodeId, SlotSet, Time, makes};
+use sunstar_base::{AlignedBuf, GroupId, Micros, Mistake, NodeId, Slot, SlotSet, Time, makes};
 use sunstar_placement::{Command, META};
 use sunstar_wire::frame::scan_trusted;
 use sunstar_wire::movement::{Message, parse_message};
@@ -12,6 +12,7 @@ use super::view::Means;
 use super::ways::{By, Origin};
 use crate::Reactor;
 use crate::convert::map::encode_command;
+use crate::memory::Cost;
 
 /// Bytes of messages that may wait for the end of the turn; more are as if they were lost.
 const INBOX_BYTES_MAX: usize = 32 << 20;
@@ -128,6 +129,22 @@ impl Reactor {
         }
     }
 
+    /// Says what the slots cost that are being read out.
+    pub(crate) fn measure_exports(&mut self, now: Time, costs: &mut Vec<Cost>) {
+        self.movement.exporting.retain(|&i| {
+            let replica = &mut self.replicas[i];
+            replica.moves.giving.measure(now, &replica.machine, costs);
+            replica.moves.giving.has_exports()
+        });
+    }
+
+    /// Lets go of a slot that is being read out: its arrival begins anew.
+    pub(crate) fn drop_export(&mut self, group: GroupId, slot: Slot) {
+        if let Some(i) = self.position(group) {
+            self.replicas[i].moves.giving.drop_dear(slot);
+        }
+    }
+
     /// Keys of dropped slots, and of states that are of no use any more, whose memory is not given back yet.
     pub(crate) fn unreclaimed_keys(&self) -> u64 {
         let reclaiming = self.movement.reclaiming.iter();
@@ -206,7 +223,16 @@ impl Reactor {
         promised.for_each(|bytes| room.keep(bytes));
         let time = self.replicas[i].time.read(now);
         let (map_epoch, in_force) = (self.map_for_slots().epoch, self.cluster_version());
-        Means { room, disk_full, piece_bytes: config.piece_bytes, time, map_epoch, in_force }
+        let is_hurried = self.core.is_hurried();
+        Means {
+            room,
+            disk_full,
+            is_hurried,
+            piece_bytes: config.piece_bytes,
+            time,
+            map_epoch,
+            in_force,
+        }
     }
 
     /// `origin`: where the message came from that is answered, if one is.
@@ -220,6 +246,9 @@ impl Reactor {
         let (promised, lacking) = (replica.promised().sum(), replica.moves.gaining.lacking());
         replica.reserve_for_slots(&mut self.core, now, promised, lacking);
         self.note_room_for_slots(i);
+        if self.replicas[i].moves.giving.has_exports() {
+            self.movement.exporting.insert(i);
+        }
         let Doings { messages, orders, inquiries, wake_at } = doings;
         for (frame, promised) in orders {
             self.order_frame(i, &frame, promised);

@@ -25,6 +25,8 @@ pub(super) struct Means {
     pub room: Room,
     /// Whether the disk is full: only what nobody serves comes in.
     pub disk_full: bool,
+    /// Whether what is read out holds so much memory that it is to be sent without pauses.
+    pub is_hurried: bool,
     /// Bytes of a piece, about; and as many may be sent while a slot is served by nobody.
     pub piece_bytes: usize,
     /// The group's log time.

@@ -59,8 +59,7 @@ impl Reactor {
                 self.movement_came(now, group, (origin, sent), body);
             }
             (Some(Incoming::Raft(message)), Some(i))
-                if self.is_declined(&message) || self.replicas[i].declines_for_memory(&message) => {
-            }
+                if self.is_declined(&message) || self.declines_for_memory(i, &message) => {}
             (Some(Incoming::Raft(message)), Some(i)) if self.counts(i, &message) => {
                 if matches!(message.body, raft::MessageBody::AppendResponse { .. }) {
                     self.replicas[i].step(now, raft::Input::Message(message));

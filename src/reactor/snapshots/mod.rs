@@ -11,6 +11,7 @@ pub(crate) mod stream;
 mod transfer;
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use sunstar_base::{GroupId, Micros, Mistake, NodeId, Time, makes};
 use sunstar_kv::{Machine, Remains};
@@ -21,6 +22,7 @@ use self::receiving::Receiving;
 use self::sendings::Sendings;
 use self::stream::SnapshotStream;
 use crate::effects::{Effects, SnapshotWrite};
+use crate::memory::{Cost, Holder};
 use crate::peers::Peers;
 
 /// How long after the disk had no room for a snapshot the next may be begun.
@@ -129,6 +131,33 @@ impl Snapshots {
     pub(crate) fn frozen_bytes(&self) -> u64 {
         let making = self.making.as_ref().map_or(0, |making| making.stream.frozen_bytes());
         making + self.sendings.frozen_bytes()
+    }
+
+    /// Whether snapshots are being written or sent.
+    pub(crate) fn has_images(&self) -> bool {
+        self.making.is_some() || !self.sendings.is_empty()
+    }
+
+    /// Measures these pages of them, and says what they cost.
+    pub(crate) fn measure<'a>(
+        &mut self,
+        now: Time,
+        (state, pages): (&impl Fn(GroupId) -> Option<&'a Machine>, &Range<usize>),
+        costs: &mut Vec<Cost>,
+    ) {
+        // Nobody writes to a received state.
+        if let Some(Making { group, purpose: Purpose::Trim, stream, .. }) = &mut self.making {
+            let (bytes, bytes_max) = (stream.measure(state(*group), pages), stream.frozen_bytes());
+            // The log cannot be freed without it, and the disk is always reading.
+            costs.push(Cost {
+                group: *group,
+                holder: Holder::Disk,
+                bytes,
+                bytes_max,
+                is_kept: true,
+            });
+        }
+        self.sendings.measure(now, (state, pages), costs);
     }
 
     /// Whether a snapshot is being written.

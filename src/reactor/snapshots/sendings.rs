@@ -14,14 +14,16 @@
 //! A turn sends a piece or two, whatever the number of transfers, and a node is sent no more than a window
 //! while it does not answer: what groups say to each other meanwhile waits behind that on the same link.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::ops::Bound;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::{Bound, Range};
 
 use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
+use sunstar_kv::Machine;
 use sunstar_wire::peer::PeerBody;
 
 use super::chunk::ChunkAck;
 use super::stream::{PIECE_BYTES, SnapshotStream};
+use crate::memory::{Cost, Holder, READ_WITHIN};
 use crate::peers::Peers;
 
 /// Transfers of one core at once, at most.
@@ -161,6 +163,8 @@ pub(super) struct Sendings {
     more: bool,
     /// What is left of transfers that are over.
     ended: Vec<SnapshotStream>,
+    /// Transfers that were dropped for their cost, and have not succeeded since.
+    dropped: BTreeSet<(GroupId, NodeId)>,
 }
 
 /// Bytes of state that transfers may hold on to, all together, unless there is only one.
@@ -168,7 +172,7 @@ pub(super) struct Sendings {
 pub(super) struct FrozenMax(pub u64);
 
 impl Sendings {
-    fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.under_way.is_empty()
     }
 
@@ -181,6 +185,26 @@ impl Sendings {
     /// Bytes of state that the transfers hold on to, at most.
     pub(super) fn frozen_bytes(&self) -> u64 {
         self.under_way.values().map(|sending| sending.stream.frozen_bytes()).sum()
+    }
+
+    /// Measures these pages of the transfers' states, and says what they cost.
+    pub(super) fn measure<'a>(
+        &mut self,
+        now: Time,
+        (state, pages): (&impl Fn(GroupId) -> Option<&'a Machine>, &Range<usize>),
+        costs: &mut Vec<Cost>,
+    ) {
+        for (key @ &(group, to), Sending { stream, heard_at, .. }) in &mut self.under_way {
+            let (bytes, bytes_max) = (stream.measure(state(group), pages), stream.frozen_bytes());
+            let is_kept = self.dropped.contains(key) && now.since(*heard_at) < READ_WITHIN;
+            costs.push(Cost { group, holder: Holder::Member(to), bytes, bytes_max, is_kept });
+        }
+    }
+
+    /// Ends a transfer that costs too much.
+    pub(super) fn drop_dear(&mut self, key: (GroupId, NodeId)) {
+        self.end(|its, _| *its == key);
+        self.dropped.insert(key);
     }
 
     pub(super) fn contains(&self, group: GroupId, to: NodeId) -> bool {
@@ -273,6 +297,9 @@ impl Sendings {
         }
         let progress =
             if ack.failed { Progress::Failed } else { sending.heard(ack.next_offset, now) };
+        if progress == Progress::Finished {
+            self.dropped.remove(&(group, from));
+        }
         if progress != Progress::Continues {
             self.end(|key, _| *key == (group, from));
         }

@@ -5,6 +5,7 @@
 //! clones, in pieces, between turns: writes go on meanwhile.
 
 use std::fmt;
+use std::ops::Range;
 
 use sunstar_base::GroupId;
 use sunstar_kv::{self as kv, Machine};
@@ -62,6 +63,14 @@ impl SnapshotStream {
     /// What it still holds of the state, to be freed.
     pub(super) fn into_contents(self) -> kv::Snapshot {
         self.contents
+    }
+
+    /// Finds out how much of these pages `state` has written over, if that can be looked at. Returns how much of all.
+    pub(super) fn measure(&mut self, state: Option<&Machine>, pages: &Range<usize>) -> u64 {
+        if let Some(machine) = state {
+            self.contents.measure(machine, pages.clone());
+        }
+        self.contents.overwritten_bytes()
     }
 
     /// Bytes of state that it may hold on to.

@@ -15,7 +15,7 @@
 //! there (`sendings`). The last piece is acknowledged when the state is installed: until then nobody need
 //! send the same again.
 
-use sunstar_base::{NodeId, Term, Time};
+use sunstar_base::{GroupId, NodeId, Term, Time};
 use sunstar_raft as raft;
 use sunstar_wire::peer::PeerBody;
 
@@ -30,6 +30,9 @@ use crate::replica::Replica;
 
 /// Bytes of snapshots that a node takes in, at most, beyond what it may hold anyway.
 const RECEIVED_SLACK: u64 = 64 << 20;
+
+/// Old and new states of so many bytes together are not worth giving the old ones up.
+const KEPT_ANYWAY: u64 = 4 << 20;
 
 /// Bytes of snapshots that one turn of a core restores, about: a millisecond or two, where keys are small.
 const TURN_BYTES: usize = PIECE_BYTES;
@@ -117,6 +120,7 @@ impl Replica {
         } else if begins {
             self.give_up_receiving(core);
         }
+        self.make_room_for_received(core, now);
         let covers = (chunk.index, chunk.term);
         let receiving = self
             .reception
@@ -132,6 +136,20 @@ impl Replica {
                 self.give_up_receiving(core);
                 self.acknowledge(core, sender, 0, true);
             }
+        }
+    }
+
+    /// Gives up the present state's keys if the node cannot hold them beside those that replace them. The disk still has
+    /// them; until the new state is installed the replica serves nothing, as one whose state is wrong.
+    fn make_room_for_received(&mut self, core: &mut Core, now: Time) {
+        let received = core.held.received + core.received_elsewhere();
+        let is_tight = core.node_state() + received > core.footprint_max().max(KEPT_ANYWAY);
+        if is_tight && self.machine.keys() > 0 && !self.is_leader() && !self.machine.is_suspended()
+        {
+            if !self.is_quarantined() {
+                self.lack_entries(core, now);
+            }
+            self.machine.discard_keys(&mut core.remains);
         }
     }
 
@@ -213,6 +231,14 @@ impl Replica {
 }
 
 impl Reactor {
+    /// Ends a transfer whose state costs too much. The follower asks again.
+    pub(crate) fn drop_sending(&mut self, now: Time, group: GroupId, to: NodeId) {
+        self.core.snapshots.sendings.drop_dear((group, to));
+        if let Some(i) = self.position(group) {
+            self.step_raft(now, i, raft::Input::SnapshotFailed { to });
+        }
+    }
+
     /// Goes on with the states that are received, a piece of each in turn, as far as one turn may.
     pub(crate) fn restore_received(&mut self) {
         let mut left = TURN_BYTES;

@@ -61,6 +61,8 @@ pub struct CoreStatus {
     /// Bytes of state that snapshots in the making or on their way to followers hold on to, at most:
     /// what of it is written over meanwhile is in memory twice.
     pub snapshots_frozen_bytes: u64,
+    /// Bytes that only images for snapshots, moves and backups still hold, about.
+    pub images_bytes: u64,
     /// Bytes of snapshots on their way in.
     pub snapshots_received_bytes: u64,
     /// Keys of slots that went to other groups whose memory is not given back yet.
@@ -156,6 +158,24 @@ pub struct LaneStatus {
     pub lag_us: u64,
     /// Its committed entries that wait for other lanes.
     pub waiting: usize,
+}
+
+/// What a core holds, in bytes, for who checks after every turn that no node exceeds its memory.
+///
+/// Over the cores of a node, states and reservations stay within `--memory`, but for what sessions remember, slots that were
+/// frozen for it, and entries that it has reserved nothing for, which take the states up to `overdrawn_max`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MemoryView {
+    /// Keys, values and sessions.
+    pub state: u64,
+    /// Reserved beyond those.
+    pub reserved: u64,
+    /// Held only by images, as last measured.
+    pub images: u64,
+    /// Snapshots on their way in.
+    pub received: u64,
+    /// The node's bound on states for entries that were proposed without it.
+    pub overdrawn_max: u64,
 }
 
 /// One group's replica, for who compares replicas after every turn.

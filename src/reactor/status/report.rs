@@ -4,7 +4,7 @@ use sunstar_base::limits::DATABASES;
 use sunstar_raft::RoleKind;
 use sunstar_wire::map::SlotRun;
 
-use super::{CoreStatus, DifferenceStatus, GroupStatus, ReplicaView};
+use super::{CoreStatus, DifferenceStatus, GroupStatus, MemoryView, ReplicaView};
 use crate::Reactor;
 use crate::movement::state::runs_of;
 use crate::recovery::losses;
@@ -49,12 +49,20 @@ impl Reactor {
             under_way_bytes: self.under_way(),
             under_way_max: self.core.config.under_way_max(),
             snapshots_frozen_bytes: self.core.snapshots.frozen_bytes(),
+            images_bytes: self.core.image_bytes(),
             snapshots_received_bytes: self.core.held.received,
             unreclaimed_keys: self.unreclaimed_keys(),
             snapshots: self.core.snapshots.finished(),
             makes_snapshot: self.core.snapshots.is_making(),
             divergences: self.core.divergences.count(),
         }
+    }
+
+    /// What it holds in memory; cheap.
+    pub fn memory(&self) -> MemoryView {
+        let (held, overdrawn_max) = (self.core.held, self.core.config.overdrawn_max());
+        let (state, reserved, received) = (held.state, held.reserved, held.received);
+        MemoryView { state, reserved, images: self.core.image_bytes(), received, overdrawn_max }
     }
 
     /// What its replicas that are here look like from outside, in no order that means anything; cheap.

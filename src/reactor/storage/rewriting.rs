@@ -44,6 +44,9 @@ impl Reactor {
         if self.core.snapshots.can_make(now) {
             self.cover_lanes(effects);
         }
+        if self.core.snapshots.can_make(now) {
+            self.cover_shrunk(effects);
+        }
         let can_make = self.core.snapshots.can_make(now);
         let log = self.core.persistence.log();
         let enough = log.live_segments() <= self.core.config.live_segments_max;

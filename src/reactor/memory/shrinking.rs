@@ -1,0 +1,53 @@
+//! A state that has shrunk much gets a snapshot.
+//!
+//! A node that restarts goes through each group's sizes since its last snapshot, and each group at its own pace. Groups
+//! that had the same memory one after the other would then need it all at once.
+
+use crate::Reactor;
+use crate::core::Core;
+use crate::effects::Effects;
+use crate::replica::Replica;
+
+/// All groups together may have shrunk by this part of the node's memory without a snapshot, and by half of their sizes:
+/// so one costs no more than twice what was freed.
+const SHRUNK_PART: u64 = 4;
+
+/// Less is never worth one.
+const SHRUNK_MIN: u64 = 1 << 20;
+
+impl Replica {
+    /// Takes note of the state's size.
+    #[inline]
+    pub(super) fn note_size(&mut self, core: &mut Core) {
+        self.room.peak = self.room.peak.max(self.counted.state);
+        if self.room.peak - self.counted.state > SHRUNK_MIN && self.has_shrunk(core) {
+            core.memory.shrunk.insert(self.group);
+        }
+    }
+
+    fn has_shrunk(&self, core: &Core) -> bool {
+        let each = core.config.memory_max / SHRUNK_PART / core.memory.node_replicas();
+        self.room.peak.saturating_sub(self.counted.state) > each.max(self.counted.state / 2)
+    }
+}
+
+impl Reactor {
+    /// Begins a snapshot of a state that has shrunk, if there is one.
+    pub(crate) fn cover_shrunk(&mut self, effects: &mut Effects) {
+        while let Some(group) = self.core.memory.shrunk.pop_first() {
+            let Some(i) = self.position(group).filter(|&i| self.may_cover(i)) else { continue };
+            let replica = &mut self.replicas[i];
+            if !replica.has_shrunk(&self.core) {
+                continue;
+            }
+            if replica.machine.is_suspended() {
+                // `note_size` names it again.
+                continue;
+            }
+            replica.room.peak = replica.counted.state;
+            if replica.durable.snapshot_index() < replica.covers(group) {
+                return self.core.make_trim(replica, effects);
+            }
+        }
+    }
+}

@@ -1,0 +1,293 @@
+//! No entry takes a node beyond its memory, whoever leads its groups; and what one group frees, another can use.
+
+mod images;
+
+use sunstar::base::call::call_of;
+use sunstar::base::{ConnectionId, GroupId, NodeId, Sequence, Slot};
+use sunstar::reactor::PlacementOperation;
+use sunstar::wire::client::{BY_SLOT, Operation, OperationKind, Outcome, RequestBuilder, Status};
+
+use super::client::{Client, reply_of};
+use super::cluster::Cluster;
+
+const KIB: u64 = 1 << 10;
+const MIB: u64 = 1 << 20;
+const G1: GroupId = GroupId(1);
+const G2: GroupId = GroupId(2);
+const ONE: NodeId = NodeId(1);
+const THREE: NodeId = NodeId(3);
+const ROUNDS: usize = 10_000;
+
+/// What sessions may take beyond an allowance in these tests.
+const SESSIONS_BYTES: u64 = 16 * KIB;
+
+/// A cluster whose nodes have so much memory.
+fn started(nodes: u64, groups: u32, memory: u64) -> Cluster {
+    let mut cluster = Cluster::new(nodes, groups, 8 << 20, 1);
+    cluster.before_the_first_start();
+    cluster.memory_max = memory;
+    (1..=nodes).for_each(|node| cluster.start(NodeId(node)));
+    cluster.run_until(ROUNDS, is_ready);
+    cluster
+}
+
+fn is_ready(cluster: &mut Cluster) -> bool {
+    let groups = cluster.groups();
+    groups.iter().all(|(_, it)| it.leader.is_some() && it.version >= 4) && cluster.is_settled()
+}
+
+fn restart_with(cluster: &mut Cluster, node: NodeId, memory: u64) {
+    if cluster.is_up(node) {
+        cluster.crash(node);
+    }
+    cluster.memory_max = memory;
+    cluster.start(node);
+}
+
+fn state(cluster: &Cluster, node: NodeId) -> u64 {
+    cluster.brief_status(node).state_bytes
+}
+
+fn pass(cluster: &mut Cluster, rounds: usize) {
+    (0..rounds).for_each(|_| cluster.round());
+}
+
+/// A client that makes values by commands of a few bytes, and sends again what is put off.
+struct Writer {
+    client: Client,
+    /// Whom it writes through, if not the group's leader.
+    node: Option<NodeId>,
+    keys: Vec<String>,
+    /// How many of them it has made.
+    made: usize,
+    put_off: u32,
+}
+
+impl Writer {
+    fn new(cluster: &mut Cluster, group: GroupId) -> Self {
+        Self::numbered(cluster, group, group.0.into())
+    }
+
+    fn numbered(cluster: &mut Cluster, group: GroupId, number: u64) -> Self {
+        let client = Client::open(cluster, number, group);
+        let map = cluster.map_of(cluster.ids()[0]);
+        let names = (0..).map(|key| format!("{number}-{key}"));
+        let own = names.filter(|key| map.group_of(Slot::of_key(key.as_bytes())) == group);
+        Self { client, node: None, keys: own.take(400).collect(), made: 0, put_off: 0 }
+    }
+
+    /// Sends a command that makes the next key, of so many bytes.
+    fn send(&mut self, cluster: &mut Cluster, bytes: u64) -> ConnectionId {
+        let (key, offset) = (self.keys[self.made].as_bytes(), (bytes - 1).to_string());
+        let call = call_of([b"SETRANGE", key, offset.as_bytes(), b"x"]);
+        let slot = Slot::of_key(key).number().to_le_bytes();
+        self.client.sequence += 1;
+        let Client { group, session, sequence, .. } = self.client;
+        let (sequence, kind) = (Sequence(sequence), OperationKind::Call);
+        cluster.run_until(ROUNDS, |cluster| cluster.leader(group).is_some());
+        let node = self.node.or_else(|| cluster.leader(group)).expect("waited for");
+        self.client.send(cluster, node, &|request, out| {
+            let mut builder = RequestBuilder::new();
+            let (key, value, expected) = (&slot[..], &call[..], &[][..]);
+            builder.push(&Operation { sequence, kind, flags: BY_SLOT, key, value, expected });
+            builder.encode_write(request, group, session, sequence, out);
+        })
+    }
+
+    /// Whether the key was made; nothing if the command is to be sent again.
+    fn hear(&mut self, reply: &[u8]) -> Option<bool> {
+        let reply = reply_of(reply);
+        match (reply.outcome, reply.answers.first().map(|(answer, _)| answer.status)) {
+            (Outcome::MemoryFull, _) | (_, Some(Status::MemoryFull)) => return Some(false),
+            (_, Some(Status::Ok)) => {
+                self.made += 1;
+                return Some(true);
+            }
+            (_, Some(Status::WindowExceeded)) => self.put_off += 1,
+            (Outcome::NotLeader | Outcome::Superseded, _) => {}
+            other => panic!("{other:?}"),
+        }
+        None
+    }
+
+    /// Makes one key. Returns whether there was memory for it.
+    fn make(&mut self, cluster: &mut Cluster, bytes: u64) -> bool {
+        for _ in 0..10 {
+            let connection = self.send(cluster, bytes);
+            cluster.run_until(ROUNDS, |cluster| cluster.replies.contains_key(&connection));
+            if let Some(is_made) = self.hear(&cluster.replies.remove(&connection).expect("it came"))
+            {
+                return is_made;
+            }
+        }
+        panic!("put off again and again");
+    }
+
+    /// Makes keys of 100 KiB, `count` at most. Returns how many.
+    fn fill(&mut self, cluster: &mut Cluster, count: usize) -> usize {
+        (0..count).take_while(|_| self.make(cluster, 100 * KIB)).count()
+    }
+
+    fn delete_all(&mut self, cluster: &mut Cluster) {
+        for key in &self.keys[..std::mem::take(&mut self.made)] {
+            assert_eq!(
+                self.client.write(cluster, OperationKind::Delete, key, b"").status,
+                Status::Ok
+            );
+        }
+    }
+}
+
+/// All writers make keys at the same time, each until it is refused. No node ever holds or promises more than `memory`.
+fn race(cluster: &mut Cluster, writers: &mut [Writer], memory: u64) {
+    const BYTES: u64 = 100 * KIB;
+    let mut awaited: Vec<_> = writers.iter_mut().map(|it| Some(it.send(cluster, BYTES))).collect();
+    for _ in 0..ROUNDS {
+        cluster.round();
+        for node in cluster.ids() {
+            let status = cluster.brief_status(node);
+            let held = status.state_bytes + status.reserved_bytes;
+            assert!(held <= memory + SESSIONS_BYTES, "{node} holds {held} of {memory}");
+        }
+        for (writer, awaited) in writers.iter_mut().zip(&mut awaited) {
+            if let Some(reply) = awaited.and_then(|it| cluster.replies.remove(&it)) {
+                *awaited =
+                    (writer.hear(&reply) != Some(false)).then(|| writer.send(cluster, BYTES));
+            }
+        }
+        if awaited.iter().all(Option::is_none) {
+            cluster.run_until(ROUNDS, |cluster| cluster.is_settled());
+            cluster.assert_replicas_agree();
+            let used = state(cluster, ONE);
+            return assert!(used > memory - 3 * BYTES, "all are refused at {used} of {memory}");
+        }
+    }
+    panic!("nobody is refused");
+}
+
+#[test]
+fn groups_with_different_leaders_fill_a_node_and_no_more() {
+    let mut cluster = started(3, 6, 4 * MIB);
+    let mut writers: Vec<_> = (1..=6).map(|it| Writer::new(&mut cluster, GroupId(it))).collect();
+    race(&mut cluster, &mut writers, 4 * MIB);
+    assert!(cluster.ids().into_iter().any(|node| cluster.brief_status(node).memory_full));
+}
+
+#[test]
+fn the_leaders_of_lanes_fill_a_node_and_no_more() {
+    let mut cluster = started(3, 1, 4 * MIB);
+    cluster.governed(ONE, &PlacementOperation::Join { groups: 1, lanes: 3 });
+    cluster.run_until(ROUNDS, |cluster| {
+        let leaders = [0, 1, 2].map(|lane| cluster.leader(G2.with_lane(lane)));
+        let groups = cluster.groups();
+        let whole = groups.iter().filter(|(_, it)| it.lanes.len() == 3 && it.slots == 8_192);
+        whole.count() == 3 && cluster.ids().iter().all(|&node| leaders.contains(&Some(node)))
+    });
+    let mut through =
+        |node| Writer { node: Some(NodeId(node)), ..Writer::numbered(&mut cluster, G2, 10 + node) };
+    let mut writers = vec![through(1), through(2), through(3)];
+    writers.push(Writer::new(&mut cluster, G1));
+    race(&mut cluster, &mut writers, 4 * MIB);
+}
+
+#[test]
+fn what_one_group_frees_another_gets() {
+    let mut cluster = started(3, 2, 4 * MIB);
+    let [mut one, mut other] = [G1, G2].map(|group| Writer::new(&mut cluster, group));
+    let count = one.fill(&mut cluster, 400);
+    assert!(state(&cluster, ONE) > 3_800 * KIB);
+    assert!(!other.make(&mut cluster, 300 * KIB));
+    one.delete_all(&mut cluster);
+    pass(&mut cluster, 60);
+    assert!(!cluster.brief_status(ONE).memory_full);
+    assert!(other.fill(&mut cluster, 400) >= count - 1);
+}
+
+#[test]
+fn the_smallest_member_counts_while_it_is_up() {
+    let mut cluster = started(3, 1, 16 * MIB);
+    restart_with(&mut cluster, THREE, 2 * MIB);
+    cluster.run_until(ROUNDS, is_ready);
+    let mut writer = Writer::new(&mut cluster, G1);
+    assert_ne!(cluster.leader(G1), Some(THREE));
+    writer.fill(&mut cluster, 400);
+    assert!((1_800 * KIB..2 * MIB + SESSIONS_BYTES).contains(&state(&cluster, ONE)));
+    cluster.crash(THREE);
+    assert_eq!(writer.fill(&mut cluster, 10), 10);
+}
+
+#[test]
+fn a_silent_member_does_not_stop_writes() {
+    let mut cluster = started(3, 1, 8 * MIB);
+    let mut writer = Writer::new(&mut cluster, G1);
+    cluster.cuts.extend([(THREE, ONE), (THREE, NodeId(2))]);
+    assert_eq!(writer.fill(&mut cluster, 50), 50);
+}
+
+#[test]
+fn ordinary_writes_are_not_put_off() {
+    let mut cluster = started(3, 2, 32 * MIB);
+    let mut writer = Writer::new(&mut cluster, G1);
+    assert_eq!(writer.fill(&mut cluster, 200), 200);
+    assert_eq!(writer.put_off, 0);
+}
+
+#[test]
+fn a_member_without_room_stalls_and_goes_on_with_a_smaller_state() {
+    let mut cluster = started(3, 1, 64 * MIB);
+    let mut writer = Writer::new(&mut cluster, G1);
+    cluster.crash(THREE);
+    assert_eq!(writer.fill(&mut cluster, 200), 200);
+    restart_with(&mut cluster, THREE, 2 * MIB);
+    let is_stalled = |cluster: &mut Cluster| cluster.brief(THREE)[0].stalled;
+    cluster.run_until(ROUNDS, is_stalled);
+    assert!(state(&cluster, THREE) < 11 * MIB);
+    let read = Client::reader(9, G1).read(&mut cluster, THREE, "key");
+    assert_eq!(read.outcome, Outcome::NotLeader, "it sends clients on");
+    writer.delete_all(&mut cluster);
+    cluster.run_until(ROUNDS, |cluster| !is_stalled(cluster) && cluster.is_settled());
+    cluster.assert_replicas_agree();
+}
+
+#[test]
+fn a_node_replays_what_it_has_promised_and_no_more() {
+    let mut cluster = started(1, 2, 24 * MIB);
+    let [mut one, mut other] = [G1, G2].map(|group| Writer::new(&mut cluster, group));
+    one.fill(&mut cluster, 400);
+    one.delete_all(&mut cluster);
+    other.fill(&mut cluster, 400);
+    let full = state(&cluster, ONE);
+    assert!(full > 23 * MIB);
+    restart_with(&mut cluster, ONE, 2 * MIB);
+    cluster.run_until(ROUNDS, |cluster| cluster.brief(ONE)[1].stalled);
+    assert!(state(&cluster, ONE) < 11 * MIB);
+    for memory in [24 * MIB, 20 * MIB] {
+        restart_with(&mut cluster, ONE, memory);
+        cluster.run_until(ROUNDS, |cluster| {
+            assert!(state(cluster, ONE) <= full + MIB, "the groups had the memory in turn");
+            is_ready(cluster)
+        });
+    }
+    assert!(!one.make(&mut cluster, KIB), "it holds more than it may now");
+    other.delete_all(&mut cluster);
+    pass(&mut cluster, 60);
+    assert!(one.make(&mut cluster, KIB));
+}
+
+#[test]
+fn slots_arrive_only_as_far_as_every_member_has_room() {
+    let mut cluster = started(3, 2, 16 * MIB);
+    let mut writer = Writer::new(&mut cluster, G1);
+    assert!(writer.make(&mut cluster, 1_000 * KIB));
+    let slot = Slot::of_key(writer.keys[0].as_bytes()).number();
+    // It cannot hold the slot in both groups at once.
+    restart_with(&mut cluster, THREE, 1_500 * KIB);
+    cluster.run_until(ROUNDS, is_ready);
+    assert_ne!(cluster.leader(G2), Some(THREE));
+    cluster.governed(ONE, &PlacementOperation::Move { slots: vec![(slot, slot)], to: G2 });
+    let has_moved = |cluster: &mut Cluster| cluster.brief(ONE)[1].keys == 1;
+    pass(&mut cluster, 1_000);
+    assert!(!has_moved(&mut cluster));
+    restart_with(&mut cluster, THREE, 4 * MIB);
+    cluster.run_until(ROUNDS, has_moved);
+}

@@ -1,0 +1,190 @@
+//! Images stay within the node's room, and what they are for ends although all of the state is overwritten meanwhile.
+
+use sunstar::base::{AlignedBuf, ConnectionId, GroupId, NodeId, Slot, WallTime};
+use sunstar::reactor::PlacementOperation;
+use sunstar::wire::client::{OperationKind, encode_map_request, parse_reply};
+use sunstar::wire::frame::scan_trusted;
+use sunstar::wire::map::{ClusterView, parse_map_reply};
+use sunstar_backup::{Backup, BackupError, Host, Identity, Progress, Question, Replica, Response};
+
+use super::{G1, MIB, ONE, ROUNDS, THREE, restart_with, started, state};
+use crate::client::Client;
+use crate::cluster::Cluster;
+
+static VALUE: [u8; 32_700] = [7; 32_700];
+
+/// What the measuring may be behind, and pieces of snapshots on their way.
+const LAG: u64 = 3 * MIB / 2;
+
+/// A cluster whose first group is written over all the time.
+struct Scene {
+    cluster: Cluster,
+    /// The group's members, and what each may hold.
+    members: Vec<NodeId>,
+    memory: u64,
+    client: Client,
+    keys: Vec<String>,
+    /// Writes that were answered, and the one that is awaited.
+    written: usize,
+    awaited: Option<ConnectionId>,
+    /// The most that images have cost on any node.
+    peak: u64,
+    requests: u64,
+}
+
+impl Scene {
+    /// `bytes` of keys that begin with `prefix`.
+    fn new(mut cluster: Cluster, memory: u64, prefix: &str, bytes: u64) -> Self {
+        let mut client = Client::open(&mut cluster, 1, G1);
+        let keys: Vec<_> =
+            (0..bytes / VALUE.len() as u64).map(|it| format!("{prefix}{it}")).collect();
+        for key in &keys {
+            client.write(&mut cluster, OperationKind::Put, key, &VALUE);
+        }
+        let members = cluster.holders(G1);
+        Self {
+            cluster,
+            members,
+            memory,
+            client,
+            keys,
+            written: 0,
+            awaited: None,
+            peak: 0,
+            requests: 0,
+        }
+    }
+
+    fn round(&mut self) {
+        if self.awaited.take_if(|it| self.cluster.replies.remove(it).is_some()).is_some() {
+            self.written += 1;
+        }
+        if let (None, Some(leader)) = (self.awaited, self.cluster.leader(G1)) {
+            self.client.sequence += 1;
+            let key = &self.keys[self.written % self.keys.len()];
+            let frame = self.client.frame(OperationKind::Put, key, &VALUE);
+            self.awaited = Some(self.client.send(&mut self.cluster, leader, &frame));
+        }
+        self.cluster.round();
+        for &node in &self.members {
+            let Some(node) = self.cluster.nodes.get(&node) else { continue };
+            let view = node.reactor.memory();
+            let held = view.state + view.images + view.received;
+            assert!(held <= self.memory * 7 / 5 + LAG, "{view:?}");
+            self.peak = self.peak.max(view.images);
+        }
+    }
+
+    /// Runs until `done`; the disks of the `slow` nodes do their work only now and then.
+    fn run_until(&mut self, slow: &[NodeId], mut done: impl FnMut(&mut Cluster) -> bool) {
+        for round in 0..4 * ROUNDS {
+            if done(&mut self.cluster) {
+                return;
+            }
+            self.cluster.held = slow.iter().copied().filter(|_| round % 30 > 0).collect();
+            self.round();
+        }
+        panic!("it does not end");
+    }
+
+    fn ask(&mut self, node: NodeId, frame: Vec<u8>) -> AlignedBuf {
+        self.requests += 1;
+        let connection = ConnectionId(self.requests);
+        self.cluster.send(node, connection, frame);
+        for _ in 0..ROUNDS {
+            self.round();
+            if let Some(reply) = self.cluster.replies.remove(&connection) {
+                return AlignedBuf::copy_of(&reply);
+            }
+        }
+        panic!("no reply");
+    }
+}
+
+impl Host for Scene {
+    fn now(&self) -> WallTime {
+        WallTime(self.cluster.now.0)
+    }
+
+    fn map(&mut self) -> Result<ClusterView, BackupError> {
+        let mut frame = Vec::new();
+        encode_map_request(0, &mut frame);
+        let reply = self.ask(ONE, frame);
+        Ok(parse_map_reply(&scan_trusted(&reply).expect("a frame")).expect("a map").1)
+    }
+
+    fn exchange(&mut self, questions: &[(Replica, Question)]) -> Vec<Result<Response, String>> {
+        let ask = |(replica, question): &(Replica, Question)| {
+            let mut frame = Vec::new();
+            question.encode(0, replica.group, &mut frame);
+            let reply = self.ask(replica.node, frame);
+            Response::of(&parse_reply(&scan_trusted(&reply).expect("a frame")).expect("a reply"))
+        };
+        questions.iter().map(ask).collect()
+    }
+
+    fn store(&mut self, _: u64, _: Vec<u8>) -> Result<(), BackupError> {
+        Ok(())
+    }
+
+    /// The store is far slower than the writes.
+    fn progress(&mut self, _: Progress) -> Result<(), BackupError> {
+        (0..250).for_each(|_| self.round());
+        Ok(())
+    }
+}
+
+#[test]
+fn a_backup_follows_a_full_node_that_is_written_over() {
+    let mut scene = Scene::new(started(1, 1, 8 * MIB), 8 * MIB, "key", 7 * MIB);
+    let mut backup = Backup::create(&mut scene, Identity::default()).expect("storing cannot fail");
+    let failures: Vec<_> = (0..3).map(|_| backup.add_cut(&mut scene).is_err()).collect();
+    assert_eq!(failures, [true, false, false], "the first cut is dropped, and no other");
+    assert!(scene.written > scene.keys.len() && scene.peak > 2 * MIB, "it was tried");
+}
+
+#[test]
+fn a_slot_moves_off_a_full_node_while_it_is_written_over() {
+    const TAKER: GroupId = GroupId(4);
+    let mut cluster = started(6, 4, 8 * MIB);
+    let takers = cluster.holders(TAKER);
+    assert!(cluster.holders(G1).iter().all(|node| !takers.contains(node)));
+    for &node in &takers {
+        restart_with(&mut cluster, node, 64 * MIB);
+    }
+    let mut tags = (0..).map(|it| format!("{{{it}}}"));
+    let tag = tags.find(|tag| cluster.map().group_of(Slot::of_key(tag.as_bytes())) == G1);
+    let tag = tag.expect("the group has slots");
+    let slot = Slot::of_key(tag.as_bytes()).number();
+    let mut scene = Scene::new(cluster, 8 * MIB, &tag, 7 * MIB);
+    scene.cluster.governed(ONE, &PlacementOperation::Move { slots: vec![(slot, slot)], to: TAKER });
+    scene.run_until(&takers, |cluster| cluster.brief(ONE)[0].keys == 0);
+    let arrived: u64 = scene.cluster.brief(takers[0]).iter().map(|it| it.keys).sum();
+    assert_eq!(arrived, scene.keys.len() as u64);
+    assert!(scene.peak > 2 * MIB, "it was tried");
+}
+
+#[test]
+fn a_full_member_is_sent_a_state_that_is_written_over() {
+    let mut scene = Scene::new(started(3, 1, 8 * MIB), 8 * MIB, "key", 7 * MIB);
+    // It comes back with all of an old state.
+    scene.run_until(&[], |cluster| cluster.brief_status(THREE).snapshots > 0);
+    scene.cluster.crash(THREE);
+    let behind = scene.cluster.brief_status(ONE).snapshots + 4;
+    scene.run_until(&[], |cluster| cluster.brief_status(ONE).snapshots >= behind);
+    let wanted = scene.cluster.brief(ONE)[0].applied_index;
+    scene.cluster.start(THREE);
+    assert!(state(&scene.cluster, THREE) > 6 * MIB);
+    scene.run_until(&[], |cluster| cluster.brief(THREE)[0].applied_index >= wanted);
+    scene.cluster.run_until(ROUNDS, |cluster| cluster.is_settled());
+    assert!(!scene.cluster.brief(THREE)[0].quarantined);
+    scene.cluster.assert_replicas_agree();
+}
+
+#[test]
+fn a_slow_disk_gets_its_snapshot() {
+    let mut scene = Scene::new(started(3, 1, 8 * MIB), 8 * MIB, "key", 7 * MIB);
+    let before = scene.cluster.brief_status(THREE).snapshots;
+    scene.run_until(&[THREE], |cluster| cluster.brief_status(THREE).snapshots > before);
+    assert!(scene.peak > MIB, "it was tried");
+}
