@@ -101,6 +101,14 @@ impl Cluster {
         }
     }
 
+    pub(super) const fn now(&self) -> Time {
+        self.now
+    }
+
+    pub(super) const fn map(&self) -> &ShardMap {
+        &self.map
+    }
+
     /// Entries that leaders have applied, of all groups.
     pub(super) fn entries(&self) -> u64 {
         let replicas = self.nodes.iter().flat_map(|node| node.reactor.replicas());

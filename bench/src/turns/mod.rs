@@ -7,6 +7,7 @@
 
 mod client;
 mod cluster;
+mod gateway;
 
 use serde_json::{Value, json};
 
@@ -50,6 +51,9 @@ pub(crate) struct Options {
     /// programs that count instructions.
     #[arg(long)]
     uncounted: bool,
+    /// Send this command through a Redis gateway instead, from as many clients as `--outstanding` says.
+    #[arg(long, requires = "uncounted")]
+    redis: Option<gateway::Command>,
 }
 
 /// Measures clusters that differ in their number of groups, prints one JSON line for each.
@@ -59,11 +63,12 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
     for &led in &options.led_by_core {
         let mut cluster = Cluster::new(led * NODES, options.entries_memory)?;
-        let mut clients = Clients::new(&mut cluster, options)?;
-        let mut line = if options.uncounted {
-            work(options, &mut cluster, &mut clients)?
+        let mut line = if let Some(command) = options.redis {
+            json!({ "commands": gateway::work(options, &mut cluster, command)? })
         } else {
-            compare(options, &mut cluster, &mut clients)?
+            let mut clients = Clients::new(&mut cluster, options)?;
+            let run = if options.uncounted { work } else { compare };
+            run(options, &mut cluster, &mut clients)?
         };
         line["led_by_core"] = led.into();
         println!("{line}");
