@@ -3,6 +3,7 @@
 
 mod arrows;
 mod documents;
+mod limits;
 mod source;
 mod tidy;
 
