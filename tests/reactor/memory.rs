@@ -159,7 +159,7 @@ fn race(cluster: &mut Cluster, writers: &mut [Writer], memory: u64) {
             cluster.run_until(ROUNDS, |cluster| cluster.is_settled());
             cluster.assert_replicas_agree();
             let used = state(cluster, ONE);
-            return assert!(used > memory - 3 * BYTES, "all are refused at {used} of {memory}");
+            return assert!(used > memory - 3 * BYTES / 2, "all are refused at {used} of {memory}");
         }
     }
     panic!("nobody is refused");

@@ -83,6 +83,8 @@ pub(super) struct Portion {
     pub others: Usage,
     /// Some core needs more than is free: unused reservations are to be given back.
     pub is_squeezed: bool,
+    /// A core that is served before this one needs some.
+    pub is_outranked: bool,
 }
 
 /// The rounds of a node.
@@ -140,8 +142,10 @@ pub(super) fn divide(tallies: &[Tally], memory: u64, overdrawn: u64) -> Vec<Port
         .collect();
     let (mut free, mut spare) =
         (memory.saturating_sub(total.held), overdrawn.saturating_sub(total.state));
-    let mut is_squeezed = false;
+    let (mut is_squeezed, mut is_outranked) = (false, false);
     for (portion, Tally { lack, .. }) in portions.iter_mut().zip(tallies) {
+        portion.is_outranked = is_outranked;
+        is_outranked |= lack.needed > 0;
         is_squeezed |= lack.needed > free;
         portion.bytes += take(&mut free, lack.needed);
         // A part of it would help nobody.

@@ -279,7 +279,10 @@ impl Replica {
             let until = Until::Time(now + core.config.heartbeat_interval);
             fading.push(Fading { bytes: gone.bytes, until });
         }
-        let idle = claims.iter().filter(|claim| claim.bytes > state && !claim.is_open());
+        // Of those who wait only the first keeps what it has: each may have a part of what all of them need.
+        let memory = &core.memory;
+        let is_first = memory.waiting.first() == Some(&self.group) && !memory.share.is_outranked();
+        let idle = claims.iter().filter(|it| it.bytes > state && !(is_first && it.is_open()));
         for node in idle.map(|claim| claim.node).collect::<Vec<_>>() {
             self.say_of_room(core, now, node, RoomMessage::Reclaim);
         }

@@ -85,6 +85,11 @@ impl Share {
         self.portion.others
     }
 
+    /// Whether groups of another core come first among those that wait.
+    pub(super) const fn is_outranked(&self) -> bool {
+        self.portion.is_outranked
+    }
+
     /// Whether the round of this number has ended.
     pub(super) const fn has_settled(&self, round: u64) -> bool {
         self.settled >= round
