@@ -24,6 +24,8 @@ pub(super) enum Aside {
     Any,
     /// A witness's.
     Witness,
+    /// The trial of this number.
+    Trial(usize),
     /// Prepares a transaction.
     Watching(Watching),
 }

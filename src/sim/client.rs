@@ -21,6 +21,7 @@ use sunstar_client::{Command, Options};
 use sunstar_history::{Begun, Operation, Record};
 
 use super::calls::{self, Aside, Guise, Repeat, Watching};
+use super::trials::Told;
 use super::verdict::Failure;
 use super::witness::Witness;
 use super::workload::{Chooser, Habits};
@@ -45,6 +46,8 @@ pub(super) struct Client {
     watchings: Vec<Watching>,
     /// What makes its calls, if it is a witness.
     pub(super) witness: Option<Witness>,
+    /// What became of trials, which the run takes.
+    told: Vec<(usize, Told)>,
     /// Names this client to `ONCE`.
     token: Option<Vec<u8>>,
     /// The number of its next `ONCE`.
@@ -94,6 +97,7 @@ impl Client {
             repeats: Vec::new(),
             watchings: Vec::new(),
             witness: None,
+            told: Vec::new(),
             token: None,
             next_once: 1,
             random: random.fork(),
@@ -175,6 +179,25 @@ impl Client {
     fn begin_aside(&mut self, key: &[u8], call: &[u8], aside: Aside, now: Time) {
         let ticket = self.submit_call(key, call, false, now);
         self.asides.insert(ticket, aside);
+    }
+
+    /// Begins the trial of this number: a key, a call, and whether it reads.
+    pub(super) fn begin_trial(&mut self, number: usize, trial: (&str, &[u8], bool), now: Time) {
+        let (key, call, reads) = trial;
+        let ticket = self.submit_call(key.as_bytes(), call, reads, now);
+        self.asides.insert(ticket, Aside::Trial(number));
+    }
+
+    pub(super) fn awaits_trials(&self) -> bool {
+        self.asides.values().any(|aside| matches!(aside, Aside::Trial(_)))
+    }
+
+    pub(super) fn take_told(&mut self) -> Vec<(usize, Told)> {
+        std::mem::take(&mut self.told)
+    }
+
+    pub(super) const fn is_leaving(&self) -> bool {
+        self.leaving
     }
 
     /// Returns its ticket.

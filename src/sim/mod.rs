@@ -53,6 +53,7 @@ mod steady;
 mod surroundings;
 mod swarm;
 mod trace;
+mod trials;
 mod turn;
 mod verdict;
 mod weather;

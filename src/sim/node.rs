@@ -111,6 +111,7 @@ impl Node {
             let peering = Peering::new(peering_settings(&config), map.clone(), stored(&self.disk));
             let door = out.doors.map(|doors| doors.open(&config, map.clone(), now));
             let mut reactor = Reactor::new(now, config, recovered)?;
+            reactor.set_limits(shape.limits);
             reactor.step(now, Input::LimitMesh { nodes: shape.mesh_max });
             reactor.step(now, Input::HoldVersion { newest: out.version_max });
             started.push(Core::new(reactor, peering, door));

@@ -8,6 +8,7 @@ use std::fmt;
 
 use sunstar_base::Micros;
 use sunstar_client::Options;
+use sunstar_kv::Limits;
 use sunstar_raft::Lease;
 
 use super::door::Doors;
@@ -43,6 +44,14 @@ const PIPELINE_PAUSES: u64 = 100;
 const CHANGE: Micros = Micros::from_millis(400);
 const CHANGE_MAX: Micros = Micros::from_secs(20);
 
+/// Instructions in which a script can exhaust its memory. A loop then takes every replica a tenth of a second, so only
+/// one of so many runs allows them.
+pub(super) const AMPLE_WORK: u64 = 50_000_000;
+const AMPLE_WORK_IN: u8 = 16;
+
+/// One of so many runs has little memory, if its values are small and it has allowances from the start.
+const LITTLE_MEMORY_IN: u8 = 3;
+
 impl Plan {
     /// What `seed` chooses.
     pub(super) fn of(seed: u64) -> Self {
@@ -57,6 +66,10 @@ impl Plan {
         let options = options(&mut random, shape.election_timeout);
         let upgrade_after = (random.u32(..4) == 0).then(|| Micros(random.u64(..2 * stormy.0)));
         let (redis_habits, doors) = redis(&mut random, &habits, stormy);
+        shape.limits = limits(seed, doors.is_some());
+        if upgrade_after.is_none() && habits.value_max < 1_000 {
+            maybe_shrink_memory(&mut shape, &mut random);
+        }
         Self { shape, habits, redis_habits, doors, options, stormy, lifetime, upgrade_after }
     }
 
@@ -83,6 +96,12 @@ impl Plan {
         // A write in doubt stays with the group that was asked, whatever becomes of that one.
         options.operation_timeout = Micros::from_secs(4);
         let (redis_habits, doors) = redis(&mut random, &habits, stormy);
+        shape.limits = limits(seed, doors.is_some());
+        if kind == Siege::Memory {
+            // The witness of litter sets thousands of keys in one transaction.
+            shape.limits = Limits { work_max: 16_000_000, reply_max: 64 << 10, ..shape.limits };
+            shape.limits.slice_work = shape.limits.slice_work.max(10_000);
+        }
         Self {
             shape,
             habits,
@@ -121,6 +140,37 @@ fn shape(random: &mut fastrand::Rng) -> Shape {
     shape.harsh_links = random.u32(0..4) == 0;
     shape.piece_bytes = 64 << random.u32(0..13);
     shape
+}
+
+/// Small enough for trials to reach, and large enough for all that other clients send. In half of the runs a slice
+/// ends within an ordinary frame.
+fn limits(seed: u64, has_collections: bool) -> Limits {
+    let mut random = fastrand::Rng::with_seed(seed ^ 0x6c69_6d69_7473);
+    let is_ample = random.u8(..AMPLE_WORK_IN) == 0;
+    let work_min = if has_collections { 3_000_000 } else { 200_000 };
+    let slice_bits = if is_ample {
+        15..20
+    } else if random.bool() {
+        6..10
+    } else {
+        10..20
+    };
+    Limits {
+        work_max: if is_ample { AMPLE_WORK } else { work_min + random.u64(..200_000) },
+        reply_max: 16 << random.u32(10..13),
+        journal_max: 1 << random.u32(10..24),
+        reserve_min: 1 << random.u32(12..17),
+        slice_work: 1 << random.u32(slice_bits),
+    }
+}
+
+fn maybe_shrink_memory(shape: &mut Shape, random: &mut fastrand::Rng) {
+    if random.u8(..LITTLE_MEMORY_IN) == 0 {
+        shape.memory_max = random.u64(512..768) << 10;
+        shape.limits.reply_max = 16 << 10;
+        // The pieces of a slot that holds all of that must fit into a segment.
+        shape.piece_bytes = shape.piece_bytes.min(16 << 10);
+    }
 }
 
 /// Half of the runs have Redis clients.
@@ -165,7 +215,8 @@ impl fmt::Display for Plan {
         write!(
             f,
             "{} nodes of {} cores, {} groups with {}, election timeout {} ms, {}, segments of {} KiB, {} keys, \
-             {} clients with {} commands each at a time and {} ms of patience, {} s of faults{}{}",
+             {} clients with {} commands each at a time and {} ms of patience, {} s of faults{}{}, \
+             {} KiB of memory, replies of {} KiB, {} instructions in slices of {}",
             shape.cores.len(),
             cores.join("+"),
             shape.groups,
@@ -188,6 +239,10 @@ impl fmt::Display for Plan {
                 Some(_) => ", redirected Redis clients",
                 None => "",
             },
+            shape.memory_max >> 10,
+            shape.limits.reply_max >> 10,
+            shape.limits.work_max,
+            shape.limits.slice_work,
         )
     }
 }

@@ -28,4 +28,5 @@ pub(super) use client::RedisClient;
 pub(super) use collections::Collections;
 pub(super) use leavers::Leavers;
 pub(super) use ledger::Ledger;
+pub(super) use request::is_refusal;
 pub(super) use scripts::Scripts;

@@ -15,7 +15,9 @@
 mod besieged;
 mod ending;
 mod leaving;
+mod memory;
 mod redis;
+mod trials;
 
 use std::collections::BTreeMap;
 
@@ -23,6 +25,7 @@ use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Options;
 use sunstar_history::Outcome;
 
+use self::trials::{TAGS, Tester};
 use super::client::{Client, Records, owner};
 use super::faults::Tally;
 use super::plan::Plan;
@@ -77,6 +80,7 @@ struct Run<'a, 'b> {
     collections: Collections,
     leavers: Leavers,
     scripts: Option<Scripts>,
+    tester: Tester,
     ledger: Ledger,
     /// Of the next client; zero is the run itself.
     next_client: u64,
@@ -98,6 +102,9 @@ struct Run<'a, 'b> {
 /// The run itself, among those who have timers.
 const RUN: u64 = 0;
 
+/// Whose connections send the trials of Redis clients.
+const TESTER: u64 = 1;
+
 /// When those end who are ended by the run.
 const NEVER: Time = Time(u64::MAX / 2);
 
@@ -112,6 +119,7 @@ impl<'a, 'b> Run<'a, 'b> {
         let mut world = World::new(seed, plan.shape.clone());
         world.out.doors = plan.doors;
         world.name_slots(plan.habits.keys().chain(plan.redis_habits.keys()).map(Slot::of_key));
+        world.name_slots(TAGS.map(|tag| Slot::of_key(tag.as_bytes())));
         if let Some(after) = plan.upgrade_after {
             world.upgrade_in(after);
         }
@@ -128,8 +136,9 @@ impl<'a, 'b> Run<'a, 'b> {
             collections: Collections::default(),
             leavers: Leavers::default(),
             scripts: None,
+            tester: Tester::new(TESTER, fastrand::Rng::with_seed(seed ^ 0x7472_6961_6c73)),
             ledger: Ledger::default(),
-            next_client: RUN + 1,
+            next_client: TESTER + 1,
             busy: false,
             records: Records::new(),
             counted: 0,
@@ -150,12 +159,17 @@ impl<'a, 'b> Run<'a, 'b> {
             self.drain()?;
             return self.judge();
         }
+        self.check_hashes()?;
+        self.unload()?;
         self.probe()?;
         self.drain()?;
         self.settle()?;
         self.probe_redis()?;
         self.audit_patient_clients()?;
         self.let_redis_clients_leave()?;
+        self.audit_trials()?;
+        self.fill_memory()?;
+        self.check_hashes()?;
         self.judge()
     }
 
@@ -206,6 +220,8 @@ impl<'a, 'b> Run<'a, 'b> {
                 self.demand_service()?;
             }
             self.look_after_clients()?;
+            self.look_after_trials()?;
+            self.check_overdraft()?;
             self.tell();
         }
         Ok(())
@@ -239,7 +255,8 @@ impl<'a, 'b> Run<'a, 'b> {
     fn serve(&mut self, number: u64) -> Result<(), Failure> {
         let Some(client) = self.clients.get_mut(&number) else { return Ok(()) };
         let habits = self.busy.then_some(&self.plan.habits);
-        client.serve(habits, &mut self.world, &mut self.records)
+        client.serve(habits, &mut self.world, &mut self.records)?;
+        self.hear_native_trials(number)
     }
 
     /// Ends clients whose time has come, and has others take their place.
@@ -410,7 +427,9 @@ mod tests {
             "invalidation",
             "moved",
             "repeated",
+            "reply limit",
             "script",
+            "trial ran",
             "woken",
         ];
         let found = (0..30).filter(|&seed| Plan::of(seed).doors.is_some()).any(|seed| {

@@ -1,11 +1,16 @@
 //! What a simulated cluster consists of.
 
 use sunstar_base::{Micros, NodeId};
+use sunstar_kv::Limits;
 use sunstar_placement::{GroupInfo, NodeInfo, ShardMap};
 use sunstar_raft::Lease;
 
 use super::packet::Port;
+use super::trials::BALLAST_BYTES;
 use super::weather::Weather;
+
+/// Memory that no run fills.
+const AMPLE_MEMORY: u64 = 1 << 30;
 
 /// What a simulated cluster consists of; what is not said here is as in production.
 #[derive(Clone, Debug)]
@@ -30,6 +35,8 @@ pub struct Shape {
     pub entries_memory_max: u64,
     /// See `reactor::ReactorConfig`.
     pub memory_max: u64,
+    /// What one call may take, on every core.
+    pub limits: Limits,
     /// See `reactor::ReactorConfig`. Small ones have slots that hold little moved in many rounds.
     pub piece_bytes: usize,
     /// See `reactor::Input::LimitMesh`.
@@ -55,12 +62,19 @@ impl Shape {
             segment_bytes: 128 << 10,
             live_segments_max: 3,
             entries_memory_max: 64 << 10,
-            memory_max: 1 << 30,
+            memory_max: AMPLE_MEMORY,
+            limits: Limits::STANDARD,
             piece_bytes: 256 << 10,
             mesh_max: usize::MAX,
             harsh_links: false,
             weather: Weather::fair(),
         }
+    }
+
+    /// How many values of ballast fill a node's memory; none if it is not to be filled.
+    pub(super) fn ballast_values(&self) -> usize {
+        let bytes = Some(self.memory_max).filter(|&bytes| bytes < AMPLE_MEMORY).unwrap_or(0);
+        usize::try_from(bytes).expect("less than ample") / BALLAST_BYTES
     }
 
     /// Where clients reach the nodes.

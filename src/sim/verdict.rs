@@ -52,7 +52,7 @@ pub struct Report {
     pub slots_moved: u64,
     /// What became of the clients' commands.
     pub commands: Commands,
-    /// What Redis clients met, by kind: redirects, invalidations, committed transactions and so on.
+    /// What Redis clients and trials met, by kind: redirects, invalidations, committed transactions, limits and so on.
     #[serde(default)]
     pub redis: BTreeMap<String, u64>,
     /// From everything observable. Two runs of one seed have the same.

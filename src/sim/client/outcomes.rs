@@ -6,6 +6,7 @@ use sunstar_history::Begun;
 
 use super::{Client, Records};
 use crate::calls::{Aside, Repeat};
+use crate::trials::Told;
 use crate::verdict::Failure;
 use crate::world::World;
 
@@ -21,6 +22,10 @@ impl Client {
             any = true;
             let ticket = completion.ticket;
             if let Some(aside) = self.asides.remove(&ticket) {
+                if let Aside::Trial(number) = aside {
+                    self.told.push((number, Told::of(&completion.outcome)));
+                    continue;
+                }
                 let token = told_aside(self.number, &aside, &completion, now)?;
                 self.token = token.or(self.token.take());
                 let reply = match completion.outcome {

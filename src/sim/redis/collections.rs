@@ -62,7 +62,7 @@ impl Collections {
                 number,
                 random: random.fork(),
                 caller: Caller::new(number, random.fork()),
-                model: Model::new(key, random),
+                model: Model::new(key, world.shape.limits.reply_max, random),
                 is_feeder: key == OWN_KEYS[0],
                 waits_bare,
                 script: VecDeque::new(),

@@ -1,6 +1,6 @@
 //! Redis clients that close their sending half and read on, one connection for each thing they say.
 //!
-//! They come when the cluster has settled: under faults a node may lose an element or a reply that it holds.
+//! Under faults a node may lose an element or a reply that it holds, so only trials use them before all has settled.
 
 use std::collections::BTreeMap;
 
@@ -35,6 +35,11 @@ struct Visit {
 impl Leavers {
     pub(crate) const fn new(number: u64, node: NodeId) -> Self {
         Self { number, visits: BTreeMap::new(), node }
+    }
+
+    /// The next connection goes to `node`.
+    pub(crate) const fn turn_to(&mut self, node: NodeId) {
+        self.node = node;
     }
 
     /// Connects and sends commands.

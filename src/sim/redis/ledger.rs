@@ -21,7 +21,7 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    pub(super) fn count(&mut self, event: &'static str) {
+    pub(crate) fn count(&mut self, event: &'static str) {
         *self.events.entry(event).or_default() += 1;
     }
 

@@ -97,7 +97,7 @@ impl Request {
     }
 }
 
-pub(super) fn is_refusal(error: &str) -> bool {
+pub(crate) fn is_refusal(error: &str) -> bool {
     REFUSALS.iter().any(|code| error.starts_with(code))
 }
 

@@ -3,15 +3,19 @@
 //! | promise | check |
 //! |---|---|
 //! | a script runs once under `ONCE`, and keeps its writes if it fails | the count in each reply |
+//! | a script that exceeds a limit is undone | the same |
 //! | what was loaded survives crashes and moves | `EVALSHA` and `FCALL` never fail |
 //! | all replicas come to the same end | scripts store what could differ, and `invariants` compares the states |
 
 use fastrand::Rng;
 use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Reply;
+use sunstar_kv::Limits;
 
 use super::caller::Caller;
 use super::ledger::Ledger;
+use crate::plan::AMPLE_WORK;
+use crate::trials::SLICES_MAX;
 use crate::witness::Broken;
 use crate::world::{Happened, World};
 
@@ -26,11 +30,11 @@ const CURIOUS: &str = "
     if runs % 3 == 0 then redis.call('spop', KEYS[2], 6) end
     return runs";
 
-/// Scripts that fail after they have written, with the start of their errors. They store how far they came.
+/// Scripts that fail after they have written, with the start of their errors.
 const FAILS: (&str, &str) = ("error(tostring({}))", "ERR user_script");
 const LOOPS: (&str, &str) = (
-    "for i = 1, math.huge do if i % 1e6 == 0 then redis.call('sadd', KEYS[2], i) end end",
-    "ERR Script exceeded the limit of 50000000 instructions",
+    "for i = 1, math.huge do if i % 1e4 == 0 then redis.call('sadd', KEYS[2], i) end end",
+    "ERR Script exceeded the limit of",
 );
 const EATS_MEMORY: (&str, &str) = (
     "local all, part = {}, ('x'):rep(math.random(1e6, 2e6))
@@ -38,8 +42,8 @@ const EATS_MEMORY: (&str, &str) = (
     "ERR Script exceeded the limit of 64 MiB",
 );
 
-/// One of so many runs has a script that exceeds a limit, which takes every replica a tenth of a second.
-const EXCEEDS_IN: u8 = 16;
+/// One of so many runs with little work for a call has a script that loops.
+const LOOPS_IN: u8 = 4;
 
 #[derive(Debug)]
 pub(crate) struct Scripts {
@@ -63,7 +67,7 @@ enum Expected {
     Library,
     /// The count of runs, which the command raises by so much.
     Runs(i64),
-    /// One more run, and an error that begins so.
+    /// An error that begins so, and one more run unless it is that of a limit.
     Error(&'static str),
 }
 
@@ -71,6 +75,12 @@ impl Scripts {
     pub(crate) fn new(number: u64, random: &mut Rng, world: &mut World) -> Self {
         // The registry is part of slot 0.
         world.name_slots([Slot::default(), Slot::of_key(KEYS[0].as_bytes())]);
+        let Limits { work_max, slice_work, .. } = world.shape.limits;
+        let excess = if work_max == AMPLE_WORK {
+            random.choice([LOOPS, EATS_MEMORY])
+        } else {
+            (work_max <= SLICES_MAX * slice_work && random.u8(..LOOPS_IN) == 0).then_some(LOOPS)
+        };
         Self {
             number,
             random: random.fork(),
@@ -79,7 +89,7 @@ impl Scripts {
             runs: 0,
             sha: None,
             has_function: false,
-            excess: [LOOPS, EATS_MEMORY].get(usize::from(random.u8(..2 * EXCEEDS_IN))).copied(),
+            excess,
             rests_until: Time(0),
         }
     }
@@ -131,8 +141,11 @@ impl Scripts {
                 self.runs = runs;
                 ledger.count(if command.starts_with("FCALL") { "function" } else { "script" });
             }
+            // An attempt whose connection broke has exceeded it in the same entry.
+            (Expected::Error(start), Reply::Error(error))
+                if start != FAILS.1 && error.starts_with("ERR not executed: the same script") => {}
             (Expected::Error(start), Reply::Error(error)) if error.starts_with(start) => {
-                self.runs += 1;
+                self.runs += i64::from(start == FAILS.1);
                 ledger.count(if start == FAILS.1 { "script failed" } else { "script exceeded" });
             }
             (expected, reply) => {

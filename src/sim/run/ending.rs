@@ -5,6 +5,7 @@ use sunstar_client::Options;
 use sunstar_history::{self as history, Operation};
 
 use super::{LIVE_WITHIN, NEVER, Run};
+use crate::process::Process;
 use crate::verdict::Failure;
 use crate::workload::{key_in, parted};
 
@@ -93,6 +94,23 @@ impl Run<'_, '_> {
         }
         let detail = self.world.describe();
         Err(self.failure("replicas do not come to hold the same", detail))
+    }
+
+    /// Every replica holds what its hash says. A call that is undone puts the hash back as it was, so whatever it leaves
+    /// behind shows here, at any later time.
+    pub(super) fn check_hashes(&self) -> Result<(), Failure> {
+        let processes = self.world.nodes.values().filter_map(|node| node.process.as_ref());
+        for reactor in processes.flat_map(Process::cores).map(|core| &core.reactor) {
+            for status in reactor.status(true).groups {
+                let kept = reactor.replicas().find(|replica| replica.group == status.group);
+                let kept = kept.map(|replica| format!("{:016x}", replica.state_hash));
+                if status.state_hash.is_some() && status.state_hash != kept {
+                    let detail = format!("{kept:?}: {status:?}");
+                    return Err(self.failure("a state differs from its hash", detail));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Every key is read once more, and all that was said is checked.

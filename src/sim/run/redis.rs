@@ -26,7 +26,9 @@ impl Run<'_, '_> {
 
     pub(super) fn handle_redis(&mut self, number: u64, happened: &Happened) -> Result<(), Failure> {
         let (world, ledger) = (&mut self.world, &mut self.ledger);
-        if self.leavers.handle(happened, world, ledger) {
+        if self.leavers.handle(happened, world, ledger)
+            || self.tester.redis.handle(happened, world, ledger)
+        {
             return Ok(());
         }
         let handled = if let Some(client) = self.redis_clients.get_mut(&number) {

@@ -183,6 +183,14 @@ fn elsewhere(name: &str) -> Option<&'static str> {
         "RefusedIsTaken" | "PassedOnIsRefused" => {
             "takes a message that is epochs late: the model of handovers"
         }
+        "ExecutedSentAgain" => {
+            "only servers of earlier releases answer a write so: the client's own tests"
+        }
+        "LongCallHoldsCore" => {
+            "a turn takes the same time here whatever it does: the reactor's tests"
+        }
+        "RecoveryKeepsOwners" => "the survivor has every committed entry here: the reactor's tests",
+        "ImagesOutgrowRoom" => "nobody makes backups: the reactor's tests",
         _ => return None,
     })
 }

@@ -23,7 +23,7 @@ pub(crate) struct Summary {
     pub(crate) faults: BTreeMap<String, u64>,
     pub(crate) faults_in_all: u64,
     pub(crate) commands: Commands,
-    /// What Redis clients met, by kind.
+    /// What Redis clients and trials of limits met, by kind.
     redis: BTreeMap<String, u64>,
     pub(crate) map_changes: u64,
     pub(crate) slots_moved: u64,
@@ -105,7 +105,7 @@ impl fmt::Display for Summary {
         )?;
         let redis = self.redis.iter().map(|(kind, &count)| format!("{kind} {}", grouped(count)));
         if let Some(events) = redis.reduce(|all, next| all + ", " + &next) {
-            writeln!(f, "Redis clients: {events}")?;
+            writeln!(f, "Redis clients and trials of limits: {events}")?;
         }
         writeln!(
             f,

@@ -10,6 +10,9 @@ const BULK: usize = 360;
 /// The sizes at which filling stops: within the small encoding, and beyond it.
 const SIZES: [usize; 3] = [0, 1, 1_000];
 
+/// Room in a reply for each element up to that size: all must be read at once, with the last bulk and later ones.
+const REPLY_BYTES: usize = 64;
+
 /// One collection. Elements, fields, values and scores are numbers.
 #[derive(Debug)]
 pub(super) struct Model {
@@ -22,8 +25,8 @@ pub(super) struct Model {
 }
 
 impl Model {
-    pub(super) fn new(key: &'static str, random: &mut Rng) -> Self {
-        let size = SIZES[random.usize(..SIZES.len())];
+    pub(super) fn new(key: &'static str, reply_max: usize, random: &mut Rng) -> Self {
+        let size = SIZES[random.usize(..SIZES.len())].min(reply_max / REPLY_BYTES);
         Self { key, size, list: VecDeque::new(), map: BTreeMap::new() }
     }
 
