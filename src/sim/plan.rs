@@ -44,10 +44,10 @@ const PIPELINE_PAUSES: u64 = 100;
 const CHANGE: Micros = Micros::from_millis(400);
 const CHANGE_MAX: Micros = Micros::from_secs(20);
 
-/// Instructions in which a script can exhaust its memory. A loop then takes every replica a tenth of a second, so only
-/// one of so many runs allows them.
+/// Instructions in which a script can exhaust its memory. That takes every replica a tenth of a second, so only one
+/// of so many runs allows them.
 pub(super) const AMPLE_WORK: u64 = 50_000_000;
-const AMPLE_WORK_IN: u8 = 16;
+const AMPLE_WORK_IN: u8 = 32;
 
 /// One of so many runs has little memory, if its values are small and it has allowances from the start.
 const LITTLE_MEMORY_IN: u8 = 3;

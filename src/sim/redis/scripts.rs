@@ -77,7 +77,7 @@ impl Scripts {
         world.name_slots([Slot::default(), Slot::of_key(KEYS[0].as_bytes())]);
         let Limits { work_max, slice_work, .. } = world.shape.limits;
         let excess = if work_max == AMPLE_WORK {
-            random.choice([LOOPS, EATS_MEMORY])
+            Some(EATS_MEMORY)
         } else {
             (work_max <= SLICES_MAX * slice_work && random.u8(..LOOPS_IN) == 0).then_some(LOOPS)
         };

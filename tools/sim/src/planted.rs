@@ -190,6 +190,9 @@ fn elsewhere(name: &str) -> Option<&'static str> {
             "a turn takes the same time here whatever it does: the reactor's tests"
         }
         "RecoveryKeepsOwners" => "the survivor has every committed entry here: the reactor's tests",
+        "FullMemoryRefusesFrames" => {
+            "takes a deletion at a node that holds more than its memory: the reactor's tests"
+        }
         "ImagesOutgrowRoom" => "nobody makes backups: the reactor's tests",
         _ => return None,
     })
