@@ -48,8 +48,8 @@ fn the_tables_of_limits_are_those_of_the_code() {
     let mut declared = BTreeSet::new();
     for file in rust_files(&["src"]) {
         if COMPLETE.iter().any(|it| file.path.starts_with(it)) && !file.path.contains("tests") {
-            let names = file.text.split("const ").skip(1).filter_map(|it| it.split_once(':'));
-            let limits = names.filter(|(name, _)| name.ends_with("_MAX"));
+            let constants = file.text.split("const ").skip(1).filter_map(|it| it.split_once(':'));
+            let limits = constants.filter(|(name, _)| name.ends_with("_MAX"));
             declared
                 .extend(limits.map(|(name, _)| format!("{} {name}", &file.path["src/".len()..])));
         }

@@ -23,7 +23,7 @@ const RUN_MAX: usize = 1_024;
 #[derive(Clone, Copy)]
 struct Returned {
     popped: Stamp,
-    returned: Stamp,
+    put_back: Stamp,
     hash: u64,
 }
 
@@ -113,7 +113,7 @@ fn return_to_list(
     let is_last = end == End::Last;
     let name = [&place_of(line).1[..], &[u8::from(is_last)]].concat();
     let mut run = run_at(space, &name, key, is_last);
-    let earlier = run.iter().take_while(|it| it.popped < stamp && stamp < it.returned).count();
+    let earlier = run.iter().take_while(|it| it.popped < stamp && stamp < it.put_back).count();
     let mut command = vec![if is_last { b"RPUSH" } else { &b"LPUSH"[..] }, key];
     command.extend(elements.iter().rev());
     if commands::run(space, &command, &mut Reply::default()).is_err() {
@@ -127,11 +127,11 @@ fn return_to_list(
             }
         });
     }
-    let returned = stamp_of(space, 0);
-    let note = |value: &&[u8]| Returned { popped: stamp, returned, hash: hash_of(value) };
+    let put_back = stamp_of(space, 0);
+    let note = |value: &&[u8]| Returned { popped: stamp, put_back, hash: hash_of(value) };
     run.splice(earlier..earlier, elements.iter().take(RUN_MAX).map(note));
     let words = run.iter().take(RUN_MAX);
-    let words = words.flat_map(|it| it.popped.into_iter().chain(it.returned).chain([it.hash]));
+    let words = words.flat_map(|it| it.popped.into_iter().chain(it.put_back).chain([it.hash]));
     let record: Vec<u8> = words.flat_map(u64::to_le_bytes).collect();
     space.put_record(&name, &record, space.now_ms() + KEPT_MS);
     true
@@ -146,7 +146,7 @@ fn run_at(space: &Keyspace<'_>, name: &[u8], key: &[u8], is_last: bool) -> Vec<R
         record.value().as_chunks().0.iter().map(|it| u64::from_le_bytes(*it)).collect();
     let read = |words: &[u64; 7]| Returned {
         popped: [words[0], words[1], words[2]],
-        returned: [words[3], words[4], words[5]],
+        put_back: [words[3], words[4], words[5]],
         hash: words[6],
     };
     let run: Vec<Returned> = words.as_chunks().0.iter().map(read).collect();
