@@ -166,6 +166,21 @@ fn race(cluster: &mut Cluster, writers: &mut [Writer], memory: u64) {
 }
 
 #[test]
+fn a_command_that_adds_a_few_bytes_to_full_memory_is_answered() {
+    let mut cluster = started(1, 1, MIB);
+    let mut writer = Writer::new(&mut cluster, G1);
+    for bytes in [100 * KIB, 10 * KIB, KIB] {
+        while writer.make(&mut cluster, bytes) {}
+    }
+    restart_with(&mut cluster, ONE, MIB - 8 * KIB);
+    cluster.run_until(ROUNDS, is_ready);
+    let mut writer = Writer::numbered(&mut cluster, G1, 2);
+    for _ in 0..5 {
+        assert!(!writer.make(&mut cluster, 1));
+    }
+}
+
+#[test]
 fn groups_with_different_leaders_fill_a_node_and_no_more() {
     let mut cluster = started(3, 6, 4 * MIB);
     let mut writers: Vec<_> = (1..=6).map(|it| Writer::new(&mut cluster, GroupId(it))).collect();

@@ -25,6 +25,9 @@ const HEADROOM_PART: u64 = 16;
 /// Of the former, one group reserves no more.
 const HEADROOM_MAX: u64 = 4 << 20;
 
+/// Bytes that a command which was stopped is taken to need, at least.
+const NEED_MIN: u64 = 1 << 10;
+
 /// A request is sent again after this part of an election timeout.
 const RESEND_PART: u64 = 8;
 
@@ -298,7 +301,8 @@ impl Replica {
             return;
         }
         let asking = self.asking();
-        if let Some(least) = stopped.filter(|&least| least > size) {
+        // The session's note that the command was put off may be larger than what the command adds.
+        if let Some(least) = stopped.map(|least| least.max(size + NEED_MIN)) {
             // One that was put off must not be forgotten over a smaller one.
             let earlier = asking.need.filter(|_| asking.refusal.is_none()).map_or(0, |it| it.0);
             asking.need = Some((least.max(earlier), now + NEED_STANDS));
