@@ -115,6 +115,7 @@ impl<R: Read> Input<R> {
         const INVALID: Error = Error::Invalid("compressed string");
         // At worst, LZF spends a control byte on each literal.
         let stored = self.bytes(within(stored, 2 * length).ok_or(INVALID)?)?;
+        sunstar_meter::charge(length as u64);
         lzf_rust::decompress_into_vec(&stored, length).map_err(|_| INVALID)
     }
 
@@ -126,6 +127,7 @@ impl<R: Read> Input<R> {
 
     fn fill(&mut self, bytes: &mut [u8]) -> Result<(), Error> {
         self.source.read_exact(bytes)?;
+        sunstar_meter::charge(4 + bytes.len() as u64 / 2);
         self.digest.update(bytes);
         self.position += bytes.len() as u64;
         Ok(())

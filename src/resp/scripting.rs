@@ -8,6 +8,7 @@
 //! A SHA-1 always means the same source, so the cache is never wrong. A function's name does not: `functions`.
 
 mod cache;
+mod describing;
 mod functions;
 mod registry;
 
@@ -22,6 +23,7 @@ use sunstar_lua::Flags;
 
 use self::cache::Cache;
 pub(super) use self::cache::SCRIPT;
+use self::describing::Describing;
 use self::functions::Libraries;
 pub(super) use self::functions::{FUNCTION, KnownLibraries};
 use super::access::grants_of;
@@ -38,6 +40,7 @@ use super::table::{Args, Command, Verdict};
 pub(super) struct Scripting {
     pub(super) cache: Cache,
     pub(super) libraries: Rc<Libraries>,
+    pub(super) describing: Describing,
     /// By the name of a restricted user. Cleared when the users change.
     pub(super) grants: BTreeMap<Vec<u8>, Vec<u8>>,
 }

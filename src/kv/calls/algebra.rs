@@ -179,6 +179,8 @@ impl<'a> Query<'a> {
             lookups += 1;
             let score = others.iter().try_fold(or_zero(first.weigh(member)), |score, other| {
                 lookups += 1;
+                // The check below fails too.
+                work::check(0).ok()?;
                 let found =
                     other.members.get(name).map(|value| other.weigh(Element { name, value }));
                 match self.operator {

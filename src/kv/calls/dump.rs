@@ -62,6 +62,8 @@ fn decode(bytes: &[u8]) -> Result<Decoded, Failure> {
     /// Bytes that a compressed payload may expand to.
     const DECODED_MAX: usize = 32 << 20;
     const BAD_FORMAT: Failure = fixed("ERR Bad data format");
+    // For the checksum.
+    sunstar_meter::charge(bytes.len() as u64 / 2);
     match payload::read_within(bytes, DECODED_MAX) {
         Ok(Value::String(value)) => Ok(Decoded::String(value)),
         Ok(Value::Collection(collection)) => {

@@ -107,6 +107,7 @@ fn find<'a>(index: &'a Collection<'_>, query: &Query<'_>) -> Result<Vec<Found<'a
     let (mut found, count) = (Vec::new(), query.count.unwrap_or(usize::MAX));
     let Some((centre, area)) = query.centre.zip(query.area) else { return Ok(found) };
     let rank = |score: u64| index.count_below(score as f64);
+    sunstar_meter::charge(300);
     let cells = area.cover(centre).into_iter();
     for (visited, element) in
         cells.flat_map(|cell| index.range(rank(cell.start)..rank(cell.end))).enumerate()

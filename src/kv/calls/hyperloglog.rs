@@ -118,8 +118,12 @@ fn union<'a>(space: &'a Keyspace<'_>, keys: &[&[u8]]) -> Result<Sketch<'a>, Fail
 }
 
 fn decode(value: Option<&[u8]>) -> Result<Sketch<'_>, Failure> {
-    meter::charge_bytes(0, value.map_or(0, <[u8]>::len));
-    value.map_or(Ok(Sketch::EMPTY), Sketch::decode).map_err(|flaw| match flaw {
+    let length = value.map_or(0, <[u8]>::len);
+    let sketch = value.map_or(Ok(Sketch::EMPTY), Sketch::decode);
+    // Runs are decoded one by one.
+    let runs = if sketch.as_ref().is_ok_and(Sketch::is_dense) { 0 } else { length as u64 };
+    meter::charge_bytes(runs, length);
+    sketch.map_err(|flaw| match flaw {
         Flaw::Foreign => fixed("WRONGTYPE Key is not a valid HyperLogLog string value."),
         Flaw::Corrupt => fixed("INVALIDOBJ Corrupted HLL object detected"),
     })

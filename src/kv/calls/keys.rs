@@ -69,8 +69,11 @@ pub(super) fn rename(
 fn move_value(space: &mut Keyspace<'_>, from: &[u8], to: (u8, &[u8])) {
     let shared = space.entry(from).and_then(Entry::large).map_or(0, Large::cost);
     copy_value(space, from, to);
+    let before = space.tables().journal_bytes();
     space.remove(from);
-    space.tables_mut().note_shared(shared);
+    // The journal keeps no copy of what the call itself has stored.
+    let kept = space.tables().journal_bytes() - before;
+    space.tables_mut().note_shared(shared.min(kept));
 }
 
 fn copy_value(space: &mut Keyspace<'_>, from: &[u8], (database, to): (u8, &[u8])) {

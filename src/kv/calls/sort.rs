@@ -137,6 +137,7 @@ impl<'a> Options<'a> {
 }
 
 fn number(weight: Option<&[u8]>) -> Result<f64, Failure> {
+    sunstar_meter::charge(weight.map_or(0, <[u8]>::len) as u64 / 4);
     match weight {
         None | Some([]) => Ok(0.0),
         Some(text) => float::read(text.trim_ascii_start())

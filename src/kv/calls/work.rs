@@ -41,7 +41,7 @@ pub(super) fn check_cut(collection: &Collection<'_>, count: usize) -> Result<(),
 /// Whether a text matches a glob. Once the call is exhausted none does, so the command must [`check`] before it replies.
 pub(super) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let mut charge = |steps: u64| {
-        meter::charge(4 + steps / 2);
+        meter::charge(8 + steps / 2);
         !meter::is_exhausted()
     };
     glob::matches_metered(pattern, text, &mut charge) == Some(true)

@@ -36,6 +36,9 @@ const NOMINAL_ITEM_BYTES: u64 = 24;
 /// Instructions to add or remove an item in one tree.
 const CHANGE_WORK: u64 = 120;
 
+/// Bytes that trimming copies, unless they are a small part of the collection.
+const COPY_BYTES_MAX: usize = 8 << 20;
+
 /// The label of a list's first element, and the distance between pushed ones.
 const FIRST_LABEL: u64 = 1 << 63;
 const LABEL_STEP: u64 = 1 << 20;
@@ -165,6 +168,16 @@ impl Large {
             self.remove_item(self.items.rank(key));
         }
         is_there
+    }
+
+    /// Whether to copy these ranges of ranks rather than remove the rest. A copy takes memory while the call runs.
+    pub(super) fn is_better_to_keep(&self, ranges: &[Range<usize>; 2]) -> bool {
+        if ranges.iter().map(ExactSizeIterator::len).sum::<usize>() >= self.len() / 2 {
+            return false;
+        }
+        let items = ranges.iter().flat_map(|ranks| self.ranked().items(ranks.clone()));
+        let kept: usize = items.inspect(|_| meter::charge(2)).map(|item| item.size()).sum();
+        kept <= (self.size() / 2).min(COPY_BYTES_MAX).max(self.size() / 8)
     }
 
     /// Keeps only the elements of these ranges of ranks, in time proportional to their number.

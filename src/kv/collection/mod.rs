@@ -365,14 +365,14 @@ impl Collection<'_> {
         }
     }
 
-    /// Removes ranks that exist, in time proportional to what goes or what stays, whichever is less.
+    /// Removes ranks that exist, in time proportional to what goes, or to what stays if that is little.
     pub(crate) fn remove_range(&mut self, ranks: Range<usize>) {
         let len = self.len();
         self.is_changed |= !ranks.is_empty();
         match &mut self.storage {
             _ if ranks.is_empty() => {}
             Storage::Packed(bytes) => packed::splice(self.kind, bytes, ranks, None),
-            Storage::Large(large) if ranks.len() > len / 2 => {
+            Storage::Large(large) if large.is_better_to_keep(&[0..ranks.start, ranks.end..len]) => {
                 large.to_mut().keep([0..ranks.start, ranks.end..len]);
             }
             Storage::Large(large) => ranks.rev().for_each(|rank| large.to_mut().remove_at(rank)),
@@ -383,7 +383,7 @@ impl Collection<'_> {
     pub(crate) fn keep_range(&mut self, ranks: Range<usize>) {
         self.is_changed = true;
         match &mut self.storage {
-            Storage::Large(large) if ranks.len() < large.len() / 2 => {
+            Storage::Large(large) if large.is_better_to_keep(&[ranks.clone(), 0..0]) => {
                 large.to_mut().keep([ranks, 0..0]);
             }
             _ => {

@@ -53,9 +53,10 @@ impl Trail {
         self.steps.push(Step::Dropped { order, name_size: name.len(), bytes });
     }
 
-    /// Only what went counts, although what stays is held twice: trimming must work when memory is full.
+    /// What stays is held twice. It counts only beyond a seventh of what went: trimming must work when memory is full.
     pub(super) fn rebuilt(&mut self, old: Large, new: &Large) {
-        self.bytes += STEP_BYTES + old.cost().saturating_sub(new.cost());
+        let went = old.cost().saturating_sub(new.cost());
+        self.bytes += STEP_BYTES + went + new.cost().saturating_sub(went / 7);
         self.steps.push(Step::Rebuilt(Box::new(old)));
     }
 

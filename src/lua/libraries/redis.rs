@@ -4,7 +4,7 @@ use mlua::{LuaString, Value};
 
 use super::{Natives, Run};
 use crate::native::{Arguments, Fault, Result, until_nul};
-use crate::{number, reply, sha1_hex};
+use crate::{number, reply};
 
 pub(super) const NATIVES: Natives = &[
     ("call", |run, args| call(run, args, true)),
@@ -149,6 +149,12 @@ fn sha1(_: &mut Run, args: Arguments) -> Result {
     let text = args.meter.text_of(value)?;
     let bytes = text.as_ref().map(LuaString::as_bytes);
     let bytes = bytes.as_deref().unwrap_or_default();
-    args.meter.charge(100 + bytes.len(), 0)?;
-    Ok(vec![args.meter.string(sha1_hex(bytes))?])
+    args.meter.charge(100, 0)?;
+    let mut digest = sha1_smol::Sha1::new();
+    // The script may be suspended between pieces.
+    for piece in bytes.chunks(64 << 10) {
+        args.meter.charge(piece.len(), 0)?;
+        digest.update(piece);
+    }
+    Ok(vec![args.meter.string(digest.digest().to_string())?])
 }

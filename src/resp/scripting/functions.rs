@@ -12,6 +12,7 @@ use sunstar_rdb::payload;
 use sunstar_wire::resp::Writer;
 
 use super::cache::kill;
+use super::describing::Described;
 use super::registry::{READ, TOO_OLD, WRITE};
 use super::{Halt, Program};
 use crate::burst::too_many;
@@ -53,7 +54,7 @@ pub(crate) static FUNCTION: &[Word] = &[
 pub(crate) struct Libraries {
     /// Names this state in the registry.
     tag: Vec<u8>,
-    all: Vec<(Rc<Library>, Rc<[u8]>)>,
+    all: Vec<Described>,
     /// By their names in lower case.
     functions: BTreeMap<Vec<u8>, Program>,
 }
@@ -72,15 +73,13 @@ impl Libraries {
         (self.all.len(), self.functions.len())
     }
 
-    /// Only the libraries that are not among the `known` ones are run.
-    fn read(parts: &[&[u8]], known: &Self) -> Result<Self, String> {
-        let known: BTreeMap<&[u8], _> = known.all.iter().map(|it| (&it.1[..], it)).collect();
-        let mut libraries = Self { tag: parts[0].to_vec(), ..Self::default() };
-        for source in parts[1..].iter().filter_map(|it| arguments_of(it)?.get(1).copied()) {
-            let (library, source) = match known.get(source) {
-                Some(&known) => known.clone(),
-                None => (Rc::new(sunstar_lua::describe(source)?), source.into()),
-            };
+    pub(super) fn all(&self) -> &[Described] {
+        &self.all
+    }
+
+    fn new(tag: &[u8], all: Vec<Described>) -> Self {
+        let mut libraries = Self { tag: tag.to_vec(), ..Self::default() };
+        for (library, source) in all {
             for it in &library.functions {
                 let program = Program {
                     source: source.clone(),
@@ -91,7 +90,7 @@ impl Libraries {
             }
             libraries.all.push((library, source));
         }
-        Ok(libraries)
+        libraries
     }
 }
 
@@ -118,7 +117,7 @@ impl Gateway {
         };
         match outcome {
             Ok(None) => {}
-            Ok(Some(record)) => known.libraries = self.adopt_libraries(&record)?,
+            Ok(Some(record)) => known.libraries = self.adopt_libraries(state, &record)?,
             Err(Halt::Error(error)) if error == TOO_OLD => {}
             Err(Halt::Error(error)) => return Err(error.into()),
             Err(Halt::Wait) => {
@@ -129,10 +128,16 @@ impl Gateway {
         Ok(state.libraries.insert(known).libraries.clone())
     }
 
-    fn adopt_libraries(&mut self, record: &[u8]) -> Result<Rc<Libraries>, String> {
+    fn adopt_libraries(
+        &mut self,
+        state: &mut Connection,
+        record: &[u8],
+    ) -> Result<Rc<Libraries>, Halt> {
         let parts = arguments_of(record).unwrap_or_else(|| vec![b""]);
         if parts[0] != self.scripting.libraries.tag {
-            self.scripting.libraries = Rc::new(Libraries::read(&parts, &self.scripting.libraries)?);
+            let sources = parts[1..].iter().filter_map(|it| arguments_of(it)?.get(1).copied());
+            let all = self.describe(state, &sources.collect::<Vec<_>>())?;
+            self.scripting.libraries = Rc::new(Libraries::new(parts[0], all));
         }
         Ok(self.scripting.libraries.clone())
     }
@@ -162,14 +167,14 @@ impl Gateway {
         policy: &str,
         sources: &[Vec<u8>],
     ) -> Verdict {
-        let encode = |source: &Vec<u8>| {
-            let Library { name, functions } = sunstar_lua::describe(source)?;
-            let names = functions.iter().map(|function| function.name.as_bytes());
-            Ok(call_of([name.as_bytes(), source].into_iter().chain(names)))
+        let encode = |(library, source): &Described| {
+            let names = library.functions.iter().map(|function| function.name.as_bytes());
+            call_of([library.name.as_bytes(), source].into_iter().chain(names))
         };
-        let libraries = match sources.iter().map(encode).collect::<Result<Vec<_>, String>>() {
-            Ok(libraries) => libraries,
-            Err(error) => return self.refuse(state, &error),
+        let sources: Vec<_> = sources.iter().map(Vec::as_slice).collect();
+        let libraries: Vec<_> = match self.describe(state, &sources) {
+            Ok(libraries) => libraries.iter().map(encode).collect(),
+            Err(halt) => return self.halt(state, halt),
         };
         let policy =
             if policy == "APPEND" && self.is_asked_with_others() { "ENSURE" } else { policy };

@@ -301,6 +301,37 @@ fn a_command_beyond_its_allowance_is_refused_alone_or_put_off_with_those_behind_
 }
 
 #[test]
+fn trimming_copies_no_large_elements_and_renaming_hides_nothing() {
+    let mut host = Host::with_limits(Limits { journal_max: 1 << 20, ..SMALL });
+    let element = "e".repeat(300_000);
+    for key in ["{t}list", "{t}other"] {
+        host.call(&["RPUSH", key, &element, &element, &element, &element]);
+    }
+    let trims = "for i = 1, 50 do redis.call('rpush', '{t}list', 1, 2, 3, 4, 5, 6, 7) \
+                 redis.call('ltrim', '{t}list', 0, 3) end return 1";
+    let answers =
+        host.allowed((0, true), &[Operation::Call { slot: slot(), call: &script(trims) }]);
+    assert_eq!(answers[0].reply.as_deref().map(text).as_deref(), Some(":1"));
+    let renames = "local e = redis.call('lindex', '{t}other', 0) for i = 1, 8 do \
+                   redis.call('lset', '{t}other', 0, e) \
+                   redis.call('rename', '{t}list', '{t}to') redis.call('rename', '{t}to', '{t}list') end";
+    assert_eq!(host.when_full(&script(renames)), Status::MemoryFull);
+}
+
+#[test]
+fn decoding_and_looking_up_are_work() {
+    let mut host = Host::with_limits(SMALL);
+    let member = "m".repeat(500_000);
+    host.call(&["SADD", "{t}set", &member]);
+    let reply = host.call(&[&["SINTERCARD", "500"], &["{t}set"; 500][..]].concat());
+    assert!(reply.contains("too much work"), "{reply}");
+    let restores = "local dump = redis.call('dump', '{t}set') \
+                    for i = 1, 10 do redis.call('restore', '{t}gone', 1, dump, 'ABSTTL') end";
+    let reply = host.call(&["RUN", "", "", "", restores, "0"]);
+    assert!(reply.ends_with("changed nothing"), "{reply}");
+}
+
+#[test]
 fn slices_change_no_result() {
     let (mut random, mut pauses) = (fastrand::Rng::with_seed(1), 0);
     let (mut host, mut sliced) =
