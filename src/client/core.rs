@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use map::MapFetch;
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_base::{ConnectionId, GroupId, Micros, Slot, Time};
-use sunstar_wire::client::parse_reply;
+use sunstar_wire::client::{Outcome as Fate, parse_reply};
 use sunstar_wire::frame::{Frame, FrameKind, Scan, scan};
 use sunstar_wire::handshake::{ClientHelloReply, is_lasting_refusal};
 
@@ -204,6 +204,12 @@ impl Core {
     #[doc(hidden)]
     pub const fn linger_for(&mut self, span: Micros) {
         self.shared.linger_for(span);
+    }
+
+    /// From now on `operation_timeout` starts anew whenever a group says that it is busy with long calls.
+    #[doc(hidden)]
+    pub const fn outwait_long_calls(&mut self) {
+        self.shared.outwaits_long_calls = true;
     }
 
     pub(super) const fn operation_timeout(&self) -> Micros {
@@ -457,13 +463,17 @@ impl Core {
             self.farewells.remove(&reply.head.request);
             return Ok(());
         }
-        if reply.head.request == 0 {
+        if reply.head.request == 0 && reply.head.outcome != Fate::Overloaded {
             reply.answers().for_each(|(row, value)| self.shared.serve_held(row.number, value));
             return Ok(());
         }
         // Nothing is in doubt in a group that has no channel: the answer comes too late.
         let Some(&position) = self.by_group.get(&reply.head.group) else { return Ok(()) };
         let channel = &mut self.channels[position];
+        if reply.head.request == 0 {
+            channel.on_busy(connection, &self.shared);
+            return Ok(());
+        }
         channel.on_reply(connection, &reply, &mut self.shared).map_err(|_| Distrust)?;
         self.queue(position);
         self.send_on();

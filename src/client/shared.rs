@@ -22,6 +22,8 @@ use super::routing::Routing;
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) options: Options,
+    /// Whether the time in which a group says that it is busy does not count towards `operation_timeout`.
+    pub(super) outwaits_long_calls: bool,
     /// The newest moment that the driver named; never goes back.
     pub(super) now: Time,
     /// The earliest moment at which something may have run out; may be too early, never too late.
@@ -94,6 +96,7 @@ impl Shared {
             wake_at: None,
             random: fastrand::Rng::with_seed(seed),
             options,
+            outwaits_long_calls: false,
             routing: None,
             map_stale: true,
             links: BTreeMap::new(),

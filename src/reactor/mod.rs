@@ -193,6 +193,7 @@ impl Reactor {
     pub fn finish_turn(&mut self, now: Time, effects: &mut Effects) {
         self.turns += 1;
         self.core.long_calls.begin_turn();
+        self.give_notices();
         self.tick(now);
         self.review_backups(now);
         self.review_memory(now);

@@ -46,7 +46,8 @@ pub struct Settings {
     pub doors: Vec<SocketAddr>,
     /// Commands on slots led elsewhere are carried out all the same, and nobody is sent on.
     pub forward: bool,
-    /// How long a command may take before its client is told that its outcome is unknown.
+    /// How long a command may take before its client is told that its outcome is unknown. It starts anew whenever
+    /// the command's group says that it is busy with long calls.
     pub patience: Micros,
     /// Seeds the pauses between attempts.
     pub seed: u64,
@@ -232,6 +233,7 @@ impl Gateway {
         let random = fastrand::Rng::with_seed(settings.seed);
         let mut core = Core::new(std::slice::from_ref(&settings.client_address), options);
         core.linger_for(PERSISTENCE);
+        core.outwait_long_calls();
         let books = Books::new(settings.core, settings.smp);
         Self {
             settings,
@@ -365,6 +367,7 @@ impl Gateway {
         }
         self.end_probes();
         self.resume_returns();
+        self.resume_describing();
         let watched = self.watched;
         self.watch_clients();
         if self.watched != watched {
@@ -383,6 +386,7 @@ impl Gateway {
             self.access.retry_at,
             self.next_watch(),
             self.next_for_parcels(),
+            self.scripting.describing.is_busy().then_some(self.now),
             self.books.statistics.next_sample(),
         ]
         .into_iter()

@@ -48,6 +48,40 @@ fn another_group_answers_while_a_call_runs() {
 }
 
 #[test]
+fn a_call_that_outlasts_the_patience_of_its_node_is_answered() {
+    let mut door = door();
+    door.cluster.set_limits(Limits { slice_work: 2_000, ..LIMITS });
+    let (heavy, writer, reader) = (door.connect(1), door.connect(2), door.connect(3));
+    let script = r#"EVAL "for i = 1, 3e6 do end return redis.call('incr', KEYS[1])" 1 $a"#;
+    for _ in 0..5 {
+        door.ask(heavy, &with_keys(&door, script));
+    }
+    door.pass(100);
+    door.ask(writer, &with_keys(&door, "INCR $a"));
+    door.ask(reader, &with_keys(&door, "EXISTS $a"));
+    door.pass(5_500);
+    assert_eq!(door.heard(writer), "");
+    door.pass(2_500);
+    door.settle();
+    let heard = [heavy, writer, reader].map(|client| door.heard(client));
+    assert_eq!(heard, [":1 :2 :3 :4 :5", ":6", ":1"]);
+}
+
+#[test]
+fn others_are_served_while_a_library_is_loaded() {
+    let mut door = Door::new(1, true);
+    let (loader, other) = (door.connect(1), door.connect(2));
+    door.say(other, "SET key value");
+    let library = r"#!lua name=slow\nfor i = 1, 2e7 do end redis.register_function('f', function() return 7 end)";
+    door.ask(loader, &format!("FUNCTION LOAD \"{library}\"\r\nFCALL f 0"));
+    door.ask(other, "GET key");
+    door.pass(10);
+    assert_eq!([loader, other].map(|client| door.heard(client)), ["", "$5 value"]);
+    door.settle();
+    assert_eq!(door.heard(loader), "$4 slow :7");
+}
+
+#[test]
 fn reads_are_answered_between_long_calls() {
     let mut door = door();
     let (writer, reader) = (door.connect(1), door.connect(2));

@@ -23,6 +23,31 @@ impl Channel {
         self.set_wake(shared);
     }
 
+    /// The group says on `link` that it is busy with long calls: what was sent there is not lost.
+    pub(crate) fn on_busy(&mut self, link: ConnectionId, shared: &Shared) {
+        if let Session::Opening { on, at, .. } = &mut self.session
+            && *on == link
+        {
+            *at = shared.now;
+        }
+        for batch in self.in_flight.iter_mut().filter(|batch| batch.is_on(link)) {
+            batch.state = BatchState::Sent { on: link, at: shared.now };
+        }
+        if !shared.outwaits_long_calls {
+            return;
+        }
+        let sealed = self.in_flight.iter_mut().map(|it| (&mut it.deadline, &mut it.callers));
+        let staged = self.staged_writes.iter_mut().chain(&mut self.staged_reads);
+        for (deadline, callers) in
+            sealed.chain(staged.map(|it| (&mut it.deadline, &mut it.callers)))
+        {
+            *deadline = shared.now + shared.options.operation_timeout;
+            for caller in callers {
+                caller.deadline = *deadline;
+            }
+        }
+    }
+
     /// A timeout also asks for a new map, because a group that is down cannot redirect to its slots' new owners.
     fn settle_overdue(&mut self, shared: &mut Shared) {
         let now = shared.now;

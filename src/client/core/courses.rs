@@ -50,7 +50,7 @@ impl Core {
         }
         let mut strays = std::mem::take(&mut self.shared.strays);
         // Commands of about the same age share a frame, which has one deadline.
-        strays.sort_by_key(|stray| (stray.caller.deadline, stray.caller.serial));
+        strays.sort_by_key(|stray| (stray.caller.serial, stray.caller.deadline));
         for stray in strays {
             self.route(stray.slot(), &stray.fields(), stray.caller);
         }

@@ -18,6 +18,7 @@ use sunstar_raft as raft;
 use sunstar_wire::client::Outcome;
 
 use super::answers::{Applying, EntryRest, ReadRest};
+use super::notices::Notices;
 use super::queue::Waiting;
 use super::reads::Round;
 use crate::Reactor;
@@ -35,6 +36,8 @@ pub(crate) struct LongCalls {
     turn: u64,
     /// The group whose heavy call may go on.
     heavy: Option<GroupId>,
+    /// Groups whose clients are to be told that they are busy.
+    pub(super) notices_due: Vec<GroupId>,
 }
 
 /// A replica's.
@@ -46,6 +49,18 @@ pub(super) struct Suspension {
     ended_in: Option<u64>,
     /// That was an entry, so reads come before the next one.
     has_reads_first: bool,
+    notices: Notices,
+}
+
+impl Suspension {
+    /// Who awaits the suspended work.
+    pub(super) fn waiting(&self) -> &[Waiting] {
+        match self.work.as_deref() {
+            Some(Work::Entry { waiting, .. }) => waiting,
+            Some(Work::Read { round, .. }) => &round.waiting,
+            None => &[],
+        }
+    }
 }
 
 enum Work {
@@ -134,6 +149,9 @@ impl Replica {
     }
 
     fn resume(&mut self, core: &mut Core, now: Time) {
+        if self.requests.suspension.notices.note_busy(now) {
+            core.long_calls.notices_due.push(self.group.base());
+        }
         let heavy = HEAVY_SLICES.saturating_mul(core.outbox.answers.limits.slice_work);
         let goes_on = |work: &mut Box<Work>| {
             let call_work = match &**work {

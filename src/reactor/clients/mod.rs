@@ -2,7 +2,7 @@
 //!
 //! Owns each replica's [`Requests`], and the core's [`Outbox`] and [`Changes`]. Offers to accept a frame (`routing`), to
 //! propose, answer or refuse what waits (`requests`), to apply an entry and reply (`answers`), and to go on with what
-//! takes longer than a slice (`long_calls`).
+//! takes longer than a slice (`long_calls`, `notices`).
 //!
 //! A follower refuses a write with `NotLeader` and serves a read: see `write` and `read` in `routing`.
 
@@ -10,6 +10,7 @@ pub(crate) mod answers;
 mod changes;
 mod long_calls;
 mod no_room;
+mod notices;
 pub(crate) mod proposed;
 pub(crate) mod queue;
 mod reads;

@@ -33,6 +33,10 @@ impl<T> Proposed<T> {
         self.awaited.is_empty()
     }
 
+    pub(super) fn all(&self) -> impl Iterator<Item = &T> {
+        self.awaited.iter().map(|awaited| &awaited.by)
+    }
+
     /// `by` awaits what was proposed just now.
     pub(crate) fn push(&mut self, term: Term, index: Index, by: T) {
         self.awaited.push_back(Awaited { term, index, by });

@@ -44,6 +44,10 @@ impl Queue {
         self.drafts.is_empty()
     }
 
+    pub(super) fn waiting(&self) -> impl Iterator<Item = &Waiting> {
+        self.drafts.iter().flat_map(|draft| &draft.waiting)
+    }
+
     /// Bytes of all drafts.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes

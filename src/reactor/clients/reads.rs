@@ -148,6 +148,12 @@ impl Reads {
         asked.chain(confirmed).chain([std::mem::take(&mut self.gathering)])
     }
 
+    pub(super) fn waiting(&self) -> impl Iterator<Item = &Waiting> {
+        let asked = self.asked.iter().map(|(_, round)| round);
+        let confirmed = self.confirmed.iter().map(|(_, round)| round);
+        asked.chain(confirmed).chain([&self.gathering]).flat_map(|round| &round.waiting)
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.gathering.waiting.is_empty() && self.asked.is_empty() && self.confirmed.is_empty()
     }
