@@ -144,17 +144,19 @@ fn set_protocol(run: &mut Run, args: Arguments) -> Result {
     Ok(Vec::new())
 }
 
-fn sha1(_: &mut Run, args: Arguments) -> Result {
+fn sha1(run: &mut Run, args: Arguments) -> Result {
     let [value] = args.values else { return Err(refuse("wrong number of arguments")) };
     let text = args.meter.text_of(value)?;
     let bytes = text.as_ref().map(LuaString::as_bytes);
     let bytes = bytes.as_deref().unwrap_or_default();
-    args.meter.charge(100, 0)?;
+    args.meter.charge(100 + bytes.len(), 0)?;
     let mut digest = sha1_smol::Sha1::new();
-    // The script may be suspended between pieces.
-    for piece in bytes.chunks(64 << 10) {
-        args.meter.charge(piece.len(), 0)?;
-        digest.update(piece);
-    }
+    // It has paid in advance, but others are to get their turns.
+    run.suspension.allow(|| {
+        for piece in bytes.chunks(64 << 10) {
+            sunstar_meter::pace(piece.len() as u64);
+            digest.update(piece);
+        }
+    });
     Ok(vec![args.meter.string(digest.digest().to_string())?])
 }
