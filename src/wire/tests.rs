@@ -287,6 +287,8 @@ fn sample_frames() -> Vec<AlignedBuf> {
     let fetch = Fetch { index: Index(8), bytes: 9, piece: 1, slots: vec![(slot, 7)] };
     let (group, step) = (run.group, BackupStep::Fetch(fetch));
     frames.push(encoded(|out| BackupRequest { request: 1, group, backup: 2, step }.encode(out)));
+    let sponsors = || [(NodeId(1), 512 << 20)].into_iter();
+    frames.push(encoded(|out| crate::allowance::encode_allowance(9, true, sponsors(), out)));
     frames
 }
 

@@ -33,7 +33,8 @@ fn writes_past_the_bound_are_refused_until_deletes_make_room() {
 
     let found = client.get(key(0).as_bytes()).expect("reads go on").value;
     assert_eq!(found.as_deref(), Some(&VALUE[..]));
-    let refused = client.put(key(1).as_bytes(), &VALUE).expect_err("there is no memory for it");
+    client.put(key(1).as_bytes(), &VALUE).expect("an overwrite of the same size takes no memory");
+    let refused = client.put(key(written).as_bytes(), &VALUE).expect_err("there is no memory");
     assert!(refused.to_string().contains("--memory"), "the remedy is named: {refused}");
     // Another client opens a session of its own for it.
     let mut other = Client::connect(&cluster.targets(), Options::default()).expect("it serves");

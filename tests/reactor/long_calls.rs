@@ -53,7 +53,7 @@ fn a_call_that_outlasts_the_patience_of_its_node_is_answered() {
     door.cluster.set_limits(Limits { slice_work: 2_000, ..LIMITS });
     let (heavy, writer, reader) = (door.connect(1), door.connect(2), door.connect(3));
     let script = r#"EVAL "for i = 1, 3e6 do end return redis.call('incr', KEYS[1])" 1 $a"#;
-    for _ in 0..5 {
+    for _ in 0..9 {
         door.ask(heavy, &with_keys(&door, script));
     }
     door.pass(100);
@@ -61,10 +61,9 @@ fn a_call_that_outlasts_the_patience_of_its_node_is_answered() {
     door.ask(reader, &with_keys(&door, "EXISTS $a"));
     door.pass(5_500);
     assert_eq!(door.heard(writer), "");
-    door.pass(2_500);
     door.settle();
     let heard = [heavy, writer, reader].map(|client| door.heard(client));
-    assert_eq!(heard, [":1 :2 :3 :4 :5", ":6", ":1"]);
+    assert_eq!(heard, [":1 :2 :3 :4 :5 :6 :7 :8 :9", ":10", ":1"]);
 }
 
 #[test]

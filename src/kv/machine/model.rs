@@ -197,9 +197,14 @@ impl Model {
         WallTime(self.now)
     }
 
-    /// As documented: 72 bytes a key, 128 a session, 24 for each sequence in its window.
+    /// 60 bytes a key and a block of the allocator for more than 35, 128 a session, 24 for each sequence in its window.
     pub(super) fn bytes(&self) -> u64 {
-        let keys: usize = self.keys.iter().map(|(key, value)| 72 + key.len() + value.len()).sum();
+        let block = |size: usize| {
+            let step = (size.next_power_of_two() / 8).clamp(16, 64 << 10);
+            if size <= 35 { 0 } else { size.next_multiple_of(step) }
+        };
+        let cost = |(key, value): (&Vec<u8>, &Vec<u8>)| 60 + block(key.len() + value.len());
+        let keys: usize = self.keys.iter().map(cost).sum();
         let sessions = self.sessions.values().map(|session| {
             let highest = session.answers.keys().last();
             128 + 24 * highest.map_or(0, |highest| highest + 1 - session.lowest)

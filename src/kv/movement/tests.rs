@@ -420,7 +420,7 @@ fn a_dropped_slot_goes_on_in_snapshots_and_its_memory_is_given_back_in_steps() {
     let mut snapshot = source.machine.snapshot();
     let chunk = snapshot.next_chunk(500).expect("the first of many");
     source.entry().drop_slot(slot(), frozen).expect("frozen");
-    assert_eq!(source.machine.bytes(), before - 4_000 * 72 - source_bytes(4_000));
+    assert_eq!(source.machine.bytes(), before - 4_000 * 60);
     assert!(!source.machine.reclaim(1_000), "the snapshot has it still");
     assert_eq!(source.machine.unreclaimed_keys(), 4_000);
 
@@ -439,11 +439,6 @@ fn a_dropped_slot_goes_on_in_snapshots_and_its_memory_is_given_back_in_steps() {
     while source.machine.reclaim(1_000) {}
     assert_eq!(source.machine.unreclaimed_keys(), 0);
     source.check();
-}
-
-/// Bytes of so many keys `{tag}N` with a value of one byte.
-fn source_bytes(keys: u64) -> u64 {
-    (0..keys).map(|key| format!("{{tag}}{key}").len() as u64 + 1).sum()
 }
 
 #[test]

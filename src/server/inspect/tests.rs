@@ -338,7 +338,7 @@ fn a_snapshot_and_its_sessions_are_shown() {
           annex bytes      0
           keys             1
           sessions         1
-          state bytes      232
+          state bytes      212
           state hash       c398f16d32d44212
 
         sound

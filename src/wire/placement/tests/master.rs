@@ -80,11 +80,12 @@ fn answers() -> Vec<Answer> {
 #[test]
 fn the_bytes_never_change() {
     let master = master();
+    let is_released = |answer: &&Answer| **answer != Err(Refusal::Recovering);
     let all = [
         encode_master(&master),
         encode_map(master.latest()),
         commands().iter().flat_map(encode_command).collect(),
-        answers().iter().flat_map(encode_answer).collect(),
+        answers().iter().filter(is_released).flat_map(encode_answer).collect(),
     ];
     assert_eq!(
         all.map(|bytes| crc32c(&bytes)),
