@@ -164,6 +164,7 @@ impl Cluster {
         effects.hurried_segment = None;
         effects.segment_removals.clear();
         effects.map_adopted = None;
+        effects.users = None;
         self.replies.append(&mut effects.replies);
         assert!(effects.is_empty(), "nothing else is asked for here: {effects:?}");
         self.nodes[at].effects = effects;
