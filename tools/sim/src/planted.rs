@@ -159,7 +159,9 @@ fn elsewhere(name: &str) -> Option<&'static str> {
         "WritesWhenFull" | "ReserveUsedUp" => {
             "disks are not full for long enough to use up what is set aside"
         }
-        "StatesNotCompared" | "QuarantinedServes" => "no memory goes bad here",
+        "StatesNotCompared" | "QuarantinedServes" | "QuarantinedWithholdsLog" => {
+            "no memory goes bad here"
+        }
         "AnyIncarnationCounts" | "BlankDiskVotes" | "LeavesWithoutDoubt" => {
             "takes a chain of events that few seeds have: scenarios of the reactor's tests"
         }
