@@ -1,0 +1,105 @@
+#!/usr/bin/env python3
+"""Fills a node with each type until OOM, under a cgroup's limit and the default --memory, and prints its peaks.
+
+Then it overwrites everything under `backup --follow`, has a snapshot written, and moves slots. Needs root.
+"""
+
+import argparse
+import itertools
+import os
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from nodes import Client, Node, free_ports
+
+# By name: how many keys one script makes, and how it makes the key `k` from the letter `c`.
+SHAPES = {
+    "strings of 20 bytes": (20_000, "call('SET', k, c:rep(20))"),
+    "strings of 16 kB": (100, "call('SET', k, c:rep(16000))"),
+    "sets of one token": (5_000, "call('SADD', k, c:rep(70))"),
+    "hashes of 5 fields": (5_000, "local v = c:rep(30) call('HSET', k, 1, v, 2, v, 3, v, 4, v, 5, v)"),
+    "streams of one entry": (4_000, "call('XADD', k, '1-1', 'field', c:rep(100))"),
+    "large hashes": (1, "for j = 1, 10000 do call('HSET', k, j, c:rep(100)) end"),
+    "large lists": (1, "for j = 1, 10000 do call('RPUSH', k, c:rep(100)) end"),
+    "large sorted sets": (1, "for j = 1, 10000 do call('ZADD', k, j * 7919 % 10007, c:rep(40) .. j) end"),
+    "large streams": (1, "for j = 1, 10000 do call('XADD', k, j .. '-1', 'field', c:rep(100)) end"),
+}
+
+
+@contextmanager
+def limited(mebibytes: int) -> Iterator[Path]:
+    """A cgroup below this process's, of version 1 or 2."""
+    own = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
+    root, limit = ("memory", "memory.limit_in_bytes") if "memory" in own else ("", "memory.max")
+    cgroup = Path("/sys/fs/cgroup", root, own[root].lstrip("/"), f"sunstar-{os.getpid()}")
+    cgroup.mkdir()
+    try:
+        (cgroup / limit).write_text(str(mebibytes << 20))
+        yield cgroup
+    finally:
+        cgroup.rmdir()
+
+
+def write(client: Client, shape: str, batch: int, letter: str) -> bool:
+    """Replaces the keys of a batch, or only deletes them. Returns whether there was memory."""
+    count, body = SHAPES[shape]
+    script = (
+        f"local call, c = redis.call, ARGV[1] for i = 1, {count} do "
+        f"local k = KEYS[1] .. i call('DEL', k) if c ~= '' then {body} end end return 1"
+    )
+    reply = client("EVAL", script, 1, f"{{{batch}}}", letter)
+    if reply != 1 and not str(reply).startswith("-OOM"):
+        raise SystemExit(f"{shape}: {reply}")
+    return reply == 1
+
+
+def measure(node: Node, shape: str, place: Path) -> str:
+    client, filler = node.connect(), os.urandom(1_000_000)
+    client("SET", "filler", filler)
+    empty = node.mebibytes("VmRSS")
+    batches = next(batch for batch in itertools.count() if not write(client, shape, batch, "a"))
+    counted, full = node.core()["state_bytes"] >> 20, node.mebibytes("VmRSS")
+    backup = node.ctl("backup", str(place / "backup"), "--follow")
+    try:
+        time.sleep(1)
+        snapshots = node.core()["snapshots"]
+        for batch in itertools.count():
+            if batch >= batches and node.core()["snapshots"] > snapshots:
+                break
+            if batch < batches and not write(client, shape, batch, "b"):
+                raise SystemExit(f"{shape}: an overwrite was refused")
+            # A snapshot is due when the log has grown.
+            for _ in range(3):
+                client("SET", "filler", filler)
+        # The taker of slots needs room for them.
+        for batch in range(0, batches, 4):
+            write(client, shape, batch, "")
+        if node.ctl("move", "0-2047", "--to", "g2", "--wait").wait() != 0 or backup.poll() is not None:
+            raise SystemExit(f"{shape}: the move or the backup has failed")
+    finally:
+        backup.kill()
+        backup.wait()
+    return f"| {shape[0].upper() + shape[1:]} | {counted} | {full} | {(full - empty) / counted:.2f} | {node.mebibytes('VmHWM')} |"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("sunstar")
+    parser.add_argument("shapes", nargs="*", default=list(SHAPES))
+    parser.add_argument("--limit", type=int, default=1024, metavar="MiB")
+    arguments = parser.parse_args()
+    print("| Data | Counted MiB | Resident MiB | Growth / counted | Peak MiB |\n|---|---:|---:|---:|---:|")
+    for shape in arguments.shapes:
+        with tempfile.TemporaryDirectory() as place, limited(arguments.limit) as cgroup:
+            node = Node(arguments.sunstar, Path(place, "n1"), free_ports(4), cgroup=cgroup)
+            try:
+                print(measure(node, shape, Path(place)), flush=True)
+            finally:
+                node.stop()
+
+
+if __name__ == "__main__":
+    main()
