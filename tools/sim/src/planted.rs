@@ -129,8 +129,8 @@ impl std::fmt::Display for Hunt {
 fn siege(name: &str) -> Option<Siege> {
     Some(match name {
         "NothingPassedOn" | "LanesStayApart" | "NeverThaws" | "MarkOutlivesKey" => Siege::Link,
-        "FrozenAwaitsMemory" | "FullOwnerHidesSlots" | "DueKeysPileUp" => Siege::Memory,
-        "FreezesForFullDisk" => Siege::Disk,
+        "FrozenAwaitsMemory" | "DueKeysPileUp" => Siege::Memory,
+        "FreezesForFullDisk" | "FullOwnerHidesSlots" => Siege::Disk,
         "EpochsOneByOne" | "NothingOffered" => Siege::Laggard,
         "StampsWallClock" | "OutageSetsClock" | "SlotSetsClock" | "ReadsWhatIsDue" => Siege::Clocks,
         _ => return None,
