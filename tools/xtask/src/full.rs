@@ -1,0 +1,243 @@
+//! Checks of the server that ships with other people's programs, real disks and earlier releases.
+
+use std::ops::Range;
+use std::path::PathBuf;
+
+use anyhow::Result;
+use xshell::cmd;
+
+use crate::step::{Context, Step};
+use crate::{builds, programs};
+
+pub(crate) const STEPS: &[Step] = &[
+    Step::new("shipped", "The tests with real nodes, on the server that ships", shipped),
+    Step::new(
+        "tool-tests",
+        "Unit tests of the benchmarks and of the other separate packages",
+        tool_tests,
+    ),
+    Step::new("storms", "More fixed storms over the Raft library and over reactors", |context| {
+        storms(context, 0..2000, 0..100)
+    }),
+    Step::new("million", "A history of a million commands is checked", million),
+    Step::new("clients", "Client libraries for Redis", clients),
+    Step::new("frameworks", "Frameworks under kills, with one group and with three", frameworks),
+    Step::new("likeness", "Random commands beside Redis", |context| likeness(context, &[])),
+    Step::new("types", "Streams beside Redis; queues, job workers and a lock under faults", types),
+    Step::new("migration", "Import from Redis, and export", migration),
+    Step::new("disks", "Full and failing disks; needs root", disks),
+    Step::new("power", "Power loss at 60 points; needs root", power),
+    Step::new("upgrades", "From each release, under load", upgrades),
+    Step::new(
+        "backups",
+        "The manual's examples, restored seconds, interruptions and damage",
+        backups,
+    ),
+    Step::new("security", "The manual's commands for TLS and users", security),
+    Step::new("monitoring", "Metrics, alert rules, and the status page in a browser", monitoring),
+    Step::new("packages", "Manifests, profiles and configuration files of the packages", packages),
+];
+
+pub(crate) const LONG: &[Step] = &[
+    Step::new("troubles", "Each trouble is caused, and must be reported; needs root", troubles),
+    Step::new("soak", "An hour of load raises no alert", soak),
+    Step::new("memory", "Every type fills the memory of a cgroup; needs root", memory),
+    Step::new("containers", "The image and the pods, under runc; needs root", containers),
+    Step::new("debian", "The Debian package in virtual machines; needs root", debian),
+];
+
+/// For ext4 on loop devices and on QEMU's block layer, and for networks of their own.
+pub(crate) const DISK_TOOLS: &[(&str, &str)] = &[
+    ("ip", "iproute2"),
+    ("losetup", "mount"),
+    ("mkfs.ext4", "e2fsprogs"),
+    ("qemu-storage-daemon", "qemu-utils"),
+    ("setpriv", "util-linux"),
+];
+
+/// The commits of the releases, and their newest cluster versions.
+const RELEASES: [(&str, &str); 2] = [("8973341", "1"), ("d15a47d", "3")];
+
+fn shipped(context: &Context) -> Result<()> {
+    let command = cmd!(context.shell, "cargo test --test cluster --test cases");
+    Ok(command.env("SUNSTAR_TESTBED_PROGRAM", builds::server(context)?).run()?)
+}
+
+fn tool_tests(context: &Context) -> Result<()> {
+    let command = cmd!(context.shell, "cargo test --package sunstar-bench");
+    Ok(command.run()?)
+}
+
+pub(crate) fn storms(context: &Context, raft: Range<u64>, reactor: Range<u64>) -> Result<()> {
+    let shell = &context.shell;
+    let command = cmd!(shell, "cargo test --test raft storms:: -- --nocapture");
+    command.env("SUNSTAR_RAFT_SEEDS", format!("{raft:?}")).run()?;
+    let command = cmd!(shell, "cargo test --test reactor storms -- --nocapture");
+    Ok(command.env("SUNSTAR_STORMS", format!("{reactor:?}")).run()?)
+}
+
+fn million(context: &Context) -> Result<()> {
+    let (shell, checker) = (&context.shell, builds::tool(context, "sunstar-check")?);
+    let folder = shell.create_temp_dir()?;
+    let history = folder.path().join("history");
+    shell.write_file(&history, cmd!(shell, "{checker} --generate 1000000").output()?.stdout)?;
+    Ok(cmd!(shell, "{checker} {history}").run()?)
+}
+
+fn clients(context: &Context) -> Result<()> {
+    programs::debian(context, &[("redis-cli", "redis-tools")])?;
+    programs::NODE.get(context)?;
+    let (clients, server) = (builds::tool(context, "sunstar-clients")?, builds::server(context)?);
+    Ok(cmd!(context.shell, "{clients} --server {server} --increments 3000").run()?)
+}
+
+fn frameworks(context: &Context) -> Result<()> {
+    programs::NODE.get(context)?;
+    let (server, libraries) = (server_for_scripts(context)?, context.path("frameworks"));
+    for groups in ["1", "3"] {
+        cmd!(context.shell, "python3 tools/clients/frameworks/run.py {server} --groups {groups} --libraries {libraries}").run()?;
+    }
+    Ok(())
+}
+
+pub(crate) fn likeness(context: &Context, arguments: &[&str]) -> Result<()> {
+    let (likeness, server) = (builds::tool(context, "sunstar-likeness")?, builds::server(context)?);
+    let redis = programs::REDIS.get(context)?;
+    Ok(cmd!(context.shell, "{likeness} --server {server} --redis {redis} {arguments...}").run()?)
+}
+
+fn types(context: &Context) -> Result<()> {
+    let (shell, server) = (&context.shell, server_for_scripts(context)?);
+    let redis = programs::REDIS.get(context)?;
+    let python = programs::python(context, "types", &["-r", "tools/types/requirements.txt"])?;
+    cmd!(shell, "{python} tools/types/streams.py {server} {redis} --commands 10000").run()?;
+    cmd!(shell, "{python} tools/types/queues.py {server}").run()?;
+    for queue in ["celery", "huey"] {
+        cmd!(shell, "{python} tools/types/jobs.py {server} {queue} --jobs 1000").run()?;
+    }
+    Ok(cmd!(shell, "{python} tools/types/locks.py {server} --changes 100").run()?)
+}
+
+fn migration(context: &Context) -> Result<()> {
+    programs::debian(context, &[("openssl", "openssl")])?;
+    let (server, redis) = (server_for_scripts(context)?, programs::REDIS.get(context)?);
+    Ok(cmd!(context.shell, "python3 tools/migration/run.py {server} {redis}").run()?)
+}
+
+fn disks(context: &Context) -> Result<()> {
+    disk_check(context, &["enospc"])?;
+    disk_check(context, &["eio"])
+}
+
+fn power(context: &Context) -> Result<()> {
+    disk_check(context, &["crash-images", "--images", "60"])
+}
+
+fn disk_check(context: &Context, arguments: &[&str]) -> Result<()> {
+    programs::need_root("loop devices and mounts")?;
+    programs::debian(context, DISK_TOOLS)?;
+    let (disks, server) = (builds::tool(context, "sunstar-disks")?, builds::server(context)?);
+    Ok(cmd!(context.shell, "{disks} --server {server} {arguments...}").run()?)
+}
+
+fn upgrades(context: &Context) -> Result<()> {
+    let (upgrade, new) =
+        (builds::separate_tool(context, "sunstar-upgrade")?, builds::server(context)?);
+    for (commit, version) in RELEASES {
+        let old = builds::release(context, commit)?;
+        cmd!(context.shell, "{upgrade} {old} {new} --from-version {version}").run()?;
+    }
+    Ok(())
+}
+
+fn backups(context: &Context) -> Result<()> {
+    let (server, checker) = (server_for_scripts(context)?, builds::tool(context, "sunstar-check")?);
+    let rclone = programs::RCLONE.get(context)?;
+    let checks = ["manual", "shape", "seconds", "interruptions", "damage"];
+    cmd!(
+        context.shell,
+        "python3 tools/backup/run.py {server} {checks...} --checker {checker} --rclone {rclone}"
+    )
+    .run()?;
+    Ok(())
+}
+
+fn security(context: &Context) -> Result<()> {
+    let wanted = [
+        ("curl", "curl"),
+        ("ip", "iproute2"),
+        ("openssl", "openssl"),
+        ("redis-cli", "redis-tools"),
+    ];
+    programs::debian(context, &wanted)?;
+    let (security, server) =
+        (builds::separate_tool(context, "sunstar-security")?, builds::server(context)?);
+    Ok(cmd!(context.shell, "{security} {server}").run()?)
+}
+
+fn monitoring(context: &Context) -> Result<()> {
+    monitoring_check(context, "metrics")?;
+    monitoring_check(context, "page")
+}
+
+fn troubles(context: &Context) -> Result<()> {
+    programs::need_root("networks and disks that fail")?;
+    programs::debian(context, DISK_TOOLS)?;
+    programs::debian(
+        context,
+        &[("faketime", "faketime"), ("nft", "nftables"), ("openssl", "openssl")],
+    )?;
+    monitoring_check(context, "troubles")
+}
+
+fn soak(context: &Context) -> Result<()> {
+    monitoring_check(context, "soak")
+}
+
+fn monitoring_check(context: &Context, check: &str) -> Result<()> {
+    let fonts = ("/usr/share/fonts/truetype/dejavu", "fonts-dejavu-core");
+    programs::debian(context, &[("chromium", "chromium"), ("promtool", "prometheus"), fonts])?;
+    let server = server_for_scripts(context)?;
+    let python = programs::python(context, "browser", &["playwright"])?;
+    Ok(cmd!(context.shell, "{python} tools/monitoring/run.py {check} {server}").run()?)
+}
+
+fn packages(context: &Context) -> Result<()> {
+    let (shell, server) = (&context.shell, builds::server(context)?);
+    programs::python(context, "packages", &["kubernetes-validate"])?;
+    let manifests = shell.read_dir("tools/packaging/kubernetes")?;
+    cmd!(shell, "kubernetes-validate --strict {manifests...}").run()?;
+    serde_json::from_str::<serde_json::Value>(
+        &shell.read_file("tools/packaging/container/seccomp.json")?,
+    )?;
+    cmd!(shell, "{server} config check tools/packaging/debian/sunstar.toml").run()?;
+    Ok(cmd!(shell, "{server} config check tools/packaging/container/sunstar.toml").run()?)
+}
+
+fn memory(context: &Context) -> Result<()> {
+    programs::need_root("a cgroup")?;
+    let server = server_for_scripts(context)?;
+    Ok(cmd!(context.shell, "python3 tools/limits/memory.py {server}").run()?)
+}
+
+/// The script names the programs that it lacks.
+fn containers(context: &Context) -> Result<()> {
+    programs::need_root("containers")?;
+    let server = builds::server(context)?;
+    let python = programs::python(context, "packages", &["kubernetes-validate", "PyYAML"])?;
+    Ok(cmd!(context.shell, "{python} tools/packaging/tests/containers.py {server}").run()?)
+}
+
+/// The scripts name the programs that they lack.
+fn debian(context: &Context) -> Result<()> {
+    programs::need_root("virtual machines")?;
+    let (shell, server) = (&context.shell, builds::server(context)?);
+    let package = cmd!(shell, "bash tools/packaging/build-deb {server}").read()?;
+    Ok(cmd!(shell, "python3 tools/packaging/tests/debian.py {package}").run()?)
+}
+
+/// The server that ships. Also builds the testbed, through which scripts start it.
+fn server_for_scripts(context: &Context) -> Result<PathBuf> {
+    context.shell.set_var("SUNSTAR_TESTBED", builds::tool(context, "sunstar-testbed")?);
+    builds::server(context)
+}

@@ -1,0 +1,110 @@
+//! Looks for bugs by chance. A failure is a find: mend it, and give it a fixed test that the gate runs.
+
+use std::time::{Duration, Instant, SystemTime};
+
+use anyhow::Result;
+use xshell::cmd;
+
+use crate::step::{Budget, Context, Step};
+use crate::{builds, full, programs};
+
+pub(crate) const STEPS: &[Step] = &[
+    Step::new("planted", "The test suites find each planted bug that is theirs", planted),
+    Step::new("planted-sim", "The simulator finds the others", planted_sim),
+    Step::new("fuzz", "Mutated input for every parser", fuzz).with_weight(3),
+    Step::new("fresh-storms", "Fresh storms over the Raft library and over reactors", storms)
+        .with_weight(2),
+    Step::new("fresh-likeness", "Fresh random commands beside Redis", likeness).with_weight(1),
+    Step::new("starts", "Many starts of a node, of which none may hang", starts).with_weight(1),
+    Step::new("nemesis", "Random faults against real nodes; needs root", nemesis).with_weight(2),
+    Step::new("sieges", "Fresh simulated clusters under a lasting fault", sieges).with_weight(2),
+    Step::new("fresh-seeds", "Fresh simulated clusters under storms", seeds).with_weight(9),
+];
+
+/// Leaves room to count on from any seed.
+pub(crate) const SEED_END: u64 = 1 << 48;
+
+/// Differs from that of any earlier hunt by more seeds than a hunt can run.
+pub(crate) fn fresh_seed() -> u64 {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    now.as_secs() * 10_000 % SEED_END
+}
+
+fn planted(context: &Context) -> Result<()> {
+    Ok(cmd!(context.shell, "cargo test --test planted -- --nocapture").run()?)
+}
+
+fn planted_sim(context: &Context) -> Result<()> {
+    let simulator = builds::simulator(context)?;
+    Ok(cmd!(context.shell, "{simulator} --planted-bugs").run()?)
+}
+
+fn fuzz(context: &Context) -> Result<()> {
+    let Budget { minutes, seed } = context.budget;
+    let command = cmd!(context.shell, "cargo test --test fuzz -- --nocapture");
+    let command = command.env("SUNSTAR_FUZZ_SECONDS", (minutes * 60).to_string());
+    Ok(command.env("SUNSTAR_FUZZ_SEED", seed.to_string()).run()?)
+}
+
+fn storms(context: &Context) -> Result<()> {
+    cmd!(context.shell, "cargo test --no-run --test raft --test reactor").run()?;
+    in_rounds(context, 500, |first| full::storms(context, first..first + 500, first..first + 25))
+}
+
+fn likeness(context: &Context) -> Result<()> {
+    in_rounds(context, 1, |seed| full::likeness(context, &["--seed", &seed.to_string()]))
+}
+
+fn starts(context: &Context) -> Result<()> {
+    let server = builds::server(context)?;
+    in_rounds(context, 1, |_| {
+        let command = cmd!(context.shell, "cargo test --test cluster starts::");
+        Ok(command.env("SUNSTAR_TESTBED_PROGRAM", &server).env("SUNSTAR_STARTS", "100").run()?)
+    })
+}
+
+/// Recovery within five seconds is a figure that it prints. The check allows twenty, for disks and CPUs that are shared.
+fn nemesis(context: &Context) -> Result<()> {
+    programs::need_root("network namespaces and loop devices")?;
+    programs::debian(context, full::DISK_TOOLS)?;
+    programs::debian(context, &[("faketime", "faketime"), ("nft", "nftables")])?;
+    let (nemesis, server) = (builds::tool(context, "sunstar-nemesis")?, builds::server(context)?);
+    let (minutes, seed) = (context.budget.minutes.to_string(), context.budget.seed.to_string());
+    cmd!(
+        context.shell,
+        "{nemesis} --minutes {minutes} --seed {seed} --live-within 20 --server {server}"
+    )
+    .run()?;
+    Ok(())
+}
+
+fn sieges(context: &Context) -> Result<()> {
+    simulate(context, 25, &["--siege", "any"])
+}
+
+fn seeds(context: &Context) -> Result<()> {
+    simulate(context, 100, &[])
+}
+
+/// The first seeds of each round run twice, which shows that a seed decides everything.
+fn simulate(context: &Context, count: u64, arguments: &[&str]) -> Result<()> {
+    let simulator = builds::simulator(context)?;
+    in_rounds(context, count, |first| {
+        let middle = first + count / 12;
+        let (twice, once) = (format!("{first}..{middle}"), format!("{middle}..{}", first + count));
+        cmd!(context.shell, "{simulator} --seeds {twice} {arguments...}").run()?;
+        Ok(cmd!(context.shell, "{simulator} --seeds {once} --once {arguments...}").run()?)
+    })
+}
+
+/// Calls `round` with the first of `count` unused seeds, until the budget is spent.
+fn in_rounds(context: &Context, count: u64, round: impl Fn(u64) -> Result<()>) -> Result<()> {
+    let Budget { minutes, seed } = context.budget;
+    let (began, mut next) = (Instant::now(), seed);
+    while began.elapsed() < Duration::from_mins(minutes) {
+        round(next)?;
+        next += count;
+    }
+    println!("nothing found in {} rounds from seed {seed}", (next - seed) / count);
+    Ok(())
+}
