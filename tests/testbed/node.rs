@@ -1,0 +1,184 @@
+//! One node: its settings, and the process that runs it, if one does.
+
+use std::io;
+use std::process::ExitStatus;
+
+use crate::config::NodeConfig;
+use crate::ctl::Ctl;
+use crate::http;
+use crate::process::{Process, Signal, log_tail};
+use crate::status::NodeStatus;
+use crate::wait::{wait_for, wait_until};
+
+/// A node. Dropping it kills its process, and prints the end of its log if the thread panics.
+///
+/// Functions that need its process panic if it has none.
+#[derive(Debug)]
+pub struct Node {
+    config: NodeConfig,
+    /// There from a start until it is killed or its exit is awaited, even if it has ended by itself.
+    process: Option<Process>,
+    /// How many bytes the log had at the last start.
+    log_start: u64,
+}
+
+impl Node {
+    /// A node that is not started yet.
+    pub fn new(config: NodeConfig) -> Self {
+        Self { config, process: None, log_start: 0 }
+    }
+
+    /// Its settings.
+    pub fn config(&self) -> &NodeConfig {
+        &self.config
+    }
+
+    /// Its settings, to change them for the next start.
+    pub fn config_mut(&mut self) -> &mut NodeConfig {
+        &mut self.config
+    }
+
+    /// Starts its process, on the directory that the last one left. Does not wait for it.
+    ///
+    /// # Panics
+    /// If it has a process already, or the program cannot be run.
+    pub fn start(&mut self) {
+        self.try_start().expect("the server's program runs");
+    }
+
+    /// The same, for programs that report errors.
+    ///
+    /// # Errors
+    /// If the log cannot be opened, or the program cannot be run.
+    pub fn try_start(&mut self) -> io::Result<()> {
+        assert!(self.process.is_none(), "{} runs already", self.config.name());
+        let log = &self.config.log;
+        self.log_start = log.metadata().map_or(0, |metadata| metadata.len());
+        self.process = Some(Process::spawn_logged(&mut self.config.command("start"), log)?);
+        Ok(())
+    }
+
+    /// Its process.
+    #[track_caller]
+    pub fn process(&self) -> &Process {
+        self.process.as_ref().expect("a node that was started")
+    }
+
+    /// Whether it has a process, though that may have ended by itself.
+    pub fn is_started(&self) -> bool {
+        self.process.is_some()
+    }
+
+    /// Whether it has a process that has not ended.
+    pub fn is_running(&mut self) -> bool {
+        self.is_started() && self.exit_status().is_none()
+    }
+
+    /// How its process ended, if it has one that has.
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
+        self.process.as_mut()?.exit_status()
+    }
+
+    /// SIGKILL: as if its power failed, but for what the kernel holds.
+    #[track_caller]
+    pub fn kill(&mut self) {
+        self.process.take().expect("a node that was started").kill();
+    }
+
+    /// SIGTERM; waits for its end.
+    #[track_caller]
+    pub fn terminate(&mut self) -> ExitStatus {
+        self.process().signal(Signal::TERM);
+        self.await_exit()
+    }
+
+    /// SIGSTOP; returns when it stands still.
+    pub fn pause(&self) {
+        self.process().pause();
+    }
+
+    /// SIGCONT.
+    pub fn resume(&self) {
+        self.process().signal(Signal::CONT);
+    }
+
+    /// SIGHUP, on which it reloads its settings.
+    pub fn hang_up(&self) {
+        self.process().signal(Signal::HUP);
+    }
+
+    /// Waits for its process to end by itself.
+    #[track_caller]
+    pub fn await_exit(&mut self) -> ExitStatus {
+        assert!(self.is_started(), "{} was not started", self.config.name());
+        let status = wait_for(&format!("{} ends", self.config.name()), || self.exit_status());
+        self.process = None;
+        status
+    }
+
+    /// Waits until it is ready.
+    ///
+    /// # Panics
+    /// If it ends instead.
+    #[track_caller]
+    pub fn await_ready(&mut self) {
+        let name = self.config.name();
+        wait_until(&format!("{name} is ready"), || {
+            assert!(self.is_running(), "{name} has ended: {:?}", self.exit_status());
+            self.is_ready()
+        });
+    }
+
+    /// Whether `/readyz` says so.
+    pub fn is_ready(&self) -> bool {
+        http::get(self.config.admin, "/readyz").is_ok_and(|(code, _)| code == 200)
+    }
+
+    /// What it says of itself; nothing while it is down or recovers.
+    pub fn status(&self) -> Option<NodeStatus> {
+        NodeStatus::at(self.config.admin)
+    }
+
+    /// The status code and the body that its administration port answers to a GET.
+    ///
+    /// # Panics
+    /// If it does not answer.
+    #[track_caller]
+    pub fn get(&self, path: &str) -> (u16, String) {
+        http::get(self.config.admin, path).expect("the node answers")
+    }
+
+    /// `sunstar ctl` of its own program, asking only this node.
+    pub fn ctl(&self) -> Ctl {
+        Ctl::new(&self.config.program, [self.config.admin])
+    }
+
+    /// All that it has logged.
+    pub fn log(&self) -> String {
+        self.log_from(0)
+    }
+
+    /// What it has logged since its last start.
+    pub fn log_since_start(&self) -> String {
+        self.log_from(self.log_start)
+    }
+
+    fn log_from(&self, offset: u64) -> String {
+        let bytes = std::fs::read(&self.config.log).unwrap_or_default();
+        let rest = usize::try_from(offset).ok().and_then(|offset| bytes.get(offset..));
+        String::from_utf8_lossy(rest.unwrap_or_default()).into_owned()
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.process = None;
+        if std::thread::panicking() {
+            eprintln!(
+                "--- the log of {} ends:\n{}",
+                self.config.name(),
+                log_tail(&self.config.log)
+            );
+        }
+    }
+}

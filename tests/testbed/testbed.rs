@@ -1,0 +1,96 @@
+//! The program under test, and where its nodes keep their files.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use tempfile::TempDir;
+
+use crate::cluster::{Cluster, Shape};
+use crate::process;
+
+/// A server's program, and a directory for the files of its clusters.
+#[derive(Clone, Debug)]
+pub struct Testbed {
+    program: PathBuf,
+    scratch: PathBuf,
+}
+
+impl Testbed {
+    /// Runs `program`. Files go beside the running program, because `/tmp` may lack direct I/O.
+    pub fn new(program: impl AsRef<Path>) -> Self {
+        let program = program.as_ref();
+        let program = std::path::absolute(program).unwrap_or_else(|_| program.to_owned());
+        Self { program, scratch: own_directory() }
+    }
+
+    /// Runs the program that `SUNSTAR_TESTBED_PROGRAM` names, or else `default`.
+    pub fn from_env(default: impl AsRef<Path>) -> Self {
+        std::env::var_os("SUNSTAR_TESTBED_PROGRAM").map_or_else(|| Self::new(default), Self::new)
+    }
+
+    /// For a tool's `--server`: runs the program named, or else the `sunstar` beside the tool.
+    ///
+    /// # Errors
+    /// If there is no such file; the text says what to do.
+    pub fn locate(named: Option<&Path>) -> io::Result<Self> {
+        let testbed = named.map_or_else(|| Self::new(own_directory().join("sunstar")), Self::new);
+        if testbed.program.is_file() {
+            return Ok(testbed);
+        }
+        let program = testbed.program.display();
+        let text = format!("`{program}` is missing: run `cargo build`, or pass --server PATH");
+        Err(io::Error::new(io::ErrorKind::NotFound, text))
+    }
+
+    /// Puts files under `scratch` instead.
+    #[must_use]
+    pub fn with_scratch(self, scratch: impl Into<PathBuf>) -> Self {
+        Self { scratch: scratch.into(), ..self }
+    }
+
+    /// The server's program.
+    pub fn program(&self) -> &Path {
+        &self.program
+    }
+
+    /// A command that runs it, without arguments yet.
+    pub fn command(&self) -> Command {
+        process::command(&self.program)
+    }
+
+    /// A new directory, removed when it is dropped.
+    ///
+    /// # Panics
+    /// If it cannot be made.
+    pub fn new_directory(&self) -> TempDir {
+        let directory = tempfile::Builder::new().prefix("cluster-").tempdir_in(&self.scratch);
+        directory.expect("a writable directory")
+    }
+
+    /// Lays out a cluster in a new directory, which goes with it. Starts nothing.
+    pub fn prepare(&self, shape: Shape) -> Cluster {
+        let directory = self.new_directory();
+        Cluster::new(&self.program, directory.path(), shape).owning(directory)
+    }
+
+    /// Starts a new cluster, and waits until each group has a leader that all know.
+    pub fn start(&self, shape: Shape) -> Cluster {
+        self.start_with(shape, &[])
+    }
+
+    /// The same, with further arguments of the form `--flag=value` for every node.
+    pub fn start_with(&self, shape: Shape, arguments: &[&str]) -> Cluster {
+        let mut cluster = self.prepare(shape);
+        for node in cluster.nodes() {
+            node.config_mut().pass(arguments);
+        }
+        cluster.start_all();
+        cluster
+    }
+}
+
+fn own_directory() -> PathBuf {
+    let program = std::env::current_exe().expect("the kernel knows");
+    program.parent().expect("a file is in a directory").to_owned()
+}

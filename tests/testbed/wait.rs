@@ -1,0 +1,42 @@
+//! Waiting for conditions.
+
+use std::time::{Duration, Instant};
+
+/// How long anything may take before it counts as failed: a small machine may be running several clusters at
+/// once, on a disk in one of its slow spells.
+pub const TIMEOUT: Duration = Duration::from_secs(90);
+
+/// Waits until `condition` holds.
+///
+/// # Panics
+/// If it does not within [`TIMEOUT`].
+#[track_caller]
+pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    wait_for(what, || condition().then_some(()));
+}
+
+/// Waits until `attempt` yields something, and returns it.
+///
+/// # Panics
+/// If it does not within [`TIMEOUT`].
+#[track_caller]
+pub fn wait_for<T>(what: &str, attempt: impl FnMut() -> Option<T>) -> T {
+    let Some(found) = poll(TIMEOUT, attempt) else { panic!("{what}: not within {TIMEOUT:?}") };
+    found
+}
+
+/// Repeats `attempt` until it yields something, or `timeout` has passed.
+pub fn poll<T>(timeout: Duration, mut attempt: impl FnMut() -> Option<T>) -> Option<T> {
+    let begun = Instant::now();
+    let mut interval = Duration::from_millis(1);
+    loop {
+        let found = attempt();
+        if found.is_some() || begun.elapsed() >= timeout {
+            return found;
+        }
+        std::thread::sleep(interval);
+        interval = INTERVAL_MAX.min(interval * 2);
+    }
+}
+
+const INTERVAL_MAX: Duration = Duration::from_millis(20);
