@@ -28,6 +28,7 @@
 //! [`wait::poll`] do not. Nothing sleeps in place of a condition, and [`wait::TIMEOUT`] only ends what has failed.
 
 mod address;
+mod clock;
 mod cluster;
 mod config;
 mod ctl;
@@ -42,6 +43,7 @@ pub mod wait;
 mod workers;
 
 pub use address::free_address;
+pub use clock::ShiftedClock;
 pub use cluster::{Cluster, Shape};
 pub use config::NodeConfig;
 pub use ctl::Ctl;
