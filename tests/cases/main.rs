@@ -1,0 +1,17 @@
+//! What once went wrong for people, and has to stay right. Each case names its kind: look for more of that kind.
+//!
+//! The cases run against `SUNSTAR_TESTBED_PROGRAM` if that is set. Two more are in `tests/cluster`:
+//! - a lasting error taken for a passing one, and tried again for ever:
+//!   `starts::what_a_limit_forbids_is_named_and_not_tried_for_ever`;
+//! - what a node computes from its own machine is part of the cluster's identity:
+//!   `replacement::a_replacement_may_have_another_number_of_cores`.
+
+mod clocks;
+mod redis;
+mod starts;
+
+use sunstar_testbed::Testbed;
+
+fn testbed() -> Testbed {
+    Testbed::from_env(env!("CARGO_BIN_EXE_sunstar"))
+}
