@@ -39,6 +39,7 @@ pub mod proxy;
 pub mod resp;
 pub mod status;
 mod testbed;
+mod version;
 pub mod wait;
 mod workers;
 
@@ -51,5 +52,6 @@ pub use node::Node;
 pub use process::{Process, Signal};
 pub use proxy::Proxy;
 pub use testbed::Testbed;
+pub use version::newest_cluster_version;
 pub use wait::{wait_for, wait_until};
 pub use workers::{Progress, work_during};

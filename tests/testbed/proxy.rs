@@ -30,15 +30,30 @@ impl Proxy {
     /// If there is no free port.
     pub fn new<Up, Down>(
         target: SocketAddr,
-        mut pumps: impl FnMut() -> (Up, Down) + Send + 'static,
+        pumps: impl FnMut() -> (Up, Down) + Send + 'static,
     ) -> Self
     where
         Up: FnOnce(&TcpStream, &TcpStream) -> io::Result<()> + Send + 'static,
         Down: FnOnce(&TcpStream, &TcpStream) -> io::Result<()> + Send + 'static,
     {
-        let address = free_address();
-        let listener = TcpListener::bind(address).expect("a reserved port");
-        let accepting = listener.try_clone().expect("a free descriptor");
+        Self::at(free_address(), target, pumps).expect("a reserved port")
+    }
+
+    /// The same at an address that clients know already.
+    ///
+    /// # Errors
+    /// If it cannot listen there.
+    pub fn at<Up, Down>(
+        address: SocketAddr,
+        target: SocketAddr,
+        mut pumps: impl FnMut() -> (Up, Down) + Send + 'static,
+    ) -> io::Result<Self>
+    where
+        Up: FnOnce(&TcpStream, &TcpStream) -> io::Result<()> + Send + 'static,
+        Down: FnOnce(&TcpStream, &TcpStream) -> io::Result<()> + Send + 'static,
+    {
+        let listener = TcpListener::bind(address)?;
+        let accepting = listener.try_clone()?;
         thread::spawn(move || {
             while let Ok((client, _)) = accepting.accept() {
                 let (up, down) = pumps();
@@ -46,7 +61,7 @@ impl Proxy {
                 thread::spawn(move || serve(&client, &TcpStream::connect(target)?, up, down));
             }
         });
-        Self { address, listener }
+        Ok(Self { address, listener })
     }
 
     /// A proxy that passes every byte on `delay` after it came, in both directions.
@@ -76,8 +91,11 @@ pub fn copy(mut from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
     io::copy(&mut from, &mut to).map(drop)
 }
 
-/// Reading goes on while earlier bytes wait, so the delay does not limit the throughput.
-fn copy_late(mut from: &TcpStream, mut to: &TcpStream, delay: Duration) -> io::Result<()> {
+/// The pump that delays. Reading goes on while earlier bytes wait, so the delay does not limit the throughput.
+///
+/// # Errors
+/// If `to` fails.
+pub fn copy_late(mut from: &TcpStream, mut to: &TcpStream, delay: Duration) -> io::Result<()> {
     let (sender, chunks) = mpsc::channel();
     thread::scope(|scope| {
         scope.spawn(move || {

@@ -86,6 +86,9 @@ pub struct GroupStatus {
     pub applied_index: u64,
     /// The last entry in its snapshot.
     pub snapshot_index: u64,
+    /// The cluster version of its entries. The first release does not say it.
+    #[serde(default = "first_version")]
+    pub version: u8,
     /// How many slots it serves.
     pub slots: usize,
     /// The epoch of the map that it has begun.
@@ -162,6 +165,10 @@ impl GroupStatus {
     pub fn is_settled(&self) -> bool {
         self.leader.is_some() && self.doubt.is_none() && !self.quarantined
     }
+}
+
+const fn first_version() -> u8 {
+    1
 }
 
 /// The group that keeps the shard map.
