@@ -18,7 +18,7 @@ import urllib.parse
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 
-from lab import PATIENCE_S, check, new_host, wait_for
+from lab import PATIENCE_S, check, is_running, wait_for
 from nodes import BackupCluster, attempt, running, succeed
 
 SILENT = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
@@ -174,18 +174,22 @@ def interruptions(options, folder):
         with running([*load, "--rate", 200, "--duration", "60m"], **SILENT):
             for kill in range(options.kills):
                 count = len(parts(folder))
-                with running(source.ctl_line("backup", folder), **SILENT):
-                    wait_for("another part", lambda count=count: len(parts(folder)) > count)
-                    time.sleep(random.uniform(0, 0.1))
-                    if kill % 5 == 2:
-                        source.nodes[kill % options.nodes].restart()
+                backup = source.spawn(f"backup-{kill}", source.ctl_line("backup", folder))
+                wait_for("another part", lambda: is_running(backup) and len(parts(folder)) > count)
+                time.sleep(random.uniform(0, 0.1))
+                if kill % 5 == 2:
+                    source.nodes[kill % options.nodes].restart()
+                backup.kill()
+                backup.wait()
                 code, report = attempt(inspect(options, folder))
                 check(code == 1 and "is incomplete" in report["message"], report)
         print(f"completed after {options.kills} kills: {succeed(source.ctl_line('backup', folder))}")
         dump = source.dump()
     with target_cluster(options) as target:
-        with running(target.ctl_line("restore", folder), **SILENT):
-            wait_for("a restored key", lambda: any(key.startswith(b"load") for key, _ in target.pairs()))
+        restore = target.spawn("restore", target.ctl_line("restore", folder))
+        wait_for("a restored key", lambda: is_running(restore) and any(key.startswith(b"load") for key, _ in target.pairs()))
+        restore.kill()
+        restore.wait()
         check(any(key == b"sunstar:restoring" for key, _ in target.pairs()), "the restore was not interrupted")
         succeed(target.ctl_line("restore", folder))
         check(target.dump() == dump, "the sorted dumps differ")
@@ -221,15 +225,15 @@ def damage(options, folder):
 
 def manual(options, folder):
     """Runs the shell examples of the manual as they stand, with rclone as the S3 server."""
-    host = new_host()
     (folder / "s3" / "backups").mkdir(parents=True)
-    store = [options.rclone, "serve", "s3", folder / "s3", "--addr", f"{host}:7404", "--auth-key", "key,secret"]
 
     def listens():
         with socket.socket() as probe:
             return probe.connect_ex((host, 7404)) == 0
 
-    with running(store, **SILENT), source_cluster(options) as source, target_cluster(options) as target:
+    with source_cluster(options) as source, target_cluster(options) as target:
+        host = source.new_host()
+        source.spawn("s3", [options.rclone, "serve", "s3", folder / "s3", "--addr", f"{host}:7404", "--auth-key", "key,secret"])
         wait_for("the S3 server", listens)
         fill(source, 5)
         # Nothing is inherited, so that no real account can be reached.

@@ -7,13 +7,16 @@ Then it overwrites everything under `backup --follow`, has a snapshot written, a
 import argparse
 import itertools
 import os
-import tempfile
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
-from nodes import Client, Node, free_ports
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+from lab import Client, Cluster, Node, is_running
 
 # By name: how many keys one script makes, and how it makes the key `k` from the letter `c`.
 SHAPES = {
@@ -50,39 +53,47 @@ def write(client: Client, shape: str, batch: int, letter: str) -> bool:
         f"local call, c = redis.call, ARGV[1] for i = 1, {count} do "
         f"local k = KEYS[1] .. i call('DEL', k) if c ~= '' then {body} end end return 1"
     )
-    reply = client("EVAL", script, 1, f"{{{batch}}}", letter)
-    if reply != 1 and not str(reply).startswith("-OOM"):
+    (reply,) = client.pipeline([["EVAL", script, 1, f"{{{batch}}}", letter]])
+    if reply != 1 and not str(reply).startswith("OOM"):
         raise SystemExit(f"{shape}: {reply}")
-    return reply == 1
+    return bool(reply == 1)
 
 
-def measure(node: Node, shape: str, place: Path) -> str:
-    client, filler = node.connect(), os.urandom(1_000_000)
+def core(node: Node) -> Any:
+    return node.json("/status")["cores"][0]
+
+
+def mebibytes(node: Node, field: str) -> int:
+    """`VmRSS` or `VmHWM`."""
+    return int(Path(f"/proc/{node.pid}/status").read_text().split(f"{field}:")[1].split()[0]) >> 10
+
+
+def measure(cluster: Cluster, shape: str) -> str:
+    node = cluster[1]
+    client, filler = Client(node.host), os.urandom(1_000_000)
     client("SET", "filler", filler)
-    empty = node.mebibytes("VmRSS")
+    empty = mebibytes(node, "VmRSS")
     batches = next(batch for batch in itertools.count() if not write(client, shape, batch, "a"))
-    counted, full = node.core()["state_bytes"] >> 20, node.mebibytes("VmRSS")
-    backup = node.ctl("backup", str(place / "backup"), "--follow")
-    try:
-        time.sleep(1)
-        snapshots = node.core()["snapshots"]
-        for batch in itertools.count():
-            if batch >= batches and node.core()["snapshots"] > snapshots:
-                break
-            if batch < batches and not write(client, shape, batch, "b"):
-                raise SystemExit(f"{shape}: an overwrite was refused")
-            # A snapshot is due when the log has grown.
-            for _ in range(3):
-                client("SET", "filler", filler)
-        # The taker of slots needs room for them.
-        for batch in range(0, batches, 4):
-            write(client, shape, batch, "")
-        if node.ctl("move", "0-2047", "--to", "g2", "--wait").wait() != 0 or backup.poll() is not None:
-            raise SystemExit(f"{shape}: the move or the backup has failed")
-    finally:
-        backup.kill()
-        backup.wait()
-    return f"| {shape[0].upper() + shape[1:]} | {counted} | {full} | {(full - empty) / counted:.2f} | {node.mebibytes('VmHWM')} |"
+    counted, full = core(node)["state_bytes"] >> 20, mebibytes(node, "VmRSS")
+    follow = [cluster.program, "ctl", "backup", cluster.folder / "backup", "--follow", "--admin-addr", node.admin]
+    backup = cluster.spawn("backup", follow)
+    time.sleep(1)
+    snapshots = core(node)["snapshots"]
+    for batch in itertools.count():
+        if batch >= batches and core(node)["snapshots"] > snapshots:
+            break
+        if batch < batches and not write(client, shape, batch, "b"):
+            raise SystemExit(f"{shape}: an overwrite was refused")
+        # A snapshot is due when the log has grown.
+        for _ in range(3):
+            client("SET", "filler", filler)
+    # The taker of slots needs room for them.
+    for batch in range(0, batches, 4):
+        write(client, shape, batch, "")
+    cluster.ctl("move 0-2047 --to g2 --wait")
+    is_running(backup)
+    growth, peak = (full - empty) / counted, mebibytes(node, "VmHWM")
+    return f"| {shape[0].upper() + shape[1:]} | {counted} | {full} | {growth:.2f} | {peak} |"
 
 
 def main() -> None:
@@ -93,12 +104,12 @@ def main() -> None:
     arguments = parser.parse_args()
     print("| Data | Counted MiB | Resident MiB | Growth / counted | Peak MiB |\n|---|---:|---:|---:|---:|")
     for shape in arguments.shapes:
-        with tempfile.TemporaryDirectory() as place, limited(arguments.limit) as cgroup:
-            node = Node(arguments.sunstar, Path(place, "n1"), free_ports(4), cgroup=cgroup)
-            try:
-                print(measure(node, shape, Path(place)), flush=True)
-            finally:
-                node.stop()
+        with (
+            limited(arguments.limit) as cgroup,
+            Cluster(arguments.sunstar, 1, groups=2, resp_forward=True, memory=None, log_segment_bytes=None) as cluster,
+        ):
+            cluster[1].wrapper = ["sh", "-c", 'echo $$ >"$0" && exec "$@"', str(cgroup / "cgroup.procs")]
+            print(measure(cluster.serve(), shape), flush=True)
 
 
 if __name__ == "__main__":

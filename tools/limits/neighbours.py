@@ -2,12 +2,16 @@
 """Runs the heaviest calls in one group, and prints how long another group of its core takes to answer meanwhile."""
 
 import argparse
-import tempfile
+import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from nodes import Client, Node, Word, free_ports
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+from lab import Client, Cluster
+
+Word = str | int
 
 # The slots of these tags belong to the first group and to the second.
 HEAVY, OTHER = "{b}", "{a}"
@@ -28,7 +32,7 @@ CALLS: dict[str, list[list[Word]]] = {
 def measure(heavy: Client, other: Client, commands: list[list[Word]]) -> str:
     waits, began = [], time.monotonic()
     with ThreadPoolExecutor() as pool:
-        replies = pool.submit(lambda: [heavy(*command) for command in commands])
+        replies = pool.submit(lambda: [heavy.pipeline([command])[0] for command in commands])
         while not replies.done():
             asked = time.monotonic()
             other("INCR", OTHER)
@@ -44,24 +48,18 @@ def main() -> None:
     parser.add_argument("sunstar")
     parser.add_argument("--nodes", type=int, default=3)
     arguments = parser.parse_args()
-    first = free_ports(4 * arguments.nodes)
-    firsts = {f"n{number + 1}": first + 4 * number for number in range(arguments.nodes)}
-    listed = ",".join(f"{name}=127.0.0.1:{at + 1}/127.0.0.1:{at}" for name, at in firsts.items())
-    with tempfile.TemporaryDirectory() as place:
-        nodes = [Node(arguments.sunstar, Path(place, it), firsts[it], "--initial-nodes", listed) for it in firsts]
-        try:
-            heavy, other = nodes[0].connect(), nodes[0].connect()
-            for batch in range(10):
-                heavy("EVAL", FILL, 1, f"{HEAVY}{batch % 2}", batch * 50_000)
-            print("| Call | Reply | Seconds | Median ms | Longest ms | Elections |\n|---|---|---:|---:|---:|---:|")
-            for name, commands in CALLS.items():
-                before = sum(group["term"] for group in nodes[0].core()["groups"])
-                row = measure(heavy, other, commands)
-                elections = sum(group["term"] for group in nodes[0].core()["groups"]) - before
-                print(f"| {name} | {row} | {elections} |", flush=True)
-        finally:
-            for node in nodes:
-                node.stop()
+    flags = {"groups": 2, "resp_forward": True, "memory": None, "log_segment_bytes": None}
+    with Cluster(arguments.sunstar, arguments.nodes, **flags) as cluster:
+        node = cluster.serve()[1]
+        heavy, other = Client(node.host), Client(node.host)
+        for batch in range(10):
+            heavy("EVAL", FILL, 1, f"{HEAVY}{batch % 2}", batch * 50_000)
+        print("| Call | Reply | Seconds | Median ms | Longest ms | Elections |\n|---|---|---:|---:|---:|---:|")
+        for name, commands in CALLS.items():
+            before = sum(replica["term"] for replica in node.replicas())
+            row = measure(heavy, other, commands)
+            elections = sum(replica["term"] for replica in node.replicas()) - before
+            print(f"| {name} | {row} | {elections} |", flush=True)
 
 
 if __name__ == "__main__":

@@ -14,7 +14,7 @@ import ssl
 import time
 
 import faults
-from lab import ADMIN_PORT, CLIENT_PORT, PEER_PORT, REDIS_PORT, Cluster, Node, new_host, run, wait_for
+from lab import ADMIN_PORT, CLIENT_PORT, PEER_PORT, REDIS_PORT, Cluster, check, run, wait_for
 
 Case = collections.namedtuple("Case", "title rule shape cause arguments")
 CASES = []
@@ -40,7 +40,7 @@ def trouble(rule, variants, **shape):
 def node_ends(cluster, how, *numbers):
     cluster.start()
     for number in numbers:
-        cluster[number].process.send_signal(how)
+        cluster[number].signal(how)
 
 
 @trouble("majority_down", {"Two of three nodes crash": [signal.SIGKILL, 2, 3],
@@ -144,7 +144,7 @@ def port_taken(cluster, port):
 @trouble("node_down", {"A node joins under an address where it does not listen": []}, size=1)
 def join_misconfigured(cluster):
     cluster.start()
-    node, wrong = Node(cluster, 2), new_host()
+    node, wrong = cluster.add(), cluster.new_host()
     node.start(join=cluster[1].admin, join_as=f"{wrong}:{PEER_PORT}/{wrong}:{CLIENT_PORT}")
 
 
@@ -273,14 +273,14 @@ def files_damaged(cluster, pattern):
         with open(path, "r+b") as file:
             file.write(b"\xff" * 8192)
     cluster[2].start()
-    wait_for("n2 refuses to start", cluster[2].process.poll)
+    check(cluster[2].await_exit() != 0, "n2 must refuse to start")
 
 
 @trouble("node_down", {"A superblock is deleted": ["superblock*", 2]})
 @trouble("replica_in_doubt", {"Log files are deleted, and a member that could repair them is down": ["*.log", 2, 3]})
 def files_deleted(cluster, pattern, *stopped):
     node_ends(cluster, signal.SIGKILL, *stopped)
-    cluster[2].process.wait()
+    cluster[2].await_exit()
     for path in cluster[2].volume.rglob(pattern):
         path.unlink()
     cluster[2].start()
@@ -293,7 +293,7 @@ def disk_read_only(cluster):
     wait_for("n2 is down", lambda: cluster[1].problem("node_down"))
     run("mount", "-o", "remount,ro", cluster[2].volume)
     cluster[2].start()
-    wait_for("n2 refuses to start", cluster[2].process.poll)
+    check(cluster[2].await_exit() != 0, "n2 must refuse to start")
 
 
 @trouble("memory_high", {"Memory is nearly full": [31]}, size=1, memory="32MiB")
@@ -384,7 +384,7 @@ def leader_bounces(cluster):
                               "Clients are refused for lack of descriptors": [REDIS_PORT, 300]}, size=1)
 def connections_leak(cluster, port, count):
     cluster.start()
-    resource.prlimit(cluster[1].process.pid, resource.RLIMIT_NOFILE, (256, 256))
+    resource.prlimit(cluster[1].pid, resource.RLIMIT_NOFILE, (256, 256))
     if port == CLIENT_PORT:
         cluster.load(f"--rate 20 --connections {count}")
     else:
@@ -469,7 +469,7 @@ def start_with_tls(cluster, days):
         certificate, key = issue(node.name, days if node is cluster.nodes[-1] else 365, "-CA", authority, "-CAkey", authority_key,
                                  "-addext", "basicConstraints=CA:FALSE", "-addext", f"subjectAltName=IP:{node.host}")
         node.start(tls_cert_file=certificate, tls_key_file=key, tls_ca_file=authority, tls_mode="prefer")
-    wait_for("n1 is ready", lambda: cluster[1].json("/health")["healthy"])
+    cluster[1].await_ready()
 
 
 @trouble("certificate_expiring", {"One node's certificate expires in ten days": [10]})

@@ -1,19 +1,15 @@
 """Ways to harm a test node's network, disk, clock and memory. All need root, and end with the node's cluster."""
 
-import contextlib
 import ctypes
 import fcntl
 import ipaddress
 import os
-import queue
 import re
 import signal
-import socket
-import threading
 import time
 from pathlib import Path
 
-from lab import PEER_PORT, check, run, wait_for
+from lab import PEER_PORT, check, run
 
 CLONE_NEWNS, CLONE_NEWNET = 0x20000, 0x40000000
 FIFREEZE, FITHAW = 0xC0045877, 0xC0045878
@@ -35,6 +31,7 @@ def mark_senders(cluster):
     """Call before the start. On loopback all callers have one address, so `block` tells them apart by group ID."""
     for node in cluster.nodes:
         node.group_id = 10_000 + int(ipaddress.ip_address(node.host)) % 50_000
+        node.wrapper = ["setpriv", f"--regid={node.group_id}", "--keep-groups"]
 
 
 def block(caller, callee, verdict="drop"):
@@ -43,38 +40,8 @@ def block(caller, callee, verdict="drop"):
 
 def delay_link(node, seconds):
     """Restarts the node behind a proxy that delays what other nodes send to it."""
-    inner = PEER_PORT + 100
-    node.restart(peer_addr=f"{node.host}:{inner}")
-    listener = node.cluster.enter_context(wait_for("the port is free", lambda: socket.create_server((node.host, PEER_PORT))))
-    listener.settimeout(0.5)
-
-    def accept():
-        near, far = listener.accept()[0], node.connect(inner)
-        far.settimeout(None)
-        forward(near, far, seconds)
-        forward(far, near, 0)
-
-    node.cluster.repeat(0, accept)
-
-
-def forward(source, sink, delay_s):
-    chunks = queue.SimpleQueue()
-
-    def read():
-        with contextlib.suppress(OSError):
-            while chunk := source.recv(1 << 16):
-                chunks.put((time.monotonic() + delay_s, chunk))
-        chunks.put(None)
-
-    def write():
-        with contextlib.suppress(OSError):
-            for due, chunk in iter(chunks.get, None):
-                time.sleep(max(0, due - time.monotonic()))
-                sink.sendall(chunk)
-            sink.shutdown(socket.SHUT_RDWR)
-
-    for work in read, write:
-        threading.Thread(target=work, daemon=True).start()
+    node.kill()
+    node.start(peer_addr=node.ask("delay_peers", milliseconds=round(seconds * 1000)))
 
 
 class Disk:
@@ -117,14 +84,14 @@ def fake_clock(node):
 
 
 def pause(node, seconds):
-    node.process.send_signal(signal.SIGSTOP)
+    node.signal(signal.SIGSTOP)
     time.sleep(seconds)
-    node.process.send_signal(signal.SIGCONT)
+    node.signal(signal.SIGCONT)
 
 
 def hang_core(node, core):
     """Stops one thread, as a debugger would."""
-    tasks = Path(f"/proc/{node.process.pid}/task").iterdir()
+    tasks = Path(f"/proc/{node.pid}/task").iterdir()
     thread = next(int(it.name) for it in tasks if (it / "comm").read_text() == f"core-{core}\n")
     for request in PTRACE_SEIZE, PTRACE_INTERRUPT:
         check(LIBC.ptrace(request, thread, None, None) == 0, "ptrace is refused")
@@ -133,8 +100,8 @@ def hang_core(node, core):
 
 def corrupt_memory(node, text):
     """Flips a bit wherever the node's anonymous memory holds `text`."""
-    maps = Path(f"/proc/{node.process.pid}/maps").read_text()
-    with open(f"/proc/{node.process.pid}/mem", "r+b", buffering=0) as memory:
+    maps = Path(f"/proc/{node.pid}/maps").read_text()
+    with open(f"/proc/{node.pid}/mem", "r+b", buffering=0) as memory:
         for region in re.findall(r"^(\w+)-(\w+) rw-p \w+ 00:00 ", maps, re.M):
             start, end = (int(it, 16) for it in region)
             # The allocator reserves far more than a small node uses.

@@ -6,7 +6,7 @@ import time
 import urllib.parse
 from pathlib import Path
 
-from lab import Cluster, Scope, check, get, new_host, program, run, wait_for
+from lab import Cluster, Scope, check, get, program, run, wait_for
 
 HERE = Path(__file__).parent
 ALERTS = (HERE / "alerts.yml").read_text()
@@ -16,7 +16,7 @@ class Prometheus:
     """Runs until `scope` ends. `hold` replaces the `for` of every alert."""
 
     def __init__(self, scope, interval="15s", hold=None, groups=False):
-        self.folder, self.address = scope.folder, f"{new_host()}:9090"
+        self.folder, self.address = scope.folder, f"{scope.new_host()}:9090"
         text = (HERE / "prometheus.yml").read_text().replace("15s", interval)
         discovery = "file_sd_configs: [{files: ['*.json']}]" + ("\n    params: {groups: ['1']}" if groups else "")
         text, count = re.subn(r"static_configs:.*?\]", discovery, text, flags=re.S)
@@ -28,7 +28,7 @@ class Prometheus:
 
     def watch(self, cluster):
         """Scrapes `cluster` until it ends, and returns the name of its job."""
-        job = cluster.folder.name
+        job = f"sunstar-{cluster.folder.name}"
         draft, file = self.folder / job, self.folder / f"{job}.json"
         draft.write_text(json.dumps([{"targets": [it.admin for it in cluster.nodes], "labels": {"job": job}}]))
         draft.rename(file)

@@ -48,7 +48,7 @@ class Trial:
         self.cluster.move(KEY, 1)
         thousand = encode(" ".join([self.add, *(self.element.format(f"#####{at:03}") for at in range(1000))]))
         load(self.host, (thousand.replace(b"#####", b"%05d" % at) for at in range(self.elements // 1000)), 8)
-        print(f"  resident: {resident_bytes(self.node.process) >> 20} MiB", flush=True)
+        print(f"  resident: {resident_bytes(self.node) >> 20} MiB", flush=True)
         changes = [encode(change) for change in itertools.islice(self.changes, CHANGES)]
         began = time.monotonic()
         load(self.host, iter(changes), 1000)
@@ -60,14 +60,14 @@ class Trial:
         self.step("DEL", self.delete, itertools.repeat("INCR {large}other"))
 
     def step(self, name, work, writes):
-        done, before = threading.Event(), resident_bytes(self.node.process)
+        done, before = threading.Event(), resident_bytes(self.node)
         with ThreadPoolExecutor() as pool:
             waits = [pool.submit(longest_wait_ms, self.host, it, done) for it in (itertools.repeat("PING"), writes)]
             time.sleep(0.1)
             began, working, peak = time.monotonic(), pool.submit(work), before
             working.add_done_callback(lambda _: done.set())
             while not done.wait(0.05):
-                peak = max(peak, resident_bytes(self.node.process))
+                peak = max(peak, resident_bytes(self.node))
         print(f"  {name}: {time.monotonic() - began:.2f} s, +{(peak - before) >> 20} MiB, longest PING "
               f"{waits[0].result():.0f} ms, write {waits[1].result():.0f} ms. {working.result() or ''}", flush=True)
 

@@ -50,7 +50,7 @@ def main():
             valkey = scope.redis_server(options.valkey)
             theirs = bytes_per_key(valkey.host, valkey.process, command, keys)
         with Cluster(options.sunstar, 1) as cluster:
-            ours = bytes_per_key(cluster.hosts[0], cluster[1].process, command, keys)
+            ours = bytes_per_key(cluster.hosts[0], cluster[1], command, keys)
         print(f"| {name} | {2 * keys:,} | {theirs:.0f} | {ours:.0f} | {ours / theirs:.2f} |", flush=True)
 
 

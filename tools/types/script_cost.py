@@ -40,7 +40,7 @@ def main():
     print("| Server | Load | SET/s | EVAL/s | Ratio | SET CPU µs | EVAL CPU µs | Ratio |\n|---|---|" + "---:|" * 6)
     with Cluster(options.sunstar, 3, groups=1) as cluster:
         cluster.await_preferred_leader(1)
-        servers = {"Sunstar": (cluster.hosts[0], [node.process for node in cluster.nodes])}
+        servers = {"Sunstar": (cluster.hosts[0], cluster.nodes)}
         if options.redis:
             redis = cluster.redis_server(options.redis)
             servers["Redis"] = redis.host, [redis.process]
