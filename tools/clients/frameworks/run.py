@@ -3,10 +3,14 @@
 
 Each program repeats a round of work, checks it, and prints `ok` or what went wrong. All are connected to n2. No round may
 fail while n1, a leader, is killed. Then n2 is killed, so rounds may fail, but the programs must recover by themselves.
+
+The table in docs/redis.md says what is expected. Where it names an error, rounds must fail with that error and no other.
+Where it says that a tag is needed, the program must work with the tag, and fail with CROSSSLOT without it.
 """
 
 import argparse
 import os
+import re
 import shutil
 import sys
 from pathlib import Path
@@ -17,9 +21,37 @@ sys.path.append(str(HERE.parents[1]))
 from lab import REDIS_PORT, Cluster, check, is_running, program, run, wait_for
 
 PROGRAMS = sorted(it.name for it in HERE.glob("*_check.*"))
-# RQ watches several keys, whose names it does not let anybody choose.
-NEED_ONE_GROUP = ["rq_check.py"]
+MANUAL = HERE.parents[2] / "docs/redis.md"
+# How each program's row of the table begins, without the version.
+ROWS = {"bullmq_check.js": "BullMQ", "celery_check.py": "Celery", "define_command_check.js": "ioredis",
+        "django_check.py": "Django", "flask_limiter_check.py": "Flask-Limiter", "lock_check.py": "redis-py `Lock`",
+        "pipeline_check.py": "redis-py `pipeline()`", "rate_limiter_check.js": "rate-limiter-flexible",
+        "redlock_check.js": "redlock", "rq_check.py": "RQ"}
 ROUNDS = 5
+FAILING_ROUNDS = 2
+# What a round says when its worker got the error, and logged it.
+MISSING_RESULT = {"celery_check.py": "TimeoutError", "rq_check.py": "None"}
+
+
+def promises(groups):
+    """What the table says of each program with so many groups."""
+    section = MANUAL.read_text().split("\n## Frameworks\n")[1].split("\n## ")[0]
+    head, _, *rows = [line.strip("| ").split(" | ") for line in section.splitlines() if line.startswith("|")]
+    column = head.index({1: "One group", 3: "Three groups"}[groups])
+    cells = {f"{row[0].split()[0]} {row[1]}": row[column] for row in rows}
+    found = {name: cells.pop(title) for name in PROGRAMS for title in list(cells) if title.startswith(ROWS[name])}
+    check(len(found) == len(rows) == len(PROGRAMS), f"each row needs one program: {cells}, {set(PROGRAMS) - set(found)}")
+    return found
+
+
+def expected_error(promise):
+    """What a program without special settings must fail with, if anything."""
+    if re.match(r"Works\b", promise):
+        return None
+    if re.match(r"Needs .* a tag", promise):
+        return "CROSSSLOT"
+    check(re.fullmatch(r"`[A-Z]+`", promise), f"the table says what cannot be checked: {promise}")
+    return promise.strip("`")
 
 
 def install(room):
@@ -33,12 +65,12 @@ def install(room):
 
 
 class Framework:
-    """One program, in a database of its own."""
+    """One program, in a database of its own. It uses the special settings for `groups`: none for one."""
 
-    def __init__(self, cluster, name, database, python):
+    def __init__(self, cluster, name, database, python, groups):
         self.name, self.output = name, cluster.folder / f"{name}.out"
         environment = os.environ | {"REDIS_URL": f"redis://{cluster[2].host}:{REDIS_PORT}/{database}",
-                                    "GROUPS": str(cluster[2].flags["groups"]), "PYTHONDONTWRITEBYTECODE": "1",
+                                    "GROUPS": str(groups), "PYTHONDONTWRITEBYTECODE": "1",
                                     "NODE_PATH": str(python.parents[1] / "node_modules")}
         with self.output.open("w") as output:
             self.process = cluster.spawn(name, [python if name.endswith(".py") else program("node"), HERE / name],
@@ -66,10 +98,40 @@ class Framework:
         self.judged += len(passed)
         return sum(it != "ok" for it in passed)
 
+    def await_failures(self, error):
+        """Waits until most rounds have failed, all of them because of `error`. Returns how many.
+
+        A round of RQ can pass: its keys have random names, which may all belong to one group.
+        """
+        def failures():
+            failed = [it for it in self.rounds() if it != "ok"]
+            return len(failed) >= max(FAILING_ROUNDS, self.rounds().count("ok") + 1) and failed
+
+        def logged():
+            # A script is loaded after its first call has failed.
+            return set(re.findall(r"^[\w.]+Error\b", self.process.log.read_text(), re.M)) - {"redis.exceptions.NoScriptError"}
+
+        failed = wait_for(f"{self.name} fails", failures)
+        # redis-py turns the code into the name of a class, such as ClusterCrossSlotError.
+        others = {it for it in failed if error not in it.upper()}
+        if others and self.name in MISSING_RESULT and all(MISSING_RESULT[self.name] in it for it in others):
+            others = {it for it in wait_for(f"the worker of {self.name} logs an error", logged) if error not in it.upper()}
+        check(not others, f"{self.name} must fail with {error}: {others}")
+        return len(failed)
+
+
+def refusals(sunstar, groups, errors, python):
+    """No node is killed here, so that a round has no other reason to fail."""
+    with Cluster(sunstar, groups=groups, resp_forward=True).serve() as cluster:
+        for framework in [Framework(cluster, name, database, python, 1) for database, name in enumerate(errors, 1)]:
+            count = framework.await_failures(errors[framework.name])
+            print(f"groups {groups}, {framework.name} without special settings: {errors[framework.name]} "
+                  f"in {count} rounds", flush=True)
+
 
 def trial(sunstar, groups, names, python):
     with Cluster(sunstar, groups=groups, resp_forward=True).serve() as cluster:
-        frameworks = [Framework(cluster, name, database, python) for database, name in enumerate(names, 1)]
+        frameworks = [Framework(cluster, name, database, python, groups) for database, name in enumerate(names, 1)]
 
         def all_work():
             for framework in frameworks:
@@ -98,13 +160,17 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("sunstar", type=program, help="the server program")
     parser.add_argument("--only", nargs="+", choices=PROGRAMS, default=PROGRAMS)
-    parser.add_argument("--groups", nargs="+", type=int, default=[1, 3], help="one trial for each number")
+    parser.add_argument("--groups", nargs="+", type=int, choices=[1, 3], default=[1, 3], help="one trial for each number")
     parser.add_argument("--libraries", type=Path, default=HERE.parents[2] / "target/frameworks",
                         help="where to install them")
     options = parser.parse_args()
     python = install(options.libraries.resolve())
     for groups in options.groups:
-        trial(options.sunstar, groups, [it for it in options.only if groups == 1 or it not in NEED_ONE_GROUP], python)
+        promised = {name: promise for name, promise in promises(groups).items() if name in options.only}
+        if errors := {name: error for name, promise in promised.items() if (error := expected_error(promise))}:
+            refusals(options.sunstar, groups, errors, python)
+        if names := [name for name, promise in promised.items() if promise.startswith(("Works", "Needs"))]:
+            trial(options.sunstar, groups, names, python)
 
 
 if __name__ == "__main__":
