@@ -1,0 +1,53 @@
+//! Clients that read and write while the nodes are replaced.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, TryRecvError};
+use std::thread;
+
+use serde_json::Value;
+use sunstar_testbed::{Cluster, Process, process};
+
+/// `sunstar bench` against all nodes.
+pub(crate) struct Load {
+    program: PathBuf,
+    targets: String,
+    report: PathBuf,
+}
+
+impl Load {
+    pub(crate) fn new(program: &Path, cluster: &Cluster) -> Self {
+        let report = cluster.directory().join("load.json");
+        Self { program: program.to_owned(), targets: cluster.targets().join(","), report }
+    }
+
+    /// Does `work` under load. No command may fail or have an unknown outcome.
+    pub(crate) fn during(&self, work: impl FnOnce()) {
+        let (working, ended) = mpsc::channel::<()>();
+        thread::scope(|scope| {
+            // On a busy machine the work outlasts one run.
+            scope.spawn(move || {
+                self.run();
+                while ended.try_recv() == Err(TryRecvError::Empty) {
+                    self.run();
+                }
+            });
+            work();
+            drop(working);
+        });
+    }
+
+    fn run(&self) {
+        let mut command = process::command(&self.program);
+        command.args(["bench", "--target", &self.targets]).args(OPTIONS.split(' '));
+        command.stdout(File::create(&self.report).expect("the cluster's directory"));
+        let status = Process::spawn(&mut command).expect("the new program runs").await_exit();
+        let text = fs::read_to_string(&self.report).expect("just created");
+        let report: Value = serde_json::from_str(&text).unwrap_or_default();
+        let [ops, errors, unknown] = ["ops", "errors", "unknown"].map(|it| report[it].as_u64());
+        assert!(errors == Some(0) && unknown == Some(0) && ops > Some(0), "{status}: {text}");
+        println!("{} commands meanwhile, none failed or unknown", report["ops"]);
+    }
+}
+
+const OPTIONS: &str = "--workload mixed --in-flight 32 --keys 2000 --duration 20s --output json";
