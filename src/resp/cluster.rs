@@ -60,13 +60,20 @@ pub(super) static CLUSTER: &[Word] = &[
     Word::new(
         "shards",
         2,
-        PLAIN,
+        "loading stale",
         "7.0.0",
         "Returns the mapping of cluster slots to shards.",
         shards,
     ),
     Word::new("slaves", 3, ADMIN, "3.0.0", "Lists the replica nodes of a master node.", replicas),
-    Word::new("slots", 2, PLAIN, "3.0.0", "Returns the mapping of cluster slots to nodes.", slots),
+    Word::new(
+        "slots",
+        2,
+        "loading stale",
+        "3.0.0",
+        "Returns the mapping of cluster slots to nodes.",
+        slots,
+    ),
     Word::help("5.0.0"),
 ];
 

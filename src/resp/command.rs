@@ -1,16 +1,16 @@
 //! `COMMAND`: what commands there are, from the table.
 
+mod get_keys;
+
 use sunstar_wire::resp::Writer;
 
 use super::connection::Connection;
 use super::gateway::Gateway;
-use super::keys;
 use super::patterns;
 use super::synopsis::Synopsis;
-use super::table::{
-    Args, COMMANDS, Called, Keys, Search, Verdict, Word, accepts, find, find_called,
-};
+use super::table::{Args, COMMANDS, Called, Keys, Search, Verdict, Word, find_called};
 use super::tips::tips_for;
+use get_keys::{get_keys, get_keys_and_flags};
 
 const FLAGS: &str = "loading stale";
 
@@ -141,7 +141,7 @@ fn specify(called: Called, writer: &mut Writer<'_>) {
             writer.text(notes);
         }
         writer.text("flags");
-        access(keys, writer);
+        writer.simple_set(&keys.access.split(' ').collect::<Vec<_>>());
         locate(keys, writer);
     }
 }
@@ -185,14 +185,6 @@ fn locate(keys: &Keys, writer: &mut Writer<'_>) {
     step("find_keys", kind, None, numbers);
 }
 
-fn access(keys: &Keys, writer: &mut Writer<'_>) {
-    tell_access(keys.access, writer);
-}
-
-fn tell_access(access: &str, writer: &mut Writer<'_>) {
-    writer.simple_set(&access.split(' ').collect::<Vec<_>>());
-}
-
 /// What is told of no command that is not there: a smaller map.
 fn docs(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if args.len() - 2 > NAMES_MAX {
@@ -231,57 +223,6 @@ fn document(all: &[Called], writer: &mut Writer<'_>) {
     }
 }
 
-/// The keys of the command that the arguments from the third on are, and what is done to them.
-fn named(args: Args<'_>) -> Result<Vec<(&[u8], &'static Keys)>, &'static str> {
-    let command = find(args.at(2)).ok_or("ERR Invalid command specified")?;
-    let word = command.words().find(|word| args.is(3, word.name));
-    if word.is_none() && command.words().next().is_some() && args.len() > 3 {
-        return Err("ERR Invalid command specified");
-    }
-    let called = Called { command, word };
-    if called.keys().is_empty() {
-        return Err("ERR The command has no key arguments");
-    }
-    if !accepts(called.arity(), args.len() - 2) {
-        return Err("ERR Invalid number of arguments specified for command");
-    }
-    let keys: Vec<_> = keys::named_by(called.keys(), args.within(2)).collect();
-    // A script need not have keys.
-    if keys.is_empty() && !command.runs_script() {
-        return Err("ERR Invalid arguments specified for command");
-    }
-    Ok(keys)
-}
-
-fn get_keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    match named(args) {
-        Ok(keys) => state.reply(|writer| {
-            writer.array(keys.len());
-            for (key, _) in keys {
-                writer.bulk(key);
-            }
-        }),
-        Err(error) => return gateway.refuse(state, error),
-    }
-    Verdict::Done
-}
-
-fn get_keys_and_flags(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let words: Vec<_> = args.from(2).collect();
-    match named(args) {
-        Ok(keys) => state.reply(|writer| {
-            writer.array(keys.len());
-            for (key, keys) in keys {
-                writer.array(2);
-                writer.bulk(key);
-                tell_access(keys.access_in(&words), writer);
-            }
-        }),
-        Err(error) => return gateway.refuse(state, error),
-    }
-    Verdict::Done
-}
-
 fn list(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let all = COMMANDS.iter().map(Called::from);
     let all = all.flat_map(|called| [called].into_iter().chain(words(called)));
@@ -303,7 +244,7 @@ fn list(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdic
         Err(error) => return gateway.refuse(state, error),
     };
     state.reply(|writer| {
-        writer.set(names.len());
+        writer.array(names.len());
         for name in &names {
             writer.text(name);
         }

@@ -1,7 +1,7 @@
 //! What `COMMAND` advises those who speak to a whole cluster: whom to ask, and what to make of the answers.
 //!
 //! Source: "Command tips" of Redis' documentation. `MSETNX` has none, although Redis has had one: spread over
-//! slots it would not be all or nothing.
+//! slots it would not be all or nothing. Nor have the commands that change users, who belong to the whole cluster.
 
 use super::table::Called;
 
@@ -16,6 +16,7 @@ const TIPS: &[(&str, &[&str])] = &[
             "cluster|getkeysinslot",
             "cluster|info",
             "cluster|links",
+            "cluster|myshardid",
             "cluster|nodes",
             "cluster|replicas",
             "cluster|shards",
@@ -61,7 +62,13 @@ const TIPS: &[(&str, &[&str])] = &[
     ),
     (
         "nondeterministic_output request_policy:all_nodes response_policy:special",
-        &["latency|doctor", "latency|histogram", "latency|history", "latency|latest"],
+        &[
+            "latency|doctor",
+            "latency|graph",
+            "latency|histogram",
+            "latency|history",
+            "latency|latest",
+        ],
     ),
     (
         "nondeterministic_output request_policy:all_shards response_policy:special",
@@ -80,7 +87,16 @@ const TIPS: &[(&str, &[&str])] = &[
     ("request_policy:all_nodes response_policy:agg_sum nondeterministic_output", &["slowlog|len"]),
     (
         "request_policy:all_nodes response_policy:all_succeeded",
-        &["config|resetstat", "config|set", "script|flush", "script|load", "slowlog|reset"],
+        &[
+            "client|setinfo",
+            "client|setname",
+            "config|resetstat",
+            "config|rewrite",
+            "config|set",
+            "script|flush",
+            "script|load",
+            "slowlog|reset",
+        ],
     ),
     ("request_policy:all_nodes response_policy:agg_sum", &["latency|reset"]),
     ("request_policy:all_shards response_policy:agg_min", &["wait"]),

@@ -92,6 +92,43 @@ fn commands_and_their_words_are_told_alike() {
     }
 }
 
+/// The replies are those of Redis 7.2.11.
+#[test]
+fn the_keys_of_malformed_commands_are_those_that_redis_names() {
+    const INVALID: &str = "-ERR Invalid arguments specified for command";
+    let mut door = Door::new(Faults::default());
+    let client = door.connect(1);
+    for (command, keys) in [
+        ("ZUNIONSTORE d 1 a", "*2 *2 d *2 +OW +update *2 a *2 +RO +access"),
+        ("ZUNIONSTORE d 0 a", INVALID),
+        ("ZUNIONSTORE d 2 a", INVALID),
+        ("ZUNIONSTORE d x a", INVALID),
+        ("ZUNIONSTORE d +1 a", "*2 *2 a *0 *2 d *0"),
+        ("ZUNION 01 a", "*1 *2 a *0"),
+        ("ZUNION 1.5 a", "*1 *2 a *0"),
+        ("ZUNION 4294967297 a", "*1 *2 a *0"),
+        ("EVAL x 01 a", "*1 *2 a *0"),
+        ("EVAL x 5 a", "*0"),
+        ("XREAD STREAMS a b 0", "*1 *2 a *2 +RO +access"),
+        ("XREAD COUNT 1 STREAMS a", INVALID),
+        ("SORT a LIMIT STORE b", "*1 *2 a *2 +RO +access"),
+        ("SORT a STOREDIST STORE b", "*2 *2 a *2 +RO +access *2 b *2 +OW +update"),
+        ("GEORADIUS a 1 1 1 m GET STORE b", "*2 *2 a *2 +RO +access *2 b *2 +OW +update"),
+    ] {
+        let told = door.say(client, &format!("COMMAND GETKEYSANDFLAGS {command}\r\n"));
+        let told: Vec<_> = told.lines().filter(|line| !line.starts_with('$')).collect();
+        assert_eq!(told.join(" "), keys, "{command}");
+    }
+}
+
+#[test]
+fn the_list_of_commands_is_an_array_in_resp3_too() {
+    let mut door = Door::new(Faults::default());
+    let client = door.connect(1);
+    door.say(client, "HELLO 3\r\n");
+    assert_eq!(door.say(client, "COMMAND LIST FILTERBY PATTERN ge?\r\n"), "*1\r\n$3\r\nget\r\n");
+}
+
 #[test]
 fn sections_of_info_are_told_when_asked_for() {
     let mut door = Door::new(Faults::default());
