@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::connection::{Connection, Trouble};
 use super::endpoint::Endpoint;
-use crate::base::{SLOT_COUNT, Slot, SlotSet};
+use crate::base::{Slot, SlotSet};
 
 pub(super) struct Topology {
     /// Together they have every slot.
@@ -44,12 +44,14 @@ impl Topology {
         if owners(&nodes) == *expected { Ok(()) } else { Err(Trouble::resharded()) }
     }
 
-    fn of_cluster(nodes: &str, seed: &Endpoint) -> Result<Self, Trouble> {
+    pub(super) fn of_cluster(nodes: &str, seed: &Endpoint) -> Result<Self, Trouble> {
         let shard = |[_, address, ranges]: [&str; 3]| {
             Some(Shard { primary: endpoint(address, seed)?, slots: slots(ranges)? })
         };
         let shards: Vec<_> = primaries(nodes).map(shard).collect::<Option<_>>().unwrap_or_default();
-        if shards.iter().map(|shard| shard.slots.len()).sum::<u32>() != u32::from(SLOT_COUNT) {
+        let has_one_owner =
+            |slot| shards.iter().filter(|shard| shard.slots.contains(slot)).count() == 1;
+        if !Slot::all().all(has_one_owner) {
             return Err(Trouble::source(
                 "slots are moving or unassigned: see `redis-cli --cluster check`",
             ));
@@ -110,7 +112,7 @@ mod tests {
         let found: Vec<_> =
             shards.iter().map(|it| format!("{} {}", it.primary, it.slots.len())).collect();
         assert_eq!(found, ["seed:1 11", "[::1]:2 1", "named:4 16372"]);
-        for ranges in ["0-9", "0-9 11 [11->-b]"] {
+        for ranges in ["0-9", "0-10", "0-9 11 [11->-b]"] {
             assert!(Topology::of_cluster(&nodes.replace("0-9 11", ranges), &seed).is_err());
         }
     }
