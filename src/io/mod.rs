@@ -23,7 +23,9 @@ mod ring;
 mod security;
 mod system;
 
-pub use admin::{GroupReplacement, MemberIdentity, Replacement, ReplacementStep, UserOperation};
+pub use admin::{
+    GroupReplacement, MemberIdentity, Replacement, ReplacementStep, UserOperation, parsers,
+};
 pub use config::{NodeConfig, ReactorBackend, RespConfig, RespDoor};
 pub use data_dir::{
     DataDirError, KeptMap, KeptMapError, RecoverFilesError, core_root, identity_of,

@@ -204,7 +204,7 @@ fn options(arguments: &Arguments, access: Access) -> LoadOptions {
 }
 
 /// Reads `10s`, `500ms`, `2m`, or a bare number of seconds.
-fn duration(text: &str) -> Result<Duration, String> {
+pub(super) fn duration(text: &str) -> Result<Duration, String> {
     let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
     let scale = match unit {

@@ -20,6 +20,7 @@ mod engine;
 mod keys;
 mod mix;
 mod options;
+pub mod parsers;
 mod recorder;
 mod report;
 mod resp;

@@ -14,7 +14,7 @@
 //! Absent on purpose: `ASK`, which our servers never say, and passwords.
 
 mod link;
-mod slots;
+pub(super) mod slots;
 
 use std::collections::VecDeque;
 

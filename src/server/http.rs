@@ -140,7 +140,7 @@ fn connect_plain(address: &str, timeout: Duration) -> io::Result<TcpStream> {
     Err(failed)
 }
 
-fn parse(bytes: &[u8]) -> Option<(u16, Vec<u8>)> {
+pub(super) fn parse(bytes: &[u8]) -> Option<(u16, Vec<u8>)> {
     let end = bytes.windows(4).position(|window| window == b"\r\n\r\n")?;
     let head = std::str::from_utf8(&bytes[..end]).ok()?;
     let mut lines = head.split("\r\n");

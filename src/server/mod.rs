@@ -42,6 +42,7 @@ mod member;
 mod membership;
 mod migration;
 mod nearest;
+pub mod parsers;
 mod ports;
 mod recover_quorum;
 mod security;

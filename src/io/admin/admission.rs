@@ -69,7 +69,7 @@ impl Drop for AuditLine {
 }
 
 /// Source: RFC 7617. An empty name is the default user's, as in a Redis URL.
-fn credentials_of(headers: &HeaderMap) -> Option<Credentials> {
+pub(super) fn credentials_of(headers: &HeaderMap) -> Option<Credentials> {
     let header = headers.get(AUTHORIZATION)?.to_str().ok()?;
     let (_, encoded) =
         header.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;

@@ -9,6 +9,7 @@ mod cluster;
 mod http;
 mod monitoring;
 mod pages;
+pub mod parsers;
 mod query;
 mod replacement;
 mod rights;

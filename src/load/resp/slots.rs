@@ -5,11 +5,11 @@ use crate::wire::resp::{MalformedReply, Token};
 
 /// Slots from the first to the last, and the server that has them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Run {
-    pub(super) first: u16,
-    pub(super) last: u16,
+pub(crate) struct Run {
+    pub(crate) first: u16,
+    pub(crate) last: u16,
     /// `host:port`.
-    pub(super) address: String,
+    pub(crate) address: String,
 }
 
 /// The reply to `CLUSTER SLOTS`: of each run its first server, which takes writes. `asked`: the address of
@@ -17,7 +17,7 @@ pub(super) struct Run {
 ///
 /// # Errors
 /// If it is something else.
-pub(super) fn read_runs(reply: &[u8], asked: &str) -> Result<Vec<Run>, MalformedReply> {
+pub(crate) fn read_runs(reply: &[u8], asked: &str) -> Result<Vec<Run>, MalformedReply> {
     let mut tokens = Tokens { reply, at: 0 };
     let count = tokens.array()?;
     let mut runs = Vec::new();
@@ -40,7 +40,7 @@ pub(super) fn read_runs(reply: &[u8], asked: &str) -> Result<Vec<Run>, Malformed
 }
 
 /// The slot and the server that `MOVED slot host:port` names. `asked`: the server that says so.
-pub(super) fn read_moved(error: &[u8], asked: &str) -> Option<(Slot, String)> {
+pub(crate) fn read_moved(error: &[u8], asked: &str) -> Option<(Slot, String)> {
     let error = std::str::from_utf8(error).ok()?;
     let (slot, address) = error.strip_prefix("MOVED ")?.split_once(' ')?;
     let (host, port) = address.rsplit_once(':')?;

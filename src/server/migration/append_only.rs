@@ -34,8 +34,7 @@ impl Standing {
         };
         let name = name.to_string_lossy();
         for manifest in manifests(directory).filter_map(|path| fs::read_to_string(path).ok()) {
-            let parts: Vec<_> =
-                manifest.lines().filter(|it| !it.starts_with('#')).map(part).collect();
+            let parts = manifest_parts(&manifest);
             if parts.contains(&Some((&name, "b"))) {
                 let adds_nothing = |part: &Option<(&str, &str)>| match *part {
                     Some((_, "b" | "h")) => true,
@@ -54,6 +53,11 @@ impl Standing {
 pub(super) fn manifests(directory: &Path) -> impl Iterator<Item = PathBuf> {
     let paths = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     paths.filter(|path| path.extension().is_some_and(|it| it == "manifest") && path.is_file())
+}
+
+/// The name and type of each file in a manifest; `None` for a line that is malformed.
+pub fn manifest_parts(manifest: &str) -> Vec<Option<(&str, &str)>> {
+    manifest.lines().filter(|it| !it.starts_with('#')).map(part).collect()
 }
 
 /// Name and type in a line such as `file appendonly.aof.2.base.rdb seq 2 type b`.

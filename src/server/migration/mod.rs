@@ -17,5 +17,7 @@ mod selection;
 mod skipped;
 mod target;
 
+pub use append_only::manifest_parts;
 pub(super) use import::import;
+pub use live::parsers::{cluster_nodes, redis_replies, redis_url};
 pub(super) use options::import_command;

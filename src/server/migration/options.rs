@@ -7,7 +7,7 @@ use clap::{Args, Command};
 use crate::base::scope::database_of;
 
 // No `Debug`: a source may hold a password.
-#[derive(Args, Clone)]
+#[derive(Args, Clone, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(super) struct Options {
     #[arg(required = true, value_name = "SOURCE", help = SOURCE_HELP)]

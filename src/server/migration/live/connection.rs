@@ -1,4 +1,4 @@
-//! A blocking RESP2 connection to Redis. It counts the bytes it reads, which is what replication offsets are.
+//! A blocking RESP2 connection to Redis.
 
 use std::fmt::Display;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
@@ -8,6 +8,7 @@ use std::time::Duration;
 use sunstar_tls::Stream;
 
 use super::endpoint::Endpoint;
+use super::replies::Replies;
 use crate::base::limits::VALUE_MAX;
 use crate::client::Reply;
 use crate::server::failure::Failure;
@@ -25,20 +26,17 @@ pub(super) enum Trouble {
 }
 
 pub(super) struct Connection {
-    stream: BufReader<Box<dyn Stream>>,
+    replies: Replies<BufReader<Box<dyn Stream>>>,
     /// The same socket, to set its timeout.
     socket: TcpStream,
     unsent: Vec<u8>,
-    /// Bytes of all lines and values read so far.
-    pub(super) consumed: u64,
 }
 
 /// Redis' default `repl-timeout`.
 pub(super) const PATIENCE: Duration = Duration::from_mins(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const LINE_MAX: u64 = 64 << 10;
 pub(super) const PAYLOAD_MAX: usize = 2 << 30;
-const DEPTH_MAX: usize = 16;
+pub(super) const DEPTH_MAX: usize = 16;
 
 impl Connection {
     pub(super) fn open(endpoint: &Endpoint) -> Result<Self, Trouble> {
@@ -50,8 +48,8 @@ impl Connection {
             None => Box::new(socket.try_clone()?),
             Some(tls) => tls.connect(&endpoint.to_string())?.over(socket.try_clone()?),
         };
-        let stream = BufReader::with_capacity(256 << 10, stream);
-        let mut connection = Self { stream, socket, unsent: Vec::new(), consumed: 0 };
+        let replies = Replies { input: BufReader::with_capacity(256 << 10, stream), consumed: 0 };
+        let mut connection = Self { replies, socket, unsent: Vec::new() };
         if !endpoint.credentials.is_empty() {
             let command = [&[b"AUTH".to_vec()], &endpoint.credentials[..]].concat();
             // Not Redis' own words: they may quote the arguments.
@@ -93,29 +91,29 @@ impl Connection {
     }
 
     pub(super) fn send(&mut self) -> Result<(), Trouble> {
-        self.stream.get_mut().write_all(&self.unsent)?;
+        self.replies.input.get_mut().write_all(&self.unsent)?;
         self.unsent.clear();
-        Ok(self.stream.get_mut().flush()?)
+        Ok(self.replies.input.get_mut().flush()?)
     }
 
     /// Reads a value. A string above [`VALUE_MAX`] is cut to one byte more than that, so it is still too large.
     pub(super) fn receive(&mut self) -> Result<Reply, Trouble> {
-        self.value(DEPTH_MAX, VALUE_MAX)
+        self.replies.value(DEPTH_MAX, VALUE_MAX)
     }
 
     /// Reads a reply to `DUMP`, which is cut only at [`PAYLOAD_MAX`].
     pub(super) fn receive_payload(&mut self) -> Result<Reply, Trouble> {
-        self.value(1, PAYLOAD_MAX)
+        self.replies.value(1, PAYLOAD_MAX)
     }
 
     /// Whether there is something to read within `timeout`.
     pub(super) fn has_input(&mut self, timeout: Duration) -> Result<bool, Trouble> {
         use ErrorKind::{Interrupted, WouldBlock};
-        if !self.stream.buffer().is_empty() {
+        if !self.replies.input.buffer().is_empty() {
             return Ok(true);
         }
         self.socket.set_read_timeout(Some(timeout))?;
-        let filled = self.stream.fill_buf().map(|_| true);
+        let filled = self.replies.input.fill_buf().map(|_| true);
         self.socket.set_read_timeout(Some(PATIENCE))?;
         match filled {
             Err(error) if matches!(error.kind(), WouldBlock | Interrupted) => Ok(false),
@@ -125,52 +123,17 @@ impl Connection {
 
     /// The bytes as they come, for a snapshot.
     pub(super) fn raw(&mut self) -> impl Read {
-        &mut self.stream
+        &mut self.replies.input
     }
 
-    /// The next line that is not empty. Redis sends empty ones while it prepares a snapshot.
+    /// The next line that is not empty.
     pub(super) fn line(&mut self) -> Result<String, Trouble> {
-        let mut line = Vec::new();
-        while line.trim_ascii().is_empty() {
-            line.clear();
-            self.consumed += (&mut self.stream).take(LINE_MAX).read_until(b'\n', &mut line)? as u64;
-            if !line.ends_with(b"\n") {
-                return Err(io::Error::from(ErrorKind::UnexpectedEof).into());
-            }
-        }
-        Ok(String::from_utf8_lossy(line.trim_ascii()).into_owned())
+        self.replies.line()
     }
 
-    fn value(&mut self, depth: usize, limit: usize) -> Result<Reply, Trouble> {
-        let malformed = || Trouble::source("it does not speak Redis' protocol: check the port");
-        let depth = depth.checked_sub(1).ok_or_else(malformed)?;
-        Ok(match self.line()?.split_at_checked(1).ok_or_else(malformed)? {
-            ("+", text) => Reply::Simple(text.to_owned()),
-            ("-", text) => Reply::Error(text.to_owned()),
-            (":", number) => Reply::Integer(number.parse().map_err(|_| malformed())?),
-            ("$" | "*", "-1") => Reply::Null,
-            ("$", length) => {
-                Reply::Bulk(self.bulk(length.parse().map_err(|_| malformed())?, limit)?)
-            }
-            ("*", count) => {
-                let count: u32 = count.parse().map_err(|_| malformed())?;
-                Reply::Array(
-                    (0..count).map(|_| self.value(depth, limit)).collect::<Result<_, _>>()?,
-                )
-            }
-            _ => return Err(malformed()),
-        })
-    }
-
-    fn bulk(&mut self, length: usize, limit: usize) -> io::Result<Vec<u8>> {
-        let mut bytes = vec![0; length.min(limit + 1)];
-        self.stream.read_exact(&mut bytes)?;
-        if length > bytes.len() {
-            io::copy(&mut self.raw().take((length - bytes.len()) as u64), &mut io::sink())?;
-        }
-        self.stream.read_exact(&mut [0; 2])?;
-        self.consumed += length as u64 + 2;
-        Ok(bytes)
+    /// Bytes of all lines and values read so far.
+    pub(super) const fn consumed(&self) -> u64 {
+        self.replies.consumed
     }
 }
 

@@ -35,7 +35,7 @@ impl KeyPositions {
     }
 }
 
-fn fixed_positions(info: &Reply) -> Option<Keys> {
+pub(super) fn fixed_positions(info: &Reply) -> Option<Keys> {
     use Reply::{Array, Integer, Simple};
     let Array(commands) = info else { return None };
     let [Array(fields)] = &commands[..] else { return None };

@@ -20,7 +20,9 @@ mod endpoint;
 mod fetch;
 mod follower;
 mod key_positions;
+pub(super) mod parsers;
 mod replication;
+mod replies;
 mod topology;
 
 use std::sync::Arc;

@@ -96,13 +96,13 @@ impl Link {
         if !self.connection.has_input(timeout)? {
             return Ok(None);
         }
-        let before = self.connection.consumed;
+        let before = self.connection.consumed();
         let command = strings(self.connection.receive()?).filter(|words| !words.is_empty());
         let mut command =
             command.ok_or_else(|| Trouble::source("its stream of writes is malformed"))?;
         command[0].make_ascii_uppercase();
         self.position.offset =
-            self.position.offset.saturating_add(self.connection.consumed - before);
+            self.position.offset.saturating_add(self.connection.consumed() - before);
         Ok(Some(command))
     }
 
