@@ -1,13 +1,14 @@
 //! Users made of random rules: how they are described, what they may do, and what is logged.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use fastrand::Rng;
 
-use crate::connection::Connection;
+use crate::connection::{Connection, text_of, words};
 use crate::grammar::Grammar;
+use crate::reply::{bulk, elements};
+use crate::report::Report;
 use crate::servers::{Servers, Trouble};
-use crate::{Difference, text_of};
 
 const RULES: &[&str] = &[
     "on",
@@ -90,7 +91,7 @@ const SESSION: &str = "ACL LOG RESET;ACL SETUSER w on >pw +get +acl +multi +exec
 struct Comparison<'a> {
     node: Connection,
     redis: Connection,
-    differences: &'a mut BTreeMap<String, Difference>,
+    report: &'a mut Report,
     compared: usize,
 }
 
@@ -99,10 +100,10 @@ pub(crate) fn compare(
     servers: &Servers,
     seed: u64,
     users: usize,
-    differences: &mut BTreeMap<String, Difference>,
+    report: &mut Report,
 ) -> Result<(), Trouble> {
     let mut both =
-        Comparison { node: servers.node()?, redis: servers.redis()?, differences, compared: 0 };
+        Comparison { node: servers.node()?, redis: servers.redis()?, report, compared: 0 };
     both.categories()?;
     for line in SESSION.split(';') {
         both.ask(&words(line), "", str::to_owned)?;
@@ -119,8 +120,7 @@ pub(crate) fn compare(
 impl Comparison<'_> {
     /// Of the commands that both have, each category holds the same.
     fn categories(&mut self) -> Result<(), Trouble> {
-        let common =
-            &BTreeSet::from_iter(self.node.names()?) & &BTreeSet::from_iter(self.redis.names()?);
+        let common = &self.node.names()? & &self.redis.names()?;
         let categories = self.redis.ask(&[words("ACL CAT")])?.concat();
         for category in String::from_utf8_lossy(&categories).lines().skip(2).step_by(2) {
             self.ask(&words(&format!("ACL CAT {category}")), "", |reply| {
@@ -141,15 +141,23 @@ impl Comparison<'_> {
         }
         let before = lines.iter().map(|line| text_of(line)).collect::<Vec<_>>().join(" | ");
         lines.extend(["ACL LIST", "ACL GETUSER u"].map(words));
-        // Redis' `*` does not match the empty key, which Sunstar refuses anyway.
-        let commands = (0..30).map(|_| grammar.line()).filter(|line| !line.contains(&Vec::new()));
-        lines.extend(commands.map(|line| [words("ACL DRYRUN u"), line].concat()));
+        for line in (0..30).map(|_| grammar.line()) {
+            // Redis' `*` does not match the empty key, which Sunstar refuses anyway.
+            if !self.has_empty_key(&line)? {
+                lines.push([words("ACL DRYRUN u"), line].concat());
+            }
+        }
         for line in &lines {
             if !self.ask(line, &before, str::to_owned)? {
                 break;
             }
         }
         self.ask(&words("ACL DELUSER u"), &before, str::to_owned).map(drop)
+    }
+
+    fn has_empty_key(&mut self, line: &[Vec<u8>]) -> Result<bool, Trouble> {
+        let keys = self.redis.ask(&[[&words("COMMAND GETKEYS"), line].concat()])?.concat();
+        Ok(elements(&keys).into_iter().any(|key| bulk(key) == Some(b"")))
     }
 
     /// Whether both reply alike, in what `essence` keeps.
@@ -168,19 +176,18 @@ impl Comparison<'_> {
                 text_of(line)
             );
             let kind = text_of(&line[..line.len().min(4)]);
-            self.differences.entry(kind).or_insert(Difference { count: 0, first }).count += 1;
+            self.report.add_difference(kind, first);
         }
         Ok(ours == theirs)
     }
 }
 
-fn words(line: &str) -> Vec<Vec<u8>> {
-    line.split(' ').map(Vec::from).collect()
-}
-
 fn without_times_and_clients(log: &str) -> String {
     let lines: Vec<_> = log.lines().filter(|line| !line.starts_with(['*', '$'])).collect();
-    let is_stable = |name| ["count", "reason", "context", "object", "username"].contains(&name);
+    let is_stable = |name| {
+        !["age-seconds", "client-info", "timestamp-created", "timestamp-last-updated"]
+            .contains(&name)
+    };
     lines
         .chunks(2)
         .map(|field| if is_stable(field[0]) { field.join("=") } else { field[0].into() } + " ")

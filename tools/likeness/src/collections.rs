@@ -6,14 +6,12 @@
 mod judge;
 mod rules;
 
-use std::collections::BTreeMap;
+use rules::Line;
+pub(crate) use rules::{Rules, covers};
 
-use judge::Parts;
-pub(crate) use rules::covers;
-use rules::{Line, Rules};
-
-use crate::Difference;
 use crate::connection::Connection;
+use crate::exceptions::Verdict;
+use crate::report::Report;
 use crate::servers::{Servers, Trouble};
 
 /// Random commands of one round.
@@ -27,28 +25,23 @@ const CATEGORIES: [&str; 6] = ["hash", "list", "set", "sortedset", "geo", "hyper
 struct Comparison<'a> {
     node: Connection,
     redis: Connection,
-    differences: &'a mut BTreeMap<String, Difference>,
+    report: &'a mut Report,
 }
 
-/// Compares the descriptions of all commands on collections, and the replies to `count` random ones.
+/// Compares the categories of commands on collections, and the replies to `count` random ones.
 pub(crate) fn compare(
     servers: &Servers,
     seed: u64,
     count: usize,
-    differences: &mut BTreeMap<String, Difference>,
+    report: &mut Report,
 ) -> Result<(), Trouble> {
-    let mut both = Comparison { node: servers.node()?, redis: servers.redis()?, differences };
+    let mut both = Comparison { node: servers.node()?, redis: servers.redis()?, report };
     let mut rules = Rules::new(seed);
     // Redis notices timeouts only so often.
     ask(&mut both.redis, &rules.lines("CONFIG SET hz 500"))?;
     both.run(&rules.lines("FLUSHALL"))?;
     for category in CATEGORIES {
-        let listing = rules.lines(&format!("ACL CAT {category}"));
-        let listed = ask(&mut both.redis, &listing)?;
-        both.run(&listing)?;
-        for name in Parts::of(&listed[0]).values {
-            both.run(&rules.lines(&format!("COMMAND INFO {}", name.escape_ascii())))?;
-        }
+        both.run(&rules.lines(&format!("ACL CAT {category}")))?;
     }
     let mut agreed = 0;
     for round in 0..count.div_ceil(ROUND) {
@@ -71,26 +64,19 @@ impl Comparison<'_> {
     /// Returns how many lines agree before the first difference, after which the keys may differ too.
     fn run(&mut self, lines: &[Line]) -> Result<usize, Trouble> {
         let answers = ask(&mut self.node, lines)?;
-        // A malformed command can make a key of any word. A single Redis accepts keys that no cluster does.
-        let is_refused = |line: &Line, ours: &[u8]| {
-            ours.starts_with(b"-CROSSSLOT") && line.iter().any(|word| word.ends_with("STORE"))
-        };
         let asked: Vec<_> =
-            (lines.iter().zip(&answers))
-                .map(|(line, ours)| {
-                    if is_refused(line, ours) { Vec::new() } else { judge::counterpart(line, ours) }
-                })
-                .collect();
+            lines.iter().zip(&answers).map(|(line, ours)| judge::counterpart(line, ours)).collect();
         let mut replies = ask(&mut self.redis, &asked.concat())?.into_iter();
         for (at, (line, ours)) in lines.iter().zip(&answers).enumerate() {
             let replies: Vec<_> = replies.by_ref().take(asked[at].len()).collect();
-            if let Some(theirs) = replies.last()
-                && !judge::agree(line, ours, &replies)
-            {
-                let first = describe(&lines[..=at], ours, theirs);
-                let kind = if line[0] == "COMMAND" { line[..3].join(" ") } else { line[0].clone() };
-                self.differences.entry(kind).or_insert(Difference { count: 0, first }).count += 1;
-                return Ok(at);
+            match judge::judge(line, ours, &replies) {
+                Verdict::Same => {}
+                Verdict::Excused(exception) => self.report.add_exception(exception),
+                Verdict::Different => {
+                    let first = describe(&lines[..=at], ours, &replies[replies.len() - 1]);
+                    self.report.add_difference(line[0].clone(), first);
+                    return Ok(at);
+                }
             }
         }
         Ok(lines.len())
@@ -99,7 +85,7 @@ impl Comparison<'_> {
 
 fn ask(connection: &mut Connection, lines: &[Line]) -> Result<Vec<Vec<u8>>, Trouble> {
     let bytes = |line: &Line| line.iter().map(|word| word.as_bytes().to_vec()).collect();
-    connection.ask(&lines.iter().map(bytes).collect::<Vec<_>>())
+    Ok(connection.ask(&lines.iter().map(bytes).collect::<Vec<_>>())?)
 }
 
 /// The last line, with the rest of its transaction, and both replies from just before their first difference.

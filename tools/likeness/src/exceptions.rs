@@ -1,101 +1,206 @@
-//! Answers that differ from Redis' on purpose, each with its reason.
+//! Replies that differ from Redis' on purpose.
+//!
+//! An exception says what the node must reply instead, as exactly as that can be known, so that any other reply still
+//! fails. `docs/redis.md` lists them all.
 
-/// Why the answers to a command may differ as these do, if they may.
-pub(crate) fn reason(line: &[Vec<u8>], ours: &[u8], theirs: &[u8]) -> Option<&'static str> {
-    let name = String::from_utf8_lossy(&line[0]).to_lowercase();
-    let word = line.get(1).map(|word| String::from_utf8_lossy(word).to_lowercase());
-    let word = word.unwrap_or_default();
-    let says = |text: &str| ours.starts_with(text.as_bytes());
-    Some(match (name.as_str(), word.as_str()) {
-        _ if says("-CROSSSLOT") => "keys of several slots are for commands that say so",
-        _ if ours.windows(15).any(|part| part == b"-ERR empty keys") => "a key has a byte at least",
-        _ if says("-ERR string exceeds") => "values have 1 MiB at most",
-        _ if says("-ERR Command not allowed inside a transaction") => "it goes slot by slot",
-        ("acl" | "function" | "module" | "script", "help") => "not all of its commands are served",
-        ("pubsub", "help") => "some of its commands cover the cluster",
-        ("command", "" | "count") | ("acl", "cat" | "dryrun") => "other commands are served",
-        ("command", "list" | "info" | "getkeys" | "getkeysandflags")
-            if theirs.len() > ours.len() || says("*1\r\n*-1") || says("-ERR Invalid command") =>
-        {
-            "other commands are served"
-        }
-        ("command", "info") if ours.ends_with(b"*-1\r\n") && theirs.ends_with(b"$-1\r\n") => {
-            "an unknown command is a null array, as in the first release"
-        }
-        ("function", "list") if theirs == b"-ERR Unknown argument WITHCODE\r\n" => {
-            "an option may be repeated"
-        }
-        ("hello", _) if !says("-") => "another server",
-        ("incrbyfloat", _) if says("-ERR value is not a valid float") || theirs.len() > 25 => {
-            "numbers are exact decimals, below 10²¹, and not hexadecimal"
-        }
-        ("command", "info") if are_same_but_for_order(ours, theirs) => "flags have no order",
-        ("scan", cursor) if cursor != "0" && !says("-") => {
-            "cursors mean something to their server only"
-        }
-        ("scan", _)
-            if says("*2")
-                && theirs.starts_with(b"*2")
-                && !(ends_scan(ours) && ends_scan(theirs)) =>
-        {
-            "where a scan pauses depends on the server's hash table"
-        }
-        ("scan", _) if says("-ERR value is not") && theirs.starts_with(b"-ERR syntax") => {
-            "of two mistakes, the other is named"
-        }
-        ("bitcount", _) if says("-ERR syntax") && theirs == b":0\r\n" && line.len() == 5 => {
-            "the unit is checked even if the range is empty"
-        }
-        ("slowlog", "get" | "len") => "other commands were slow",
-        ("keys" | "scan", _) if are_same_but_for_order(ours, theirs) => "keys have no order",
-        ("object", "encoding") => "it follows from the value, not from how it came to be",
-        ("object", "idletime") => "nothing is evicted, and no use of a key noted",
-        ("object", "refcount") => "values are not shared",
-        ("dbsize", _) => "keys that are due are gone at once",
-        ("ttl" | "pttl" | "expiretime" | "pexpiretime", _) if are_close(ours, theirs) => {
-            "time passes"
+mod descriptions;
+mod floats;
+mod lifetimes;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use crate::connection::{Line, words};
+use crate::reply::{self, bulk, elements, integer, number};
+
+/// Declares the exceptions together with their list, so that the test of the manual misses none.
+macro_rules! exceptions {
+    ($($name:ident),* $(,)?) => {
+        /// A row of the manual's table, which gives its reason.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub(crate) enum Exception { $($name),* }
+
+        #[cfg(test)]
+        const ALL: &[Exception] = &[$(Exception::$name),*];
+    };
+}
+
+exceptions! {
+    EmptyKey, LargeValue, NotInTransaction, OutsideTransaction, Lifetime, DueKeys, Order, ScanCursor, RandomChoice,
+    Decimal, NegativeZero, ScoreDigits, StoredDistance, CachedCardinality, BitcountUnit, Object, Hello, Help,
+    CommandList, CommandInfo, CommandKeys,
+}
+
+impl Exception {
+    /// Whether the servers may hold different data from there on.
+    pub(crate) const fn changes_data(self) -> bool {
+        matches!(self, Self::EmptyKey | Self::LargeValue | Self::NotInTransaction | Self::Decimal)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// Byte for byte.
+    Same,
+    Excused(Exception),
+    Different,
+}
+
+/// The commands and subcommands that each server lists.
+#[derive(Debug, Default)]
+pub(crate) struct Catalogue {
+    pub(crate) ours: BTreeSet<String>,
+    pub(crate) theirs: BTreeSet<String>,
+}
+
+/// A command and the two replies to it.
+pub(crate) struct Case<'a> {
+    pub(crate) line: &'a [Vec<u8>],
+    pub(crate) ours: &'a [u8],
+    pub(crate) theirs: &'a [u8],
+    /// Redis' replies to the [`probe`].
+    pub(crate) probes: Vec<&'a [u8]>,
+    /// Whether it ran in a transaction.
+    pub(crate) is_queued: bool,
+    /// The commands since both servers were emptied.
+    pub(crate) earlier: &'a [Line],
+    /// From before the node got the first of those until Redis had replied to this one.
+    pub(crate) elapsed_ms: i64,
+    pub(crate) catalogue: &'a Catalogue,
+}
+
+/// A further question to Redis, and when to ask it.
+pub(crate) enum Probe {
+    AnyTime(Line),
+    JustBefore(Line),
+    /// Just before the command; or, if that is in a transaction, both before and after the transaction.
+    OutsideTransaction(Line),
+}
+
+const EMPTY_KEY: &[u8] = b"-ERR empty keys are not supported\r\n";
+const LARGE_VALUE: &[u8] = b"-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n";
+const NOT_IN_TRANSACTION: &[u8] = b"-ERR Command not allowed inside a transaction\r\n";
+const VALUE_MAX: u64 = 1 << 20;
+
+/// What Redis must be asked in order to judge the node's reply.
+pub(crate) fn probe(line: &[Vec<u8>], ours: &[u8]) -> Option<Probe> {
+    let of_key = |name: &str, key: &Vec<u8>| Probe::JustBefore(vec![name.into(), key.clone()]);
+    Some(match (lower(line, 0).as_str(), &line[1..]) {
+        _ if ours == EMPTY_KEY => Probe::AnyTime([&words("COMMAND GETKEYS"), line].concat()),
+        ("ttl" | "pttl", [key]) => of_key("PTTL", key),
+        ("expiretime" | "pexpiretime", [key]) => of_key("PEXPIRETIME", key),
+        ("incrbyfloat", [key, _]) | ("object", [_, key]) => of_key("GET", key),
+        ("dbsize", []) => Probe::OutsideTransaction(words("KEYS *")),
+        ("keys", [_]) => Probe::OutsideTransaction(line.to_vec()),
+        ("scan", [_, options @ ..]) => {
+            Probe::OutsideTransaction([&words("SCAN 0"), options, &words("COUNT 1000")].concat())
         }
         _ => return None,
     })
 }
 
-/// Whether the last of these lines is an `EXEC` of some command whose answer may always differ.
-pub(crate) fn is_in_transaction(lines: &[Vec<Vec<u8>>], ours: &[Vec<u8>]) -> bool {
-    let is = |line: &[Vec<u8>], name: &[u8]| line[0].eq_ignore_ascii_case(name);
-    let told = lines.iter().zip(ours).rev();
-    let mut queued = told.take_while(|(line, answer)| !is(line, b"multi") || answer[0] == b'-');
-    lines.last().is_some_and(|line| is(line, b"exec"))
-        && queued.any(|(line, answer)| answer == b"+QUEUED\r\n" && reason(line, b"", b"").is_some())
+pub(crate) fn judge(case: &Case<'_>) -> Verdict {
+    if case.ours == case.theirs {
+        return Verdict::Same;
+    }
+    exception(case).map_or(Verdict::Different, Verdict::Excused)
 }
 
-/// Whether keys may hold something else from there on: one server did what the other refused, or wrote another number.
-pub(crate) fn part_ways(line: &[Vec<u8>], ours: &[u8]) -> bool {
-    let is = |name: &[u8]| line[0].eq_ignore_ascii_case(name);
-    ours.starts_with(b"-") || is(b"incrbyfloat") || is(b"eval")
-}
-
-fn ends_scan(reply: &[u8]) -> bool {
-    reply.starts_with(b"*2\r\n$1\r\n0\r\n")
-}
-
-fn are_same_but_for_order(ours: &[u8], theirs: &[u8]) -> bool {
-    let lines = |bytes: &[u8]| {
-        let text = String::from_utf8_lossy(bytes).into_owned();
-        let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
-        lines.sort_unstable();
-        lines
+fn exception(case: &Case<'_>) -> Option<Exception> {
+    let Case { line, ours, theirs, .. } = *case;
+    let (name, word) = (lower(line, 0), lower(line, 1));
+    let (applies, exception) = match (name.as_str(), word.as_str()) {
+        _ if ours == EMPTY_KEY => {
+            let mut keys = case.probes.iter().flat_map(|keys| elements(keys));
+            (keys.any(|key| bulk(key) == Some(b"")), Exception::EmptyKey)
+        }
+        _ if ours == LARGE_VALUE => (is_too_large(&name, line), Exception::LargeValue),
+        ("flushall" | "flushdb" | "swapdb", _) | ("client", "reply") => {
+            let is_refused = ours == NOT_IN_TRANSACTION && lower(line, 2) != "on";
+            (is_refused && theirs == b"+QUEUED\r\n", Exception::NotInTransaction)
+        }
+        ("dbsize" | "keys" | "scan", _) => return of_all_keys(&name, case),
+        ("ttl" | "pttl" | "expiretime" | "pexpiretime", _) => {
+            (lifetimes::differ_by_elapsed_time(&name, case), Exception::Lifetime)
+        }
+        ("incrbyfloat", _) => (floats::differ_as_decimals(case), Exception::Decimal),
+        ("bitcount", _) => (has_empty_range_and_bad_unit(case), Exception::BitcountUnit),
+        ("object", _) => (follows_from_value(&word, case), Exception::Object),
+        _ => return descriptions::exception(&name, &word, case),
     };
-    lines(ours) == lines(theirs)
+    applies.then_some(exception)
 }
 
-/// Milliseconds by which times may differ.
-const APART_MAX: u64 = 5_000;
+/// The word at `position` in lower case; empty if there is none.
+fn lower(line: &[Vec<u8>], position: usize) -> String {
+    line.get(position).map(|word| String::from_utf8_lossy(word).to_lowercase()).unwrap_or_default()
+}
 
-fn are_close(ours: &[u8], theirs: &[u8]) -> bool {
-    let number = |bytes: &[u8]| {
-        let text = std::str::from_utf8(bytes).ok()?;
-        text.strip_prefix(':')?.trim_end().parse::<i64>().ok().filter(|&number| number > 0)
+fn is_too_large(name: &str, line: &[Vec<u8>]) -> bool {
+    let offset = line.get(2).and_then(|offset| number::<u64>(offset)).unwrap_or(0);
+    match (name, line) {
+        ("setbit", _) => offset / 8 >= VALUE_MAX,
+        ("setrange", [_, _, _, value]) => offset.saturating_add(value.len() as u64) > VALUE_MAX,
+        // Its offsets may count in widths of up to 64 bits; the grammar has none of those that is large.
+        ("bitfield", _) => line.windows(3).any(|field| {
+            matches!(lower(field, 0).as_str(), "set" | "incrby")
+                && number::<u64>(&field[2]).is_some_and(|offset| offset / 8 >= VALUE_MAX)
+        }),
+        _ => false,
+    }
+}
+
+/// `DBSIZE`, `KEYS` and `SCAN`, against the keys that Redis has and that are not due.
+fn of_all_keys(name: &str, case: &Case<'_>) -> Option<Exception> {
+    let Case { line, ours, theirs, .. } = *case;
+    let fits = |live: &&[u8]| match (name, &elements(ours)[..], &elements(live)[..]) {
+        ("dbsize", _, keys) => integer(ours) == keys.len().try_into().ok(),
+        ("keys", ..) => reply::are_permutations(ours, live),
+        ("scan", [cursor, found], [_, all]) => {
+            let is_whole = line[1] == b"0" && bulk(cursor) == Some(b"0");
+            let (distinct, candidates) = (BTreeSet::from_iter(elements(found)), elements(all));
+            let is_part = found[0] == b'*'
+                && distinct.len() == elements(found).len()
+                && distinct.iter().all(|key| candidates.contains(key));
+            bulk(cursor).and_then(number::<u64>).is_some()
+                && if is_whole { reply::are_permutations(found, all) } else { is_part }
+        }
+        _ => false,
     };
-    let pair = number(ours).zip(number(theirs));
-    pair.is_some_and(|(ours, theirs)| ours.abs_diff(theirs) <= APART_MAX)
+    if ours[0] != theirs[0] || !case.probes.iter().any(fits) {
+        return None;
+    }
+    match name {
+        _ if case.is_queued => Some(Exception::OutsideTransaction),
+        "dbsize" => (integer(ours) < integer(theirs)).then_some(Exception::DueKeys),
+        "keys" => Some(Exception::Order),
+        _ => Some(Exception::ScanCursor),
+    }
+}
+
+/// Redis returns 0 for two negative indexes in the wrong order before it reads the unit.
+fn has_empty_range_and_bad_unit(case: &Case<'_>) -> bool {
+    let [_, _, start, end, _] = case.line else { return false };
+    let range = number::<i64>(start).zip(number::<i64>(end));
+    (case.ours, case.theirs) == (b"-ERR syntax error\r\n", b":0\r\n")
+        && range.is_some_and(|(start, end)| end < start && start < 0)
+        && !["bit", "byte"].contains(&lower(case.line, 4).as_str())
+}
+
+/// `OBJECT` of a string: what Redis would say of a value of its own that was just set.
+fn follows_from_value(word: &str, case: &Case<'_>) -> bool {
+    let Some(value) = case.probes.first().and_then(|value| bulk(value)) else { return false };
+    let is_integer = number::<i64>(value).is_some_and(|it| it.to_string().as_bytes() == value);
+    let encoding: &[u8] = match value.len() {
+        _ if is_integer => b"int",
+        ..=44 => b"embstr",
+        _ => b"raw",
+    };
+    match (word, integer(case.ours), integer(case.theirs)) {
+        ("encoding", ..) => bulk(case.ours) == Some(encoding) && bulk(case.theirs).is_some(),
+        ("idletime", Some(0), Some(1..)) => true,
+        ("refcount", Some(1), Some(shared)) => shared == i64::from(i32::MAX),
+        _ => false,
+    }
 }

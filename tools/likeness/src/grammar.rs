@@ -4,7 +4,7 @@
 //! absent, `kind*` comes up to three times, `kind+` at least once.
 
 use fastrand::Rng;
-use sunstar::rdb::payload;
+use sunstar_rdb::payload;
 
 const LINES: &str = "
 APPEND key value
@@ -35,6 +35,8 @@ COMMAND GETKEYS line
 COMMAND GETKEYSANDFLAGS line
 COMMAND INFO command
 COMMAND LIST FILTERBY word value
+COMMAND LIST FILTERBY PATTERN pattern
+COMMAND LIST FILTERBY ACLCAT category
 COMMAND HELP
 CONFIG GET setting
 CONFIG RESETSTAT
@@ -147,6 +149,8 @@ SETBIT key offset bit
 SETEX key lifetime value
 SETNX key value
 SETRANGE key place value
+SLOWLOG GET integer?
+SLOWLOG LEN
 SLOWLOG RESET
 SLOWLOG HELP
 SPUBLISH name value
@@ -214,8 +218,6 @@ const APART: &[(&str, &str)] = &[
     ("reset", "every burst begins with it"),
     ("script|debug", "there is no debugger"),
     ("session", "only Sunstar has it"),
-    ("slowlog|get", "other commands were slow"),
-    ("slowlog|len", "other commands were slow"),
     ("ssubscribe", "it turns a connection into another one"),
     ("subscribe", "it turns a connection into another one"),
     ("sunsubscribe", "it has several replies"),
@@ -412,14 +414,26 @@ impl Grammar {
         let mut words = self.plain_line();
         match self.rng.u8(..40) {
             0 if words.len() > 1 => _ = words.pop(),
-            1 => words.push(self.one_of(WORDS)),
+            1 => words.push(self.mistake(&words[0])),
             2 if words.len() > 1 => {
                 let at = self.rng.usize(1..words.len());
-                words[at] = self.one_of(WORDS);
+                words[at] = self.mistake(&words[0]);
             }
             _ => {}
         }
         words
+    }
+
+    /// A stray word, but none that would be a lifetime so short that it ends on one server before the other is asked.
+    fn mistake(&mut self, command: &[u8]) -> Vec<u8> {
+        let word = self.one_of(WORDS);
+        let sets_lifetime = ["EXPIRE", "GETEX", "PEXPIRE", "PSETEX", "RESTORE", "SET", "SETEX"]
+            .iter()
+            .any(|name| command.eq_ignore_ascii_case(name.as_bytes()));
+        if sets_lifetime && word.first().is_some_and(u8::is_ascii_digit) {
+            return [&word[..], b"000000"].concat();
+        }
+        word
     }
 
     fn payload(&mut self) -> Vec<u8> {
@@ -509,7 +523,7 @@ impl Grammar {
                 let settings = ["maxmemory-policy", "timeout", "databases", "nosuch", "save", "x*"];
                 self.one_of(&settings)
             }
-            "category" => self.one_of(&["nosuch", "@read"]),
+            "category" => self.one_of(&["nosuch", "@read", "read", "STREAM"]),
             "line" => return words.append(&mut self.plain_line()),
             "field" => {
                 let fields = [

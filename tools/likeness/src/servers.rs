@@ -1,19 +1,17 @@
 //! A node and a redis-server, side by side.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::path::Path;
 
-use crate::connection::Connection;
-use crate::support::{Cluster, Shape, free_port, server, wait_until};
+use sunstar_testbed::{Cluster, Process, Shape, Testbed, free_address, process, wait_until};
+
+use crate::connection::{Connection, words};
 
 /// Why nothing can be compared.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Trouble {
-    #[error("build without --release: a check that fails must clean up")]
-    Built,
-    #[error("`{}` is missing: run `cargo build` first", .0.display())]
-    NoServer(PathBuf),
+    #[error("{0}")]
+    NoServer(std::io::Error),
     #[error(
         "`{program}` cannot be run: install redis-server {VERSION}, or name one by --redis ({source})"
     )]
@@ -32,10 +30,10 @@ const VERSION: &str = "7.2";
 /// Servers that run; they end when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Servers {
-    door: SocketAddr,
-    cluster: Cluster,
-    redis: Child,
+    node_address: SocketAddr,
     redis_address: SocketAddr,
+    _redis: Process,
+    _cluster: Cluster,
 }
 
 impl Servers {
@@ -43,42 +41,35 @@ impl Servers {
     ///
     /// # Errors
     /// If one is missing, or another version.
-    pub(crate) fn start(program: &Path) -> Result<Self, Trouble> {
-        // What was started is taken down as the stack unwinds.
-        if cfg!(panic = "abort") {
-            return Err(Trouble::Built);
-        }
-        let node = server();
-        if !node.is_file() {
-            return Err(Trouble::NoServer(node));
-        }
+    pub(crate) fn start(server: Option<&Path>, program: &Path) -> Result<Self, Trouble> {
+        let testbed = Testbed::locate(server).map_err(Trouble::NoServer)?;
         let name = program.display().to_string();
         let missing = |source| Trouble::NoRedis { program: name.clone(), source };
-        let told = Command::new(program).arg("--version").output().map_err(missing)?;
+        let told = process::command(program).arg("--version").output().map_err(missing)?;
         let found = String::from_utf8_lossy(&told.stdout).trim().to_owned();
         if !found.contains(&format!("v={VERSION}.")) {
             return Err(Trouble::OtherRedis { program: name, found });
         }
-        let redis_address = free_port();
-        let mut cluster = Cluster::prepare(Shape { nodes: 1, smp: 1 });
-        let redis = Command::new(program)
-            .args(["--port", &redis_address.port().to_string(), "--bind", "127.0.0.1"])
+        let mut cluster = testbed.prepare(Shape { nodes: 1, smp: 1 });
+        let (redis_address, mut redis) = (free_address(), process::command(program));
+        redis
+            .args(["--bind", &redis_address.ip().to_string()])
+            .args(["--port", &redis_address.port().to_string()])
             .args(["--save", "", "--rdbcompression", "no", "--dir"])
-            .arg(cluster.directory())
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .spawn()
-            .map_err(missing)?;
-        let door = free_port();
-        // As a server by itself: what concerns several slots is answered, too.
-        cluster.node(0).pass(&[&format!("--resp-addr={door}"), "--resp-forward"]);
-        let mut servers = Self { door, cluster, redis, redis_address };
-        servers.cluster.start_all();
+            .arg(cluster.directory());
+        let log = cluster.directory().join("redis.log");
+        let redis = Process::spawn_logged(&mut redis, &log).map_err(missing)?;
+        let node_address = cluster.serve_resp()[0];
+        // As a single Redis: any keys can be used together, so `CROSSSLOT` is never right.
+        cluster.set("resp-forward", true);
+        cluster.set("groups", 1);
+        cluster.start_all();
+        let servers = Self { node_address, redis_address, _redis: redis, _cluster: cluster };
         wait_until("the redis-server listens", || servers.redis().is_ok());
         // Some answers depend on it: see `schema/README.md`.
         wait_until("the node goes by the newest version of the cluster", || {
-            let line = ["DUMP", "none"].map(|word| word.as_bytes().to_vec());
-            let told = servers.node().and_then(|mut node| node.ask(&[line.to_vec()]));
+            let told =
+                Connection::open(node_address).and_then(|mut it| it.ask(&[words("DUMP none")]));
             told.is_ok_and(|told| told[0] == b"$-1\r\n")
         });
         Ok(servers)
@@ -86,19 +77,11 @@ impl Servers {
 
     /// A connection to the node.
     pub(crate) fn node(&self) -> Result<Connection, Trouble> {
-        Ok(Connection::open(self.door)?)
+        Ok(Connection::open(self.node_address)?)
     }
 
     /// A connection to the redis-server.
     pub(crate) fn redis(&self) -> Result<Connection, Trouble> {
         Ok(Connection::open(self.redis_address)?)
-    }
-}
-
-impl Drop for Servers {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.redis.kill();
-        let _ = self.redis.wait();
     }
 }

@@ -3,18 +3,20 @@
 use std::collections::BTreeSet;
 
 use super::rules::Line;
+use crate::exceptions::{Exception, Verdict};
+use crate::reply::number;
 
 /// A reply taken apart.
 #[derive(Default, PartialEq)]
-pub(super) struct Parts<'a> {
+struct Parts<'a> {
     /// Its lines without the contents of strings and doubles.
     frame: Vec<&'a [u8]>,
     /// Those contents.
-    pub(super) values: Vec<&'a [u8]>,
+    values: Vec<&'a [u8]>,
 }
 
 impl<'a> Parts<'a> {
-    pub(super) fn of(mut reply: &'a [u8]) -> Self {
+    fn of(mut reply: &'a [u8]) -> Self {
         let mut parts = Self::default();
         while let Some(end) = reply.iter().position(|&byte| byte == b'\r') {
             let (line, rest) = (&reply[..end], &reply[end + 2..]);
@@ -25,19 +27,16 @@ impl<'a> Parts<'a> {
                 _ => (None, rest),
             };
             parts.frame.push(if value.is_some() { &line[..1] } else { line });
-            // Whether Redis keeps the sign of a zero depends on the encoding.
-            parts.values.extend(value.map(|it| if it == b"-0" { &it[1..] } else { it }));
+            parts.values.extend(value);
         }
         parts
     }
 
-    /// What `COMMAND INFO` says, with categories sorted and without its notes for people.
-    fn description(mut self) -> Self {
-        while let Some(at) = self.values.iter().position(|it| it == b"notes") {
-            self.values.drain(at..at + 2);
+    /// Makes every `-0` a `0`. Whether Redis keeps the sign of a score depends on the encoding.
+    fn without_negative_zero(mut self) -> Self {
+        for value in self.values.iter_mut().filter(|value| **value == b"-0") {
+            *value = b"0";
         }
-        self.frame.retain(|line| !b"*$".contains(&line[0]));
-        self.frame.sort_by_key(|&line| line.strip_prefix(b"+@"));
         self
     }
 
@@ -74,40 +73,62 @@ pub(super) fn counterpart(line: &Line, ours: &[u8]) -> Vec<Line> {
     vec![words(candidates), words("COPY key copy REPLACE"), removal, pop]
 }
 
-/// Whether the node's reply agrees with Redis' replies to the [`counterpart`].
-pub(super) fn agree(line: &Line, ours: &[u8], replies: &[Vec<u8>]) -> bool {
+/// Judges the node's reply by Redis' replies to the [`counterpart`].
+pub(super) fn judge(line: &Line, ours: &[u8], replies: &[Vec<u8>]) -> Verdict {
     let theirs = &replies[replies.len() - 1];
     if ours == theirs {
-        return true;
+        return Verdict::Same;
     }
-    let (ours, theirs) = (Parts::of(ours), Parts::of(theirs));
-    if line[0] == "COMMAND" && line[1] == "INFO" {
-        return ours.description() == theirs.description();
-    }
+    let name = line[0].as_str();
+    let has_scores = name.starts_with('Z') || name.starts_with("BZ") || name == "EXEC";
+    let parts = |reply| match Parts::of(reply) {
+        parts if has_scores => parts.without_negative_zero(),
+        parts => parts,
+    };
+    let (ours, theirs) = (Parts::of(ours), parts(theirs));
     let mut pairs = ours.values.iter().zip(&theirs.values);
-    ours.frame == theirs.frame
-        && match line[0].as_str() {
-            "SORT" | "SORT_RO" => ours.values == theirs.values,
-            _ if replies.len() > 1 => is_sample(line, &ours, &Parts::of(&replies[0])),
-            "HKEYS" | "HVALS" | "SMEMBERS" | "SINTER" | "SUNION" | "SDIFF" | "SSCAN" | "ACL" => {
-                ours.sorted(1) == theirs.sorted(1)
-            }
-            "HGETALL" | "HSCAN" => ours.sorted(2) == theirs.sorted(2),
-            // Redis prints the scores of large sets with 17 digits here.
-            "ZSCAN" => (ours.sorted(2).iter().zip(theirs.sorted(2))).all(|(one, other)| {
-                *one == other || one[0] == other[0] && are_within(0.0, one[1], other[1])
-            }),
-            // Stored distances: the last bits of a sine depend on the library.
-            "ZRANGE" if line[1] == "{t}far" => {
-                pairs.all(|(one, other)| are_within(1e-12, one, other))
-            }
-            // Redis' PFCOUNT caches its result in bytes 8 to 15.
-            "GET" => pairs.all(|(one, other)| {
+    let (applies, exception) = match name {
+        _ if ours.values == theirs.values => (has_scores, Exception::NegativeZero),
+        "SPOP" | "SRANDMEMBER" | "HRANDFIELD" | "ZRANDMEMBER" => {
+            (is_sample(line, &ours, &parts(&replies[0])), Exception::RandomChoice)
+        }
+        "HKEYS" | "HVALS" | "SMEMBERS" | "SINTER" | "SUNION" | "SDIFF" | "SSCAN" | "ACL" => {
+            (ours.sorted(1) == theirs.sorted(1), Exception::Order)
+        }
+        "HGETALL" | "HSCAN" => (ours.sorted(2) == theirs.sorted(2), Exception::Order),
+        "ZSCAN" if ours.sorted(2) == theirs.sorted(2) => (true, Exception::Order),
+        // Redis prints the scores of large sets with 17 digits here.
+        "ZSCAN" => {
+            let are_equal = (ours.sorted(2).iter().zip(theirs.sorted(2))).all(|pair| match pair {
+                ([one, our_score], [other, score]) => {
+                    one == other && are_within(0.0, our_score, score)
+                }
+                (cursor, other) => *cursor == other,
+            });
+            (are_equal, Exception::ScoreDigits)
+        }
+        // The last bits of a sine depend on the library. Each member is followed by its distance.
+        "ZRANGE" if line[1] == "{t}far" && line[line.len() - 1] == "WITHSCORES" => {
+            let is_alike = |(at, (one, other)): (usize, (&&[u8], &&[u8]))| {
+                one == other || at % 2 == 1 && are_within(1e-12, one, other)
+            };
+            (pairs.enumerate().all(is_alike), Exception::StoredDistance)
+        }
+        // Redis' PFCOUNT caches its result in bytes 8 to 15.
+        "GET" => {
+            let is_alike = pairs.all(|(one, other)| {
                 one.starts_with(b"HYLL")
                     && (one.get(..8), one.get(16..)) == (other.get(..8), other.get(16..))
-            }),
-            _ => ours.values == theirs.values,
+            });
+            (is_alike, Exception::CachedCardinality)
         }
+        _ => return Verdict::Different,
+    };
+    if applies && ours.frame == theirs.frame {
+        Verdict::Excused(exception)
+    } else {
+        Verdict::Different
+    }
 }
 
 /// Whether all that was chosen is a candidate, and distinct unless the count is negative.
@@ -124,29 +145,58 @@ fn are_within(share: f64, one: &[u8], other: &[u8]) -> bool {
     one == other || numbers.is_some_and(|(one, other)| (one - other).abs() <= share * other.abs())
 }
 
-fn number<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
-    std::str::from_utf8(text).ok()?.parse().ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::reply;
 
     fn agrees(line: &str, ours: &str, theirs: &[&str]) -> bool {
-        let array = |letters: &str| {
-            let values: Vec<_> =
-                letters.chars().map(|letter| format!("$1\r\n{letter}\r\n")).collect();
-            format!("*{}\r\n{}", letters.len(), values.concat()).into_bytes()
+        let array = |values: &str| {
+            let values: Vec<_> = values.split(' ').map(|value| format!("\"{value}\"")).collect();
+            reply::of(&format!("*{} {}", values.len(), values.join(" ")))
         };
-        let theirs: Vec<_> = theirs.iter().map(|letters| array(letters)).collect();
-        agree(&line.split(' ').map(str::to_owned).collect(), &array(ours), &theirs)
+        let theirs: Vec<_> = theirs.iter().map(|values| array(values)).collect();
+        judge(&line.split(' ').map(str::to_owned).collect(), &array(ours), &theirs)
+            != Verdict::Different
     }
 
     #[test]
     fn only_order_and_chance_are_forgiven() {
-        assert!(agrees("HGETALL h", "a1b2", &["b2a1"]) && !agrees("HGETALL h", "a1b2", &["a2b1"]));
-        assert!(!agrees("LRANGE l 0 -1", "ab", &["ba"]));
-        assert!(agrees("SPOP s 2", "ab", &["abc", "bc"]));
-        assert!(["aa", "ad", "a"].iter().all(|ours| !agrees("SPOP s 2", ours, &["abc", "bc"])));
+        assert!(
+            agrees("HGETALL h", "a 1 b 2", &["b 2 a 1"])
+                && !agrees("HGETALL h", "a 1 b 2", &["a 2 b 1"])
+        );
+        assert!(!agrees("LRANGE l 0 -1", "a b", &["b a"]));
+        assert!(agrees("SPOP s 2", "a b", &["a b c", "b c"]));
+        assert!(["a a", "a d", "a"].iter().all(|ours| !agrees(
+            "SPOP s 2",
+            ours,
+            &["a b c", "b c"]
+        )));
+    }
+
+    #[test]
+    fn only_a_score_loses_its_sign_and_only_on_the_node() {
+        assert!(agrees("ZMSCORE z a", "0", &["-0"]) && !agrees("ZMSCORE z a", "-0", &["0"]));
+        assert!(!agrees("HMGET h a", "0", &["-0"]));
+    }
+
+    #[test]
+    fn digits_differ_only_in_scanned_scores_and_stored_distances() {
+        let scanned = |ours| agrees("ZSCAN z 0", ours, &["0 a 0.10000000000000001"]);
+        assert!(scanned("0 a 0.1") && !scanned("0 a 0.1000000000000001") && !scanned("1 a 0.1"));
+        let far = |ours| agrees("ZRANGE {t}far 0 -1 WITHSCORES", ours, &["1 2.5"]);
+        assert!(far("1 2.500000000000001") && !far("1 2.5000001") && !far("1.0 2.5"));
+        assert!(!agrees("ZRANGE z 0 -1 WITHSCORES", "1 2.500000000000001", &["1 2.5"]));
+    }
+
+    #[test]
+    fn only_the_cache_of_a_hyperloglog_differs() {
+        let got = |ours| agrees("GET p", ours, &["HYLL0000ccccccccrest"]);
+        assert!(
+            got("HYLL0000xxxxxxxxrest")
+                && !got("HYLL0000ccccccccrust")
+                && !got("HYLL1000ccccccccrest")
+        );
     }
 }

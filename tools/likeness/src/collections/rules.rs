@@ -7,12 +7,12 @@ use fastrand::Rng;
 const TEXT: &str = include_str!("commands.txt");
 
 /// A command's words.
-pub(super) type Line = Vec<String>;
+pub(crate) type Line = Vec<String>;
 
 /// Sizes of collections: tiny, around the limits of Redis' small encodings, and far beyond them.
 const SIZES: [usize; 10] = [2, 4, 10, 10, 10, 40, 130, 200, 600, 2_000];
 
-pub(super) struct Rules {
+pub(crate) struct Rules {
     alternatives: BTreeMap<&'static str, Vec<&'static str>>,
     rng: Rng,
     /// Of this round's collections.
@@ -20,7 +20,7 @@ pub(super) struct Rules {
 }
 
 impl Rules {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         let mut alternatives: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (name, rule) in rules() {
             alternatives.entry(name).or_default().extend(rule.split(" | "));
@@ -43,12 +43,10 @@ impl Rules {
     /// One command, which is sometimes malformed, or a transaction.
     pub(super) fn command(&mut self) -> Vec<Line> {
         let mut lines = self.lines("<command>");
-        // A changed word could make these wait for ever, or stop at a cursor. Which keys a malformed command has
-        // is not defined.
+        // A changed word could make these wait for ever, or stop at a cursor.
         if let [line] = &mut lines[..]
             && !line[0].starts_with('B')
             && !line[0].ends_with("SCAN")
-            && line[0] != "COMMAND"
         {
             let (at, mistake) = (self.rng.usize(1..line.len()), self.lines("<mistake>").concat());
             let is_key = |at: usize| line[at].starts_with("{t}");
@@ -68,7 +66,7 @@ impl Rules {
         keys().iter().flat_map(|key| self.lines(&rule.replace("KEY", key))).collect()
     }
 
-    pub(super) fn lines(&mut self, rule: &str) -> Vec<Line> {
+    pub(crate) fn lines(&mut self, rule: &str) -> Vec<Line> {
         let mut words = Vec::new();
         self.expand(rule, &mut words);
         words.split(|word| word == ";").map(<[_]>::to_vec).collect()
