@@ -80,6 +80,13 @@ impl Cluster {
         }
     }
 
+    /// The same for flags that are written as `--flag=value` or `--switch`.
+    pub fn pass(&mut self, arguments: &[&str]) {
+        for node in &mut self.nodes {
+            node.config_mut().pass(arguments);
+        }
+    }
+
     /// Has every node serve clients of Redis from its next start on; returns where.
     pub fn serve_resp(&mut self) -> Vec<SocketAddr> {
         let address = |node: &mut Node| *node.config_mut().resp.get_or_insert_with(free_address);

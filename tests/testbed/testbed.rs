@@ -82,9 +82,7 @@ impl Testbed {
     /// The same, with further arguments of the form `--flag=value` for every node.
     pub fn start_with(&self, shape: Shape, arguments: &[&str]) -> Cluster {
         let mut cluster = self.prepare(shape);
-        for node in cluster.nodes() {
-            node.config_mut().pass(arguments);
-        }
+        cluster.pass(arguments);
         cluster.start_all();
         cluster
     }

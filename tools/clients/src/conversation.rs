@@ -2,9 +2,10 @@
 
 use std::fmt;
 use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{ChildStdin, ChildStdout, Command, Stdio};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use sunstar_testbed::Process;
 
 /// What a program answers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +32,7 @@ impl fmt::Display for Answer {
 #[derive(Debug)]
 pub(crate) struct Conversation {
     name: &'static str,
-    process: Child,
+    _process: Process,
     orders: ChildStdin,
     answers: BufReader<ChildStdout>,
 }
@@ -44,10 +45,10 @@ impl Conversation {
     /// If the program cannot be started.
     pub(crate) fn begin(name: &'static str, mut program: Command) -> Self {
         program.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut process = program.spawn().expect("it was fetched");
-        let orders = process.stdin.take().expect("as asked for");
-        let answers = BufReader::new(process.stdout.take().expect("as asked for"));
-        Self { name, process, orders, answers }
+        let mut process = Process::spawn(&mut program).expect("it was fetched");
+        let orders = process.take_stdin().expect("as asked for");
+        let answers = BufReader::new(process.take_stdout().expect("as asked for"));
+        Self { name, _process: process, orders, answers }
     }
 
     /// Gives an order and waits for what becomes of it.
@@ -69,13 +70,5 @@ impl Conversation {
             "broken" => Answer::Broken(said.to_owned()),
             _ => panic!("{name} has ended at `{order}`: {line:?}"),
         }
-    }
-}
-
-impl Drop for Conversation {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }

@@ -13,11 +13,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU8, Ordering};
 
+use sunstar_testbed::{Progress, work_during};
+
 use crate::conversation::{Answer, Conversation};
 use crate::layout::{Layout, Leaders, Nodes};
 use crate::library::{Client, Libraries};
 use crate::restricted;
-use crate::support::{Progress, work_during};
 use crate::tally::{Deviation, Tally};
 
 /// Every program knows them.

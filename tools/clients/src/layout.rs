@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::Command;
 use std::sync::Arc;
 
-use crate::programs::{Trouble, run};
-use crate::proxy::Losses;
-use crate::support::status::NodeStatus;
-use crate::support::{Cluster, Proxy, Shape, free_port, wait_for, wait_until};
+use sunstar_testbed::resp::Connection;
+use sunstar_testbed::status::NodeStatus;
+use sunstar_testbed::{Cluster, Proxy, Shape, Testbed, wait_for, wait_until};
+
+use crate::lost_answers::Losses;
 
 /// What clients take the nodes for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub(crate) struct Leaders(Vec<(u64, Option<u64>)>);
 
 impl Leaders {
     pub(crate) fn known_at(admin: SocketAddr) -> Self {
-        let status = wait_for("a node that lives answers", || NodeStatus::at(admin, false));
+        let status = wait_for("a node that lives answers", || NodeStatus::at(admin));
         Self(status.groups().iter().map(|group| (group.term, group.leader)).collect())
     }
 
@@ -60,79 +60,50 @@ impl Leaders {
 const NODES: usize = 3;
 
 impl Nodes {
-    /// # Errors
-    /// If `redis-cli` cannot be run.
-    ///
     /// # Panics
     /// If they do not come to serve.
-    pub(crate) fn start(layout: Layout) -> Result<Self, Trouble> {
-        let addresses: Vec<_> = (0..NODES).map(|_| free_port()).collect();
-        Self::start_at(layout, &addresses, addresses.clone(), Vec::new())
+    pub(crate) fn start(testbed: &Testbed, layout: Layout) -> Self {
+        Self::start_with(testbed, layout, None)
     }
 
     /// The same, behind proxies that lose answers.
-    ///
-    /// # Errors
-    /// If `redis-cli` cannot be run.
-    ///
-    /// # Panics
-    /// If they do not come to serve.
-    pub(crate) fn start_behind(layout: Layout, losses: &Arc<Losses>) -> Result<Self, Trouble> {
-        let addresses: Vec<_> = (0..NODES).map(|_| free_port()).collect();
-        let proxies: Vec<_> = addresses.iter().map(|node| losses.proxy(*node)).collect();
-        let doors = proxies.iter().map(Proxy::address).collect();
-        Self::start_at(layout, &addresses, doors, proxies)
+    pub(crate) fn start_behind(testbed: &Testbed, layout: Layout, losses: &Arc<Losses>) -> Self {
+        Self::start_with(testbed, layout, Some(losses))
     }
 
-    fn start_at(
-        layout: Layout,
-        addresses: &[SocketAddr],
-        doors: Vec<SocketAddr>,
-        proxies: Vec<Proxy>,
-    ) -> Result<Self, Trouble> {
-        let mut cluster = Cluster::prepare(Shape { nodes: NODES, smp: 1 });
+    fn start_with(testbed: &Testbed, layout: Layout, losses: Option<&Arc<Losses>>) -> Self {
+        let mut cluster = testbed.prepare(Shape { nodes: NODES, smp: 1 });
         let config = cluster.directory().join("nodes.toml");
         std::fs::write(&config, "").expect("a writable directory");
-        for (position, (address, door)) in addresses.iter().zip(&doors).enumerate() {
-            let node = cluster.node(position);
-            node.pass(&[
-                &format!("--resp-addr={address}"),
-                &format!("--config={}", config.display()),
-            ]);
-            node.pass(&[&format!("--advertise-resp-addr={door}")]);
-            if layout == Layout::Forwarding {
-                node.pass(&["--resp-forward"]);
+        cluster.set("config", config.display());
+        if layout == Layout::Forwarding {
+            cluster.set("resp-forward", true);
+        }
+        let (mut doors, mut proxies) = (cluster.serve_resp(), Vec::new());
+        for (node, door) in cluster.nodes().iter_mut().zip(&mut doors) {
+            if let Some(proxy) = losses.map(|losses| losses.proxy(*door)) {
+                *door = proxy.address();
+                proxies.push(proxy);
             }
+            node.config_mut().set("advertise-resp-addr", door);
         }
         cluster.start_all();
         let mut nodes = Self { cluster, config, doors, _proxies: proxies };
         nodes.await_settled_leaders();
-        nodes.await_each_other(layout)?;
-        Ok(nodes)
+        if layout == Layout::Cluster {
+            nodes.await_each_other();
+        }
+        nodes
     }
 
     /// Waits until every node can name all others to clients.
-    fn await_each_other(&self, layout: Layout) -> Result<(), Trouble> {
-        if layout == Layout::Forwarding {
-            return Ok(());
-        }
-        let names_all = |door: &SocketAddr| {
-            let port = door.port().to_string();
-            let named = run(Command::new("redis-cli").args(["-p", &port, "cluster", "nodes"]))?;
-            Ok::<_, Trouble>(self.doors.iter().all(|door| named.contains(&format!(" {door}@"))))
-        };
-        let mut outcome = Ok(());
+    fn await_each_other(&self) {
         wait_until("every node knows where clients reach the others", || {
-            let all = self.doors.iter().map(names_all).collect::<Result<Vec<_>, _>>();
-            match all {
-                Ok(all) => all.into_iter().all(|one| one),
-                Err(trouble) => {
-                    outcome = Err(trouble);
-                    true
-                }
-            }
+            self.doors.iter().all(|door| {
+                let named = Connection::connect(*door).ask("CLUSTER NODES");
+                self.doors.iter().all(|door| named.contains(&format!(" {door}@")))
+            })
         });
-        outcome
     }
 
     /// Waits until every node leads a group. Until then a preferred leader may take its group back, and a
@@ -152,13 +123,13 @@ impl Nodes {
 
     /// The administration port of that node.
     pub(crate) fn witness(&self) -> SocketAddr {
-        self.cluster.all()[0].plan().admin
+        self.cluster.all()[0].config().admin
     }
 
     /// A node that leads and is not the one that clients connect to first, by position.
     pub(crate) fn victim(&self) -> usize {
         let led = |position: &usize| {
-            self.cluster.all()[*position].status(false).map_or(0, |status| status.led().len())
+            self.cluster.all()[*position].status().map_or(0, |status| status.led().len())
         };
         (1..NODES).max_by_key(led).expect("some node")
     }

@@ -3,27 +3,29 @@
 
 use std::sync::Arc;
 
+use sunstar_testbed::Testbed;
+
 use crate::conversation::{Answer, Conversation};
 use crate::layout::{Layout, Nodes};
 use crate::library::{Client, Libraries};
-use crate::programs::Trouble;
-use crate::proxy::Losses;
+use crate::lost_answers::Losses;
 use crate::tally::Tally;
 
 /// Lets all clients count at once, each its own keys.
 ///
-/// # Errors
-/// If nodes cannot be started.
+/// # Panics
+/// If the nodes do not come to serve.
 pub(crate) fn check(
+    testbed: &Testbed,
     layout: Layout,
     increments: u64,
     clients: &[&Client],
     libraries: &Libraries,
     tally: &mut Tally,
-) -> Result<(), Trouble> {
+) {
     let keys = clients.iter().flat_map(|client| ["once", "plain"].map(|way| key(client, way)));
     let losses = Losses::of(keys);
-    let nodes = Nodes::start_behind(layout, &losses)?;
+    let nodes = Nodes::start_behind(testbed, layout, &losses);
     let door = nodes.door().to_string();
     let counted: Vec<_> = std::thread::scope(|scope| {
         let threads: Vec<_> = clients
@@ -44,7 +46,6 @@ pub(crate) fn check(
     for (client, (once, plain)) in clients.iter().zip(counted) {
         report(client, increments, &losses, (&once, &plain), tally);
     }
-    Ok(())
 }
 
 fn key(client: &Client, way: &str) -> String {

@@ -18,18 +18,17 @@ mod families;
 mod layout;
 mod library;
 mod losses;
+mod lost_answers;
 mod programs;
-mod proxy;
 mod restricted;
 mod stock;
-#[expect(dead_code, unused_imports, reason = "the cluster tests' own; the checks need a part")]
-#[path = "../../../tests/cluster/support/mod.rs"]
-mod support;
 mod tally;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
+use sunstar_testbed::Testbed;
 
 use layout::{Layout, Nodes};
 use library::{Client, Libraries};
@@ -49,6 +48,9 @@ struct Arguments {
     /// Increments of each client through a proxy that loses the answer to one in a hundred.
     #[arg(long, default_value_t = 10_000, value_name = "COUNT")]
     increments: u64,
+    /// The server's binary [default: the one beside this program].
+    #[arg(long, value_name = "PATH")]
+    server: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -80,6 +82,13 @@ fn perform(arguments: &Arguments) -> Result<Tally, Trouble> {
         return Err(Trouble::Built);
     }
     programs::require(arguments.against == Against::Redis)?;
+    let testbed = match arguments.against {
+        Against::Sunstar => {
+            Testbed::locate(arguments.server.as_deref()).map_err(Trouble::NoServer)?
+        }
+        // It only gives the servers of Redis a directory.
+        Against::Redis => Testbed::new("redis-server"),
+    };
     let is_wanted = |name: &str| {
         arguments.only.is_empty() || arguments.only.iter().any(|only| name.starts_with(only))
     };
@@ -92,12 +101,12 @@ fn perform(arguments: &Arguments) -> Result<Tally, Trouble> {
             clients.iter().copied().filter(|client| client.layout == layout).collect();
         println!("\n{layout}");
         if arguments.against == Against::Redis {
-            let redis = stock::start(layout)?;
+            let redis = stock::start(&testbed, layout)?;
             command_line::check(layout, redis.door(), &is_wanted, &mut tally)?;
             families::check_calmly(redis.door(), &clients, &libraries, &mut tally);
             continue;
         }
-        let mut nodes = Nodes::start(layout)?;
+        let mut nodes = Nodes::start(&testbed, layout);
         command_line::check(layout, nodes.door(), &is_wanted, &mut tally)?;
         if !clients.is_empty() {
             families::check(&mut nodes, &clients, &libraries, &mut tally);
@@ -105,7 +114,7 @@ fn perform(arguments: &Arguments) -> Result<Tally, Trouble> {
             let libraries_with_tls = libraries.trusting(restricted::lock(&nodes)?);
             families::check(&mut nodes, &clients, &libraries_with_tls, &mut tally);
             drop(nodes);
-            losses::check(layout, arguments.increments, &clients, &libraries, &mut tally)?;
+            losses::check(&testbed, layout, arguments.increments, &clients, &libraries, &mut tally);
         }
     }
     Ok(tally)

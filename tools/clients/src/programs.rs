@@ -1,18 +1,15 @@
 //! Programs that have to be there, and what is said when one is not.
 
 use std::ffi::OsStr;
-use std::path::PathBuf;
 use std::process::{Command, ExitStatus};
-
-use crate::support::server;
 
 /// Why nothing can be checked.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Trouble {
     #[error("build without --release: a check that fails must clean up")]
     Built,
-    #[error("`{}` is missing: run `cargo build` first", .0.display())]
-    NoServer(PathBuf),
+    #[error(transparent)]
+    NoServer(std::io::Error),
     #[error("`{program}` is missing: install {package}")]
     Missing { program: &'static str, package: &'static str },
     #[error("Node.js {found} is too old for the libraries: install {NODE_MIN} or newer")]
@@ -53,8 +50,7 @@ pub(crate) fn require(redis: bool) -> Result<(), Trouble> {
     if major.and_then(|major| major.parse().ok()).is_none_or(|major: u32| major < NODE_MIN) {
         return Err(Trouble::OldNode { found: version.trim().to_owned() });
     }
-    let server = server();
-    if redis || server.is_file() { Ok(()) } else { Err(Trouble::NoServer(server)) }
+    Ok(())
 }
 
 /// Runs a program to its end: what it printed.

@@ -2,13 +2,11 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
 
 use sunstar_test_authority::Authority;
 
 use crate::layout::Nodes;
 use crate::programs::{Trouble, run};
-use crate::support::server;
 
 /// The families that the user may run. `rights` tries what it may not.
 pub(crate) const FAMILIES: [&str; 7] =
@@ -25,10 +23,9 @@ const USER: &str = "app on >app-secret ~{* ~pipelines:* %R~public \
 pub(crate) fn lock(nodes: &Nodes) -> Result<PathBuf, Trouble> {
     let authority = Authority::new(nodes.cluster.directory(), "ca");
     let certificate = authority.issue("node", &["127.0.0.1"]);
-    let admins: Vec<_> = nodes.cluster.all().iter().map(|it| it.plan().admin.to_string()).collect();
-    let ctl = |command: &str, rest: &str| {
-        let line = format!("ctl {command} --admin-addr {} {rest}", admins.join(","));
-        run(Command::new(server()).args(line.split_whitespace()))
+    // The rules of a user take up the rest of the line, so they stand behind the options.
+    let ctl = |words: &[&str], rest: &str| {
+        run(nodes.cluster.ctl().command(words).args(rest.split_whitespace()))
     };
     for mode in ["allow", "prefer", "require"] {
         let settings = format!(
@@ -37,10 +34,10 @@ pub(crate) fn lock(nodes: &Nodes) -> Result<PathBuf, Trouble> {
             authority.file.display()
         );
         fs::write(&nodes.config, settings).expect("a writable directory");
-        ctl("reload", "")?;
+        ctl(&["reload"], "")?;
     }
-    ctl("user set", USER)?;
+    ctl(&["user", "set"], USER)?;
     // The check itself reads the nodes' status, in the clear and without a login.
-    ctl("user set", "default -@all +info")?;
+    ctl(&["user", "set"], "default -@all +info")?;
     Ok(authority.file)
 }

@@ -1,18 +1,18 @@
 //! Stock servers of Redis, as a control: what the clients' programs expect is what these answer.
 
 use std::net::SocketAddr;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
+use sunstar_testbed::{Process, Testbed, free_address, wait_until};
 use tempfile::TempDir;
 
 use crate::layout::Layout;
 use crate::programs::{Trouble, run};
-use crate::support::{Cluster, free_port, wait_until};
 
 /// Servers that run; they are killed when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Redis {
-    servers: Vec<(SocketAddr, Child)>,
+    servers: Vec<(SocketAddr, Process)>,
     directory: TempDir,
 }
 
@@ -23,8 +23,8 @@ pub(crate) struct Redis {
 ///
 /// # Panics
 /// If they do not come to serve.
-pub(crate) fn start(layout: Layout) -> Result<Redis, Trouble> {
-    let mut redis = Redis { servers: Vec::new(), directory: Cluster::new_directory() };
+pub(crate) fn start(testbed: &Testbed, layout: Layout) -> Result<Redis, Trouble> {
+    let mut redis = Redis { servers: Vec::new(), directory: testbed.new_directory() };
     let count = if layout == Layout::Cluster { 3 } else { 1 };
     for _ in 0..count {
         redis.add(layout)?;
@@ -57,7 +57,7 @@ impl Redis {
     }
 
     fn add(&mut self, layout: Layout) -> Result<(), Trouble> {
-        let address = free_port();
+        let address = free_address();
         let directory = self.directory.path().join(address.port().to_string());
         let not_run = |source| Trouble::NotRun { command: "redis-server".to_owned(), source };
         std::fs::create_dir(&directory).map_err(not_run)?;
@@ -65,19 +65,11 @@ impl Redis {
         server.args(["--port", &address.port().to_string(), "--save", "", "--dir"]).arg(&directory);
         if layout == Layout::Cluster {
             server.args(["--cluster-enabled", "yes"]);
+            // Its default is 10,000 higher, which nobody has reserved.
+            server.args(["--cluster-port", &free_address().port().to_string()]);
         }
-        let process = server.stdin(Stdio::null()).stdout(Stdio::null()).spawn();
+        let process = Process::spawn(server.stdin(Stdio::null()).stdout(Stdio::null()));
         self.servers.push((address, process.map_err(not_run)?));
         Ok(())
-    }
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        for (_, process) in &mut self.servers {
-            // It may have ended already.
-            let _ = process.kill();
-            let _ = process.wait();
-        }
     }
 }
