@@ -4,6 +4,7 @@
 //! cannot, on any kernel. What both can do is run too fast or too slow. So a node either has a wall clock
 //! that jumps by what its file says, or, for the life of a process, clocks with another rate.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use sunstar_disks::programs::faketime_library;
@@ -45,18 +46,18 @@ impl NodeClock {
         self.rate_percent = percent;
     }
 
-    /// What to put before a command, for `env`.
-    pub(crate) fn environment(&self) -> Vec<String> {
-        let mut variables = vec![format!("LD_PRELOAD={}", self.library.display())];
+    /// The variables of the next process.
+    pub(crate) fn environment(&self) -> BTreeMap<String, String> {
+        let mut variables = vec![("LD_PRELOAD", self.library.display().to_string())];
         if self.rate_percent == 100 {
-            variables.push(format!("FAKETIME_TIMESTAMP_FILE={}", self.file.display()));
-            variables.push("FAKETIME_CACHE_DURATION=1".to_owned());
-            variables.push("FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned());
+            variables.push(("FAKETIME_TIMESTAMP_FILE", self.file.display().to_string()));
+            variables.push(("FAKETIME_CACHE_DURATION", "1".to_owned()));
+            variables.push(("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()));
         } else {
             let (whole, rest) = (self.rate_percent / 100, self.rate_percent % 100);
-            variables.push(format!("FAKETIME=+0 x{whole}.{rest:02}"));
+            variables.push(("FAKETIME", format!("+0 x{whole}.{rest:02}")));
         }
-        variables
+        variables.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
     }
 }
 

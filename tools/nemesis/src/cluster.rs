@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use crate::clock::NodeClock;
 use crate::control::Control;
-use crate::cut::{Cut, Place};
+use crate::cut::Cut;
 use crate::disk::Disk;
 use crate::kind::Kind;
 use crate::network::Networks;
-use crate::node::{CLIENT_PORT, Node, NodePlan, admin_address, initial_nodes, name};
+use crate::node::{self, Node, admin_address, client_address, name};
 use crate::pace::Pace;
 use crate::throttle::Throttles;
 use crate::trouble::Trouble;
@@ -38,7 +38,7 @@ pub(crate) struct Cluster {
     networks: Networks,
     /// Where images and logs lie.
     room: PathBuf,
-    plan: NodePlan,
+    shape: Shape,
     /// Whether clocks may be wrong.
     with_clocks: bool,
     pub(crate) control: Control,
@@ -53,28 +53,22 @@ impl Cluster {
     pub(crate) fn build(shape: &Shape, prefix: &str, room: &Path) -> Result<Self, Trouble> {
         let wants = |kinds: &[Kind]| shape.kinds.iter().any(|kind| kinds.contains(kind));
         let throttles = wants(&[Kind::SlowDisk]).then(|| Throttles::make(prefix));
-        let plan = NodePlan {
-            server: shape.server.clone(),
-            smp: shape.smp,
-            initial_nodes: initial_nodes(shape.nodes),
-            join: None,
-        };
         let mut cluster = Self {
             wires: Vec::new(),
             nodes: BTreeMap::new(),
             throttles: throttles.transpose()?,
             networks: Networks::lay(prefix)?,
             room: room.to_owned(),
-            plan: plan.clone(),
+            shape: shape.clone(),
             with_clocks: wants(&[Kind::ClockJump, Kind::ClockRate]),
             control: Control { server: shape.server.clone() },
         };
-        (0..shape.nodes).try_for_each(|position| cluster.add(position, plan.clone()))?;
+        (0..shape.nodes).try_for_each(|position| cluster.add(position, None))?;
         Ok(cluster)
     }
 
-    /// A further machine, on which nothing runs.
-    fn add(&mut self, position: usize, plan: NodePlan) -> Result<(), Trouble> {
+    /// A further machine, on which nothing runs. Its node is one of the first, or joins `through` another.
+    fn add(&mut self, position: usize, through: Option<usize>) -> Result<(), Trouble> {
         let called = name(position);
         self.networks.add(position)?;
         if let Some(throttles) = &mut self.throttles {
@@ -82,9 +76,12 @@ impl Cluster {
         }
         let clock = self.with_clocks.then(|| NodeClock::make(&self.room, &called)).transpose()?;
         let disk = Disk::make(&self.room, &called)?;
-        let log = self.room.join(format!("{called}.log"));
-        let paths = (self.networks.of(position).path(), log);
-        self.nodes.insert(position, Node::new(position, plan, paths, disk, clock));
+        let network = self.networks.of(position).path();
+        let mut config = node::config(&self.shape, position, &self.room, &network);
+        if let Some(through) = through {
+            config.join_through(admin_address(through));
+        }
+        self.nodes.insert(position, Node::new(config, disk, clock));
         Ok(())
     }
 
@@ -93,8 +90,7 @@ impl Cluster {
     /// # Errors
     /// If the system refuses.
     pub(crate) fn add_joining(&mut self, position: usize, through: usize) -> Result<(), Trouble> {
-        let join = Some(admin_address(through));
-        self.add(position, NodePlan { join, ..self.plan.clone() })?;
+        self.add(position, Some(through))?;
         self.start_node(position)
     }
 
@@ -211,8 +207,7 @@ impl Cluster {
     /// Where clients find the nodes that have joined.
     pub(crate) fn targets(&self) -> Vec<String> {
         let joined = self.nodes.iter().filter(|(_, node)| !node.is_joining());
-        let address = |position| format!("{}:{CLIENT_PORT}", Place::Node(position).address());
-        joined.map(|(position, _)| address(*position)).collect()
+        joined.map(|(position, _)| client_address(*position).to_string()).collect()
     }
 }
 

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 
 use serde::Deserialize;
-use sunstar::base::GroupId;
+use sunstar_testbed::status::{CoreStatus, GroupStatus, NodeStatus};
+use sunstar_testbed::{Ctl, Process};
 
 use crate::map::Map;
 use crate::node::{admin_address, name};
@@ -28,57 +29,9 @@ pub(crate) struct NodeAnswer {
     status: Option<NodeStatus>,
 }
 
-#[derive(Clone, Debug, Deserialize)]
-struct NodeStatus {
-    node: u64,
-    #[serde(default)]
-    cores: Vec<CoreStatus>,
-    #[serde(default)]
-    refused: Vec<RefusedNode>,
-}
-
-/// A node that is not let in.
-#[derive(Clone, Debug, Deserialize)]
-struct RefusedNode {}
-
-#[derive(Clone, Debug, Deserialize)]
-struct CoreStatus {
-    divergences: u64,
-    #[serde(default)]
-    disk_full: bool,
-    groups: Vec<GroupStatus>,
-}
-
-/// One replica.
-#[derive(Clone, Debug, Deserialize)]
-pub(crate) struct GroupStatus {
-    pub(crate) group: u32,
-    pub(crate) leader: Option<u64>,
-    pub(crate) doubt: Option<String>,
-    pub(crate) applied_index: u64,
-    #[serde(default)]
-    pub(crate) quarantined: bool,
-    /// Slots served.
-    pub(crate) slots: usize,
-    /// The epoch of the map that it has begun.
-    pub(crate) epoch: u64,
-    /// Slots on their way in.
-    pub(crate) arriving: usize,
-    /// Slots not given up yet.
-    pub(crate) leaving: usize,
-    pub(crate) state_hash: Option<String>,
-}
-
 #[derive(Deserialize)]
 struct Answers {
     nodes: Vec<NodeAnswer>,
-}
-
-impl GroupStatus {
-    /// Whether it knows who leads, and nothing of it is in doubt.
-    pub(crate) fn is_settled(&self) -> bool {
-        self.leader.is_some() && self.doubt.is_none() && !self.quarantined
-    }
 }
 
 impl NodeAnswer {
@@ -118,11 +71,9 @@ impl Control {
     /// # Errors
     /// If the program fails.
     pub(crate) fn status(&self, nodes: &[usize], hash: bool) -> Result<Vec<NodeAnswer>, Trouble> {
-        let mut arguments = vec!["status", "--output", "json", "--admin-addr"];
-        let addresses = addresses(nodes);
-        arguments.push(&addresses);
-        arguments.extend(hash.then_some("--hash"));
-        let said = self.run(&arguments)?;
+        let mut words = vec!["status", "--output=json"];
+        words.extend(hash.then_some("--hash"));
+        let said = self.run(&words, nodes)?;
         let answers: Answers = serde_json::from_str(&said.text)
             .map_err(|error| Trouble::broken(format!("ctl status: {error}: {}", said.text)))?;
         Ok(answers.nodes)
@@ -133,10 +84,10 @@ impl Control {
     /// # Errors
     /// If the program fails.
     pub(crate) fn map(&self, nodes: &[usize], epoch: Option<u64>) -> Result<Option<Map>, Trouble> {
-        let (addresses, epoch) = (addresses(nodes), epoch.map(|epoch| format!("--epoch={epoch}")));
-        let mut arguments = vec!["groups", "--output", "json", "--admin-addr", &addresses];
-        arguments.extend(epoch.as_deref());
-        let said = self.run(&arguments)?;
+        let epoch = epoch.map(|epoch| format!("--epoch={epoch}"));
+        let mut words = vec!["groups", "--output=json"];
+        words.extend(epoch.as_deref());
+        let said = self.run(&words, nodes)?;
         if !said.succeeded {
             return Ok(None);
         }
@@ -150,7 +101,7 @@ impl Control {
     /// # Errors
     /// If the program cannot be run.
     pub(crate) fn health(&self, nodes: &[usize]) -> Result<Said, Trouble> {
-        self.run(&["health", "--output", "json", "--admin-addr", &addresses(nodes)])
+        self.run(&["health", "--output=json"], nodes)
     }
 
     /// Begins to ask what may take long; the answer goes to `said`.
@@ -162,16 +113,10 @@ impl Control {
         words: &[String],
         nodes: &[usize],
         said: File,
-    ) -> Result<Child, Trouble> {
-        let mut command = Command::new(&self.server);
-        command.arg("ctl").args(words).args([
-            "--output",
-            "json",
-            "--admin-addr",
-            &addresses(nodes),
-        ]);
+    ) -> Result<Process, Trouble> {
+        let mut command = self.ctl(nodes).json_command(words);
         command.stdin(Stdio::null()).stdout(said).stderr(Stdio::null());
-        command.spawn().map_err(at("run", &self.server))
+        Process::spawn(&mut command).map_err(at("run", &self.server))
     }
 
     /// Makes these nodes the voters of a group, asking `asked`.
@@ -185,13 +130,9 @@ impl Control {
         asked: usize,
         patience: Patience,
     ) -> Result<Said, Trouble> {
-        let (group, address) = (format!("g{group}"), admin_address(asked));
         let voters: Vec<_> = voters.iter().map(|voter| format!("n{voter}")).collect();
-        let voters = voters.join(",");
-        let mut arguments = vec!["group", "set", &group, &voters, "--admin-addr", &address];
-        let seconds = patience.argument();
-        arguments.push(&seconds);
-        self.run(&arguments)
+        let (group, voters) = (format!("g{group}"), voters.join(","));
+        self.run(&["group", "set", &group, &voters, &patience.argument()], &[asked])
     }
 
     /// Hands the leadership of a group to a node, asking that node.
@@ -204,10 +145,8 @@ impl Control {
         node: usize,
         patience: Patience,
     ) -> Result<Said, Trouble> {
-        let (group, address, seconds) =
-            (format!("g{group}"), admin_address(node), patience.argument());
-        let node = name(node);
-        self.run(&["group", "transfer", &group, &node, "--admin-addr", &address, &seconds])
+        let group = format!("g{group}");
+        self.run(&["group", "transfer", &group, &name(node), &patience.argument()], &[node])
     }
 
     /// Lets a node in that lost its disk, asking another.
@@ -220,24 +159,20 @@ impl Control {
         asked: usize,
         patience: Patience,
     ) -> Result<Said, Trouble> {
-        let (node, address, seconds) = (name(node), admin_address(asked), patience.argument());
-        self.run(&["member", "replace", &node, "--admin-addr", &address, &seconds])
+        self.run(&["member", "replace", &name(node), &patience.argument()], &[asked])
     }
 
-    fn run(&self, arguments: &[&str]) -> Result<Said, Trouble> {
-        let mut command = Command::new(&self.server);
-        let output = command.arg("ctl").args(arguments).output();
+    fn ctl(&self, nodes: &[usize]) -> Ctl {
+        Ctl::new(&self.server, nodes.iter().copied().map(admin_address))
+    }
+
+    fn run(&self, words: &[&str], nodes: &[usize]) -> Result<Said, Trouble> {
+        let output = self.ctl(nodes).command(words).output();
         let output = output.map_err(at("run", &self.server))?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         let complaint = String::from_utf8_lossy(&output.stderr).into_owned();
         Ok(Said { succeeded: output.status.success(), text, complaint })
     }
-}
-
-/// `--admin-addr` of these nodes.
-fn addresses(nodes: &[usize]) -> String {
-    let addresses: Vec<_> = nodes.iter().map(|node| admin_address(*node)).collect();
-    addresses.join(",")
 }
 
 /// What the program said.
@@ -273,7 +208,7 @@ impl Patience {
 pub(crate) fn replicas(answers: &[NodeAnswer]) -> BTreeMap<u32, BTreeMap<u64, &GroupStatus>> {
     let mut replicas: BTreeMap<u32, BTreeMap<_, _>> = BTreeMap::new();
     for answer in answers {
-        for group in answer.groups().filter(|group| group.group < GroupId::END.0) {
+        for group in answer.groups().filter(|group| !group.is_lane()) {
             let node = answer.node().expect("it says which groups it has");
             replicas.entry(group.group).or_default().insert(node, group);
         }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
+use std::net::Ipv4Addr;
 
 use fastrand::Rng;
 
@@ -19,11 +20,12 @@ pub(crate) enum Place {
 
 impl Place {
     /// Its address.
-    pub(crate) fn address(self) -> String {
-        match self {
-            Self::Node(position) => format!("10.77.0.{}", position + 1),
-            Self::Hub => "10.77.0.254".to_owned(),
-        }
+    pub(crate) fn address(self) -> Ipv4Addr {
+        let host = match self {
+            Self::Node(position) => u8::try_from(position + 1).expect("few nodes"),
+            Self::Hub => 254,
+        };
+        Ipv4Addr::new(10, 77, 0, host)
     }
 }
 

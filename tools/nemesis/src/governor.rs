@@ -15,11 +15,11 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::Child;
 use std::time::Duration;
 
 use fastrand::Rng;
 use serde_json::Value;
+use sunstar_testbed::Process;
 
 use crate::cluster::Cluster;
 use crate::control::NodeAnswer;
@@ -81,7 +81,7 @@ enum Step {
 /// A question under way; its process is killed when it is dropped.
 #[derive(Debug)]
 struct Asking {
-    process: Child,
+    process: Process,
     answer: PathBuf,
 }
 
@@ -218,10 +218,7 @@ impl Governor {
     fn take_answer(&mut self, i: usize, now: Duration) -> Result<(), Trouble> {
         let errand = &mut self.errands[i];
         let Some(asking) = &mut errand.asking else { return Ok(()) };
-        let path = Path::new("sunstar ctl");
-        let Some(status) = asking.process.try_wait().map_err(at("wait for", path))? else {
-            return Ok(());
-        };
+        let Some(status) = asking.process.exit_status() else { return Ok(()) };
         let said = std::fs::read_to_string(&asking.answer).map_err(at("read", &asking.answer))?;
         errand.asking = None;
         match errand.judge(status.code(), &said) {
@@ -426,14 +423,6 @@ impl Errand {
 
     fn removes(&self) -> bool {
         matches!(self.steps.front(), Some(Step::AskCalmly(_)))
-    }
-}
-
-impl Drop for Asking {
-    fn drop(&mut self) {
-        // It has ended, but for a run that is broken off.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

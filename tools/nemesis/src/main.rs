@@ -46,6 +46,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use sunstar_testbed::Testbed;
 
 use cluster::Shape;
 use kind::Kind;
@@ -199,14 +200,8 @@ fn options(arguments: &RunArguments) -> Result<Options, Trouble> {
 
 /// The server's binary: as told, or the one beside this program.
 fn server(arguments: &RunArguments) -> Result<PathBuf, Trouble> {
-    let beside = || Some(std::env::current_exe().ok()?.parent()?.join("sunstar"));
-    let path = arguments.server.clone().or_else(beside).unwrap_or_default();
-    let absolute = std::path::absolute(&path).unwrap_or(path);
-    if absolute.is_file() {
-        return Ok(absolute);
-    }
-    let why = format!("`{}` is missing: cargo build, or --server PATH", absolute.display());
-    Err(Trouble::Usage(why))
+    let testbed = Testbed::locate(arguments.server.as_deref());
+    Ok(testbed.map_err(|error| Trouble::Usage(error.to_string()))?.program().to_owned())
 }
 
 #[cfg(test)]

@@ -1,41 +1,22 @@
 //! One node: its disk, its clock, its network, and the process that runs it, if one does.
 
 use std::fmt;
-use std::fs::File;
-use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::net::SocketAddr;
+use std::os::unix::process::ExitStatusExt as _;
+use std::path::Path;
 
-use rustix::process::{Pid, Signal, kill_process};
+use sunstar_testbed::{NodeConfig, Signal};
 
 use crate::clock::{self, NodeClock};
+use crate::cluster::Shape;
 use crate::cut::Place;
 use crate::disk::Disk;
 use crate::trouble::{Trouble, at};
 
-/// What all nodes have in common.
-#[derive(Clone, Debug)]
-pub(crate) struct NodePlan {
-    /// The server's binary.
-    pub(crate) server: PathBuf,
-    pub(crate) smp: usize,
-    /// `--initial-nodes`.
-    pub(crate) initial_nodes: String,
-    /// `--join` instead: where another node is administered.
-    pub(crate) join: Option<String>,
-}
-
 /// A node; its process is killed when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Node {
-    position: usize,
-    plan: NodePlan,
-    /// Where the kernel shows its network.
-    network: PathBuf,
-    log: PathBuf,
-    process: Option<Child>,
-    /// Whether a SIGSTOP was the last signal.
-    stopped: bool,
+    server: sunstar_testbed::Node,
     /// It was asked to stop in its first milliseconds, when SIGTERM still ends any process.
     was_starting: bool,
     /// It asks to be taken in, and was not ready since: a start that fails is repeated, as whoever
@@ -49,22 +30,41 @@ pub(crate) struct Node {
 }
 
 /// The ports of every node.
-pub(crate) const CLIENT_PORT: u16 = 7400;
+const CLIENT_PORT: u16 = 7400;
 const PEER_PORT: u16 = 7401;
 const ADMIN_PORT: u16 = 7402;
 
-/// `--initial-nodes` for so many.
-pub(crate) fn initial_nodes(nodes: usize) -> String {
-    let one = |position: usize| {
-        let address = Place::Node(position).address();
-        format!("n{}={address}:{PEER_PORT}/{address}:{CLIENT_PORT}", position + 1)
+/// The settings of the node at `position`, as one of the first. Its log lies in `room`; the kernel shows its network
+/// at `network`.
+pub(crate) fn config(shape: &Shape, position: usize, room: &Path, network: &Path) -> NodeConfig {
+    let mut config = NodeConfig {
+        client: client_address(position),
+        peer: address(position, PEER_PORT),
+        admin: admin_address(position),
+        wrapper: vec!["nsenter".to_owned(), format!("--net={}", network.display())],
+        // Ctrl-C is for this program alone.
+        own_process_group: true,
+        ..NodeConfig::new(&shape.server, position as u64 + 1, room)
     };
-    (0..nodes).map(one).collect::<Vec<_>>().join(",")
+    let entry = |at| format!("{}={}/{}", name(at), address(at, PEER_PORT), client_address(at));
+    let initial: Vec<_> = (0..shape.nodes).map(entry).collect();
+    config.set("smp", shape.smp).set("cluster-name", "nemesis");
+    config.set("initial-nodes", initial.join(","));
+    config
+}
+
+/// Where clients find the node at `position`.
+pub(crate) fn client_address(position: usize) -> SocketAddr {
+    address(position, CLIENT_PORT)
 }
 
 /// Where the node at `position` is administered.
-pub(crate) fn admin_address(position: usize) -> String {
-    format!("{}:{ADMIN_PORT}", Place::Node(position).address())
+pub(crate) fn admin_address(position: usize) -> SocketAddr {
+    address(position, ADMIN_PORT)
+}
+
+fn address(position: usize, port: u16) -> SocketAddr {
+    (Place::Node(position).address(), port).into()
 }
 
 /// How the node at `position` is called.
@@ -83,28 +83,11 @@ impl fmt::Display for Names<'_> {
 }
 
 impl Node {
-    /// A node whose process does not run yet. `log`: where its output goes.
-    pub(crate) fn new(
-        position: usize,
-        plan: NodePlan,
-        (network, log): (PathBuf, PathBuf),
-        disk: Disk,
-        clock: Option<NodeClock>,
-    ) -> Self {
-        let is_joining = plan.join.is_some();
-        Self {
-            position,
-            plan,
-            network,
-            log,
-            process: None,
-            stopped: false,
-            was_starting: false,
-            is_joining,
-            restarts: 0,
-            disk,
-            clock,
-        }
+    /// A node that keeps its data on `disk`, and whose process does not run yet.
+    pub(crate) fn new(config: NodeConfig, disk: Disk, clock: Option<NodeClock>) -> Self {
+        let is_joining = config.get("join").is_some();
+        let server = sunstar_testbed::Node::new(NodeConfig { data_dir: disk.data(), ..config });
+        Self { server, was_starting: false, is_joining, restarts: 0, disk, clock }
     }
 
     /// Starts its process; its id.
@@ -115,43 +98,10 @@ impl Node {
     /// # Panics
     /// If one runs already.
     pub(crate) fn start(&mut self) -> Result<u32, Trouble> {
-        assert!(self.process.is_none(), "{} runs already", name(self.position));
-        let log = File::options().create(true).append(true).open(&self.log);
-        let log = log.map_err(at("open", &self.log))?;
-        let errors = log.try_clone().map_err(at("open", &self.log))?;
-        let mut command = Command::new("nsenter");
-        command.arg(format!("--net={}", self.network.display())).arg("env");
-        command.args(self.clock.iter().flat_map(NodeClock::environment));
-        command.arg(&self.plan.server).args(self.arguments());
-        // Ctrl-C is for this program alone.
-        command.process_group(0);
-        let process = command.stdin(Stdio::null()).stdout(log).stderr(errors).spawn();
-        let process = process.map_err(at("run", &self.plan.server))?;
-        let pid = process.id();
-        self.process = Some(process);
-        Ok(pid)
-    }
-
-    fn arguments(&self) -> Vec<String> {
-        let address = Place::Node(self.position).address();
-        vec![
-            "start".into(),
-            "--overprovisioned".into(),
-            format!("--exit-with-parent={}", std::process::id()),
-            format!("--node-id={}", name(self.position)),
-            format!("--data-dir={}", self.disk.data().display()),
-            format!("--client-addr={address}:{CLIENT_PORT}"),
-            format!("--peer-addr={address}:{PEER_PORT}"),
-            format!("--admin-addr={address}:{ADMIN_PORT}"),
-            format!("--smp={}", self.plan.smp),
-            "--memory=512MiB".into(),
-            "--log-segment-bytes=32MiB".into(),
-            "--cluster-name=nemesis".into(),
-            match &self.plan.join {
-                Some(address) => format!("--join={address}"),
-                None => format!("--initial-nodes={}", self.plan.initial_nodes),
-            },
-        ]
+        self.server.config_mut().environment =
+            self.clock.iter().flat_map(NodeClock::environment).collect();
+        self.server.try_start().map_err(at("run", &self.server.config().program))?;
+        Ok(self.server.process().pid())
     }
 
     /// Whether it asks to be taken in, and is not ready.
@@ -170,8 +120,8 @@ impl Node {
     /// # Errors
     /// If the system refuses.
     pub(crate) fn lose_disk(&mut self, through: usize, knows_nobody: bool) -> Result<(), Trouble> {
-        if knows_nobody || self.plan.join.is_some() {
-            self.plan.join = Some(admin_address(through));
+        if knows_nobody || self.server.config().get("join").is_some() {
+            self.server.config_mut().join_through(admin_address(through));
             self.is_joining = true;
         }
         self.disk.wipe()
@@ -188,12 +138,10 @@ impl Node {
     }
 
     fn end(&mut self) {
-        self.stopped = false;
-        if let Some(mut process) = self.process.take() {
-            // It may be gone already.
-            let _ = process.kill();
-            let _ = process.wait();
-            clock::forget(process.id());
+        if self.server.is_started() {
+            let pid = self.server.process().pid();
+            self.server.kill();
+            clock::forget(pid);
         }
     }
 
@@ -203,18 +151,9 @@ impl Node {
     /// If it ended before.
     pub(crate) fn ask_to_stop(&mut self) -> Result<(), Trouble> {
         self.check_alive()?;
-        self.was_starting = !self.catches_term();
-        self.signal(Signal::TERM);
+        self.was_starting = !self.server.process().catches(Signal::TERM);
+        self.server.process().signal(Signal::TERM);
         Ok(())
-    }
-
-    fn catches_term(&self) -> bool {
-        let process = self.process.as_ref().expect("a node that runs");
-        let status = std::fs::read_to_string(format!("/proc/{}/status", process.id()));
-        let status = status.unwrap_or_default();
-        let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
-        let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-        mask.is_none_or(|mask| mask >> (Signal::TERM.as_raw() - 1) & 1 == 1)
     }
 
     /// Whether it has ended after it was asked to.
@@ -222,15 +161,16 @@ impl Node {
     /// # Errors
     /// If it did not end well.
     pub(crate) fn has_stopped(&mut self) -> Result<Option<()>, Trouble> {
-        let Some(process) = &mut self.process else { return Ok(Some(())) };
-        let ended = process.try_wait().map_err(at("wait for", &self.plan.server))?;
-        let Some(status) = ended else { return Ok(None) };
-        self.process = None;
+        if !self.server.is_started() {
+            return Ok(Some(()));
+        }
+        let Some(status) = self.server.exit_status() else { return Ok(None) };
+        self.end();
         let was_ended = self.was_starting && status.signal() == Some(Signal::TERM.as_raw());
         if status.success() || was_ended {
             return Ok(Some(()));
         }
-        Err(Trouble::Broken(format!("{} was asked to stop: {status}", name(self.position))))
+        Err(Trouble::Broken(format!("{} was asked to stop: {status}", self.server.config().name())))
     }
 
     /// SIGSTOP: it stands still, and does not know.
@@ -239,21 +179,13 @@ impl Node {
     /// If it ended by itself before.
     pub(crate) fn stop(&mut self) -> Result<(), Trouble> {
         self.check_alive()?;
-        self.stopped = true;
-        self.signal(Signal::STOP);
+        self.server.process().signal(Signal::STOP);
         Ok(())
     }
 
     /// SIGCONT.
-    pub(crate) fn go_on(&mut self) {
-        self.stopped = false;
-        self.signal(Signal::CONT);
-    }
-
-    fn signal(&self, signal: Signal) {
-        let process = self.process.as_ref().expect("a node that runs");
-        let pid = Pid::from_raw(i32::try_from(process.id()).expect("as the kernel gave it out"));
-        kill_process(pid.expect("not zero"), signal).expect("it is our child");
+    pub(crate) fn go_on(&self) {
+        self.server.resume();
     }
 
     /// Demands that its process, if one was started, has not ended by itself.
@@ -261,8 +193,7 @@ impl Node {
     /// # Errors
     /// If it has.
     pub(crate) fn check_alive(&mut self) -> Result<(), Trouble> {
-        let Some(process) = &mut self.process else { return Ok(()) };
-        match process.try_wait().map_err(at("wait for", &self.plan.server))? {
+        match self.server.exit_status() {
             None => Ok(()),
             // Refused, or nobody took it in.
             Some(status)
@@ -276,8 +207,8 @@ impl Node {
             }
             Some(status) => Err(Trouble::Broken(format!(
                 "{} ended by itself ({status}): see {}",
-                name(self.position),
-                self.log.display()
+                self.server.config().name(),
+                self.server.config().log.display()
             ))),
         }
     }

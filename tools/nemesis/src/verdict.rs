@@ -163,11 +163,14 @@ mod tests {
     fn healthy() -> Value {
         let group = |group: u32, slots: u32| {
             json!({"group": group, "leader": 1, "applied_index": 9, "slots": slots, "epoch": 4,
-                "arriving": 0, "leaving": 0, "state_hash": "ab"})
+                "arriving": 0, "leaving": 0, "state_hash": "ab", "role": "follower", "term": 1,
+                "commit_index": 9, "snapshot_index": 0})
         };
         let node = |node: u64| {
-            let core = json!({"divergences": 0, "groups": [group(0, 0), group(1, 16_384)]});
-            json!({"ready": true, "status": {"node": node, "cores": [core]}})
+            let core = json!({"divergences": 0, "groups": [group(0, 0), group(1, 16_384)],
+                "state_bytes": 0, "memory_max": 0, "disk_full": false, "log_reads": 0,
+                "entries_in_memory_bytes": 0, "client_buffers_bytes": 0, "client_buffers_max": 0});
+            json!({"ready": true, "status": {"node": node, "cores": [core], "refused": []}})
         };
         json!([node(1), node(2), node(3)])
     }
