@@ -1,21 +1,18 @@
-//! Processes that a benchmark starts: none outlives it.
-//!
-//! Each is started through this program's own `leashed` command, which asks the kernel for SIGKILL on
-//! the parent's death and then becomes the program: so even a killed benchmark leaves nothing running.
+//! Processes that a benchmark starts beside the nodes, and how Ctrl-C ends the waiting for them.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsStr;
 use std::fmt::Display;
-use std::fs::File;
 use std::io::{BufRead, BufReader, Lines};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdout, Command, Output, Stdio};
+use std::process::{ChildStdout, Command, ExitStatus, Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use rustix::process::{Signal, set_parent_process_death_signal};
 use serde::de::DeserializeOwned;
+use sunstar_testbed::Process;
+use sunstar_testbed::process::log_tail;
+use sunstar_testbed::wait::poll;
 use tempfile::TempDir;
 
 use crate::cpu;
@@ -54,12 +51,14 @@ impl Interrupt {
         result.map_err(|error| self.check().err().unwrap_or(error))
     }
 
-    /// Waits for a program's end, which may take minutes; what it said where that is piped. One that is not
-    /// waited for any longer ends with this process.
+    /// Runs a program to its end, which may take minutes; what it said. One that is not waited for any longer ends
+    /// with this process.
     ///
     /// # Errors
     /// `Interrupted`, or what the system says.
-    pub(crate) fn await_end(&self, name: &str, child: Child) -> Result<Output, BenchError> {
+    pub(crate) fn output(&self, name: &str, command: &mut Command) -> Result<Output, BenchError> {
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let child = Process::spawn(command).map_err(BenchError::io(format!("starting {name}")))?;
         let (done, output) = mpsc::channel();
         // Nobody listens any more after an interrupt.
         std::thread::spawn(move || done.send(child.wait_with_output()));
@@ -81,54 +80,22 @@ impl Interrupt {
         patience: Duration,
         mut condition: impl FnMut() -> Result<bool, BenchError>,
     ) -> Result<(), BenchError> {
-        let deadline = Instant::now() + patience;
-        loop {
-            self.check()?;
-            if condition()? {
-                return Ok(());
-            }
-            if Instant::now() >= deadline {
-                return Err(BenchError::Failed(format!("{what}: not within {patience:?}")));
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let attempt = || {
+            let holds = self.check().and_then(|()| condition());
+            holds.map(|holds| holds.then_some(())).transpose()
+        };
+        poll(patience, attempt)
+            .unwrap_or_else(|| Err(BenchError::Failed(format!("{what}: not within {patience:?}"))))
     }
 }
 
 /// How often it is looked whether the user wants an end.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// Runs a program that dies with the process that started it.
-#[derive(Debug, clap::Args)]
-pub(crate) struct Leashed {
-    /// The process that must be alive.
-    parent: i32,
-    /// The program and its arguments.
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true)]
-    program: Vec<OsString>,
-}
-
-impl Leashed {
-    /// Becomes the program; returns only if that fails.
-    pub(crate) fn exec(&self) -> BenchError {
-        if let Err(error) = set_parent_process_death_signal(Some(Signal::KILL)) {
-            return BenchError::io("asking for the parent's death")(error.into());
-        }
-        // The parent may have died before the request took effect.
-        let parent = rustix::process::getppid().map_or(0, rustix::process::Pid::as_raw_pid);
-        if parent != self.parent {
-            return BenchError::Interrupted;
-        }
-        let (program, arguments) = self.program.split_first().expect("clap requires one");
-        let error = Command::new(program).args(arguments).exec();
-        BenchError::io(format!("starting {}", program.display()))(error)
-    }
-}
-
 /// A server process with its output in a file. Killed when dropped.
 #[derive(Debug)]
 pub(crate) struct Server {
-    child: Child,
+    child: Process,
     name: String,
     log: PathBuf,
 }
@@ -145,63 +112,32 @@ impl Server {
         log: &Path,
     ) -> Result<Self, BenchError> {
         let name = name.into();
-        let output = File::options()
-            .create(true)
-            .append(true)
-            .open(log)
-            .map_err(BenchError::io(log.display().to_string()))?;
-        let errors = output.try_clone().map_err(BenchError::io(log.display().to_string()))?;
-        let child = leashed(program)?
-            .args(arguments)
-            .stdin(Stdio::null())
-            .stdout(output)
-            .stderr(errors)
-            .spawn()
+        let child = Process::spawn_logged(Command::new(program).args(arguments), log)
             .map_err(BenchError::io(format!("starting {name}")))?;
         Ok(Self { child, name, log: log.to_owned() })
     }
 
     /// Its process id.
     pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
-    }
-
-    /// Sends it a signal.
-    ///
-    /// # Errors
-    /// If the system refuses.
-    pub(crate) fn signal(&self, signal: Signal) -> Result<(), BenchError> {
-        let pid = rustix::process::Pid::from_child(&self.child);
-        rustix::process::kill_process(pid, signal)
-            .map_err(|error| BenchError::io(self.name.clone())(error.into()))
+        self.child.pid()
     }
 
     /// # Errors
     /// If it has ended, with the end of its log.
     pub(crate) fn check_alive(&mut self) -> Result<(), BenchError> {
-        match self.child.try_wait().map_err(BenchError::io(self.name.clone()))? {
-            None => Ok(()),
-            Some(status) => Err(BenchError::Failed(format!(
-                "{} ended with {status}; its log ends:\n{}",
-                self.name,
-                tail(&self.log)
-            ))),
-        }
+        self.child.exit_status().map_or(Ok(()), |status| Err(ended(&self.name, status, &self.log)))
     }
 }
 
-impl Drop for Server {
-    fn drop(&mut self) {
-        // Both fail only when it is gone already, which is what is wanted.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+/// The error for a server that has ended by itself.
+pub(crate) fn ended(name: &str, status: ExitStatus, log: &Path) -> BenchError {
+    BenchError::Failed(format!("{name} ended with {status}; its log ends:\n{}", log_tail(log)))
 }
 
 /// A client or a node of the floor, in a process of this very program: says lines on its standard output. Killed when dropped.
 #[derive(Debug)]
 pub(crate) struct Driver {
-    child: Child,
+    child: Process,
     lines: Lines<BufReader<ChildStdout>>,
 }
 
@@ -213,19 +149,17 @@ impl Driver {
     pub(crate) fn start(
         arguments: impl IntoIterator<Item = impl AsRef<OsStr>>,
     ) -> Result<Self, BenchError> {
-        let mut child = leashed(&own_program()?)?
-            .args(arguments)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .spawn()
-            .map_err(BenchError::io("starting a client"))?;
-        let output = child.stdout.take().expect("asked for a pipe");
+        let mut command = Command::new(own_program()?);
+        command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped());
+        let mut child =
+            Process::spawn(&mut command).map_err(BenchError::io("starting a client"))?;
+        let output = child.take_stdout().expect("asked for a pipe");
         Ok(Self { child, lines: BufReader::new(output).lines() })
     }
 
     /// Its process id.
     pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
+        self.child.pid()
     }
 
     /// Waits for the next line, which must be `wanted`.
@@ -274,24 +208,6 @@ fn misunderstood(line: &str, wanted: &dyn Display) -> BenchError {
     BenchError::Failed(format!("the client said {line:?}: {wanted}"))
 }
 
-impl Drop for Driver {
-    fn drop(&mut self) {
-        // Both fail only when it is gone already, which is what is wanted.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-/// A command that runs `program` on this process's leash.
-///
-/// # Errors
-/// If the system does not say where this program is.
-pub(crate) fn leashed(program: &Path) -> Result<Command, BenchError> {
-    let mut command = Command::new(own_program()?);
-    command.args(["leashed", "--", &std::process::id().to_string()]).arg(program);
-    Ok(command)
-}
-
 /// This program's file.
 ///
 /// # Errors
@@ -309,49 +225,4 @@ pub(crate) fn directory_in(parent: &Path) -> Result<TempDir, BenchError> {
     std::fs::create_dir_all(parent).map_err(what())?;
     let parent = Path::canonicalize(parent).map_err(what())?;
     tempfile::Builder::new().prefix("sunstar-bench-").tempdir_in(&parent).map_err(what())
-}
-
-/// Returns `count` loopback ports that were free a moment ago, all different.
-///
-/// # Errors
-/// If the system has none.
-pub(crate) fn free_ports(count: usize) -> Result<Vec<u16>, BenchError> {
-    let listeners: Result<Vec<_>, _> =
-        (0..count).map(|_| std::net::TcpListener::bind(("127.0.0.1", 0))).collect();
-    listeners
-        .and_then(|all| all.iter().map(|one| Ok(one.local_addr()?.port())).collect())
-        .map_err(BenchError::io("looking for free ports"))
-}
-
-/// Returns the last lines of a log, for an error's text.
-pub(crate) fn tail(log: &Path) -> String {
-    let text = std::fs::read(log).unwrap_or_default();
-    let text = String::from_utf8_lossy(&text);
-    let lines: Vec<_> = text.lines().collect();
-    lines[lines.len().saturating_sub(TAIL_LINES)..].join("\n")
-}
-
-const TAIL_LINES: usize = 15;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn free_ports_are_all_different() {
-        let mut ports = free_ports(16).expect("ports");
-        ports.sort_unstable();
-        ports.dedup();
-        assert_eq!(ports.len(), 16);
-    }
-
-    #[test]
-    fn a_tail_holds_the_last_lines_only() {
-        let file = tempfile::NamedTempFile::new().expect("a temporary file");
-        let lines: Vec<_> = (0..40).map(|line| format!("line {line}")).collect();
-        std::fs::write(file.path(), lines.join("\n")).expect("written");
-        let tail = tail(file.path());
-        assert!(tail.starts_with("line 25\n"), "{tail}");
-        assert!(tail.ends_with("line 39"), "{tail}");
-    }
 }

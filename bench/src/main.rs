@@ -18,7 +18,6 @@ mod nodes;
 mod probe;
 mod raft;
 mod recovery;
-mod relay;
 mod snapshot;
 mod soak;
 mod standstill;
@@ -73,9 +72,6 @@ enum Command {
     /// Occupies a core until it is killed.
     #[command(hide = true)]
     BusyLoop,
-    /// Runs a program that dies with the process that started it.
-    #[command(hide = true)]
-    Leashed(child::Leashed),
 }
 
 fn main() -> ExitCode {
@@ -99,7 +95,6 @@ fn main() -> ExitCode {
             std::hint::black_box(());
         },
         Command::Drive(drive) => compare::drive(&drive),
-        Command::Leashed(leashed) => Err(leashed.exec()),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

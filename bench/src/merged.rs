@@ -14,12 +14,12 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde_json::json;
 use sunstar::base::GroupId;
+use sunstar_testbed::Proxy;
 
 use crate::child::{Interrupt, directory_in};
 use crate::compare::{median, to_f64};
 use crate::error::BenchError;
 use crate::nodes::{self, Nodes, Shape};
-use crate::relay::Relay;
 use site::{Site, Work};
 
 /// What to run.
@@ -72,7 +72,7 @@ struct Subject {
     /// Held while it is measured.
     _cluster: Nodes,
     /// In front of the nodes, for clients that are not beside them.
-    _relays: Vec<Relay>,
+    _relays: Vec<Proxy>,
     sites: Vec<Site>,
     /// The number of the node that leads the group, or its first lane.
     leader: u64,
@@ -140,9 +140,9 @@ fn begin(
     let nodes: Vec<&str> = targets.split(',').collect();
     let relay = |address: &&str| {
         let address = address.parse().expect("an address as it was printed");
-        Relay::before(address, shape.distance)
+        Proxy::delaying(address, shape.distance)
     };
-    let relays = nodes.iter().map(relay).collect::<Result<Vec<Relay>, _>>()?;
+    let relays: Vec<Proxy> = nodes.iter().map(relay).collect();
     let beside = |near: &&str| {
         let others = nodes.iter().zip(&relays).filter(|(node, _)| *node != near);
         let far = others.map(|(node, relay)| (node.to_string(), relay.address().to_string()));

@@ -2,37 +2,26 @@
 
 mod skew;
 
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use rustix::process::Signal;
 use serde::Deserialize;
 use serde_json::Value;
 use sunstar_test_authority::Authority;
+use sunstar_testbed::{Cluster, Node, Proxy, Signal, http};
 
-use crate::child::{Interrupt, Server, free_ports, leashed, own_program};
+use crate::child::{Interrupt, ended, own_program};
 use crate::error::BenchError;
-use crate::relay::Relay;
 
 /// A running cluster. Its nodes are killed when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Nodes {
-    servers: Vec<Server>,
-    /// Client addresses, in the nodes' order.
-    clients: Vec<SocketAddr>,
-    /// Administration addresses, in the nodes' order.
-    admins: Vec<SocketAddr>,
-    program: PathBuf,
-    directory: PathBuf,
-    shape: Shape,
-    /// One for each role of each node.
-    ports: Vec<u16>,
+    cluster: Cluster,
     /// By which the nodes reach each other, if they are apart.
-    relays: Vec<Relay>,
+    _relays: Vec<Proxy>,
     interrupt: Interrupt,
 }
 
@@ -59,29 +48,23 @@ impl Nodes {
         shape: Shape,
         interrupt: &Interrupt,
     ) -> Result<Self, BenchError> {
-        let ports = free_ports((3 + usize::from(shape.redis)) * shape.nodes)?;
-        let plan = Plan { ports: &ports, relays: &[], directory, shape };
-        let apart = if shape.distance.is_zero() { 0 } else { shape.nodes };
-        let relay = |node| Relay::before(plan.address(Role::Peer, node), shape.distance);
-        let relays = (0..apart).map(relay).collect::<Result<_, _>>()?;
-        let mut cluster = Self {
-            servers: Vec::new(),
-            clients: (0..shape.nodes).map(|node| plan.address(Role::Client, node)).collect(),
-            admins: (0..shape.nodes).map(|node| plan.address(Role::Admin, node)).collect(),
-            program: program.to_owned(),
-            directory: directory.to_owned(),
-            shape,
-            ports,
-            relays,
-            interrupt: interrupt.clone(),
-        };
-        cluster.restart(interrupt)?;
-        Ok(cluster)
+        let mut cluster = prepare(program, directory, shape)?;
+        let mut relays = Vec::new();
+        cluster.introduce_as(|config| {
+            let relay =
+                (!shape.distance.is_zero()).then(|| Proxy::delaying(config.peer, shape.distance));
+            let peer = relay.as_ref().map_or(config.peer, Proxy::address);
+            relays.extend(relay);
+            (peer, config.client)
+        });
+        let mut nodes = Self { cluster, _relays: relays, interrupt: interrupt.clone() };
+        nodes.restart(interrupt)?;
+        Ok(nodes)
     }
 
     /// Kills the nodes.
     pub(crate) fn kill(&mut self) {
-        self.servers.clear();
+        self.cluster.kill_all();
     }
 
     /// Kills the nodes, if they run, and starts them on what they left.
@@ -90,21 +73,9 @@ impl Nodes {
     /// If a node ends, or a group has no leader in time.
     pub(crate) fn restart(&mut self, interrupt: &Interrupt) -> Result<(), BenchError> {
         self.kill();
-        for node in 0..self.shape.nodes {
-            let log = self.directory.join(format!("n{}.log", node + 1));
-            let name = format!("sunstar node n{}", node + 1);
-            let (program, mut arguments) = (&self.program, self.plan().arguments(node));
-            let server = if self.shape.skew.is_zero() {
-                Server::start(name, program, arguments, &log)?
-            } else {
-                arguments.insert(0, program.display().to_string());
-                let arguments = skew::environment(self.shape, node)?.into_iter().chain(arguments);
-                Server::start(name, Path::new("env"), arguments, &log)?
-            };
-            self.servers.push(server);
-        }
+        self.cluster.nodes().iter_mut().try_for_each(start)?;
         interrupt.wait_until("every group has a leader", PATIENCE, || {
-            self.servers.iter_mut().try_for_each(Server::check_alive)?;
+            self.check_alive()?;
             Ok(self.has_leaders())
         })
     }
@@ -114,31 +85,12 @@ impl Nodes {
     /// # Errors
     /// If it ends, or is not ready in time.
     pub(crate) fn join(&mut self, interrupt: &Interrupt) -> Result<(), BenchError> {
-        let number = self.servers.len() + 1;
-        let addresses: Vec<SocketAddr> = free_ports(3)?
-            .into_iter()
-            .map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)))
-            .collect();
-        let log = self.directory.join(format!("n{number}.log"));
-        let pairs = [
-            ("node-id", format!("n{number}")),
-            ("data-dir", self.directory.join(format!("n{number}")).display().to_string()),
-            ("client-addr", addresses[0].to_string()),
-            ("peer-addr", addresses[1].to_string()),
-            ("admin-addr", addresses[2].to_string()),
-            ("join", self.admins[0].to_string()),
-            ("smp", "1".to_owned()),
-            ("memory", self.shape.memory.to_string()),
-        ];
-        let flags = pairs.into_iter().map(|(flag, value)| format!("--{flag}={value}"));
-        let arguments = ["start", "--overprovisioned"].map(str::to_owned).into_iter().chain(flags);
-        let name = format!("sunstar node n{number}");
-        self.servers.push(Server::start(name, &self.program, arguments, &log)?);
-        self.clients.push(addresses[0]);
-        self.admins.push(addresses[2]);
+        let mut config = self.cluster.config_to_join(self.cluster.all().len() as u64 + 1);
+        let admin = config.join_through(self.cluster.all()[0].config().admin).admin;
+        start(self.cluster.add(config))?;
         interrupt.wait_until("the joining node is ready", PATIENCE, || {
-            self.servers.iter_mut().try_for_each(Server::check_alive)?;
-            Ok(status(addresses[2]).is_ok_and(|status| !status.cores.is_empty()))
+            self.check_alive()?;
+            Ok(status(admin).is_ok_and(|status| !status.cores.is_empty()))
         })
     }
 
@@ -147,19 +99,19 @@ impl Nodes {
     /// # Errors
     /// If it does not in time.
     pub(crate) fn stop_first(&mut self, interrupt: &Interrupt) -> Result<(), BenchError> {
-        let mut first = self.servers.remove(0);
-        self.clients.remove(0);
-        self.admins.remove(0);
-        first.signal(Signal::TERM)?;
-        interrupt.wait_until("the first node stops", PATIENCE, || Ok(first.check_alive().is_err()))
+        let mut first = self.cluster.remove(0);
+        first.process().signal(Signal::TERM);
+        interrupt.wait_until("the first node stops", PATIENCE, || Ok(!first.is_running()))
     }
 
     /// Stops the nodes' processes, so that they use neither CPU nor disk while something else is measured.
     ///
     /// # Errors
-    /// If the system refuses.
+    /// If a node has ended.
     pub(crate) fn suspend(&mut self) -> Result<(), BenchError> {
-        self.servers.iter().try_for_each(|server| server.signal(Signal::STOP))
+        self.check_alive()?;
+        self.cluster.all().iter().for_each(Node::pause);
+        Ok(())
     }
 
     /// Continues the nodes, and waits until leadership is spread evenly: the pause may cause an election.
@@ -167,16 +119,16 @@ impl Nodes {
     /// # Errors
     /// If a node has ended, or that does not happen in time.
     pub(crate) fn resume(&mut self) -> Result<(), BenchError> {
-        self.servers.iter().try_for_each(|server| server.signal(Signal::CONT))?;
+        self.cluster.all().iter().for_each(Node::resume);
         self.interrupt.clone().wait_until("leaders are spread evenly", PATIENCE, || {
-            self.servers.iter_mut().try_for_each(Server::check_alive)?;
+            self.check_alive()?;
             Ok(self.cores().is_ok_and(|cores| cores.iter().all(Core::sees_even_leaders)))
         })
     }
 
     /// Process ids of the nodes.
     pub(crate) fn pids(&self) -> Vec<u32> {
-        self.servers.iter().map(Server::pid).collect()
+        self.cluster.all().iter().map(|node| node.process().pid()).collect()
     }
 
     /// `sunstar ctl` with such words: what it prints, as JSON.
@@ -184,16 +136,8 @@ impl Nodes {
     /// # Errors
     /// If it refuses, with what it says; `Interrupted`.
     pub(crate) fn ctl(&self, words: &[&str]) -> Result<Value, BenchError> {
-        let admins: Vec<_> = self.admins.iter().map(ToString::to_string).collect();
-        let child = leashed(&self.program)?
-            .arg("ctl")
-            .args(words)
-            .args(["--output", "json", "--admin-addr", &admins.join(",")])
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .map_err(BenchError::io("running sunstar ctl"))?;
-        let output = self.interrupt.await_end("sunstar ctl", child)?;
+        let mut command = self.cluster.ctl().json_command(words);
+        let output = self.interrupt.output("sunstar ctl", &mut command)?;
         let said = String::from_utf8_lossy(&output.stdout);
         if !output.status.success() {
             let complaint = String::from_utf8_lossy(&output.stderr);
@@ -219,15 +163,12 @@ impl Nodes {
 
     /// Where clients of Redis reach the nodes, if the shape has such doors.
     pub(crate) fn doors(&self) -> Vec<SocketAddr> {
-        let plan = self.plan();
-        let doors = if self.shape.redis { self.shape.nodes } else { 0 };
-        (0..doors).map(|node| plan.address(Role::Redis, node)).collect()
+        self.cluster.configs().filter_map(|config| config.resp).collect()
     }
 
     /// Client addresses of all nodes, as the load takes them.
     pub(crate) fn targets(&self) -> String {
-        let targets: Vec<_> = self.clients.iter().map(ToString::to_string).collect();
-        targets.join(",")
+        self.cluster.targets().join(",")
     }
 
     /// What each core of each node says of itself.
@@ -236,15 +177,21 @@ impl Nodes {
     /// If a node does not answer.
     pub(crate) fn cores(&self) -> Result<Vec<Core>, BenchError> {
         let mut cores = Vec::new();
-        for admin in &self.admins {
-            cores.extend(status(*admin)?.cores);
+        for config in self.cluster.configs() {
+            cores.extend(status(config.admin)?.cores);
         }
         Ok(cores)
     }
 
-    fn plan(&self) -> Plan<'_> {
-        let Self { ports, relays, directory, shape, .. } = self;
-        Plan { ports, relays, directory, shape: *shape }
+    fn check_alive(&mut self) -> Result<(), BenchError> {
+        self.cluster.nodes().iter_mut().try_for_each(|node| {
+            let Some(status) = node.exit_status() else { return Ok(()) };
+            Err(ended(
+                &format!("sunstar node {}", node.config().name()),
+                status,
+                &node.config().log,
+            ))
+        })
     }
 
     fn has_leaders(&self) -> bool {
@@ -356,83 +303,41 @@ struct Status {
     cores: Vec<Core>,
 }
 
-/// One GET in HTTP/1.0, whose body ends with the connection.
 fn status(admin: SocketAddr) -> Result<Status, BenchError> {
-    let what = || BenchError::io(format!("asking {admin} for its status"));
-    let mut stream = TcpStream::connect_timeout(&admin, ANSWER_PATIENCE).map_err(what())?;
-    stream.set_read_timeout(Some(ANSWER_PATIENCE)).map_err(what())?;
-    write!(stream, "GET /status HTTP/1.0\r\nHost: {admin}\r\n\r\n").map_err(what())?;
-    let mut reply = String::new();
-    stream.read_to_string(&mut reply).map_err(what())?;
-    let body = reply.split_once("\r\n\r\n").map_or("", |(_, body)| body);
-    serde_json::from_str(body)
+    let (_, body) = http::request(admin, "GET /status", &[], "", ANSWER_PATIENCE)
+        .map_err(BenchError::io(format!("asking {admin} for its status")))?;
+    serde_json::from_str(&body)
         .map_err(|error| BenchError::Failed(format!("{admin} said {body:?}: {error}")))
 }
 
-/// Where the nodes of a cluster listen and write.
-#[derive(Clone, Copy)]
-struct Plan<'a> {
-    /// One for each role of each node.
-    ports: &'a [u16],
-    /// By which the nodes reach each other, if they are apart.
-    relays: &'a [Relay],
-    directory: &'a Path,
-    shape: Shape,
+/// Nodes with one core each and the server's default log; `--overprovisioned`, since they share the CPUs.
+fn prepare(program: &Path, directory: &Path, shape: Shape) -> Result<Cluster, BenchError> {
+    let layout = sunstar_testbed::Shape { nodes: shape.nodes, smp: 1 };
+    let mut cluster = Cluster::new(program, directory, layout);
+    if shape.redis {
+        cluster.serve_resp();
+    }
+    for (position, node) in cluster.nodes().iter_mut().enumerate() {
+        let config = node.config_mut();
+        config.set("memory", shape.memory).unset("log-segment-bytes").unset("cluster-name");
+        if let Some(groups) = shape.groups {
+            config.set("groups", groups);
+        }
+        if shape.tls {
+            // Nodes encrypt among themselves, and still answer the benchmark's plain probes.
+            config.set("tls-mode", "prefer");
+            config.set("tls-cert-file", directory.join(CERTIFICATE).display());
+            config.set("tls-ca-file", directory.join("ca.pem").display());
+        }
+        if !shape.skew.is_zero() {
+            config.environment = skew::environment(shape, position)?;
+        }
+    }
+    Ok(cluster)
 }
 
-#[derive(Clone, Copy)]
-enum Role {
-    Client,
-    Peer,
-    Admin,
-    /// Of clients of Redis, if the shape has it.
-    Redis,
-}
-
-impl Plan<'_> {
-    fn address(self, role: Role, node: usize) -> SocketAddr {
-        let port = self.ports[role as usize * self.shape.nodes + node];
-        SocketAddr::from((Ipv4Addr::LOCALHOST, port))
-    }
-
-    /// The default log and memory; `--overprovisioned`, since the nodes share the CPUs.
-    fn arguments(self, node: usize) -> Vec<String> {
-        let initial: Vec<_> = (0..self.shape.nodes)
-            .map(|node| {
-                let direct = || self.address(Role::Peer, node);
-                let peer = self.relays.get(node).map_or_else(direct, Relay::address);
-                let client = self.address(Role::Client, node);
-                format!("n{}={peer}/{client}", node + 1)
-            })
-            .collect();
-        let data = self.directory.join(format!("n{}", node + 1)).display().to_string();
-        let pairs = [
-            ("node-id", format!("n{}", node + 1)),
-            ("data-dir", data),
-            ("client-addr", self.address(Role::Client, node).to_string()),
-            ("peer-addr", self.address(Role::Peer, node).to_string()),
-            ("admin-addr", self.address(Role::Admin, node).to_string()),
-            ("initial-nodes", initial.join(",")),
-            ("smp", "1".to_owned()),
-            ("memory", self.shape.memory.to_string()),
-        ];
-        let door = || ("resp-addr", self.address(Role::Redis, node).to_string());
-        let file = |name| self.directory.join(name).display().to_string();
-        // Nodes encrypt among themselves, and still answer the benchmark's plain probes.
-        let tls = [
-            ("tls-mode", "prefer".to_owned()),
-            ("tls-cert-file", file(CERTIFICATE)),
-            ("tls-ca-file", file("ca.pem")),
-        ];
-        let groups = self.shape.groups.map(|groups| ("groups", groups.to_string()));
-        let pairs = pairs
-            .into_iter()
-            .chain(self.shape.redis.then(door))
-            .chain(groups)
-            .chain(tls.into_iter().filter(|_| self.shape.tls));
-        let flags = pairs.map(|(flag, value)| format!("--{flag}={value}"));
-        ["start", "--overprovisioned"].map(str::to_owned).into_iter().chain(flags).collect()
-    }
+fn start(node: &mut Node) -> Result<(), BenchError> {
+    node.try_start().map_err(BenchError::io(format!("starting {}", node.config().name())))
 }
 
 /// The file with the certificate and key of every server.
@@ -500,21 +405,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_nodes_are_given_the_same_list_and_ports_of_their_own() {
-        let ports: Vec<u16> = (1..=9).collect();
-        let plan = Plan {
-            ports: &ports,
-            relays: &[],
-            directory: Path::new("/d"),
-            shape: Shape::default(),
-        };
-        let list = "--initial-nodes=n1=127.0.0.1:4/127.0.0.1:1,n2=127.0.0.1:5/127.0.0.1:2,\
-                    n3=127.0.0.1:6/127.0.0.1:3";
-        for node in 0..NODES {
-            assert!(plan.arguments(node).contains(&list.to_owned()));
-        }
-        assert!(plan.arguments(2).contains(&"--admin-addr=127.0.0.1:9".to_owned()));
-        assert!(plan.arguments(2).contains(&"--data-dir=/d/n3".to_owned()));
+    fn nodes_are_measured_with_the_default_log() {
+        let cluster = prepare(Path::new("s"), Path::new("/d"), Shape::default()).expect("no skew");
+        let arguments = cluster.all()[2].config().arguments().join(" ");
+        assert!(
+            arguments.contains("--data-dir=/d/n3 ") && arguments.contains("--memory=1073741824 ")
+        );
+        assert!(!arguments.contains("--log-segment-bytes"), "{arguments}");
     }
 
     #[test]

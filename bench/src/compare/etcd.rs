@@ -5,8 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use sunstar_testbed::free_address;
+
 use super::etcd_client;
-use crate::child::{Interrupt, Server, free_ports};
+use crate::child::{Interrupt, Server};
 use crate::error::BenchError;
 
 /// A running cluster. Its nodes are killed when it is dropped.
@@ -48,7 +50,7 @@ impl Etcd {
         directory: &Path,
         interrupt: &Interrupt,
     ) -> Result<Self, BenchError> {
-        let ports = free_ports(2 * NODES)?;
+        let ports = [(); 2 * NODES].map(|()| free_address().port());
         let (client, peer) = ports.split_at(NODES);
         let nodes: Result<Vec<_>, _> = (0..NODES)
             .map(|node| {

@@ -1,12 +1,10 @@
 //! `redis-benchmark`, and what it says.
 
 use std::net::SocketAddr;
-use std::path::Path;
-use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use super::Command;
-use crate::child::{Interrupt, leashed};
+use crate::child::Interrupt;
 use crate::compare::report::{Drove, Run, to_f64};
 use crate::cpu;
 use crate::error::BenchError;
@@ -71,14 +69,10 @@ impl Benchmark<'_> {
         self.interrupt.check()?;
         let before = cpu::of_ended_children()?;
         let began = Instant::now();
-        let child = leashed(Path::new("redis-benchmark"))?
-            .args(self.arguments(task, commands))
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .map_err(BenchError::io("starting redis-benchmark"))?;
-        let output = self.interrupt.await_end("redis-benchmark", child)?;
+        let mut command = std::process::Command::new("redis-benchmark");
+        let output = self
+            .interrupt
+            .output("redis-benchmark", command.args(self.arguments(task, commands)))?;
         let seconds = began.elapsed().as_secs_f64();
         let client_cpu_s = cpu::of_ended_children()?.saturating_sub(before).as_secs_f64();
         let said = String::from_utf8_lossy(&output.stdout);

@@ -1,12 +1,14 @@
 //! Redis as a process, and what servers of its protocol say of themselves.
 
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::child::{Interrupt, Server, free_ports};
+use sunstar_testbed::free_address;
+use sunstar_testbed::resp::Connection;
+
+use crate::child::{Interrupt, Server};
 use crate::error::BenchError;
 use crate::nodes::CERTIFICATE;
 
@@ -54,11 +56,9 @@ impl Redis {
         tls: bool,
         interrupt: &Interrupt,
     ) -> Result<Self, BenchError> {
-        let ports = free_ports(2)?;
-        let (port, tls_port) = (ports[0], ports[1]);
-        let mut address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        let (mut address, tls_port) = (free_address(), free_address().port());
         let log = directory.join("redis.log");
-        let mut arguments = arguments(port, directory, is_synced);
+        let mut arguments = arguments(address.port(), directory, is_synced);
         if tls {
             // Redis reads the files in its directory.
             let flags = format!(
@@ -117,15 +117,11 @@ pub(super) fn await_cluster(doors: &[SocketAddr], interrupt: &Interrupt) -> Resu
     })
 }
 
-/// What a server says to a line of words, as far as it comes at once.
+/// What a server says to a line of words.
 fn ask(address: SocketAddr, line: &str) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&address, ANSWER_PATIENCE)?;
-    stream.set_read_timeout(Some(ANSWER_PATIENCE))?;
-    // The reply ends with the connection.
-    write!(stream, "{line}\r\nQUIT\r\n")?;
-    let mut reply = String::new();
-    stream.read_to_string(&mut reply)?;
-    Ok(reply)
+    let mut connection = Connection::try_connect(address)?;
+    connection.stream().set_read_timeout(Some(ANSWER_PATIENCE))?;
+    Ok(connection.ask_all(&[line])?.remove(0))
 }
 
 #[cfg(test)]
