@@ -2,13 +2,10 @@
 
 use std::fs;
 
-use sunstar::client::{Options, Reply, blocking::Client};
+use sunstar::client::{Reply, blocking::Client};
+use sunstar_testbed::{Cluster, Shape};
 
-use crate::support::{Cluster, Shape, ctl, done};
-
-fn connect(cluster: &Cluster) -> Client {
-    Client::connect(&cluster.targets(), Options::default()).expect("it runs")
-}
+use crate::support::{connect, testbed};
 
 /// Executes a command whose first argument is its key.
 fn call(client: &mut Client, line: &str) -> Reply {
@@ -17,13 +14,13 @@ fn call(client: &mut Client, line: &str) -> Reply {
 }
 
 fn assert_refused(cluster: &Cluster, words: &[&str], cause: &str) {
-    let (code, refusal) = ctl(cluster, words);
+    let (code, refusal) = cluster.ctl().json(words);
     assert!(code == 1 && refusal.to_string().contains(cause), "{code}: {refusal}");
 }
 
 #[test]
 fn each_cut_is_restored_into_another_shape_and_damage_is_named() {
-    let source = Cluster::start(Shape { nodes: 3, smp: 1 });
+    let source = testbed().start(Shape { nodes: 3, smp: 1 });
     let directory = source.directory().join("backup");
     let location = directory.to_str().expect("UTF-8");
     let (mut client, large) = (connect(&source), vec![7; 1 << 20]);
@@ -34,20 +31,20 @@ fn each_cut_is_restored_into_another_shape_and_damage_is_named() {
     let once = format!("ONCE count {} 1 INCR count", token.escape_ascii());
     assert_eq!(call(&mut client, &once), Reply::Integer(1));
     call(&mut client, "SET lock x EXAT 9000000000");
-    let first = done(&source, &["backup", location]);
+    let first = source.ctl().done(&["backup", location]);
     call(&mut client, "DEL lock");
     call(&mut client, "SET later x");
-    let second = done(&source, &["backup", location]);
+    let second = source.ctl().done(&["backup", location]);
     assert!(second["written_bytes"].as_u64().expect("a number") < 1_000, "{second}");
 
-    let target = Cluster::start(Shape { nodes: 1, smp: 2 });
+    let target = testbed().start(Shape { nodes: 1, smp: 2 });
     let mut client = connect(&target);
-    assert_eq!(done(&target, &["restore", location])["cut"], 2);
+    assert_eq!(target.ctl().done(&["restore", location])["cut"], 2);
     assert_eq!(call(&mut client, "EXISTS lock"), Reply::Integer(0));
     assert_refused(&target, &["restore", location], "holds 4 keys");
     assert_refused(&target, &["backup", location], "holds a backup of cluster");
     let time = first["time"].as_str().expect("text");
-    done(&target, &["restore", location, "--replace", "--at", time]);
+    target.ctl().done(&["restore", location, "--replace", "--at", time]);
     assert_eq!(call(&mut client, "EXISTS later"), Reply::Integer(0));
     assert_eq!(call(&mut client, "EXPIRETIME lock"), Reply::Integer(9_000_000_000));
     assert_eq!(call(&mut client, &once), Reply::Integer(1));

@@ -1,13 +1,13 @@
 //! The number of cores changes between two starts: groups move to other cores' logs, and lose nothing.
 
-use sunstar::client::Options;
-use sunstar::client::blocking::Client;
+use sunstar_test_appends::{append_during, assert_all_found};
+use sunstar_testbed::{Node, Shape, wait_until};
 
-use crate::support::{Cluster, Node, Shape, append_during, assert_all_found, wait_until};
+use crate::support::{connect, testbed};
 
 #[test]
 fn cores_are_changed_node_by_node_under_load() {
-    let mut cluster = Cluster::start(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
     let targets = cluster.targets();
     let ledgers = append_during(&targets, 8, |progress| {
         for smp in [2, 3, 1] {
@@ -15,10 +15,10 @@ fn cores_are_changed_node_by_node_under_load() {
                 progress.await_more("before a node is stopped", 5);
                 let node = cluster.node(position);
                 assert!(node.terminate().success());
-                node.set_smp(smp);
+                node.config_mut().set("smp", smp);
                 node.start();
                 cluster.await_leaders();
-                let status = cluster.node(position).status(false).expect("it runs");
+                let status = cluster.node(position).status().expect("it runs");
                 assert_eq!(status.cores.len(), smp);
                 assert!(cluster.node(position).log().contains("the groups are at home"));
             }
@@ -31,12 +31,12 @@ fn cores_are_changed_node_by_node_under_load() {
 
 #[test]
 fn cores_are_changed_of_all_nodes_at_once_after_a_kill() {
-    let mut cluster = Cluster::start(Shape { nodes: 3, smp: 2 });
+    let mut cluster = testbed().start(Shape { nodes: 3, smp: 2 });
     let targets = cluster.targets();
     let ledgers = append_during(&targets, 8, |progress| progress.await_more("at first", 20));
-    cluster.nodes().iter_mut().for_each(Node::kill);
+    cluster.kill_all();
     for (node, smp) in cluster.nodes().iter_mut().zip([1, 3, 4]) {
-        node.set_smp(smp);
+        node.config_mut().set("smp", smp);
         node.start();
     }
     cluster.await_leaders();
@@ -48,8 +48,8 @@ fn cores_are_changed_of_all_nodes_at_once_after_a_kill() {
 #[test]
 fn snapshots_move_with_their_groups() {
     const VALUES: u32 = 5_000;
-    let mut cluster = Cluster::start(Shape { nodes: 1, smp: 2 });
-    let mut client = Client::connect(&cluster.targets(), Options::default()).expect("it serves");
+    let mut cluster = testbed().start(Shape { nodes: 1, smp: 2 });
+    let mut client = connect(&cluster);
     let value = |number: u32| vec![u8::try_from(number % 251).expect("small"); 60_000];
     let key = |number: u32| format!("key-{number}").into_bytes();
     let mut tickets = std::collections::VecDeque::new();
@@ -66,18 +66,17 @@ fn snapshots_move_with_their_groups() {
         client.wait(ticket).expect("applied");
     }
     let all_have_snapshots = |node: &Node| {
-        let status = node.status(false).expect("it runs");
+        let status = node.status().expect("it runs");
         status.groups().iter().all(|group| group.snapshot_index > 0)
     };
     wait_until("both groups have snapshots", || all_have_snapshots(cluster.node(0)));
     for smp in [3, 1] {
         assert!(cluster.node(0).terminate().success());
-        cluster.node(0).set_smp(smp);
+        cluster.node(0).config_mut().set("smp", smp);
         cluster.node(0).start();
         cluster.await_leaders();
         assert!(all_have_snapshots(cluster.node(0)));
-        let mut client =
-            Client::connect(&cluster.targets(), Options::default()).expect("it serves");
+        let mut client = connect(&cluster);
         for number in VALUES - 500..VALUES {
             let found = client.get(&key(number % 500)).expect("a read").value;
             assert!(found == Some(value(number)), "key {number} with {smp} cores");
@@ -87,10 +86,10 @@ fn snapshots_move_with_their_groups() {
 
 #[test]
 fn a_quorum_is_recovered_with_another_number_of_cores() {
-    let mut cluster = Cluster::start(Shape { nodes: 3, smp: 2 });
-    cluster.nodes().iter_mut().for_each(Node::kill);
-    cluster.node(0).set_smp(1);
-    let (status, said) = cluster.node(0).plan().run(
+    let mut cluster = testbed().start(Shape { nodes: 3, smp: 2 });
+    cluster.kill_all();
+    cluster.node(0).config_mut().set("smp", 1);
+    let (status, said) = cluster.node(0).config().run(
         "recover-quorum",
         &["--group=all", "--voters=n1", "--i-understand-that-data-may-be-lost"],
     );

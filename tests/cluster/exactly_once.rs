@@ -12,10 +12,9 @@ use sunstar::base::{GroupId, Micros, Slot};
 use sunstar::client::blocking::{Client, Ticket};
 use sunstar::client::core::Counters;
 use sunstar::client::{Command, Options};
+use sunstar_testbed::{Cluster, Progress, Proxy, Shape, wait_until, work_during};
 
-use crate::support::{
-    Cluster, Losses, Node, Progress, Proxy, RawConnection, Shape, done, wait_until, work_during,
-};
+use crate::support::{Losses, RawConnection, testbed};
 
 const CLIENTS: usize = 8;
 const INCREMENTS: usize = 100_000;
@@ -49,19 +48,19 @@ fn increments_happen_once_though_replies_are_lost_leaders_die_and_slots_move() {
             let slots = slots_of_counters(&cluster, GroupId(from));
             let (there, back) = (format!("g{to}"), format!("g{from}"));
             progress.await_more("before slots move", 10);
-            done(&cluster, &["move", &slots, "--to", &there]);
+            cluster.ctl().done(&["move", &slots, "--to", &there]);
             let victim = cluster.busiest_leader();
             cluster.node(victim).kill();
             progress.await_more("with slots on their way and a leader dead", 10);
             cluster.node(victim).start();
             cluster.await_leaders();
-            done(&cluster, &["move", &slots, "--to", &there, "--wait"]);
+            cluster.ctl().done(&["move", &slots, "--to", &there, "--wait"]);
             progress.await_more("with slots elsewhere", 10);
             let victim = cluster.busiest_leader();
             cluster.node(victim).kill();
             // A change that is passed to a dead shard master has an unknown outcome.
             cluster.await_loss_of(victim);
-            done(&cluster, &["move", &slots, "--to", &back, "--wait"]);
+            cluster.ctl().done(&["move", &slots, "--to", &back, "--wait"]);
             progress.await_more("with slots back and a leader dead", 10);
             cluster.node(victim).start();
             cluster.await_leaders();
@@ -83,15 +82,14 @@ fn increments_happen_once_though_replies_are_lost_leaders_die_and_slots_move() {
 
 /// Three nodes that clients reach through proxies only: these are what the shard map names.
 fn behind_proxies(losses: &Arc<Losses>) -> (Cluster, Vec<Proxy>) {
-    let mut cluster = Cluster::prepare(Shape { nodes: 3, smp: 1 });
-    let plans = || cluster.all().iter().map(Node::plan);
-    let proxies: Vec<_> = plans().map(|plan| losses.proxy(plan.client)).collect();
-    let named = plans().zip(&proxies);
-    let named: Vec<_> = named
-        .map(|(plan, proxy)| format!("n{}={}/{}", plan.id, plan.peer, proxy.address()))
-        .collect();
-    let initial = format!("--initial-nodes={}", named.join(","));
-    cluster.nodes().iter_mut().for_each(|node| node.pass(&[&initial]));
+    let mut cluster = testbed().prepare(Shape { nodes: 3, smp: 1 });
+    let mut proxies = Vec::new();
+    cluster.introduce_as(|config| {
+        let proxy = losses.proxy(config.client);
+        let address = proxy.address();
+        proxies.push(proxy);
+        (config.peer, address)
+    });
     cluster.start_all();
     (cluster, proxies)
 }
@@ -102,7 +100,7 @@ fn key(counter: usize) -> String {
 
 /// The slots of counters that are `group`'s just now, as `ctl` reads them.
 fn slots_of_counters(cluster: &Cluster, group: GroupId) -> String {
-    let (mut connection, _) = RawConnection::greet(cluster.all()[0].plan().client, group);
+    let (mut connection, _) = RawConnection::greet(cluster.all()[0].config().client, group);
     let map = connection.map();
     let is_of_group = |slot: &u16| {
         let mut runs = map.slots.iter().filter(|run| run.group == group);

@@ -5,13 +5,12 @@ use std::net::SocketAddr;
 
 use sunstar::base::checksum::crc32c;
 use sunstar::base::{ClusterId, CoreId, GroupId, Incarnation, NodeId};
-use sunstar::client::Options;
-use sunstar::client::blocking::Client;
 use sunstar::wire::client::encode_open_session;
 use sunstar::wire::frame::{FrameKind, PROTOCOL_VERSION};
 use sunstar::wire::handshake::{ClientHello, PeerHello, PeerPurpose};
+use sunstar_testbed::{Cluster, Node, Shape, wait_until};
 
-use crate::support::{Cluster, Node, RawConnection, Shape, wait_until};
+use crate::support::{RawConnection, connect, testbed};
 
 /// What one connection sends.
 #[derive(Debug)]
@@ -26,8 +25,8 @@ struct Attack {
 
 #[test]
 fn the_client_port_takes_no_harm() {
-    let mut cluster = Cluster::start(Shape { nodes: 1, smp: 2 });
-    let address = cluster.node(0).plan().client;
+    let mut cluster = testbed().start(Shape { nodes: 1, smp: 2 });
+    let address = cluster.node(0).config().client;
     let mut attacks = on_any_port(&client_hello(PROTOCOL_VERSION, ClusterId(0)));
     attacks.extend([
         attack("another protocol version", client_hello(999, ClusterId(0))),
@@ -39,9 +38,9 @@ fn the_client_port_takes_no_harm() {
 
 #[test]
 fn who_says_nothing_is_not_waited_for() {
-    let mut cluster = Cluster::start(Shape { nodes: 1, smp: 1 });
-    let plan = cluster.node(0).plan();
-    let mut silent = [RawConnection::open(plan.client), RawConnection::open(plan.peer)];
+    let mut cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let config = cluster.node(0).config();
+    let mut silent = [RawConnection::open(config.client), RawConnection::open(config.peer)];
     for connection in &mut silent {
         connection.assert_closed();
         await_reason(cluster.node(0), "silence", connection.local_address());
@@ -50,8 +49,8 @@ fn who_says_nothing_is_not_waited_for() {
 
 #[test]
 fn the_peer_port_takes_no_harm() {
-    let mut cluster = Cluster::start(Shape { nodes: 1, smp: 2 });
-    let address = cluster.node(0).plan().peer;
+    let mut cluster = testbed().start(Shape { nodes: 1, smp: 2 });
+    let address = cluster.node(0).config().peer;
     let stranger = PeerHello {
         protocol: PROTOCOL_VERSION,
         cluster: ClusterId(0xbad),
@@ -83,8 +82,8 @@ fn the_peer_port_takes_no_harm() {
 
 #[test]
 fn the_administration_port_takes_no_harm() {
-    let mut cluster = Cluster::start(Shape { nodes: 1, smp: 1 });
-    let address = cluster.node(0).plan().admin;
+    let mut cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let address = cluster.node(0).config().admin;
     let mut endless = b"GET / HTTP/1.1\r\nx: ".to_vec();
     endless.resize(4 << 20, b'x');
     let attacks = [
@@ -123,13 +122,13 @@ fn on_any_port(greeting: &[u8]) -> Vec<Attack> {
 fn withstand(cluster: &mut Cluster, address: SocketAddr, attacks: &[Attack]) {
     assert_serves(cluster);
     strike(address, attacks);
-    let resident_before = cluster.node(0).resident_bytes();
+    let resident_before = cluster.node(0).process().resident_bytes();
     for _ in 0..5 {
         for (name, source) in strike(address, attacks) {
             await_reason(cluster.node(0), name, source);
         }
     }
-    let grown = cluster.node(0).resident_bytes().saturating_sub(resident_before);
+    let grown = cluster.node(0).process().resident_bytes().saturating_sub(resident_before);
     assert!(grown < GROWTH_MAX, "grown by {grown} bytes");
     assert!(cluster.node(0).is_running());
     assert_serves(cluster);
@@ -161,7 +160,7 @@ fn await_reason(node: &Node, name: &str, source: SocketAddr) {
 }
 
 fn assert_serves(cluster: &Cluster) {
-    let mut client = Client::connect(&cluster.targets(), Options::default()).expect("it serves");
+    let mut client = connect(cluster);
     client.put(b"key", b"value").expect("a write");
     assert_eq!(client.get(b"key").expect("a read").value.as_deref(), Some(&b"value"[..]));
 }

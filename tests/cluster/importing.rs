@@ -3,12 +3,12 @@
 mod live;
 
 use std::fs;
-use std::process::Command;
 
 use serde_json::{Value, json};
-use sunstar::client::{Options, Reply, blocking::Client};
+use sunstar::client::Reply;
+use sunstar_testbed::{Cluster, Shape};
 
-use crate::support::{Cluster, Shape, server};
+use crate::support::{connect, testbed};
 
 const FIXTURE: &[u8] = include_bytes!("../../src/rdb/fixtures/valkey-9.rdb");
 
@@ -19,7 +19,8 @@ fn import(cluster: &Cluster, bytes: &[u8], flags: &[&str]) -> Value {
 }
 
 fn import_from(cluster: &Cluster, source: &str, flags: &[&str]) -> Value {
-    let output = Command::new(server())
+    let output = testbed()
+        .command()
         .current_dir(cluster.directory())
         .args(["import", source, "--output", "json", "--target", &cluster.targets()[0]])
         .args(flags)
@@ -31,8 +32,8 @@ fn import_from(cluster: &Cluster, source: &str, flags: &[&str]) -> Value {
 }
 
 fn export(cluster: &Cluster) -> Vec<u8> {
-    let (path, admin) = (cluster.directory().join("out.rdb"), cluster.all()[0].plan().admin);
-    let mut command = Command::new(server());
+    let (path, admin) = (cluster.directory().join("out.rdb"), cluster.all()[0].config().admin);
+    let mut command = testbed().command();
     command.args(["export", "--admin-addr", &admin.to_string()]).arg(&path);
     let output = command.output().expect("it runs");
     assert!(output.status.success(), "{output:?}");
@@ -42,8 +43,8 @@ fn export(cluster: &Cluster) -> Vec<u8> {
 
 #[test]
 fn only_sound_files_are_imported_and_an_export_comes_back() {
-    let cluster = Cluster::start(Shape { nodes: 1, smp: 1 });
-    let mut client = Client::connect(&cluster.targets(), Options::default()).unwrap();
+    let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let mut client = connect(&cluster);
     client.put(b"earlier", b"1").unwrap();
     let refused: [(&[u8], &str, &str); 5] = [
         (FIXTURE, "--skip-unsupported", "already has keys"),
@@ -89,8 +90,8 @@ fn snapshot(properties: &[u8], key: &str) -> Vec<u8> {
 
 #[test]
 fn the_base_of_an_append_only_log_is_imported_only_if_it_is_all() {
-    let cluster = Cluster::start(Shape { nodes: 1, smp: 1 });
-    let mut client = Client::connect(&cluster.targets(), Options::default()).unwrap();
+    let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let mut client = connect(&cluster);
     client.put(b"earlier", b"1").unwrap();
     let [unmarked, marked] =
         [0, 1].map(|it| snapshot(&[b"\xfa\x08aof-base\xc0", &[it][..]].concat(), "k"));

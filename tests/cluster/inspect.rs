@@ -2,15 +2,17 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use serde_json::Value;
+use sunstar_test_appends::append_during;
+use sunstar_testbed::Shape;
 
-use crate::support::{Cluster, Shape, append_during, server};
+use crate::support::testbed;
 
 /// Exit code and JSON of `sunstar inspect`.
 fn inspect(what: &str, path: &Path) -> (Option<i32>, Value) {
-    let output = Command::new(server())
+    let output = testbed()
+        .command()
         .args(["inspect", what, "--output", "json"])
         .arg(path)
         .output()
@@ -25,12 +27,12 @@ fn segment(directory: &Path) -> PathBuf {
 
 #[test]
 fn what_a_node_leaves_is_sound_until_it_is_damaged() {
-    let mut cluster = Cluster::start(Shape { nodes: 1, smp: 1 });
+    let mut cluster = testbed().start(Shape { nodes: 1, smp: 1 });
     append_during(&cluster.targets(), 4, |progress| progress.await_more("for a while", 50));
-    let status = cluster.node(0).status(false).expect("it runs");
+    let status = cluster.node(0).status().expect("it runs");
     let applied = status.groups().iter().map(|group| group.applied_index).max();
     assert!(cluster.node(0).terminate().success());
-    let directory = cluster.node(0).plan().data_dir.clone();
+    let directory = cluster.node(0).config().data_dir.clone();
 
     for what in ["superblock", "log", "snapshot", "sessions"] {
         let (code, report) = inspect(what, &directory);

@@ -1,20 +1,22 @@
 //! Nodes die under load and come back: nothing acknowledged is lost, nothing is done twice.
 
+use std::time::Duration;
+
 use sunstar::base::GroupId;
 use sunstar::client::Options;
 use sunstar::client::blocking::Client;
 use sunstar::wire::client::Outcome;
+use sunstar_test_appends::{Ledger, append_during, assert_all_found};
+use sunstar_testbed::status::GroupStatus;
+use sunstar_testbed::{Cluster, Node, Shape, wait_for};
 
-use crate::support::{
-    Cluster, GroupStatus, Ledger, Node, RawConnection, Shape, append_during, assert_all_found,
-    key_of,
-};
+use crate::support::{RawConnection, connect, key_of, testbed};
 
 const CLIENTS: usize = 12;
 
 #[test]
 fn the_node_that_leads_most_is_killed_and_comes_back() {
-    let mut cluster = Cluster::start(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
     let targets = cluster.targets();
     let ledgers = append_during(&targets, CLIENTS, |progress| {
         progress.await_more("at first", 20);
@@ -33,14 +35,12 @@ fn the_node_that_leads_most_is_killed_and_comes_back() {
 #[test]
 fn a_killed_leader_is_replaced_without_an_election_timeout() {
     let mut cluster =
-        Cluster::start_with(Shape { nodes: 3, smp: 1 }, &["--election-timeout-ms=600000"]);
-    let victim = cluster.busiest_leader();
-    let groups = cluster.node(victim).status(false).expect("it runs").led();
-    let group = GroupId(groups[0]);
-    let survivor = cluster.node((victim + 1) % 3).plan().client;
+        testbed().start_with(Shape { nodes: 3, smp: 1 }, &["--election-timeout-ms=600000"]);
+    let (victim, group) = a_leader(&cluster);
+    let survivor = cluster.node((victim + 1) % 3).config().client;
     let (mut connection, _) = RawConnection::greet(survivor, group);
     let key = key_of(&connection.map(), group);
-    let mut client = Client::connect(&cluster.targets(), Options::default()).expect("it serves");
+    let mut client = connect(&cluster);
     client.put(&key, b"before").expect("a write");
     cluster.node(victim).kill();
     client.put(&key, b"after").expect("a write without the leader");
@@ -48,7 +48,7 @@ fn a_killed_leader_is_replaced_without_an_election_timeout() {
 
 #[test]
 fn each_node_is_killed_in_turn() {
-    let mut cluster = Cluster::start(Shape { nodes: 3, smp: 2 });
+    let mut cluster = testbed().start(Shape { nodes: 3, smp: 2 });
     let targets = cluster.targets();
     let ledgers = append_during(&targets, CLIENTS, |progress| {
         for victim in 0..3 {
@@ -65,12 +65,12 @@ fn each_node_is_killed_in_turn() {
 
 #[test]
 fn all_nodes_are_killed_at_once_and_come_back() {
-    let mut cluster = Cluster::start(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
     let targets = cluster.targets();
     let ledgers = append_during(&targets, CLIENTS, |progress| {
         for _ in 0..2 {
             progress.await_more("before the lights go out", 20);
-            cluster.nodes().iter_mut().for_each(Node::kill);
+            cluster.kill_all();
             cluster.nodes().iter_mut().for_each(Node::start);
             cluster.await_leaders();
         }
@@ -84,9 +84,9 @@ fn all_nodes_are_killed_at_once_and_come_back() {
 #[test]
 fn a_node_that_was_away_for_long_is_sent_entries_from_the_disk() {
     const VALUES: usize = 60;
-    let mut cluster = Cluster::start(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
     cluster.node(0).kill();
-    let mut client = Client::connect(&cluster.targets(), Options::default()).expect("it serves");
+    let mut client = connect(&cluster);
     let value = vec![b'v'; 900 << 10];
     for i in 0..VALUES {
         client.put(format!("{{one group}}{i}").as_bytes(), &value).expect("a write");
@@ -94,7 +94,7 @@ fn a_node_that_was_away_for_long_is_sent_entries_from_the_disk() {
     cluster.node(0).start();
     cluster.await_leaders();
     cluster.assert_replicas_agree();
-    let nodes: Vec<_> = cluster.all().iter().filter_map(|node| node.status(false)).collect();
+    let nodes: Vec<_> = cluster.all().iter().filter_map(Node::status).collect();
     let cores = || nodes.iter().flat_map(|node| &node.cores);
     let all = |group: &&GroupStatus| group.applied_index >= VALUES as u64;
     let groups: Vec<_> = cores().flat_map(|core| &core.groups).filter(all).collect();
@@ -115,15 +115,15 @@ fn a_paused_leader_wakes_without_its_lease() {
 }
 
 fn pause_a_leader(arguments: &[&str]) {
-    let mut cluster = Cluster::start_with(Shape { nodes: 3, smp: 1 }, arguments);
+    let mut cluster = testbed().start_with(Shape { nodes: 3, smp: 1 }, arguments);
     let targets = cluster.targets();
     let ledgers = append_during(&targets, CLIENTS, |progress| {
         progress.await_more("at first", 10);
-        let sleeper = cluster.busiest_leader();
-        let group = GroupId(cluster.node(sleeper).status(false).expect("it runs").led()[0]);
-        let (mut old, _) = RawConnection::greet(cluster.node(sleeper).plan().client, group);
+        let (sleeper, group) = a_leader(&cluster);
+        let (mut old, _) = RawConnection::greet(cluster.node(sleeper).config().client, group);
         let key = key_of(&old.map(), group);
-        let mut client = Client::connect(&targets, Options::default()).expect("it serves");
+        let impatient = Options::default().with_request_timeout(Duration::from_millis(500));
+        let mut client = Client::connect(&targets, impatient).expect("it serves");
         client.put(&key, b"old").expect("a write");
         cluster.node(sleeper).pause();
         client.put(&key, b"new").expect("a write without the old leader");
@@ -135,6 +135,14 @@ fn pause_a_leader(arguments: &[&str]) {
         progress.await_more("after it woke", 20);
     });
     assert_nothing_lost(&cluster, &targets, &ledgers);
+}
+
+/// The node that leads most, by position, and one of its groups.
+fn a_leader(cluster: &Cluster) -> (usize, GroupId) {
+    wait_for("a node leads", || {
+        let position = cluster.busiest_leader();
+        Some((position, GroupId(*cluster.all()[position].status()?.led().first()?)))
+    })
 }
 
 fn assert_nothing_lost(cluster: &Cluster, targets: &[String], ledgers: &[Ledger]) {

@@ -6,9 +6,11 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use sunstar::base::GroupId;
 use sunstar::client::ClientTls;
 use sunstar_test_authority::Authority;
+use sunstar_testbed::resp::Connection;
+use sunstar_testbed::{Shape, wait_until};
 
-use crate::resp::{Redis, start};
-use crate::support::{Cluster, RawConnection, Shape, free_port, key_of, wait_until};
+use crate::resp::start;
+use crate::support::{RawConnection, key_of, testbed};
 
 const ONE: Shape = Shape { nodes: 1, smp: 1 };
 
@@ -26,40 +28,38 @@ fn pipe(door: SocketAddr, commands: &str) -> String {
     replies
 }
 
-fn await_clients(redis: &mut Redis, figure: &str) {
-    wait_until(figure, || redis.one("INFO clients").contains(&format!("{figure}\r\n")));
+fn await_clients(redis: &mut Connection, figure: &str) {
+    wait_until(figure, || redis.ask("INFO clients").contains(&format!("{figure}\r\n")));
 }
 
 #[test]
 fn all_that_a_client_has_sent_is_executed() {
     let (_cluster, doors) = start(ONE, true);
-    let (mut redis, pushes) = (Redis::connect(doors[0]), "RPUSH rows x\r\n".repeat(8_000));
+    let (mut redis, pushes) = (Connection::connect(doors[0]), "RPUSH rows x\r\n".repeat(8_000));
     assert_eq!(pipe(doors[0], &pushes).lines().count(), 8_000);
     // More replies than the sockets hold, so that commands wait behind the end of input.
-    redis.one(&format!("SET big {}", "v".repeat(500_000)));
+    redis.ask(&format!("SET big {}", "v".repeat(500_000)));
     let replies =
         pipe(doors[0], &format!("{}BLPOP rows 0\r\nLLEN rows\r\n", "GET big\r\n".repeat(40)));
     assert!(
         replies.len() > 20_000_000 && replies.ends_with("*2\r\n$4\r\nrows\r\n$1\r\nx\r\n:7999\r\n")
     );
     drop(send(doors[0], &"RPUSH unread x\r\n".repeat(1_000)));
-    wait_until("a client that reads nothing is obeyed", || redis.one("LLEN unread") == ":1000");
+    wait_until("a client that reads nothing is obeyed", || redis.ask("LLEN unread") == ":1000");
     await_clients(&mut redis, "connected_clients:1");
 }
 
 #[test]
 fn close_notify_ends_only_the_input() {
-    let mut cluster = Cluster::prepare(ONE);
-    let (authority, door) = (Authority::new(cluster.directory(), "ca"), free_port());
+    let mut cluster = testbed().prepare(ONE);
+    let (authority, door) = (Authority::new(cluster.directory(), "ca"), cluster.serve_resp()[0]);
     authority.issue("node", &["127.0.0.1"]);
     let directory = cluster.directory().display().to_string();
     let settings = format!(
         "[tls]\ncert_file = '{directory}/node.pem'\nca_file = '{directory}/ca.pem'\nmode = 'allow'"
     );
     std::fs::write(format!("{directory}/node.toml"), settings).unwrap();
-    cluster
-        .node(0)
-        .pass(&[&format!("--config={directory}/node.toml"), &format!("--resp-addr={door}")]);
+    cluster.set("config", format!("{directory}/node.toml"));
     cluster.start_all();
     let tls = ClientTls::from_files(&authority.file, None).unwrap();
     let (mut tunnel, mut stream) =
@@ -82,8 +82,8 @@ fn close_notify_ends_only_the_input() {
 
 #[test]
 fn a_native_client_is_answered_after_its_last_frame() {
-    let mut cluster = Cluster::start(Shape { nodes: 3, smp: 1 });
-    let (mut connection, _) = RawConnection::greet(cluster.node(0).plan().client, GroupId(1));
+    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
+    let (mut connection, _) = RawConnection::greet(cluster.node(0).config().client, GroupId(1));
     let key = key_of(&connection.map(), GroupId(1));
     (1..=50).for_each(|request| connection.send_read(request, GroupId(1), &key));
     connection.finish_sending();
@@ -96,15 +96,15 @@ fn a_native_client_is_answered_after_its_last_frame() {
 #[test]
 fn no_job_goes_to_a_worker_that_has_left() {
     let (_cluster, doors) = start(Shape { nodes: 3, smp: 1 }, true);
-    let mut producer = Redis::connect(doors[0]);
+    let mut producer = Connection::connect(doors[0]);
     for (job, &door) in doors.iter().cycle().take(12).enumerate() {
-        let mut observer = Redis::connect(door);
+        let mut observer = Connection::connect(door);
         let worker = send(door, "BRPOP jobs 0\r\n");
         await_clients(&mut observer, "blocked_clients:1");
         drop(worker);
-        assert_eq!(producer.one(&format!("LPUSH jobs {job}")), ":1");
-        assert_eq!(producer.one("BRPOP jobs 20"), format!("jobs {job}"));
+        assert_eq!(producer.ask(&format!("LPUSH jobs {job}")), ":1");
+        assert_eq!(producer.ask("BRPOP jobs 20"), format!("jobs {job}"));
         await_clients(&mut observer, "blocked_clients:0");
-        assert!(!observer.one("INFO errorstats").contains("errorstat_"));
+        assert!(!observer.ask("INFO errorstats").contains("errorstat_"));
     }
 }

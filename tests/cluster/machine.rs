@@ -3,36 +3,37 @@
 use std::fs;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::process::Command;
 
 use serde_json::{Value, json};
+use sunstar_testbed::{Node, Shape, process, wait_for};
 
-use crate::support::{Cluster, Node, Shape, server, wait_for};
+use crate::support::testbed;
 
 const ALONE: Shape = Shape { nodes: 1, smp: 1 };
 
 #[test]
 fn check_measures_the_disk_and_leaves_nothing_behind() {
-    let mut cluster = Cluster::prepare(ALONE);
+    let mut cluster = testbed().prepare(ALONE);
     let node = cluster.node(0);
     let (code, report) = check(node, &[]);
     assert_eq!(code, 0, "{report}");
     assert!(report["disk"]["durable_writes"][0]["p50_us"].as_u64() > Some(0), "{report}");
-    assert!(!node.plan().data_dir.exists());
+    assert!(!node.config().data_dir.exists());
 
-    fs::create_dir(&node.plan().data_dir).unwrap();
+    fs::create_dir(&node.config().data_dir).unwrap();
     assert_eq!(check(node, &[]).0, 0);
-    assert_eq!(fs::read_dir(&node.plan().data_dir).unwrap().count(), 0);
+    assert_eq!(fs::read_dir(&node.config().data_dir).unwrap().count(), 0);
 }
 
 #[test]
 fn check_reports_every_failure_with_its_remedy() {
-    let directory = Cluster::new_directory();
+    let directory = testbed().new_directory();
     fs::write(directory.path().join("file"), "").unwrap();
     let line = "ulimit -n 50; exec \"$0\" check --data-dir file/data --admin-addr none \
                 --client-addr 127.0.0.1:0 --peer-addr 127.0.0.2:0";
-    let mut shell = Command::new("sh");
-    let output = shell.args(["-c", line]).arg(server()).current_dir(&directory).output().unwrap();
+    let mut shell = process::command("sh");
+    let output =
+        shell.args(["-c", line]).arg(testbed().program()).current_dir(&directory).output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let text = String::from_utf8(output.stdout).unwrap();
     let failures: Vec<_> = text.lines().filter(|line| line.starts_with("FAIL")).collect();
@@ -42,14 +43,14 @@ fn check_reports_every_failure_with_its_remedy() {
 
 #[test]
 fn check_refuses_a_password_file_that_the_node_could_not_read() {
-    let mut cluster = Cluster::prepare(ALONE);
-    let (status, text) = cluster.node(0).plan().run("check", &["--password-file=no-such-file"]);
+    let mut cluster = testbed().prepare(ALONE);
+    let (status, text) = cluster.node(0).config().run("check", &["--password-file=no-such-file"]);
     assert!(status.code() == Some(2) && text.contains("no-such-file"), "{text}");
 }
 
 #[test]
 fn check_leaves_the_disk_of_a_running_node_alone() {
-    let mut cluster = Cluster::start(ALONE);
+    let mut cluster = testbed().start(ALONE);
     let (code, report) = check(cluster.node(0), &[]);
     assert!(code == 0 && report["disk"].is_null(), "{report}");
     assert_eq!(check(cluster.node(0), &["--strict"]).0, 1);
@@ -58,9 +59,9 @@ fn check_leaves_the_disk_of_a_running_node_alone() {
 
 #[test]
 fn a_node_uses_a_saved_profile_and_ignores_a_damaged_one() {
-    let mut cluster = Cluster::prepare(ALONE);
+    let mut cluster = testbed().prepare(ALONE);
     assert_eq!(check(cluster.node(0), &["--save"]).0, 0);
-    let path = cluster.node(0).plan().data_dir.join("disk.json");
+    let path = cluster.node(0).config().data_dir.join("disk.json");
     let mut profile: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
     for sample in profile["durable_writes"].as_array_mut().unwrap() {
         sample["per_second"] = json!(100);
@@ -68,7 +69,7 @@ fn a_node_uses_a_saved_profile_and_ignores_a_damaged_one() {
     for (content, in_flight) in [(profile.to_string(), 1), ("{".to_owned(), 4)] {
         fs::write(&path, content).unwrap();
         cluster.start_all();
-        let log = cluster.node(0).log_of_this_life();
+        let log = cluster.node(0).log_since_start();
         assert!(log.contains(&format!("writes_in_flight={in_flight}")), "{log}");
         cluster.node(0).kill();
     }
@@ -86,9 +87,10 @@ fn a_first_node_tells_systemd_that_it_started_while_it_awaits_its_peers() {
             String::from_utf8_lossy(&bytes[..length]).contains(wanted).then_some(())
         });
     };
-    let mut cluster = Cluster::prepare(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().prepare(Shape { nodes: 3, smp: 1 });
     let node = cluster.node(0);
-    node.start_with(&[("NOTIFY_SOCKET", &format!("@{name}"))]);
+    node.config_mut().environment.insert("NOTIFY_SOCKET".into(), format!("@{name}"));
+    node.start();
     await_message("\nEXTEND_TIMEOUT_USEC=");
     await_message("READY=1\n");
     assert!(node.log().contains("recovered") && !node.is_ready());
@@ -101,7 +103,7 @@ fn completions_and_man_pages_cover_nested_commands() {
     for shell in ["bash", "zsh", "fish"] {
         assert!(printed(&["generate", "completions", shell]).contains("decommission"), "{shell}");
     }
-    let directory = Cluster::new_directory();
+    let directory = testbed().new_directory();
     let pages = directory.path().join("man1");
     printed(&["generate", "man", pages.to_str().unwrap()]);
     let page = fs::read_to_string(pages.join("sunstar-ctl-health.1")).unwrap();
@@ -118,13 +120,13 @@ fn the_long_version_adds_the_formats_to_the_short_one() {
 /// The exit code and the report of `sunstar check` with the settings of `node`.
 fn check(node: &Node, more: &[&str]) -> (i32, Value) {
     let arguments = [&["--measure-ms=30", "--output=json"], more].concat();
-    let (status, text) = node.plan().run("check", &arguments);
+    let (status, text) = node.config().run("check", &arguments);
     let report = text.lines().next().unwrap_or_default();
     (status.code().expect("no signal"), serde_json::from_str(report).expect(&text))
 }
 
 fn printed(arguments: &[&str]) -> String {
-    let output = Command::new(server()).args(arguments).output().expect("the program runs");
+    let output = testbed().command().args(arguments).output().expect("the program runs");
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).expect("text")
 }

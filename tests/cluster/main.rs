@@ -1,4 +1,5 @@
-//! Whole clusters: real processes, real sockets, real disks. Needs nothing but the server's binary.
+//! Whole clusters: real processes, real sockets, real disks. Needs nothing but the server's binary: the
+//! one that cargo builds, or the one that `SUNSTAR_TESTBED_PROGRAM` names.
 //!
 //! Nothing here waits by the clock: each step waits for a condition, and a deadline, generous enough
 //! for a small machine with a slow disk, only ends what has failed. A failed test prints the ends of

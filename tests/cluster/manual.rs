@@ -1,16 +1,16 @@
 //! The manual matches the program: its tables are complete, and its examples work.
 
 use std::collections::BTreeSet;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use serde_json::Value;
 use sunstar::reactor::{GroupOperation, PlacementOperation};
+use sunstar_testbed::resp::Connection;
+use sunstar_testbed::{Node, Shape, http, wait_for, wait_until};
 
-use crate::resp::{self, Redis};
-use crate::support::{Cluster, Node, Shape, await_health, done, server, wait_for, wait_until};
+use crate::resp;
+use crate::support::testbed;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -33,7 +33,7 @@ fn the_table_of_settings_is_that_of_the_code() {
 #[test]
 fn the_configuration_file_is_valid() {
     let page = read("docs/cluster.md");
-    let directory = Cluster::new_directory();
+    let directory = testbed().new_directory();
     let file = directory.path().join("n1.toml");
     let example = between(&page, "```toml", "```").next().expect("an example");
     std::fs::write(&file, example).expect("the directory is writable");
@@ -77,14 +77,14 @@ fn request_bodies_are_valid() {
 fn the_tables_of_fields_are_what_nodes_serve() {
     let mut served = BTreeSet::new();
     let mut note = |section: &str, value: Value| collect_fields(section, &value, &mut served);
-    let mut cluster = Cluster::prepare(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().prepare(Shape { nodes: 3, smp: 1 });
     cluster.node(0).start();
     note("Node status", await_field(cluster.node(0), "/status", "awaits"));
 
     cluster.nodes().iter_mut().skip(1).for_each(Node::start);
     cluster.await_leaders();
-    await_health(&cluster);
-    done(&cluster, &["join", "--lanes", "2", "--wait"]);
+    cluster.ctl().await_health();
+    cluster.ctl().done(&["join", "--lanes", "2", "--wait"]);
     for (section, path, field) in [
         ("Probes", "/health", "healthy"),
         ("Node status", "/status", "clock"),
@@ -101,7 +101,7 @@ fn the_tables_of_fields_are_what_nodes_serve() {
 
     let lost = cluster.node(1);
     lost.kill();
-    std::fs::remove_dir_all(&lost.plan().data_dir).expect("it was there");
+    std::fs::remove_dir_all(&lost.config().data_dir).expect("it was there");
     lost.start();
     note("Node status", await_field(cluster.node(0), "/status", "remedy"));
     note("Node replacement", post(cluster.node(0), "/member/n2", "{}"));
@@ -112,7 +112,7 @@ fn the_tables_of_fields_are_what_nodes_serve() {
 #[test]
 fn the_table_of_redis_commands_is_what_a_node_serves() {
     let (_cluster, addresses) = resp::start(Shape { nodes: 1, smp: 1 }, false);
-    let served = Redis::connect(addresses[0]).one("COMMAND LIST").to_uppercase();
+    let served = Connection::connect(addresses[0]).ask("COMMAND LIST").to_uppercase();
     let page = read("docs/redis.md");
     let documented = rows(&page, "Family").flat_map(|row| quoted(row[1]));
     assert_same(documented, served.split(' ').filter(|name| !name.contains('|')));
@@ -122,12 +122,12 @@ fn the_table_of_redis_commands_is_what_a_node_serves() {
 #[test]
 fn redis_examples_give_the_replies_shown() {
     let (_cluster, addresses) = resp::start(Shape { nodes: 1, smp: 1 }, false);
-    let mut redis = Redis::connect(addresses[0]);
+    let mut redis = Connection::connect(addresses[0]);
     let mut count = 0;
     for page in pages().filter(|page| page.contains("$ redis-cli ")) {
-        wait_until("the node is empty", || redis.one("FLUSHALL") == "+OK");
+        wait_until("the node is empty", || redis.ask("FLUSHALL") == "+OK");
         // Every session has another name: a real one stands in for the one on the page.
-        let session = redis.one("SESSION OPEN");
+        let session = redis.ask("SESSION OPEN");
         let page = match between(&page, "session open\n\"", "\"").next() {
             Some(shown) => page.replace(shown, &session),
             None => page.clone(),
@@ -136,7 +136,7 @@ fn redis_examples_give_the_replies_shown() {
             let Some(command) = line.trim().strip_prefix("$ redis-cli ") else { continue };
             let reply = match command.trim_start_matches("-c ") {
                 "session open" => session.clone(),
-                command => redis.one(command),
+                command => redis.ask(command),
             };
             assert_eq!(as_redis_cli_prints(&reply), shown.trim(), "{line}");
             count += 1;
@@ -155,7 +155,7 @@ fn as_redis_cli_prints(reply: &str) -> String {
 }
 
 fn sunstar<'a>(arguments: impl IntoIterator<Item = &'a str>) -> Output {
-    Command::new(server()).args(arguments).output().expect("the program runs")
+    testbed().command().args(arguments).output().expect("the program runs")
 }
 
 /// The arguments of each `sunstar` command that follows a prompt or stands in backquotes.
@@ -170,9 +170,9 @@ fn command_lines(page: &str) -> Vec<String> {
 
 /// The first answer to `GET path` that contains `field` at any depth.
 fn await_field(node: &Node, path: &str, field: &str) -> Value {
-    wait_for("the node has recovered", || node.status(false));
+    wait_for("the node has recovered", || node.status());
     wait_for(&format!("{path} has `{field}`"), || {
-        let (_, body) = node.ask(path);
+        let (_, body) = node.get(path);
         body.contains(&format!("\"{field}\":")).then(|| serde_json::from_str(&body).expect("JSON"))
     })
 }
@@ -180,13 +180,8 @@ fn await_field(node: &Node, path: &str, field: &str) -> Value {
 /// The first successful answer to a request that is safe to repeat.
 fn post(node: &Node, path: &str, body: &str) -> Value {
     wait_for(&format!("POST {path} succeeds"), || {
-        let mut stream = TcpStream::connect(node.plan().admin).ok()?;
-        let length = body.len();
-        write!(stream, "POST {path} HTTP/1.0\r\nContent-Length: {length}\r\n\r\n{body}").ok()?;
-        let mut reply = String::new();
-        stream.read_to_string(&mut reply).ok()?;
-        let (head, body) = reply.split_once("\r\n\r\n")?;
-        head.contains(" 200 OK").then(|| serde_json::from_str(body).expect("JSON"))
+        let (code, body) = http::post(node.config().admin, path, body).ok()?;
+        (code == 200).then(|| serde_json::from_str(&body).expect("JSON"))
     })
 }
 

@@ -1,14 +1,15 @@
 //! Groups move to other nodes under load: nothing fails, nothing is in doubt, nothing is lost.
 
-use std::process::Command;
+use sunstar_test_appends::{append_during, assert_all_found};
+use sunstar_testbed::{Cluster, Node, Shape, wait_until};
 
-use crate::support::{Cluster, Shape, append_during, assert_all_found, server, wait_until};
+use crate::support::testbed;
 
 const CLIENTS: usize = 6;
 
 #[test]
 fn all_three_nodes_of_a_group_are_replaced_by_three_others_in_one_change() {
-    let mut cluster = Cluster::start(Shape { nodes: 6, smp: 1 });
+    let mut cluster = testbed().start(Shape { nodes: 6, smp: 1 });
     let targets = cluster.targets();
     assert_eq!(holders(&cluster, 1), [1, 2, 3], "as the first start lays it out");
     let ledgers = append_during(&targets, CLIENTS, |progress| {
@@ -34,7 +35,7 @@ fn all_three_nodes_of_a_group_are_replaced_by_three_others_in_one_change() {
 
 #[test]
 fn leadership_is_transferred_again_and_again() {
-    let cluster = Cluster::start(Shape { nodes: 3, smp: 1 });
+    let cluster = testbed().start(Shape { nodes: 3, smp: 1 });
     let targets = cluster.targets();
     let ledgers = append_during(&targets, CLIENTS, |progress| {
         for turn in 0..9 {
@@ -50,7 +51,7 @@ fn leadership_is_transferred_again_and_again() {
 
 #[test]
 fn one_node_comes_as_a_learner_is_promoted_and_goes() {
-    let cluster = Cluster::start(Shape { nodes: 4, smp: 1 });
+    let cluster = testbed().start(Shape { nodes: 4, smp: 1 });
     assert_eq!(holders(&cluster, 1), [1, 2, 3]);
     let step = |words: &[&str]| group(&cluster, 4, words);
     let added = step(&["add", "g1", "n4", "--learner"]).expect("done");
@@ -74,11 +75,11 @@ fn one_node_comes_as_a_learner_is_promoted_and_goes() {
 
 /// Which nodes have a replica of `group`.
 fn holders(cluster: &Cluster, group: u32) -> Vec<u64> {
-    let holds = |node: &&crate::support::Node| {
-        let status = node.status(false);
+    let holds = |node: &&Node| {
+        let status = node.status();
         status.is_some_and(|status| status.groups().iter().any(|it| it.group == group))
     };
-    cluster.all().iter().filter(holds).map(|node| node.plan().id).collect()
+    cluster.all().iter().filter(holds).map(|node| node.config().id).collect()
 }
 
 /// `sunstar ctl group`, asking a node; what it prints, as an error if it failed.
@@ -87,14 +88,6 @@ fn group(
     node: usize,
     words: &[&str],
 ) -> Result<serde_json::Value, serde_json::Value> {
-    let address = cluster.all()[node - 1].plan().admin.to_string();
-    let output = Command::new(server())
-        .args(["ctl", "group"])
-        .args(words)
-        .args(["--output", "json", "--admin-addr", &address])
-        .output()
-        .expect("the program runs");
-    let text = String::from_utf8_lossy(&output.stdout);
-    let json = serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {output:?}"));
-    if output.status.success() { Ok(json) } else { Err(json) }
+    let (code, json) = cluster.all()[node - 1].ctl().json(&[&["group"], words].concat());
+    if code == 0 { Ok(json) } else { Err(json) }
 }

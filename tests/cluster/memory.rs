@@ -2,20 +2,20 @@
 //! connections hold is bounded, too, and who holds most pays for it.
 
 use sunstar::base::GroupId;
-use sunstar::client::blocking::Client;
-use sunstar::client::{ClientError, Options, Rejection};
+use sunstar::client::{ClientError, Rejection};
 use sunstar::wire::client::Outcome;
 use sunstar::wire::frame::{FrameKind, append_frame};
+use sunstar_testbed::{Shape, wait_until};
 
-use crate::support::{Cluster, RawConnection, Shape, key_of, wait_until};
+use crate::support::{RawConnection, connect, key_of, testbed};
 
 /// Of which about a hundred fill the memory that these nodes are given.
 static VALUE: [u8; 300 << 10] = [b'v'; 300 << 10];
 
 #[test]
 fn writes_past_the_bound_are_refused_until_deletes_make_room() {
-    let cluster = Cluster::start_with(Shape { nodes: 3, smp: 1 }, &["--memory=32MiB"]);
-    let mut client = Client::connect(&cluster.targets(), Options::default()).expect("it serves");
+    let cluster = testbed().start_with(Shape { nodes: 3, smp: 1 }, &["--memory=32MiB"]);
+    let mut client = connect(&cluster);
     let written = (0..1_000)
         .find(|number| match client.put(key(*number).as_bytes(), &VALUE) {
             Ok(_) => false,
@@ -25,7 +25,7 @@ fn writes_past_the_bound_are_refused_until_deletes_make_room() {
         .expect("the memory fills up");
     assert!(written > 32, "refused after {written} values of 300 KiB");
     for node in cluster.all() {
-        let core = &node.status(false).expect("it runs").cores[0];
+        let core = &node.status().expect("it runs").cores[0];
         assert_eq!(core.memory_max, 32 << 20);
         assert!(core.state_bytes <= core.memory_max + (2 << 20), "{core:?}");
         assert!(!core.disk_full, "{core:?}");
@@ -37,7 +37,7 @@ fn writes_past_the_bound_are_refused_until_deletes_make_room() {
     let refused = client.put(key(written).as_bytes(), &VALUE).expect_err("there is no memory");
     assert!(refused.to_string().contains("--memory"), "the remedy is named: {refused}");
     // Another client opens a session of its own for it.
-    let mut other = Client::connect(&cluster.targets(), Options::default()).expect("it serves");
+    let mut other = connect(&cluster);
     for number in 0..written / 2 {
         other.delete(key(number).as_bytes()).expect("deletes go on");
     }
@@ -47,7 +47,7 @@ fn writes_past_the_bound_are_refused_until_deletes_make_room() {
     assert_eq!(found.as_deref(), Some(&b"room again"[..]));
     wait_until("all nodes hold less than they may", || {
         cluster.all().iter().all(|node| {
-            let core = &node.status(false).expect("it runs").cores[0];
+            let core = &node.status().expect("it runs").cores[0];
             core.state_bytes < core.memory_max
         })
     });
@@ -57,9 +57,9 @@ fn writes_past_the_bound_are_refused_until_deletes_make_room() {
 /// The memory is the node's, however many cores it has and wherever its groups are.
 #[test]
 fn one_slot_gets_the_memory_of_all_cores_and_gives_it_back() {
-    let mut cluster = Cluster::start_with(Shape { nodes: 1, smp: 2 }, &["--memory=64MiB"]);
-    let mut client = Client::connect(&cluster.targets(), Options::default()).expect("it serves");
-    let map = RawConnection::greet(cluster.node(0).plan().client, GroupId(1)).0.map();
+    let mut cluster = testbed().start_with(Shape { nodes: 1, smp: 2 }, &["--memory=64MiB"]);
+    let mut client = connect(&cluster);
+    let map = RawConnection::greet(cluster.node(0).config().client, GroupId(1)).0.map();
     for group in [GroupId(1), GroupId(2)] {
         let tag = String::from_utf8(key_of(&map, group)).expect("text");
         let key = |number: usize| format!("{{{tag}}}{number}").into_bytes();
@@ -69,7 +69,7 @@ fn one_slot_gets_the_memory_of_all_cores_and_gives_it_back() {
             Err(error) => panic!("{error}"),
         };
         let written = (0..1_000).find(is_refused).expect("the memory fills up");
-        let cores = cluster.node(0).status(false).expect("it runs").cores;
+        let cores = cluster.node(0).status().expect("it runs").cores;
         let used: u64 = cores.iter().map(|core| core.state_bytes).sum();
         assert!((62 << 20..=64 << 20).contains(&used), "{group} is refused at {used} bytes");
         for number in 0..written {
@@ -85,13 +85,13 @@ fn many_connections_hold_no_more_than_one_bound() {
     const GREEDY: usize = 96;
     const MIB: usize = 1 << 20;
     static LARGE: [u8; MIB] = [b'v'; MIB];
-    let mut cluster = Cluster::start_with(Shape { nodes: 1, smp: 1 }, &["--memory=32MiB"]);
-    let address = cluster.node(0).plan().client;
-    let mut client = Client::connect(&cluster.targets(), Options::default()).expect("it serves");
+    let mut cluster = testbed().start_with(Shape { nodes: 1, smp: 1 }, &["--memory=32MiB"]);
+    let address = cluster.node(0).config().client;
+    let mut client = connect(&cluster);
     let (mut asking, _) = RawConnection::greet(address, GroupId(1));
     let key = key_of(&asking.map(), GroupId(1));
     client.put(&key, &LARGE).expect("there is memory for it");
-    let before = cluster.node(0).resident_bytes();
+    let before = cluster.node(0).process().resident_bytes();
 
     let mut frame = Vec::new();
     append_frame(FrameKind::Write, &vec![0; 4 * MIB - 1], &mut frame);
@@ -107,14 +107,14 @@ fn many_connections_hold_no_more_than_one_bound() {
             }
         }
         greedy.push(connection);
-        let core = &cluster.node(0).status(false).expect("it runs").cores[0];
+        let core = &cluster.node(0).status().expect("it runs").cores[0];
         assert!(core.client_buffers_bytes <= core.client_buffers_max, "{core:?}");
     }
-    let core = &cluster.node(0).status(false).expect("it runs").cores[0];
+    let core = &cluster.node(0).status().expect("it runs").cores[0];
     assert_eq!(core.client_buffers_max, 32 << 20);
     assert!(core.client_buffers_bytes > core.client_buffers_max / 4, "it was not tried: {core:?}");
     assert!(cluster.node(0).log().contains("more than any other"), "the log names who was closed");
-    let grown = cluster.node(0).resident_bytes().saturating_sub(before);
+    let grown = cluster.node(0).process().resident_bytes().saturating_sub(before);
     // Twice what buffers may hold, since they grow by doubling; a turn's replies; and what the allocator
     // keeps of what was freed (`io/memory.rs`), for its next use, in pieces: some 170 MiB at most, as seen.
     let tried = GREEDY / 2 * (3 + 8) * MIB;
@@ -126,7 +126,7 @@ fn many_connections_hold_no_more_than_one_bound() {
     client.put(&key, b"and so is a write").expect("it serves");
     drop(greedy);
     wait_until("nothing is held any more", || {
-        cluster.node(0).status(false).expect("it runs").cores[0].client_buffers_bytes == 0
+        cluster.node(0).status().expect("it runs").cores[0].client_buffers_bytes == 0
     });
 }
 

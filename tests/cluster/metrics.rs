@@ -1,24 +1,23 @@
 //! Metrics, the overview behind the status page, and the health rules, on real nodes.
 
 use serde_json::Value;
-use sunstar::client::Options;
-use sunstar::client::blocking::Client;
+use sunstar_testbed::resp::Connection;
+use sunstar_testbed::{Node, Shape, wait_for, wait_until};
 
-use crate::resp::{self, Redis};
-use crate::support::{Cluster, Node, Shape, await_health, ctl, wait_for, wait_until};
+use crate::resp;
+use crate::support::{connect, testbed};
 
 #[test]
 fn metrics_count_the_commands_of_both_protocols() {
     let (cluster, addresses) = resp::start(Shape { nodes: 1, smp: 2 }, false);
-    let mut redis = Redis::connect(addresses[0]);
-    assert_eq!(redis.one("SET key text"), "+OK");
-    assert!(redis.one("INCR key").starts_with("-ERR"));
-    let mut client =
-        Client::connect(&cluster.targets(), Options::default()).expect("the node is ready");
+    let mut redis = Connection::connect(addresses[0]);
+    assert_eq!(redis.ask("SET key text"), "+OK");
+    assert!(redis.ask("INCR key").starts_with("-ERR"));
+    let mut client = connect(&cluster);
     client.get(b"absent").expect("a read");
 
     let node = &cluster.all()[0];
-    let (_, text) = node.ask("/metrics");
+    let (_, text) = node.get("/metrics");
     for line in [
         r#"sunstar_commands_total{protocol="redis",command="set",outcome="ok"} 1"#,
         r#"sunstar_commands_total{protocol="redis",command="incr",outcome="failed"} 1"#,
@@ -37,22 +36,22 @@ fn metrics_count_the_commands_of_both_protocols() {
     }
     assert!(!text.contains("command=\"put\""), "the gateway's own frames do not count again");
     assert!(!text.contains("sunstar_group_"));
-    assert!(node.ask("/metrics?groups=1").1.contains("sunstar_group_is_leader{group=\"g1\"} 1"));
+    assert!(node.get("/metrics?groups=1").1.contains("sunstar_group_is_leader{group=\"g1\"} 1"));
 }
 
 #[test]
 fn one_node_tells_of_the_problems_of_another() {
-    let mut cluster = Cluster::start(Shape { nodes: 3, smp: 1 });
-    await_health(&cluster);
+    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
+    cluster.ctl().await_health();
     let [n1, n2, _] = cluster.all() else { unreachable!() };
-    n2.allow_descriptors(48);
+    n2.process().limit_descriptors(48);
     let overview = await_problem(n1, "connections_high");
     assert_eq!(overview["nodes"][1]["load"]["cores"][0]["replicas"], 4, "{overview}");
-    let (code, health) = n2.ask("/health");
+    let (code, health) = n2.get("/health");
     assert!(code == 200 && health.contains("may open 48 files"), "{health}");
-    assert!(n2.ask("/metrics").1.contains(r#"{rule="connections_high",severity="warning"} 1"#));
+    assert!(n2.get("/metrics").1.contains(r#"{rule="connections_high",severity="warning"} 1"#));
     wait_until("`ctl health` warns and succeeds", || {
-        let (code, health) = ctl(&cluster, &["health"]);
+        let (code, health) = cluster.ctl().json(&["health"]);
         code == 0 && health["warnings"].to_string().contains("connections_high on n2")
     });
 
@@ -63,7 +62,7 @@ fn one_node_tells_of_the_problems_of_another() {
 
 fn await_problem(node: &Node, rule: &str) -> Value {
     wait_for(rule, || {
-        let overview: Value = serde_json::from_str(&node.ask("/overview").1).ok()?;
+        let overview: Value = serde_json::from_str(&node.get("/overview").1).ok()?;
         overview["problems"].as_array()?.iter().any(|it| it["rule"] == rule).then_some(overview)
     })
 }

@@ -4,9 +4,11 @@ use std::net::SocketAddr;
 
 use sunstar::base::{GroupId, Sequence};
 use sunstar::wire::client::Outcome;
+use sunstar_testbed::resp::Connection;
+use sunstar_testbed::{Cluster, Progress, Shape, wait_for, work_during};
 
-use crate::resp::{Redis, ask_all, start};
-use crate::support::{Cluster, Progress, RawConnection, Shape, key_of, wait_for, work_during};
+use crate::resp::{ask_any, start_with};
+use crate::support::{RawConnection, key_of, testbed};
 
 /// Clients at a time.
 const CLIENTS: usize = 12;
@@ -36,9 +38,9 @@ fn increment(doors: &[SocketAddr], client: usize, progress: &Progress) -> Count 
     let mut count = Count::default();
     let command = [format!("INCR own-{client}")];
     let mut door = doors[client % doors.len()];
-    let mut connection = Redis::try_connect(door);
+    let mut connection = Connection::try_connect(door);
     while !progress.is_stopped() {
-        let reply = connection.as_mut().map(|connection| connection.say(&command));
+        let reply = connection.as_mut().map(|connection| connection.ask_all(&command));
         match reply {
             Ok(Ok(replies)) if replies[0].starts_with(':') => {
                 count.answered += 1;
@@ -60,7 +62,7 @@ fn increment(doors: &[SocketAddr], client: usize, progress: &Progress) -> Count 
                 door = next(doors, door);
             }
         }
-        connection = Redis::try_connect(door);
+        connection = Connection::try_connect(door);
     }
     count
 }
@@ -71,11 +73,12 @@ fn next(doors: &[SocketAddr], door: SocketAddr) -> SocketAddr {
 }
 
 fn assert_all_answered(forward: bool) {
-    let (mut cluster, doors) = start(Shape { nodes: 3, smp: 2 }, forward);
+    let (mut cluster, doors) =
+        start_with(Shape { nodes: 3, smp: 2 }, &[&format!("--resp-forward={forward}")]);
     let count = |client: usize, progress: &Progress| increment(&doors, client, progress);
     let counts = work_during(CLIENTS, count, |progress| restart_all(&mut cluster, progress));
     for (client, count) in counts.iter().enumerate() {
-        let found = ask_all(&doors, &format!("GET own-{client}"));
+        let found = ask_any(&doors, &format!("GET own-{client}"));
         assert_eq!(found, count.answered.to_string(), "carried out, answered: {counts:?}");
     }
 }
@@ -93,8 +96,9 @@ fn clients_that_know_no_cluster_are_answered_before_a_node_ends() {
 /// The same in frames: appends of one byte, whose answers are lengths.
 #[test]
 fn native_clients_are_answered_before_a_node_ends() {
-    let mut cluster = Cluster::start(Shape { nodes: 3, smp: 2 });
-    let addresses: Vec<SocketAddr> = cluster.all().iter().map(|node| node.plan().client).collect();
+    let mut cluster = testbed().start(Shape { nodes: 3, smp: 2 });
+    let addresses: Vec<SocketAddr> =
+        cluster.all().iter().map(|node| node.config().client).collect();
     let map = RawConnection::greet(addresses[0], GroupId(1)).0.map();
     let keys: Vec<(GroupId, Vec<u8>)> = (0..CLIENTS)
         .map(|client| {

@@ -2,27 +2,28 @@
 
 use std::net::SocketAddr;
 
-use crate::resp::{Redis, start};
-use crate::support::{Shape, wait_until};
+use sunstar_testbed::resp::Connection;
+use sunstar_testbed::{Shape, wait_until};
+
+use crate::resp::start;
 
 /// Connects and subscribes, once the node has reached the others.
-fn subscriber(door: SocketAddr) -> Redis {
-    let mut redis = Redis::connect(door);
-    redis.limit_patience();
+fn subscriber(door: SocketAddr) -> Connection {
+    let mut redis = Connection::connect(door);
     wait_until("the node serves subscribers", || {
-        redis.one("SUBSCRIBE news") == "subscribe news :1"
+        redis.ask("SUBSCRIBE news") == "subscribe news :1"
     });
     redis
 }
 
-fn broadcast(door: SocketAddr, subscribers: &mut [Redis]) {
+fn broadcast(door: SocketAddr, subscribers: &mut [Connection]) {
     let commands: Vec<_> = (0..300).map(|number| format!("PUBLISH news {door}-{number}")).collect();
-    let replies = Redis::connect(door).say(&commands).expect("replies");
+    let replies = Connection::connect(door).ask_all(&commands).expect("replies");
     assert!(replies.iter().all(|reply| reply.starts_with(':')), "{replies:?}");
     for subscriber in subscribers {
         for command in &commands {
             assert_eq!(
-                subscriber.reply().expect("a message"),
+                subscriber.receive().expect("a message").to_string(),
                 command.replace("PUBLISH", "message")
             );
         }
@@ -34,8 +35,8 @@ fn messages_reach_all_subscribers_once_and_in_order() {
     let (mut cluster, doors) = start(Shape { nodes: 3, smp: 2 }, true);
     let mut subscribers: Vec<_> =
         doors.iter().flat_map(|&door| [door; 3]).map(subscriber).collect();
-    let mut admin = Redis::connect(doors[0]);
-    wait_until("all subscribers are counted", || admin.one("PUBSUB NUMSUB news") == "news :9");
+    let mut admin = Connection::connect(doors[0]);
+    wait_until("all subscribers are counted", || admin.ask("PUBSUB NUMSUB news") == "news :9");
     for &door in &doors {
         broadcast(door, &mut subscribers);
     }
@@ -43,13 +44,13 @@ fn messages_reach_all_subscribers_once_and_in_order() {
     cluster.node(2).kill();
     subscribers.truncate(6);
     broadcast(doors[0], &mut subscribers);
-    assert_eq!(admin.one("CONFIG SET notify-keyspace-events Ex"), "+OK");
+    assert_eq!(admin.ask("CONFIG SET notify-keyspace-events Ex"), "+OK");
 
     cluster.node(2).start();
     cluster.await_leaders();
-    let mut restarted = Redis::connect(doors[2]);
+    let mut restarted = Connection::connect(doors[2]);
     wait_until("the setting reaches the restarted node", || {
-        restarted.one("CONFIG GET notify-keyspace-events") == "notify-keyspace-events xE"
+        restarted.ask("CONFIG GET notify-keyspace-events") == "notify-keyspace-events xE"
     });
     broadcast(doors[2], &mut subscribers);
 }

@@ -2,42 +2,42 @@
 
 use sunstar::client::Options;
 use sunstar::client::blocking::Client;
+use sunstar_test_appends::{append_during, assert_all_found};
+use sunstar_testbed::{Cluster, Node, Shape, wait_until};
 
-use std::process::Command;
-
-use crate::support::{Cluster, Node, Shape, append_during, assert_all_found, wait_until};
+use crate::support::{await_waiting_for, testbed};
 
 const FORCE: &str = "--i-understand-that-data-may-be-lost";
 
 #[test]
 fn a_survivor_serves_what_it_had_after_the_others_are_lost() {
-    let mut cluster = Cluster::start(Shape { nodes: 3, smp: 2 });
+    let mut cluster = testbed().start(Shape { nodes: 3, smp: 2 });
     let targets = cluster.targets();
     let ledgers = append_during(&targets, 8, |progress| progress.await_more("at first", 20));
     // Then the survivor has all that was acknowledged.
     cluster.assert_replicas_agree();
-    let plan = cluster.node(0).plan().clone();
+    let config = cluster.node(0).config().clone();
     let arguments = ["--group=all", "--voters=n1", FORCE];
 
-    let (status, said) = plan.run("recover-quorum", &arguments);
+    let (status, said) = config.run("recover-quorum", &arguments);
     assert!(!status.success() && said.contains("in use"), "while it runs: {said}");
     assert!(cluster.node(0).terminate().success());
     for lost in 1..3 {
         cluster.node(lost).kill();
-        std::fs::remove_dir_all(&cluster.node(lost).plan().data_dir).expect("it was there");
+        std::fs::remove_dir_all(&cluster.node(lost).config().data_dir).expect("it was there");
     }
 
-    let (status, said) = plan.run("recover-quorum", &arguments[..2]);
+    let (status, said) = config.run("recover-quorum", &arguments[..2]);
     assert_eq!(status.code(), Some(2), "without consent: {said}");
     assert!(said.contains("voters n1, n2, n3") && said.contains("nothing was changed"), "{said}");
-    let (status, said) = plan.run("recover-quorum", &["--group=9", "--voters=n1", FORCE]);
+    let (status, said) = config.run("recover-quorum", &["--group=9", "--voters=n1", FORCE]);
     assert_eq!(status.code(), Some(2), "no such group: {said}");
-    let (status, said) = plan.run("recover-quorum", &["--group=all", "--voters=n2", FORCE]);
+    let (status, said) = config.run("recover-quorum", &["--group=all", "--voters=n2", FORCE]);
     assert!(!status.success() && said.contains("not among the voters"), "{said}");
     let abandoning = ["--group=all", "--voters=n1", "--abandon=g1", FORCE];
-    let (status, said) = plan.run("recover-quorum", &abandoning);
+    let (status, said) = config.run("recover-quorum", &abandoning);
     assert!(status.code() == Some(2) && said.contains("has a replica of it"), "{said}");
-    let (status, said) = plan.run("recover-quorum", &arguments);
+    let (status, said) = config.run("recover-quorum", &arguments);
     assert!(status.success(), "{said}");
     assert!(said.contains("rewritten by force"), "loud: {said}");
     assert!(said.contains("g1: slots that may have lost data: 0-"), "{said}");
@@ -61,41 +61,33 @@ fn a_survivor_serves_what_it_had_after_the_others_are_lost() {
 fn two_blank_nodes_come_back(cluster: &mut Cluster) {
     cluster.nodes().iter_mut().skip(1).for_each(Node::start);
     for node in &cluster.all()[1..] {
-        node.waits_for("n1");
-        let status = node.status(false).expect("it runs");
+        await_waiting_for(node, "n1");
+        let status = node.status().expect("it runs");
         assert!(status.groups().iter().all(|group| group.leader.is_none()), "{status:?}");
     }
-    ctl(cluster, &["member", "replace", "n2"]);
-    ctl(cluster, &["member", "replace", "n3"]);
+    let survivor = cluster.all()[0].ctl();
+    survivor.done(&["member", "replace", "n2"]);
+    survivor.done(&["member", "replace", "n3"]);
     for name in ["n2", "n3"] {
         let up = format!("node up node={name}");
-        wait_until(&up, || cluster.all()[0].log_of_this_life().contains(&up));
+        wait_until(&up, || cluster.all()[0].log_since_start().contains(&up));
     }
-    ctl(cluster, &["group", "set", "g1", "n1,n2,n3"]);
+    survivor.done(&["group", "set", "g1", "n1,n2,n3"]);
     for node in &cluster.all()[1..] {
         wait_until("its replica is certain", || {
-            let status = node.status(false).expect("it runs");
+            let status = node.status().expect("it runs");
             let group = status.groups().into_iter().find(|group| group.group == 1).cloned();
             group.is_some_and(|group| group.doubt.is_none() && group.leader.is_some())
         });
     }
 }
 
-/// Asks the survivor.
-fn ctl(cluster: &Cluster, words: &[&str]) {
-    let address = cluster.all()[0].plan().admin.to_string();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sunstar"));
-    let output = command.arg("ctl").args(words).args(["--admin-addr", &address]).output();
-    let output = output.expect("the program runs");
-    assert!(output.status.success(), "{words:?}: {output:?}");
-}
-
 #[test]
 fn a_blank_directory_has_nothing_to_recover() {
-    let mut cluster = Cluster::start(Shape { nodes: 1, smp: 1 });
-    let mut plan = cluster.node(0).plan().clone();
-    plan.data_dir = cluster.directory().join("elsewhere");
-    let (status, said) = plan.run("recover-quorum", &["--group=1", "--voters=n1", FORCE]);
+    let mut cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let mut config = cluster.node(0).config().clone();
+    config.data_dir = cluster.directory().join("elsewhere");
+    let (status, said) = config.run("recover-quorum", &["--group=1", "--voters=n1", FORCE]);
     assert!(!status.success() && said.contains("holds no node's data"), "{said}");
-    assert!(!plan.data_dir.exists(), "nothing is made by looking");
+    assert!(!config.data_dir.exists(), "nothing is made by looking");
 }

@@ -1,10 +1,12 @@
 //! A node loses its data directory under load, and comes back in its own place.
 
-use std::process::{Command, Output};
+use std::process::Output;
 
 use serde_json::Value;
+use sunstar_test_appends::{append_during, assert_all_found};
+use sunstar_testbed::{Cluster, Shape, wait_until};
 
-use crate::support::{Cluster, Shape, append_during, assert_all_found, wait_until};
+use crate::support::testbed;
 
 const CLIENTS: usize = 6;
 
@@ -12,7 +14,7 @@ const CLIENTS: usize = 6;
 fn wipe(cluster: &mut Cluster, position: usize) {
     let node = cluster.node(position);
     node.kill();
-    std::fs::remove_dir_all(&node.plan().data_dir).expect("it was there");
+    std::fs::remove_dir_all(&node.config().data_dir).expect("it was there");
     node.start();
 }
 
@@ -35,7 +37,7 @@ fn assert_not_done_while_down(cluster: &mut Cluster, position: usize) {
 fn await_refusal(cluster: &Cluster, by: usize, refused: u64) -> String {
     let mut incarnation = None;
     wait_until("the wiped node is refused by name", || {
-        let status = cluster.all()[by].status(false).expect("it runs");
+        let status = cluster.all()[by].status().expect("it runs");
         incarnation = status.refused.into_iter().find(|one| one.node == refused);
         incarnation.is_some()
     });
@@ -44,12 +46,8 @@ fn await_refusal(cluster: &Cluster, by: usize, refused: u64) -> String {
 
 /// `sunstar ctl member replace`, asking a node.
 fn replace(cluster: &Cluster, asked: usize, node: &str, more: &[&str]) -> Output {
-    let address = cluster.all()[asked].plan().admin.to_string();
-    Command::new(env!("CARGO_BIN_EXE_sunstar"))
-        .args(["ctl", "member", "replace", node, "--output", "json", "--admin-addr", &address])
-        .args(more)
-        .output()
-        .expect("the program runs")
+    let words = [&["member", "replace", node], more].concat();
+    cluster.all()[asked].ctl().json_command(&words).output().expect("the program runs")
 }
 
 fn said(output: &Output) -> Value {
@@ -67,7 +65,7 @@ fn assert_replaced(output: &Output) {
 
 #[test]
 fn a_wiped_node_is_refused_until_it_is_replaced_and_then_votes_again() {
-    let mut cluster = Cluster::start(Shape { nodes: 3, smp: 2 });
+    let mut cluster = testbed().start(Shape { nodes: 3, smp: 2 });
     let targets = cluster.targets();
     let ledgers = append_during(&targets, CLIENTS, |progress| {
         progress.await_more("at first", 20);
@@ -112,9 +110,9 @@ fn a_wiped_node_is_refused_until_it_is_replaced_and_then_votes_again() {
 /// The number of groups is by default that of the machine where a cluster begins, and names the cluster.
 #[test]
 fn a_replacement_may_have_another_number_of_cores() {
-    let mut cluster = Cluster::start(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
     for (position, smp) in [(2, 2), (0, 3)] {
-        cluster.node(position).set_smp(smp);
+        cluster.node(position).config_mut().set("smp", smp);
         wipe(&mut cluster, position);
         let name = format!("n{}", position + 1);
         await_refusal(&cluster, 1, position as u64 + 1);
@@ -125,17 +123,17 @@ fn a_replacement_may_have_another_number_of_cores() {
     // Who insists on another number is told the right one.
     let node = cluster.node(2);
     node.kill();
-    std::fs::remove_dir_all(&node.plan().data_dir).expect("it was there");
-    node.pass(&["--groups=24"]);
+    std::fs::remove_dir_all(&node.config().data_dir).expect("it was there");
+    node.config_mut().set("groups", 24);
     node.start();
     assert!(!node.await_exit().success());
-    let said = node.log_of_this_life();
+    let said = node.log_since_start();
     assert!(said.contains("runs with --groups 3"), "{said}");
 }
 
 #[test]
 fn a_node_that_was_down_when_another_was_replaced_learns_of_it() {
-    let mut cluster = Cluster::start(Shape { nodes: 5, smp: 1 });
+    let mut cluster = testbed().start(Shape { nodes: 5, smp: 1 });
     let targets = cluster.targets();
     let ledgers = append_during(&targets, CLIENTS, |progress| {
         progress.await_more("at first", 10);

@@ -3,19 +3,22 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 
-use crate::support::{Cluster, Node, NodePlan, Shape, append_during, assert_all_found, wait_until};
+use sunstar_test_appends::{append_during, assert_all_found};
+use sunstar_testbed::{Node, NodeConfig, Shape, wait_until};
+
+use crate::support::testbed;
 
 const BLOCK: usize = 4096;
 
 #[test]
 fn a_damaged_log_is_repaired_under_load() {
-    let mut cluster = Cluster::start(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
     let targets = cluster.targets();
     let ledgers = append_during(&targets, 8, |progress| {
         progress.await_more("at first", 40);
         let victim = (cluster.busiest_leader() + 1) % 3;
         cluster.node(victim).kill();
-        damage_a_batch(cluster.node(victim).plan());
+        damage_a_batch(cluster.node(victim).config());
         cluster.node(victim).start();
         wait_until("it is repaired", || is_certain(cluster.node(victim)));
         assert!(cluster.node(victim).log().contains("the log is damaged"));
@@ -31,13 +34,13 @@ fn a_damaged_log_is_repaired_under_load() {
 }
 
 fn is_certain(node: &Node) -> bool {
-    let Some(status) = node.status(false) else { return false };
+    let Some(status) = node.status() else { return false };
     status.groups().iter().all(|group| group.doubt.is_none() && group.leader.is_some())
 }
 
 /// One bit, in the header of a batch in the middle of what was written.
-fn damage_a_batch(plan: &NodePlan) {
-    let path = plan.data_dir.join("core-0").join("segment-0.log");
+fn damage_a_batch(config: &NodeConfig) {
+    let path = config.data_dir.join("core-0").join("segment-0.log");
     let bytes = fs::read(&path).expect("the first segment");
     let begins = |at: &usize| bytes[*at..].starts_with(b"SBAT");
     let batches: Vec<usize> = (BLOCK..bytes.len()).step_by(BLOCK).filter(begins).collect();

@@ -2,12 +2,13 @@
 
 use sunstar::base::{GroupId, Sequence};
 use sunstar::wire::client::{Outcome, Status};
+use sunstar_testbed::{Shape, wait_until};
 
-use crate::support::{Cluster, RawConnection, RawReply, Shape, key_of, wait_until};
+use crate::support::{RawConnection, RawReply, key_of, testbed};
 
 #[test]
 fn any_core_serves_its_node_and_any_node_names_the_leader() {
-    let mut cluster = Cluster::start(Shape { nodes: 3, smp: 2 });
+    let mut cluster = testbed().start(Shape { nodes: 3, smp: 2 });
     // Leadership may move between looking and asking: then the whole round is repeated.
     wait_until("one round in which no leadership moved", || {
         let leaders = cluster.await_leader_of_each();
@@ -15,15 +16,15 @@ fn any_core_serves_its_node_and_any_node_names_the_leader() {
         let groups: Vec<_> = ids.collect();
         assert_eq!(groups.len(), 6, "nodes × cores");
         cluster.nodes().iter_mut().all(|node| {
-            let (plan, leaders) = (node.plan(), &leaders);
+            let (config, leaders) = (node.config(), &leaders);
             groups.iter().all(|group| {
                 // The core of `group`, and the node's other core.
                 [*group, GroupId(group.0 + 1)].into_iter().all(|greeted| {
-                    let (mut connection, hello) = RawConnection::greet(plan.client, greeted);
-                    assert_eq!(hello.node.0, plan.id);
+                    let (mut connection, hello) = RawConnection::greet(config.client, greeted);
+                    assert_eq!(hello.node.0, config.id);
                     assert_eq!(u32::from(hello.core.0), greeted.0 % 2, "the core wanted");
                     let reply = connection.open_session(77, *group);
-                    is_as_leaders_say(&reply, plan.id, leaders[&group.0])
+                    is_as_leaders_say(&reply, config.id, leaders[&group.0])
                 })
             })
         })
@@ -45,8 +46,8 @@ fn is_as_leaders_say(reply: &RawReply, node: u64, leader: u64) -> bool {
 
 #[test]
 fn a_command_through_the_wrong_core_is_executed_once() {
-    let mut cluster = Cluster::start(Shape { nodes: 1, smp: 2 });
-    let client = cluster.node(0).plan().client;
+    let mut cluster = testbed().start(Shape { nodes: 1, smp: 2 });
+    let client = cluster.node(0).config().client;
     let (mut connection, _) = RawConnection::greet(client, GroupId(1));
     let map = connection.map();
     assert_eq!(map.groups.len(), 2);
@@ -66,8 +67,8 @@ fn a_command_through_the_wrong_core_is_executed_once() {
 
 #[test]
 fn what_a_node_does_not_own_it_refuses_by_name() {
-    let mut cluster = Cluster::start(Shape { nodes: 1, smp: 2 });
-    let client = cluster.node(0).plan().client;
+    let mut cluster = testbed().start(Shape { nodes: 1, smp: 2 });
+    let client = cluster.node(0).config().client;
     let (mut connection, _) = RawConnection::greet(client, GroupId(1));
     let map = connection.map();
     let key = key_of(&map, GroupId(2));

@@ -1,10 +1,11 @@
 //! Starts on a machine that has other things to do, and where too little is allowed.
 
-use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use crate::support::{Cluster, NodePlan, Shape, server, wait_until};
+use sunstar_testbed::{Shape, wait_until};
+
+use crate::support::testbed;
 
 /// Threads that never rest.
 const BUSY: usize = 4;
@@ -17,7 +18,7 @@ fn starts() -> usize {
 
 #[test]
 fn a_node_starts_and_stops_beside_busy_threads() {
-    let mut cluster = Cluster::prepare(Shape { nodes: 1, smp: 4 });
+    let mut cluster = testbed().prepare(Shape { nodes: 1, smp: 4 });
     let over = AtomicBool::new(false);
     thread::scope(|scope| {
         for _ in 0..BUSY {
@@ -56,41 +57,16 @@ impl Drop for Sets<'_> {
 
 /// Starts a node with a limit of the shell's; what it said if it ended, or nothing if it serves.
 fn start_with_limit(limit: &str) -> Option<String> {
-    let mut cluster = Cluster::prepare(Shape { nodes: 1, smp: 1 });
-    let NodePlan { data_dir, client, peer, admin, .. } = cluster.node(0).plan().clone();
-    let mut process = Command::new("/bin/sh")
-        .args(["-c", &format!("{limit}; exec \"$@\""), "sh"])
-        .arg(server())
-        .args([
-            "start",
-            "--overprovisioned",
-            "--smp=1",
-            "--memory=256MiB",
-            "--log-segment-bytes=32MiB",
-        ])
-        .arg(format!("--data-dir={}", data_dir.display()))
-        .arg(format!("--client-addr={client}"))
-        .arg(format!("--peer-addr={peer}"))
-        .arg(format!("--admin-addr={admin}"))
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("a shell");
-    let mut ended = None;
-    wait_until("it serves or ends", || {
-        ended = process.try_wait().expect("it is our child");
-        ended.is_some() || cluster.all()[0].is_ready()
-    });
-    if ended.is_none() {
-        process.kill().expect("it is our child");
-    }
-    let output = process.wait_with_output().expect("it is our child");
-    let said = String::from_utf8(output.stderr).expect("text");
-    ended.map(|status| {
-        assert!(!status.success(), "{said}");
-        said
-    })
+    let mut cluster = testbed().prepare(Shape { nodes: 1, smp: 1 });
+    let node = cluster.node(0);
+    let config = node.config_mut().set("memory", "256MiB");
+    config.wrapper =
+        ["/bin/sh", "-c", &format!("{limit}; exec \"$@\""), "sh"].map(Into::into).into();
+    node.start();
+    wait_until("it serves or ends", || !node.is_running() || node.is_ready());
+    let (status, said) = (node.exit_status()?, node.log());
+    assert!(!status.success(), "{said}");
+    Some(said)
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! A group with several leaders: each takes writes, and all of them make one order.
 
-use sunstar::base::{CoreId, GroupId, Index, NodeId, Slot, Term};
+use sunstar::base::{CoreId, GroupId, Index, Micros, NodeId, Slot, Term};
 use sunstar::raft::Configuration;
 use sunstar::reactor::{
     CoreMessage, GroupOperation, GroupStatus, Input, PlacementOperation, Whereabouts,
@@ -19,6 +19,9 @@ const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
 /// Rounds within which it is all there.
 const ROUNDS: usize = 5_000;
+
+/// That of these nodes.
+const ELECTION_TIMEOUT: Micros = Micros::from_millis(100);
 
 /// Three nodes, each of which leads one lane of a group.
 fn started(segment_bytes: usize, seed: u64) -> Cluster {
@@ -140,7 +143,10 @@ fn a_lost_leader_holds_the_others_up_until_its_lane_has_another() {
         let others = NODES.into_iter().filter(|node| *node != lost);
         let mut number = 3;
         for node in others.clone().cycle().take(10) {
+            let begun = cluster.now;
             let answer = write_at(&mut cluster, &mut client, node, &key, b"y");
+            let took = cluster.now.since(begun);
+            assert!(took.0 < 3 * ELECTION_TIMEOUT.0, "without {lost}, nothing for {took:?}");
             number += 1;
             assert_eq!(answer.number, number, "{node}");
         }

@@ -8,8 +8,9 @@ use sunstar::client::collections::End::{Back, Front};
 use sunstar::client::collections::{
     Geo, Hash, HyperLogLog, List, Position, Request, RequestError, Set, SortedSet,
 };
+use sunstar_testbed::{Cluster, Shape, wait_until};
 
-use crate::support::{Cluster, Shape, wait_until};
+use crate::support::{connect, testbed};
 
 const MOMENT: Duration = Duration::from_millis(20);
 
@@ -17,8 +18,7 @@ struct Caller(Client);
 
 impl Caller {
     fn of(cluster: &Cluster) -> Self {
-        let mut client =
-            Client::connect(&cluster.targets(), Options::default()).expect("it serves");
+        let mut client = connect(cluster);
         wait_until("the group serves collections", || {
             client.run(List(b"{t}").pop(Front, 1)).is_ok()
         });
@@ -32,7 +32,7 @@ impl Caller {
 
 #[test]
 fn every_typed_command_decodes_its_reply() {
-    let cluster = Cluster::start(Shape { nodes: 1, smp: 1 });
+    let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
     let mut it = Caller::of(&cluster);
     for part in [hashes, lists, sets, sorted_sets, places_and_estimates] {
         part(&mut it);
@@ -47,7 +47,7 @@ fn every_typed_command_decodes_its_reply() {
 /// Each side waits for the other's push, so in every exchange one of them is likely to be woken.
 #[test]
 fn waiting_clients_pass_an_element_back_and_forth() {
-    let cluster = Cluster::start(Shape { nodes: 1, smp: 1 });
+    let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
     let mut one = Caller::of(&cluster);
     let (there, back, patience) = (List(b"{t}there"), List(b"{t}back"), Duration::from_mins(1));
     std::thread::scope(|scope| {
@@ -67,7 +67,7 @@ fn waiting_clients_pass_an_element_back_and_forth() {
 #[cfg(feature = "tokio")]
 #[test]
 fn a_tokio_task_waits_while_its_client_pushes() {
-    let cluster = Cluster::start(Shape { nodes: 1, smp: 1 });
+    let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
     drop(Caller::of(&cluster));
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let client =

@@ -14,9 +14,10 @@ use sunstar::client::tokio::{Client, ConnectError};
 use sunstar::client::{
     ClientError, Command, CommandError, Doubt, Multi, MultiAnswer, Options, Rejection, Reply,
 };
+use sunstar_testbed::{Cluster, Shape, wait_until};
 use tokio::runtime::Runtime;
 
-use crate::support::{Cluster, Shape, wait_until};
+use crate::support::testbed;
 
 const ONE_NODE: Shape = Shape { nodes: 1, smp: 1 };
 const CLOSED: ClientError = ClientError::Rejected(Rejection::Closed);
@@ -28,19 +29,9 @@ fn connect(cluster: &Cluster, options: Options) -> (Runtime, Client) {
     (runtime, block_on(connecting).expect("no panic").expect("it serves"))
 }
 
-/// Pauses the node and waits for it: a signal takes effect some time after it is sent.
-fn pause(cluster: &mut Cluster) {
-    let node = cluster.node(0);
-    node.pause();
-    let path = format!("/proc/{}/status", node.pid());
-    wait_until("the node is stopped", || {
-        std::fs::read_to_string(&path).expect("it exists").contains("(stopped)")
-    });
-}
-
 #[test]
 fn the_example_runs() {
-    let cluster = Cluster::start(ONE_NODE);
+    let cluster = testbed().start(ONE_NODE);
     let (runtime, client) = connect(&cluster, Options::default());
     runtime.block_on(example::run(&cluster.targets())).unwrap();
     assert_eq!(block_on(client.get(b"{alice}euros")).unwrap().value.unwrap(), b"95");
@@ -48,7 +39,7 @@ fn the_example_runs() {
 
 #[test]
 fn every_operation_works_from_a_spawned_task() {
-    let cluster = Cluster::start(Shape { nodes: 1, smp: 2 });
+    let cluster = testbed().start(Shape { nodes: 1, smp: 2 });
     let (runtime, client) =
         connect(&cluster, Options::default().with_operation_timeout(Duration::MAX));
     let task = runtime.spawn(async move {
@@ -85,7 +76,7 @@ fn every_operation_works_from_a_spawned_task() {
 
 #[test]
 fn increments_of_many_tasks_count_once_while_a_leader_is_killed() {
-    let mut cluster = Cluster::start(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
     let options = Options::default().with_operation_timeout(Duration::from_secs(90));
     let (runtime, client) = connect(&cluster, options);
     let stop = Arc::new(AtomicBool::new(false));
@@ -120,9 +111,9 @@ fn increments_of_many_tasks_count_once_while_a_leader_is_killed() {
 
 #[test]
 fn a_cancelled_call_executes_once_and_the_last_handle_ends_the_driver() {
-    let mut cluster = Cluster::start(ONE_NODE);
+    let mut cluster = testbed().start(ONE_NODE);
     let (runtime, client) = connect(&cluster, Options::default());
-    pause(&mut cluster);
+    cluster.node(0).pause();
     drop(client.increment(b"n", 1_000));
     for _ in 0..100 {
         block_on(poll_once(client.increment(b"n", 1)));
@@ -139,10 +130,10 @@ fn a_cancelled_call_executes_once_and_the_last_handle_ends_the_driver() {
 
 #[test]
 fn callers_get_an_outcome_when_the_runtime_shuts_down() {
-    let mut cluster = Cluster::start(ONE_NODE);
+    let mut cluster = testbed().start(ONE_NODE);
     let (runtime, client) = connect(&cluster, Options::default());
     block_on(client.put(b"k", b"1")).unwrap();
-    pause(&mut cluster);
+    cluster.node(0).pause();
     let sent = client.counters().frames_sent;
     let write = client.execute(Command::Delete { key: b"k" });
     wait_until("the write is sent", || client.counters().frames_sent > sent);
@@ -155,10 +146,10 @@ fn callers_get_an_outcome_when_the_runtime_shuts_down() {
 
 #[test]
 fn closing_does_not_wait_for_a_silent_node() {
-    let mut cluster = Cluster::start(ONE_NODE);
+    let mut cluster = testbed().start(ONE_NODE);
     let (_runtime, client) = connect(&cluster, Options::default());
     block_on(client.put(b"k", b"1")).unwrap();
-    pause(&mut cluster);
+    cluster.node(0).pause();
     let mut closing = std::pin::pin!(client.close());
     wait_until("the client is closed", || block_on(poll_once(&mut closing)).is_some());
 }

@@ -5,10 +5,10 @@ use std::net::{TcpListener, TcpStream};
 use std::thread;
 
 use serde_json::Value;
-use sunstar::client::{Options, blocking::Client};
+use sunstar_testbed::{Cluster, Shape};
 
 use super::{FIXTURE, import_from, snapshot};
-use crate::support::{Cluster, Shape};
+use crate::support::{connect, testbed};
 
 /// Keys of the first and of the second primary's slots.
 const KEYS: [&str; 2] = ["bar", "foo"];
@@ -64,8 +64,8 @@ fn import(cluster: &Cluster, odd: &Answer, flags: &[&str]) -> Value {
 
 #[test]
 fn the_target_is_flushed_only_when_every_primary_is_accepted() {
-    let cluster = Cluster::start(Shape { nodes: 1, smp: 1 });
-    let mut client = Client::connect(&cluster.targets(), Options::default()).unwrap();
+    let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let mut client = connect(&cluster);
     let keys = ["{bar}old", "{foo}old", "bar", "foo"];
     for key in &keys[..2] {
         client.put(key.as_bytes(), b"1").unwrap();

@@ -10,9 +10,9 @@ use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore, SupportedCipherSuite, Tls12CipherSuite, version};
 use sunstar::client::{Access, ClientTls};
 use sunstar::tls::provider;
+use sunstar_testbed::Shape;
 
 use super::site::{Site, TLS};
-use crate::support::Shape;
 
 /// A record of content that no key has made.
 const FORGED: [u8; 37] = {
@@ -59,15 +59,15 @@ fn send_damaged(address: SocketAddr, tls: &ClientTls, request: &[u8]) {
 #[test]
 fn a_damaged_record_ends_its_connection_on_every_port() {
     let site = Site::start(Shape { nodes: 1, smp: 1 }, TLS);
-    let (plan, own) = (site.cluster.all()[0].plan(), site.file("node.pem"));
+    let (config, own) = (site.cluster.all()[0].config(), site.file("node.pem"));
     let tls = ClientTls::from_files(&site.authority.file, Some((&own, &own))).unwrap();
     let post =
         format!("POST /reload HTTP/1.1\r\ncontent-length: 99999\r\n\r\n{}", " ".repeat(20_000));
     let requests =
         ["", &post, "GET /metrics HTTP/1.1\r\n\r\n", "SET k v\r\nBLPOP q 0\r\n", "*2\r\n$3"];
     for request in requests {
-        send_damaged(plan.peer, &tls, request.as_bytes());
-        for port in [plan.admin, plan.client, site.resp[0]] {
+        send_damaged(config.peer, &tls, request.as_bytes());
+        for port in [config.admin, config.client, site.resp[0]] {
             send_damaged(port, &tls, request.as_bytes());
             send_damaged(port, &short_lived(&site, u64::MAX), request.as_bytes());
         }

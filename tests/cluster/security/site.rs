@@ -4,15 +4,15 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
-use std::process::Command;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use sunstar::client::blocking::{Client, ConnectError};
 use sunstar::client::{Access, ClientTls, Options};
 use sunstar::tls::Stream;
 use sunstar_test_authority::Authority;
+use sunstar_testbed::{Cluster, Node, Shape, wait_until};
 
-use crate::support::{Cluster, Shape, free_port, server, wait_until};
+use crate::support::testbed;
 
 pub(super) const PASSWORD: &str = "first-secret";
 /// In settings and command lines, `$` stands for the site's directory.
@@ -29,18 +29,16 @@ pub(super) struct Site {
 
 impl Site {
     pub(super) fn start(shape: Shape, settings: &str) -> Self {
-        let cluster = Cluster::prepare(shape);
+        let mut cluster = testbed().prepare(shape);
         let authority = Authority::new(cluster.directory(), "ca");
         authority.issue("node", &["127.0.0.1"]);
-        let resp = (0..shape.nodes).map(|_| free_port()).collect();
+        let resp = cluster.serve_resp();
         let mut site = Self { cluster, authority, resp, uses_tls: settings.contains("[tls]") };
         fs::write(site.file("password"), format!("{PASSWORD}\n")).unwrap();
         site.configure(settings);
-        let config = site.expand("--config=$/node.toml");
-        for (node, resp) in site.cluster.nodes().iter_mut().zip(&site.resp) {
-            node.pass(&[&config, &format!("--resp-addr={resp}"), "--resp-forward"]);
-            node.start();
-        }
+        site.cluster.set("config", site.file("node.toml").display());
+        site.cluster.set("resp-forward", true);
+        site.cluster.nodes().iter_mut().for_each(Node::start);
         site.await_ready();
         site
     }
@@ -48,7 +46,7 @@ impl Site {
     pub(super) fn await_ready(&self) {
         for node in self.cluster.all() {
             wait_until("a node is ready", || {
-                self.http(node.plan().admin, "", "GET /readyz", "") == Some(200)
+                self.http(node.config().admin, "", "GET /readyz", "") == Some(200)
             });
         }
     }
@@ -68,7 +66,7 @@ impl Site {
     /// Runs `sunstar ctl COMMAND OPTIONS REST` as the default user: whether it succeeds, and what it prints.
     pub(super) fn try_ctl(&self, command: &str, rest: &str) -> (bool, String) {
         let addresses: Vec<_> =
-            self.cluster.all().iter().map(|node| node.plan().admin.to_string()).collect();
+            self.cluster.all().iter().map(|node| node.config().admin.to_string()).collect();
         let tls = if self.uses_tls { "--cacert $/ca.pem" } else { "" };
         self.run(&format!(
             "ctl {command} --admin-addr {} --password-file $/password {tls} {rest}",
@@ -77,7 +75,8 @@ impl Site {
     }
 
     pub(super) fn run(&self, line: &str) -> (bool, String) {
-        let output = Command::new(server())
+        let output = testbed()
+            .command()
             .args(line.split_whitespace().map(|it| self.expand(it)))
             .output()
             .unwrap();

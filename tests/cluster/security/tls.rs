@@ -10,9 +10,9 @@ use sunstar::load::{self, LoadOptions, Protocol, Workload};
 use sunstar::wire::frame::PROTOCOL_VERSION;
 use sunstar::wire::handshake::PeerHello;
 use sunstar_test_authority::Authority;
+use sunstar_testbed::{Node, Shape, wait_until};
 
 use super::site::{LOCKED, PASSWORD, Site, TLS, exchange};
-use crate::support::{Node, Shape, wait_until};
 
 /// Does `change` while native and Redis clients work as `app`, and demands that none of them sees an error.
 fn under_load(site: &Site, change: impl FnOnce()) {
@@ -121,7 +121,7 @@ fn only_a_node_with_the_right_certificate_gets_in() {
     .encode(&mut hello);
     let greet = |file: Option<&std::path::Path>| {
         let tls = ClientTls::from_files(&site.authority.file, file.map(|it| (it, it))).unwrap();
-        exchange(node.plan().peer, Some(tls), &hello)
+        exchange(node.config().peer, Some(tls), &hello)
     };
     assert!(!greet(Some(&site.file("node.pem"))).is_empty(), "the right one is answered");
     for (file, cause) in [
@@ -134,13 +134,13 @@ fn only_a_node_with_the_right_certificate_gets_in() {
         wait_until(cause, || node.log().contains(cause));
     }
     assert!(
-        String::from_utf8_lossy(&exchange(node.plan().peer, None, &hello)).contains("requires TLS")
+        String::from_utf8_lossy(&exchange(node.config().peer, None, &hello))
+            .contains("requires TLS")
     );
 
     let join = |settings: &str| {
         site.configure(settings);
-        let mut node = Node::new(site.cluster.plan_to_join(3, 1));
-        node.pass(&[&site.expand("--config=$/node.toml")]);
+        let mut node = Node::new(site.cluster.config_to_join(3));
         node.start();
         node
     };
@@ -148,7 +148,7 @@ fn only_a_node_with_the_right_certificate_gets_in() {
         [(LOCKED, "requires TLS"), (TLS, "NOAUTH"), (&TLS.replace("node", "app"), "subjectAltName")]
     {
         let mut node = join(settings);
-        assert!(!node.await_exit().success() && node.log_of_this_life().contains(cause), "{cause}");
+        assert!(!node.await_exit().success() && node.log_since_start().contains(cause), "{cause}");
     }
     assert!(
         matches!(site.run("config check $/node.toml"), (false, said) if said.contains("subjectAltName"))
@@ -157,7 +157,7 @@ fn only_a_node_with_the_right_certificate_gets_in() {
     site.ctl("user set", "viewer on >pw +info");
     let joined = join(&format!("{LOCKED}{TLS}"));
     wait_until("it knows the users", || {
-        site.http(joined.plan().admin, "viewer:pw", "GET /health", "") == Some(200)
+        site.http(joined.config().admin, "viewer:pw", "GET /health", "") == Some(200)
     });
 }
 
@@ -202,7 +202,7 @@ fn damaged_and_unfinished_handshakes_keep_nobody_out() {
     let site =
         Site::start(Shape { nodes: 1, smp: 1 }, &format!("{TLS}[security]\nhandshakes_max = 4"));
     let node = &site.cluster.all()[0];
-    let ports = [site.resp[0], node.plan().client, node.plan().peer, node.plan().admin];
+    let ports = [site.resp[0], node.config().client, node.config().peer, node.config().admin];
     let (mut hello, mut random) = (Vec::new(), fastrand::Rng::with_seed(1));
     site.access("", "").tls.unwrap().connect("127.0.0.1:1").unwrap().flush(&mut hello);
     for port in ports.repeat(100) {

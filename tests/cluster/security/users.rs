@@ -6,10 +6,11 @@ use sunstar::base::{AlignedBuf, GroupId, Sequence};
 use sunstar::client::{Access, ClientError, Command, Rejection};
 use sunstar::wire::client::Outcome;
 use sunstar::wire::frame::{FrameKind, append_frame, trusted_frames};
+use sunstar_testbed::{Node, Shape, wait_until};
 
 use super::site::{LOCKED, PASSWORD, Site, exchange};
 use crate::manual::{assert_same, between, quoted, read, rows};
-use crate::support::{RawConnection, Shape, wait_until};
+use crate::support::RawConnection;
 
 const ONE: Shape = Shape { nodes: 1, smp: 1 };
 
@@ -37,7 +38,7 @@ fn a_change_is_in_force_everywhere_when_it_returns_and_after_restarts() {
         replies.starts_with("-WRONGPASS")
     });
     site.configure("");
-    site.cluster.nodes().iter_mut().for_each(crate::support::Node::kill);
+    site.cluster.kill_all();
     site.cluster.node(1).start();
     wait_until("a node alone knows the password", || site.redis(1, "PING").starts_with("-NOAUTH"));
 }
@@ -46,11 +47,10 @@ fn a_change_is_in_force_everywhere_when_it_returns_and_after_restarts() {
 fn a_lost_password_is_replaced_through_one_stopped_node() {
     let mut site = Site::start(Shape { nodes: 2, smp: 1 }, LOCKED);
     site.ctl("user set", "default reset");
-    let config = site.expand("--config=$/node.toml");
     let node = site.cluster.node(1);
-    assert!(!node.plan().run("recover-password", &[&config]).0.success(), "it runs");
+    assert!(!node.config().run("recover-password", &[]).0.success(), "it runs");
     node.kill();
-    assert!(node.plan().run("recover-password", &[&config]).0.success());
+    assert!(node.config().run("recover-password", &[]).0.success());
     node.start();
     wait_until("the other node follows", || {
         site.redis(0, &format!("AUTH {PASSWORD};ACL SETUSER ann")) == "+OK +OK"
@@ -71,7 +71,7 @@ fn logs_and_epochs_name_who_changed_what_and_no_password() {
     wait_until("both epochs name her", || {
         site.ctl("epochs", "").matches("ann@127.0.0.1:").count() >= 2
     });
-    let logs: String = site.cluster.all().iter().map(crate::support::Node::log).collect();
+    let logs: String = site.cluster.all().iter().map(Node::log).collect();
     for action in ["POST /placement", "POST /group/g3", "acl setuser default resetpass >(redacted)"]
     {
         assert!(
@@ -105,7 +105,7 @@ fn a_native_client_has_its_users_rights() {
 #[test]
 fn a_restricted_user_cannot_enter_anothers_session() {
     let site = Site::start(ONE, "");
-    let (mut raw, _) = RawConnection::greet(site.cluster.all()[0].plan().client, GroupId(1));
+    let (mut raw, _) = RawConnection::greet(site.cluster.all()[0].config().client, GroupId(1));
     let mut append_in = |session: Option<_>| {
         let session = session.unwrap_or_else(|| raw.open_session(1, GroupId(1)).session);
         (session, raw.append(2, GroupId(1), session, Sequence(1), b"k", b"x").outcome)
@@ -126,7 +126,7 @@ fn every_route_takes_the_right_that_the_manual_names() {
         site.ctl("user set", &format!("u{right} on >pw {right}"));
     }
     let (page, admin) =
-        (read("docs/security.md").replace("\\|", "¦"), site.cluster.all()[0].plan().admin);
+        (read("docs/security.md").replace("\\|", "¦"), site.cluster.all()[0].config().admin);
     let mut documented = BTreeSet::new();
     for row in rows(&page, "Request") {
         let needed = quoted(row[1]).next().map(|right| right.replace('¦', "|"));
@@ -165,7 +165,7 @@ fn every_kind_of_frame_is_in_the_manual_and_none_is_served_to_a_stranger() {
     for (kind, mut sent) in kinds.flat_map(|kind| [(kind, Vec::new()), (kind, hello.clone())]) {
         append_frame(kind, &map_request[16..], &mut sent);
         let answer =
-            AlignedBuf::copy_of(&exchange(site.cluster.all()[0].plan().client, None, &sent));
+            AlignedBuf::copy_of(&exchange(site.cluster.all()[0].config().client, None, &sent));
         assert!(
             trusted_frames(&answer).all(|frame| frame.kind == FrameKind::ClientHelloReply),
             "{kind:?}"

@@ -12,8 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use sunstar::base::AlignedBuf;
 use sunstar::base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar::wire::frame::{Frame, FrameKind, Scan, scan};
-
-use super::proxy::Proxy;
+use sunstar_testbed::proxy::{self, Proxy};
 
 /// Which replies are lost, and how many were.
 #[derive(Debug)]
@@ -48,9 +47,9 @@ impl Losses {
     /// Begins to pass on what is said to and by the node that listens at `node`, but for the losses.
     pub(crate) fn proxy(self: &Arc<Self>, node: SocketAddr) -> Proxy {
         let losses = Arc::clone(self);
-        Proxy::before(node, move |client, node| {
-            let there = || io::copy(&mut &*client, &mut &*node).map(|_| ());
-            Proxy::both_ways([client, node], there, || pass_replies(node, client, &losses))
+        Proxy::new(node, move || {
+            let losses = Arc::clone(&losses);
+            (proxy::copy, move |node: &_, client: &_| pass_replies(node, client, &losses))
         })
     }
 

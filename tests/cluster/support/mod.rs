@@ -1,25 +1,34 @@
-//! What the tests stand on: nodes as processes, their status, a raw connection, a proxy that loses
-//! replies, a load of appends, and the command line that tells them what to do.
+//! What these tests need beside the testbed: the program to run, a raw native connection, and lost replies.
 
-pub(crate) mod appends;
-mod cluster;
-mod ctl;
-mod http;
 mod losses;
-mod node;
-mod place;
-mod proxy;
 mod raw;
-pub(crate) mod status;
-mod wait;
 
-pub(crate) use appends::{Ledger, Progress, append_during, assert_all_found, work_during};
-pub(crate) use cluster::{Cluster, Shape, free_port};
-pub(crate) use ctl::{await_health, ctl, done};
+use sunstar::client::Options;
+use sunstar::client::blocking::Client;
+use sunstar_testbed::{Cluster, Node, Testbed, wait_until};
+
 pub(crate) use losses::Losses;
-pub(crate) use node::{Node, NodePlan};
-pub(crate) use place::server;
-pub(crate) use proxy::Proxy;
 pub(crate) use raw::{RawConnection, RawReply, key_of};
-pub(crate) use status::GroupStatus;
-pub(crate) use wait::{timed, wait_for, wait_until};
+
+/// For tests that need leaders to stay where they are: a busy machine does not stall for so long. A killed leader is
+/// replaced at once all the same.
+pub(crate) const STEADY: &str = "--election-timeout-ms=10000";
+
+/// The server that cargo built for the tests, unless `SUNSTAR_TESTBED_PROGRAM` names another.
+pub(crate) fn testbed() -> Testbed {
+    Testbed::from_env(env!("CARGO_BIN_EXE_sunstar")).with_scratch(env!("CARGO_TARGET_TMPDIR"))
+}
+
+/// A native client with the default options.
+pub(crate) fn connect(cluster: &Cluster) -> Client {
+    Client::connect(&cluster.targets(), Options::default()).expect("it serves")
+}
+
+/// Waits until `node` has said twice that it waits for `other` alone. Each core says so after a second, and then
+/// every ten seconds: many election timeouts.
+pub(crate) fn await_waiting_for(node: &Node, other: &str) {
+    let line = format!("waiting for {other} at");
+    wait_until(&format!("{}: {line}", node.config().name()), || {
+        node.log_since_start().matches(&line).count() > 1
+    });
+}

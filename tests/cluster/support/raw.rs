@@ -12,8 +12,7 @@ use sunstar::wire::client::{
 use sunstar::wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scan, scan};
 use sunstar::wire::handshake::{ClientHello, ClientHelloReply};
 use sunstar::wire::map::{ClusterView, parse_map_reply};
-
-use super::wait::PATIENCE;
+use sunstar_testbed::wait::TIMEOUT;
 
 /// A reply, its bytes owned.
 #[derive(Clone, Debug)]
@@ -44,8 +43,8 @@ impl RawConnection {
     }
 
     fn try_open(address: SocketAddr) -> io::Result<Self> {
-        let stream = TcpStream::connect_timeout(&address, PATIENCE)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         stream.set_nodelay(true)?;
         Ok(Self { stream, received: AlignedBuf::new() })
     }

@@ -8,9 +8,10 @@ use sunstar_disks::export::{Export, Failing};
 use sunstar_disks::filesystem::{self, Mounted};
 use sunstar_disks::loop_device::LoopDevice;
 use sunstar_disks::{DiskError, create_image, require};
+use sunstar_test_appends::{append_during, assert_all_found};
+use sunstar_testbed::{Shape, Testbed};
 
 use crate::place;
-use crate::support::{Cluster, Shape, append_during, assert_all_found};
 
 const IMAGE_BYTES: u64 = 512 << 20;
 const CLIENTS: usize = 8;
@@ -23,21 +24,21 @@ const VICTIM: usize = 0;
 ///
 /// # Panics
 /// If a promise is broken.
-pub(crate) fn check() -> Result<(), DiskError> {
-    require(&["losetup", "mkfs.ext4", "mount", "qemu-storage-daemon", "setpriv", "umount"])?;
+pub(crate) fn check(testbed: &Testbed) -> Result<(), DiskError> {
+    require(&["losetup", "mkfs.ext4", "mount", "qemu-storage-daemon", "umount"])?;
     for failing in [Failing::Writes, Failing::Flushes] {
-        one_disk_fails(failing)?;
+        one_disk_fails(testbed, failing)?;
         println!("{failing:?} failed: the node stopped, the others went on, nothing was lost");
     }
-    reads_fail_at_start()?;
+    reads_fail_at_start(testbed)?;
     println!("reads failed: the node did not start, and did once they worked; nothing was lost");
     Ok(())
 }
 
-fn reads_fail_at_start() -> Result<(), DiskError> {
+fn reads_fail_at_start(testbed: &Testbed) -> Result<(), DiskError> {
     let room = tempfile::Builder::new().prefix("eio-").tempdir().expect("room for an image");
     let disk = Disk::create(room.path())?;
-    let mut cluster = Cluster::prepare(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed.prepare(Shape { nodes: 3, smp: 1 });
     place(cluster.node(VICTIM), disk.mounted.directory());
     cluster.start_all();
     let targets = cluster.targets();
@@ -61,12 +62,12 @@ fn reads_fail_at_start() -> Result<(), DiskError> {
     Ok(())
 }
 
-fn one_disk_fails(failing: Failing) -> Result<(), DiskError> {
+fn one_disk_fails(testbed: &Testbed, failing: Failing) -> Result<(), DiskError> {
     let room = tempfile::Builder::new().prefix("eio-").tempdir().expect("room for an image");
     let made = Disk::create(room.path())?;
     let mounted_at = made.mounted.directory().to_path_buf();
     let mut disk = Some(made);
-    let mut cluster = Cluster::prepare(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed.prepare(Shape { nodes: 3, smp: 1 });
     place(cluster.node(VICTIM), &mounted_at);
     cluster.start_all();
     let targets = cluster.targets();

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use sunstar::client::blocking::Client;
-use sunstar::client::{ClientError, Options, Rejection};
+use sunstar_client::blocking::Client;
+use sunstar_client::{ClientError, Options, Rejection};
 use sunstar_disks::filesystem::{self, Mounted};
 use sunstar_disks::loop_device::LoopDevice;
 use sunstar_disks::{DiskError, create_image, require};
+use sunstar_test_appends::{append_during, assert_all_found};
+use sunstar_testbed::{Cluster, Shape, Testbed, wait_until};
 
 use crate::place;
-use crate::support::{Cluster, Shape, append_during, assert_all_found, server, wait_until};
 
 /// Some segments fit.
 const IMAGE_BYTES: u64 = 192 << 20;
@@ -28,23 +28,23 @@ const VICTIM: usize = 0;
 ///
 /// # Panics
 /// If a promise is broken.
-pub(crate) fn check() -> Result<(), DiskError> {
+pub(crate) fn check(testbed: &Testbed) -> Result<(), DiskError> {
     require(&["losetup", "mkfs.ext4", "mount", "umount"])?;
-    one_disk_is_full()?;
+    one_disk_is_full(testbed)?;
     println!("one disk was full: the others went on, it healed, nothing was lost");
-    a_node_is_replaced_beside_a_full_disk()?;
+    a_node_is_replaced_beside_a_full_disk(testbed)?;
     println!("one disk was full: it let a node with a new disk in once it had room to note that");
-    all_disks_are_full()?;
+    all_disks_are_full(testbed)?;
     println!(
         "all disks were full: writes were refused, reads went on, it healed, nothing was lost"
     );
     Ok(())
 }
 
-fn one_disk_is_full() -> Result<(), DiskError> {
+fn one_disk_is_full(testbed: &Testbed) -> Result<(), DiskError> {
     let room = room();
     let disk = small_disk(room.path(), "n1")?;
-    let mut cluster = Cluster::prepare(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed.prepare(Shape { nodes: 3, smp: 1 });
     place(cluster.node(VICTIM), disk.directory());
     cluster.start_all();
     let targets = cluster.targets();
@@ -57,7 +57,7 @@ fn one_disk_is_full() -> Result<(), DiskError> {
             is_full(&mut cluster, VICTIM)
         });
         wait_until("it leads nothing", || {
-            cluster.node(VICTIM).status(false).is_some_and(|status| status.led().is_empty())
+            cluster.node(VICTIM).status().is_some_and(|status| status.led().is_empty())
         });
         progress.await_more("with one disk full", 50);
         writer.assert_all_found();
@@ -74,11 +74,11 @@ fn one_disk_is_full() -> Result<(), DiskError> {
 }
 
 /// Who another node is, must be noted on the disk before it is believed.
-fn a_node_is_replaced_beside_a_full_disk() -> Result<(), DiskError> {
+fn a_node_is_replaced_beside_a_full_disk(testbed: &Testbed) -> Result<(), DiskError> {
     const LOST: usize = 2;
     let room = room();
     let disk = small_disk(room.path(), "n1")?;
-    let mut cluster = Cluster::prepare(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed.prepare(Shape { nodes: 3, smp: 1 });
     place(cluster.node(VICTIM), disk.directory());
     cluster.start_all();
     let mut writer = Writer::connect(&cluster.targets());
@@ -88,7 +88,7 @@ fn a_node_is_replaced_beside_a_full_disk() -> Result<(), DiskError> {
         assert_eq!(writer.write(), Ok(()), "there is room on the other disks");
         is_full(&mut cluster, VICTIM)
     });
-    let data_dir = cluster.node(VICTIM).plan().data_dir.clone();
+    let data_dir = cluster.node(VICTIM).config().data_dir.clone();
     wait_until("no file gives room back", || !ballast.grow() && !has_temporary(&data_dir));
     let peers = data_dir.join("peers");
     let known = || std::fs::read_to_string(&peers).expect("a file");
@@ -96,11 +96,10 @@ fn a_node_is_replaced_beside_a_full_disk() -> Result<(), DiskError> {
     let noted = || known() != before;
     let lost = cluster.node(LOST);
     lost.kill();
-    std::fs::remove_dir_all(&lost.plan().data_dir).expect("it was there");
+    std::fs::remove_dir_all(&lost.config().data_dir).expect("it was there");
     lost.start();
-    let asked = cluster.node(1).plan().admin.to_string();
-    let replace = ["ctl", "member", "replace", "n3", "--admin-addr", &asked];
-    let replaced = || Command::new(server()).args(replace).status().expect("the program runs");
+    let mut replace = cluster.node(1).ctl().command(&["member", "replace", "n3"]);
+    let mut replaced = || replace.status().expect("the program runs");
     wait_until("another node lets it in", || replaced().success());
     wait_until("the full one says why it does not", || {
         cluster.node(VICTIM).log().contains("cannot be noted")
@@ -116,11 +115,11 @@ fn a_node_is_replaced_beside_a_full_disk() -> Result<(), DiskError> {
     Ok(())
 }
 
-fn all_disks_are_full() -> Result<(), DiskError> {
+fn all_disks_are_full(testbed: &Testbed) -> Result<(), DiskError> {
     let room = room();
     let disks = ["n1", "n2", "n3"].map(|name| small_disk(room.path(), name));
     let disks: Vec<_> = disks.into_iter().collect::<Result<_, _>>()?;
-    let mut cluster = Cluster::prepare(Shape { nodes: 3, smp: 1 });
+    let mut cluster = testbed.prepare(Shape { nodes: 3, smp: 1 });
     for (node, disk) in cluster.nodes().iter_mut().zip(&disks) {
         place(node, disk.directory());
     }
@@ -133,7 +132,7 @@ fn all_disks_are_full() -> Result<(), DiskError> {
         refused && (0..3).all(|position| is_full(&mut cluster, position))
     });
     for path in ["/readyz", "/health"] {
-        let (code, text) = cluster.node(VICTIM).ask(path);
+        let (code, text) = cluster.node(VICTIM).get(path);
         assert!(code == 503 && text.contains("the disk is full"), "{path}: {code} {text}");
     }
     writer.assert_all_found();
@@ -156,7 +155,7 @@ fn all_disks_are_full() -> Result<(), DiskError> {
 }
 
 fn is_full(cluster: &mut Cluster, position: usize) -> bool {
-    let status = cluster.node(position).status(false);
+    let status = cluster.node(position).status();
     status.is_some_and(|status| status.cores.iter().any(|core| core.disk_full))
 }
 

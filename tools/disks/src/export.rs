@@ -10,9 +10,11 @@
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 use serde_json::{Value, json};
+use sunstar_testbed::Process;
+use sunstar_testbed::wait::{TIMEOUT, poll};
 
 use super::qmp::Qmp;
 use super::{DiskError, at, programs};
@@ -41,7 +43,7 @@ impl Failing {
 /// A running storage daemon; ended when dropped.
 #[derive(Debug)]
 pub struct Export {
-    process: Child,
+    process: Process,
     qmp: Qmp,
     file: PathBuf,
     /// The node below "top" while the disk is whole.
@@ -65,29 +67,22 @@ impl Export {
         let log_path = directory.join("daemon.log");
         // FUSE mounts over an ordinary file.
         File::create(&file).map_err(at("create", &file))?;
-        let log = File::create(&log_path).map_err(at("create", &log_path))?;
-        let errors = log.try_clone().map_err(at("share", &log_path))?;
+        File::create(&log_path).map_err(at("create", &log_path))?;
         let whole = if write_log.is_some() { "logged" } else { "image" };
         let nodes = nodes(image, write_log, whole);
-        let process = Command::new(programs::find("setpriv")?)
-            // The disk goes with those who use it, however they end.
-            .args(["--pdeathsig", "KILL"])
-            .arg(programs::find("qemu-storage-daemon")?)
+        let mut daemon = Command::new(programs::find("qemu-storage-daemon")?);
+        daemon
             .args(nodes.iter().flat_map(|node| ["--blockdev".to_owned(), node.to_string()]))
             .args([
                 "--chardev".to_owned(),
                 format!("socket,id=qmp,path={},server=on,wait=off", socket.display()),
             ])
             .args(["--monitor", "chardev=qmp"])
-            .args(["--export".to_owned(), export_of(&file)])
-            .stdin(Stdio::null())
-            .stdout(log)
-            .stderr(errors)
-            .spawn()
-            .map_err(at("run", Path::new("qemu-storage-daemon")))?;
-        let mut process = ChildGuard(Some(process));
-        let qmp = Qmp::connect(&socket, process.get(), &log_path)?;
-        let export = Self { process: process.release(), qmp, file, whole };
+            .args(["--export".to_owned(), export_of(&file)]);
+        let process = Process::spawn_logged(&mut daemon, &log_path);
+        let mut process = process.map_err(at("run", Path::new("qemu-storage-daemon")))?;
+        let qmp = Qmp::connect(&socket, &mut process, &log_path)?;
+        let export = Self { process, qmp, file, whole };
         export.check_exported(&log_path)?;
         Ok(export)
     }
@@ -125,11 +120,9 @@ impl Export {
 impl Drop for Export {
     fn drop(&mut self) {
         // Asked nicely it unmounts the file and finishes its log.
-        let asked = self.qmp.execute("quit", &json!({}));
-        if asked.is_err() {
-            let _ = self.process.kill();
+        if self.qmp.execute("quit", &json!({})).is_ok() {
+            poll(TIMEOUT, || self.process.exit_status());
         }
-        let _ = self.process.wait();
     }
 }
 
@@ -158,26 +151,4 @@ fn broken(failing: Failing, below: &str) -> Value {
 
 fn export_of(file: &Path) -> String {
     format!("fuse,id=export,node-name=top,mountpoint={},writable=on,growable=off", file.display())
-}
-
-/// Ends a daemon that never got as far as serving.
-struct ChildGuard(Option<Child>);
-
-impl ChildGuard {
-    fn get(&mut self) -> &mut Child {
-        self.0.as_mut().expect("not released yet")
-    }
-
-    fn release(&mut self) -> Child {
-        self.0.take().expect("released once")
-    }
-}
-
-impl Drop for ChildGuard {
-    fn drop(&mut self) {
-        if let Some(child) = &mut self.0 {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
 }

@@ -1,20 +1,18 @@
 //! `sunstar-disks`: what real nodes do on real disks that are full or fail.
 //!
 //! Each command is one check; it exits 0 if all that is promised was kept, and says what was not
-//! otherwise. The server's binary is the one beside this program: `cargo build` first.
+//! otherwise. The server's binary is the one beside this program, or the one that `--server` names.
 
 mod crash_images;
 mod eio;
 mod enospc;
-#[expect(dead_code, unused_imports, reason = "the cluster tests' own; the checks need a part")]
-#[path = "../../../tests/cluster/support/mod.rs"]
-mod support;
 
 use std::error::Error;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use sunstar_testbed::{Node, Testbed};
 
 /// Checks of Sunstar on disks that are full or fail. Needs root.
 #[derive(Debug, Parser)]
@@ -22,6 +20,9 @@ use clap::{Parser, Subcommand};
 struct Arguments {
     #[command(subcommand)]
     check: Check,
+    /// The server's binary [default: the one beside this program].
+    #[arg(long, global = true, value_name = "PATH")]
+    server: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -35,8 +36,8 @@ enum Check {
 }
 
 fn main() -> ExitCode {
-    let Arguments { check } = Arguments::parse();
-    match perform(&check) {
+    let Arguments { check, server } = Arguments::parse();
+    match perform(&check, server.as_deref()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("{error}");
@@ -45,28 +46,25 @@ fn main() -> ExitCode {
     }
 }
 
-fn perform(check: &Check) -> Result<(), Box<dyn Error>> {
+fn perform(check: &Check, server: Option<&Path>) -> Result<(), Box<dyn Error>> {
     // What a check has built is taken down as its stack unwinds.
     if cfg!(panic = "abort") {
         return Err("build without --release: a check that fails must clean up".into());
     }
     sunstar_disks::require_root()?;
-    let server = support::server();
-    if !server.is_file() {
-        return Err(format!("`{}` is missing: run `cargo build` first", server.display()).into());
-    }
+    let testbed = Testbed::locate(server)?;
     match check {
-        Check::Enospc => enospc::check()?,
-        Check::Eio => eio::check()?,
-        Check::CrashImages(extent) => crash_images::check(extent)?,
+        Check::Enospc => enospc::check(&testbed)?,
+        Check::Eio => eio::check(&testbed)?,
+        Check::CrashImages(extent) => crash_images::check(&testbed, extent)?,
     }
     Ok(())
 }
 
 /// Has a node that was never started keep its data in `directory`.
-fn place(node: &support::Node, directory: &Path) {
+fn place(node: &Node, directory: &Path) {
     let data = directory.join("data");
     std::fs::create_dir(&data).expect("an empty file system");
-    let name = &node.plan().data_dir;
+    let name = &node.config().data_dir;
     std::os::unix::fs::symlink(data, name).expect("a node without data");
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 use super::DiskError;
 
 /// Programs of this crate and the Debian packages that bring them.
-const PACKAGES: [(&str, &str); 9] = [
+const PACKAGES: [(&str, &str); 8] = [
     ("ip", "iproute2"),
     ("losetup", "mount"),
     ("mkfs.ext4", "e2fsprogs"),
@@ -15,7 +15,6 @@ const PACKAGES: [(&str, &str); 9] = [
     ("nft", "nftables"),
     ("nsenter", "util-linux"),
     ("qemu-storage-daemon", "qemu-utils"),
-    ("setpriv", "util-linux"),
     ("umount", "mount"),
 ];
 

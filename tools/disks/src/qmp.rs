@@ -3,18 +3,15 @@
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::process::Child;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use sunstar_testbed::Process;
+use sunstar_testbed::wait::{TIMEOUT, poll};
 
 use super::DiskError;
 
-/// How long the daemon may take to begin.
-const STARTING_ATTEMPTS: u32 = 500;
-const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(20);
-
-/// How long it may take to answer.
+/// How long the daemon may take to answer.
 const PATIENCE: Duration = Duration::from_mins(1);
 
 /// A connection to a daemon.
@@ -30,7 +27,7 @@ impl Qmp {
     /// If it ends or does not listen in time.
     pub(super) fn connect(
         socket: &Path,
-        daemon: &mut Child,
+        daemon: &mut Process,
         log: &Path,
     ) -> Result<Self, DiskError> {
         let stream = await_socket(socket, daemon, log)?;
@@ -68,19 +65,14 @@ impl Qmp {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "between two looks at a process that begins")]
-fn await_socket(socket: &Path, daemon: &mut Child, log: &Path) -> Result<UnixStream, DiskError> {
+fn await_socket(socket: &Path, daemon: &mut Process, log: &Path) -> Result<UnixStream, DiskError> {
     let said = || std::fs::read_to_string(log).unwrap_or_default();
-    for _ in 0..STARTING_ATTEMPTS {
-        if let Ok(stream) = UnixStream::connect(socket) {
-            return Ok(stream);
-        }
-        if let Some(status) = failed(daemon.try_wait())? {
-            return Err(DiskError::Daemon(format!("ended ({status}): {}", said())));
-        }
-        std::thread::sleep(BETWEEN_ATTEMPTS);
-    }
-    Err(DiskError::Daemon(format!("does not listen: {}", said())))
+    let outcome = poll(TIMEOUT, || match UnixStream::connect(socket) {
+        Ok(stream) => Some(Ok(stream)),
+        Err(_) => daemon.exit_status().map(|status| Err(format!("ended ({status})"))),
+    });
+    let outcome = outcome.unwrap_or_else(|| Err("does not listen".to_owned()));
+    outcome.map_err(|why| DiskError::Daemon(format!("{why}: {}", said())))
 }
 
 fn failed<T>(result: std::io::Result<T>) -> Result<T, DiskError> {

@@ -52,7 +52,6 @@ pub(crate) const DISK_TOOLS: &[(&str, &str)] = &[
     ("losetup", "mount"),
     ("mkfs.ext4", "e2fsprogs"),
     ("qemu-storage-daemon", "qemu-utils"),
-    ("setpriv", "util-linux"),
 ];
 
 /// The commits of the releases, and their newest cluster versions.

@@ -10,12 +10,12 @@ use std::thread;
 
 use fastrand::Rng;
 use sunstar_disks::network::Network;
+use sunstar_testbed::{Cluster, NodeConfig, Testbed};
 
 use super::crash_points::CrashPoint;
 use super::recording::{Recording, link_data};
 use super::room::Room;
 use super::trial::{Found, Trials};
-use crate::support::{Cluster, Node};
 
 /// Some of the power failures, one after another.
 pub(crate) struct Lane<'a> {
@@ -31,6 +31,7 @@ pub(crate) struct Lane<'a> {
 /// # Errors
 /// If disks or networks cannot be made.
 pub(crate) fn lay<'a>(
+    testbed: &Testbed,
     recording: &'a Recording,
     room: &Room,
     cluster: Cluster,
@@ -41,7 +42,7 @@ pub(crate) fn lay<'a>(
     for number in 1..LANES {
         let mounted = room.path().join(format!("mounted-{number}"));
         let network = Network::create(&format!("sunstar-{}-{number}", std::process::id()))?;
-        clusters.push((twin(&clusters[0].0, &mounted), mounted, Some(network)));
+        clusters.push((twin(testbed, &clusters[0].0, &mounted), mounted, Some(network)));
     }
     let lanes = (0..).zip(clusters).map(|(number, (cluster, mounted, network))| {
         let directory = room.path().join(format!("lane-{number}"));
@@ -55,16 +56,14 @@ pub(crate) fn lay<'a>(
 }
 
 /// The same nodes, whose data lies under `mounted`.
-fn twin(cluster: &Cluster, mounted: &Path) -> Cluster {
-    let directory = Cluster::new_directory();
-    let plan = |node: &Node| {
-        let mut plan = node.plan().clone();
-        plan.data_dir = directory.path().join(format!("n{}", plan.id));
-        plan.log = directory.path().join(format!("n{}.log", plan.id));
-        plan
+fn twin(testbed: &Testbed, cluster: &Cluster, mounted: &Path) -> Cluster {
+    let directory = testbed.new_directory();
+    let moved = |config: &NodeConfig| NodeConfig {
+        data_dir: directory.path().join(config.name()),
+        log: directory.path().join(format!("{}.log", config.name())),
+        ..config.clone()
     };
-    let plans = cluster.all().iter().map(plan).collect();
-    let twin = Cluster::of(plans, directory);
+    let twin = Cluster::of(cluster.configs().map(moved), directory.path()).owning(directory);
     twin.all().iter().for_each(|node| link_data(node, mounted));
     twin
 }

@@ -13,10 +13,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use sunstar::client::blocking::Client;
-use sunstar::client::{Command, Options};
-
-use crate::support::appends::Progress;
+use sunstar_client::blocking::Client;
+use sunstar_client::{Command, Options};
+use sunstar_testbed::Progress;
 
 /// Clients that append, then clients that fill the log.
 pub(crate) const APPENDERS: usize = 5;

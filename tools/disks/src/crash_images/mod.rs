@@ -26,6 +26,7 @@ use std::error::Error;
 
 use fastrand::Rng;
 use sunstar_disks::require;
+use sunstar_testbed::Testbed;
 
 use crash_points::{CrashPoint, Moment, choose, choose_lies};
 use power_loss::Damage;
@@ -49,12 +50,12 @@ pub(crate) struct Extent {
 ///
 /// # Panics
 /// If the cluster does not serve.
-pub(crate) fn check(extent: &Extent) -> Result<(), Box<dyn Error>> {
-    require(&["ip", "losetup", "mkfs.ext4", "mount", "qemu-storage-daemon", "setpriv", "umount"])?;
+pub(crate) fn check(testbed: &Testbed, extent: &Extent) -> Result<(), Box<dyn Error>> {
+    require(&["ip", "losetup", "mkfs.ext4", "mount", "qemu-storage-daemon", "umount"])?;
     let seed = extent.seed.unwrap_or_else(|| fastrand::u64(..));
     println!("seed {seed}");
     let room = Room::new()?;
-    let mut cluster = prepare(&room.mounted());
+    let mut cluster = prepare(testbed, &room.mounted());
     let recording = record(&mut cluster, &room)?;
     describe(&recording);
     let mut rng = Rng::with_seed(seed);
@@ -62,7 +63,7 @@ pub(crate) fn check(extent: &Extent) -> Result<(), Box<dyn Error>> {
     points.extend(choose_lies(&recording.write_log, LIES, &mut rng));
     points.sort_by_key(|point| point.happened);
     room.note(format!("seed {seed}"));
-    let lanes = lanes::lay(&recording, &room, cluster, &points, &mut rng)?;
+    let lanes = lanes::lay(testbed, &recording, &room, cluster, &points, &mut rng)?;
     let mut tally = Tally::default();
     for (point, found) in lanes::perform(lanes, judge)? {
         tally.add(&point, &found);

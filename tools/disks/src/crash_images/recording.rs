@@ -12,14 +12,13 @@ use sunstar_disks::create_image;
 use sunstar_disks::export::Export;
 use sunstar_disks::filesystem::{self, Mounted};
 use sunstar_disks::loop_device::LoopDevice;
+use sunstar_testbed::{Cluster, Node, Progress, Shape, Testbed, work_during};
 
 use super::image;
 use super::load::{APPENDERS, FILLERS, Ledger, write_until_stopped};
 use super::room::Room;
 use super::verdict::Expected;
 use super::write_log::WriteLog;
-use crate::support::appends::{Progress, work_during};
-use crate::support::{Cluster, Node, Shape};
 
 /// What is known of the disk and of the writes.
 #[derive(Debug)]
@@ -36,31 +35,27 @@ pub(crate) struct Serving<'a> {
 
 impl Drop for Serving<'_> {
     fn drop(&mut self) {
-        let running =
-            self.cluster.nodes().iter_mut().filter_map(|node| node.is_running().then_some(node));
-        running.for_each(Node::kill);
+        self.cluster.kill_all();
     }
 }
 
 /// Lays out three nodes whose data lies under `mounted`; starts nothing.
-pub(crate) fn prepare(mounted: &Path) -> Cluster {
-    let mut cluster = Cluster::prepare(Shape { nodes: 3, smp: 1 });
-    for node in cluster.nodes() {
-        link_data(node, mounted);
-        node.pass(&[GROUPS]);
-    }
+pub(crate) fn prepare(testbed: &Testbed, mounted: &Path) -> Cluster {
+    let mut cluster = testbed.prepare(Shape { nodes: 3, smp: 1 });
+    cluster.set("groups", GROUPS);
+    cluster.all().iter().for_each(|node| link_data(node, mounted));
     cluster
 }
 
 /// Has a node find its data under `mounted`.
 pub(crate) fn link_data(node: &Node, mounted: &Path) {
-    let name = &node.plan().data_dir;
+    let name = &node.config().data_dir;
     std::os::unix::fs::symlink(directory_of(node, mounted), name).expect("a new directory");
 }
 
 /// Where a node's data really lies.
 fn directory_of(node: &Node, mounted: &Path) -> PathBuf {
-    mounted.join(format!("n{}", node.plan().id))
+    mounted.join(node.config().name())
 }
 
 /// Runs the cluster under its load, with nodes killed and stopped meanwhile.
@@ -123,7 +118,7 @@ fn disturb(cluster: &mut Cluster, progress: &Progress) {
     cluster.node(1).start();
     cluster.await_leaders();
     progress.await_more("before all are killed", 20);
-    cluster.nodes().iter_mut().for_each(Node::kill);
+    cluster.kill_all();
     cluster.nodes().iter_mut().for_each(Node::start);
     cluster.await_leaders();
     go_on_until("all have made snapshots", progress, || cluster.all().iter().all(has_snapshot));
@@ -161,7 +156,7 @@ fn order_of(segment: &Path) -> Option<u64> {
 
 /// The files of a node's core.
 fn files(node: &Node, extension: &str) -> impl Iterator<Item = PathBuf> {
-    let files = std::fs::read_dir(node.plan().data_dir.join("core-0")).expect("its core's files");
+    let files = std::fs::read_dir(node.config().data_dir.join("core-0")).expect("its core's files");
     files
         .map(|file| file.expect("a readable directory").path())
         .filter(move |path| path.extension().is_some_and(|its| its == extension))
@@ -171,4 +166,4 @@ fn files(node: &Node, extension: &str) -> impl Iterator<Item = PathBuf> {
 const STEPS_MAX: usize = 200;
 /// Each node's log is several segments of 32 MiB.
 pub(crate) const IMAGE_BYTES: u64 = 2 << 30;
-const GROUPS: &str = "--groups=6";
+const GROUPS: usize = 6;

@@ -5,18 +5,18 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use fastrand::Rng;
-use sunstar::client::blocking::Client;
-use sunstar::client::{Command, Options};
+use sunstar_client::blocking::Client;
+use sunstar_client::{Command, Options};
 use sunstar_disks::create_image;
 use sunstar_disks::filesystem::Mounted;
 use sunstar_disks::loop_device::LoopDevice;
+use sunstar_testbed::Cluster;
 
 use super::crash_points::CrashPoint;
 use super::image;
 use super::power_loss::{Aftermath, Damage, PoweredDisk};
 use super::recording::{IMAGE_BYTES, Recording, Serving};
 use super::verdict::Expected;
-use crate::support::Cluster;
 
 /// Everything that power failures are made of. The moments must come in their order.
 pub(crate) struct Trials<'a> {

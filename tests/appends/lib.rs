@@ -11,25 +11,23 @@
 //! nothing else but the one record that is on its way.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use sunstar::client::blocking::Client;
-use sunstar::client::{Command, Options};
-
-use super::wait::wait_until;
+use sunstar_client::blocking::Client;
+use sunstar_client::{Command, Options};
+use sunstar_testbed::{Progress, work_during};
 
 /// What one client knows of its appends.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
+pub struct Ledger {
     /// By key: (length answered, record), in the order of acknowledgement.
     acknowledged: BTreeMap<String, Vec<(u64, String)>>,
     /// What was said of appends that were not acknowledged, and of reads that were not answered.
-    pub(crate) failures: Vec<String>,
+    pub failures: Vec<String>,
 }
 
 impl Ledger {
     /// Appends acknowledged.
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.acknowledged.values().map(Vec::len).sum()
     }
 
@@ -47,84 +45,14 @@ impl Ledger {
     }
 }
 
-/// Lets `clients` clients append until `nemesis` returns.
-pub(crate) fn append_during(
+/// Lets `clients` clients append until `disturb` returns.
+pub fn append_during(
     targets: &[String],
     clients: usize,
-    nemesis: impl FnOnce(&Progress),
+    disturb: impl FnOnce(&Progress),
 ) -> Vec<Ledger> {
     let append = |client, progress: &_| append_until_stopped(targets, client, progress);
-    work_during(clients, append, nemesis)
-}
-
-/// Lets `clients` clients work until `nemesis` returns; what each of them has to say.
-pub(crate) fn work_during<T: Send>(
-    clients: usize,
-    work: impl Fn(usize, &Progress) -> T + Sync,
-    nemesis: impl FnOnce(&Progress),
-) -> Vec<T> {
-    let progress = Progress::new(clients);
-    std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..clients)
-            .map(|client| {
-                let (work, progress) = (&work, &progress);
-                scope.spawn(move || work(client, progress))
-            })
-            .collect();
-        {
-            // Also when the nemesis panics: else the clients would go on for ever.
-            let _stop = StopOnDrop(&progress.stop);
-            nemesis(&progress);
-        }
-        threads.into_iter().map(|thread| thread.join().expect("a client's own check")).collect()
-    })
-}
-
-/// How far each client has come.
-#[derive(Debug)]
-pub(crate) struct Progress {
-    /// Rounds of appends that got their outcomes, by client; only that client adds to its own.
-    rounds: Vec<AtomicU64>,
-    stop: AtomicBool,
-}
-
-impl Progress {
-    fn new(clients: usize) -> Self {
-        let rounds = (0..clients).map(|_| AtomicU64::new(0)).collect();
-        Self { rounds, stop: AtomicBool::new(false) }
-    }
-
-    /// Whether clients are to stop.
-    pub(crate) fn is_stopped(&self) -> bool {
-        self.stop.load(Ordering::Relaxed)
-    }
-
-    /// `client` has had the outcomes of a round.
-    pub(crate) fn round_done(&self, client: usize) {
-        self.rounds[client].fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// Waits until every client has had `count` further rounds of appends done.
-    pub(crate) fn await_more(&self, what: &str, count: u64) {
-        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let goals: Vec<_> = self.rounds.iter().map(|one| read(one) + count).collect();
-        wait_until(&format!("every client has {count} further rounds {what}"), || {
-            self.rounds.iter().zip(&goals).all(|(one, goal)| read(one) >= *goal)
-        });
-    }
-
-    /// Rounds of all clients together.
-    pub(crate) fn in_all(&self) -> u64 {
-        self.rounds.iter().map(|one| one.load(Ordering::Relaxed)).sum()
-    }
-}
-
-struct StopOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for StopOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
+    work_during(clients, append, disturb)
 }
 
 fn append_until_stopped(targets: &[String], client: usize, progress: &Progress) -> Ledger {
@@ -182,7 +110,7 @@ fn key(client: usize, round: usize, lane: usize) -> String {
 
 /// Demands that every acknowledged append is found exactly once, where its answer says, that no
 /// append failed or is in doubt, and that nothing else is found.
-pub(crate) fn assert_all_found(targets: &[String], ledgers: &[Ledger]) {
+pub fn assert_all_found(targets: &[String], ledgers: &[Ledger]) {
     let failures: Vec<_> = ledgers.iter().flat_map(|ledger| &ledger.failures).collect();
     assert!(failures.is_empty(), "appends failed or in doubt: {failures:#?}");
     let mut by_key: BTreeMap<&str, Vec<(u64, &str)>> = BTreeMap::new();
