@@ -18,7 +18,7 @@
 //! # Features
 //! - `server` (default): the `sunstar` program and its runtime. The modules above do not need it, so
 //!   depend on the library with `default-features = false`.
-//! - `tokio`: `client::tokio`, the client for tokio programs.
+//! - `tokio` (part of `server`): `client::tokio`, the client for tokio programs.
 //! - `tls` (part of `load`): `client::ClientTls`.
 //! - `load` (part of `server`): the load engine behind `sunstar bench`.
 
@@ -36,6 +36,12 @@ pub mod merge;
 pub mod raft;
 
 // The server's internals, public for its tools and tests; ARCHITECTURE.md has their map.
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub use sunstar_io as io;
+#[cfg(feature = "load")]
+#[doc(hidden)]
+pub use sunstar_load_engine as load;
 #[cfg(feature = "tls")]
 #[doc(hidden)]
 pub use sunstar_tls as tls;
@@ -46,12 +52,6 @@ pub use {
     sunstar_resp as resp, sunstar_simulation as sim, sunstar_wal as wal, sunstar_wire as wire,
 };
 // Not hidden from clippy, because the lints that require documentation skip hidden modules.
-#[cfg(feature = "server")]
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod io;
-#[cfg(feature = "load")]
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod load;
 #[cfg(feature = "server")]
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod server;

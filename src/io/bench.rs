@@ -8,11 +8,12 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use sunstar_base::{Bytes, GroupId, Index, Micros, Term, WallTime};
+use sunstar_reactor::{Input, LogWrite};
+use sunstar_wal::{EntryRecord, Identity, Log, LogConfig, SegmentId, Write};
+
 use super::disk::Disk;
 use super::system::{Bell, Completion, Features, Interest, Ring, Wait, die};
-use crate::base::{Bytes, GroupId, Index, Micros, Term, WallTime};
-use crate::reactor::{Input, LogWrite};
-use crate::wal::{EntryRecord, Identity, Log, LogConfig, SegmentId, Write};
 
 /// A core's log on its disk, without a reactor: what is appended is durable, and forgotten.
 pub struct LogAppender {

@@ -3,9 +3,10 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use sunstar_base::{ClusterId, ClusterVersion, Micros, NodeId};
+use sunstar_placement::ShardMap;
+
 use super::security::{Reloader, Security};
-use crate::base::{ClusterId, ClusterVersion, Micros, NodeId};
-use crate::placement::ShardMap;
 
 /// What a node is started with. Command line and files are the `server` module's concern.
 #[derive(Clone, Debug)]

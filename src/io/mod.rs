@@ -31,7 +31,7 @@ pub use data_dir::{
     DataDirError, KeptMap, KeptMapError, RecoverFilesError, core_root, identity_of,
 };
 pub use disk::{segment_of, snapshot_of};
-pub(crate) use node::{Finding, Grade, check_machine};
+pub use node::{DiskProfile, Finding, Grade, check_machine};
 pub use node::{
     OfflineNode, PreflightError, RecoverQuorumError, RunError, on_hangup, preflight,
     reset_default_user, run,
@@ -39,7 +39,7 @@ pub use node::{
 pub use security::{Port, Reloader, Security, TlsMode};
 
 // What is said on the administration port.
-pub use crate::reactor::{
+pub use sunstar_reactor::{
     EpochView, Forcing, GroupMembers, GroupOperation, GroupPlacement, GroupProgress, GroupReason,
     GroupRefusal, MemberProgress, NodePlacement, PlacementOperation, PlacementView, Survivor,
 };

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::acl::Policy;
-use crate::tls::{ClientTls, NodeTls};
+use sunstar_acl::Policy;
+use sunstar_tls::{ClientTls, NodeTls};
 
 /// Who may connect, and how.
 #[derive(Clone, Debug)]

@@ -6,8 +6,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-
-use crate::client::{Access, ClientTls};
+use sunstar_client::{Access, ClientTls};
 
 /// Holds a password. There is no flag for that, because other users can read command lines.
 pub const PASSWORD_VARIABLE: &str = "SUNSTAR_PASSWORD";

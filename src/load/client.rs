@@ -1,11 +1,12 @@
 //! The clients that a load is made with.
 
+use sunstar_base::{Sequence, SessionId, Time};
+use sunstar_client::blocking::Machine;
+use sunstar_client::core::{Core, Counters};
+use sunstar_client::{Command, Completion, Options};
+use sunstar_history as history;
+
 use super::options::LoadOptions;
-use crate::base::{Sequence, SessionId, Time};
-use crate::client::blocking::Machine;
-use crate::client::core::{Core, Counters};
-use crate::client::{Command, Completion, Options};
-use crate::history;
 
 /// A client under load, whatever it speaks.
 pub(super) trait Client: Machine {

@@ -5,11 +5,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
+use sunstar_base::slot_runs;
+use sunstar_client::{Access, Options};
 
 use super::access::AccessFlags;
 use super::{Distribution, LoadOptions, Protocol, Report, Workload};
-use crate::base::slot_runs;
-use crate::client::{Access, Options};
 
 /// One value of a flag, not several.
 type SlotRuns = Vec<slot_runs::Run>;

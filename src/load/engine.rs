@@ -1,6 +1,9 @@
 //! The loop that keeps commands outstanding and takes their answers.
 
 use hdrhistogram::Histogram;
+use sunstar_base::{Micros, Time};
+use sunstar_client::blocking::{Clock, Sockets};
+use sunstar_client::{Completion, Outcome};
 
 use super::client::{Client, Ended};
 use super::mix::{Choice, Kind, Mix};
@@ -8,9 +11,6 @@ use super::options::{LoadError, LoadOptions};
 use super::recorder::Recorder;
 use super::report::{Progress, Report};
 use super::{nap, process_cpu, seconds};
-use crate::base::{Micros, Time};
-use crate::client::blocking::{Clock, Sockets};
-use crate::client::{Completion, Outcome};
 
 /// Everything one load needs.
 pub(super) struct Engine<'a, C> {

@@ -1,7 +1,7 @@
 //! Which key a command is for, and what keys look like.
 
-use crate::base::Slot;
-use crate::base::slot_runs::Run;
+use sunstar_base::Slot;
+use sunstar_base::slot_runs::Run;
 
 /// How often each key is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

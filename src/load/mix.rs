@@ -1,8 +1,9 @@
 //! Which command comes next.
 
+use sunstar_client::{Applied, Command};
+
 use super::keys::{KEY_SIZE, Keys};
 use super::options::{LoadOptions, Workload};
-use crate::client::{Applied, Command};
 
 /// Chooses commands, seeded.
 #[derive(Debug)]

@@ -27,8 +27,9 @@ mod resp;
 #[cfg(test)]
 mod tests;
 
-use crate::base::{Micros, Time};
-use crate::client::core::Core;
+use sunstar_base::{Micros, Time};
+use sunstar_client::core::Core;
+
 use client::Client;
 use engine::Engine;
 use resp::RespClient;

@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 
+use sunstar_base::Micros;
+use sunstar_base::limits::VALUE_MAX;
+use sunstar_base::slot_runs;
+use sunstar_client::{Access, Options};
+
 use super::keys::Distribution;
-use crate::base::Micros;
-use crate::base::limits::VALUE_MAX;
-use crate::base::slot_runs;
-use crate::client::{Access, Options};
 
 /// What load to make. `LoadOptions::default()` with `targets` set is a sound beginning.
 #[derive(Clone, Debug)]

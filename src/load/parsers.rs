@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use sunstar_base::Slot;
+
 use super::command_line;
 use super::resp::slots::{read_moved, read_runs};
-use crate::base::Slot;
 
 /// The server that replies.
 const ASKED: &str = "asked:1";

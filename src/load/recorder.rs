@@ -4,12 +4,13 @@ use std::fs::File;
 use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 
+use sunstar_base::{Micros, Time};
+use sunstar_client::Command;
+use sunstar_client::blocking::Clock;
+use sunstar_history::{Begun, Writer};
+
 use super::client::Ended;
 use super::options::LoadError;
-use crate::base::{Micros, Time};
-use crate::client::Command;
-use crate::client::blocking::Clock;
-use crate::history::{Begun, Writer};
 
 /// Writes down what every client asks and is told.
 pub(super) struct Recorder {

@@ -18,16 +18,17 @@ pub(super) mod slots;
 
 use std::collections::VecDeque;
 
-use super::client::{Client, Ended};
-use super::options::{LoadOptions, Protocol};
-use crate::base::{ConnectionId, Micros, SLOT_COUNT, Slot, Time};
-use crate::client::blocking::Machine;
-use crate::client::core::{Action, Counters};
-use crate::client::{
+use sunstar_base::{ConnectionId, Micros, SLOT_COUNT, Slot, Time};
+use sunstar_client::blocking::Machine;
+use sunstar_client::core::{Action, Counters};
+use sunstar_client::{
     Applied, Command, Completion, Credentials, Doubt, Effect, Evidence, Outcome, Place, Rejection,
 };
-use crate::wire::handshake::is_lasting_refusal;
-use crate::wire::resp::Token;
+use sunstar_wire::handshake::is_lasting_refusal;
+use sunstar_wire::resp::Token;
+
+use super::client::{Client, Ended};
+use super::options::{LoadOptions, Protocol};
 use link::{Asks, Awaited, Link, Reply, Stray};
 use slots::{Run, read_moved, read_runs};
 

@@ -2,13 +2,13 @@
 
 mod redis;
 
+use sunstar_base::Micros;
+use sunstar_client::Options;
 use sunstar_fake_cluster::cluster::Faults;
 use sunstar_fake_cluster::serve::Served;
+use sunstar_history::{History, check};
 
 use super::{LoadError, LoadOptions, Protocol, Workload, run};
-use crate::base::Micros;
-use crate::client::Options;
-use crate::history::{History, check};
 
 fn options(served: &Served) -> LoadOptions {
     LoadOptions {

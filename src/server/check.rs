@@ -90,12 +90,7 @@ fn memory(config: &Config, machine: &Machine) -> Finding {
 }
 
 fn row(finding: &Finding) -> [String; 3] {
-    let grade = match finding.grade {
-        Grade::Ok => "ok",
-        Grade::Warn => "WARN",
-        Grade::Fail => "FAIL",
-    };
-    [grade, finding.name, &finding.message].map(str::to_owned)
+    [finding.grade.label(), finding.name, &finding.message].map(str::to_owned)
 }
 
 #[cfg(test)]

@@ -66,8 +66,9 @@ pub(crate) fn read_filter(text: &str) -> Result<EnvFilter, String> {
         }
     }
     // Filters name modules as `sunstar` offers them; events carry the name of their own crate.
-    let text =
-        ["client", "peering", "reactor", "resp"].iter().fold(text.to_owned(), |text, name| {
+    let text = ["client", "io", "peering", "reactor", "resp"]
+        .iter()
+        .fold(text.to_owned(), |text, name| {
             text.replace(&format!("sunstar::{name}"), &format!("sunstar_{name}"))
         });
     EnvFilter::try_new(text).map_err(|error| error.to_string())
@@ -79,8 +80,10 @@ mod tests {
 
     #[test]
     fn a_filter_finds_a_module_that_is_a_crate() {
-        let filter = read_filter("sunstar::reactor=debug").expect("a filter");
-        assert_eq!(filter.to_string(), "sunstar_reactor=debug");
+        for module in ["reactor", "io::ring"] {
+            let filter = read_filter(&format!("sunstar::{module}=debug")).expect("a filter");
+            assert_eq!(filter.to_string(), format!("sunstar_{module}=debug"));
+        }
     }
 
     #[test]

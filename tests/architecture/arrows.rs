@@ -6,45 +6,24 @@ use std::path::Path;
 use crate::source::{Named, SourceFile, named_paths};
 
 /// A module and the modules it may import. Whatever is absent is forbidden.
-const ARROWS: &[(&str, &[&str])] = &[
-    (
+const ARROWS: &[(&str, &[&str])] = &[(
+    "server",
+    &[
+        "tls",
+        "acl",
+        "backup",
+        "metrics",
+        "rdb",
+        "base",
+        "wal",
+        "wire",
+        "kv",
+        "placement",
         "io",
-        &[
-            "tls",
-            "acl",
-            "backup",
-            "metrics",
-            "base",
-            "raft",
-            "wal",
-            "wire",
-            "peering",
-            "placement",
-            "reactor",
-            "client",
-            "resp",
-        ],
-    ),
-    ("load", &["base", "wire", "placement", "client", "history"]),
-    (
-        "server",
-        &[
-            "tls",
-            "acl",
-            "backup",
-            "metrics",
-            "rdb",
-            "base",
-            "wal",
-            "wire",
-            "kv",
-            "placement",
-            "io",
-            "client",
-            "load",
-        ],
-    ),
-];
+        "client",
+        "load",
+    ],
+)];
 
 fn is_crate(module: &str) -> bool {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(module).join("Cargo.toml").exists()
@@ -181,6 +160,7 @@ fn against_arrows(top: &str, below: &[&str], path: &Named) -> Option<(usize, Str
     let target = match path.segments.as_slice() {
         [first, target, ..] if first == "crate" => target,
         [first, ..] if first == "sunstar_simulation" => "sim",
+        [first, ..] if first == "sunstar_load_engine" => "load",
         [first, ..] => first.strip_prefix("sunstar_")?,
         [] => return None,
     };

@@ -4,11 +4,11 @@ use hyper::body::Bytes;
 use hyper::{Method, Request, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use sunstar_acl::Edit;
+use sunstar_reactor::{GroupReason, GroupRefusal};
 
 use super::http::{Answer, SILENT, body_of, json, respond, text};
 use super::query::{Author, Inbox, Query, query};
-use crate::acl::Edit;
-use crate::reactor::{GroupReason, GroupRefusal};
 
 /// The body of `POST /users`.
 #[derive(Serialize, Deserialize)]

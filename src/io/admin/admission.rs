@@ -6,13 +6,13 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Request, StatusCode};
+use sunstar_acl::{DEFAULT_USER, LoginError, audit};
+use sunstar_client::Credentials;
+use sunstar_reactor::{GroupReason, GroupRefusal};
 
 use super::http::{Answer, SILENT, json, text, with_body};
 use super::query::{Author, Inbox, Query, query};
 use super::rights::{Admission, Denied, Right};
-use crate::acl::{DEFAULT_USER, LoginError, audit};
-use crate::client::Credentials;
-use crate::reactor::{GroupReason, GroupRefusal};
 
 /// Bytes of a body that the audit log shows.
 const LOGGED_MAX: usize = 512;

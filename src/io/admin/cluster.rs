@@ -20,11 +20,11 @@
 
 use hyper::body::Bytes;
 use hyper::{Method, Request, StatusCode};
+use sunstar_base::GroupId;
+use sunstar_reactor::{AdminOutcome, GroupOperation, PlacementOperation};
 
 use super::http::{Answer, body_of, bytes, json, respond, text};
 use super::query::{Author, Inbox, Query, query};
-use crate::base::GroupId;
-use crate::reactor::{AdminOutcome, GroupOperation, PlacementOperation};
 
 /// Answers a request to `/group/<name>`.
 pub(super) async fn group(name: &str, request: Request<Bytes>, inbox: &Inbox) -> Answer {

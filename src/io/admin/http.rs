@@ -6,8 +6,7 @@ use hyper::header::CONTENT_TYPE;
 use hyper::{Request, Response, StatusCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
-use crate::reactor::{GroupReason, GroupRefusal};
+use sunstar_reactor::{GroupReason, GroupRefusal};
 
 /// Bytes of an operation, at most: a move that names every slot by itself fits, however it is indented.
 const BODY_BYTES_MAX: usize = 1 << 20;

@@ -5,13 +5,13 @@ use std::future::pending;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 use serde::Serialize;
+use sunstar_base::Micros;
 use sunstar_metrics::{NodeReport, PAGE, Sample, Scrape};
 
 use super::http::{Answer, SILENT, json, response, text};
 use super::query::{Inbox, Query, query};
 use super::sampler::with_usage;
 use super::timeout::within;
-use crate::base::Micros;
 
 /// The page loads nothing, and talks only to its own node.
 const PAGE_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \

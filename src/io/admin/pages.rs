@@ -13,8 +13,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use hyper::header::{HOST, HeaderMap, HeaderName, ORIGIN};
-
-use crate::tls::host_of;
+use sunstar_tls::host_of;
 
 /// Who has had this sent, in the words of browsers.
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");

@@ -1,10 +1,10 @@
 //! The administration port's private parsers of headers, for the fuzz targets in `tools/fuzz`.
 
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
+use sunstar_client::Credentials;
 
 use super::admission::credentials_of;
 use super::pages::Names;
-use crate::client::Credentials;
 
 /// The credentials in these lines of `name: value`, and whether a node called `n1.example` refuses them as coming
 /// from a foreign page. Lines that HTTP does not allow are left out.

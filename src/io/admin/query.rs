@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use hyper::Request;
 use serde::{Deserialize, Serialize};
+use sunstar_acl::{Edit, EditAnswer};
+use sunstar_base::{GroupId, Incarnation, Micros, NodeId};
 use sunstar_metrics::{NodeReport, Survey};
+use sunstar_peering::NoRoom;
+use sunstar_reactor::{AdminOutcome, GroupOperation, PlacementOperation};
 
 use super::rights::{Admission, Denied};
 use super::sampler::Observation;
 use super::timeout::within;
-use crate::acl::{Edit, EditAnswer};
-use crate::base::{GroupId, Incarnation, Micros, NodeId};
-use crate::io::data_dir::KeptMap;
-use crate::io::security::Reloader;
-use crate::io::system::Mailbox;
-use crate::peering::NoRoom;
-use crate::reactor::{AdminOutcome, GroupOperation, PlacementOperation};
+use crate::data_dir::KeptMap;
+use crate::security::Reloader;
+use crate::system::Mailbox;
 
 /// How long the cores, or another node, may take to answer.
 const ANSWER_TIME: Micros = Micros::from_secs(10);

@@ -29,11 +29,11 @@
 use hyper::body::Bytes;
 use hyper::{Method, Request, StatusCode};
 use serde::{Deserialize, Serialize};
+use sunstar_base::{GroupId, Incarnation, NodeId};
+use sunstar_reactor::{AdminOutcome, GroupMembers, GroupOperation, GroupReason, GroupRefusal};
 
 use super::http::{Answer, body_of, respond, text};
 use super::query::{Inbox, MemberIdentity, Query, query};
-use crate::base::{GroupId, Incarnation, NodeId};
-use crate::reactor::{AdminOutcome, GroupMembers, GroupOperation, GroupReason, GroupRefusal};
 
 /// Groups asked at once.
 const ASKED_AT_ONCE: usize = 64;

@@ -3,10 +3,9 @@
 use std::net::SocketAddr;
 
 use hyper::Method;
-
-use crate::acl::{Categories, Demand, LoginError, User};
-use crate::client::Credentials;
-use crate::reactor::{GroupOperation, PlacementOperation};
+use sunstar_acl::{Categories, Demand, LoginError, User};
+use sunstar_client::Credentials;
+use sunstar_reactor::{GroupOperation, PlacementOperation};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Right {

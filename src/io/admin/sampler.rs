@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use flume::{Receiver, RecvTimeoutError, Sender};
 use rustix::process::{Resource, getrlimit};
+use sunstar_base::{Micros, WallTime};
 use sunstar_metrics::{Digest, Host, Monitor, NodeReport, SAMPLE_INTERVAL, Sample, Volume};
 
 use super::query::{Inbox, Query, post};
-use crate::base::{Micros, WallTime};
-use crate::io::config::NodeConfig;
-use crate::io::data_dir::Progress;
-use crate::io::system::{Clock, process};
+use crate::config::NodeConfig;
+use crate::data_dir::Progress;
+use crate::system::{Clock, process};
 
 const INTERVAL: Duration = Duration::from_micros(SAMPLE_INTERVAL.0);
 /// How often the end of the recovery is looked for.

@@ -20,6 +20,7 @@ use hyper::StatusCode;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use rustix::event::{PollFd, PollFlags, poll};
+use sunstar_base::Micros;
 
 use super::admission::admit;
 use super::http::text;
@@ -28,9 +29,8 @@ use super::query::{Inbox, Query};
 use super::routes::answer;
 use super::timeout::within;
 use super::transport::Transport;
-use crate::base::Micros;
-use crate::io::security::{Port, Security, TLS_REQUIRED};
-use crate::io::system::Bell;
+use crate::security::{Port, Security, TLS_REQUIRED};
+use crate::system::Bell;
 
 /// Bytes of lockable memory that the executor demands.
 pub(crate) const EXECUTOR_MEMLOCK: u64 = 512 << 10;

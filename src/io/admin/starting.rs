@@ -12,10 +12,11 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread;
 use std::time::Duration;
 
-use crate::base::{Micros, NodeId, Time};
-use crate::io::data_dir::Progress;
-use crate::io::system::{Clock, service_manager};
-use crate::tls::{HANDSHAKE_BYTE, NodeTls, Stream};
+use sunstar_base::{Micros, NodeId, Time};
+use sunstar_tls::{HANDSHAKE_BYTE, NodeTls, Stream};
+
+use crate::data_dir::Progress;
+use crate::system::{Clock, service_manager};
 
 /// How often the port is looked at.
 const INTERVAL: Duration = Duration::from_millis(50);

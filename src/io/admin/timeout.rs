@@ -4,9 +4,9 @@ use std::future::poll_fn;
 use std::task::Poll;
 
 use futures_lite::FutureExt;
+use sunstar_base::Micros;
 
-use crate::base::Micros;
-use crate::io::system::Clock;
+use crate::system::Clock;
 
 /// What `awaited` comes to if it does so within `span`, else nothing. It sets no timer: `server` polls every
 /// connection at intervals.

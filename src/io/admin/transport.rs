@@ -8,8 +8,7 @@ use std::task::{Context, Poll, ready};
 
 use futures_lite::{AsyncRead, AsyncReadExt, AsyncWrite};
 use hyper::rt::ReadBufCursor;
-
-use crate::tls::{HANDSHAKE_BYTE, NodeTls, Tunnel};
+use sunstar_tls::{HANDSHAKE_BYTE, NodeTls, Tunnel};
 
 const READ_BYTES: usize = 4_096;
 const WRITE_BYTES: usize = 64 << 10;

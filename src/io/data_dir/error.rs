@@ -3,10 +3,10 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::base::{ClusterId, CoreId, GroupId, NodeId};
-use crate::reactor::RecoverError;
-use crate::reactor::map_bytes::MapBytesError;
-use crate::wal::{LogError, MapFileError, SuperblockError};
+use sunstar_base::{ClusterId, CoreId, GroupId, NodeId};
+use sunstar_reactor::RecoverError;
+use sunstar_reactor::map_bytes::MapBytesError;
+use sunstar_wal::{LogError, MapFileError, SuperblockError};
 
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]

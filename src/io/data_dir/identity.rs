@@ -8,12 +8,13 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use sunstar_base::{ClusterId, Incarnation};
+use sunstar_wal::{BLOCK, Superblock};
+
 use super::error::{DataDirError, at};
 use super::files::{create_directory, replace_file, sync_directory};
 use super::layout::{Layout, holds_log};
-use crate::base::{ClusterId, Incarnation};
-use crate::io::config::NodeConfig;
-use crate::wal::{BLOCK, Superblock};
+use crate::config::NodeConfig;
 
 /// An open, locked, formatted data directory.
 #[derive(Debug)]

@@ -5,14 +5,14 @@ use std::io;
 use std::path::Path;
 
 use serde_json::{Value, json};
+use sunstar_base::{ClusterId, GroupId};
+use sunstar_placement::ShardMap;
+use sunstar_reactor::MapWrite;
+use sunstar_reactor::map_bytes::{decode_map, encode_map};
+use sunstar_wal::MapFile;
 
 use super::error::{DataDirError, KeptMapError, at};
 use super::files::replace_file;
-use crate::base::{ClusterId, GroupId};
-use crate::placement::ShardMap;
-use crate::reactor::MapWrite;
-use crate::reactor::map_bytes::{decode_map, encode_map};
-use crate::wal::MapFile;
 
 const FILE: &str = "map";
 
@@ -123,8 +123,8 @@ pub(crate) fn write_map(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::NodeId;
-    use crate::placement::NodeInfo;
+    use sunstar_base::NodeId;
+    use sunstar_placement::NodeInfo;
 
     const OURS: ClusterId = ClusterId(7);
 

@@ -3,11 +3,12 @@
 use std::path::Path;
 use std::{fs, io};
 
+use sunstar_acl::Users;
+use sunstar_base::{ClusterId, UserTable};
+use sunstar_wal::MapFile;
+
 use super::error::{DataDirError, at};
 use super::files::replace_file;
-use crate::acl::Users;
-use crate::base::{ClusterId, UserTable};
-use crate::wal::MapFile;
 
 const FILE: &str = "users";
 

@@ -5,10 +5,11 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use sunstar_wal::SegmentId;
+
 use super::error::{DataDirError, at};
 use super::files::sync_directory;
-use crate::io::disk::segment_name;
-use crate::wal::SegmentId;
+use crate::disk::segment_name;
 
 /// Bytes of zeros written at a time.
 const ZEROES: usize = 1 << 20;

@@ -4,10 +4,11 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use sunstar_peering::{Incarnations, Store};
+
 use super::error::{DataDirError, at};
 use super::files::{put_file, sync_directory};
-use crate::io::system::{die, is_disk_full};
-use crate::peering::{Incarnations, Store};
+use crate::system::{die, is_disk_full};
 
 const FILE: &str = "peers";
 

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use crate::base::Micros;
+use sunstar_base::Micros;
 
 /// How far a node's recovery is. Its counters only grow.
 #[derive(Debug, Default)]

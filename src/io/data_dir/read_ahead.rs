@@ -12,10 +12,10 @@ use std::sync::mpsc::{self, Receiver, Sender, SyncSender};
 use std::thread;
 
 use rustix::fs::{Mode, OFlags};
+use sunstar_base::Micros;
+use sunstar_wal::BLOCK;
 
-use crate::base::Micros;
-use crate::io::system::{BlockMemory, Clock};
-use crate::wal::BLOCK;
+use crate::system::{BlockMemory, Clock};
 
 /// Pieces read and not yet asked for, at most, beside the one being read: with none, two buffers go
 /// round.
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn files_of_any_length_come_whole_and_in_order() {
-        let tree = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let tree = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
         let directory = tempfile::tempdir_in(tree).expect("the tree is writable");
         let lengths = [0, 1, BLOCK, 3 * BLOCK - 1, READ_BYTES + 5, 7];
         let content = |length: usize| (0..=250).cycle().take(length).collect::<Vec<u8>>();
@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn a_missing_file_is_an_error_in_its_turn() {
-        let tree = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let tree = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
         let directory = tempfile::tempdir_in(tree).expect("the tree is writable");
         let there = directory.path().join("there");
         std::fs::write(&there, b"something").expect("written");

@@ -8,14 +8,15 @@ use std::io::{self, Read};
 use std::mem;
 use std::path::{Path, PathBuf};
 
+use sunstar_base::{CoreId, GroupId, Index, Micros};
+use sunstar_reactor::{RecoverError, Recovered, SnapshotLoader};
+use sunstar_wal::{self as wal, BLOCK, LogConfig, Recovery, SegmentId, SnapshotError};
+
 use super::error::{LoadError, RecoverFilesError};
 use super::progress::Progress;
 use super::read_ahead::ReadAhead;
-use crate::base::{CoreId, GroupId, Index, Micros};
-use crate::io::disk::{segment_name, segment_of, snapshot_name, snapshot_of};
-use crate::io::system::{Clock, is_disk_full};
-use crate::reactor::{RecoverError, Recovered, SnapshotLoader};
-use crate::wal::{self, BLOCK, LogConfig, Recovery, SegmentId, SnapshotError};
+use crate::disk::{segment_name, segment_of, snapshot_name, snapshot_of};
+use crate::system::{Clock, is_disk_full};
 
 /// What was found, and what is needed to go on writing.
 pub(crate) struct Found {

@@ -24,6 +24,10 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use sunstar_base::{CoreId, GroupId};
+use sunstar_placement::ShardMap;
+use sunstar_wal::{LogConfig, RecoveredGroup, Superblock, Transcript, TranscriptStep};
+
 use super::error::{DataDirError, LoadError, RecoverFilesError, at};
 use super::files::{create_directory, sync_directory};
 use super::identity::{DataDir, random};
@@ -31,11 +35,8 @@ use super::layout::Layout;
 use super::offline_log::{create_segment, write_durably};
 use super::progress::Progress;
 use super::recover::{list, read_log};
-use crate::base::{CoreId, GroupId};
-use crate::io::config::NodeConfig;
-use crate::io::disk::snapshot_name;
-use crate::placement::ShardMap;
-use crate::wal::{LogConfig, RecoveredGroup, Superblock, Transcript, TranscriptStep};
+use crate::config::NodeConfig;
+use crate::disk::snapshot_name;
 
 /// Sees to it that the data directory is laid out as `config` wants it.
 ///

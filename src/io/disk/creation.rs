@@ -25,11 +25,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Receiver;
 
 use rustix::fs::{FallocateFlags, fallocate};
+use sunstar_base::Micros;
+use sunstar_wal::SegmentId;
 
 use super::files::{create_direct, open_segment, segment_name, sync_directory, write_blocks};
-use crate::base::Micros;
-use crate::io::system::{Bell, BlockMemory, Clock, Flag, Mailbox, Worker, die, is_disk_full};
-use crate::wal::SegmentId;
+use crate::system::{Bell, BlockMemory, Clock, Flag, Mailbox, Worker, die, is_disk_full};
 
 /// Bytes zeroed at a time: a log write that comes meanwhile waits for them.
 pub(super) const ZEROES: usize = 64 << 10;
@@ -194,7 +194,8 @@ mod tests {
 
     #[test]
     fn a_hurried_segment_does_not_wait_for_the_zeros_of_those_before_it() {
-        let directory = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).unwrap();
+        let directory =
+            tempfile::tempdir_in(concat!(env!("CARGO_MANIFEST_DIR"), "/../..")).unwrap();
         let mut creator =
             Creator::start(directory.path(), ZEROES as u64, &Bell::new().unwrap()).unwrap();
         (1..=3).for_each(|segment| creator.order(SegmentId(segment)));

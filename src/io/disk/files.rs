@@ -5,8 +5,8 @@ use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
-use crate::base::{GroupId, Index};
-use crate::wal::SegmentId;
+use sunstar_base::{GroupId, Index};
+use sunstar_wal::SegmentId;
 
 /// How log writes become durable: each is when it completes. Into blocks written before, one operation
 /// is cheaper than a write and a flush. Not `O_SYNC`, which `rustix` calls by this name: it would have

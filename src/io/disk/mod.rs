@@ -25,13 +25,14 @@ pub(super) use self::creation::create_first_segment;
 use self::files::open_segment;
 pub(super) use self::files::{segment_name, snapshot_name};
 pub use self::files::{segment_of, snapshot_of};
+use sunstar_base::GroupId;
+use sunstar_reactor::{Input, LogRead, LogWrite, SnapshotWrite};
+use sunstar_wal::{BLOCK, SegmentId, WriteId};
+
 use self::removal::remove_gently;
 use self::snapshots::{SnapshotFiles, Task};
 use self::timing::WriteTimer;
 use super::system::{Bell, BlockMemory, Mailbox, Ring, Transfer, Worker, die};
-use crate::base::GroupId;
-use crate::reactor::{Input, LogRead, LogWrite, SnapshotWrite};
-use crate::wal::{BLOCK, SegmentId, WriteId};
 
 /// Buffers of finished transfers that are kept for the next ones, and the size of each, at most.
 const SPARES_MAX: usize = 16;

@@ -7,9 +7,10 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
+use sunstar_base::Micros;
+
 use super::files::sync_directory;
-use crate::base::Micros;
-use crate::io::system::{Clock, Flag};
+use crate::system::{Clock, Flag};
 
 /// Bytes given back at a time.
 pub(super) const STEP: u64 = 1 << 20;

@@ -17,12 +17,13 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use sunstar_base::{GroupId, Index, Micros};
+use sunstar_reactor::{Input, SnapshotWrite};
+use sunstar_wal::BLOCK;
+
 use super::files::{create_direct, snapshot_name, snapshot_of, sync_directory, write_blocks};
 use super::removal::remove_gently;
-use crate::base::{GroupId, Index, Micros};
-use crate::io::system::{BlockMemory, Clock, Flag, die, is_disk_full};
-use crate::reactor::{Input, SnapshotWrite};
-use crate::wal::BLOCK;
+use crate::system::{BlockMemory, Clock, Flag, die, is_disk_full};
 
 /// What there is to do for the writing thread.
 pub(super) enum Task {

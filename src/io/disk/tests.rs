@@ -3,19 +3,21 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::thread;
 
+use sunstar_base::{CoreId, Index, Micros};
+use sunstar_wal::{Identity, LogConfig};
+
 use super::creation::ZEROES;
 use super::removal::STEP;
 use super::*;
-use crate::base::{CoreId, Index, Micros};
-use crate::io::data_dir::{Progress, recover};
-use crate::io::system::{Completion, Features, Flag, Wait};
-use crate::wal::{Identity, LogConfig};
+use crate::data_dir::{Progress, recover};
+use crate::system::{Completion, Features, Flag, Wait};
 
 const SEGMENT_BYTES: u64 = (ZEROES + 3 * BLOCK) as u64;
 
 /// Runs `test` with a disk in a directory of its own.
 fn with_disk(test: impl FnOnce(&Path, Disk)) {
-    let directory = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).expect("the tree is writable");
+    let directory = tempfile::tempdir_in(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
+        .expect("the tree is writable");
     test(directory.path(), open(directory.path(), &[]));
 }
 

@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 
+use sunstar_base::{Micros, Time};
 use sunstar_metrics::Histogram;
+use sunstar_wal::WriteId;
 
-use crate::base::{Micros, Time};
-use crate::io::system::Clock;
-use crate::wal::WriteId;
+use crate::system::Clock;
 
 pub(crate) struct WriteTimer {
     clock: Clock,

@@ -4,21 +4,22 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use sunstar_base::limits::FIRST_NODES_MAX;
+use sunstar_base::{CoreId, Time, UserTable};
+use sunstar_peering::Incarnations;
+use sunstar_raft::Lease;
+use sunstar_reactor::{Input, Reactor, ReactorConfig};
+use sunstar_wal::{SegmentId, Superblock};
+
 use super::disk_profile::LOG_WRITES_IN_FLIGHT_MAX;
 use super::error::RunError;
 use super::preflight::{open_ring, ring_entries};
-use crate::base::limits::FIRST_NODES_MAX;
-use crate::base::{CoreId, Time, UserTable};
-use crate::io::config::{NodeConfig, ReactorBackend};
-use crate::io::data_dir::{Found, recover};
-use crate::io::disk::{Disk, create_first_segment};
-use crate::io::ring::{Core, Listeners, Mesh, Node, Parts};
-use crate::io::system::scheduling::{finish_turns_undisturbed, pin_to};
-use crate::io::system::{Clock, Features, Ring, is_disk_full};
-use crate::peering::Incarnations;
-use crate::raft::Lease;
-use crate::reactor::{Input, Reactor, ReactorConfig};
-use crate::wal::{SegmentId, Superblock};
+use crate::config::{NodeConfig, ReactorBackend};
+use crate::data_dir::{Found, recover};
+use crate::disk::{Disk, create_first_segment};
+use crate::ring::{Core, Listeners, Mesh, Node, Parts};
+use crate::system::scheduling::{finish_turns_undisturbed, pin_to};
+use crate::system::{Clock, Features, Ring, is_disk_full};
 
 /// Log segments of a core past which its groups are made to take snapshots.
 pub(super) const LIVE_SEGMENTS_MAX: usize = 4;

@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use std::{io, thread};
 
 use serde::{Deserialize, Serialize};
+use sunstar_base::Micros;
+use sunstar_wal::BLOCK;
 
 use super::preflight::create_durable;
-use crate::base::Micros;
-use crate::io::data_dir::{DataDirError, create_directory, replace_file};
-use crate::io::system::{BlockMemory, Clock};
-use crate::wal::BLOCK;
+use crate::data_dir::{DataDirError, create_directory, replace_file};
+use crate::system::{BlockMemory, Clock};
 
 /// Log writes of a core in flight at once, unless the profile says that fewer are enough.
 pub(super) const LOG_WRITES_IN_FLIGHT_MAX: usize = 4;
@@ -30,7 +30,7 @@ const FAST_PER_SECOND: u64 = 4_000;
 
 /// How fast a disk makes single blocks durable.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct DiskProfile {
+pub struct DiskProfile {
     /// In ascending order of `in_flight`, from 1.
     pub(super) durable_writes: [Sample; 3],
 }
@@ -57,7 +57,10 @@ impl DiskProfile {
     }
 
     /// Writes the profile where the node reads it, and returns that path.
-    pub(crate) fn save(&self, data_dir: &Path) -> Result<PathBuf, DataDirError> {
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn save(&self, data_dir: &Path) -> Result<PathBuf, DataDirError> {
         let text = serde_json::to_string_pretty(self).expect("numbers only") + "\n";
         create_directory(data_dir)?;
         replace_file(data_dir, FILE, text.as_bytes())?;

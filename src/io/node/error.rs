@@ -3,10 +3,11 @@
 use std::io;
 use std::path::PathBuf;
 
+use sunstar_base::CoreId;
+use sunstar_reactor::RecoverError;
+
 use super::preflight::PreflightError;
-use crate::base::CoreId;
-use crate::io::data_dir::{DataDirError, LoadError, RecoverFilesError};
-use crate::reactor::RecoverError;
+use crate::data_dir::{DataDirError, LoadError, RecoverFilesError};
 
 /// Why a node did not start, or did not go on.
 #[derive(Debug, thiserror::Error)]

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use crate::base::{Micros, Time};
-use crate::io::ring::{Node, STOP_TIME};
+use sunstar_base::{Micros, Time};
+
+use crate::ring::{Node, STOP_TIME};
 
 /// How often it is looked whether cores serve.
 const INTERVAL: Duration = Duration::from_millis(50);

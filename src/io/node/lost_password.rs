@@ -1,10 +1,11 @@
 //! Gives the default user a new password and all rights, on a stopped node. The others fetch the table when it starts.
 
-use crate::acl::{DEFAULT_USER, Digest, Edit, Users};
-use crate::base::UserTable;
-use crate::io::config::NodeConfig;
-use crate::io::data_dir::{DataDir, read_users, write_users};
-use crate::resp::catalogue;
+use sunstar_acl::{DEFAULT_USER, Digest, Edit, Users};
+use sunstar_base::UserTable;
+use sunstar_resp::catalogue;
+
+use crate::config::NodeConfig;
+use crate::data_dir::{DataDir, read_users, write_users};
 
 /// Puts the table ahead of any changes that the node has missed.
 const VERSION_LEAP: u64 = 1 << 32;

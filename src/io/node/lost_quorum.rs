@@ -3,17 +3,18 @@
 //! Everything here blocks, one write after the other, each flushed before the next: it is done once
 //! in a cluster's life, if ever.
 
+use sunstar_base::{CoreId, GroupId};
+use sunstar_placement::ShardMap;
+use sunstar_raft::ForceError;
+use sunstar_reactor::{Effects, Forcing, Offline, Survivor};
+
 use super::core_start::reactor_config;
 use super::error::RunError;
-use crate::base::{CoreId, GroupId};
-use crate::io::config::NodeConfig;
-use crate::io::data_dir::{
+use crate::config::NodeConfig;
+use crate::data_dir::{
     DataDir, DataDirError, Progress, create_segment, kept_map, newer, recover, write_durably,
 };
-use crate::io::system::Clock;
-use crate::placement::ShardMap;
-use crate::raft::ForceError;
-use crate::reactor::{Effects, Forcing, Offline, Survivor};
+use crate::system::Clock;
 
 /// Why a group's members could not be rewritten.
 #[derive(Debug, thiserror::Error)]

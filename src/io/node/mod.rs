@@ -14,14 +14,17 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::{io, panic, thread};
 
-pub(crate) use self::check::{Finding, Grade, check_machine};
+pub use self::check::{Finding, Grade, check_machine};
 use self::core_start::Start;
+pub use self::disk_profile::DiskProfile;
 pub use self::error::RunError;
 pub use self::lost_password::reset_default_user;
 pub use self::lost_quorum::{OfflineNode, RecoverQuorumError};
 pub use self::preflight::{PreflightError, preflight};
 use self::preflight::{bind, check_disk, check_settings, check_system};
 pub use self::signals::on_hangup;
+use sunstar_base::CoreId;
+
 use super::admin::Starting;
 use super::config::NodeConfig;
 use super::data_dir::{
@@ -30,7 +33,6 @@ use super::data_dir::{
 };
 use super::ring::{Listeners, Node, Sleeper, mesh};
 use super::system::{Clock, is_disk_full};
-use crate::base::CoreId;
 
 /// Runs a node until SIGTERM or SIGINT: formats its data directory at the first start, recovers,
 /// serves, and stops in order.

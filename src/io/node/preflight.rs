@@ -14,14 +14,14 @@ use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::{sched_getaffinity, sched_setaffinity};
+use sunstar_base::limits::CORES_MAX;
+use sunstar_wal::{BLOCK, SEGMENT_BYTES_MIN};
 
-use crate::base::limits::CORES_MAX;
-use crate::io::admin::EXECUTOR_MEMLOCK;
-use crate::io::config::NodeConfig;
-use crate::io::data_dir::{DataDir, DataDirError, create_directory, overwrite_in_place};
-use crate::io::ring::Listeners;
-use crate::io::system::{Features, Ring, is_disk_full};
-use crate::wal::{BLOCK, SEGMENT_BYTES_MIN};
+use crate::admin::EXECUTOR_MEMLOCK;
+use crate::config::NodeConfig;
+use crate::data_dir::{DataDir, DataDirError, create_directory, overwrite_in_place};
+use crate::ring::Listeners;
+use crate::system::{Features, Ring, is_disk_full};
 
 /// Why a node cannot start here.
 #[derive(Debug, thiserror::Error)]

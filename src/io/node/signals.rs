@@ -9,8 +9,8 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::{Handle, Signals};
 
 use super::last_resort;
-use crate::io::ring::Node;
-use crate::io::system::service_manager;
+use crate::ring::Node;
+use crate::system::service_manager;
 
 /// What a process that was interrupted twice exits with.
 const EXIT_INTERRUPTED: i32 = 130;

@@ -6,17 +6,18 @@ use std::path::PathBuf;
 use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 
-use super::*;
-use crate::base::NodeId;
-use crate::base::limits::HANDSHAKE_BODY_MAX;
-use crate::base::{AlignedBuf, ClusterId, GroupId, Incarnation, Micros};
-use crate::placement::{NodeInfo, ShardMap};
-use crate::wal::SEGMENT_BYTES_MIN;
-use crate::wire::client::encode_open_session;
-use crate::wire::frame::{FrameKind, PROTOCOL_VERSION, Scan, append_frame, scan};
-use crate::wire::handshake::{
+use sunstar_base::NodeId;
+use sunstar_base::limits::HANDSHAKE_BODY_MAX;
+use sunstar_base::{AlignedBuf, ClusterId, GroupId, Incarnation, Micros};
+use sunstar_placement::{NodeInfo, ShardMap};
+use sunstar_wal::SEGMENT_BYTES_MIN;
+use sunstar_wire::client::encode_open_session;
+use sunstar_wire::frame::{FrameKind, PROTOCOL_VERSION, Scan, append_frame, scan};
+use sunstar_wire::handshake::{
     ClientHello, ClientHelloReply, PeerHello, PeerHelloReply, PeerPurpose, Ping,
 };
+
+use super::*;
 
 /// A node that serves in threads of this process.
 struct Served {
@@ -30,7 +31,7 @@ struct Served {
 impl Served {
     /// Node n1 of two; the other is not there.
     fn start() -> Self {
-        let tree = env!("CARGO_MANIFEST_DIR");
+        let tree = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
         let directory = tempfile::tempdir_in(tree).expect("the tree is writable");
         let config = config(directory.path().join("data"));
         let mut served = Self::start_with(config);
@@ -100,15 +101,15 @@ fn config(data_dir: PathBuf) -> NodeConfig {
         election_timeout: Micros::from_secs(1),
         heartbeat_interval: Micros::from_millis(100),
         lease_drift_percent: 0,
-        version_max: crate::base::ClusterVersion::NEWEST,
+        version_max: sunstar_base::ClusterVersion::NEWEST,
         segment_bytes: SEGMENT_BYTES_MIN,
         idle_poll_time_us: 0,
-        reactor_backend: crate::io::ReactorBackend::IoUring,
+        reactor_backend: crate::ReactorBackend::IoUring,
         task_quota_ms: 10,
         blocked_reactor_notify_ms: 0,
         resp: None,
-        security: crate::io::Security::default(),
-        reloader: crate::io::Reloader::default(),
+        security: crate::Security::default(),
+        reloader: crate::Reloader::default(),
     }
 }
 
@@ -195,7 +196,7 @@ impl Line {
     }
 }
 
-fn with_frame<T>(bytes: &AlignedBuf, read: impl FnOnce(&crate::wire::frame::Frame<'_>) -> T) -> T {
+fn with_frame<T>(bytes: &AlignedBuf, read: impl FnOnce(&sunstar_wire::frame::Frame<'_>) -> T) -> T {
     match scan(bytes, HANDSHAKE_BODY_MAX) {
         Ok(Scan::Frame(frame)) => read(&frame),
         other => panic!("not a frame: {other:?}"),
@@ -229,7 +230,8 @@ fn a_client_is_served_by_the_core_of_the_group_it_names() {
     reason = "the client waits while this thread starts the cores"
 )]
 fn a_client_that_waits_before_the_cores_run_is_let_in() {
-    let directory = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).expect("the tree is writable");
+    let directory = tempfile::tempdir_in(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
+        .expect("the tree is writable");
     let config = NodeConfig { smp: 8, ..config(directory.path().join("data")) };
     let (address, mut client) = (config.client_addr, None);
     let served = serve(config, |node| {

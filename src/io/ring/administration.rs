@@ -3,18 +3,18 @@
 use std::net::TcpStream;
 use std::sync::Arc;
 
+use sunstar_base::{CoreId, Incarnation, NodeId};
 use sunstar_metrics::{PeerReport, RefusedReport, Survey};
+use sunstar_placement::ShardMap;
+use sunstar_reactor::{AdminAnswer, Input, MasterRequest};
 
 use super::core::Core;
 use super::gate::EditAsker;
 use super::letter::Letter;
 use super::questions::Questions;
-use crate::base::{CoreId, Incarnation, NodeId};
-use crate::io::admin::{CoreReport, Identified, MemberIdentity, Names, NodeReport, Query};
-use crate::io::data_dir::{KeptMap, PeersFile};
-use crate::io::system::calls;
-use crate::placement::ShardMap;
-use crate::reactor::{AdminAnswer, Input, MasterRequest};
+use crate::admin::{CoreReport, Identified, MemberIdentity, Names, NodeReport, Query};
+use crate::data_dir::{KeptMap, PeersFile};
+use crate::system::calls;
 
 impl Core {
     pub(super) fn admit_administrator(&mut self, stream: TcpStream) {

@@ -5,18 +5,18 @@ use std::net::{Shutdown, TcpStream};
 use std::os::fd::AsRawFd;
 
 use rustix::process::{Resource, getrlimit};
+use sunstar_client::Credentials;
+use sunstar_peering::Ending;
+use sunstar_resp::NativeClient;
+use sunstar_wire::frame::Frame;
+use sunstar_wire::handshake::ClientHello;
 
 use super::core::Core;
 use super::letter::Letter;
 use super::role::{CloseReason, Role};
 use super::socket::Handed;
 use super::sockets::Token;
-use crate::client::Credentials;
-use crate::io::security::Port;
-use crate::peering::Ending;
-use crate::resp::NativeClient;
-use crate::wire::frame::Frame;
-use crate::wire::handshake::ClientHello;
+use crate::security::Port;
 
 /// Descriptors that clients leave to the node itself, at most: for its log, snapshots, other nodes and administrators.
 const DESCRIPTORS_KEPT_MAX: u64 = 128;

@@ -4,6 +4,11 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use sunstar_base::{AlignedBuf, CoreId, Time, UserTable};
+use sunstar_peering::{Deadlines, Incarnations, Peering, Settings};
+use sunstar_reactor::map_bytes::encode_map;
+use sunstar_reactor::{Effects, Input, MapWrite, Reactor};
+
 use super::buffers::clients_max;
 use super::dialling::Dialler;
 use super::front::Front;
@@ -19,14 +24,10 @@ use super::role::Role;
 use super::shared::Node;
 use super::sockets::{Sockets, Token};
 use super::ticks::Ticks;
-use crate::base::{AlignedBuf, CoreId, Time, UserTable};
-use crate::io::config::RespConfig;
-use crate::io::data_dir::{write_map, write_users};
-use crate::io::disk::Disk;
-use crate::io::system::{Completion, Ring};
-use crate::peering::{Deadlines, Incarnations, Peering, Settings};
-use crate::reactor::map_bytes::encode_map;
-use crate::reactor::{Effects, Input, MapWrite, Reactor};
+use crate::config::RespConfig;
+use crate::data_dir::{write_map, write_users};
+use crate::disk::Disk;
+use crate::system::{Completion, Ring};
 
 /// Bytes that one plain read of a socket takes, at most.
 const READ_BYTES: usize = 1 << 20;

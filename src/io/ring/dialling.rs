@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::thread;
 
-use crate::base::{ConnectionId, Unreachable};
-use crate::io::system::{Bell, Mailbox};
-use crate::peering::Dial;
+use sunstar_base::{ConnectionId, Unreachable};
+use sunstar_peering::Dial;
+
+use crate::system::{Bell, Mailbox};
 
 /// Who wants a connection.
 #[derive(Clone, Copy, Debug)]

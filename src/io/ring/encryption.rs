@@ -9,15 +9,16 @@
 
 use std::sync::Arc;
 
+use sunstar_peering::Ending;
+use sunstar_tls::HANDSHAKE_BYTE;
+use sunstar_wire::frame::{Frame, PROTOCOL_VERSION};
+use sunstar_wire::handshake::{ClientHelloReply, PeerHello, PeerHelloReply};
+
 use super::core::Core;
 use super::letter::Letter;
 use super::role::{CloseReason, Role};
 use super::sockets::Token;
-use crate::io::security::{Port, Security, TLS_REQUIRED};
-use crate::peering::Ending;
-use crate::tls::HANDSHAKE_BYTE;
-use crate::wire::frame::{Frame, PROTOCOL_VERSION};
-use crate::wire::handshake::{ClientHelloReply, PeerHello, PeerHelloReply};
+use crate::security::{Port, Security, TLS_REQUIRED};
 
 /// Handshakes that may read in one turn. Each can cost a signature, and the others wait for the next turn.
 pub(super) const HANDSHAKES_PER_TURN: usize = 8;

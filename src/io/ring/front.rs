@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use sunstar_base::{GroupId, Micros, NodeId, Time};
+use sunstar_peering::Peering;
+use sunstar_placement::ShardMap;
+use sunstar_reactor::Reactor;
+use sunstar_resp::{Door, Gateway, NodeFigures, NodeView, Settings, View};
+
 use super::gate::Gate;
 use super::shared::{CoreFigures, Node};
 use super::sockets::Token;
-use crate::base::{GroupId, Micros, NodeId, Time};
-use crate::io::config::RespConfig;
-use crate::io::system::process;
-use crate::peering::Peering;
-use crate::placement::ShardMap;
-use crate::reactor::Reactor;
-use crate::resp::{Door, Gateway, NodeFigures, NodeView, Settings, View};
+use crate::config::RespConfig;
+use crate::system::process;
 
 /// How long a command may take before its outcome is called unknown: shorter than most clients wait
 /// for a reply.

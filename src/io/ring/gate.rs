@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use sunstar_acl::{EditAnswer, Editor, Guard};
+use sunstar_base::collections::Map;
+use sunstar_base::{CoreId, Freshness, GroupId};
+use sunstar_resp::{NativeClient, catalogue};
+
 use super::sockets::Token;
-use crate::acl::{EditAnswer, Editor, Guard};
-use crate::base::collections::Map;
-use crate::base::{CoreId, Freshness, GroupId};
-use crate::io::admin::{Asker, Query};
-use crate::io::security::Security;
-use crate::io::system::process::fill_unguessable;
-use crate::resp::{NativeClient, catalogue};
+use crate::admin::{Asker, Query};
+use crate::security::Security;
+use crate::system::process::fill_unguessable;
 
 pub(super) struct Gate {
     pub(super) security: Arc<Security>,

@@ -13,8 +13,9 @@
 //!
 //! Only timing depends on this: to the reactor, a held request is one that the network delayed.
 
-use crate::base::{AlignedBuf, Micros, Time};
-use crate::io::system::Wait;
+use sunstar_base::{AlignedBuf, Micros, Time};
+
+use crate::system::Wait;
 
 /// How long a request is held, at most.
 const HOLD_MAX: Micros = Micros::from_millis(1);

@@ -7,10 +7,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
-use crate::base::{ClusterId, Micros, Time};
-use crate::io::config::NodeConfig;
-use crate::io::data_dir::DataDirError;
-use crate::io::system::{Bell, Mailbox, Worker, die, is_disk_full};
+use sunstar_base::{ClusterId, Micros, Time};
+
+use crate::config::NodeConfig;
+use crate::data_dir::DataDirError;
+use crate::system::{Bell, Mailbox, Worker, die, is_disk_full};
 
 /// A full disk is tried again after so long.
 const RETRY_AFTER: Micros = Micros::from_secs(1);

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
+use sunstar_acl::{Edit, EditAnswer};
+use sunstar_base::{GroupId, PeerCore};
+use sunstar_client::Credentials;
+use sunstar_peering::News;
+use sunstar_reactor::{AdminAnswer, CoreMessage, GroupOperation};
+use sunstar_resp::Message;
+
 use super::socket::Handed;
-use crate::acl::{Edit, EditAnswer};
-use crate::base::{GroupId, PeerCore};
-use crate::client::Credentials;
-use crate::io::admin::CoreReport;
-use crate::io::security::Security;
-use crate::peering::News;
-use crate::reactor::{AdminAnswer, CoreMessage, GroupOperation};
-use crate::resp::Message;
+use crate::admin::CoreReport;
+use crate::security::Security;
 
 pub(super) enum Letter {
     /// From reactor to reactor.

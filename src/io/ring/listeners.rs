@@ -9,10 +9,10 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use rustix::event::{Timespec, epoll};
+use sunstar_base::{Micros, Time};
 
-use crate::base::{Micros, Time};
-use crate::io::security::Port;
-use crate::io::system::{Bell, Interest, Ring, calls, die};
+use crate::security::Port;
+use crate::system::{Bell, Interest, Ring, calls, die};
 
 /// The epoll's tag in the ring. No socket has it.
 pub(super) const EPOLL: u64 = Ring::TAG_MAX;

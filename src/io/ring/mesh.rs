@@ -15,11 +15,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
 use std::sync::{Arc, OnceLock};
 
 use rtrb::{Consumer, Producer, PushError, RingBuffer};
+use sunstar_base::CoreId;
+use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 
 use super::letter::Letter;
-use crate::base::CoreId;
-use crate::base::limits::CLIENT_FRAME_BODY_MAX;
-use crate::io::system::{Bell, Ring};
+use crate::system::{Bell, Ring};
 
 /// How one core is woken; shared by all.
 pub(crate) struct Sleeper {

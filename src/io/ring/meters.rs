@@ -3,15 +3,15 @@
 use std::cell::Cell;
 
 use rustix::time::{ClockId, clock_gettime};
+use sunstar_acl::Reason;
+use sunstar_base::{ConnectionId, Micros};
 use sunstar_metrics::{CoreMeters, CoreReport, Requests, SecurityReport};
+use sunstar_peering::Ending;
+use sunstar_resp::Gateway;
 
 use super::core::Core;
 use super::role::{CloseReason, Role};
 use super::sockets::Token;
-use crate::acl::Reason;
-use crate::base::{ConnectionId, Micros};
-use crate::peering::Ending;
-use crate::resp::Gateway;
 
 #[derive(Default)]
 pub(super) struct Meters {

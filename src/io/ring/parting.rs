@@ -1,7 +1,8 @@
 //! How far a core is with stopping; `stopping.rs` takes the steps.
 
+use sunstar_base::Time;
+
 use super::role::Role;
-use crate::base::Time;
 
 /// How far a core is with stopping.
 #[derive(Debug, Default)]

@@ -3,19 +3,20 @@
 use std::net::SocketAddr;
 use std::rc::Rc;
 
+use sunstar_base::{CoreId, PeerCore};
+use sunstar_peering::{Inbound, Output, Reached};
+use sunstar_placement::ShardMap;
+use sunstar_reactor::{Input, PeerSend};
+use sunstar_wire::frame::Frame;
+
 use super::core::Core;
 use super::dialling::Caller;
 use super::letter::Letter;
 use super::role::Role;
 use super::socket::Handed;
 use super::sockets::Token;
-use crate::base::{CoreId, PeerCore};
-use crate::io::admin::REMOVED;
-use crate::io::data_dir::PeersFile;
-use crate::peering::{Inbound, Output, Reached};
-use crate::placement::ShardMap;
-use crate::reactor::{Input, PeerSend};
-use crate::wire::frame::Frame;
+use crate::admin::REMOVED;
+use crate::data_dir::PeersFile;
 
 /// Bytes that wait for a link, at most; what exceeds it is dropped.
 const WAITING_MAX: usize = 64 << 20;

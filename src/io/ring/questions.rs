@@ -5,12 +5,13 @@ use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
+use sunstar_base::CoreId;
+use sunstar_placement::ShardMap;
+use sunstar_reactor::AdminOutcome;
+
 use super::shared::Node;
-use crate::base::CoreId;
-use crate::io::admin::{Asker, CoreReport, NodeReport, Observation, Query, Sampler, Server};
-use crate::io::system::Mailbox;
-use crate::placement::ShardMap;
-use crate::reactor::AdminOutcome;
+use crate::admin::{Asker, CoreReport, NodeReport, Observation, Query, Sampler, Server};
+use crate::system::Mailbox;
 
 /// Questions of one kind that are kept, at most. The oldest goes first: a group's leader may never answer.
 const PENDING_MAX: usize = 256;

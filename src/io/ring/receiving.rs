@@ -1,16 +1,17 @@
 //! From received bytes to frames and commands. They are consumed where the kernel put them, whenever possible.
 
+use sunstar_base::ConnectionId;
+use sunstar_base::limits::{CLIENT_FRAME_BODY_MAX, HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
+use sunstar_peering::{Ending, check_batch, check_request};
+use sunstar_reactor::Input;
+use sunstar_resp::Screened;
+use sunstar_wire::frame::{Frame, Scan, scan};
+
 use super::core::Core;
 use super::encryption::HANDSHAKES_PER_TURN;
 use super::role::{CloseReason, Role};
 use super::socket::Socket;
 use super::sockets::Token;
-use crate::base::ConnectionId;
-use crate::base::limits::{CLIENT_FRAME_BODY_MAX, HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
-use crate::peering::{Ending, check_batch, check_request};
-use crate::reactor::Input;
-use crate::resp::Screened;
-use crate::wire::frame::{Frame, Scan, scan};
 
 impl Core {
     /// The ring has left the reading of a socket to us.

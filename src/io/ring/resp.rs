@@ -1,5 +1,12 @@
 //! Redis clients: carries out what their door asks for.
 
+use sunstar_base::{ConnectionId, CoreId};
+use sunstar_peering::Ending;
+use sunstar_reactor::Input;
+use sunstar_resp::{DoorOutput, Output};
+use sunstar_wire::frame::trusted_frames;
+use sunstar_wire::pubsub::ToGateway;
+
 use super::core::Core;
 use super::dialling::Caller;
 use super::front::{KEEPALIVE_SECONDS, figures_of};
@@ -7,12 +14,6 @@ use super::gate::EditAsker;
 use super::letter::Letter;
 use super::role::CloseReason;
 use super::sockets::Token;
-use crate::base::{ConnectionId, CoreId};
-use crate::peering::Ending;
-use crate::reactor::Input;
-use crate::resp::{DoorOutput, Output};
-use crate::wire::frame::trusted_frames;
-use crate::wire::pubsub::ToGateway;
 
 impl Core {
     pub(super) fn resp_connected(&mut self, token: Token) {

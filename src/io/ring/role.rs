@@ -2,11 +2,12 @@
 
 use std::io;
 
-use crate::acl::LoginError;
-use crate::base::{ConnectionId, PeerCore};
-use crate::io::security::Port;
-use crate::peering::Ending;
-use crate::wire::frame::FrameError;
+use sunstar_acl::LoginError;
+use sunstar_base::{ConnectionId, PeerCore};
+use sunstar_peering::Ending;
+use sunstar_wire::frame::FrameError;
+
+use crate::security::Port;
 
 /// What a socket is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,13 +2,14 @@
 
 use std::io;
 
+use sunstar_base::ConnectionId;
+use sunstar_reactor::Input;
+use sunstar_wire::frame::trusted_frames;
+
 use super::core::Core;
 use super::role::{CloseReason, Role, is_hang_up};
 use super::socket::Socket;
 use super::sockets::Token;
-use crate::base::ConnectionId;
-use crate::reactor::Input;
-use crate::wire::frame::trusted_frames;
 
 /// A native client that has not taken so many bytes of replies is closed.
 const UNSENT_MAX: usize = 16 << 20;

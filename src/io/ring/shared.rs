@@ -4,12 +4,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
+use sunstar_base::CoreId;
+use sunstar_wal::Superblock;
+
 use super::mesh::Sleeper;
-use crate::base::CoreId;
-use crate::io::admin::Starting;
-use crate::io::config::NodeConfig;
-use crate::io::system::{Bell, Clock};
-use crate::wal::Superblock;
+use crate::admin::Starting;
+use crate::config::NodeConfig;
+use crate::system::{Bell, Clock};
 
 pub(crate) struct Node {
     pub(crate) config: NodeConfig,

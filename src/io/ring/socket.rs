@@ -8,12 +8,13 @@ use std::io::{self, IoSlice, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
+use sunstar_base::AlignedBuf;
+use sunstar_tls::Tunnel;
+
 use super::buffers::Held;
 use super::gather::Habit;
 use super::role::{CloseReason, Role};
-use crate::base::AlignedBuf;
-use crate::io::system::{Interest, Ring, calls};
-use crate::tls::Tunnel;
+use crate::system::{Interest, Ring, calls};
 
 /// Output of up to this many bytes goes through the ring.
 const SMALL_BYTES: usize = 32 << 10;

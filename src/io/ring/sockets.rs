@@ -4,12 +4,12 @@ use std::io;
 use std::net::SocketAddr;
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with};
+use sunstar_tls::Tunnel;
 
 use super::buffers::Buffers;
 use super::role::Role;
 use super::socket::{Handed, Socket};
-use crate::io::system::{Ring, Wait};
-use crate::tls::Tunnel;
+use crate::system::{Ring, Wait};
 
 /// A socket's name, and its tag in the ring: unique on its core for the life of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

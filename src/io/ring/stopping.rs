@@ -17,9 +17,10 @@
 
 use std::sync::atomic::Ordering;
 
+use sunstar_base::{Micros, Time};
+use sunstar_reactor::Input;
+
 use super::core::Core;
-use crate::base::{Micros, Time};
-use crate::reactor::Input;
 
 /// After so long without a word from or to any client there is nobody to take leave of.
 const SILENCE: Micros = Micros::from_millis(100);

@@ -1,6 +1,6 @@
 //! A core's tick, which drives its timers. A long gap between two ticks shows that the core did not run.
 
-use crate::base::{Micros, Time};
+use sunstar_base::{Micros, Time};
 
 /// How often the tick is due while the core has something to do.
 const TICK_INTERVAL: Micros = Micros::from_millis(10);

@@ -1,5 +1,8 @@
 //! A turn: everything that waits is taken in, the reactor does its work, and what it asks for is queued.
 
+use sunstar_base::{CoreId, Time};
+use sunstar_reactor::{Close, CoreMessage, CoreSend, Effects, Input, Reply};
+
 use super::core::Core;
 use super::gate::EditAsker;
 use super::letter::Letter;
@@ -7,9 +10,7 @@ use super::listeners::EPOLL;
 use super::questions::Questions;
 use super::socket::Socket;
 use super::sockets::Token;
-use crate::base::{CoreId, Time};
-use crate::io::system::Completion;
-use crate::reactor::{Close, CoreMessage, CoreSend, Effects, Input, Reply};
+use crate::system::Completion;
 
 /// Letters taken from one core in one turn, at most.
 const LETTERS_MAX: usize = 1_024;

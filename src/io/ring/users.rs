@@ -2,15 +2,16 @@
 
 use std::net::SocketAddr;
 
+use sunstar_acl::{Edit, EditAnswer, EditorOutput, Event, Login, LoginError, Reason};
+use sunstar_base::{CoreId, Freshness, GroupId};
+use sunstar_client::Credentials;
+use sunstar_reactor::{AdminAnswer, AdminOutcome, Input, MasterRequest};
+
 use super::core::Core;
 use super::gate::EditAsker;
 use super::letter::Letter;
 use super::role::{CloseReason, Role};
-use crate::acl::{Edit, EditAnswer, EditorOutput, Event, Login, LoginError, Reason};
-use crate::base::{CoreId, Freshness, GroupId};
-use crate::client::Credentials;
-use crate::io::admin::{Admission, Asker, Denied, Query};
-use crate::reactor::{AdminAnswer, AdminOutcome, Input, MasterRequest};
+use crate::admin::{Admission, Asker, Denied, Query};
 
 /// Marks the tickets of the editor's proposals.
 const EDITOR_TICKET: u64 = 1 << 63;

@@ -1,8 +1,9 @@
 //! Between two turns: submit what the last one asked for, and wait for a reason to take the next.
 
+use sunstar_base::Micros;
+
 use super::core::Core;
-use crate::base::Micros;
-use crate::io::system::Wait;
+use crate::system::Wait;
 
 impl Core {
     /// `has_worked`: the last turn ran the reactor.

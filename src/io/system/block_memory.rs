@@ -2,7 +2,7 @@
 
 use std::ops::{Index, IndexMut, RangeTo};
 
-use crate::wal::BLOCK;
+use sunstar_wal::BLOCK;
 
 /// Bytes that begin at a multiple of [`BLOCK`]. Never moved: the storage stays where it is.
 #[derive(Default)]

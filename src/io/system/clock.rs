@@ -3,7 +3,7 @@
 use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::base::{Time, WallTime};
+use sunstar_base::{Time, WallTime};
 
 /// The process's clocks, shared by all cores: one that counts what passes, that of a suspended machine
 /// too, and is never set; and the wall clock, which may be.

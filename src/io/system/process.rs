@@ -3,7 +3,7 @@
 use std::fs::{File, read_to_string};
 use std::io::Read;
 
-use crate::base::Micros;
+use sunstar_base::Micros;
 
 /// What the process has taken so far, and has now.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

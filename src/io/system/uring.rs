@@ -18,12 +18,12 @@ use std::time::Duration;
 use io_uring::squeue::{Entry, Flags};
 use io_uring::types::{Fd, SubmitArgs, Timespec};
 use io_uring::{EnterFlags, IoUring, Probe, cqueue, opcode};
+use sunstar_base::Micros;
 
 use super::block_memory::BlockMemory;
 use super::calls;
 use super::failure::die;
 use super::receive_buffers::{Buffer, GROUP, ReceiveBuffers};
-use crate::base::Micros;
 
 /// What a ring uses beyond Linux 5.11.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use std::sync::mpsc::{Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use crate::base::Micros;
+use sunstar_base::Micros;
 
 /// How often a resting thread looks at its flag, µs.
 const REST_SLICE: u64 = 4_000;

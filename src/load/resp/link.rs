@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use crate::base::{ConnectionId, Slot, Time};
-use crate::wire::resp::{MalformedReply, Protocol, Token, Writer};
+use sunstar_base::{ConnectionId, Slot, Time};
+use sunstar_wire::resp::{MalformedReply, Protocol, Token, Writer};
 
 /// A command whose reply is awaited.
 #[derive(Clone, Copy, Debug)]

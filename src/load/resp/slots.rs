@@ -1,7 +1,7 @@
 //! Who has which slots, as a cluster says.
 
-use crate::base::{SLOT_COUNT, Slot};
-use crate::wire::resp::{MalformedReply, Token};
+use sunstar_base::{SLOT_COUNT, Slot};
+use sunstar_wire::resp::{MalformedReply, Token};
 
 /// Slots from the first to the last, and the server that has them.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,9 +8,8 @@ use std::os::unix::net::UnixStream;
 use std::thread::JoinHandle;
 
 use rustix::event::{PollFd, PollFlags, poll};
-
-use crate::base::{SLOT_COUNT, Slot};
-use crate::wire::resp::{Limits, Protocol, RequestParser, Step, Writer};
+use sunstar_base::{SLOT_COUNT, Slot};
+use sunstar_wire::resp::{Limits, Protocol, RequestParser, Step, Writer};
 
 /// What the servers hold together, and how they behave.
 #[derive(Debug, Default)]

@@ -1,6 +1,7 @@
+use sunstar_base::{Micros, NodeId};
+use sunstar_placement::{NodeInfo, ShardMap};
+
 use super::*;
-use crate::base::{Micros, NodeId};
-use crate::placement::{NodeInfo, ShardMap};
 
 fn config(data_dir: &Path) -> NodeConfig {
     let node = NodeInfo {
@@ -25,15 +26,15 @@ fn config(data_dir: &Path) -> NodeConfig {
         election_timeout: Micros::from_secs(1),
         heartbeat_interval: Micros::from_millis(100),
         lease_drift_percent: 0,
-        version_max: crate::base::ClusterVersion::NEWEST,
+        version_max: sunstar_base::ClusterVersion::NEWEST,
         segment_bytes: 64 << 20,
         idle_poll_time_us: 0,
-        reactor_backend: crate::io::ReactorBackend::IoUring,
+        reactor_backend: crate::ReactorBackend::IoUring,
         task_quota_ms: 10,
         blocked_reactor_notify_ms: 0,
         resp: None,
-        security: crate::io::Security::default(),
-        reloader: crate::io::Reloader::default(),
+        security: crate::Security::default(),
+        reloader: crate::Reloader::default(),
     }
 }
 

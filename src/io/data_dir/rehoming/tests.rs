@@ -1,7 +1,8 @@
+use sunstar_base::{Bytes, ClusterId, Index, Micros, NodeId, Term, WallTime};
+use sunstar_placement::{GroupInfo, NodeInfo, ShardMap};
+use sunstar_wal::{BLOCK, DoubtRecord, EntryRecord, HardStateRecord, SnapshotMark};
+
 use super::*;
-use crate::base::{Bytes, ClusterId, Index, Micros, NodeId, Term, WallTime};
-use crate::placement::{GroupInfo, NodeInfo, ShardMap};
-use crate::wal::{BLOCK, DoubtRecord, EntryRecord, HardStateRecord, SnapshotMark};
 
 const GROUPS: u32 = 7;
 /// Groups of the map of which no log says anything, one at home on each of two cores.
@@ -31,15 +32,15 @@ fn config(directory: &Path, smp: usize) -> NodeConfig {
         election_timeout: Micros::from_secs(1),
         heartbeat_interval: Micros::from_millis(100),
         lease_drift_percent: 0,
-        version_max: crate::base::ClusterVersion::NEWEST,
+        version_max: sunstar_base::ClusterVersion::NEWEST,
         segment_bytes: SEGMENT_BYTES,
         idle_poll_time_us: 0,
-        reactor_backend: crate::io::ReactorBackend::IoUring,
+        reactor_backend: crate::ReactorBackend::IoUring,
         task_quota_ms: 10,
         blocked_reactor_notify_ms: 0,
         resp: None,
-        security: crate::io::Security::default(),
-        reloader: crate::io::Reloader::default(),
+        security: crate::Security::default(),
+        reloader: crate::Reloader::default(),
     }
 }
 

@@ -3,13 +3,13 @@
 use std::fs;
 
 use super::Finding;
-use crate::io::admin::EXECUTOR_MEMLOCK;
-use crate::io::config::NodeConfig;
-use crate::io::node::preflight::{
+use crate::admin::EXECUTOR_MEMLOCK;
+use crate::config::NodeConfig;
+use crate::node::preflight::{
     check_calls, check_io_uring, memlock, open_ring, raise_descriptor_limit, raise_memlock,
     ring_entries,
 };
-use crate::io::system::{Features, is_clock_synchronized};
+use crate::system::{Features, is_clock_synchronized};
 
 /// Below this limit, ordinary connection pools can use up the descriptors.
 const DESCRIPTORS_ADVISED: u64 = 10_000;

@@ -7,16 +7,19 @@ mod storage;
 use std::fmt::Display;
 
 use serde::Serialize;
+use sunstar_base::Micros;
 
 use super::disk_profile::DiskProfile;
 use super::preflight::bind;
-use crate::base::Micros;
-use crate::io::config::NodeConfig;
-use crate::io::data_dir::{DataDir, DataDirError};
+use crate::config::NodeConfig;
+use crate::data_dir::{DataDir, DataDirError};
 
+/// How a check ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Grade {
+#[non_exhaustive]
+pub enum Grade {
+    /// Nothing is wrong.
     Ok,
     /// The node starts, but something needs attention.
     Warn,
@@ -24,17 +27,32 @@ pub(crate) enum Grade {
     Fail,
 }
 
+impl Grade {
+    /// The word for it in a table, where what needs attention stands out.
+    pub const fn label(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Warn => "WARN",
+            Self::Fail => "FAIL",
+        }
+    }
+}
+
 /// The result of one check.
 #[derive(Debug, Serialize)]
-pub(crate) struct Finding {
-    pub(crate) name: &'static str,
-    pub(crate) grade: Grade,
+#[non_exhaustive]
+pub struct Finding {
+    /// What was checked.
+    pub name: &'static str,
+    /// How that ended.
+    pub grade: Grade,
     /// What was found and, unless it is fine, the remedy.
-    pub(crate) message: String,
+    pub message: String,
 }
 
 impl Finding {
-    pub(crate) fn ok(name: &'static str, found: impl Display) -> Self {
+    /// A check that has passed.
+    pub fn ok(name: &'static str, found: impl Display) -> Self {
         Self { name, grade: Grade::Ok, message: found.to_string() }
     }
 
@@ -47,7 +65,8 @@ impl Finding {
     }
 
     /// Adds `advice` as a warning if it `applies`, unless the check has failed already.
-    pub(crate) fn warn_if(self, applies: bool, advice: &str) -> Self {
+    #[must_use]
+    pub fn warn_if(self, applies: bool, advice: &str) -> Self {
         if !applies || self.grade == Grade::Fail {
             return self;
         }
@@ -57,10 +76,7 @@ impl Finding {
 
 /// Checks the machine and, if it can, measures the disk for `duration`. Leaves no file behind: one owned by root
 /// could lock the service's user out.
-pub(crate) fn check_machine(
-    config: &NodeConfig,
-    duration: Micros,
-) -> (Vec<Finding>, Option<DiskProfile>) {
+pub fn check_machine(config: &NodeConfig, duration: Micros) -> (Vec<Finding>, Option<DiskProfile>) {
     let mut findings = kernel::findings(config);
     let identity = DataDir::check(config);
     if matches!(identity, Err(DataDirError::Locked { .. })) {

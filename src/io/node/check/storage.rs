@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
+use sunstar_base::Micros;
+
 use super::Finding;
-use crate::base::Micros;
-use crate::io::config::NodeConfig;
-use crate::io::node::core_start::LIVE_SEGMENTS_MAX;
-use crate::io::node::disk_profile::DiskProfile;
-use crate::io::node::preflight::check_disk;
+use crate::config::NodeConfig;
+use crate::node::core_start::LIVE_SEGMENTS_MAX;
+use crate::node::disk_profile::DiskProfile;
+use crate::node::preflight::check_disk;
 
 /// Segments that a core prepares ahead of its log.
 const SPARE_SEGMENTS: u64 = 2;
@@ -93,7 +94,7 @@ fn speed(profile: &DiskProfile, election_timeout: Micros) -> Finding {
 mod tests {
     use super::super::Grade;
     use super::*;
-    use crate::io::node::disk_profile::Sample;
+    use crate::node::disk_profile::Sample;
 
     #[test]
     fn a_slow_disk_draws_a_warning_and_a_very_slow_one_a_longer_timeout() {

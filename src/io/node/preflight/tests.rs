@@ -24,7 +24,7 @@ fn a_directory_in_memory_is_refused_by_name() {
 
 #[test]
 fn a_disk_passes_and_is_left_as_it_was() {
-    let target = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let target = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
     let directory = tempfile::tempdir_in(target).expect("the tree is writable");
     check_disk(directory.path()).expect("the tree lies on a disk");
     assert_eq!(std::fs::read_dir(directory.path()).expect("there").count(), 0);

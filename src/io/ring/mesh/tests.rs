@@ -1,9 +1,10 @@
 use std::thread;
 
+use sunstar_base::{AlignedBuf, ConnectionId, Micros};
+use sunstar_reactor::CoreMessage;
+
 use super::*;
-use crate::base::{AlignedBuf, ConnectionId, Micros};
-use crate::io::system::{Features, Interest, Wait};
-use crate::reactor::CoreMessage;
+use crate::system::{Features, Interest, Wait};
 
 fn sleepers(cores: usize) -> Arc<[Sleeper]> {
     (0..cores).map(|_| Sleeper::new().expect("descriptors are left")).collect()

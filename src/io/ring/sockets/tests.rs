@@ -1,11 +1,12 @@
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
+use sunstar_base::Micros;
+
 use super::super::role::CloseReason;
 use super::super::socket::PAUSE_BYTES;
 use super::*;
-use crate::base::Micros;
-use crate::io::system::{Completion, Features, calls};
+use crate::system::{Completion, Features, calls};
 
 /// A table on a ring, driven as a core drives it.
 struct Table {
