@@ -6,6 +6,7 @@
 ///
 /// # Panics
 /// If it is of 4 GiB or more: far above every limit.
+#[inline]
 pub fn push_argument(call: &mut Vec<u8>, argument: &[u8]) {
     let length = u32::try_from(argument.len()).expect("arguments are far below 4 GiB");
     call.extend_from_slice(&length.to_le_bytes());

@@ -20,14 +20,22 @@ const NOMINAL_KEY_BYTES: u64 = 72;
 pub(super) const STEP_MAX: u64 = 64 << 10;
 
 /// Bytes that an entry takes, about.
-#[inline]
+#[inline(always)]
+#[expect(
+    clippy::inline_always,
+    reason = "twice in every write, and the parts share their branches"
+)]
 pub(super) fn cost_of(entry: &Entry) -> u64 {
     let heap = if entry.len() <= INLINE_MAX { 0 } else { allocated(entry.len() as u64) };
     KEY_BYTES + heap + expiry_cost(entry) + entry.large().map_or(0, Large::cost)
 }
 
 /// The same as cluster versions 1 to 3 count it. They derive a script's work from it, and reply with it.
-#[inline]
+#[inline(always)]
+#[expect(
+    clippy::inline_always,
+    reason = "twice in every write, and the parts share their branches"
+)]
 pub(super) fn nominal_cost_of(entry: &Entry) -> u64 {
     let large = entry.large().map_or(0, Large::nominal_cost);
     NOMINAL_KEY_BYTES + entry.len() as u64 + expiry_cost(entry) + large

@@ -464,6 +464,7 @@ impl Machine {
 
     /// Bytes of keys, values and sessions, with a fixed overhead for each, and of the annex: about the
     /// memory they take, the same on every replica.
+    #[inline]
     pub fn bytes(&self) -> u64 {
         self.counts().bytes
     }

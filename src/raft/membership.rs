@@ -95,6 +95,7 @@ impl Membership {
 
 impl Raft {
     /// Who counts: the latest configuration in the log, committed or not.
+    #[inline]
     pub fn configuration(&self) -> &Configuration {
         self.membership.current()
     }

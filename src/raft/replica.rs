@@ -205,11 +205,13 @@ impl Raft {
     }
 
     /// The last entry of the log; perhaps not durable yet.
+    #[inline]
     pub fn last_index(&self) -> Index {
         self.log.last_index()
     }
 
     /// The last entry's time stamp; perhaps not durable yet.
+    #[inline]
     pub fn last_timestamp(&self) -> WallTime {
         self.log.last_timestamp()
     }

@@ -66,6 +66,7 @@ impl Books {
     }
 
     /// Takes note of the error that was just answered, if one was.
+    #[inline]
     pub(super) fn take_failure(&mut self, state: &mut Connection) -> bool {
         let failure = state.failure.take();
         let failed = failure.is_some();

@@ -51,6 +51,7 @@ impl Connections {
     }
 
     /// Undoes `take_out`.
+    #[inline]
     pub(super) fn put_back(&mut self, state: Box<Connection>) {
         let place = self.by_id.get_mut(&state.id).expect("a place is kept for it");
         *place = Some(state);

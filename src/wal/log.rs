@@ -260,6 +260,7 @@ impl Log {
     }
 
     /// How many writes have not completed.
+    #[inline]
     pub fn in_flight(&self) -> usize {
         self.window.in_flight()
     }
@@ -367,6 +368,7 @@ impl Log {
     }
 
     /// How many of the staged records go into the next batch: at least one, if there is any.
+    #[inline]
     fn batch_count(&self) -> usize {
         let bytes_max = BATCH_BYTES_MAX.min(self.segment_length() / 4);
         if self.staged_bytes <= bytes_max {

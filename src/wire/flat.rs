@@ -50,6 +50,7 @@ impl<'a> FlatTable<'a> {
     ///
     /// # Errors
     /// If there is none.
+    #[inline]
     pub(super) fn root(body: &'a [u8]) -> Result<Self, WireError> {
         Self::find(body).ok_or_else(|| broken("it has no root table"))
     }

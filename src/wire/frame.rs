@@ -235,6 +235,7 @@ struct Header {
 const HEADER_CHECKED: usize = 12;
 
 impl Header {
+    #[inline]
     fn read(bytes: &[u8; HEADER]) -> Self {
         let word = |at: usize| {
             u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
@@ -286,6 +287,7 @@ impl Header {
     }
 
     /// Bytes of the whole frame.
+    #[inline]
     fn frame_length(&self) -> usize {
         HEADER + self.body_length().next_multiple_of(ALIGNMENT)
     }

@@ -294,7 +294,11 @@ impl Entry {
         self.hash_by(self.hash(), Large::recomputed_hash)
     }
 
-    #[inline]
+    #[inline(always)]
+    #[expect(
+        clippy::inline_always,
+        reason = "twice in every write, and the parts share their branches"
+    )]
     fn hash_by(&self, hash: u64, sum: impl Fn(&Large) -> u64) -> u64 {
         let value = match self.large() {
             Some(large) => hash_under(hash, large.kind(), sum(large)),

@@ -130,6 +130,7 @@ impl Answer {
         schema::Answer::new(self.number, index, self.position, value_length, status, &[0; 7])
     }
 
+    #[inline]
     pub(super) fn from_schema(answer: &schema::Answer) -> Self {
         Self {
             status: Status::from_number(answer.status()),

@@ -83,6 +83,7 @@ impl ReplyBuilder {
     ///
     /// # Panics
     /// If there are more answers than a request can hold commands.
+    #[inline]
     pub fn push_written(&mut self, answer: Answer, reply: Option<&[u8]>) {
         self.push_or(Status::Forgotten, answer, reply);
     }

@@ -134,12 +134,14 @@ impl RequestParser {
     ///
     /// # Panics
     /// If there are fewer: `len` tells.
+    #[inline]
     pub fn argument<'a>(&'a self, bytes: &'a [u8], position: usize) -> &'a [u8] {
         let source = if self.is_line { &self.words } else { bytes };
         &source[self.arguments[position].clone()]
     }
 
     /// Gives back the memory that only long commands need. To be called between two commands.
+    #[inline]
     pub fn relax(&mut self) {
         if self.arguments.capacity() > ARGUMENTS_KEPT || self.words.capacity() > WORDS_KEPT {
             *self = Self::default();
