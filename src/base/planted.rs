@@ -17,6 +17,7 @@
 
 /// A mistake to make.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(not(clippy), doc(hidden))]
 pub enum Mistake {
     // --- wal: writing ---
     /// A batch counts as durable when its own write completes, be those before it what they may.
@@ -368,6 +369,7 @@ mod chosen {
     });
 
     /// Whether this process makes `mistake`.
+    #[cfg_attr(not(clippy), doc(hidden))]
     pub fn makes(mistake: Mistake) -> bool {
         *CHOSEN == Some(mistake)
     }
@@ -378,6 +380,7 @@ pub use chosen::makes;
 
 /// Whether this process makes a mistake: no.
 #[cfg(not(feature = "planted-bugs"))]
+#[cfg_attr(not(clippy), doc(hidden))]
 pub const fn makes(_: Mistake) -> bool {
     false
 }

@@ -10,9 +10,6 @@ use std::{fs, io};
 /// The modules of `sunstar` that are promised to stay.
 const MODULES: [&str; 4] = ["base", "client", "merge", "raft"];
 
-/// The planted bugs are `#[doc(hidden)]` in `sunstar-base`, but rustdoc overlooks that when it inlines the crate.
-const HIDDEN: [&str; 2] = ["sunstar::base::enum.Mistake", "sunstar::base::fn.makes"];
-
 /// What rustdoc writes in place of the members that callers cannot see.
 const UNSEEN: [&str; 2] = ["/* private fields */", "// some variants omitted"];
 
@@ -48,7 +45,7 @@ fn read_module(folder: &Path, module: &str, lines: &mut BTreeSet<String>) -> io:
         let name = format!("{module}::{}", entry.file_name().display());
         if entry.file_type()?.is_dir() {
             read_module(&entry.path(), &name, lines)?;
-        } else if let Some(name) = name.strip_suffix(".html").filter(|it| !HIDDEN.contains(it)) {
+        } else if let Some(name) = name.strip_suffix(".html") {
             lines.extend(read_page(name, &fs::read_to_string(entry.path())?));
         }
     }

@@ -162,7 +162,7 @@ impl Writer {
         }
         self.client.must("EXEC", ":8 :8");
         (0..12).for_each(|number| {
-            self.fill_session(&format!("{part}:once:{number}"), number % 2 == 1)
+            self.fill_session(&format!("{part}:once:{number}"), number % 2 == 1);
         });
     }
 
