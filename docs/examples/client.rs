@@ -1,7 +1,7 @@
 //! The tokio client: single commands, a transaction, concurrent tasks, and the three outcomes.
 //!
 //! Start a node with `sunstar start`, then:
-//! `cargo run --features tokio --example client -- 127.0.0.1:7400`
+//! `cargo run --example client -- 127.0.0.1:7400`
 
 use std::error::Error;
 use std::time::Duration;
