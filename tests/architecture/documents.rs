@@ -10,13 +10,14 @@ const README_BYTES_MAX: usize = 6 << 10;
 const GUIDE_LINES_MAX: usize = 300;
 
 /// The documents outside `docs/`.
-const OTHER_PAGES: [&str; 7] = [
+const OTHER_PAGES: [&str; 8] = [
     "README.md",
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "CHANGELOG.md",
     "bench/README.md",
     "schema/README.md",
+    "tests/compat/README.md",
     "tools/clients/README.md",
 ];
 

@@ -45,7 +45,7 @@ fn command_line() -> Command {
         .value_name("N")
         .value_parser(value_parser!(u64).range(1..=1_000_000))
         .default_value("60")
-        .help("How long to hunt, without the builds");
+        .help("How long to hunt");
     let seed = Arg::new("seed")
         .long("seed")
         .value_name("N")
