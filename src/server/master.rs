@@ -159,13 +159,17 @@ impl Master {
                 }
             }
             match question(address) {
-                Err(unanswered) if passes_on(&unanswered) => last = Some(unanswered),
+                Err(unanswered) if passes_on(&unanswered) => {
+                    last = Some(unanswered.or_earlier(last));
+                }
                 answer => return answer,
             }
         }
         for address in unready {
             match question(address) {
-                Err(unanswered) if passes_on(&unanswered) => last = Some(unanswered),
+                Err(unanswered) if passes_on(&unanswered) => {
+                    last = Some(unanswered.or_earlier(last));
+                }
                 answer => return answer,
             }
         }
@@ -190,6 +194,12 @@ impl Unanswered {
             Self::Silent(_) => return false,
         };
         matches!(reason, GroupReason::NoLeader | GroupReason::NotReady)
+    }
+
+    /// The one of two nodes' answers to go by. A node that is recovering must not hide that another one has said
+    /// that an election is worth waiting for.
+    fn or_earlier(self, earlier: Option<Self>) -> Self {
+        earlier.filter(|it| self.is_silence() && it.may_pass()).unwrap_or(self)
     }
 
     /// Whether nobody answered, or not in time.
@@ -217,5 +227,20 @@ impl Unanswered {
             Self::Refused(_) => 1,
             Self::Silent(_) => 3,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::GroupRefusal;
+
+    #[test]
+    fn a_recovering_node_does_not_end_the_wait_for_an_election() {
+        let recovering = || Unanswered::Silent("answered 503: recovering".to_owned());
+        let (message, remedy) = (String::new(), String::new());
+        let refusal = GroupRefusal { reason: GroupReason::NoLeader, message, remedy };
+        assert!(recovering().or_earlier(Some(Unanswered::Refused(refusal))).may_pass());
+        assert!(!recovering().or_earlier(None).may_pass());
     }
 }
