@@ -1,4 +1,4 @@
-//! `sunstar-testbed`: the testbed for scripts in other languages. `tools/lab.py` is its binding for Python.
+//! `sunstar-testbed`: the testbed for scripts in other languages. `tools/testbed.py` is its binding for Python.
 //!
 //! Each line of standard input is a [`Request`] in JSON, and is answered by one line, `{"ok": …}` or
 //! `{"error": "…"}`. One run has one directory and at most one cluster. When the input closes, even during a wait,
@@ -25,7 +25,7 @@ use crate::remote::{Request, Session};
 fn main() -> io::Result<ExitCode> {
     if std::env::args_os().len() > 1 {
         eprintln!(
-            "sunstar-testbed takes no arguments: it reads requests, as tools/lab.py sends them"
+            "sunstar-testbed takes no arguments: it reads requests, as tools/testbed.py sends them"
         );
         return Ok(ExitCode::from(2));
     }

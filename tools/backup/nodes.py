@@ -5,7 +5,8 @@ import hashlib
 import json
 import subprocess
 
-from lab import CLIENT_PORT, Client, Cluster, check
+from lab import CLIENT_PORT, Client, check
+from testbed import Cluster
 
 
 @contextlib.contextmanager

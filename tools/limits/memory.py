@@ -16,7 +16,8 @@ from typing import Any
 
 sys.path.append(str(Path(__file__).resolve().parents[1]))
 
-from lab import Client, Cluster, Node, is_running
+from lab import Client, is_running
+from testbed import Cluster, Node
 
 # By name: how many keys one script makes, and how it makes the key `k` from the letter `c`.
 SHAPES = {

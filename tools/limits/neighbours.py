@@ -9,7 +9,8 @@ from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[1]))
 
-from lab import Client, Cluster
+from lab import Client
+from testbed import Cluster
 
 Word = str | int
 

@@ -8,7 +8,8 @@ import socket
 import subprocess
 from pathlib import Path
 
-from lab import Client, Cluster, Scope, check, is_running, wait_for
+from lab import Client, check, is_running, wait_for
+from testbed import Cluster, Scope
 
 HOST = "127.0.0.1"
 PATIENCE_S = 900

@@ -14,7 +14,8 @@ import ssl
 import time
 
 import faults
-from lab import ADMIN_PORT, CLIENT_PORT, PEER_PORT, REDIS_PORT, Cluster, check, run, wait_for
+from lab import ADMIN_PORT, CLIENT_PORT, PEER_PORT, REDIS_PORT, check, run, wait_for
+from testbed import Cluster
 
 Case = collections.namedtuple("Case", "title rule shape cause arguments")
 CASES = []

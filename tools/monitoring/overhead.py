@@ -4,7 +4,7 @@ import contextlib
 import functools
 import statistics
 
-from lab import Cluster, Scope
+from testbed import Cluster, Scope
 from page import open_tab, shows
 
 LOADS = [(workload, in_flight) for in_flight in (1, 64, 512) for workload in ("put", "get")]

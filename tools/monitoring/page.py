@@ -2,7 +2,8 @@
 
 import contextlib
 
-from lab import PATIENCE_S, Cluster, check, program, wait_for
+from lab import PATIENCE_S, check, program, wait_for
+from testbed import Cluster
 
 MARKUP = "<img/src/onerror=alert(1)>"
 # Chromium calls its vendor for updates and statistics unless it is told not to, and no name needs to resolve.

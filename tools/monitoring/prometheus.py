@@ -6,7 +6,8 @@ import time
 import urllib.parse
 from pathlib import Path
 
-from lab import Cluster, Scope, check, get, program, run, wait_for
+from lab import check, get, program, run, wait_for
+from testbed import Cluster, Scope
 
 HERE = Path(__file__).parent
 ALERTS = (HERE / "alerts.yml").read_text()

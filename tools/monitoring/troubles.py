@@ -7,7 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 from cases import CASES, SCRAPE_ALERTS
 from faults import enter_namespaces
-from lab import Cluster, Scope, check, wait_for
+from lab import check, wait_for
+from testbed import Cluster, Scope
 from page import open_tab, shows
 from prometheus import Prometheus, alert_of
 

@@ -8,7 +8,7 @@ that a node keeps in memory cancel out.
 import argparse
 import time
 
-from servers import Cluster, encode, lab, load, resident_bytes
+from servers import Cluster, encode, load, resident_bytes, testbed
 
 KEY = "key:" + "#" * 12
 
@@ -46,7 +46,7 @@ def main():
     print("| Value | Keys | Valkey | Sunstar | Ratio |\n|---|---:|---:|---:|---:|")
     for name, command, factor in SHAPES:
         keys = options.keys * factor
-        with lab.Scope() as scope:
+        with testbed.Scope() as scope:
             valkey = scope.redis_server(options.valkey)
             theirs = bytes_per_key(valkey.host, valkey.process, command, keys)
         with Cluster(options.sunstar, 1) as cluster:

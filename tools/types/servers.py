@@ -1,4 +1,4 @@
-"""What the checks in this directory add to tools/lab.py: bulk loads, and faults around one key."""
+"""What the checks in this directory add to tools/testbed.py: bulk loads, and faults around one key."""
 
 import itertools
 import os
@@ -11,6 +11,7 @@ import redis
 sys.path.append(str(Path(__file__).resolve().parents[1]))
 
 import lab
+import testbed
 from lab import check, wait_for
 
 
@@ -33,7 +34,7 @@ def resident_bytes(process):
     return int(Path(f"/proc/{process.pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
-class Cluster(lab.Cluster):
+class Cluster(testbed.Cluster):
     """Running nodes that serve every slot, by default with three groups."""
 
     def __init__(self, path, size, **flags):

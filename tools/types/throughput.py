@@ -7,7 +7,7 @@ import statistics
 import subprocess
 
 from once import PORT
-from servers import Cluster, lab
+from servers import Cluster, testbed
 
 TESTS = "set,lpush,rpush,lpop,rpop,sadd,hset,spop,zadd,zpopmin"
 
@@ -36,7 +36,7 @@ def main():
     flags = ["-r", options.members] if options.members else []
     theirs, ours = [], []
     for _ in range(options.rounds):
-        with lab.Scope() as scope:
+        with testbed.Scope() as scope:
             theirs.append(benchmark(scope.redis_server(options.redis).host, options, *flags))
         with Cluster(options.sunstar, 3, groups=1) as cluster:
             # All slots on one leader, so that the same client sends the same keys to both.

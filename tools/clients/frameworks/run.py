@@ -18,7 +18,8 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 sys.path.append(str(HERE.parents[1]))
 
-from lab import REDIS_PORT, Cluster, check, is_running, program, run, wait_for
+from lab import REDIS_PORT, check, is_running, program, run, wait_for
+from testbed import Cluster
 
 PROGRAMS = sorted(it.name for it in HERE.glob("*_check.*"))
 MANUAL = HERE.parents[2] / "docs/redis.md"
