@@ -1,5 +1,6 @@
 //! The number of cores changes between two starts: groups move to other cores' logs, and lose nothing.
 
+use sunstar::client::Command;
 use sunstar_test_appends::{append_during, assert_all_found};
 use sunstar_testbed::{Node, Shape, wait_until};
 
@@ -47,29 +48,27 @@ fn cores_are_changed_of_all_nodes_at_once_after_a_kill() {
 /// What is covered by snapshots is no more in the log: they have to come along.
 #[test]
 fn snapshots_move_with_their_groups() {
-    const VALUES: u32 = 5_000;
+    const KEYS: u32 = 100;
     let mut cluster = testbed().start(Shape { nodes: 1, smp: 2 });
     let mut client = connect(&cluster);
     let value = |number: u32| vec![u8::try_from(number % 251).expect("small"); 60_000];
     let key = |number: u32| format!("key-{number}").into_bytes();
-    let mut tickets = std::collections::VecDeque::new();
-    for number in 0..VALUES {
-        let (key, value) = (key(number % 500), value(number));
-        let command = sunstar::client::Command::Put { key: &key, value: &value };
-        tickets.push_back(client.submit(command).expect("a small command"));
-        if tickets.len() > 32 {
-            let ticket = tickets.pop_front().expect("many");
-            client.wait(ticket).expect("applied");
-        }
-    }
-    for ticket in tickets {
-        client.wait(ticket).expect("applied");
-    }
     let all_have_snapshots = |node: &Node| {
         let status = node.status().expect("it runs");
         status.groups().iter().all(|group| group.snapshot_index > 0)
     };
-    wait_until("both groups have snapshots", || all_have_snapshots(cluster.node(0)));
+    let mut written = 0;
+    wait_until("both groups have snapshots", || {
+        let submit = |number| {
+            let (key, value) = (key(number % KEYS), value(number));
+            client.submit(Command::Put { key: &key, value: &value }).expect("a small command")
+        };
+        for ticket in (written..written + KEYS).map(submit).collect::<Vec<_>>() {
+            client.wait(ticket).expect("applied");
+        }
+        written += KEYS;
+        all_have_snapshots(cluster.node(0))
+    });
     for smp in [3, 1] {
         assert!(cluster.node(0).terminate().success());
         cluster.node(0).config_mut().set("smp", smp);
@@ -77,8 +76,8 @@ fn snapshots_move_with_their_groups() {
         cluster.await_leaders();
         assert!(all_have_snapshots(cluster.node(0)));
         let mut client = connect(&cluster);
-        for number in VALUES - 500..VALUES {
-            let found = client.get(&key(number % 500)).expect("a read").value;
+        for number in written - KEYS..written {
+            let found = client.get(&key(number % KEYS)).expect("a read").value;
             assert!(found == Some(value(number)), "key {number} with {smp} cores");
         }
     }

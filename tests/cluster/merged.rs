@@ -1,11 +1,10 @@
 //! A group that each of three nodes leads a lane of: one after the other dies under load.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 use sunstar::base::GroupId;
 use sunstar_test_appends::{append_during, assert_all_found};
-use sunstar_testbed::{Cluster, Node, Shape, wait_for, wait_until};
+use sunstar_testbed::{Cluster, Node, Progress, Shape, wait_for, wait_until};
 
 use crate::support::testbed;
 
@@ -15,17 +14,26 @@ const GROUP: GroupId = GroupId(7);
 
 #[test]
 fn who_leads_a_lane_is_killed_and_the_others_go_on_and_give_it_back() {
-    kill_in_turn(0..3, &[]);
+    under_load(&[], |cluster, progress| {
+        for victim in 0..3 {
+            await_three_leaders(cluster);
+            kill_and_restart(cluster, victim, progress);
+        }
+    });
 }
 
 /// The election timeout is twenty times as long here as a client's own. `tests/reactor/merged.rs` bounds the wait in
 /// simulated time.
 #[test]
 fn the_other_lanes_wait_for_an_election_and_not_for_its_timeout() {
-    kill_in_turn(0..1, &["--election-timeout-ms=600000"]);
+    under_load(&["--election-timeout-ms=600000"], |cluster, progress| {
+        let leader = cluster.await_leader_of_each()[&GROUP.with_lane(1).0];
+        kill_and_restart(cluster, usize::try_from(leader - 1).expect("few nodes"), progress);
+    });
 }
 
-fn kill_in_turn(victims: Range<usize>, arguments: &[&str]) {
+/// Gives all slots to a group with three lanes, and demands that `disturb` loses nothing of a load.
+fn under_load(arguments: &[&str], disturb: impl FnOnce(&mut Cluster, &Progress)) {
     // Lanes are on cores of their own, if there are several.
     let mut cluster = testbed().start_with(Shape { nodes: 3, smp: 2 }, arguments);
     cluster.ctl().done(&["join", "--lanes", "3", "--wait"]);
@@ -33,26 +41,23 @@ fn kill_in_turn(victims: Range<usize>, arguments: &[&str]) {
     // As `ctl drain --wait` asks of every lane.
     cluster.ctl().done(&["group", "members", "g7.1"]);
     let targets = cluster.targets();
-    let ledgers = append_during(&targets, CLIENTS, |progress| {
-        for victim in victims {
-            await_three_leaders(&cluster);
-            progress.await_more("with three leaders", 20);
-            let survivor = (victim + 1) % 3;
-            let before = committed(&cluster, survivor);
-            cluster.node(victim).kill();
-            // The first round may have been answered before the kill.
-            progress.await_more("with one leader dead", 2);
-            let after = committed(&cluster, survivor);
-            assert!(
-                before.iter().all(|(lane, index)| after[lane] > *index),
-                "{before:?} {after:?}"
-            );
-            cluster.node(victim).start();
-            cluster.await_leaders();
-        }
-    });
+    let ledgers = append_during(&targets, CLIENTS, |progress| disturb(&mut cluster, progress));
     assert_all_found(&targets, &ledgers);
     cluster.assert_replicas_agree();
+}
+
+/// Demands that all lanes go on while the node is dead.
+fn kill_and_restart(cluster: &mut Cluster, victim: usize, progress: &Progress) {
+    progress.await_more("with all leaders", 20);
+    let survivor = (victim + 1) % 3;
+    let before = committed(cluster, survivor);
+    cluster.node(victim).kill();
+    // The first round may have been answered before the kill.
+    progress.await_more("with one leader dead", 2);
+    let after = committed(cluster, survivor);
+    assert!(before.iter().all(|(lane, index)| after[lane] > *index), "{before:?} {after:?}");
+    cluster.node(victim).start();
+    cluster.await_leaders();
 }
 
 /// Waits until all nodes merge three lanes, each led by another of them.

@@ -75,7 +75,10 @@ fn a_node_that_was_removed_while_it_stood_still_learns_of_it() {
     let mut cluster = testbed().start(Shape { nodes: 4, smp: 2 });
     cluster.ctl().await_health();
     cluster.node(0).pause();
-    cluster.ctl().done(&["decommission", "n1"]);
+    // A silent node that is named first delays each request by seconds, and a decommission makes dozens.
+    cluster.ctl().done(&["nodes"]);
+    let silent_last = cluster.all().iter().rev().map(|node| node.config().admin);
+    Ctl::new(testbed().program(), silent_last).done(&["decommission", "n1"]);
     cluster.node(0).resume();
     let knows = |(_, status): (u16, String)| {
         serde_json::from_str::<Value>(&status).is_ok_and(|status| status["removed"] == true)
