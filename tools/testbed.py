@@ -31,14 +31,6 @@ class Process(subprocess.Popen[bytes]):
     log: Path
 
 
-class Redis(Client):
-    """A connection to a Redis that a scope has started."""
-
-    def __init__(self, host: str, port: int, process: Process) -> None:
-        super().__init__(host, port)
-        self.process = process
-
-
 class Scope(contextlib.ExitStack):
     """A temporary directory, and processes and threads that end with it. A failure shows the ends of their logs."""
 
@@ -82,13 +74,15 @@ class Scope(contextlib.ExitStack):
         self.callback(process.kill)
         return process
 
-    def redis_server(self, path: str, *settings: object, host: str | None = None, port: int = REDIS_PORT) -> Redis:
+    def redis_server(self, path: str, *settings: object, host: str | None = None, port: int = REDIS_PORT) -> Any:
         """Starts Redis or Valkey without persistence. Returns a client, whose attribute `process` is the server."""
         address = host or self.new_host()
         process = self.spawn(f"redis-{address}-{port}", [path, "--bind", address, "--port", port, "--dir", self.folder,
                                                          "--save", "", *settings])
         wait_for("Redis answers", lambda: is_running(process) and Client(address, port)("PING"))
-        return Redis(address, port, process)
+        client: Any = Client(address, port)
+        client.process = process
+        return client
 
     def repeat(self, pause_s: float, action: Callable[[], object]) -> None:
         """Repeats `action` in the background. Refused and broken connections are expected."""
