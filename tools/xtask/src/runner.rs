@@ -3,7 +3,7 @@
 //! Each step is a worker process that leads a process group. The worker ends its group when its standard input
 //! closes, so no compiler or node outlives the runner, however the runner ends.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::Read;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -49,11 +49,7 @@ pub(crate) fn run(context: &Context, steps: &[Step], on_failure: OnFailure) -> R
 
     let mut outcomes = Vec::new();
     for outcome in receiver {
-        let Outcome { step: Step { name, is_background, .. }, took, has_passed } = outcome;
-        if is_background && !has_passed {
-            println!("\n=== {name}\n{}", context.shell.read_file(logs.join(name))?);
-        }
-        println!("=== {name}: {} after {} s", verdict(has_passed), took.as_secs());
+        let has_passed = outcome.has_passed;
         outcomes.push(outcome);
         if !has_passed && on_failure == OnFailure::Stop {
             break;
@@ -93,6 +89,11 @@ impl Queue {
                     false
                 });
             let took = began.elapsed();
+            if step.is_background && !has_passed {
+                let log = fs::read(self.logs.join(step.name)).unwrap_or_default();
+                println!("\n=== {}: {}\n{}", step.name, step.about, String::from_utf8_lossy(&log));
+            }
+            println!("=== {}: {} after {} s", step.name, verdict(has_passed), took.as_secs());
             left = left.saturating_sub(took);
             let is_heard = outcomes.send(Outcome { step, took, has_passed }).is_ok();
             if !is_heard || (!has_passed && self.on_failure == OnFailure::Stop) {
