@@ -204,7 +204,8 @@ mod tests {
     /// Whether a burst passes. `theirs` includes the replies to the probes.
     fn passes(lines: &str, ours: &str, theirs: &str) -> bool {
         let lines: Vec<_> = lines.split("; ").map(words).collect();
-        let [ours, theirs] = [ours, theirs].map(|it| Vec::from_iter(it.split("; ").map(reply::of)));
+        let [ours, theirs] =
+            [ours, theirs].map(|it| it.split("; ").map(reply::of).collect::<Vec<_>>());
         let requests = requests(&lines, &outcomes(&lines, &ours));
         assert_eq!(requests.len(), theirs.len());
         let mut report = Report::default();

@@ -27,9 +27,9 @@ macro_rules! exceptions {
 }
 
 exceptions! {
-    EmptyKey, LargeValue, NotInTransaction, OutsideTransaction, Lifetime, DueKeys, Order, ScanCursor, RandomChoice,
-    Decimal, NegativeZero, ScoreDigits, StoredDistance, CachedCardinality, BitcountUnit, Object, Hello, Help,
-    CommandList, CommandInfo, CommandKeys,
+    EmptyKey, LargeValue, NotInTransaction, OutsideTransaction, Lifetime, LastDate, DueKeys, Order, ScanCursor,
+    ScanCount, RandomChoice, Decimal, NegativeZero, ScoreDigits, StoredDistance, CachedCardinality, BitcountUnit,
+    Object, Hello, Help, CommandList, CommandInfo, CommandKeys,
 }
 
 impl Exception {
@@ -94,7 +94,8 @@ pub(crate) fn probe(line: &[Vec<u8>], ours: &[u8]) -> Option<Probe> {
         ("dbsize", []) => Probe::OutsideTransaction(words("KEYS *")),
         ("keys", [_]) => Probe::OutsideTransaction(line.to_vec()),
         ("scan", [_, options @ ..]) => {
-            Probe::OutsideTransaction([&words("SCAN 0"), options, &words("COUNT 1000")].concat())
+            let options = without_replaced_counts(options);
+            Probe::OutsideTransaction([words("SCAN 0"), options, words("COUNT 1000")].concat())
         }
         _ => return None,
     })
@@ -121,6 +122,7 @@ fn exception(case: &Case<'_>) -> Option<Exception> {
             (is_refused && theirs == b"+QUEUED\r\n", Exception::NotInTransaction)
         }
         ("dbsize" | "keys" | "scan", _) => return of_all_keys(&name, case),
+        ("expiretime", _) if lifetimes::is_last_date(case) => (true, Exception::LastDate),
         ("ttl" | "pttl" | "expiretime" | "pexpiretime", _) => {
             (lifetimes::differ_by_elapsed_time(&name, case), Exception::Lifetime)
         }
@@ -168,6 +170,12 @@ fn of_all_keys(name: &str, case: &Case<'_>) -> Option<Exception> {
         }
         _ => false,
     };
+    if name == "scan" && line.len() > 2 && without_replaced_counts(&line[2..]) != line[2..] {
+        // The probe runs in a script, which adds to an error's text.
+        let is_its_error = |probe: &&[u8]| ours[0] == b'-' && probe.starts_with(reply::head(ours));
+        let is_right = case.probes.iter().any(|probe| fits(probe) || is_its_error(probe));
+        return (is_right && theirs == b"-ERR syntax error\r\n").then_some(Exception::ScanCount);
+    }
     if ours[0] != theirs[0] || !case.probes.iter().any(fits) {
         return None;
     }
@@ -177,6 +185,18 @@ fn of_all_keys(name: &str, case: &Case<'_>) -> Option<Exception> {
         "keys" => Some(Exception::Order),
         _ => Some(Exception::ScanCursor),
     }
+}
+
+/// The options of `SCAN` without each `COUNT` that is below 1 and that a later one replaces.
+fn without_replaced_counts(options: &[Vec<u8>]) -> Line {
+    let pairs: Vec<_> = options.chunks(2).collect();
+    let is_count = |pair: &[Vec<u8>]| pair.len() == 2 && lower(pair, 0) == "count";
+    let is_replaced = |at: usize| {
+        is_count(pairs[at])
+            && number::<i64>(&pairs[at][1]).is_some_and(|count| count < 1)
+            && pairs[at + 1..].iter().any(|pair| is_count(pair))
+    };
+    (0..pairs.len()).filter(|&at| !is_replaced(at)).flat_map(|at| pairs[at].to_vec()).collect()
 }
 
 /// Redis returns 0 for two negative indexes in the wrong order before it reads the unit.
@@ -200,7 +220,8 @@ fn follows_from_value(word: &str, case: &Case<'_>) -> bool {
     match (word, integer(case.ours), integer(case.theirs)) {
         ("encoding", ..) => bulk(case.ours) == Some(encoding) && bulk(case.theirs).is_some(),
         ("idletime", Some(0), Some(1..)) => true,
-        ("refcount", Some(1), Some(shared)) => shared == i64::from(i32::MAX),
+        // Redis shares small integers, and a queued command holds the value that it has set.
+        ("refcount", Some(1), Some(count)) => count == i64::from(i32::MAX) || case.is_queued,
         _ => false,
     }
 }

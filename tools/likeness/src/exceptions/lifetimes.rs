@@ -25,6 +25,12 @@ pub(super) fn differ_by_elapsed_time(name: &str, case: &Case<'_>) -> bool {
     (in_unit(exact - earlier)..=in_unit(exact.saturating_add(later))).contains(&ours)
 }
 
+/// The node cannot round up a date that is within half a second of the largest one.
+pub(super) fn is_last_date(case: &Case<'_>) -> bool {
+    const SECONDS: i64 = i64::MAX / 1_000;
+    (integer(case.ours), integer(case.theirs)) == (Some(SECONDS), Some(SECONDS + 1))
+}
+
 /// Whether a command named this date, in either unit. No clock has a part in it then.
 fn is_given_date(ms: i64, case: &Case<'_>) -> bool {
     let mut numbers = case.earlier.iter().flatten().filter_map(|word| number::<i64>(word));

@@ -52,7 +52,7 @@ fn the_manual_lists_every_exception() {
     let rows = page.lines().skip_while(|line| !line.starts_with("| Exception |")).skip(2);
     let name = |row: &str| row.split('|').nth(1).unwrap().replace([' ', '`'], "").to_lowercase();
     let listed: Vec<_> = rows.take_while(|line| line.starts_with('|')).map(name).collect();
-    assert_eq!(listed, Vec::from_iter(ALL.iter().map(|it| format!("{it:?}").to_lowercase())));
+    assert_eq!(listed, ALL.iter().map(|it| format!("{it:?}").to_lowercase()).collect::<Vec<_>>());
 }
 
 #[test]
@@ -66,6 +66,9 @@ fn lifetimes_differ_by_the_time_that_passed_in_their_own_unit() {
     lifetime("PEXPIRETIME k", [":70000", ":70000"], &[":69970", ":69900", ":70030"]);
     lifetime("EXPIRETIME k", [":70", ":69510"], &[":69", ":68", ":71"]);
     fails("EXPIRETIME k", [":70", ":70000"], ":69");
+    let last = [":9223372036854776", ":9223372036854775807"];
+    let lines = "PEXPIREAT k 9223372036854775807; EXPIRETIME k";
+    excuses_only(Exception::LastDate, lines, last, &[":9223372036854775", ":9223372036854774"]);
     fails("EXPIREAT k 70; PEXPIRETIME k", [":70000", ":70000"], ":69999");
     fails("PEXPIREAT k 69510; EXPIRETIME k", [":70", ":69510"], ":69");
 }
@@ -108,6 +111,13 @@ fn keys_are_those_that_redis_has_and_that_are_not_due() {
     excuses_only(Exception::ScanCursor, "SCAN 0", all, &["*2 0 *2 b a", "*2 0 *1 a", "-ERR"]);
     excuses_only(Exception::ScanCursor, "SCAN 0", all, &["*2 7 *1 a", "*2 7 *1 c", "*2 x *1 a"]);
     excuses_only(Exception::ScanCursor, "SCAN 7", all, &["*2 0 *0", "*2 0 *1 c", "*2 0 *2 a a"]);
+    let (syntax, invalid) = ("-ERR·syntax·error", "-ERR·value·is·not·an·integer");
+    let count = |line, probe, ours: &[&str]| {
+        excuses_only(Exception::ScanCount, line, [syntax, probe], ours);
+    };
+    count("SCAN 0 COUNT 0 COUNT 5", "*2 0 *1 a", &["*2 0 *1 a", "*2 0 *0", invalid]);
+    count("SCAN 0 COUNT 0 COUNT x", invalid, &[invalid, "*2 0 *0"]);
+    fails("SCAN 0 COUNT 5 COUNT 0", [syntax; 2], "*2 0 *0");
     fails("SCAN 7 x", ["-ERR·syntax·error"; 2], "*2 0 *0");
 }
 
@@ -156,7 +166,7 @@ fn a_description_differs_only_in_the_named_fields() {
         fails("COMMAND INFO get", [theirs, ""], &ours.replace(right, wrong));
     }
     let info = |line, theirs, ours: &[&str]| {
-        excuses_only(Exception::CommandInfo, line, [theirs, ""], ours)
+        excuses_only(Exception::CommandInfo, line, [theirs, ""], ours);
     };
     let row = |name, flags, tips, rest: &str| {
         format!("*10 {name} :1 {flags} :0 :0 :0 *0 {tips} *0 {rest}")
@@ -205,7 +215,7 @@ fn lists_differ_by_the_commands_that_one_server_lacks() {
 #[test]
 fn keys_of_a_command_differ_only_where_redis_names_the_wrong_ones() {
     let keys = |line, theirs, ours: &[&str]| {
-        excuses_only(Exception::CommandKeys, line, [theirs, ""], ours)
+        excuses_only(Exception::CommandKeys, line, [theirs, ""], ours);
     };
     let invalid = "-ERR·Invalid·arguments·specified·for·command";
     keys("COMMAND GETKEYS PFMERGE a", invalid, &["*1 a", "*1 b", "*0"]);
