@@ -1,10 +1,25 @@
 //! What fuzzing found to do harm, once each, said plainly: an input's bytes mean something else as soon as
-//! a body changes.
+//! a body changes. Where the bytes are the format itself, [`replay`] gives them to their target.
 
 use sunstar::base::{Bytes, GroupId, Index, Micros, NodeId, Term, Time, WallTime};
 use sunstar::raft::{
     Configuration, Entry, EntryKind, Input, Message, MessageBody, Output, Raft, RaftConfig, Stored,
 };
+
+#[cfg_attr(not(feature = "server"), expect(dead_code, reason = "its only input is the server's"))]
+fn replay(target: &str, input: &[u8]) {
+    (crate::bodies::target(target).body)(input);
+}
+
+/// The slots were counted, so one with two owners made up for one with none.
+#[cfg(feature = "server")]
+#[test]
+fn an_import_refuses_a_cluster_in_which_a_slot_has_no_owner() {
+    replay(
+        "redis_source",
+        b"a :1@11 master - 0 0 1 connected 0-4 6-16383\nb :2@12 master - 0 0 2 connected 0\n",
+    );
+}
 
 /// Replica 1 of three, at its first start.
 fn replica() -> Raft {

@@ -2,10 +2,9 @@
 
 mod bodies;
 
-/// Does to `input` what the target called `name` does.
-pub fn run(name: &str, input: &[u8]) {
-    let target = bodies::TARGETS.iter().find(|target| target.name == name);
-    (target.expect("a binary per target").body)(input);
+/// What the target called `name` does with an input.
+pub fn body(name: &str) -> fn(&[u8]) {
+    bodies::target(name).body
 }
 
 /// Every target's name and valid inputs.

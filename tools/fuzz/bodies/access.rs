@@ -1,4 +1,4 @@
-//! What a Redis client sends before it is known, and the rules that users are made of.
+//! What a Redis client sends before and after it is known, and the rules that users are made of.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -8,11 +8,12 @@ use sunstar::acl::{Digest, Edit, Guard, Policy, Users};
 use sunstar::base::{ClusterId, ConnectionId, Freshness, Micros, NodeId, Time};
 use sunstar::placement::ShardMap;
 use sunstar::resp::{Gateway, Output, Settings, View, catalogue};
+use sunstar::wire::resp::Token;
 
 /// Without the password, nothing is answered but errors, `QUIT` and `RESET`, and nothing is done.
 pub(super) fn stranger(input: &[u8]) {
     let Some((&piece, input)) = input.split_first() else { return };
-    let (mut gateway, connection) = (locked_gateway(), ConnectionId(1));
+    let (mut gateway, connection) = (gateway(Some(Digest::of(&[7; 40]))), ConnectionId(1));
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
     gateway.connected(connection, (address, address), 0, Time(0));
     while gateway.poll().is_some() {}
@@ -34,7 +35,7 @@ pub(super) fn stranger(input: &[u8]) {
     assert!(before_quit.all(|line| line.starts_with('-') || line == "+RESET"), "{replies}");
 }
 
-fn locked_gateway() -> Gateway {
+fn gateway(first_password: Option<Digest>) -> Gateway {
     let settings = Settings {
         core: 0,
         smp: 1,
@@ -58,7 +59,7 @@ fn locked_gateway() -> Gateway {
         settings,
         View { cluster: ClusterId::default(), node: NodeId(1), map, leaders, nodes, figures },
     );
-    let policy = Policy { first_password: Some(Digest::of(&[7; 40])), ..Policy::default() };
+    let policy = Policy { first_password, ..Policy::default() };
     gateway.follow_guard(&Rc::new(RefCell::new(Guard::new(policy, Freshness::Current))));
     gateway
 }
@@ -72,6 +73,45 @@ pub(super) fn stranger_seeds() -> Vec<Vec<u8>> {
     ]
     .map(Vec::from)
     .to_vec()
+}
+
+/// The options of the commands that a gateway answers itself. Its replies are whole, whatever they quote.
+pub(super) fn client(input: &[u8]) {
+    let (mut gateway, address) = (gateway(None), SocketAddr::from(([127, 0, 0, 1], 1)));
+    // No group answers here, so each line gets a connection that no earlier command holds up.
+    for (number, line) in (1..16).zip(input.split_inclusive(|&byte| byte == b'\n')) {
+        gateway.connected(ConnectionId(number), (address, address), 0, Time(0));
+        gateway.received(ConnectionId(number), line, Time(0));
+        gateway.tick(Time(0));
+        while let Some(output) = gateway.poll() {
+            let Output::Send { bytes, .. } = output else { continue };
+            let (mut rest, mut missing) = (&bytes[..], 0_usize);
+            // `Token` knows RESP2 only.
+            while !rest.is_empty() && !line.to_ascii_uppercase().windows(5).any(|it| it == b"HELLO")
+            {
+                let Ok(Some((token, length))) = Token::read(rest) else {
+                    panic!("{}", bytes.escape_ascii())
+                };
+                missing = missing.saturating_sub(1)
+                    + if let Token::Array(count) = token { count } else { 0 };
+                rest = &rest[length..];
+            }
+            assert_eq!(missing, 0, "{}", bytes.escape_ascii());
+        }
+    }
+}
+
+pub(super) fn client_seeds() -> Vec<Vec<u8>> {
+    super::texts(&[
+        "CONFIG SET client-output-buffer-limit \"pubsub 1mb 2kb 60\" timeout 5 maxclients 9\nCONFIG GET *-l?mit\nCONFIG SET notify-keyspace-events KEA\n",
+        "CLIENT SETNAME \"a\\x41\"\nCLIENT KILL ID 1 TYPE normal LADDR 127.0.0.1:1 SKIPME no\nCLIENT LIST ID 1 2\nCLIENT UNBLOCK 1 ERROR\nCLIENT PAUSE 10 WRITE\n",
+        "CLIENT TRACKING ON BCAST PREFIX a PREFIX b NOLOOP REDIRECT 1\nHELLO 3 AUTH default x SETNAME n\nCLIENT SETINFO LIB-VER 1\nSELECT 15\nWAIT 1 5\n",
+        "COMMAND GETKEYSANDFLAGS ZUNIONSTORE d 01 a\nCOMMAND GETKEYS SORT a LIMIT 0 1 STORE b\nCOMMAND GETKEYS XREAD STREAMS a 0\nCOMMAND DOCS client|kill\n",
+        "ACL DRYRUN default EVAL x 1 k\nACL LOG 3\nACL GENPASS 9\nACL CAT read\nACL SETUSER u (+get ~a) %R~b\nSLOWLOG GET -1\nLATENCY HISTOGRAM get\n",
+        "CLUSTER KEYSLOT {a}b\nCLUSTER GETKEYSINSLOT 5 10\nCLUSTER REPLICAS 00\nSCAN 16385 COUNT 5\nSWAPDB 0 1\nLOLWUT VERSION 5 3\nINFO server\n",
+        "BLPOP a b 0.5\nXREAD BLOCK 5 STREAMS a $\nONCE k 9-1-65536 1 INCR k\nEVALSHA 00 1 k\nPSUBSCRIBE a[b]*\nSCRIPT LOAD \"#!lua flags=no-writes\\nreturn\"\n",
+        "FUNCTION LOAD \"#!lua name=l\\nredis.register_function('f', function() end)\"\nFUNCTION LIST LIBRARYNAME l* WITHCODE\nFUNCTION RESTORE x FLUSH\n",
+    ])
 }
 
 /// Whatever rules are accepted give a table that reads back the same. One that does not would lock everybody out.

@@ -56,7 +56,7 @@ pub(super) fn execute(input: &[u8]) {
     assert_eq!(machine.state_hash(), machine.recomputed_state_hash());
 }
 
-fn through_snapshot(machine: &Machine) -> Machine {
+pub(super) fn through_snapshot(machine: &Machine) -> Machine {
     let mut snapshot = machine.snapshot();
     let mut restore = Restore::new(GROUP);
     while let Some(chunk) = snapshot.next_chunk(64) {

@@ -1,7 +1,9 @@
 //! Frames of clients, servers and peers: a kind and a body, put into a frame that is right outside.
 
 use sunstar::base::limits::{CLIENT_FRAME_BODY_MAX, PEER_FRAME_BODY_MAX};
-use sunstar::base::{AlignedBuf, GroupId, Index, NodeId, Sequence, SessionId, Term};
+use sunstar::base::{AlignedBuf, GroupId, Index, NodeId, Sequence, SessionId, Slot, Term};
+use sunstar::wire::allowance::{AllowanceView, encode_allowance};
+use sunstar::wire::backup::{BackupRequest, BackupStep, Fetch};
 use sunstar::wire::client::{
     Answer, Operation, OperationKind, Outcome, ReplyBuilder, ReplyHead, Request, RequestBuilder,
     Status, encode_close_session, encode_map_request, encode_open_session, parse_reply,
@@ -9,7 +11,8 @@ use sunstar::wire::client::{
 };
 use sunstar::wire::frame::{Frame, FrameKind, HEADER, Scan, append_frame, scan};
 use sunstar::wire::handshake::{ClientHello, ClientHelloReply, PeerHello, PeerHelloReply, Ping};
-use sunstar::wire::map::parse_map_reply;
+use sunstar::wire::map::{SlotRun, parse_map_reply};
+use sunstar::wire::movement::{Message, Order, parse_message, parse_order};
 use sunstar::wire::peer::{PeerBatchBuilder, PeerBody, parse_peer_batch};
 
 /// What a server reads from a client, and a client from a server.
@@ -57,6 +60,32 @@ pub(super) fn peer(input: &[u8]) {
     });
 }
 
+/// Orders in a log, the messages that move slots, allowances, and a backup's requests.
+pub(super) fn control(input: &[u8]) {
+    as_received(input, PEER_FRAME_BODY_MAX, |frame| {
+        let mut again = Vec::new();
+        if let Ok(Some(order)) = parse_order(frame) {
+            order.encode(&mut again);
+            as_written(&again, |frame| assert_eq!(parse_order(frame).ok(), Some(Some(order))));
+        } else if let Ok(Some(message)) = parse_message(frame) {
+            message.encode(&mut again);
+            as_written(&again, |frame| assert_eq!(parse_message(frame).ok(), Some(Some(message))));
+        } else if let Ok(request) = BackupRequest::parse(frame) {
+            request.encode(&mut again);
+            as_written(&again, |frame| assert_eq!(BackupRequest::parse(frame).ok(), Some(request)));
+        }
+        let _ = AllowanceView::of(frame).map(|allowance| allowance.memory_of(NodeId(1)));
+        let _ = (Order::raises(frame.bytes), Order::sets_date(frame.bytes));
+    });
+}
+
+fn as_written<T>(frame: &[u8], look: impl FnOnce(&Frame<'_>) -> T) -> T {
+    match scan(&AlignedBuf::copy_of(frame), PEER_FRAME_BODY_MAX) {
+        Ok(Scan::Frame(frame)) => look(&frame),
+        other => panic!("a frame of our own making is {other:?}"),
+    }
+}
+
 /// Scans the input itself, then a frame made of it: its first byte is the kind, the rest the body.
 fn as_received(input: &[u8], body_max: usize, look: impl Fn(&Frame<'_>)) {
     let aligned = AlignedBuf::copy_of(input);
@@ -80,13 +109,7 @@ fn as_received(input: &[u8], body_max: usize, look: impl Fn(&Frame<'_>)) {
 
 /// The input that makes this frame.
 fn input_of(frame: &[u8]) -> Vec<u8> {
-    let aligned = AlignedBuf::copy_of(frame);
-    let Ok(Scan::Frame(frame)) = scan(&aligned, PEER_FRAME_BODY_MAX) else {
-        panic!("a frame of our own making")
-    };
-    let mut input = vec![frame.bytes[HEADER_KIND]];
-    input.extend_from_slice(frame.body);
-    input
+    as_written(frame, |frame| [&[frame.bytes[HEADER_KIND]], frame.body].concat())
 }
 
 /// Where a header has its kind.
@@ -144,4 +167,27 @@ pub(super) fn peer_seeds() -> Vec<Vec<u8>> {
     frames.push(Vec::new());
     Ping::default().encode(frames.last_mut().expect("just pushed"));
     frames.iter().map(|frame| input_of(frame)).collect()
+}
+
+pub(super) fn control_seeds() -> Vec<Vec<u8>> {
+    let mut inputs = Vec::new();
+    let mut add = |encode: &dyn Fn(&mut Vec<u8>)| {
+        let mut frame = Vec::new();
+        encode(&mut frame);
+        inputs.push(input_of(&frame));
+    };
+    let (epoch, group, slot, arrival) = (3, GroupId(2), Slot::of_key(b"a"), Index(9));
+    let runs = |first| vec![SlotRun { first, last: first + 9, group }];
+    add(&|out| Order::Adopt { epoch, born: 2, owned: runs(0), lost: runs(50) }.encode(out));
+    add(&|out| Order::Serve { epoch, slot, arrival }.encode(out));
+    add(&|out| Order::SetUsers { version: 1, table: b"users" }.encode(out));
+    add(&|out| Order::SetDate { ahead: -5 }.encode(out));
+    add(&|out| Message::Transition { epoch, gained: runs(0), lost: runs(50) }.encode(out));
+    add(&|out| Message::Pull { epoch, group, slot, arrival, next: 1, room: 99 }.encode(out));
+    add(&|out| Message::PieceSent { epoch, slot, arrival, bytes: b"piece" }.encode(out));
+    add(&|out| encode_allowance(1 << 20, true, [(NodeId(1), 1 << 30)].into_iter(), out));
+    let step =
+        BackupStep::Fetch(Fetch { index: arrival, bytes: 99, piece: 0, slots: vec![(slot, 7)] });
+    add(&|out| BackupRequest { request: 1, group, backup: 2, step: step.clone() }.encode(out));
+    inputs
 }

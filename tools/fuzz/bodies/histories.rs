@@ -1,13 +1,21 @@
 //! Histories of clients: the file, and the checks of whatever was in it.
 
 use sunstar::history::{
-    History, Keys, Shape, Writer, check_appends, check_counters, check_order, check_replay,
-    check_search, generate,
+    History, Keys, Outcome, Place, Shape, Writer, check_appends, check_counters, check_order,
+    check_replay, check_search, generate,
 };
 
 /// A file: if it can be read it can be written again, and the checks come to an end.
 pub(super) fn read(input: &[u8]) {
-    let Ok(history) = History::read(input) else { return };
+    let Ok(mut history) = History::read(input) else { return };
+    // A place that is not known is not written, whatever else it says.
+    for record in &mut history.records {
+        if let Outcome::Applied(answer) = &mut record.outcome
+            && !answer.place.is_known()
+        {
+            answer.place = Place::default();
+        }
+    }
     let again = History::read(written(&history).as_slice()).expect("of our own writing");
     assert_eq!(again, history);
     let keys = Keys::of(&history.records);

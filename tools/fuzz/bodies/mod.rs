@@ -1,16 +1,18 @@
 //! What is done with arbitrary bytes: one body per target, each with valid inputs to begin with.
 //!
 //! A body must come back whatever it is given; what it asserts holds for every input. The same bodies are
-//! run by `cargo fuzz` (`tools/fuzz/run`) and, over a few thousand seeded mutations, by `cargo test`
-//! (`tests/fuzz`), so they name nothing but the public interface and `std`.
+//! run by libFuzzer (`tools/fuzz/run`) and, over seeded mutations, by `cargo test` (`tests/fuzz`), so they name
+//! nothing but public interfaces and `std`.
 //!
 //! Most formats carry checksums, which hardly any mutation survives. So frames are made around the input,
 //! and where checksums lie inside of what is mutated the first byte of the input says whether to make them
 //! right again.
 //!
-//! Not here: the reader of the configuration file, which is built with the server only.
+//! Not here, because libraries parse them: certificates, JSON, TOML's syntax, dates and HTTP requests.
 
 mod access;
+mod backups;
+mod calls;
 mod commands;
 mod cursor;
 mod frames;
@@ -18,16 +20,21 @@ mod histories;
 mod log;
 mod maps;
 mod pieces;
+#[cfg(feature = "server")]
+mod program;
 mod raft;
 mod rdb;
 mod reactor;
+mod records;
 mod resp;
+mod scripts;
 mod snapshot;
 mod superblock;
+mod text;
 
 /// Something to be fuzzed.
 pub(crate) struct Target {
-    /// Its name, that of the binary too.
+    /// Its name.
     pub(crate) name: &'static str,
     /// What is done with the bytes.
     pub(crate) body: fn(&[u8]),
@@ -36,7 +43,7 @@ pub(crate) struct Target {
 }
 
 /// All targets.
-pub(crate) const TARGETS: [Target; 16] = [
+pub(crate) const TARGETS: &[Target] = &[
     Target { name: "client_frames", body: frames::client, seeds: frames::client_seeds },
     Target { name: "stranger", body: access::stranger, seeds: access::stranger_seeds },
     Target { name: "users", body: access::users, seeds: access::users_seeds },
@@ -53,4 +60,44 @@ pub(crate) const TARGETS: [Target; 16] = [
     Target { name: "reactor", body: reactor::turns, seeds: reactor::seeds },
     Target { name: "rdb", body: rdb::read, seeds: rdb::seeds },
     Target { name: "resp", body: resp::read, seeds: resp::seeds },
+    Target { name: "control_frames", body: frames::control, seeds: frames::control_seeds },
+    Target { name: "records", body: records::read, seeds: records::seeds },
+    Target { name: "annex", body: snapshot::annex, seeds: snapshot::annex_seeds },
+    Target { name: "backup_part", body: backups::part, seeds: backups::part_seeds },
+    Target { name: "backup_piece", body: backups::piece, seeds: backups::piece_seeds },
+    Target { name: "dump_payload", body: rdb::restore, seeds: rdb::payload_seeds },
+    Target { name: "replies", body: resp::reply, seeds: resp::seeds },
+    Target { name: "gateway", body: access::client, seeds: access::client_seeds },
+    Target { name: "calls", body: calls::execute, seeds: calls::seeds },
+    Target { name: "scripts", body: scripts::run, seeds: scripts::seeds },
+    Target { name: "numbers", body: text::numbers, seeds: text::number_seeds },
+    Target { name: "glob", body: text::pattern, seeds: text::pattern_seeds },
+    #[cfg(feature = "server")]
+    Target {
+        name: "configuration",
+        body: program::configuration,
+        seeds: program::configuration_seeds,
+    },
+    #[cfg(feature = "server")]
+    Target { name: "flags", body: program::flag, seeds: program::flag_seeds },
+    #[cfg(feature = "server")]
+    Target { name: "http", body: program::http, seeds: program::http_seeds },
+    #[cfg(feature = "server")]
+    Target {
+        name: "control_groups",
+        body: program::control_groups,
+        seeds: program::control_group_seeds,
+    },
+    #[cfg(feature = "server")]
+    Target { name: "redis_source", body: program::redis, seeds: program::redis_seeds },
 ];
+
+/// The target called `name`.
+pub(crate) fn target(name: &str) -> &'static Target {
+    let found = TARGETS.iter().find(|target| target.name == name);
+    found.unwrap_or_else(|| panic!("there is no fuzz target `{name}`"))
+}
+
+fn texts(texts: &[&str]) -> Vec<Vec<u8>> {
+    texts.iter().map(|&text| text.into()).collect()
+}

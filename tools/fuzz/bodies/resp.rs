@@ -1,6 +1,7 @@
 //! What clients of Redis send, and replies on their way to them.
 
-use sunstar::wire::resp::{Limits, Protocol, RequestParser, Step, convert};
+use sunstar::client::Reply;
+use sunstar::wire::resp::{Limits, Protocol, RequestParser, Step, Token, convert, elements_of};
 
 const LIMITS: Limits = Limits { argument_max: 1 << 16, arguments_max: 1 << 10 };
 
@@ -31,6 +32,29 @@ pub(super) fn read(input: &[u8]) {
         let done = convert(input, protocol, &mut out);
         assert!(done.is_ok() || out.is_empty());
     }
+}
+
+/// A reply as clients read it, and a command that is passed over because it is too large.
+pub(super) fn reply(input: &[u8]) {
+    let mut rest = input;
+    while let Ok(Some((_, length))) = Token::read(rest) {
+        assert!(length > 0);
+        rest = &rest[length..];
+    }
+    let elements = elements_of(input);
+    assert!(elements.iter().flatten().map(|it| it.len()).sum::<usize>() <= input.len());
+    if let (Some(Reply::Array(values)), Some(elements)) = (Reply::read(input), elements) {
+        assert_eq!(values.len(), elements.len());
+    }
+    let mut parser = RequestParser::default();
+    let _ = parser.step(input, &Limits { argument_max: 2, ..LIMITS });
+    let Some((passed, mut whole)) = parser.pass_over() else { return };
+    let (mut pieces, mut slowly) = (whole.clone(), Ok((0, false)));
+    for byte in input[passed..].chunks(1) {
+        let Ok((before, false)) = slowly else { break };
+        slowly = pieces.step(byte).map(|(taken, is_last)| (before + taken, is_last));
+    }
+    assert_eq!(whole.step(&input[passed..]), slowly);
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {

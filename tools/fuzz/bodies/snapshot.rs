@@ -1,9 +1,11 @@
 //! Snapshots: the container, and the state inside of it.
 
-use sunstar::base::{GroupId, Index, NodeId, Sequence, SlotSet, Term, WallTime};
+use sunstar::base::{Bytes, GroupId, Index, NodeId, Sequence, SlotSet, Term, WallTime};
 use sunstar::kv::{Command, Machine, Operation, Place, Restore};
+use sunstar::reactor::LoadedSnapshot;
 use sunstar::wal::{SnapshotHeader, SnapshotReader, SnapshotWriter, read_snapshot};
 
+use super::calls::Replica;
 use super::cursor::Cursor;
 
 const GROUP: GroupId = GroupId(1);
@@ -66,6 +68,32 @@ pub(super) fn state(input: &[u8]) {
     }
 }
 
+/// What a reactor keeps in a group's state: its epoch, its slots on the move, and a halt.
+pub(super) fn annex(input: &[u8]) {
+    let _ = load_with_annex(input);
+}
+
+fn load_with_annex(annex: &[u8]) -> Result<LoadedSnapshot, sunstar::reactor::RecoverError> {
+    let mut machine = Replica::new().machine;
+    machine.set_annex(Bytes::copy_of(annex));
+    LoadedSnapshot::load(&file_of(&machine))
+}
+
+/// One in each of the three formats.
+pub(super) fn annex_seeds() -> Vec<Vec<u8>> {
+    let words =
+        |words: &[u32]| words.iter().flat_map(|word| word.to_le_bytes()).collect::<Vec<_>>();
+    let run = |first: u32, last: u32| last << 16 | first;
+    let first = words(&[1, 3, 0, 3, 0, 1, 1, run(0, 9), 2, run(20, 29), 3]);
+    let second = words(&[2, 3, 0, 3, 0, 1, 0, 1, 2, 0, run(0, 9), 2, 3, 0, run(20, 29), 3, 2, 0]);
+    let halted = [words(&[3, 1, 0, 1, 0]), vec![1], words(&[1, 4]), second.clone()].concat();
+    let seeds = vec![first, second, halted];
+    for seed in &seeds {
+        load_with_annex(seed).map(drop).expect("the layout is right");
+    }
+    seeds
+}
+
 fn written(machine: &Machine) -> Vec<Vec<u8>> {
     let mut snapshot = machine.snapshot();
     std::iter::from_fn(|| snapshot.next_chunk(300)).collect()
@@ -88,19 +116,22 @@ fn machine() -> Machine {
 }
 
 pub(super) fn file_seeds() -> Vec<Vec<u8>> {
+    vec![file_of(&machine())]
+}
+
+fn file_of(machine: &Machine) -> Vec<u8> {
     let voters = vec![NodeId(1), NodeId(2), NodeId(3)];
     let header = SnapshotHeader { group: GROUP, index: Index(2), voters, ..Default::default() };
     let mut writer = SnapshotWriter::new(&header);
     let mut file = writer.header();
-    for chunk in written(&machine()) {
+    for chunk in written(machine) {
         file.extend(writer.chunk(&chunk));
     }
     file.extend(writer.footer());
-    vec![file]
+    file
 }
 
 pub(super) fn state_seeds() -> Vec<Vec<u8>> {
-    let mut input = vec![255];
-    input.extend(written(&machine()).concat());
-    vec![input]
+    let machines = [machine(), Replica::filled().machine];
+    machines.map(|machine| [vec![255], written(&machine).concat()].concat()).to_vec()
 }

@@ -1,5 +1,11 @@
-//! One binary per target: each is called by the target's name.
+//! libFuzzer on the target that `SUNSTAR_FUZZ_TARGET` names.
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| sunstar_fuzz::run(env!("CARGO_BIN_NAME"), input));
+use std::sync::LazyLock;
+
+static BODY: LazyLock<fn(&[u8])> = LazyLock::new(|| {
+    sunstar_fuzz::body(&std::env::var("SUNSTAR_FUZZ_TARGET").expect("SUNSTAR_FUZZ_TARGET is set"))
+});
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| BODY(input));

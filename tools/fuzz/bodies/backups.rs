@@ -1,0 +1,70 @@
+//! Parts of backups, and the pieces of slots in them, with checksums and hashes made right.
+
+use sunstar::base::call::{call_of, push_argument};
+use sunstar::base::checksum::crc32c;
+use sunstar::base::{Slot, WallTime};
+use sunstar::kv::{PieceSummary, SlotContent, SlotError};
+use sunstar::wire::backup::TimedSlots;
+use sunstar_backup::{Chain, part_name, part_number};
+
+use super::calls::{Replica, slot};
+
+/// The first part of a backup, without its checksum.
+pub(super) fn part(input: &[u8]) {
+    let name = String::from_utf8_lossy(input);
+    assert!(part_number(&name).is_none_or(|number| part_name(number) == name));
+    let sealed = [input, &crc32c(input).to_le_bytes()].concat();
+    let Ok(part) = Chain::default().read(&sealed) else { return };
+    for (slot, piece) in part.pieces {
+        let _ = SlotContent::new(slot).apply(piece);
+    }
+    if let Some(cut) = part.cut {
+        assert!(cut.time > WallTime(0));
+        assert!(cut.dates.iter().take(64).all(|(slot, ahead)| cut.dates.of(slot) == ahead));
+    }
+}
+
+/// As `schema/backup.md` lays it out.
+pub(super) fn part_seeds() -> Vec<Vec<u8>> {
+    let piece = piece_seeds().remove(0);
+    let mut part = [&b"SUNSTARB\x01\0\0\0"[..], &[7; 16], &[0; 12], &[1]].concat();
+    push_argument(&mut part, &piece);
+    let content = PieceSummary::of(&piece).expect("of our own writing").to;
+    let mut cut = [1, 9, content].map(u64::to_le_bytes).concat();
+    Slot::all().map(|slot| (slot, -2)).collect::<TimedSlots>().encode(&mut cut);
+    part.push(2);
+    push_argument(&mut part, &cut);
+    let sealed = [&part[..], &crc32c(&part).to_le_bytes()].concat();
+    assert!(Chain::default().read(&sealed).is_ok_and(|part| part.cut.is_some()));
+    vec![part, part_name(7).into()]
+}
+
+/// A piece with values of every type. One that is accepted can be exported, restored and read.
+pub(super) fn piece(input: &[u8]) {
+    let mut piece = input.to_vec();
+    if let Err(SlotError::WrongContent { expected, found, .. }) =
+        SlotContent::new(slot()).apply(input)
+        && let Some(at) = input.windows(8).position(|bytes| bytes == expected.to_le_bytes())
+    {
+        piece[at..at + 8].copy_from_slice(&found.to_le_bytes());
+    }
+    let mut content = SlotContent::new(slot());
+    if content.apply(&piece).is_err() {
+        return;
+    }
+    let keys = |database| content.collections(database).count() + content.strings(database).count();
+    assert_eq!(content.databases().map(keys).sum::<usize>(), content.key_count());
+    let mut replica = Replica::new();
+    replica.call(&call_of([&b"LOADSLOT"[..], b"0", &piece]));
+    for line in super::rdb::USES.lines() {
+        for key in ["{t}a", "{t}h", "{t}l", "{t}s", "{t}z", "{t}x"] {
+            replica.say(line.replace("KEY", key).as_bytes());
+        }
+    }
+    replica.check();
+}
+
+pub(super) fn piece_seeds() -> Vec<Vec<u8>> {
+    let image = Replica::filled().machine.image();
+    vec![image.pieces(slot(), None).next_piece(1 << 16).expect("the slot has keys")]
+}

@@ -1,0 +1,73 @@
+//! Small formats that nodes store or send to each other: the first byte says of which kind the others are.
+
+use sunstar::base::checksum::crc32c;
+use sunstar::base::{Bytes, ClusterId, GroupId, Index, Micros, NodeId, Slot};
+use sunstar::merge::Cut;
+use sunstar::raft::Configuration;
+use sunstar::wal::MapFile;
+use sunstar::wire::backup::{Fetched, Pinned};
+use sunstar::wire::pubsub::{Answer, Batch, BatchId, Kind, Notifications, Packet, Request};
+
+/// What is accepted is the same when written and read again.
+pub(super) fn read(input: &[u8]) {
+    let Some((&kind, bytes)) = input.split_first() else { return };
+    match kind % 6 {
+        0 => {
+            let Ok(packet) = Packet::parse(bytes) else { return };
+            if let Packet::Batch(_, batch) = &packet {
+                assert_eq!(batch.requests().count(), batch.count());
+            }
+            assert_eq!(Packet::parse(&packet.encode()).ok(), Some(packet));
+        }
+        1 => {
+            let Ok(pinned) = Pinned::parse(bytes) else { return };
+            assert_eq!(Pinned::parse(&pinned.encode()).ok(), Some(pinned));
+        }
+        2 => {
+            let Ok(Fetched { complete, pieces }) = Fetched::parse(bytes) else { return };
+            let pieces = pieces.into_iter().map(Vec::from).collect();
+            assert_eq!(Fetched { complete, pieces }.encode(), bytes);
+        }
+        3 => {
+            let Ok(cut) = Cut::decode(bytes) else { return };
+            assert_eq!(cut.encode(), bytes);
+        }
+        4 => {
+            let Ok(configuration) = Configuration::decode(bytes) else { return };
+            assert_eq!(Configuration::decode(&configuration.encode()), Ok(configuration));
+        }
+        _ => {
+            let mut file = bytes.to_vec();
+            if let Some(checked) = bytes.get(12..) {
+                file[8..12].copy_from_slice(&crc32c(checked).to_le_bytes());
+            }
+            let Ok(read) = MapFile::decode(&file) else { return };
+            assert_eq!(read.encode(), file);
+        }
+    }
+}
+
+pub(super) fn seeds() -> Vec<Vec<u8>> {
+    let (id, mut batch) = (BatchId { run: 1, number: 2 }, Batch::default());
+    batch.push(Request::Publish(Kind::Shard, b"news", b"message"));
+    batch.push(Request::List(Kind::Pattern, b"*"));
+    batch.push(Request::Configure(Notifications::default()));
+    batch.push(Request::Lost(Micros(5)));
+    let answer = Answer { count: 2, names: [b"news".to_vec()].into(), is_partial: false };
+    let served = Slot::all().step_by(5_000).zip(-1..).collect();
+    let mut configuration = Configuration::new((1..=3).map(NodeId));
+    configuration.learners.push(NodeId(4));
+    let mut cut = Cut::first([GroupId(1), GroupId(4)]);
+    cut.lanes.entry(GroupId(4)).or_default().configuration = Bytes::copy_of(b"nodes");
+    [
+        (0, Packet::Batch(id, batch).encode()),
+        (0, Packet::Ack(id, vec![answer]).encode()),
+        (1, Pinned { index: Index(9), served, ..Pinned::default() }.encode()),
+        (2, Fetched { complete: 1, pieces: vec![b"one".to_vec(), b"two".to_vec()] }.encode()),
+        (3, cut.encode()),
+        (4, configuration.encode().to_vec()),
+        (5, MapFile { cluster: ClusterId(7), epoch: 3, map: b"a map".to_vec() }.encode()),
+    ]
+    .map(|(kind, bytes)| [vec![kind], bytes].concat())
+    .to_vec()
+}
