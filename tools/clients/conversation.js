@@ -25,6 +25,14 @@ function expect(what, found, wanted) {
   }
 }
 
+/** What is left of a lifetime that was set after `since`: all but the time that has passed, to the nearest unit. */
+function expectLeft(what, since, left, lifetime, unitMs = 1000) {
+  // Clocks are read in whole milliseconds, once for each of the two commands.
+  const passedMs = performance.now() - since + 2;
+  const least = Math.round(lifetime - passedMs / unitMs);
+  if (!(least <= left && left <= lifetime)) throw new Wrong(`${what}: ${left} instead of ${least} to ${lifetime}`);
+}
+
 /** What is asked for is answered within ten seconds. */
 async function comesTo(what, ask, wanted) {
   const deadline = Date.now() + 10_000;
@@ -81,4 +89,4 @@ async function converse(families, counting) {
   }
 }
 
-module.exports = { comesTo, converse, expect, refused };
+module.exports = { comesTo, converse, expect, expectLeft, refused };

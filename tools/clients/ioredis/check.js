@@ -2,7 +2,7 @@
 // ioredis against Sunstar, or Redis: see `conversation.js`.
 
 const Redis = require("ioredis");
-const { comesTo, converse, expect, refused } = require("../conversation.js");
+const { comesTo, converse, expect, expectLeft, refused } = require("../conversation.js");
 
 const [mode, address] = process.argv.slice(2);
 const [host, port] = address.split(":");
@@ -151,17 +151,26 @@ const families = {
     const [a, b] = [`${tag}a`, `${tag}b`];
     await client.set(a, 1);
     expect("TTL", [await client.ttl(a), await client.pttl(b)], [-1, -2]);
-    expect("EXPIRE", [await client.expire(a, 100), (await client.ttl(a)) > 50], [1, true]);
+    let since = performance.now();
+    expect("EXPIRE", await client.expire(a, 100), 1);
+    expectLeft("TTL after EXPIRE", since, await client.ttl(a), 100);
     expect("EXPIRE NX and GT", [await client.expire(a, 50, "NX"), await client.expire(a, 500, "GT")], [0, 1]);
     expect("PERSIST", [await client.persist(a), await client.persist(a)], [1, 0]);
     expect("EXPIREAT", [await client.expireat(a, 4102444800), await client.expiretime(a)], [1, 4102444800]);
     expect("PEXPIREAT", [await client.pexpireat(a, 4102444800123), await client.pexpiretime(a)], [1, 4102444800123]);
     expect("SET KEEPTTL", [await client.set(a, 2, "KEEPTTL"), await client.expiretime(a)], ["OK", 4102444800]);
     expect("GETEX", [await client.getex(a, "PERSIST"), await client.ttl(a)], ["2", -1]);
+    since = performance.now();
     expect("SETEX", [await client.setex(b, 100, "b"), await client.psetex(b, 90_000, "c")], ["OK", "OK"]);
+    expectLeft("PTTL after PSETEX", since, await client.pttl(b), 90_000, 1);
     expect("EXPIRE in the past", [await client.pexpire(b, -1), await client.exists(b)], [1, 0]);
+    since = performance.now();
     await client.set(a, "short", "PX", 30);
-    while ((await client.get(a)) !== null) expect("PTTL of what is there", (await client.pttl(a)) <= 30, true);
+    while ((await client.get(a)) !== null) {
+      const left = await client.pttl(a);
+      expect("PTTL of what is there", left === -2 || (left >= 0 && left <= 30), true);
+    }
+    expectLeft("What is gone", since, 0, 30, 1);
   },
 
   async pipelines(tag) {

@@ -215,11 +215,22 @@ def keys(client, tag):
     expect("UNLINK", client.unlink(*names), 18)
 
 
+def expect_left(what, since, left, lifetime, unit_ms=1000):
+    """What is left of a lifetime that was set after `since`: all but the time that has passed, to the nearest unit."""
+    # Clocks are read in whole milliseconds, once for each of the two commands.
+    passed_ms = (time.monotonic() - since) * 1000 + 2
+    least = int(lifetime - passed_ms / unit_ms + 0.5)
+    if not least <= left <= lifetime:
+        raise Wrong(f"{what}: {left} instead of {least} to {lifetime}")
+
+
 def lifetimes(client, tag):
     a, b = f"{tag}a", f"{tag}b"
     client.set(a, 1)
     expect("TTL", (client.ttl(a), client.pttl(a), client.ttl(b)), (-1, -1, -2))
-    expect("EXPIRE", (client.expire(a, 100), 50 < client.ttl(a) <= 100), (True, True))
+    since = time.monotonic()
+    expect("EXPIRE", client.expire(a, 100), True)
+    expect_left("TTL after EXPIRE", since, client.ttl(a), 100)
     expect("EXPIRE NX", client.expire(a, 50, nx=True), False)
     expect("EXPIRE GT", (client.expire(a, 50, gt=True), client.expire(a, 500, gt=True)), (False, True))
     expect("PERSIST", (client.persist(a), client.persist(a), client.ttl(a)), (True, False, -1))
@@ -227,14 +238,20 @@ def lifetimes(client, tag):
     expect("PEXPIREAT", (client.pexpireat(a, 4102444800123), client.pexpiretime(a)), (True, 4102444800123))
     expect("SET KEEPTTL", (client.set(a, 2, keepttl=True), client.expiretime(a)), (True, 4102444800))
     expect("SET", (client.set(a, 3), client.ttl(a)), (True, -1))
-    expect("GETEX", (client.getex(a, ex=100), client.ttl(a) > 0), ("3", True))
+    since = time.monotonic()
+    expect("GETEX", client.getex(a, ex=100), "3")
+    expect_left("TTL after GETEX", since, client.ttl(a), 100)
     expect("GETEX PERSIST", (client.getex(a, persist=True), client.ttl(a)), ("3", -1))
+    since = time.monotonic()
     expect("SETEX", (client.setex(b, 100, "b"), client.psetex(b, 90_000, "c")), (True, True))
-    expect("PTTL", 10_000 < client.pttl(b) <= 90_000, True)
+    expect_left("PTTL after PSETEX", since, client.pttl(b), 90_000, 1)
     expect("EXPIRE in the past", (client.expire(b, -1), client.exists(b)), (True, 0))
+    since = time.monotonic()
     client.set(a, "short", px=30)
     while client.get(a) is not None:
-        expect("PTTL of what is there", client.pttl(a) <= 30, True)
+        left = client.pttl(a)
+        expect("PTTL of what is there", left == -2 or 0 <= left <= 30, True)
+    expect_left("What is gone", since, 0, 30, 1)
 
 
 def pipelines(client, tag):

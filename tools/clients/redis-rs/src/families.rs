@@ -234,14 +234,23 @@ fn nodes(door: &mut Door) -> RedisResult<Vec<String>> {
     Ok(addresses)
 }
 
+/// What is left of a lifetime that was set after `since`: all but the time that has passed, to the nearest unit.
+fn expect_left(what: &str, since: Instant, left: i64, lifetime: i64, unit_ms: i64) -> Outcome {
+    // Clocks are read in whole milliseconds, once for each of the two commands.
+    let passed_ms = i64::try_from(since.elapsed().as_millis()).expect("a short time") + 2;
+    let least = (lifetime * unit_ms - passed_ms + unit_ms / 2) / unit_ms;
+    expect(what, left, left.clamp(least, lifetime))
+}
+
 fn lifetimes(door: &mut Door, tag: &str) -> Outcome {
     let (a, b) = (&format!("{tag}a"), &format!("{tag}b"));
     door.say::<()>(&["SET", a, "1"])?;
     expect("TTL", [door.number(&["TTL", a])?, door.number(&["PTTL", b])?], [-1, -2])?;
     expect("EXPIRE", door.number(&["EXPIRE", a, "100"])?, 1)?;
     expect("EXPIRE NX", door.number(&["EXPIRE", a, "50", "NX"])?, 0)?;
+    let since = Instant::now();
     expect("EXPIRE GT", door.number(&["EXPIRE", a, "500", "GT"])?, 1)?;
-    expect("TTL", (400..=500).contains(&door.number(&["TTL", a])?), true)?;
+    expect_left("TTL after EXPIRE", since, door.number(&["TTL", a])?, 500, 1000)?;
     expect("PERSIST", [door.number(&["PERSIST", a])?, door.number(&["PERSIST", a])?], [1, 0])?;
     expect("EXPIREAT", door.number(&["EXPIREAT", a, "4102444800"])?, 1)?;
     expect("EXPIRETIME", door.number(&["EXPIRETIME", a])?, 4_102_444_800)?;
@@ -250,14 +259,17 @@ fn lifetimes(door: &mut Door, tag: &str) -> Outcome {
     expect("GETEX", door.text(&["GETEX", a, "PERSIST"])?, "2")?;
     expect("TTL after GETEX", door.number(&["TTL", a])?, -1)?;
     expect("SETEX", door.text(&["SETEX", b, "100", "b"])?, "OK")?;
+    let since = Instant::now();
     expect("PSETEX", door.text(&["PSETEX", b, "90000", "c"])?, "OK")?;
+    expect_left("PTTL after PSETEX", since, door.number(&["PTTL", b])?, 90_000, 1)?;
     expect("PEXPIRE in the past", door.number(&["PEXPIRE", b, "-1"])?, 1)?;
     expect("EXISTS", door.number(&["EXISTS", b])?, 0)?;
+    let since = Instant::now();
     door.say::<()>(&["SET", a, "short", "PX", "30"])?;
     while door.text(&["GET", a])? != "nil" {
-        expect("PTTL of what is there", door.number(&["PTTL", a])? <= 30, true)?;
+        expect("PTTL of what is there", matches!(door.number(&["PTTL", a])?, -2 | 0..=30), true)?;
     }
-    Ok(())
+    expect_left("What is gone", since, 0, 30, 1)
 }
 
 fn pipelines(door: &mut Door, tag: &str) -> Outcome {
