@@ -30,7 +30,7 @@ fn under_load(site: &Site, change: impl FnOnce()) {
                     duration: Micros::from_secs(600),
                     ..LoadOptions::default()
                 };
-                let (progress, seconds) = flume::unbounded();
+                let (progress, seconds) = std::sync::mpsc::channel();
                 (
                     scope.spawn(move || {
                         load::run_while(&options, &mut |_| progress.send(()).is_ok()).unwrap()
