@@ -11,14 +11,11 @@ use crate::{builds, programs};
 
 pub(crate) const STEPS: &[Step] = &[
     Step::new("shipped", "The tests with real nodes, on the server that ships", shipped),
-    Step::new(
-        "tool-tests",
-        "Unit tests of the benchmarks and of the other separate packages",
-        tool_tests,
-    ),
+    Step::new("bench", "Unit tests of the benchmarks", bench),
     Step::new("storms", "More fixed storms over the Raft library and over reactors", |context| {
         storms(context, 0..2000, 0..100)
     }),
+    Step::new("mutations", "More seeded mutations for the slow fuzz targets", mutations),
     Step::new("million", "A history of a million commands is checked", million),
     Step::new("clients", "Client libraries for Redis", clients),
     Step::new("frameworks", "Frameworks under kills, with one group and with three", frameworks),
@@ -42,6 +39,9 @@ pub(crate) const LONG: &[Step] = &[
     Step::new("troubles", "Each trouble is caused, and must be reported; needs root", troubles),
     Step::new("soak", "An hour of load raises no alert", soak),
     Step::new("memory", "Every type fills the memory of a cgroup; needs root", memory),
+    Step::new("coverage", "Coverage-guided fuzzing, a minute for each target", |context| {
+        Ok(cmd!(context.shell, "bash tools/fuzz/run").run()?)
+    }),
     Step::new("containers", "The image and the pods, under runc; needs root", containers),
     Step::new("debian", "The Debian package in virtual machines; needs root", debian),
 ];
@@ -58,13 +58,15 @@ pub(crate) const DISK_TOOLS: &[(&str, &str)] = &[
 const RELEASES: [(&str, &str); 2] = [("8973341", "1"), ("d15a47d", "3")];
 
 fn shipped(context: &Context) -> Result<()> {
-    let command = cmd!(context.shell, "cargo test --test cluster --test cases");
+    // Many of them only wait for the server's timers.
+    let command = cmd!(context.shell, "cargo test --test cluster --test cases -- --test-threads 4");
     Ok(command.env("SUNSTAR_TESTBED_PROGRAM", builds::server(context)?).run()?)
 }
 
-fn tool_tests(context: &Context) -> Result<()> {
+fn bench(context: &Context) -> Result<()> {
+    // They measure nothing, and with TiKV's crates everything is built again: so nothing is optimised.
     let command = cmd!(context.shell, "cargo test --package sunstar-bench");
-    Ok(command.run()?)
+    Ok(command.env("CARGO_PROFILE_DEV_OPT_LEVEL", "0").run()?)
 }
 
 pub(crate) fn storms(context: &Context, raft: Range<u64>, reactor: Range<u64>) -> Result<()> {
@@ -73,6 +75,10 @@ pub(crate) fn storms(context: &Context, raft: Range<u64>, reactor: Range<u64>) -
     command.env("SUNSTAR_RAFT_SEEDS", format!("{raft:?}")).run()?;
     let command = cmd!(shell, "cargo test --test reactor storms -- --nocapture");
     Ok(command.env("SUNSTAR_STORMS", format!("{reactor:?}")).run()?)
+}
+
+fn mutations(context: &Context) -> Result<()> {
+    Ok(cmd!(context.shell, "cargo test --test fuzz").env("SUNSTAR_FUZZ", "5000").run()?)
 }
 
 fn million(context: &Context) -> Result<()> {
