@@ -10,10 +10,10 @@ use crate::support::testbed;
 /// Threads that never rest.
 const BUSY: usize = 4;
 
-/// How many starts there are: a few, or what `SUNSTAR_STARTS` says. Once, one in three hundred had a core that slept
+/// How many starts there are: a few, or what `SUNSTAR_TESTBED_STARTS` says. Once, one in three hundred had a core that slept
 /// for ever.
 fn starts() -> usize {
-    std::env::var("SUNSTAR_STARTS").map_or(5, |text| text.parse().expect("a number"))
+    std::env::var("SUNSTAR_TESTBED_STARTS").map_or(5, |text| text.parse().expect("a number"))
 }
 
 #[test]
