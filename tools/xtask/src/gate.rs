@@ -48,8 +48,8 @@ fn schema(context: &Context) -> Result<()> {
 fn dependencies(context: &Context) -> Result<()> {
     let (machete, deny) =
         (programs::CARGO_MACHETE.get(context)?, programs::CARGO_DENY.get(context)?);
-    // With these it would take itself for a subcommand of Cargo, and its first argument for its own name.
-    cmd!(context.shell, "{machete} .").env_remove("CARGO").env_remove("CARGO_PKG_NAME").run()?;
+    // With that variable it would take itself for a subcommand of Cargo, and its first argument for its own name.
+    cmd!(context.shell, "{machete} .").env_remove("CARGO").run()?;
     Ok(cmd!(context.shell, "{deny} --locked --workspace check licenses").run()?)
 }
 
@@ -89,8 +89,10 @@ fn seeds(context: &Context) -> Result<()> {
     ensure!(sum("passed") == 32, "{} of 32 storms ran", sum("passed"));
     let faults = sum("faults_in_all");
     ensure!(faults >= 32 * FAULTS_PER_SEED_MIN, "32 storms had only {faults} faults");
-    let sieges = run(&["--seeds", "1..9", "--siege", "any", "--once"])?;
-    ensure!(sieges["passed"] == 8, "{} of 8 sieges ran", sieges["passed"]);
+    for siege in ["link", "memory", "disk", "laggard", "clocks", "sessions", "quorum", "loss"] {
+        let report = run(&["--seed", "4", "--siege", siege, "--once"])?;
+        ensure!(report["passed"] == 1, "the siege `{siege}` did not run");
+    }
     Ok(())
 }
 

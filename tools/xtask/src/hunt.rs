@@ -59,7 +59,10 @@ fn starts(context: &Context) -> Result<()> {
     let server = builds::server(context)?;
     in_rounds(context, 1, |_| {
         let command = cmd!(context.shell, "cargo test --test cluster starts::");
-        Ok(command.env("SUNSTAR_TESTBED_PROGRAM", &server).env("SUNSTAR_STARTS", "100").run()?)
+        Ok(command
+            .env("SUNSTAR_TESTBED_PROGRAM", &server)
+            .env("SUNSTAR_TESTBED_STARTS", "100")
+            .run()?)
     })
 }
 
@@ -78,8 +81,9 @@ fn nemesis(context: &Context) -> Result<()> {
     Ok(())
 }
 
+/// Any 51 seeds in a row have every kind of siege.
 fn sieges(context: &Context) -> Result<()> {
-    simulate(context, 25, &["--siege", "any"])
+    simulate(context, 51, &["--siege", "any"])
 }
 
 fn seeds(context: &Context) -> Result<()> {

@@ -11,8 +11,10 @@ mod runner;
 mod scripts;
 mod step;
 
+use std::env;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::ExitCode;
+use std::process::{self, ExitCode};
 
 use anyhow::{Context as _, Result};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
@@ -30,13 +32,31 @@ const TIERS: [(&str, &[Step]); 4] = [
 ];
 
 fn main() -> ExitCode {
-    match perform(&command_line().get_matches()) {
+    let arguments = command_line().get_matches();
+    match leave_cargo_run().and_then(|()| perform(&arguments)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error:#}");
             ExitCode::FAILURE
         }
     }
+}
+
+/// Starts this program again without the variables in which `cargo run` describes its package, if they are set.
+/// Build scripts watch them, so `ring` and all above it would be built anew after every plain `cargo` command.
+fn leave_cargo_run() -> Result<()> {
+    let names = env::vars_os().map(|(name, _)| name).filter(|name| {
+        let name = name.to_string_lossy();
+        name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")
+    });
+    let mut again = process::Command::new(env::current_exe()?);
+    for name in names {
+        again.env_remove(name);
+    }
+    if again.get_envs().len() == 0 {
+        return Ok(());
+    }
+    Err(again.args(env::args_os().skip(1)).exec().into())
 }
 
 fn command_line() -> Command {

@@ -55,7 +55,7 @@ pub(crate) fn run(context: &Context, steps: &[Step], on_failure: OnFailure) -> R
             break;
         }
     }
-    sum_up(&outcomes, began.elapsed())
+    sum_up(&outcomes, began.elapsed(), context.budget)
 }
 
 /// Runs `steps` in this process, for a runner that holds its standard input.
@@ -128,7 +128,7 @@ fn share(left: Duration, steps: &[Step]) -> u64 {
     ((seconds + 30) / 60).max(1)
 }
 
-fn sum_up(outcomes: &[Outcome], took: Duration) -> Result<()> {
+fn sum_up(outcomes: &[Outcome], took: Duration, budget: Budget) -> Result<()> {
     println!();
     for Outcome { step, took, has_passed } in outcomes {
         let place = if step.is_background { ", in the background" } else { "" };
@@ -136,8 +136,12 @@ fn sum_up(outcomes: &[Outcome], took: Duration) -> Result<()> {
     }
     println!("{:>6} s  in all", took.as_secs());
     let failed = outcomes.iter().filter(|outcome| !outcome.has_passed);
-    let names = failed.map(|outcome| outcome.step.name).collect::<Vec<_>>().join(" ");
-    ensure!(names.is_empty(), "failed: {names}. To run that again: cargo xtask {names}");
+    let names = failed.clone().map(|outcome| outcome.step.name).collect::<Vec<_>>().join(" ");
+    let Budget { minutes, seed } = budget;
+    let is_seeded = failed.into_iter().any(|outcome| outcome.step.weight > 0);
+    let options =
+        if is_seeded { format!(" --seed {seed} --minutes {minutes}") } else { String::new() };
+    ensure!(names.is_empty(), "failed: {names}. To run that again: cargo xtask {names}{options}");
     Ok(())
 }
 

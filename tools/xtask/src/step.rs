@@ -62,7 +62,10 @@ pub(crate) struct Context {
 impl Context {
     pub(crate) fn new(shell: Shell, budget: Budget) -> Self {
         let target = shell.var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
-        Self { target: shell.current_dir().join(target), shell, budget }
+        let target = shell.current_dir().join(target);
+        // It overrides Cargo's other ways to name one, so what is run is what was just built.
+        shell.set_var("CARGO_TARGET_DIR", &target);
+        Self { shell, target, budget }
     }
 
     /// A path among the logs and installed programs of the checks.
