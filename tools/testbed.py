@@ -24,6 +24,9 @@ from lab import CLIENT_PORT, REDIS_PORT, Client, check, get, is_running, run, wa
 # Removed from the environment, because a server warns of variables named SUNSTAR_… that it does not know.
 TESTBED = os.environ.pop("SUNSTAR_TESTBED", "") or str(Path(__file__).parents[1] / "target/debug/sunstar-testbed")
 
+# Unwinding stops the programs of every scope and removes their files.
+signal.signal(signal.SIGTERM, signal.default_int_handler)
+
 
 class Process(subprocess.Popen[bytes]):
     """A program other than a node, and the file with its output."""

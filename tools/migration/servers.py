@@ -13,8 +13,8 @@ from testbed import Cluster, Scope
 
 HOST = "127.0.0.1"
 PATIENCE_S = 900
-# Below the ephemeral range, where outgoing connections could take a port before its server does.
-PORTS = itertools.count(12_000 + os.getpid() % 20 * 200)
+# Below the testbed's ports and the ephemeral range, where outgoing connections could take a port before its server does.
+PORTS = itertools.count(5_000 + os.getpid() % 20 * 200)
 
 
 def free_port():

@@ -41,10 +41,8 @@ fn main() -> ExitCode {
 fn run(Arguments { old, new, from_version }: &Arguments) -> io::Result<()> {
     let from = from_version.unwrap_or(newest_cluster_version(old)?);
     let to = newest_cluster_version(new)?;
-    if to <= from {
-        return Err(io::Error::other(format!(
-            "NEW has cluster version {to}, not one above {from}"
-        )));
+    if to < from {
+        return Err(io::Error::other(format!("NEW has cluster version {to}, below {from}")));
     }
     let mut rollout = Rollout::start(old, new, from);
     let load = Load::new(new, rollout.cluster());
@@ -56,7 +54,9 @@ fn run(Arguments { old, new, from_version }: &Arguments) -> io::Result<()> {
     rollout.await_version(to);
     rollout.await_equal_states();
 
-    println!("the old program refuses the directory: {}", rollout.expect_refusal(1, old));
+    if to > from {
+        println!("the old program refuses the directory: {}", rollout.expect_refusal(1, old));
+    }
     println!("right: upgraded node by node from cluster version {from} to {to}, and back");
     Ok(())
 }
