@@ -7,6 +7,7 @@ use sunstar_base::{
     SessionId, Slot, Term, Time,
 };
 
+use super::allowance::{AllowanceView, encode_allowance};
 use super::backup::{BackupRequest, BackupStep, Fetch};
 use super::client::{
     self, Answer, Operation, OperationKind, Outcome, ReplyBuilder, ReplyHead, Request,
@@ -287,8 +288,8 @@ fn sample_frames() -> Vec<AlignedBuf> {
     let fetch = Fetch { index: Index(8), bytes: 9, piece: 1, slots: vec![(slot, 7)] };
     let (group, step) = (run.group, BackupStep::Fetch(fetch));
     frames.push(encoded(|out| BackupRequest { request: 1, group, backup: 2, step }.encode(out)));
-    let sponsors = || [(NodeId(1), 512 << 20)].into_iter();
-    frames.push(encoded(|out| crate::allowance::encode_allowance(9, true, sponsors(), out)));
+    // Sponsors fill the rest of the body, so only the frame's header can tell that one is missing.
+    frames.push(encoded(|out| encode_allowance(9, true, std::iter::empty(), out)));
     frames
 }
 
@@ -326,7 +327,10 @@ fn read_all(frame: &Frame<'_>) -> Result<String, super::WireError> {
         FrameKind::Backup => format!("{:?}", BackupRequest::parse(frame)?),
         FrameKind::Order => format!("{:?}", movement::parse_order(frame)?),
         FrameKind::Movement => format!("{:?}", movement::parse_message(frame)?),
-        FrameKind::Allowance => format!("{:?}", crate::allowance::AllowanceView::of(frame)),
+        FrameKind::Allowance => {
+            let too_short = || super::WireError::Structure("it is too short".into());
+            format!("{:?}", AllowanceView::of(frame).ok_or_else(too_short)?)
+        }
         FrameKind::MapReply => format!("{:?}", parse_map_reply(frame)?),
         FrameKind::ClientHello => format!("{:?}", ClientHello::parse(frame)?),
         FrameKind::ClientHelloReply => format!("{:?}", ClientHelloReply::parse(frame)?),
