@@ -90,7 +90,7 @@ fn seeds(context: &Context) -> Result<()> {
     let faults = sum("faults_in_all");
     ensure!(faults >= 32 * FAULTS_PER_SEED_MIN, "32 storms had only {faults} faults");
     for siege in ["link", "memory", "disk", "laggard", "clocks", "sessions", "quorum", "loss"] {
-        let report = run(&["--seed", "4", "--siege", siege, "--once"])?;
+        let report = run(&["--seeds", "4..5", "--siege", siege, "--once"])?;
         ensure!(report["passed"] == 1, "the siege `{siege}` did not run");
     }
     Ok(())
