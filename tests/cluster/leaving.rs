@@ -101,6 +101,8 @@ fn no_job_goes_to_a_worker_that_has_left() {
         let mut observer = Connection::connect(door);
         let worker = send(door, "BRPOP jobs 0\r\n");
         await_clients(&mut observer, "blocked_clients:1");
+        // Closing alone sends nothing while a child that another test is starting still holds a copy of the socket.
+        worker.shutdown(Shutdown::Both).expect("a socket");
         drop(worker);
         assert_eq!(producer.ask(&format!("LPUSH jobs {job}")), ":1");
         assert_eq!(producer.ask("BRPOP jobs 20"), format!("jobs {job}"));
