@@ -300,9 +300,47 @@ fn slots_arrive_only_as_far_as_every_member_has_room() {
     cluster.run_until(ROUNDS, is_ready);
     assert_ne!(cluster.leader(G2), Some(THREE));
     cluster.governed(ONE, &PlacementOperation::Move { slots: vec![(slot, slot)], to: G2 });
-    let has_moved = |cluster: &mut Cluster| cluster.brief(ONE)[1].keys == 1;
     pass(&mut cluster, 1_000);
-    assert!(!has_moved(&mut cluster));
-    restart_with(&mut cluster, THREE, 4 * MIB);
-    cluster.run_until(ROUNDS, has_moved);
+    assert_eq!(cluster.brief(ONE)[1].keys, 0);
+    // Later rounds replace what has arrived, so it needs no room for a third copy.
+    restart_with(&mut cluster, THREE, 2_600 * KIB);
+    cluster.run_until(ROUNDS, |cluster| cluster.brief(ONE)[0].keys == 0);
+}
+
+#[test]
+fn a_slot_moves_while_it_grows_with_every_turn() {
+    let mut cluster = started(3, 2, 64 * MIB);
+    let mut writer = Writer::new(&mut cluster, G1);
+    let key = writer.keys[0].clone();
+    writer.keys = (0..1_000).map(|number| format!("{{{key}}}{number}")).collect();
+    assert_eq!(writer.fill(&mut cluster, 10), 10);
+    let slot = Slot::of_key(key.as_bytes()).number();
+    cluster.governed(ONE, &PlacementOperation::Move { slots: vec![(slot, slot)], to: G2 });
+    cluster.run_until(900, |cluster| {
+        writer.send(cluster, KIB);
+        writer.made += 1;
+        cluster.brief(ONE)[0].keys == 0
+    });
+}
+
+#[test]
+fn a_slot_without_room_for_a_long_last_round_moves_once_it_is_left_alone() {
+    let mut cluster = started(3, 2, 16 * MIB);
+    let mut writer = Writer::new(&mut cluster, G1);
+    let key = writer.keys[0].clone();
+    let slot = Slot::of_key(key.as_bytes()).number();
+    let mut overwrite = |cluster: &mut Cluster, letter: u8| {
+        for part in 0..10 {
+            let (key, value) = (format!("{{{key}}}{part}"), vec![letter; 100 << 10]);
+            let mut put = || writer.client.write(cluster, OperationKind::Put, &key, &value).status;
+            assert!((0..10).any(|_| put() == Status::Ok));
+        }
+    };
+    overwrite(&mut cluster, 0);
+    let memory = state(&cluster, ONE) * 14 / 5;
+    restart_with(&mut cluster, THREE, memory);
+    cluster.run_until(ROUNDS, is_ready);
+    cluster.governed(ONE, &PlacementOperation::Move { slots: vec![(slot, slot)], to: G2 });
+    (1..100).for_each(|letter| overwrite(&mut cluster, letter));
+    cluster.run_until(ROUNDS, |cluster| cluster.brief(ONE)[0].keys == 0);
 }

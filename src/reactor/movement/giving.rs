@@ -14,8 +14,9 @@
 //! Clients of both groups are served meanwhile, and what is copied goes through a log. So it is copied at a
 //! bounded rate; only what is frozen waits for nothing.
 //!
-//! The new owner says with each question how much it has room for. Where a round may be more, it is told so, and
-//! nothing is sent or frozen before it has that much.
+//! The new owner says with each question how much it has room for, and is told if it needs more. A round begins when there
+//! is room for what the slot has grown by: the rest replaces what has arrived. The slot is frozen only when there is room
+//! for the whole last round.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +28,7 @@ use sunstar_wire::movement::{Message, Order};
 use super::doings::Doings;
 use super::legs::Leg;
 use super::pull::RETRY_AFTER;
+use super::room::FIRST_MAX;
 use super::state::{runs_of, slots_of};
 use super::view::{Means, View};
 use crate::memory::{Cost, Holder, READ_WITHIN};
@@ -79,6 +81,8 @@ struct Export {
     wanted: Option<u64>,
     /// Bytes that the new owner has room for; without bound if it does not say.
     room: u64,
+    /// What it was last told to make room for, until the next round begins.
+    wish: Option<Wish>,
     /// When it was wanted to be frozen.
     freeze_asked_at: Option<Time>,
     /// When it was asked for last.
@@ -87,6 +91,14 @@ struct Export {
     sent_at: Time,
     /// Bytes that it held and the state did not, when that was last measured.
     cost: u64,
+}
+
+/// Room that the next round needs.
+#[derive(Clone, Copy)]
+struct Wish {
+    bytes: u64,
+    /// Whether that is to be the last round.
+    is_to_freeze: bool,
 }
 
 /// A round of pieces.
@@ -174,6 +186,7 @@ impl Giving {
                     round: None,
                     wanted: Some(next),
                     room,
+                    wish: None,
                     freeze_asked_at: None,
                     used_at: now,
                     sent_at: now,
@@ -378,19 +391,29 @@ impl Export {
         let Ok(latest) = view.machine.export(slot) else { return Answer::Nothing };
         let Means { piece_bytes, .. } = view.means;
         let is_little = |bytes: u64| bytes <= piece_bytes as u64;
-        let (little, number, expected) = match &self.round {
-            None => (is_little(latest.bytes()), 1, latest.bytes()),
-            Some(round) => {
-                let little = is_little(round.bytes) || round.number >= ROUNDS_MAX;
-                (little, round.number + 1, round.bytes)
-            }
+        // A round is taken to be as long as the one before.
+        let (number, arrived, length) = match &self.round {
+            None => (1, 0, latest.bytes()),
+            Some(round) => (round.number.saturating_add(1), round.latest.bytes(), round.bytes),
         };
-        if expected > self.room && !latest.is_final() {
-            return Answer::Room(expected);
+        if !latest.is_final() {
+            // What was asked for will do: a slot that keeps growing would always need a little more.
+            let met = self.wish.filter(|wish| wish.bytes <= self.room);
+            // Without room for a long last round the rounds go on: a later one may be short.
+            let may_freeze =
+                met.map_or(self.wish.is_none() || length <= FIRST_MAX, |wish| wish.is_to_freeze);
+            let is_to_freeze = may_freeze && (is_little(length) || number > ROUNDS_MAX);
+            let growth = latest.bytes().saturating_sub(arrived);
+            let bytes = if is_to_freeze { growth.max(length) } else { growth };
+            if bytes > self.room && met.is_none() {
+                self.wish = Some(Wish { bytes, is_to_freeze });
+                return Answer::Room(bytes);
+            }
+            if is_to_freeze {
+                return Answer::Freeze;
+            }
         }
-        if little && !latest.is_final() {
-            return Answer::Freeze;
-        }
+        self.wish = None;
         let pieces = match &self.round {
             None => latest.contents(self.arrival),
             Some(round) if makes(Mistake::SkipsLastRound) => {

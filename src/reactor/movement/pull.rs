@@ -126,8 +126,10 @@ impl Pull {
         if self.place != Some(place) || std::mem::replace(&mut self.came, true) {
             return false;
         }
+        // A round may be longer than was said. It goes on as long as what it uses up can be promised again.
+        let unforeseen = bytes.saturating_sub(self.wanted);
         self.wanted = self.wanted.saturating_sub(bytes);
-        let kept = self.promised.min(self.wanted.max(FIRST_MAX));
+        let kept = self.promised.min(self.wanted.max(FIRST_MAX)).saturating_sub(unforeseen);
         (self.promised, self.landing) = (kept, self.promised - kept);
         true
     }
