@@ -205,6 +205,32 @@ fn the_leaders_of_lanes_fill_a_node_and_no_more() {
     race(&mut cluster, &mut writers, 4 * MIB);
 }
 
+/// Each node hears its own group first, so each group gets on one node what the other waits for.
+#[test]
+fn groups_with_lanes_do_not_take_turns_at_the_last_room_for_ever() {
+    const G3: GroupId = GroupId(3);
+    let mut cluster = started(3, 1, 4 * MIB);
+    cluster.governed(ONE, &PlacementOperation::Join { groups: 2, lanes: 3 });
+    cluster.run_until(ROUNDS, |cluster| {
+        let is_led_by_all = |group: GroupId| {
+            let leaders = [0, 1, 2].map(|lane| cluster.leader(group.with_lane(lane)));
+            cluster.ids().iter().all(|&node| leaders.contains(&Some(node)))
+        };
+        let groups = cluster.groups();
+        let whole = groups.iter().filter(|(_, it)| it.lanes.len() == 3 && it.slots >= 5_461);
+        whole.count() == 6 && is_led_by_all(G2) && is_led_by_all(G3)
+    });
+    let mut filler = Writer::new(&mut cluster, G1);
+    let mut writers = [(G2, ONE), (G3, THREE)]
+        .map(|(group, node)| Writer { node: Some(node), ..Writer::new(&mut cluster, group) });
+    filler.fill(&mut cluster, 400);
+    for key in &filler.keys[..5] {
+        filler.client.write(&mut cluster, OperationKind::Delete, key, b"");
+        pass(&mut cluster, 200);
+        race(&mut cluster, &mut writers, 4 * MIB);
+    }
+}
+
 #[test]
 fn what_one_group_frees_another_gets() {
     let mut cluster = started(3, 2, 4 * MIB);

@@ -42,7 +42,7 @@ struct Claim {
     verdict: Option<Verdict>,
     /// The round of the cores that the answer waits for, if it has to.
     round: Option<u64>,
-    /// Until when other groups are waited for, and when that was last looked at. It outlasts the request: room that was
+    /// Until when other groups are waited for, and when that is forgotten. It outlasts the request: room that was
     /// not given back is not waited for again and again.
     patience: Option<(Time, Time)>,
 }
@@ -84,9 +84,13 @@ impl Claims {
         self.by_node.iter_mut().filter(|it| it.node == node).for_each(|it| it.ask.number = 0);
     }
 
+    /// The size that is reserved and not fading.
+    fn standing(&self) -> u64 {
+        self.by_node.iter().map(|it| it.bytes).max().unwrap_or(0)
+    }
+
     fn add_up(&mut self) {
-        let all = self.by_node.iter().map(|it| it.bytes);
-        self.bytes = all.chain(self.fading.iter().map(|it| it.bytes)).max().unwrap_or(0);
+        self.bytes = self.fading.iter().map(|it| it.bytes).fold(self.standing(), u64::max);
     }
 }
 
@@ -200,7 +204,9 @@ impl Replica {
         // What the state could come to if no other had a reservation.
         let limit = core.config.memory_max.saturating_sub(core.node_state() - state);
         let Aim { must, may } = aim(&ask, limit, core);
-        let held = state.max(self.room.claims.bytes);
+        // What was given back for those who wait is not taken again before they have had it.
+        let claims = &self.room.claims;
+        let held = state.max(if core.is_squeezed() { claims.standing() } else { claims.bytes });
         let free = if is_first || !core.is_squeezed() { core.free() } else { 0 };
         let sure = must.min(held + free).max(held);
         // Half of what is free stays for others, and all of it for those who wait.
@@ -214,9 +220,8 @@ impl Replica {
         let round = is_short.then(|| *claim.round.get_or_insert_with(|| core.want_round()));
         let is_known = round.is_none_or(|round| core.memory.share.has_settled(round));
         let timeout = core.config.election_timeout.max(PATIENCE_MIN);
-        let patience = claim.patience.filter(|&(_, seen)| now.since(seen) < timeout);
+        let patience = claim.patience.filter(|&(_, lapses)| now < lapses);
         let until = patience.map_or(now + timeout, |(until, _)| until);
-        claim.patience = (bytes < must).then_some((until, now));
         let brief = core.config.heartbeat_interval;
         let verdict = if !is_known {
             claim.verdict
@@ -231,7 +236,12 @@ impl Replica {
         } else {
             Some(Verdict::Enough)
         };
-        claim.patience.take_if(|_| verdict == Some(Verdict::Enough));
+        claim.patience = if ask.needed == 0 {
+            // A group that gives way asks for nothing for a moment. If that renewed its patience, two could take turns for ever.
+            patience.map(|(until, lapses)| (until, lapses.min(now + brief)))
+        } else {
+            (bytes < must && verdict != Some(Verdict::Enough)).then_some((until, now + timeout))
+        };
         let is_news = std::mem::replace(&mut claim.verdict, verdict) != verdict;
         if claim.is_open() {
             lack.needed = lack.needed.saturating_add(must.saturating_sub(bytes));
