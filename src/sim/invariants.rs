@@ -26,6 +26,8 @@ pub(super) struct Invariants {
     latest: BTreeMap<(NodeId, GroupId), Progress>,
     /// Who serves what.
     pub(super) owners: Owners,
+    /// The last entry of each group that clients may have heard of. One that is applied in slices answers before its end.
+    pub(super) begun: BTreeMap<GroupId, Index>,
     /// Who leads a group that has slots on their way, and of which group.
     movers: BTreeMap<NodeId, BTreeSet<GroupId>>,
 }
@@ -52,6 +54,8 @@ impl Invariants {
                 let served = served.expect("a group of this core");
                 self.owners.observe(out.now, replica.group, replica.applied_index, served);
             }
+            let begun = self.begun.entry(replica.group).or_default();
+            *begun = (*begun).max(Index(replica.applied_index.0 + replica.unapplied.min(1)));
             self.note_mover(node.id, &replica);
         }
     }

@@ -71,11 +71,6 @@ impl Owners {
         }
     }
 
-    /// How far each group's log is applied.
-    pub(super) fn applied(&self) -> impl Iterator<Item = (GroupId, Index)> {
-        self.newest.iter().map(|(&group, (applied, _))| (group, *applied))
-    }
-
     /// Who serves a slot.
     pub(super) fn server(&self, slot: Slot) -> Option<GroupId> {
         self.by_slot[slot.position()]

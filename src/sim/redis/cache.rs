@@ -67,7 +67,7 @@ impl Cache {
                 copy.is_marked = ledger.has_changed(key, copy.length, copy.received);
             }
             if self.copies.values().any(|copy| copy.is_marked) {
-                self.audit = Audit::CatchingUp(world.invariants.owners.applied().collect());
+                self.audit = Audit::CatchingUp(world.invariants.begun.clone());
             }
         }
         self.audit = match &self.audit {
