@@ -89,6 +89,15 @@ impl Laws {
         self.votes.retain(|key, _| key.1 != node);
     }
 
+    /// A node's disk is blank under the same name. Its vote for itself was counted only by the life that gave it, so where
+    /// that never led, the vote is void.
+    pub(crate) fn blanked(&mut self, node: NodeId) {
+        let Self { votes, leaders, .. } = self;
+        votes.retain(|&(term, voter), candidate| {
+            (voter, *candidate) != (node, node) || leaders.get(&term) == Some(&node)
+        });
+    }
+
     /// A message is about to arrive.
     pub(crate) fn is_asked(&mut self, node: &Node, message: &Message) {
         let question = matches!(message.body, MessageBody::PreVote { .. });

@@ -290,6 +290,9 @@ impl Storm {
         let last = self.world.nodes[at].disk.last_place().1.0;
         let from = last.saturating_sub(self.random.u64(0..6)) + self.random.u64(0..2);
         self.world.nodes[at].forget(doubt, Index(from));
+        if doubt == Doubt::Blank {
+            self.world.laws.blanked(id);
+        }
         self.world.note(format!("{id} forgets {doubt:?} from {from}"));
         self.count(what);
     }

@@ -64,7 +64,8 @@ const MUST_HAPPEN: &[&str] = &[
 
 /// What each once found:
 /// - 8323: a leader whose transfer failed went on with a joint configuration before it had committed an entry.
-const ONCE_BROKEN: &[u64] = &[8323];
+/// - 17982990391864: the first candidate lost its disk before anybody heard of it, and its own vote counted against it.
+const ONCE_BROKEN: &[u64] = &[8323, 17_982_990_391_864];
 
 #[test]
 fn what_once_broke_a_law_does_so_no_more() {
