@@ -132,7 +132,7 @@ fn sum_up(outcomes: &[Outcome], took: Duration, budget: Budget) -> Result<()> {
     println!();
     for Outcome { step, took, has_passed } in outcomes {
         let place = if step.is_background { ", in the background" } else { "" };
-        println!("{:>6} s  {:<14}{}{place}", took.as_secs(), step.name, verdict(*has_passed));
+        println!("{:>6} s  {:<16}{}{place}", took.as_secs(), step.name, verdict(*has_passed));
     }
     println!("{:>6} s  in all", took.as_secs());
     let failed = outcomes.iter().filter(|outcome| !outcome.has_passed);
