@@ -36,6 +36,12 @@ fn is_ready(cluster: &mut Cluster) -> bool {
     groups.iter().all(|(_, it)| it.leader.is_some() && it.version >= 4) && cluster.is_settled()
 }
 
+/// Whether each node leads one of the group's three lanes.
+fn is_led_by_all(cluster: &Cluster, group: GroupId) -> bool {
+    let leaders = [0, 1, 2].map(|lane| cluster.leader(group.with_lane(lane)));
+    cluster.ids().iter().all(|&node| leaders.contains(&Some(node)))
+}
+
 fn restart_with(cluster: &mut Cluster, node: NodeId, memory: u64) {
     if cluster.is_up(node) {
         cluster.crash(node);
@@ -193,10 +199,9 @@ fn the_leaders_of_lanes_fill_a_node_and_no_more() {
     let mut cluster = started(3, 1, 4 * MIB);
     cluster.governed(ONE, &PlacementOperation::Join { groups: 1, lanes: 3 });
     cluster.run_until(ROUNDS, |cluster| {
-        let leaders = [0, 1, 2].map(|lane| cluster.leader(G2.with_lane(lane)));
         let groups = cluster.groups();
         let whole = groups.iter().filter(|(_, it)| it.lanes.len() == 3 && it.slots == 8_192);
-        whole.count() == 3 && cluster.ids().iter().all(|&node| leaders.contains(&Some(node)))
+        whole.count() == 3 && is_led_by_all(cluster, G2)
     });
     let mut through =
         |node| Writer { node: Some(NodeId(node)), ..Writer::numbered(&mut cluster, G2, 10 + node) };
@@ -212,13 +217,9 @@ fn groups_with_lanes_do_not_take_turns_at_the_last_room_for_ever() {
     let mut cluster = started(3, 1, 4 * MIB);
     cluster.governed(ONE, &PlacementOperation::Join { groups: 2, lanes: 3 });
     cluster.run_until(ROUNDS, |cluster| {
-        let is_led_by_all = |group: GroupId| {
-            let leaders = [0, 1, 2].map(|lane| cluster.leader(group.with_lane(lane)));
-            cluster.ids().iter().all(|&node| leaders.contains(&Some(node)))
-        };
         let groups = cluster.groups();
         let whole = groups.iter().filter(|(_, it)| it.lanes.len() == 3 && it.slots >= 5_461);
-        whole.count() == 6 && is_led_by_all(G2) && is_led_by_all(G3)
+        whole.count() == 6 && is_led_by_all(cluster, G2) && is_led_by_all(cluster, G3)
     });
     let mut filler = Writer::new(&mut cluster, G1);
     let mut writers = [(G2, ONE), (G3, THREE)]
