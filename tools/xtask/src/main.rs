@@ -158,7 +158,7 @@ fn find(name: &str) -> Result<Step> {
 
 fn list() -> String {
     let tiers = TIERS.map(|(tier, steps)| {
-        let rows = steps.iter().map(|step| format!("  {:<14}{}", step.name, step.about));
+        let rows = steps.iter().map(|step| format!("  {:<16}{}", step.name, step.about));
         format!("Steps of `{tier}`:\n{}", rows.collect::<Vec<_>>().join("\n"))
     });
     tiers.join("\n\n")
