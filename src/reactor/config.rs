@@ -1,6 +1,8 @@
 //! The settings of one core's reactor, and what it starts from.
 
-use sunstar_base::{ClusterId, CoreId, GroupId, Incarnation, Micros, NodeId, Time, WallTime};
+use sunstar_base::{
+    ClusterId, CoreId, GroupId, Incarnation, Index, Micros, NodeId, Time, WallTime,
+};
 use sunstar_placement::ShardMap;
 use sunstar_raft::Lease;
 use sunstar_wal as wal;
@@ -84,8 +86,21 @@ pub struct Recovered {
     pub log: wal::Recovered,
     /// Every snapshot of this core that is whole, in any order.
     pub snapshots: Vec<LoadedSnapshot>,
-    /// Groups whose newest snapshot is damaged.
+    /// Groups whose newest snapshot is damaged: see [`Self::lose_snapshot`].
     pub snapshots_lost: Vec<GroupId>,
+}
+
+impl Recovered {
+    /// Notes that the newest snapshot of `group` is damaged. `index` is the one in its file's name.
+    ///
+    /// Only that name tells whether the log reaches as far as the snapshot did: copies of a group's first entries can
+    /// outlast the segments with its later ones.
+    pub fn lose_snapshot(&mut self, group: GroupId, index: Index) {
+        self.snapshots_lost.push(group);
+        if let Some(log) = self.log.groups.get_mut(&group) {
+            log.entries_lost |= log.entries.last().is_some_and(|last| last.index < index);
+        }
+    }
 }
 
 /// The disk holds something this reactor cannot start from.
@@ -120,8 +135,8 @@ pub enum RecoverError {
         /// The group.
         group: GroupId,
         /// The log's first index.
-        first: sunstar_base::Index,
+        first: Index,
         /// The snapshot's index.
-        snapshot: sunstar_base::Index,
+        snapshot: Index,
     },
 }

@@ -244,7 +244,8 @@ pub struct SnapshotWrite {
     pub offset: u64,
     /// The piece; any length.
     pub bytes: Vec<u8>,
-    /// Whether it is the last: then sync, rename, sync the directory, and remove older snapshots of the group.
+    /// Whether it is the last: then sync, rename, sync the directory, and remove the group's other snapshots.
+    /// One with a higher index is damaged, and would hide this one at the next start.
     pub last: bool,
 }
 

@@ -340,10 +340,17 @@ impl Ledger {
         given_up
     }
 
-    /// Takes the segments before `first` out of use: the log was found to begin there.
-    pub(super) fn begin_with(&mut self, first: SegmentId) {
+    /// Takes the segments before `first` out of use: the log was found to begin there. Returns each group's
+    /// last entry that lies nowhere else.
+    pub(super) fn begin_with(&mut self, first: SegmentId) -> BTreeMap<GroupId, Index> {
         while self.segments.pop_front_if(|oldest| oldest.id != first).is_some() {}
+        let before = BatchNumber(0)..self.start();
+        let last = |(&group, places): (&GroupId, &Places)| {
+            Some((group, places.last_within(before.clone(), Index::ZERO)?))
+        };
+        let given_up = self.places.iter().filter_map(last).collect();
         self.forget_places();
+        given_up
     }
 
     /// Forgets where entries lay in segments that are not in use.

@@ -420,7 +420,7 @@ impl Recovery {
         if short && self.damaged.is_none() {
             return Err(self.corruption(strand));
         }
-        strand.ledger.begin_with(first);
+        strand.given_up = strand.ledger.begin_with(first);
         Ok(strand)
     }
 

@@ -37,6 +37,9 @@ pub(super) struct Strand {
     pub(super) damaged_next: Option<(SegmentId, u64)>,
     /// Entries that were written again.
     copies: BTreeMap<GroupId, Copies>,
+    /// Each group's last entry in the segments before the log's beginning. They are written over next, so what is
+    /// still read there must not count: a replica that lost its snapshot would go by it.
+    pub(super) given_up: BTreeMap<GroupId, Index>,
     /// Its last batch.
     pub(super) end: BatchNumber,
     /// That batch's header checksum.
@@ -406,6 +409,10 @@ impl Strand {
         for (group, copies) in copies.filter(|_| !makes(Mistake::CopiesForgotten)) {
             let recovered = self.groups.entry(group).or_default();
             recovered.entries_lost |= copies.join(&mut recovered.entries);
+        }
+        for (group, last) in std::mem::take(&mut self.given_up) {
+            let entries = &mut self.groups.entry(group).or_default().entries;
+            entries.drain(..entries.partition_point(|entry| entry.index <= last));
         }
         std::mem::take(&mut self.groups)
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sunstar::base::{GroupId, UserTable};
+use sunstar::base::{GroupId, Index, UserTable};
 use sunstar::reactor::{Input, LoadedSnapshot, LogRead, LogWrite, RecoverError, Recovered};
 use sunstar::wal::{BLOCK, LogConfig, LogError, Recovery, SegmentId};
 
@@ -86,15 +86,15 @@ pub(super) fn recover(config: LogConfig, disk: &Disk) -> Result<Recovered, LogEr
         read_log(&mut second, disk)?;
         recovery = second;
     }
-    let (mut snapshots, mut snapshots_lost) = (Vec::new(), Vec::new());
-    for (&group, (_, file)) in &disk.snapshots {
+    let mut recovered = Recovered { log: recovery.finish()?, ..Recovered::default() };
+    for (&group, (index, file)) in &disk.snapshots {
         match LoadedSnapshot::load(file) {
-            Ok(loaded) => snapshots.push(loaded),
-            Err(RecoverError::Snapshot(_)) => snapshots_lost.push(group),
+            Ok(loaded) => recovered.snapshots.push(loaded),
+            Err(RecoverError::Snapshot(_)) => recovered.lose_snapshot(group, Index(*index)),
             Err(error) => panic!("{error}"),
         }
     }
-    Ok(Recovered { log: recovery.finish()?, snapshots, snapshots_lost })
+    Ok(recovered)
 }
 
 fn read_log(recovery: &mut Recovery, disk: &Disk) -> Result<(), LogError> {

@@ -163,6 +163,38 @@ fn a_lost_leader_holds_the_others_up_until_its_lane_has_another() {
 }
 
 /// Snapshots are taken while all lanes are written, and what comes behind them is in three logs.
+/// The state's snapshot covers the logs of all lanes, and each lane has a small one of its own.
+#[test]
+fn a_damaged_snapshot_of_the_state_or_of_a_lane_is_made_up_for() {
+    let mut cluster = started(64 << 10, 21);
+    let mut client = Client::open(&mut cluster, 1, G2);
+    let (key, mut expected, damaged) = (key(&cluster, "k"), Vec::new(), NODES[2]);
+    let mut nodes = NODES.into_iter().cycle();
+    let mut write = |cluster: &mut Cluster| {
+        let node = nodes.next().expect("a cycle");
+        write_at(cluster, &mut client, node, &key, &[b'x'; 700]);
+        expected.extend([b'x'; 700]);
+    };
+    for lane in [0, 1, 2].map(|lane| G2.with_lane(lane)) {
+        let newest = |cluster: &Cluster| cluster.disk(damaged).snapshots.get(&lane).map(|it| it.0);
+        let before = newest(&cluster);
+        while newest(&cluster) == before {
+            write(&mut cluster);
+        }
+        cluster.crash(damaged);
+        cluster.disk_mut(damaged).snapshots.get_mut(&lane).expect("just seen").1[100] ^= 0x10;
+        cluster.start(damaged);
+        cluster.run_until(ROUNDS, |it| is_whole(it) && it.would_be_certain(damaged));
+        for written in (5..=30).step_by(5) {
+            (0..5).for_each(|_| write(&mut cluster));
+            assert!(cluster.would_be_certain(damaged), "{lane}, after {written} writes");
+        }
+    }
+    assert_read_everywhere(&mut cluster, &mut client, &key, &expected);
+    cluster.run_until(ROUNDS, |cluster| cluster.is_settled());
+    cluster.assert_replicas_agree();
+}
+
 #[test]
 fn all_of_it_comes_back_from_snapshots_and_logs() {
     let mut cluster = started(1 << 20, 9);

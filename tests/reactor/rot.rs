@@ -169,6 +169,80 @@ fn a_damaged_snapshot_is_replaced_by_the_leaders() {
     }
 }
 
+/// Three nodes whose logs keep so many segments.
+fn with_short_logs(segments: usize) -> Cluster {
+    let mut cluster = Cluster::new(3, GROUPS, 64 << 10, 14);
+    cluster.live_segments_max = segments;
+    cluster.restart_all();
+    cluster.run_until(1_000, |it| (1..=GROUPS).all(|group| it.leader(GroupId(group)).is_some()));
+    cluster
+}
+
+/// What overwrites one key of a group with each call.
+fn writer(cluster: &mut Cluster, group: GroupId) -> impl FnMut(&mut Cluster) + use<> {
+    let mut client = Client::open(cluster, group.0.into(), group);
+    let key = key_of(cluster, group, "k");
+    move |cluster| _ = client.write(cluster, OperationKind::Put, &key, &[7; 900])
+}
+
+/// Flips a bit of the first group's snapshot. Returns its index, if there is one.
+fn flip_snapshot(disk: &mut Disk) -> Option<Index> {
+    let (index, file) = disk.snapshots.get_mut(&GroupId(1))?;
+    file[100] ^= 0x10;
+    Some(Index(*index))
+}
+
+/// Segments that a snapshot freed can still be read for a while. A replica that went by them would be lost when they
+/// are written over.
+#[test]
+fn a_replica_that_lost_its_snapshot_comes_to_a_disk_that_is_enough() {
+    let (node, group) = (NodeId(3), GroupId(1));
+    let mut cluster = with_short_logs(3);
+    let mut write = writer(&mut cluster, group);
+    while !cluster.disk(node).snapshots.contains_key(&group) {
+        write(&mut cluster);
+    }
+    // The log says that it begins later.
+    (0..3).for_each(|_| write(&mut cluster));
+    cluster.crash(node);
+    flip_snapshot(cluster.disk_mut(node));
+    cluster.start(node);
+    cluster.run_until(3_000, |it| it.is_settled_and_up() && it.would_be_certain(node));
+    for written in 0..60 {
+        write(&mut cluster);
+        assert!(cluster.would_be_certain(node), "after {written} writes");
+    }
+    cluster.assert_replicas_agree();
+}
+
+/// The first entries are written again and outlast the later ones, which a snapshot covers. Such a log begins with
+/// entry 1 and has no gap, but it lacks what the replica has acknowledged.
+#[test]
+fn copies_of_the_first_entries_do_not_make_up_for_a_lost_snapshot() {
+    let (node, group) = (NodeId(3), GroupId(1));
+    let mut cluster = with_short_logs(6);
+    let (mut write_own, mut write) =
+        (writer(&mut cluster, group), writer(&mut cluster, GroupId(2)));
+    // A segment with little of the group, then one with much.
+    (0..16).for_each(|_| write(&mut cluster));
+    (0..12).for_each(|_| write_own(&mut cluster));
+    let mut seen = 0;
+    for _ in 0..30 {
+        (0..8).for_each(|_| write(&mut cluster));
+        let mut disk = cluster.disk(node).clone();
+        let Some(index) = flip_snapshot(&mut disk) else { continue };
+        let found = cluster.found_on(node, &disk).expect("the log is whole");
+        let entries = &found.log.groups[&group].entries;
+        if entries.first().is_some_and(|first| first.index == Index(1))
+            && entries.last().is_some_and(|last| last.index < index)
+        {
+            seen += 1;
+            assert!(!cluster.starts_certain(node, found), "a log that ends before {index}");
+        }
+    }
+    assert!(seen > 0, "the copies never stood alone");
+}
+
 /// A follower that was sent a snapshot loses the batch that says so. It must not go on from the entries that
 /// it had before.
 #[test]

@@ -466,6 +466,12 @@ fn seeds() -> std::ops::Range<u64> {
     first.parse().expect("a number")..end.parse().expect("a number")
 }
 
+/// A replica lost its snapshot, and went by entries in segments that the snapshot had freed.
+#[test]
+fn a_lost_snapshot_and_a_later_lost_disk_leave_a_majority() {
+    Storm::new(17_983_027_390_004).run();
+}
+
 #[test]
 fn storms_break_no_promise() {
     let (mut crashes, mut replacements, mut appends, mut reads) = (0, 0, 0, 0);

@@ -26,7 +26,7 @@ pub(crate) struct Found {
     /// All segment files, used or blank.
     pub(crate) segments: Vec<SegmentId>,
     /// The newest snapshot of each group.
-    pub(crate) snapshots: Vec<(GroupId, PathBuf)>,
+    pub(crate) snapshots: Vec<(GroupId, Index, PathBuf)>,
     /// What reading took so far.
     pub(crate) spent: Spent,
 }
@@ -64,7 +64,7 @@ pub(crate) fn recover(
     for (&group, &index) in &listed.snapshots {
         let path = directory.join(snapshot_name(group, index));
         progress.expect(fs::metadata(&path).map_err(at(&path))?.len());
-        snapshots.push((group, path));
+        snapshots.push((group, index, path));
     }
     let segments = listed.segments;
     let (log, spent) = read_log(directory, &segments, log, progress)?;
@@ -89,11 +89,11 @@ impl Found {
     ) -> Result<Recovered, LoadError> {
         let clock = Clock::start();
         let unread = |source| LoadError::RecoverFiles { core, source };
-        let paths = self.snapshots.iter().map(|(_, path)| path.clone()).collect();
+        let paths = self.snapshots.iter().map(|(.., path)| path.clone()).collect();
         let files = ReadAhead::begin(paths, SNAPSHOT_PIECE_BYTES, false);
         let mut files = files.map_err(at(&self.directory)).map_err(unread)?;
         let mut recovered = Recovered { log: mem::take(&mut self.log), ..Recovered::default() };
-        for (group, path) in &self.snapshots {
+        for (group, index, path) in &self.snapshots {
             let mut loader = SnapshotLoader::default();
             let mut last = false;
             while !last {
@@ -110,7 +110,7 @@ impl Found {
                 Ok(snapshot) => recovered.snapshots.push(snapshot),
                 Err(RecoverError::Snapshot(error)) => {
                     set_aside(path, &error).map_err(unread)?;
-                    recovered.snapshots_lost.push(*group);
+                    recovered.lose_snapshot(*group, *index);
                 }
                 Err(source) => {
                     let directory = self.directory.clone();

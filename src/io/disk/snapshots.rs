@@ -5,7 +5,7 @@
 //! After each piece it leaves the disk to others for as long as the piece took.
 //!
 //! A file bears its final name only once
-//! it is durable whole; only then are older ones of its group removed, and only then does the reactor
+//! it is durable whole; only then are the others of its group removed, and only then does the reactor
 //! hear that the last piece was written, on which it trims the log. A group that left this node has its
 //! files removed in the same order.
 //!
@@ -110,7 +110,7 @@ impl SnapshotFiles {
         self.open.remove(&snapshot);
         fs::rename(temporary_name(path), path)?;
         sync_directory(&self.directory)?;
-        self.remove(|its_group, its| its_group == group && its < index, stop)
+        self.remove(|its_group, its| its_group == group && its != index, stop)
     }
 
     /// Removes the snapshots whose group and index are so.

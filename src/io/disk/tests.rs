@@ -177,7 +177,7 @@ fn each_of_many_writes_in_flight_completes_once() {
 }
 
 #[test]
-fn a_snapshot_appears_whole_and_replaces_the_older() {
+fn a_snapshot_appears_whole_and_replaces_the_others() {
     with_disk(|path, mut disk| {
         let piece = |snapshot, index, offset, bytes: &[u8], last| SnapshotWrite {
             snapshot,
@@ -195,6 +195,7 @@ fn a_snapshot_appears_whole_and_replaces_the_older() {
             names.sort();
             names
         };
+        fs::write(path.join("4-27.snap"), b"damaged, and not gone by").expect("written");
         for (snapshot, index) in [(1, 10), (2, 25)] {
             disk.snapshot(piece(snapshot, index, 0, b"begin", false));
             assert!(matches!(next(&mut disk), Input::SnapshotWritten { .. }));
@@ -208,7 +209,7 @@ fn a_snapshot_appears_whole_and_replaces_the_older() {
         let log =
             LogConfig { identity: Identity::default(), segment_bytes: SEGMENT_BYTES, seed: 0 };
         let mut found = recover(path, log, &progress).expect("readable");
-        assert_eq!(found.snapshots, [(GroupId(4), path.join("4-25.snap"))]);
+        assert_eq!(found.snapshots, [(GroupId(4), Index(25), path.join("4-25.snap"))]);
         assert_eq!(names(), ["4-25.snap"], "what a crash left is removed");
         // Its pieces make no snapshot: it counts as damaged, and a copy is kept.
         let recovered = found.restore(CoreId(0), &progress).expect("readable");

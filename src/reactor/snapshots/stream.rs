@@ -128,7 +128,7 @@ impl SnapshotLoader {
     /// The state, once all of the file was taken in.
     ///
     /// # Errors
-    /// [`RecoverError::Snapshot`] if it is damaged: its group goes to `Recovered::snapshots_lost`. Others
+    /// [`RecoverError::Snapshot`] if it is damaged: its group goes to `Recovered::lose_snapshot`. Others
     /// if it is not what this version writes.
     pub fn finish(self) -> Result<LoadedSnapshot, RecoverError> {
         Ok(LoadedSnapshot(self.0.finish()?))

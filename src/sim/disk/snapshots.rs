@@ -116,7 +116,7 @@ impl Disk {
             }
             SnapshotStep::Named(Whole { snapshot, group, index }) => {
                 files.volume.sync();
-                files.remove_snapshots(|its, older| its == group && older < index);
+                files.remove_snapshots(|its, other| its == group && other != index);
                 Done::SnapshotWritten(snapshot)
             }
             SnapshotStep::Removed(group) => {

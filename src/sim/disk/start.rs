@@ -239,7 +239,7 @@ fn recover(core: CoreId, volume: &Volume, config: LogConfig) -> Result<Recovered
         let bytes = file.read_all().map_err(unreadable(core, name))?;
         match LoadedSnapshot::load(&bytes) {
             Ok(snapshot) => recovered.snapshots.push(snapshot),
-            Err(RecoverError::Snapshot(_)) => recovered.snapshots_lost.push(group),
+            Err(RecoverError::Snapshot(_)) => recovered.lose_snapshot(group, index),
             Err(source) => return Err(Refusal::Snapshot { core, source }),
         }
     }

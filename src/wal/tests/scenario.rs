@@ -177,6 +177,16 @@ fn a_preamble_repeats_what_a_recycled_segment_held() {
 }
 
 #[test]
+fn entries_of_a_segment_that_was_given_up_are_not_found_though_it_is_not_written_over_yet() {
+    let (mut bench, mut index) = (Bench::new(16), 0);
+    let first_kept = bench.fill(&mut index, 2);
+    bench.log.trim(G1, first_kept);
+    bench.write(G1, index + 1, b"tells that the first segment is given up");
+    assert_eq!(bench.log.live_segments(), 1);
+    assert_eq!(indices(&bench.restart()[&G1]), [index, index + 1]);
+}
+
+#[test]
 fn of_a_retired_group_only_the_hard_state_is_kept_until_it_comes_back() {
     let mut bench = Bench::new(16);
     let state = HardStateRecord { term: Term(9), vote: Some(NodeId(2)) };
