@@ -11,8 +11,9 @@ use sunstar_placement::ShardMap;
 use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, scan_trusted};
 use sunstar_wire::handshake::{ClientHello, ClientHelloReply};
 
-use super::gateway::{Gateway, Output};
-use super::view::NodeFigures;
+use crate::context::Output;
+use crate::gateway::Gateway;
+use crate::node::NodeFigures;
 
 /// Marks the reactor's name for a local connection. No socket has this bit.
 const LOCAL: u64 = 1 << 63;
@@ -151,7 +152,7 @@ impl<S: Copy> Door<S> {
 
     /// The reactor forwards frames to their group's core, so the connection seems to end there.
     fn welcome(&self, hello: &Frame<'_>) -> Vec<u8> {
-        let (view, settings) = (self.gateway.view(), &self.gateway.settings);
+        let (view, settings) = (self.gateway.view(), &self.gateway.cx.settings);
         let (cluster, node, smp) = (view.cluster, view.node, settings.smp);
         let core = match ClientHello::parse(hello).expect("the client core wrote it").group {
             GroupId(0) => CoreId(settings.core),

@@ -18,15 +18,15 @@ mod transactions;
 
 use std::fmt;
 
-pub(super) use sunstar_base::signature::{Keys, Search, accepts};
+pub(crate) use sunstar_base::signature::{Keys, Search, accepts};
 use sunstar_base::signature::{Signature, is_readonly};
-use sunstar_wire::resp::{Protocol, RequestParser, Writer};
 
-use super::connection::Connection;
-use super::gateway::Gateway;
+use crate::connection::Connection;
+use crate::gateway::Gateway;
+use crate::protocol::{Args, Verdict};
 
 /// All commands, by name.
-pub(super) static COMMANDS: &[Command] = &SORTED;
+pub(crate) static COMMANDS: &[Command] = &SORTED;
 
 static SORTED: [Command; COUNT] = sorted();
 
@@ -46,83 +46,12 @@ const GROUPS: &[&[Command]] = &[
     transactions::ROWS,
 ];
 
-/// The arguments of a command, its name being the first.
-#[derive(Clone, Copy)]
-pub(super) struct Args<'a> {
-    parser: &'a RequestParser,
-    bytes: &'a [u8],
-    /// Those before it are another command's.
-    start: usize,
-}
-
-impl<'a> Args<'a> {
-    /// Those that `parser` found in `bytes`.
-    pub(super) const fn new(parser: &'a RequestParser, bytes: &'a [u8]) -> Self {
-        Self { parser, bytes, start: 0 }
-    }
-
-    /// Of the command that begins with the argument at `position`.
-    pub(super) const fn within(self, position: usize) -> Self {
-        Self { start: self.start + position, ..self }
-    }
-
-    pub(super) fn len(self) -> usize {
-        self.parser.len() - self.start
-    }
-
-    /// The argument at `position`, the name being 0.
-    pub(super) fn at(self, position: usize) -> &'a [u8] {
-        self.parser.argument(self.bytes, self.start + position)
-    }
-
-    pub(super) fn get(self, position: usize) -> Option<&'a [u8]> {
-        (position < self.len()).then(|| self.at(position))
-    }
-
-    /// Whether the argument at `position` is this word, in any case.
-    pub(super) fn is(self, position: usize, word: &str) -> bool {
-        self.get(position).is_some_and(|own| own.eq_ignore_ascii_case(word.as_bytes()))
-    }
-
-    /// The arguments from `position` on.
-    pub(super) fn from(self, position: usize) -> impl Iterator<Item = &'a [u8]> + Clone {
-        self.parser.arguments(self.bytes).skip(self.start + position)
-    }
-
-    /// The same command as a client would send it.
-    pub(super) fn to_request(self) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        let mut writer = Writer::new(&mut bytes, Protocol::Resp2);
-        writer.array(self.len());
-        self.from(0).for_each(|argument| writer.bulk(argument));
-        bytes
-    }
-
-    /// The argument at `position` as a text, with what is no UTF-8 replaced.
-    pub(super) fn text(self, position: usize) -> String {
-        String::from_utf8_lossy(self.at(position)).into_owned()
-    }
-}
-
-/// What became of a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
-    /// It is answered.
-    Done,
-    /// It is under way.
-    Begun,
-    /// It was answered with an error before anything was done for it.
-    Rejected,
-    /// It is to be tried again when what is under way has its outcome.
-    Wait,
-}
-
 /// Carries a command out.
-pub(super) type Handler = fn(&mut Gateway, &mut Connection, Args<'_>) -> Verdict;
+pub(crate) type Handler = fn(&mut Gateway, &mut Connection, Args<'_>) -> Verdict;
 
 /// How a command is carried out.
 #[derive(Clone, Copy)]
-pub(super) enum Run {
+pub(crate) enum Run {
     /// Here, in its turn among the replies.
     Here(Handler),
     /// Here, when all before it is answered: it changes what the connection is, or tells of it.
@@ -136,7 +65,7 @@ pub(super) enum Run {
 /// The command of the native protocol that does the same: it is shorter, and answered by a number or a
 /// value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Native {
+pub(crate) enum Native {
     /// None but a call, which has the arguments as they are.
     Call,
     /// A call that may wait for an element.
@@ -154,40 +83,40 @@ pub(super) enum Native {
 }
 
 /// A command of a command (`CLIENT ID`).
-pub(super) struct Word {
+pub(crate) struct Word {
     /// In lower case; empty: the command alone.
-    pub(super) name: &'static str,
+    pub(crate) name: &'static str,
     /// Its arguments, both names included; negative: at least so many.
-    pub(super) arity: i32,
+    pub(crate) arity: i32,
     /// Separated by blanks, as `COMMAND` tells them.
-    pub(super) flags: &'static str,
-    pub(super) keys: &'static [Keys],
-    pub(super) since: &'static str,
-    pub(super) summary: &'static str,
-    pub(super) run: Handler,
+    pub(crate) flags: &'static str,
+    pub(crate) keys: &'static [Keys],
+    pub(crate) since: &'static str,
+    pub(crate) summary: &'static str,
+    pub(crate) run: Handler,
 }
 
 /// A command.
 #[derive(Clone, Copy)]
-pub(super) struct Command {
+pub(crate) struct Command {
     /// In lower case.
-    pub(super) name: &'static str,
+    pub(crate) name: &'static str,
     /// Its arguments, the name included; negative: at least so many.
-    pub(super) arity: i32,
+    pub(crate) arity: i32,
     /// Separated by blanks, as `COMMAND` tells them.
-    pub(super) flags: &'static str,
-    pub(super) keys: &'static [Keys],
-    pub(super) group: &'static str,
-    pub(super) since: &'static str,
-    pub(super) summary: &'static str,
-    pub(super) run: Run,
+    pub(crate) flags: &'static str,
+    pub(crate) keys: &'static [Keys],
+    pub(crate) group: &'static str,
+    pub(crate) since: &'static str,
+    pub(crate) summary: &'static str,
+    pub(crate) run: Run,
 }
 
 /// What was called: a command, or a command of a command.
 #[derive(Clone, Copy)]
-pub(super) struct Called {
-    pub(super) command: &'static Command,
-    pub(super) word: Option<&'static Word>,
+pub(crate) struct Called {
+    pub(crate) command: &'static Command,
+    pub(crate) word: Option<&'static Word>,
 }
 
 impl fmt::Debug for Command {
@@ -220,37 +149,37 @@ impl fmt::Debug for Called {
 
 impl Called {
     /// A command, then each of its subcommands.
-    pub(super) fn with_words(command: &'static Command) -> impl Iterator<Item = Self> {
+    pub(crate) fn with_words(command: &'static Command) -> impl Iterator<Item = Self> {
         [None].into_iter().chain(command.words().map(Some)).map(move |word| Self { command, word })
     }
 
     /// Whether `COMMAND` tells this flag of it.
-    pub(super) fn has(self, flag: &str) -> bool {
+    pub(crate) fn has(self, flag: &str) -> bool {
         has(self.flags(), flag)
     }
 
     /// Separated by blanks, as `COMMAND` tells them.
-    pub(super) fn flags(self) -> &'static str {
+    pub(crate) fn flags(self) -> &'static str {
         self.word.map_or(self.command.flags, |word| word.flags)
     }
 
     /// Whether it is `PUBLISH` or `SPUBLISH`.
-    pub(super) fn publishes(self) -> bool {
+    pub(crate) fn publishes(self) -> bool {
         matches!(self.command.name, "publish" | "spublish")
     }
 
-    pub(super) fn keys(self) -> &'static [Keys] {
+    pub(crate) fn keys(self) -> &'static [Keys] {
         if self.command.group == "pubsub" { &[] } else { self.key_specs() }
     }
 
     /// What cluster clients route by: keys, or shard channels.
-    pub(super) fn key_specs(self) -> &'static [Keys] {
+    pub(crate) fn key_specs(self) -> &'static [Keys] {
         self.word.map_or(self.command.keys, |word| word.keys)
     }
 
     /// The keys as one run, which is all that older clients know of: first, last and step; zeros if there
     /// are none.
-    pub(super) fn key_range(self) -> (i32, i32, i32) {
+    pub(crate) fn key_range(self) -> (i32, i32, i32) {
         let all = self.key_specs().iter().filter(|keys| keys.search() == Search::Range);
         let Some(first) = all.clone().map(|keys| keys.first).min() else { return (0, 0, 0) };
         // What counts from the end is behind all that does not.
@@ -258,12 +187,12 @@ impl Called {
         (first, last.unwrap_or(first), self.key_specs()[0].step)
     }
 
-    pub(super) fn arity(self) -> i32 {
+    pub(crate) fn arity(self) -> i32 {
         self.word.map_or(self.command.arity, |word| word.arity)
     }
 
     /// Its categories of access, with `@`.
-    pub(super) fn categories(self) -> Vec<&'static str> {
+    pub(crate) fn categories(self) -> Vec<&'static str> {
         let name = self.command.name;
         let of_flags = [
             ("write", "@write"),
@@ -344,34 +273,43 @@ impl Command {
     }
 
     /// Whether `name`, in any case, is its name.
-    pub(super) const fn is_called(&self, name: &[u8]) -> bool {
+    pub(crate) const fn is_called(&self, name: &[u8]) -> bool {
         name.eq_ignore_ascii_case(self.name.as_bytes())
     }
 
     /// Whether it changes nothing.
-    pub(super) fn reads(&self) -> bool {
+    pub(crate) fn reads(&self) -> bool {
         is_readonly(self.flags)
     }
 
     /// The commands of this command.
-    pub(super) fn words(&self) -> impl Iterator<Item = &'static Word> + Clone {
+    pub(crate) fn words(&self) -> impl Iterator<Item = &'static Word> + Clone {
         let words = if let Run::Words(words) = self.run { words } else { &[] };
         words.iter().filter(|word| !word.name.is_empty())
     }
 
     /// Where it stands in [`COMMANDS`].
-    pub(super) fn position(&'static self) -> usize {
+    pub(crate) fn position(&'static self) -> usize {
         COMMANDS.element_offset(self).expect("there are no other commands")
     }
 
     /// Whether a command of so many arguments may be one.
-    pub(super) fn accepts(&self, count: usize) -> bool {
+    pub(crate) fn accepts(&self, count: usize) -> bool {
         accepts(self.arity, count)
+    }
+
+    /// Whether it is carried out at once also after `MULTI`.
+    pub(crate) fn ends_queue(&self) -> bool {
+        matches!(self.name, "discard" | "exec" | "multi" | "quit" | "reset" | "watch")
+    }
+
+    pub(crate) fn runs_script(&self) -> bool {
+        self.group == "scripting" && !self.keys.is_empty()
     }
 }
 
 impl Word {
-    pub(super) const fn new(
+    pub(crate) const fn new(
         name: &'static str,
         arity: i32,
         flags: &'static str,
@@ -382,7 +320,7 @@ impl Word {
         Self { name, arity, flags, keys: &[], since, summary, run }
     }
 
-    pub(super) fn accepts(&self, count: usize) -> bool {
+    pub(crate) fn accepts(&self, count: usize) -> bool {
         accepts(self.arity, count)
     }
 }
@@ -435,7 +373,7 @@ const fn is_less(one: &str, other: &str) -> bool {
 const NAME_MAX: usize = 32;
 
 /// The command called `name`, in any case.
-pub(super) fn find(name: &[u8]) -> Option<&'static Command> {
+pub(crate) fn find(name: &[u8]) -> Option<&'static Command> {
     let mut buffer = [0; NAME_MAX];
     let lower = buffer.get_mut(..name.len())?;
     lower.copy_from_slice(name);
@@ -445,7 +383,7 @@ pub(super) fn find(name: &[u8]) -> Option<&'static Command> {
 }
 
 /// The same; a word of a command is named as in lists: `client|id`.
-pub(super) fn find_called(name: &[u8]) -> Option<Called> {
+pub(crate) fn find_called(name: &[u8]) -> Option<Called> {
     let mut parts = name.splitn(2, |&byte| byte == b'|');
     let command = find(parts.next()?)?;
     let Some(given) = parts.next() else { return Some(command.into()) };

@@ -91,7 +91,7 @@ impl Door {
         let mut cluster = FakeCluster::new(3, 3, 5);
         cluster.faults = faults;
         Self {
-            // As if it led everything, wherever the leaders are: then all is carried out.
+            // As if it led everything, wherever the leaders are: then all is executed.
             gateway: Gateway::new(settings, view(|_| Some(1))),
             cluster,
             now: Time(0),
@@ -124,7 +124,7 @@ impl Door {
         String::from_utf8(bytes).expect("text")
     }
 
-    /// Lets time pass until nothing is under way.
+    /// Lets time pass until nothing is in flight.
     fn settle(&mut self) {
         for _ in 0..2_000 {
             self.pump();
@@ -218,7 +218,7 @@ fn what_reads_and_what_writes_wait_for_each_other_on_one_slot_only() {
     door.is_cut = true;
     let said = "SET a 3\r\nGET b\r\nSET c 4\r\nGET d\r\nGET a\r\nSET b 5\r\n";
     assert_eq!(door.say(client, said), "");
-    let under_way = door.gateway.pending.iter().flatten().count();
+    let under_way = door.gateway.cx.calls.pending.iter().flatten().count();
     assert_eq!(under_way, 5, "all but the write of what is being read");
     door.mend();
     assert_eq!(door.heard(client), "+OK\r\n$1\r\n2\r\n+OK\r\n$-1\r\n$1\r\n3\r\n+OK\r\n");
@@ -251,10 +251,10 @@ fn a_slot_that_another_node_leads_is_named_and_not_served() {
     let moved = format!("-MOVED {slot} h3:6373\r\n");
     assert_eq!(door.say(client, "SET foo 2\r\nGET foo\r\n"), moved.repeat(2));
     assert_eq!(door.cluster.store.get(&b"foo"[..]), Some(&b"1".to_vec()));
-    // Nobody is known to lead: it is held, and carried out by whoever does.
+    // Nobody is known to lead: it is held, and executed by whoever does.
     door.gateway.see(view(|_| None));
     assert_eq!(door.say(client, "SET foo 3\r\n"), "+OK\r\n");
-    // Reads of a connection that asks for replicas are carried out anywhere.
+    // Reads of a connection that asks for replicas are executed anywhere.
     door.gateway.see(view(|group| Some(u64::from(group))));
     let heard = door.say(client, "READONLY\r\nGET foo\r\nSET foo 4\r\n");
     assert_eq!(heard, format!("+OK\r\n$1\r\n3\r\n{moved}"));

@@ -1,21 +1,17 @@
 //! Logs Redis clients in, and checks each command before anything is done for it.
 
 use std::cell::{Ref, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use sunstar_acl::{Event, Guard, Login, LoginError, Policy, Reason, audit};
-use sunstar_base::{ConnectionId, Freshness, Micros, Time};
-use sunstar_client::Credentials;
+use sunstar_acl::{Event, Guard, LogEntry, Login, LoginError, Policy, Reason};
+use sunstar_base::Freshness;
 
-use super::rights::{check, check_again};
-use crate::blocking::{Ending, NO_MAJORITY, OUTAGE_MAX};
-use crate::connection::Connection;
-use crate::gateway::Gateway;
-use crate::notes::told;
-use crate::table::{Args, Called, Verdict};
-
-/// How often commands that wait for the users, the throttle or a polled key are tried again.
-const RETRY_AFTER: Micros = Micros::from_millis(50);
+use super::rights::{check, check_again, grants_of};
+use crate::connection::{Connection, OUTAGE_MAX, told};
+use crate::context::Context;
+use crate::protocol::{Args, NO_MAJORITY, Verdict};
+use crate::table::Called;
 
 const CUT_OFF: &str =
     "CLUSTERDOWN The cluster is down: this node reaches no majority, or lacks the newest users";
@@ -31,8 +27,8 @@ pub(crate) struct Access {
     pub(crate) guard: Rc<RefCell<Guard>>,
     /// As the guard has it; every command looks here.
     freshness: Freshness,
-    /// Set while commands wait.
-    pub(crate) retry_at: Option<Time>,
+    /// What scripts carry of a restricted user's rights, by its name. Cleared when the users change.
+    grants: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 impl Default for Access {
@@ -41,70 +37,42 @@ impl Default for Access {
         Self {
             guard: Rc::new(Guard::new(Policy::default(), freshness).into()),
             freshness,
-            retry_at: None,
+            grants: BTreeMap::new(),
         }
     }
 }
 
 impl Access {
+    pub(crate) fn guard(&self) -> Ref<'_, Guard> {
+        self.guard.borrow()
+    }
+
+    /// Goes by this guard from now on.
+    pub(crate) fn follow(&mut self, guard: &Rc<RefCell<Guard>>) {
+        (self.guard, self.freshness) = (guard.clone(), guard.borrow().freshness());
+        self.grants.clear();
+    }
+
+    /// The rights that a connection's script carries. Nothing for a user who may do everything.
+    pub(crate) fn grants_for(&mut self, state: &Connection) -> &[u8] {
+        let user = state.auth.login.as_ref().expect("scripts need a login").user();
+        if user.has_all_rights() {
+            return &[];
+        }
+        self.grants.entry(user.name().to_vec()).or_insert_with(|| grants_of(user))
+    }
+
     /// Whether a connection's commands need no check.
     #[inline]
     pub(crate) fn waves_through(&self, state: &Connection) -> bool {
         self.freshness == Freshness::Current
-            && state.login.as_ref().is_some_and(Login::is_unrestricted)
-    }
-}
-
-impl Gateway {
-    /// Judges clients by this guard from now on. To be called again whenever it has changed.
-    pub fn follow_guard(&mut self, shared: &Rc<RefCell<Guard>>) {
-        let guard = shared.borrow();
-        (self.access.guard, self.access.freshness) = (shared.clone(), guard.freshness());
-        self.scripting.grants.clear();
-        let (name, key) = guard.node_credentials();
-        self.core.set_credentials(Some(Credentials::new(name, key)));
-        for id in self.connections.iter().map(|state| state.id).collect::<Vec<_>>() {
-            let state = self.connections.get_mut(id).expect("listed above");
-            state.blocked_since = None;
-            let earlier = state.login.take();
-            match earlier.as_ref().map(|login| guard.renew(login)) {
-                Some(Some(renewed))
-                    if earlier.as_ref().is_some_and(|it| renewed.is_unchanged_since(it)) =>
-                {
-                    state.login = Some(renewed);
-                    continue;
-                }
-                // One that has only just connected is about to give its password.
-                Some(None) if state.last.is_some() => self.close_other(id),
-                Some(renewed) => state.login = renewed,
-                None => {
-                    state.login =
-                        guard.anonymous().filter(|_| !guard.shuts_out(state.address.ip()));
-                }
-            }
-            self.review_wait(id);
-            self.review_subscriptions(id);
-        }
-        self.release_postponed();
-    }
-
-    /// Ends a wait for an element if the user has lost the right to it.
-    fn review_wait(&mut self, id: ConnectionId) {
-        if let Some(Connection { login: Some(login), blocked: Some(blocked), .. }) =
-            self.connections.get(id)
-            && check_again(login.user(), [&blocked.wait.command]).is_err()
-        {
-            self.unblock(id, Ending::Denied);
-        }
-    }
-
-    pub(crate) fn guard(&self) -> Ref<'_, Guard> {
-        self.access.guard.borrow()
+            && state.auth.login.as_ref().is_some_and(Login::is_unrestricted)
     }
 
     /// Lets a command pass, or says what has become of it.
     pub(crate) fn screen(
         &mut self,
+        cx: &mut Context,
         state: &mut Connection,
         called: Called,
         args: Args<'_>,
@@ -115,76 +83,78 @@ impl Gateway {
                 || matches!(called.command.group, "scripting" | "transactions")
                 || called.has("pubsub") && !called.command.name.ends_with("unsubscribe")
         };
-        match self.access.freshness {
+        match self.freshness {
             Freshness::Current => {}
-            Freshness::Unconfirmed if state.login.is_none() || !touches_data() => {}
-            _ => self.await_users(state, called)?,
+            Freshness::Unconfirmed if state.auth.login.is_none() || !touches_data() => {}
+            _ => self.await_users(cx, state, called)?,
         }
-        let Some(login) = &state.login else {
+        let Some(login) = &state.auth.login else {
             let is_open = called.has("no_auth");
             return if is_open {
                 Ok(())
             } else {
-                Err(self.turn_down(state, called, &LoginError::Missing.to_string()))
+                Err(cx.reject_or_abort(state, called, &LoginError::Missing.to_string()))
             };
         };
         let user = login.user();
         // Rights may have been taken away since the commands were queued.
-        let queued = state.transaction.as_ref().filter(|_| called.command.name == "exec");
+        let queued = state.multi.queued.as_ref().filter(|_| called.command.name == "exec");
         let checked = check(user, called, &args.from(0).collect::<Vec<_>>())
             .and_then(|()| queued.map_or(Ok(()), |queued| check_again(user, queued.calls())));
         let Err(refusal) = checked else { return Ok(()) };
         let (error, event) = (refusal.error(user), refusal.into_event(user, context_of(state)));
         state.last = Some(called);
-        self.log_refusal(state, event);
-        Err(self.turn_down(state, called, &error))
+        self.log_refusal(cx, state, event);
+        Err(cx.reject_or_abort(state, called, &error))
     }
 
     /// Holds a command back, for a while, unless the users are current.
     pub(crate) fn await_users(
         &mut self,
+        cx: &mut Context,
         state: &mut Connection,
         called: Called,
     ) -> Result<(), Verdict> {
-        if self.access.freshness == Freshness::Current {
+        if self.freshness == Freshness::Current {
             return Ok(());
         }
         // Workers exit on `CLUSTERDOWN`.
-        let blocks = called.has("blocking") && state.transaction.is_none();
+        let blocks = called.has("blocking") && state.multi.queued.is_none();
         let (patience, error) =
-            if blocks { (OUTAGE_MAX, NO_MAJORITY) } else { (self.settings.patience, CUT_OFF) };
-        if self.now.since(*state.blocked_since.get_or_insert(self.now)) < patience {
-            return Err(self.try_later(state));
+            if blocks { (OUTAGE_MAX, NO_MAJORITY) } else { (cx.settings.patience, CUT_OFF) };
+        if cx.now.since(*state.auth.blocked_since.get_or_insert(cx.now)) < patience {
+            return Err(cx.try_later(state));
         }
         // Only `EXEC` refuses a transaction. Without its `MULTI`, the pipelined rest could run command by command.
         match called.command.name {
-            "exec" if state.transaction.take().is_some() => state.watched.clear(),
+            "exec" if state.multi.queued.take().is_some() => state.multi.watched.clear(),
             "multi" | "discard" | "unwatch" | "reset" | "quit" => return Ok(()),
-            _ if state.transaction.is_some() => return Ok(()),
+            _ if state.multi.queued.is_some() => return Ok(()),
             _ => {}
         }
-        Err(self.reject(state, called.command, error))
+        Err(cx.reject(state, called.command, error))
     }
 
     /// `AUTH`, also as part of `HELLO`. A failure leaves the connection's user as it was.
     pub(crate) fn log_in(
         &mut self,
+        cx: &mut Context,
         state: &mut Connection,
         name: &[u8],
         password: &[u8],
     ) -> Result<(), Verdict> {
-        let called = state.last.expect("it is being carried out");
+        let called = state.called();
         let attempt =
-            self.access.guard.borrow_mut().log_in((name, password), state.address.ip(), self.now);
+            self.guard.borrow_mut().log_in((name, password), state.client.address.ip(), cx.now);
         match attempt {
             Ok(login) => {
-                state.login = Some(login);
+                state.auth.login = Some(login);
                 Ok(())
             }
             // A delay, because libraries would take any error for a wrong password.
-            Err(LoginError::Throttled) => Err(self.try_later(state)),
+            Err(LoginError::Throttled) => Err(cx.try_later(state)),
             Err(error) => {
-                self.await_users(state, called)?;
+                self.await_users(cx, state, called)?;
                 let object = called.command.name.to_ascii_uppercase().into_bytes();
                 let event = Event {
                     reason: Reason::Auth,
@@ -192,35 +162,43 @@ impl Gateway {
                     object,
                     user: name.to_vec(),
                 };
-                self.log_refusal(state, event);
-                Err(self.refuse(state, &error.to_string()))
+                self.log_refusal(cx, state, event);
+                Err(state.fail(&error.to_string()))
             }
         }
     }
 
-    /// Logs a command of administration that was let through.
-    pub(crate) fn audit(state: &Connection, called: Called, args: Args<'_>) {
-        let word = called.word.map_or("", |word| word.name);
-        let looks =
-            || NOT_AUDITED.split(' ').any(|it| it == word) || word == "log" && !args.is(2, "reset");
-        if called.has("admin") && !looks() || called.command.name.starts_with("flush") {
-            let outcome = if state.failure.is_some() { "refused" } else { "accepted" };
-            audit(&state.author(), &told(args).join(&b' ').escape_ascii().to_string(), outcome);
-        }
+    fn log_refusal(&self, cx: &Context, state: &Connection, event: Event) {
+        let client = state.describe(cx.now).trim_end().to_owned();
+        self.guard.borrow_mut().log.add(event, client, cx.now);
     }
 
-    /// Has the command looked at again in a moment.
-    pub(crate) fn try_later(&mut self, state: &mut Connection) -> Verdict {
-        self.access.retry_at.get_or_insert(self.now + RETRY_AFTER);
-        self.postpone(state)
-    }
-
-    fn log_refusal(&self, state: &Connection, event: Event) {
-        let client = self.line_of(state).trim_end().to_owned();
-        self.access.guard.borrow_mut().log.add(event, client, self.now);
+    /// This core's entries, under numbers that no other core uses.
+    pub(crate) fn refusals(&self, cx: &Context) -> Vec<LogEntry> {
+        let (core, smp) = (u64::from(cx.settings.core), u64::from(cx.settings.smp));
+        self.guard()
+            .log
+            .entries()
+            .map(|entry| LogEntry { id: entry.id * smp + core, ..entry.clone() })
+            .collect()
     }
 }
 
 fn context_of(state: &Connection) -> &'static str {
-    if state.transaction.is_some() { "multi" } else { "toplevel" }
+    if state.multi.queued.is_some() { "multi" } else { "toplevel" }
+}
+
+/// Logs a command of administration that was let through.
+pub(crate) fn audit(state: &Connection, called: Called, args: Args<'_>) {
+    let word = called.word.map_or("", |word| word.name);
+    let looks =
+        || NOT_AUDITED.split(' ').any(|it| it == word) || word == "log" && !args.is(2, "reset");
+    if called.has("admin") && !looks() || called.command.name.starts_with("flush") {
+        let outcome = if state.replies.failure.is_some() { "refused" } else { "accepted" };
+        sunstar_acl::audit(
+            &state.author(),
+            &told(args).join(&b' ').escape_ascii().to_string(),
+            outcome,
+        );
+    }
 }

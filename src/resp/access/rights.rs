@@ -8,7 +8,7 @@ use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::grants::Grants;
 use sunstar_base::scope::unscoped;
 
-use crate::once::INNER;
+use crate::protocol::INNER;
 use crate::table::{COMMANDS, Called, Run, find, find_called};
 
 /// Commands of Redis 7.2 that rules may name even where they are not served, so that existing rules can be kept.
@@ -63,7 +63,7 @@ pub fn catalogue(name: &[u8]) -> Option<bool> {
 }
 
 /// The command or subcommand that these arguments call.
-pub(super) fn called_by(args: &[&[u8]]) -> Option<Called> {
+pub(crate) fn called_by(args: &[&[u8]]) -> Option<Called> {
     let command = find(args.first()?)?;
     match (command.run, args.get(1)) {
         (Run::Words(_), Some(word)) => find_called(&[args[0], word].join(&b'|')),
@@ -72,7 +72,7 @@ pub(super) fn called_by(args: &[&[u8]]) -> Option<Called> {
 }
 
 /// Checks a command and, for `ONCE`, the command inside.
-pub(super) fn check(user: &User, called: Called, args: &[&[u8]]) -> Result<(), Refusal> {
+pub(crate) fn check(user: &User, called: Called, args: &[&[u8]]) -> Result<(), Refusal> {
     if called.command.group == "connection" && called.has("no_auth") {
         return Ok(());
     }
@@ -116,7 +116,7 @@ pub(super) fn check(user: &User, called: Called, args: &[&[u8]]) -> Result<(), R
     }
 }
 
-/// Checks a call as groups execute it (`schema/values.md`). One that stands for no Redis command is refused.
+/// Checks a call as groups execute it (`schema/values.md`). One that stands for no Redis command is rejected.
 pub(super) fn check_call(user: &User, args: &[&[u8]]) -> Result<(), Refusal> {
     let name: &[u8] = match args[0] {
         b"EXEC" => return check_transaction(user, args),
@@ -143,7 +143,7 @@ pub(super) fn check_call(user: &User, args: &[&[u8]]) -> Result<(), Refusal> {
 }
 
 /// Checks calls that the gateway composed earlier. Restricted native clients cannot send their scope.
-pub(super) fn check_again(
+pub(crate) fn check_again(
     user: &User,
     calls: impl IntoIterator<Item: AsRef<[u8]>>,
 ) -> Result<(), Refusal> {
@@ -158,7 +158,7 @@ pub(super) fn check_again(
 }
 
 /// A user's rights as a script carries them. Nothing for a user who may do everything.
-pub(crate) fn grants_of(user: &User) -> Vec<u8> {
+pub(super) fn grants_of(user: &User) -> Vec<u8> {
     if user.has_all_rights() {
         return Vec::new();
     }
@@ -218,7 +218,7 @@ impl Refusal {
     }
 
     /// What `ACL DRYRUN` says.
-    pub(super) fn explanation(&self, user: &User) -> String {
+    pub(crate) fn explanation(&self, user: &User) -> String {
         if self.is_undecided {
             return UNDECIDED.to_owned();
         }

@@ -2,13 +2,16 @@
 
 use sunstar_wire::pubsub::{Audience, Notifications, Request};
 
-use super::requests::Waiter;
-use crate::gateway::Gateway;
+use super::state::PubSub;
+use super::waiter::Waiter;
+use crate::context::Context;
+use crate::node_wide::Inquiries;
 
 pub(crate) const NOTIFY: &str = "notify-keyspace-events";
 
 /// What `A` stands for.
 const ALL: &str = "g$lshzxetd";
+
 /// All other letters, in the order of `CONFIG GET`.
 const OTHERS: &str = "nKEm";
 
@@ -28,14 +31,20 @@ pub(crate) fn text_of(setting: Notifications) -> String {
     letters.map(char::from).collect::<String>().replace(ALL, "A")
 }
 
-impl Gateway {
+impl PubSub {
     /// Changes the setting on all nodes. The inquiry that was asked last, that of `CONFIG SET`, waits for it.
-    pub(crate) fn set_notifications(&mut self, letters: u128) {
-        let stamp = self.wall_time().0.max(self.pubsub.notifications.stamp.saturating_add(1));
+    pub(crate) fn set_notifications(
+        &mut self,
+        cx: &mut Context,
+        inquiries: &mut Inquiries,
+        letters: u128,
+    ) {
+        let stamp = cx.wall_time().0.max(self.notifications.stamp.saturating_add(1));
         let request =
-            Request::Configure(Notifications { stamp, letters, spread: self.settings.forward });
-        let inquiry = self.asked.pop_back().expect("the caller has asked");
+            Request::Configure(Notifications { stamp, letters, spread: cx.settings.forward });
+        let inquiry = inquiries.asked.pop_back().expect("the caller has asked");
         self.submit_to_broker(
+            cx,
             Audience::Cluster,
             request.into(),
             Waiter::Inquiry(Box::new(inquiry)),

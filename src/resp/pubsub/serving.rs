@@ -5,12 +5,10 @@ use std::collections::BTreeSet;
 use sunstar_base::Micros;
 use sunstar_base::glob::Budget;
 use sunstar_wire::pubsub::{Answer, Batch, Kind, Request};
-use sunstar_wire::resp::Writer;
 
-use crate::connection::Connection;
-use crate::gateway::{Gateway, Output};
-use crate::limits::UNTAKEN;
-use crate::parameters::Parameter;
+use super::state::PubSub;
+use crate::context::{Context, Output, UNTAKEN};
+use crate::node::Parameter;
 
 /// The least that the copies of one batch may take, whatever the node's memory.
 const COPIES_MIN: u64 = 32 << 20;
@@ -22,34 +20,35 @@ const UNDECIDED: &str = "its pattern takes too long to compare with a channel: u
 const LOST: &str = "it may have missed Pub/Sub messages";
 const NO_ROOM: &str = "the messages for this core's subscribers exceed a quarter of its memory";
 
-impl Gateway {
-    pub(super) fn serve_batch(&mut self, batch: &Batch) -> Vec<Answer> {
+impl PubSub {
+    pub(crate) fn serve_batch(&mut self, cx: &mut Context, batch: &Batch) -> Vec<Answer> {
         // The sockets have the same bound, but notice only when every subscriber has its copy.
-        let mut room = (self.settings.memory / u64::from(self.settings.smp) / 4).max(COPIES_MIN);
+        let mut room = (cx.settings.memory / u64::from(cx.settings.smp) / 4).max(COPIES_MIN);
         let mut budget = Budget::default();
         batch
             .requests()
-            .map(|request| self.serve_request(request, &mut room, &mut budget))
+            .map(|request| self.serve_request(cx, request, &mut room, &mut budget))
             .collect()
     }
 
     fn serve_request(
         &mut self,
+        cx: &mut Context,
         request: Request<'_>,
         room: &mut u64,
         budget: &mut Budget,
     ) -> Answer {
-        let (pubsub, mut answer) = (&mut self.pubsub, Answer::default());
+        let mut answer = Answer::default();
         match request {
             Request::Publish(kind, channel, message) => {
-                answer.count = self.deliver(kind, [channel, message], room, budget);
+                answer.count = self.publish(cx, kind, [channel, message], room, budget);
             }
             Request::Count(kind, channel) => {
-                let count = pubsub.subscribers[kind as usize].get(channel).map_or(0, BTreeSet::len);
+                let count = self.subscribers[kind as usize].get(channel).map_or(0, BTreeSet::len);
                 answer.count = count.try_into().unwrap_or(u32::MAX);
             }
             Request::List(kind, pattern) => {
-                for name in pubsub.subscribers[kind as usize].keys() {
+                for name in self.subscribers[kind as usize].keys() {
                     budget.top_up(STEPS_FREE.min(8 * (name.len() as u64 + 8)));
                     match budget.matches(pattern, name) {
                         Some(true) => _ = answer.names.insert(name.clone()),
@@ -58,29 +57,30 @@ impl Gateway {
                     }
                 }
             }
-            Request::Configure(setting) => pubsub.notifications = pubsub.notifications.max(setting),
-            Request::Lost(age) => self.cut_subscribers_older_than(age),
+            Request::Configure(setting) => self.notifications = self.notifications.max(setting),
+            Request::Lost(age) => self.cut_subscribers_older_than(cx, age),
         }
         answer
     }
 
     /// Returns the number of receivers.
-    fn deliver(
+    fn publish(
         &mut self,
+        cx: &mut Context,
         kind: Kind,
         [channel, message]: [&[u8]; 2],
         room: &mut u64,
         budget: &mut Budget,
     ) -> u32 {
-        let limit = self.books.parameters.amount(Parameter::ListenerHard);
-        let (subscribers, mut count) = (&self.pubsub.subscribers, 0);
+        let limit = cx.stats.parameters.amount(Parameter::ListenerHard);
+        let (subscribers, mut count) = (&self.subscribers, 0);
         let mut send = |connections: &BTreeSet<_>, parts: &[&[u8]]| {
             for &connection in connections {
-                let state = self.connections.get_mut(connection).filter(|it| !it.is_closing);
+                let state = cx.connections.get_mut(connection).filter(|it| !it.is_closing);
                 let Some(state) = state else { continue };
                 let before = state.untaken();
-                if state.out.is_empty() {
-                    self.touched.push(connection);
+                if state.replies.out.is_empty() {
+                    cx.outbox.touched.push(connection);
                 }
                 if *room > 0 {
                     state.push(|writer| {
@@ -94,7 +94,7 @@ impl Gateway {
                 if *room == 0 || (1..state.untaken()).contains(&limit) {
                     state.is_closing = true;
                     let reason = if *room == 0 { NO_ROOM } else { UNTAKEN };
-                    self.outputs.push_back(Output::Cut { connection, reason });
+                    cx.outbox.emit(Output::Cut { connection, reason });
                 }
                 *room = room.saturating_sub(state.untaken() - before);
             }
@@ -117,45 +117,23 @@ impl Gateway {
             }
         }
         for connection in undecided {
-            if let Some(state) = self.connections.get_mut(connection).filter(|it| !it.is_closing) {
+            if let Some(state) = cx.connections.get_mut(connection).filter(|it| !it.is_closing) {
                 state.is_closing = true;
-                self.outputs.push_back(Output::Cut { connection, reason: UNDECIDED });
+                cx.outbox.emit(Output::Cut { connection, reason: UNDECIDED });
             }
         }
         count
     }
 
     /// A broken connection is the only sign of lost messages that Redis clients know.
-    fn cut_subscribers_older_than(&mut self, age: Micros) {
-        for connection in self.pubsub.clients() {
-            if let Some(state) = self.connections.get_mut(connection)
-                && state.subscriber.as_ref().is_some_and(|it| self.now.since(it.since) >= age)
+    fn cut_subscribers_older_than(&mut self, cx: &mut Context, age: Micros) {
+        for connection in self.clients() {
+            if let Some(state) = cx.connections.get_mut(connection)
+                && state.subscriber.as_ref().is_some_and(|it| cx.now.since(it.since) >= age)
             {
                 state.is_closing = true;
-                self.outputs.push_back(Output::Cut { connection, reason: LOST });
+                cx.outbox.emit(Output::Cut { connection, reason: LOST });
             }
         }
-    }
-}
-
-impl Connection {
-    /// Sends a message that is no reply. It waits for commands under way, whose replies may be part of that to `EXEC`.
-    pub(crate) fn push(&mut self, write: impl FnOnce(&mut Writer<'_>)) {
-        let out = if self.maybe_release_pushes() { &mut self.out } else { &mut self.pushes };
-        write(&mut Writer::new(out, self.protocol));
-    }
-
-    /// Sends the messages that have waited, if they need wait no longer.
-    #[inline]
-    pub(crate) fn maybe_release_pushes(&mut self) -> bool {
-        let may = self.script.is_none() && (self.under_way == 0 || self.blocked.is_some());
-        if may && !self.pushes.is_empty() {
-            self.out.extend(std::mem::take(&mut self.pushes));
-        }
-        may
-    }
-
-    const fn untaken(&self) -> u64 {
-        (self.pushes.len() + self.out.len() + self.unsent) as u64
     }
 }

@@ -1,7 +1,7 @@
 //! Commands on the cluster.
 
 use super::{Command, Run};
-use crate::cluster;
+use crate::commands::cluster;
 
 pub(super) const ROWS: &[Command] = &[
     Command {

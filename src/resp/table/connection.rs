@@ -1,7 +1,7 @@
 //! Commands on the connection itself.
 
 use super::{Command, Run};
-use crate::{databases, hello, session};
+use crate::commands::{client, connection, databases};
 
 pub(super) const ROWS: &[Command] = &[
     Command {
@@ -12,7 +12,7 @@ pub(super) const ROWS: &[Command] = &[
         group: "connection",
         since: "1.0.0",
         summary: "Authenticates the connection.",
-        run: Run::Alone(hello::auth),
+        run: Run::Alone(connection::auth),
     },
     Command {
         name: "client",
@@ -22,7 +22,7 @@ pub(super) const ROWS: &[Command] = &[
         group: "connection",
         since: "2.4.0",
         summary: "A container for client connection commands.",
-        run: Run::Words(session::CLIENT),
+        run: Run::Words(client::CLIENT),
     },
     Command {
         name: "echo",
@@ -32,7 +32,7 @@ pub(super) const ROWS: &[Command] = &[
         group: "connection",
         since: "1.0.0",
         summary: "Returns the given string.",
-        run: Run::Here(hello::echo),
+        run: Run::Here(connection::echo),
     },
     Command {
         name: "hello",
@@ -42,7 +42,7 @@ pub(super) const ROWS: &[Command] = &[
         group: "connection",
         since: "6.0.0",
         summary: "Handshakes with the Redis server.",
-        run: Run::Alone(hello::hello),
+        run: Run::Alone(connection::hello),
     },
     Command {
         name: "ping",
@@ -52,7 +52,7 @@ pub(super) const ROWS: &[Command] = &[
         group: "connection",
         since: "1.0.0",
         summary: "Returns the server's liveliness response.",
-        run: Run::Here(hello::ping),
+        run: Run::Here(connection::ping),
     },
     Command {
         name: "quit",
@@ -62,7 +62,7 @@ pub(super) const ROWS: &[Command] = &[
         group: "connection",
         since: "1.0.0",
         summary: "Closes the connection.",
-        run: Run::Alone(hello::quit),
+        run: Run::Alone(connection::quit),
     },
     Command {
         name: "reset",
@@ -72,7 +72,7 @@ pub(super) const ROWS: &[Command] = &[
         group: "connection",
         since: "6.2.0",
         summary: "Resets the connection.",
-        run: Run::Alone(hello::reset),
+        run: Run::Alone(connection::reset),
     },
     Command {
         name: "select",

@@ -1,7 +1,7 @@
 //! Commands on keys, whatever they hold.
 
 use super::{Command, Native, Run};
-use crate::{object, server, slots};
+use crate::commands::{keyspace, object, server};
 
 pub(super) const ROWS: &[Command] = &[
     Command::call("move", "generic", "1.0.0", "Moves a key to another database."),
@@ -62,7 +62,7 @@ pub(super) const ROWS: &[Command] = &[
         group: "generic",
         since: "1.0.0",
         summary: "Returns all key names that match a pattern.",
-        run: Run::Here(slots::keys),
+        run: Run::Here(keyspace::keys),
     },
     Command {
         name: "object",
@@ -117,7 +117,7 @@ pub(super) const ROWS: &[Command] = &[
         group: "generic",
         since: "1.0.0",
         summary: "Returns a random key name from the database.",
-        run: Run::Here(slots::random),
+        run: Run::Here(keyspace::random),
     },
     Command::shared(
         "rename",
@@ -148,7 +148,7 @@ pub(super) const ROWS: &[Command] = &[
         group: "generic",
         since: "2.8.0",
         summary: "Iterates over the key names in the database.",
-        run: Run::Here(slots::scan),
+        run: Run::Here(keyspace::scan),
     },
     Command::shared(
         "touch",

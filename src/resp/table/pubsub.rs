@@ -1,7 +1,7 @@
 //! Pub/Sub commands.
 
 use super::{Command, Handler, Keys, Run, Word};
-use crate::pubsub::{channels, numpat, numsub, publish, subscribe, unsubscribe};
+use crate::commands::pubsub::{channels, numpat, numsub, publish, subscribe, unsubscribe};
 
 const SHARD_CHANNELS: &[Keys] = &[Keys::all("not_key")];
 

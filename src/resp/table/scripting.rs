@@ -1,7 +1,7 @@
 //! Scripts and functions.
 
 use super::{Command, Keys, Run};
-use crate::scripting;
+use crate::commands::{eval, function, script};
 
 const WRITES: Command = Command {
     name: "eval",
@@ -11,7 +11,7 @@ const WRITES: Command = Command {
     group: "scripting",
     since: "7.0.0",
     summary: "Runs a Lua script.",
-    run: Run::Here(scripting::run),
+    run: Run::Here(eval::run),
 };
 
 const READS: Command = Command {
@@ -32,14 +32,14 @@ pub(super) const ROWS: &[Command] = &[
     Command {
         name: "function",
         summary: "A container for function commands.",
-        run: Run::Words(scripting::FUNCTION),
+        run: Run::Words(function::FUNCTION),
         ..CONTAINER
     },
     Command {
         name: "script",
         since: "2.6.0",
         summary: "A container for script commands.",
-        run: Run::Words(scripting::SCRIPT),
+        run: Run::Words(script::SCRIPT),
         ..CONTAINER
     },
 ];

@@ -1,8 +1,8 @@
 //! Commands on the server.
 
 use super::{Command, Run};
-use crate::{
-    access, command, config, databases, info, latency, memory, monitor, server, slots, slow_log,
+use crate::commands::{
+    acl, command, config, databases, info, keyspace, latency, memory, server, slow_log,
 };
 
 pub(super) const ROWS: &[Command] = &[
@@ -14,7 +14,7 @@ pub(super) const ROWS: &[Command] = &[
         group: "server",
         since: "6.0.0",
         summary: "A container for Access List Control commands.",
-        run: Run::Words(access::ACL),
+        run: Run::Words(acl::ACL),
     },
     Command {
         name: "command",
@@ -44,7 +44,7 @@ pub(super) const ROWS: &[Command] = &[
         group: "server",
         since: "1.0.0",
         summary: "Returns the number of keys in the database.",
-        run: Run::Here(slots::size),
+        run: Run::Here(keyspace::size),
     },
     Command {
         name: "flushall",
@@ -54,7 +54,7 @@ pub(super) const ROWS: &[Command] = &[
         group: "server",
         since: "1.0.0",
         summary: "Removes all keys from all databases.",
-        run: Run::Here(slots::flush),
+        run: Run::Here(keyspace::flush),
     },
     Command {
         name: "flushdb",
@@ -64,7 +64,7 @@ pub(super) const ROWS: &[Command] = &[
         group: "server",
         since: "1.0.0",
         summary: "Remove all keys from the current database.",
-        run: Run::Here(slots::flush),
+        run: Run::Here(keyspace::flush),
     },
     Command {
         name: "info",
@@ -134,7 +134,7 @@ pub(super) const ROWS: &[Command] = &[
         group: "server",
         since: "1.0.0",
         summary: "Listens for all requests received by the server in real-time.",
-        run: Run::Alone(monitor::monitor),
+        run: Run::Alone(server::monitor),
     },
     Command {
         name: "role",

@@ -1,7 +1,7 @@
 //! Commands that are carried out together, or once.
 
 use super::{Command, Keys, Run};
-use crate::{once, transaction, watch};
+use crate::commands::{once, transaction, watch};
 
 pub(super) const ROWS: &[Command] = &[
     Command {

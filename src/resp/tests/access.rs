@@ -13,8 +13,9 @@ use crate::{NativeClient, Screened, catalogue};
 impl Door {
     /// Stands in for the editor and the shard master.
     pub(super) fn edit_users(&mut self, edit: &Edit) -> Result<usize, String> {
-        let version = self.gateway.guard().users().version() + 1;
-        let (bytes, deleted) = self.gateway.guard().users().edited(edit, catalogue, [1; 32])?;
+        let version = self.gateway.access.guard().users().version() + 1;
+        let (bytes, deleted) =
+            self.gateway.access.guard().users().edited(edit, catalogue, [1; 32])?;
         self.trust(&UserTable { version, bytes }, Freshness::Current);
         Ok(deleted)
     }
@@ -140,9 +141,9 @@ fn passwords_reach_no_monitor_and_no_log() {
 #[test]
 fn native_calls_cannot_hide_a_command_or_a_key() {
     let (door, _, user) = door_with("+@all -@dangerous +sort -del ~a* %W~w");
-    let state = door.gateway.connections.get(user).unwrap();
+    let state = door.gateway.cx.connections.get(user).unwrap();
     let mut guard = door.gateway.access.guard.borrow_mut();
-    let client = NativeClient::new(&guard, state.login.clone().unwrap(), state.address);
+    let client = NativeClient::new(&guard, state.auth.login.clone().unwrap(), state.client.address);
     let mut passes = |kind, key: &[u8], value: &[u8]| {
         let (mut builder, mut frame) = (RequestBuilder::new(), Vec::new());
         builder.push(&Operation {

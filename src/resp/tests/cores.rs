@@ -155,7 +155,7 @@ fn a_pause_holds_commands_back_on_every_core() {
     assert_eq!(node.doors[0].heard(clients[0]), "+OK\r\n");
 }
 
-/// What is queued before a pause is carried out by `EXEC`, which changes something if one of its commands does.
+/// What is queued before a pause is executed by `EXEC`, which changes something if one of its commands does.
 #[test]
 fn a_pause_of_writes_holds_transactions_back_that_write() {
     let mut node = Node::new(1);

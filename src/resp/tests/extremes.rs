@@ -67,7 +67,7 @@ fn the_time_of_all_calls_may_add_up_to_anything() {
     let mut door = Door::new(Faults::default());
     let (client, get) = (door.connect(1), find(b"get").expect("of the table"));
     for _ in 0..2 {
-        door.gateway.books.statistics.done(get.into(), Micros(u64::MAX - 1), false, true);
+        door.gateway.cx.stats.statistics.done(get.into(), Micros(u64::MAX - 1), false, true);
     }
     assert!(
         door.say(client, "INFO all\r\n").contains("cmdstat_get:calls=2,usec=18446744073709551615,")

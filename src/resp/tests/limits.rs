@@ -72,7 +72,7 @@ fn no_more_reads_are_under_way_than_may_all_be_of_large_values() {
     assert_eq!(door.say(client, &"GET k\r\n".repeat(5_000)), "$-1\r\n".repeat(5_000));
     door.is_cut = true;
     door.say(client, &"GET k\r\n".repeat(5_000));
-    assert_eq!(door.gateway.pending.iter().flatten().count(), 128);
+    assert_eq!(door.gateway.cx.calls.pending.iter().flatten().count(), 128);
 }
 
 #[test]
@@ -146,8 +146,8 @@ fn a_command_that_is_too_long_is_refused_at_its_end() {
     assert_eq!(door.say(client, "*12\r\n"), "");
     for _ in 0..11 {
         assert_eq!(door.say(client, &argument), "");
-        let state = door.gateway.connections.get(client).expect("nobody serves it");
-        assert!(state.query.len() <= QUERY_MAX, "{} bytes are kept", state.query.len());
+        let state = door.gateway.cx.connections.get(client).expect("nobody serves it");
+        assert!(state.input.query.len() <= QUERY_MAX, "{} bytes are kept", state.input.query.len());
     }
     let heard = door.say(client, &format!("{argument}PING\r\n"));
     let refused = "-ERR command exceeds maximum allowed size (client-query-buffer-limit)\r\n";
@@ -182,7 +182,7 @@ fn http_is_cut_off_before_anything_of_its_body_is_carried_out() {
     }
 }
 
-/// A client that leaves while its command is under way: that happens all the same, and nothing is kept.
+/// A client that leaves while its command is in flight: that happens all the same, and nothing is kept.
 #[test]
 fn nothing_is_left_of_who_leaves_early() {
     let mut door = Door::new(Faults::default());
@@ -191,8 +191,8 @@ fn nothing_is_left_of_who_leaves_early() {
     door.is_cut = true;
     door.say(client, "INCR k\r\nGET k\r\n");
     door.gateway.closed(client);
-    assert_eq!((door.gateway.clients(), door.gateway.connections.len()), (1, 2));
+    assert_eq!((door.gateway.clients(), door.gateway.cx.connections.len()), (1, 2));
     door.mend();
-    assert_eq!(door.gateway.connections.len(), 1);
+    assert_eq!(door.gateway.cx.connections.len(), 1);
     assert_eq!(door.say(other, "GET k\r\n"), "$1\r\n2\r\n");
 }

@@ -121,7 +121,7 @@ fn reads_and_deletes_work_in_order_when_memory_is_full() {
     door.gateway.received(client, said.as_bytes(), door.now);
     door.gateway.closed(client);
     door.settle();
-    assert_eq!(door.gateway.connections.len(), 0, "the fallback ends without its client too");
+    assert_eq!(door.gateway.cx.connections.len(), 0, "the fallback ends without its client too");
 }
 
 #[test]

@@ -1,0 +1,11 @@
+//! Blocking commands: the wait, the handover of its elements, and their return if the client has left.
+
+mod handover;
+mod returns;
+mod state;
+mod waits;
+
+pub(crate) use handover::release_record;
+pub(crate) use returns::PERSISTENCE;
+pub(crate) use state::Blocking;
+pub(crate) use waits::{NOTHING, block, unblock, unblock_clients};

@@ -1,0 +1,93 @@
+//! Waits whose clients have left, and replies that were never written: what was popped goes back.
+//!
+//! ```text
+//! the step in flight ──it waits, or the group keeps the reply──▶ RETURN ──an older group──▶ CANCEL
+//!         │ a reply that the group does not keep                   │ a reply                  │
+//!         └────────────────────────────────────────────────────────┴──▶ PUSH ──an older group──▶ LPUSH, RPUSH, ZADD
+//! ```
+//!
+//! One step is in flight at a time, and a step is repeated only if it certainly did nothing. So an element goes back at
+//! most once; in doubt it is lost, and the log says so.
+
+use sunstar_base::Micros;
+use sunstar_base::call::call_of;
+use sunstar_client as client;
+
+use super::state::{Blocking, Next, Return, Step};
+use crate::connection::{Pending, Popped, Progress};
+use crate::context::Context;
+
+/// How long the outcome of a step is waited for, and a return is tried.
+pub(crate) const PERSISTENCE: Micros = Micros::from_secs(600);
+
+/// The pause after a step that was rejected.
+const REST: Micros = Micros::from_millis(500);
+
+impl Blocking {
+    /// Ends a wait that has no step in flight, and puts back what was popped for it.
+    pub(super) fn give_back(&mut self, cx: &mut Context, popped: Popped, pending: Pending) {
+        let mut it = Return::new(popped, pending, cx.now);
+        if it.begin() {
+            self.submit_return(cx, it);
+        }
+    }
+
+    /// The same once the step of `ticket` has its outcome.
+    pub(super) fn give_back_after(
+        &mut self,
+        cx: &mut Context,
+        ticket: usize,
+        popped: Popped,
+        pending: Pending,
+    ) {
+        cx.calls.core.hurry(ticket as u64, true);
+        self.returns.in_flight.insert(ticket, Return::new(popped, pending, cx.now));
+    }
+
+    /// The step of `ticket` has its outcome.
+    pub(crate) fn advance_return(
+        &mut self,
+        cx: &mut Context,
+        ticket: usize,
+        mut it: Return,
+        progress: Progress,
+    ) {
+        cx.calls.core.hurry(ticket as u64, false);
+        match it.advance(progress) {
+            Next::Step => self.submit_return(cx, it),
+            Next::Rest if cx.now.since(it.since) < PERSISTENCE => {
+                self.returns.resting.push_back((cx.now + REST, it));
+            }
+            Next::Done => {}
+            Next::Rest | Next::Failed => tracing::warn!(
+                slot = %it.popped.wait.slot,
+                "an element that was popped for a client that has left may be lost: its group did not take it back \
+                 (docs/types.md)"
+            ),
+        }
+    }
+
+    /// Repeats the steps that have rested.
+    pub(crate) fn resume_returns(&mut self, cx: &mut Context) {
+        while let Some((_, it)) = self.returns.resting.pop_front_if(|(at, _)| *at <= cx.now) {
+            self.submit_return(cx, it);
+        }
+    }
+
+    fn submit_return(&mut self, cx: &mut Context, it: Return) {
+        let wait = &it.popped.wait;
+        let (slot, call) = match (it.step, it.pushes.last()) {
+            (Step::Push, Some((slot, push))) => {
+                (*slot, [&call_of(["BLOCK", "PUSH", &wait.id])[..], push].concat())
+            }
+            (Step::PlainPush, Some(push)) => push.clone(),
+            (Step::Return, _) => (wait.slot, wait.call("RETURN")),
+            _ => (wait.slot, wait.call("CANCEL")),
+        };
+        let native = client::Command::CallSlot { slot, call: &call, reads: false };
+        // Only a wait whose keys all but fill a call can be refused here, and the group has refused that too.
+        let Ok(ticket) = cx.submit(native, Some(slot)) else { return };
+        cx.put_in_flight(ticket, it.pending);
+        self.returns.in_flight.insert(ticket, it);
+    }
+}

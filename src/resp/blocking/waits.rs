@@ -1,0 +1,288 @@
+//! Commands that wait for an element, such as `BLPOP`. The group keeps the line and the timeout.
+//!
+//! ```text
+//! START ─▶ +WAITING ─▶ RENEW ─▶ +WAITING ─▶ … ─▶ the reply
+//!               ├── CLIENT UNBLOCK, the node stops ─▶ CANCEL ─▶ +CANCELLED, or the reply
+//!               └── the client's input ends, CLIENT KILL ─▶ `returns`
+//! ```
+//!
+//! The client core holds each `+WAITING` back until it is time to renew, or replaces it with the reply.
+//!
+//! Workers exit on errors that they do not know, so a wait outlasts an outage: a step that found no majority is taken
+//! again, and one in doubt stays in flight. A wait that cannot go on ends with its connection, which every client survives.
+
+use sunstar_base::{ConnectionId, Micros, Slot, Time};
+use sunstar_client as client;
+
+use super::handover::release_record;
+use super::state::Blocking;
+use crate::connection::{
+    Blocked, Connection, Ending, OUTAGE_MAX, Pending, Popped, Progress, Shape, Wait,
+};
+use crate::context::Context;
+use crate::plan::Way;
+use crate::protocol::{Verdict, refusal, write_encoded};
+use crate::table::Command;
+use crate::tracking::Tracker;
+
+/// The reply of a pop that has timed out.
+pub(crate) const NOTHING: &[u8] = b"*-1\r\n";
+
+const DENIED: &str = "NOPERM No permissions to access a key, or to run the command, any longer";
+const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
+
+/// Libraries send a command again after `LOADING`.
+const STOPPING: &str = "LOADING the node is being stopped: wait at another one";
+
+/// Puts a blocking command in flight, alone. `call` is that command, perhaps inside `ONCE`.
+pub(crate) fn block(
+    cx: &mut Context,
+    state: &mut Connection,
+    command: &'static Command,
+    slot: Slot,
+    call: Vec<u8>,
+) -> Verdict {
+    if !state.takes(Way::Node) {
+        return Verdict::Wait;
+    }
+    let id = format!("{:.16}-{:x}-{:x}", cx.settings.run, state.client.id, cx.random.u64(..));
+    let ending = cx.is_stopping.then_some(Ending::Stopping);
+    let wait = Wait { slot, id, command: call };
+    let mut blocked = Blocked { wait, ticket: 0, has_waited: false, refusals: 0, ending };
+    if let Err(error) = submit_step(cx, &mut blocked, state.input.has_ended) {
+        return cx.reject(state, command, &format!("ERR {error}"));
+    }
+    let pending = state.begin_call(command, (Way::Node.into(), Shape::Ok), cx.now);
+    cx.put_in_flight(blocked.ticket, pending);
+    state.waiting.blocked = Some(Box::new(blocked));
+    Verdict::Begun
+}
+
+/// `has_ended`: the client's input has, so that it may have an element that is there, but not wait for one.
+fn submit_step(
+    cx: &mut Context,
+    blocked: &mut Blocked,
+    has_ended: bool,
+) -> Result<(), client::CommandError> {
+    let call = blocked.wait.call(match blocked.ending {
+        _ if !blocked.has_waited => "START",
+        Some(_) => "CANCEL",
+        None => "RENEW",
+    });
+    let slot = blocked.wait.slot;
+    let native = client::Command::CallSlot { slot, call: &call, reads: false };
+    blocked.ticket = cx.submit(native, Some(slot))?;
+    cx.calls.core.hurry(blocked.ticket as u64, has_ended || blocked.ending.is_some());
+    Ok(())
+}
+
+impl Blocking {
+    /// A step has its outcome.
+    pub(crate) fn advance_blocked(
+        &mut self,
+        cx: &mut Context,
+        tracker: &mut Tracker,
+        pending: Pending,
+        progress: Progress,
+    ) {
+        let mut state =
+            cx.connections.take_out(pending.connection).expect("it has a command in flight");
+        let mut blocked = state.waiting.blocked.take().expect("the step is its own");
+        cx.calls.core.hurry(blocked.ticket as u64, false);
+        if blocked.goes_on(&progress) && !(state.input.has_ended && blocked.has_waited) {
+            submit_step(cx, &mut blocked, state.input.has_ended)
+                .expect("a call of this size was accepted before");
+            cx.put_in_flight(blocked.ticket, pending);
+            state.waiting.blocked = Some(blocked);
+            // The end of its input is noticed only if it is read.
+            cx.outbox.ready.extend(state.input.is_paused.then_some(state.id));
+            return cx.connections.put_back(state);
+        }
+        // Time spent waiting is neither latency nor idleness.
+        let is_prompt =
+            matches!(progress, Progress::Replied { is_kept: false, .. } | Progress::Rejected(_));
+        let took =
+            cx.now.since(if is_prompt && !blocked.has_waited { pending.began } else { cx.now });
+        state.client.heard = cx.now;
+        self.answer_blocked(cx, &mut state, pending, *blocked, progress);
+        if state.prefetch.is_none() {
+            cx.stats.settled(
+                &mut state,
+                pending.place,
+                pending.command.into(),
+                (cx.wall_time(), took),
+            );
+        }
+        let is_probed = state.burst.in_flight > 0;
+        cx.connections.put_back(state);
+        if is_probed {
+            // An invalidation would land within the reply.
+            tracker.end_tracking(cx, pending.connection);
+        }
+        cx.proceed(pending.connection);
+    }
+
+    fn answer_blocked(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        pending: Pending,
+        Blocked { wait, has_waited, ending, .. }: Blocked,
+        progress: Progress,
+    ) {
+        let mut popped = Popped { wait, reply: Vec::new(), is_kept: true };
+        let error = match (progress, ending) {
+            (Progress::Replied { reply, is_kept }, _) => {
+                (popped.reply, popped.is_kept) = (reply, is_kept);
+                return self.reply_to_blocked(cx, state, pending, popped);
+            }
+            (Progress::Rejected(rejection), _) if !has_waited && !rejection.is_outage() => {
+                Some(refusal(rejection))
+            }
+            (Progress::Rejected(_), _) if has_waited => {
+                return self.break_off_wait(cx, state, pending, popped);
+            }
+            (Progress::Waiting | Progress::Unknown | Progress::Forgotten, _) => {
+                return self.break_off_wait(cx, state, pending, popped);
+            }
+            (_, Some(Ending::Timeout)) => None,
+            (_, Some(Ending::Error)) => Some(UNBLOCKED.to_owned()),
+            (_, Some(Ending::Denied)) => Some(DENIED.to_owned()),
+            (_, Some(Ending::Stopping) | None) => {
+                cx.moved(state, popped.wait.slot, Way::Write).or_else(|| Some(STOPPING.to_owned()))
+            }
+        };
+        if let Some(prefetch) = &mut state.prefetch {
+            prefetch.is_answered = true;
+        }
+        state.settle(pending.place, pending.silent, |writer| match error {
+            Some(error) => writer.error(&error),
+            None => writer.null_array(),
+        });
+    }
+
+    fn reply_to_blocked(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        pending: Pending,
+        popped: Popped,
+    ) {
+        if state.input.has_ended && popped.is_kept {
+            return self.break_off_wait(cx, state, pending, popped);
+        }
+        let is_nothing = popped.reply == NOTHING;
+        // A pop on keys of several groups whose element was gone goes on looking.
+        let looks_on = is_nothing && state.prefetch.is_some();
+        if let Some(prefetch) = &mut state.prefetch {
+            prefetch.is_answered = !looks_on;
+        }
+        if pending.silent || is_nothing || popped.reply.starts_with(b"-") {
+            state.settle(pending.place, pending.silent || looks_on, |it| {
+                write_encoded(&popped.reply, it);
+            });
+            release_record(cx, &popped);
+        } else {
+            self.hand_over(cx, state, popped, pending);
+        }
+    }
+
+    /// Ends a wait without a reply, and its connection with it. As in Redis, the commands behind it do not run.
+    fn break_off_wait(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        pending: Pending,
+        popped: Popped,
+    ) {
+        state.settle(pending.place, true, |_| {});
+        state.is_closing = true;
+        self.give_back(cx, popped, pending);
+    }
+
+    /// A client's input has ended. It does not wait any longer, but its command may still find an element at once.
+    pub(crate) fn end_wait(&mut self, cx: &mut Context, connection: ConnectionId) {
+        let Some(state) = cx.connections.get(connection) else { return };
+        let Some(ticket) = state.waiting.blocked.as_ref().map(|it| it.ticket) else { return };
+        let awaits_element = state.awaits_element();
+        match cx.calls.core.withdraw(ticket as u64) {
+            false if !awaits_element => cx.calls.core.hurry(ticket as u64, true),
+            is_withdrawn => self.detach_wait(cx, connection, is_withdrawn),
+        }
+    }
+
+    /// Closes a connection without a reply to its blocking command, if it has one.
+    pub(crate) fn abandon_wait(&mut self, cx: &mut Context, connection: ConnectionId) {
+        if let Some(blocked) =
+            cx.connections.get(connection).and_then(|it| it.waiting.blocked.as_ref())
+        {
+            let is_withdrawn = cx.calls.core.withdraw(blocked.ticket as u64);
+            self.detach_wait(cx, connection, is_withdrawn);
+        }
+    }
+
+    /// `is_withdrawn`: no step is in flight. Then the next one leaves before any push that comes later.
+    fn detach_wait(&mut self, cx: &mut Context, connection: ConnectionId, is_withdrawn: bool) {
+        let at = cx.wall_time();
+        let state = cx.connections.get_mut(connection).expect("found by the caller");
+        let Blocked { wait, ticket, has_waited, .. } =
+            *state.waiting.blocked.take().expect("it waits");
+        let pending = cx.calls.pending[ticket].expect("it has a step");
+        state.settle(pending.place, true, |_| {});
+        state.is_closing = true;
+        cx.stats.settled(state, pending.place, pending.command.into(), (at, Micros(0)));
+        cx.outbox.touched.push(connection);
+        let popped = Popped { wait, reply: Vec::new(), is_kept: has_waited || is_withdrawn };
+        if is_withdrawn {
+            cx.calls.pending[ticket] = None;
+            cx.calls.free_tickets.push(ticket);
+            self.give_back(cx, popped, pending);
+        } else {
+            self.give_back_after(cx, ticket, popped, pending);
+        }
+    }
+
+    /// Abandons the waits that an outage has kept far beyond their timeouts, or beyond the end of their clients' input.
+    pub(crate) fn abandon_overdue_waits(&mut self, cx: &mut Context) {
+        let is_overdue = |state: &&Connection| {
+            let Some(blocked) = &state.waiting.blocked else { return false };
+            let waited = cx.now.since(began(cx, blocked));
+            let beyond = Micros(waited.0.saturating_sub(OUTAGE_MAX.0));
+            state.input.has_ended && waited > cx.settings.patience
+                || beyond.0 > 0 && blocked.wait.timeout().is_some_and(|timeout| beyond > timeout)
+        };
+        let overdue: Vec<_> = cx.connections.iter().filter(is_overdue).map(|it| it.id).collect();
+        for connection in overdue {
+            self.abandon_wait(cx, connection);
+        }
+    }
+
+    /// Closes a connection once what it was answered is sent.
+    pub(crate) fn close_other(&mut self, cx: &mut Context, connection: ConnectionId) {
+        self.abandon_wait(cx, connection);
+        if let Some(state) = cx.connections.get_mut(connection) {
+            state.is_closing = true;
+            cx.outbox.touched.push(connection);
+        }
+    }
+}
+
+/// Cancels a connection's wait; returns whether it had one. What was popped for it before is still delivered.
+pub(crate) fn unblock(cx: &mut Context, connection: ConnectionId, ending: Ending) -> bool {
+    let blocked = cx.connections.get_mut(connection).and_then(|it| it.waiting.blocked.as_mut());
+    let Some(blocked) = blocked.filter(|it| it.ending.is_none()) else { return false };
+    blocked.ending = Some(ending);
+    cx.calls.core.hurry(blocked.ticket as u64, true);
+    true
+}
+
+fn began(cx: &Context, blocked: &Blocked) -> Time {
+    cx.calls.pending[blocked.ticket].map_or(cx.now, |pending| pending.began)
+}
+
+/// Cancels the wait of the client with this ID, or of all; returns how many there were.
+pub(crate) fn unblock_clients(cx: &mut Context, client: Option<u64>, ending: Ending) -> usize {
+    let meant = cx.connections.iter().filter(|it| client.is_none_or(|id| id == it.client.id));
+    let meant: Vec<ConnectionId> = meant.map(|it| it.id).collect();
+    meant.into_iter().filter(|&connection| unblock(cx, connection, ending)).count()
+}

@@ -1,0 +1,71 @@
+//! `ACL LOG`: what the node's cores have refused.
+
+use std::cmp::Reverse;
+
+use sunstar_acl::{Log, LogEntry};
+use sunstar_base::Time;
+use sunstar_base::decimal::read as integer;
+use sunstar_wire::resp::{Protocol, Writer};
+
+use crate::connection::Connection;
+use crate::context::{Context, Part, Question};
+use crate::gateway::Gateway;
+use crate::protocol::{Args, NOT_AN_INTEGER, Verdict, too_many};
+
+const SHOWN_BY_DEFAULT: usize = 10;
+
+pub(crate) fn log(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let count = match args.get(2).map(integer) {
+        _ if args.len() > 3 => return state.fail(&too_many(args)),
+        _ if args.is(2, "reset") => {
+            return gateway.broadcast(state, Question::ForgetRefusals);
+        }
+        None => SHOWN_BY_DEFAULT,
+        Some(Some(count)) => usize::try_from(count).unwrap_or(0),
+        Some(None) => return state.fail(NOT_AN_INTEGER),
+    };
+    gateway.ask(state, Question::Refusals, move |cx, parts, writer| {
+        let entries = parts.into_iter().flat_map(|part| match part {
+            Part::Refusals(entries) => entries,
+            _ => Vec::new(),
+        });
+        let mut entries: Vec<_> = entries.collect();
+        entries.sort_by_key(|entry| Reverse(entry.updated));
+        entries.truncate(count.min(Log::ENTRIES_MAX));
+        writer.array(entries.len());
+        for entry in &entries {
+            describe_refusal(cx, entry, writer);
+        }
+    })
+}
+
+fn describe_refusal(cx: &Context, entry: &LogEntry, writer: &mut Writer<'_>) {
+    let event = &entry.event;
+    writer.map(10);
+    writer.text("count");
+    writer.integer(entry.count.cast_signed());
+    let texts =
+        [event.reason.name().as_bytes(), event.context.as_bytes(), &event.object, &event.user];
+    for (field, text) in ["reason", "context", "object", "username"].into_iter().zip(texts) {
+        writer.text(field);
+        writer.bulk(text);
+    }
+    let age = cx.now.since(entry.updated).0 / 1_000;
+    let age = format!("{}.{:03}", age / 1_000, age % 1_000);
+    writer.text("age-seconds");
+    match writer.protocol() {
+        Protocol::Resp2 => writer.text(&age),
+        Protocol::Resp3 => writer.encoded(format!(",{age}\r\n").as_bytes()),
+    }
+    writer.text("client-info");
+    writer.text(&entry.client);
+    let date = |time: Time| (cx.settings.wall_offset + time.0) / 1_000;
+    for (field, number) in [
+        ("entry-id", entry.id),
+        ("timestamp-created", date(entry.created)),
+        ("timestamp-last-updated", date(entry.updated)),
+    ] {
+        writer.text(field);
+        writer.integer(number.cast_signed());
+    }
+}

@@ -1,0 +1,353 @@
+//! `CLUSTER`: the shard map and who leads, in the words of Redis Cluster.
+//!
+//! A node is the master of the slots whose groups it leads. Redis knows only nodes that are masters or
+//! replicas, and some libraries take a node that is told to be both for a replica: they leave it out where
+//! all masters are asked (`SCAN`, `FLUSHALL`). So a node that leads anything is nobody's replica, and where a
+//! role must be told without slots, every node is a master.
+
+use std::fmt::Write as _;
+
+use sunstar_base::{GroupId, NodeId, SLOT_COUNT, Slot};
+use sunstar_wire::resp::Writer;
+
+use super::keyspace;
+use crate::connection::Connection;
+use crate::gateway::Gateway;
+use crate::node::View;
+use crate::protocol::{Args, DISABLED, Verdict};
+use crate::table::Word;
+
+const PLAIN: &str = "stale";
+const ADMIN: &str = "admin stale";
+
+pub(crate) static CLUSTER: &[Word] = &[
+    Word::new(
+        "countkeysinslot",
+        3,
+        PLAIN,
+        "3.0.0",
+        "Returns the number of keys in a hash slot.",
+        keyspace::count_keys,
+    ),
+    Word::new(
+        "count-failure-reports",
+        3,
+        ADMIN,
+        "3.0.0",
+        "Returns the number of active failure reports active for a node.",
+        failure_reports,
+    ),
+    Word::new(
+        "getkeysinslot",
+        4,
+        PLAIN,
+        "3.0.0",
+        "Returns the key names in a hash slot.",
+        keyspace::get_keys,
+    ),
+    Word::new("info", 2, PLAIN, "3.0.0", "Returns information about the state of a node.", info),
+    Word::new("keyslot", 3, PLAIN, "3.0.0", "Returns the hash slot for a key.", key_slot),
+    Word::new(
+        "links",
+        2,
+        PLAIN,
+        "7.0.0",
+        "Returns a list of all TCP links to and from peer nodes.",
+        links,
+    ),
+    Word::new("myid", 2, PLAIN, "3.0.0", "Returns the ID of a node.", my_id),
+    Word::new("myshardid", 2, PLAIN, "7.2.0", "Returns the shard ID of a node.", my_id),
+    Word::new("nodes", 2, PLAIN, "3.0.0", "Returns the cluster configuration for a node.", nodes),
+    Word::new("replicas", 3, ADMIN, "5.0.0", "Lists the replica nodes of a master node.", replicas),
+    Word::new(
+        "shards",
+        2,
+        "loading stale",
+        "7.0.0",
+        "Returns the mapping of cluster slots to shards.",
+        shards,
+    ),
+    Word::new("slaves", 3, ADMIN, "3.0.0", "Lists the replica nodes of a master node.", replicas),
+    Word::new(
+        "slots",
+        2,
+        "loading stale",
+        "3.0.0",
+        "Returns the mapping of cluster slots to nodes.",
+        slots,
+    ),
+    Word::help("5.0.0"),
+];
+
+/// Said by a node that has just started. Clients would take a part of the slots for all there are; after an
+/// error they ask another node.
+const PARTIAL: &str =
+    "CLUSTERDOWN It is not known yet where clients reach the masters of all slots";
+
+/// Answers with what `write` says, unless clients are not to know of a cluster.
+fn told(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    write: impl FnOnce(&Gateway, &mut Writer<'_>),
+) -> Verdict {
+    if gateway.cx.settings.forward {
+        return state.fail(DISABLED);
+    }
+    state.reply(|writer| write(gateway, writer))
+}
+
+/// Never needed: a slot is served by one node until it is served by another.
+pub(crate) fn asking(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    told(gateway, state, |_, writer| writer.ok())
+}
+
+pub(crate) fn read_only(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    state.modes.read_only = !gateway.cx.settings.forward;
+    told(gateway, state, |_, writer| writer.ok())
+}
+
+pub(crate) fn read_write(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    state.modes.read_only = false;
+    told(gateway, state, |_, writer| writer.ok())
+}
+
+fn my_id(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    told(gateway, state, |gateway, writer| writer.text(&gateway.cx.view.name(gateway.cx.view.node)))
+}
+
+fn key_slot(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let slot = Slot::of_key(args.at(2)).number();
+    told(gateway, state, |_, writer| writer.integer(i64::from(slot)))
+}
+
+fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    told(gateway, state, |gateway, writer| {
+        let view = &gateway.cx.view;
+        let served = view.map.ranges().into_iter().filter(|&(_, _, g)| view.leader(g).is_some());
+        let served: u32 = served.map(|(first, last, _)| u32::from(last - first) + 1).sum();
+        let is_ok = served == u32::from(SLOT_COUNT);
+        let text = format!(
+            "cluster_state:{}\r\ncluster_slots_assigned:{SLOT_COUNT}\r\ncluster_slots_ok:{served}\r\n\
+             cluster_slots_pfail:0\r\ncluster_slots_fail:{}\r\ncluster_known_nodes:{}\r\n\
+             cluster_size:{}\r\ncluster_current_epoch:{epoch}\r\ncluster_my_epoch:{epoch}\r\n\
+             cluster_stats_messages_sent:0\r\ncluster_stats_messages_received:0\r\n\
+             total_cluster_links_buffer_limit_exceeded:0\r\n",
+            if is_ok { "ok" } else { "fail" },
+            u32::from(SLOT_COUNT) - served,
+            view.map.nodes.len(),
+            gateway.cx.view.masters(),
+            epoch = view.map.epoch,
+        );
+        writer.verbatim(&text);
+    })
+}
+
+impl View {
+    /// How many nodes serve slots.
+    fn masters(&self) -> usize {
+        let nodes = self.map.nodes.iter();
+        nodes.filter(|node| self.slots_of(node.id).next().is_some()).count()
+    }
+
+    /// Runs of slots that a node serves.
+    fn slots_of(&self, node: NodeId) -> impl Iterator<Item = (u16, u16)> {
+        let ranges = self.map.ranges().into_iter();
+        let own = ranges.filter(move |&(_, _, group)| self.primary(group) == Some(node));
+        joined(own.map(|(first, last, _)| (first, last))).into_iter()
+    }
+
+    /// Whether clients can be told where each slot is served.
+    fn knows_all_masters(&self) -> bool {
+        let address = |group| self.address(self.primary(group)?, 0);
+        self.map.ranges().into_iter().all(|(_, _, group)| address(group).is_some())
+    }
+
+    /// Who answers for a group, then its members that answer for none; only who can be reached by clients of
+    /// Redis.
+    fn members(&self, group: GroupId) -> Vec<NodeId> {
+        let primary = self.primary(group);
+        let info = self.map.group(group);
+        let members = info.map_or(&[][..], |group| &group.members);
+        let groups = &self.map.groups;
+        let is_master = |node| groups.iter().any(|one| self.primary(one.id) == Some(node));
+        // redis-py takes `MOVED` to a replica for a failover, and asks the old master for no keys from then on.
+        // So the node that will take this group back is not named, if the master keeps another.
+        let keeps_another =
+            groups.iter().any(|one| one.id != group && self.primary(one.id) == primary);
+        let heir = info.filter(|_| keeps_another).map(|group| group.preferred_leader);
+        let others = members.iter().copied().filter(|&node| !is_master(node) && Some(node) != heir);
+        let known = |node: &NodeId| self.address(*node, 0).is_some();
+        primary.into_iter().chain(others).filter(known).collect()
+    }
+}
+
+/// Runs that touch become one.
+fn joined(runs: impl Iterator<Item = (u16, u16)>) -> Vec<(u16, u16)> {
+    let mut joined: Vec<(u16, u16)> = Vec::new();
+    for (first, last) in runs {
+        match joined.last_mut() {
+            Some((_, end)) if *end + 1 == first => *end = last,
+            _ => joined.push((first, last)),
+        }
+    }
+    joined
+}
+
+fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    if !gateway.cx.settings.forward && !gateway.cx.view.knows_all_masters() {
+        return state.fail(PARTIAL);
+    }
+    let listener = state.client.listener;
+    told(gateway, state, |gateway, writer| {
+        let ranges = gateway.cx.view.map.ranges().into_iter();
+        let ranges =
+            ranges.map(|(first, last, group)| (first, last, gateway.cx.view.members(group)));
+        let ranges: Vec<_> = ranges.collect();
+        writer.array(ranges.len());
+        for (first, last, nodes) in ranges {
+            writer.array(2 + nodes.len());
+            writer.integer(i64::from(first));
+            writer.integer(i64::from(last));
+            for node in nodes {
+                let (host, port) = gateway.cx.view.address(node, listener).expect("filtered");
+                writer.array(4);
+                writer.text(host);
+                writer.integer(i64::from(port));
+                writer.text(&gateway.cx.view.name(node));
+                writer.array(0);
+            }
+        }
+    })
+}
+
+fn shards(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    if !gateway.cx.settings.forward && !gateway.cx.view.knows_all_masters() {
+        return state.fail(PARTIAL);
+    }
+    let listener = state.client.listener;
+    told(gateway, state, |gateway, writer| {
+        let groups = &gateway.cx.view.map.groups;
+        writer.array(groups.len());
+        for group in groups {
+            let ranges = gateway.cx.view.map.ranges().into_iter();
+            let own: Vec<_> = ranges.filter(|&(_, _, owner)| owner == group.id).collect();
+            writer.map(2);
+            writer.text("slots");
+            writer.array(own.len() * 2);
+            for (first, last, _) in own {
+                writer.integer(i64::from(first));
+                writer.integer(i64::from(last));
+            }
+            writer.text("nodes");
+            let members = gateway.cx.view.members(group.id);
+            writer.array(members.len());
+            for node in members {
+                shard_node(gateway, (group.id, node), listener, writer);
+            }
+        }
+    })
+}
+
+fn shard_node(
+    gateway: &Gateway,
+    (group, node): (GroupId, NodeId),
+    listener: usize,
+    writer: &mut Writer<'_>,
+) {
+    let (host, port) = gateway.cx.view.address(node, listener).expect("filtered");
+    let leads = gateway.cx.view.primary(group) == Some(node);
+    let is_up = gateway.cx.view.nodes.get(&node).is_some_and(|node| node.is_up);
+    writer.map(7);
+    writer.text("id");
+    writer.text(&gateway.cx.view.name(node));
+    writer.text("port");
+    writer.integer(i64::from(port));
+    writer.text("ip");
+    writer.text(host);
+    writer.text("endpoint");
+    writer.text(host);
+    writer.text("role");
+    writer.text(if leads { "master" } else { "replica" });
+    writer.text("replication-offset");
+    writer.integer(0);
+    writer.text("health");
+    writer.text(if is_up { "online" } else { "failed" });
+}
+
+fn nodes(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    let listener = state.client.listener;
+    told(gateway, state, |gateway, writer| {
+        let mut text = String::new();
+        for node in &gateway.cx.view.map.nodes {
+            line_of(gateway, node.id, listener, &mut text);
+        }
+        writer.verbatim(&text);
+    })
+}
+
+fn line_of(gateway: &Gateway, node: NodeId, listener: usize, text: &mut String) {
+    let view = &gateway.cx.view;
+    let myself = if node == view.node { "myself," } else { "" };
+    let is_up = view.nodes.get(&node).is_some_and(|node| node.is_up);
+    let (flags, link) =
+        if is_up { ("master", "connected") } else { ("master,fail?", "disconnected") };
+    let (host, port) = view.address(node, listener).unwrap_or(("", 0));
+    let (name, epoch) = (view.name(node), view.map.epoch);
+    write!(text, "{name} {host}:{port}@0 {myself}{flags} - 0 0 {epoch} {link}")
+        .expect("a string takes everything");
+    for (first, last) in gateway.cx.view.slots_of(node) {
+        let run =
+            if first == last { write!(text, " {first}") } else { write!(text, " {first}-{last}") };
+        run.expect("a string takes everything");
+    }
+    text.push('\n');
+}
+
+/// What to say of a node that is not known, if it is not.
+fn unknown_node(gateway: &Gateway, args: Args<'_>) -> Option<String> {
+    let wanted = args.text(2);
+    let known =
+        gateway.cx.view.map.nodes.iter().any(|node| gateway.cx.view.name(node.id) == wanted);
+    (!known && !gateway.cx.settings.forward).then(|| format!("ERR Unknown node {wanted}"))
+}
+
+/// Every node is a master: see above.
+fn replicas(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    match unknown_node(gateway, args) {
+        Some(error) => state.fail(&error),
+        None => told(gateway, state, |_, writer| writer.array(0)),
+    }
+}
+
+/// Nodes find out for themselves who is up.
+fn failure_reports(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    match unknown_node(gateway, args) {
+        Some(error) => state.fail(&error),
+        None => told(gateway, state, |_, writer| writer.integer(0)),
+    }
+}
+
+/// The connections by which this node finds out who is up. Nothing waits for them.
+fn links(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    told(gateway, state, |gateway, writer| {
+        let view = &gateway.cx.view;
+        let up = view.nodes.iter().filter(|&(&node, known)| known.is_up && node != view.node);
+        writer.array(up.clone().count());
+        for (&node, known) in up {
+            let since = (gateway.cx.settings.wall_offset + known.since.0) / 1_000;
+            writer.map(6);
+            writer.text("direction");
+            writer.text("to");
+            writer.text("node");
+            writer.text(&view.name(node));
+            writer.text("create-time");
+            writer.integer(since.cast_signed());
+            writer.text("events");
+            writer.text("rw");
+            for buffer in ["send-buffer-allocated", "send-buffer-used"] {
+                writer.text(buffer);
+                writer.integer(0);
+            }
+        }
+    })
+}

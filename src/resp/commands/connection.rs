@@ -1,0 +1,132 @@
+//! What a connection begins and ends with: `HELLO`, `AUTH`, `PING`, `ECHO`, `RESET`, `QUIT`.
+
+use sunstar_acl::DEFAULT_USER;
+use sunstar_base::decimal::read as integer;
+use sunstar_wire::resp::Protocol;
+
+use super::client::{BAD_NAME, is_plain_name};
+use crate::connection::Connection;
+use crate::gateway::Gateway;
+use crate::node::REDIS_VERSION;
+use crate::protocol::{Args, Verdict};
+
+const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. Are you \
+    sure your configuration is correct?";
+
+const HELLO_UNKNOWN: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO \
+    <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at \
+    the same time";
+
+pub(crate) fn ping(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    match args.len() {
+        1 | 2 if state.only_listens() => state.reply(|writer| {
+            writer.array(2);
+            writer.text("pong");
+            writer.bulk(args.get(1).unwrap_or_default());
+        }),
+        1 => state.reply(|writer| writer.simple("PONG")),
+        2 => state.reply(|writer| writer.bulk(args.at(1))),
+        _ => state.fail("ERR wrong number of arguments for 'ping' command"),
+    }
+}
+
+pub(crate) fn echo(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    state.reply(|writer| writer.bulk(args.at(1)))
+}
+
+pub(crate) fn quit(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    state.ok();
+    state.is_closing = true;
+    Verdict::Done
+}
+
+pub(crate) fn reset(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    gateway.monitors.end_monitor(&mut gateway.cx, state.id);
+    gateway.tracker.end_tracking(&mut gateway.cx, state.id);
+    gateway.cx.unwatch(&std::mem::take(&mut state.multi.watched));
+    gateway.pubsub.remove_all(state);
+    state.reset();
+    if std::mem::replace(&mut state.auth.login, gateway.access.guard().anonymous()).is_some() {
+        state.auth.reset_at = gateway.cx.now;
+    }
+    state.reply(|writer| writer.simple("RESET"))
+}
+
+pub(crate) fn auth(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let name = match args.len() {
+        2 if gateway.access.guard().users().default_user().needs_no_password() => {
+            let waited = gateway.access.await_users(&mut gateway.cx, state, state.called());
+            return waited.err().unwrap_or_else(|| state.fail(NO_PASSWORD));
+        }
+        2 => DEFAULT_USER,
+        3 => args.at(1),
+        _ => return state.fail("ERR syntax error"),
+    };
+    if let Err(verdict) =
+        gateway.access.log_in(&mut gateway.cx, state, name, args.at(args.len() - 1))
+    {
+        return verdict;
+    }
+    state.ok()
+}
+
+pub(crate) fn hello(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let protocol = match args.get(1).map(integer) {
+        None => state.replies.protocol,
+        Some(Some(2)) => Protocol::Resp2,
+        Some(Some(3)) => Protocol::Resp3,
+        Some(Some(_)) => return state.fail("NOPROTO unsupported protocol version"),
+        Some(None) => {
+            let error = "ERR Protocol version is not an integer or out of range";
+            return state.fail(error);
+        }
+    };
+    let (mut name, mut credentials) = (None, None);
+    let mut at = 2;
+    while at < args.len() {
+        if args.is(at, "auth") && at + 2 < args.len() {
+            credentials = Some((args.at(at + 1), args.at(at + 2)));
+            at += 3;
+        } else if args.is(at, "setname") && at + 1 < args.len() {
+            name = Some(args.at(at + 1));
+            at += 2;
+        } else {
+            let error = format!("ERR Syntax error in HELLO option '{}'", args.text(at));
+            return state.fail(&error);
+        }
+    }
+    if name.is_some_and(|name| !is_plain_name(name)) {
+        return state.fail(BAD_NAME);
+    }
+    if let Some(Err(verdict)) = credentials
+        .map(|(user, password)| gateway.access.log_in(&mut gateway.cx, state, user, password))
+    {
+        return verdict;
+    }
+    if state.auth.login.is_none() {
+        return state.fail(HELLO_UNKNOWN);
+    }
+    if let Some(name) = name {
+        state.client.name = name.to_vec();
+    }
+    state.replies.protocol = protocol;
+    let client = i64::try_from(state.client.id).unwrap_or(i64::MAX);
+    let mode = gateway.cx.settings.mode();
+    state.reply(|writer| {
+        writer.map(7);
+        writer.text("server");
+        writer.text("redis");
+        writer.text("version");
+        writer.text(REDIS_VERSION);
+        writer.text("proto");
+        writer.integer(protocol.number());
+        writer.text("id");
+        writer.integer(client);
+        writer.text("mode");
+        writer.text(mode);
+        writer.text("role");
+        writer.text("master");
+        writer.text("modules");
+        writer.array(0);
+    })
+}

@@ -1,0 +1,74 @@
+//! `SELECT` and `SWAPDB`. A connection's database travels with each of its calls (`base::scope`).
+
+use sunstar_base::Slot;
+use sunstar_base::call::call_of;
+use sunstar_base::decimal::read as integer;
+use sunstar_base::scope::database_of;
+use sunstar_client::Reply;
+use sunstar_wire::resp::Writer;
+
+use crate::connection::Connection;
+use crate::gateway::Gateway;
+use crate::plan::{Step, Steps, Way};
+use crate::protocol::{Args, CROSS_SLOT, UNREADABLE, Verdict};
+use crate::routing::MultiStep;
+
+pub(crate) fn select(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    match database_of(args.at(1)) {
+        Ok(database) => state.modes.database = database,
+        Err(error) => return state.fail(error),
+    }
+    state.ok()
+}
+
+/// Swaps in the whole cluster, also without `forward`: one run of a group's slots after another.
+pub(crate) fn swap(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let command = state.called().command;
+    for (at, which) in [(1, "first"), (2, "second")] {
+        if integer(args.at(at)).is_none_or(|number| i32::try_from(number).is_err()) {
+            return state.fail(&format!("ERR invalid {which} DB index"));
+        }
+    }
+    let mut words = vec!["SWAPSLOTS".to_owned(), args.text(1), args.text(2)];
+    if gateway.router.is_strict {
+        if !gateway.cx.view.is_one_group(&Slot::all().collect::<Vec<_>>()) {
+            return gateway.cx.reject(state, command, CROSS_SLOT);
+        }
+        words.insert(0, "ACROSS".to_owned());
+    }
+    let call = call_of(words);
+    gateway.begin_steps(state, Way::Node, Swap { call: call.clone(), error: None }, |steps| {
+        steps.send(Step { slot: Slot::default(), part: 0 }, call, false);
+    })
+}
+
+#[derive(Debug)]
+struct Swap {
+    call: Vec<u8>,
+    error: Option<String>,
+}
+
+impl MultiStep for Swap {
+    fn take(&mut self, step: Step, outcome: Result<Reply, String>, steps: &mut Steps<'_>) {
+        match outcome {
+            Ok(Reply::Integer(next)) => {
+                if let Some(slot) = u16::try_from(next).ok().and_then(Slot::new) {
+                    steps.send(Step { slot, ..step }, self.call.clone(), false);
+                }
+            }
+            Ok(_) => self.error = Some(UNREADABLE.to_owned()),
+            Err(error) if step.slot == Slot::default() => self.error = Some(error),
+            Err(error) => {
+                self.error =
+                    Some(format!("UNCERTAIN swapped below slot {}, then: {error}", step.slot));
+            }
+        }
+    }
+
+    fn answer(&self, writer: &mut Writer<'_>) {
+        match &self.error {
+            Some(error) => writer.error(error),
+            None => writer.ok(),
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! `EVAL`, `EVALSHA`, `FCALL` and their read-only forms: finds the source, and sends it to the keys' group.
+//!
+//! ```text
+//! EVALSHA ─▶ this core's cache ──┬──────────────────────────────────────────▶ RUN source keys args
+//!                                └─ a miss ─▶ the registry in slot 0 ─▶ looked at again
+//! ```
+//!
+//! A SHA-1 always means the same source, so the cache is never wrong. A function's name does not: `functions`.
+
+use sunstar_base::Slot;
+use sunstar_base::call::{call_of, push_argument};
+use sunstar_base::decimal::read as integer;
+use sunstar_base::scope::Scope;
+use sunstar_client as client;
+
+use super::function::function_by_name;
+use super::script::{script_by_sha, script_by_source};
+use crate::connection::{Connection, Shape};
+use crate::gateway::Gateway;
+use crate::plan::{Way, Work};
+use crate::protocol::{Args, NOT_AN_INTEGER, Unfit, Unresolved, Verdict, declared_keys, keys};
+use crate::scripts::Program;
+use crate::table::Command;
+
+pub(crate) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let command = state.called().command;
+    let way = match write_script_call(gateway, state, state.modes.database, command, args) {
+        Ok(way) => way,
+        Err(unresolved) => return state.give_up(unresolved),
+    };
+    let slot = match keys::slot_of(declared_keys(command, args)) {
+        Ok(Some((_, slot))) => match gateway.cx.moved(state, slot, way) {
+            Some(moved) => return gateway.cx.reject(state, command, &moved),
+            None => slot,
+        },
+        Ok(None) => gateway.cx.any_slot(),
+        Err(Unfit::CrossSlot) if gateway.cx.settings.forward => {
+            let slots = declared_keys(command, args).map(Slot::of_key).collect();
+            let work = Work::command(gateway.cx.calls.buffer.clone(), slots, way == Way::Read);
+            return gateway.router.spread(&mut gateway.cx, state, command, work);
+        }
+        Err(unfit) => return gateway.cx.reject(state, command, &unfit.text()),
+    };
+    // Not only on its slot: it may use keys that it does not declare.
+    if !state.takes(way) {
+        return Verdict::Wait;
+    }
+    let call = std::mem::take(&mut gateway.cx.calls.buffer);
+    let native = client::Command::CallSlot { slot, call: &call, reads: way == Way::Read };
+    let verdict = gateway.cx.begin(state, command, (way, Shape::Reply), native);
+    gateway.cx.calls.buffer = call;
+    verdict
+}
+
+/// Writes the call for one of the six commands into `self.call`, and says whether it may write.
+pub(super) fn write_script_call(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    database: u8,
+    command: &Command,
+    args: Args<'_>,
+) -> Result<Way, Unresolved> {
+    let Program { source, function, flags } = program_of(gateway, state, command, args)?;
+    if flags.no_cluster && !gateway.cx.settings.forward {
+        return Err("ERR Can not run script on cluster, 'no-cluster' flag is set.".into());
+    }
+    if command.reads() && !flags.no_writes && (flags.has_shebang || function.is_some()) {
+        return Err("ERR Can not execute a script with write flag using *_ro command.".into());
+    }
+    let reads = command.reads() || flags.no_writes;
+    let head: [&[u8]; _] = [
+        if reads { b"RUN_RO" } else { b"RUN" },
+        if flags.allow_oom { b"allow-oom" } else { b"" },
+        gateway.access.grants_for(state),
+        function.as_deref().unwrap_or_default().as_bytes(),
+        &source,
+    ];
+    gateway.cx.calls.buffer.clear();
+    Scope::of(database).write(&mut gateway.cx.calls.buffer);
+    for argument in head {
+        push_argument(&mut gateway.cx.calls.buffer, argument);
+    }
+    args.from(2).for_each(|argument| push_argument(&mut gateway.cx.calls.buffer, argument));
+    Ok(if reads { Way::Read } else { Way::Write })
+}
+
+/// The same inside `MULTI`, where an error is to come with the reply to `EXEC`. `None`: the command has to wait.
+pub(crate) fn write_queued_script(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    database: u8,
+    command: &Command,
+    args: Args<'_>,
+) -> Option<Way> {
+    match write_script_call(gateway, state, database, command, args) {
+        Ok(way) => Some(way),
+        Err(Unresolved::Wait) => None,
+        Err(Unresolved::Error(error)) => {
+            let (grants, source) = (gateway.access.grants_for(state), b"return {err = ARGV[1]}");
+            gateway.cx.calls.buffer =
+                call_of([b"RUN_RO", &b""[..], grants, b"", source, b"0", error.as_bytes()]);
+            Some(Way::Read)
+        }
+    }
+}
+
+fn program_of(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    command: &Command,
+    args: Args<'_>,
+) -> Result<Program, Unresolved> {
+    if command.name.starts_with("fcall") {
+        let program = function_by_name(gateway, state, args.at(1))?;
+        return check_key_count(args, "ERR Bad number of keys provided").map(|()| program);
+    }
+    check_key_count(args, NOT_AN_INTEGER)?;
+    if command.name.starts_with("evalsha") {
+        script_by_sha(gateway, state, args.at(1))
+    } else {
+        script_by_source(gateway, state, args.at(1))
+    }
+}
+
+fn check_key_count(args: Args<'_>, no_number: &str) -> Result<(), Unresolved> {
+    match usize::try_from(integer(args.at(2)).ok_or(no_number)?) {
+        Ok(count) if count <= args.len() - 3 => Ok(()),
+        Ok(_) => Err("ERR Number of keys can't be greater than number of args".into()),
+        Err(_) => Err("ERR Number of keys can't be negative".into()),
+    }
+}

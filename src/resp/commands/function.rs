@@ -1,0 +1,297 @@
+//! `FUNCTION`, and this core's copy of the cluster's libraries.
+//!
+//! A call must never run a function that was replaced before the call was sent. So the copy is confirmed by a linearizable
+//! read, once for all commands that a connection had sent by then.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use sunstar_base::call::{arguments_of, call_of};
+use sunstar_lua::Library;
+use sunstar_rdb::payload;
+use sunstar_wire::resp::Writer;
+
+use super::script::kill;
+use crate::connection::Connection;
+use crate::context::Context;
+use crate::gateway::Gateway;
+use crate::protocol::{Args, Unresolved, Verdict, patterns, too_many};
+use crate::routing::{READ, TOO_OLD, WRITE};
+use crate::scripts::{Described, KnownLibraries, Libraries, Program};
+use crate::table::Word;
+
+const GROWS: &str = "write denyoom noscript";
+
+pub(crate) static FUNCTION: &[Word] = &[
+    Word::new("delete", 3, "write noscript", "7.0.0", "Deletes a library.", delete),
+    Word::new("dump", 2, "noscript", "7.0.0", "Serializes all libraries.", dump),
+    Word::new(
+        "flush",
+        -2,
+        "write noscript",
+        "7.0.0",
+        "Deletes all libraries and functions.",
+        flush,
+    ),
+    Word::new(
+        "kill",
+        2,
+        "noscript allow_busy",
+        "7.0.0",
+        "Fails: functions end at their limits.",
+        kill,
+    ),
+    Word::new("list", -2, "noscript", "7.0.0", "Returns information about all libraries.", list),
+    Word::new("load", -3, GROWS, "7.0.0", "Stores a library for the whole cluster.", load),
+    Word::new("restore", -3, GROWS, "7.0.0", "Stores the libraries of a dump.", restore),
+    Word::new("stats", 2, "noscript allow_busy", "7.0.0", "Counts libraries and functions.", stats),
+    Word::help("7.0.0"),
+];
+
+pub(super) fn function_by_name(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    name: &[u8],
+) -> Result<Program, Unresolved> {
+    let program =
+        current_libraries(gateway, state)?.functions.get(&name.to_ascii_lowercase()).cloned();
+    Ok(program.ok_or("ERR Function not found")?)
+}
+
+fn current_libraries(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+) -> Result<Rc<Libraries>, Unresolved> {
+    let mut known = state.libraries.take().unwrap_or_default();
+    if state.prefetch.is_none() && !known.are_current {
+        known.libraries = gateway.scripts.libraries.clone();
+    }
+    let was_idle = state.burst.in_flight == 0;
+    let outcome = if state.prefetch.is_none() && known.are_current {
+        Ok(None)
+    } else {
+        gateway.router.consult_registry(
+            &mut gateway.cx,
+            state,
+            &[READ, b"LIBRARIES", &known.libraries.tag],
+        )
+    };
+    match outcome {
+        Ok(None) => {}
+        Ok(Some(record)) => known.libraries = adopt_libraries(gateway, state, &record)?,
+        Err(Unresolved::Error(error)) if error == TOO_OLD => {}
+        Err(Unresolved::Error(error)) => return Err(error.into()),
+        Err(Unresolved::Wait) => {
+            state.libraries = Some(KnownLibraries { are_current: was_idle, ..known });
+            return Err(Unresolved::Wait);
+        }
+    }
+    Ok(state.libraries.insert(known).libraries.clone())
+}
+
+fn adopt_libraries(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    record: &[u8],
+) -> Result<Rc<Libraries>, Unresolved> {
+    let parts = arguments_of(record).unwrap_or_else(|| vec![b""]);
+    if parts[0] != gateway.scripts.libraries.tag {
+        let sources = parts[1..].iter().filter_map(|it| arguments_of(it)?.get(1).copied());
+        let all = describe_libraries(gateway, state, &sources.collect::<Vec<_>>())?;
+        gateway.scripts.libraries = Rc::new(Libraries::new(parts[0], all));
+    }
+    Ok(gateway.scripts.libraries.clone())
+}
+
+fn tell_libraries(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    tell: impl FnOnce(&Libraries, &mut Writer<'_>),
+) -> Verdict {
+    match current_libraries(gateway, state) {
+        Ok(libraries) => state.reply(|writer| tell(&libraries, writer)),
+        Err(unresolved) => state.give_up(unresolved),
+    }
+}
+
+/// Cluster clients send the same change to every node, and expect each to succeed.
+fn is_asked_with_others(cx: &Context) -> bool {
+    !cx.settings.forward && cx.view.map.nodes.len() > 1
+}
+
+/// `how`: `LOAD` or `RESTORE`.
+fn store_libraries(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    how: &[u8],
+    policy: &str,
+    sources: &[Vec<u8>],
+) -> Verdict {
+    let encode = |(library, source): &Described| {
+        let names = library.functions.iter().map(|function| function.name.as_bytes());
+        call_of([library.name.as_bytes(), source].into_iter().chain(names))
+    };
+    let sources: Vec<_> = sources.iter().map(Vec::as_slice).collect();
+    let libraries: Vec<_> = match describe_libraries(gateway, state, &sources) {
+        Ok(libraries) => libraries.iter().map(encode).collect(),
+        Err(unresolved) => return state.give_up(unresolved),
+    };
+    let policy =
+        if policy == "APPEND" && is_asked_with_others(&gateway.cx) { "ENSURE" } else { policy };
+    let words =
+        [WRITE, how, policy.as_bytes()].into_iter().chain(libraries.iter().map(Vec::as_slice));
+    state.libraries = None;
+    gateway.router.pass_to_registry(&mut gateway.cx, state, &words.collect::<Vec<_>>())
+}
+
+fn load(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let last = args.len() - 1;
+    if let Some(at) = (2..last).find(|&at| !args.is(at, "replace")) {
+        return state.fail(&format!("ERR Unknown option given: {}", args.text(at)));
+    }
+    let policy = if last > 2 { "REPLACE" } else { "APPEND" };
+    store_libraries(gateway, state, b"LOAD", policy, &[args.at(last).to_vec()])
+}
+
+fn restore(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    if args.len() > 4 {
+        return state.fail(&too_many(args));
+    }
+    let policy =
+        ["APPEND", "FLUSH", "REPLACE"].into_iter().find(|it| args.len() == 3 || args.is(3, it));
+    let error = match (policy, payload::read_functions(args.at(2))) {
+        (Some(policy), Ok(sources)) => {
+            return store_libraries(gateway, state, b"RESTORE", policy, &sources);
+        }
+        (None, _) => {
+            "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE."
+        }
+        (_, Err(_)) => "ERR DUMP payload version or checksum are wrong",
+    };
+    state.fail(error)
+}
+
+fn delete(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    state.libraries = None;
+    let how: &[u8] = if is_asked_with_others(&gateway.cx) { b"DISCARD" } else { b"DELETE" };
+    gateway.router.pass_to_registry(&mut gateway.cx, state, &[WRITE, how, args.at(2)])
+}
+
+fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    if args.len() > 3 {
+        return state.fail(&too_many(args));
+    }
+    if args.len() == 3 && !args.is(2, "sync") && !args.is(2, "async") {
+        return state.fail("ERR FUNCTION FLUSH only supports SYNC|ASYNC option");
+    }
+    // Without libraries it needs no write, and so works under any cluster version.
+    match current_libraries(gateway, state) {
+        Ok(libraries) if libraries.all.is_empty() => state.ok(),
+        Ok(_) => store_libraries(gateway, state, b"RESTORE", "FLUSH", &[]),
+        Err(unresolved) => state.give_up(unresolved),
+    }
+}
+
+fn dump(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    tell_libraries(gateway, state, |libraries, writer| {
+        writer.bulk(&payload::of_functions(libraries.all.iter().map(|(_, source)| &source[..])));
+    })
+}
+
+fn stats(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    tell_libraries(gateway, state, |libraries, writer| {
+        writer.map(2);
+        writer.text("running_script");
+        writer.null();
+        writer.text("engines");
+        writer.map(1);
+        writer.text("LUA");
+        writer.map(2);
+        writer.text("libraries_count");
+        writer.amount(libraries.all.len());
+        writer.text("functions_count");
+        writer.amount(libraries.functions.len());
+    })
+}
+
+fn list(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let (mut words, mut pattern, mut with_code) = (args.from(2), None, false);
+    while let Some(word) = words.next() {
+        if word.eq_ignore_ascii_case(b"withcode") && !with_code {
+            with_code = true;
+        } else if !word.eq_ignore_ascii_case(b"libraryname") || pattern.is_some() {
+            return state.fail(&format!("ERR Unknown argument {}", String::from_utf8_lossy(word)));
+        } else if let Some(given) = words.next() {
+            pattern = Some(given);
+        } else {
+            return state.fail("ERR library name argument was not given");
+        }
+    }
+    let libraries = match current_libraries(gateway, state) {
+        Ok(libraries) => libraries,
+        Err(unresolved) => return state.give_up(unresolved),
+    };
+    let pattern = pattern.unwrap_or(b"*");
+    match patterns::select([pattern], &libraries.all, |&(it, _)| &it.name) {
+        Ok(listed) => state.reply(|writer| {
+            writer.array(listed.len());
+            for (library, source) in listed {
+                describe(library, with_code.then_some(source), writer);
+            }
+        }),
+        Err(error) => state.fail(error),
+    }
+}
+
+fn describe(library: &Library, source: Option<&[u8]>, writer: &mut Writer<'_>) {
+    writer.map(3 + usize::from(source.is_some()));
+    for text in ["library_name", &library.name, "engine", "LUA", "functions"] {
+        writer.text(text);
+    }
+    writer.array(library.functions.len());
+    for function in &library.functions {
+        writer.map(3);
+        for text in ["name", &function.name, "description"] {
+            writer.text(text);
+        }
+        match &function.description {
+            Some(description) => writer.bulk(description),
+            None => writer.null(),
+        }
+        writer.text("flags");
+        writer.simple_set(&function.flags.names());
+    }
+    if let Some(source) = source {
+        writer.text("library_code");
+        writer.bulk(source);
+    }
+}
+
+/// The libraries of these sources, or the error of the first that is none. Those of this core's copy are not run again.
+fn describe_libraries(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    sources: &[&[u8]],
+) -> Result<Vec<Described>, Unresolved> {
+    let libraries = gateway.scripts.libraries.clone();
+    let known: BTreeMap<&[u8], _> = libraries.all().iter().map(|it| (&it.1[..], it)).collect();
+    let new = || sources.iter().copied().filter(|source| !known.contains_key(source));
+    let describing = &mut gateway.scripts.describing;
+    if new().any(|source| !describing.results.contains_key(source)) {
+        if !describing.is_busy() {
+            describing.begin(new().map(Rc::from).collect());
+        }
+        if describing.is_busy() {
+            gateway.cx.postpone(state);
+            return Err(Unresolved::Wait);
+        }
+    }
+    let described = |source: &&[u8]| {
+        if let Some(&known) = known.get(source) {
+            return Ok(known.clone());
+        }
+        let (source, library) = describing.results.get_key_value(*source).expect("it ran");
+        Ok((library.clone()?, source.clone()))
+    };
+    sources.iter().map(described).collect()
+}

@@ -1,0 +1,127 @@
+//! `COMMAND GETKEYS` and `GETKEYSANDFLAGS`.
+//!
+//! For a well-formed command they name the keys that it is routed by. A malformed one is rejected whatever its keys
+//! are, so routing need not care; here it gets the answer of Redis 7.2.
+
+use std::ops::Range;
+
+use sunstar_base::decimal;
+
+use crate::connection::Connection;
+use crate::gateway::Gateway;
+use crate::protocol::{Args, Verdict};
+use crate::table::{Called, Keys, Search, accepts, find};
+
+/// A key's position, and what is done to it.
+type Found = (usize, &'static str);
+
+pub(crate) fn get_keys(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let args = args.within(2);
+    match keys_of(args) {
+        Ok(keys) => state.reply(|writer| {
+            writer.array(keys.len());
+            for (at, _) in keys {
+                writer.bulk(args.at(at));
+            }
+        }),
+        Err(error) => state.fail(error),
+    }
+}
+
+pub(super) fn get_keys_and_flags(
+    _: &mut Gateway,
+    state: &mut Connection,
+    args: Args<'_>,
+) -> Verdict {
+    let args = args.within(2);
+    match keys_of(args) {
+        Ok(keys) => state.reply(|writer| {
+            writer.array(keys.len());
+            for (at, access) in keys {
+                writer.array(2);
+                writer.bulk(args.at(at));
+                writer.simple_set(&access.split_whitespace().collect::<Vec<_>>());
+            }
+        }),
+        Err(error) => state.fail(error),
+    }
+}
+
+fn keys_of(args: Args<'_>) -> Result<Vec<Found>, &'static str> {
+    let command = find(args.at(0)).ok_or("ERR Invalid command specified")?;
+    let word = command.words().find(|word| args.is(1, word.name));
+    if word.is_none() && command.words().next().is_some() && args.len() > 1 {
+        return Err("ERR Invalid command specified");
+    }
+    let called = Called { command, word };
+    if called.keys().is_empty() {
+        return Err("ERR The command has no key arguments");
+    }
+    if !accepts(called.arity(), args.len()) {
+        return Err("ERR Invalid number of arguments specified for command");
+    }
+    let keys = search(called.keys(), args);
+    // A script need not have keys.
+    if keys.is_empty() && !command.runs_script() {
+        return Err("ERR Invalid arguments specified for command");
+    }
+    Ok(keys)
+}
+
+fn search(rows: &[Keys], args: Args<'_>) -> Vec<Found> {
+    let words: Vec<_> = args.from(0).collect();
+    let mut found = Vec::new();
+    for row in rows {
+        let first = row.first.unsigned_abs() as usize;
+        let routed = row.find(args.len(), |at| args.at(at));
+        let positions: Vec<_> = match row.search() {
+            Search::Counted if routed.len() == 0 => return loosely_counted(args, first, &found),
+            Search::Range | Search::Counted | Search::SortPatterns => routed.collect(),
+            Search::Keyword(word) => routed.chain(after(args, first, word)).take(1).collect(),
+            Search::SortStore => Vec::from_iter(sort_destination(args)),
+            Search::Streams => streams(args).collect(),
+        };
+        let access = row.access_in(&words);
+        found.extend(positions.into_iter().map(|at| (at, access)));
+    }
+    found
+}
+
+/// The keys of a command whose count at `at` is wrong. Redis reads `01` or `1.5` again as 1, and then names the
+/// destination last and no flags. Otherwise it names nothing, not even the destination.
+fn loosely_counted(args: Args<'_>, at: usize, destination: &[Found]) -> Vec<Found> {
+    let count = leading_integer(args.at(at)).filter(|count| (1..args.len() - at).contains(count));
+    let Some(count) = count else { return Vec::new() };
+    (at + 1..=at + count).chain(destination.iter().map(|key| key.0)).map(|at| (at, "")).collect()
+}
+
+/// As C's `atoi`, which keeps the low 32 bits. `None` unless the text begins with a number that is not negative.
+fn leading_integer(text: &[u8]) -> Option<usize> {
+    let text = text.trim_ascii_start();
+    let text = text.strip_prefix(b"+").unwrap_or(text);
+    let zeros = text.iter().take_while(|&&byte| byte == b'0').count();
+    let end = text.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    usize::try_from(decimal::read(&text[zeros..end])? & i64::from(u32::MAX)).ok()
+}
+
+/// The position behind the first `word` from `first` on.
+fn after(args: Args<'_>, first: usize, word: &str) -> Option<usize> {
+    (first + 1..args.len()).find(|&at| args.is(at - 1, word))
+}
+
+/// The first half of what follows `STREAMS`, rounded down.
+fn streams(args: Args<'_>) -> Range<usize> {
+    after(args, 1, "STREAMS").map_or(0..0, |first| first..first.midpoint(args.len()))
+}
+
+fn sort_destination(args: Args<'_>) -> Option<usize> {
+    let (mut at, mut destination) = (2, None);
+    while at + 1 < args.len() {
+        if args.is(at, "STORE") {
+            destination = Some(at + 1);
+        }
+        let has_text = ["BY", "GET", "STORE"].iter().any(|word| args.is(at, word));
+        at += if args.is(at, "LIMIT") { 3 } else { 1 + usize::from(has_text) };
+    }
+    destination
+}

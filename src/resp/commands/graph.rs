@@ -1,0 +1,59 @@
+//! Numbers as a picture of letters, a column each: what `LATENCY GRAPH` draws.
+
+/// Lines that a column may fill.
+const LINES: usize = 4;
+
+/// A line's last part, by how much of it the column fills.
+const PARTS: [u8; 3] = *b"_o#";
+
+/// Columns side by side, at most.
+const COLUMNS_MAX: usize = 80;
+
+/// Draws each number with its label under it, from top to bottom; the highest fills its column.
+pub(super) fn draw(numbers: &[(u64, String)]) -> String {
+    let values = || numbers.iter().map(|(value, _)| *value);
+    let (min, max) = (values().min().unwrap_or(0), values().max().unwrap_or(0));
+    let picture = numbers.chunks(COLUMNS_MAX).flat_map(|columns| {
+        let labels = columns.iter().map(|(_, label)| label.len()).max().unwrap_or(0);
+        (0..LINES + 1 + labels).map(move |line| {
+            let column = |(value, label): &(u64, String)| match line.checked_sub(LINES) {
+                None => part(filled(value - min, max - min), LINES - line - 1),
+                Some(0) => b' ',
+                Some(at) => label.as_bytes().get(at - 1).copied().unwrap_or(b' '),
+            };
+            let line: Vec<u8> = columns.iter().map(column).chain([b'\n']).collect();
+            String::from_utf8(line).expect("labels are plain")
+        })
+    });
+    picture.collect()
+}
+
+/// How many parts a column of this height has besides the first, `max` being the highest.
+fn filled(height: u64, max: u64) -> usize {
+    let parts = (LINES * PARTS.len()) as u128;
+    let filled = u128::from(height) * parts / u128::from(max.max(1));
+    usize::try_from(filled.min(parts - 1)).expect("few")
+}
+
+/// What is seen in the line `above` so many others of a column.
+fn part(filled: usize, above: usize) -> u8 {
+    match filled.checked_sub(above * PARTS.len()) {
+        None => b' ',
+        Some(rest) => PARTS.get(rest).copied().unwrap_or(b'|'),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::draw;
+
+    #[test]
+    fn the_highest_fills_its_column_and_labels_stand_below() {
+        let numbers = [(101, "1h"), (200, "5m"), (300, "3m"), (400, "12s"), (500, "2s")];
+        let numbers = numbers.map(|(value, label)| (value, label.to_owned()));
+        let expected = ["    #", "   #|", "  #||", "_#|||", "     ", "15312", "hmm2s", "   s "];
+        assert_eq!(draw(&numbers), expected.map(|line| format!("{line}\n")).concat());
+        assert_eq!(draw(&[(7, "1s".to_owned())]), " \n \n \n_\n \n1\ns\n");
+        assert_eq!(draw(&[]), "");
+    }
+}

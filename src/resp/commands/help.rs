@@ -1,0 +1,338 @@
+//! `HELP` of every container: what Redis says there, of the commands that are served.
+
+use crate::connection::Connection;
+use crate::gateway::Gateway;
+use crate::protocol::{Args, Verdict};
+use crate::table::Word;
+
+/// The lines about each container's commands, between a first and a last that all have.
+const TEXTS: &[(&str, &str)] = &[
+    (
+        "acl",
+        "\
+CAT [<category>]
+    List all commands that belong to <category>, or all command categories
+    when no category is specified.
+DELUSER <username> [<username> ...]
+    Delete users and close their connections.
+DRYRUN <username> <command> [<arg> ...]
+    Returns whether the user can execute the given command without executing the command.
+GETUSER <username>
+    Get the user's details.
+GENPASS [<bits>]
+    Generate a secure 256-bit user password. The optional `bits` argument can
+    be used to specify a different size.
+LIST
+    Show users details in config file format.
+LOAD
+    Fails: there is no ACL file.
+LOG [<count> | RESET]
+    Show the ACL log entries.
+SAVE
+    Does nothing: users are always stored.
+SETUSER <username> [<rule> ...]
+    Create or change a user of the whole cluster.
+USERS
+    List all the registered usernames.
+WHOAMI
+    Return the current connection username.",
+    ),
+    (
+        "client",
+        "\
+CACHING (YES|NO)
+    Enable/disable tracking of the keys for next command in OPTIN/OPTOUT modes.
+GETREDIR
+    Return the client ID we are redirecting to when tracking is enabled.
+GETNAME
+    Return the name of the current connection.
+ID
+    Return the ID of the current connection.
+INFO
+    Return information about the current client connection.
+KILL <ip:port>
+    Kill connection made from <ip:port>.
+KILL <option> <value> [<option> <value> [...]]
+    Kill connections. Options are:
+    * ADDR (<ip:port>|<unixsocket>:0)
+      Kill connections made from the specified address
+    * LADDR (<ip:port>|<unixsocket>:0)
+      Kill connections made to specified local address
+    * TYPE (NORMAL|MASTER|REPLICA|PUBSUB)
+      Kill connections by type.
+    * USER <username>
+      Kill connections authenticated by <username>.
+    * SKIPME (YES|NO)
+      Skip killing current connection (default: yes).
+LIST [options ...]
+    Return information about client connections. Options:
+    * TYPE (NORMAL|MASTER|REPLICA|PUBSUB)
+      Return clients of specified type.
+UNPAUSE
+    Stop the current client pause, resuming traffic.
+PAUSE <timeout> [WRITE|ALL]
+    Suspend all, or just write, clients for <timeout> milliseconds.
+REPLY (ON|OFF|SKIP)
+    Control the replies sent to the current connection.
+SETNAME <name>
+    Assign the name <name> to the current connection.
+SETINFO <option> <value>
+    Set client meta attr. Options are:
+    * LIB-NAME: the client lib name.
+    * LIB-VER: the client lib version.
+UNBLOCK <clientid> [TIMEOUT|ERROR]
+    Unblock the specified blocked client.
+TRACKING (ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix> [...]]
+         [OPTIN] [OPTOUT] [NOLOOP]
+    Control server assisted client side caching.
+TRACKINGINFO
+    Report tracking status for the current connection.
+NO-EVICT (ON|OFF)
+    Protect current client connection from eviction.
+NO-TOUCH (ON|OFF)
+    Will not touch LRU/LFU stats when this mode is on.",
+    ),
+    (
+        "cluster",
+        "\
+COUNT-FAILURE-REPORTS <node-id>
+    Return number of failure reports for <node-id>.
+COUNTKEYSINSLOT <slot>
+    Return the number of keys in <slot>.
+GETKEYSINSLOT <slot> <count>
+    Return key names stored by current node in a slot.
+INFO
+    Return information about the cluster.
+KEYSLOT <key>
+    Return the hash slot for <key>.
+MYID
+    Return the node id.
+MYSHARDID
+    Return the node's shard id.
+NODES
+    Return cluster configuration seen by node. Output format:
+    <id> <ip:port@bus-port[,hostname]> <flags> <master> <pings> <pongs> <epoch> <link> <slot> ...
+REPLICAS <node-id>
+    Return <node-id> replicas.
+SLOTS
+    Return information about slots range mappings. Each range is made of:
+    start, end, master and replicas IP addresses, ports and ids
+SHARDS
+    Return information about slot range mappings and the nodes associated with them.
+LINKS
+    Return information about all network links between this node and its peers.
+    Output format is an array where each array element is a map containing attributes of a link",
+    ),
+    (
+        "command",
+        "\
+(no subcommand)
+    Return details about all Redis commands.
+COUNT
+    Return the total number of commands in this Redis server.
+LIST
+    Return a list of all commands in this Redis server.
+INFO [<command-name> ...]
+    Return details about multiple Redis commands.
+    If no command names are given, documentation details for all
+    commands are returned.
+DOCS [<command-name> ...]
+    Return documentation details about multiple Redis commands.
+    If no command names are given, documentation details for all
+    commands are returned.
+GETKEYS <full-command>
+    Return the keys from a full Redis command.
+GETKEYSANDFLAGS <full-command>
+    Return the keys and the access flags from a full Redis command.",
+    ),
+    (
+        "config",
+        "\
+GET <pattern>
+    Return parameters matching the glob-like <pattern> and their values.
+SET <directive> <value>
+    Set the configuration <directive> to <value>.
+RESETSTAT
+    Reset statistics reported by the INFO command.
+REWRITE
+    Rewrite the configuration file.",
+    ),
+    (
+        "function",
+        "\
+LOAD [REPLACE] <code>
+    Store a library for the whole cluster.
+DELETE <library>
+    Delete a library.
+LIST [LIBRARYNAME <pattern>] [WITHCODE]
+    List the libraries and their functions.
+STATS
+    Count them.
+KILL
+    Fails: a function that runs too long ends by itself.
+FLUSH [ASYNC|SYNC]
+    Delete all libraries.
+DUMP
+    Serialize all libraries.
+RESTORE <payload> [FLUSH|APPEND|REPLACE]
+    Store the libraries of a DUMP.",
+    ),
+    (
+        "latency",
+        "\
+DOCTOR
+    Return a human readable latency analysis report.
+GRAPH <event>
+    Return an ASCII latency graph for the <event> class.
+HISTORY <event>
+    Return time-latency samples for the <event> class.
+LATEST
+    Return the latest latency samples for all events.
+RESET [<event> ...]
+    Reset latency data of one or more <event> classes.
+    (default: reset all data for all event classes)
+HISTOGRAM [COMMAND ...]
+    Return a cumulative distribution of latencies in the format of a histogram for the specified command names.
+    If no commands are specified then all histograms are replied.",
+    ),
+    (
+        "memory",
+        "\
+DOCTOR
+    Return memory problems reports.
+MALLOC-STATS
+    Return internal statistics report from the memory allocator.
+PURGE
+    Attempt to purge dirty pages for reclamation by the allocator.
+STATS
+    Return information about the memory usage of the server.
+USAGE <key> [SAMPLES <count>]
+    Return memory in bytes used by <key> and its value. Nested values are
+    sampled up to <count> times (default: 5, 0 means sample all).",
+    ),
+    (
+        "module",
+        "\
+LIST
+    Return a list of loaded modules.",
+    ),
+    (
+        "object",
+        "\
+ENCODING <key>
+    Return the kind of internal representation used in order to store the value
+    associated with a <key>.
+FREQ <key>
+    Return the access frequency index of the <key>. The returned integer is
+    proportional to the logarithm of the recent access frequency of the key.
+IDLETIME <key>
+    Return the idle time of the <key>, that is the approximated number of
+    seconds elapsed since the last access to the key.
+REFCOUNT <key>
+    Return the number of references of the value associated with the specified
+    <key>.",
+    ),
+    (
+        "pubsub",
+        "\
+CHANNELS [<pattern>]
+    List the channels that have subscribers, all or those matching <pattern>.
+NUMPAT
+    Count the patterns that have subscribers.
+NUMSUB [<channel> ...]
+    Count the subscribers of each <channel>, without those of patterns.
+SHARDCHANNELS [<pattern>]
+    Like CHANNELS, for shard channels.
+SHARDNUMSUB [<shardchannel> ...]
+    Like NUMSUB, for shard channels.",
+    ),
+    (
+        "script",
+        "\
+DEBUG NO
+    Does nothing: there is no debugger.
+EXISTS <sha1> [<sha1> ...]
+    Say which of these scripts the cluster has.
+FLUSH [ASYNC|SYNC]
+    Remove all scripts.
+KILL
+    Fails: a script that runs too long ends by itself.
+LOAD <script>
+    Store a script for the whole cluster.",
+    ),
+    (
+        "session",
+        "\
+OPEN
+    Open a session for ONCE, which is good for 24 hours.
+INFO <key> <session>
+    Return what is remembered of a session in the slot of <key>.
+CLOSE <key> <session>
+    Forget a session in the slot of <key>, and refuse it there from then on.",
+    ),
+    (
+        "slowlog",
+        "\
+GET [<count>]
+    Return top <count> entries from the slowlog (default: 10, -1 mean all).
+    Entries are made of:
+    id, timestamp, time in microseconds, arguments array, client IP and port,
+    client name
+LEN
+    Return the length of the slowlog.
+RESET
+    Reset the slowlog.",
+    ),
+];
+
+impl Word {
+    /// The one that every container has.
+    pub(crate) const fn help(since: &'static str) -> Self {
+        let summary = "Returns helpful text about the different subcommands.";
+        Self::new("help", 2, "loading stale", since, summary, help)
+    }
+}
+
+fn help(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let container = args.text(0).to_ascii_lowercase();
+    let found = TEXTS.iter().find(|(name, _)| *name == container);
+    let (name, text) = found.expect("every container has its text");
+    let first = format!(
+        "{} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+        name.to_ascii_uppercase()
+    );
+    let lines: Vec<&str> = [&first[..]]
+        .into_iter()
+        .chain(text.lines())
+        .chain(["HELP", "    Print this help."])
+        .collect();
+    state.reply(|writer| {
+        writer.array(lines.len());
+        for line in lines {
+            writer.simple(line);
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::table::{COMMANDS, Run};
+
+    #[test]
+    fn every_word_of_every_container_is_explained() {
+        for command in COMMANDS {
+            let Run::Words(_) = command.run else { continue };
+            let text = TEXTS.iter().find(|(name, _)| *name == command.name);
+            let (_, text) = text.unwrap_or_else(|| panic!("{command:?}"));
+            let names = text.lines().filter(|line| !line.starts_with(' '));
+            let names: Vec<String> =
+                names.filter_map(|line| Some(line.split(' ').next()?.to_lowercase())).collect();
+            for word in command.words().filter(|word| word.name != "help") {
+                let is_named = names.iter().any(|name| name == word.name);
+                // `SLAVES` is the old name of `REPLICAS`, and told by nobody.
+                assert!(is_named || word.name == "slaves", "{command:?} {}", word.name);
+            }
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! `LATENCY`: when commands took how long. Samples are kept of those that took as long as
+//! `latency-monitor-threshold` says, in two events: `fast-command` and `command`, as in Redis.
+
+use std::fmt::Write as _;
+
+use super::graph;
+use crate::connection::Connection;
+use crate::context::{Part, Question, sum_of};
+use crate::gateway::Gateway;
+use crate::node::Parameter;
+use crate::protocol::{Args, Verdict};
+use crate::stats::{Event, Latencies};
+use crate::table::Word;
+
+const FLAGS: &str = "admin noscript loading stale";
+
+pub(crate) static LATENCY: &[Word] = &[
+    Word::new(
+        "doctor",
+        2,
+        FLAGS,
+        "2.8.13",
+        "Returns a human-readable latency analysis report.",
+        doctor,
+    ),
+    Word::new("graph", 3, FLAGS, "2.8.13", "Returns a latency graph for an event.", graph),
+    Word::new(
+        "histogram",
+        -2,
+        FLAGS,
+        "7.0.0",
+        "Returns the cumulative distribution of latencies of a subset or all commands.",
+        histogram,
+    ),
+    Word::new(
+        "history",
+        3,
+        FLAGS,
+        "2.8.13",
+        "Returns timestamp-latency samples for an event.",
+        history,
+    ),
+    Word::new(
+        "latest",
+        2,
+        FLAGS,
+        "2.8.13",
+        "Returns the latest latency samples for all events.",
+        latest,
+    ),
+    Word::new(
+        "reset",
+        -2,
+        FLAGS,
+        "2.8.13",
+        "Resets the latency data for one or more events.",
+        reset,
+    ),
+    Word::help("2.8.13"),
+];
+
+fn gathered(parts: Vec<Part>) -> Latencies {
+    Latencies::merged(parts.into_iter().filter_map(|part| match part {
+        Part::Latencies(latencies) => Some(latencies),
+        _ => None,
+    }))
+}
+
+fn latest(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    gateway.ask(state, Question::Latencies, |_, parts, writer| {
+        let Latencies(events) = gathered(parts);
+        writer.array(events.len());
+        for (name, event) in &events {
+            let &(second, millis) = event.samples.back().expect("an event has samples");
+            writer.array(4);
+            writer.text(name);
+            for number in [second, millis, event.max] {
+                writer.integer(number.cast_signed());
+            }
+        }
+    })
+}
+
+fn history(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let wanted = args.text(2);
+    gateway.ask(state, Question::Latencies, move |_, parts, writer| {
+        let Latencies(mut events) = gathered(parts);
+        let samples = events.remove(&wanted).unwrap_or_default().samples;
+        writer.array(samples.len());
+        for (second, millis) in samples {
+            writer.array(2);
+            writer.integer(second.cast_signed());
+            writer.integer(millis.cast_signed());
+        }
+    })
+}
+
+fn graph(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let wanted = args.text(2);
+    gateway.ask(state, Question::Latencies, move |cx, parts, writer| {
+        let Latencies(events) = gathered(parts);
+        let Some(Event { samples, max }) = events.get(&wanted) else {
+            return writer.error(&format!("ERR No samples available for event '{wanted}'"));
+        };
+        let (now, _) = cx.wall();
+        let columns = samples.iter().map(|&(at, millis)| (millis, ago(now.saturating_sub(at))));
+        let columns: Vec<_> = columns.collect();
+        let millis = || columns.iter().map(|(millis, _)| millis);
+        let (high, low) = (millis().max().unwrap_or(max), millis().min().unwrap_or(max));
+        let line = "-".repeat(80);
+        let head = format!("{wanted} - high {high} ms, low {low} ms (all time high {max} ms)");
+        writer.verbatim(&format!("{head}\n{line}\n{}", graph::draw(&columns)));
+    })
+}
+
+/// How long ago something was, in the largest unit that fits.
+fn ago(seconds: u64) -> String {
+    match seconds {
+        0..60 => format!("{seconds}s"),
+        60..3_600 => format!("{}m", seconds / 60),
+        3_600..86_400 => format!("{}h", seconds / 3_600),
+        _ => format!("{}d", seconds / 86_400),
+    }
+}
+
+fn reset(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let events = (2..args.len()).map(|at| args.text(at)).collect();
+    gateway.ask(state, Question::ForgetLatencies(events), |_, parts, writer| {
+        writer.amount(gathered(parts).0.len());
+    })
+}
+
+fn histogram(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let wanted: Vec<String> = (2..args.len()).map(|at| args.text(at).to_lowercase()).collect();
+    gateway.ask(state, Question::Report, move |_, parts, writer| {
+        let statistics = sum_of(parts).statistics;
+        // A command's name stands for its words, too.
+        let is_wanted = |name: &str| {
+            let command = name.split('|').next().unwrap_or(name);
+            wanted.is_empty() || wanted.iter().any(|own| own == name || own == command)
+        };
+        let told = statistics.of_commands().filter(|(name, _)| is_wanted(name));
+        let told =
+            told.filter_map(|(name, figures)| Some((name, figures, figures.spread.as_ref()?)));
+        let told: Vec<_> = told.collect();
+        writer.map(told.len());
+        for (name, figures, spread) in told {
+            writer.text(name);
+            writer.map(2);
+            writer.text("calls");
+            writer.integer(figures.calls.cast_signed());
+            writer.text("histogram_usec");
+            let doublings = spread.doublings();
+            writer.map(doublings.len());
+            for (micros, calls) in doublings {
+                writer.integer(micros.cast_signed());
+                writer.integer(calls.cast_signed());
+            }
+        }
+    })
+}
+
+fn doctor(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    gateway.ask(state, Question::Latencies, |cx, parts, writer| {
+        let Latencies(events) = gathered(parts);
+        let threshold = cx.stats.parameters.amount(Parameter::LatencyMillis);
+        let mut text = String::new();
+        if threshold == 0 {
+            text.push_str(
+                "No latencies are watched. CONFIG SET latency-monitor-threshold <milliseconds> \
+                 says from which on they are.\n",
+            );
+        } else if events.is_empty() {
+            writeln!(text, "No command took {threshold} ms or more.").expect("fits");
+        }
+        for (name, event) in &events {
+            let count = event.samples.len();
+            let sum: u64 = event.samples.iter().map(|(_, millis)| millis).sum();
+            let (mean, max) = (sum / count as u64, event.max);
+            writeln!(
+                text,
+                "{name}: in {count} seconds something took {threshold} ms or more: {mean} ms on \
+                 average, {max} ms at most. SLOWLOG GET names commands; a write waits for the \
+                 disks of most replicas, and for an election if its leader fails."
+            )
+            .expect("fits");
+        }
+        writer.verbatim(&text);
+    })
+}

@@ -1,0 +1,106 @@
+//! `ONCE key session seq COMMAND …` and `SESSION`: exactly-once for clients whose library sends a command again by
+//! itself.
+//!
+//! The token is inside the command, so a copy of it is known as one wherever it arrives, and answered with the
+//! first result. What is remembered where is the business of the groups: `schema/values.md`.
+
+use sunstar_base::call::call_of;
+use sunstar_base::scope::Scope;
+use sunstar_client as client;
+
+use super::eval::write_script_call;
+use crate::blocking::block;
+use crate::connection::{Connection, Shape};
+use crate::context::write_call;
+use crate::gateway::Gateway;
+use crate::plan::Way;
+use crate::protocol::{Args, INNER, Verdict, keys, unknown, wrong_arity};
+use crate::routing::call_word;
+use crate::table::{Keys, Native, Run, Word, find};
+
+pub(crate) static SESSION: &[Word] = &[
+    Word {
+        name: "close",
+        arity: 4,
+        flags: "write",
+        keys: &[Keys::second("RW delete")],
+        since: "7.2.0",
+        summary: "Forgets what a session was told in the key's slot, and refuses it there from then on.",
+        run: close,
+    },
+    Word {
+        name: "info",
+        arity: 4,
+        flags: "readonly",
+        keys: &[Keys::second("RO")],
+        since: "7.2.0",
+        summary: "Returns what is remembered of a session in the key's slot.",
+        run: info,
+    },
+    Word {
+        name: "open",
+        arity: 2,
+        flags: "write",
+        keys: &[],
+        since: "7.2.0",
+        summary: "Opens a session for ONCE, which is good for 24 hours.",
+        run: open,
+    },
+    Word::help("7.2.0"),
+];
+
+pub(crate) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    if !state.takes(Way::Write) {
+        return Verdict::Wait;
+    }
+    let command = state.called().command;
+    let Some(inner) = find(args.at(INNER)) else {
+        return gateway.cx.reject(state, command, &unknown(args.within(INNER)));
+    };
+    if !inner.accepts(args.len() - INNER) {
+        return gateway.cx.reject(state, command, &wrong_arity(inner.name));
+    }
+    if !matches!(inner.run, Run::Keys(_)) && !inner.runs_script() {
+        return gateway.cx.reject(state, command, "ERR Command not allowed inside ONCE");
+    }
+    let keys =
+        keys::of(inner, args.within(INNER)).filter(|key| !key.is_empty() || !inner.runs_script());
+    let (key, slot) = match keys::slot_of(std::iter::once(args.at(1)).chain(keys)) {
+        Ok(found) => found.expect("there is one at least"),
+        Err(unfit) => return gateway.cx.reject(state, command, &unfit.text()),
+    };
+    if let Some(moved) = gateway.cx.moved(state, slot, Way::Write) {
+        return gateway.cx.reject(state, command, &moved);
+    }
+    let mut call =
+        Scope::of(state.modes.database).around(&call_of([b"ONCE", key, args.at(2), args.at(3)]));
+    if !inner.runs_script() {
+        write_call(Scope::default(), inner, args.within(INNER), &mut gateway.cx.calls.buffer);
+    } else if let Err(unresolved) = write_script_call(gateway, state, 0, inner, args.within(INNER))
+    {
+        return state.give_up(unresolved);
+    }
+    call.extend_from_slice(&gateway.cx.calls.buffer);
+    if matches!(inner.run, Run::Keys(Native::Blocking)) {
+        return block(&mut gateway.cx, state, command, slot, call);
+    }
+    let native = client::Command::Call { key, call: &call, reads: false };
+    gateway.cx.begin(state, command, (Way::Write, Shape::Reply), native)
+}
+
+/// A token is good for every slot, wherever it was made: here, if this node leads any.
+fn open(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    let command = state.called().command;
+    let slot = gateway.cx.any_slot();
+    let call = call_of(["SESSION", "OPEN"]);
+    let native = client::Command::CallSlot { slot, call: &call, reads: false };
+    gateway.cx.begin(state, command, (Way::Write, Shape::Reply), native)
+}
+
+fn close(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    call_word(&mut gateway.cx, state, Way::Write, args)
+}
+
+fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    call_word(&mut gateway.cx, state, Way::Read, args)
+}

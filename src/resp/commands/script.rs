@@ -1,0 +1,98 @@
+//! `SCRIPT`, and finding a script by its source or its SHA-1.
+
+use crate::connection::Connection;
+use crate::context::Question;
+use crate::gateway::Gateway;
+use crate::protocol::{Args, Unresolved, Verdict};
+use crate::routing::{READ, TOO_OLD, WRITE};
+use crate::scripts::{Program, Sha};
+use crate::table::Word;
+
+const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
+
+pub(crate) static SCRIPT: &[Word] = &[
+    Word::new("debug", 3, "noscript", "3.2.0", "Accepts only NO: there is no debugger.", debug),
+    Word::new("exists", -3, "noscript", "2.6.0", "Says which scripts the cluster has.", exists),
+    Word::new("flush", -2, "noscript", "2.6.0", "Removes all scripts.", flush),
+    Word::new(
+        "kill",
+        2,
+        "noscript allow_busy",
+        "2.6.0",
+        "Fails: scripts end at their limits.",
+        kill,
+    ),
+    Word::new("load", 3, "noscript stale", "2.6.0", "Stores a script for the whole cluster.", load),
+    Word::help("5.0.0"),
+];
+
+pub(super) fn script_by_sha(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    sha: &[u8],
+) -> Result<Program, Unresolved> {
+    let mut sha = Sha::try_from(sha).map_err(|_| NO_SCRIPT)?;
+    sha.make_ascii_lowercase();
+    if let Some(program) = gateway.scripts.cache.by_sha.get(&sha) {
+        return Ok(program.clone());
+    }
+    let source = gateway
+        .router
+        .consult_registry(&mut gateway.cx, state, &[READ, b"SOURCE", &sha])?
+        .ok_or(NO_SCRIPT)?;
+    Ok(gateway.scripts.cache.insert(&source)?)
+}
+
+/// A new script is registered first, so that `EVALSHA` finds it on any node afterwards.
+pub(super) fn script_by_source(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    source: &[u8],
+) -> Result<Program, Unresolved> {
+    if let Some(program) = gateway.scripts.cache.by_source.get(source) {
+        return Ok(program.clone());
+    }
+    sunstar_lua::check(source)?;
+    match gateway.router.consult_registry(&mut gateway.cx, state, &[WRITE, b"CACHE", source]) {
+        // The script does not need the registry's group to be available.
+        Err(Unresolved::Error(error)) if error != TOO_OLD => {}
+        outcome => _ = outcome?,
+    }
+    Ok(gateway.scripts.cache.insert(source)?)
+}
+
+fn load(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    match gateway.scripts.cache.add(args.at(2)) {
+        Ok(()) => {
+            gateway.router.pass_to_registry(&mut gateway.cx, state, &[WRITE, b"KEEP", args.at(2)])
+        }
+        Err(error) => state.fail(&error),
+    }
+}
+
+fn exists(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let words: Vec<&[u8]> = [READ, b"EXISTS"].into_iter().chain(args.from(2)).collect();
+    gateway.router.pass_to_registry(&mut gateway.cx, state, &words)
+}
+
+fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    if args.len() > 3 || args.len() == 3 && !args.is(2, "sync") && !args.is(2, "async") {
+        return state.fail("ERR SCRIPT FLUSH only support SYNC|ASYNC option");
+    }
+    match gateway.router.consult_registry(&mut gateway.cx, state, &[WRITE, b"FORGET"]) {
+        Ok(_) => gateway.broadcast(state, Question::ForgetScripts),
+        Err(unresolved) => state.give_up(unresolved),
+    }
+}
+
+pub(crate) fn kill(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    state.fail("NOTBUSY No scripts in execution right now.")
+}
+
+fn debug(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    if !args.is(2, "no") {
+        return state
+            .fail("ERR there is no debugger, since scripts run on all replicas: use redis.log");
+    }
+    state.ok()
+}

@@ -1,0 +1,86 @@
+//! `SLOWLOG`: commands that took long, from their beginning to their outcome.
+//!
+//! In Redis that is the time of execution. Here it is what the client waited for at this node: durable
+//! replication, elections and moving slots included.
+
+use sunstar_base::decimal::read as integer;
+use sunstar_wire::resp::Writer;
+
+use crate::connection::Connection;
+use crate::context::{Context, Part, Question};
+use crate::gateway::Gateway;
+use crate::node::Parameter;
+use crate::protocol::{Args, Verdict, too_many};
+use crate::stats::SlowCommand;
+use crate::table::Word;
+
+const FLAGS: &str = "admin loading stale";
+
+pub(crate) static SLOWLOG: &[Word] = &[
+    Word::new("get", -2, FLAGS, "2.2.12", "Returns the slow log's entries.", get),
+    Word::new("len", 2, FLAGS, "2.2.12", "Returns the number of entries in the slow log.", length),
+    Word::new("reset", 2, FLAGS, "2.2.12", "Clears all entries from the slow log.", reset),
+    Word::help("6.2.0"),
+];
+
+/// Entries that `SLOWLOG GET` shows unless it is told how many.
+const SHOWN: usize = 10;
+
+/// The slow commands of all cores, the latest first, as many as the node is to remember.
+fn gathered(cx: &Context, parts: Vec<Part>) -> Vec<SlowCommand> {
+    let commands = parts.into_iter().flat_map(|part| match part {
+        Part::SlowCommands(commands) => commands,
+        _ => Vec::new(),
+    });
+    let mut commands: Vec<_> = commands.collect();
+    commands.sort_by_key(|command| std::cmp::Reverse((command.at, command.id)));
+    let max = cx.stats.parameters.amount(Parameter::SlowCommandsMax);
+    commands.truncate(usize::try_from(max).unwrap_or(usize::MAX));
+    commands
+}
+
+fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    if args.len() > 3 {
+        return state.fail(&too_many(args));
+    }
+    let count = match args.get(2).map(integer) {
+        None => SHOWN,
+        Some(Some(-1)) => usize::MAX,
+        Some(Some(count @ 0..)) => usize::try_from(count).unwrap_or(usize::MAX),
+        Some(_) => {
+            return state.fail("ERR count should be greater than or equal to -1");
+        }
+    };
+    gateway.ask(state, Question::SlowCommands, move |cx, parts, writer| {
+        let mut commands = gathered(cx, parts);
+        commands.truncate(count);
+        writer.array(commands.len());
+        for command in commands {
+            tell(&command, writer);
+        }
+    })
+}
+
+fn tell(command: &SlowCommand, writer: &mut Writer<'_>) {
+    let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
+    writer.array(6);
+    writer.integer(number(command.id));
+    writer.integer(number(command.at.0 / 1_000_000));
+    writer.integer(number(command.took.0));
+    writer.array(command.arguments.len());
+    for argument in &command.arguments {
+        writer.bulk(argument);
+    }
+    writer.text(&command.address.to_string());
+    writer.bulk(&command.name);
+}
+
+fn length(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    gateway.ask(state, Question::SlowCommands, |cx, parts, writer| {
+        writer.amount(gathered(cx, parts).len());
+    })
+}
+
+fn reset(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    gateway.broadcast(state, Question::ForgetSlowCommands)
+}

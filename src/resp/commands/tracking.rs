@@ -1,0 +1,226 @@
+//! `CLIENT TRACKING`, `TRACKINGINFO`, `GETREDIR` and `CACHING`.
+
+use std::collections::BTreeSet;
+use std::ops::Bound::{Included, Unbounded};
+
+use sunstar_base::decimal::read as integer;
+
+use crate::connection::{Connection, Mode, Tracking, TrackingOptions, prefix_of};
+use crate::context::Question;
+use crate::gateway::Gateway;
+use crate::protocol::{Args, NOT_AN_INTEGER, SYNTAX, Verdict};
+use crate::tracking::is_found;
+
+const NO_TARGET: &str = "ERR The client ID you want redirect to does not exist";
+
+/// Whoever asks for it is told of changes from now on. Every core says so before it is answered: of what is
+/// read later, no change is missed.
+fn begin_tracking(gateway: &mut Gateway, state: &mut Connection, wish: TrackingOptions) -> Verdict {
+    let redirects = wish.target.is_some();
+    let question = Question::Track(gateway.cx.settings.core, redirects.then(|| wish.clone()));
+    if !redirects {
+        state.tracking = Some(Box::new(Tracking::new(wish)));
+    }
+    gateway.tracker.enrol(state);
+    gateway.ask(state, question, move |_, parts, writer| {
+        if redirects && !is_found(&parts) { writer.error(NO_TARGET) } else { writer.ok() }
+    })
+}
+
+/// What follows `CLIENT TRACKING ON` or `OFF`.
+#[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a word of the command")]
+pub(crate) struct Options<'a> {
+    broadcast: bool,
+    opt_in: bool,
+    opt_out: bool,
+    no_loop: bool,
+    target: Option<u64>,
+    prefixes: Vec<&'a [u8]>,
+}
+
+impl<'a> Options<'a> {
+    fn read(args: Args<'a>) -> Result<Self, String> {
+        let mut options = Self::default();
+        let mut at = 3;
+        while at < args.len() {
+            let has_more = at + 1 < args.len();
+            if args.is(at, "redirect") && has_more {
+                at += 1;
+                if options.target.is_some() {
+                    return Err(
+                        "ERR A client can only redirect to a single other client".to_owned()
+                    );
+                }
+                options.target = Some(integer(args.at(at)).ok_or(NOT_AN_INTEGER)?.cast_unsigned());
+            } else if args.is(at, "prefix") && has_more {
+                at += 1;
+                options.prefixes.push(args.at(at));
+            } else if args.is(at, "bcast") {
+                options.broadcast = true;
+            } else if args.is(at, "optin") {
+                options.opt_in = true;
+            } else if args.is(at, "optout") {
+                options.opt_out = true;
+            } else if args.is(at, "noloop") {
+                options.no_loop = true;
+            } else {
+                return Err(SYNTAX.to_owned());
+            }
+            at += 1;
+        }
+        Ok(options)
+    }
+
+    /// The mode that is wished, `present` being the one that there is.
+    fn mode(&self, present: Option<&Mode>) -> Result<Mode, String> {
+        let switch = |what: &str| {
+            format!(
+                "ERR You can't switch {what} before disabling tracking for this client, and then \
+                 re-enabling it with a different mode."
+            )
+        };
+        let was_broadcast = matches!(present, Some(Mode::Broadcast(_)));
+        if !self.broadcast && !self.prefixes.is_empty() {
+            return Err("ERR PREFIX option requires BCAST mode to be enabled".to_owned());
+        }
+        if present.is_some() && was_broadcast != self.broadcast {
+            return Err(switch("BCAST mode on/off"));
+        }
+        if self.broadcast && (self.opt_in || self.opt_out) {
+            return Err("ERR OPTIN and OPTOUT are not compatible with BCAST".to_owned());
+        }
+        if self.opt_in && self.opt_out {
+            return Err("ERR You can't specify both OPTIN mode and OPTOUT mode".to_owned());
+        }
+        match present {
+            Some(Mode::OptOut) if self.opt_in => Err(switch("OPTIN/OPTOUT mode")),
+            Some(Mode::OptIn) if self.opt_out => Err(switch("OPTIN/OPTOUT mode")),
+            Some(Mode::Broadcast(prefixes)) => self.add_prefixes(prefixes.clone()),
+            _ if self.broadcast => self.add_prefixes(BTreeSet::new()),
+            _ if self.opt_in => Ok(Mode::OptIn),
+            _ if self.opt_out => Ok(Mode::OptOut),
+            _ => Ok(Mode::Reads),
+        }
+    }
+
+    /// The prefixes named here, beside those that there are. No two of them may have a key in common.
+    fn add_prefixes(&self, mut prefixes: BTreeSet<Vec<u8>>) -> Result<Mode, String> {
+        let error = |one: &[u8], which: &str, other: &[u8]| {
+            let [one, other] = [one, other].map(String::from_utf8_lossy);
+            format!(
+                "ERR Prefix '{one}' overlaps with {which} prefix '{other}'. Prefixes for a single client \
+                 must not overlap."
+            )
+        };
+        let overlapping = overlapping(&self.prefixes);
+        for (at, &own) in self.prefixes.iter().enumerate() {
+            let longer = prefixes.range::<[u8], _>((Included(own), Unbounded)).next();
+            if let Some(other) =
+                prefix_of(&prefixes, own).or(longer.filter(|it| it.starts_with(own)))
+            {
+                return Err(error(own, "an existing", other));
+            }
+            let mut later = self.prefixes[at + 1..].iter();
+            if overlapping.contains(own)
+                && let Some(other) = later.find(|it| it.starts_with(own) || own.starts_with(it))
+            {
+                return Err(error(own, "another provided", other));
+            }
+        }
+        prefixes.extend(self.prefixes.iter().map(|prefix| prefix.to_vec()));
+        if self.prefixes.is_empty() {
+            prefixes.insert(Vec::new());
+        }
+        Ok(Mode::Broadcast(prefixes))
+    }
+}
+
+/// Those that begin with another, or with which another begins.
+fn overlapping<'a>(prefixes: &[&'a [u8]]) -> BTreeSet<&'a [u8]> {
+    let (mut sorted, mut found) = (prefixes.to_vec(), BTreeSet::new());
+    sorted.sort_unstable();
+    let mut shortest = None;
+    for prefix in sorted {
+        match shortest {
+            Some(shortest) if prefix.starts_with(shortest) => found.extend([shortest, prefix]),
+            _ => shortest = Some(prefix),
+        }
+    }
+    found
+}
+
+pub(crate) fn tracking(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let options = match Options::read(args) {
+        Ok(options) => options,
+        Err(error) => return state.fail(&error),
+    };
+    if args.is(2, "off") {
+        gateway.tracker.end_tracking(&mut gateway.cx, state.id);
+        state.tracking = None;
+        state.ok();
+        return Verdict::Done;
+    }
+    if !args.is(2, "on") {
+        return state.fail(SYNTAX);
+    }
+    match options.mode(state.tracking.as_ref().map(|tracking| &tracking.mode)) {
+        Err(error) => state.fail(&error),
+        Ok(mode) => begin_tracking(
+            gateway,
+            state,
+            TrackingOptions { mode, no_loop: options.no_loop, target: options.target },
+        ),
+    }
+}
+
+pub(super) fn tracking_info(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    let flags = state.tracking.as_ref().map_or_else(|| vec!["off"], |tracking| tracking.flags());
+    let prefixes = match state.tracking.as_ref().map(|tracking| &tracking.mode) {
+        Some(Mode::Broadcast(prefixes)) => prefixes.clone(),
+        _ => BTreeSet::new(),
+    };
+    let redirection = state.redirection();
+    state.reply(|writer| {
+        writer.map(3);
+        writer.text("flags");
+        writer.set(flags.len());
+        for flag in &flags {
+            writer.text(flag);
+        }
+        writer.text("redirect");
+        writer.integer(redirection);
+        writer.text("prefixes");
+        writer.array(prefixes.len());
+        for prefix in &prefixes {
+            writer.bulk(prefix);
+        }
+    })
+}
+
+pub(super) fn get_redirection(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    let redirection = state.redirection();
+    state.reply(|writer| writer.integer(redirection))
+}
+
+pub(super) fn caching(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let Some(tracking) = &mut state.tracking else {
+        return state.fail("ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or \
+             OPTOUT mode enabled",
+        );
+    };
+    let (wanted, error) = if args.is(2, "yes") {
+        let error = "ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.";
+        (Mode::OptIn, error)
+    } else if args.is(2, "no") {
+        let error = "ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.";
+        (Mode::OptOut, error)
+    } else {
+        return state.fail(SYNTAX);
+    };
+    if tracking.mode != wanted {
+        return state.fail(error);
+    }
+    tracking.is_said = true;
+    state.ok()
+}

@@ -1,0 +1,131 @@
+//! `WATCH` and `UNWATCH`: keys whose change fails the next `EXEC`.
+//!
+//! What tells whether a key has changed is its *sign*, of which only the groups know what it means. A key that is
+//! not there has none until somebody asks for one, in an entry of its slot's log:
+//!
+//! ```text
+//! WATCH a b ──VERSION a b──▶ sign, null ──WATCH b──▶ sign ──▶ +OK
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::{iter, mem};
+
+use sunstar_base::Slot;
+use sunstar_client::Reply;
+use sunstar_wire::resp::Writer;
+
+use crate::connection::Connection;
+use crate::gateway::Gateway;
+use crate::plan::{Step, Steps, WATCHED_MAX, Watched, Way};
+use crate::protocol::{Args, UNREADABLE, Unfit, Verdict, keys};
+use crate::routing::MultiStep;
+
+/// What a sign takes, and what is around it and its key.
+const SIGN_BYTES: usize = 48;
+
+/// The calls of a `WATCH`.
+const LOOK: u32 = 0;
+
+const MARK: u32 = 1;
+
+pub(crate) fn unwatch(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    gateway.cx.unwatch(&mem::take(&mut state.multi.watched));
+    state.ok()
+}
+
+pub(crate) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    if state.multi.queued.is_some() {
+        return state.fail("ERR WATCH inside MULTI is not allowed");
+    }
+    // It is alone: what is read behind it must not be older than the signs.
+    if !state.is_settled() {
+        return Verdict::Wait;
+    }
+    let command = state.called().command;
+    let watched = state.multi.watched.iter().map(|watched| &watched.key[..]);
+    let refusal = match keys::slot_of(watched.chain(args.from(1))) {
+        Ok(found) => gateway.cx.moved(state, found.expect("there is one at least").1, Way::Write),
+        Err(Unfit::CrossSlot) if gateway.cx.settings.forward => None,
+        Err(unfit) => Some(unfit.text().into_owned()),
+    };
+    if let Some(refusal) = refusal {
+        return gateway.cx.reject(state, command, &refusal);
+    }
+    // What is watched already is watched since then.
+    let mut known: BTreeSet<_> =
+        state.multi.watched.iter().map(|it| (it.database, &it.key[..])).collect();
+    let mut new = BTreeMap::<Slot, Signs>::new();
+    for key in args.from(1).filter(|key| known.insert((state.modes.database, key))) {
+        new.entry(Slot::of_key(key)).or_default().push((key.to_vec(), None));
+    }
+    if known.iter().map(|(_, key)| key.len() + SIGN_BYTES).sum::<usize>() > WATCHED_MAX {
+        return gateway.cx.reject(state, command, "ERR too many keys are watched");
+    }
+    if new.is_empty() {
+        state.ok();
+        return Verdict::Done;
+    }
+    let watching = Watching { signs: new.clone(), error: None };
+    gateway.begin_steps(state, Way::Node, watching, |steps| {
+        for (slot, signs) in new {
+            let keys = signs.iter().map(|(key, _)| &key[..]);
+            steps.read(Step { slot, part: LOOK }, iter::once(&b"VERSION"[..]).chain(keys));
+        }
+    })
+}
+
+/// Each key with its sign, once that is told.
+type Signs = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+
+/// A `WATCH` in flight.
+#[derive(Debug)]
+struct Watching {
+    signs: BTreeMap<Slot, Signs>,
+    error: Option<String>,
+}
+
+impl MultiStep for Watching {
+    fn take(&mut self, step: Step, outcome: Result<Reply, String>, steps: &mut Steps<'_>) {
+        let told = match outcome {
+            Ok(Reply::Array(told)) => told,
+            Ok(_) => Vec::new(),
+            Err(error) => return self.error = Some(error),
+        };
+        let signs = self.signs.get_mut(&step.slot).expect("it was asked");
+        let unknown = signs.iter_mut().filter(|(_, sign)| sign.is_none());
+        for ((_, sign), told) in unknown.zip(told) {
+            *sign = match told {
+                Reply::Bulk(sign) => Some(sign),
+                // Groups of the first cluster version tell numbers.
+                Reply::Integer(version) => Some(version.to_string().into_bytes()),
+                _ => None,
+            };
+        }
+        let unknown = signs.iter().filter(|(_, sign)| sign.is_none());
+        let mut unknown = unknown.map(|(key, _)| &key[..]).peekable();
+        if unknown.peek().is_none() {
+            return;
+        }
+        if step.part == MARK {
+            return self.error = Some(UNREADABLE.to_owned());
+        }
+        steps.write(Step { part: MARK, ..step }, iter::once(&b"WATCH"[..]).chain(unknown));
+    }
+
+    fn finish(&mut self, state: &mut Connection) {
+        if self.error.is_none() {
+            let (told, database) =
+                (mem::take(&mut self.signs).into_values().flatten(), state.modes.database);
+            state.multi.watched.extend(
+                told.filter_map(|(key, sign)| Some(Watched { database, key, sign: sign? })),
+            );
+        }
+    }
+
+    fn answer(&self, writer: &mut Writer<'_>) {
+        match &self.error {
+            Some(error) => writer.error(error),
+            None => writer.ok(),
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! A connection's command that waits for an element.
+
+use sunstar_base::call::{arguments_of, call_of};
+use sunstar_base::scope::unscoped;
+use sunstar_base::{Micros, Slot};
+use sunstar_client::{Applied, Outcome, Rejection};
+
+/// How long past its own timeout a command waits for a majority.
+pub(crate) const OUTAGE_MAX: Micros = Micros::from_secs(30);
+
+/// A full group refuses whole frames, so a renewal may be refused for the sake of other clients' writes.
+const REFUSALS_MAX: u32 = 16;
+
+/// A wait, as its group knows it.
+#[derive(Debug)]
+pub(crate) struct Wait {
+    pub(crate) slot: Slot,
+    pub(crate) id: String,
+    /// The command as a call.
+    pub(crate) command: Vec<u8>,
+}
+
+/// A connection's command that may wait.
+#[derive(Debug)]
+pub(crate) struct Blocked {
+    pub(crate) wait: Wait,
+    /// That of the step in flight.
+    pub(crate) ticket: usize,
+    /// Whether the group has said that it waits.
+    pub(crate) has_waited: bool,
+    /// Steps refused in a row.
+    pub(crate) refusals: u32,
+    pub(crate) ending: Option<Ending>,
+}
+
+/// Why a wait is cancelled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ending {
+    Timeout,
+    Error,
+    Denied,
+    Stopping,
+}
+
+/// The outcome of a step.
+pub(crate) enum Progress {
+    Waiting,
+    Cancelled,
+    Replied {
+        reply: Vec<u8>,
+        is_kept: bool,
+    },
+    /// The group has no record of the wait any more.
+    Forgotten,
+    Rejected(Rejection),
+    Unknown,
+}
+
+impl Progress {
+    pub(crate) fn of(outcome: &Outcome<'_>) -> Self {
+        match *outcome {
+            Outcome::Applied(it) if it.value.starts_with(b"+WAITING") => Self::Waiting,
+            Outcome::Applied(it) if it.value.starts_with(b"+CANCELLED") => Self::Cancelled,
+            Outcome::Applied(it) if it.value.starts_with(b"-UNCERTAIN the wait ") => {
+                Self::Forgotten
+            }
+            Outcome::Applied(it) => {
+                Self::Replied { reply: it.value.to_vec(), is_kept: it.number == Applied::SERVED }
+            }
+            Outcome::Rejected(rejection) => Self::Rejected(rejection),
+            Outcome::Unknown(_) => Self::Unknown,
+        }
+    }
+}
+
+impl Wait {
+    pub(crate) fn call(&self, step: &str) -> Vec<u8> {
+        [&call_of(["BLOCK", step, &self.id])[..], &self.command].concat()
+    }
+
+    /// The command's own timeout, unless it waits for ever.
+    pub(crate) fn timeout(&self) -> Option<Micros> {
+        let call = arguments_of(&self.command)?;
+        let ([b"ONCE", _, _, _, args @ ..] | args) = unscoped(&call);
+        let (text, unit) = match args {
+            [b"BLMPOP" | b"BZMPOP", seconds, ..] => (seconds, 1e6),
+            [b"XREAD", ..] => {
+                (&args.windows(2).find(|it| it[0].eq_ignore_ascii_case(b"BLOCK"))?[1], 1e3)
+            }
+            _ => (args.last()?, 1e6),
+        };
+        let micros = str::from_utf8(text).ok()?.parse::<f64>().ok()? * unit;
+        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it saturates")]
+        (micros > 0.0).then_some(Micros(micros as u64))
+    }
+}
+
+impl Blocked {
+    /// Notes a step's outcome, and returns whether another step follows.
+    pub(crate) const fn goes_on(&mut self, progress: &Progress) -> bool {
+        match progress {
+            Progress::Waiting => (self.has_waited, self.refusals) = (true, 0),
+            Progress::Rejected(Rejection::MemoryFull) => self.refusals += 1,
+            Progress::Rejected(rejection) if rejection.is_outage() => {
+                return match self.ending {
+                    None => true,
+                    Some(ending) => self.has_waited && !matches!(ending, Ending::Stopping),
+                };
+            }
+            _ => return false,
+        }
+        self.refusals <= REFUSALS_MAX
+    }
+}

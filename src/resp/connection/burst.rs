@@ -1,0 +1,115 @@
+//! The commands that are in flight together, and how many they may be.
+
+use super::logged_reads::LoggedReads;
+use super::notes::Notes;
+use super::replies::Replies;
+use crate::plan::{Reach, Reached, Way};
+
+/// Commands in flight at once of a connection that has not been answered yet.
+const BURST_FIRST: usize = 64;
+
+/// The same of reads, whose replies may be as large as values.
+const READS_FIRST: usize = 16;
+
+/// Commands in flight at once, at most.
+pub(crate) const BURST_MAX: usize = 1_024;
+
+/// The same of reads: after small values there may be large ones, and all these are held at once.
+const READS_MAX: usize = 128;
+
+/// Bytes of replies to a burst, as far as those to the last one tell.
+const BURST_REPLIES: usize = 1 << 20;
+
+/// Bytes that are reserved for replies before they are there, at most.
+const RESERVE_MAX: usize = 16 << 10;
+
+/// The commands of a connection that are in flight together.
+#[derive(Debug)]
+pub(crate) struct Burst {
+    /// How many have no outcome.
+    pub(crate) in_flight: usize,
+    /// What they read and write.
+    pub(crate) reached: Reached,
+    pub(crate) logged_reads: LoggedReads,
+    /// What they are, for the slow log.
+    pub(crate) notes: Notes,
+    /// Bytes of replies so far.
+    replied: usize,
+    /// Bytes of replies to the burst before, as far as they are reserved for this one.
+    expected: usize,
+    /// Commands of a burst, at most, if they are reads, and if they are not.
+    reads_max: usize,
+    writes_max: usize,
+}
+
+impl Default for Burst {
+    fn default() -> Self {
+        Self {
+            in_flight: 0,
+            reached: Reached::default(),
+            logged_reads: LoggedReads::default(),
+            notes: Notes::default(),
+            replied: 0,
+            expected: 0,
+            reads_max: READS_FIRST,
+            writes_max: BURST_FIRST,
+        }
+    }
+}
+
+impl Burst {
+    /// Whether another command may join.
+    pub(super) fn takes(&self, reach: Reach) -> bool {
+        let has_room = match reach.way {
+            Way::Read | Way::LoggedRead => self.reached.reads() < self.reads_max,
+            Way::Write | Way::Node => self.reached.count(Way::Write) < self.writes_max,
+        };
+        self.in_flight == 0 || has_room && self.reached.takes(reach)
+    }
+
+    pub(super) fn add(&mut self, reach: Reach) {
+        if self.in_flight == 0 {
+            self.replied = 0;
+            self.notes.clear();
+            self.reached.clear();
+        }
+        self.reached.add(reach);
+        self.in_flight += 1;
+    }
+
+    /// One of the commands has its outcome, for which `fill` makes the reply.
+    pub(super) fn settle(
+        &mut self,
+        replies: &mut Replies,
+        fill: impl FnOnce(&mut Replies) -> usize,
+    ) {
+        self.in_flight -= 1;
+        if replies.out.is_empty() {
+            replies.out.reserve(self.expected);
+        }
+        self.replied += fill(replies);
+        if self.in_flight == 0 {
+            self.end();
+            if replies.shrink(BURST_FIRST) {
+                self.reached = Reached::default();
+            }
+        }
+    }
+
+    /// The next burst is longer, unless the replies to this one were large. Where it had reads, those were
+    /// theirs, as far as is known.
+    fn end(&mut self) {
+        self.expected = self.replied.min(RESERVE_MAX);
+        let reads = self.reached.reads();
+        let count = if reads == 0 { self.reached.count(Way::Write) } else { reads };
+        let mean = self.replied / count.max(1);
+        let fits = BURST_REPLIES / mean.max(1);
+        if reads > 0 {
+            self.reads_max = (self.reads_max * 2).min(fits).clamp(1, READS_MAX);
+        }
+        if reads == 0 || self.reached.count(Way::LoggedRead) > 0 {
+            self.writes_max = (self.writes_max * 2).min(fits).clamp(1, BURST_MAX);
+        }
+        self.logged_reads.end_burst((reads > 0).then_some(mean));
+    }
+}

@@ -1,0 +1,68 @@
+//! Who a connection is, and what it has chosen.
+
+use std::net::SocketAddr;
+
+use sunstar_acl::Login;
+use sunstar_base::Time;
+
+/// Who is at the other end, as `CLIENT LIST` shows it.
+#[derive(Debug)]
+pub(crate) struct Client {
+    /// As `CLIENT ID` says: no other connection of this node ever had it.
+    pub(crate) id: u64,
+    pub(crate) address: SocketAddr,
+    pub(super) local: SocketAddr,
+    /// By which of the node's addresses it came: it is told the others' of the same number.
+    pub(crate) listener: usize,
+    pub(super) since: Time,
+    /// When it last sent anything.
+    pub(crate) heard: Time,
+    pub(crate) name: Vec<u8>,
+    pub(crate) library: Vec<u8>,
+    pub(crate) library_version: Vec<u8>,
+}
+
+impl Client {
+    pub(crate) fn new(
+        id: u64,
+        (address, local): (SocketAddr, SocketAddr),
+        listener: usize,
+        now: Time,
+    ) -> Self {
+        let (name, library, library_version) = (Vec::new(), Vec::new(), Vec::new());
+        Self {
+            id,
+            address,
+            local,
+            listener,
+            since: now,
+            heard: now,
+            name,
+            library,
+            library_version,
+        }
+    }
+}
+
+/// Which user a connection is.
+#[derive(Debug)]
+pub(crate) struct Auth {
+    /// Nobody until it has given a password that is needed.
+    pub(crate) login: Option<Login>,
+    /// When it connected or was reset: from then on it has a limited time to log in.
+    pub(crate) reset_at: Time,
+    /// Since when its commands wait for the users to be current.
+    pub(crate) blocked_since: Option<Time>,
+}
+
+/// What a client has switched on or chosen. `RESET` restores the defaults.
+#[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each has a command of its own")]
+pub(crate) struct Modes {
+    pub(crate) database: u8,
+    pub(crate) read_only: bool,
+    pub(crate) no_evict: bool,
+    pub(crate) no_touch: bool,
+    /// It is shown what others execute.
+    pub(crate) monitors: bool,
+}

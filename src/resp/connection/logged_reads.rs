@@ -1,0 +1,123 @@
+//! Reads that travel through the log, so that a pipeline of reads and writes is one burst.
+//!
+//! A plain read bypasses the log. To see the write before it and miss the write after it, it needs a burst of
+//! its own. A *logged read* is a call in the frame of those writes instead, and runs in its place among them.
+//! Every replica executes it and the session stores its reply, so a read is logged only where that saves a round:
+//!
+//! - behind a logged command on its slot;
+//! - throughout a burst, if a write followed a read of its slot in the previous burst of the same pipeline.
+//!
+//! **Fallback.** A full disk refuses a whole frame, and so does full memory unless the frame only deletes. Yet
+//! reads and deletes must work then. Failed commands are therefore set aside until the rest of the burst has
+//! its outcome, and are then submitted again without logged reads. A command is not repeated if a later one on its
+//! slot may have been executed.
+
+use std::collections::VecDeque;
+
+use sunstar_base::Slot;
+use sunstar_client::{Completion, Outcome, Place, Rejection};
+
+use super::pending::Pending;
+use crate::plan::Way;
+use crate::table::Run;
+
+/// Mean bytes of a reply up to which reads are logged. Replicas hash and store each reply, and once a frame's
+/// replies pass a megabyte its remaining commands, those of other connections too, need another round.
+const REPLY_SIZE_MAX: usize = 4 << 10;
+
+/// One connection's use of logged reads.
+#[derive(Debug, Default)]
+pub(crate) struct LoggedReads {
+    /// In this burst a write followed a read of its slot. Becomes `expects_writes` at the burst's end.
+    pub(crate) write_followed: bool,
+    /// Reads are logged even if nothing before them requires it.
+    pub(crate) expects_writes: bool,
+    /// The last burst with reads passed [`REPLY_SIZE_MAX`].
+    pub(crate) has_large_replies: bool,
+    /// Present while a burst with logged reads is in flight.
+    pub(crate) fallback: Option<Box<Fallback>>,
+}
+
+/// What is needed to repeat the commands of a burst.
+#[derive(Debug, Default)]
+pub(crate) struct Fallback {
+    /// The burst as the client sent it.
+    pub(crate) bytes: Vec<u8>,
+    /// Slot and reply place of each command that may have been executed.
+    pub(super) executed: Vec<(Option<Slot>, u64)>,
+    /// Commands to repeat, by reply place, each with its outcome if it cannot be repeated. They count as in flight.
+    pub(crate) failed: VecDeque<(Pending, Rejection)>,
+    /// Commands are being repeated, and their outcomes are final.
+    pub(crate) has_begun: bool,
+}
+
+impl LoggedReads {
+    /// Bytes held for a fallback.
+    pub(super) fn held(&self) -> usize {
+        self.fallback.as_ref().map_or(0, |fallback| fallback.bytes.len())
+    }
+
+    /// Every command is answered. `reply_size`: mean bytes of replies per read, if there were reads.
+    pub(super) fn end_burst(&mut self, reply_size: Option<usize>) {
+        self.expects_writes = std::mem::take(&mut self.write_followed);
+        if let Some(size) = reply_size {
+            self.has_large_replies = size > REPLY_SIZE_MAX;
+        }
+        self.fallback = None;
+    }
+
+    /// No command is waiting. The next one may be a lone read, which must not cost a disk write.
+    pub(crate) const fn end_pipeline(&mut self) {
+        (self.write_followed, self.expects_writes) = (false, false);
+    }
+
+    /// Notes a command's outcome, and returns whether the command is kept for the fallback instead of answered.
+    #[inline]
+    pub(crate) fn sets_aside(&mut self, pending: &Pending, completion: &Completion<'_>) -> bool {
+        self.fallback
+            .as_mut()
+            .is_some_and(|fallback| !fallback.has_begun && fallback.sets_aside(pending, completion))
+    }
+
+    /// Whether all of the `under_way` commands wait to be repeated.
+    pub(crate) fn is_fallback_due(&self, in_flight: usize) -> bool {
+        self.fallback.as_ref().is_some_and(|fallback| fallback.failed.len() == in_flight)
+    }
+}
+
+impl Fallback {
+    fn sets_aside(&mut self, pending: &Pending, completion: &Completion<'_>) -> bool {
+        let is_read = pending.reach.way == Way::LoggedRead;
+        let is_keyed = matches!(pending.command.run, Run::Keys(_));
+        let rejection = match completion.outcome {
+            // A read changes nothing, so it is never uncertain.
+            Outcome::Unknown(_) if is_read => Rejection::TimedOut,
+            Outcome::Rejected(reason) if completion.evidence.place == Place::default() => {
+                match reason {
+                    Rejection::MemoryFull | Rejection::DiskFull | Rejection::SessionsFull
+                        if is_read =>
+                    {
+                        Rejection::Overloaded
+                    }
+                    Rejection::MemoryFull if is_keyed => reason,
+                    _ if is_read => reason,
+                    _ => return false,
+                }
+            }
+            _ => {
+                self.executed.push((pending.reach.slot, pending.place));
+                return false;
+            }
+        };
+        let at = self.failed.partition_point(|(other, _)| other.place < pending.place);
+        self.failed.insert(at, (*pending, rejection));
+        true
+    }
+
+    /// Whether a later command on the same slot may have been executed.
+    pub(crate) fn is_overtaken(&self, pending: &Pending) -> bool {
+        self.executed
+            .iter()
+            .any(|&(slot, place)| slot == pending.reach.slot && place > pending.place)
+    }
+}

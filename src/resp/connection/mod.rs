@@ -1,0 +1,38 @@
+//! A client's connection: its input, the commands in flight, and its replies in order.
+//!
+//! [`Connection`] also holds what each topic keeps for one client. Nothing here knows another connection or a group.
+
+mod blocked;
+mod burst;
+mod client;
+mod input;
+mod listing;
+mod logged_reads;
+mod notes;
+mod pending;
+mod popped;
+mod prefetch;
+mod pushes;
+mod registry;
+mod replies;
+mod state;
+mod subscriber;
+mod tracking;
+
+pub(crate) use blocked::{Blocked, Ending, OUTAGE_MAX, Progress, Wait};
+pub(crate) use burst::BURST_MAX;
+pub(crate) use client::{Auth, Client};
+pub use input::AHEAD_MAX;
+pub use input::QUERY_MAX;
+pub(crate) use listing::Filter;
+pub(crate) use notes::{is_secret, told};
+pub(crate) use pending::{Awaited, Pending, Shape};
+pub(crate) use popped::Popped;
+pub(crate) use registry::Connections;
+pub use replies::REPLIES_MAX;
+pub(crate) use replies::ReplyMode;
+pub(crate) use state::Connection;
+pub(crate) use subscriber::Subscriber;
+pub(crate) use tracking::{
+    CarriedOut, Mode, Stale, Tracking, TrackingOptions, prefix_of, write_invalidation,
+};

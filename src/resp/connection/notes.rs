@@ -1,0 +1,156 @@
+//! What commands were, shortly told: for the slow log, and for those who watch.
+
+use sunstar_base::call::{arguments_of, push_argument};
+
+use crate::protocol::Args;
+
+/// Arguments of one command that are told, at most.
+const ARGUMENTS_MAX: usize = 32;
+
+/// Bytes of one argument that are told, at most.
+const BYTES_MAX: usize = 128;
+
+/// Bytes of notes on a connection's commands in flight, at most, about: past it only names are noted.
+const NOTES_MAX: usize = 64 << 10;
+
+/// Bytes of memory that a connection with nothing in flight may keep for its next notes.
+const KEPT_MAX: usize = 512;
+
+/// What a connection's commands in flight are: few of them turn out to be slow, and only then is this
+/// looked at.
+#[derive(Debug, Default)]
+pub(crate) struct Notes {
+    /// The place of each command's reply, ascending, and where its note begins.
+    starts: Vec<(u64, usize)>,
+    bytes: Vec<u8>,
+    /// How many commands and bytes there were before: the next ones are likely to be as many.
+    before: (usize, usize),
+}
+
+impl Notes {
+    /// Forgets commands that are done.
+    pub(super) fn clear(&mut self) {
+        let before = (self.starts.len(), self.bytes.len());
+        if self.bytes.capacity() > KEPT_MAX {
+            *self = Self { before, ..Self::default() };
+        }
+        self.starts.clear();
+        self.bytes.clear();
+    }
+
+    /// Notes the command whose reply has this place.
+    pub(super) fn add(&mut self, place: u64, args: Args<'_>) {
+        if self.starts.is_empty() {
+            self.starts.reserve(self.before.0);
+            self.bytes.reserve(self.before.1);
+        }
+        self.starts.push((place, self.bytes.len()));
+        let told = if self.bytes.len() < NOTES_MAX { ARGUMENTS_MAX } else { 2.min(args.len()) };
+        shorten(args, told, |argument| push_argument(&mut self.bytes, argument));
+    }
+
+    /// The arguments of the command whose reply has this place, if it was noted.
+    pub(crate) fn of(&self, place: u64) -> Option<Vec<Vec<u8>>> {
+        let at = self.starts.binary_search_by_key(&place, |&(place, _)| place).ok()?;
+        let end = self.starts.get(at + 1).map_or(self.bytes.len(), |&(_, start)| start);
+        let arguments = arguments_of(&self.bytes[self.starts[at].1..end])?;
+        Some(arguments.into_iter().map(<[u8]>::to_vec).collect())
+    }
+}
+
+/// The arguments of a command as the slow log tells them.
+pub(crate) fn told(args: Args<'_>) -> Vec<Vec<u8>> {
+    let mut told = Vec::new();
+    shorten(args, ARGUMENTS_MAX, |argument| told.push(argument.to_vec()));
+    told
+}
+
+/// Hands over at most `count` arguments, each shortened, the last of them saying how many more there are.
+fn shorten(args: Args<'_>, count: usize, mut take: impl FnMut(&[u8])) {
+    let is_whole = args.len() <= count;
+    let shown = if is_whole { args.len() } else { count - 1 };
+    let name = args.at(0);
+    let has_secrets = ["auth", "hello", "acl", "config"]
+        .iter()
+        .any(|it| name.eq_ignore_ascii_case(it.as_bytes()));
+    for (at, argument) in args.from(0).take(shown).enumerate() {
+        if has_secrets && is_secret(args, at) {
+            take(b"(redacted)");
+        } else if argument.len() <= BYTES_MAX {
+            take(argument);
+        } else {
+            let mut text = argument[..BYTES_MAX].to_vec();
+            let more = argument.len() - BYTES_MAX;
+            text.extend_from_slice(format!("... ({more} more bytes)").as_bytes());
+            take(&text);
+        }
+    }
+    if !is_whole {
+        take(format!("... ({} more arguments)", args.len() - shown).as_bytes());
+    }
+}
+
+/// Whether the argument at `at` belongs to a name and password.
+pub(crate) fn is_secret(args: Args<'_>, at: usize) -> bool {
+    let follows = |distance| at > distance && args.is(at - distance, "auth");
+    match at {
+        0 => false,
+        _ if args.is(0, "auth") => true,
+        _ if args.is(0, "acl") => at > 1 && (args.is(1, "setuser") || args.is(1, "dryrun")),
+        _ if args.is(0, "config") => {
+            args.is(at - 1, "requirepass") || args.is(at - 1, "masterauth")
+        }
+        _ => args.is(0, "hello") && (follows(1) || follows(2)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sunstar_wire::resp::{Limits, RequestParser};
+
+    use super::*;
+
+    fn with_args<R>(line: &str, look: impl FnOnce(Args<'_>) -> R) -> R {
+        let mut parser = RequestParser::default();
+        let limits = Limits { argument_max: 1 << 20, arguments_max: 100 };
+        parser.step(line.as_bytes(), &limits).expect("a command");
+        look(Args::new(&parser, line.as_bytes()))
+    }
+
+    fn texts(arguments: Vec<Vec<u8>>) -> Vec<String> {
+        arguments.into_iter().map(|bytes| String::from_utf8(bytes).expect("text")).collect()
+    }
+
+    #[test]
+    fn long_commands_are_told_shortly() {
+        let long = format!("SET k {}\n", "x".repeat(130));
+        let shown = with_args(&long, |args| texts(told(args)));
+        assert_eq!(shown[2], format!("{}... (2 more bytes)", "x".repeat(128)));
+        let many = with_args(&format!("DEL{}\n", " k".repeat(40)), |args| texts(told(args)));
+        assert_eq!((many.len(), many[31].as_str()), (32, "... (10 more arguments)"));
+        assert_eq!(with_args(&format!("DEL{}\n", " k".repeat(31)), |args| told(args).len()), 32);
+    }
+
+    #[test]
+    fn passwords_are_not_told() {
+        let shown = with_args("HELLO 3 AUTH me secret SETNAME x\n", |args| texts(told(args)));
+        assert_eq!(shown.join(" "), "HELLO 3 AUTH (redacted) (redacted) SETNAME x");
+        let shown = with_args("AUTH secret\n", |args| texts(told(args)));
+        assert_eq!(shown, ["AUTH", "(redacted)"]);
+    }
+
+    #[test]
+    fn notes_are_found_by_place_and_bounded() {
+        let mut notes = Notes::default();
+        let line = format!("SET k {}\n", "x".repeat(100));
+        for place in 5..5_005 {
+            with_args(&line, |args| notes.add(place, args));
+        }
+        assert!(notes.bytes.len() < 5_000 * 50, "{}", notes.bytes.len());
+        assert_eq!(texts(notes.of(5).expect("the first"))[1], "k");
+        assert_eq!(texts(notes.of(5_004).expect("the last")), ["SET", "... (2 more arguments)"]);
+        assert_eq!(notes.of(4), None);
+        notes.clear();
+        assert_eq!((notes.of(5), notes.bytes.capacity()), (None, 0));
+    }
+}

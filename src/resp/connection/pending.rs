@@ -1,0 +1,84 @@
+//! A command that waits for a group's outcome.
+
+use sunstar_base::{ConnectionId, Mistake, Time, makes};
+use sunstar_client::{Applied, Effect, Outcome, Rejection};
+use sunstar_wire::resp::Writer;
+
+use crate::plan::{Reach, Step, Way};
+use crate::protocol::{UNCERTAIN, refusal, write_encoded};
+use crate::table::{Called, Command};
+
+/// A command in flight.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Pending {
+    pub(crate) connection: ConnectionId,
+    /// Its reply's, in the connection.
+    pub(crate) place: u64,
+    /// Its reply is not sent.
+    pub(crate) silent: bool,
+    pub(crate) shape: Shape,
+    pub(crate) command: &'static Command,
+    pub(crate) reach: Reach,
+    /// Where it begins in the bytes of its burst.
+    pub(crate) offset: usize,
+    pub(crate) began: Time,
+}
+
+/// A command that waits, alone, for the node's other cores or for the broker.
+#[derive(Debug)]
+pub(crate) struct Awaited {
+    pub(crate) connection: ConnectionId,
+    pub(crate) place: u64,
+    pub(crate) silent: bool,
+    pub(crate) called: Called,
+    pub(crate) began: Time,
+}
+
+/// What the answer becomes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Shape {
+    /// `+OK`.
+    Ok,
+    /// The number.
+    Number,
+    /// The value, if the key is there.
+    Value,
+    /// The reply to a call, as it is.
+    Reply,
+    /// The same of a transaction, whose null is an array's.
+    Transaction,
+    /// The same where other commands of the transaction are no part of the call.
+    Queued,
+    /// Part of the multi-step command of this number.
+    Step { number: u64, step: Step },
+}
+
+impl Pending {
+    /// Whether it is a step of a blocking command. No other call keeps its connection to itself.
+    pub(crate) fn is_blocking(&self) -> bool {
+        self.reach.way == Way::Node
+    }
+
+    /// Writes the reply.
+    pub(crate) fn answer(&self, outcome: &Outcome<'_>, writer: &mut Writer<'_>) {
+        match outcome {
+            Outcome::Applied(applied) => self.success(applied, writer),
+            Outcome::Rejected(rejection) => writer.error(&refusal(*rejection)),
+            Outcome::Unknown(_) if makes(Mistake::UncertainInvitesRetry) => {
+                writer.error(&refusal(Rejection::TimedOut));
+            }
+            Outcome::Unknown(_) => writer.error(UNCERTAIN),
+        }
+    }
+
+    fn success(&self, applied: &Applied<'_>, writer: &mut Writer<'_>) {
+        match (self.shape, applied.effect) {
+            (Shape::Ok | Shape::Queued | Shape::Step { .. }, _) => writer.ok(),
+            (Shape::Number, _) => writer.integer(applied.number),
+            (Shape::Value, Effect::Done) => writer.bulk(applied.value),
+            (Shape::Value, _) => writer.null(),
+            (Shape::Transaction, _) if applied.value == b"_\r\n" => writer.null_array(),
+            (Shape::Reply | Shape::Transaction, _) => write_encoded(applied.value, writer),
+        }
+    }
+}

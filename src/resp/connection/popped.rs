@@ -1,0 +1,81 @@
+//! Popped elements that their client does not have yet, and the calls that put them back.
+
+use std::collections::VecDeque;
+
+use sunstar_base::call::{arguments_of, call_of};
+use sunstar_base::scope::Scope;
+use sunstar_base::{Slot, decimal};
+use sunstar_client::Reply;
+
+use super::blocked::{Blocked, Wait};
+use super::pending::Pending;
+
+/// Bytes of elements in one push, about.
+const PUSH_BYTES: usize = 512 << 10;
+
+/// What a connection has of blocking commands.
+#[derive(Debug, Default)]
+pub(crate) struct Waiting {
+    /// Its command that may wait for an element.
+    pub(crate) blocked: Option<Box<Blocked>>,
+    /// Replies with popped elements that its socket has not taken, oldest first.
+    pub(crate) undelivered: VecDeque<(Popped, Pending)>,
+    /// Its input has ended, and it was tested for whether it still listens (`blocking/handover.rs`).
+    pub(crate) is_probed: bool,
+}
+
+/// A reply of a wait, until it is written or its elements are back.
+#[derive(Debug)]
+pub(crate) struct Popped {
+    pub(crate) wait: Wait,
+    /// Empty if the gateway has not seen it.
+    pub(crate) reply: Vec<u8>,
+    /// Whether the group has a record of the wait, which holds the reply if there is one.
+    pub(crate) is_kept: bool,
+}
+
+impl Popped {
+    /// The calls that undo a pop, last first. There are none under `ONCE`, which remembers the reply for a repeat, and
+    /// none for a move, whose element is safe in its destination.
+    pub(crate) fn pushes(&self) -> Vec<(Slot, Vec<u8>)> {
+        let call = arguments_of(&self.wait.command).expect("the gateway wrote it");
+        let (scope, args) = Scope::default().enter(&call);
+        let is_right = || {
+            let keys = usize::try_from(decimal::read(args[2])?).ok()?;
+            Some(args.get(3 + keys)?.eq_ignore_ascii_case(b"RIGHT"))
+        };
+        let (name, option): (&[u8], Option<&[u8]>) = match args[0] {
+            b"BRPOP" => (b"RPUSH", None),
+            b"BLMPOP" if is_right() == Some(true) => (b"RPUSH", None),
+            b"BLPOP" | b"BLMPOP" => (b"LPUSH", None),
+            // A member that was added again meanwhile keeps its newer score.
+            b"BZPOPMIN" | b"BZPOPMAX" | b"BZMPOP" => (b"ZADD", Some(b"NX")),
+            _ => return Vec::new(),
+        };
+        let mut texts = Vec::new();
+        flatten(Reply::read(&self.reply).unwrap_or(Reply::Null), &mut texts);
+        let Some((key, texts)) = texts.split_first() else { return Vec::new() };
+        let mut bytes = 0;
+        let elements: Vec<_> = texts.chunks(if option.is_some() { 2 } else { 1 }).collect();
+        let parts = elements.chunk_by(|element, _| {
+            bytes += element[0].len() + 32;
+            bytes = if bytes < PUSH_BYTES { bytes } else { 0 };
+            bytes > 0
+        });
+        let push = |part: &[&[Vec<u8>]]| {
+            // Backwards, the last element that was popped comes first, and each score before its member.
+            let words = part.iter().flat_map(|it| it.iter()).rev().map(Vec::as_slice);
+            let call = call_of([name, key].into_iter().chain(option).chain(words));
+            (Slot::of_key(key), Scope::of(scope.database).around(&call))
+        };
+        parts.map(push).collect()
+    }
+}
+
+fn flatten(reply: Reply, texts: &mut Vec<Vec<u8>>) {
+    match reply {
+        Reply::Bulk(text) => texts.push(text),
+        Reply::Array(replies) => replies.into_iter().for_each(|it| flatten(it, texts)),
+        _ => {}
+    }
+}

@@ -1,0 +1,96 @@
+//! What a connection is sent unasked: Pub/Sub messages and invalidations.
+
+use std::collections::BTreeSet;
+
+use sunstar_wire::resp::{Protocol, Writer};
+
+use super::state::Connection;
+use super::tracking::{Redirect, Stale, write_invalidation};
+
+impl Connection {
+    /// Whether it is told of keys whoever reads them.
+    pub(crate) fn is_listener(&self) -> bool {
+        self.tracking.as_ref().is_some_and(|tracking| tracking.is_broadcast())
+    }
+
+    /// Tells the client to forget these keys, or all; again behind the replies to what it reads just now.
+    pub(crate) fn tell_stale(&mut self, keys: Option<BTreeSet<Vec<u8>>>) {
+        let Some(tracking) = &mut self.tracking else { return };
+        let Some(mut keys) = keys else {
+            tracking.is_all_stale = !tracking.reads.is_empty();
+            return self.invalidate(None);
+        };
+        tracking.stale.extend(keys.extract_if(.., |key| tracking.reads.contains(key)));
+        self.invalidate(Some(keys));
+    }
+
+    /// All that was in flight is answered: tells the client what of it may have changed since.
+    pub(crate) fn end_reads(&mut self) {
+        let Some(tracking) = &mut self.tracking else { return };
+        tracking.reads.clear();
+        let stale = std::mem::take(&mut tracking.stale);
+        let is_all = std::mem::take(&mut tracking.is_all_stale);
+        self.invalidate((!is_all).then_some(stale));
+    }
+
+    /// Whatever replies are awaited, `out` ends where one does.
+    fn invalidate(&mut self, stale: Stale) {
+        if stale.as_ref().is_some_and(BTreeSet::is_empty) {
+            return;
+        }
+        if let Some(redirection) = self.redirection_mut() {
+            redirection.owed.push(stale);
+        } else if self.replies.protocol == Protocol::Resp3 {
+            write_invalidation(
+                &stale,
+                &mut Writer::new(&mut self.replies.out, self.replies.protocol),
+            );
+        }
+    }
+
+    pub(crate) fn redirection_mut(&mut self) -> Option<&mut Redirect> {
+        self.tracking.as_mut()?.redirection.as_mut()
+    }
+
+    /// The client that is told in its place: 0 if it is told itself, -1 if nobody is.
+    pub(crate) fn redirection(&self) -> i64 {
+        let Some(tracking) = &self.tracking else { return -1 };
+        tracking.redirection.as_ref().map_or(0, |redirection| redirection.target.cast_signed())
+    }
+
+    /// Sends a message that is no reply. It waits for commands in flight, whose replies may be part of that to `EXEC`.
+    pub(crate) fn push(&mut self, write: impl FnOnce(&mut Writer<'_>)) {
+        let out = if self.maybe_release_pushes() {
+            &mut self.replies.out
+        } else {
+            &mut self.replies.pushes
+        };
+        write(&mut Writer::new(out, self.replies.protocol));
+    }
+
+    /// Sends the messages that have waited, if they need wait no longer.
+    #[inline]
+    pub(crate) fn maybe_release_pushes(&mut self) -> bool {
+        let may = self.multi.exec.is_none()
+            && (self.burst.in_flight == 0 || self.waiting.blocked.is_some());
+        if may && !self.replies.pushes.is_empty() {
+            self.replies.out.extend(std::mem::take(&mut self.replies.pushes));
+        }
+        may
+    }
+
+    pub(crate) const fn untaken(&self) -> u64 {
+        (self.replies.pushes.len() + self.replies.out.len() + self.replies.unsent) as u64
+    }
+
+    /// The number of its subscriptions, by `Kind`.
+    pub(crate) fn subscriptions(&self) -> [usize; 3] {
+        self.subscriber.as_ref().map_or([0; 3], |own| own.names.each_ref().map(BTreeSet::len))
+    }
+
+    /// Whether it has subscribed in RESP2, where replies could not be told from messages.
+    #[inline]
+    pub(crate) fn only_listens(&self) -> bool {
+        self.subscriber.is_some() && self.replies.protocol == Protocol::Resp2
+    }
+}

@@ -1,0 +1,68 @@
+//! A core's connections by ID.
+
+use std::collections::BTreeSet;
+
+use sunstar_base::ConnectionId;
+use sunstar_base::collections::Map;
+
+use super::state::Connection;
+
+/// Each command looks its connection up several times, hence a hash map. Listing them is rare.
+#[derive(Debug, Default)]
+pub(crate) struct Connections {
+    /// `None` while the connection is taken out.
+    by_id: Map<ConnectionId, Option<Box<Connection>>>,
+    /// The keys of `by_id`, for a deterministic order.
+    ids: BTreeSet<ConnectionId>,
+    /// Clients so far.
+    pub(crate) accepted: u64,
+    /// Clients that have left while commands of theirs were in flight.
+    pub(crate) gone: usize,
+}
+
+impl Connections {
+    pub(crate) fn insert(&mut self, state: Connection) {
+        self.ids.insert(state.id);
+        self.by_id.insert(state.id, Some(Box::new(state)));
+    }
+
+    pub(crate) fn remove(&mut self, id: ConnectionId) -> Option<Box<Connection>> {
+        self.ids.remove(&id);
+        self.by_id.remove(&id)?
+    }
+
+    /// How many there are, including any that is taken out.
+    pub(crate) fn len(&self) -> usize {
+        self.ids.len()
+    }
+
+    /// How many of them still have a client.
+    pub(crate) fn clients(&self) -> usize {
+        self.len() - self.gone
+    }
+
+    pub(crate) fn get(&self, id: ConnectionId) -> Option<&Connection> {
+        self.by_id.get(&id)?.as_deref()
+    }
+
+    pub(crate) fn get_mut(&mut self, id: ConnectionId) -> Option<&mut Connection> {
+        self.by_id.get_mut(&id)?.as_deref_mut()
+    }
+
+    /// Those that are not taken out, by ascending ID.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Connection> {
+        self.ids.iter().filter_map(|&id| self.get(id))
+    }
+
+    /// Takes a connection out, so that a command can borrow it and the whole gateway at once.
+    pub(crate) fn take_out(&mut self, id: ConnectionId) -> Option<Box<Connection>> {
+        self.by_id.get_mut(&id)?.take()
+    }
+
+    /// Undoes `take_out`.
+    #[inline]
+    pub(crate) fn put_back(&mut self, state: Box<Connection>) {
+        let place = self.by_id.get_mut(&state.id).expect("a place is kept for it");
+        *place = Some(state);
+    }
+}

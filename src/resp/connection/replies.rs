@@ -1,0 +1,135 @@
+//! Keeps replies in the order of their commands, whichever has its outcome first.
+
+use std::collections::VecDeque;
+
+use sunstar_base::Time;
+use sunstar_wire::resp::{Protocol, Writer};
+
+/// Bytes of replies that a client has not taken: past it its next commands wait, unless a limit that closes its
+/// connection is higher.
+pub const REPLIES_MAX: usize = 1 << 20;
+
+/// What the replies to the next commands become.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ReplyMode {
+    #[default]
+    On,
+    /// `CLIENT REPLY OFF`.
+    Off,
+    /// After `CLIENT REPLY SKIP`: this command's is not sent.
+    Skip,
+}
+
+/// A connection's replies, in the order of its commands.
+#[derive(Debug, Default)]
+pub(crate) struct Replies {
+    pub(crate) protocol: Protocol,
+    pub(crate) mode: ReplyMode,
+    /// The next command's reply is not sent, whatever this one's is.
+    pub(crate) skips_next: bool,
+    /// From the first awaited reply on, with `None` for each that is awaited. Empty if all is answered.
+    queue: VecDeque<Option<Vec<u8>>>,
+    /// The place of the queue's first reply; places are numbered from 0.
+    first: u64,
+    /// Bytes in the queue.
+    queued_bytes: usize,
+    /// What is to be sent.
+    pub(crate) out: Vec<u8>,
+    /// Messages that wait for the commands in flight.
+    pub(super) pushes: Vec<u8>,
+    /// Bytes that were sent and that the client has not taken.
+    pub(crate) unsent: usize,
+    /// Since when these are more than the soft limit.
+    pub(crate) slow_since: Option<Time>,
+    /// The next command waits until replies were sent.
+    pub(crate) is_full: bool,
+    /// The code of the error that was just answered.
+    pub(crate) failure: Option<String>,
+}
+
+impl Replies {
+    /// Whether every command has its reply.
+    pub(super) fn is_settled(&self) -> bool {
+        self.queue.is_empty()
+    }
+
+    /// Bytes of replies and messages that wait for their turn.
+    pub(super) const fn held(&self) -> usize {
+        self.queued_bytes + self.pushes.len()
+    }
+
+    /// Answers the next command, behind those before it.
+    pub(super) fn write(&mut self, write: impl FnOnce(&mut Writer<'_>)) {
+        if self.mode != ReplyMode::On {
+            return;
+        }
+        if self.queue.is_empty() {
+            write(&mut Writer::new(&mut self.out, self.protocol));
+            return;
+        }
+        let mut bytes = Vec::new();
+        write(&mut Writer::new(&mut bytes, self.protocol));
+        self.queued_bytes += bytes.len();
+        self.queue.push_back(Some(bytes));
+    }
+
+    /// Answers the next command with an error.
+    pub(crate) fn error(&mut self, text: &str) {
+        self.failure = Some(code_of(text.as_bytes()));
+        self.write(|writer| writer.error(text));
+    }
+
+    /// Keeps a place for the next command's reply, and returns it.
+    pub(super) fn reserve(&mut self) -> u64 {
+        self.queue.push_back(None);
+        self.last_place()
+    }
+
+    pub(super) fn last_place(&self) -> u64 {
+        self.first + self.queue.len() as u64 - 1
+    }
+
+    /// Fills a place that was kept, with nothing if `silent`. Returns how many bytes became ready to be sent.
+    pub(super) fn fill(
+        &mut self,
+        place: u64,
+        silent: bool,
+        write: impl FnOnce(&mut Writer<'_>),
+    ) -> usize {
+        let at = usize::try_from(place - self.first).expect("places are in memory");
+        let (before, mut bytes) = (self.out.len(), Vec::new());
+        if !silent {
+            let (out, start) = if at == 0 { (&mut self.out, before) } else { (&mut bytes, 0) };
+            write(&mut Writer::new(out, self.protocol));
+            self.failure = out[start..].strip_prefix(b"-").map(code_of);
+        }
+        if at > 0 {
+            self.queued_bytes += bytes.len();
+            self.queue[at] = Some(bytes);
+            return 0;
+        }
+        self.queue.pop_front();
+        self.first += 1;
+        while let Some(Some(bytes)) = self.queue.pop_front_if(|reply| reply.is_some()) {
+            self.first += 1;
+            self.queued_bytes -= bytes.len();
+            self.out.extend_from_slice(&bytes);
+        }
+        self.out.len() - before
+    }
+
+    /// Frees an empty queue that has grown beyond `capacity`, and returns whether it did.
+    pub(super) fn shrink(&mut self, capacity: usize) -> bool {
+        let is_large = self.queue.is_empty() && self.queue.capacity() > capacity;
+        if is_large {
+            self.queue = VecDeque::new();
+        }
+        is_large
+    }
+}
+
+/// The first word of an error.
+fn code_of(error: &[u8]) -> String {
+    let word = error.split(u8::is_ascii_whitespace).next().unwrap_or_default();
+    String::from_utf8_lossy(word).into_owned()
+}

@@ -1,0 +1,282 @@
+//! One connection, and what a command may do with it.
+
+use sunstar_acl::{DEFAULT_USER, Login};
+use sunstar_base::{ConnectionId, Time};
+use sunstar_wire::resp::{Protocol, Writer};
+
+use super::burst::Burst;
+use super::client::{Auth, Client, Modes};
+use super::input::Input;
+use super::logged_reads::Fallback;
+use super::pending::{Awaited, Pending, Shape};
+use super::popped::Waiting;
+use super::prefetch::Prefetch;
+use super::replies::{Replies, ReplyMode};
+use super::subscriber::Subscriber;
+use super::tracking::Tracking;
+use crate::plan::{Calls, ExecReply, Multi, Reach, Way};
+use crate::protocol::{Args, Unresolved, Verdict};
+use crate::scripts::KnownLibraries;
+use crate::table::{Called, Command};
+
+/// Bytes held for a connection that are worth mentioning.
+const HELD_STEP: usize = 16 << 10;
+
+/// One client's connection.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    pub(crate) id: ConnectionId,
+    pub(crate) client: Client,
+    pub(crate) auth: Auth,
+    pub(crate) modes: Modes,
+    pub(crate) input: Input,
+    pub(crate) burst: Burst,
+    pub(crate) replies: Replies,
+    pub(crate) multi: Multi,
+    pub(crate) waiting: Waiting,
+    /// It caches values, and is told of changes.
+    pub(crate) tracking: Option<Box<Tracking>>,
+    pub(crate) subscriber: Option<Box<Subscriber>>,
+    /// Once it has used functions.
+    pub(crate) libraries: Option<KnownLibraries>,
+    /// What was done for the current command so far, if it is looked at more than once.
+    pub(crate) prefetch: Option<Box<Prefetch>>,
+    /// The command that it executes, or executed last.
+    pub(crate) last: Option<Called>,
+    /// Its next command is held back.
+    pub(crate) is_postponed: bool,
+    /// Nothing is executed any more, and the connection is closed once all is answered.
+    pub(crate) is_closing: bool,
+    /// The client has left while commands were in flight.
+    pub(crate) is_gone: bool,
+    /// What the driver was last told of the bytes held here.
+    told_held: usize,
+}
+
+impl Connection {
+    pub(crate) fn new(id: ConnectionId, client: Client, login: Option<Login>) -> Self {
+        Self {
+            id,
+            auth: Auth { login, reset_at: client.since, blocked_since: None },
+            client,
+            modes: Modes::default(),
+            input: Input::default(),
+            burst: Burst::default(),
+            replies: Replies::default(),
+            multi: Multi::default(),
+            waiting: Waiting::default(),
+            tracking: None,
+            subscriber: None,
+            libraries: None,
+            prefetch: None,
+            last: None,
+            is_postponed: false,
+            is_closing: false,
+            is_gone: false,
+            told_held: 0,
+        }
+    }
+
+    /// The command that is being executed.
+    pub(crate) const fn called(&self) -> Called {
+        self.last.expect("a command is being executed")
+    }
+
+    pub(crate) fn user_name(&self) -> &[u8] {
+        self.auth.login.as_ref().map_or(DEFAULT_USER, |login| login.user().name())
+    }
+
+    /// Who it is, for the audit log.
+    pub(crate) fn author(&self) -> String {
+        self.auth.login.as_ref().expect("administration needs a login").author(self.client.address)
+    }
+
+    /// Back to what every connection begins with (`RESET`).
+    pub(crate) fn reset(&mut self) {
+        (self.replies.protocol, self.replies.mode) = (Protocol::Resp2, ReplyMode::On);
+        self.client.name.clear();
+        self.modes = Modes::default();
+        self.tracking = None;
+        self.multi.queued = None;
+    }
+
+    /// Bytes that it holds, about.
+    pub(crate) fn held(&self) -> usize {
+        self.replies.out.capacity() + self.replies.unsent + self.held_beside()
+    }
+
+    /// Bytes of commands, and of replies that wait for their turn.
+    fn held_beside(&self) -> usize {
+        let queued = self.multi.queued.as_ref().map_or(0, |transaction| transaction.held());
+        let subscriptions = self.subscriber.as_ref().map_or(0, |own| own.bytes);
+        let commands = self.input.query.capacity() + queued + self.burst.logged_reads.held();
+        commands + self.replies.held() + subscriptions
+    }
+
+    /// Bytes held here beside those that were sent, if they have become more or less by a good deal.
+    pub(crate) fn take_held(&mut self) -> Option<usize> {
+        let held = self.held_beside();
+        if held.abs_diff(self.told_held) < HELD_STEP {
+            return None;
+        }
+        self.told_held = held;
+        Some(held)
+    }
+
+    /// The client is gone, and what is in flight is answered to nobody.
+    pub(crate) fn leave(&mut self) {
+        (self.is_gone, self.is_closing, self.tracking) = (true, true, None);
+        self.multi.exec = None;
+        (self.input.query, self.replies.out, self.replies.unsent) = (Vec::new(), Vec::new(), 0);
+    }
+
+    /// Executes nothing more, and closes the connection once the client has its replies.
+    pub(crate) fn hang_up(&mut self, why: &str) {
+        tracing::warn!(address = %self.client.address, "a client's connection is closed: {why}");
+        self.is_closing = true;
+    }
+
+    /// No whole command is left. If none can come either, the connection is done.
+    pub(crate) const fn run_dry(&mut self) {
+        self.is_closing |= self.input.has_ended && self.burst.in_flight == 0;
+    }
+
+    /// Whether its commands wait for anything.
+    pub(crate) const fn is_waiting(&self) -> bool {
+        self.burst.in_flight > 0 || self.is_postponed || self.replies.is_full
+    }
+
+    /// Whether it waits for an element or for the end of a pause.
+    pub(crate) const fn is_blocked(&self) -> bool {
+        self.is_postponed || self.waiting.blocked.is_some()
+    }
+
+    /// Whether a command is in flight that is to be alone.
+    pub(crate) const fn is_alone(&self) -> bool {
+        self.burst.in_flight > 0 && self.burst.reached.is_alone()
+    }
+
+    /// Whether every command has its reply.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.replies.is_settled()
+    }
+
+    /// Whether another command may join those in flight.
+    pub(crate) fn takes(&self, reach: impl Into<Reach>) -> bool {
+        self.burst.takes(reach.into())
+    }
+
+    /// A command was rejected: if it was to be part of a transaction, nothing of that will be executed.
+    pub(crate) fn spoil(&mut self) {
+        if let Some(transaction) = &mut self.multi.queued {
+            transaction.spoil();
+        }
+    }
+
+    /// Answers the current command.
+    pub(crate) fn reply(&mut self, write: impl FnOnce(&mut Writer<'_>)) -> Verdict {
+        self.replies.write(write);
+        Verdict::Done
+    }
+
+    /// Answers it with `+OK`.
+    pub(crate) fn ok(&mut self) -> Verdict {
+        self.reply(|writer| writer.simple("OK"))
+    }
+
+    /// Answers it with an error. Unlike a rejected command it counts as executed, and spoils no transaction.
+    pub(crate) fn fail(&mut self, error: &str) -> Verdict {
+        self.replies.error(error);
+        Verdict::Done
+    }
+
+    /// Lets it wait, or fail.
+    pub(crate) fn give_up(&mut self, unresolved: Unresolved) -> Verdict {
+        match unresolved {
+            Unresolved::Wait => Verdict::Wait,
+            Unresolved::Error(error) => self.fail(&error),
+        }
+    }
+
+    /// Puts it in flight, and returns the place of its reply.
+    fn begin(&mut self, reach: impl Into<Reach>) -> u64 {
+        self.burst.add(reach.into());
+        self.replies.reserve()
+    }
+
+    /// The same for a command that a group executes.
+    pub(crate) fn begin_call(
+        &mut self,
+        command: &'static Command,
+        (reach, shape): (Reach, Shape),
+        began: Time,
+    ) -> Pending {
+        let (place, silent) = (self.begin(reach), self.replies.mode != ReplyMode::On);
+        let (connection, offset) = (self.id, self.input.command_offset);
+        Pending { connection, place, silent, shape, command, reach, offset, began }
+    }
+
+    /// The same for one that concerns the whole node.
+    pub(crate) fn begin_alone(&mut self, began: Time) -> Awaited {
+        let (place, silent) = (self.begin(Way::Node), self.replies.mode != ReplyMode::On);
+        Awaited { connection: self.id, place, silent, called: self.called(), began }
+    }
+
+    /// Notes what the command is that was just begun.
+    pub(crate) fn note(&mut self, args: Args<'_>) {
+        self.burst.notes.add(self.replies.last_place(), args);
+    }
+
+    /// A command in flight has its outcome. `silent`: the client is not told.
+    pub(crate) fn settle(&mut self, place: u64, silent: bool, write: impl FnOnce(&mut Writer<'_>)) {
+        self.burst.settle(&mut self.replies, |replies| replies.fill(place, silent, write));
+    }
+
+    /// Keeps the bytes of the burst that has just begun, if it has logged reads.
+    pub(crate) fn keep_for_fallback(&mut self, bytes: &[u8]) {
+        if self.burst.in_flight > 0 && self.burst.reached.count(Way::LoggedRead) > 0 {
+            let (bytes, executed) = (bytes.to_vec(), Vec::with_capacity(self.burst.in_flight));
+            self.burst.logged_reads.fallback =
+                Some(Box::new(Fallback { bytes, executed, ..Fallback::default() }));
+        }
+    }
+
+    /// Whether its command has found no element, and waits for one.
+    pub(crate) fn awaits_element(&self) -> bool {
+        self.waiting.blocked.as_ref().is_some_and(|it| it.has_waited)
+            || self.prefetch.as_ref().is_some_and(|it| it.has_waited)
+    }
+
+    /// The call of a transaction has its outcome.
+    pub(crate) fn learn_replies(
+        &mut self,
+        outcome: Result<Option<Vec<Vec<u8>>>, String>,
+    ) -> ExecReply {
+        // A client that has left waits for nothing.
+        let Some(script) = &mut self.multi.exec else { return ExecReply::Nothing };
+        let mut replies = match outcome {
+            Ok(Some(replies)) => replies.into_iter(),
+            Ok(None) => {
+                self.multi.exec = None;
+                return ExecReply::Nothing;
+            }
+            Err(error) if script.is_in_doubt => {
+                self.multi.exec = None;
+                return ExecReply::Error(error);
+            }
+            Err(error) => {
+                script.place += 1;
+                script.calls = Calls::Failed(error.clone());
+                return ExecReply::Error(error);
+            }
+        };
+        if std::mem::take(&mut script.is_in_doubt) {
+            script.calls = Calls::Answered(replies);
+            return ExecReply::Count(script.count);
+        }
+        script.place += 1;
+        let first = replies.next().unwrap_or_default();
+        script.calls = Calls::Answered(replies);
+        ExecReply::Reply(first)
+    }
+}

@@ -1,0 +1,28 @@
+//! A connection's subscriptions.
+
+use std::collections::BTreeSet;
+
+use sunstar_acl::{Channel, User};
+use sunstar_base::Time;
+use sunstar_wire::pubsub::Kind;
+
+/// A connection's subscriptions; there is at least one.
+#[derive(Debug, Default)]
+pub(crate) struct Subscriber {
+    /// By `Kind`.
+    pub(crate) names: [BTreeSet<Vec<u8>>; 3],
+    /// When the first was made.
+    pub(crate) since: Time,
+    /// Their memory, which counts as the connection's.
+    pub(crate) bytes: usize,
+}
+
+impl Subscriber {
+    pub(crate) fn is_permitted(&self, user: &User) -> bool {
+        Kind::ALL.into_iter().zip(&self.names).all(|(kind, names)| {
+            names
+                .iter()
+                .all(|name| user.may_hear(Channel { name, is_pattern: kind == Kind::Pattern }))
+        })
+    }
+}

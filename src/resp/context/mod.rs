@@ -1,0 +1,19 @@
+//! What all topics share: the connections, the calls in flight, and the outputs.
+//!
+//! A topic's functions take their own state and a [`Context`], and the state of lower topics where they need it.
+
+mod calls;
+mod limits;
+mod messages;
+mod output;
+mod pause;
+mod progress;
+mod state;
+mod submit;
+
+pub(crate) use limits::UNTAKEN;
+pub use messages::Message;
+pub(crate) use messages::{Content, Part, Pause, Question, sum_of};
+pub use output::Output;
+pub(crate) use state::Context;
+pub(crate) use submit::write_call;

@@ -1,0 +1,55 @@
+//! Holds commands back: for `CLIENT PAUSE`, or until something that they need has come.
+
+use sunstar_base::Micros;
+
+use super::messages::Pause;
+use super::state::Context;
+use crate::connection::Connection;
+use crate::protocol::Verdict;
+
+/// How often commands that wait for the users, the throttle or a polled key are tried again.
+const RETRY_AFTER: Micros = Micros::from_millis(50);
+
+impl Context {
+    /// Begins a pause, on top of one that there is, or ends it.
+    pub(crate) fn set_pause(&mut self, pause: Option<Pause>) {
+        let now = self.now;
+        let present = self.postponed.pause.filter(|pause| now < pause.until);
+        self.postponed.pause =
+            pause.map(|pause| present.map_or(pause, |present| present.and(pause)));
+        self.release_postponed();
+    }
+
+    /// Goes on with what was held back, if the pause is over or the time to try again has come.
+    pub(crate) fn maybe_resume(&mut self) {
+        let is_over = self.postponed.pause.take_if(|pause| self.now >= pause.until).is_some();
+        if self.postponed.retry_at.take_if(|at| *at <= self.now).is_some() || is_over {
+            self.release_postponed();
+        }
+    }
+
+    /// Has all commands that were held back looked at again.
+    pub(crate) fn release_postponed(&mut self) {
+        for connection in std::mem::take(&mut self.postponed.connections) {
+            if let Some(state) = self.connections.get_mut(connection) {
+                state.is_postponed = false;
+                self.outbox.ready.push_back(connection);
+            }
+        }
+    }
+
+    /// The command is looked at again after `release_postponed`.
+    pub(crate) fn postpone(&mut self, state: &mut Connection) -> Verdict {
+        if !state.is_postponed {
+            state.is_postponed = true;
+            self.postponed.connections.push(state.id);
+        }
+        Verdict::Wait
+    }
+
+    /// Has the command looked at again in a moment.
+    pub(crate) fn try_later(&mut self, state: &mut Connection) -> Verdict {
+        self.postponed.retry_at.get_or_insert(self.now + RETRY_AFTER);
+        self.postpone(state)
+    }
+}

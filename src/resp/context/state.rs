@@ -1,0 +1,125 @@
+//! The shared state, and how a command is rejected.
+
+use sunstar_base::{ConnectionId, Slot, Time, WallTime};
+
+use super::calls::Submitter;
+use super::messages::{Content, Message, Pause};
+use super::output::{Outbox, Output};
+use crate::connection::{Connection, Connections};
+use crate::node::{Settings, View};
+use crate::plan::Steps;
+use crate::protocol::Verdict;
+use crate::stats::Stats;
+use crate::table::{Called, Command};
+
+/// What all topics of a gateway share.
+#[derive(Debug)]
+pub(crate) struct Context {
+    pub(crate) settings: Settings,
+    pub(crate) view: View,
+    pub(crate) now: Time,
+    pub(crate) random: fastrand::Rng,
+    pub(crate) connections: Connections,
+    pub(crate) calls: Submitter,
+    pub(crate) stats: Stats,
+    pub(crate) outbox: Outbox,
+    pub(crate) postponed: Postponed,
+    /// When clients were last checked for being silent or slow.
+    pub(super) checked_at: Time,
+    /// The node stops, and nobody can be named who is to be asked instead: nothing more is begun.
+    pub(crate) is_parting: bool,
+    /// The node stops: no client may wait for an element.
+    pub(crate) is_stopping: bool,
+}
+
+/// Connections whose next command is held back, and what they wait for.
+#[derive(Debug, Default)]
+pub(crate) struct Postponed {
+    pub(crate) connections: Vec<ConnectionId>,
+    pub(crate) pause: Option<Pause>,
+    /// Set while commands wait for the users, the throttle or a polled key.
+    pub(crate) retry_at: Option<Time>,
+}
+
+impl Context {
+    pub(crate) fn new(settings: Settings, view: View) -> Self {
+        Self {
+            view,
+            now: Time(0),
+            random: fastrand::Rng::with_seed(settings.seed),
+            connections: Connections::default(),
+            calls: Submitter::new(&settings),
+            stats: Stats::new(settings.core, settings.smp),
+            outbox: Outbox::default(),
+            postponed: Postponed::default(),
+            checked_at: Time(0),
+            is_parting: false,
+            is_stopping: false,
+            settings,
+        }
+    }
+
+    /// Time never goes back, whatever the driver says.
+    pub(crate) fn advance(&mut self, now: Time) {
+        self.now = self.now.max(now);
+    }
+
+    /// What time it is.
+    pub(crate) const fn wall_time(&self) -> WallTime {
+        WallTime(self.settings.wall_offset + self.now.0)
+    }
+
+    /// Seconds since 1970, and microseconds of the current one.
+    pub(crate) const fn wall(&self) -> (u64, u64) {
+        let WallTime(micros) = self.wall_time();
+        (micros / 1_000_000, micros % 1_000_000)
+    }
+
+    /// Rejects a command that will not happen. For `EXEC` that ends the transaction.
+    pub(crate) fn reject_or_abort(
+        &mut self,
+        state: &mut Connection,
+        Called { command, .. }: Called,
+        error: &str,
+    ) -> Verdict {
+        if command.name != "exec" || state.multi.queued.is_none() {
+            return self.reject(state, command, error);
+        }
+        state.multi.queued = None;
+        state.multi.watched.clear();
+        self.reject(state, command, &format!("EXECABORT Transaction discarded because of: {error}"))
+    }
+
+    /// Answers with an error a command that is not executed.
+    pub(crate) fn reject(
+        &mut self,
+        state: &mut Connection,
+        command: &'static Command,
+        error: &str,
+    ) -> Verdict {
+        self.stats.statistics.rejected(command.into());
+        state.spoil();
+        state.replies.error(error);
+        Verdict::Rejected
+    }
+
+    /// The slot for a call without keys: one that is led here, if there is any.
+    pub(crate) fn any_slot(&self) -> Slot {
+        self.steps(0).served_from(0).unwrap_or_default()
+    }
+
+    /// Steps to be asked for.
+    pub(crate) fn steps(&self, database: u8) -> Steps<'_> {
+        Steps::new(&self.view, self.settings.forward, database)
+    }
+
+    /// The other cores of this node.
+    pub(crate) fn other_cores(&self) -> impl Iterator<Item = u16> + use<> {
+        let own = self.settings.core;
+        (0..self.settings.smp).filter(move |&core| core != own)
+    }
+
+    pub(crate) fn tell(&mut self, core: u16, content: Content) {
+        self.outbox.emit(Output::Tell { core, message: Message(content) });
+    }
+}

@@ -1,0 +1,164 @@
+//! Gives commands to the client core: as the native command that does the same, or as a call of their arguments.
+
+use sunstar_base::call::{call_of, push_argument};
+use sunstar_base::decimal::read as integer;
+use sunstar_base::scope::Scope;
+use sunstar_base::{ConnectionId, Slot};
+use sunstar_client::{self as client, CommandError};
+
+use super::state::Context;
+use crate::connection::{Connection, Pending, Shape};
+use crate::plan::{Reach, Watched, Way};
+use crate::protocol::{Args, NOT_AN_INTEGER, Verdict};
+use crate::table::{Command, Native, find};
+
+/// In the sign of a key that is not there, and in no other.
+const MARKED: u8 = b'.';
+
+/// A connection that no client ever has.
+const NOBODY: ConnectionId = ConnectionId(u64::MAX);
+
+impl Context {
+    /// Gives such a command to the client core. Returns its ticket and the shape of its reply, or the error to reply with.
+    pub(crate) fn submit_keyed(
+        &mut self,
+        (command, native): (&Command, Native),
+        (reach, database): (Reach, u8),
+        key: &[u8],
+        args: Args<'_>,
+    ) -> Result<(usize, Shape), String> {
+        let native = if database == 0 { native } else { Native::Call };
+        let (ticket, shape) = if let Some((native, shape)) = native_command(native, key, args)? {
+            (self.submit(native, reach.slot), shape)
+        } else {
+            let mut call = std::mem::take(&mut self.calls.buffer);
+            write_call(self.scope_of(command, database), command, args, &mut call);
+            let reads = reach.way == Way::Read;
+            let ticket = self.submit(client::Command::Call { key, call: &call, reads }, reach.slot);
+            self.calls.buffer = call;
+            (ticket, Shape::Reply)
+        };
+        Ok((ticket.map_err(|error| format!("ERR {error}"))?, shape))
+    }
+
+    /// The scope of a command whose named keys share a slot. The patterns of `SORT` may name others.
+    pub(crate) fn scope_of(&self, command: &Command, database: u8) -> Scope {
+        Scope { database, is_across: self.settings.forward && command.name.starts_with("sort") }
+    }
+
+    /// What to say if the slot is served elsewhere and its clients are to go there.
+    ///
+    /// It is said of all commands on the slot that came together, whoever leads by the time of the last: were that
+    /// one executed here, a client that sends the others again would have them happen behind it.
+    pub(crate) fn moved(&self, state: &mut Connection, slot: Slot, way: Way) -> Option<String> {
+        if self.settings.forward || state.modes.read_only && way == Way::Read {
+            return None;
+        }
+        if let Some(said) = state.input.moved.get(&slot) {
+            return Some(said.clone());
+        }
+        let (host, port) = self.view.elsewhere(slot, state.client.listener)?;
+        let said = format!("MOVED {slot} {host}:{port}");
+        state.input.moved.insert(slot, said.clone());
+        Some(said)
+    }
+
+    /// Gives a command to the client core; its outcome will be answered in its turn.
+    pub(crate) fn begin(
+        &mut self,
+        state: &mut Connection,
+        command: &'static Command,
+        (reach, shape): (impl Into<Reach>, Shape),
+        native: client::Command<'_>,
+    ) -> Verdict {
+        let ticket = match self.submit(native, None) {
+            Ok(ticket) => ticket,
+            Err(error) => return self.reject(state, command, &format!("ERR {error}")),
+        };
+        let pending = state.begin_call(command, (reach.into(), shape), self.now);
+        self.put_in_flight(ticket, pending);
+        Verdict::Begun
+    }
+
+    /// Gives a command to the client core; the ticket that its outcome will come with. `slot`, if known,
+    /// saves hashing the key again.
+    pub(crate) fn submit(
+        &mut self,
+        native: client::Command<'_>,
+        slot: Option<Slot>,
+    ) -> Result<usize, CommandError> {
+        let ticket = self.calls.free_tickets.pop().unwrap_or(self.calls.pending.len());
+        let taken = self.calls.core.submit_with_slot(self.now, ticket as u64, native, slot);
+        if taken.is_err() && ticket < self.calls.pending.len() {
+            self.calls.free_tickets.push(ticket);
+        }
+        taken.map(|()| ticket)
+    }
+
+    /// Remembers whose outcome comes with a ticket.
+    pub(crate) fn put_in_flight(&mut self, ticket: usize, pending: Pending) {
+        if ticket == self.calls.pending.len() {
+            self.calls.pending.push(Some(pending));
+        } else {
+            self.calls.pending[ticket] = Some(pending);
+        }
+    }
+
+    /// Says where these keys are that no `EXEC` will come. Nobody waits for that, and should it not arrive, the marks
+    /// go by themselves in time.
+    pub(crate) fn unwatch(&mut self, watched: &[Watched]) {
+        for Watched { key, sign, .. } in watched.iter().filter(|it| it.sign.contains(&MARKED)) {
+            self.send_unawaited(Slot::of_key(key), &call_of([&b"UNWATCH"[..], key, sign]));
+        }
+    }
+
+    /// Sends a write whose outcome concerns nobody.
+    pub(crate) fn send_unawaited(&mut self, slot: Slot, call: &[u8]) {
+        let native = client::Command::CallSlot { slot, call, reads: false };
+        let Ok(ticket) = self.submit(native, Some(slot)) else { return };
+        let pending = Pending {
+            connection: NOBODY,
+            place: 0,
+            silent: true,
+            shape: Shape::Ok,
+            command: find(b"unwatch").expect("of the table"),
+            reach: Way::Write.on(slot),
+            offset: 0,
+            began: self.now,
+        };
+        self.put_in_flight(ticket, pending);
+    }
+}
+
+/// A command as a call: its name in upper case, and its arguments as they are.
+pub(crate) fn write_call(scope: Scope, command: &Command, args: Args<'_>, call: &mut Vec<u8>) {
+    call.clear();
+    scope.write(call);
+    push_argument(call, command.name.as_bytes());
+    let name = call.len() - command.name.len();
+    call[name..].make_ascii_uppercase();
+    args.from(1).for_each(|argument| push_argument(call, argument));
+}
+
+/// The command of the native protocol that does the same, if one does, and what becomes of its answer.
+fn native_command<'a>(
+    native: Native,
+    key: &'a [u8],
+    args: Args<'a>,
+) -> Result<Option<(client::Command<'a>, Shape)>, &'static str> {
+    Ok(Some(match native {
+        Native::Get => (client::Command::Get { key }, Shape::Value),
+        Native::Set if args.len() == 3 => {
+            (client::Command::Put { key, value: args.at(2) }, Shape::Ok)
+        }
+        Native::Append => (client::Command::Append { key, value: args.at(2) }, Shape::Number),
+        Native::Increment(delta) => (client::Command::Increment { key, delta }, Shape::Number),
+        Native::IncrementBy(sign) => {
+            let by = integer(args.at(2)).ok_or(NOT_AN_INTEGER)?;
+            let delta = by.checked_mul(sign).ok_or("ERR decrement would overflow")?;
+            (client::Command::Increment { key, delta }, Shape::Number)
+        }
+        Native::Delete if args.len() == 2 => (client::Command::Delete { key }, Shape::Number),
+        Native::Set | Native::Delete | Native::Call | Native::Blocking => return Ok(None),
+    }))
+}

@@ -1,0 +1,150 @@
+//! Asks the node's other cores, and answers them.
+
+use sunstar_acl::{EditAnswer, Reason};
+use sunstar_base::Time;
+
+use crate::blocking::unblock_clients;
+use crate::connection::{Connection, Filter};
+use crate::context::{Content, Message, Part, Question};
+use crate::gateway::Gateway;
+use crate::node::NodeFigures;
+use crate::node_wide::Inquiry;
+use crate::stats::Report;
+use crate::tracking::target_gone;
+
+impl Gateway {
+    /// The answer to [`Output::EditUsers`].
+    pub fn users_edited(&mut self, ticket: u64, answer: EditAnswer, now: Time) {
+        self.cx.advance(now);
+        self.take_part(ticket, Part::Edited(answer));
+    }
+
+    /// Answers another core, or begins an inquiry. The connection that asks is in its place again: it is among those
+    /// that are asked about. `figures`: what this core holds.
+    #[cold]
+    pub(super) fn inquire(&mut self, figures: &dyn Fn() -> NodeFigures) {
+        if let Some((from, ticket, question)) = self.inquiries.questions.pop_front() {
+            let part = self.answer(&question, figures);
+            self.cx.tell(from, Content::Part { ticket, part });
+        } else if let Some((ticket, question)) = self.inquiries.send_next(&mut self.cx) {
+            let own = self.answer(&question, figures);
+            self.take_part(ticket, own);
+        }
+    }
+
+    /// Another core's gateway says something.
+    pub fn heard(&mut self, from: u16, Message(content): Message, now: Time) {
+        self.cx.advance(now);
+        match content {
+            Content::Question { ticket, question } => {
+                self.inquiries.questions.push_back((from, ticket, question));
+            }
+            Content::Part { ticket, part } => self.take_part(ticket, part),
+            Content::Listens(listens) => self.monitors.core_listens(from, listens),
+            Content::Heard(lines) => self.monitors.show(&mut self.cx, &lines),
+            Content::Tracks(tracks) => self.tracker.core_tracks(&mut self.cx, from, tracks),
+            Content::Changed(changes) => self.tracker.hear_changes(changes),
+            Content::Redirected { source, target, owed } => {
+                self.tracker.redirected(&mut self.cx, (from, source), target, &owed);
+            }
+            Content::TargetGone { source, target } => target_gone(&mut self.cx, source, target),
+        }
+    }
+
+    /// One core's answer; the command is answered once all are there.
+    fn take_part(&mut self, ticket: u64, part: Part) {
+        let Some(inquiry) = self.inquiries.add_part(ticket, part, self.cx.settings.smp) else {
+            return;
+        };
+        let Inquiry { awaited, question, parts, compose } = inquiry;
+        if let Question::Track(_, Some(options)) = question {
+            self.tracker.conclude_redirection(&mut self.cx, awaited.connection, options, &parts);
+        }
+        self.cx.conclude(&awaited, |cx, writer| compose(cx, parts, writer));
+    }
+
+    /// This core's part.
+    fn answer(&mut self, question: &Question, figures: &dyn Fn() -> NodeFigures) -> Part {
+        let cx = &mut self.cx;
+        match question {
+            Question::Clients(filter) => return Part::Clients(self.lines_of(filter)),
+            Question::Kill(filter) => return Part::Count(self.kill(filter)),
+            Question::Unblock(id, ending) => {
+                return Part::Count(unblock_clients(cx, Some(*id), *ending));
+            }
+            Question::Report => return Part::Report(Box::new(self.report(&figures()))),
+            Question::SlowCommands => return Part::SlowCommands(cx.stats.slow_log.commands()),
+            Question::Latencies => return Part::Latencies(cx.stats.latencies.clone()),
+            Question::ForgetLatencies(events) => {
+                return Part::Latencies(cx.stats.latencies.forget(events));
+            }
+            Question::Refusals => return Part::Refusals(self.access.refusals(cx)),
+            Question::Track(core, options) => {
+                self.tracker.core_tracks(cx, *core, true);
+                let target = options.as_ref().and_then(|options| options.target);
+                return Part::Count(
+                    target.is_some_and(|id| self.tracker.find_target(cx, id)).into(),
+                );
+            }
+            Question::Pause(pause) => cx.set_pause(*pause),
+            Question::Change(changes) => {
+                for &change in changes {
+                    cx.stats.parameters.change(change);
+                }
+            }
+            Question::ForgetStatistics => cx.stats.statistics.forget(figures().expired_keys),
+            Question::ForgetSlowCommands => cx.stats.slow_log.forget(),
+            Question::ForgetRefusals => self.access.guard.borrow_mut().log.clear(),
+            Question::ForgetScripts => self.scripts.cache.clear(),
+            Question::EditUsers(_) => unreachable!("no core is asked"),
+        }
+        Part::Done
+    }
+
+    fn report(&self, figures: &NodeFigures) -> Report {
+        let clients = || self.cx.connections.iter();
+        let watched =
+            || clients().map(|client| client.multi.watched.len()).filter(|&keys| keys > 0);
+        let mut statistics = self.cx.stats.statistics.clone();
+        statistics.expired = figures.expired_keys.saturating_sub(statistics.expired);
+        Report {
+            statistics,
+            figures: *figures,
+            peak_bytes: self.cx.stats.peak_bytes,
+            clients: clients().filter(|client| !client.is_gone).count(),
+            postponed: clients().filter(|client| client.is_blocked()).count(),
+            client_bytes: clients().map(Connection::held).sum(),
+            longest: (
+                clients().map(|client| client.input.query.len()).max().unwrap_or(0),
+                clients()
+                    .map(|client| client.replies.out.len() + client.replies.unsent)
+                    .max()
+                    .unwrap_or(0),
+            ),
+            watched: (watched().count(), watched().sum()),
+            copies: self.tracker.counts(&self.cx),
+            pubsub: self.pubsub.counts(),
+            scripts: [0; 3],
+            denied: [Reason::Command, Reason::Key, Reason::Channel]
+                .map(|reason| self.access.guard().log.total(reason)),
+        }
+    }
+
+    /// A line for each client of this core that is meant.
+    fn lines_of(&self, filter: &Filter) -> Vec<(u64, String)> {
+        let clients = self.cx.connections.iter();
+        let meant = clients.filter(|client| filter.takes(client, client.age(self.cx.now)));
+        meant.map(|client| (client.client.id, client.describe(self.cx.now))).collect()
+    }
+
+    /// Closes the clients of this core that are meant, each once it has the answers to what it sent.
+    fn kill(&mut self, filter: &Filter) -> usize {
+        let clients = self.cx.connections.iter();
+        let meant = clients.filter(|client| filter.takes(client, client.age(self.cx.now)));
+        let doomed: Vec<_> = meant.map(|client| client.id).collect();
+        for &client in &doomed {
+            self.blocking.close_other(&mut self.cx, client);
+        }
+        doomed.len()
+    }
+}

@@ -1,0 +1,296 @@
+//! What the driver tells a gateway, and asks of it.
+
+use std::net::SocketAddr;
+
+use sunstar_acl::LoginError;
+use sunstar_base::{Change, ConnectionId, Micros, Mistake, Time, makes};
+use sunstar_wire::pubsub::{ToBroker, ToGateway};
+
+use crate::blocking::{release_record, unblock_clients};
+use crate::connection::{Client, Connection, Ending};
+use crate::context::Output;
+use crate::gateway::Gateway;
+use crate::node::{NodeFigures, View};
+use crate::stats::Totals;
+
+impl Gateway {
+    /// The cluster has changed.
+    pub fn see(&mut self, view: View) {
+        self.cx.stats.peak_bytes = self.cx.stats.peak_bytes.max(view.figures.state_bytes);
+        if std::mem::replace(&mut self.cx.view, view).map.epoch != self.cx.view.map.epoch {
+            self.pubsub.release_shard_channels(&mut self.cx);
+        }
+    }
+
+    /// The cluster as it was last seen.
+    pub const fn view(&self) -> &View {
+        &self.cx.view
+    }
+
+    /// A client has connected, from and to these addresses. `elsewhere`: clients of the node's other cores.
+    pub fn connected(
+        &mut self,
+        connection: ConnectionId,
+        (from, to): (SocketAddr, SocketAddr),
+        elsewhere: usize,
+        now: Time,
+    ) {
+        self.cx.advance(now);
+        if !self.cx.has_room(elsewhere) {
+            let also = if self.cx.settings.forward { "" } else { " + cluster connections" };
+            return self
+                .cx
+                .turn_away(connection, &format!("ERR max number of clients{also} reached"));
+        }
+        if self.access.guard().shuts_out(from.ip()) {
+            return self.cx.turn_away(connection, &LoginError::Protected.to_string());
+        }
+        self.cx.stats.statistics.accepted += 1;
+        let (core, smp) = (u64::from(self.cx.settings.core), u64::from(self.cx.settings.smp));
+        let client = self.cx.connections.accepted * smp + core + 1;
+        self.cx.connections.accepted += 1;
+        let client = Client::new(client, (from, to), self.cx.settings.listener_of(to), self.cx.now);
+        let login = self.access.guard().anonymous();
+        self.cx.connections.insert(Connection::new(connection, client, login));
+    }
+
+    /// A client sent bytes.
+    pub fn received(&mut self, connection: ConnectionId, bytes: &[u8], now: Time) {
+        self.cx.advance(now);
+        self.cx.stats.statistics.bytes_in += bytes.len() as u64;
+        self.cx.stats.statistics.receipts += 1;
+        self.serve(connection, bytes);
+    }
+
+    /// A client sends nothing more; it may still listen. What it has sent is executed and answered, as far as that needs
+    /// no waiting for an element, and [`Output::Close`] follows.
+    pub fn ended(&mut self, connection: ConnectionId, now: Time) {
+        self.cx.advance(now);
+        let Some(state) = self.cx.connections.get_mut(connection) else { return };
+        state.input.has_ended = true;
+        if makes(Mistake::HalfCloseDropsCommands) {
+            return self.cx.outbox.emit(Output::Cut { connection, reason: "it has left" });
+        }
+        self.blocking.end_wait(&mut self.cx, connection);
+        self.cx.outbox.ready.push_back(connection);
+    }
+
+    /// A client's connection is gone. What it has in flight goes on.
+    pub fn closed(&mut self, connection: ConnectionId) {
+        self.blocking.abandon_wait(&mut self.cx, connection);
+        self.blocking.give_back_unwritten(&mut self.cx, connection);
+        self.monitors.end_monitor(&mut self.cx, connection);
+        self.tracker.end_tracking(&mut self.cx, connection);
+        if let Some(state) = self.cx.connections.get_mut(connection) {
+            self.pubsub.remove_all(state);
+            self.tracker.forget_target(state.client.id);
+        }
+        match self.cx.connections.get_mut(connection) {
+            Some(state) if state.burst.in_flight > 0 => {
+                state.leave();
+                self.cx.connections.gone += 1;
+            }
+            _ => self.cx.forget(connection),
+        }
+    }
+
+    /// Time passed.
+    pub fn tick(&mut self, now: Time) {
+        self.cx.advance(now);
+        self.cx.stats.statistics.tick(self.cx.now);
+        self.cx.calls.core.handle_timeout(self.cx.now);
+        self.cx.maybe_resume();
+        self.blocking.end_probes(&mut self.cx);
+        self.blocking.resume_returns(&mut self.cx);
+        if self.scripts.describing.resume() {
+            self.cx.release_postponed();
+        }
+        if self.cx.check_clients() {
+            self.blocking.abandon_overdue_waits(&mut self.cx);
+        }
+    }
+
+    /// When `tick` is due if nothing else happens; `None`: never. Valid once `poll` has returned `None`.
+    ///
+    /// It may be in the past, and may be earlier than necessary.
+    pub fn deadline(&self) -> Option<Time> {
+        let pause = self.cx.postponed.pause.map(|pause| pause.until);
+        [
+            self.cx.calls.core.deadline(),
+            pause,
+            self.cx.postponed.retry_at,
+            self.cx.next_check(),
+            self.blocking.deadline(),
+            self.scripts.describing.is_busy().then_some(self.cx.now),
+            self.cx.stats.statistics.next_sample(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
+    }
+
+    /// Where native clients reach this node, as it was told at first.
+    pub fn client_address(&self) -> &str {
+        &self.cx.settings.client_address
+    }
+
+    /// How many clients this core has.
+    pub fn clients(&self) -> usize {
+        self.cx.connections.clients()
+    }
+
+    /// Whether commands are in flight, or held back.
+    pub fn is_busy(&self) -> bool {
+        let in_flight = self.cx.calls.is_busy() || self.pubsub.is_busy();
+        let is_held =
+            !self.cx.postponed.connections.is_empty() || self.blocking.deadline().is_some();
+        in_flight || self.inquiries.is_busy() || is_held
+    }
+
+    /// The node stops, and leads nothing any more if that could be helped. Clients of a cluster are sent on by `MOVED`;
+    /// others hear that they are to come again, elsewhere if they can.
+    pub fn part(&mut self) {
+        self.cx.is_parting = self.cx.settings.forward || self.cx.view.map.nodes.len() == 1;
+        self.cx.is_stopping = true;
+        self.cx.calls.core.linger_for(Micros(0));
+        unblock_clients(&mut self.cx, None, Ending::Stopping);
+    }
+
+    /// Whether every command that was begun has its reply, and none waits for its turn. What a pause holds back
+    /// was not begun.
+    pub fn owes_nothing(&self) -> bool {
+        !self.cx.calls.is_busy()
+            && !self.inquiries.is_busy()
+            && !self.pubsub.is_busy()
+            && self.blocking.deadline().is_none()
+            && self.cx.outbox.ready.is_empty()
+            && self.cx.outbox.outputs.is_empty()
+    }
+
+    /// A connection of the client core stands.
+    pub fn core_connected(&mut self, connection: ConnectionId, now: Time) {
+        self.cx.advance(now);
+        self.cx.calls.core.handle_connected(connection, self.cx.now);
+    }
+
+    /// Frames for the client core.
+    pub fn core_received(&mut self, connection: ConnectionId, bytes: &[u8], now: Time) {
+        self.cx.advance(now);
+        self.cx.calls.core.handle_bytes(connection, bytes, self.cx.now);
+    }
+
+    /// A connection of the client core is gone, or never came to be.
+    pub fn core_closed(&mut self, connection: ConnectionId, now: Time) {
+        self.cx.advance(now);
+        self.cx.calls.core.handle_closed(connection, self.cx.now);
+    }
+
+    /// What the client core has to send on a connection.
+    pub fn core_unsent(&self, connection: ConnectionId) -> &[u8] {
+        self.cx.calls.core.unsent(connection)
+    }
+
+    /// So many bytes of that went out.
+    pub fn core_sent(&mut self, connection: ConnectionId, count: usize) {
+        self.cx.calls.core.handle_sent(connection, count);
+    }
+
+    /// The next thing to do, if any. What the node holds is as it was last seen.
+    pub fn poll(&mut self) -> Option<Output> {
+        let is_first = self.cx.settings.core == 0;
+        let figures = if is_first { self.cx.view.figures } else { NodeFigures::default() };
+        self.poll_with(&|| figures)
+    }
+
+    /// The same. `figures` looks at what this core holds now: it is asked for whoever wants to know it.
+    pub fn poll_with(&mut self, figures: &dyn Fn() -> NodeFigures) -> Option<Output> {
+        // Most polls find nothing, so each step begins with an inlined test for an empty queue.
+        loop {
+            if let Some(action) = self.cx.calls.core.poll_action() {
+                return Some(Output::Core(action));
+            }
+            if self.cx.calls.core.has_completions() {
+                self.settle();
+                continue;
+            }
+            if self.inquiries.is_due() {
+                self.inquire(figures);
+                continue;
+            }
+            if self.tracker.tell_changes(&mut self.cx) {
+                continue;
+            }
+            // Before more is executed for a client, it is known what it has not taken.
+            if let Some(output) = self.cx.outbox.outputs.pop_front() {
+                return Some(output);
+            }
+            if let Some(connection) = self.cx.outbox.ready.pop_front() {
+                self.serve(connection, &[]);
+                continue;
+            }
+            if self.monitors.tell_monitors(&mut self.cx) {
+                continue;
+            }
+            let connection = self.cx.outbox.touched.pop()?;
+            if let Some(output) = self.next_output(connection) {
+                return Some(output);
+            }
+        }
+    }
+
+    /// The node's wall clock was set: so many microseconds since 1970 it was at the node's time zero.
+    pub const fn wall_clock_set(&mut self, offset: u64) {
+        self.cx.settings.wall_offset = offset;
+    }
+
+    /// This core's counters.
+    pub fn totals(&self) -> Totals {
+        self.cx.stats.statistics.totals()
+    }
+
+    /// A client's socket has taken the last byte of the oldest [`Output::Deliver`], or may have.
+    pub fn written(&mut self, connection: ConnectionId) {
+        let state = self.cx.connections.get_mut(connection);
+        if let Some((popped, _)) = state.and_then(|it| it.waiting.undelivered.pop_front()) {
+            release_record(&mut self.cx, &popped);
+        }
+    }
+
+    /// From now on refuses what cannot be atomic because its keys are in several groups.
+    pub const fn refuse_cross_group(&mut self) {
+        self.router.is_strict = true;
+    }
+
+    /// This core's reactor says what has changed. To be told once the answers of the same turn are.
+    pub fn changed(&mut self, changes: Vec<Change>) {
+        self.tracker.changed(&mut self.cx, changes);
+    }
+
+    /// All answers of this turn were handed over: what changed is told behind them.
+    pub fn end_turn(&mut self) {
+        self.tracker.end_turn();
+    }
+
+    /// Of what was sent to a client, so many bytes are not taken. To be told whenever that changes.
+    pub fn unsent(&mut self, connection: ConnectionId, bytes: usize, now: Time) {
+        self.cx.advance(now);
+        self.cx.note_unsent(connection, bytes);
+    }
+
+    /// Takes a message of this core's broker.
+    pub fn brokered(&mut self, message: ToGateway, now: Time) {
+        self.cx.advance(now);
+        match message {
+            ToGateway::Serve(id, batch) => {
+                let answers = self.pubsub.serve_batch(&mut self.cx, &batch);
+                self.cx.outbox.emit(Output::PubSub(ToBroker::Served(id, answers)));
+            }
+            ToGateway::Done(ticket, answers) => {
+                self.pubsub.complete(&mut self.cx, &mut self.inquiries, ticket, Some(&answers));
+            }
+            ToGateway::Refused(ticket) => {
+                self.pubsub.complete(&mut self.cx, &mut self.inquiries, ticket, None);
+            }
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! The gateway's entry points: turns events into commands, calls their handlers, and turns outcomes into outputs.
+
+mod cores;
+mod delivery;
+mod events;
+mod execute;
+mod input;
+mod transaction;
+mod users;

@@ -1,0 +1,151 @@
+//! Queues the commands of a transaction, and executes those that no group does.
+
+use sunstar_base::Slot;
+use sunstar_base::limits::CALL_MAX;
+use sunstar_base::scope::database_of;
+use sunstar_wire::resp::{Limits, RequestParser};
+
+use crate::commands::write_queued_script;
+use crate::connection::{Connection, Shape};
+use crate::context::write_call;
+use crate::gateway::Gateway;
+use crate::plan::{Calls, Exec, WATCHED_MAX, Way};
+use crate::protocol::{Args, Verdict, declared_keys, keys, write_encoded};
+use crate::table::{Called, Run};
+
+const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
+const NOT_SENT: &str = "ERR not executed: the first command of the transaction says why";
+
+/// Room for the watched keys and the frame around what was queued.
+const QUEUED_MAX: usize = CALL_MAX - WATCHED_MAX - (64 << 10);
+
+/// What can be part of no transaction, although Redis has it there: what takes keys away slot by slot would do so
+/// before or behind all that is queued, and `ONCE` has its own order. Or answers would be as many as were announced
+/// no longer.
+fn is_apart(called: Called, args: Args<'_>) -> bool {
+    let name = called.to_string();
+    called.command.group == "transactions" && name != "unwatch"
+        || name == "client|reply" && !args.is(2, "on")
+        || matches!(name.as_str(), "flushall" | "flushdb" | "monitor" | "swapdb")
+}
+
+impl Gateway {
+    /// Keeps a command for `EXEC`.
+    pub(super) fn queue(
+        &mut self,
+        state: &mut Connection,
+        called: Called,
+        args: Args<'_>,
+    ) -> Verdict {
+        let command = called.command;
+        let mut writes = called.has("write");
+        if command.runs_script() {
+            let database =
+                state.multi.queued.as_ref().map_or(0, |transaction| transaction.database);
+            let Some(way) = write_queued_script(self, state, database, command, args) else {
+                return Verdict::Wait;
+            };
+            writes = way == Way::Write;
+        }
+        let transaction = state.multi.queued.as_mut().expect("looked at by the caller");
+        match command.run {
+            _ if command.runs_script() => {
+                transaction.add_call(
+                    command,
+                    &self.cx.calls.buffer,
+                    declared_keys(command, args).map(Slot::of_key),
+                );
+            }
+            Run::Keys(_) | Run::Words(_)
+                if keys::named_by(called.keys(), args).next().is_some()
+                    && command.group != "transactions" =>
+            {
+                let keys = keys::named_by(called.keys(), args);
+                write_call(
+                    self.cx.scope_of(command, transaction.database),
+                    command,
+                    args,
+                    &mut self.cx.calls.buffer,
+                );
+                transaction.add_call(
+                    command,
+                    &self.cx.calls.buffer,
+                    keys.map(|(key, _)| Slot::of_key(key)),
+                );
+            }
+            _ if is_apart(called, args) => return self.cx.reject(state, command, NOT_ALLOWED),
+            _ => {
+                if command.name == "select" {
+                    transaction.database = database_of(args.at(1)).unwrap_or(transaction.database);
+                } else if command.name == "script" && args.is(1, "load") {
+                    // For an `EVALSHA` in the same transaction. The command itself reports an error.
+                    _ = self.scripts.cache.add(args.at(2));
+                }
+                let request = args.to_request();
+                transaction.plain_bytes += request.len();
+                transaction.plain.push_back((transaction.count, request));
+            }
+        }
+        transaction.count += 1;
+        transaction.publishes |= called.publishes();
+        transaction.writes |= writes;
+        if transaction.held() > QUEUED_MAX {
+            return self.cx.reject(state, command, "ERR the transaction is too large");
+        }
+        state.reply(|writer| writer.simple("QUEUED"))
+    }
+
+    /// Goes on with a transaction that is answered piece by piece.
+    pub(super) fn resume_exec(&mut self, state: &mut Connection) -> Verdict {
+        let mut script = state.multi.exec.take().expect("looked at by the caller");
+        if script.place == script.count {
+            return Verdict::Done;
+        }
+        let verdict = self.next_of(state, &mut script);
+        if verdict == Verdict::Wait || script.place < script.count {
+            state.multi.exec = Some(script);
+        }
+        verdict
+    }
+
+    fn next_of(&mut self, state: &mut Connection, script: &mut Exec) -> Verdict {
+        if script.is_in_doubt {
+            return Verdict::Wait;
+        }
+        if let Some((_, request)) = script.plain.pop_front_if(|(place, _)| *place == script.place) {
+            let limits = Limits { argument_max: CALL_MAX, arguments_max: CALL_MAX };
+            let mut parser = RequestParser::default();
+            parser.step(&request, &limits).expect("of our own making");
+            let verdict = self.execute(state, Args::new(&parser, &request));
+            if verdict == Verdict::Wait {
+                script.plain.push_front((script.place, request));
+            } else {
+                script.place += 1;
+            }
+            return verdict;
+        }
+        match &mut script.calls {
+            Calls::Awaited => return Verdict::Wait,
+            Calls::Failed(error) => state.replies.error(error),
+            Calls::Answered(replies) => {
+                let reply = replies.next().unwrap_or_default();
+                state.reply(|writer| write_encoded(&reply, writer));
+            }
+            Calls::Due(_, route) if !state.takes(route.way()) => return Verdict::Wait,
+            due @ Calls::Due(..) => {
+                let Calls::Due(command, route) = std::mem::replace(due, Calls::Awaited) else {
+                    unreachable!("matched above")
+                };
+                let verdict =
+                    self.router.send_calls(&mut self.cx, state, command, route, Shape::Queued);
+                if verdict != Verdict::Begun {
+                    script.calls = Calls::Failed(NOT_SENT.to_owned());
+                    script.place += 1;
+                }
+                return verdict;
+            }
+        }
+        script.place += 1;
+        Verdict::Done
+    }
+}

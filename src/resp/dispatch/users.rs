@@ -1,0 +1,67 @@
+//! What a change of the users means for connections.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use sunstar_acl::Guard;
+use sunstar_base::ConnectionId;
+use sunstar_client::Credentials;
+
+use crate::access::check_again;
+use crate::blocking::unblock;
+use crate::connection::{Auth, Connection, Ending};
+use crate::gateway::Gateway;
+
+impl Gateway {
+    /// Closes a connection whose user has lost the right to one of its channels.
+    fn review_subscriptions(&mut self, id: ConnectionId) {
+        if let Some(Connection {
+            auth: Auth { login: Some(login), .. }, subscriber: Some(own), ..
+        }) = self.cx.connections.get(id)
+            && !own.is_permitted(login.user())
+        {
+            self.blocking.close_other(&mut self.cx, id);
+        }
+    }
+
+    /// Judges clients by this guard from now on. To be called again whenever it has changed.
+    pub fn follow_guard(&mut self, shared: &Rc<RefCell<Guard>>) {
+        let guard = shared.borrow();
+        self.access.follow(shared);
+        let (name, key) = guard.node_credentials();
+        self.cx.calls.core.set_credentials(Some(Credentials::new(name, key)));
+        for id in self.cx.connections.iter().map(|state| state.id).collect::<Vec<_>>() {
+            let state = self.cx.connections.get_mut(id).expect("listed above");
+            state.auth.blocked_since = None;
+            let earlier = state.auth.login.take();
+            match earlier.as_ref().map(|login| guard.renew(login)) {
+                Some(Some(renewed))
+                    if earlier.as_ref().is_some_and(|it| renewed.is_unchanged_since(it)) =>
+                {
+                    state.auth.login = Some(renewed);
+                    continue;
+                }
+                // One that has only just connected is about to give its password.
+                Some(None) if state.last.is_some() => self.blocking.close_other(&mut self.cx, id),
+                Some(renewed) => state.auth.login = renewed,
+                None => {
+                    state.auth.login =
+                        guard.anonymous().filter(|_| !guard.shuts_out(state.client.address.ip()));
+                }
+            }
+            self.review_wait(id);
+            self.review_subscriptions(id);
+        }
+        self.cx.release_postponed();
+    }
+
+    /// Ends a wait for an element if the user has lost the right to it.
+    fn review_wait(&mut self, id: ConnectionId) {
+        if let Some(state) = self.cx.connections.get(id)
+            && let (Some(login), Some(blocked)) = (&state.auth.login, &state.waiting.blocked)
+            && check_again(login.user(), [&blocked.wait.command]).is_err()
+        {
+            unblock(&mut self.cx, id, Ending::Denied);
+        }
+    }
+}

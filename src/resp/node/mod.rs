@@ -1,0 +1,12 @@
+//! What a gateway knows of its node and cluster. It owns the view, the settings and the parameters of `CONFIG SET`.
+
+mod parameters;
+mod settings;
+mod view;
+
+pub(crate) use parameters::{Assignment, Class, Parameter, Parameters, Stamp};
+pub(crate) use settings::REDIS_VERSION;
+pub use settings::Settings;
+pub use view::NodeFigures;
+pub use view::NodeView;
+pub use view::View;

@@ -1,0 +1,151 @@
+//! Settings that can be changed while the node runs (`CONFIG SET`). Every core has them; of two changes
+//! that cross on their way between cores, the later one holds everywhere.
+
+use sunstar_base::Time;
+
+/// A setting that is a number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Parameter {
+    /// Microseconds from which on a command is slow (`slowlog-log-slower-than`); negative: none is.
+    SlowMicros,
+    /// Slow commands that are remembered (`slowlog-max-len`).
+    SlowCommandsMax,
+    /// Milliseconds from which on a command's latency is noted (`latency-monitor-threshold`); 0: never.
+    LatencyMillis,
+    /// Whether it is kept how long commands take (`latency-tracking`).
+    LatencyTracking,
+    /// Clients of the node (`maxclients`).
+    ClientsMax,
+    /// Seconds after which a client that says nothing is closed (`timeout`); 0: never.
+    IdleSeconds,
+    /// Of [`Class::limits`].
+    NormalHard,
+    NormalSoft,
+    NormalSeconds,
+    ReplicaHard,
+    ReplicaSoft,
+    ReplicaSeconds,
+    ListenerHard,
+    ListenerSoft,
+    ListenerSeconds,
+}
+
+const COUNT: usize = Parameter::ListenerSeconds as usize + 1;
+
+/// What Redis begins with.
+const DEFAULTS: [i64; COUNT] =
+    [10_000, 128, 0, 1, 10_000, 0, 0, 0, 0, 256 << 20, 64 << 20, 60, 32 << 20, 8 << 20, 60];
+
+/// What a client is to the limits of what it has not taken (`client-output-buffer-limit`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Class {
+    /// It asks and is answered.
+    Normal,
+    /// There is none.
+    Replica,
+    /// It is told what happens.
+    Listener,
+}
+
+impl Class {
+    pub(crate) const ALL: [Self; 3] = [Self::Normal, Self::Replica, Self::Listener];
+
+    /// As Redis calls it.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Normal => "normal",
+            Self::Replica => "slave",
+            Self::Listener => "pubsub",
+        }
+    }
+
+    /// Bytes past which a client is closed at once, bytes past which it is closed after a while, and how
+    /// many seconds that is; 0: no limit.
+    pub(crate) const fn limits(self) -> [Parameter; 3] {
+        use Parameter::{
+            ListenerHard, ListenerSeconds, ListenerSoft, NormalHard, NormalSeconds, NormalSoft,
+            ReplicaHard, ReplicaSeconds, ReplicaSoft,
+        };
+        match self {
+            Self::Normal => [NormalHard, NormalSoft, NormalSeconds],
+            Self::Replica => [ReplicaHard, ReplicaSoft, ReplicaSeconds],
+            Self::Listener => [ListenerHard, ListenerSoft, ListenerSeconds],
+        }
+    }
+}
+
+/// When a setting was changed, and on which core.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Stamp(pub(crate) Time, pub(crate) u16);
+
+/// A setting's new value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Assignment {
+    pub(crate) parameter: Parameter,
+    pub(crate) value: i64,
+    pub(crate) stamp: Stamp,
+}
+
+/// All of them.
+#[derive(Clone, Debug)]
+pub(crate) struct Parameters {
+    values: [i64; COUNT],
+    /// Of the change that each value comes from.
+    stamps: [Stamp; COUNT],
+}
+
+impl Default for Parameters {
+    fn default() -> Self {
+        Self { values: DEFAULTS, stamps: [Stamp(Time(0), 0); COUNT] }
+    }
+}
+
+impl Parameters {
+    pub(crate) const fn get(&self, parameter: Parameter) -> i64 {
+        self.values[parameter as usize]
+    }
+
+    /// The same, of one that is never negative.
+    pub(crate) const fn amount(&self, parameter: Parameter) -> u64 {
+        self.get(parameter).unsigned_abs()
+    }
+
+    /// Takes a change, unless a later one was there first.
+    pub(crate) fn change(&mut self, change: Assignment) {
+        let at = change.parameter as usize;
+        if change.stamp >= self.stamps[at] {
+            (self.values[at], self.stamps[at]) = (change.value, change.stamp);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_later_change_holds_whichever_comes_first() {
+        let change = |value, time, core| Assignment {
+            parameter: Parameter::ClientsMax,
+            value,
+            stamp: Stamp(Time(time), core),
+        };
+        let changes = [change(1, 5, 0), change(2, 5, 1), change(3, 4, 7)];
+        for order in [[0, 1, 2], [2, 1, 0], [1, 2, 0], [1, 0, 2]] {
+            let mut parameters = Parameters::default();
+            for at in order {
+                parameters.change(changes[at]);
+            }
+            assert_eq!(parameters.get(Parameter::ClientsMax), 2, "{order:?}");
+            assert_eq!(parameters.get(Parameter::IdleSeconds), 0);
+        }
+    }
+
+    #[test]
+    fn limits_begin_as_those_of_redis() {
+        let parameters = Parameters::default();
+        let limits = Class::ALL.map(|class| class.limits().map(|limit| parameters.get(limit)));
+        let expected = [[0; 3], [268_435_456, 67_108_864, 60], [33_554_432, 8_388_608, 60]];
+        assert_eq!(limits, expected);
+    }
+}

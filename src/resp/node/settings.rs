@@ -1,0 +1,66 @@
+//! What does not change while a node runs.
+
+use std::net::SocketAddr;
+
+use sunstar_base::{Micros, Time};
+
+/// The version of Redis that clients take this for. Commands and texts are those of 7.2. What 7.4 has beside them, for
+/// strings and connections, is served as well, and clients keep copies of values (`CLIENT TRACKING`) from it on only.
+pub(crate) const REDIS_VERSION: &str = "7.4.0";
+
+/// What a gateway is told of its node once.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// This core, and how many there are.
+    pub core: u16,
+    /// Cores of the node.
+    pub smp: u16,
+    /// Where other nodes' native clients reach this node, as the shard map has it.
+    pub client_address: String,
+    /// Where the node listens for clients of Redis.
+    pub doors: Vec<SocketAddr>,
+    /// Commands on slots led elsewhere are executed all the same, and nobody is sent on.
+    pub forward: bool,
+    /// How long a command may take before its client is told that its outcome is unknown. It starts anew whenever
+    /// the command's group says that it is busy with long calls.
+    pub patience: Micros,
+    /// Seeds the pauses between attempts.
+    pub seed: u64,
+    /// When the node started.
+    pub started: Time,
+    /// Microseconds since 1970 at the node's time zero: what its wall clock says at the start.
+    pub wall_offset: u64,
+    /// Bytes of state the node may hold.
+    pub memory: u64,
+    /// The process.
+    pub process: u32,
+    /// Another one for each start of the node: forty hexadecimal digits.
+    pub run: String,
+    /// Where its data are.
+    pub directory: String,
+    /// After how many seconds of silence a client's system is asked whether it is still there.
+    pub keepalive_seconds: u32,
+    /// Fills bytes with what nobody can guess.
+    pub unguessable: fn(&mut [u8]),
+}
+
+impl Settings {
+    /// The first port for clients of Redis.
+    pub(crate) fn port(&self) -> u16 {
+        self.doors.first().map_or(0, SocketAddr::port)
+    }
+
+    /// What clients take this node for.
+    pub(crate) const fn mode(&self) -> &'static str {
+        if self.forward { "standalone" } else { "cluster" }
+    }
+
+    /// By which of its addresses a client came that reached the node at `to`.
+    pub(crate) fn listener_of(&self, to: SocketAddr) -> usize {
+        let is_it = |listener: &SocketAddr| {
+            listener.port() == to.port()
+                && (listener.ip().is_unspecified() || listener.ip() == to.ip())
+        };
+        self.doors.iter().position(is_it).unwrap_or(0)
+    }
+}

@@ -1,0 +1,146 @@
+//! The cluster as this node sees it: whose the slots are, who leads, and where clients of Redis reach
+//! whom.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use sunstar_base::limits::DATABASES;
+use sunstar_base::{ClusterId, GroupId, Micros, NodeId, Slot, Time};
+use sunstar_placement::ShardMap;
+
+/// What is known of a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeView {
+    /// Where clients of Redis reach it, `host:port`, with commas between several; `None`: nowhere, or not
+    /// known yet.
+    pub resp_address: Option<String>,
+    /// The failure detector reaches it, or it is this one.
+    pub is_up: bool,
+    /// Since when.
+    pub since: Time,
+}
+
+/// What this node holds and takes, with all its cores; or one of these.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct NodeFigures {
+    /// Keys in the groups led here.
+    pub keys: u64,
+    /// Keys of those that have an expiry.
+    pub expiring_keys: u64,
+    /// Both, for databases 1 and up.
+    pub databases: [(u64, u64); DATABASES as usize],
+    /// Milliseconds that expiring keys have in sum, about.
+    pub expiring_in_ms: u64,
+    /// Keys that expired in groups led here at the time, since the start.
+    pub expired_keys: u64,
+    /// Keys in all groups that have a replica here.
+    pub held_keys: u64,
+    /// Bytes of state.
+    pub state_bytes: u64,
+    /// Cores that refuse writes since the disk is full.
+    pub full_cores: u64,
+    /// Bytes of log on the disk that are in use.
+    pub log_bytes: u64,
+    /// Keys of slots that left whose memory is not given back yet.
+    pub unreclaimed_keys: u64,
+    /// Bytes of memory that the process has.
+    pub resident_bytes: u64,
+    /// Time of processors that it took for itself.
+    pub cpu_user: Micros,
+    /// Time of processors that the system took for it.
+    pub cpu_system: Micros,
+}
+
+impl NodeFigures {
+    /// What another core holds, on top of this. What the process takes is not the cores' own.
+    pub(crate) fn add(&mut self, other: &Self) {
+        for (own, other) in [
+            (&mut self.keys, other.keys),
+            (&mut self.expiring_keys, other.expiring_keys),
+            (&mut self.expiring_in_ms, other.expiring_in_ms),
+            (&mut self.expired_keys, other.expired_keys),
+            (&mut self.held_keys, other.held_keys),
+            (&mut self.state_bytes, other.state_bytes),
+            (&mut self.full_cores, other.full_cores),
+            (&mut self.log_bytes, other.log_bytes),
+            (&mut self.unreclaimed_keys, other.unreclaimed_keys),
+        ] {
+            *own = own.saturating_add(other);
+        }
+        for (own, other) in self.databases.iter_mut().zip(other.databases) {
+            *own = (own.0 + other.0, own.1 + other.1);
+        }
+    }
+}
+
+/// The cluster as of the last tick.
+#[derive(Clone, Debug)]
+pub struct View {
+    /// Its identity.
+    pub cluster: ClusterId,
+    /// This node.
+    pub node: NodeId,
+    /// The shard map this core goes by.
+    pub map: Rc<ShardMap>,
+    /// Who leads each group of the map, as far as is known: this node, if it is one of several.
+    pub leaders: BTreeMap<GroupId, NodeId>,
+    /// The nodes of the map.
+    pub nodes: BTreeMap<NodeId, NodeView>,
+    /// What this node holds and takes, as of some moments ago.
+    pub figures: NodeFigures,
+}
+
+impl View {
+    /// The group whose slot it is.
+    pub(crate) fn group_of(&self, slot: Slot) -> GroupId {
+        self.map.group_of(slot)
+    }
+
+    /// Whether one group has all these slots.
+    pub(crate) fn is_one_group(&self, slots: &[Slot]) -> bool {
+        let group = self.group_of(slots[0]);
+        slots.iter().all(|&slot| self.group_of(slot) == group)
+    }
+
+    /// Who leads `group`, if somebody is known to who is up.
+    pub(crate) fn leader(&self, group: GroupId) -> Option<NodeId> {
+        let leader = *self.leaders.get(&group)?;
+        self.nodes.get(&leader).is_some_and(|node| node.is_up).then_some(leader)
+    }
+
+    /// Who answers for `group`: its leader, else who leads by preference.
+    pub(crate) fn primary(&self, group: GroupId) -> Option<NodeId> {
+        let preferred = || self.map.group(group).map(|group| group.preferred_leader);
+        self.leader(group).or_else(preferred)
+    }
+
+    /// Host and port of a node, for clients of Redis that came by the address of this number; the first one
+    /// if the node has fewer.
+    pub(crate) fn address(&self, node: NodeId, listener: usize) -> Option<(&str, u16)> {
+        let addresses = self.nodes.get(&node)?.resp_address.as_deref()?.split(',');
+        let address = addresses.clone().nth(listener).or_else(|| addresses.clone().next())?;
+        let (host, port) = address.rsplit_once(':')?;
+        let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+        Some((host, port.parse().ok()?))
+    }
+
+    /// Forty hexadecimal digits that name a node for ever: those of its cluster, and its own. People and tools tell
+    /// nodes apart by the first eight, so these come from the node, each its own for any two of a cluster whose
+    /// numbers have 32 bits.
+    pub(crate) fn name(&self, node: NodeId) -> String {
+        // Odd factors lose nothing: the golden ratio's spreads neighbours.
+        const SPREAD: u64 = 0x9e37_79b1;
+        let spread = (node.0 ^ node.0 >> 32).wrapping_mul(SPREAD);
+        let first = (spread ^ self.cluster.0) & 0xffff_ffff;
+        format!("{first:08x}{:016x}{:016x}", self.cluster.0, node.0)
+    }
+
+    /// Where the key's slot is served, if that is certainly elsewhere and can be reached.
+    pub(crate) fn elsewhere(&self, slot: Slot, listener: usize) -> Option<(&str, u16)> {
+        let group = self.group_of(slot);
+        if self.leaders.get(&group) == Some(&self.node) {
+            return None;
+        }
+        self.address(self.leader(group)?, listener)
+    }
+}

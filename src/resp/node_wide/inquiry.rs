@@ -1,0 +1,89 @@
+//! What concerns the whole node is asked of every core, and their answers are put together.
+//!
+//! ```text
+//!  command ─▶ ask ─▶ Inquiry ──Question──▶ the other cores' gateways
+//!                       │ own part               │
+//!                       ▼                        ▼
+//!                     parts ◀────────Part────────┘ ── all there ─▶ reply, in its turn
+//! ```
+//!
+//! Cores of one process answer always: there is no deadline.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+
+use sunstar_wire::resp::Writer;
+
+use crate::connection::Awaited;
+use crate::context::{Content, Context, Output, Part, Question};
+
+/// A core's inquiries, and the questions of the others.
+#[derive(Debug, Default)]
+pub(crate) struct Inquiries {
+    /// What other cores ask, each with its ticket.
+    pub(crate) questions: VecDeque<(u16, u64, Question)>,
+    /// Commands that are to be asked of all cores.
+    pub(crate) asked: VecDeque<Inquiry>,
+    /// Those that were, by ticket.
+    in_flight: BTreeMap<u64, Inquiry>,
+    /// Tickets given so far.
+    tickets: u64,
+}
+
+/// Writes the reply from the parts of all cores.
+pub(crate) type Compose = Box<dyn FnOnce(&Context, Vec<Part>, &mut Writer<'_>)>;
+
+/// A command that waits for all cores.
+pub(crate) struct Inquiry {
+    pub(crate) awaited: Awaited,
+    pub(crate) question: Question,
+    pub(crate) parts: Vec<Part>,
+    pub(crate) compose: Compose,
+}
+
+impl fmt::Debug for Inquiry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.awaited.fmt(f)
+    }
+}
+
+impl Inquiries {
+    pub(crate) fn ask(&mut self, awaited: Awaited, question: Question, compose: Compose) {
+        self.asked.push_back(Inquiry { awaited, question, parts: Vec::new(), compose });
+    }
+
+    /// Whether a question is to be asked or answered.
+    #[inline]
+    pub(crate) fn is_due(&self) -> bool {
+        !self.questions.is_empty() || !self.asked.is_empty()
+    }
+
+    /// Whether answers are awaited.
+    pub(crate) fn is_busy(&self) -> bool {
+        !self.in_flight.is_empty()
+    }
+
+    /// Sends the next question out. Returns it with its ticket, if this core has to answer it too.
+    pub(crate) fn send_next(&mut self, cx: &mut Context) -> Option<(u64, Question)> {
+        let inquiry = self.asked.pop_front()?;
+        self.tickets += 1;
+        let (ticket, question) = (self.tickets, inquiry.question.clone());
+        self.in_flight.insert(ticket, inquiry);
+        if let Question::EditUsers(request) = question {
+            cx.outbox.emit(Output::EditUsers { ticket, request });
+            return None;
+        }
+        for core in cx.other_cores() {
+            cx.tell(core, Content::Question { ticket, question: question.clone() });
+        }
+        Some((ticket, question))
+    }
+
+    /// Takes one of `smp` answers, and returns the inquiry if that was the last.
+    pub(crate) fn add_part(&mut self, ticket: u64, part: Part, smp: u16) -> Option<Inquiry> {
+        let parts = &mut self.in_flight.get_mut(&ticket).expect("each core answers once").parts;
+        let awaited = if matches!(part, Part::Edited(_)) { 1 } else { smp };
+        parts.push(part);
+        if parts.len() < usize::from(awaited) { None } else { self.in_flight.remove(&ticket) }
+    }
+}

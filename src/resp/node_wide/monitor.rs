@@ -1,0 +1,144 @@
+//! `MONITOR`: who watches is told of every command that clients of Redis have this node carry out.
+//!
+//! Each core writes a line per command while anybody watches on any core, and hands the lines of a turn over
+//! together. Whoever does not take them is cut off, by the limits of `client-output-buffer-limit pubsub`.
+
+use std::fmt::Write as _;
+
+use sunstar_base::ConnectionId;
+
+use crate::connection::{Connection, is_secret};
+use crate::context::{Content, Context};
+use crate::protocol::Args;
+use crate::table::Called;
+
+/// Who watches.
+#[derive(Debug, Default)]
+pub(crate) struct Monitors {
+    /// On this core.
+    own: Vec<ConnectionId>,
+    /// Other cores on which somebody does.
+    cores: Vec<u16>,
+    /// What they have not been told.
+    lines: String,
+}
+
+impl Monitors {
+    /// Somebody watches on another core, or nobody any more.
+    pub(crate) fn core_listens(&mut self, core: u16, listens: bool) {
+        self.cores.retain(|&other| other != core);
+        if listens {
+            self.cores.push(core);
+        }
+    }
+
+    const fn is_active(&self) -> bool {
+        !self.own.is_empty() || !self.cores.is_empty()
+    }
+
+    pub(crate) fn begin_monitor(&mut self, cx: &mut Context, state: &mut Connection) {
+        if !std::mem::replace(&mut state.modes.monitors, true) {
+            self.own.push(state.id);
+            if self.own.len() == 1 {
+                announce_monitors(cx, true);
+            }
+        }
+    }
+
+    /// A connection does not watch any more, if it did.
+    pub(crate) fn end_monitor(&mut self, cx: &mut Context, connection: ConnectionId) {
+        let before = self.own.len();
+        self.own.retain(|&own| own != connection);
+        if before > 0 && self.own.is_empty() {
+            announce_monitors(cx, false);
+        }
+    }
+
+    /// Writes the line for a command that is executed. What administrators do is not shown, nor are
+    /// passwords.
+    #[inline]
+    pub(crate) fn show_command(
+        &mut self,
+        cx: &mut Context,
+        state: &Connection,
+        called: Called,
+        args: Args<'_>,
+    ) {
+        if self.is_active() && !called.has("admin") {
+            let (seconds, micros) = cx.wall();
+            let lines = &mut self.lines;
+            write!(
+                lines,
+                "+{seconds}.{micros:06} [{} {}]",
+                state.modes.database, state.client.address
+            )
+            .expect("fits");
+            for (at, argument) in args.from(0).enumerate() {
+                let argument = if is_secret(args, at) { b"(redacted)" } else { argument };
+                lines.push_str(" \"");
+                quote(argument, lines);
+                lines.push('"');
+            }
+            lines.push_str("\r\n");
+        }
+    }
+
+    /// Hands over the lines that were written; whether there were any.
+    #[inline]
+    pub(crate) fn tell_monitors(&mut self, cx: &mut Context) -> bool {
+        if self.lines.is_empty() {
+            return false;
+        }
+        let lines = std::mem::take(&mut self.lines).into_bytes();
+        for core in self.cores.clone() {
+            cx.tell(core, Content::Heard(lines.clone()));
+        }
+        self.show(cx, &lines);
+        true
+    }
+
+    /// Sends lines to who watches on this core.
+    pub(crate) fn show(&mut self, cx: &mut Context, lines: &[u8]) {
+        for &connection in &self.own {
+            if let Some(state) = cx.connections.get_mut(connection) {
+                state.replies.out.extend_from_slice(lines);
+                cx.outbox.touched.push(connection);
+            }
+        }
+    }
+}
+
+fn announce_monitors(cx: &mut Context, listens: bool) {
+    for core in cx.other_cores() {
+        cx.tell(core, Content::Listens(listens));
+    }
+}
+
+/// Appends bytes as a text in which nothing ends a line or the quotes.
+fn quote(bytes: &[u8], text: &mut String) {
+    for &byte in bytes {
+        match byte {
+            b'\\' => text.push_str("\\\\"),
+            b'"' => text.push_str("\\\""),
+            b'\n' => text.push_str("\\n"),
+            b'\r' => text.push_str("\\r"),
+            b'\t' => text.push_str("\\t"),
+            0x07 => text.push_str("\\a"),
+            0x08 => text.push_str("\\b"),
+            b' '..=b'~' => text.push(char::from(byte)),
+            _ => write!(text, "\\x{byte:02x}").expect("a string takes everything"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::quote;
+
+    #[test]
+    fn whatever_is_no_plain_text_is_escaped() {
+        let mut text = String::new();
+        quote(b"a \"b\\\r\n\t\x07\x08\x00\xff~", &mut text);
+        assert_eq!(text, "a \\\"b\\\\\\r\\n\\t\\a\\b\\x00\\xff~");
+    }
+}

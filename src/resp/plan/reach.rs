@@ -1,0 +1,167 @@
+//! Which of a connection's commands may be in flight together.
+//!
+//! A group's log orders writes and logged reads. Other reads bypass it, so they cannot share a burst with a
+//! logged command on their slot.
+//!
+//! What counts is the slot: commands on different slots have no order, as in Redis Cluster, where these may be
+//! on different nodes.
+
+use sunstar_base::{Mistake, Slot, makes};
+
+/// What a command concerns, and how.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Reach {
+    pub(crate) way: Way,
+    /// `None`: keys of any slots.
+    pub(crate) slot: Option<Slot>,
+}
+
+impl From<Way> for Reach {
+    fn from(way: Way) -> Self {
+        Self { way, slot: None }
+    }
+}
+
+impl Way {
+    /// Keys of this slot only.
+    pub(crate) const fn on(self, slot: Slot) -> Reach {
+        Reach { way: self, slot: Some(slot) }
+    }
+}
+
+/// What the commands of a burst concern together.
+#[derive(Debug, Default)]
+pub(crate) struct Reached {
+    read: Slots,
+    logged: Slots,
+    written: Slots,
+    /// One that concerns the node, with all its cores, is alone.
+    is_alone: bool,
+}
+
+/// Slots, once for each command on them.
+#[derive(Debug, Default)]
+struct Slots {
+    /// How many commands.
+    count: usize,
+    named: Vec<Slot>,
+    /// A command may concern any of them.
+    any: bool,
+}
+
+impl Reached {
+    pub(crate) fn clear(&mut self) {
+        for slots in [&mut self.read, &mut self.logged, &mut self.written] {
+            slots.named.clear();
+            (slots.count, slots.any) = (0, false);
+        }
+        self.is_alone = false;
+    }
+
+    pub(crate) const fn is_alone(&self) -> bool {
+        self.is_alone
+    }
+
+    /// How many of them go this way.
+    pub(crate) const fn count(&self, way: Way) -> usize {
+        match way {
+            Way::Read => self.read.count,
+            Way::LoggedRead => self.logged.count,
+            Way::Write => self.written.count,
+            Way::Node => 0,
+        }
+    }
+
+    /// How many of them read, in the log or not.
+    pub(crate) const fn reads(&self) -> usize {
+        self.read.count + self.logged.count
+    }
+
+    /// Whether one of them reads `slot`, in the log or not.
+    pub(crate) fn is_read(&self, slot: Slot) -> bool {
+        self.read.meets(Some(slot)) || self.logged.meets(Some(slot))
+    }
+
+    /// Whether another command may join these.
+    pub(crate) fn takes(&self, Reach { way, slot }: Reach) -> bool {
+        !self.is_alone
+            && match way {
+                Way::Read if makes(Mistake::ReadOvertakesWrite) => true,
+                Way::Read => !self.written.meets(slot) && !self.logged.meets(slot),
+                // A write of unnamed slots may take several steps, and has no single place in a log.
+                Way::LoggedRead => !self.read.meets(slot) && !self.written.any,
+                Way::Write if slot.is_none() => self.reads() == 0,
+                Way::Write => !self.read.meets(slot),
+                Way::Node => false,
+            }
+    }
+
+    pub(crate) fn add(&mut self, Reach { way, slot }: Reach) {
+        let slots = match way {
+            Way::Read => &mut self.read,
+            Way::LoggedRead => &mut self.logged,
+            Way::Write => &mut self.written,
+            Way::Node => return self.is_alone = true,
+        };
+        slots.count += 1;
+        match slot {
+            Some(slot) => slots.named.push(slot),
+            None => slots.any = true,
+        }
+    }
+}
+
+impl Slots {
+    fn meets(&self, slot: Option<Slot>) -> bool {
+        self.any || slot.map_or(!self.named.is_empty(), |slot| self.named.contains(&slot))
+    }
+}
+
+/// Whether a command changes anything.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Way {
+    Read,
+    /// A read that travels with the writes, and so keeps its place among them (`logged_reads`).
+    LoggedRead,
+    Write,
+    /// They concern the node, with all its cores, or all its keys, and are alone.
+    Node,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logged_reads_go_with_writes_of_a_named_slot_only() {
+        let slot = Slot::of_key(b"a");
+        let mut reached = Reached::default();
+        reached.add(Way::LoggedRead.on(slot));
+        assert!(reached.takes(Way::Write.on(slot)) && reached.takes(Way::LoggedRead.on(slot)));
+        assert!(!reached.takes(Way::Read.on(slot)), "it could return an older value");
+        assert!(!reached.takes(Way::Write.into()));
+        for first in [Way::Write.into(), Way::Read.on(slot)] {
+            reached.clear();
+            reached.add(first);
+            assert!(!reached.takes(Way::LoggedRead.on(slot)), "{first:?}");
+        }
+    }
+
+    #[test]
+    fn reads_and_writes_of_one_slot_do_not_go_together() {
+        let [one, other] = [b"a", b"b"].map(|key| Slot::of_key(key));
+        let mut reached = Reached::default();
+        reached.add(Way::Write.on(one));
+        assert!(!reached.takes(Way::Read.on(one)) && reached.takes(Way::Read.on(other)));
+        assert!(reached.takes(Way::Write.on(one)) && reached.takes(Way::Write.into()));
+        assert!(!reached.takes(Way::Read.into()), "it may read what is written");
+        reached.add(Way::Read.on(other));
+        assert!(!reached.takes(Way::Write.on(other)) && !reached.takes(Way::Node.into()));
+        reached.clear();
+        reached.add(Way::Read.into());
+        assert!(!reached.takes(Way::Write.on(one)) && reached.takes(Way::Read.on(one)));
+        reached.clear();
+        reached.add(Way::Node.into());
+        assert!(reached.is_alone() && !reached.takes(Way::Read.on(one)));
+    }
+}

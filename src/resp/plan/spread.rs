@@ -1,0 +1,27 @@
+//! Work on keys of several slots, and how far it has come.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use super::reach::Way;
+use super::split::{Split, Work};
+use super::transaction::ExecReply;
+
+/// Work on several slots.
+#[derive(Debug)]
+pub(crate) struct Spread {
+    pub(crate) work: Work,
+    /// What it may share a burst with.
+    pub(crate) way: Way,
+    /// Whether it is split if the group turns out not to have all keys.
+    pub(crate) falls_back: bool,
+    /// The router's: set when a call across slots is answered.
+    pub(crate) is_proven: Rc<Cell<bool>>,
+    /// The transaction has commands without keys too, and the connection answers them all in order.
+    pub(crate) is_queued: bool,
+    pub(crate) split: Option<Split>,
+    /// Of the whole, or of the part with the watched keys, if that ends it.
+    pub(crate) outcome: Option<Result<Vec<u8>, String>>,
+    /// The reply, once every step has its outcome.
+    pub(crate) reply: Option<ExecReply>,
+}

@@ -1,0 +1,172 @@
+//! `MULTI`, `EXEC`, `DISCARD`.
+//!
+//! What a client queues stays here until `EXEC`. Then it is one call, and so one entry of one group's log, which
+//! has the signs of the watched keys with it (`watch`): whether they changed is decided where the entry is applied.
+//! For keys of several slots, see `spread`.
+//!
+//! ```text
+//! WATCH ──▶ signs ─────────────┐
+//! MULTI … queued calls ────────┴─EXEC─▶ one call: signs, calls ──▶ all replies, or null
+//! ```
+//!
+//! Commands without keys cannot be part of that call: they are executed here, one after another, each answered in
+//! its place (`Exec`). Those queued before the first one with a key come before the call, all others behind it. If
+//! keys are watched or a message is published, the call comes first of all: it decides whether anything happens.
+//!
+//! ```text
+//! EXEC ─▶ *4  PING  ─call─▶ SET, GET  DBSIZE
+//! ```
+
+use std::collections::VecDeque;
+
+use sunstar_base::Slot;
+use sunstar_base::call::{arguments_of, push_argument};
+use sunstar_wire::resp::Writer;
+
+use super::reach::Way;
+use super::split::Work;
+use super::spread::Spread;
+use super::watch::Watched;
+use crate::protocol::write_encoded;
+use crate::table::Command;
+
+/// What a connection has of transactions.
+#[derive(Debug, Default)]
+pub(crate) struct Multi {
+    pub(crate) watched: Vec<Watched>,
+    /// What is queued since `MULTI`.
+    pub(crate) queued: Option<Box<Transaction>>,
+    /// What is left of one that is being executed piece by piece.
+    pub(crate) exec: Option<Box<Exec>>,
+    /// The current command was queued.
+    pub(crate) is_in_exec: bool,
+}
+
+/// What a client has queued since `MULTI`.
+#[derive(Debug, Default)]
+pub(crate) struct Transaction {
+    /// What groups execute.
+    pub(crate) work: Work,
+    /// As the queued `SELECT`s leave it.
+    pub(crate) database: u8,
+    /// How many commands there are, those without keys included.
+    pub(crate) count: usize,
+    /// Commands without keys, by their places among all.
+    pub(crate) plain: VecDeque<(usize, Vec<u8>)>,
+    /// Bytes of those.
+    pub(crate) plain_bytes: usize,
+    /// The first command that groups execute. It stands for all of them in statistics.
+    pub(crate) first: Option<&'static Command>,
+    /// One of them may change something.
+    pub(crate) writes: bool,
+    /// One of them is a message, which must follow the writes and depends on their success.
+    pub(crate) publishes: bool,
+    /// A command was rejected: nothing of it will be executed.
+    pub(crate) is_spoiled: bool,
+}
+
+impl Transaction {
+    /// How many commands are queued.
+    pub(crate) const fn len(&self) -> usize {
+        self.count
+    }
+
+    /// The queued commands that have keys.
+    pub(crate) fn calls(&self) -> Vec<&[u8]> {
+        arguments_of(&self.work.calls).unwrap_or_default()
+    }
+
+    /// Bytes held for it.
+    pub(crate) const fn held(&self) -> usize {
+        self.work.calls.len() + self.plain_bytes
+    }
+
+    /// Whether it may change something.
+    pub(crate) const fn writes(&self) -> bool {
+        self.writes || self.publishes
+    }
+
+    /// Nothing of it will be executed.
+    pub(crate) const fn spoil(&mut self) {
+        self.is_spoiled = true;
+    }
+
+    pub(crate) fn add_call(
+        &mut self,
+        command: &'static Command,
+        call: &[u8],
+        slots: impl Iterator<Item = Slot>,
+    ) {
+        self.first.get_or_insert(command);
+        let before = self.work.slots.len();
+        self.work.slots.extend(slots);
+        self.work.key_counts.push(self.work.slots.len() - before);
+        push_argument(&mut self.work.calls, call);
+    }
+
+    pub(crate) fn into_script(self, calls: Calls, is_in_doubt: bool) -> Exec {
+        Exec { count: self.count, place: 0, plain: self.plain, calls, is_in_doubt }
+    }
+}
+
+/// A transaction of which not all is one call: what is left of it.
+#[derive(Debug)]
+pub(crate) struct Exec {
+    /// Commands, and how many of them are answered.
+    pub(crate) count: usize,
+    pub(crate) place: usize,
+    /// Commands without keys, by their places among all.
+    pub(crate) plain: VecDeque<(usize, Vec<u8>)>,
+    /// The others.
+    pub(crate) calls: Calls,
+    /// How many there are is not said yet: a key that is watched may have changed.
+    pub(crate) is_in_doubt: bool,
+}
+
+/// The call that the commands with keys are.
+#[derive(Debug)]
+pub(crate) enum Calls {
+    /// It is to be sent.
+    Due(&'static Command, Route),
+    /// It is in flight.
+    Awaited,
+    /// Replies that are not told yet.
+    Answered(std::vec::IntoIter<Vec<u8>>),
+    /// All of them are answered with this.
+    Failed(String),
+}
+
+/// How that call reaches its keys.
+#[derive(Debug)]
+pub(crate) enum Route {
+    Slot(Slot, Vec<u8>),
+    Spread(Box<Spread>),
+}
+
+impl Route {
+    pub(crate) const fn way(&self) -> Way {
+        if let Self::Spread(spread) = self { spread.way } else { Way::Write }
+    }
+}
+
+/// What `EXEC` is answered when the outcome of its call is known, or the first command of that call.
+#[derive(Debug)]
+pub(crate) enum ExecReply {
+    /// So many replies follow.
+    Count(usize),
+    Reply(Vec<u8>),
+    /// Nothing was done: a watched key had changed.
+    Nothing,
+    Error(String),
+}
+
+impl ExecReply {
+    pub(crate) fn tell(&self, writer: &mut Writer<'_>) {
+        match self {
+            Self::Count(count) => writer.array(*count),
+            Self::Reply(reply) => write_encoded(reply, writer),
+            Self::Nothing => writer.null_array(),
+            Self::Error(error) => writer.error(error),
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! Errors that many commands have, in the words of Redis.
+
+use std::fmt::Write as _;
+
+use super::args::Args;
+
+/// Bytes of an unknown command's name and arguments that are told back.
+pub(crate) const TOLD_MAX: usize = 128;
+
+pub(crate) const SYNTAX: &str = "ERR syntax error";
+pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
+
+/// What a blocking command is told that has waited in vain for a majority, and did not run.
+pub(crate) const NO_MAJORITY: &str =
+    "LOADING this node reaches no majority: wait at another one, or later";
+
+pub(crate) const DISABLED: &str = "ERR This instance has cluster support disabled";
+
+/// What Redis says of a command it does not know.
+pub(crate) fn unknown(args: Args<'_>) -> String {
+    let mut arguments = String::new();
+    for argument in args.from(1) {
+        if arguments.len() >= TOLD_MAX {
+            break;
+        }
+        let text = told(argument, TOLD_MAX - arguments.len());
+        write!(arguments, "'{text}' ").expect("a string takes everything");
+    }
+    let name = told(args.at(0), TOLD_MAX);
+    format!("ERR unknown command '{name}', with args beginning with: {arguments}")
+}
+
+/// What Redis says of a word that takes no further arguments.
+pub(crate) fn too_many(args: Args<'_>) -> String {
+    let (container, word) = (args.text(0).to_ascii_uppercase(), args.text(1));
+    format!(
+        "ERR unknown subcommand or wrong number of arguments for '{word}'. Try {container} HELP."
+    )
+}
+
+pub(crate) fn wrong_arity(name: &str) -> String {
+    format!("ERR wrong number of arguments for '{name}' command")
+}
+
+/// At most `length` bytes of `bytes`, up to a zero byte, as a text.
+pub(crate) fn told(bytes: &[u8], length: usize) -> String {
+    let bytes = &bytes[..bytes.len().min(length)];
+    let bytes = bytes.split(|&byte| byte == 0).next().unwrap_or_default();
+    String::from_utf8_lossy(bytes).into_owned()
+}

@@ -1,0 +1,78 @@
+//! Which arguments of a command are keys.
+
+use std::borrow::Cow;
+
+use sunstar_base::Slot;
+use sunstar_base::limits::KEY_MAX;
+
+use super::args::Args;
+use crate::table::{Command, Keys};
+
+pub(crate) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+
+/// The keys of a command that has as many arguments as it needs.
+pub(crate) fn of<'a>(command: &Command, args: Args<'a>) -> impl Iterator<Item = &'a [u8]> + Clone {
+    named_by(command.keys, args).map(|(key, _)| key)
+}
+
+/// The keys that rows name, each with its row.
+pub(crate) fn named_by<'a>(
+    keys: &'static [Keys],
+    args: Args<'a>,
+) -> impl Iterator<Item = (&'a [u8], &'static Keys)> + Clone {
+    keys.iter().flat_map(move |keys| {
+        keys.find(args.len(), |at| args.at(at)).map(move |at| (args.at(at), keys))
+    })
+}
+
+/// Why keys cannot be those of one command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Unfit {
+    /// They have different slots.
+    CrossSlot,
+    /// One is empty.
+    Empty,
+    /// One has so many bytes.
+    TooLong(usize),
+}
+
+impl Unfit {
+    /// What is said of it.
+    pub(crate) fn text(self) -> Cow<'static, str> {
+        match self {
+            Self::CrossSlot => CROSS_SLOT.into(),
+            Self::Empty => "ERR empty keys are not supported".into(),
+            Self::TooLong(length) => {
+                format!("ERR the key has {length} bytes: {KEY_MAX} at most").into()
+            }
+        }
+    }
+}
+
+/// The first key and the slot of all.
+///
+/// # Errors
+/// If they do not share one, or one of them cannot be.
+pub(crate) fn slot_of<'a>(
+    keys: impl Iterator<Item = &'a [u8]>,
+) -> Result<Option<(&'a [u8], Slot)>, Unfit> {
+    let (mut found, mut crosses): (Option<(&[u8], Slot)>, _) = (None, false);
+    for key in keys {
+        match key.len() {
+            0 => return Err(Unfit::Empty),
+            length if length > KEY_MAX => return Err(Unfit::TooLong(length)),
+            _ => {}
+        }
+        let slot = Slot::of_key(key);
+        crosses |= found.get_or_insert((key, slot)).1 != slot;
+    }
+    if crosses { Err(Unfit::CrossSlot) } else { Ok(found) }
+}
+
+/// The keys that a script declares. Libraries pass an empty one for a key that they do not need.
+pub(crate) fn declared_keys<'a>(
+    command: &Command,
+    args: Args<'a>,
+) -> impl Iterator<Item = &'a [u8]> + Clone {
+    of(command, args).filter(|key| !key.is_empty())
+}

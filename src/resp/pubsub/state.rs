@@ -1,0 +1,39 @@
+//! A core's subscribers, and what it has submitted to the broker.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sunstar_base::ConnectionId;
+use sunstar_wire::pubsub::Notifications;
+
+use super::waiter::Waiter;
+use crate::stats::PubSubCounts;
+
+#[derive(Debug, Default)]
+pub(crate) struct PubSub {
+    /// The subscribers of each name, by `Kind`. No set is empty, and each mirrors `Connection::subscriber`.
+    pub(super) subscribers: [BTreeMap<Vec<u8>, BTreeSet<ConnectionId>>; 3],
+    /// What was submitted to the broker, by ticket, with its size.
+    pub(super) submitted: BTreeMap<u64, (Waiter, usize)>,
+    /// The sum of those sizes.
+    pub(super) submitted_bytes: usize,
+    /// Tickets given so far.
+    pub(super) tickets: u64,
+    pub(crate) notifications: Notifications,
+}
+
+impl PubSub {
+    pub(crate) fn is_busy(&self) -> bool {
+        !self.submitted.is_empty()
+    }
+
+    pub(crate) fn counts(&self) -> PubSubCounts {
+        use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+        let hash = |name| BuildHasherDefault::<DefaultHasher>::new().hash_one(name);
+        let names = self.subscribers.each_ref().map(|names| names.keys().map(hash).collect());
+        PubSubCounts { clients: self.clients().len() as u64, names }
+    }
+
+    pub(super) fn clients(&self) -> BTreeSet<ConnectionId> {
+        self.subscribers.iter().flat_map(BTreeMap::values).flatten().copied().collect()
+    }
+}

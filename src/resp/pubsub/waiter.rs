@@ -1,0 +1,47 @@
+//! What waits for the broker, and how its answers become a reply.
+
+use sunstar_wire::pubsub::Answer;
+use sunstar_wire::resp::Writer;
+
+use crate::connection::Awaited;
+use crate::node_wide::Inquiry;
+
+const TOO_MANY: &str = "ERR a node has more than 2 MiB of matching names, or matching takes too long: use a \
+                        narrower or simpler pattern, or INFO";
+
+/// What waits for the broker.
+#[derive(Debug)]
+pub(crate) enum Waiter {
+    Command(Awaited, Shape),
+    Inquiry(Box<Inquiry>),
+}
+
+/// How answers become a reply.
+#[derive(Debug)]
+pub(crate) enum Shape {
+    Receivers,
+    Names,
+    NumberOfNames,
+    SubscribersOf(Vec<Vec<u8>>),
+}
+
+impl Shape {
+    pub(super) fn write(&self, answers: &[Answer], writer: &mut Writer<'_>) {
+        match self {
+            Self::SubscribersOf(channels) => {
+                writer.array(2 * channels.len());
+                for (channel, answer) in channels.iter().zip(answers) {
+                    writer.bulk(channel);
+                    writer.integer(answer.count.into());
+                }
+            }
+            Self::Receivers => writer.integer(answers[0].count.into()),
+            _ if answers[0].is_partial => writer.error(TOO_MANY),
+            Self::NumberOfNames => writer.amount(answers[0].names.len()),
+            Self::Names => {
+                writer.array(answers[0].names.len());
+                answers[0].names.iter().for_each(|name| writer.bulk(name));
+            }
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Commands on keys: to the group that owns them, in the burst that they may join.
+
+use sunstar_base::Slot;
+use sunstar_base::scope::Scope;
+
+use super::state::Router;
+use crate::blocking::block;
+use crate::connection::Connection;
+use crate::context::{Context, write_call};
+use crate::plan::{Reach, Way};
+use crate::protocol::{Args, Unfit, Verdict, keys};
+use crate::table::{Command, Native};
+
+impl Router {
+    /// Puts a command on keys in flight, or says who has them.
+    pub(crate) fn keyed(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        command: &'static Command,
+        native: Native,
+        args: Args<'_>,
+    ) -> Verdict {
+        let way = if command.reads() { Way::Read } else { Way::Write };
+        let (key, slot) = match keys::slot_of(keys::of(command, args)) {
+            Ok(Some(found)) => found,
+            _ if !state.takes(way) => return Verdict::Wait,
+            // Its count of keys is wrong. Any group can say how.
+            Ok(None) => {
+                return begin_keyed(cx, state, (command, native), way.into(), args.at(0), args);
+            }
+            Err(Unfit::CrossSlot) if cx.settings.forward => {
+                return self.spread_command(cx, state, (command, native), args);
+            }
+            Err(unfit) => return cx.reject(state, command, &unfit.text()),
+        };
+        if let Some(moved) = cx.moved(state, slot, way) {
+            return cx.reject(state, command, &moved);
+        }
+        if native == Native::Blocking && may_wait(command, args) {
+            let mut call = Vec::new();
+            write_call(Scope::of(state.modes.database), command, args, &mut call);
+            return block(cx, state, command, slot, call);
+        }
+        let Some(reach) = admit(cx, state, command, way, slot) else { return Verdict::Wait };
+        let native = if reach.way == Way::LoggedRead { Native::Call } else { native };
+        begin_keyed(cx, state, (command, native), reach, key, args)
+    }
+}
+
+/// Puts a command in flight whose keys share the slot of `key`.
+fn begin_keyed(
+    cx: &mut Context,
+    state: &mut Connection,
+    (command, native): (&'static Command, Native),
+    reach: Reach,
+    key: &[u8],
+    args: Args<'_>,
+) -> Verdict {
+    match cx.submit_keyed((command, native), (reach, state.modes.database), key, args) {
+        Ok((ticket, shape)) => {
+            cx.put_in_flight(ticket, state.begin_call(command, (reach, shape), cx.now));
+            Verdict::Begun
+        }
+        Err(error) => cx.reject(state, command, &error),
+    }
+}
+
+/// Puts a subcommand (`OBJECT ENCODING`) in flight, whose key is the argument behind both names.
+pub(crate) fn call_word(
+    cx: &mut Context,
+    state: &mut Connection,
+    way: Way,
+    args: Args<'_>,
+) -> Verdict {
+    if !state.takes(way) {
+        return Verdict::Wait;
+    }
+    let command = state.called().command;
+    let (key, slot) = match keys::slot_of(std::iter::once(args.at(2))) {
+        Ok(found) => found.expect("there is one"),
+        Err(unfit) => return cx.reject(state, command, &unfit.text()),
+    };
+    match cx.moved(state, slot, way) {
+        Some(moved) => cx.reject(state, command, &moved),
+        None => begin_keyed(cx, state, (command, Native::Call), way.on(slot), key, args),
+    }
+}
+
+/// Whether a blocking command may wait. `XREAD` without `BLOCK` is a plain read, and needs no log entry.
+pub(super) fn may_wait(command: &Command, args: Args<'_>) -> bool {
+    !command.reads() || (1..args.len()).any(|at| args.is(at, "BLOCK"))
+}
+
+/// Chooses how a command on `slot` joins the burst; `None` if it has to wait for the next one.
+fn admit(
+    cx: &Context,
+    state: &mut Connection,
+    command: &Command,
+    way: Way,
+    slot: Slot,
+) -> Option<Reach> {
+    let plain = state.takes(way.on(slot)).then_some(way.on(slot));
+    if way == Way::Write {
+        state.burst.logged_reads.write_followed |=
+            state.burst.in_flight > 0 && state.burst.reached.is_read(slot);
+        return plain;
+    }
+    // `READONLY` also reads slots that are led elsewhere, where no write of this connection can follow.
+    let expects_writes = state.burst.logged_reads.expects_writes && !state.modes.read_only;
+    let logged = Way::LoggedRead.on(slot);
+    if (plain.is_none() || expects_writes) && may_log(cx, state, command) && state.takes(logged) {
+        return Some(logged);
+    }
+    plain
+}
+
+fn may_log(cx: &Context, state: &Connection, command: &Command) -> bool {
+    // `LCS` takes quadratic time. `BITPOS` has other edge cases in entries of the first cluster version.
+    !matches!(command.name, "lcs" | "bitpos")
+        && !state.burst.logged_reads.has_large_replies
+        // The client's own earlier write would invalidate what it has just read.
+        && state.tracking.is_none()
+        // Whoever pauses writes expects clients to add nothing to the log.
+        && cx.postponed.pause.is_none()
+}

@@ -1,0 +1,92 @@
+//! Calls to the cluster's registry of scripts and libraries, which is part of slot 0.
+
+use sunstar_base::Slot;
+use sunstar_base::call::call_of;
+use sunstar_client::Reply;
+use sunstar_wire::resp::Writer;
+
+use super::state::{EncodedMultiStep, Router};
+use crate::connection::Connection;
+use crate::context::Context;
+use crate::plan::{Step, Steps, Way};
+use crate::protocol::{Unresolved, Verdict, is_unknown_call, write_encoded};
+
+pub(crate) const READ: &[u8] = b"REGISTRY_RO";
+pub(crate) const WRITE: &[u8] = b"REGISTRY";
+
+/// The outcome of any call while the cluster has no registry.
+pub(crate) const TOO_OLD: &str =
+    "ERR scripts need cluster version 3: finish the upgrade of all nodes";
+
+#[derive(Debug)]
+pub(crate) struct Call {
+    /// Whether the outcome is the command's reply. Otherwise it is left in the connection's prefetch.
+    answers: bool,
+    outcome: Option<Result<Vec<u8>, String>>,
+}
+
+impl Router {
+    /// Has the registry answer the current command.
+    pub(crate) fn pass_to_registry(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        words: &[&[u8]],
+    ) -> Verdict {
+        state.prefetch = None;
+        self.call_registry(cx, state, words, true)
+    }
+
+    /// The string, if any, that the registry replies. The command waits for it, and gets it when it asks again.
+    pub(crate) fn consult_registry(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        words: &[&[u8]],
+    ) -> Result<Option<Vec<u8>>, Unresolved> {
+        if let Some(outcome) = state.prefetch.take().and_then(|prefetch| prefetch.outcome) {
+            return Ok(if let Some(Reply::Bulk(bytes)) = Reply::read(&outcome?) {
+                Some(bytes)
+            } else {
+                None
+            });
+        }
+        if state.takes(Way::Node) {
+            self.call_registry(cx, state, words, false);
+        }
+        Err(Unresolved::Wait)
+    }
+
+    fn call_registry(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        words: &[&[u8]],
+        answers: bool,
+    ) -> Verdict {
+        self.begin_steps(cx, state, Way::Node, Call { answers, outcome: None }, |steps| {
+            steps.send(Step { slot: Slot::default(), part: 0 }, call_of(words), words[0] == READ);
+        })
+    }
+}
+
+impl EncodedMultiStep for Call {
+    fn take(&mut self, _: Step, outcome: Result<Vec<u8>, String>, _: &mut Steps<'_>) {
+        self.outcome =
+            Some(outcome.map_err(|it| if is_unknown_call(&it) { TOO_OLD.to_owned() } else { it }));
+    }
+
+    fn finish(&mut self, state: &mut Connection) {
+        if !self.answers {
+            state.prefetch.get_or_insert_default().outcome = self.outcome.take();
+        }
+    }
+
+    fn answer(&self, writer: &mut Writer<'_>) {
+        match &self.outcome {
+            Some(Ok(reply)) => write_encoded(reply, writer),
+            Some(Err(error)) => writer.error(error),
+            None => {}
+        }
+    }
+}

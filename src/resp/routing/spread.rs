@@ -1,0 +1,143 @@
+//! Commands and transactions on keys of several slots, for clients that know of none.
+//!
+//! ```text
+//! one group has all keys ──▶ one call ACROSS its slots: atomic
+//!         │ no                     │ a slot has just left, or the group is of an older version
+//!         ▼                        ▼
+//!      one call for each slot (`split`), if the administrator allows it and the commands can be split
+//! ```
+
+use sunstar_base::Slot;
+use sunstar_base::scope::{SLOT_ELSEWHERE, Scope};
+use sunstar_wire::resp::Writer;
+
+use super::keyed::may_wait;
+use super::state::{EncodedMultiStep, Router};
+use crate::blocking::block;
+use crate::connection::Connection;
+use crate::context::{Context, write_call};
+use crate::plan::{ABORTED, ExecReply, Split, Spread, Step, Steps, Way, Work};
+use crate::protocol::{Args, CROSS_SLOT, Verdict, elements_in, is_unknown_call, keys};
+use crate::table::{Command, Native};
+
+impl Router {
+    /// Puts a command in flight whose keys are in several slots.
+    pub(super) fn spread_command(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        (command, native): (&'static Command, Native),
+        args: Args<'_>,
+    ) -> Verdict {
+        let (slots, mut call) = (keys::of(command, args).map(Slot::of_key).collect(), Vec::new());
+        write_call(Scope::of(state.modes.database), command, args, &mut call);
+        let work = Work::command(call, slots, command.reads());
+        match native {
+            Native::Blocking if !may_wait(command, args) => self.spread(cx, state, command, work),
+            Native::Blocking if cx.view.is_one_group(&work.slots) => {
+                block(cx, state, command, work.slots[0], work.whole())
+            }
+            Native::Blocking => self.poll_keys(cx, state, command, args),
+            _ => self.spread(cx, state, command, work),
+        }
+    }
+
+    pub(crate) fn spread(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        command: &'static Command,
+        work: Work,
+    ) -> Verdict {
+        match self.plan(cx, work) {
+            Some(spread) if !state.takes(spread.way) => Verdict::Wait,
+            Some(spread) => self.send_spread(cx, state, command, spread),
+            None => cx.reject(state, command, CROSS_SLOT),
+        }
+    }
+
+    /// How work is to be done; `None` if it is rejected.
+    pub(super) fn plan(&self, cx: &Context, work: Work) -> Option<Spread> {
+        let (way, may_split) = (if work.reads { Way::Read } else { Way::Write }, !self.is_strict);
+        // What takes a second round is alone, or the commands behind it would overtake it.
+        let (split, is_alone) = if cx.view.is_one_group(&work.slots) {
+            (None, !self.is_proven.get() || cx.view.map.groups.len() > 1)
+        } else {
+            let split = may_split.then(|| Split::of(&work)).flatten();
+            if split.is_none() && !self.has_warned.replace(true) {
+                tracing::warn!(
+                    "a client gets CROSSSLOT because its keys are in several groups: give them the same {{tag}}, \
+                     or run the cluster with one group (docs/redis.md)"
+                );
+            }
+            (Some(split?), !work.watched.is_empty())
+        };
+        let way = if is_alone { Way::Node } else { way };
+        Some(Spread {
+            work,
+            way,
+            falls_back: may_split && is_alone,
+            is_proven: self.is_proven.clone(),
+            is_queued: false,
+            split,
+            outcome: None,
+            reply: None,
+        })
+    }
+
+    pub(super) fn send_spread(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        command: &'static Command,
+        mut spread: Spread,
+    ) -> Verdict {
+        let mut steps = cx.steps(0);
+        if let Some(split) = &mut spread.split {
+            split.send_next(&mut steps);
+        } else {
+            let step = Step { slot: spread.work.slots[0], part: 0 };
+            steps.send(step, spread.work.whole(), spread.work.reads);
+        }
+        let requests = steps.into_requests();
+        self.send_requests(cx, state, (command, spread.way), spread, requests)
+    }
+}
+
+impl EncodedMultiStep for Spread {
+    fn take(&mut self, step: Step, outcome: Result<Vec<u8>, String>, steps: &mut Steps<'_>) {
+        if let Some(split) = &mut self.split {
+            self.outcome = split.take(step, outcome, steps);
+            return;
+        }
+        if self.falls_back
+            && outcome.as_ref().is_err_and(|it| it == SLOT_ELSEWHERE || is_unknown_call(it))
+        {
+            self.split = Split::of(&self.work);
+        }
+        match &mut self.split {
+            Some(split) => split.send_next(steps),
+            None => self.outcome = Some(outcome),
+        }
+    }
+
+    fn finish(&mut self, state: &mut Connection) {
+        if self.split.is_none() && matches!(self.outcome, Some(Ok(_))) {
+            self.is_proven.set(true);
+        }
+        let outcome = self.outcome.take().or_else(|| Some(self.split.take()?.join()));
+        let outcome = outcome.expect("it was sent whole, or split");
+        self.reply = Some(match outcome {
+            outcome if self.is_queued && state.multi.exec.is_some() => {
+                state.learn_replies(outcome.map(|reply| elements_in(&reply)))
+            }
+            Ok(reply) if self.work.is_transaction && reply == ABORTED => ExecReply::Nothing,
+            Ok(reply) => ExecReply::Reply(reply),
+            Err(error) => ExecReply::Error(error),
+        });
+    }
+
+    fn answer(&self, writer: &mut Writer<'_>) {
+        self.reply.as_ref().expect("`finish` comes first").tell(writer);
+    }
+}

@@ -1,0 +1,58 @@
+//! Sends the commands of a transaction that have keys.
+
+use sunstar_base::Slot;
+use sunstar_client as client;
+
+use super::state::Router;
+use crate::connection::{Connection, Shape};
+use crate::context::Context;
+use crate::plan::{Route, Way, Work, exec_call};
+use crate::protocol::{CROSS_SLOT, Verdict};
+use crate::table::Command;
+
+impl Router {
+    /// Decides where a transaction goes: nowhere if it needs no group.
+    pub(crate) fn route(
+        &self,
+        cx: &Context,
+        state: &mut Connection,
+        mut work: Work,
+    ) -> Result<Option<Route>, String> {
+        work.slots.extend(work.watched.iter().map(|watched| Slot::of_key(&watched.key)));
+        let slot = match work.slots.first() {
+            Some(&slot) => slot,
+            None if work.calls.is_empty() => return Ok(None),
+            None => cx.any_slot(),
+        };
+        if work.slots.iter().all(|&other| other == slot) {
+            let moved = work.slots.first().and_then(|&slot| cx.moved(state, slot, Way::Write));
+            let call = [exec_call(&work.watched), work.calls].concat();
+            return moved.map_or(Ok(Some(Route::Slot(slot, call))), Err);
+        }
+        if !cx.settings.forward {
+            return Err(CROSS_SLOT.to_owned());
+        }
+        let spread = self.plan(cx, Work { is_transaction: true, ..work }).ok_or(CROSS_SLOT)?;
+        Ok(Some(Route::Spread(Box::new(spread))))
+    }
+
+    pub(crate) fn send_calls(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        command: &'static Command,
+        route: Route,
+        shape: Shape,
+    ) -> Verdict {
+        match route {
+            Route::Slot(slot, call) => {
+                let native = client::Command::CallSlot { slot, call: &call, reads: false };
+                cx.begin(state, command, (Way::Write, shape), native)
+            }
+            Route::Spread(mut spread) => {
+                spread.is_queued = shape == Shape::Queued;
+                self.send_spread(cx, state, command, *spread)
+            }
+        }
+    }
+}

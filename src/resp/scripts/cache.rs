@@ -1,0 +1,53 @@
+//! The scripts that this core has seen.
+
+use std::rc::Rc;
+
+use sunstar_base::collections::Map;
+
+use super::program::Program;
+
+/// Past so many bytes the cache begins anew. The registry still has the scripts.
+const BYTES_MAX: usize = 16 << 20;
+
+const SCRIPT_OVERHEAD: usize = 256;
+
+pub(crate) type Sha = [u8; 40];
+
+#[derive(Debug, Default)]
+pub(crate) struct Cache {
+    pub(crate) by_sha: Map<Sha, Program>,
+    /// Saves `EVAL` the SHA-1.
+    pub(crate) by_source: Map<Rc<[u8]>, Program>,
+    bytes: usize,
+}
+
+impl Cache {
+    pub(super) fn len(&self) -> usize {
+        self.by_sha.len()
+    }
+
+    pub(crate) fn clear(&mut self) {
+        *self = Self::default();
+    }
+
+    pub(crate) fn add(&mut self, source: &[u8]) -> Result<(), String> {
+        self.insert(source).map(drop)
+    }
+
+    pub(crate) fn insert(&mut self, source: &[u8]) -> Result<Program, String> {
+        sunstar_lua::check(source)?;
+        if self.bytes > BYTES_MAX {
+            self.clear();
+        }
+        let program = Program {
+            source: source.into(),
+            function: None,
+            flags: sunstar_lua::flags_of(source)?,
+        };
+        let sha = sunstar_lua::sha1_hex(source).as_bytes().try_into().expect("forty digits");
+        self.bytes += source.len() + SCRIPT_OVERHEAD;
+        self.by_sha.insert(sha, program.clone());
+        self.by_source.insert(program.source.clone(), program.clone());
+        Ok(program)
+    }
+}

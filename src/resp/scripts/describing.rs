@@ -1,0 +1,68 @@
+//! Runs the top level of libraries to learn their functions: in slices, so that the core serves others meanwhile.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::rc::Rc;
+
+use sunstar_lua::Library;
+use sunstar_meter::{self as meter, Progress, Task};
+
+/// Instructions of one slice: about two milliseconds.
+const SLICE_WORK: u64 = 400_000;
+
+/// Instructions that compiling takes, for a library and for each of its bytes.
+const LIBRARY_WORK: u64 = 4_000;
+
+const BYTE_WORK: u64 = 10;
+
+/// A library and its source.
+pub(crate) type Described = (Rc<Library>, Rc<[u8]>);
+
+/// By source.
+pub(crate) type Results = BTreeMap<Rc<[u8]>, Result<Rc<Library>, String>>;
+
+/// The libraries of one command at a time.
+#[derive(Default)]
+pub(crate) struct Describing {
+    task: Option<Task<Results>>,
+    /// Of the last command that named a new source.
+    pub(crate) results: Results,
+}
+
+impl fmt::Debug for Describing {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("Describing").field("is_busy", &self.is_busy()).finish_non_exhaustive()
+    }
+}
+
+impl Describing {
+    /// Whether a slice is to be run.
+    pub(crate) const fn is_busy(&self) -> bool {
+        self.task.is_some()
+    }
+
+    pub(crate) fn begin(&mut self, sources: Vec<Rc<[u8]>>) {
+        let describe = |source: Rc<[u8]>| {
+            let library = sunstar_lua::describe(&source).map(Rc::new);
+            meter::pace(LIBRARY_WORK + BYTE_WORK * source.len() as u64);
+            (source, library)
+        };
+        meter::begin_slice(SLICE_WORK);
+        self.take(Task::start(move || sources.into_iter().map(describe).collect()));
+    }
+
+    /// Runs a slice, if libraries are being described. Returns whether that was the last.
+    pub(crate) fn resume(&mut self) -> bool {
+        let Some(task) = self.task.take() else { return false };
+        meter::begin_slice(SLICE_WORK);
+        self.take(task.resume());
+        !self.is_busy()
+    }
+
+    fn take(&mut self, progress: Progress<Results, Task<Results>>) {
+        match progress {
+            Progress::Done(results) => self.results = results,
+            Progress::Suspended(task) => self.task = Some(task),
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! A copy of the cluster's libraries.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::describing::Described;
+use super::program::Program;
+
+/// One state of the cluster's libraries.
+#[derive(Debug, Default)]
+pub(crate) struct Libraries {
+    /// Names this state in the registry.
+    pub(crate) tag: Vec<u8>,
+    pub(crate) all: Vec<Described>,
+    /// By their names in lower case.
+    pub(crate) functions: BTreeMap<Vec<u8>, Program>,
+}
+
+/// The libraries as one connection knows them. Replies may arrive out of order, so the core's copy will not do.
+#[derive(Debug, Default)]
+pub(crate) struct KnownLibraries {
+    pub(crate) libraries: Rc<Libraries>,
+    /// The client has sent nothing, and changed no library, since the registry was asked.
+    pub(crate) are_current: bool,
+}
+
+impl Libraries {
+    /// How many libraries and functions there are.
+    pub(super) fn counts(&self) -> (usize, usize) {
+        (self.all.len(), self.functions.len())
+    }
+
+    pub(crate) fn all(&self) -> &[Described] {
+        &self.all
+    }
+
+    pub(crate) fn new(tag: &[u8], all: Vec<Described>) -> Self {
+        let mut libraries = Self { tag: tag.to_vec(), ..Self::default() };
+        for (library, source) in all {
+            for it in &library.functions {
+                let program = Program {
+                    source: source.clone(),
+                    function: Some(it.name[..].into()),
+                    flags: it.flags,
+                };
+                libraries.functions.insert(it.name.as_bytes().to_ascii_lowercase(), program);
+            }
+            libraries.all.push((library, source));
+        }
+        libraries
+    }
+}

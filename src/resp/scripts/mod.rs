@@ -1,0 +1,13 @@
+//! What one core knows of scripts and libraries. `commands` fills it from the cluster's registry.
+
+mod cache;
+mod describing;
+mod libraries;
+mod program;
+mod state;
+
+pub(crate) use cache::Sha;
+pub(crate) use describing::Described;
+pub(crate) use libraries::{KnownLibraries, Libraries};
+pub(crate) use program::Program;
+pub(crate) use state::Scripts;

@@ -1,0 +1,14 @@
+//! A script or a function.
+
+use std::rc::Rc;
+
+use sunstar_lua::Flags;
+
+/// Something to run.
+#[derive(Clone, Debug)]
+pub(crate) struct Program {
+    pub(crate) source: Rc<[u8]>,
+    /// Of a library.
+    pub(crate) function: Option<Rc<str>>,
+    pub(crate) flags: Flags,
+}

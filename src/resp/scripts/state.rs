@@ -1,0 +1,23 @@
+//! The scripts and libraries of one core.
+
+use std::rc::Rc;
+
+use super::cache::Cache;
+use super::describing::Describing;
+use super::libraries::Libraries;
+
+impl Scripts {
+    /// How many scripts, libraries and functions there are.
+    pub(crate) fn counts(&self) -> [usize; 3] {
+        let (libraries, functions) = self.libraries.counts();
+        [self.cache.len(), libraries, functions]
+    }
+}
+
+/// What one core knows of scripts.
+#[derive(Debug, Default)]
+pub(crate) struct Scripts {
+    pub(crate) cache: Cache,
+    pub(crate) libraries: Rc<Libraries>,
+    pub(crate) describing: Describing,
+}

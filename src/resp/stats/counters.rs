@@ -1,0 +1,282 @@
+//! What happened so far on one core, for `INFO` and `LATENCY HISTOGRAM`.
+
+use std::collections::BTreeMap;
+
+use sunstar_base::{Micros, Time};
+use sunstar_client::{Applied, Effect};
+
+use super::histogram::Histogram;
+use crate::connection::Shape;
+use crate::table::{COMMANDS, Called};
+
+/// Codes of errors that are told apart, at most.
+const CODES_MAX: usize = 128;
+
+/// How often rates are computed.
+const SAMPLE_INTERVAL: Micros = Micros::from_secs(1);
+
+/// Of one command.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Figures {
+    pub(crate) calls: u64,
+    /// From its beginning to its outcome, in sum.
+    pub(crate) took: Micros,
+    /// Not begun: wrong arguments, keys that are elsewhere.
+    pub(crate) rejected: u64,
+    /// Begun, and answered with an error.
+    pub(crate) failed: u64,
+    /// How long calls took, if that is kept.
+    pub(crate) spread: Option<Histogram>,
+}
+
+/// Since the start of this core, or since `CONFIG RESETSTAT`.
+#[derive(Clone, Debug)]
+pub(crate) struct Statistics {
+    /// As in [`COMMANDS`].
+    figures: Vec<Figures>,
+    /// Of commands of commands.
+    words: BTreeMap<String, Figures>,
+    pub(crate) bytes_in: u64,
+    pub(crate) bytes_out: u64,
+    /// Replies that were errors, by their codes.
+    pub(crate) errors: BTreeMap<String, u64>,
+    pub(crate) commands: u64,
+    /// What there was when the current second began, and when that was.
+    sampled: (Sample, Time),
+    /// What came in the second before.
+    pub(crate) per_second: Sample,
+    /// Clients that connected.
+    pub(crate) accepted: u64,
+    /// Clients that were one too many.
+    pub(crate) refused: u64,
+    /// Keys that commands looked up and found, and those that they looked up in vain.
+    pub(crate) hits: u64,
+    pub(crate) misses: u64,
+    /// Keys that had expired when the rest was last forgotten; in a report, those since then.
+    pub(crate) expired: u64,
+    /// Times that clients' sockets had something to read, and that something was written to them.
+    pub(crate) receipts: u64,
+    pub(crate) sendings: u64,
+}
+
+/// What is counted by the second.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Sample {
+    pub(crate) commands: u64,
+    pub(crate) bytes_in: u64,
+    pub(crate) bytes_out: u64,
+}
+
+/// A gateway's counters, for metrics. `CONFIG RESETSTAT` resets them.
+#[derive(Debug, Default)]
+pub struct Totals {
+    /// The commands that were sent at least once.
+    pub commands: Vec<CommandTotals>,
+    /// Error replies by code.
+    pub errors: BTreeMap<String, u64>,
+    /// Key lookups that found a key.
+    pub hits: u64,
+    /// Key lookups that did not.
+    pub misses: u64,
+}
+
+/// The counters of one command.
+#[derive(Debug)]
+pub struct CommandTotals {
+    /// As in `INFO commandstats`.
+    pub name: String,
+    /// Calls that were executed, including those that `failed`.
+    pub calls: u64,
+    /// Calls that were executed and answered with an error.
+    pub failed: u64,
+    /// Calls that were not executed.
+    pub rejected: u64,
+    /// The total duration of `calls`.
+    pub took: Micros,
+    /// Ascending powers of two, each with the number of calls that took fewer microseconds.
+    pub faster_than: Vec<(u64, u64)>,
+}
+
+impl Statistics {
+    pub(super) fn new() -> Self {
+        Self {
+            figures: vec![Figures::default(); COMMANDS.len()],
+            words: BTreeMap::new(),
+            bytes_in: 0,
+            bytes_out: 0,
+            errors: BTreeMap::new(),
+            commands: 0,
+            sampled: (Sample::default(), Time(0)),
+            per_second: Sample::default(),
+            accepted: 0,
+            refused: 0,
+            hits: 0,
+            misses: 0,
+            expired: 0,
+            receipts: 0,
+            sendings: 0,
+        }
+    }
+
+    /// A command has its answer. `keeps_spread`: how long it took is kept by itself, too.
+    pub(crate) fn done(&mut self, called: Called, took: Micros, failed: bool, keeps_spread: bool) {
+        self.commands += 1;
+        let figures = self.of(called);
+        figures.calls += 1;
+        figures.took.0 = figures.took.0.saturating_add(took.0);
+        figures.failed += u64::from(failed);
+        if keeps_spread {
+            figures.spread.get_or_insert_default().record(took.0);
+        }
+    }
+
+    pub(crate) fn rejected(&mut self, called: Called) {
+        self.of(called).rejected += 1;
+    }
+
+    /// A reply was an error with this code.
+    pub(super) fn error(&mut self, code: String) {
+        if self.errors.len() < CODES_MAX || self.errors.contains_key(&code) {
+            *self.errors.entry(code).or_default() += 1;
+        }
+    }
+
+    /// When `tick` is due; `None` while the rates are zero and stay so.
+    pub(crate) fn next_sample(&self) -> Option<Time> {
+        let Self { commands, bytes_in, bytes_out, sampled: (before, at), .. } = *self;
+        let is_quiet = before == Sample { commands, bytes_in, bytes_out };
+        (!is_quiet || self.per_second != Sample::default()).then(|| at + SAMPLE_INTERVAL)
+    }
+
+    pub(crate) fn tick(&mut self, now: Time) {
+        let (before, at) = self.sampled;
+        let passed = now.since(at).0;
+        if passed >= SAMPLE_INTERVAL.0 {
+            let per_second = |now: u64, before: u64| (now - before) * 1_000_000 / passed;
+            let Self { commands, bytes_in, bytes_out, .. } = *self;
+            self.per_second = Sample {
+                commands: per_second(commands, before.commands),
+                bytes_in: per_second(bytes_in, before.bytes_in),
+                bytes_out: per_second(bytes_out, before.bytes_out),
+            };
+            self.sampled = (Sample { commands, bytes_in, bytes_out }, now);
+        }
+    }
+
+    /// Counts from zero; `expired`: keys that have expired so far.
+    pub(crate) fn forget(&mut self, expired: u64) {
+        *self = Self { sampled: (Sample::default(), self.sampled.1), expired, ..Self::new() };
+    }
+
+    /// Takes note of the keys that a command looked up.
+    #[inline]
+    pub(crate) fn looked_up(&mut self, shape: Shape, applied: &Applied<'_>) {
+        match shape {
+            Shape::Value if applied.effect == Effect::Done => self.hits += 1,
+            Shape::Value => self.misses += 1,
+            Shape::Reply | Shape::Transaction | Shape::Queued | Shape::Step { .. } => {
+                let number = applied.number.cast_unsigned();
+                self.hits += number & u64::from(u32::MAX);
+                self.misses += number >> 32;
+            }
+            Shape::Ok | Shape::Number => {}
+        }
+    }
+
+    pub(crate) fn totals(&self) -> Totals {
+        let commands = self.of_commands().map(|(name, figures)| {
+            let Figures { calls, took, rejected, failed, ref spread } = *figures;
+            let faster_than = spread.as_ref().map(Histogram::doublings).unwrap_or_default();
+            CommandTotals { name: name.to_owned(), calls, failed, rejected, took, faster_than }
+        });
+        let Statistics { hits, misses, ref errors, .. } = *self;
+        Totals { commands: commands.collect(), errors: errors.clone(), hits, misses }
+    }
+
+    /// Another core's, on top of these.
+    pub(crate) fn add(&mut self, other: &Self) {
+        for (own, other) in self.figures.iter_mut().zip(&other.figures) {
+            own.add(other);
+        }
+        for (name, figures) in &other.words {
+            self.words.entry(name.clone()).or_default().add(figures);
+        }
+        for (code, count) in &other.errors {
+            *self.errors.entry(code.clone()).or_default() += count;
+        }
+        for (own, other) in [
+            (&mut self.bytes_in, other.bytes_in),
+            (&mut self.bytes_out, other.bytes_out),
+            (&mut self.commands, other.commands),
+            (&mut self.per_second.commands, other.per_second.commands),
+            (&mut self.per_second.bytes_in, other.per_second.bytes_in),
+            (&mut self.per_second.bytes_out, other.per_second.bytes_out),
+            (&mut self.hits, other.hits),
+            (&mut self.misses, other.misses),
+            (&mut self.expired, other.expired),
+            (&mut self.receipts, other.receipts),
+            (&mut self.sendings, other.sendings),
+            (&mut self.accepted, other.accepted),
+            (&mut self.refused, other.refused),
+        ] {
+            *own += other;
+        }
+    }
+
+    /// Commands that were sent, by name, and their figures.
+    pub(crate) fn of_commands(&self) -> impl Iterator<Item = (&str, &Figures)> {
+        let rows = COMMANDS.iter().map(|command| command.name).zip(&self.figures);
+        let words = self.words.iter().map(|(name, figures)| (name.as_str(), figures));
+        rows.chain(words).filter(|(_, figures)| figures.calls + figures.rejected > 0)
+    }
+
+    fn of(&mut self, called: Called) -> &mut Figures {
+        if called.word.is_some() {
+            return self.words.entry(called.to_string()).or_default();
+        }
+        &mut self.figures[called.command.position()]
+    }
+}
+
+impl Figures {
+    fn add(&mut self, other: &Self) {
+        self.calls += other.calls;
+        self.took.0 = self.took.0.saturating_add(other.took.0);
+        self.rejected += other.rejected;
+        self.failed += other.failed;
+        if let Some(spread) = &other.spread {
+            self.spread.get_or_insert_default().add(spread);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::table::find;
+
+    #[test]
+    fn figures_of_cores_are_added_up() {
+        let get = Called::from(find(b"get").expect("a command"));
+        let mut one = Statistics::new();
+        one.done(get, Micros(5), false, true);
+        one.error("ERR".to_owned());
+        let mut other = one.clone();
+        other.done(get, Micros(7), true, false);
+        other.rejected(get);
+        one.add(&other);
+        let (name, figures) = one.of_commands().next().expect("one was called");
+        let counts = (figures.calls, figures.took.0, figures.rejected, figures.failed);
+        assert_eq!((name, counts), ("get", (3, 17, 1, 1)));
+        assert_eq!(one.errors.get("ERR"), Some(&2));
+        assert_eq!(figures.spread.as_ref().map(|spread| spread.within(999)), Some(5));
+    }
+
+    #[test]
+    fn codes_that_clients_make_up_are_bounded() {
+        let mut statistics = Statistics::new();
+        (0..1_000).for_each(|number| statistics.error(format!("E{number}")));
+        statistics.error("E0".to_owned());
+        assert_eq!((statistics.errors.len(), statistics.errors["E0"]), (CODES_MAX, 2));
+    }
+}

@@ -1,0 +1,115 @@
+//! When commands took how long on one core.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use sunstar_base::{Micros, WallTime};
+
+use crate::table::Called;
+
+/// Samples of an event, at most.
+const SAMPLES_MAX: usize = 160;
+
+/// What took long, by event.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Latencies(pub(crate) BTreeMap<String, Event>);
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Event {
+    /// Seconds since 1970 in which something took long, ascending, and the most milliseconds in each.
+    pub(crate) samples: VecDeque<(u64, u64)>,
+    /// The most milliseconds ever.
+    pub(crate) max: u64,
+}
+
+impl Event {
+    fn add(&mut self, second: u64, millis: u64) {
+        self.max = self.max.max(millis);
+        match self.samples.back_mut() {
+            Some((last, most)) if *last == second => *most = millis.max(*most),
+            _ => self.samples.push_back((second, millis)),
+        }
+        if self.samples.len() > SAMPLES_MAX {
+            self.samples.pop_front();
+        }
+    }
+}
+
+impl Latencies {
+    /// Takes in a command, if it took at least so many milliseconds.
+    pub(super) fn sample(
+        &mut self,
+        called: Called,
+        (at, took): (WallTime, Micros),
+        threshold: u64,
+    ) {
+        let millis = took.0 / 1_000;
+        if threshold > 0 && millis >= threshold {
+            let event = if called.has("fast") { "fast-command" } else { "command" };
+            self.0.entry(event.to_owned()).or_default().add(at.0 / 1_000_000, millis);
+        }
+    }
+
+    /// Forgets these events, or all if none is named; what there was of them.
+    pub(crate) fn forget(&mut self, events: &[String]) -> Self {
+        let is_named = |event: &String, _: &mut Event| events.is_empty() || events.contains(event);
+        Self(self.0.extract_if(.., is_named).collect())
+    }
+
+    /// Those of all cores.
+    pub(crate) fn merged(all: impl IntoIterator<Item = Self>) -> Self {
+        let mut samples: BTreeMap<String, Vec<(u64, u64)>> = BTreeMap::new();
+        let mut most: BTreeMap<String, u64> = BTreeMap::new();
+        for latencies in all {
+            for (event, told) in latencies.0 {
+                let max = most.entry(event.clone()).or_default();
+                *max = told.max.max(*max);
+                samples.entry(event).or_default().extend(told.samples);
+            }
+        }
+        let mut gathered = Self::default();
+        for (event, mut samples) in samples {
+            samples.sort_unstable();
+            let sum = gathered.0.entry(event.clone()).or_default();
+            for (second, millis) in samples {
+                sum.add(second, millis);
+            }
+            sum.max = most[&event];
+        }
+        gathered
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::table::find;
+
+    #[test]
+    fn samples_of_cores_are_put_together_second_by_second() {
+        let set = Called::from(find(b"set").expect("a command"));
+        let sample = |latencies: &mut Latencies, second: u64, millis| {
+            let when = (WallTime(second * 1_000_000), Micros::from_millis(millis));
+            latencies.sample(set, when, 10);
+        };
+        let (mut one, mut other) = (Latencies::default(), Latencies::default());
+        sample(&mut one, 5, 9);
+        assert_eq!(one.0.len(), 0, "below the threshold");
+        sample(&mut one, 5, 10);
+        sample(&mut one, 5, 12);
+        sample(&mut other, 5, 11);
+        sample(&mut other, 4, 40);
+        let all = Latencies::merged([one.clone(), other]);
+        let event = &all.0["command"];
+        let samples: Vec<_> = event.samples.iter().copied().collect();
+        assert_eq!((samples, event.max), (vec![(4, 40), (5, 12)], 40));
+        assert_eq!(one.forget(&["fast-command".to_owned()]).0.len(), 0);
+        assert_eq!((one.forget(&[]).0.len(), one.0.len()), (1, 0));
+    }
+
+    #[test]
+    fn samples_are_bounded() {
+        let mut event = Event::default();
+        (0..1_000).for_each(|second| event.add(second, 1_000 - second));
+        assert_eq!((event.samples.len(), event.max), (SAMPLES_MAX, 1_000));
+    }
+}

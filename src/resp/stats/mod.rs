@@ -1,0 +1,16 @@
+//! What a core counts for `INFO`, `SLOWLOG`, `LATENCY` and metrics. No decision depends on it.
+
+mod counters;
+mod histogram;
+mod latency;
+mod recorder;
+mod report;
+mod slow_log;
+
+pub use counters::CommandTotals;
+pub use counters::Totals;
+pub(crate) use counters::{Figures, Sample};
+pub(crate) use latency::{Event, Latencies};
+pub(crate) use recorder::Stats;
+pub(crate) use report::{PubSubCounts, Report, TrackingCounts};
+pub(crate) use slow_log::SlowCommand;

@@ -1,0 +1,98 @@
+//! What a core notes of the commands that are done: counts, latencies, and which were slow.
+
+use sunstar_base::{Micros, WallTime};
+
+use super::counters::Statistics;
+use super::latency::Latencies;
+use super::slow_log::SlowLog;
+use crate::connection::{Connection, told};
+use crate::node::{Parameter, Parameters};
+use crate::protocol::Args;
+use crate::table::Called;
+
+/// All that is noted, and the settings that say how much.
+#[derive(Debug)]
+pub(crate) struct Stats {
+    pub(crate) parameters: Parameters,
+    pub(crate) statistics: Statistics,
+    pub(crate) slow_log: SlowLog,
+    pub(crate) latencies: Latencies,
+    /// The most bytes of state that the node was seen to hold.
+    pub(crate) peak_bytes: u64,
+}
+
+impl Stats {
+    pub(crate) fn new(core: u16, smp: u16) -> Self {
+        Self {
+            parameters: Parameters::default(),
+            statistics: Statistics::new(),
+            slow_log: SlowLog::new(core, smp),
+            latencies: Latencies::default(),
+            peak_bytes: 0,
+        }
+    }
+
+    /// Whether it has to be known what commands in flight are: any of them may be slow.
+    pub(crate) const fn wants_notes(&self) -> bool {
+        self.parameters.get(Parameter::SlowMicros) >= 0
+    }
+
+    /// A command that was in flight, and whose reply has this place, was answered at `at`.
+    pub(crate) fn settled(
+        &mut self,
+        state: &mut Connection,
+        place: u64,
+        called: Called,
+        (at, took): (WallTime, Micros),
+    ) {
+        self.done(state, called, (at, took));
+        if self.is_slow(took)
+            && self.slow_log.wants(at, self.parameters.amount(Parameter::SlowCommandsMax))
+            && let Some(arguments) = state.burst.notes.of(place)
+        {
+            self.note_slow((at, took), state, arguments);
+        }
+    }
+
+    /// A command was answered at once, at `at`.
+    pub(crate) fn answered(
+        &mut self,
+        state: &mut Connection,
+        called: Called,
+        args: Args<'_>,
+        at: WallTime,
+    ) {
+        self.done(state, called, (at, Micros(0)));
+        if self.is_slow(Micros(0)) {
+            self.note_slow((at, Micros(0)), state, told(args));
+        }
+    }
+
+    /// Takes note of the error that was just answered, if one was.
+    #[inline]
+    pub(crate) fn take_failure(&mut self, state: &mut Connection) -> bool {
+        let failure = state.replies.failure.take();
+        let failed = failure.is_some();
+        if let Some(code) = failure {
+            self.statistics.error(code);
+        }
+        failed
+    }
+
+    fn done(&mut self, state: &mut Connection, called: Called, (at, took): (WallTime, Micros)) {
+        let failed = self.take_failure(state);
+        let keeps_spread = self.parameters.get(Parameter::LatencyTracking) != 0;
+        self.statistics.done(called, took, failed, keeps_spread);
+        let threshold = self.parameters.amount(Parameter::LatencyMillis);
+        self.latencies.sample(called, (at, took), threshold);
+    }
+
+    fn is_slow(&self, took: Micros) -> bool {
+        u64::try_from(self.parameters.get(Parameter::SlowMicros)).is_ok_and(|slow| took.0 >= slow)
+    }
+
+    fn note_slow(&mut self, when: (WallTime, Micros), state: &Connection, arguments: Vec<Vec<u8>>) {
+        let max = self.parameters.amount(Parameter::SlowCommandsMax);
+        self.slow_log.push(when, state, arguments, max);
+    }
+}

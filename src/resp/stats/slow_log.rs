@@ -1,0 +1,75 @@
+//! The commands that took longest on one core.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+
+use sunstar_base::{Micros, WallTime};
+
+use crate::connection::Connection;
+
+/// Bytes that an entry keeps of its client's name, which may have a megabyte.
+const NAME_MAX: usize = 1 << 10;
+
+/// A command that took long.
+#[derive(Clone, Debug)]
+pub(crate) struct SlowCommand {
+    /// No other of the node has it.
+    pub(crate) id: u64,
+    /// When it had its outcome.
+    pub(crate) at: WallTime,
+    pub(crate) took: Micros,
+    /// Shortened.
+    pub(crate) arguments: Vec<Vec<u8>>,
+    pub(crate) address: SocketAddr,
+    pub(crate) name: Vec<u8>,
+}
+
+/// The slow commands of one core, the latest last.
+#[derive(Debug)]
+pub(crate) struct SlowLog {
+    commands: VecDeque<SlowCommand>,
+    /// The number of the next one, and what lies between two numbers: this core's own are apart from the
+    /// others'.
+    next: u64,
+    step: u64,
+}
+
+impl SlowLog {
+    pub(super) fn new(core: u16, smp: u16) -> Self {
+        Self { commands: VecDeque::new(), next: u64::from(core), step: u64::from(smp) }
+    }
+
+    /// Whether a command of this moment is to be noted. Under load most may be slow: of those that are done at
+    /// one moment no more are than are remembered.
+    pub(super) fn wants(&self, at: WallTime, max: u64) -> bool {
+        let is_full = self.commands.len() as u64 >= max;
+        !is_full || self.commands.front().is_some_and(|oldest| oldest.at != at)
+    }
+
+    /// Takes in a command of `client`'s; of more than `max` the oldest is forgotten.
+    pub(super) fn push(
+        &mut self,
+        (at, took): (WallTime, Micros),
+        client: &Connection,
+        arguments: Vec<Vec<u8>>,
+        max: u64,
+    ) {
+        let (address, name) = (
+            client.client.address,
+            client.client.name[..client.client.name.len().min(NAME_MAX)].to_vec(),
+        );
+        self.commands.push_back(SlowCommand { id: self.next, at, took, arguments, address, name });
+        self.next += self.step;
+        while self.commands.len() as u64 > max {
+            self.commands.pop_front();
+        }
+    }
+
+    pub(crate) fn commands(&self) -> Vec<SlowCommand> {
+        self.commands.iter().cloned().collect()
+    }
+
+    pub(crate) fn forget(&mut self) {
+        self.commands.clear();
+    }
+}

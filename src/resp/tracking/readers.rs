@@ -1,0 +1,78 @@
+//! Which clients have read which keys, in bounded memory.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
+
+use sunstar_base::ConnectionId;
+
+/// What a key costs besides its bytes, about, and each client that has read it.
+const KEY_OVERHEAD: usize = 96;
+
+const READER_COST: usize = size_of::<ConnectionId>();
+
+/// Who has read what since it changed last.
+#[derive(Debug, Default)]
+pub(crate) struct Readers {
+    pub(super) by_key: BTreeMap<Vec<u8>, Vec<ConnectionId>>,
+    bytes: usize,
+}
+
+impl Readers {
+    pub(super) fn add(&mut self, key: &[u8], reader: ConnectionId) {
+        let Some(readers) = self.by_key.get_mut(key) else {
+            self.by_key.insert(key.to_vec(), vec![reader]);
+            self.bytes += key.len() + KEY_OVERHEAD + READER_COST;
+            return;
+        };
+        if let Err(at) = readers.binary_search(&reader) {
+            readers.insert(at, reader);
+            self.bytes += READER_COST;
+        }
+    }
+
+    pub(super) fn take(&mut self, key: &[u8]) -> Vec<ConnectionId> {
+        let readers = self.by_key.remove(key).unwrap_or_default();
+        if !readers.is_empty() {
+            self.bytes -= key.len() + KEY_OVERHEAD + readers.len() * READER_COST;
+        }
+        readers
+    }
+
+    /// A key to forget, and who has read it, if there are more than `bytes_max`: the one behind `key`, or the
+    /// first.
+    pub(super) fn take_excess(
+        &mut self,
+        key: &[u8],
+        bytes_max: usize,
+    ) -> Option<(Vec<u8>, Vec<ConnectionId>)> {
+        if self.bytes <= bytes_max {
+            return None;
+        }
+        let mut behind = self.by_key.range::<[u8], _>((Excluded(key), Unbounded));
+        let (other, _) = behind.next().or_else(|| self.by_key.first_key_value())?;
+        let other = other.clone();
+        let readers = self.take(&other);
+        Some((other, readers))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_read_takes_bounded_room_and_who_read_what_is_forgotten_is_known() {
+        let mut readers = Readers::default();
+        let (one, two) = (ConnectionId(1), ConnectionId(2));
+        readers.add(b"b", two);
+        readers.add(b"b", one);
+        readers.add(b"b", two);
+        readers.add(b"a", one);
+        let bytes = readers.bytes;
+        assert_eq!(readers.take_excess(b"a", bytes), None);
+        assert_eq!(readers.take_excess(b"a", bytes - 1), Some((b"b".to_vec(), vec![one, two])));
+        // Nothing is behind it: the first, which it is itself.
+        assert_eq!(readers.take_excess(b"a", 0), Some((b"a".to_vec(), vec![one])));
+        assert_eq!((readers.bytes, readers.take_excess(b"a", 0)), (0, None));
+    }
+}

@@ -1,0 +1,97 @@
+//! `CLIENT TRACKING … REDIRECT`: invalidations go to another connection, on any core of the node.
+
+use sunstar_base::ConnectionId;
+use sunstar_wire::resp::Protocol;
+
+use super::tracker::Tracker;
+use crate::connection::{Stale, Tracking, TrackingOptions, write_invalidation};
+use crate::context::{Content, Context, Part};
+
+/// Whether one of the cores has the target.
+pub(crate) fn is_found(parts: &[Part]) -> bool {
+    parts.iter().any(|part| matches!(part, Part::Count(1..)))
+}
+
+impl Tracker {
+    /// Whether this core has the client, which is then remembered as a target.
+    pub(crate) fn find_target(&mut self, cx: &mut Context, target: u64) -> bool {
+        let found = cx.connections.iter().find(|it| it.client.id == target && !it.is_gone);
+        self.targets.extend(found.map(|state| (target, state.id)));
+        found.is_some()
+    }
+
+    pub(crate) fn forget_target(&mut self, target: u64) {
+        self.targets.remove(&target);
+    }
+
+    /// All cores have looked for the target. Without one, the client stays as it was.
+    pub(crate) fn conclude_redirection(
+        &mut self,
+        cx: &mut Context,
+        connection: ConnectionId,
+        wish: TrackingOptions,
+        parts: &[Part],
+    ) {
+        let Some(state) = cx.connections.get_mut(connection) else { return };
+        if is_found(parts) && !state.is_gone {
+            state.tracking = Some(Box::new(Tracking::new(wish)));
+            self.enrol(state);
+        } else if state.tracking.is_none() {
+            self.end_tracking(cx, connection);
+        }
+    }
+
+    /// Passes a client's invalidations to the core of its target.
+    pub(crate) fn redirect(
+        &mut self,
+        cx: &mut Context,
+        source: ConnectionId,
+        target: u64,
+        owed: Vec<Stale>,
+    ) {
+        let core = u16::try_from((target - 1) % u64::from(cx.settings.smp)).expect("below smp");
+        if core == cx.settings.core {
+            self.redirected(cx, (core, source), target, &owed);
+        } else {
+            cx.tell(core, Content::Redirected { source, target, owed });
+        }
+    }
+
+    /// On the core of the target.
+    pub(crate) fn redirected(
+        &mut self,
+        cx: &mut Context,
+        (core, source): (u16, ConnectionId),
+        target: u64,
+        owed: &[Stale],
+    ) {
+        match self.targets.get(&target).and_then(|&id| cx.connections.get_mut(id)) {
+            Some(state) if state.replies.protocol == Protocol::Resp3 || state.only_listens() => {
+                for stale in owed {
+                    state.push(|writer| write_invalidation(stale, writer));
+                }
+                cx.outbox.touched.push(state.id);
+            }
+            Some(_) => {}
+            None if core == cx.settings.core => target_gone(cx, source, target),
+            None => cx.tell(core, Content::TargetGone { source, target }),
+        }
+    }
+}
+
+/// On the core of the client that redirects.
+pub(crate) fn target_gone(cx: &mut Context, source: ConnectionId, target: u64) {
+    let Some(state) = cx.connections.get_mut(source) else { return };
+    let Some(redirection) = state.redirection_mut().filter(|it| it.target == target) else {
+        return;
+    };
+    redirection.is_broken = true;
+    if state.replies.protocol == Protocol::Resp3 {
+        state.push(|writer| {
+            writer.push(2);
+            writer.text("tracking-redir-broken");
+            writer.integer(target.cast_signed());
+        });
+        cx.outbox.touched.push(source);
+    }
+}
