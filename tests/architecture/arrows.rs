@@ -25,7 +25,7 @@ const ARROWS: &[(&str, &[&str])] = &[(
     ],
 )];
 
-fn is_crate(module: &str) -> bool {
+pub(crate) fn is_crate(module: &str) -> bool {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(module).join("Cargo.toml").exists()
 }
 

@@ -3,6 +3,7 @@
 
 mod arrows;
 mod documents;
+mod folders;
 mod limits;
 mod source;
 mod tidy;
@@ -16,6 +17,13 @@ fn arrows_point_one_way() {
     let files = rust_files(&["src"]);
     assert!(files.len() > 20, "found the source: {} files", files.len());
     refuse(files.iter().filter(|file| !file.is_generated()).flat_map(arrows::violations));
+}
+
+#[test]
+fn folders_keep_their_order_and_files_form_no_circle() {
+    let check =
+        |&(directory, order)| folders::violations(directory, order, &rust_files(&[directory]));
+    refuse(folders::ORDERS.iter().flat_map(check));
 }
 
 #[test]
