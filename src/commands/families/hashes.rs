@@ -1,0 +1,40 @@
+//! Commands on hashes.
+
+use super::prelude::*;
+
+family! {
+    Hash(HashId), Command::on_elements("hash", Categories::HASH);
+
+    HDEL("hdel", -3, [WRITE FAST], Safe, "2.0.0", "Removes fields.")
+        { synopsis: "key field ...", keys: &[first(RW_DELETE)], event: Edit(hash("hdel")) }
+    HEXISTS("hexists", 3, [READONLY FAST], Safe, "2.0.0", "Tests for a field.")
+        { synopsis: "key field", keys: &[first(RO)] }
+    HGET("hget", 3, [READONLY FAST], Safe, "2.0.0", "Reads a field.")
+        { synopsis: "key field", keys: &[first(RO_ACCESS)] }
+    HGETALL("hgetall", 2, [READONLY], Safe, "2.0.0", "Lists fields and values.")
+        { synopsis: "key", keys: &[first(RO_ACCESS)], tips: &[UNORDERED] }
+    HINCRBY("hincrby", 4, [WRITE DENYOOM FAST], Safe, "2.0.0", "Adds an integer to a field.")
+        { synopsis: "key field increment", keys: &[first(RW_ACCESS_UPDATE)], event: Always(hash("hincrby")) }
+    HINCRBYFLOAT("hincrbyfloat", 4, [WRITE DENYOOM FAST], Safe, "2.6.0", "Adds a decimal to a field.")
+        { synopsis: "key field increment", keys: &[first(RW_ACCESS_UPDATE)], event: Always(hash("hincrbyfloat")) }
+    HKEYS("hkeys", 2, [READONLY], Safe, "2.0.0", "Lists the fields.")
+        { synopsis: "key", keys: &[first(RO_ACCESS)], tips: &[UNORDERED] }
+    HLEN("hlen", 2, [READONLY FAST], Safe, "2.0.0", "Counts the fields.")
+        { synopsis: "key", keys: &[first(RO)] }
+    HMGET("hmget", -3, [READONLY FAST], Safe, "2.0.0", "Reads several fields.")
+        { synopsis: "key field ...", keys: &[first(RO_ACCESS)] }
+    HMSET("hmset", -4, [WRITE DENYOOM FAST], Safe, "2.0.0", "Writes fields.")
+        { synopsis: "key <data: field value> ...", keys: &[first(RW_UPDATE)], event: Always(hash("hset")) }
+    HRANDFIELD("hrandfield", -2, [READONLY], Safe, "6.2.0", "Picks fields at random.")
+        { synopsis: "key [options: count [WITHVALUES]]", keys: &[first(RO_ACCESS)], tips: &[NONDETERMINISTIC] }
+    HSCAN("hscan", -3, [READONLY], Safe, "2.8.0", "Lists fields and values in steps.")
+        { synopsis: "key cursor [MATCH pattern] [COUNT count]", keys: &[first(RO_ACCESS)], tips: &[NONDETERMINISTIC] }
+    HSET("hset", -4, [WRITE DENYOOM FAST], Safe, "2.0.0", "Writes fields and counts the new ones.")
+        { synopsis: "key <data: field value> ...", keys: &[first(RW_UPDATE)], event: Always(hash("hset")) }
+    HSETNX("hsetnx", 4, [WRITE DENYOOM FAST], Safe, "2.0.0", "Writes a field unless it exists.")
+        { synopsis: "key field value", keys: &[first(RW_INSERT)], event: Edit(hash("hset")) }
+    HSTRLEN("hstrlen", 3, [READONLY FAST], Safe, "3.2.0", "Measures a field's value.")
+        { synopsis: "key field", keys: &[first(RO)] }
+    HVALS("hvals", 2, [READONLY], Safe, "2.0.0", "Lists the values.")
+        { synopsis: "key", keys: &[first(RO_ACCESS)], tips: &[UNORDERED] }
+}

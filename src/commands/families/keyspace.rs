@@ -1,0 +1,35 @@
+//! The commands of Redis' group `generic` that gateways execute.
+
+use super::prelude::*;
+
+family! {
+    Keyspace(KeyspaceId), Command::of_group("generic", Categories::KEYSPACE);
+
+    KEYS("keys", 2, [READONLY], Dangerous, "1.0.0", "Returns all key names that match a pattern.")
+        { synopsis: "pattern", tips: &[UNORDERED, ALL_SHARDS], in_scripts: Runs }
+    OBJECT("object", -2, [], Safe, "2.2.3", "A container for object introspection commands.")
+        { in_scripts: RunsAs(Id::CALL_OBJECT) } [
+        OBJECT_ENCODING("object|encoding", 3, [READONLY], Safe, "2.2.3",
+            "Returns the internal encoding of a Redis object.")
+            { synopsis: "key", keys: &[second(RO)], tips: &[NONDETERMINISTIC] }
+        OBJECT_FREQ("object|freq", 3, [READONLY], Safe, "4.0.0",
+            "Returns the logarithmic access frequency counter of a Redis object.")
+            { synopsis: "key", keys: &[second(RO)], tips: &[NONDETERMINISTIC] }
+        OBJECT_IDLETIME("object|idletime", 3, [READONLY], Safe, "2.2.3",
+            "Returns the time since the last access to a Redis object.")
+            { synopsis: "key", keys: &[second(RO)], tips: &[NONDETERMINISTIC] }
+        OBJECT_REFCOUNT("object|refcount", 3, [READONLY], Safe, "2.2.3",
+            "Returns the reference count of a value of a key.")
+            { synopsis: "key", keys: &[second(RO)], tips: &[NONDETERMINISTIC] }
+        OBJECT_HELP("object|help", 2, [LOADING STALE], Safe, "6.2.0",
+            "Returns helpful text about the different subcommands.") {}
+    ]
+    RANDOMKEY("randomkey", 1, [READONLY], Safe, "1.0.0", "Returns a random key name from the database.")
+        { tips: &[NONDETERMINISTIC, ALL_SHARDS, SPECIAL_RESPONSE], in_scripts: Runs }
+    SCAN("scan", -2, [READONLY], Safe, "2.8.0", "Iterates over the key names in the database.")
+        { synopsis: "cursor [MATCH pattern] [COUNT count] [TYPE type]",
+          tips: &[NONDETERMINISTIC, SPECIAL_REQUEST, SPECIAL_RESPONSE], in_scripts: Runs }
+    WAIT("wait", 3, [NOSCRIPT], Safe, "3.0.0",
+        "Blocks until the asynchronous replication of all preceding write commands sent by the connection is completed.")
+        { synopsis: "numreplicas timeout", topics: Categories::CONNECTION, tips: &[ALL_SHARDS, AGG_MIN] }
+}

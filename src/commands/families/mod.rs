@@ -1,0 +1,172 @@
+//! The rows, and the ids that are made of them.
+//!
+//! ```text
+//! HDEL("hdel", -3, [WRITE FAST], Safe, "2.0.0", "Removes fields.")
+//!     { synopsis: "key field ...", keys: &[first(RW_DELETE)], event: Edit(hash("hdel")) }
+//! ```
+//!
+//! A row is an id, then name, arity, flags, risk, Redis' version and summary. In braces follow the other fields of
+//! [`Command`] that differ from the family's, and in brackets the rows of its subcommands.
+
+mod prelude;
+
+use crate::Command;
+
+/// Makes a family's rows, its enum of ids, and a constant of [`Id`] for each.
+macro_rules! family {
+    (
+        $family:ident($ids:ident), $defaults:expr;
+        $($id:ident $head:tt $fields:tt $([$($sub:ident $sub_head:tt $sub_fields:tt)*])?)*
+    ) => {
+        /// The commands of one family.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[expect(missing_docs, reason = "their rows describe them")]
+        pub enum $ids {
+            $($id, $($($sub,)*)?)*
+        }
+
+        #[expect(missing_docs, reason = "their rows describe them")]
+        impl Id {
+            $(
+                pub const $id: Self = Self::$family($ids::$id);
+                $($(pub const $sub: Self = Self::$family($ids::$sub);)*)?
+            )*
+        }
+
+        const DEFAULTS: Command = $defaults;
+
+        /// In the order of the ids.
+        pub(super) static ROWS: &[Command] = &[$(
+            family!(@row $id in $id with [$($($sub)*)?] $head $fields),
+            $($(family!(@row $sub in $id with [] $sub_head $sub_fields),)*)?
+        )*];
+    };
+    (
+        @row $id:ident in $container:ident with [$($sub:ident)*]
+        ($name:literal, $arity:literal, [$($flag:ident)*], $risk:ident, $since:literal, $summary:literal)
+        { $($field:ident: $value:expr),* }
+    ) => {
+        Command {
+            id: Id::$id,
+            name: $name,
+            arity: $arity,
+            flags: DEFAULTS.flags$(.union(Flags::$flag))*,
+            risk: Risk::$risk,
+            since: $since,
+            summary: $summary,
+            subcommands: &[$(Id::$sub),*],
+            container: Id::$container,
+            $($field: $value,)*
+            ..DEFAULTS
+        }
+        .completed()
+    };
+}
+
+mod bitmaps;
+mod calls;
+mod cluster;
+mod connection;
+mod generic;
+mod geo;
+mod hashes;
+mod hyperloglog;
+mod keyspace;
+mod lists;
+mod pubsub;
+mod scripting;
+mod server;
+mod sets;
+mod sorted_sets;
+mod streams;
+mod strings;
+mod transactions;
+
+/// Makes [`Id`] of the families.
+macro_rules! families {
+    ($($family:ident($module:ident::$ids:ident))*) => {
+        $(pub use $module::$ids;)*
+
+        /// A row of the table. Each has a constant, such as [`Id::GET`] or [`Id::CLIENT_LIST`], which also serves as a
+        /// pattern. It is exhaustive so that a command without a handler does not compile.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[expect(missing_docs, reason = "each family's file describes it")]
+        pub enum Id {
+            $($family($ids),)*
+        }
+
+        enum Family {
+            $($family,)*
+        }
+
+        pub(crate) const FAMILIES: &[&[Command]] = &[$($module::ROWS),*];
+
+        impl Id {
+            /// The position of its family, and its own in the family.
+            #[inline]
+            const fn position(self) -> (usize, usize) {
+                match self {
+                    $(Self::$family(id) => (Family::$family as usize, id as usize),)*
+                }
+            }
+        }
+    };
+}
+
+families! {
+    Bitmap(bitmaps::BitmapId)
+    Generic(generic::GenericId)
+    Geo(geo::GeoId)
+    Hash(hashes::HashId)
+    HyperLogLog(hyperloglog::HyperLogLogId)
+    List(lists::ListId)
+    Set(sets::SetId)
+    SortedSet(sorted_sets::SortedSetId)
+    Stream(streams::StreamId)
+    String(strings::StringId)
+    // Groups execute the families above as clients send them.
+    Call(calls::CallId)
+    // Gateways execute those below.
+    Cluster(cluster::ClusterId)
+    Connection(connection::ConnectionId)
+    Keyspace(keyspace::KeyspaceId)
+    PubSub(pubsub::PubSubId)
+    Scripting(scripting::ScriptingId)
+    Server(server::ServerId)
+    Transaction(transactions::TransactionId)
+}
+
+/// How many rows precede each family, and at the end how many there are.
+const OFFSETS: [usize; FAMILIES.len() + 1] = {
+    let (mut offsets, mut family) = ([0; _], 0);
+    while family < FAMILIES.len() {
+        offsets[family + 1] = offsets[family] + FAMILIES[family].len();
+        family += 1;
+    }
+    offsets
+};
+
+impl Id {
+    /// How many there are.
+    pub const COUNT: usize = OFFSETS[FAMILIES.len()];
+
+    /// Its row.
+    #[inline]
+    pub const fn command(self) -> &'static Command {
+        let (family, row) = self.position();
+        &FAMILIES[family][row]
+    }
+
+    /// A number of its own below [`COUNT`](Self::COUNT), for arrays in memory.
+    #[inline]
+    pub const fn index(self) -> usize {
+        let (family, row) = self.position();
+        OFFSETS[family] + row
+    }
+
+    /// Whether the group of its keys executes it as the client sent it.
+    #[inline]
+    pub const fn is_keyed(self) -> bool {
+        self.position().0 < Family::Call as usize
+    }
+}

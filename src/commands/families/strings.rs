@@ -1,0 +1,94 @@
+//! Commands on strings.
+//!
+//! `MSETNX` has no tips, although it once had in Redis: spread over slots it would not be all or nothing.
+
+use super::prelude::*;
+
+family! {
+    String(StringId), Command::on_keys("string", Categories::STRING);
+
+    APPEND("append", 3, [WRITE DENYOOM FAST], Safe, "2.0.0",
+        "Appends a string to the value of a key. Creates the key if it doesn't exist.")
+        { synopsis: "key value", keys: &[first(RW_INSERT)], event: Always(string("append")) }
+    DECR("decr", 2, [WRITE DENYOOM FAST], Safe, "1.0.0",
+        "Decrements the integer value of a key by one. Uses 0 as initial value if the key doesn't exist.")
+        { synopsis: "key", keys: &[first(RW_ACCESS_UPDATE)], event: Edit(string("incrby")) }
+    DECRBY("decrby", 3, [WRITE DENYOOM FAST], Safe, "1.0.0",
+        "Decrements a number from the integer value of a key. Uses 0 as initial value if the key doesn't exist.")
+        { synopsis: "key decrement", keys: &[first(RW_ACCESS_UPDATE)], event: Edit(string("incrby")) }
+    GET("get", 2, [READONLY FAST], Safe, "1.0.0", "Returns the string value of a key.")
+        { synopsis: "key", keys: &[first(RO_ACCESS)] }
+    GETDEL("getdel", 2, [WRITE FAST REMOVES_KEYS], Safe, "6.2.0",
+        "Returns the string value of a key after deleting the key.")
+        { synopsis: "key", keys: &[first(RW_ACCESS_DELETE)], event: Store(generic("del")) }
+    GETEX("getex", -2, [WRITE FAST], Safe, "6.2.0",
+        "Returns the string value of a key after setting its expiration time.")
+        { synopsis: "key [expiration: EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
+              unix-time-milliseconds | PERSIST]", keys: &[first(RW_ACCESS_UPDATE)],
+          key_notes: Some("RW and UPDATE because it changes the TTL"), event: ByOptions(getex_event) }
+    GETRANGE("getrange", 4, [READONLY], Safe, "2.4.0", "Returns a substring of the string stored at a key.")
+        { synopsis: "key start end", keys: &[first(RO_ACCESS)] }
+    GETSET("getset", 3, [WRITE DENYOOM FAST], Safe, "1.0.0",
+        "Returns the previous string value of a key after setting it to a new value.")
+        { synopsis: "key value", keys: &[first(RW_ACCESS_UPDATE)], event: Store(string("set")) }
+    INCR("incr", 2, [WRITE DENYOOM FAST], Safe, "1.0.0",
+        "Increments the integer value of a key by one. Uses 0 as initial value if the key doesn't exist.")
+        { synopsis: "key", keys: &[first(RW_ACCESS_UPDATE)], event: Edit(string("incrby")) }
+    INCRBY("incrby", 3, [WRITE DENYOOM FAST], Safe, "1.0.0",
+        "Increments the integer value of a key by a number. Uses 0 as initial value if the key doesn't exist.")
+        { synopsis: "key increment", keys: &[first(RW_ACCESS_UPDATE)], event: Edit(string("incrby")) }
+    INCRBYFLOAT("incrbyfloat", 3, [WRITE DENYOOM FAST], Safe, "2.6.0",
+        "Increment the floating point value of a key by a number. Uses 0 as initial value if the key doesn't exist.")
+        { synopsis: "key float-increment", keys: &[first(RW_ACCESS_UPDATE)], event: Edit(string("incrbyfloat")) }
+    LCS("lcs", -3, [READONLY], Safe, "7.0.0", "Finds the longest common substring.")
+        { synopsis: "key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]",
+          keys: &[Keys::range(1, 2, RO_ACCESS)] }
+    MGET("mget", -2, [READONLY FAST], Safe, "1.0.0", "Atomically returns the string values of one or more keys.")
+        { synopsis: "key ...", keys: &[from(1, RO_ACCESS)], tips: &[MULTI_SHARD] }
+    MSET("mset", -3, [WRITE DENYOOM], Safe, "1.0.1",
+        "Atomically creates or modifies the string values of one or more keys.")
+        { synopsis: "<data: key value> ...", keys: &[pairs(OW_UPDATE)], event: StoreEach(string("set")),
+          tips: &[MULTI_SHARD, ALL_SUCCEEDED] }
+    MSETNX("msetnx", -3, [WRITE DENYOOM], Safe, "1.0.1",
+        "Atomically modifies the string values of one or more keys only when all keys don't exist.")
+        { synopsis: "<data: key value> ...", keys: &[pairs(OW_INSERT)], event: StoreEach(string("set")) }
+    PSETEX("psetex", 4, [WRITE DENYOOM], Safe, "2.6.0",
+        "Sets both string value and expiration time in milliseconds of a key. The key is created if it doesn't exist.")
+        { synopsis: "key milliseconds value", keys: &[first(OW_UPDATE)],
+          event: Both(string("set"), generic("expire")) }
+    SET("set", -3, [WRITE DENYOOM], Safe, "1.0.0",
+        "Sets the string value of a key, ignoring its type. The key is created if it doesn't exist.")
+        { synopsis: "key value [condition: NX | XX] [GET] [expiration: EX seconds | PX milliseconds | EXAT \
+              unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]", keys: &[first(VARIABLE)],
+          key_notes: Some("RW and ACCESS due to the optional `GET` argument"), narrower: set_access,
+          event: ByOptions(set_event) }
+    SETEX("setex", 4, [WRITE DENYOOM], Safe, "2.0.0",
+        "Sets the string value and expiration time of a key. Creates the key if it doesn't exist.")
+        { synopsis: "key seconds value", keys: &[first(OW_UPDATE)], event: Both(string("set"), generic("expire")) }
+    SETNX("setnx", 3, [WRITE DENYOOM FAST], Safe, "1.0.0",
+        "Set the string value of a key only when the key doesn't exist.")
+        { synopsis: "key value", keys: &[first(OW_INSERT)], event: Store(string("set")) }
+    SETRANGE("setrange", 4, [WRITE DENYOOM], Safe, "2.2.0",
+        "Overwrites a part of a string value with another by an offset. Creates the key if it doesn't exist.")
+        { synopsis: "key offset value", keys: &[first(RW_UPDATE)], event: Edit(string("setrange")) }
+    STRLEN("strlen", 2, [READONLY FAST], Safe, "2.2.0", "Returns the length of a string value.")
+        { synopsis: "key", keys: &[first(RO)] }
+    SUBSTR("substr", 4, [READONLY], Safe, "1.0.0", "Returns a substring from a string value.")
+        { synopsis: "key start end", keys: &[first(RO_ACCESS)] }
+}
+
+const EXPIRIES: &[&str] = &["EX", "PX", "EXAT", "PXAT"];
+
+fn set_access(args: &[&[u8]]) -> Option<Access> {
+    (!args.iter().skip(3).any(|option| is(option, &["GET"]))).then_some(OW_UPDATE)
+}
+
+fn set_event(args: &[&[u8]]) -> Event {
+    let expires = args[3..].iter().any(|option| is(option, EXPIRIES));
+    if expires { Both(string("set"), generic("expire")) } else { Store(string("set")) }
+}
+
+fn getex_event(args: &[&[u8]]) -> Event {
+    let expires = args[2..].iter().any(|option| is(option, EXPIRIES));
+    Store(generic(if expires { "expire" } else { "persist" }))
+}

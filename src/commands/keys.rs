@@ -1,0 +1,156 @@
+//! Which arguments of a command are keys, and what it does to them.
+//!
+//! Routing, rights and replicas all rely on this, so it must find every key that a command goes on to use.
+
+use std::iter::StepBy;
+use std::ops::Range;
+
+use sunstar_base::decimal;
+
+/// A run of arguments that are keys. The command's name has position 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Keys {
+    /// What is done to them.
+    pub access: Access,
+    /// The position of the first key, or where the search begins; at least 1.
+    pub first: i32,
+    /// The last position that may hold a key; if negative, counted from the end.
+    pub last: i32,
+    /// The distance between keys; at least 1.
+    pub step: i32,
+    /// How they are found.
+    pub search: Search,
+}
+
+/// How keys are found among a command's arguments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Search {
+    /// By their positions.
+    Range,
+    /// The argument at `first` says how many follow it.
+    Counted,
+    /// One follows the last such option from `first` on.
+    Keyword(&'static str),
+    /// `SORT` makes them of its patterns, so no argument is one.
+    SortPatterns,
+    /// One follows the last `STORE` option of `SORT`.
+    SortStore,
+    /// The first half of the arguments that follow `STREAMS`.
+    Streams,
+}
+
+bitflags::bitflags! {
+    /// What a command does to a key: the flags of Redis' key specifications, in the order of `COMMAND`.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub struct Access: u16 {
+        /// Only reads it.
+        const RO = 1;
+        /// Reads and changes it.
+        const RW = 1 << 1;
+        /// Overwrites it.
+        const OW = 1 << 2;
+        /// Removes it.
+        const RM = 1 << 3;
+        /// Returns or copies what it holds.
+        const ACCESS = 1 << 4;
+        /// Replaces some of that.
+        const UPDATE = 1 << 5;
+        /// Only adds to it.
+        const INSERT = 1 << 6;
+        /// Deletes some of it.
+        const DELETE = 1 << 7;
+        /// It is a shard channel, which is routed like a key.
+        const NOT_KEY = 1 << 8;
+        /// With some options the command does less: see [`Command::narrower`](crate::Command::narrower).
+        const VARIABLE_FLAGS = 1 << 9;
+    }
+}
+
+impl Access {
+    /// The names that `COMMAND` lists.
+    pub fn names(self) -> impl Iterator<Item = String> {
+        let spell = |name: &str| if name.len() == 2 { name.into() } else { name.to_lowercase() };
+        self.iter_names().map(move |(name, _)| spell(name))
+    }
+}
+
+/// Options that are followed by arbitrary text, which must not be mistaken for an option.
+const WITH_TEXT: [&str; 4] = ["BY", "GET", "STORE", "STOREDIST"];
+
+impl Keys {
+    /// The arguments from `first` to `last`.
+    pub const fn range(first: i32, last: i32, access: Access) -> Self {
+        Self { access, first, last, step: 1, search: Search::Range }
+    }
+
+    /// Their positions among `count` arguments; none if the command's own count of keys is wrong.
+    #[inline]
+    pub fn find<'a>(
+        self,
+        count: usize,
+        argument: impl Fn(usize) -> &'a [u8],
+    ) -> StepBy<Range<usize>> {
+        match self.search {
+            Search::Range => self.bounds(count).step_by(self.step.unsigned_abs() as usize),
+            _ => self.find_movable(count, &argument).unwrap_or_default().step_by(1),
+        }
+    }
+
+    /// The first `BY` or `GET` pattern that reads other keys, if these are the patterns of `SORT`.
+    pub fn pattern<'a>(self, args: &[&'a [u8]]) -> Option<&'a [u8]> {
+        if self.search != Search::SortPatterns {
+            return None;
+        }
+        let patterns = self.options(args.len(), |at| args[at]).filter(|&(word, _)| word != "STORE");
+        patterns.map(|(_, at)| args[at]).find(|pattern| pattern.contains(&b'*'))
+    }
+
+    /// The positions from `first` to `last` in a command of `count` arguments.
+    #[inline]
+    pub(crate) fn bounds(self, count: usize) -> Range<usize> {
+        let size = |number: i32| number.unsigned_abs() as usize;
+        let last = size(self.last);
+        let end =
+            if self.last < 0 { (count + 1).saturating_sub(last) } else { count.min(last + 1) };
+        size(self.first)..end
+    }
+
+    fn find_movable<'a>(
+        self,
+        count: usize,
+        argument: &dyn Fn(usize) -> &'a [u8],
+    ) -> Option<Range<usize>> {
+        let keyword = match self.search {
+            Search::Counted => {
+                let at = self.bounds(count).next()?;
+                let keys = usize::try_from(decimal::read(argument(at))?).ok()?;
+                return (keys < count - at).then(|| at + 1..at + 1 + keys);
+            }
+            Search::Streams => {
+                let first =
+                    1 + (1..count).find(|&at| argument(at).eq_ignore_ascii_case(b"STREAMS"))?;
+                return (count - first).is_multiple_of(2).then(|| first..first.midpoint(count));
+            }
+            Search::Keyword(keyword) => keyword,
+            Search::SortStore => "STORE",
+            Search::Range | Search::SortPatterns => return None,
+        };
+        let (_, at) = self.options(count, argument).filter(|&(word, _)| word == keyword).last()?;
+        Some(at..at + 1)
+    }
+
+    /// The options of [`WITH_TEXT`] from `first` on, each with the position of its text.
+    fn options<'a>(
+        self,
+        count: usize,
+        argument: impl Fn(usize) -> &'a [u8],
+    ) -> impl Iterator<Item = (&'static str, usize)> {
+        let mut positions = self.bounds(count).start..count;
+        std::iter::from_fn(move || {
+            let option = |at| {
+                WITH_TEXT.into_iter().find(|it| argument(at).eq_ignore_ascii_case(it.as_bytes()))
+            };
+            positions.find_map(option).zip(positions.next())
+        })
+    }
+}

@@ -1,0 +1,41 @@
+//! The table of commands: one row for each command and subcommand, in one file for each family.
+//!
+//! ```text
+//! name ─▶ Command::named ─▶ row ─┬─ arity, keys, flags ──▶ routing, transactions, replicas
+//!                                ├─ categories, needs ───▶ rights
+//!                                ├─ event ───────────────▶ keyspace notifications
+//!                                ├─ tips, synopsis, … ───▶ COMMAND
+//!                                └─ id ──────────────────▶ the handler, by an exhaustive match
+//! ```
+//!
+//! The gateway checks and routes a command by its row, and every replica checks it again when the entry is applied. So
+//! the arity, flags and keys of a command that groups execute change only with a new cluster version. Entries hold
+//! names: an [`Id`] is never stored or sent.
+//!
+//! Source: `COMMAND` and `COMMAND DOCS` of Redis 7.2.
+
+#![expect(non_camel_case_types, reason = "an id is spelled like its command")]
+
+mod category;
+mod command;
+mod event;
+mod families;
+mod flags;
+pub mod grants;
+mod index;
+mod keys;
+pub mod rights;
+pub mod signature;
+#[cfg(test)]
+mod tests;
+
+pub use category::{Categories, Risk};
+pub use command::{Channels, Command, InScripts, Tip};
+pub use event::{Event, Label};
+pub use families::{
+    BitmapId, CallId, ClusterId, ConnectionId, GenericId, GeoId, HashId, HyperLogLogId, Id,
+    KeyspaceId, ListId, PubSubId, ScriptingId, ServerId, SetId, SortedSetId, StreamId, StringId,
+    TransactionId,
+};
+pub use flags::Flags;
+pub use keys::{Access, Keys, Search};

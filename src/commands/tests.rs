@@ -1,0 +1,97 @@
+//! What holds for every row.
+
+use crate::families::FAMILIES;
+use crate::rights::{KeyAccess, Need};
+use crate::signature::{self, Signature};
+use crate::{Categories, Command, Event, Flags, Id};
+
+fn rows() -> impl Iterator<Item = &'static Command> {
+    FAMILIES.iter().copied().flatten()
+}
+
+#[test]
+fn ids_are_spelled_like_their_names_and_lead_to_their_rows() {
+    for (index, row) in rows().enumerate() {
+        let prefix = if matches!(row.id, Id::Call(_)) { "CALL_" } else { "" };
+        let spelled = row.name.to_uppercase().replace(['|', '-'], "_");
+        assert!(format!("{:?}", row.id).ends_with(&format!("({prefix}{spelled})")), "{row:?}");
+        assert_eq!(row.name, row.name.to_lowercase());
+        assert_eq!((row.id.index(), row.id.command().name), (index, row.name));
+        assert_eq!(row.name.split('|').next(), Some(row.container().name));
+    }
+    assert_eq!(rows().count(), Id::COUNT);
+}
+
+#[test]
+fn clients_name_commands_in_any_case_and_calls_in_upper_case() {
+    let id = |found: Option<&Command>| found.map(|it| it.id);
+    for row in rows() {
+        let (upper, is_call) = (row.name.to_uppercase(), matches!(row.id, Id::Call(_)));
+        for name in [row.name, &upper] {
+            assert_eq!(id(Command::listed_as(name.as_bytes())) == Some(row.id), !is_call, "{name}");
+        }
+        let is_executed = id(Command::of_call(upper.as_bytes())) == Some(row.id);
+        assert_eq!(is_executed, is_call || row.id.is_keyed(), "{row:?}");
+        assert!(Command::of_call(row.name.as_bytes()).is_none(), "{row:?}");
+    }
+    for name in [&b""[..], b"GETX", b"CLIENT|ID", b"SORT\x7fRO", &[b'A'; 99]] {
+        assert!(Command::named(name).or(Command::of_call(name)).is_none(), "{name:?}");
+    }
+    assert!(Command::all().is_sorted_by(|one, other| one.name < other.name));
+}
+
+#[test]
+fn a_command_on_keys_either_reads_or_writes_and_has_events_if_it_writes() {
+    for row in rows().filter(|row| row.id.is_keyed() && !row.keys.is_empty()) {
+        assert_ne!(row.reads(), row.has(Flags::WRITE), "{row:?}");
+        let is_silent = matches!(row.event.of(&[&b"LEFT"[..]; 6]), Event::Silent);
+        assert_eq!(is_silent, row.reads() || row.id == Id::PFDEBUG, "{row:?}");
+    }
+}
+
+#[test]
+fn categories_follow_from_family_flags_and_risk() {
+    let tags = |id: Id| id.command().categories().tags().collect::<Vec<_>>().join(" ");
+    assert_eq!(tags(Id::BLPOP), "@write @blocking @list @slow");
+    assert_eq!(tags(Id::CLIENT), "@slow");
+    assert_eq!(tags(Id::CLIENT_KILL), "@admin @dangerous @connection @slow");
+    assert_eq!(tags(Id::EVAL_RO), "@scripting @slow");
+    assert_eq!(tags(Id::SORT), "@write @set @sortedset @list @dangerous @slow");
+    assert_eq!(Categories::named(b"SortedSet"), Some(Categories::SORTEDSET));
+}
+
+#[test]
+fn needs_follow_from_the_arguments() {
+    let check = |line: &str, expected: &[Need<'_>]| {
+        let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+        let command = Command::named(args[0]).unwrap();
+        assert_eq!(command.needs(&args).collect::<Vec<_>>(), expected, "{line}");
+    };
+    let (read, write) =
+        (|key| Need::Key(key, KeyAccess::READ), |key| Need::Key(key, KeyAccess::WRITE));
+    check("MSET a 1 b 2", &[write(b"a"), write(b"b")]);
+    check("BITOP AND t a b", &[write(b"t"), read(b"a"), read(b"b")]);
+    check("COPY a b REPLACE", &[read(b"a"), write(b"b")]);
+    check("SET a get", &[write(b"a")]);
+    check("SET a 1 get", &[Need::Key(b"a", KeyAccess::ALL)]);
+    check("BITFIELD a GET u8 0", &[read(b"a")]);
+    check("ONCE a t 1 GET b", &[Need::Key(b"a", KeyAccess::ALL)]);
+    check("SORT a BY w* STORE t", &[read(b"a"), Need::AllKeys(b"w*"), write(b"t")]);
+    check("SPUBLISH c text", &[Need::Channel(b"c")]);
+    check("PSUBSCRIBE a* b*", &[Need::Channels(b"a*"), Need::Channels(b"b*")]);
+}
+
+#[test]
+fn signatures_spell_the_rows_out() {
+    const SET: Signature = Signature::of("SET");
+    assert_eq!((SET.name, SET.arity, SET.flags), ("set", -3, "write denyoom"));
+    assert_eq!(SET.keys, [signature::Keys::one("RW access update variable_flags")]);
+    assert_eq!(SET.keys[0].access_in(&[b"set", b"k", b"v"]), "OW update");
+    assert!(signature::accepts(2, 2) && !signature::accepts(2, 3));
+    assert!(signature::accepts(-2, 3) && !signature::accepts(-2, 1));
+    for row in rows().filter(|row| row.id.is_keyed()) {
+        let Signature { flags, keys, .. } = Signature::of(row.name);
+        assert_eq!(flags, row.flags.names().collect::<Vec<_>>().join(" "));
+        assert!(keys.iter().map(|it| it.search()).eq(row.keys.iter().map(|it| it.search)));
+    }
+}
