@@ -12,8 +12,9 @@ use sunstar_base::{
 use super::ahead::{AHEAD, Located, fetch};
 use super::allowance::{Allowance, Grant};
 use super::annex::Annex;
-use super::calls::{self, Origin};
+use super::calls::keyspace::Origin;
 use super::command::{Place, SessionError, Status, WrongSlot};
+use super::commands;
 use super::content_hash;
 use super::limits::Limits;
 use super::lookups::Lookups;
@@ -340,7 +341,7 @@ impl Machine {
             return Err(WrongSlot);
         }
         let place = Place { index: self.applied.index, position: 0 };
-        Ok(calls::read(
+        Ok(commands::read(
             self.tables(),
             slot,
             call,

@@ -46,7 +46,7 @@
 //! **Versions** say whether a key has changed, wherever its slot has been; a key that is not there has a mark for it
 //! if somebody watches it (`marks`).
 //!
-//! **Redis' commands** come as calls, each on the keys of one slot: `calls`. What they are told is
+//! **Redis' commands** come as calls, each on the keys of one slot: `commands`. What they are told is
 //! remembered by sessions like any result, and `ONCE`'s in the slot itself.
 //!
 //! Deliberately absent so far: sharing within a slot's index: the first key that
@@ -62,6 +62,7 @@ mod changes;
 mod chunks;
 mod collection;
 mod command;
+mod commands;
 mod compact;
 mod content_hash;
 mod discarded;
@@ -92,8 +93,8 @@ mod table;
 mod waiters;
 
 pub use allowance::Allowance;
-pub use calls::only_shrinks;
 pub use command::{Answer, Command, Operation, Place, SessionError, Status, WrongSlot};
+pub use commands::only_shrinks;
 pub use events::Event;
 pub use export::{SlotExport, SlotPieces};
 pub use image::Image;

@@ -3,8 +3,8 @@
 use sunstar_base::limits::DATABASES;
 use sunstar_base::{Slot, WallTime};
 
-use super::calls::LIBRARIES;
 use super::collection::Chute;
+use super::commands::LIBRARIES;
 use super::export::SlotExport;
 use super::movement::SlotError;
 use super::piece::{Change, Header, Piece, PieceError};

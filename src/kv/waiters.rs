@@ -1,4 +1,4 @@
-//! The records of clients that wait (`calls/blocking`), and what the machine's host needs to wake them.
+//! The records of clients that wait (`commands/blocking`), and what the machine's host needs to wake them.
 
 use sunstar_base::Slot;
 use sunstar_rdb::StreamId;

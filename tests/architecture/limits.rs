@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::source::{SourceFile, rust_files};
 
 /// Files whose every `…_MAX` is in a table, or in [`INTERNAL`].
-const COMPLETE: &[&str] = &["src/base/limits.rs", "src/kv/calls/"];
+const COMPLETE: &[&str] = &["src/base/limits.rs", "src/kv/calls/", "src/kv/commands/"];
 
 /// No user meets these: they size steps, encodings and messages between nodes, or belong to earlier cluster versions.
 const INTERNAL: &[&str] = &[
@@ -17,18 +17,18 @@ const INTERNAL: &[&str] = &[
     "base/limits.rs HANDSHAKE_BODY_MAX",
     "base/limits.rs PEER_FRAME_BODY_MAX",
     "base/limits.rs PING_BODY_MAX",
-    "kv/calls/blocking.rs COPIES_MAX",
-    "kv/calls/blocking.rs ID_MAX",
-    "kv/calls/elements.rs SCAN_BYTES_MAX",
+    "kv/commands/blocking.rs COPIES_MAX",
+    "kv/commands/blocking.rs ID_MAX",
+    "kv/commands/elements.rs SCAN_BYTES_MAX",
     "kv/calls/failure.rs SHOWN_MAX",
-    "kv/calls/hyperloglog/sketch.rs SPARSE_BYTES_MAX",
-    "kv/calls/hyperloglog/sketch.rs SPARSE_VALUE_MAX",
-    "kv/calls/keys.rs EMBEDDED_MAX",
-    "kv/calls/load.rs DATE_AHEAD_MAX",
-    "kv/calls/returns.rs HASHED_MAX",
-    "kv/calls/slots.rs FLUSHED_MAX",
-    "kv/calls/slots.rs SCANNED_MAX",
-    "kv/calls/transaction.rs REPLIES_MAX",
+    "kv/commands/hyperloglog/sketch.rs SPARSE_BYTES_MAX",
+    "kv/commands/hyperloglog/sketch.rs SPARSE_VALUE_MAX",
+    "kv/commands/generic.rs EMBEDDED_MAX",
+    "kv/commands/load.rs DATE_AHEAD_MAX",
+    "kv/commands/returns.rs HASHED_MAX",
+    "kv/commands/slots.rs FLUSHED_MAX",
+    "kv/commands/slots.rs SCANNED_MAX",
+    "kv/commands/transaction.rs REPLIES_MAX",
 ];
 
 #[test]

@@ -5,18 +5,18 @@ use std::ops::Range;
 use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed};
 use super::number;
 
-pub(super) const NO_KEYS: &str = "ERR numkeys should be greater than 0";
+pub(crate) const NO_KEYS: &str = "ERR numkeys should be greater than 0";
 
 /// An end of a list or sorted set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum End {
+pub(crate) enum End {
     First,
     Last,
 }
 
 impl End {
     /// `words`: those for the first and the last end.
-    pub(super) fn read(word: &[u8], [first, last]: [&str; 2]) -> Result<Self, Failure> {
+    pub(crate) fn read(word: &[u8], [first, last]: [&str; 2]) -> Result<Self, Failure> {
         if is(word, first) || is(word, last) {
             Ok(Self::last_if(is(word, last)))
         } else {
@@ -24,12 +24,12 @@ impl End {
         }
     }
 
-    pub(super) const fn last_if(is_last: bool) -> Self {
+    pub(crate) const fn last_if(is_last: bool) -> Self {
         if is_last { Self::Last } else { Self::First }
     }
 
     /// The ranks of up to `count` elements at this end of `len`.
-    pub(super) fn ranks(self, count: usize, len: usize) -> Range<usize> {
+    pub(crate) fn ranks(self, count: usize, len: usize) -> Range<usize> {
         match self {
             Self::First => 0..count.min(len),
             Self::Last => len.saturating_sub(count)..len,
@@ -37,16 +37,16 @@ impl End {
     }
 }
 
-pub(super) fn is(argument: &[u8], word: &str) -> bool {
+pub(crate) fn is(argument: &[u8], word: &str) -> bool {
     argument.eq_ignore_ascii_case(word.as_bytes())
 }
 
-pub(super) fn integer(text: &[u8]) -> Result<i64, Failure> {
+pub(crate) fn integer(text: &[u8]) -> Result<i64, Failure> {
     number::integer(text).ok_or(NOT_AN_INTEGER)
 }
 
 /// An integer as its magnitude and whether it is negative.
-pub(super) fn signed(text: &[u8]) -> Result<(usize, bool), Failure> {
+pub(crate) fn signed(text: &[u8]) -> Result<(usize, bool), Failure> {
     match integer(text)? {
         i64::MIN => Err(fixed(
             "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
@@ -55,16 +55,16 @@ pub(super) fn signed(text: &[u8]) -> Result<(usize, bool), Failure> {
     }
 }
 
-pub(super) fn magnitude(number: i64) -> usize {
+pub(crate) fn magnitude(number: i64) -> usize {
     usize::try_from(number.unsigned_abs()).unwrap_or(usize::MAX)
 }
 
-pub(super) fn at_least(least: i64, text: &[u8], error: &'static str) -> Result<usize, Failure> {
+pub(crate) fn at_least(least: i64, text: &[u8], error: &'static str) -> Result<usize, Failure> {
     number::integer(text).filter(|&number| number >= least).map(magnitude).ok_or(fixed(error))
 }
 
 /// The optional count of a pop.
-pub(super) fn pop_count(words: &[&[u8]]) -> Result<Option<usize>, Failure> {
+pub(crate) fn pop_count(words: &[&[u8]]) -> Result<Option<usize>, Failure> {
     match words {
         [] => Ok(None),
         [count] => at_least(0, count, "ERR value is out of range, must be positive").map(Some),
@@ -73,7 +73,7 @@ pub(super) fn pop_count(words: &[&[u8]]) -> Result<Option<usize>, Failure> {
 }
 
 /// The ranks from one index to another, both included. Negative ones count from the end.
-pub(super) fn ranks((start, stop): (i64, i64), len: usize) -> Range<usize> {
+pub(crate) fn ranks((start, stop): (i64, i64), len: usize) -> Range<usize> {
     let start = if start < 0 { len.saturating_sub(magnitude(start)) } else { magnitude(start) };
     let end =
         if stop < 0 { (len + 1).saturating_sub(magnitude(stop)) } else { magnitude(stop) + 1 };

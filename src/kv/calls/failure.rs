@@ -2,12 +2,12 @@
 
 use std::borrow::Cow;
 
-use super::blocking::Wait;
 use crate::allowance::Shortage;
+use crate::commands::blocking::Wait;
 
 /// Why a command did nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Failure {
+pub(crate) enum Failure {
     /// An error that Redis has too: a code, and words for people.
     Error(Cow<'static, str>),
     /// The same of a limit of Sunstar's own.
@@ -20,34 +20,34 @@ pub(super) enum Failure {
     WouldBlock(Box<Wait>),
 }
 
-pub(super) const SYNTAX: Failure = fixed("ERR syntax error");
-pub(super) const NOT_AN_INTEGER: Failure = fixed("ERR value is not an integer or out of range");
-pub(super) const NOT_A_FLOAT: Failure = fixed("ERR value is not a valid float");
-pub(super) const WRONG_TYPE: Failure =
+pub(crate) const SYNTAX: Failure = fixed("ERR syntax error");
+pub(crate) const NOT_AN_INTEGER: Failure = fixed("ERR value is not an integer or out of range");
+pub(crate) const NOT_A_FLOAT: Failure = fixed("ERR value is not a valid float");
+pub(crate) const WRONG_TYPE: Failure =
     fixed("WRONGTYPE Operation against a key holding the wrong kind of value");
-pub(super) const CROSS_SLOT: Failure =
+pub(crate) const CROSS_SLOT: Failure =
     fixed("CROSSSLOT Keys in request don't hash to the same slot");
-pub(super) const ELSEWHERE: Failure = fixed(sunstar_base::scope::SLOT_ELSEWHERE);
-pub(super) const TOO_LARGE_TEXT: &str =
+pub(crate) const ELSEWHERE: Failure = fixed(sunstar_base::scope::SLOT_ELSEWHERE);
+pub(crate) const TOO_LARGE_TEXT: &str =
     "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
 
 /// A failure whose words never change.
-pub(super) const fn fixed(text: &'static str) -> Failure {
+pub(crate) const fn fixed(text: &'static str) -> Failure {
     Failure::Error(Cow::Borrowed(text))
 }
 
 /// A failure with words made for the case.
-pub(super) const fn worded(text: String) -> Failure {
+pub(crate) const fn worded(text: String) -> Failure {
     Failure::Error(Cow::Owned(text))
 }
 
 /// A limit of Sunstar's own whose words never change.
-pub(super) const fn fixed_limit(text: &'static str) -> Failure {
+pub(crate) const fn fixed_limit(text: &'static str) -> Failure {
     Failure::Limit(Cow::Borrowed(text))
 }
 
 /// The same with words made for the case.
-pub(super) const fn limit(text: String) -> Failure {
+pub(crate) const fn limit(text: String) -> Failure {
     Failure::Limit(Cow::Owned(text))
 }
 
@@ -59,17 +59,17 @@ impl From<Shortage> for Failure {
 
 impl Failure {
     /// Whether Redis would not have failed. From cluster version 4 on, such a failure undoes its whole call.
-    pub(super) const fn is_limit(&self) -> bool {
+    pub(crate) const fn is_limit(&self) -> bool {
         matches!(self, Self::Limit(_) | Self::TooLarge | Self::NoRoom(_))
     }
 
     /// A limit in other words. Want of memory has none here: clients learn it by a status.
-    pub(super) fn reworded(self, words: impl FnOnce(&str) -> String) -> Self {
+    pub(crate) fn reworded(self, words: impl FnOnce(&str) -> String) -> Self {
         if matches!(self, Self::NoRoom(_)) { self } else { limit(words(self.text())) }
     }
 
     /// The words for it.
-    pub(super) fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         match self {
             Self::Error(text) | Self::Limit(text) => text,
             Self::NoRoom(_) => "OOM command not allowed when used memory > 'maxmemory'.",
@@ -80,19 +80,19 @@ impl Failure {
 }
 
 /// Too many or too few arguments; `name` as clients write it, a subcommand behind a `|`.
-pub(super) fn wrong_arity(name: &[u8]) -> Failure {
+pub(crate) fn wrong_arity(name: &[u8]) -> Failure {
     let name = String::from_utf8_lossy(name).to_lowercase();
     worded(format!("ERR wrong number of arguments for '{name}' command"))
 }
 
 /// An expiry that cannot be.
-pub(super) fn invalid_expiry(name: &[u8]) -> Failure {
+pub(crate) fn invalid_expiry(name: &[u8]) -> Failure {
     let name = String::from_utf8_lossy(name).to_lowercase();
     worded(format!("ERR invalid expire time in '{name}' command"))
 }
 
 /// No such command.
-pub(super) fn unknown_command(arguments: &[&[u8]]) -> Failure {
+pub(crate) fn unknown_command(arguments: &[&[u8]]) -> Failure {
     let text = |bytes: &[u8], length: usize| {
         String::from_utf8_lossy(&bytes[..bytes.len().min(length)]).into_owned()
     };
@@ -109,7 +109,7 @@ pub(super) fn unknown_command(arguments: &[&[u8]]) -> Failure {
 }
 
 /// No such subcommand.
-pub(super) fn unknown_subcommand(arguments: &[&[u8]]) -> Failure {
+pub(crate) fn unknown_subcommand(arguments: &[&[u8]]) -> Failure {
     let (name, sub) = (arguments[0], &arguments[1][..arguments[1].len().min(SHOWN_MAX)]);
     let (name, sub) = (String::from_utf8_lossy(name), String::from_utf8_lossy(sub));
     worded(format!("ERR unknown subcommand '{sub}'. Try {name} HELP."))

@@ -3,12 +3,12 @@
 //! Replicas agree on scores because parsing, addition and multiplication are correctly rounded on every machine.
 
 use sunstar_base::float::parse;
-pub(super) use sunstar_base::float::text;
+pub(crate) use sunstar_base::float::text;
 
 use super::number;
 
 /// A number as commands take it: no spaces, no NaN, and neither overflow nor underflow.
-pub(super) fn read(text: &[u8]) -> Option<f64> {
+pub(crate) fn read(text: &[u8]) -> Option<f64> {
     let number = parse(text)?;
     let mut digits = text.iter().take_while(|byte| !b"eEpP".contains(byte));
     let underflows = number == 0.0 && digits.any(|digit| (b'1'..=b'9').contains(digit));
@@ -17,7 +17,7 @@ pub(super) fn read(text: &[u8]) -> Option<f64> {
 }
 
 /// The end of a range, which Redis checks less: it may be empty, out of range, or begin with spaces.
-pub(super) fn read_leniently(text: &[u8]) -> Option<f64> {
+pub(crate) fn read_leniently(text: &[u8]) -> Option<f64> {
     let text = text.split(|&byte| byte == 0).next().unwrap_or_default();
     if text.is_empty() { Some(0.0) } else { parse(text.trim_ascii_start()) }
 }

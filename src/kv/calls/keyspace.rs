@@ -9,11 +9,11 @@ use sunstar_base::{ClusterVersion, GroupId, SLOT_COUNT, Slot};
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 
-use super::blocking::Attempt;
 use super::failure::{Failure, WRONG_TYPE};
 use crate::allowance::Room;
 use crate::collection::{Collection, Kind};
 use crate::command::Place;
+use crate::commands::blocking::Attempt;
 use crate::content_hash;
 use crate::limits::Limits;
 use crate::marks::Mark;
@@ -24,24 +24,24 @@ use crate::table::{Entry, Name};
 const LOOKUP_WORK: u64 = 20;
 
 /// The keys of one database, in one slot or in all that are served.
-pub(super) struct Keyspace<'a> {
+pub(crate) struct Keyspace<'a> {
     tables: Tables<'a>,
     /// The call's slot. In a call across slots, that of the current command's first key. Times are this slot's.
-    pub(super) slot: Slot,
-    pub(super) scope: Scope,
-    pub(super) origin: Origin,
-    pub(super) limits: &'a Limits,
-    pub(super) room: Room,
+    pub(crate) slot: Slot,
+    pub(crate) scope: Scope,
+    pub(crate) origin: Origin,
+    pub(crate) limits: &'a Limits,
+    pub(crate) room: Room,
     /// Whether one of its commands stores what the client sent, so that the call may not use the reserve.
-    pub(super) brings_data: bool,
+    pub(crate) brings_data: bool,
     /// Whether a script runs the current command.
-    pub(super) is_scripted: bool,
+    pub(crate) is_scripted: bool,
     /// Whether a blocking command may wait.
-    pub(super) attempt: Attempt,
+    pub(crate) attempt: Attempt,
     /// Those of the waiter whose command runs again; otherwise empty.
-    pub(super) positions: Vec<StreamId>,
+    pub(crate) positions: Vec<StreamId>,
     /// Collections that this call has created, with their databases, and that somebody may wait for.
-    pub(super) created: VecDeque<(Kind, u8, Vec<u8>)>,
+    pub(crate) created: VecDeque<(Kind, u8, Vec<u8>)>,
     /// Random numbers drawn by this call.
     draws: Cell<u64>,
 }
@@ -68,7 +68,7 @@ pub(crate) type Bounds<'a> = (Origin, &'a Limits, Room);
 
 impl<'a> Keyspace<'a> {
     /// To be read.
-    pub(super) const fn read(
+    pub(crate) const fn read(
         tables: &'a SlotTables,
         slot: Slot,
         (origin, limits): (Origin, &'a Limits),
@@ -77,7 +77,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// To be changed.
-    pub(super) const fn write(tables: &'a mut SlotTables, slot: Slot, bounds: Bounds<'a>) -> Self {
+    pub(crate) const fn write(tables: &'a mut SlotTables, slot: Slot, bounds: Bounds<'a>) -> Self {
         Self::of(Tables::Write(tables), slot, bounds)
     }
 
@@ -100,7 +100,7 @@ impl<'a> Keyspace<'a> {
 
     /// Runs `work` in another slot and scope.
     #[inline]
-    pub(super) fn within<T>(
+    pub(crate) fn within<T>(
         &mut self,
         slot: Slot,
         scope: Scope,
@@ -114,30 +114,30 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Runs `work` in another database.
-    pub(super) fn in_database<T>(&mut self, database: u8, work: impl FnOnce(&mut Self) -> T) -> T {
+    pub(crate) fn in_database<T>(&mut self, database: u8, work: impl FnOnce(&mut Self) -> T) -> T {
         self.within(self.slot, Scope { database, ..self.scope }, work)
     }
 
     /// The scope and the command of a call. Before cluster version 3, a scope is an unknown command.
     #[inline]
-    pub(super) fn enter<'c, 'd>(&self, args: &'c [&'d [u8]]) -> (Scope, &'c [&'d [u8]]) {
+    pub(crate) fn enter<'c, 'd>(&self, args: &'c [&'d [u8]]) -> (Scope, &'c [&'d [u8]]) {
         let has_scopes = self.tables().moment().rules >= ClusterVersion::THIRD;
         if has_scopes { self.scope.enter(args) } else { (self.scope, args) }
     }
 
     /// The slot of a key that was checked.
     #[inline]
-    pub(super) fn slot_of(&self, key: &[u8]) -> Slot {
+    pub(crate) fn slot_of(&self, key: &[u8]) -> Slot {
         if self.scope.is_across { Slot::of_key(key) } else { self.slot }
     }
 
     /// Whether every key of the database is in scope.
-    pub(super) fn sees_all_slots(&self) -> bool {
+    pub(crate) fn sees_all_slots(&self) -> bool {
         self.scope.is_across && self.tables().ownership().served_count() == u32::from(SLOT_COUNT)
     }
 
     /// The number under which the database is stored in a slot.
-    pub(super) fn stored_database(&self, slot: Slot) -> u8 {
+    pub(crate) fn stored_database(&self, slot: Slot) -> u8 {
         self.tables().order(slot).stored(self.scope.database)
     }
 
@@ -153,7 +153,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// A random number below `end`. Within an entry it follows from the call's place in the log.
-    pub(super) fn draw(&self, end: usize) -> usize {
+    pub(crate) fn draw(&self, end: usize) -> usize {
         meter::charge(40);
         let draws =
             if let Tables::Read(tables) = self.tables { &tables.draws } else { &self.draws };
@@ -164,39 +164,39 @@ impl<'a> Keyspace<'a> {
     }
 
     /// The slot's time, in milliseconds since the Unix epoch.
-    pub(super) fn now_ms(&self) -> u64 {
+    pub(crate) fn now_ms(&self) -> u64 {
         self.tables().now_ms(self.slot)
     }
 
     /// What is to be added to that for the time of day, in milliseconds.
-    pub(super) fn date_ahead(&self) -> i64 {
+    pub(crate) fn date_ahead(&self) -> i64 {
         self.tables().date_ahead_ms(self.slot)
     }
 
     /// The same as a signed number, as Redis counts.
-    pub(super) fn now(&self) -> i64 {
+    pub(crate) fn now(&self) -> i64 {
         self.now_ms().cast_signed()
     }
 
     /// What a key holds.
-    pub(super) fn entry(&self, key: &[u8]) -> Option<&Entry> {
+    pub(crate) fn entry(&self, key: &[u8]) -> Option<&Entry> {
         let (slot, name) = self.place_of(key);
         self.tables().live(slot, name)
     }
 
     /// A record of ours.
-    pub(super) fn record(&self, key: &[u8]) -> Option<&Entry> {
+    pub(crate) fn record(&self, key: &[u8]) -> Option<&Entry> {
         self.tables().live(self.slot, Name::of_record(key))
     }
 
     /// A key's value.
-    pub(super) fn value(&self, key: &[u8]) -> Result<Option<&[u8]>, Failure> {
+    pub(crate) fn value(&self, key: &[u8]) -> Result<Option<&[u8]>, Failure> {
         string_of(self.entry(key))
     }
 
     /// What a key holds, for a command that is asked for it: that it looked there is counted. Once for each key
     /// and command.
-    pub(super) fn look_up(&self, key: &[u8]) -> Option<&Entry> {
+    pub(crate) fn look_up(&self, key: &[u8]) -> Option<&Entry> {
         meter::charge_bytes(LOOKUP_WORK, key.len());
         let entry = self.entry(key);
         let lookups = &self.tables().lookups;
@@ -205,17 +205,17 @@ impl<'a> Keyspace<'a> {
     }
 
     /// The same of a key's value.
-    pub(super) fn look_up_value(&self, key: &[u8]) -> Result<Option<&[u8]>, Failure> {
+    pub(crate) fn look_up_value(&self, key: &[u8]) -> Result<Option<&[u8]>, Failure> {
         string_of(self.look_up(key))
     }
 
     /// A key's collection; an empty one if the key is not there.
-    pub(super) fn collection(&self, key: &[u8], kind: Kind) -> Result<Collection<'_>, Failure> {
+    pub(crate) fn collection(&self, key: &[u8], kind: Kind) -> Result<Collection<'_>, Failure> {
         collection_of(self.entry(key), kind)
     }
 
     /// The same, counted as [`Self::look_up`] does.
-    pub(super) fn look_up_collection(
+    pub(crate) fn look_up_collection(
         &self,
         key: &[u8],
         kind: Kind,
@@ -224,7 +224,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Changes a key's collection. The key is there afterwards unless the collection is empty.
-    pub(super) fn edit<T>(
+    pub(crate) fn edit<T>(
         &mut self,
         key: &[u8],
         kind: Kind,
@@ -243,18 +243,18 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Sets a key to a collection for good, or removes the key if the collection is empty.
-    pub(super) fn store(&mut self, key: &[u8], collection: Collection<'_>) {
+    pub(crate) fn store(&mut self, key: &[u8], collection: Collection<'_>) {
         self.store_until(key, collection, 0);
     }
 
     /// The same until `expiry`.
-    pub(super) fn store_until(&mut self, key: &[u8], collection: Collection<'_>, expiry: u64) {
+    pub(crate) fn store_until(&mut self, key: &[u8], collection: Collection<'_>, expiry: u64) {
         self.note_created(key, collection.kind());
         self.cursor(key).put_collection(collection, expiry);
     }
 
     /// Has the waiters of a key served after the call.
-    pub(super) fn note_created(&mut self, key: &[u8], kind: Kind) {
+    pub(crate) fn note_created(&mut self, key: &[u8], kind: Kind) {
         if self.tables().slot_sums(self.slot_of(key)).0.marks > 0 {
             let note = (kind, self.scope.database, key.to_vec());
             if self.created.back() != Some(&note) {
@@ -264,60 +264,60 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Bytes of a key's value.
-    pub(super) fn length(&self, key: &[u8]) -> Result<usize, Failure> {
+    pub(crate) fn length(&self, key: &[u8]) -> Result<usize, Failure> {
         Ok(self.value(key)?.map_or(0, <[u8]>::len))
     }
 
     /// Whether a key is there.
-    pub(super) fn has(&self, key: &[u8]) -> bool {
+    pub(crate) fn has(&self, key: &[u8]) -> bool {
         self.entry(key).is_some()
     }
 
     /// When a key is gone; 0 if it stays or is not there.
-    pub(super) fn expiry(&self, key: &[u8]) -> u64 {
+    pub(crate) fn expiry(&self, key: &[u8]) -> u64 {
         self.entry(key).map_or(0, Entry::expiry)
     }
 
     /// Sets a key to a value until `expiry`; for good if that is 0.
-    pub(super) fn put(&mut self, key: &[u8], value: &[u8], expiry: u64) {
+    pub(crate) fn put(&mut self, key: &[u8], value: &[u8], expiry: u64) {
         self.cursor(key).put_until(value, expiry);
     }
 
     /// Sets a key to a value, and leaves its expiry as it is.
-    pub(super) fn put_keeping(&mut self, key: &[u8], value: &[u8]) {
+    pub(crate) fn put_keeping(&mut self, key: &[u8], value: &[u8]) {
         self.cursor(key).put_keeping(value);
     }
 
     /// Sets a record of ours.
-    pub(super) fn put_record(&mut self, key: &[u8], value: &[u8], expiry: u64) {
+    pub(crate) fn put_record(&mut self, key: &[u8], value: &[u8], expiry: u64) {
         self.record_cursor(key).put_until(value, expiry);
     }
 
     /// A record of ours, to be changed.
-    pub(super) fn record_cursor<'k>(&'k mut self, key: &'k [u8]) -> KeyCursor<'k> {
+    pub(crate) fn record_cursor<'k>(&'k mut self, key: &'k [u8]) -> KeyCursor<'k> {
         let slot = self.slot;
         self.tables_mut().live_cursor(slot, Name::of_record(key))
     }
 
     /// Gives a key another expiry; 0: it stays.
-    pub(super) fn set_expiry(&mut self, key: &[u8], expiry: u64) {
+    pub(crate) fn set_expiry(&mut self, key: &[u8], expiry: u64) {
         if self.has(key) {
             self.cursor(key).set_expiry(expiry);
         }
     }
 
     /// Puts bytes behind a key's value.
-    pub(super) fn append(&mut self, key: &[u8], tail: &[u8]) {
+    pub(crate) fn append(&mut self, key: &[u8], tail: &[u8]) {
         self.cursor(key).append(tail);
     }
 
     /// Writes over a key's value from byte `at` on, with zeros before it where there is none.
-    pub(super) fn write_at(&mut self, key: &[u8], at: usize, bytes: &[u8]) {
+    pub(crate) fn write_at(&mut self, key: &[u8], at: usize, bytes: &[u8]) {
         self.cursor(key).write_at(at, bytes);
     }
 
     /// The same; a value that has these bytes there already has not changed.
-    pub(super) fn write_over(&mut self, key: &[u8], at: usize, bytes: &[u8]) {
+    pub(crate) fn write_over(&mut self, key: &[u8], at: usize, bytes: &[u8]) {
         let held = self.entry(key).and_then(|entry| entry.value().get(at..at + bytes.len()));
         if held != Some(bytes) || !self.has_marks() {
             self.write_at(key, at, bytes);
@@ -325,38 +325,38 @@ impl<'a> Keyspace<'a> {
     }
 
     /// The mark of a key that is not there.
-    pub(super) fn mark_of(&self, key: &[u8]) -> Option<Mark> {
+    pub(crate) fn mark_of(&self, key: &[u8]) -> Option<Mark> {
         let (slot, name) = self.place_of(key);
         self.tables().mark_of(slot, name)
     }
 
     /// Has a key that is not there marked.
-    pub(super) fn mark(&mut self, key: &[u8]) {
+    pub(crate) fn mark(&mut self, key: &[u8]) {
         let ((slot, name), position) = (self.place_of(key), self.origin.place.position);
         self.cursor(key);
         self.tables_mut().mark(slot, name, position);
     }
 
     /// One client less relies on the mark of a key.
-    pub(super) fn release(&mut self, key: &[u8]) {
+    pub(crate) fn release(&mut self, key: &[u8]) {
         let (slot, name) = self.place_of(key);
         self.tables_mut().release(slot, name);
     }
 
     /// A key that is not there was there for a moment.
-    pub(super) fn unmark(&mut self, key: &[u8]) {
+    pub(crate) fn unmark(&mut self, key: &[u8]) {
         let (slot, name) = self.place_of(key);
         let hash = self.tables().stored_name(slot, name).hash();
         self.tables_mut().unmark(slot, hash);
     }
 
     /// Whether keys that are not there may have marks.
-    pub(super) fn has_marks(&self) -> bool {
+    pub(crate) fn has_marks(&self) -> bool {
         self.tables().moment().has_marks()
     }
 
     /// Removes a key; returns whether it was there.
-    pub(super) fn remove(&mut self, key: &[u8]) -> bool {
+    pub(crate) fn remove(&mut self, key: &[u8]) -> bool {
         let there = self.has(key);
         self.cursor(key).remove();
         there
@@ -364,7 +364,7 @@ impl<'a> Keyspace<'a> {
 
     /// Whether to answer as Redis does where the cluster's first version answered otherwise. What an entry answers is
     /// remembered, and so part of the state: there it depends on the entry's rules.
-    pub(super) fn is_amended(&self) -> bool {
+    pub(crate) fn is_amended(&self) -> bool {
         match &self.tables {
             Tables::Read(_) => true,
             Tables::Write(tables) => tables.moment().rules >= ClusterVersion::SECOND,
@@ -372,12 +372,12 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Whether a limit ends the whole call. Under earlier rules it is an error of one command like any other.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(crate) fn is_whole(&self) -> bool {
         self.tables().moment().rules.undoes_calls()
     }
 
     /// The instructions that the call may take.
-    pub(super) fn work_max(&self) -> u64 {
+    pub(crate) fn work_max(&self) -> u64 {
         match self.tables {
             _ if !self.is_whole() => u64::MAX,
             Tables::Read(_) => self.limits.work_max / 2,
@@ -386,12 +386,12 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Whether the call is part of an entry, and so runs on every replica.
-    pub(super) const fn is_in_entry(&self) -> bool {
+    pub(crate) const fn is_in_entry(&self) -> bool {
         matches!(self.tables, Tables::Write(_))
     }
 
     /// All that is held.
-    pub(super) fn tables(&self) -> &SlotTables {
+    pub(crate) fn tables(&self) -> &SlotTables {
         match &self.tables {
             Tables::Read(tables) => tables,
             Tables::Write(tables) => tables,
@@ -402,7 +402,7 @@ impl<'a> Keyspace<'a> {
     ///
     /// # Panics
     /// If it is to be read only: a command that changes something passes for one that reads.
-    pub(super) fn tables_mut(&mut self) -> &mut SlotTables {
+    pub(crate) fn tables_mut(&mut self) -> &mut SlotTables {
         match &mut self.tables {
             Tables::Write(tables) => tables,
             Tables::Read(_) => panic!("a read changes slot {}", self.slot),
@@ -411,7 +411,7 @@ impl<'a> Keyspace<'a> {
 }
 
 /// Refuses a value of so many bytes, if it is too long.
-pub(super) const fn check_length(length: usize) -> Result<(), Failure> {
+pub(crate) const fn check_length(length: usize) -> Result<(), Failure> {
     if length > VALUE_MAX { Err(Failure::TooLarge) } else { Ok(()) }
 }
 

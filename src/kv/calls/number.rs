@@ -1,14 +1,14 @@
 //! Numbers as Redis reads them.
 
-pub(super) use sunstar_base::decimal::read as integer;
+pub(crate) use sunstar_base::decimal::read as integer;
 
 /// An integer that is not below 0, in that form.
-pub(super) fn natural(text: &[u8]) -> Option<u64> {
+pub(crate) fn natural(text: &[u8]) -> Option<u64> {
     integer(text).and_then(|number| u64::try_from(number).ok())
 }
 
 /// Whether a text is what Redis reads as an infinite number.
-pub(super) fn is_infinite(text: &[u8]) -> bool {
+pub(crate) fn is_infinite(text: &[u8]) -> bool {
     let text = text.strip_prefix(b"-").or(text.strip_prefix(b"+")).unwrap_or(text);
     text.eq_ignore_ascii_case(b"inf") || text.eq_ignore_ascii_case(b"infinity")
 }
@@ -28,12 +28,12 @@ const LIMIT: i128 = 10_i128.pow(38);
 /// Redis counts in the processor's long doubles and writes 17 digits behind the point as well: what it
 /// calls 0.1 + 0.2 is the same here. It goes on to larger numbers, with fewer digits that are right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Decimal(i128);
+pub(crate) struct Decimal(i128);
 
 impl Decimal {
     /// Reads digits with an optional sign, point and exponent. What comes behind the 17th digit is rounded,
     /// half of one to the even.
-    pub(super) fn read(text: &[u8]) -> Option<Self> {
+    pub(crate) fn read(text: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(text).ok()?;
         let negative = text.starts_with('-');
         let text = text.strip_prefix(['-', '+']).unwrap_or(text);
@@ -53,13 +53,13 @@ impl Decimal {
     }
 
     /// The sum, if it is within the bounds.
-    pub(super) fn plus(self, other: Self) -> Option<Self> {
+    pub(crate) fn plus(self, other: Self) -> Option<Self> {
         let sum = self.0.checked_add(other.0)?;
         (sum.abs() < LIMIT).then_some(Self(sum))
     }
 
     /// As text, without an exponent and without zeros that say nothing.
-    pub(super) fn text(self) -> String {
+    pub(crate) fn text(self) -> String {
         let sign = if self.0 < 0 { "-" } else { "" };
         let (whole, fraction) = (self.0.abs() / ONE, self.0.abs() % ONE);
         let fraction = format!("{fraction:017}");

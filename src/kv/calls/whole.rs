@@ -16,7 +16,7 @@ use super::reply::Reply;
 use super::work;
 
 /// Runs a call that is part of an entry.
-pub(super) fn run(
+pub(crate) fn run(
     space: &mut Keyspace<'_>,
     reply: &mut Reply,
     call: impl FnOnce(&mut Keyspace<'_>, &mut Reply) -> Result<(), Failure>,
@@ -41,7 +41,7 @@ pub(super) fn run(
 }
 
 /// Between two commands of a transaction or a script, whose reply has so many bytes by now: whether it may go on.
-pub(super) fn check_running(space: &Keyspace<'_>, reply_bytes: usize) -> Result<(), Failure> {
+pub(crate) fn check_running(space: &Keyspace<'_>, reply_bytes: usize) -> Result<(), Failure> {
     check_work_and_reply(space, reply_bytes)?;
     let tables = space.tables();
     Ok(space.room.check_running(tables.bytes() + tables.journal_bytes())?)

@@ -14,32 +14,32 @@ const ELEMENTS_MAX: usize = 500_000;
 const BYTES_MAX: usize = 128 << 20;
 
 /// Comparing an element of a list is so many times cheaper.
-pub(super) const SEARCH_DISCOUNT: usize = 32;
+pub(crate) const SEARCH_DISCOUNT: usize = 32;
 
-pub(super) fn check(elements: usize) -> Result<(), Failure> {
+pub(crate) fn check(elements: usize) -> Result<(), Failure> {
     if elements > ELEMENTS_MAX {
         return Err(too_much());
     }
     if meter::is_exhausted() { Err(exhausted()) } else { Ok(()) }
 }
 
-pub(super) fn check_bytes(bytes: usize) -> Result<(), Failure> {
+pub(crate) fn check_bytes(bytes: usize) -> Result<(), Failure> {
     if bytes <= BYTES_MAX { check(0) } else { Err(too_much()) }
 }
 
 /// Checks work on `count` elements of the collection's mean size.
-pub(super) fn check_share(collection: &Collection<'_>, count: usize) -> Result<(), Failure> {
+pub(crate) fn check_share(collection: &Collection<'_>, count: usize) -> Result<(), Failure> {
     check(count)?;
     check_bytes(collection.size() / collection.len().max(1) * count)
 }
 
 /// Checks removing or keeping a range of `count` elements.
-pub(super) fn check_cut(collection: &Collection<'_>, count: usize) -> Result<(), Failure> {
+pub(crate) fn check_cut(collection: &Collection<'_>, count: usize) -> Result<(), Failure> {
     check_share(collection, count.min(collection.len() - count))
 }
 
 /// Whether a text matches a glob. Once the call is exhausted none does, so the command must [`check`] before it replies.
-pub(super) fn matches(pattern: &[u8], text: &[u8]) -> bool {
+pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let mut charge = |steps: u64| {
         meter::charge(8 + steps / 2);
         !meter::is_exhausted()
@@ -48,7 +48,7 @@ pub(super) fn matches(pattern: &[u8], text: &[u8]) -> bool {
 }
 
 /// Sorts stably, in slices. How often the library compares is not the same in every build, so that counts for no limit.
-pub(super) fn sort_by<T>(items: &mut [T], mut order: impl FnMut(&T, &T) -> std::cmp::Ordering) {
+pub(crate) fn sort_by<T>(items: &mut [T], mut order: impl FnMut(&T, &T) -> std::cmp::Ordering) {
     meter::charge(items.len() as u64 * u64::from(items.len().max(1).ilog2()) * 4);
     items.sort_by(|one, other| {
         meter::pace(4);
@@ -57,7 +57,7 @@ pub(super) fn sort_by<T>(items: &mut [T], mut order: impl FnMut(&T, &T) -> std::
 }
 
 #[cold]
-pub(super) fn exhausted() -> Failure {
+pub(crate) fn exhausted() -> Failure {
     limit("ERR too much work for one call: do less in each transaction, script or command".into())
 }
 

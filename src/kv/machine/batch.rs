@@ -6,8 +6,9 @@ use sunstar_base::{ClusterVersion, GroupId, Index, Mistake, Sequence, SessionId,
 use super::{Applied, Content, Machine, SUSPENDED};
 use crate::ahead::{AHEAD, Located, fetch};
 use crate::allowance::{Grant, Room, Shortage};
-use crate::calls::{self, Origin};
+use crate::calls::keyspace::Origin;
 use crate::command::{Answer, Command, Operation, Place, SessionError, Status};
+use crate::commands;
 use crate::execute::{Outcome, execute, execute_at};
 use crate::limits::Limits;
 use crate::session::{Recall, Remembered, ReplyBytes, Session, Sums};
@@ -159,7 +160,7 @@ impl Batch<'_> {
             _ if self.is_full => ((Status::WindowExceeded, 0), None),
             Operation::Call { slot, call } => {
                 let bounds = (Origin { group: self.group, place }, self.limits, self.room());
-                match calls::execute(self.tables, slot, call, bounds, &mut self.buffer) {
+                match commands::execute(self.tables, slot, call, bounds, &mut self.buffer) {
                     Ok(Status::Ok) => ((Status::Ok, 0), Some(ReplyBytes::from(&self.buffer[..]))),
                     Ok(status) => ((status, 0), None),
                     Err(shortage) => (self.without_room(shortage), None),

@@ -1,0 +1,299 @@
+//! Clients that wait for an element. Calls and records: `schema/collections.md`.
+//!
+//! ```text
+//! BLOCK START id BLPOP k 0 ─▶ nothing there: a waiter, last in the line of k ─▶ +WAITING
+//! RPUSH k x                ─▶ the same entry runs the waiter's command, and keeps its reply
+//! BLOCK RENEW id BLPOP k 0 ─▶ that reply, or +WAITING again
+//! ```
+//!
+//! Waiters and lines are records of their slot, so they are hashed, snapshotted and moved with it. A waiter for
+//! keys of several slots stands in each key's slot; once these are in different groups, its wait ends with `TRYAGAIN`.
+//!
+//! An element popped for a dead client is lost. So a waiter is served only while it holds a *lease*, which ends after
+//! a few seconds, with the leader's term, when the slot moves, and when the leader loses the connection. Without one it
+//! keeps its place, and tries again when it is renewed. What is popped for a client that its node has seen leave goes
+//! back (`returns`).
+
+use sunstar_base::call::{arguments_of, call_of};
+use sunstar_base::scope::Scope;
+use sunstar_base::{Mistake, SLOT_COUNT, Slot, makes};
+use sunstar_rdb::StreamId;
+
+use super::{dispatch, returns};
+use crate::calls::failure::{Failure, SYNTAX, fixed};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::collection::{Collection, Kind};
+use crate::content_hash;
+use crate::table::Name;
+use crate::waiters::{LINE, Notice, WAITER, Waiter, token_of};
+
+/// How often a waiter is to be renewed, how long its lease lasts, and how long its record stays. In milliseconds.
+const RENEWAL_MS: u64 = 1_000;
+const LEASE_MS: u64 = 3_000;
+pub(super) const KEPT_MS: u64 = 60_000;
+
+const ID_MAX: usize = 128;
+const COMMAND_MAX: usize = 64 << 10;
+
+/// Waiters for one key, at most: one entry may serve them all.
+const LINE_MAX: usize = 65_536;
+
+/// Every reader of a stream gets a copy of its entries. Beyond so many bytes, the others wait for their renewals.
+const COPIES_MAX: i64 = 16 << 20;
+
+/// Which execution of a blocking command this is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Attempt {
+    /// It must not wait, as in a transaction.
+    Only,
+    First,
+    Again,
+    /// Its timeout has passed.
+    Last,
+}
+
+/// What a command would wait for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Wait {
+    lines: Vec<u64>,
+    positions: Vec<StreamId>,
+    deadline: u64,
+}
+
+impl Wait {
+    pub(super) fn new(space: &Keyspace<'_>, kind: Kind, keys: &[&[u8]], deadline: u64) -> Self {
+        Self {
+            lines: keys.iter().map(|key| line_of(kind, space.scope.database, key)).collect(),
+            positions: Vec::new(),
+            deadline,
+        }
+    }
+
+    pub(super) fn after(self, positions: Vec<StreamId>) -> Self {
+        Self { positions, ..self }
+    }
+}
+
+/// `BLOCK START|RENEW|CANCEL|RETURN|PUSH id command…`.
+pub(super) fn block(
+    space: &mut Keyspace<'_>,
+    args: &[&[u8]],
+    reply: &mut Reply,
+) -> Result<(), Failure> {
+    let (step, id, command) = (args[1], args[2], &args[3..]);
+    let may_return = space.tables().moment().rules.returns_elements();
+    if step == b"PUSH" && may_return {
+        return returns::push(space, command, reply);
+    }
+    if id.len() > ID_MAX || !dispatch::blocks(command) {
+        return Err(SYNTAX);
+    }
+    let name = [&[WAITER], id].concat();
+    let waiter = space.tables().waiter(space.slot, &name);
+    // Rights are checked by the command, so only the same command may collect the reply.
+    if waiter.as_ref().is_some_and(|waiter| waiter.call != call_of(command)) {
+        return Err(fixed("ERR another command waits under this ID"));
+    }
+    match (step, waiter) {
+        (b"RETURN", _) if !may_return => return Err(SYNTAX),
+        (b"START", None) => return start(space, &name, command, reply),
+        (b"RENEW" | b"CANCEL" | b"RETURN", None) => {
+            return Err(fixed("UNCERTAIN the wait was interrupted, and its outcome is forgotten"));
+        }
+        (b"RENEW", Some(waiter)) if waiter.reply.is_empty() => renew(space, &name, waiter, reply),
+        (b"RENEW" | b"CANCEL" | b"RETURN", Some(waiter)) => {
+            let is_void = waiter.reply.is_empty()
+                || step == b"RETURN" && returns::put_back(space, command, &waiter);
+            reply.encoded(if is_void { b"+CANCELLED\r\n" } else { &waiter.reply });
+            forget(space, &name, &waiter);
+        }
+        _ => return Err(SYNTAX),
+    }
+    Ok(())
+}
+
+fn start(
+    space: &mut Keyspace<'_>,
+    name: &[u8],
+    command: &[&[u8]],
+    reply: &mut Reply,
+) -> Result<(), Failure> {
+    let Some(Wait { lines, positions, deadline }) = run(space, command, Attempt::First, reply)
+    else {
+        return Ok(());
+    };
+    let call = call_of(command);
+    if call.len() > COMMAND_MAX {
+        return Err(fixed("ERR the keys to wait for exceed 64 KiB"));
+    }
+    for &line in &lines {
+        // Waiters whose clients died must not pile up at a key that nobody pushes to.
+        for _ in 0..2 {
+            if let Some((slot, first, None)) = waiter_at(space, line, 0) {
+                space.within(slot, space.scope, |space| leave(space, &first, &[line]));
+            }
+        }
+        if line_in(space, line).is_some_and(|line| line.len() >= LINE_MAX) {
+            return Err(fixed("ERR too many clients wait for this key"));
+        }
+    }
+    wait(space, name, Waiter { deadline, lines, positions, call, ..Waiter::default() }, reply);
+    Ok(())
+}
+
+fn renew(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, reply: &mut Reply) {
+    let attempt = if space.now_ms() < waiter.deadline { Attempt::Again } else { Attempt::Last };
+    if retry(space, &waiter, attempt, reply) {
+        forget(space, name, &waiter);
+    } else {
+        wait(space, name, waiter, reply);
+    }
+}
+
+/// Gives the waiter a lease and a place in its lines, and says when to renew it.
+fn wait(space: &mut Keyspace<'_>, name: &[u8], mut waiter: Waiter, reply: &mut Reply) {
+    let (now, member) = (space.now_ms(), &member_of(space.slot, name));
+    waiter.lease = (now + LEASE_MS).min(waiter.deadline);
+    waiter.leadership = space.tables().moment().leadership;
+    space.put_record(name, &waiter.encode(), now + KEPT_MS);
+    for (slot, line) in waiter.lines.iter().copied().map(place_of) {
+        let expiry = space.tables().now_ms(slot) + KEPT_MS;
+        let mut cursor = space.tables_mut().live_cursor(slot, Name::of_record(&line));
+        cursor.edit(Kind::SortedSet, |line| {
+            if !line.contains(member) {
+                let last = line.len().checked_sub(1).map_or(0.0, |rank| line.at(rank).score());
+                let is_first = makes(Mistake::NewestWaiterFirst) && !line.is_empty();
+                line.set_score(
+                    member,
+                    if is_first { line.at(0).score() - 1.0 } else { last + 1.0 },
+                );
+            }
+        });
+        cursor.set_expiry(expiry);
+    }
+    // All waiters come back at the same moments, so that their renewals share log entries.
+    let next = (now + RENEWAL_MS / 10).next_multiple_of(RENEWAL_MS).min(waiter.deadline);
+    reply.encoded(&Notice { token: token_of(name), pause_ms: next - now }.encode());
+}
+
+/// Serves those who wait for the keys that a command has created, longest first. Serving may create more keys.
+pub(super) fn serve(space: &mut Keyspace<'_>) {
+    let mut serial = 0;
+    while let Some((kind, database, key)) = space.created.pop_front() {
+        space.within(Slot::of_key(&key), Scope::of(database), |space| {
+            serve_key(space, kind, &key, &mut serial);
+        });
+    }
+}
+
+fn serve_key(space: &mut Keyspace<'_>, kind: Kind, key: &[u8], serial: &mut u32) {
+    let (line, mut rank) = (line_of(kind, space.scope.database, key), 0);
+    let bytes_max = space.tables().nominal_bytes() + COPIES_MAX;
+    while (kind != Kind::Stream || space.tables().nominal_bytes() < bytes_max)
+        && space.collection(key, kind).is_ok_and(|elements| !elements.is_empty())
+        && let Some((slot, name, waiter)) = waiter_at(space, line, rank)
+    {
+        *serial += 1;
+        let source = returns::source_of(space, (key, line), *serial);
+        space.within(slot, Scope::default(), |space| {
+            if waiter.is_none_or(|waiter| maybe_serve(space, &name, Waiter { source, ..waiter })) {
+                leave(space, &name, &[line]);
+            } else {
+                rank += 1;
+            }
+        });
+    }
+}
+
+fn maybe_serve(space: &mut Keyspace<'_>, name: &[u8], mut waiter: Waiter) -> bool {
+    let (now, mut reply) = (space.now_ms(), Reply::default());
+    let has_lease = now < waiter.lease && waiter.leadership == space.tables().moment().leadership;
+    if !has_lease || !retry(space, &waiter, Attempt::Again, &mut reply) {
+        return false;
+    }
+    if makes(Mistake::WaiterServedTwice) {
+        retry(space, &waiter, Attempt::Again, &mut Reply::default());
+    }
+    leave(space, name, &std::mem::take(&mut waiter.lines));
+    waiter.reply = reply.into_bytes();
+    space.put_record(name, &waiter.encode(), now + KEPT_MS);
+    space.tables_mut().served.push((token_of(name), waiter.reply));
+    true
+}
+
+/// Returns whether the waiter's command has replied.
+fn retry(space: &mut Keyspace<'_>, waiter: &Waiter, attempt: Attempt, reply: &mut Reply) -> bool {
+    space.positions.clone_from(&waiter.positions);
+    arguments_of(&waiter.call).is_some_and(|command| run(space, &command, attempt, reply).is_none())
+}
+
+/// Writes the command's reply, or returns what it waits for.
+fn run(
+    space: &mut Keyspace<'_>,
+    command: &[&[u8]],
+    attempt: Attempt,
+    reply: &mut Reply,
+) -> Option<Wait> {
+    space.attempt = attempt;
+    let failure = dispatch::run(space, command, reply).err()?;
+    reply.truncate(0);
+    if let Failure::WouldBlock(wait) = failure {
+        return Some(*wait);
+    }
+    reply.error(failure.text());
+    None
+}
+
+fn forget(space: &mut Keyspace<'_>, name: &[u8], waiter: &Waiter) {
+    leave(space, name, &waiter.lines);
+    space.record_cursor(name).remove();
+}
+
+fn leave(space: &mut Keyspace<'_>, name: &[u8], lines: &[u64]) {
+    let (member, tables) = (member_of(space.slot, name), space.tables_mut());
+    for (slot, line) in lines.iter().copied().map(place_of) {
+        if tables.serves(slot) {
+            let mut cursor = tables.live_cursor(slot, Name::of_record(&line));
+            cursor.edit(Kind::SortedSet, |line| line.remove(&member));
+        }
+    }
+}
+
+/// The slot and name at a place in a line, and its waiter if that still waits there.
+fn waiter_at(
+    space: &Keyspace<'_>,
+    line: u64,
+    rank: usize,
+) -> Option<(Slot, Vec<u8>, Option<Waiter>)> {
+    let members = line_in(space, line)?;
+    let (slot, name) = members.range(rank..rank + 1).next()?.name.split_first_chunk()?;
+    let (slot, tables) = (Slot::new(u16::from_le_bytes(*slot))?, space.tables());
+    let waiter =
+        tables.waiter(slot, name).filter(|it| tables.serves(slot) && it.lines.contains(&line));
+    Some((slot, name.to_vec(), waiter))
+}
+
+/// What stands for a waiter in a line.
+fn member_of(slot: Slot, name: &[u8]) -> Vec<u8> {
+    [&slot.number().to_le_bytes(), name].concat()
+}
+
+fn line_in<'a>(space: &'a Keyspace<'_>, line: u64) -> Option<Collection<'a>> {
+    let (slot, name) = place_of(line);
+    let record = space.tables().live(slot, Name::of_record(&name))?;
+    record.collection().filter(|line| line.kind() == Kind::SortedSet)
+}
+
+/// A hash, with the key's slot in its low bits. Keys with equal hashes share a line, which only costs futile attempts.
+pub(super) fn line_of(kind: Kind, database: u8, key: &[u8]) -> u64 {
+    let hash = content_hash::of_bytes(kind as u64, key).wrapping_add(database.into());
+    hash.wrapping_mul(SLOT_COUNT.into()) | u64::from(Slot::of_key(key).number())
+}
+
+pub(super) fn place_of(line: u64) -> (Slot, [u8; 9]) {
+    let mut name = [LINE; 9];
+    name[1..].copy_from_slice(&line.to_le_bytes());
+    let slot = Slot::new(u16::from_le_bytes([name[1], name[2]]) % SLOT_COUNT);
+    (slot.expect("below the count"), name)
+}

@@ -1,0 +1,110 @@
+//! `DUMP` and `RESTORE`: values in Redis' serialization.
+
+use sunstar_rdb::{Error, Value, payload};
+
+use super::lifetimes::Until;
+use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, limit};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::{ELEMENTS_BYTES_MAX, Reply, TOO_LONG};
+use crate::calls::{number, work};
+use crate::collection::Collection;
+use crate::table::Entry;
+
+pub(super) fn dump(
+    space: &mut Keyspace<'_>,
+    args: &[&[u8]],
+    reply: &mut Reply,
+) -> Result<(), Failure> {
+    let entry = space.look_up(args[1]);
+    let Some(collection) = entry.and_then(Entry::collection) else {
+        reply.maybe_bulk(entry.map(Entry::value).map(payload::of_string).as_deref());
+        return Ok(());
+    };
+    if collection.size() > ELEMENTS_BYTES_MAX {
+        return Err(TOO_LONG);
+    }
+    work::check(collection.len())?;
+    reply.element(&payload::of_collection(&collection.to_rdb()))
+}
+
+/// `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]`, checked in Redis' order.
+pub(super) fn restore(
+    space: &mut Keyspace<'_>,
+    args: &[&[u8]],
+    reply: &mut Reply,
+) -> Result<(), Failure> {
+    let (key, options) = (args[1], Options::read(&args[4..])?);
+    if !options.replaces && space.has(key) {
+        return Err(fixed("BUSYKEY Target key name already exists."));
+    }
+    let ttl = number::integer(args[2]).ok_or(NOT_AN_INTEGER)?;
+    if ttl < 0 {
+        return Err(fixed("ERR Invalid TTL value, must be >= 0"));
+    }
+    // In Redis, a sum that overflows lies in the past.
+    let moment = (ttl != 0).then(|| options.until.moment(ttl, space).unwrap_or(0));
+    let expiry = moment.unwrap_or(0).cast_unsigned();
+    match decode(args[3])? {
+        _ if moment.is_some_and(|moment| moment <= space.now()) => _ = space.remove(key),
+        Decoded::String(value) => space.put(key, &value, expiry),
+        Decoded::Collection(collection) => space.store_until(key, collection, expiry),
+    }
+    reply.ok();
+    Ok(())
+}
+
+enum Decoded {
+    String(Vec<u8>),
+    Collection(Collection<'static>),
+}
+
+fn decode(bytes: &[u8]) -> Result<Decoded, Failure> {
+    /// Bytes that a compressed payload may expand to.
+    const DECODED_MAX: usize = 32 << 20;
+    const BAD_FORMAT: Failure = fixed("ERR Bad data format");
+    // For the checksum.
+    sunstar_meter::charge(bytes.len() as u64 / 2);
+    match payload::read_within(bytes, DECODED_MAX) {
+        Ok(Value::String(value)) => Ok(Decoded::String(value)),
+        Ok(Value::Collection(collection)) => {
+            work::check(collection.elements().len())?;
+            Collection::from_rdb(&collection).map(Decoded::Collection).ok_or(BAD_FORMAT)
+        }
+        Ok(Value::TooLarge) => Err(Failure::TooLarge),
+        Ok(Value::Unsupported(kind)) => Err(limit(format!("ERR the type {kind} is not supported"))),
+        Err(Error::Checksum | Error::Version(_)) => {
+            Err(fixed("ERR DUMP payload version or checksum are wrong"))
+        }
+        Err(_) => Err(BAD_FORMAT),
+    }
+}
+
+struct Options {
+    replaces: bool,
+    until: Until,
+}
+
+impl Options {
+    /// `IDLETIME` and `FREQ` are checked and have no effect, since nothing is evicted.
+    fn read(words: &[&[u8]]) -> Result<Self, Failure> {
+        let mut options = Self { replaces: false, until: Until::InMillis };
+        let (mut has_idle_time, mut has_frequency, mut words) = (false, false, words.iter());
+        while let Some(word) = words.next() {
+            let mut number = || number::integer(words.next().ok_or(SYNTAX)?).ok_or(NOT_AN_INTEGER);
+            match &word.to_ascii_uppercase()[..] {
+                b"REPLACE" => options.replaces = true,
+                b"ABSTTL" => options.until = Until::AtMillis,
+                b"IDLETIME" if !has_frequency => match number()? {
+                    0.. => has_idle_time = true,
+                    _ => return Err(fixed("ERR Invalid IDLETIME value, must be >= 0")),
+                },
+                b"FREQ" if !has_idle_time => match number()? {
+                    0..=255 => has_frequency = true,
+                    _ => return Err(fixed("ERR Invalid FREQ value, must be >= 0 and <= 255")),
+                },
+                _ => return Err(SYNTAX),
+            }
+        }
+        Ok(options)
+    }
+}

@@ -1,0 +1,150 @@
+//! The longest common subsequence of two values: `LCS`.
+
+use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, fixed_limit};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::number;
+use crate::calls::reply::Reply;
+
+/// Pairs of bytes that are compared, at most: what takes some ten milliseconds and 16 MiB.
+const CELLS_MAX: usize = 4 << 20;
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Options {
+    length_only: bool,
+    ranges: bool,
+    shortest: usize,
+    with_lengths: bool,
+}
+
+impl Options {
+    fn read(words: &[&[u8]]) -> Result<Self, Failure> {
+        let (mut options, mut words) = (Self::default(), words.iter());
+        while let Some(word) = words.next() {
+            match &word.to_ascii_uppercase()[..] {
+                b"LEN" => options.length_only = true,
+                b"IDX" => options.ranges = true,
+                b"WITHMATCHLEN" => options.with_lengths = true,
+                b"MINMATCHLEN" => {
+                    let number = number::integer(words.next().ok_or(SYNTAX)?);
+                    let number = number.ok_or(NOT_AN_INTEGER)?;
+                    options.shortest = usize::try_from(number).unwrap_or(0);
+                }
+                _ => return Err(SYNTAX),
+            }
+        }
+        if options.length_only && options.ranges {
+            let text = "ERR If you want both the length and indexes, please just use IDX.";
+            return Err(fixed(text));
+        }
+        Ok(options)
+    }
+}
+
+/// A run of bytes that both have: where it begins in each, and how long it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Match {
+    first: usize,
+    second: usize,
+    length: usize,
+}
+
+pub(super) fn lcs(
+    space: &mut Keyspace<'_>,
+    args: &[&[u8]],
+    reply: &mut Reply,
+) -> Result<(), Failure> {
+    if args[1..3].iter().any(|key| space.value(key).is_err()) {
+        return Err(fixed("ERR The specified keys must contain string values"));
+    }
+    let options = Options::read(&args[3..])?;
+    let value = |key| space.look_up_value(key).map(Option::unwrap_or_default);
+    let (first, second) = (value(args[1])?, value(args[2])?);
+    if (first.len() + 1) * (second.len() + 1) > CELLS_MAX {
+        return Err(fixed_limit(
+            "ERR Insufficient memory, failed allocating transient memory for LCS",
+        ));
+    }
+    let lengths = Lengths::of(first, second);
+    let total = lengths.at(first.len(), second.len()) as usize;
+    if options.length_only {
+        reply.count(total);
+        return Ok(());
+    }
+    // From the last run to the first.
+    let matches = lengths.matches(first, second);
+    if !options.ranges {
+        let runs = matches.iter().rev();
+        let common: Vec<&[u8]> = runs.map(|run| &first[run.first..][..run.length]).collect();
+        reply.bulk(&common.concat());
+        return Ok(());
+    }
+    let long = || matches.iter().filter(|run| run.length >= options.shortest);
+    reply.map(2);
+    reply.bulk(b"matches");
+    reply.array(long().count());
+    for run in long() {
+        reply.array(if options.with_lengths { 3 } else { 2 });
+        for start in [run.first, run.second] {
+            reply.array(2);
+            reply.count(start);
+            reply.count(start + run.length - 1);
+        }
+        if options.with_lengths {
+            reply.count(run.length);
+        }
+    }
+    reply.bulk(b"len");
+    reply.count(total);
+    Ok(())
+}
+
+/// How long the longest common subsequence of any two beginnings is.
+struct Lengths {
+    cells: Vec<u32>,
+    /// Cells of one row: one for each beginning of the second value.
+    row: usize,
+}
+
+impl Lengths {
+    fn of(first: &[u8], second: &[u8]) -> Self {
+        let row = second.len() + 1;
+        let mut lengths = Self { cells: vec![0; (first.len() + 1) * row], row };
+        for i in 1..=first.len() {
+            sunstar_meter::charge(4 + row as u64 / 2);
+            for j in 1..row {
+                lengths.cells[i * row + j] = if first[i - 1] == second[j - 1] {
+                    lengths.at(i - 1, j - 1) + 1
+                } else {
+                    lengths.at(i - 1, j).max(lengths.at(i, j - 1))
+                };
+            }
+        }
+        lengths
+    }
+
+    fn at(&self, i: usize, j: usize) -> u32 {
+        self.cells[i * self.row + j]
+    }
+
+    /// The runs of one longest subsequence, the last one first: the one that Redis finds.
+    fn matches(&self, first: &[u8], second: &[u8]) -> Vec<Match> {
+        let (mut i, mut j) = (first.len(), second.len());
+        let mut matches: Vec<Match> = Vec::new();
+        while i > 0 && j > 0 {
+            if first[i - 1] == second[j - 1] {
+                (i, j) = (i - 1, j - 1);
+                match matches.last_mut() {
+                    Some(run) if (run.first, run.second) == (i + 1, j + 1) => {
+                        *run = Match { first: i, second: j, length: run.length + 1 };
+                    }
+                    _ => matches.push(Match { first: i, second: j, length: 1 }),
+                }
+            } else if self.at(i - 1, j) > self.at(i, j - 1) {
+                i -= 1;
+            } else {
+                j -= 1;
+            }
+        }
+        matches
+    }
+}

@@ -1,0 +1,84 @@
+//! The calls that restore a slot from a backup. Format: `schema/backup.md`.
+//!
+//! Both check their own arity, because before cluster version 3 they must fail exactly as unknown commands do.
+
+use sunstar_base::ClusterVersion;
+
+use super::once;
+use super::scripts::registry;
+use crate::calls::failure::{Failure, NOT_AN_INTEGER, fixed, unknown_command, worded, wrong_arity};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::number;
+use crate::calls::reply::Reply;
+use crate::collection::Form;
+use crate::piece::{Change, Piece};
+use crate::slot_tables::{ORDER, Order};
+
+/// How far a slot's time may be from the date, in milliseconds: over 500 years, and far from any overflow.
+const DATE_AHEAD_MAX: u64 = 1 << 44;
+
+/// `LOADSLOT date-ahead piece`. Piece 0 empties the slot first.
+pub(super) fn load(
+    space: &mut Keyspace<'_>,
+    args: &[&[u8]],
+    reply: &mut Reply,
+) -> Result<(), Failure> {
+    check(space, args, 3)?;
+    let date_ahead = number::integer(args[1]).filter(|ms| ms.unsigned_abs() <= DATE_AHEAD_MAX);
+    let date_ahead = date_ahead.ok_or(NOT_AN_INTEGER)?;
+    let piece = Piece::parse(args[2]).map_err(|error| worded(format!("ERR bad piece: {error}")))?;
+    let slot = space.slot;
+    if piece.header.slot != slot || !piece.changes().all(is_loadable) {
+        return Err(fixed("ERR bad piece: it must hold only keys and ONCE records of this slot"));
+    }
+    let tables = space.tables_mut();
+    if piece.header.number == 0 {
+        tables.clear(slot);
+        tables.set_offset(slot, tables.moment().date_ahead_ms - date_ahead);
+    }
+    for change in piece.changes() {
+        if let Change::Put { name, meta, form, value } = change {
+            tables.raw_cursor(slot, name).load(form, value, meta);
+        }
+    }
+    describe(space, reply);
+    Ok(())
+}
+
+/// `SLOTHASH`.
+pub(super) fn hash(
+    space: &mut Keyspace<'_>,
+    args: &[&[u8]],
+    reply: &mut Reply,
+) -> Result<(), Failure> {
+    check(space, args, 1)?;
+    describe(space, reply);
+    Ok(())
+}
+
+fn check(space: &Keyspace<'_>, args: &[&[u8]], arity: usize) -> Result<(), Failure> {
+    if space.tables().moment().rules < ClusterVersion::THIRD {
+        return Err(unknown_command(args));
+    }
+    if args.len() == arity { Ok(()) } else { Err(wrong_arity(args[0])) }
+}
+
+/// Commands trust the records that they find, so a malformed one must not get in.
+fn is_loadable(change: Change<'_>) -> bool {
+    let Change::Put { name, form, value, .. } = change else { return false };
+    if name == ORDER {
+        form == Form::String && Order::decode(value).is_some()
+    } else if name.is_record && !registry::is_record(name.key, form) {
+        form == Form::String && !name.is_mark() && once::is_record(value)
+    } else {
+        form.only_adds(value)
+    }
+}
+
+fn describe(space: &Keyspace<'_>, reply: &mut Reply) {
+    let (sums, entries) = space.tables().slot_sums(space.slot);
+    reply.array(3);
+    reply.integer(sums.content.cast_signed());
+    reply.integer((entries as u64 - sums.records).cast_signed());
+    reply.integer(space.now());
+}

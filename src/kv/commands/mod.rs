@@ -1,0 +1,156 @@
+//! Redis' commands on the keys of one slot.
+//!
+//! ```text
+//! call ──arguments──▶ commands: arity, keys ──▶ strings · numbers · bits · bitfield · lcs
+//!                                               lifetimes · keys · dump · slots
+//!                                               transaction (calls again) · once (calls again) · watch
+//!                                               collections (more rows) · blocking, scripts (call again)
+//!                          ◀── reply in RESP3 ──┘      all by way of keyspace
+//! ```
+//!
+//! Arguments are as clients gave them, the name in upper case. The reply, also the words of an error, is what
+//! Redis 7.2 says; front doors pass it on. What the calls are that no client sends is in `schema/values.md`.
+//!
+//! A command is carried out on one slot, where its entry is applied, and does the same on every replica: times
+//! are the log's, numbers are rounded alike, and no order is taken from memory. Its work is charged to the meter
+//! (`work`), and a call that meets a limit is undone (`whole`).
+//!
+//! Source: the Redis 7.2 documentation and, where it is silent, its replies.
+
+#![expect(
+    clippy::unnecessary_wraps,
+    reason = "all commands are carried out by functions of one kind"
+)]
+
+mod algebra;
+mod bitfield;
+mod bitmaps;
+pub(crate) mod blocking;
+mod collections;
+mod dispatch;
+mod dump;
+mod elements;
+mod generic;
+mod geo;
+mod hashes;
+mod hyperloglog;
+mod lcs;
+mod lifetimes;
+mod lists;
+mod load;
+mod notifications;
+mod numbers;
+mod once;
+mod pops;
+mod ranges;
+mod returns;
+mod scripts;
+mod sets;
+mod slots;
+mod sort;
+mod sorted_sets;
+mod streams;
+mod strings;
+mod transaction;
+mod watch;
+
+pub use dispatch::only_shrinks;
+pub(super) use scripts::registry::LIBRARIES;
+
+use sunstar_base::call::arguments_of;
+use sunstar_base::{ClusterVersion, Slot};
+use sunstar_meter as meter;
+
+use super::allowance::Shortage;
+use super::calls::failure::Failure;
+use super::calls::keyspace::{Bounds, Keyspace, Origin};
+use super::calls::reply::Reply;
+use super::calls::whole;
+use super::command::Status;
+use super::limits::Limits;
+use super::slot_tables::SlotTables;
+
+/// Carries out a call of the slot `slot`, within an entry. `buffer` takes the reply, if the status is `Ok`.
+///
+/// # Errors
+/// If it needs more memory than it has room for. It has then changed nothing.
+pub(super) fn execute(
+    tables: &mut SlotTables,
+    slot: Slot,
+    call: &[u8],
+    bounds: Bounds<'_>,
+    buffer: &mut Vec<u8>,
+) -> Result<Status, Shortage> {
+    if !tables.serves(slot) {
+        return Ok(Status::WrongSlot);
+    }
+    let mut space = Keyspace::write(tables, slot, bounds);
+    let mut reply = Reply::reusing(std::mem::take(buffer));
+    meter::begin_call(space.work_max());
+    let outcome = match arguments_of(call) {
+        None => Err(dispatch::MALFORMED),
+        Some(args) if space.is_whole() => {
+            whole::run(&mut space, &mut reply, |space, reply| carry_out(space, &args, reply))
+        }
+        Some(args) => carry_out(&mut space, &args, &mut reply),
+    };
+    if let Err(Failure::NoRoom(shortage)) = outcome {
+        return Err(shortage);
+    }
+    let status;
+    (status, *buffer) = conclude(outcome, reply);
+    Ok(status)
+}
+
+/// Carries out a call of the slot `slot` that changes nothing; one that may change something is unknown.
+/// The reply is empty unless the status is `Ok`.
+pub(super) fn read(
+    tables: &SlotTables,
+    slot: Slot,
+    call: &[u8],
+    bounds: (Origin, &Limits),
+) -> (Status, Vec<u8>) {
+    let mut reply = Reply::reusing(Vec::with_capacity(64));
+    let Some(args) = arguments_of(call) else { return conclude(Err(dispatch::MALFORMED), reply) };
+    if !dispatch::reads(&args) {
+        return (Status::UnknownCommand, Vec::new());
+    }
+    let mut space = Keyspace::read(tables, slot, bounds);
+    meter::begin_call(space.work_max());
+    let mut outcome = carry_out(&mut space, &args, &mut reply);
+    if space.is_whole() {
+        outcome = outcome.and_then(|()| whole::check_running(&space, reply.len()));
+    }
+    conclude(outcome, reply)
+}
+
+fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<(), Failure> {
+    // `BLOCK` has no row, so that no other call can contain it.
+    let outcome = match args {
+        [b"BLOCK", _, _, _, ..] if space.tables().moment().rules >= ClusterVersion::THIRD => {
+            let outcome = blocking::block(space, args, reply);
+            // Blocking commands only move elements, and one that is given back must not be refused.
+            space.brings_data = false;
+            outcome
+        }
+        _ => dispatch::run(space, args, reply),
+    };
+    if !(space.is_whole() && outcome.as_ref().is_err_and(Failure::is_limit)) {
+        blocking::serve(space);
+    }
+    outcome
+}
+
+fn conclude(outcome: Result<(), Failure>, mut reply: Reply) -> (Status, Vec<u8>) {
+    if let Err(failure) = outcome {
+        reply.truncate(0);
+        if failure == Failure::TooLarge {
+            return (Status::ValueTooLarge, reply.into_bytes());
+        }
+        reply.error(failure.text());
+    }
+    (Status::Ok, reply.into_bytes())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,49 @@
+//! Values that are numbers.
+
+use crate::calls::failure::{Failure, NOT_A_FLOAT, NOT_AN_INTEGER, fixed};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::number::{self, Decimal};
+use crate::calls::reply::Reply;
+
+/// `INCR`, `DECR`, `INCRBY` and `DECRBY`.
+pub(super) fn count(
+    space: &mut Keyspace<'_>,
+    args: &[&[u8]],
+    reply: &mut Reply,
+) -> Result<(), Failure> {
+    let by = match args.get(2) {
+        Some(by) => number::integer(by).ok_or(NOT_AN_INTEGER)?,
+        None => 1,
+    };
+    let by = if args[0].starts_with(b"DECR") {
+        by.checked_neg().ok_or(fixed("ERR decrement would overflow"))?
+    } else {
+        by
+    };
+    let held = space.value(args[1])?.map_or(Some(0), number::integer).ok_or(NOT_AN_INTEGER)?;
+    let overflow = fixed("ERR increment or decrement would overflow");
+    let sum = held.checked_add(by).ok_or(overflow)?;
+    space.put_keeping(args[1], sum.to_string().as_bytes());
+    reply.integer(sum);
+    Ok(())
+}
+
+/// `INCRBYFLOAT`: see [`Decimal`].
+pub(super) fn count_decimal(
+    space: &mut Keyspace<'_>,
+    args: &[&[u8]],
+    reply: &mut Reply,
+) -> Result<(), Failure> {
+    // `None`: it is infinite.
+    let read = |text: &[u8]| match Decimal::read(text) {
+        None if !(space.is_amended() && number::is_infinite(text)) => Err(NOT_A_FLOAT),
+        number => Ok(number),
+    };
+    let held = read(space.value(args[1])?.unwrap_or(b"0"))?;
+    let by = read(args[2])?;
+    let sum = held.zip(by).and_then(|(held, by)| held.plus(by));
+    let sum = sum.ok_or(fixed("ERR increment would produce NaN or Infinity"))?.text();
+    space.put_keeping(args[1], sum.as_bytes());
+    reply.bulk(sum.as_bytes());
+    Ok(())
+}

@@ -1,0 +1,88 @@
+//! Runs a script where its entry is applied. Calls and records: `schema/scripts.md`.
+//!
+//! The call carries the source and the user's rights, so a replica needs nothing else, in whichever group the slot is.
+
+mod builtins;
+mod host;
+pub(super) mod registry;
+
+use sunstar_base::grants::Grants;
+use sunstar_base::{Mistake, makes};
+use sunstar_lua::{Exceeded, Invocation};
+use sunstar_meter as meter;
+
+use self::host::Host;
+use crate::calls::failure::{Failure, SYNTAX, fixed_limit, limit};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::number;
+use crate::calls::reply::{ELEMENTS_BYTES_MAX, Reply};
+use crate::content_hash;
+
+/// Instructions of a script before cluster version 4.
+const FIRST_WORK_MAX: usize = 50_000_000;
+
+/// Instructions to begin and end a script.
+const RUN_WORK: u64 = 500;
+
+/// `RUN` and `RUN_RO`, with `flags grants function source numkeys key* arg*`.
+pub(super) fn run(
+    space: &mut Keyspace<'_>,
+    args: &[&[u8]],
+    reply: &mut Reply,
+) -> Result<(), Failure> {
+    let &[name, flags, grants, function, source, count, ref rest @ ..] = args else {
+        return Err(SYNTAX);
+    };
+    let count = number::natural(count).and_then(|count| usize::try_from(count).ok());
+    let (keys, args) = count.and_then(|count| rest.split_at_checked(count)).ok_or(SYNTAX)?;
+    let identity = || content_hash::of_bytes(content_hash::of_bytes(0, function), source);
+    let overruns = if space.is_in_entry() { &space.tables().overruns[..] } else { &[] };
+    if !overruns.is_empty() && overruns.contains(&identity()) {
+        return Err(fixed_limit("ERR not executed: the same script has just exceeded a limit"));
+    }
+    let seed = if makes(Mistake::ScriptSeededLocally) {
+        std::ptr::from_ref(space.tables()).addr()
+    } else {
+        space.draw(usize::MAX)
+    };
+    meter::charge(RUN_WORK + 30 * rest.len() as u64);
+    let (is_whole, brought_data) = (space.is_whole(), space.brings_data);
+    let work_max = usize::try_from(space.work_max()).ok().filter(|_| is_whole);
+    let invocation = Invocation {
+        source,
+        function: (!function.is_empty()).then_some(function),
+        keys,
+        args,
+        seed: seed as u64,
+        reply_max: ELEMENTS_BYTES_MAX.saturating_sub(reply.len()),
+        work_max: work_max.unwrap_or(FIRST_WORK_MAX),
+    };
+    // As in Redis Cluster, a script may use keys that it did not declare if they are here.
+    space.scope.is_across = true;
+    let (grants_bytes, grants) = (grants.len(), (!grants.is_empty()).then(|| Grants::read(grants)));
+    space.is_scripted = true;
+    let mut host = Host { space, grants, grants_bytes, may_write: name == b"RUN", limit: None };
+    let result = sunstar_lua::run(&invocation, &mut host);
+    let command_limit = host.limit.filter(|_| !meter::is_exhausted());
+    space.is_scripted = false;
+    if flags == b"allow-oom" {
+        space.brings_data = brought_data;
+    }
+    let has_overrun = match &result {
+        Ok(reply) => !is_whole && reply.starts_with(b"-ERR Script exceeded"),
+        Err(exceeded) => command_limit.is_none() && !matches!(exceeded, Exceeded::Reply(_)),
+    };
+    // A pipeline of a script that loops would otherwise stop its group for minutes.
+    if has_overrun && space.is_in_entry() {
+        space.tables_mut().overruns.push(identity());
+    }
+    match result {
+        Ok(result) => reply.encoded(&result),
+        Err(exceeded) if is_whole => {
+            let failure = command_limit.unwrap_or_else(|| limit(exceeded.into_text()));
+            return Err(failure.reworded(|text| format!("{text}. The script has changed nothing")));
+        }
+        Err(exceeded) => reply.error(&exceeded.into_text()),
+    }
+    reply.check()
+}

@@ -1,0 +1,183 @@
+//! `SORT` and `SORT_RO`. `ALPHA` compares bytes, since replicas may have different locales.
+
+use std::ops::Range;
+
+use sunstar_base::Slot;
+use sunstar_base::limits::KEY_MAX;
+
+use crate::calls::arguments::{integer, is, magnitude};
+use crate::calls::failure::{Failure, SYNTAX, WRONG_TYPE, fixed, worded};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{float, work};
+use crate::collection::{Collection, Element, Kind};
+
+#[derive(Default)]
+struct Options<'a> {
+    descending: bool,
+    alphabetic: bool,
+    /// A `BY` pattern had no `*`.
+    is_unsorted: bool,
+    offset: usize,
+    count: Option<usize>,
+    by: Option<&'a [u8]>,
+    gets: Vec<&'a [u8]>,
+    store: Option<&'a [u8]>,
+}
+
+pub(super) fn sort(
+    space: &mut Keyspace<'_>,
+    args: &[&[u8]],
+    reply: &mut Reply,
+) -> Result<(), Failure> {
+    let mut options = Options::read(space, args)?;
+    let source = match space.look_up(args[1]) {
+        Some(entry) => entry
+            .collection()
+            .filter(|it| !matches!(it.kind(), Kind::Hash | Kind::Stream))
+            .ok_or(WRONG_TYPE)?,
+        None => Collection::new(Kind::List),
+    };
+    if options.is_unsorted
+        && source.kind() == Kind::Set
+        && (options.store.is_some() || space.is_scripted)
+    {
+        (options.is_unsorted, options.alphabetic, options.by) = (false, true, None);
+    }
+    let chosen = options.choose(space, &source)?;
+    let count = chosen.len() * options.gets.len();
+    work::check(count)?;
+    let mut wanted = chosen.iter().flat_map(|&it| options.gets.iter().map(move |&get| (get, it)));
+    let Some(destination) = options.store else {
+        reply.array(count);
+        return wanted.try_for_each(|(pattern, element)| {
+            reply.maybe_bulk(fetch(space, pattern, element).as_deref());
+            work::check(0)?;
+            reply.check()
+        });
+    };
+    let mut list = Collection::new(Kind::List);
+    for (pattern, element) in wanted {
+        list.insert(list.len(), &fetch(space, pattern, element).unwrap_or_default());
+        work::check_bytes(list.size())?;
+    }
+    space.store(destination, list);
+    reply.count(count);
+    Ok(())
+}
+
+impl<'a> Options<'a> {
+    fn read(space: &Keyspace<'_>, args: &[&'a [u8]]) -> Result<Self, Failure> {
+        let (mut options, mut words) = (Self::default(), args[2..].iter().copied());
+        while let Some(word) = words.next() {
+            let mut next = || words.next().ok_or(SYNTAX);
+            match &word.to_ascii_uppercase()[..] {
+                b"ASC" | b"DESC" => options.descending = is(word, "DESC"),
+                b"ALPHA" => options.alphabetic = true,
+                b"LIMIT" => {
+                    let (offset, count) = (next()?, next()?);
+                    options.offset = magnitude(integer(offset)?.max(0));
+                    options.count = usize::try_from(integer(count)?).ok();
+                }
+                b"STORE" if args[0] == b"SORT" => options.store = Some(next()?),
+                b"BY" => {
+                    let pattern = options.by.insert(confined(next()?, space, "BY")?);
+                    options.is_unsorted |= !pattern.contains(&b'*');
+                }
+                b"GET" => options.gets.push(confined(next()?, space, "GET")?),
+                _ => return Err(SYNTAX),
+            }
+        }
+        if options.gets.is_empty() {
+            options.gets.push(b"#");
+        }
+        Ok(options)
+    }
+
+    fn window(&self, len: usize) -> Range<usize> {
+        let start = self.offset.min(len);
+        start..start + self.count.unwrap_or(len).min(len - start)
+    }
+
+    /// The elements within the limit, in order.
+    fn choose<'c>(
+        &self,
+        space: &Keyspace<'_>,
+        source: &'c Collection<'_>,
+    ) -> Result<Vec<&'c [u8]>, Failure> {
+        let text = |it: Element<'c>| if source.kind() == Kind::List { it.value } else { it.name };
+        let (len, window) = (source.len(), self.window(source.len()));
+        if self.is_unsorted {
+            work::check_share(source, window.len())?;
+            let reverse = self.descending && source.kind() != Kind::Set;
+            let ranks = if reverse { len - window.end..len - window.start } else { window };
+            return Ok(source.walk(ranks, reverse).map(text).collect());
+        }
+        work::check_share(source, len)?;
+        let (mut rows, mut bytes) = (Vec::with_capacity(len), 0);
+        for element in source.iter().map(text) {
+            let weight = fetch(space, self.by.unwrap_or(b"#"), element);
+            bytes += weight.as_ref().map_or(0, Vec::len);
+            work::check_bytes(bytes)?;
+            // Equal numbers are ordered by their elements; equal texts stay as they are.
+            let key = if self.alphabetic {
+                (0.0, weight, &[][..])
+            } else {
+                (number(weight.as_deref())?, None, element)
+            };
+            rows.push((key, element));
+        }
+        work::sort_by(&mut rows, |(one, _), (other, _)| {
+            sunstar_meter::pace(one.1.as_ref().map_or(one.2.len(), Vec::len) as u64 / 64);
+            let order = one.partial_cmp(other).expect("no weight is NaN");
+            if self.descending { order.reverse() } else { order }
+        });
+        Ok(rows[window].iter().map(|(_, element)| *element).collect())
+    }
+}
+
+fn number(weight: Option<&[u8]>) -> Result<f64, Failure> {
+    sunstar_meter::charge(weight.map_or(0, <[u8]>::len) as u64 / 4);
+    match weight {
+        None | Some([]) => Ok(0.0),
+        Some(text) => float::read(text.trim_ascii_start())
+            .ok_or(fixed("ERR One or more scores can't be converted into double")),
+    }
+}
+
+/// Accepts a pattern whose keys are all in scope. For one slot, its hash tag must end before the `*`.
+fn confined<'a>(
+    pattern: &'a [u8],
+    space: &Keyspace<'_>,
+    option: &str,
+) -> Result<&'a [u8], Failure> {
+    let is_confined = split(pattern, b"*").is_none_or(|(prefix, _)| {
+        let tag = split(prefix, b"{").and_then(|(_, rest)| split(rest, b"}"));
+        tag.is_some_and(|(tag, _)| !tag.is_empty()) && Slot::of_key(prefix) == space.slot
+    });
+    if (is_confined || space.sees_all_slots()) && pattern.len() <= KEY_MAX {
+        return Ok(pattern);
+    }
+    Err(worded(format!("ERR {option} option of SORT denied in Cluster mode.")))
+}
+
+/// What a pattern names for an element: itself (`#`), a string (`a*b`), or a field (`a*b->field`).
+fn fetch(space: &Keyspace<'_>, pattern: &[u8], element: &[u8]) -> Option<Vec<u8>> {
+    sunstar_meter::charge(30 + pattern.len() as u64 / 2);
+    if pattern == b"#" {
+        return Some(element.to_vec());
+    }
+    let (prefix, rest) = split(pattern, b"*").filter(|_| element.len() <= KEY_MAX)?;
+    let key = |suffix| [prefix, element, suffix].concat();
+    match split(rest, b"->").filter(|(_, field)| !field.is_empty()) {
+        Some((suffix, field)) => {
+            space.look_up_collection(&key(suffix), Kind::Hash).ok()?.get(field).map(Vec::from)
+        }
+        None => space.look_up_value(&key(rest)).ok()?.map(Vec::from),
+    }
+}
+
+fn split<'a>(text: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let at = text.windows(separator.len()).position(|window| window == separator)?;
+    Some((&text[..at], &text[at + separator.len()..]))
+}

@@ -1,0 +1,95 @@
+//! `EXEC`: what a client queued, one after another with nothing in between, if nothing that it watches has
+//! changed.
+//!
+//! ```text
+//! "EXEC" count (key sign)* call*
+//! ```
+//!
+//! Everything is in one entry of one group's log, so nothing comes between. A command that fails does not undo
+//! those before it, as in Redis, unless it has met a limit of Sunstar's own (`whole`).
+
+use sunstar_base::call::arguments_of;
+use sunstar_base::limits::{CALL_REPLY_MAX, VALUE_MAX};
+use sunstar_base::{Mistake, makes};
+
+use super::dispatch;
+use super::watch::{forget, is_unchanged};
+use crate::calls::failure::{Failure, NOT_AN_INTEGER, fixed, wrong_arity};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::number;
+use crate::calls::reply::Reply;
+use crate::calls::whole;
+
+/// Before cluster version 4, no more of a transaction's commands are executed once their replies have so many bytes. The
+/// last may bring a value and the words around it.
+const REPLIES_MAX: usize = CALL_REPLY_MAX - VALUE_MAX - 64 * 1_024;
+
+pub(super) fn exec(
+    space: &mut Keyspace<'_>,
+    args: &[&[u8]],
+    reply: &mut Reply,
+) -> Result<(), Failure> {
+    let watched = number::natural(args[1]).and_then(|count| usize::try_from(count).ok());
+    let watched = watched.ok_or(NOT_AN_INTEGER)?;
+    let split = watched.checked_mul(2).and_then(|words| args[2..].split_at_checked(words));
+    let (watched, queued) = split.ok_or_else(|| wrong_arity(args[0]))?;
+    let (watched, _) = watched.as_chunks::<2>();
+    if space.scope.is_across {
+        let mut calls = queued.iter().filter_map(|call| arguments_of(call));
+        calls.try_for_each(|args| dispatch::check_served(space, &args))?;
+    }
+    let mut unchanged = true;
+    for [key, sign] in watched {
+        sunstar_meter::charge_bytes(100, key.len());
+        dispatch::check_key(space, key)?;
+        unchanged &= is_unchanged(space, key, sign)?;
+    }
+    for [key, sign] in watched {
+        forget(space, key, sign);
+    }
+    if !unchanged && !makes(Mistake::WatchIgnored) {
+        reply.null();
+        return Ok(());
+    }
+    reply.array(queued.len());
+    for call in queued {
+        let start = reply.len();
+        match run_queued(space, call, reply) {
+            Ok(()) => {}
+            Err(failure) if failure.is_limit() && space.is_whole() => {
+                return Err(discarded(failure));
+            }
+            Err(failure) => {
+                reply.truncate(start);
+                reply.error(failure.text());
+            }
+        }
+        if space.is_whole() {
+            whole::check_running(space, reply.len()).map_err(discarded)?;
+        }
+    }
+    Ok(())
+}
+
+/// As Redis words it when it executes none of a transaction.
+fn discarded(limit: Failure) -> Failure {
+    limit.reworded(|text| {
+        let cause = text.strip_prefix("ERR ").unwrap_or(text);
+        format!("EXECABORT Transaction discarded because of: {cause}")
+    })
+}
+
+fn run_queued(space: &mut Keyspace<'_>, call: &[u8], reply: &mut Reply) -> Result<(), Failure> {
+    if !space.is_whole() && reply.len() > REPLIES_MAX {
+        let text = "ERR not executed: the replies before it fill the transaction's";
+        return Err(fixed(text));
+    }
+    let args = arguments_of(call).ok_or(dispatch::MALFORMED)?;
+    let name = space.enter(&args).1[0];
+    if matches!(name, b"EXEC" | b"ONCE" | b"SESSION")
+        || name.ends_with(b"WATCH") && space.has_marks()
+    {
+        return Err(fixed("ERR Command not allowed inside a transaction"));
+    }
+    dispatch::run(space, &args, reply)
+}
