@@ -33,9 +33,10 @@ pub use category::{Categories, Risk};
 pub use command::{Channels, Command, InScripts, Tip};
 pub use event::{Event, Label};
 pub use families::{
-    BitmapId, CallId, ClusterId, ConnectionId, GenericId, GeoId, HashId, HyperLogLogId, Id,
-    KeyspaceId, ListId, PubSubId, ScriptingId, ServerId, SetId, SortedSetId, StreamId, StringId,
-    TransactionId,
+    BitmapCommand, CallCommand, ClusterCommand, ConnectionCommand, GenericCommand, GeoCommand,
+    HashCommand, HyperLogLogCommand, Id, KeyspaceCommand, ListCommand, PubSubCommand,
+    ScriptingCommand, ServerCommand, SetCommand, SortedSetCommand, StreamCommand, StringCommand,
+    TransactionCommand,
 };
 pub use flags::Flags;
 pub use keys::{Access, Keys, Search};

@@ -2,6 +2,8 @@
 //!
 //! No part of the state: it is the same whether or not they are recorded.
 
+pub(crate) use sunstar_commands::Label;
+
 use super::machine::Machine;
 
 /// Bytes of events that may wait to be taken.
@@ -34,9 +36,6 @@ pub enum Event {
     /// There were more than could be kept.
     Lost,
 }
-
-/// An event's class, as a letter of `notify-keyspace-events`, and its name.
-pub(crate) type Label = (u8, &'static str);
 
 pub(crate) const DEL: Label = (b'g', "del");
 pub(crate) const NEW: Label = (b'n', "new");

@@ -3,7 +3,7 @@
 use super::prelude::*;
 
 family! {
-    Bitmap(BitmapId), Command::on_keys("bitmap", Categories::BITMAP);
+    Bitmap(BitmapCommand), Command::on_keys("bitmap", Categories::BITMAP);
 
     BITCOUNT("bitcount", -2, [READONLY], Safe, "2.6.0",
         "Counts the number of set bits (population counting) in a string.")

@@ -10,7 +10,7 @@ use super::prelude::*;
 const UNSTATED: Access = Access::empty();
 
 family! {
-    Call(CallId), Command::of_group("", Categories::empty());
+    Call(CallCommand), Command::of_group("", Categories::empty());
 
     CALL_COUNTSLOT("countslot", 1, [READONLY], Safe, "", "Counts the keys of a slot.")
         { stands_for: Some(Id::DBSIZE) }

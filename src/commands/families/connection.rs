@@ -3,7 +3,7 @@
 use super::prelude::*;
 
 family! {
-    Connection(ConnectionId), Command::of_group("connection", Categories::CONNECTION);
+    Connection(ConnectionCommand), Command::of_group("connection", Categories::CONNECTION);
 
     AUTH("auth", -2, [NOSCRIPT LOADING STALE FAST NO_AUTH ALLOW_BUSY], Safe, "1.0.0", "Authenticates the connection.")
         { synopsis: "[username] password" }

@@ -3,7 +3,7 @@
 use super::prelude::*;
 
 family! {
-    Generic(GenericId), Command::on_keys("generic", Categories::KEYSPACE);
+    Generic(GenericCommand), Command::on_keys("generic", Categories::KEYSPACE);
 
     COPY("copy", -3, [WRITE DENYOOM], Safe, "6.2.0", "Copies the value of a key to a new key.")
         { synopsis: "source destination [DB destination-db] [REPLACE]", keys: &[first(RO_ACCESS), second(OW_UPDATE)],

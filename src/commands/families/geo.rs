@@ -3,7 +3,7 @@
 use super::prelude::*;
 
 family! {
-    Geo(GeoId), Command::on_elements("geo", Categories::GEO);
+    Geo(GeoCommand), Command::on_elements("geo", Categories::GEO);
 
     GEOADD("geoadd", -5, [WRITE DENYOOM], Safe, "3.2.0", "Adds members with their coordinates.")
         { synopsis: "key [condition: NX | XX] [CH] <data: longitude latitude member> ...", keys: &[first(RW_UPDATE)],

@@ -3,7 +3,7 @@
 use super::prelude::*;
 
 family! {
-    Hash(HashId), Command::on_elements("hash", Categories::HASH);
+    Hash(HashCommand), Command::on_elements("hash", Categories::HASH);
 
     HDEL("hdel", -3, [WRITE FAST], Safe, "2.0.0", "Removes fields.")
         { synopsis: "key field ...", keys: &[first(RW_DELETE)], event: Edit(hash("hdel")) }

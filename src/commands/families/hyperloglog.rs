@@ -3,7 +3,7 @@
 use super::prelude::*;
 
 family! {
-    HyperLogLog(HyperLogLogId), Command::on_elements("hyperloglog", Categories::HYPERLOGLOG);
+    HyperLogLog(HyperLogLogCommand), Command::on_elements("hyperloglog", Categories::HYPERLOGLOG);
 
     PFADD("pfadd", -2, [WRITE DENYOOM FAST], Safe, "2.8.9", "Adds elements to an estimate.")
         { synopsis: "key [element ...]", keys: &[first(RW_INSERT)], event: Edit(string("pfadd")) }

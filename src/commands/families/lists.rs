@@ -3,7 +3,7 @@
 use super::prelude::*;
 
 family! {
-    List(ListId), Command::on_elements("list", Categories::LIST);
+    List(ListCommand), Command::on_elements("list", Categories::LIST);
 
     BLMOVE("blmove", 6, [WRITE DENYOOM BLOCKING NO_NEW_DATA], Safe, "6.2.0", "LMOVE that waits for an element.")
         { synopsis: "source destination <wherefrom: LEFT | RIGHT> <whereto: LEFT | RIGHT> timeout",

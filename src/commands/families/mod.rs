@@ -114,26 +114,26 @@ macro_rules! families {
 }
 
 families! {
-    Bitmap(bitmaps::BitmapId)
-    Generic(generic::GenericId)
-    Geo(geo::GeoId)
-    Hash(hashes::HashId)
-    HyperLogLog(hyperloglog::HyperLogLogId)
-    List(lists::ListId)
-    Set(sets::SetId)
-    SortedSet(sorted_sets::SortedSetId)
-    Stream(streams::StreamId)
-    String(strings::StringId)
+    Bitmap(bitmaps::BitmapCommand)
+    Generic(generic::GenericCommand)
+    Geo(geo::GeoCommand)
+    Hash(hashes::HashCommand)
+    HyperLogLog(hyperloglog::HyperLogLogCommand)
+    List(lists::ListCommand)
+    Set(sets::SetCommand)
+    SortedSet(sorted_sets::SortedSetCommand)
+    Stream(streams::StreamCommand)
+    String(strings::StringCommand)
     // Groups execute the families above as clients send them.
-    Call(calls::CallId)
+    Call(calls::CallCommand)
     // Gateways execute those below.
-    Cluster(cluster::ClusterId)
-    Connection(connection::ConnectionId)
-    Keyspace(keyspace::KeyspaceId)
-    PubSub(pubsub::PubSubId)
-    Scripting(scripting::ScriptingId)
-    Server(server::ServerId)
-    Transaction(transactions::TransactionId)
+    Cluster(cluster::ClusterCommand)
+    Connection(connection::ConnectionCommand)
+    Keyspace(keyspace::KeyspaceCommand)
+    PubSub(pubsub::PubSubCommand)
+    Scripting(scripting::ScriptingCommand)
+    Server(server::ServerCommand)
+    Transaction(transactions::TransactionCommand)
 }
 
 /// How many rows precede each family, and at the end how many there are.

@@ -3,7 +3,7 @@
 use super::prelude::*;
 
 family! {
-    PubSub(PubSubId), Command::of_group("pubsub", Categories::empty());
+    PubSub(PubSubCommand), Command::of_group("pubsub", Categories::empty());
 
     PSUBSCRIBE("psubscribe", -2, [PUBSUB NOSCRIPT LOADING STALE], Safe, "2.0.0",
         "Subscribes to all channels that match patterns.")

@@ -3,7 +3,7 @@
 use super::prelude::*;
 
 family! {
-    Scripting(ScriptingId), Command::of_group("scripting", Categories::SCRIPTING);
+    Scripting(ScriptingCommand), Command::of_group("scripting", Categories::SCRIPTING);
 
     EVAL("eval", -3, [NOSCRIPT STALE SKIP_MONITOR NO_MANDATORY_KEYS], Safe, "2.6.0", "Runs a Lua script.")
         { synopsis: "script numkeys [key ...] [arg ...]", keys: &[counted(2, RW_ACCESS_UPDATE)] }

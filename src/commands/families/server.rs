@@ -5,7 +5,7 @@
 use super::prelude::*;
 
 family! {
-    Server(ServerId), Command::of_group("server", Categories::empty());
+    Server(ServerCommand), Command::of_group("server", Categories::empty());
 
     ACL("acl", -2, [], Safe, "6.0.0", "A container for Access List Control commands.") {} [
         ACL_CAT("acl|cat", -2, [NOSCRIPT LOADING STALE], Safe, "6.0.0",

@@ -3,7 +3,7 @@
 use super::prelude::*;
 
 family! {
-    Set(SetId), Command::on_elements("set", Categories::SET);
+    Set(SetCommand), Command::on_elements("set", Categories::SET);
 
     SADD("sadd", -3, [WRITE DENYOOM FAST], Safe, "1.0.0", "Adds members.")
         { synopsis: "key member ...", keys: &[first(RW_INSERT)], event: Edit(set("sadd")) }

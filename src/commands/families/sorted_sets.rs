@@ -4,7 +4,7 @@ use super::lists::pop_event;
 use super::prelude::*;
 
 family! {
-    SortedSet(SortedSetId), Command::on_elements("sorted-set", Categories::SORTEDSET);
+    SortedSet(SortedSetCommand), Command::on_elements("sorted-set", Categories::SORTEDSET);
 
     BZMPOP("bzmpop", -5, [WRITE BLOCKING], Safe, "7.0.0", "ZMPOP that waits.")
         { synopsis: "timeout numkeys key ... <where: MIN | MAX> [COUNT count]", keys: &[counted(2, RW_ACCESS_DELETE)],

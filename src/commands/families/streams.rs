@@ -3,7 +3,7 @@
 use super::prelude::*;
 
 family! {
-    Stream(StreamId), Command::on_elements("stream", Categories::STREAM);
+    Stream(StreamCommand), Command::on_elements("stream", Categories::STREAM);
 
     XADD("xadd", -5, [WRITE DENYOOM FAST], Safe, "5.0.0", "Appends an entry.")
         { synopsis: "key [NOMKSTREAM] [trim: <strategy: MAXLEN | MINID> [operator] threshold [LIMIT count]] id \

@@ -5,7 +5,7 @@
 use super::prelude::*;
 
 family! {
-    String(StringId), Command::on_keys("string", Categories::STRING);
+    String(StringCommand), Command::on_keys("string", Categories::STRING);
 
     APPEND("append", 3, [WRITE DENYOOM FAST], Safe, "2.0.0",
         "Appends a string to the value of a key. Creates the key if it doesn't exist.")

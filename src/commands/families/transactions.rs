@@ -3,7 +3,7 @@
 use super::prelude::*;
 
 family! {
-    Transaction(TransactionId), Command::of_group("transactions", Categories::TRANSACTION);
+    Transaction(TransactionCommand), Command::of_group("transactions", Categories::TRANSACTION);
 
     DISCARD("discard", 1, [NOSCRIPT LOADING STALE FAST ALLOW_BUSY], Safe, "2.0.0", "Discards a transaction.") {}
     EXEC("exec", 1, [NOSCRIPT LOADING STALE SKIP_SLOWLOG], Safe, "1.2.0", "Executes all commands in a transaction.") {}

@@ -1,11 +1,43 @@
-//! Arguments that the commands of several collections share.
+//! A command's arguments, and those that the commands of several collections share.
 
-use std::ops::Range;
+use std::ops::{Deref, Range};
+
+use sunstar_commands::{Command, Flags, Id};
 
 use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed};
 use super::number;
 
 pub(crate) const NO_KEYS: &str = "ERR numkeys should be greater than 0";
+
+/// A command and its arguments, of which the first is its name in upper case.
+#[derive(Clone, Copy)]
+pub(crate) struct Args<'a> {
+    pub(crate) command: &'static Command,
+    pub(crate) all: &'a [&'a [u8]],
+}
+
+impl<'a> Args<'a> {
+    pub(crate) const fn id(self) -> Id {
+        self.command.id
+    }
+
+    /// A script may declare an empty key, which belongs to no slot.
+    pub(crate) fn keys(self) -> impl Iterator<Item = &'a [u8]> {
+        let Self { command, all } = self;
+        let positions = command.keys.iter().flat_map(|keys| keys.find(all.len(), |at| all[at]));
+        positions
+            .map(|at| all[at])
+            .filter(|key| !key.is_empty() || !command.has(Flags::NO_MANDATORY_KEYS))
+    }
+}
+
+impl<'a> Deref for Args<'a> {
+    type Target = [&'a [u8]];
+
+    fn deref(&self) -> &Self::Target {
+        self.all
+    }
+}
 
 /// An end of a list or sorted set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,11 +2,14 @@
 
 use std::borrow::Cow;
 
+use super::wait::Wait;
 use crate::allowance::Shortage;
-use crate::commands::blocking::Wait;
 
-/// Why a command did nothing.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// What became of a command. Its reply is written apart.
+pub(crate) type Outcome = Result<(), Failure>;
+
+/// Why a command did nothing. Decisions go by the variant, never by the text.
+#[derive(Clone, Debug)]
 pub(crate) enum Failure {
     /// An error that Redis has too: a code, and words for people.
     Error(Cow<'static, str>),
@@ -16,6 +19,8 @@ pub(crate) enum Failure {
     NoRoom(Shortage),
     /// A value would exceed `VALUE_MAX`.
     TooLarge,
+    /// A key is in a slot that the group does not serve.
+    Elsewhere,
     /// A blocking command found nothing. Only `BLOCK` lets this happen, and no client is told.
     WouldBlock(Box<Wait>),
 }
@@ -27,7 +32,7 @@ pub(crate) const WRONG_TYPE: Failure =
     fixed("WRONGTYPE Operation against a key holding the wrong kind of value");
 pub(crate) const CROSS_SLOT: Failure =
     fixed("CROSSSLOT Keys in request don't hash to the same slot");
-pub(crate) const ELSEWHERE: Failure = fixed(sunstar_base::scope::SLOT_ELSEWHERE);
+pub(crate) const MALFORMED: Failure = fixed("ERR Protocol error: malformed call");
 pub(crate) const TOO_LARGE_TEXT: &str =
     "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
 
@@ -74,6 +79,7 @@ impl Failure {
             Self::Error(text) | Self::Limit(text) => text,
             Self::NoRoom(_) => "OOM command not allowed when used memory > 'maxmemory'.",
             Self::TooLarge => TOO_LARGE_TEXT,
+            Self::Elsewhere => sunstar_base::scope::SLOT_ELSEWHERE,
             Self::WouldBlock(_) => "ERR the command would block",
         }
     }

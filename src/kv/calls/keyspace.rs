@@ -3,17 +3,18 @@
 use std::cell::Cell;
 use std::collections::VecDeque;
 
-use sunstar_base::limits::VALUE_MAX;
+use sunstar_base::limits::{KEY_MAX, VALUE_MAX};
 use sunstar_base::scope::Scope;
 use sunstar_base::{ClusterVersion, GroupId, SLOT_COUNT, Slot};
+use sunstar_commands::Command;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 
-use super::failure::{Failure, WRONG_TYPE};
+use super::failure::{CROSS_SLOT, Failure, Outcome, WRONG_TYPE, limit};
+use super::wait::Attempt;
 use crate::allowance::Room;
 use crate::collection::{Collection, Kind};
 use crate::command::Place;
-use crate::commands::blocking::Attempt;
 use crate::content_hash;
 use crate::limits::Limits;
 use crate::marks::Mark;
@@ -118,11 +119,31 @@ impl<'a> Keyspace<'a> {
         self.within(self.slot, Scope { database, ..self.scope }, work)
     }
 
+    /// Whether the rules of the current entry know a command.
+    #[inline]
+    pub(crate) fn knows(&self, command: &Command) -> bool {
+        command.version <= self.tables().moment().rules
+    }
+
     /// The scope and the command of a call. Before cluster version 3, a scope is an unknown command.
     #[inline]
     pub(crate) fn enter<'c, 'd>(&self, args: &'c [&'d [u8]]) -> (Scope, &'c [&'d [u8]]) {
         let has_scopes = self.tables().moment().rules >= ClusterVersion::THIRD;
         if has_scopes { self.scope.enter(args) } else { (self.scope, args) }
+    }
+
+    /// Refuses a key that cannot be, or is out of scope.
+    pub(crate) fn check_key(&self, key: &[u8]) -> Outcome {
+        if key.len() > KEY_MAX {
+            let length = key.len();
+            return Err(limit(format!("ERR the key has {length} bytes: {KEY_MAX} at most")));
+        }
+        match Slot::of_key(key) {
+            slot if slot == self.slot => Ok(()),
+            _ if !self.scope.is_across => Err(CROSS_SLOT),
+            slot if self.tables().serves(slot) => Ok(()),
+            _ => Err(Failure::Elsewhere),
+        }
     }
 
     /// The slot of a key that was checked.

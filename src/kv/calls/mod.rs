@@ -9,5 +9,12 @@ pub(crate) mod float;
 pub(crate) mod keyspace;
 pub(crate) mod number;
 pub(crate) mod reply;
+pub(crate) mod wait;
 pub(crate) mod whole;
 pub(crate) mod work;
+
+pub(crate) use arguments::Args;
+pub(crate) use failure::Outcome;
+
+/// Executes a command whose arity and keys are checked. One that fails has changed nothing.
+pub(crate) type Handler = fn(&mut keyspace::Keyspace<'_>, Args<'_>, &mut reply::Reply) -> Outcome;

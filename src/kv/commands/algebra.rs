@@ -1,11 +1,13 @@
 //! Unions, intersections and differences of sets and sorted sets.
 
-use super::{elements, sets};
+use sunstar_commands::Id;
+
+use super::elements;
 use crate::calls::arguments::{NO_KEYS, at_least, integer, is, magnitude};
 use crate::calls::failure::{Failure, SYNTAX, fixed, worded};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::{float, work};
+use crate::calls::{Args, Outcome, float, work};
 use crate::collection::Kind::{self, Set, SortedSet};
 use crate::collection::{Collection, Element};
 
@@ -40,11 +42,7 @@ struct Query<'a> {
 }
 
 /// `SUNION`, `SINTER`, `SDIFF`, their `STORE` and `CARD` forms, and the same for sorted sets.
-pub(super) fn combine(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn combine(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let query = Query::read(space, args)?;
     let mut result = Collection::new(query.kind);
     let count = match query.operator {
@@ -52,7 +50,7 @@ pub(super) fn combine(
         _ => query.filter(&mut result)?,
     };
     match (query.output, query.kind) {
-        (Output::Members, Set) => return sets::list(&result, reply),
+        (Output::Members, Set) => return elements::members(&result, reply),
         (Output::Members, kind) => {
             return elements::list(reply, (kind, query.with_scores), count, result.iter());
         }
@@ -64,17 +62,16 @@ pub(super) fn combine(
 }
 
 impl<'a> Query<'a> {
-    fn named(command: &[u8]) -> Self {
-        let kind = if command[0] == b'S' { Set } else { SortedSet };
-        let operator = match command[1] {
-            b'U' => Operator::Union,
-            b'I' => Operator::Intersection,
-            _ => Operator::Difference,
-        };
-        let output = match command {
-            _ if command.ends_with(b"STORE") => Output::Stored,
-            _ if command.ends_with(b"CARD") => Output::Count,
-            _ => Output::Members,
+    fn of(id: Id) -> Self {
+        let kind = if matches!(id, Id::Set(_)) { Set } else { SortedSet };
+        let (operator, output) = match id {
+            Id::SUNION | Id::ZUNION => (Operator::Union, Output::Members),
+            Id::SUNIONSTORE | Id::ZUNIONSTORE => (Operator::Union, Output::Stored),
+            Id::SINTER | Id::ZINTER => (Operator::Intersection, Output::Members),
+            Id::SINTERSTORE | Id::ZINTERSTORE => (Operator::Intersection, Output::Stored),
+            Id::SINTERCARD | Id::ZINTERCARD => (Operator::Intersection, Output::Count),
+            Id::SDIFF | Id::ZDIFF => (Operator::Difference, Output::Members),
+            _ => (Operator::Difference, Output::Stored),
         };
         Self {
             kind,
@@ -87,10 +84,10 @@ impl<'a> Query<'a> {
         }
     }
 
-    fn read(space: &'a Keyspace<'_>, args: &[&[u8]]) -> Result<Self, Failure> {
-        let mut query = Self::named(args[0]);
+    fn read(space: &'a Keyspace<'_>, args: Args<'_>) -> Result<Self, Failure> {
+        let mut query = Self::of(args.id());
         let mut words = &args[1 + usize::from(query.output == Output::Stored)..];
-        let count = query.take_key_count(args[0], &mut words)?;
+        let count = query.take_key_count(args.command.name, &mut words)?;
         let (keys, options) = words.split_at_checked(count).ok_or(match query.kind {
             Set => fixed("ERR Number of keys can't be greater than number of args"),
             _ => SYNTAX,
@@ -114,7 +111,7 @@ impl<'a> Query<'a> {
         Ok(query)
     }
 
-    fn take_key_count(&self, command: &[u8], words: &mut &[&[u8]]) -> Result<usize, Failure> {
+    fn take_key_count(&self, name: &str, words: &mut &[&[u8]]) -> Result<usize, Failure> {
         if self.kind == Set && self.output != Output::Count {
             return Ok(words.len());
         }
@@ -123,12 +120,11 @@ impl<'a> Query<'a> {
             return at_least(1, count, NO_KEYS);
         }
         Some(integer(count)?).filter(|&count| count > 0).map(magnitude).ok_or_else(|| {
-            let name = String::from_utf8_lossy(command).to_lowercase();
             worded(format!("ERR at least 1 input key is needed for '{name}' command"))
         })
     }
 
-    fn read_options(&mut self, words: &[&[u8]]) -> Result<(), Failure> {
+    fn read_options(&mut self, words: &[&[u8]]) -> Outcome {
         let weighs = self.operator != Operator::Difference && self.output != Output::Count;
         let mut words = words.iter();
         while let Some(word) = words.next() {

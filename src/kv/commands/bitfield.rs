@@ -1,9 +1,11 @@
 //! Integers of any width within a value's bits: `BITFIELD` and `BITFIELD_RO`.
 
+use sunstar_commands::Id;
+
 use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed};
 use crate::calls::keyspace::{Keyspace, check_length};
-use crate::calls::number;
 use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, number};
 use crate::table::Entry;
 
 /// An integer's width and whether it has a sign.
@@ -153,15 +155,11 @@ fn bits_of(value: &[u8], operation: &Operation) -> u64 {
     (operation.offset..operation.end()).fold(0, |bits, at| bits << 1 | u64::from(bit(at)))
 }
 
-pub(super) fn bitfield(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn bitfield(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let operations = operations_of(&args[2..])?;
     let writes = operations.iter().filter(|operation| operation.writes());
     let end = writes.map(Operation::end).max();
-    if end.is_some() && args[0] == b"BITFIELD_RO" {
+    if end.is_some() && args.id() == Id::BITFIELD_RO {
         return Err(fixed("ERR BITFIELD_RO only supports the GET subcommand"));
     }
     if end.is_none() {

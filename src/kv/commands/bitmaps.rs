@@ -1,12 +1,25 @@
 //! Values as rows of bits: bit 0 is the highest of the first byte.
 
+use sunstar_commands::BitmapCommand;
 use sunstar_meter as meter;
 
+use super::bitfield;
 use super::strings::{nearest_range, range_of};
 use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, fixed_limit};
 use crate::calls::keyspace::{Keyspace, check_length};
-use crate::calls::number;
 use crate::calls::reply::Reply;
+use crate::calls::{Args, Handler, Outcome, number};
+
+pub(super) const fn handler(id: BitmapCommand) -> Handler {
+    match id {
+        BitmapCommand::BITCOUNT => bitcount,
+        BitmapCommand::BITFIELD | BitmapCommand::BITFIELD_RO => bitfield::bitfield,
+        BitmapCommand::BITOP => bitop,
+        BitmapCommand::BITPOS => bitpos,
+        BitmapCommand::GETBIT => getbit,
+        BitmapCommand::SETBIT => setbit,
+    }
+}
 
 /// Bits that Redis numbers: those of 512 MiB.
 const BITS_END: u64 = 1 << 32;
@@ -25,21 +38,13 @@ fn bit_at(value: &[u8], offset: usize) -> u8 {
     value.get(offset / 8).map_or(0, |byte| byte >> (7 - offset % 8) & 1)
 }
 
-pub(super) fn getbit(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn getbit(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let offset = offset_of(args[2])?;
     reply.integer(bit_at(space.look_up_value(args[1])?.unwrap_or_default(), offset).into());
     Ok(())
 }
 
-pub(super) fn setbit(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn setbit(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let offset = offset_of(args[2])?;
     let bit = match args[3] {
         b"0" => 0,
@@ -87,11 +92,7 @@ fn bits_of(
     Ok(bytes.map(|(first, last)| (first * 8, last * 8 + 7)))
 }
 
-pub(super) fn bitcount(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn bitcount(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let Some(value) = space.look_up_value(args[1])? else {
         reply.integer(0);
         return Ok(());
@@ -111,11 +112,7 @@ pub(super) fn bitcount(
     Ok(())
 }
 
-pub(super) fn bitpos(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn bitpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let bit = match number::integer(args[2]).ok_or(NOT_AN_INTEGER)? {
         0 => 0,
         1 => 1,
@@ -162,11 +159,7 @@ fn first_bit(value: &[u8], bit: u8, (first, last): (usize, usize)) -> Option<usi
     None
 }
 
-pub(super) fn bitop(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn bitop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (target, sources) = (args[2], &args[3..]);
     let name = args[1].to_ascii_uppercase();
     let join: fn(u8, u8) -> u8 = match &name[..] {

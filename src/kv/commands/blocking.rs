@@ -17,14 +17,14 @@
 use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::scope::Scope;
 use sunstar_base::{Mistake, SLOT_COUNT, Slot, makes};
-use sunstar_rdb::StreamId;
 
 use super::{dispatch, returns};
+use crate::calls::Outcome;
 use crate::calls::failure::{Failure, SYNTAX, fixed};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
+use crate::calls::wait::{Attempt, Wait, line_of};
 use crate::collection::{Collection, Kind};
-use crate::content_hash;
 use crate::table::Name;
 use crate::waiters::{LINE, Notice, WAITER, Waiter, token_of};
 
@@ -42,51 +42,14 @@ const LINE_MAX: usize = 65_536;
 /// Every reader of a stream gets a copy of its entries. Beyond so many bytes, the others wait for their renewals.
 const COPIES_MAX: i64 = 16 << 20;
 
-/// Which execution of a blocking command this is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Attempt {
-    /// It must not wait, as in a transaction.
-    Only,
-    First,
-    Again,
-    /// Its timeout has passed.
-    Last,
-}
-
-/// What a command would wait for.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Wait {
-    lines: Vec<u64>,
-    positions: Vec<StreamId>,
-    deadline: u64,
-}
-
-impl Wait {
-    pub(super) fn new(space: &Keyspace<'_>, kind: Kind, keys: &[&[u8]], deadline: u64) -> Self {
-        Self {
-            lines: keys.iter().map(|key| line_of(kind, space.scope.database, key)).collect(),
-            positions: Vec::new(),
-            deadline,
-        }
-    }
-
-    pub(super) fn after(self, positions: Vec<StreamId>) -> Self {
-        Self { positions, ..self }
-    }
-}
-
 /// `BLOCK START|RENEW|CANCEL|RETURN|PUSH id command…`.
-pub(super) fn block(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn block(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (step, id, command) = (args[1], args[2], &args[3..]);
     let may_return = space.tables().moment().rules.returns_elements();
     if step == b"PUSH" && may_return {
         return returns::push(space, command, reply);
     }
-    if id.len() > ID_MAX || !dispatch::blocks(command) {
+    if id.len() > ID_MAX || !dispatch::blocks(space, command) {
         return Err(SYNTAX);
     }
     let name = [&[WAITER], id].concat();
@@ -113,12 +76,7 @@ pub(super) fn block(
     Ok(())
 }
 
-fn start(
-    space: &mut Keyspace<'_>,
-    name: &[u8],
-    command: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn start(space: &mut Keyspace<'_>, name: &[u8], command: &[&[u8]], reply: &mut Reply) -> Outcome {
     let Some(Wait { lines, positions, deadline }) = run(space, command, Attempt::First, reply)
     else {
         return Ok(());
@@ -283,12 +241,6 @@ fn line_in<'a>(space: &'a Keyspace<'_>, line: u64) -> Option<Collection<'a>> {
     let (slot, name) = place_of(line);
     let record = space.tables().live(slot, Name::of_record(&name))?;
     record.collection().filter(|line| line.kind() == Kind::SortedSet)
-}
-
-/// A hash, with the key's slot in its low bits. Keys with equal hashes share a line, which only costs futile attempts.
-pub(super) fn line_of(kind: Kind, database: u8, key: &[u8]) -> u64 {
-    let hash = content_hash::of_bytes(kind as u64, key).wrapping_add(database.into());
-    hash.wrapping_mul(SLOT_COUNT.into()) | u64::from(Slot::of_key(key).number())
 }
 
 pub(super) fn place_of(line: u64) -> (Slot, [u8; 9]) {

@@ -6,15 +6,11 @@ use super::lifetimes::Until;
 use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::{ELEMENTS_BYTES_MAX, Reply, TOO_LONG};
-use crate::calls::{number, work};
+use crate::calls::{Args, Outcome, number, work};
 use crate::collection::Collection;
 use crate::table::Entry;
 
-pub(super) fn dump(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn dump(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let entry = space.look_up(args[1]);
     let Some(collection) = entry.and_then(Entry::collection) else {
         reply.maybe_bulk(entry.map(Entry::value).map(payload::of_string).as_deref());
@@ -28,11 +24,7 @@ pub(super) fn dump(
 }
 
 /// `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]`, checked in Redis' order.
-pub(super) fn restore(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn restore(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (key, options) = (args[1], Options::read(&args[4..])?);
     if !options.replaces && space.has(key) {
         return Err(fixed("BUSYKEY Target key name already exists."));

@@ -1,47 +1,40 @@
-//! Commands that are the same for several types of collection. The first letter of the name says which is meant.
+//! Commands that are the same for several types of collection.
 
 use std::collections::BTreeMap;
 
 use sunstar_base::limits::CALL_REPLY_MAX;
+use sunstar_commands::Id;
 
 use crate::calls::arguments::{integer, is, magnitude, signed};
 use crate::calls::failure::{Failure, SYNTAX, fixed};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::{float, work};
-use crate::collection::{Element, Kind};
+use crate::calls::{Args, Outcome, float, work};
+use crate::collection::{Collection, Element, Kind};
 
 /// One call of a scan ends after so many elements or bytes.
 const SCAN_COUNT_MAX: usize = 10_000;
 const SCAN_BYTES_MAX: usize = CALL_REPLY_MAX / 8;
 
-fn kind_of(command: &[u8]) -> Kind {
-    match command[0] {
-        b'H' => Kind::Hash,
-        b'L' => Kind::List,
-        b'S' => Kind::Set,
+fn kind_of(id: Id) -> Kind {
+    match id {
+        Id::Hash(_) => Kind::Hash,
+        Id::List(_) => Kind::List,
+        Id::Set(_) => Kind::Set,
         _ => Kind::SortedSet,
     }
 }
 
 /// `HLEN`, `LLEN`, `SCARD` and `ZCARD`.
-pub(super) fn length(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
-    reply.count(space.look_up_collection(args[1], kind_of(args[0]))?.len());
+pub(super) fn length(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    reply.count(space.look_up_collection(args[1], kind_of(args.id()))?.len());
     Ok(())
 }
 
 /// `HEXISTS`, `SISMEMBER` and `SMISMEMBER`.
-pub(super) fn contains(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
-    let collection = space.look_up_collection(args[1], kind_of(args[0]))?;
-    if args[0] == b"SMISMEMBER" {
+pub(super) fn contains(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let collection = space.look_up_collection(args[1], kind_of(args.id()))?;
+    if args.id() == Id::SMISMEMBER {
         reply.array(args.len() - 2);
     }
     for name in &args[2..] {
@@ -51,24 +44,16 @@ pub(super) fn contains(
 }
 
 /// `HDEL`, `SREM` and `ZREM`.
-pub(super) fn remove(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
-    reply.count(space.edit(args[1], kind_of(args[0]), |collection| {
+pub(super) fn remove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    reply.count(space.edit(args[1], kind_of(args.id()), |collection| {
         args[2..].iter().filter(|name| collection.remove(name)).count()
     })?);
     Ok(())
 }
 
 /// `HRANDFIELD`, `SRANDMEMBER` and `ZRANDMEMBER`.
-pub(super) fn random(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
-    let kind = kind_of(args[0]);
+pub(super) fn random(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let kind = kind_of(args.id());
     if kind == Kind::Set && args.len() > 3 {
         return Err(SYNTAX);
     }
@@ -123,7 +108,7 @@ pub(super) fn list<'a>(
     (kind, with_values): (Kind, bool),
     count: usize,
     mut elements: impl Iterator<Item = Element<'a>>,
-) -> Result<(), Failure> {
+) -> Outcome {
     if !with_values {
         reply.array(count);
         return elements.try_for_each(|element| reply.element(element.name));
@@ -135,8 +120,14 @@ pub(super) fn list<'a>(
     })
 }
 
+/// Replies with a set.
+pub(super) fn members(set: &Collection<'_>, reply: &mut Reply) -> Outcome {
+    reply.set(set.len());
+    set.iter().try_for_each(|member| reply.element(member.name))
+}
+
 /// Writes a name and its value or score.
-pub(super) fn pair(reply: &mut Reply, kind: Kind, element: Element<'_>) -> Result<(), Failure> {
+pub(super) fn pair(reply: &mut Reply, kind: Kind, element: Element<'_>) -> Outcome {
     reply.bulk(element.name);
     match kind {
         Kind::SortedSet => reply.double(element.score()),
@@ -146,12 +137,9 @@ pub(super) fn pair(reply: &mut Reply, kind: Kind, element: Element<'_>) -> Resul
 }
 
 /// `HSCAN`, `SSCAN` and `ZSCAN`.
-pub(super) fn scan(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
-    let (kind, cursor) = (kind_of(args[0]), cursor_of(args[2]).ok_or(fixed("ERR invalid cursor"))?);
+pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (kind, cursor) =
+        (kind_of(args.id()), cursor_of(args[2]).ok_or(fixed("ERR invalid cursor"))?);
     let all = space.look_up_collection(args[1], kind)?;
     let (count, pattern) = scan_options(if all.is_empty() { &[] } else { &args[3..] })?;
     let (mut found, mut visited, mut bytes) = (Vec::new(), 0, 0);

@@ -2,57 +2,66 @@
 
 use sunstar_base::ClusterVersion;
 use sunstar_base::scope::database_of;
+use sunstar_commands::{GenericCommand, Id};
 
+use super::{dump, lifetimes, sort};
 use crate::calls::failure::{
     Failure, NOT_AN_INTEGER, SYNTAX, fixed, unknown_subcommand, wrong_arity,
 };
 use crate::calls::keyspace::Keyspace;
-use crate::calls::number;
 use crate::calls::reply::Reply;
+use crate::calls::{Args, Handler, Outcome, number};
 use crate::collection::{Collection, Large};
 use crate::footprint::{cost_of, nominal_cost_of};
 use crate::table::Entry;
 
+pub(super) const fn handler(id: GenericCommand) -> Handler {
+    match id {
+        GenericCommand::COPY => copy,
+        GenericCommand::DEL | GenericCommand::UNLINK => delete,
+        GenericCommand::DUMP => dump::dump,
+        GenericCommand::EXISTS | GenericCommand::TOUCH => exist,
+        GenericCommand::EXPIRE
+        | GenericCommand::EXPIREAT
+        | GenericCommand::PEXPIRE
+        | GenericCommand::PEXPIREAT => lifetimes::expire,
+        GenericCommand::EXPIRETIME
+        | GenericCommand::PEXPIRETIME
+        | GenericCommand::PTTL
+        | GenericCommand::TTL => lifetimes::remaining,
+        GenericCommand::MOVE => move_key,
+        GenericCommand::PERSIST => lifetimes::persist,
+        GenericCommand::RENAME | GenericCommand::RENAMENX => rename,
+        GenericCommand::RESTORE => dump::restore,
+        GenericCommand::SORT | GenericCommand::SORT_RO => sort::sort,
+        GenericCommand::TYPE => kind,
+    }
+}
+
 const SAME_OBJECT: Failure = fixed("ERR source and destination objects are the same");
 
 /// `DEL` and `UNLINK`.
-pub(super) fn delete(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn delete(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let removed = args[1..].iter().filter(|key| space.remove(key)).count();
     reply.count(removed);
     Ok(())
 }
 
 /// `EXISTS` and `TOUCH`: a key that is named twice counts twice.
-pub(super) fn exist(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn exist(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.count(args[1..].iter().filter(|key| space.look_up(key).is_some()).count());
     Ok(())
 }
 
-pub(super) fn kind(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn kind(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.simple(space.look_up(args[1]).map_or("none", Entry::type_name));
     Ok(())
 }
 
 /// `RENAME` and `RENAMENX`.
-pub(super) fn rename(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn rename(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (from, to) = (args[1], args[2]);
-    let only_absent = args[0] == b"RENAMENX";
+    let only_absent = args.id() == Id::RENAMENX;
     if !space.has(from) {
         return Err(fixed("ERR no such key"));
     }
@@ -94,11 +103,7 @@ fn copy_value(space: &mut Keyspace<'_>, from: &[u8], (database, to): (u8, &[u8])
 }
 
 /// `MOVE`.
-pub(super) fn move_key(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn move_key(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (key, database) = (args[1], database_of(args[2]).map_err(fixed)?);
     if database == space.scope.database {
         return Err(SAME_OBJECT);
@@ -111,11 +116,7 @@ pub(super) fn move_key(
     Ok(())
 }
 
-pub(super) fn copy(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn copy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (from, to, mut words) = (args[1], args[2], args[3..].iter());
     let (mut replaces, mut database) = (false, space.scope.database);
     while let Some(word) = words.next() {
@@ -148,16 +149,12 @@ pub(super) fn copy(
 /// `OBJECT`. Values are not shared: each has one reference. When a key was used last is not kept, since nothing is
 /// evicted: all that can be said is that it was not idle for less than no time at all. How often is not kept either,
 /// and Redis says so in the same words unless it is told to.
-pub(super) fn object(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn object(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let sub = args[1].to_ascii_uppercase();
     if !matches!(&sub[..], b"ENCODING" | b"REFCOUNT" | b"IDLETIME" | b"FREQ") {
-        return Err(unknown_subcommand(args));
+        return Err(unknown_subcommand(&args));
     }
-    let [_, _, key] = args else {
+    let [_, _, key] = args.all else {
         return Err(wrong_arity(&[b"object|", &sub[..]].concat()));
     };
     let Some(entry) = space.look_up(key) else {
@@ -195,13 +192,9 @@ fn encoding(entry: &Entry) -> &'static [u8] {
 }
 
 /// `MEMORY USAGE`: what the key counts for in this server's memory.
-pub(super) fn memory(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn memory(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     if !args[1].eq_ignore_ascii_case(b"USAGE") {
-        return Err(unknown_subcommand(args));
+        return Err(unknown_subcommand(&args));
     }
     match args[2..] {
         [_] => {}

@@ -3,29 +3,31 @@
 mod query;
 mod sphere;
 
+use sunstar_commands::{GeoCommand, Id};
+
 use query::{Query, read_point, read_unit};
 use sphere::Point;
 
-use super::dispatch::{Row, third};
 use super::sorted_sets;
 use crate::calls::failure::{Failure, SYNTAX};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::work;
+use crate::calls::{Args, Handler, Outcome, work};
 use crate::collection::{Collection, Kind};
 
-pub(super) const ROWS: &[Row] = &[
-    third("GEOADD", add),
-    third("GEODIST", distance),
-    third("GEOHASH", locate),
-    third("GEOPOS", locate),
-    third("GEORADIUS", search),
-    third("GEORADIUSBYMEMBER", search),
-    third("GEORADIUSBYMEMBER_RO", search),
-    third("GEORADIUS_RO", search),
-    third("GEOSEARCH", search),
-    third("GEOSEARCHSTORE", search),
-];
+pub(super) const fn handler(id: GeoCommand) -> Handler {
+    match id {
+        GeoCommand::GEOADD => add,
+        GeoCommand::GEODIST => distance,
+        GeoCommand::GEOHASH | GeoCommand::GEOPOS => locate,
+        GeoCommand::GEORADIUS
+        | GeoCommand::GEORADIUS_RO
+        | GeoCommand::GEORADIUSBYMEMBER
+        | GeoCommand::GEORADIUSBYMEMBER_RO
+        | GeoCommand::GEOSEARCH
+        | GeoCommand::GEOSEARCHSTORE => search,
+    }
+}
 
 /// A member within the area of a search.
 struct Found<'a> {
@@ -35,7 +37,7 @@ struct Found<'a> {
 }
 
 /// `GEOADD key [NX | XX] [CH] longitude latitude member …`, as a `ZADD`.
-fn add(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<(), Failure> {
+fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let is_option =
         |word: &[u8]| [b"NX", b"XX", b"CH"].iter().any(|it| word.eq_ignore_ascii_case(*it));
     let (options, places) =
@@ -49,10 +51,10 @@ fn add(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<()
     let scores = scores.collect::<Result<Vec<_>, Failure>>()?;
     let mut call = [&[b"ZADD", args[1]], options].concat();
     call.extend(scores.iter().zip(places).flat_map(|(score, place)| [score.as_bytes(), place[2]]));
-    sorted_sets::add(space, &call, reply)
+    sorted_sets::add(space, Args { command: Id::ZADD.command(), all: &call }, reply)
 }
 
-fn distance(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<(), Failure> {
+fn distance(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let unit = match args[4..] {
         [] => 1.0,
         [unit] => read_unit(unit)?,
@@ -67,13 +69,13 @@ fn distance(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Resu
 }
 
 /// `GEOPOS` and `GEOHASH`.
-fn locate(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<(), Failure> {
+fn locate(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let index = space.look_up_collection(args[1], Kind::SortedSet)?;
     reply.array(args.len() - 2);
     for member in &args[2..] {
-        match (args[0], index.score(member).map(Point::of_score)) {
-            (b"GEOPOS", Some(point)) => write_point(point, reply),
-            (b"GEOPOS", None) => reply.null_array(),
+        match (args.id(), index.score(member).map(Point::of_score)) {
+            (Id::GEOPOS, Some(point)) => write_point(point, reply),
+            (Id::GEOPOS, None) => reply.null_array(),
             (_, Some(point)) => reply.bulk(&point.geohash()),
             (_, None) => reply.null(),
         }
@@ -83,8 +85,8 @@ fn locate(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result
 }
 
 /// `GEOSEARCH`, `GEORADIUS` and their variants.
-fn search(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<(), Failure> {
-    let source = if args[0] == b"GEOSEARCHSTORE" { args[2] } else { args[1] };
+fn search(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let source = if args.id() == Id::GEOSEARCHSTORE { args[2] } else { args[1] };
     let index = space.look_up_collection(source, Kind::SortedSet)?;
     let query = Query::read(args, &index)?;
     let found = find(&index, &query)?;
@@ -92,8 +94,8 @@ fn search(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result
         reply.array(found.len());
         return found.iter().try_for_each(|found| write_found(found, &query, reply));
     };
-    // The signature finds only the first STORE, while the last one counts.
-    super::dispatch::check_key(space, target)?;
+    // The row finds only the first STORE, while the last one counts.
+    space.check_key(target)?;
     let mut stored = Collection::new(Kind::SortedSet);
     for Found { name, score, metres } in found {
         stored.set_score(name, if query.stores_distances { metres / query.unit } else { score });
@@ -136,7 +138,7 @@ fn find<'a>(index: &'a Collection<'_>, query: &Query<'_>) -> Result<Vec<Found<'a
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "the score of a position is an integer")]
-fn write_found(found: &Found<'_>, query: &Query<'_>, reply: &mut Reply) -> Result<(), Failure> {
+fn write_found(found: &Found<'_>, query: &Query<'_>, reply: &mut Reply) -> Outcome {
     let details = query.details;
     if details.count() > 0 {
         reply.array(1 + details.count());

@@ -1,36 +1,48 @@
 //! Hashes.
 
+use sunstar_commands::{HashCommand, Id};
+
 use super::elements;
 use crate::calls::arguments::integer;
 use crate::calls::failure::{Failure, NOT_A_FLOAT, fixed, wrong_arity};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::number::{self, Decimal};
 use crate::calls::reply::Reply;
+use crate::calls::{Args, Handler, Outcome};
 use crate::collection::Kind::Hash;
 
+pub(super) const fn handler(id: HashCommand) -> Handler {
+    match id {
+        HashCommand::HDEL => elements::remove,
+        HashCommand::HEXISTS => elements::contains,
+        HashCommand::HGET | HashCommand::HMGET => get,
+        HashCommand::HGETALL | HashCommand::HKEYS | HashCommand::HVALS => all,
+        HashCommand::HINCRBY => increment,
+        HashCommand::HINCRBYFLOAT => increment_decimal,
+        HashCommand::HLEN => elements::length,
+        HashCommand::HMSET | HashCommand::HSET => set,
+        HashCommand::HRANDFIELD => elements::random,
+        HashCommand::HSCAN => elements::scan,
+        HashCommand::HSETNX => set_new,
+        HashCommand::HSTRLEN => value_length,
+    }
+}
+
 /// `HSET` and `HMSET`.
-pub(super) fn set(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (pairs, []) = args[2..].as_chunks() else { return Err(wrong_arity(args[0])) };
     let added = space.edit(args[1], Hash, |hash| {
         pairs.iter().filter(|[field, value]| hash.put(field, value)).count()
     })?;
-    match args[0] {
-        b"HSET" => reply.count(added),
+    match args.id() {
+        Id::HSET => reply.count(added),
         _ => reply.ok(),
     }
     Ok(())
 }
 
 /// `HSETNX`.
-pub(super) fn set_new(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn set_new(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let is_new =
         space.edit(args[1], Hash, |it| !it.contains(args[2]) && it.put(args[2], args[3]))?;
     reply.integer(is_new.into());
@@ -38,13 +50,9 @@ pub(super) fn set_new(
 }
 
 /// `HGET` and `HMGET`.
-pub(super) fn get(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn get(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let hash = space.look_up_collection(args[1], Hash)?;
-    if args[0] == b"HMGET" {
+    if args.id() == Id::HMGET {
         reply.array(args.len() - 2);
     }
     args[2..].iter().try_for_each(|field| {
@@ -54,39 +62,27 @@ pub(super) fn get(
 }
 
 /// `HSTRLEN`.
-pub(super) fn value_length(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn value_length(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.count(space.look_up_collection(args[1], Hash)?.get(args[2]).map_or(0, <[u8]>::len));
     Ok(())
 }
 
 /// `HGETALL`, `HKEYS` and `HVALS`.
-pub(super) fn all(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn all(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let hash = space.look_up_collection(args[1], Hash)?;
-    match args[0] {
-        b"HGETALL" => reply.map(hash.len()),
+    match args.id() {
+        Id::HGETALL => reply.map(hash.len()),
         _ => reply.array(hash.len()),
     }
-    hash.iter().try_for_each(|field| match args[0] {
-        b"HKEYS" => reply.element(field.name),
-        b"HVALS" => reply.element(field.value),
+    hash.iter().try_for_each(|field| match args.id() {
+        Id::HKEYS => reply.element(field.name),
+        Id::HVALS => reply.element(field.value),
         _ => elements::pair(reply, Hash, field),
     })
 }
 
 /// `HINCRBY`.
-pub(super) fn increment(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn increment(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let by = integer(args[3])?;
     space.edit(args[1], Hash, |hash| {
         let held = hash.get(args[2]).map_or(Some(0), number::integer);
@@ -99,11 +95,7 @@ pub(super) fn increment(
 }
 
 /// `HINCRBYFLOAT`: see [`Decimal`].
-pub(super) fn increment_decimal(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn increment_decimal(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     const INFINITE: Failure = fixed("ERR increment would produce NaN or Infinity");
     if number::is_infinite(args[3]) {
         return Err(fixed("ERR value is NaN or Infinity"));

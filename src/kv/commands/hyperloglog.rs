@@ -6,21 +6,23 @@ mod sketch;
 
 use sketch::{Flaw, REGISTERS, Sketch, describe_runs};
 
+use sunstar_commands::HyperLogLogCommand;
 use sunstar_meter as meter;
 
-use super::dispatch::{Row, third};
 use crate::calls::failure::{Failure, fixed, worded};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::work;
+use crate::calls::{Args, Handler, Outcome, work};
 
-pub(super) const ROWS: &[Row] = &[
-    third("PFADD", add),
-    third("PFCOUNT", count),
-    third("PFDEBUG", debug),
-    third("PFMERGE", merge),
-    third("PFSELFTEST", self_test),
-];
+pub(super) const fn handler(id: HyperLogLogCommand) -> Handler {
+    match id {
+        HyperLogLogCommand::PFADD => add,
+        HyperLogLogCommand::PFCOUNT => count,
+        HyperLogLogCommand::PFDEBUG => debug,
+        HyperLogLogCommand::PFMERGE => merge,
+        HyperLogLogCommand::PFSELFTEST => self_test,
+    }
+}
 
 /// Merging one sketch takes about as long as visiting so many elements of a collection.
 const MERGE_WORK: usize = 250;
@@ -28,7 +30,7 @@ const MERGE_WORK: usize = 250;
 /// Instructions of one pass over a sketch's registers.
 const PASS_WORK: u64 = 8_000;
 
-fn add(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<(), Failure> {
+fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let value = space.value(args[1])?;
     let mut sketch = decode(value)?;
     let changed = args[2..].iter().fold(value.is_none(), |changed, element| {
@@ -43,12 +45,12 @@ fn add(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<()
     Ok(())
 }
 
-fn count(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<(), Failure> {
+fn count(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.integer(union(space, &args[1..])?.estimate());
     Ok(())
 }
 
-fn merge(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<(), Failure> {
+fn merge(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let bytes = union(space, &args[1..])?.encode();
     space.put_keeping(args[1], &bytes);
     reply.ok();
@@ -56,7 +58,7 @@ fn merge(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<
 }
 
 /// `PFDEBUG GETREG | DECODE | ENCODING | TODENSE key`.
-fn debug(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<(), Failure> {
+fn debug(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let value = space.value(args[2])?.ok_or(fixed("ERR The specified key does not exist"))?;
     let mut sketch = decode(Some(value))?;
     meter::charge(4 * PASS_WORK);
@@ -88,7 +90,7 @@ fn debug(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<
 }
 
 /// `PFSELFTEST`: both encodings give the same estimates, within six standard errors.
-fn self_test(_: &mut Keyspace<'_>, _: &[&[u8]], reply: &mut Reply) -> Result<(), Failure> {
+fn self_test(_: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
     let (mut sparse, mut dense) = (Sketch::EMPTY, Sketch::EMPTY);
     dense.make_dense();
     for count in 1..=1_u32 << 16 {

@@ -2,8 +2,8 @@
 
 use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, fixed_limit};
 use crate::calls::keyspace::Keyspace;
-use crate::calls::number;
 use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, number};
 
 /// Pairs of bytes that are compared, at most: what takes some ten milliseconds and 16 MiB.
 const CELLS_MAX: usize = 4 << 20;
@@ -48,11 +48,7 @@ struct Match {
     length: usize,
 }
 
-pub(super) fn lcs(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn lcs(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     if args[1..3].iter().any(|key| space.value(key).is_err()) {
         return Err(fixed("ERR The specified keys must contain string values"));
     }

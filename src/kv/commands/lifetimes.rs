@@ -2,10 +2,12 @@
 //! time by what the group's log says of the time of day. If that is corrected later, a key lives as long as it was
 //! to live when it was set.
 
+use sunstar_commands::Id;
+
 use crate::calls::failure::{Failure, NOT_AN_INTEGER, fixed, invalid_expiry, worded};
 use crate::calls::keyspace::Keyspace;
-use crate::calls::number;
 use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, number};
 
 /// How a time is given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,15 +64,11 @@ pub(super) fn expiry_of(
 }
 
 /// `EXPIRE`, `PEXPIRE`, `EXPIREAT`, `PEXPIREAT`.
-pub(super) fn expire(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
-    let until = match args[0] {
-        b"EXPIRE" => Until::InSeconds,
-        b"PEXPIRE" => Until::InMillis,
-        b"EXPIREAT" => Until::AtSeconds,
+pub(super) fn expire(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let until = match args.id() {
+        Id::EXPIRE => Until::InSeconds,
+        Id::PEXPIRE => Until::InMillis,
+        Id::EXPIREAT => Until::AtSeconds,
         _ => Until::AtMillis,
     };
     let conditions = Conditions::read(&args[3..])?;
@@ -137,30 +135,26 @@ impl Conditions {
 }
 
 /// `TTL`, `PTTL`, `EXPIRETIME`, `PEXPIRETIME`.
-pub(super) fn remaining(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn remaining(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let expiry = space.look_up(args[1]).map(|entry| entry.expiry().cast_signed());
-    let is_relative = args[0].ends_with(b"TTL");
+    let is_relative = matches!(args.id(), Id::TTL | Id::PTTL);
     reply.integer(match expiry {
         None => -2,
         Some(0) => -1,
         Some(expiry) => {
             let since = if is_relative { space.now() } else { -space.date_ahead() };
             let millis = expiry.saturating_sub(since);
-            if args[0].starts_with(b"P") { millis } else { millis.saturating_add(500) / 1_000 }
+            if matches!(args.id(), Id::PTTL | Id::PEXPIRETIME) {
+                millis
+            } else {
+                millis.saturating_add(500) / 1_000
+            }
         }
     });
     Ok(())
 }
 
-pub(super) fn persist(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn persist(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let expires = space.expiry(args[1]) != 0;
     if expires {
         space.set_expiry(args[1], 0);

@@ -1,23 +1,45 @@
 //! Lists, except for what pops from them (`pops`).
 
+use sunstar_commands::{Id, ListCommand};
+
+use super::{elements, pops};
 use crate::calls::arguments::{End, at_least, integer, is, magnitude, ranks, signed};
 use crate::calls::failure::{Failure, SYNTAX, fixed};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::work;
+use crate::calls::{Args, Handler, Outcome, work};
 use crate::collection::Collection;
 use crate::collection::Kind::List;
 
+pub(super) const fn handler(id: ListCommand) -> Handler {
+    match id {
+        ListCommand::BLMOVE
+        | ListCommand::BRPOPLPUSH
+        | ListCommand::LMOVE
+        | ListCommand::RPOPLPUSH => pops::transfer,
+        ListCommand::BLMPOP | ListCommand::LMPOP => pops::many_of_any,
+        ListCommand::BLPOP | ListCommand::BRPOP => pops::one_of_any,
+        ListCommand::LINDEX => get,
+        ListCommand::LINSERT => insert,
+        ListCommand::LLEN => elements::length,
+        ListCommand::LPOP | ListCommand::RPOP => pops::list,
+        ListCommand::LPOS => position,
+        ListCommand::LPUSH | ListCommand::LPUSHX | ListCommand::RPUSH | ListCommand::RPUSHX => push,
+        ListCommand::LRANGE => range,
+        ListCommand::LREM => remove,
+        ListCommand::LSET => set,
+        ListCommand::LTRIM => trim,
+    }
+}
+
 /// `LPUSH`, `RPUSH`, `LPUSHX` and `RPUSHX`.
-pub(super) fn push(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn push(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let creates = matches!(args.id(), Id::LPUSH | Id::RPUSH);
+    let is_left = matches!(args.id(), Id::LPUSH | Id::LPUSHX);
     reply.count(space.edit(args[1], List, |list| {
-        if !(list.is_empty() && args[0].ends_with(b"X")) {
+        if creates || !list.is_empty() {
             for value in &args[2..] {
-                list.insert(if args[0][0] == b'L' { 0 } else { list.len() }, value);
+                list.insert(if is_left { 0 } else { list.len() }, value);
             }
         }
         list.len()
@@ -26,11 +48,7 @@ pub(super) fn push(
 }
 
 /// `LRANGE`.
-pub(super) fn range(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn range(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let indexes = (integer(args[2])?, integer(args[3])?);
     let list = space.look_up_collection(args[1], List)?;
     let ranks = ranks(indexes, list.len());
@@ -39,11 +57,7 @@ pub(super) fn range(
 }
 
 /// `LINDEX`.
-pub(super) fn get(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn get(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let list = space.look_up_collection(args[1], List)?;
     let rank = if list.is_empty() { None } else { rank_of(args[2], &list)? };
     reply.maybe_bulk(rank.map(|rank| list.at(rank).value));
@@ -51,11 +65,7 @@ pub(super) fn get(
 }
 
 /// `LSET`.
-pub(super) fn set(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     space.edit(args[1], List, |list| {
         if list.is_empty() {
             return Err(fixed("ERR no such key"));
@@ -73,11 +83,7 @@ fn rank_of(index: &[u8], list: &Collection<'_>) -> Result<Option<usize>, Failure
 }
 
 /// `LTRIM`.
-pub(super) fn trim(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn trim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let indexes = (integer(args[2])?, integer(args[3])?);
     space.edit(args[1], List, |list| {
         let kept = ranks(indexes, list.len());
@@ -89,11 +95,7 @@ pub(super) fn trim(
 }
 
 /// `LINSERT`.
-pub(super) fn insert(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn insert(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let is_after = End::read(args[2], ["BEFORE", "AFTER"])? == End::Last;
     space.edit(args[1], List, |list| {
         match (Search { count: 1, ..Search::default() }).run(list, args[3])?.first() {
@@ -108,11 +110,7 @@ pub(super) fn insert(
 }
 
 /// `LREM`.
-pub(super) fn remove(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn remove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let count = integer(args[2])?;
     let search = Search { count: magnitude(count), reverse: count < 0, ..Search::default() };
     space.edit(args[1], List, |list| {
@@ -125,11 +123,7 @@ pub(super) fn remove(
 }
 
 /// `LPOS`.
-pub(super) fn position(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn position(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     const RANK_ZERO: Failure = fixed(
         "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use \
          negative to start from the end of the list",

@@ -6,10 +6,10 @@ use sunstar_base::ClusterVersion;
 
 use super::once;
 use super::scripts::registry;
-use crate::calls::failure::{Failure, NOT_AN_INTEGER, fixed, unknown_command, worded, wrong_arity};
+use crate::calls::failure::{NOT_AN_INTEGER, fixed, unknown_command, worded, wrong_arity};
 use crate::calls::keyspace::Keyspace;
-use crate::calls::number;
 use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, number};
 use crate::collection::Form;
 use crate::piece::{Change, Piece};
 use crate::slot_tables::{ORDER, Order};
@@ -18,12 +18,8 @@ use crate::slot_tables::{ORDER, Order};
 const DATE_AHEAD_MAX: u64 = 1 << 44;
 
 /// `LOADSLOT date-ahead piece`. Piece 0 empties the slot first.
-pub(super) fn load(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
-    check(space, args, 3)?;
+pub(super) fn load(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    check(space, &args, 3)?;
     let date_ahead = number::integer(args[1]).filter(|ms| ms.unsigned_abs() <= DATE_AHEAD_MAX);
     let date_ahead = date_ahead.ok_or(NOT_AN_INTEGER)?;
     let piece = Piece::parse(args[2]).map_err(|error| worded(format!("ERR bad piece: {error}")))?;
@@ -46,17 +42,13 @@ pub(super) fn load(
 }
 
 /// `SLOTHASH`.
-pub(super) fn hash(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
-    check(space, args, 1)?;
+pub(super) fn hash(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    check(space, &args, 1)?;
     describe(space, reply);
     Ok(())
 }
 
-fn check(space: &Keyspace<'_>, args: &[&[u8]], arity: usize) -> Result<(), Failure> {
+fn check(space: &Keyspace<'_>, args: &[&[u8]], arity: usize) -> Outcome {
     if space.tables().moment().rules < ClusterVersion::THIRD {
         return Err(unknown_command(args));
     }

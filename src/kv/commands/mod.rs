@@ -1,19 +1,17 @@
 //! Redis' commands on the keys of one slot.
 //!
 //! ```text
-//! call ──arguments──▶ commands: arity, keys ──▶ strings · numbers · bits · bitfield · lcs
-//!                                               lifetimes · keys · dump · slots
-//!                                               transaction (calls again) · once (calls again) · watch
-//!                                               collections (more rows) · blocking, scripts (call again)
-//!                          ◀── reply in RESP3 ──┘      all by way of keyspace
+//! call ──arguments──▶ dispatch: row, arity, keys ──▶ a family's `handler`: strings, hashes, lists, …
+//!                                                    slots · load · watch
+//!                                                    transaction · once · blocking · scripts (these call again)
+//!                               ◀── reply in RESP3 ──┘      all by way of `calls::keyspace`
 //! ```
 //!
 //! Arguments are as clients gave them, the name in upper case. The reply, also the words of an error, is what
 //! Redis 7.2 says; front doors pass it on. What the calls are that no client sends is in `schema/values.md`.
 //!
 //! A command is carried out on one slot, where its entry is applied, and does the same on every replica: times
-//! are the log's, numbers are rounded alike, and no order is taken from memory. Its work is charged to the meter
-//! (`work`), and a call that meets a limit is undone (`whole`).
+//! are the log's, numbers are rounded alike, and no order is taken from memory.
 //!
 //! Source: the Redis 7.2 documentation and, where it is silent, its replies.
 
@@ -25,8 +23,7 @@
 mod algebra;
 mod bitfield;
 mod bitmaps;
-pub(crate) mod blocking;
-mod collections;
+mod blocking;
 mod dispatch;
 mod dump;
 mod elements;
@@ -62,10 +59,10 @@ use sunstar_base::{ClusterVersion, Slot};
 use sunstar_meter as meter;
 
 use super::allowance::Shortage;
-use super::calls::failure::Failure;
+use super::calls::failure::{Failure, MALFORMED};
 use super::calls::keyspace::{Bounds, Keyspace, Origin};
 use super::calls::reply::Reply;
-use super::calls::whole;
+use super::calls::{Outcome, whole};
 use super::command::Status;
 use super::limits::Limits;
 use super::slot_tables::SlotTables;
@@ -88,7 +85,7 @@ pub(super) fn execute(
     let mut reply = Reply::reusing(std::mem::take(buffer));
     meter::begin_call(space.work_max());
     let outcome = match arguments_of(call) {
-        None => Err(dispatch::MALFORMED),
+        None => Err(MALFORMED),
         Some(args) if space.is_whole() => {
             whole::run(&mut space, &mut reply, |space, reply| carry_out(space, &args, reply))
         }
@@ -111,20 +108,21 @@ pub(super) fn read(
     bounds: (Origin, &Limits),
 ) -> (Status, Vec<u8>) {
     let mut reply = Reply::reusing(Vec::with_capacity(64));
-    let Some(args) = arguments_of(call) else { return conclude(Err(dispatch::MALFORMED), reply) };
-    if !dispatch::reads(&args) {
+    let Some(args) = arguments_of(call) else { return conclude(Err(MALFORMED), reply) };
+    let mut space = Keyspace::read(tables, slot, bounds);
+    let call = dispatch::Call::resolve(&space, &args);
+    if !dispatch::reads(call) {
         return (Status::UnknownCommand, Vec::new());
     }
-    let mut space = Keyspace::read(tables, slot, bounds);
     meter::begin_call(space.work_max());
-    let mut outcome = carry_out(&mut space, &args, &mut reply);
+    let mut outcome = call.run(&mut space, &mut reply);
     if space.is_whole() {
         outcome = outcome.and_then(|()| whole::check_running(&space, reply.len()));
     }
     conclude(outcome, reply)
 }
 
-fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Result<(), Failure> {
+fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     // `BLOCK` has no row, so that no other call can contain it.
     let outcome = match args {
         [b"BLOCK", _, _, _, ..] if space.tables().moment().rules >= ClusterVersion::THIRD => {
@@ -141,10 +139,10 @@ fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Res
     outcome
 }
 
-fn conclude(outcome: Result<(), Failure>, mut reply: Reply) -> (Status, Vec<u8>) {
+fn conclude(outcome: Outcome, mut reply: Reply) -> (Status, Vec<u8>) {
     if let Err(failure) = outcome {
         reply.truncate(0);
-        if failure == Failure::TooLarge {
+        if matches!(failure, Failure::TooLarge) {
             return (Status::ValueTooLarge, reply.into_bytes());
         }
         reply.error(failure.text());

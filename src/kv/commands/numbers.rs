@@ -1,21 +1,20 @@
 //! Values that are numbers.
 
-use crate::calls::failure::{Failure, NOT_A_FLOAT, NOT_AN_INTEGER, fixed};
+use sunstar_commands::Id;
+
+use crate::calls::failure::{NOT_A_FLOAT, NOT_AN_INTEGER, fixed};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::number::{self, Decimal};
 use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome};
 
 /// `INCR`, `DECR`, `INCRBY` and `DECRBY`.
-pub(super) fn count(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn count(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let by = match args.get(2) {
         Some(by) => number::integer(by).ok_or(NOT_AN_INTEGER)?,
         None => 1,
     };
-    let by = if args[0].starts_with(b"DECR") {
+    let by = if matches!(args.id(), Id::DECR | Id::DECRBY) {
         by.checked_neg().ok_or(fixed("ERR decrement would overflow"))?
     } else {
         by
@@ -31,9 +30,9 @@ pub(super) fn count(
 /// `INCRBYFLOAT`: see [`Decimal`].
 pub(super) fn count_decimal(
     space: &mut Keyspace<'_>,
-    args: &[&[u8]],
+    args: Args<'_>,
     reply: &mut Reply,
-) -> Result<(), Failure> {
+) -> Outcome {
     // `None`: it is infinite.
     let read = |text: &[u8]| match Decimal::read(text) {
         None if !(space.is_amended() && number::is_infinite(text)) => Err(NOT_A_FLOAT),

@@ -20,13 +20,15 @@
 //! A record holds the newest 128 sequences and 64 KiB; what is dropped raises the floor. It goes when its token
 //! has ended, and from then on the token itself says so: `-SESSION_EXPIRED`, and nothing is executed.
 
-use super::dispatch;
+use sunstar_commands::Id;
+
+use super::dispatch::Call;
 use crate::calls::failure::{
     Failure, NOT_AN_INTEGER, fixed, fixed_limit, unknown_subcommand, worded, wrong_arity,
 };
 use crate::calls::keyspace::Keyspace;
-use crate::calls::number;
 use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, number};
 use crate::reader::{CutShort, Reader};
 
 /// How long a token is good for, in milliseconds of log time.
@@ -55,14 +57,13 @@ const TOO_MANY: Failure =
     fixed_limit("ERR too many sessions have records in this slot; not executed");
 
 /// `ONCE key token sequence COMMAND …`.
-pub(super) fn once(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
-    let &[_, _, token, sequence, ref call @ ..] = args else { return Err(wrong_arity(args[0])) };
+pub(super) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let &[_, _, token, sequence, ref call @ ..] = args.all else {
+        return Err(wrong_arity(args[0]));
+    };
     let sequence = number::natural(sequence).ok_or(NOT_AN_INTEGER)?;
-    if matches!(space.enter(call).1[0], b"ONCE" | b"SESSION") {
+    let call = Call::resolve(space, call);
+    if matches!(call.id(), Some(Id::CALL_ONCE | Id::CALL_SESSION)) {
         return Err(fixed("ERR Command not allowed inside ONCE"));
     }
     let ends = end_of(space, token)?;
@@ -79,7 +80,7 @@ pub(super) fn once(
     }
     check_room(space, token)?;
     let start = reply.len();
-    if let Err(failure) = dispatch::run(space, call, reply) {
+    if let Err(failure) = call.run(space, reply) {
         if matches!(failure, Failure::WouldBlock(_)) || failure.is_limit() && space.is_whole() {
             return Err(failure);
         }
@@ -92,11 +93,7 @@ pub(super) fn once(
 }
 
 /// `SESSION OPEN`, `SESSION CLOSE key token`, `SESSION INFO key token`.
-pub(super) fn session(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn session(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let sub = args[1].to_ascii_uppercase();
     match (&sub[..], &args[2..]) {
         (b"OPEN", []) => open(space, reply),
@@ -105,7 +102,7 @@ pub(super) fn session(
         (b"OPEN" | b"CLOSE" | b"INFO", _) => {
             return Err(wrong_arity(&[b"session|", &sub[..]].concat()));
         }
-        _ => return Err(unknown_subcommand(args)),
+        _ => return Err(unknown_subcommand(&args)),
     }
     Ok(())
 }
@@ -119,7 +116,7 @@ fn open(space: &Keyspace<'_>, reply: &mut Reply) {
     reply.bulk(format!("{}-{}-{number}", space.now_ms(), group.0).as_bytes());
 }
 
-fn close(space: &mut Keyspace<'_>, token: &[u8], reply: &mut Reply) -> Result<(), Failure> {
+fn close(space: &mut Keyspace<'_>, token: &[u8], reply: &mut Reply) -> Outcome {
     let ends = end_of(space, token)?;
     check_room(space, token)?;
     let closed = Record { is_closed: true, ..Record::default() };
@@ -128,7 +125,7 @@ fn close(space: &mut Keyspace<'_>, token: &[u8], reply: &mut Reply) -> Result<()
     Ok(())
 }
 
-fn info(space: &Keyspace<'_>, token: &[u8], reply: &mut Reply) -> Result<(), Failure> {
+fn info(space: &Keyspace<'_>, token: &[u8], reply: &mut Reply) -> Outcome {
     let (ends, record) = (end_of(space, token)?, Record::of(space, token));
     let state = match (record.is_closed, space.record(token)) {
         (true, _) => "closed",
@@ -174,7 +171,7 @@ fn end_of(space: &Keyspace<'_>, token: &[u8]) -> Result<u64, Failure> {
 }
 
 /// Refuses one record more than a slot may have.
-fn check_room(space: &Keyspace<'_>, token: &[u8]) -> Result<(), Failure> {
+fn check_room(space: &Keyspace<'_>, token: &[u8]) -> Outcome {
     let (sums, _) = space.tables().slot_sums(space.slot);
     if sums.records - sums.marks >= RECORDS_MAX && space.record(token).is_none() {
         return Err(TOO_MANY);

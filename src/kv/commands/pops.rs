@@ -3,28 +3,26 @@
 //! Each command writes its reply before it removes anything, since the reply may be too large. A blocking command
 //! that finds nothing says what it would wait for, and `blocking` does the waiting.
 
-use super::blocking::{Attempt, Wait};
+use sunstar_commands::{Flags, Id};
+
 use super::elements;
 use crate::calls::arguments::{End, NO_KEYS, at_least, is, pop_count};
 use crate::calls::failure::{Failure, SYNTAX, fixed, wrong_arity};
-use crate::calls::float;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
+use crate::calls::wait::{Attempt, Wait};
+use crate::calls::{Args, Outcome, float};
 use crate::collection::Collection;
 use crate::collection::Kind::{self, List, SortedSet};
 
 const SIDES: [&str; 2] = ["LEFT", "RIGHT"];
 
 /// `LPOP` and `RPOP`.
-pub(super) fn list(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn list(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     if args.len() > 3 {
         return Err(wrong_arity(args[0]));
     }
-    let (end, count) = (End::last_if(args[0] == b"RPOP"), pop_count(&args[2..])?);
+    let (end, count) = (End::last_if(args.id() == Id::RPOP), pop_count(&args[2..])?);
     space.edit(args[1], List, |list| {
         match (count, list.len()) {
             (None, 0) => reply.null(),
@@ -37,12 +35,8 @@ pub(super) fn list(
 }
 
 /// `ZPOPMIN` and `ZPOPMAX`.
-pub(super) fn sorted(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
-    let (end, count) = (End::last_if(args[0] == b"ZPOPMAX"), pop_count(&args[2..])?);
+pub(super) fn sorted(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (end, count) = (End::last_if(args.id() == Id::ZPOPMAX), pop_count(&args[2..])?);
     space.edit(args[1], SortedSet, |set| {
         match count {
             Some(count) => reply.pairs(count.min(set.len())),
@@ -53,13 +47,10 @@ pub(super) fn sorted(
 }
 
 /// `BLPOP`, `BRPOP`, `BZPOPMIN` and `BZPOPMAX`.
-pub(super) fn one_of_any(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
-    let (kind, fields) = if args[0][1] == b'Z' { (SortedSet, 3) } else { (List, 2) };
-    let end = End::last_if(matches!(args[0], b"BRPOP" | b"BZPOPMAX"));
+pub(super) fn one_of_any(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (kind, fields) =
+        if matches!(args.id(), Id::SortedSet(_)) { (SortedSet, 3) } else { (List, 2) };
+    let end = End::last_if(matches!(args.id(), Id::BRPOP | Id::BZPOPMAX));
     let (timeout, keys) = args[1..].split_last().expect("the arity is checked");
     let Some(key) = source(space, kind, keys, Some(timeout))? else {
         reply.null_array();
@@ -71,15 +62,17 @@ pub(super) fn one_of_any(
 }
 
 /// `LMPOP`, `BLMPOP`, `ZMPOP` and `BZMPOP`.
-pub(super) fn many_of_any(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
-    let (kind, ends) =
-        if args[0].contains(&b'Z') { (SortedSet, ["MIN", "MAX"]) } else { (List, SIDES) };
-    let (timeout, rest) =
-        if args[0][0] == b'B' { (Some(args[1]), &args[2..]) } else { (None, &args[1..]) };
+pub(super) fn many_of_any(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (kind, ends) = if matches!(args.id(), Id::SortedSet(_)) {
+        (SortedSet, ["MIN", "MAX"])
+    } else {
+        (List, SIDES)
+    };
+    let (timeout, rest) = if args.command.has(Flags::BLOCKING) {
+        (Some(args[1]), &args[2..])
+    } else {
+        (None, &args[1..])
+    };
     let parts = rest[1..].split_at_checked(at_least(1, rest[0], NO_KEYS)?);
     let Some((keys, [end, options @ ..])) = parts else { return Err(SYNTAX) };
     let (end, mut count) = (End::read(end, ends)?, None);
@@ -105,16 +98,12 @@ pub(super) fn many_of_any(
 }
 
 /// `LMOVE`, `BLMOVE`, `RPOPLPUSH` and `BRPOPLPUSH`.
-pub(super) fn transfer(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn transfer(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (from, to) = match args[3..] {
         [from, to, ..] => (End::read(from, SIDES)?, End::read(to, SIDES)?),
         _ => (End::Last, End::First),
     };
-    let timeout = args.last().copied().filter(|_| args[0][0] == b'B');
+    let timeout = args.last().copied().filter(|_| args.command.has(Flags::BLOCKING));
     if source(space, List, &args[1..2], timeout)?.is_none() {
         match space.attempt {
             Attempt::Last => reply.null_array(),
@@ -134,12 +123,7 @@ pub(super) fn transfer(
 }
 
 /// Moves elements into the reply. With a count, each member and its score are an array.
-fn take(
-    from: &mut Collection<'_>,
-    end: End,
-    count: Option<usize>,
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn take(from: &mut Collection<'_>, end: End, count: Option<usize>, reply: &mut Reply) -> Outcome {
     let ranks = end.ranks(count.unwrap_or(1), from.len());
     for element in from.walk(ranks.clone(), end == End::Last) {
         if from.kind() == List {
@@ -174,9 +158,9 @@ fn source<'k>(
         }
     }
     match (deadline, space.attempt) {
-        (Some(deadline), Attempt::First | Attempt::Again) => {
-            Err(Failure::WouldBlock(Box::new(Wait::new(space, kind, keys, deadline))))
-        }
+        (Some(deadline), Attempt::First | Attempt::Again) => Err(Failure::WouldBlock(Box::new(
+            Wait::new(space.scope.database, kind, keys, deadline),
+        ))),
         _ => Ok(None),
     }
 }

@@ -2,12 +2,14 @@
 
 use std::ops::Range;
 
+use sunstar_commands::Id;
+
 use super::elements;
 use crate::calls::arguments::{self, End, integer, is};
 use crate::calls::failure::{Failure, SYNTAX, fixed};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::{float, work};
+use crate::calls::{Args, Outcome, float, work};
 use crate::collection::Collection;
 use crate::collection::Kind::SortedSet;
 
@@ -40,12 +42,8 @@ struct Query<'a> {
 }
 
 /// `ZRANGE`, and its older forms such as `ZREVRANGEBYSCORE`.
-pub(super) fn range(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
-    let query = Query::read(args[0], &args[2..])?;
+pub(super) fn range(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let query = Query::read(args.id(), &args[2..])?;
     let set = space.look_up_collection(args[1], SortedSet)?;
     let ranks = query.ranks(&set);
     elements::list(
@@ -57,12 +55,8 @@ pub(super) fn range(
 }
 
 /// `ZRANGESTORE`.
-pub(super) fn store(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
-    let query = Query::read(args[0], &args[3..])?;
+pub(super) fn store(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let query = Query::read(args.id(), &args[3..])?;
     let set = space.look_up_collection(args[2], SortedSet)?;
     let (ranks, mut result) = (query.ranks(&set), Collection::new(SortedSet));
     work::check_share(&set, ranks.len())?;
@@ -73,24 +67,16 @@ pub(super) fn store(
 }
 
 /// `ZCOUNT` and `ZLEXCOUNT`.
-pub(super) fn count(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
-    let by = if args[0] == b"ZCOUNT" { By::Score } else { By::Name };
+pub(super) fn count(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let by = if args.id() == Id::ZCOUNT { By::Score } else { By::Name };
     let interval = Interval::read(by, [args[2], args[3]])?;
     reply.count(interval.ranks(&space.look_up_collection(args[1], SortedSet)?).len());
     Ok(())
 }
 
 /// `ZREMRANGEBYRANK`, `ZREMRANGEBYSCORE` and `ZREMRANGEBYLEX`.
-pub(super) fn remove(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
-    let interval = Interval::read(By::of(args[0]), [args[2], args[3]])?;
+pub(super) fn remove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let interval = Interval::read(By::of(args.id()), [args[2], args[3]])?;
     space.edit(args[1], SortedSet, |set| {
         let ranks = interval.ranks(set);
         work::check_cut(set, ranks.len())?;
@@ -101,10 +87,10 @@ pub(super) fn remove(
 }
 
 impl By {
-    fn of(command: &[u8]) -> Self {
-        match command {
-            _ if command.ends_with(b"BYSCORE") => Self::Score,
-            _ if command.ends_with(b"BYLEX") => Self::Name,
+    fn of(id: Id) -> Self {
+        match id {
+            Id::ZRANGEBYSCORE | Id::ZREVRANGEBYSCORE | Id::ZREMRANGEBYSCORE => Self::Score,
+            Id::ZRANGEBYLEX | Id::ZREVRANGEBYLEX | Id::ZREMRANGEBYLEX => Self::Name,
             _ => Self::Rank,
         }
     }
@@ -112,16 +98,17 @@ impl By {
 
 impl<'a> Query<'a> {
     /// `words`: both ends, then the options.
-    fn read(command: &[u8], words: &[&'a [u8]]) -> Result<Self, Failure> {
-        let is_general = matches!(command, b"ZRANGE" | b"ZRANGESTORE");
-        let (mut by, mut reverse) = (By::of(command), command.starts_with(b"ZREV"));
+    fn read(id: Id, words: &[&'a [u8]]) -> Result<Self, Failure> {
+        let is_general = matches!(id, Id::ZRANGE | Id::ZRANGESTORE);
+        let mut by = By::of(id);
+        let mut reverse = matches!(id, Id::ZREVRANGE | Id::ZREVRANGEBYSCORE | Id::ZREVRANGEBYLEX);
         let (mut with_scores, mut limit, mut options) = (false, (0, -1), &words[2..]);
         while let Some(word) = options.split_off_first() {
             match options {
                 [offset, count, rest @ ..] if is(word, "LIMIT") => {
                     (limit, options) = ((integer(offset)?, integer(count)?), rest);
                 }
-                _ if is(word, "WITHSCORES") && command != b"ZRANGESTORE" => with_scores = true,
+                _ if is(word, "WITHSCORES") && id != Id::ZRANGESTORE => with_scores = true,
                 _ if is(word, "REV") && is_general && !reverse => reverse = true,
                 _ if is(word, "BYSCORE") && is_general && by == By::Rank => by = By::Score,
                 _ if is(word, "BYLEX") && is_general && by == By::Rank => by = By::Name,

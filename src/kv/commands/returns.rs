@@ -3,15 +3,17 @@
 //! The waiter's record holds the reply, so whoever forgets the record can put its elements back, and only once. They are
 //! pushed by ordinary commands, so that events, watches and other waiters see them.
 
-use sunstar_base::scope::unscoped;
 use sunstar_base::{Slot, decimal};
+use sunstar_commands::Id;
 
-use super::blocking::{KEPT_MS, line_of, place_of};
-use super::dispatch;
+use super::blocking::{KEPT_MS, place_of};
+use super::dispatch::{self, Call};
 use crate::calls::arguments::{End, is};
-use crate::calls::failure::{Failure, SYNTAX};
+use crate::calls::failure::SYNTAX;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
+use crate::calls::wait::line_of;
+use crate::calls::{Args, Outcome};
 use crate::collection::Kind;
 use crate::content_hash;
 use crate::waiters::{Source, Stamp, Waiter};
@@ -28,13 +30,10 @@ struct Returned {
 }
 
 /// The command of `BLOCK PUSH`: what a client's node has made of a reply that the group does not keep.
-pub(super) fn push(
-    space: &mut Keyspace<'_>,
-    command: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
-    match unscoped(command)[0] {
-        b"LPUSH" | b"RPUSH" | b"ZADD" => dispatch::run(space, command, reply),
+pub(super) fn push(space: &mut Keyspace<'_>, command: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let call = Call::resolve(space, command);
+    match call.id() {
+        Some(Id::LPUSH | Id::RPUSH | Id::ZADD) => call.run(space, reply),
         _ => Err(SYNTAX),
     }
 }
@@ -42,19 +41,22 @@ pub(super) fn push(
 /// Undoes the command of a waiter that was served. Returns false, and changes nothing, if it has popped nothing, ran
 /// under `ONCE`, or if its key has another type or group by now.
 pub(super) fn put_back(space: &mut Keyspace<'_>, command: &[&[u8]], waiter: &Waiter) -> bool {
-    let ((scope, args), texts) = (space.enter(command), texts_of(&waiter.reply));
-    let (key, end, elements) = match (args[0], &texts[..]) {
-        (b"BLPOP" | b"BRPOP", [key, elements @ ..]) => {
-            (*key, Some(End::last_if(args[0] == b"BRPOP")), elements)
+    let Call { scope, args: all, command: Some(command) } = Call::resolve(space, command) else {
+        return false;
+    };
+    let (args, texts) = (Args { command, all }, texts_of(&waiter.reply));
+    let (key, end, elements) = match (args.id(), &texts[..]) {
+        (Id::BLPOP | Id::BRPOP, [key, elements @ ..]) => {
+            (*key, Some(End::last_if(args.id() == Id::BRPOP)), elements)
         }
-        (b"BLMPOP", [key, elements @ ..]) => {
+        (Id::BLMPOP, [key, elements @ ..]) => {
             let keys = decimal::read(args[2]).and_then(|it| usize::try_from(it).ok());
             let side = keys.and_then(|keys| args.get(3 + keys));
             (*key, Some(End::last_if(side.is_some_and(|it| is(it, "RIGHT")))), elements)
         }
-        (b"BZPOPMIN" | b"BZPOPMAX" | b"BZMPOP", [key, pairs @ ..]) => (*key, None, pairs),
-        (b"BLMOVE", [_]) => (args[1], Some(End::last_if(is(args[3], "RIGHT"))), &texts[..]),
-        (b"BRPOPLPUSH", [_]) => (args[1], Some(End::Last), &texts[..]),
+        (Id::BZPOPMIN | Id::BZPOPMAX | Id::BZMPOP, [key, pairs @ ..]) => (*key, None, pairs),
+        (Id::BLMOVE, [_]) => (args[1], Some(End::last_if(is(args[3], "RIGHT"))), &texts[..]),
+        (Id::BRPOPLPUSH, [_]) => (args[1], Some(End::Last), &texts[..]),
         _ => return false,
     };
     let (slot, kind) =
@@ -83,10 +85,10 @@ pub(super) fn put_back(space: &mut Keyspace<'_>, command: &[&[u8]], waiter: &Wai
 }
 
 /// Takes a moved element out of its destination. Returns false if somebody else has, or if it is out of reach.
-fn withdraw(space: &mut Keyspace<'_>, args: &[&[u8]], elements: &[&[u8]]) -> bool {
-    let count: &[u8] = match args[0] {
-        b"BLMOVE" if is(args[4], "RIGHT") => b"-1",
-        b"BLMOVE" | b"BRPOPLPUSH" => b"1",
+fn withdraw(space: &mut Keyspace<'_>, args: Args<'_>, elements: &[&[u8]]) -> bool {
+    let count: &[u8] = match args.id() {
+        Id::BLMOVE if is(args[4], "RIGHT") => b"-1",
+        Id::BLMOVE | Id::BRPOPLPUSH => b"1",
         _ => return true,
     };
     let mut reply = Reply::default();

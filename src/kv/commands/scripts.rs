@@ -2,35 +2,36 @@
 //!
 //! The call carries the source and the user's rights, so a replica needs nothing else, in whichever group the slot is.
 
-mod builtins;
+pub(super) mod builtins;
 mod host;
 pub(super) mod registry;
 
-use sunstar_base::grants::Grants;
 use sunstar_base::{Mistake, makes};
+use sunstar_commands::grants::Grants;
 use sunstar_lua::{Exceeded, Invocation};
 use sunstar_meter as meter;
 
 use self::host::Host;
-use crate::calls::failure::{Failure, SYNTAX, fixed_limit, limit};
+use crate::calls::failure::{SYNTAX, fixed_limit, limit};
 use crate::calls::keyspace::Keyspace;
-use crate::calls::number;
 use crate::calls::reply::{ELEMENTS_BYTES_MAX, Reply};
+use crate::calls::{Args, Outcome, number};
 use crate::content_hash;
 
 /// Instructions of a script before cluster version 4.
 const FIRST_WORK_MAX: usize = 50_000_000;
 
+/// In cluster version 3, a script that itself returns an error that begins so counts as having exceeded a limit. Entries
+/// of that version replay by this rule, so these bytes stay however Sunstar words its own errors.
+const FEIGNED_OVERRUN: &[u8] = b"-ERR Script exceeded";
+
 /// Instructions to begin and end a script.
 const RUN_WORK: u64 = 500;
 
 /// `RUN` and `RUN_RO`, with `flags grants function source numkeys key* arg*`.
-pub(super) fn run(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
-    let &[name, flags, grants, function, source, count, ref rest @ ..] = args else {
+pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let may_write = !args.command.reads();
+    let &[_, flags, grants, function, source, count, ref rest @ ..] = args.all else {
         return Err(SYNTAX);
     };
     let count = number::natural(count).and_then(|count| usize::try_from(count).ok());
@@ -61,7 +62,7 @@ pub(super) fn run(
     space.scope.is_across = true;
     let (grants_bytes, grants) = (grants.len(), (!grants.is_empty()).then(|| Grants::read(grants)));
     space.is_scripted = true;
-    let mut host = Host { space, grants, grants_bytes, may_write: name == b"RUN", limit: None };
+    let mut host = Host { space, grants, grants_bytes, may_write, limit: None };
     let result = sunstar_lua::run(&invocation, &mut host);
     let command_limit = host.limit.filter(|_| !meter::is_exhausted());
     space.is_scripted = false;
@@ -69,7 +70,7 @@ pub(super) fn run(
         space.brings_data = brought_data;
     }
     let has_overrun = match &result {
-        Ok(reply) => !is_whole && reply.starts_with(b"-ERR Script exceeded"),
+        Ok(reply) => !is_whole && reply.starts_with(FEIGNED_OVERRUN),
         Err(exceeded) => command_limit.is_none() && !matches!(exceeded, Exceeded::Reply(_)),
     };
     // A pipeline of a script that loops would otherwise stop its group for minutes.

@@ -1,43 +1,48 @@
 //! Sets, except for what combines them (`algebra`).
 
-use super::elements;
+use sunstar_commands::SetCommand;
+
+use super::{algebra, elements};
 use crate::calls::arguments::pop_count;
-use crate::calls::failure::Failure;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::collection::Collection;
+use crate::calls::{Args, Handler, Outcome};
 use crate::collection::Kind::Set;
 
+pub(super) const fn handler(id: SetCommand) -> Handler {
+    match id {
+        SetCommand::SADD => add,
+        SetCommand::SCARD => elements::length,
+        SetCommand::SDIFF
+        | SetCommand::SDIFFSTORE
+        | SetCommand::SINTER
+        | SetCommand::SINTERCARD
+        | SetCommand::SINTERSTORE
+        | SetCommand::SUNION
+        | SetCommand::SUNIONSTORE => algebra::combine,
+        SetCommand::SISMEMBER | SetCommand::SMISMEMBER => elements::contains,
+        SetCommand::SMEMBERS => members,
+        SetCommand::SMOVE => transfer,
+        SetCommand::SPOP => pop,
+        SetCommand::SRANDMEMBER => elements::random,
+        SetCommand::SREM => elements::remove,
+        SetCommand::SSCAN => elements::scan,
+    }
+}
+
 /// `SADD`.
-pub(super) fn add(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.count(space.edit(args[1], Set, |set| args[2..].iter().filter(|it| set.add(it)).count())?);
     Ok(())
 }
 
 /// `SMEMBERS`.
-pub(super) fn members(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
-    list(&space.look_up_collection(args[1], Set)?, reply)
-}
-
-pub(super) fn list(set: &Collection<'_>, reply: &mut Reply) -> Result<(), Failure> {
-    reply.set(set.len());
-    set.iter().try_for_each(|member| reply.element(member.name))
+fn members(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    elements::members(&space.look_up_collection(args[1], Set)?, reply)
 }
 
 /// `SMOVE`.
-pub(super) fn transfer(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn transfer(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (from, to, member) = (args[1], args[2], args[3]);
     if space.has(from) {
         space.collection(to, Set)?;
@@ -52,11 +57,7 @@ pub(super) fn transfer(
 }
 
 /// `SPOP`.
-pub(super) fn pop(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn pop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let count = pop_count(&args[2..])?;
     let set = space.collection(args[1], Set)?;
     let mut ranks = elements::sample(space, count.unwrap_or(1), set.len())?;

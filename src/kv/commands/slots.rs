@@ -5,10 +5,10 @@ use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_base::scope::database_of;
 
 use crate::calls::arguments::is;
-use crate::calls::failure::{ELSEWHERE, Failure, NOT_AN_INTEGER, SYNTAX, fixed};
+use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::{number, work};
+use crate::calls::{Args, Outcome, number, work};
 use crate::slot_tables::SlotTables;
 use crate::table::Entry;
 
@@ -106,11 +106,7 @@ impl<'a> Met<'a> {
 }
 
 /// `SCANSLOT cursor [COUNT n] [MATCH pattern] [TYPE type]`.
-pub(super) fn scan(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (cursor, search) = (cursor_of(args[1])?, Search::read(&args[2..])?);
     let mut met = Met::default();
     let cursor = met.scan(space, space.slot, cursor, &search);
@@ -122,11 +118,7 @@ pub(super) fn scan(
 
 /// `SCANSLOTS cursor …`: the same, and on through the slots behind it as far as they are served here. Says
 /// in which slot to go on, and at which cursor there.
-pub(super) fn scan_on(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn scan_on(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (mut cursor, search) = (cursor_of(args[1])?, Search::read(&args[2..])?);
     let (tables, mut met) = (space.tables(), Met::default());
     let mut run = served_from(tables, space.slot).peekable();
@@ -163,22 +155,14 @@ fn served_from(tables: &SlotTables, first: Slot) -> impl Iterator<Item = Slot> {
 const SCAN_BYTES: usize = CALL_REPLY_MAX / 4;
 
 /// `COUNTSLOT`: keys, those included that are due and not removed yet, as in Redis.
-pub(super) fn count(
-    space: &mut Keyspace<'_>,
-    _: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn count(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.count(keys_of(space, space.slot));
     Ok(())
 }
 
 /// `COUNTSLOTS n`: of a slot and those behind it, as far as they are served here: the slot behind them, how many
 /// keys there are, and the first n slots that have any.
-pub(super) fn count_on(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn count_on(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let wanted = number::natural(args[1]).ok_or(NOT_AN_INTEGER)?;
     let (tables, mut next) = (space.tables(), space.slot.number());
     let (mut keys, mut held) = (0, Vec::new());
@@ -218,14 +202,10 @@ pub(super) fn live_keys<'a>(
 
 /// `SWAPSLOTS a b`: swaps two databases in a slot and those behind it, as far as they are served here. Replies with
 /// the next slot.
-pub(super) fn swap_on(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn swap_on(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (one, other) = (database_of(args[1]).map_err(fixed)?, database_of(args[2]).map_err(fixed)?);
     if space.scope.is_across && !space.sees_all_slots() {
-        return Err(ELSEWHERE);
+        return Err(Failure::Elsewhere);
     }
     let run: Vec<Slot> = served_from(space.tables(), space.slot).collect();
     for &slot in &run {
@@ -237,11 +217,7 @@ pub(super) fn swap_on(
 }
 
 /// `KEYSSLOT n`: the first so many keys.
-pub(super) fn keys(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn keys(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let wanted = number::natural(args[1]).ok_or(fixed("ERR Invalid number of keys"))?;
     let mut bytes = 0;
     let live = live_keys(space, space.slot, 0).take(usize::try_from(wanted).unwrap_or(usize::MAX));
@@ -258,11 +234,7 @@ pub(super) fn keys(
 }
 
 /// `RANDOMSLOT [number]`: one of the keys, chosen by the number; whoever asks again gives another one.
-pub(super) fn random(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn random(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let number = match args.get(1) {
         Some(number) => number::natural(number).ok_or(NOT_AN_INTEGER)?,
         None => space.origin.place.index.0,
@@ -277,11 +249,7 @@ pub(super) fn random(
 
 /// `FLUSHSLOT`: removes the database's keys, or as many as one entry may; says how many are left. Records of what
 /// clients were told stay.
-pub(super) fn flush(
-    space: &mut Keyspace<'_>,
-    _: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn flush(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
     let (slot, stored) = (space.slot, space.stored_database(space.slot));
     if keys_of(space, slot) == space.tables().slot_sums(slot).1 {
         space.tables_mut().clear(slot);

@@ -4,12 +4,13 @@ use std::ops::Range;
 
 use sunstar_base::Slot;
 use sunstar_base::limits::KEY_MAX;
+use sunstar_commands::Id;
 
 use crate::calls::arguments::{integer, is, magnitude};
 use crate::calls::failure::{Failure, SYNTAX, WRONG_TYPE, fixed, worded};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::{float, work};
+use crate::calls::{Args, Outcome, float, work};
 use crate::collection::{Collection, Element, Kind};
 
 #[derive(Default)]
@@ -25,11 +26,7 @@ struct Options<'a> {
     store: Option<&'a [u8]>,
 }
 
-pub(super) fn sort(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let mut options = Options::read(space, args)?;
     let source = match space.look_up(args[1]) {
         Some(entry) => entry
@@ -67,7 +64,7 @@ pub(super) fn sort(
 }
 
 impl<'a> Options<'a> {
-    fn read(space: &Keyspace<'_>, args: &[&'a [u8]]) -> Result<Self, Failure> {
+    fn read(space: &Keyspace<'_>, args: Args<'a>) -> Result<Self, Failure> {
         let (mut options, mut words) = (Self::default(), args[2..].iter().copied());
         while let Some(word) = words.next() {
             let mut next = || words.next().ok_or(SYNTAX);
@@ -79,7 +76,7 @@ impl<'a> Options<'a> {
                     options.offset = magnitude(integer(offset)?.max(0));
                     options.count = usize::try_from(integer(count)?).ok();
                 }
-                b"STORE" if args[0] == b"SORT" => options.store = Some(next()?),
+                b"STORE" if args.id() == Id::SORT => options.store = Some(next()?),
                 b"BY" => {
                     let pattern = options.by.insert(confined(next()?, space, "BY")?);
                     options.is_unsorted |= !pattern.contains(&b'*');

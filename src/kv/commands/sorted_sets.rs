@@ -1,11 +1,47 @@
 //! Members of sorted sets. See also `ranges`, `pops` and `algebra`.
 
+use sunstar_commands::{Id, SortedSetCommand};
+
+use super::{algebra, elements, pops, ranges};
 use crate::calls::arguments::is;
 use crate::calls::failure::{Failure, NOT_A_FLOAT, SYNTAX, fixed, wrong_arity};
-use crate::calls::float;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
+use crate::calls::{Args, Handler, Outcome, float};
 use crate::collection::Kind::SortedSet;
+
+pub(super) const fn handler(id: SortedSetCommand) -> Handler {
+    match id {
+        SortedSetCommand::BZMPOP | SortedSetCommand::ZMPOP => pops::many_of_any,
+        SortedSetCommand::BZPOPMAX | SortedSetCommand::BZPOPMIN => pops::one_of_any,
+        SortedSetCommand::ZADD | SortedSetCommand::ZINCRBY => add,
+        SortedSetCommand::ZCARD => elements::length,
+        SortedSetCommand::ZCOUNT | SortedSetCommand::ZLEXCOUNT => ranges::count,
+        SortedSetCommand::ZDIFF
+        | SortedSetCommand::ZDIFFSTORE
+        | SortedSetCommand::ZINTER
+        | SortedSetCommand::ZINTERCARD
+        | SortedSetCommand::ZINTERSTORE
+        | SortedSetCommand::ZUNION
+        | SortedSetCommand::ZUNIONSTORE => algebra::combine,
+        SortedSetCommand::ZMSCORE | SortedSetCommand::ZSCORE => score,
+        SortedSetCommand::ZPOPMAX | SortedSetCommand::ZPOPMIN => pops::sorted,
+        SortedSetCommand::ZRANDMEMBER => elements::random,
+        SortedSetCommand::ZRANGE
+        | SortedSetCommand::ZRANGEBYLEX
+        | SortedSetCommand::ZRANGEBYSCORE
+        | SortedSetCommand::ZREVRANGE
+        | SortedSetCommand::ZREVRANGEBYLEX
+        | SortedSetCommand::ZREVRANGEBYSCORE => ranges::range,
+        SortedSetCommand::ZRANGESTORE => ranges::store,
+        SortedSetCommand::ZRANK | SortedSetCommand::ZREVRANK => rank,
+        SortedSetCommand::ZREM => elements::remove,
+        SortedSetCommand::ZREMRANGEBYLEX
+        | SortedSetCommand::ZREMRANGEBYRANK
+        | SortedSetCommand::ZREMRANGEBYSCORE => ranges::remove,
+        SortedSetCommand::ZSCAN => elements::scan,
+    }
+}
 
 /// The options of `ZADD`.
 #[derive(Clone, Copy, Default)]
@@ -20,12 +56,8 @@ struct Options {
 }
 
 /// `ZADD` and `ZINCRBY`.
-pub(super) fn add(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
-    let mut options = Options { increments: args[0] == b"ZINCRBY", ..Options::default() };
+pub(super) fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let mut options = Options { increments: args.id() == Id::ZINCRBY, ..Options::default() };
     let words = args[2..].iter().take_while(|word| options.take(word)).count();
     let (pairs @ [_, ..], []) = args[2 + words..].as_chunks() else { return Err(SYNTAX) };
     options.check(pairs.len())?;
@@ -64,7 +96,7 @@ impl Options {
         flags.into_iter().find(|(name, _)| is(word, name)).map(|(_, flag)| *flag = true).is_some()
     }
 
-    fn check(self, pairs: usize) -> Result<(), Failure> {
+    fn check(self, pairs: usize) -> Outcome {
         if self.only_new && self.only_present {
             return Err(fixed("ERR XX and NX options at the same time are not compatible"));
         }
@@ -93,13 +125,9 @@ impl Options {
 }
 
 /// `ZSCORE` and `ZMSCORE`.
-pub(super) fn score(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn score(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let set = space.look_up_collection(args[1], SortedSet)?;
-    if args[0] == b"ZMSCORE" {
+    if args.id() == Id::ZMSCORE {
         reply.array(args.len() - 2);
     }
     args[2..].iter().try_for_each(|member| {
@@ -109,11 +137,7 @@ pub(super) fn score(
 }
 
 /// `ZRANK` and `ZREVRANK`.
-pub(super) fn rank(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn rank(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let with_score = match args[3..] {
         [] => false,
         [word] if is(word, "WITHSCORE") => true,
@@ -121,8 +145,8 @@ pub(super) fn rank(
         _ => return Err(wrong_arity(args[0])),
     };
     let set = space.look_up_collection(args[1], SortedSet)?;
-    let rank = |score| match args[0] {
-        b"ZRANK" => set.rank(score, args[2]),
+    let rank = |score| match args.id() {
+        Id::ZRANK => set.rank(score, args[2]),
         _ => set.len() - 1 - set.rank(score, args[2]),
     };
     match (set.score(args[2]), with_score) {

@@ -1,32 +1,41 @@
 //! The commands that change a stream. There are no consumer groups.
 
 mod ids;
-pub(super) mod reading;
+mod reading;
 
 use std::ops::Range;
 
 use sunstar_base::call::call_of;
+use sunstar_commands::{Id, StreamCommand};
 use sunstar_rdb::StreamId;
 
 use crate::calls::arguments::{integer, is};
 use crate::calls::failure::{Failure, SYNTAX, fixed, worded, wrong_arity};
 use crate::calls::keyspace::{Keyspace, check_length};
 use crate::calls::reply::Reply;
-use crate::calls::work;
+use crate::calls::{Args, Handler, Outcome, work};
 use crate::collection::Kind::Stream;
 use crate::collection::{Collection, Header};
 use ids::NewId;
+
+pub(super) const fn handler(id: StreamCommand) -> Handler {
+    match id {
+        StreamCommand::XADD => add,
+        StreamCommand::XDEL => delete,
+        StreamCommand::XLEN => reading::length,
+        StreamCommand::XRANGE | StreamCommand::XREVRANGE => reading::range,
+        StreamCommand::XREAD => reading::read,
+        StreamCommand::XSETID => set_id,
+        StreamCommand::XTRIM => trim,
+    }
+}
 
 /// Trimming with `~` removes entries in blocks of this size, like Redis with its default settings.
 const BLOCK: usize = 100;
 const DEFAULT_LIMIT: usize = 100 * BLOCK;
 
 /// `XADD`.
-pub(super) fn add(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (options, fields) = Options::read(args)?;
     let id = options.id.filter(|_| !fields.is_empty() && fields.len() % 2 == 0);
     let (id, fields) = (id.ok_or_else(|| wrong_arity(args[0]))?, call_of(fields));
@@ -53,11 +62,7 @@ pub(super) fn add(
 }
 
 /// `XTRIM`.
-pub(super) fn trim(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn trim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (options, _) = Options::read(args)?;
     space.edit(args[1], Stream, |stream| {
         let excess = options.excess(stream);
@@ -69,11 +74,7 @@ pub(super) fn trim(
 }
 
 /// `XDEL`.
-pub(super) fn delete(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn delete(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     space.edit(args[1], Stream, |stream| {
         let given = if stream.is_empty() { &[] } else { &args[2..] };
         let mut ids = given.iter().map(|id| ids::read(id, 0)).collect::<Result<Vec<_>, _>>()?;
@@ -88,11 +89,7 @@ pub(super) fn delete(
 }
 
 /// `XSETID`. `ENTRIESADDED` is checked and has no effect, since only consumer groups use that count.
-pub(super) fn set_id(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn set_id(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (last, mut added, mut deleted) = (ids::read(args[2], 0)?, usize::MAX, None);
     let too_small = |what, limit| {
         Err(worded(format!("ERR The {what} specified in XSETID is smaller than {limit}")))
@@ -145,8 +142,9 @@ enum Keep {
 
 impl Options {
     /// Also returns what follows the ID.
-    fn read<'a>(args: &'a [&'a [u8]]) -> Result<(Self, &'a [&'a [u8]]), Failure> {
-        let (mut options, mut rest, adds) = (Self::default(), &args[2..], args[0] == b"XADD");
+    fn read(args: Args<'_>) -> Result<(Self, &[&[u8]]), Failure> {
+        let (mut options, mut rest, adds) =
+            (Self::default(), &args.all[2..], args.id() == Id::XADD);
         while options.id.is_none()
             && let Some(word) = rest.split_off_first()
         {
@@ -174,7 +172,7 @@ impl Options {
         }))
     }
 
-    fn read_threshold(&mut self, word: &[u8], rest: &mut &[&[u8]]) -> Result<(), Failure> {
+    fn read_threshold(&mut self, word: &[u8], rest: &mut &[&[u8]]) -> Outcome {
         if self.keep.is_some() {
             return Err(syntax("MAXLEN and MINID options at the same time are not compatible"));
         }

@@ -1,18 +1,40 @@
 //! Whole values and ranges of them.
 
 use sunstar_base::limits::CALL_REPLY_MAX;
+use sunstar_commands::{Id, StringCommand};
 
 use super::lifetimes::{Until, expiry_of};
+use super::{lcs, numbers};
 use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, fixed_limit, wrong_arity};
 use crate::calls::keyspace::{Keyspace, check_length};
-use crate::calls::number;
 use crate::calls::reply::Reply;
+use crate::calls::{Args, Handler, Outcome, number};
 
-pub(super) fn get(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) const fn handler(id: StringCommand) -> Handler {
+    match id {
+        StringCommand::APPEND => append,
+        StringCommand::DECR
+        | StringCommand::DECRBY
+        | StringCommand::INCR
+        | StringCommand::INCRBY => numbers::count,
+        StringCommand::GET => get,
+        StringCommand::GETDEL => getdel,
+        StringCommand::GETEX => getex,
+        StringCommand::GETRANGE | StringCommand::SUBSTR => getrange,
+        StringCommand::GETSET => getset,
+        StringCommand::INCRBYFLOAT => numbers::count_decimal,
+        StringCommand::LCS => lcs::lcs,
+        StringCommand::MGET => mget,
+        StringCommand::MSET | StringCommand::MSETNX => mset,
+        StringCommand::PSETEX | StringCommand::SETEX => setex,
+        StringCommand::SET => set,
+        StringCommand::SETNX => setnx,
+        StringCommand::SETRANGE => setrange,
+        StringCommand::STRLEN => strlen,
+    }
+}
+
+fn get(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.maybe_bulk(space.look_up_value(args[1])?);
     Ok(())
 }
@@ -56,11 +78,7 @@ impl<'a> Options<'a> {
     }
 }
 
-pub(super) fn set(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (key, value) = (args[1], args[2]);
     let options = Options::read(&args[3..], true, space.is_amended())?;
     let until = options.until.map(|(until, number)| expiry_of(space, until, number, b"set"));
@@ -96,11 +114,7 @@ fn put_until(space: &mut Keyspace<'_>, (key, value): (&[u8], &[u8]), expiry: u64
     }
 }
 
-pub(super) fn setnx(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn setnx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     check_length(args[2].len())?;
     let there = space.has(args[1]);
     if !there {
@@ -110,12 +124,8 @@ pub(super) fn setnx(
     Ok(())
 }
 
-pub(super) fn setex(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
-    let until = if args[0] == b"SETEX" { Until::InSeconds } else { Until::InMillis };
+fn setex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let until = if args.id() == Id::SETEX { Until::InSeconds } else { Until::InMillis };
     let expiry = expiry_of(space, until, args[2], args[0])?;
     check_length(args[3].len())?;
     put_until(space, (args[1], args[3]), expiry);
@@ -123,32 +133,20 @@ pub(super) fn setex(
     Ok(())
 }
 
-pub(super) fn getset(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn getset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     check_length(args[2].len())?;
     reply.maybe_bulk(space.look_up_value(args[1])?);
     space.put(args[1], args[2], 0);
     Ok(())
 }
 
-pub(super) fn getdel(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn getdel(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.maybe_bulk(space.look_up_value(args[1])?);
     space.remove(args[1]);
     Ok(())
 }
 
-pub(super) fn getex(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn getex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let options = Options::read(&args[2..], false, space.is_amended())?;
     if space.is_amended() && space.value(args[1])?.is_none() {
         // Whatever its expiry was to be.
@@ -169,11 +167,7 @@ pub(super) fn getex(
     Ok(())
 }
 
-pub(super) fn mget(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn mget(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let bytes: usize = args[1..].iter().map(|key| space.length(key).unwrap_or(0) + 16).sum();
     if bytes > CALL_REPLY_MAX {
         return Err(fixed_limit("ERR the values together exceed what one reply may hold"));
@@ -185,17 +179,13 @@ pub(super) fn mget(
     Ok(())
 }
 
-pub(super) fn mset(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn mset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (pairs, rest) = args[1..].as_chunks::<2>();
     if !rest.is_empty() {
         return Err(wrong_arity(args[0]));
     }
     pairs.iter().try_for_each(|[_, value]| check_length(value.len()))?;
-    let only_absent = args[0] == b"MSETNX";
+    let only_absent = args.id() == Id::MSETNX;
     if only_absent && pairs.iter().any(|[key, _]| space.has(key)) {
         reply.integer(0);
         return Ok(());
@@ -211,11 +201,7 @@ pub(super) fn mset(
     Ok(())
 }
 
-pub(super) fn append(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn append(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let length = space.length(args[1])? + args[2].len();
     check_length(length)?;
     space.append(args[1], args[2]);
@@ -223,20 +209,12 @@ pub(super) fn append(
     Ok(())
 }
 
-pub(super) fn strlen(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn strlen(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.count(space.look_up_value(args[1])?.map_or(0, <[u8]>::len));
     Ok(())
 }
 
-pub(super) fn getrange(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn getrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let start = number::integer(args[2]).ok_or(NOT_AN_INTEGER)?;
     let end = number::integer(args[3]).ok_or(NOT_AN_INTEGER)?;
     let value = space.look_up_value(args[1])?.unwrap_or_default();
@@ -260,11 +238,7 @@ pub(super) fn nearest_range((start, end): (i64, i64), length: usize) -> Option<(
     (range.0 <= range.1).then_some(range)
 }
 
-pub(super) fn setrange(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn setrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let offset = number::integer(args[2]).ok_or(NOT_AN_INTEGER)?;
     let offset = usize::try_from(offset).map_err(|_| fixed("ERR offset is out of range"))?;
     space.value(args[1])?;

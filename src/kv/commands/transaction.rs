@@ -11,24 +11,20 @@
 use sunstar_base::call::arguments_of;
 use sunstar_base::limits::{CALL_REPLY_MAX, VALUE_MAX};
 use sunstar_base::{Mistake, makes};
+use sunstar_commands::Id;
 
-use super::dispatch;
+use super::dispatch::Call;
 use super::watch::{forget, is_unchanged};
-use crate::calls::failure::{Failure, NOT_AN_INTEGER, fixed, wrong_arity};
+use crate::calls::failure::{Failure, MALFORMED, NOT_AN_INTEGER, fixed, wrong_arity};
 use crate::calls::keyspace::Keyspace;
-use crate::calls::number;
 use crate::calls::reply::Reply;
-use crate::calls::whole;
+use crate::calls::{Args, Outcome, number, whole};
 
 /// Before cluster version 4, no more of a transaction's commands are executed once their replies have so many bytes. The
 /// last may bring a value and the words around it.
 const REPLIES_MAX: usize = CALL_REPLY_MAX - VALUE_MAX - 64 * 1_024;
 
-pub(super) fn exec(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let watched = number::natural(args[1]).and_then(|count| usize::try_from(count).ok());
     let watched = watched.ok_or(NOT_AN_INTEGER)?;
     let split = watched.checked_mul(2).and_then(|words| args[2..].split_at_checked(words));
@@ -36,12 +32,12 @@ pub(super) fn exec(
     let (watched, _) = watched.as_chunks::<2>();
     if space.scope.is_across {
         let mut calls = queued.iter().filter_map(|call| arguments_of(call));
-        calls.try_for_each(|args| dispatch::check_served(space, &args))?;
+        calls.try_for_each(|args| Call::resolve(space, &args).check_served(space))?;
     }
     let mut unchanged = true;
     for [key, sign] in watched {
         sunstar_meter::charge_bytes(100, key.len());
-        dispatch::check_key(space, key)?;
+        space.check_key(key)?;
         unchanged &= is_unchanged(space, key, sign)?;
     }
     for [key, sign] in watched {
@@ -79,17 +75,23 @@ fn discarded(limit: Failure) -> Failure {
     })
 }
 
-fn run_queued(space: &mut Keyspace<'_>, call: &[u8], reply: &mut Reply) -> Result<(), Failure> {
+fn run_queued(space: &mut Keyspace<'_>, call: &[u8], reply: &mut Reply) -> Outcome {
     if !space.is_whole() && reply.len() > REPLIES_MAX {
         let text = "ERR not executed: the replies before it fill the transaction's";
         return Err(fixed(text));
     }
-    let args = arguments_of(call).ok_or(dispatch::MALFORMED)?;
-    let name = space.enter(&args).1[0];
-    if matches!(name, b"EXEC" | b"ONCE" | b"SESSION")
-        || name.ends_with(b"WATCH") && space.has_marks()
-    {
+    let args = arguments_of(call).ok_or(MALFORMED)?;
+    let call = Call::resolve(space, &args);
+    let is_apart = match call.id() {
+        Some(id) => matches!(
+            id,
+            Id::CALL_EXEC | Id::CALL_ONCE | Id::CALL_SESSION | Id::CALL_WATCH | Id::CALL_UNWATCH
+        ),
+        // Released versions give unknown names of this form the same error, and entries replay by their rules.
+        None => call.args[0].ends_with(b"WATCH") && space.has_marks(),
+    };
+    if is_apart {
         return Err(fixed("ERR Command not allowed inside a transaction"));
     }
-    dispatch::run(space, &args, reply)
+    call.run(space, reply)
 }

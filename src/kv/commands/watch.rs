@@ -15,8 +15,8 @@ use sunstar_base::scope::database_of;
 
 use crate::calls::failure::{Failure, NOT_AN_INTEGER, wrong_arity};
 use crate::calls::keyspace::Keyspace;
-use crate::calls::number;
 use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, number};
 use crate::marks::Mark;
 
 /// The sign of a key that was changed while it was being watched: it equals none.
@@ -28,11 +28,7 @@ const WAS_ABSENT: &[u8] = b"0";
 /// `VERSION`: the sign of each key, null for one that is not there.
 ///
 /// In a group of the first cluster version: the entry of each key's last change, 0 if it is not there.
-pub(super) fn version(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn version(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.array(args.len() - 1);
     for key in &args[1..] {
         let version = version_of(space, key);
@@ -47,11 +43,7 @@ pub(super) fn version(
 }
 
 /// `WATCH`: the same for keys that were not there. Those that are not there now get marks.
-pub(super) fn watch(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn watch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.array(args.len() - 1);
     for key in &args[1..] {
         // What changes within this entry is no other version than what changed in it before.
@@ -66,11 +58,7 @@ pub(super) fn watch(
 }
 
 /// `UNWATCH`: clients that were told these signs have forgotten them.
-pub(super) fn unwatch(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn unwatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (pairs, rest) = args[1..].as_chunks::<2>();
     if !rest.is_empty() {
         return Err(wrong_arity(args[0]));

@@ -1,9 +1,11 @@
 //! The arguments of a search, checked in the order in which Redis reports their errors.
 
+use sunstar_commands::{Command, Id};
+
 use super::sphere::{Area, Point};
 use crate::calls::arguments::integer;
 use crate::calls::failure::{Failure, NOT_A_FLOAT, SYNTAX, fixed, worded};
-use crate::calls::float;
+use crate::calls::{Args, Outcome, float};
 use crate::collection::Collection;
 
 type Words<'a> = &'a [&'a [u8]];
@@ -41,28 +43,28 @@ impl Details {
 }
 
 impl<'a> Query<'a> {
-    pub(super) fn read(args: Words<'a>, index: &Collection<'_>) -> Result<Self, Failure> {
+    pub(super) fn read(args: Args<'a>, index: &Collection<'_>) -> Result<Self, Failure> {
         let mut query = Self::default();
-        let mut options = &args[query.read_positional(args, index)?..];
+        let mut options = &args.all[query.read_positional(args, index)?..];
         while let [option, values @ ..] = options {
-            options = &values[query.read_option(args[0], option, values, index)?..];
+            options = &values[query.read_option(args.command, option, values, index)?..];
         }
-        query.check(args[0]).map(|()| query)
+        query.check(args).map(|()| query)
     }
 
     /// Returns where the options begin.
     fn read_positional(
         &mut self,
-        args: Words<'a>,
+        args: Args<'a>,
         index: &Collection<'_>,
     ) -> Result<usize, Failure> {
-        match args[0] {
-            b"GEOSEARCH" => Ok(2),
-            b"GEOSEARCHSTORE" => {
+        match args.id() {
+            Id::GEOSEARCH => Ok(2),
+            Id::GEOSEARCHSTORE => {
                 self.target = Some(args[1]);
                 Ok(3)
             }
-            b"GEORADIUS" | b"GEORADIUS_RO" => {
+            Id::GEORADIUS | Id::GEORADIUS_RO => {
                 self.centre = Some(read_point(args[2], args[3])?);
                 self.read_circle(args[4], args[5]).map(|()| 6)
             }
@@ -77,7 +79,7 @@ impl<'a> Query<'a> {
     /// Returns how many of the values belong to the option.
     fn read_option(
         &mut self,
-        name: &[u8],
+        command: &Command,
         option: &[u8],
         values: Words<'a>,
         index: &Collection<'_>,
@@ -89,15 +91,15 @@ impl<'a> Query<'a> {
             (b"WITHCOORD", _) => self.details.point = true,
             (b"ANY", _) => self.takes_any = true,
             (b"ASC" | b"DESC", _) => self.ascends = Some(option == b"ASC"),
-            (b"STOREDIST", _) if name == b"GEOSEARCHSTORE" => self.stores_distances = true,
+            (b"STOREDIST", _) if command.id == Id::GEOSEARCHSTORE => self.stores_distances = true,
             (b"COUNT", [count, ..]) => {
                 let count = usize::try_from(integer(count)?).ok();
                 self.count =
                     Some(count.filter(|&it| it > 0).ok_or(fixed("ERR COUNT must be > 0"))?);
                 return Ok(1);
             }
-            _ if name.starts_with(b"GEOSEARCH") => return self.read_place(&option, values, index),
-            (b"STORE" | b"STOREDIST", [target, ..]) if !name.ends_with(b"_RO") => {
+            _ if is_search(command.id) => return self.read_place(&option, values, index),
+            (b"STORE" | b"STOREDIST", [target, ..]) if !command.reads() => {
                 (self.target, self.stores_distances) = (Some(*target), option == b"STOREDIST");
                 return Ok(1);
             }
@@ -131,7 +133,7 @@ impl<'a> Query<'a> {
         }
     }
 
-    fn read_member(&mut self, member: &[u8], index: &Collection<'_>) -> Result<(), Failure> {
+    fn read_member(&mut self, member: &[u8], index: &Collection<'_>) -> Outcome {
         (self.centre, self.is_from_member) = (index.score(member).map(Point::of_score), true);
         if self.centre.is_none() && !index.is_empty() {
             return Err(fixed("ERR could not decode requested zset member"));
@@ -139,7 +141,7 @@ impl<'a> Query<'a> {
         Ok(())
     }
 
-    fn read_circle(&mut self, radius: &[u8], unit: &[u8]) -> Result<(), Failure> {
+    fn read_circle(&mut self, radius: &[u8], unit: &[u8]) -> Outcome {
         let radius = float::read(radius).ok_or(fixed("ERR need numeric radius"))?;
         if radius < 0.0 {
             return Err(fixed("ERR radius cannot be negative"));
@@ -149,7 +151,7 @@ impl<'a> Query<'a> {
         Ok(())
     }
 
-    fn read_box(&mut self, width: &[u8], height: &[u8], unit: &[u8]) -> Result<(), Failure> {
+    fn read_box(&mut self, width: &[u8], height: &[u8], unit: &[u8]) -> Outcome {
         let width = float::read(width).ok_or(fixed("ERR need numeric width"))?;
         let height = float::read(height).ok_or(fixed("ERR need numeric height"))?;
         if width < 0.0 || height < 0.0 {
@@ -160,9 +162,9 @@ impl<'a> Query<'a> {
         Ok(())
     }
 
-    fn check(&self, name: &[u8]) -> Result<(), Failure> {
-        let name = String::from_utf8_lossy(name);
-        let is_search = name.starts_with("GEOSEARCH");
+    fn check(&self, args: Args<'_>) -> Outcome {
+        let name = String::from_utf8_lossy(args[0]);
+        let is_search = is_search(args.id());
         let missing =
             |what| Err(worded(format!("ERR exactly one of {what} can be specified for {name}")));
         if self.target.is_some() && self.details.count() > 0 {
@@ -200,4 +202,8 @@ pub(super) fn read_unit(unit: &[u8]) -> Result<f64, Failure> {
         b"mi" => Ok(1_609.34),
         _ => Err(fixed("ERR unsupported unit provided. please use M, KM, FT, MI")),
     }
+}
+
+const fn is_search(id: Id) -> bool {
+    matches!(id, Id::GEOSEARCH | Id::GEOSEARCHSTORE)
 }

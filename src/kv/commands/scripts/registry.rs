@@ -10,6 +10,7 @@ use sunstar_base::limits::VALUE_MAX;
 use crate::calls::failure::{Failure, SYNTAX, fixed, fixed_limit, worded};
 use crate::calls::keyspace::{Keyspace, check_length};
 use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome};
 use crate::collection::{Collection, Form, Kind};
 use crate::content_hash;
 
@@ -40,9 +41,9 @@ pub(in crate::commands) fn is_record(name: &[u8], form: Form) -> bool {
 /// `REGISTRY_RO …`.
 pub(in crate::commands) fn read(
     space: &mut Keyspace<'_>,
-    args: &[&[u8]],
+    args: Args<'_>,
     reply: &mut Reply,
-) -> Result<(), Failure> {
+) -> Outcome {
     let scripts: Vec<_> = [LOADED, EVALUATED]
         .into_iter()
         .filter_map(|name| space.record(name)?.collection())
@@ -69,9 +70,9 @@ pub(in crate::commands) fn read(
 /// `REGISTRY …`.
 pub(in crate::commands) fn write(
     space: &mut Keyspace<'_>,
-    args: &[&[u8]],
+    args: Args<'_>,
     reply: &mut Reply,
-) -> Result<(), Failure> {
+) -> Outcome {
     match args[1..] {
         [b"KEEP", source] => return keep(space, LOADED, source, reply),
         [b"CACHE", source] => return keep(space, EVALUATED, source, reply),
@@ -102,12 +103,7 @@ pub(in crate::commands) fn write(
     Ok(())
 }
 
-fn keep(
-    space: &mut Keyspace<'_>,
-    record: &[u8],
-    source: &[u8],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+fn keep(space: &mut Keyspace<'_>, record: &[u8], source: &[u8], reply: &mut Reply) -> Outcome {
     check_length(source.len())?;
     let (sha, chance) = (sunstar_lua::sha1_hex(source), space.draw(usize::MAX));
     let is_full =
@@ -132,7 +128,7 @@ fn add_libraries(
     policy: &[u8],
     new: &[Library<'_>],
     quote: &str,
-) -> Result<(), Failure> {
+) -> Outcome {
     space.brings_data = true;
     let (new_names, new_ones): (BTreeSet<_>, BTreeSet<_>) =
         new.iter().map(|library| (library[0], library)).unzip();
@@ -165,8 +161,8 @@ fn add_libraries(
 fn edit_libraries(
     space: &mut Keyspace<'_>,
     new: &[Library<'_>],
-    edit: impl FnOnce(&mut Vec<Library<'_>>) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    edit: impl FnOnce(&mut Vec<Library<'_>>) -> Outcome,
+) -> Outcome {
     sunstar_meter::charge(stored_libraries(space).len() as u64);
     let stored = arguments_of(stored_libraries(space)).unwrap_or_default();
     let mut all = stored.into_iter().skip(1).flat_map(library_of).collect();

@@ -1,39 +1,32 @@
 //! The commands that read a stream.
 
 use sunstar_base::call::arguments_of;
+use sunstar_commands::Id;
 use sunstar_rdb::StreamId;
 
 use super::ids;
 use crate::calls::arguments::{End, integer, is, magnitude};
 use crate::calls::failure::{Failure, SYNTAX, fixed, worded};
 use crate::calls::keyspace::Keyspace;
-use crate::calls::number;
 use crate::calls::reply::Reply;
+use crate::calls::wait::{Attempt, Wait};
+use crate::calls::{Args, Outcome, number};
 use crate::collection::Kind::Stream;
 use crate::collection::{Collection, Element};
-use crate::commands::blocking::{Attempt, Wait};
 use crate::commands::pops::deadline_after;
 
 /// `XREAD` adds no entry to a reply of this size. The largest entry, 1.5 MiB in RESP, still fits behind it.
 const READ_BYTES: usize = 448 << 10;
 
 /// `XLEN`.
-pub(in crate::commands) fn length(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn length(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.count(space.look_up_collection(args[1], Stream)?.entries().len());
     Ok(())
 }
 
 /// `XRANGE` and `XREVRANGE`.
-pub(in crate::commands) fn range(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
-    let (reverse, mut count) = (args[0] == b"XREVRANGE", usize::MAX);
+pub(super) fn range(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (reverse, mut count) = (args.id() == Id::XREVRANGE, usize::MAX);
     let (first, last) = if reverse { (args[3], args[2]) } else { (args[2], args[3]) };
     let (first, last) = (ids::bound(first, End::First)?, ids::bound(last, End::Last)?);
     for option in args[4..].chunks(2) {
@@ -53,11 +46,7 @@ pub(in crate::commands) fn range(
 }
 
 /// `XREAD`. Its caller goes on from the last ID that it got, so a long reply is cut short rather than refused.
-pub(in crate::commands) fn read(
-    space: &mut Keyspace<'_>,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<(), Failure> {
+pub(super) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let query = Query::read(&args[1..], space.now())?;
     let (mut positions, mut found, mut streams) = (Vec::new(), Reply::default(), 0);
     for (at, key) in query.keys.iter().enumerate() {
@@ -80,7 +69,8 @@ pub(in crate::commands) fn read(
     }
     match (streams, query.deadline, space.attempt) {
         (0, Some(deadline), Attempt::First | Attempt::Again) => {
-            let wait = Wait::new(space, Stream, query.keys, deadline).after(positions);
+            let wait =
+                Wait::new(space.scope.database, Stream, query.keys, deadline).after(positions);
             return Err(Failure::WouldBlock(Box::new(wait)));
         }
         (0, ..) => reply.null_array(),
@@ -90,7 +80,7 @@ pub(in crate::commands) fn read(
     reply.check()
 }
 
-fn write(entry: Element<'_>, reply: &mut Reply) -> Result<(), Failure> {
+fn write(entry: Element<'_>, reply: &mut Reply) -> Outcome {
     let fields = arguments_of(entry.value).expect("checked when it was stored");
     reply.array(2);
     reply.bulk(entry.id().to_string().as_bytes());

@@ -1,6 +1,7 @@
 //! What scripts can do to a machine.
 
-use sunstar_base::grants::Grants;
+use sunstar_commands::grants::Grants;
+use sunstar_commands::{Command as Row, InScripts};
 
 use super::*;
 
@@ -85,5 +86,26 @@ fn a_script_exceeds_its_limits_once_per_entry() {
     for runs in ["1", "2"] {
         let reply = host.call(&[&b"EXEC"[..], b"0", &greedy, &greedy, &other]);
         assert!(reply.ends_with(&format!("has just exceeded a limit $1 {runs}")), "{reply}");
+    }
+}
+
+#[test]
+fn only_in_version_3_does_a_script_s_own_error_count_as_an_overrun() {
+    let feigning = call_of(["RUN", "", "", "", "return {err = 'ERR Script exceeded'}", "0"]);
+    for (version, counts) in [(ClusterVersion::THIRD, true), (ClusterVersion::FOURTH, false)] {
+        let reply = Host::of_version(version).call(&[&b"EXEC"[..], b"0", &feigning, &feigning]);
+        assert_eq!(reply.ends_with("has just exceeded a limit"), counts, "{reply}");
+    }
+}
+
+#[test]
+fn a_script_can_call_what_the_rows_say() {
+    let mut host = Host::new();
+    for row in Row::all() {
+        let arguments = ",'1'".repeat(row.arity.unsigned_abs() as usize - 1);
+        let reply = run(&mut host, b"", &format!("return redis.pcall('{}'{arguments})", row.name));
+        let found = (reply.contains("Unknown Redis command"), reply.contains("not allowed from"));
+        let said = (row.in_scripts == InScripts::Unknown, row.in_scripts == InScripts::NotAllowed);
+        assert_eq!(found, said, "{row:?}: {reply}");
     }
 }
