@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use sunstar_base::{ClusterId, ClusterVersion, Micros, NodeId};
-use sunstar_placement::ShardMap;
+use sunstar_placement::{NodeInfo, ShardMap};
 
 use super::security::{Reloader, Security};
 
@@ -72,7 +72,7 @@ pub enum ReactorBackend {
 }
 
 /// The door for clients of Redis.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RespConfig {
     /// Where they connect: at least one.
     pub doors: Vec<RespDoor>,
@@ -96,6 +96,44 @@ impl RespConfig {
     pub(super) fn advertised(&self) -> String {
         let doors: Vec<&str> = self.doors.iter().map(|door| door.advertised.as_str()).collect();
         doors.join(",")
+    }
+}
+
+/// A single node for tests. These are not the program's defaults: its table of settings overwrites them.
+impl Default for NodeConfig {
+    fn default() -> Self {
+        let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
+        let node = NodeInfo {
+            id: NodeId(1),
+            client_address: "127.0.0.1:1".to_owned(),
+            peer_address: "127.0.0.1:2".to_owned(),
+        };
+        Self {
+            node: node.id,
+            cluster: ClusterId(7),
+            data_dir: PathBuf::new(),
+            client_addr: any_port,
+            peer_addr: any_port,
+            admin_addr: None,
+            smp: 2,
+            cpuset: Vec::new(),
+            overprovisioned: true,
+            memory: 1 << 30,
+            shard_map: ShardMap::initial(vec![node], 2).expect("one node, two groups"),
+            groups: 2,
+            version_max: ClusterVersion::NEWEST,
+            election_timeout: Micros::from_secs(1),
+            heartbeat_interval: Micros::from_millis(100),
+            lease_drift_percent: 0,
+            segment_bytes: 64 << 20,
+            idle_poll_time_us: 0,
+            reactor_backend: ReactorBackend::IoUring,
+            task_quota_ms: 10,
+            blocked_reactor_notify_ms: 0,
+            resp: None,
+            security: Security::default(),
+            reloader: Reloader::default(),
+        }
     }
 }
 

@@ -3,8 +3,6 @@
 use std::fmt::Display;
 use std::process::ExitCode;
 
-use super::layers::ConfigError;
-
 /// Why a command ended early: what to print, and the exit code.
 #[derive(Debug)]
 pub(crate) struct Failure {
@@ -34,11 +32,5 @@ impl Failure {
     pub(crate) fn report(&self) -> ExitCode {
         eprintln!("sunstar: {}", self.text);
         ExitCode::from(self.code)
-    }
-}
-
-impl From<ConfigError> for Failure {
-    fn from(error: ConfigError) -> Self {
-        Self::usage(error)
     }
 }

@@ -4,12 +4,13 @@
 
 use std::path::Path;
 
-use super::config::{Config, nodes_text};
-use super::control_group::Allowance;
-use super::layers::Layers;
-use super::machine::Machine;
+use super::cli::byte_size;
+use super::config::control_group::Allowance;
+use super::config::layers::Layers;
+use super::config::machine::Machine;
+use super::config::{Config, cluster, cpu_list};
 pub use super::migration::{cluster_nodes, manifest_parts, redis_replies, redis_url};
-use super::{byte_size, cluster, cpu_list, http};
+use super::remote::http;
 
 /// A configuration file, on a machine with four CPUs and 8 GiB.
 pub fn configuration(text: &str) -> Option<String> {
@@ -31,7 +32,7 @@ pub fn cpus(text: &str) -> Option<String> {
 
 /// The nodes of `--initial-nodes`.
 pub fn nodes(text: &str) -> Option<String> {
-    cluster::parse_initial_nodes(text).ok().map(|nodes| nodes_text(&nodes))
+    cluster::parse_initial_nodes(text).ok().map(|nodes| cluster::nodes_text(&nodes))
 }
 
 /// The status code and body of an HTTP response.

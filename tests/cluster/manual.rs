@@ -6,6 +6,7 @@ use std::process::Output;
 
 use serde_json::Value;
 use sunstar::reactor::{GroupOperation, PlacementOperation};
+use sunstar::server::SETTINGS;
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Node, Shape, http, wait_for, wait_until};
 
@@ -16,13 +17,7 @@ const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 #[test]
 fn the_table_of_settings_is_that_of_the_code() {
-    let source = read("src/server/setting.rs");
-    let (_, settings) = source.split_once("const SETTINGS").expect("the code's table");
-    let actual = settings.split("Setting {").skip(1).map(|row| {
-        let [section, key, flag, default] = ["section", "key", "flag", "default"]
-            .map(|field| between(row, &format!("{field}: \""), "\"").next().expect(field));
-        format!("{section}.{key} --{flag} {default}")
-    });
+    let actual = SETTINGS.iter().map(|it| format!("{} --{} {}", it.name, it.flag, it.default));
     let page = read("docs/cluster.md");
     // A computed default is empty in the code, and is not in backquotes on the page.
     let documented = rows(&page, "Setting")

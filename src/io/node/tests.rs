@@ -8,7 +8,7 @@ use std::thread::{self, JoinHandle};
 
 use sunstar_base::NodeId;
 use sunstar_base::limits::HANDSHAKE_BODY_MAX;
-use sunstar_base::{AlignedBuf, ClusterId, GroupId, Incarnation, Micros};
+use sunstar_base::{AlignedBuf, ClusterId, GroupId, Incarnation};
 use sunstar_placement::{NodeInfo, ShardMap};
 use sunstar_wal::SEGMENT_BYTES_MIN;
 use sunstar_wire::client::encode_open_session;
@@ -86,30 +86,14 @@ fn config(data_dir: PathBuf) -> NodeConfig {
         peer_address: "127.0.0.1:1".to_owned(),
     };
     NodeConfig {
-        node: NodeId(1),
-        cluster: ClusterId(7),
         data_dir,
         client_addr: free_address(),
         peer_addr: free_address(),
         admin_addr: Some(free_address()),
-        smp: 2,
-        cpuset: vec![],
-        overprovisioned: true,
-        memory: 1 << 30,
         shard_map: ShardMap::initial(vec![node(1), node(2)], 4).expect("two nodes"),
         groups: 4,
-        election_timeout: Micros::from_secs(1),
-        heartbeat_interval: Micros::from_millis(100),
-        lease_drift_percent: 0,
-        version_max: sunstar_base::ClusterVersion::NEWEST,
         segment_bytes: SEGMENT_BYTES_MIN,
-        idle_poll_time_us: 0,
-        reactor_backend: crate::ReactorBackend::IoUring,
-        task_quota_ms: 10,
-        blocked_reactor_notify_ms: 0,
-        resp: None,
-        security: crate::Security::default(),
-        reloader: crate::Reloader::default(),
+        ..NodeConfig::default()
     }
 }
 

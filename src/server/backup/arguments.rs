@@ -5,7 +5,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 
 use super::reading::Choice;
 use crate::base::WallTime;
-use crate::server::byte_size;
+use crate::server::cli::byte_size;
 
 const BACKUP_HELP: &str = "\
 Examples:

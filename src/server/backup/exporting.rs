@@ -12,14 +12,16 @@ use tempfile::NamedTempFile;
 use super::progress::date;
 use super::reading::Unpacked;
 use super::store::Store;
-use super::{Summary, arguments, report, taking};
+use super::summary::{Summary, report};
+use super::{arguments, taking};
 use crate::server::failure::Failure;
+use crate::server::remote::master::governing;
 
 /// Redis 5 and 6 would refuse a file with them.
 const FUNCTIONS_STAY: &str =
     "function libraries are not exported: copy them with FUNCTION DUMP and FUNCTION RESTORE";
 
-pub(crate) fn export_arguments(command: Command) -> Command {
+pub(crate) fn export_command() -> Command {
     let file = Arg::new("file")
         .value_name("FILE")
         .required(true)
@@ -33,7 +35,7 @@ pub(crate) fn export_arguments(command: Command) -> Command {
         .long("backup")
         .value_name("DIR|URL")
         .help("Convert this backup instead of reading the cluster");
-    command
+    governing("export", "Write one moment of the cluster to an RDB file that Redis loads")
         .args([file, force, backup])
         .args(arguments::choice_arguments().map(|choice| choice.requires("backup")))
         .args(arguments::copy_arguments())

@@ -15,8 +15,8 @@ use crate::base::{AlignedBuf, ClusterId, CoreId, GroupId, NodeId};
 use crate::client::{Credentials, Options, blocking::Client};
 use crate::placement::ShardMap;
 use crate::server::failure::Failure;
-use crate::server::http;
-use crate::server::master::Master;
+use crate::server::remote::connection;
+use crate::server::remote::master::Master;
 use crate::tls::Stream;
 use crate::wire::WireError;
 use crate::wire::client::{encode_map_request, parse_reply};
@@ -30,7 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// A native client of the cluster that the command line names.
 pub(super) fn client(matches: &ArgMatches) -> Result<Client, Failure> {
     let addresses: Vec<_> = client_addresses(matches)?.into_values().collect();
-    Client::connect_with(&addresses, Options::default(), http::access())
+    Client::connect_with(&addresses, Options::default(), connection::access())
         .map_err(Failure::unreachable)
 }
 
@@ -164,8 +164,8 @@ impl Link {
         cluster: ClusterId,
         group: GroupId,
     ) -> io::Result<(Self, ClientHelloReply)> {
-        let stream = http::connect(address, TIMEOUT)?;
-        let credentials = http::access().credentials.as_ref().map(Credentials::parts);
+        let stream = connection::connect(address, TIMEOUT)?;
+        let credentials = connection::access().credentials.as_ref().map(Credentials::parts);
         let mut link = Self { stream, unsent: Vec::new(), awaited: 0 };
         ClientHello { protocol: PROTOCOL_VERSION, cluster, group }
             .encode_with(credentials, &mut link.unsent);

@@ -14,26 +14,21 @@ mod reading;
 mod restoring;
 mod spool;
 mod store;
+mod summary;
 mod taking;
 
 use std::process::ExitCode;
 
 use clap::ArgMatches;
-use serde_json::{Value, json};
-use sunstar_backup::Cut;
+use serde_json::json;
 
 pub(super) use self::arguments::{backup_arguments, inspect_command, restore_arguments};
-pub(super) use self::exporting::{export, export_arguments};
+pub(super) use self::exporting::{export, export_command};
 use self::progress::{date, size};
 use self::reading::Unpacked;
 use self::store::Store;
+use self::summary::{Summary, describe, report};
 use super::failure::Failure;
-
-/// What a command has done, for people and for programs.
-struct Summary {
-    text: String,
-    json: Value,
-}
 
 /// `sunstar ctl backup`.
 pub(super) fn backup(matches: &ArgMatches) -> Result<ExitCode, Failure> {
@@ -76,23 +71,4 @@ fn verify(matches: &ArgMatches) -> Result<Summary, Failure> {
         json["cuts"] = cuts.map(|(number, time)| json!({ "cut": number, "time": time })).collect();
     }
     Ok(Summary { text: lines.join("\n"), json })
-}
-
-fn describe(cut: &Cut) -> String {
-    format!("cut {} of {}", cut.number, date(cut.time))
-}
-
-fn report(matches: &ArgMatches, result: Result<Summary, Failure>) -> Result<ExitCode, Failure> {
-    let as_json = matches.get_one::<String>("output").is_some_and(|output| output == "json");
-    match &result {
-        Ok(summary) if as_json => println!("{}", summary.json),
-        Ok(summary) => println!("{}", summary.text),
-        Err(Failure { text, code }) if as_json => {
-            let (message, remedy) = text.rsplit_once("; ").unwrap_or((text, ""));
-            let reason = if *code == 3 { "silent" } else { "failed" };
-            println!("{}", json!({ "reason": reason, "message": message, "remedy": remedy }));
-        }
-        Err(_) => {}
-    }
-    result.map(|_| ExitCode::SUCCESS)
 }

@@ -5,10 +5,10 @@ use std::fmt::{self, Display};
 use serde_json::{Value, json};
 use sunstar_backup::{Chain, Cut, Identity, Part};
 
-use super::describe;
 use super::progress::{Ticker, date, size};
 use super::spool::{BUCKETS, Spool};
 use super::store::Store;
+use super::summary::describe;
 use crate::base::{SLOT_COUNT, WallTime};
 use crate::kv::SlotContent;
 use crate::server::failure::Failure;

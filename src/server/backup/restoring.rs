@@ -12,14 +12,15 @@ use sunstar_backup::Cut;
 
 use super::reading::Unpacked;
 use super::store::Store;
-use super::{Summary, arguments, describe, links};
+use super::summary::{Summary, describe};
+use super::{arguments, links};
 use crate::base::call::call_of;
 use crate::base::{Index, Slot};
 use crate::client::blocking::{Client, Ticket};
 use crate::client::{Command, Reply};
 use crate::kv::SlotContent;
-use crate::server::asking::Pauses;
 use crate::server::failure::Failure;
+use crate::server::remote::asking::Pauses;
 
 /// Holds the backup's ID while a restore is unfinished. It tells a partly restored cluster from one in use.
 const MARKER: &[u8] = b"sunstar:restoring";

@@ -14,8 +14,9 @@ use sunstar_backup::{
 
 use super::links::Links;
 use super::progress::{Ticker, date, note, now, size, sleep_until, wall};
+use super::reading;
 use super::store::Store;
-use super::{Summary, describe, reading};
+use super::summary::{Summary, describe};
 use crate::base::{SLOT_COUNT, WallTime};
 use crate::server::failure::Failure;
 use crate::wire::map::ClusterView;

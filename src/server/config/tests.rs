@@ -1,8 +1,8 @@
 use std::path::Path;
 
+use super::settings::position;
 use super::*;
-use crate::server::membership::FirstNodes;
-use crate::server::setting::position;
+use crate::base::NodeId;
 
 fn machine() -> Machine {
     Machine { cpus: vec![0, 1, 4], quota: None, memory: 8 << 30 }
@@ -32,25 +32,27 @@ const THREE: &str = "n1=a:1/a:2,n2=b:1/b:2,n3=c:1/c:2";
 #[test]
 fn without_a_word_it_is_a_cluster_of_one_on_all_cpus() {
     let config = read(&[]).expect("defaults are valid");
-    assert_eq!(config.node, NodeId(1));
-    assert_eq!((config.smp, first(&config).groups), (3, 3));
-    assert_eq!(config.cpuset, [0, 1, 4]);
-    assert_eq!(config.memory, 4 << 30);
+    assert_eq!(config.settings.node.node, NodeId(1));
+    assert_eq!((config.settings.node.smp, first(&config).groups), (3, 3));
+    assert_eq!(config.settings.node.cpuset, [0, 1, 4]);
+    assert_eq!(config.settings.node.memory, 4 << 30);
     assert_eq!(first(&config).nodes[0].client_address, "127.0.0.1:7400");
-    assert_eq!(config.idle_poll_time_us, 200);
-    assert_eq!(config.segment_bytes, 64 << 20);
+    assert_eq!(config.settings.node.idle_poll_time_us, 200);
+    assert_eq!(config.settings.node.segment_bytes, 64 << 20);
 }
 
 #[test]
 fn a_quota_bounds_the_cores_and_shares_the_cpus_unless_somebody_says_otherwise() {
     let machine = Machine { quota: Some(2), ..machine() };
-    let read = |flags: &[(&str, &str)]| Config::read(&layers(flags), &machine).expect("valid");
-    let config = read(&[]);
-    assert_eq!((config.smp, config.overprovisioned, config.idle_poll_time_us), (2, true, 0));
-    let config = read(&[("reactor.cpuset", "1,4")]);
-    assert_eq!((config.smp, config.overprovisioned), (2, false));
-    let config = read(&[("reactor.smp", "3"), ("reactor.overprovisioned", "false")]);
-    assert_eq!((config.smp, config.overprovisioned), (3, false));
+    let read = |flags: &[(&str, &str)]| {
+        Config::read(&layers(flags), &machine).expect("valid").settings.node
+    };
+    let node = read(&[]);
+    assert_eq!((node.smp, node.overprovisioned, node.idle_poll_time_us), (2, true, 0));
+    let node = read(&[("reactor.cpuset", "1,4")]);
+    assert_eq!((node.smp, node.overprovisioned), (2, false));
+    let node = read(&[("reactor.smp", "3"), ("reactor.overprovisioned", "false")]);
+    assert_eq!((node.smp, node.overprovisioned), (3, false));
 }
 
 #[test]
@@ -133,7 +135,7 @@ fn a_node_that_joins_says_where_it_is_reached() {
 #[test]
 fn more_cores_than_cpus_need_overprovisioning() {
     let config = read(&[("reactor.smp", "8"), ("reactor.overprovisioned", "true")]).expect("valid");
-    assert_eq!((config.smp, config.idle_poll_time_us), (8, 0));
+    assert_eq!((config.settings.node.smp, config.settings.node.idle_poll_time_us), (8, 0));
 }
 
 #[test]
@@ -147,7 +149,7 @@ fn what_is_printed_means_the_same() {
         let reread = Config::read(&again, &machine()).expect("valid again");
         let strip = |text: String| text.replace(" # file printed", "");
         assert_eq!(first(&reread).cluster, first(&config).cluster);
-        assert_eq!(reread.memory, config.memory);
+        assert_eq!(reread.settings.node.memory, config.settings.node.memory);
         for line in strip(reread.to_toml(&again)).lines() {
             let value = line.split("  #").next().expect("one part");
             assert!(printed.contains(value.trim_end()), "{value}\n{printed}");
@@ -172,7 +174,7 @@ fn a_mutated_configuration_does_no_harm() {
         let read = layers.add_file(Path::new("sunstar.toml"), &text);
         match read.and_then(|()| Config::read(&layers, &machine())) {
             Ok(config) => {
-                assert!(config.smp >= 1 && first(&config).groups >= 1, "{text}");
+                assert!(config.settings.node.smp >= 1 && first(&config).groups >= 1, "{text}");
                 accepted += 1;
             }
             Err(error) => {
@@ -202,9 +204,45 @@ fn mutate(bytes: &mut Vec<u8>, random: &mut fastrand::Rng) {
 fn clients_of_redis_may_come_by_several_addresses() {
     let two = ("resp.addr", "localhost:6379, 0.0.0.0:6380");
     let config = read(&[two, ("resp.advertised_addr", "in:6379,out:6380")]).expect("one each");
-    assert_eq!(config.resp_addr.len(), 2);
-    assert_eq!(config.resp_advertised, ["in:6379", "out:6380"]);
-    assert!(read(&[]).expect("valid").resp_addr.is_empty());
+    assert_eq!(config.settings.resp_addr.len(), 2);
+    assert_eq!(config.settings.resp_advertised, ["in:6379", "out:6380"]);
+    assert!(read(&[]).expect("valid").settings.resp_addr.is_empty());
     read(&[two, ("resp.advertised_addr", "in:6379")]).expect_err("one address for two");
     read(&[("resp.addr", "6379")]).expect_err("no address");
+}
+
+/// A row that was copied, and still names the other's field, would overwrite that setting.
+#[test]
+fn no_two_rows_share_a_field() {
+    let texts = [
+        "n7",
+        "1",
+        "77",
+        "true",
+        "a:1",
+        "a:1/a:2",
+        THREE,
+        "127.0.0.1:1",
+        "48MiB",
+        "refuse",
+        "io_uring-basic",
+        "allow",
+        "admin",
+        "json",
+    ];
+    let print = |settings: &mut Settings| -> Vec<String> {
+        SETTINGS.iter().map(|setting| setting.value.print(settings)).collect()
+    };
+    let mut defaults = read(&[]).expect("valid").settings;
+    let before = print(&mut defaults);
+    for setting in SETTINGS {
+        let changed = texts.iter().find_map(|text| {
+            let mut settings = defaults.clone();
+            setting.value.set(&mut settings, text).ok()?;
+            Some(print(&mut settings)).filter(|after| *after != before)
+        });
+        let after = changed.unwrap_or_else(|| panic!("add a text that changes {}", setting.name));
+        let differing = before.iter().zip(&after).filter(|(before, after)| before != after);
+        assert_eq!(differing.count(), 1, "{}", setting.name);
+    }
 }

@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use super::Options;
 use super::interrupt::Interrupt;
+use super::options::Options;
 use crate::base::Micros;
 use crate::load::{self, LoadOptions, Workload};
 use crate::server::failure::Failure;

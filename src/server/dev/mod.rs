@@ -12,112 +12,29 @@ mod folder;
 mod interrupt;
 mod measure;
 mod node;
+mod options;
 mod plan;
 mod ports;
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::ArgMatches;
 
 use super::failure::Failure;
-use super::status;
+use crate::server::remote::status;
 use folder::Folder;
 use interrupt::Interrupt;
 use node::Node;
-
-/// What was typed.
-#[derive(Clone, Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "independent flags of the command line")]
-pub(crate) struct Options {
-    /// Where the nodes live; else a temporary folder.
-    pub(crate) dir: Option<PathBuf>,
-    /// Leave the temporary folder behind.
-    pub(crate) keep: bool,
-    /// The first of nine ports; else free ones.
-    pub(crate) base_port: Option<u16>,
-    /// The first of three ports for clients of Redis; else 6379, or free ones. 0: free ones.
-    pub(crate) resp_port: Option<u16>,
-    /// Cores of each node.
-    pub(crate) smp: u64,
-    /// Raft groups; else one for each core.
-    pub(crate) groups: Option<u64>,
-    /// Every node serves every slot, and by default one group has them all.
-    pub(crate) resp_forward: bool,
-    /// Exit after the load.
-    pub(crate) once: bool,
-    /// How long the load lasts, seconds; 0: no load.
-    pub(crate) duration_s: u64,
-    /// Requests outstanding.
-    pub(crate) in_flight: u64,
-    /// Connections of the load.
-    pub(crate) connections: u64,
-    /// `put`, `append`, `get` or `mixed`.
-    pub(crate) workload: String,
-    /// Bytes of a value.
-    pub(crate) value_size: u64,
-    /// One JSON object on standard output.
-    pub(crate) json: bool,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self {
-            dir: None,
-            keep: false,
-            base_port: None,
-            resp_port: None,
-            smp: 1,
-            groups: None,
-            resp_forward: false,
-            once: false,
-            duration_s: 5,
-            in_flight: 256,
-            connections: 4,
-            workload: "mixed".to_owned(),
-            value_size: 16,
-            json: false,
-        }
-    }
-}
-
-impl Options {
-    /// Reads what clap took in.
-    ///
-    /// # Errors
-    /// If a number is out of range.
-    pub(crate) fn read(matches: &ArgMatches) -> Result<Self, Failure> {
-        let number = |name: &str| *matches.get_one::<u64>(name).expect("has a default");
-        let text = |name: &str| matches.get_one::<String>(name).expect("has a default").clone();
-        let port = |name: &str| {
-            let given = matches.get_one::<u64>(name).copied().map(u16::try_from).transpose();
-            given.map_err(|_| Failure::usage(format!("--{name}: write a port from 1 to 65535")))
-        };
-        Ok(Self {
-            dir: matches.get_one::<String>("dir").map(PathBuf::from),
-            keep: matches.get_flag("keep"),
-            base_port: port("base-port")?,
-            resp_port: port("resp-port")?,
-            smp: number("smp"),
-            groups: matches.get_one("groups").copied(),
-            resp_forward: matches.get_flag("resp-forward"),
-            once: matches.get_flag("once"),
-            duration_s: number("duration"),
-            in_flight: number("in-flight"),
-            connections: number("connections"),
-            workload: text("workload"),
-            value_size: number("value-size"),
-            json: text("output") == "json",
-        })
-    }
-}
+use options::Options;
+pub(super) use options::command;
 
 /// Runs the cluster; exit code 0 only if the load met no error.
 ///
 /// # Errors
 /// If the nodes could not be made ready, or the load could not run.
-pub(crate) fn run(options: &Options) -> Result<ExitCode, Failure> {
+pub(crate) fn run(matches: &ArgMatches) -> Result<ExitCode, Failure> {
+    let options = &Options::read(matches)?;
     let mut interrupt = Interrupt::listen().map_err(Failure::failed)?;
     let folder = match &options.dir {
         Some(path) => Folder::given(path),

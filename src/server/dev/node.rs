@@ -11,8 +11,8 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::interrupt::Interrupt;
 use crate::base::NodeId;
-use crate::server::command_line::EXIT_WITH_PARENT;
-use crate::server::setting::SETTINGS;
+use crate::server::config::settings::SETTINGS;
+use crate::server::node::start::EXIT_WITH_PARENT;
 
 /// A node as a child process.
 pub(crate) struct Node {
@@ -65,7 +65,7 @@ impl Node {
             // A Ctrl-C in the terminal is ours to pass on: a second signal cuts the stop short.
             .process_group(0);
         // The environment is stronger than the file: what it says of one node must not hit three.
-        for setting in SETTINGS.iter().filter(|setting| setting.section != "logging") {
+        for setting in SETTINGS.iter().filter(|setting| setting.section() != "logging") {
             command.env_remove(setting.variable());
         }
         Ok(Self {

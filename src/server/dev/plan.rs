@@ -5,14 +5,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::node::Plan;
-use super::{Options, ports};
+use super::options::Options;
+use super::ports;
 use crate::base::NodeId;
 use crate::placement::NodeInfo;
-use crate::server::config::{self, Config};
+use crate::server::cli::byte_size;
+use crate::server::config::layers::Layers;
+use crate::server::config::machine::Machine;
+use crate::server::config::sources::add_file;
+use crate::server::config::{Config, cluster};
 use crate::server::failure::Failure;
-use crate::server::layers::Layers;
-use crate::server::machine::Machine;
-use crate::server::{add_file, byte_size};
 
 /// Nodes of a development cluster: the fewest that outlive one of them.
 pub(crate) const NODES: u16 = 3;
@@ -44,12 +46,12 @@ fn read(folder: &Path, id: NodeId, options: &Options) -> Result<Plan, Failure> {
     let path = config_path(folder, id);
     let mut layers = Layers::new();
     add_file(&mut layers, &path)?;
-    let config = Config::read(&layers, &Machine::look())?;
-    if config.smp as u64 != options.smp {
+    let settings = Config::read(&layers, &Machine::look())?.settings;
+    if settings.node.smp as u64 != options.smp {
         return Err(Failure::usage(format!(
             "{} was made for --smp {}: give that, or another --dir",
             path.display(),
-            config.smp
+            settings.node.smp
         )));
     }
     let groups = &layers.get("cluster.groups").text;
@@ -59,20 +61,20 @@ fn read(folder: &Path, id: NodeId, options: &Options) -> Result<Plan, Failure> {
             "{path} was made for --groups {groups}: give that, or another --dir"
         )));
     }
-    if options.resp_forward && !config.resp_forward {
+    if options.resp_forward && !settings.resp.forward {
         let path = path.display();
         return Err(Failure::usage(format!(
             "{path} was made without --resp-forward: set resp.forward there, or give another --dir"
         )));
     }
-    let admin = config.admin_addr.ok_or_else(|| {
+    let admin = settings.node.admin_addr.ok_or_else(|| {
         Failure::usage(format!("{}: network.admin_addr is needed here", path.display()))
     })?;
     Ok(Plan {
         id,
-        client_address: config.client_addr.to_string(),
+        client_address: settings.node.client_addr.to_string(),
         admin_address: admin.to_string(),
-        resp_address: config.resp_addr.first().map_or("none".to_owned(), ToString::to_string),
+        resp_address: settings.resp_addr.first().map_or("none".to_owned(), ToString::to_string),
         config_path: path,
     })
 }
@@ -147,7 +149,7 @@ fn file_text(
         node.id,
         node.client_address,
         node.peer_address,
-        config::nodes_text(nodes),
+        cluster::nodes_text(nodes),
         byte_size::format(memory >> 20 << 20),
     )
 }

@@ -2,8 +2,7 @@
 
 use serde_json::Value;
 
-use super::Wanted;
-use super::place::{CoreDirectory, Place, name_of, read};
+use super::location::{CoreDirectory, Location, Wanted, name_of, read};
 use super::report::{Part, Report, Table};
 use crate::base::{GroupId, Index};
 use crate::io::segment_of;
@@ -22,16 +21,16 @@ pub(super) struct CoreLog {
 }
 
 /// Looks at all logs, or at one segment.
-pub(super) fn report(place: &Place, wanted: &Wanted) -> Result<Report, Failure> {
-    if let Some(path) = place.file() {
+pub(super) fn report(location: &Location, wanted: &Wanted) -> Result<Report, Failure> {
+    if let Some(path) = location.file() {
         let segment = segment_of(&name_of(path)).unwrap_or_default();
         let mut view = LogView::default();
         view.push(SegmentView::of(segment, &read(path)?));
         return Ok(Report { parts: segments(&view, "", wanted) });
     }
-    let superblock = place.identity();
+    let superblock = location.identity();
     let mut parts = Vec::new();
-    for core in place.cores(wanted)? {
+    for core in location.cores(wanted)? {
         let log = CoreLog::read(&core, superblock.as_ref())?;
         parts.push(summary(&core.name, &log, wanted));
         parts.extend(segments(&log.view, &format!("{}/", core.name), wanted));

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::place::{Place, name_of, read};
+use super::location::{Location, name_of, read};
 use super::report::{Part, Report, Table};
 use crate::io::KeptMap;
 use crate::placement::{GroupInfo, NodeInfo};
@@ -10,8 +10,8 @@ use crate::server::failure::Failure;
 use crate::wal::MapFile;
 
 /// Looks at the map.
-pub(super) fn report(place: &Place) -> Result<Report, Failure> {
-    let path = place.map();
+pub(super) fn report(location: &Location) -> Result<Report, Failure> {
+    let path = location.map();
     if !path.exists() {
         return Err(Failure::usage(format!(
             "`{}` is not there: a node keeps no map until it changes for the first time; before that \

@@ -7,9 +7,8 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::Wanted;
+use super::location::{CoreDirectory, Location, Wanted, read};
 use super::log::CoreLog;
-use super::place::{CoreDirectory, Place, read};
 use super::report::{Part, Report, Table};
 use super::snapshot::{Contents, contents, place_facts};
 use crate::base::{AlignedBuf, GroupId, Index, SessionId};
@@ -20,16 +19,16 @@ use crate::wire::client::{Request, parse_request};
 use crate::wire::frame::{Frame, FrameKind, trusted_frames};
 
 /// Looks at the sessions of all groups.
-pub(super) fn report(place: &Place, wanted: &Wanted) -> Result<Report, Failure> {
-    if let Some(path) = place.file() {
+pub(super) fn report(location: &Location, wanted: &Wanted) -> Result<Report, Failure> {
+    if let Some(path) = location.file() {
         let path = path.display();
         return Err(Failure::usage(format!(
             "`{path}` is a file: sessions are those of a directory"
         )));
     }
-    let superblock = place.identity();
+    let superblock = location.identity();
     let mut parts = Vec::new();
-    for core in place.cores(wanted)? {
+    for core in location.cores(wanted)? {
         parts.extend(core_parts(&core, superblock.as_ref(), wanted)?);
     }
     Ok(Report { parts })

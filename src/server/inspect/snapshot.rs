@@ -4,8 +4,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::Wanted;
-use super::place::{Place, name_of, read};
+use super::location::{Location, Wanted, name_of, read};
 use super::report::{Part, Report};
 use crate::base::NodeId;
 use crate::kv::{Machine, Restore, RestoreError};
@@ -13,12 +12,12 @@ use crate::server::failure::Failure;
 use crate::wal::{SnapshotHeader, read_snapshot};
 
 /// Looks at all snapshots, or at one.
-pub(super) fn report(place: &Place, wanted: &Wanted) -> Result<Report, Failure> {
-    if let Some(path) = place.file() {
+pub(super) fn report(location: &Location, wanted: &Wanted) -> Result<Report, Failure> {
+    if let Some(path) = location.file() {
         return Ok(Report { parts: vec![part(&name_of(path), path)?] });
     }
     let mut parts = Vec::new();
-    for core in place.cores(wanted)? {
+    for core in location.cores(wanted)? {
         let is_wanted = |(of, _): &(&(_, _), _)| wanted.group.is_none_or(|one| one == of.0);
         for (_, path) in core.snapshots.iter().filter(is_wanted) {
             parts.push(part(&format!("{}/{}", core.name, name_of(path)), path)?);

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::place::{Place, name_of, read};
+use super::location::{Location, name_of, read};
 use super::report::{Part, Report, Table};
 use crate::server::failure::Failure;
 use crate::wal::{BLOCK, SlotView, Superblock};
@@ -22,8 +22,8 @@ const COLUMNS: &[&str] = &[
 ];
 
 /// Looks at the superblock.
-pub(super) fn report(place: &Place) -> Result<Report, Failure> {
-    let path = place.superblock();
+pub(super) fn report(location: &Location) -> Result<Report, Failure> {
+    let path = location.superblock();
     let mut bytes = read(&path)?;
     let mut part = Part::new(name_of(&path));
     part.fact("bytes", bytes.len());

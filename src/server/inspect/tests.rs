@@ -40,8 +40,8 @@ impl Made {
     }
 
     fn look(&self, name: &str, wanted: &Wanted) -> Report {
-        let place = Place::at(self.directory.path()).expect("it exists");
-        look(name, &place, wanted).expect("readable")
+        let location = Location::at(self.directory.path()).expect("it exists");
+        look(name, &location, wanted).expect("readable")
     }
 
     fn text(&self, name: &str) -> String {
@@ -387,11 +387,11 @@ fn only_what_is_asked_for_is_shown() {
     let made = Made::new();
     let nothing = made.look("snapshot", &Wanted { group: Some(GroupId(2)), ..Wanted::default() });
     assert!(nothing.parts.is_empty());
-    let place = Place::at(made.directory.path()).expect("it exists");
-    let elsewhere = look("log", &place, &Wanted { core: Some(7), ..Wanted::default() });
+    let location = Location::at(made.directory.path()).expect("it exists");
+    let elsewhere = look("log", &location, &Wanted { core: Some(7), ..Wanted::default() });
     let refused = elsewhere.expect_err("no such core");
     assert!(refused.code == 2 && refused.text.contains("core 7"), "{refused:?}");
-    assert!(Place::at(&made.path("nowhere")).is_err());
+    assert!(Location::at(&made.path("nowhere")).is_err());
 }
 
 #[test]
@@ -402,8 +402,8 @@ fn a_single_file_can_be_looked_at() {
         ("log", "core-0/segment-0.log"),
         ("snapshot", "core-0/1-1.snap"),
     ] {
-        let place = Place::at(&made.path(file)).expect("it exists");
-        let report = look(name, &place, &Wanted::default()).expect("readable");
+        let location = Location::at(&made.path(file)).expect("it exists");
+        let report = look(name, &location, &Wanted::default()).expect("readable");
         assert!(report.is_sound() && !report.parts.is_empty(), "{name}: {}", report.to_text());
     }
 }
@@ -453,7 +453,7 @@ fn the_map_is_shown_and_damage_to_it_is_named() {
     let report = made.look("map", &Wanted::default());
     assert!(!report.is_sound() && report.to_text().contains("checksum"), "{}", report.to_text());
     fs::remove_file(made.path("map")).expect("it was there");
-    let place = Place::at(made.directory.path()).expect("it exists");
-    let failure = look("map", &place, &Wanted::default()).expect_err("it has none");
+    let location = Location::at(made.directory.path()).expect("it exists");
+    let failure = look("map", &location, &Wanted::default()).expect_err("it has none");
     assert!(format!("{failure:?}").contains("for the first time"), "{failure:?}");
 }

@@ -8,9 +8,9 @@ use std::path::Path;
 use sunstar_rdb::Reader;
 
 use super::append_only::{self, APPEND_ONLY, Standing};
-use super::options::Options;
+use super::options::{Databases, Options};
 use super::report::{Progress, Report, date_ms};
-use super::selection::{Databases, Selected, select_item};
+use super::selection::{Selected, select_item};
 use super::skipped::Origin;
 use super::target::{Target, Write};
 use crate::base::SlotSet;

@@ -4,7 +4,23 @@ use std::path::PathBuf;
 
 use clap::{Args, Command};
 
+use crate::base::limits::DATABASES;
 use crate::base::scope::database_of;
+
+/// The databases that are imported, each under its own number: one, or all that Sunstar has.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Databases(pub(super) Option<u8>);
+
+impl Databases {
+    pub(super) fn all(self) -> impl Iterator<Item = u8> {
+        self.0.map_or(0..DATABASES, |only| only..only + 1)
+    }
+
+    /// A database of the source, if it is among them.
+    pub(super) fn find(self, number: u64) -> Option<u8> {
+        self.all().find(|&it| u64::from(it) == number)
+    }
+}
 
 // No `Debug`: a source may hold a password.
 #[derive(Args, Clone, Default)]

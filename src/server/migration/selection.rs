@@ -2,30 +2,16 @@
 
 use sunstar_rdb::{Item, Record, Value};
 
+use super::options::Databases;
 use super::skipped::{Reason, Skip};
 use super::target::{Content, Write};
-use crate::base::limits::{DATABASES, KEY_MAX, VALUE_MAX};
+use crate::base::limits::{KEY_MAX, VALUE_MAX};
 use crate::server::failure::Failure;
 
 /// What becomes of something that the source holds.
 pub(super) enum Selected {
     Write(Write),
     Skip(Skip),
-}
-
-/// The databases that are imported, each under its own number: one, or all that Sunstar has.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Databases(pub(super) Option<u8>);
-
-impl Databases {
-    pub(super) fn all(self) -> impl Iterator<Item = u8> {
-        self.0.map_or(0..DATABASES, |only| only..only + 1)
-    }
-
-    /// A database of the source, if it is among them.
-    pub(super) fn find(self, number: u64) -> Option<u8> {
-        self.all().find(|&it| u64::from(it) == number)
-    }
 }
 
 /// Selects an item of a snapshot.

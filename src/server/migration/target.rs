@@ -5,8 +5,7 @@ use std::fmt::Display;
 use sunstar_rdb::Collection;
 
 use super::collections;
-use super::options::Options;
-use super::selection::Databases;
+use super::options::{Databases, Options};
 use super::skipped::quoted;
 use crate::base::call::call_of;
 use crate::base::decimal::Decimal;
@@ -15,7 +14,7 @@ use crate::base::{SLOT_COUNT, Slot, SlotSet};
 use crate::client::blocking::{Client, Ticket};
 use crate::client::{self, Answer, Command, Reply};
 use crate::server::failure::Failure;
-use crate::server::http;
+use crate::server::remote::connection;
 
 /// The new state of a key.
 pub(super) struct Write {
@@ -46,8 +45,9 @@ pub(super) const BATCH_BYTES_MAX: usize = 4 << 20;
 
 impl Target {
     pub(super) fn connect(options: &Options) -> Result<Self, Failure> {
-        let connect =
-            || Client::connect_with(&options.target, client::Options::default(), http::access());
+        let connect = || {
+            Client::connect_with(&options.target, client::Options::default(), connection::access())
+        };
         let client = (!options.dry_run).then(connect).transpose().map_err(Failure::unreachable)?;
         Ok(Self { client, batch: Vec::new(), batch_bytes: 0 })
     }

@@ -1,41 +1,9 @@
-use sunstar_base::{Micros, NodeId};
-use sunstar_placement::{NodeInfo, ShardMap};
+use sunstar_base::NodeId;
 
 use super::*;
 
 fn config(data_dir: &Path) -> NodeConfig {
-    let node = NodeInfo {
-        id: NodeId(1),
-        client_address: "127.0.0.1:1".to_owned(),
-        peer_address: "127.0.0.1:2".to_owned(),
-    };
-    let address = "127.0.0.1:0".parse().expect("an address");
-    NodeConfig {
-        node: NodeId(1),
-        cluster: ClusterId(7),
-        data_dir: data_dir.join("deep/data"),
-        client_addr: address,
-        peer_addr: address,
-        admin_addr: None,
-        smp: 2,
-        cpuset: vec![],
-        overprovisioned: true,
-        memory: 1 << 30,
-        shard_map: ShardMap::initial(vec![node], 2).expect("one node"),
-        groups: 2,
-        election_timeout: Micros::from_secs(1),
-        heartbeat_interval: Micros::from_millis(100),
-        lease_drift_percent: 0,
-        version_max: sunstar_base::ClusterVersion::NEWEST,
-        segment_bytes: 64 << 20,
-        idle_poll_time_us: 0,
-        reactor_backend: crate::ReactorBackend::IoUring,
-        task_quota_ms: 10,
-        blocked_reactor_notify_ms: 0,
-        resp: None,
-        security: crate::Security::default(),
-        reloader: crate::Reloader::default(),
-    }
+    NodeConfig { data_dir: data_dir.join("deep/data"), ..NodeConfig::default() }
 }
 
 fn directory() -> tempfile::TempDir {

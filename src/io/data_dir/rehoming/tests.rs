@@ -1,4 +1,4 @@
-use sunstar_base::{Bytes, ClusterId, Index, Micros, NodeId, Term, WallTime};
+use sunstar_base::{Bytes, Index, NodeId, Term, WallTime};
 use sunstar_placement::{GroupInfo, NodeInfo, ShardMap};
 use sunstar_wal::{BLOCK, DoubtRecord, EntryRecord, HardStateRecord, SnapshotMark};
 
@@ -10,37 +10,15 @@ const SILENT: [GroupId; 2] = [GroupId(GROUPS + 1), GroupId(GROUPS + 2)];
 const SEGMENT_BYTES: u64 = 64 << 10;
 
 fn config(directory: &Path, smp: usize) -> NodeConfig {
-    let node = NodeInfo {
-        id: NodeId(1),
-        client_address: "127.0.0.1:1".to_owned(),
-        peer_address: "127.0.0.1:2".to_owned(),
-    };
-    let address = "127.0.0.1:0".parse().expect("an address");
+    let default = NodeConfig::default();
     NodeConfig {
-        node: NodeId(1),
-        cluster: ClusterId(7),
         data_dir: directory.join("data"),
-        client_addr: address,
-        peer_addr: address,
-        admin_addr: None,
         smp,
-        cpuset: vec![],
-        overprovisioned: true,
-        memory: 1 << 30,
-        shard_map: ShardMap::initial(vec![node], GROUPS + 2).expect("one node"),
+        shard_map: ShardMap::initial(default.shard_map.nodes.clone(), GROUPS + 2)
+            .expect("one node"),
         groups: GROUPS + 2,
-        election_timeout: Micros::from_secs(1),
-        heartbeat_interval: Micros::from_millis(100),
-        lease_drift_percent: 0,
-        version_max: sunstar_base::ClusterVersion::NEWEST,
         segment_bytes: SEGMENT_BYTES,
-        idle_poll_time_us: 0,
-        reactor_backend: crate::ReactorBackend::IoUring,
-        task_quota_ms: 10,
-        blocked_reactor_notify_ms: 0,
-        resp: None,
-        security: crate::Security::default(),
-        reloader: crate::Reloader::default(),
+        ..default
     }
 }
 

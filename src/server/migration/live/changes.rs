@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_rdb::Value;
 
-use super::connection::Trouble;
+use super::trouble::Trouble;
 use crate::base::decimal;
-use crate::server::migration::selection::Databases;
+use crate::server::migration::options::Databases;
 use crate::server::migration::skipped::{Reason, Skip};
 use crate::server::migration::target::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
 

@@ -7,8 +7,7 @@ use sunstar_tls::{ClientTls, TlsError};
 use url::Url;
 
 use crate::server::failure::Failure;
-use crate::server::migration::options::{self, Options};
-use crate::server::migration::selection::Databases;
+use crate::server::migration::options::{self, Databases, Options};
 
 /// Displayed as `host:port`. It has no `Debug`, which would show the password.
 #[derive(Clone)]

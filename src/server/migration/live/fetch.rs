@@ -6,7 +6,8 @@
 use sunstar_rdb::{Kind, Value, payload};
 
 use super::changes::State;
-use super::connection::{Connection, PAYLOAD_MAX, Trouble};
+use super::connection::{Connection, PAYLOAD_MAX};
+use super::trouble::Trouble;
 use crate::base::limits::VALUE_MAX;
 use crate::client::Reply;
 use crate::server::migration::report::date_ms;

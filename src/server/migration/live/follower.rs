@@ -11,16 +11,17 @@ use std::time::Duration;
 use sunstar_rdb::Item;
 
 use super::changes::{Changes, State};
-use super::connection::{Connection, PATIENCE, Trouble};
+use super::connection::{Connection, PATIENCE};
 use super::fetch::Fetcher;
 use super::key_positions::KeyPositions;
 use super::replication::{Link, Position, no_room, read_items, strings};
 use super::topology::{Shard, Topology, field};
+use super::trouble::Trouble;
 use crate::base::{Slot, Time, decimal};
 use crate::client::blocking::Clock;
 use crate::server::failure::Failure;
-use crate::server::migration::options::Options;
-use crate::server::migration::selection::{Databases, Selected, key_fault, select, select_item};
+use crate::server::migration::options::{Databases, Options};
+use crate::server::migration::selection::{Selected, key_fault, select, select_item};
 use crate::server::migration::skipped::{Origin, Reason, Skip};
 use crate::server::migration::target::{Content, Target, Write};
 

@@ -24,6 +24,7 @@ pub(super) mod parsers;
 mod replication;
 mod replies;
 mod topology;
+mod trouble;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use sunstar_rdb::{Item, Reader};
 
-use super::connection::{Connection, Trouble};
+use super::connection::Connection;
 use super::endpoint::Endpoint;
+use super::trouble::Trouble;
 use crate::client::Reply;
 use crate::server::failure::Failure;
 

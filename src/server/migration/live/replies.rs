@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, ErrorKind, Read};
 
-use super::connection::Trouble;
+use super::trouble::Trouble;
 use crate::client::Reply;
 
 const LINE_MAX: u64 = 64 << 10;

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::connection::{Connection, Trouble};
+use super::connection::Connection;
 use super::endpoint::Endpoint;
+use super::trouble::Trouble;
 use crate::base::{Slot, SlotSet};
 
 pub(super) struct Topology {

@@ -1,0 +1,39 @@
+//! What a command prints at its end.
+
+use std::process::ExitCode;
+
+use clap::ArgMatches;
+use serde_json::{Value, json};
+use sunstar_backup::Cut;
+
+use super::progress::date;
+use crate::server::cli::is_json;
+use crate::server::failure::Failure;
+
+/// What a command has done, for people and for programs.
+pub(super) struct Summary {
+    pub(super) text: String,
+    pub(super) json: Value,
+}
+
+pub(super) fn describe(cut: &Cut) -> String {
+    format!("cut {} of {}", cut.number, date(cut.time))
+}
+
+pub(super) fn report(
+    matches: &ArgMatches,
+    result: Result<Summary, Failure>,
+) -> Result<ExitCode, Failure> {
+    let as_json = is_json(matches);
+    match &result {
+        Ok(summary) if as_json => println!("{}", summary.json),
+        Ok(summary) => println!("{}", summary.text),
+        Err(Failure { text, code }) if as_json => {
+            let (message, remedy) = text.rsplit_once("; ").unwrap_or((text, ""));
+            let reason = if *code == 3 { "silent" } else { "failed" };
+            println!("{}", json!({ "reason": reason, "message": message, "remedy": remedy }));
+        }
+        Err(_) => {}
+    }
+    result.map(|_| ExitCode::SUCCESS)
+}

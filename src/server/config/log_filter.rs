@@ -1,0 +1,64 @@
+//! Which events are logged.
+
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::LevelFilter;
+
+use crate::server::cli::nearest::nearest;
+
+/// Reads a level, or filters such as `info,sunstar::io=debug`.
+///
+/// # Errors
+/// A text that names what could not be read. A word alone is a level: taken for the name of a module, it
+/// would silence everything.
+pub(crate) fn read_filter(text: &str) -> Result<EnvFilter, String> {
+    const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
+    for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
+        let (module, level) = part.rsplit_once('=').unwrap_or(("", part));
+        let is_module = module.is_empty() && (part.contains("::") || part == "sunstar");
+        if !is_module && !part.contains('[') && level.parse::<LevelFilter>().is_err() {
+            let near = nearest(&level.to_ascii_lowercase(), LEVELS.into_iter())
+                .filter(|known| level.to_ascii_lowercase().starts_with(&known[..1]));
+            let hint = near.map(|known| format!("; did you mean `{known}`?")).unwrap_or_default();
+            return Err(format!(
+                "`{level}` is no level: write error, warn, info, debug or trace{hint}"
+            ));
+        }
+    }
+    // Filters name modules as `sunstar` offers them; events carry the name of their own crate.
+    let text = ["client", "io", "peering", "reactor", "resp"]
+        .iter()
+        .fold(text.to_owned(), |text, name| {
+            text.replace(&format!("sunstar::{name}"), &format!("sunstar_{name}"))
+        });
+    EnvFilter::try_new(text).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_filter_finds_a_module_that_is_a_crate() {
+        for module in ["reactor", "io::ring"] {
+            let filter = read_filter(&format!("sunstar::{module}=debug")).expect("a filter");
+            assert_eq!(filter.to_string(), format!("sunstar_{module}=debug"));
+        }
+    }
+
+    #[test]
+    fn levels_and_filters_are_read_and_other_words_are_not() {
+        for text in
+            ["info", "WARN", "off", "info,sunstar::io=debug", "sunstar=trace", "sunstar::io"]
+        {
+            assert!(read_filter(text).is_ok(), "{text}");
+        }
+        for (text, cause) in [
+            ("verbose", "`verbose` is no level"),
+            ("inof", "did you mean `info`?"),
+            ("info,sunstar::io=dbug", "did you mean `debug`?"),
+        ] {
+            let error = read_filter(text).expect_err(text);
+            assert!(error.contains(cause), "{text}: {error}");
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! How a node belongs to its cluster: as one of the first, or since it joined.
+
+use super::cluster;
+use super::layers::{ConfigError, Layers};
+use super::settings::Settings;
+use crate::base::{ClusterId, NodeId, SLOT_COUNT};
+use crate::placement::{NodeInfo, ShardMap};
+
+/// How a node belongs to its cluster.
+#[derive(Clone, Debug)]
+pub(crate) enum Membership {
+    /// It is one of the nodes that the cluster was made of.
+    First(Box<FirstNodes>),
+    /// The cluster was there before it.
+    Joining(Joining),
+}
+
+/// The cluster that some nodes make together, at their first start.
+#[derive(Clone, Debug)]
+pub(crate) struct FirstNodes {
+    /// All of them, sorted by id.
+    pub(crate) nodes: Vec<NodeInfo>,
+    /// Which cluster it is: follows from name, nodes and groups.
+    pub(crate) cluster: ClusterId,
+    /// Raft groups.
+    pub(crate) groups: u32,
+    /// Nobody asked for that number: it follows from the CPUs of this machine.
+    pub(crate) groups_follow_cpus: bool,
+    /// Who owns what.
+    pub(crate) shard_map: ShardMap,
+}
+
+/// A cluster that a node joins.
+#[derive(Clone, Debug)]
+pub(crate) struct Joining {
+    /// The administration address of one of its nodes.
+    pub(crate) through: String,
+    /// This node, as others are to reach it.
+    pub(crate) node: NodeInfo,
+}
+
+impl FirstNodes {
+    /// A cluster of `nodes`, sorted by id. `is_alone`: the only one was given no list, and may change its ports.
+    ///
+    /// # Errors
+    /// If so many groups cannot be.
+    pub(crate) fn new(
+        nodes: Vec<NodeInfo>,
+        is_alone: bool,
+        name: &str,
+        groups: u32,
+    ) -> Result<Self, String> {
+        let named: Vec<(NodeId, &str)> = nodes
+            .iter()
+            .map(|node| (node.id, if is_alone { "" } else { node.peer_address.as_str() }))
+            .collect();
+        let cluster = cluster::cluster_id(name, &named, groups);
+        let shard_map =
+            ShardMap::initial(nodes.clone(), groups).map_err(|error| error.to_string())?;
+        Ok(Self { nodes, cluster, groups, groups_follow_cpus: false, shard_map })
+    }
+
+    /// The cluster of this identity, if it has the same nodes and name, and only another number of groups.
+    pub(crate) fn with_groups_of(&self, cluster: ClusterId, name: &str) -> Option<Self> {
+        let named: Vec<(NodeId, &str)> =
+            self.nodes.iter().map(|node| (node.id, node.peer_address.as_str())).collect();
+        let groups = (1..=u32::from(SLOT_COUNT))
+            .find(|&groups| cluster::cluster_id(name, &named, groups) == cluster)?;
+        Self::new(self.nodes.clone(), false, name, groups).ok()
+    }
+}
+
+impl Membership {
+    /// How the node belongs to its cluster. Writes the defaults that follow from that into `settings`.
+    pub(super) fn resolve(settings: &mut Settings, layers: &Layers) -> Result<Self, ConfigError> {
+        let here = NodeInfo {
+            id: settings.node.node,
+            client_address: settings.node.client_addr.to_string(),
+            peer_address: settings.node.peer_addr.to_string(),
+        };
+        let Some(through) = settings.join.clone() else {
+            let first = first_nodes(here, settings, layers)?;
+            settings.groups = Some(first.groups);
+            return Ok(Self::First(Box::new(first)));
+        };
+        let node = joining_node(here, settings, layers)?;
+        settings.groups = None;
+        settings.join_as = Some((node.peer_address.clone(), node.client_address.clone()));
+        Ok(Self::Joining(Joining { through, node }))
+    }
+
+    /// Where clients and other nodes reach this node.
+    pub(super) fn addresses_of(&self, node: NodeId) -> Vec<String> {
+        let own = match self {
+            Self::First(first) => first.shard_map.node(node),
+            Self::Joining(joining) => Some(&joining.node),
+        };
+        own.map_or_else(Vec::new, |own| vec![own.client_address.clone(), own.peer_address.clone()])
+    }
+}
+
+/// `here`: this node, where it listens.
+fn first_nodes(
+    here: NodeInfo,
+    settings: &Settings,
+    layers: &Layers,
+) -> Result<FirstNodes, ConfigError> {
+    if settings.join_as.is_some() {
+        let cause = "it says how a node that joins is reached: add --join, or drop it";
+        return Err(layers.error("cluster.join_as", cause));
+    }
+    let is_alone = settings.initial_nodes.is_empty();
+    if is_alone && cluster::is_wildcard(&here.client_address) {
+        let cause = "clients must be told where to go, and a wildcard is no destination: name \
+                     this node as they reach it, --initial-nodes n1=HOST:PORT/HOST:PORT";
+        return Err(layers.error("network.client_addr", cause));
+    }
+    let node = here.id;
+    let nodes = if is_alone { vec![here] } else { settings.initial_nodes.clone() };
+    if nodes.iter().all(|other| other.id != node) {
+        let cause = format!(
+            "this node, {node}, is not among them: add it, set --node-id, or, if the cluster \
+             runs already, --join it instead"
+        );
+        return Err(layers.error("cluster.initial_nodes", &cause));
+    }
+    let cores =
+        u32::try_from(nodes.len() * settings.node.smp).expect("bounded by NODES_MAX × CORES_MAX");
+    let first =
+        FirstNodes::new(nodes, is_alone, &settings.cluster_name, settings.groups.unwrap_or(cores))
+            .map_err(|error| layers.error("cluster.groups", &error))?;
+    Ok(FirstNodes { groups_follow_cpus: settings.groups.is_none(), ..first })
+}
+
+/// This node, as others are to reach it. `here`: where it listens.
+fn joining_node(
+    here: NodeInfo,
+    settings: &Settings,
+    layers: &Layers,
+) -> Result<NodeInfo, ConfigError> {
+    if !settings.initial_nodes.is_empty() {
+        let cause = "a node is one of a new cluster's first, or joins one that runs (--join): \
+                     drop this, and it is told the nodes, or drop --join";
+        return Err(layers.error("cluster.initial_nodes", cause));
+    }
+    if layers.is_set("cluster.groups") {
+        let cause = "the cluster that is joined (--join) has its groups already: drop this; \
+                     `sunstar ctl join` adds more";
+        return Err(layers.error("cluster.groups", cause));
+    }
+    if let Some((peer_address, client_address)) = settings.join_as.clone() {
+        return Ok(NodeInfo { client_address, peer_address, ..here });
+    }
+    let (client, peer) = ("network.client_addr", "network.peer_addr");
+    for (name, address) in [(client, &here.client_address), (peer, &here.peer_address)] {
+        if cluster::is_wildcard(address) {
+            let cause = "others must be told where to go, and a wildcard is no destination: say \
+                         how this node is reached, --join-as HOST:PEERPORT/HOST:CLIENTPORT";
+            return Err(layers.error(name, cause));
+        }
+    }
+    Ok(here)
+}

@@ -1,0 +1,158 @@
+//! A node's settings: from texts to values that fit the machine and each other.
+//!
+//! ```text
+//! flags ─▶ environment ─▶ file ─▶ defaults     sources, layers: texts with their origin
+//!                  │
+//!               Settings                       settings, types: each text as a value
+//!                  │
+//!               Config                         resources, membership, ports, security: checked together
+//! ```
+
+pub(crate) mod cluster;
+pub(crate) mod commands;
+pub(crate) mod control_group;
+pub(crate) mod cpu_list;
+pub(crate) mod layers;
+pub(crate) mod log_filter;
+pub(crate) mod machine;
+pub(crate) mod membership;
+mod ports;
+mod resources;
+mod security;
+pub(crate) mod settings;
+pub(crate) mod sources;
+mod types;
+
+use std::fmt::Write as _;
+
+use self::layers::{ConfigError, Layers, toml_text};
+use self::machine::Machine;
+use self::membership::{FirstNodes, Membership};
+use self::settings::{SETTINGS, Settings};
+use super::failure::Failure;
+use crate::base::ClusterId;
+use crate::client::Access;
+use crate::io::{KeptMap, NodeConfig, RespConfig, RespDoor, Security};
+use crate::placement::ShardMap;
+
+/// A node's settings, checked.
+#[derive(Clone, Debug)]
+pub(crate) struct Config {
+    /// With the defaults that follow from the machine or from other settings.
+    pub(crate) settings: Settings,
+    /// How it belongs to its cluster.
+    pub(crate) membership: Membership,
+}
+
+/// The cluster that a node belongs to.
+pub(crate) struct Home {
+    pub(crate) cluster: ClusterId,
+    /// Groups at its first start; 0 if the node joined later.
+    pub(crate) groups: u32,
+    pub(crate) shard_map: ShardMap,
+}
+
+impl Config {
+    /// Reads the layers into values; what nobody gave follows from the machine.
+    ///
+    /// # Errors
+    /// The first setting that cannot have its value alone, or else beside the others.
+    pub(crate) fn read(layers: &Layers, machine: &Machine) -> Result<Self, ConfigError> {
+        let mut settings = Settings::default();
+        for setting in SETTINGS {
+            let read = setting.value.set(&mut settings, &layers.get(setting.name).text);
+            read.map_err(|cause| layers.error(setting.name, &cause))?;
+        }
+        resources::fit(&mut settings.node, layers, machine)?;
+        let membership = Membership::resolve(&mut settings, layers)?;
+        check_raft_times(&settings.node, layers)?;
+        ports::check(&settings, &membership, layers)?;
+        security::check(&settings, layers)?;
+        Ok(Self { settings, membership })
+    }
+
+    /// The whole configuration as a file that means the same, each value with its origin.
+    pub(crate) fn to_toml(&self, layers: &Layers) -> String {
+        let (mut out, mut section, mut settings) = (String::new(), "", self.settings.clone());
+        for setting in SETTINGS {
+            if setting.section() != section {
+                section = setting.section();
+                let gap = if out.is_empty() { "" } else { "\n" };
+                writeln!(out, "{gap}[{section}]").expect("a String takes all");
+            }
+            let (key, text) = (setting.key(), setting.value.print(&mut settings));
+            if text.is_empty() {
+                writeln!(out, "# {key}: not set").expect("fits");
+                continue;
+            }
+            let value = toml_text(setting.value.kind(), &text);
+            writeln!(out, "{key} = {value}  # {}", layers.get(setting.name).origin).expect("fits");
+        }
+        out
+    }
+
+    /// Reads and checks certificates and password. Also returns what the node presents when it asks another one
+    /// before it runs.
+    pub(crate) fn load_security(&self) -> Result<(Security, Access), String> {
+        security::load(&self.settings, &self.membership)
+    }
+
+    /// What `io` needs to know of the node. The data directory of a node that joined says to which cluster it belongs.
+    pub(crate) fn node_config(&self) -> Result<NodeConfig, Failure> {
+        let data_dir = &self.settings.node.data_dir;
+        self.node_in(match &self.membership {
+            Membership::First(first) => {
+                let FirstNodes { cluster, groups, shard_map, .. } = *first.clone();
+                Home { cluster, groups, shard_map }
+            }
+            Membership::Joining(_) => {
+                let kept = KeptMap::read(data_dir).map_err(Failure::failed)?;
+                let KeptMap { cluster, map } = kept.ok_or_else(|| {
+                    let directory = data_dir.display();
+                    Failure::failed(format!(
+                        "`{directory}` holds no shard map: the node never joined"
+                    ))
+                })?;
+                Home { cluster, groups: 0, shard_map: map }
+            }
+        })
+    }
+
+    /// What `io` needs to know of the node, in that cluster.
+    pub(crate) fn node_in(
+        &self,
+        Home { cluster, groups, shard_map }: Home,
+    ) -> Result<NodeConfig, Failure> {
+        let Settings { node, resp, resp_addr, resp_advertised, .. } = &self.settings;
+        let data_dir = std::path::absolute(&node.data_dir).map_err(|error| {
+            Failure::usage(format!("node.data_dir = `{}`: {error}", node.data_dir.display()))
+        })?;
+        let host = shard_map.node(node.node).and_then(|it| it.client_address.rsplit_once(':'));
+        let doors = resp_addr.iter().enumerate().map(|(number, &addr)| {
+            let advertised = match (resp_advertised.get(number), host) {
+                (Some(advertised), _) => advertised.clone(),
+                (None, Some((host, _))) if addr.ip().is_unspecified() => {
+                    format!("{host}:{}", addr.port())
+                }
+                (None, _) => addr.to_string(),
+            };
+            RespDoor { addr, advertised }
+        });
+        let resp = (!resp_addr.is_empty()).then(|| RespConfig { doors: doors.collect(), ..*resp });
+        Ok(NodeConfig { cluster, data_dir, shard_map, groups, resp, ..node.clone() })
+    }
+}
+
+fn check_raft_times(node: &NodeConfig, layers: &Layers) -> Result<(), ConfigError> {
+    if node.heartbeat_interval.0 * 3 <= node.election_timeout.0 {
+        return Ok(());
+    }
+    let election = node.election_timeout.0 / 1_000;
+    let cause = format!(
+        "at most a third of the election timeout ({election} ms), or one late heartbeat costs an election"
+    );
+    Err(layers.error("raft.heartbeat_interval_ms", &cause))
+}
+
+#[cfg(test)]
+mod tests;

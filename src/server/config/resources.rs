@@ -1,0 +1,68 @@
+//! Fits the settings for CPUs and memory to the machine: computes their defaults, and rejects what it cannot give.
+
+use super::cpu_list;
+use super::layers::{ConfigError, Layers};
+use super::machine::Machine;
+use crate::base::limits::CORES_MAX;
+use crate::io::NodeConfig;
+use crate::server::cli::byte_size;
+
+pub(super) fn fit(
+    node: &mut NodeConfig,
+    layers: &Layers,
+    machine: &Machine,
+) -> Result<(), ConfigError> {
+    if node.cpuset.is_empty() {
+        node.cpuset.clone_from(&machine.cpus);
+    }
+    if let Some(cpu) = node.cpuset.iter().find(|cpu| !machine.cpus.contains(cpu)) {
+        let allowed = cpu_list::format(&machine.cpus);
+        let cause = format!("CPU {cpu} is not allowed to this process: it may use {allowed}");
+        return Err(layers.error("reactor.cpuset", &cause));
+    }
+    fit_sharing(node, layers, machine)?;
+    let (cpus, smp) = (node.cpuset.len(), node.smp);
+    if smp == 0 {
+        node.smp = cpus.min(machine.quota.unwrap_or(cpus)).min(CORES_MAX);
+    } else if smp > cpus && !node.overprovisioned {
+        let cause = format!(
+            "{cpus} CPUs cannot carry {smp} pinned cores: lower it, widen --cpuset, or give \
+             --overprovisioned"
+        );
+        return Err(layers.error("reactor.smp", &cause));
+    }
+    if node.memory == 0 {
+        node.memory = machine.memory / 2;
+    } else if node.memory > machine.memory {
+        // Rounded down: what is written so is possible.
+        let there = byte_size::format(machine.memory >> 20 << 20);
+        let cause = format!(
+            "this process may have {there} in all: give less, best half of it, since state is not \
+             all that takes memory"
+        );
+        return Err(layers.error("reactor.memory", &cause));
+    }
+    Ok(())
+}
+
+/// Where a quota is all that bounds the process, its CPUs are others' too: pinned there, all containers of a
+/// machine would crowd on the same few, and polling would use the quota up.
+fn fit_sharing(
+    node: &mut NodeConfig,
+    layers: &Layers,
+    machine: &Machine,
+) -> Result<(), ConfigError> {
+    let polling = "reactor.idle_poll_time_us";
+    let is_open =
+        !["reactor.overprovisioned", "reactor.cpuset", polling].iter().any(|it| layers.is_set(it));
+    node.overprovisioned |= is_open && machine.quota.is_some();
+    if node.overprovisioned {
+        if layers.is_set(polling) && node.idle_poll_time_us > 0 {
+            return Err(
+                layers.error(polling, "polling and --overprovisioned exclude each other: drop one")
+            );
+        }
+        node.idle_poll_time_us = 0;
+    }
+    Ok(())
+}

@@ -1,0 +1,515 @@
+//! The table of settings. A row has all that there is to say about one setting. Its flag, environment variable, file
+//! key, help, parsing, errors and line in `config print` follow from it.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use super::types::{
+    ADDRESSES, ADMIN_ADDRESS, BACKEND, CPUS, Choice, Kind, LISTENER, LISTENER_OR_NONE, LISTENERS,
+    LOG_FILTER, MEMORY, Millis, NODE, NODES, Number, Optional, OrZero, PATH, PEER_AND_CLIENT,
+    PORTS, SEGMENT_SIZE, SWITCH, TEXT, Type, VERSION,
+};
+use crate::base::SLOT_COUNT;
+use crate::base::limits::CORES_MAX;
+use crate::io::TlsMode::{self, Allow, Prefer, Require};
+use crate::io::{NodeConfig, RespConfig, Security};
+use crate::placement::NodeInfo;
+
+/// The values of all settings. A row writes straight into the struct that its user is given, where there is one.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Settings {
+    /// Without its cluster, its Redis listeners and its security.
+    pub(crate) node: NodeConfig,
+    /// Without its listeners.
+    pub(crate) resp: RespConfig,
+    /// Without certificate and password. Their files are read later, so that an expired certificate stops neither
+    /// `config print` nor `recover-quorum`.
+    pub(super) security: Security,
+    pub(crate) resp_addr: Vec<SocketAddr>,
+    pub(super) resp_advertised: Vec<String>,
+    pub(super) initial_nodes: Vec<NodeInfo>,
+    pub(super) join: Option<String>,
+    pub(super) join_as: Option<(String, String)>,
+    pub(crate) cluster_name: String,
+    pub(super) groups: Option<u32>,
+    pub(super) password_file: Option<PathBuf>,
+    pub(super) tls_cert_file: Option<PathBuf>,
+    pub(super) tls_key_file: Option<PathBuf>,
+    pub(super) tls_ca_file: Option<PathBuf>,
+    pub(super) tls_client_ca_file: Option<PathBuf>,
+    pub(super) tls_mode: Option<TlsMode>,
+    pub(crate) log_level: String,
+    pub(crate) logs_json: bool,
+}
+
+/// One setting of a node.
+#[non_exhaustive]
+pub struct Setting {
+    /// `section.key`: where it stands in the configuration file, and its name in messages.
+    pub name: &'static str,
+    /// Its flag, without the dashes.
+    pub flag: &'static str,
+    /// What its value is called in the help.
+    pub(super) placeholder: &'static str,
+    pub(super) value: &'static dyn Value,
+    /// What holds when nobody says anything, as one would write it; empty: see the help.
+    pub default: &'static str,
+    /// Whether a reload applies it. A reload warns of any other setting that has changed.
+    pub(crate) reloads: bool,
+    /// One or two sentences.
+    pub(super) help: &'static str,
+}
+
+impl Setting {
+    pub(crate) fn section(&self) -> &'static str {
+        self.name.split_once('.').expect("section.key").0
+    }
+
+    pub(super) fn key(&self) -> &'static str {
+        self.name.split_once('.').expect("section.key").1
+    }
+
+    /// Its environment variable.
+    pub(crate) fn variable(&self) -> String {
+        format!("SUNSTAR_{}_{}", self.section(), self.key()).to_ascii_uppercase()
+    }
+}
+
+/// A [`Field`] of any type.
+pub(super) trait Value: Sync {
+    fn kind(&self) -> Kind;
+    fn set(&self, settings: &mut Settings, text: &str) -> Result<(), String>;
+    /// Empty if it is not set. Changes nothing: a row has only one way to reach its field.
+    fn print(&self, settings: &mut Settings) -> String;
+}
+
+/// A setting's type, and the field that takes its value.
+struct Field<P, T>(P, fn(&mut Settings) -> &mut T);
+
+impl<P: Type<T> + Sync, T> Value for Field<P, T> {
+    fn kind(&self) -> Kind {
+        self.0.kind()
+    }
+
+    fn set(&self, settings: &mut Settings, text: &str) -> Result<(), String> {
+        self.0.parse(text).map(|value| *self.1(settings) = value)
+    }
+
+    fn print(&self, settings: &mut Settings) -> String {
+        self.0.print(self.1(settings))
+    }
+}
+
+/// Where in [`SETTINGS`] the setting called `name` stands.
+pub(super) fn position(name: &str) -> Option<usize> {
+    SETTINGS.iter().position(|setting| setting.name == name)
+}
+
+/// All settings, in the order in which they are shown.
+pub static SETTINGS: &[Setting] = &[
+    Setting {
+        name: "node.id",
+        flag: "node-id",
+        placeholder: "ID",
+        value: &Field(NODE, |it| &mut it.node.node),
+        default: "n1",
+        reloads: false,
+        help: "This node's permanent identifier: n1, n2, …",
+    },
+    Setting {
+        name: "node.data_dir",
+        flag: "data-dir",
+        placeholder: "DIR",
+        value: &Field(PATH, |it| &mut it.node.data_dir),
+        default: "sunstar-data",
+        reloads: false,
+        help: "Directory for the log and snapshots, created on first start. Its file system must \
+               support O_DIRECT (ext4 and xfs do, tmpfs does not)",
+    },
+    Setting {
+        name: "network.client_addr",
+        flag: "client-addr",
+        placeholder: "IP:PORT",
+        value: &Field(LISTENER, |it| &mut it.node.client_addr),
+        default: "127.0.0.1:7400",
+        reloads: false,
+        help: "Listen address for native clients",
+    },
+    Setting {
+        name: "network.peer_addr",
+        flag: "peer-addr",
+        placeholder: "IP:PORT",
+        value: &Field(LISTENER, |it| &mut it.node.peer_addr),
+        default: "127.0.0.1:7401",
+        reloads: false,
+        help: "Listen address for the other nodes",
+    },
+    Setting {
+        name: "network.admin_addr",
+        flag: "admin-addr",
+        placeholder: "IP:PORT",
+        value: &Field(LISTENER_OR_NONE, |it| &mut it.node.admin_addr),
+        default: "127.0.0.1:7402",
+        reloads: false,
+        help: "Listen address for `sunstar ctl` and HTTP (/livez, /readyz, /health, /status); \
+               `none` disables it",
+    },
+    Setting {
+        name: "resp.addr",
+        flag: "resp-addr",
+        placeholder: "IP:PORT,…",
+        value: &Field(LISTENERS, |it| &mut it.resp_addr),
+        default: "none",
+        reloads: false,
+        help: "Listen addresses for Redis clients, such as 127.0.0.1:6379; `none` disables them. \
+               Clients of a node's second address are redirected to the other nodes' second \
+               addresses, and so on",
+    },
+    Setting {
+        name: "resp.advertised_addr",
+        flag: "advertise-resp-addr",
+        placeholder: "HOST:PORT,…",
+        value: &Field(OrZero(ADDRESSES), |it| &mut it.resp_advertised),
+        default: "",
+        reloads: false,
+        help: "Addresses that Redis clients are given for this node, one per --resp-addr. \
+               Default: the listen address, with a wildcard IP replaced by the host of the node's \
+               client address",
+    },
+    Setting {
+        name: "resp.forward",
+        flag: "resp-forward",
+        placeholder: "BOOL",
+        value: &Field(SWITCH, |it| &mut it.resp.forward),
+        default: "false",
+        reloads: false,
+        help: "Forward Redis commands to the slot's leader instead of answering MOVED, for \
+               clients without cluster support",
+    },
+    Setting {
+        name: "resp.cross_group",
+        flag: "resp-cross-group",
+        placeholder: "POLICY",
+        value: &Field(Choice(&[("split", false), ("refuse", true)]), |it| {
+            &mut it.resp.refuses_cross_group
+        }),
+        default: "split",
+        reloads: false,
+        help: "For forwarded transactions and commands on keys of several groups: split runs them \
+               slot by slot, refuse answers CROSSSLOT. Within one group they are atomic",
+    },
+    Setting {
+        name: "cluster.initial_nodes",
+        flag: "initial-nodes",
+        placeholder: "n1=PEER/CLIENT,…",
+        value: &Field(OrZero(NODES), |it| &mut it.initial_nodes),
+        default: "",
+        reloads: false,
+        help: "The nodes of a new cluster, the same list on every node: \
+               n1=host:7401/host:7400,n2=… (peer address, then client address, as others reach \
+               them). Default: a single-node cluster",
+    },
+    Setting {
+        name: "cluster.join",
+        flag: "join",
+        placeholder: "HOST:PORT",
+        value: &Field(Optional(ADMIN_ADDRESS), |it| &mut it.join),
+        default: "",
+        reloads: false,
+        help: "Join a running cluster through the admin address of one of its nodes. The flag may \
+               stay set on restarts",
+    },
+    Setting {
+        name: "cluster.join_as",
+        flag: "join-as",
+        placeholder: "PEER/CLIENT",
+        value: &Field(Optional(PEER_AND_CLIENT), |it| &mut it.join_as),
+        default: "",
+        reloads: false,
+        help: "Peer and client address that a joining node advertises, as host:7401/host:7400. \
+               Default: its listen addresses",
+    },
+    Setting {
+        name: "cluster.name",
+        flag: "cluster-name",
+        placeholder: "NAME",
+        value: &Field(TEXT, |it| &mut it.cluster_name),
+        default: "sunstar",
+        reloads: false,
+        help: "Part of the cluster's identity: nodes with different cluster names refuse each \
+               other. Ignored with --join",
+    },
+    Setting {
+        name: "cluster.groups",
+        flag: "groups",
+        placeholder: "COUNT",
+        value: &Field(Optional(Number(1, SLOT_COUNT as u64)), |it| &mut it.groups),
+        default: "",
+        reloads: false,
+        help: "Number of Raft groups that a new cluster divides the slots among; the same on \
+               every node, and fixed on first start. Default: that of the running nodes, or \
+               initial nodes × smp",
+    },
+    Setting {
+        name: "cluster.version_max",
+        flag: "cluster-version-max",
+        placeholder: "VERSION",
+        value: &Field(VERSION, |it| &mut it.node.version_max),
+        default: "",
+        reloads: false,
+        help: "Do not raise the cluster version above this, even if all nodes support a later \
+               one. While any node holds the version back, you can return to the previous \
+               release. Default: the latest version that this program supports",
+    },
+    Setting {
+        name: "reactor.smp",
+        flag: "smp",
+        placeholder: "CORES",
+        value: &Field(OrZero(Number(1, CORES_MAX as u64)), |it| &mut it.node.smp),
+        default: "",
+        reloads: false,
+        help: "Number of cores, each a thread with its own groups, log and keys. Restarting with \
+               another number redistributes the groups. Default: all CPUs of the cpuset, limited \
+               by the cgroup's CPU quota",
+    },
+    Setting {
+        name: "reactor.cpuset",
+        flag: "cpuset",
+        placeholder: "CPUS",
+        value: &Field(OrZero(CPUS), |it| &mut it.node.cpuset),
+        default: "",
+        reloads: false,
+        help: "CPUs to use, such as 0-3,8. Default: all that this process may run on",
+    },
+    Setting {
+        name: "reactor.memory",
+        flag: "memory",
+        placeholder: "SIZE",
+        value: &Field(OrZero(MEMORY), |it| &mut it.node.memory),
+        default: "",
+        reloads: false,
+        help: "Memory limit for keys, values and sessions, such as 2GiB; above it writes are \
+               refused. Default: half of the memory available to this process",
+    },
+    Setting {
+        name: "reactor.overprovisioned",
+        flag: "overprovisioned",
+        placeholder: "BOOL",
+        value: &Field(SWITCH, |it| &mut it.node.overprovisioned),
+        default: "false",
+        reloads: false,
+        help: "Share the CPUs with other processes: no pinning, no busy polling. Turned on \
+               automatically if the cgroup's CPU quota is below the allowed CPUs and neither \
+               --cpuset nor --idle-poll-time-us is set",
+    },
+    Setting {
+        name: "reactor.idle_poll_time_us",
+        flag: "idle-poll-time-us",
+        placeholder: "US",
+        value: &Field(Number(0, 1_000_000), |it| &mut it.node.idle_poll_time_us),
+        default: "200",
+        reloads: false,
+        help: "How long a core polls for more work before it sleeps; 0 with --overprovisioned",
+    },
+    Setting {
+        name: "reactor.backend",
+        flag: "reactor-backend",
+        placeholder: "NAME",
+        value: &Field(BACKEND, |it| &mut it.node.reactor_backend),
+        default: "io_uring",
+        reloads: false,
+        help: "io_uring, or io_uring-basic to use only the features of Linux 5.11",
+    },
+    Setting {
+        name: "reactor.task_quota_ms",
+        flag: "task-quota-ms",
+        placeholder: "MS",
+        value: &Field(Number(10, 1_000), |it| &mut it.node.task_quota_ms),
+        default: "10",
+        reloads: false,
+        help: "Has no effect; accepted for compatibility",
+    },
+    Setting {
+        name: "reactor.blocked_reactor_notify_ms",
+        flag: "blocked-reactor-notify-ms",
+        placeholder: "MS",
+        value: &Field(Number(20, 60_000), |it| &mut it.node.blocked_reactor_notify_ms),
+        default: "200",
+        reloads: false,
+        help: "Log when a core's event loop is blocked for longer than this",
+    },
+    Setting {
+        name: "raft.election_timeout_ms",
+        flag: "election-timeout-ms",
+        placeholder: "MS",
+        value: &Field(Millis(50, 600_000), |it| &mut it.node.election_timeout),
+        default: "1000",
+        reloads: false,
+        help: "A replica without a leader starts an election after a random time between this and \
+               twice this",
+    },
+    Setting {
+        name: "raft.heartbeat_interval_ms",
+        flag: "heartbeat-interval-ms",
+        placeholder: "MS",
+        value: &Field(Millis(5, 60_000), |it| &mut it.node.heartbeat_interval),
+        default: "100",
+        reloads: false,
+        help: "Interval between a leader's heartbeats; at most a third of the election timeout",
+    },
+    Setting {
+        name: "raft.lease_drift_percent",
+        flag: "lease-drift-percent",
+        placeholder: "PERCENT",
+        value: &Field(Number(0, 50), |it| &mut it.node.lease_drift_percent),
+        default: "0",
+        reloads: false,
+        help: "Serve reads under the leader's lease without contacting a majority, assuming that \
+               the nodes' clock rates differ by at most this percentage; 0 disables leases. \
+               Leases are suspended when a larger drift is detected, but a stale read is possible \
+               before that",
+    },
+    Setting {
+        name: "storage.log_segment_bytes",
+        flag: "log-segment-bytes",
+        placeholder: "SIZE",
+        value: &Field(SEGMENT_SIZE, |it| &mut it.node.segment_bytes),
+        default: "64MiB",
+        reloads: false,
+        help: "Size of each log segment file, which is zero-filled before use; a multiple of \
+               4KiB, at least 32MiB. Restarting with another size rewrites the logs",
+    },
+    Setting {
+        name: "security.password_file",
+        flag: "password-file",
+        placeholder: "FILE",
+        value: &Field(Optional(PATH), |it| &mut it.password_file),
+        default: "",
+        reloads: true,
+        help: "File with the default user's first password; or set SUNSTAR_PASSWORD. It is stored \
+               for the whole cluster unless the users were changed before. --join presents it too",
+    },
+    Setting {
+        name: "security.protected_mode",
+        flag: "protected-mode",
+        placeholder: "BOOL",
+        value: &Field(SWITCH, |it| &mut it.security.policy.protected_mode),
+        default: "false",
+        reloads: true,
+        help: "Until the default user has a password, serve clients and administrators only on \
+               the loopback interface",
+    },
+    Setting {
+        name: "security.wrong_passwords_per_second",
+        flag: "wrong-passwords-per-second",
+        placeholder: "COUNT",
+        value: &Field(Number(1, 1_000_000), |it| {
+            &mut it.security.policy.wrong_passwords_per_second
+        }),
+        default: "10",
+        reloads: true,
+        help: "Wrong passwords that each core checks per second for one address and user",
+    },
+    Setting {
+        name: "security.handshakes_max",
+        flag: "handshakes-max",
+        placeholder: "COUNT",
+        value: &Field(Number(1, 65_536), |it| &mut it.security.handshakes_max),
+        default: "4096",
+        reloads: true,
+        help: "Unfinished handshakes per core; beyond that the oldest is closed",
+    },
+    Setting {
+        name: "tls.cert_file",
+        flag: "tls-cert-file",
+        placeholder: "FILE",
+        value: &Field(Optional(PATH), |it| &mut it.tls_cert_file),
+        default: "",
+        reloads: true,
+        help: "This node's certificate and any intermediate ones, as PEM; turns TLS on for all \
+               ports",
+    },
+    Setting {
+        name: "tls.key_file",
+        flag: "tls-key-file",
+        placeholder: "FILE",
+        value: &Field(Optional(PATH), |it| &mut it.tls_key_file),
+        default: "",
+        reloads: true,
+        help: "Its private key, unless that is in the same file",
+    },
+    Setting {
+        name: "tls.ca_file",
+        flag: "tls-ca-file",
+        placeholder: "FILE",
+        value: &Field(Optional(PATH), |it| &mut it.tls_ca_file),
+        default: "",
+        reloads: true,
+        help: "The authorities that sign the nodes' certificates",
+    },
+    Setting {
+        name: "tls.client_ca_file",
+        flag: "tls-client-ca-file",
+        placeholder: "FILE",
+        value: &Field(Optional(PATH), |it| &mut it.tls_client_ca_file),
+        default: "",
+        reloads: true,
+        help: "Require clients and administrators to show a certificate, signed by these \
+               authorities or the nodes'",
+    },
+    Setting {
+        name: "tls.mode",
+        flag: "tls-mode",
+        placeholder: "MODE",
+        value: &Field(
+            Optional(Choice(&[("allow", Allow), ("prefer", Prefer), ("require", Require)])),
+            |it| &mut it.tls_mode,
+        ),
+        default: "",
+        reloads: true,
+        help: "require (the default with a certificate): TLS only; prefer: also accept plain \
+               connections; allow: also connect to other nodes without TLS",
+    },
+    Setting {
+        name: "tls.plain_ports",
+        flag: "tls-plain-ports",
+        placeholder: "PORT,…",
+        value: &Field(PORTS, |it| &mut it.security.plain_ports),
+        default: "",
+        reloads: true,
+        help: "Ports that accept plain connections in any mode: client, resp, admin",
+    },
+    Setting {
+        name: "logging.level",
+        flag: "log-level",
+        placeholder: "LEVEL",
+        value: &Field(LOG_FILTER, |it| &mut it.log_level),
+        default: "info",
+        reloads: true,
+        help: "error, warn, info, debug or trace; or filters such as info,sunstar::io=debug",
+    },
+    Setting {
+        name: "logging.format",
+        flag: "log-format",
+        placeholder: "FORMAT",
+        value: &Field(Choice(&[("text", false), ("json", true)]), |it| &mut it.logs_json),
+        default: "text",
+        reloads: false,
+        help: "Format of the log on standard error: text or json",
+    },
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flags_and_names_are_unique() {
+        for (position, setting) in SETTINGS.iter().enumerate() {
+            for other in &SETTINGS[position + 1..] {
+                assert_ne!(setting.name, other.name);
+                assert_ne!(setting.flag, other.flag);
+            }
+        }
+    }
+}

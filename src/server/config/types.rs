@@ -1,0 +1,313 @@
+//! The types of settings: how a text becomes a value, and the value a text again.
+//!
+//! A type sees one text. What depends on the machine or on another setting is checked after all have been read.
+
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use super::cluster::{self, check_address};
+use super::{cpu_list, log_filter};
+use crate::base::{ClusterVersion, Micros, NodeId};
+use crate::io::{Port, ReactorBackend};
+use crate::placement::NodeInfo;
+use crate::server::cli::byte_size;
+use crate::wal::SEGMENT_BYTES_MIN;
+
+/// Reads and prints values of `T`.
+pub(super) trait Type<T> {
+    fn kind(&self) -> Kind;
+    /// An error says what is wrong with the text, and the remedy.
+    fn parse(&self, text: &str) -> Result<T, String>;
+    /// What `parse` reads as the same value.
+    fn print(&self, value: &T) -> String;
+}
+
+/// How a value is written in a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// In quotes.
+    Text,
+    /// Several texts, each in quotes; on the command line with commas between.
+    List,
+    /// Digits.
+    Integer,
+    /// `true` or `false`; as a flag its presence alone means true.
+    Switch,
+}
+
+/// A whole number from the first to the second.
+pub(super) struct Number(pub(super) u64, pub(super) u64);
+
+impl<T: TryFrom<u64> + Display> Type<T> for Number {
+    fn kind(&self) -> Kind {
+        Kind::Integer
+    }
+
+    fn parse(&self, text: &str) -> Result<T, String> {
+        let Self(min, max) = *self;
+        let number = text.parse().ok().filter(|number| (min..=max).contains(number));
+        let number = number.and_then(|number: u64| T::try_from(number).ok());
+        number.ok_or_else(|| format!("write a whole number from {min} to {max}"))
+    }
+
+    fn print(&self, value: &T) -> String {
+        value.to_string()
+    }
+}
+
+/// Milliseconds from the first to the second.
+pub(super) struct Millis(pub(super) u64, pub(super) u64);
+
+impl Type<Micros> for Millis {
+    fn kind(&self) -> Kind {
+        Kind::Integer
+    }
+
+    fn parse(&self, text: &str) -> Result<Micros, String> {
+        Number(self.0, self.1).parse(text).map(Micros::from_millis)
+    }
+
+    fn print(&self, value: &Micros) -> String {
+        (value.0 / 1_000).to_string()
+    }
+}
+
+/// One of two or more words, in any case.
+pub(super) struct Choice<T: 'static>(pub(super) &'static [(&'static str, T)]);
+
+impl<T: Copy + PartialEq> Type<T> for Choice<T> {
+    fn kind(&self) -> Kind {
+        Kind::Text
+    }
+
+    fn parse(&self, text: &str) -> Result<T, String> {
+        let found = self.0.iter().find(|(word, _)| word.eq_ignore_ascii_case(text));
+        found.map(|&(_, value)| value).ok_or_else(|| {
+            let words: Vec<&str> = self.0.iter().map(|&(word, _)| word).collect();
+            let (last, others) = words.split_last().expect("there is a choice");
+            format!("write {} or {last}", others.join(", "))
+        })
+    }
+
+    fn print(&self, value: &T) -> String {
+        self.0.iter().find(|(_, it)| it == value).expect("it was parsed").0.to_owned()
+    }
+}
+
+/// Another type, or nothing for the empty text.
+pub(super) struct Optional<P>(pub(super) P);
+
+impl<T, P: Type<T>> Type<Option<T>> for Optional<P> {
+    fn kind(&self) -> Kind {
+        self.0.kind()
+    }
+
+    fn parse(&self, text: &str) -> Result<Option<T>, String> {
+        (!text.is_empty()).then(|| self.0.parse(text)).transpose()
+    }
+
+    fn print(&self, value: &Option<T>) -> String {
+        value.as_ref().map(|value| self.0.print(value)).unwrap_or_default()
+    }
+}
+
+/// Another type, or for the empty text a zero or an empty list.
+pub(super) struct OrZero<P>(pub(super) P);
+
+impl<T: Default, P: Type<T>> Type<T> for OrZero<P> {
+    fn kind(&self) -> Kind {
+        self.0.kind()
+    }
+
+    fn parse(&self, text: &str) -> Result<T, String> {
+        if text.is_empty() { Ok(T::default()) } else { self.0.parse(text) }
+    }
+
+    fn print(&self, value: &T) -> String {
+        self.0.print(value)
+    }
+}
+
+/// Any other type, by its two functions.
+pub(super) struct Custom<T> {
+    kind: Kind,
+    parse: fn(&str) -> Result<T, String>,
+    print: fn(&T) -> String,
+}
+
+impl<T> Type<T> for Custom<T> {
+    fn kind(&self) -> Kind {
+        self.kind
+    }
+
+    fn parse(&self, text: &str) -> Result<T, String> {
+        (self.parse)(text)
+    }
+
+    fn print(&self, value: &T) -> String {
+        (self.print)(value)
+    }
+}
+
+pub(super) const SWITCH: Custom<bool> = Custom {
+    kind: Kind::Switch,
+    parse: |text| match text {
+        "true" | "1" | "yes" | "on" => Ok(true),
+        "false" | "0" | "no" | "off" => Ok(false),
+        _ => Err("write true or false".to_owned()),
+    },
+    print: bool::to_string,
+};
+
+pub(super) const TEXT: Custom<String> =
+    Custom { kind: Kind::Text, parse: |text| Ok(text.to_owned()), print: String::clone };
+
+pub(super) const PATH: Custom<PathBuf> = Custom {
+    kind: Kind::Text,
+    parse: |text| Ok(text.into()),
+    print: |path| path.display().to_string(),
+};
+
+pub(super) const NODE: Custom<NodeId> = Custom {
+    kind: Kind::Text,
+    parse: |text| text.parse::<NodeId>().map_err(|error| error.to_string()),
+    print: NodeId::to_string,
+};
+
+pub(super) const LISTENER: Custom<SocketAddr> = Custom {
+    kind: Kind::Text,
+    parse: |text| {
+        let wrong = "write the IP address and port to listen on, such as 0.0.0.0:7400";
+        text.replace("localhost:", "127.0.0.1:").parse().map_err(|_| wrong.to_owned())
+    },
+    print: SocketAddr::to_string,
+};
+
+pub(super) const LISTENER_OR_NONE: Custom<Option<SocketAddr>> = Custom {
+    kind: Kind::Text,
+    parse: |text| (text != "none").then(|| LISTENER.parse(text)).transpose(),
+    print: |address| address.map_or("none".to_owned(), |address| address.to_string()),
+};
+
+pub(super) const LISTENERS: Custom<Vec<SocketAddr>> = Custom {
+    kind: Kind::Text,
+    parse: |text| {
+        let wrong =
+            "write IP addresses and ports to listen on, such as 0.0.0.0:6379, commas between";
+        match text.split(',').map(|part| LISTENER.parse(part.trim())).collect::<Result<Vec<_>, _>>()
+        {
+            Ok(addresses) if addresses.len() <= LISTENERS_MAX => Ok(addresses),
+            Ok(_) => Err(format!("at most {LISTENERS_MAX} addresses are possible")),
+            Err(_) if text == "none" => Ok(Vec::new()),
+            Err(_) => Err(wrong.to_owned()),
+        }
+    },
+    print: |addresses| match addresses.as_slice() {
+        [] => "none".to_owned(),
+        _ => addresses.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(","),
+    },
+};
+
+/// Each `host:port`, as others could use it.
+pub(super) const ADDRESSES: Custom<Vec<String>> = Custom {
+    kind: Kind::Text,
+    parse: |text| {
+        let parts = text.split(',').map(str::trim);
+        parts.map(|part| check_address(part).map(|()| part.to_owned())).collect()
+    },
+    print: |addresses| addresses.join(","),
+};
+
+pub(super) const ADMIN_ADDRESS: Custom<String> = Custom {
+    parse: |text| match check_address(text) {
+        Ok(()) => Ok(text.to_owned()),
+        Err(cause) => Err(format!("{cause}; write the administration address of a node that runs")),
+    },
+    ..TEXT
+};
+
+pub(super) const PEER_AND_CLIENT: Custom<(String, String)> = Custom {
+    kind: Kind::Text,
+    parse: cluster::parse_addresses,
+    print: |(peer, client)| format!("{peer}/{client}"),
+};
+
+pub(super) const NODES: Custom<Vec<NodeInfo>> = Custom {
+    kind: Kind::List,
+    parse: cluster::parse_initial_nodes,
+    print: |nodes| cluster::nodes_text(nodes),
+};
+
+/// The empty text is the newest version.
+pub(super) const VERSION: Custom<ClusterVersion> = Custom {
+    kind: Kind::Integer,
+    parse: |text| {
+        let known = Number(ClusterVersion::FIRST.0.into(), ClusterVersion::NEWEST.0.into());
+        Ok(Optional(known).parse(text)?.map_or(ClusterVersion::NEWEST, ClusterVersion))
+    },
+    print: ClusterVersion::to_string,
+};
+
+pub(super) const CPUS: Custom<Vec<usize>> =
+    Custom { kind: Kind::Text, parse: cpu_list::parse, print: |cpus| cpu_list::format(cpus) };
+
+const SIZE: Custom<u64> =
+    Custom { kind: Kind::Text, parse: byte_size::parse, print: |&bytes| byte_size::format(bytes) };
+
+pub(super) const MEMORY: Custom<u64> = Custom {
+    parse: |text| match SIZE.parse(text)? {
+        ..MEMORY_MIN => Err(format!("at least {} is needed", SIZE.print(&MEMORY_MIN))),
+        bytes => Ok(bytes),
+    },
+    ..SIZE
+};
+
+pub(super) const SEGMENT_SIZE: Custom<u64> = Custom {
+    parse: |text| match SIZE.parse(text)? {
+        bytes @ SEGMENT_BYTES_MIN..=SEGMENT_BYTES_MAX if bytes % 4096 == 0 => Ok(bytes),
+        _ => {
+            let [min, max] = [SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX].map(byte_size::format);
+            Err(format!("a multiple of 4KiB from {min} to {max}"))
+        }
+    },
+    ..SIZE
+};
+
+pub(super) const BACKEND: Custom<ReactorBackend> = Custom {
+    kind: Kind::Text,
+    parse: |text| match text.replace('-', "_").as_str() {
+        // `glommio` names the loop that this one replaced.
+        "io_uring" | "ring" | "glommio" => Ok(ReactorBackend::IoUring),
+        "io_uring_basic" => Ok(ReactorBackend::IoUringBasic),
+        _ => Err("write io_uring or io_uring-basic".to_owned()),
+    },
+    print: |backend| match backend {
+        ReactorBackend::IoUring => "io_uring".to_owned(),
+        ReactorBackend::IoUringBasic => "io_uring-basic".to_owned(),
+    },
+};
+
+const PORT: Choice<Port> =
+    Choice(&[("client", Port::Client), ("resp", Port::Resp), ("admin", Port::Admin)]);
+
+pub(super) const PORTS: Custom<Vec<Port>> = Custom {
+    kind: Kind::List,
+    parse: |text| {
+        let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
+        let ports: Result<_, _> = names.map(|name| PORT.parse(name)).collect();
+        ports.map_err(|_| "list any of client, resp and admin".to_owned())
+    },
+    print: |ports| ports.iter().map(|port| PORT.print(port)).collect::<Vec<_>>().join(","),
+};
+
+pub(super) const LOG_FILTER: Custom<String> =
+    Custom { parse: |text| log_filter::read_filter(text).map(|_| text.to_owned()), ..TEXT };
+
+/// Addresses for Redis clients, at most: other nodes are told all of them in a handshake.
+const LISTENERS_MAX: usize = 8;
+
+/// Below it not even the fixed tables of a core fit.
+const MEMORY_MIN: u64 = 32 << 20;
+
+const SEGMENT_BYTES_MAX: u64 = 16 << 30;

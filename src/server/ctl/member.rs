@@ -1,0 +1,203 @@
+//! `sunstar ctl member replace`: a node that lost its data directory comes back.
+//!
+//! The node asked does what can be done and says what is left; here it is asked again until nothing
+//! is. Whoever interrupts this, and repeats it later with another node, loses nothing.
+
+use std::fmt::Write as _;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::ArgMatches;
+
+use crate::base::{Incarnation, NodeId};
+use crate::io::{GroupReason, Replacement, ReplacementStep};
+use crate::server::cli::is_json;
+use crate::server::failure::Failure;
+use crate::server::remote::asking::{Pauses, Unanswered};
+use crate::server::remote::master::Master;
+
+/// How long one question may take: every group is asked.
+const PATIENCE: Duration = Duration::from_secs(25);
+/// The same, at least, however little time there is.
+const PATIENCE_MIN: Duration = Duration::from_secs(1);
+
+/// What was typed.
+#[derive(Debug)]
+pub(crate) struct ReplaceCommand {
+    nodes: Master,
+    node: NodeId,
+    incarnation: Option<Incarnation>,
+    /// How long to wait until it is done; not at all if zero.
+    wait: Duration,
+    as_json: bool,
+}
+
+/// Why it is not done.
+#[derive(Debug)]
+enum Trouble {
+    /// Nobody answers, or it cannot be done so.
+    Unanswered(Unanswered),
+    /// It is not done in time; it may be yet.
+    Late(Replacement),
+}
+
+impl ReplaceCommand {
+    /// Reads what was typed after `ctl member replace`.
+    ///
+    /// # Errors
+    /// If node or incarnation are none.
+    pub(crate) fn read(matches: &ArgMatches) -> Result<Self, Failure> {
+        let text = |id: &str| matches.get_one::<String>(id).cloned();
+        let incarnation = text("incarnation").map(|text| text.parse()).transpose();
+        let seconds = matches.get_one::<u64>("timeout").copied().unwrap_or_default();
+        let waits = !matches.get_flag("no-wait");
+        Ok(Self {
+            nodes: Master::read(matches),
+            node: text("node").unwrap_or_default().parse().map_err(Failure::usage)?,
+            incarnation: incarnation.map_err(Failure::usage)?,
+            wait: Duration::from_secs(if waits { seconds } else { 0 }),
+            as_json: is_json(matches),
+        })
+    }
+
+    /// Asks until it is done, and shows how far it is. Exit code 0: it is done, or was so already.
+    pub(crate) fn run(&self) -> ExitCode {
+        match self.carry_out() {
+            Ok(replacement) => {
+                print!("{}", if self.as_json { json(&replacement) } else { table(&replacement) });
+                ExitCode::SUCCESS
+            }
+            Err(trouble) => {
+                if self.as_json {
+                    println!("{}", trouble.json());
+                }
+                eprintln!("sunstar: {}", trouble.text());
+                ExitCode::from(match trouble {
+                    Trouble::Unanswered(why) => why.code(),
+                    Trouble::Late(_) => 3,
+                })
+            }
+        }
+    }
+
+    fn carry_out(&self) -> Result<Replacement, Trouble> {
+        let mut pauses = Pauses::within(self.wait);
+        let mut last = None;
+        loop {
+            match self.ask(&pauses) {
+                Ok(replacement) if replacement.is_done() || self.wait.is_zero() => {
+                    return Ok(replacement);
+                }
+                Ok(replacement) if pauses.left() == 0 => return Err(Trouble::Late(replacement)),
+                Ok(replacement) => last = Some(replacement),
+                Err(why) if may_pass(&why) && pauses.left() > 0 => {}
+                Err(why) => {
+                    // The time may have been over before the last question was answered.
+                    let last = last.filter(|_| matches!(why, Unanswered::Silent(_)));
+                    return Err(last.map_or(Trouble::Unanswered(why), Trouble::Late));
+                }
+            }
+            pauses.take_one();
+        }
+    }
+
+    fn ask(&self, pauses: &Pauses) -> Result<Replacement, Unanswered> {
+        let patience = if self.wait.is_zero() {
+            PATIENCE
+        } else {
+            pauses.time_left().clamp(PATIENCE_MIN, PATIENCE)
+        };
+        self.nodes.replace(self.node, self.incarnation, patience)
+    }
+}
+
+/// Whether asking again may help.
+fn may_pass(why: &Unanswered) -> bool {
+    match why {
+        Unanswered::Silent(_) => true,
+        // The node may only be about to call.
+        Unanswered::Refused(refusal) => refusal.reason == GroupReason::NoChange,
+    }
+}
+
+impl Trouble {
+    fn text(&self) -> String {
+        match self {
+            Self::Unanswered(why) => why.text(),
+            Self::Late(replacement) => format!(
+                "it is not done yet, and goes on when this is repeated:\n{}",
+                table(replacement)
+            ),
+        }
+    }
+
+    fn json(&self) -> serde_json::Value {
+        match self {
+            Self::Unanswered(why) => why.json(),
+            Self::Late(replacement) => {
+                serde_json::json!({ "reason": "late", "replacement": replacement })
+            }
+        }
+    }
+}
+
+fn json(replacement: &Replacement) -> String {
+    let text = serde_json::to_string(replacement).expect("a replacement is plain data");
+    format!("{text}\n")
+}
+
+fn table(replacement: &Replacement) -> String {
+    let Replacement { node, incarnation, accepted, up, groups } = replacement;
+    let state = match (accepted, up) {
+        (true, true) => "let in",
+        (true, false) => "let in, not up yet; if it lost its disk once more, start it",
+        (false, _) => "not let in yet",
+    };
+    let mut text = format!("{node} as incarnation {incarnation}: {state}\n");
+    for group in groups {
+        let step = match group.step {
+            ReplacementStep::Begun => "its old data still counts",
+            ReplacementStep::OldOut => "catching up",
+            ReplacementStep::Done => "done",
+        };
+        let trouble = group.trouble.as_ref();
+        let why = trouble.map(|it| format!(": {}; {}", it.message, it.remedy)).unwrap_or_default();
+        writeln!(text, "{:<4}  {step}{why}", group.group.to_string()).expect("strings take all");
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use expect_test::expect;
+
+    use super::*;
+    use crate::base::GroupId;
+    use crate::io::{GroupRefusal, GroupReplacement};
+
+    #[test]
+    fn the_table_says_what_is_left_and_why() {
+        let group =
+            |number, step, trouble| GroupReplacement { group: GroupId(number), step, trouble };
+        let trouble = GroupRefusal {
+            reason: GroupReason::NoLeader,
+            message: "n3 led g2 last and cannot be reached".to_owned(),
+            remedy: "ask again shortly".to_owned(),
+        };
+        let groups = vec![
+            group(1, ReplacementStep::Done, None),
+            group(2, ReplacementStep::Begun, Some(trouble)),
+            group(12, ReplacementStep::OldOut, None),
+        ];
+        let (node, incarnation) = (NodeId(2), Incarnation(0x00c0_ffee));
+        let replacement = Replacement { node, incarnation, accepted: false, up: false, groups };
+        assert!(!replacement.is_done());
+        expect![[r#"
+            n2 as incarnation 0000000000c0ffee: not let in yet
+            g1    done
+            g2    its old data still counts: n3 led g2 last and cannot be reached; ask again shortly
+            g12   catching up
+        "#]]
+        .assert_eq(&table(&replacement));
+    }
+}

@@ -1,0 +1,45 @@
+//! `sunstar ctl`: showing and changing a running cluster.
+
+mod arguments;
+mod change;
+mod group;
+mod health;
+mod member;
+mod status;
+mod users;
+mod views;
+mod watching;
+
+use std::process::ExitCode;
+
+use clap::ArgMatches;
+
+pub(super) use self::arguments::command;
+use self::change::ChangeCommand;
+use self::group::GroupCommand;
+use self::health::HealthCommand;
+use self::member::ReplaceCommand;
+use self::views::ViewCommand;
+use super::backup;
+use super::failure::Failure;
+
+/// Runs the subcommand `name` of `ctl`.
+pub(super) fn run(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
+    match (name, matches.subcommand()) {
+        ("status", _) => Ok(status::status(matches)),
+        ("backup", _) => backup::backup(matches),
+        ("restore", _) => backup::restore(matches),
+        ("health", _) => Ok(HealthCommand::read(matches).run()),
+        ("nodes" | "groups" | "shards" | "epochs", _) => Ok(ViewCommand::read(name, matches).run()),
+        ("reload", _) => Ok(users::reload(matches)),
+        ("user", Some((name, matches))) => users::user(name, matches),
+        ("move-leader", _) => GroupCommand::read("transfer", matches).map(|command| command.run()),
+        ("group", Some((name, matches))) => {
+            GroupCommand::read(name, matches).map(|command| command.run())
+        }
+        ("member", Some((_, matches))) => {
+            ReplaceCommand::read(matches).map(|command| command.run())
+        }
+        _ => ChangeCommand::read(name, matches).map(|command| command.run()),
+    }
+}

@@ -1,0 +1,249 @@
+//! `sunstar ctl status`: what running nodes say of themselves.
+
+use std::process::ExitCode;
+
+use clap::ArgMatches;
+use serde_json::{Value, json};
+
+use super::watching::{Shown, interval, show};
+use crate::base::GroupId;
+use crate::server::cli::is_json;
+use crate::server::cli::table::aligned;
+use crate::server::remote::master::Master;
+use crate::server::remote::status::{NodeStatus, ask};
+
+/// Asks the nodes that were named and shows their answers. Exit code 0: all are ready; 1: not; 3: one does
+/// not answer.
+pub(crate) fn status(matches: &ArgMatches) -> ExitCode {
+    let addresses = Master::read(matches).addresses;
+    let as_json = is_json(matches);
+    let with_hash = matches.get_flag("hash");
+    show(interval(matches), || look(&addresses, with_hash, as_json))
+}
+
+fn look(addresses: &[String], with_hash: bool, as_json: bool) -> Shown {
+    let answers: Vec<(&String, Result<NodeStatus, String>)> =
+        addresses.iter().map(|address| (address, ask(address, with_hash))).collect();
+    let text = if as_json {
+        let all: Vec<Value> =
+            answers.iter().map(|(address, answer)| object(address, answer)).collect();
+        format!("{}\n", json!({ "nodes": all }))
+    } else {
+        table(&answers)
+    };
+    let code_of = |answer: &Result<NodeStatus, String>| match answer {
+        Ok(status) => u8::from(!status.is_ready),
+        Err(_) => 3,
+    };
+    let code = answers.iter().map(|(_, answer)| code_of(answer)).max().unwrap_or(0);
+    Shown { text, trouble: None, code }
+}
+
+fn object(address: &str, answer: &Result<NodeStatus, String>) -> Value {
+    match answer {
+        Ok(status) => {
+            json!({ "admin_addr": address, "ready": status.is_ready, "status": status.json })
+        }
+        Err(cause) => json!({ "admin_addr": address, "ready": false, "error": cause }),
+    }
+}
+
+fn table(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
+    let mut nodes = vec![row([
+        "NODE",
+        "READY",
+        "CORES",
+        "GROUPS",
+        "LEADS",
+        "COMMANDS",
+        "READS",
+        "STATE BYTES",
+        "STALLS",
+    ])];
+    let mut groups = vec![row([
+        "GROUP",
+        "NODE",
+        "ROLE",
+        "LEADER",
+        "TERM",
+        "COMMIT",
+        "APPLIED",
+        "KEYS",
+        "STATE HASH",
+    ])];
+    let mut lanes = vec![row([
+        "LANE",
+        "AS SEEN BY",
+        "LEADER",
+        "FRONTIER",
+        "BEHIND BY MS",
+        "ENTRIES THAT WAIT",
+    ])];
+    let (mut refused, mut errors) = (String::new(), String::new());
+    for (_, answer) in answers {
+        match answer {
+            Ok(status) => {
+                nodes.push(node_row(status));
+                groups.extend(status.groups().map(|group| group_row(status, group)));
+                let merged = status.groups().filter_map(|group| group["lanes"].as_array());
+                lanes.extend(merged.flatten().map(|lane| lane_row(status, lane)));
+                refused.extend(status.refused().map(|it| refusal(status, it)));
+                refused.extend(status.peers().filter_map(|peer| clock_apart(status, peer)));
+            }
+            Err(cause) => errors.extend([cause.as_str(), "\n"]),
+        }
+    }
+    groups[1..].sort_by_key(by_group);
+    lanes[1..].sort_by_key(by_group);
+    let lanes = if lanes.len() > 1 { format!("\n{}", aligned(&lanes)) } else { String::new() };
+    format!("{}{refused}\n{}{lanes}{errors}", aligned(&nodes), aligned(&groups))
+}
+
+/// Clocks that are farther apart are worth a word: groups with several leaders wait as long.
+const CLOCKS_APART_MAX_US: u64 = 10_000;
+
+type Row<const N: usize = 9> = [String; N];
+
+fn row<const N: usize>(texts: [&str; N]) -> Row<N> {
+    texts.map(str::to_owned)
+}
+
+/// Lanes behind the group that they are of.
+fn by_group<const N: usize>(row: &Row<N>) -> (u32, u32) {
+    let group = row[0].parse::<GroupId>().ok();
+    group.map_or((u32::MAX, 0), |group| (group.base().0, group.lane()))
+}
+
+fn node_row(status: &NodeStatus) -> Row {
+    [
+        format!("n{}", status.json["node"]),
+        if status.is_ready { "yes" } else { "no" }.to_owned(),
+        status.cores().len().to_string(),
+        status.groups().count().to_string(),
+        status.leads().to_string(),
+        status.total("commands").to_string(),
+        status.total("reads").to_string(),
+        status.total("state_bytes").to_string(),
+        status.total("stalls").to_string(),
+    ]
+}
+
+/// A node that is there, and not let in.
+fn refusal(status: &NodeStatus, refused: &Value) -> String {
+    let text = |key: &str| refused[key].as_str().unwrap_or("-");
+    let (by, node, incarnation) = (&status.json["node"], &refused["node"], text("incarnation"));
+    format!("n{by} refuses n{node} as incarnation {incarnation}; {}\n", text("remedy"))
+}
+
+/// A node whose clock is another time of day's.
+fn clock_apart(status: &NodeStatus, peer: &Value) -> Option<String> {
+    let (ahead, within) =
+        (peer["clock"]["ahead_us"].as_i64()?, peer["clock"]["within_us"].as_u64()?);
+    // Of two nodes that see each other the one says it whose clock is behind.
+    let ahead = u64::try_from(ahead).ok().filter(|ahead| *ahead > within + CLOCKS_APART_MAX_US)?;
+    let (by, node) = (&status.json["node"], &peer["node"]);
+    let ahead = ahead / 1_000;
+    Some(format!("the clock of n{node} is {ahead} ms ahead of that of n{by}: set both by NTP\n"))
+}
+
+fn group_row(status: &NodeStatus, group: &Value) -> Row {
+    let number = |key: &str| group[key].as_u64().map_or("-".to_owned(), |n| n.to_string());
+    let text = |key: &str| group[key].as_str().unwrap_or("-").to_owned();
+    [
+        name_of(&group["group"]),
+        format!("n{}", status.json["node"]),
+        role(group),
+        group["leader"].as_u64().map_or("-".to_owned(), |leader| format!("n{leader}")),
+        number("term"),
+        number("commit_index"),
+        number("applied_index"),
+        number("keys"),
+        text("state_hash"),
+    ]
+}
+
+/// A lane of a group with several, as one node merges it.
+fn lane_row(status: &NodeStatus, lane: &Value) -> Row<6> {
+    let number = |key: &str| lane[key].as_u64().unwrap_or_default();
+    let frontier = number("frontier_us");
+    [
+        name_of(&lane["lane"]),
+        format!("n{}", status.json["node"]),
+        lane["leader"].as_u64().map_or("-".to_owned(), |leader| format!("n{leader}")),
+        format!("{}.{:06}", frontier / 1_000_000, frontier % 1_000_000),
+        (number("lag_us") / 1_000).to_string(),
+        number("waiting").to_string(),
+    ]
+}
+
+/// A group as people write it.
+pub(super) fn name_of(group: &Value) -> String {
+    let number = group.as_u64().and_then(|number| u32::try_from(number).ok());
+    number.map_or_else(|| "-".to_owned(), |number| GroupId(number).to_string())
+}
+
+fn role(group: &Value) -> String {
+    let role = group["role"].as_str().unwrap_or("-");
+    let quarantined = group["quarantined"].as_bool() == Some(true);
+    if quarantined { format!("{role}, quarantined") } else { role.to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use expect_test::expect;
+    use serde_json::json;
+
+    use super::*;
+    use crate::server::remote::status::tests::sample;
+
+    #[test]
+    fn lanes_are_shown_where_there_are_any() {
+        let mut status = sample(true);
+        let lane = |lane: u16, leader: u64, lag_us: u64| {
+            let frontier_us = 1_700_000_000_000_007_u64 - lag_us;
+            let lane = GroupId(2).with_lane(lane).0;
+            json!({ "lane": lane, "leader": leader, "frontier_us": frontier_us, "lag_us": lag_us, "waiting": 3 })
+        };
+        status.json["cores"][0]["groups"][1]["lanes"] = json!([lane(0, 2, 0), lane(1, 1, 12_000)]);
+        let here = "a:1".to_owned();
+        let text = table(&[(&here, Ok(status))]);
+        let lanes: Vec<&str> = text.lines().skip_while(|line| !line.starts_with("LANE")).collect();
+        expect![[r#"
+            LANE  AS SEEN BY  LEADER  FRONTIER           BEHIND BY MS  ENTRIES THAT WAIT
+            g2    n1          n2      1700000000.000007  0             3
+            g2.1  n1          n1      1699999999.988007  12            3"#]]
+        .assert_eq(&lanes.join("\n"));
+    }
+
+    #[test]
+    fn clocks_that_are_apart_are_worth_a_word() {
+        let mut status = sample(true);
+        let said = |status: &NodeStatus| {
+            status.peers().filter_map(|peer| clock_apart(status, peer)).collect::<Vec<_>>()
+        };
+        let peer = |node: u64, ahead_us: i64| json!({ "node": node, "clock": { "ahead_us": ahead_us, "within_us": 400 } });
+        status.json["peers"] =
+            json!([peer(2, 1_234_567), peer(3, -1_234_567), peer(4, 10_400), { "node": 5 }]);
+        let said = said(&status);
+        assert!(
+            said.len() == 1 && said[0].contains("n2 is 1234 ms ahead of that of n1"),
+            "{said:?}"
+        );
+    }
+
+    #[test]
+    fn the_table_shows_nodes_groups_and_who_did_not_answer() {
+        let (here, there) = ("a:1".to_owned(), "b:1".to_owned());
+        let answers = [(&here, Ok(sample(true))), (&there, Err("b:1: refused".to_owned()))];
+        expect![[r#"
+            NODE  READY  CORES  GROUPS  LEADS  COMMANDS  READS  STATE BYTES  STALLS
+            n1    yes    1      2       1      7         0      0            0
+
+            GROUP  NODE  ROLE      LEADER  TERM  COMMIT  APPLIED  KEYS  STATE HASH
+            g1     n1    leader    n1      1     9       9        5     -
+            g2     n1    follower  n2      2     4       3        1     -
+            b:1: refused
+        "#]]
+        .assert_eq(&table(&answers));
+    }
+}

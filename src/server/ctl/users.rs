@@ -1,0 +1,74 @@
+//! `sunstar ctl user` and `sunstar ctl reload`.
+
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::ArgMatches;
+use serde_json::{Value, json};
+
+use crate::acl::Digest;
+use crate::io::UserOperation;
+use crate::load::access::read_password;
+use crate::server::cli::is_json;
+use crate::server::failure::Failure;
+use crate::server::remote::asking::ask;
+use crate::server::remote::master::Master;
+
+const RELOAD_TIME: Duration = Duration::from_secs(12);
+
+pub(super) fn user(command: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
+    let name = || matches.get_one::<String>("name").expect("required").clone();
+    let operation = match command {
+        "set" => Some(UserOperation::Set { name: name(), rules: rules(matches)? }),
+        "delete" => Some(UserOperation::Delete { name: name() }),
+        _ => None,
+    };
+    match (Master::read(matches).users(operation.as_ref()), operation) {
+        (Err(unanswered), _) => return Ok(unanswered.report(is_json(matches))),
+        (Ok(answer), _) if is_json(matches) => println!("{answer}"),
+        (Ok(_), Some(UserOperation::Set { name, .. })) => println!("user {name} is set"),
+        (Ok(answer), Some(_)) if answer["deleted"] == 0 => println!("there is no user {}", name()),
+        (Ok(_), Some(_)) => println!("user {} is deleted", name()),
+        (Ok(answer), None) => {
+            for line in answer["users"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+                println!("{}", line.replace(char::is_control, "\u{fffd}"));
+            }
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn rules(matches: &ArgMatches) -> Result<Vec<String>, Failure> {
+    let mut rules: Vec<String> = matches.get_many("rules").into_iter().flatten().cloned().collect();
+    if let Some(flag) = rules.iter().find(|rule| rule.starts_with("--")) {
+        return Err(Failure::usage(format!(
+            "write {flag} before the rules, because rules may begin with `-` too"
+        )));
+    }
+    if let Some(file) = matches.get_one::<String>("new-password-file") {
+        let password = read_password(Some(Path::new(file))).map_err(Failure::usage)?;
+        rules.extend(password.map(|it| format!("#{}", Digest::of(&it).to_hex().escape_ascii())));
+    }
+    Ok(rules)
+}
+
+pub(super) fn reload(matches: &ArgMatches) -> ExitCode {
+    let (mut code, mut nodes) = (0, Vec::new());
+    for address in Master::read(matches).addresses {
+        let failure = ask::<Value>(&address, "/reload", "", RELOAD_TIME).err();
+        match &failure {
+            Some(unanswered) => {
+                eprintln!("sunstar: {address} is not reloaded: {}", unanswered.text());
+                code = code.max(unanswered.code());
+            }
+            None if is_json(matches) => {}
+            None => println!("{address}: reloaded"),
+        }
+        nodes.push(json!({ "address": address, "error": failure.map(|it| it.json()) }));
+    }
+    if is_json(matches) {
+        println!("{}", json!({ "nodes": nodes }));
+    }
+    ExitCode::from(code)
+}

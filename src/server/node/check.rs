@@ -1,0 +1,116 @@
+//! `sunstar check`: whether this machine is fit for a node, and what the node would use of it.
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use serde_json::json;
+
+use super::joining;
+use crate::base::Micros;
+use crate::io::{Finding, Grade, NodeConfig, check_machine};
+use crate::server::cli::{is_json, output, table};
+use crate::server::config::machine::Machine;
+use crate::server::config::membership::Membership;
+use crate::server::config::{Config, cpu_list, sources};
+use crate::server::failure::Failure;
+
+const HELP: &str = "\
+Run it as the node's user, with the node's settings, while the node is stopped. It changes nothing \
+unless --save is given.
+
+Exit codes: 0 the node can run; 1 a check failed; 2 the settings are invalid.";
+
+pub(crate) fn command() -> Command {
+    let switch = |name, help| Arg::new(name).long(name).action(ArgAction::SetTrue).help(help);
+    let duration = Arg::new("measure-ms")
+        .long("measure-ms")
+        .value_name("MS")
+        .value_parser(clap::value_parser!(u64).range(1..=600_000))
+        .default_value("3000")
+        .help("How long to measure the disk");
+    Command::new("check")
+        .about("Check that this machine is fit for a node, and measure its disk")
+        .after_help(HELP)
+        .arg(switch("save", "Keep the disk measurements in the data directory, to tune the node"))
+        .arg(switch("strict", "Exit with 1 on warnings too"))
+        .arg(duration)
+        .arg(output())
+        .args(sources::flags())
+}
+
+pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
+    let machine = Machine::look();
+    let config = Config::read(&sources::gather(file, matches)?, &machine)?;
+    config.load_security().map_err(Failure::usage)?;
+    let node = match &config.membership {
+        Membership::First(_) => config.node_config()?,
+        Membership::Joining(joining) => joining::before_joining(&config, joining, None)?,
+    };
+    let duration = Micros::from_millis(*matches.get_one("measure-ms").expect("it has a default"));
+    let (of_system, disk) = check_machine(&node, duration);
+    let mut findings = vec![cpus(&node, &machine), memory(&node, &machine)];
+    findings.extend(of_system);
+
+    let limit = if matches.get_flag("strict") { Grade::Warn } else { Grade::Fail };
+    let passed = findings.iter().all(|finding| finding.grade < limit);
+    if is_json(matches) {
+        println!("{}", json!({ "passed": passed, "checks": findings, "disk": disk }));
+    } else {
+        print!("{}", table::aligned(&findings.iter().map(row).collect::<Vec<_>>()));
+    }
+    if matches.get_flag("save") {
+        let disk =
+            disk.ok_or_else(|| Failure::failed("nothing saved: the disk was not measured"))?;
+        eprintln!("Saved {}", disk.save(&node.data_dir).map_err(Failure::failed)?.display());
+    }
+    Ok(if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn cpus(config: &NodeConfig, machine: &Machine) -> Finding {
+    let (cores, cpuset) = (config.smp, &config.cpuset);
+    let placement = if config.overprovisioned {
+        format!("sharing CPUs {}", cpu_list::format(cpuset))
+    } else {
+        format!("pinned to CPUs {}", cpu_list::format(&cpuset[..cores]))
+    };
+    let quota = machine.quota.map(|quota| format!(", cgroup quota {quota}")).unwrap_or_default();
+    let available = machine.quota.map_or(cpuset.len(), |quota| quota.min(cpuset.len()));
+    Finding::ok("cpus", format!("--smp {cores}, {placement}{quota}")).warn_if(
+        cores > available,
+        &format!("Cores will wait for CPU time: set --smp {available}, or allow more CPUs"),
+    )
+}
+
+fn memory(config: &NodeConfig, machine: &Machine) -> Finding {
+    let (data, all) = (config.memory >> 20, machine.memory >> 20);
+    let half = all / 2;
+    Finding::ok("memory", format!("{data} MiB for data, of {all} MiB allowed")).warn_if(
+        data > half,
+        &format!("Data can exist twice during a snapshot: set --memory {half}MiB or less"),
+    )
+}
+
+fn row(finding: &Finding) -> [String; 3] {
+    [finding.grade.label(), finding.name, &finding.message].map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::config::layers::Layers;
+
+    #[test]
+    fn settings_beyond_the_control_group_draw_warnings_and_defaults_do_not() {
+        let machine = Machine { cpus: (0..8).collect(), quota: Some(2), memory: 4 << 30 };
+        let grades = |file| {
+            let mut layers = Layers::new();
+            layers.add_file(Path::new("test.toml"), file).unwrap();
+            let config = Config::read(&layers, &machine).unwrap().settings.node;
+            [cpus(&config, &machine).grade, memory(&config, &machine).grade]
+        };
+        assert_eq!(grades(""), [Grade::Ok, Grade::Ok]);
+        assert_eq!(grades("reactor.smp = 3"), [Grade::Warn, Grade::Ok]);
+        assert_eq!(grades("reactor.memory = '3GiB'"), [Grade::Ok, Grade::Warn]);
+    }
+}

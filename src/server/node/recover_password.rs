@@ -1,0 +1,30 @@
+//! `sunstar recover-password`: the way back in when the last administrator's password is lost.
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::{ArgMatches, Command};
+
+use crate::acl::Digest;
+use crate::io::reset_default_user;
+use crate::server::config::machine::Machine;
+use crate::server::config::{Config, sources};
+use crate::server::failure::Failure;
+
+pub(crate) fn command() -> Command {
+    Command::new("recover-password")
+        .about("On a stopped node: give the default user all rights and the --password-file")
+        .args(sources::flags())
+}
+
+pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
+    let config = &Config::read(&sources::gather(file, matches)?, &Machine::look())?;
+    let password = config.settings.password().map_err(Failure::usage)?;
+    let password =
+        password.ok_or_else(|| Failure::usage("name the new password with --password-file"))?;
+    reset_default_user(&config.node_config()?, Digest::of(&password)).map_err(Failure::failed)?;
+    println!(
+        "the default user has the new password and all rights: start the node, and the others will follow"
+    );
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,201 @@
+//! `sunstar recover-quorum`: the last resort after a majority of a group is lost for good.
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::{Arg, ArgAction, ArgMatches, Command};
+
+use super::logging;
+use crate::base::{GroupId, NodeId};
+use crate::io::{Forcing, OfflineNode, Survivor};
+use crate::placement::{META, ShardMap, slots_text};
+use crate::server::config::machine::Machine;
+use crate::server::config::{Config, sources};
+use crate::server::failure::Failure;
+
+pub(crate) fn command() -> Command {
+    Command::new("recover-quorum")
+        .about("Last resort: rewrite the voters of a group that has lost its majority for good")
+        .long_about(
+            "Last resort: rewrite the voters of a group that has lost its majority for good. \
+             Run it on a stopped node, with the settings that node starts with. Without \
+             --i-understand-that-data-may-be-lost it only shows what the node holds.\n\n\
+             Acknowledged writes that this node never received are lost. Writes that it did \
+             receive take effect, even if they were never acknowledged. Never restart the lost \
+             members with their data: two clusters would run under one name. If several members \
+             survive, stop them all and use the one whose last entry has the highest term, then \
+             the highest index.",
+        )
+        .args(sources::flags())
+        .arg(
+            Arg::new(GROUPS)
+                .long(GROUPS)
+                .value_name("GROUP,…")
+                .value_delimiter(',')
+                .required(true)
+                .help("Group numbers, or `all` for every group with a replica on this node"),
+        )
+        .arg(
+            Arg::new(VOTERS)
+                .long(VOTERS)
+                .value_name("NODE,…")
+                .value_delimiter(',')
+                .value_parser(clap::value_parser!(NodeId))
+                .required(true)
+                .help("The new voters: surviving nodes, including this one"),
+        )
+        .arg(
+            Arg::new(ABANDON)
+                .long(ABANDON)
+                .value_name("GROUP,…")
+                .value_delimiter(',')
+                .value_parser(clap::value_parser!(GroupId))
+                .help("Groups of which no replica is left on any node; their slots begin empty"),
+        )
+        .arg(
+            Arg::new(CONSENT)
+                .long(CONSENT)
+                .action(ArgAction::SetTrue)
+                .help("Make the change; without this flag it is a dry run"),
+        )
+}
+
+/// Which groups `recover-quorum` is for.
+const GROUPS: &str = "group";
+/// Who is to vote in them.
+const VOTERS: &str = "voters";
+/// Which groups are lost altogether.
+const ABANDON: &str = "abandon";
+/// That it is meant.
+const CONSENT: &str = "i-understand-that-data-may-be-lost";
+
+/// Shows what the node's replicas have; with consent, makes the voters that were named the whole of
+/// each group.
+pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
+    let config = &Config::read(&sources::gather(file, matches)?, &Machine::look())?;
+    _ = logging::start(&config.settings);
+    let voters = matches.get_many::<NodeId>(VOTERS).expect("required");
+    let voters: Vec<NodeId> = voters.copied().collect();
+    let node = OfflineNode::open(config.node_config()?);
+    let node = node.map_err(Failure::failed)?;
+    let here = node.survivors().map_err(Failure::failed)?;
+    let forcing = Forcing::new(&voters, &abandoned(matches, &here)?, &here);
+    let survivors = wanted(matches, here)?;
+    for survivor in &survivors {
+        println!("found {}", described(survivor));
+    }
+    tell_consequences(&survivors, node.map());
+    if !matches.get_flag(CONSENT) {
+        return Err(Failure::usage(format!(
+            "nothing was changed. This makes {} the only voters of the groups above. What the other \
+             members had acknowledged and this node never received is lost, and if any of them ever \
+             starts again with its data, two clusters go on under one name. Where several survive, \
+             run it on the one whose last entry is of the highest term, then the highest index. If \
+             that is what you want, repeat the command with --{CONSENT}",
+            named(&voters)
+        )));
+    }
+    for Survivor { group, .. } in survivors {
+        let forced = node.force(group, &forcing).map_err(Failure::failed)?;
+        tracing::warn!(
+            %group,
+            voters = named(&voters),
+            term = %forced.term,
+            index = %forced.last_index,
+            "the members of a group were rewritten by force: what only the others had is lost"
+        );
+        println!("now {}", described(&forced));
+    }
+    println!(
+        "Start this node again. The members that were left out must never return with their data: \
+         remove it, start them without, let each in with `sunstar ctl member replace`, and add it to \
+         its groups with `sunstar ctl group add`."
+    );
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Says which slots are at stake, as far as this node knows, and what happens to them next.
+fn tell_consequences(survivors: &[Survivor], map: &ShardMap) {
+    let groups = || survivors.iter().filter(|it| it.group.lane() == 0);
+    for Survivor { group, slots, .. } in groups().filter(|it| it.group != META) {
+        let mut slots = slots.clone();
+        map.owned(*group).iter().for_each(|slot| slots.insert(slot));
+        let slots = slots_text(slots.iter().map(|slot| (slot.number(), slot.number())));
+        println!("{group}: slots that may have lost data: {slots}");
+    }
+    let (newer, older): (Vec<_>, Vec<_>) = groups().partition(|it| it.reconciles());
+    if !newer.is_empty() {
+        println!(
+            "Slots that moved without this node's knowledge may have lost data too. Recovered groups \
+             serve again once g0 and every other group have a leader, and each slot has been given one \
+             owner. `sunstar ctl epochs` then lists all slots that may have lost data."
+        );
+    }
+    for Survivor { group, version, .. } in older {
+        println!(
+            "warning: the log of {group} ends in cluster version {version}, and slots are reconciled \
+             only from version 4 on. If this node missed a move, a slot may have two owners or none. \
+             Keep clients away unless the `slots` of all groups in /status add up to 16384; if they do \
+             not, finish the upgrade and repeat this command."
+        );
+    }
+}
+
+/// The groups that were declared lost.
+fn abandoned(matches: &ArgMatches, here: &[Survivor]) -> Result<Vec<GroupId>, Failure> {
+    let groups: Vec<GroupId> = matches.get_many(ABANDON).into_iter().flatten().copied().collect();
+    for &group in &groups {
+        if group == META || group.lane() > 0 {
+            return Err(Failure::usage(format!(
+                "--{ABANDON} {group}: only a group that owns slots can be abandoned"
+            )));
+        }
+        if here.iter().any(|survivor| survivor.group == group) {
+            return Err(Failure::usage(format!(
+                "--{ABANDON} {group}: this node has a replica of it; recover it with --{GROUPS}"
+            )));
+        }
+    }
+    Ok(groups)
+}
+
+/// Those of the groups that were named, each with all its lanes.
+fn wanted(matches: &ArgMatches, survivors: Vec<Survivor>) -> Result<Vec<Survivor>, Failure> {
+    let named: Vec<&String> = matches.get_many(GROUPS).expect("required").collect();
+    if named == ["all"] {
+        return Ok(survivors);
+    }
+    let find = |text: &&String| {
+        let group = text.parse::<GroupId>().ok();
+        let found = survivors.iter().find(|survivor| Some(survivor.group) == group);
+        found.map(|survivor| survivor.group.base()).ok_or_else(|| {
+            let here: Vec<String> = survivors.iter().map(|one| one.group.to_string()).collect();
+            let here = here.join(", ");
+            Failure::usage(format!("--{GROUPS} {text}: this node has replicas of {here}"))
+        })
+    };
+    let groups: Vec<GroupId> = named.iter().map(find).collect::<Result<_, _>>()?;
+    Ok(survivors.into_iter().filter(|survivor| groups.contains(&survivor.group.base())).collect())
+}
+
+fn described(survivor: &Survivor) -> String {
+    let Survivor { group, term, last_index, last_term, configuration, .. } = survivor;
+    let mut text = format!(
+        "{group}: term {term}, last entry {last_index} of term {last_term}, voters {}",
+        named(&configuration.voters)
+    );
+    let others = [
+        ("outgoing voters", &configuration.outgoing),
+        ("learners", &configuration.learners),
+        ("voters to be", &configuration.voters_next),
+    ];
+    for (what, nodes) in others.into_iter().filter(|(_, nodes)| !nodes.is_empty()) {
+        text = format!("{text}, {what} {}", named(nodes));
+    }
+    text
+}
+
+fn named(nodes: &[NodeId]) -> String {
+    let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
+    names.join(", ")
+}

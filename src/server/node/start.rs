@@ -1,0 +1,93 @@
+//! `sunstar start`: one node, until a signal ends it.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Arg, ArgMatches, Command};
+use rustix::process::{Signal, getppid, set_parent_process_death_signal};
+
+use super::{first_contact, joining, logging};
+use crate::io::{self, NodeConfig, Reloader};
+use crate::server::config::machine::Machine;
+use crate::server::config::membership::Membership;
+use crate::server::config::{Config, sources};
+use crate::server::failure::Failure;
+use crate::server::remote::connection;
+
+pub(crate) fn command() -> Command {
+    Command::new("start")
+        .about("Run a node; the first start creates its data directory")
+        .long_about(
+            "Run a node; the first start creates its data directory.\n\n\
+             On SIGTERM or SIGINT the node transfers leadership of its groups to other nodes, \
+             finishes requests in flight and exits with 0; a second signal ends it at once. \
+             SIGHUP reloads the log level, the certificates and the [security] settings.",
+        )
+        .args(sources::flags())
+        .arg(
+            Arg::new(EXIT_WITH_PARENT)
+                .long(EXIT_WITH_PARENT)
+                .value_name("PID")
+                .value_parser(clap::value_parser!(i32))
+                .hide(true)
+                .help("Stop when process PID, which started this one, is gone"),
+        )
+}
+
+/// The hidden flag by which `dev` ties its nodes to its own life.
+pub(crate) const EXIT_WITH_PARENT: &str = "exit-with-parent";
+
+/// Runs the node until it is told to stop.
+pub(crate) fn run(file: Option<PathBuf>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
+    let machine = Machine::look();
+    let layers = sources::gather(file.as_deref(), matches)?;
+    let config = Config::read(&layers, &machine)?;
+    if let Some(&parent) = matches.get_one::<i32>(EXIT_WITH_PARENT) {
+        follow(parent).map_err(Failure::failed)?;
+    }
+    let refilter = logging::start(&config.settings);
+    let (security, access) = config.load_security().map_err(Failure::usage)?;
+    connection::use_access(access);
+    let matches = matches.clone();
+    let reloader = Reloader::new(move || {
+        let newer = sources::gather(file.as_deref(), &matches).map_err(|it| it.to_string())?;
+        let config = Config::read(&newer, &machine).map_err(|it| it.to_string())?;
+        let (security, _) = config.load_security()?;
+        refilter(&config.settings.log_level);
+        for setting in layers.changes(&newer).filter(|setting| !setting.reloads) {
+            tracing::warn!(
+                setting = setting.name,
+                "a changed setting takes effect at the next start"
+            );
+        }
+        Ok(security)
+    });
+    let on_signal = reloader.clone();
+    io::on_hangup(move || match on_signal.reload() {
+        Ok(()) => {
+            tracing::info!(
+                "SIGHUP: reloaded the log level, [security] and [tls], and nothing else"
+            );
+        }
+        Err(error) => tracing::error!(error, "SIGHUP: the settings stay as they were"),
+    })
+    .map_err(Failure::failed)?;
+    let config = &first_contact::agreed(&config)?;
+    let node = match &config.membership {
+        Membership::First(_) => config.node_config()?,
+        Membership::Joining(joining) => joining::join(config, joining)?,
+    };
+    io::run(NodeConfig { security, reloader, ..node }).map_err(Failure::failed)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Has the kernel send SIGTERM when the parent dies.
+fn follow(parent: i32) -> Result<(), String> {
+    set_parent_process_death_signal(Some(Signal::TERM))
+        .map_err(|error| format!("cannot follow process {parent}: {error}"))?;
+    // It may have died before it was asked for.
+    match getppid() {
+        Some(found) if found.as_raw_nonzero().get() == parent => Ok(()),
+        _ => Err(format!("process {parent}, which started this one, is gone already")),
+    }
+}

@@ -1,0 +1,265 @@
+//! Asking the shard master, through any node that answers.
+
+use std::io;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Arg, ArgMatches, Command};
+use serde_json::Value;
+
+use super::asking::{Pauses, Unanswered, answer_of, ask};
+use super::{http, status};
+use crate::base::{GroupId, Incarnation, NodeId};
+use crate::io::{
+    GroupMembers, GroupOperation, GroupReason, PlacementOperation, PlacementView, Replacement,
+    UserOperation,
+};
+use crate::server::cli::output;
+
+/// How long one answer may take.
+const PATIENCE: Duration = Duration::from_secs(12);
+/// How long a node may take to say that it is there.
+const HELLO_TIME: Duration = Duration::from_secs(2);
+/// How long a leader of the meta group is waited for.
+const ELECTION_TIME: Duration = Duration::from_secs(10);
+
+/// A subcommand that asks any node of a cluster.
+pub(crate) fn governing(name: &'static str, about: &'static str) -> Command {
+    Command::new(name)
+        .about(about)
+        .arg(addresses("Admin addresses; the first that answers is used"))
+        .arg(output())
+}
+
+/// The flag that [`Master::read`] reads.
+pub(crate) fn addresses(help: &'static str) -> Arg {
+    Arg::new("admin-addr")
+        .long("admin-addr")
+        .value_name("HOST:PORT,…")
+        .value_delimiter(',')
+        .default_value("127.0.0.1:7402")
+        .help(help)
+}
+
+/// Nodes to ask, any of which will do.
+#[derive(Clone, Debug)]
+pub(crate) struct Master {
+    /// Administration addresses; the first that is ready is asked, and the next where that one cannot tell.
+    pub(crate) addresses: Vec<String>,
+}
+
+impl Master {
+    /// The nodes that were named.
+    pub(crate) fn read(matches: &ArgMatches) -> Self {
+        let addresses = matches.get_many::<String>("admin-addr").into_iter().flatten();
+        Self { addresses: addresses.cloned().collect() }
+    }
+
+    /// Asks for what is so, or for a change. Asked again only while it certainly was not done.
+    ///
+    /// # Errors
+    /// If nobody answers, or it is refused.
+    pub(crate) fn ask(&self, operation: &PlacementOperation) -> Result<PlacementView, Unanswered> {
+        let body = serde_json::to_string(operation).expect("an operation is plain data");
+        let mut pauses = Pauses::within(ELECTION_TIME);
+        loop {
+            // What became of a question that was not answered does not matter.
+            let asks_only = operation.is_question();
+            let passes_on = |it: &Unanswered| it.may_pass() || asks_only && it.is_silence();
+            match self.any(|address| ask(address, "/placement", &body, PATIENCE), passes_on) {
+                Err(unanswered) if unanswered.may_pass() && pauses.take_one() => {}
+                answer => return answer,
+            }
+        }
+    }
+
+    /// Everything as it is now.
+    ///
+    /// # Errors
+    /// As `ask`.
+    pub(crate) fn view(&self) -> Result<PlacementView, Unanswered> {
+        self.ask(&PlacementOperation::Query { epoch: None })
+    }
+
+    /// Who really belongs to a group.
+    ///
+    /// # Errors
+    /// If nobody answers, the group's leader least of all.
+    pub(crate) fn members(&self, group: GroupId) -> Result<GroupMembers, Unanswered> {
+        self.ask_group(group, &GroupOperation::Members {})
+    }
+
+    /// Asks something of one group, once.
+    ///
+    /// # Errors
+    /// If nobody answers, or it is refused.
+    pub(crate) fn ask_group(
+        &self,
+        group: GroupId,
+        operation: &GroupOperation,
+    ) -> Result<GroupMembers, Unanswered> {
+        let body = serde_json::to_string(operation).expect("an operation is plain data");
+        let path = format!("/group/{group}");
+        self.any(|address| ask(address, &path, &body, PATIENCE), Unanswered::may_pass)
+    }
+
+    /// Takes a node's replacement a step further. Whoever answers does, but the node itself; to be asked twice
+    /// does no harm.
+    ///
+    /// # Errors
+    /// If nobody answers within `patience`, or it is refused.
+    pub(crate) fn replace(
+        &self,
+        node: NodeId,
+        incarnation: Option<Incarnation>,
+        patience: Duration,
+    ) -> Result<Replacement, Unanswered> {
+        let body = match incarnation {
+            Some(incarnation) => serde_json::json!({ "incarnation": incarnation }).to_string(),
+            None => "{}".to_owned(),
+        };
+        let path = format!("/member/{node}");
+        self.any(
+            |address| ask(address, &path, &body, patience),
+            |it| match it {
+                Unanswered::Refused(refusal) => {
+                    it.may_pass() || refusal.reason == GroupReason::UnknownNode
+                }
+                Unanswered::Silent(_) => true,
+            },
+        )
+    }
+
+    /// Changes the users, or lists them.
+    ///
+    /// # Errors
+    /// If nobody answers, or it is refused.
+    pub(crate) fn users(&self, operation: Option<&UserOperation>) -> Result<Value, Unanswered> {
+        let question = |address: &str| match operation {
+            Some(operation) => {
+                ask(address, "/users", &serde_json::json!(operation).to_string(), PATIENCE)
+            }
+            None => answer_of(address, http::get(address, "/users", PATIENCE)),
+        };
+        self.any(question, Unanswered::may_pass)
+    }
+
+    /// Who is up, as one node sees it: node and whether.
+    ///
+    /// # Errors
+    /// If nobody answers.
+    pub(crate) fn liveness(&self) -> Result<Vec<(u64, bool)>, Unanswered> {
+        let ask = |address: &str| status::ask(address, false).map_err(Unanswered::Silent);
+        let status = self.any(ask, Unanswered::is_silence)?;
+        let peer = |peer: &Value| Some((peer["node"].as_u64()?, peer["up"].as_bool()?));
+        let peers = status.peers();
+        let itself = status.json["node"].as_u64().map(|node| (node, true));
+        Ok(peers.filter_map(peer).chain(itself).collect())
+    }
+
+    /// Asks one node after the other, those first that say to be ready, for as long as another one may know
+    /// better: a node that is cut off, or was removed, reaches nobody who could answer.
+    fn any<T>(
+        &self,
+        question: impl Fn(&str) -> Result<T, Unanswered>,
+        passes_on: impl Fn(&Unanswered) -> bool,
+    ) -> Result<T, Unanswered> {
+        let (mut unready, mut silent, mut last) = (Vec::new(), Vec::new(), None);
+        for address in &self.addresses {
+            match standing(address) {
+                Ok(true) => {}
+                Ok(false) => {
+                    unready.push(address);
+                    continue;
+                }
+                Err(error) => {
+                    silent.push(format!("{address}: {error}"));
+                    continue;
+                }
+            }
+            match question(address) {
+                Err(unanswered) if passes_on(&unanswered) => {
+                    last = Some(unanswered.or_earlier(last));
+                }
+                answer => return answer,
+            }
+        }
+        for address in unready {
+            match question(address) {
+                Err(unanswered) if passes_on(&unanswered) => {
+                    last = Some(unanswered.or_earlier(last));
+                }
+                answer => return answer,
+            }
+        }
+        let nobody = || Unanswered::Silent(format!("no node answers: {}", silent.join("; ")));
+        Err(last.unwrap_or_else(nobody))
+    }
+}
+
+/// Whether a node says to be ready; an error if it says nothing.
+fn standing(address: &str) -> io::Result<bool> {
+    match http::get(address, "/readyz", HELLO_TIME) {
+        Ok(response) => Ok(response.code == 200),
+        Err(_) => http::get(address, "/livez", HELLO_TIME).map(|_| false),
+    }
+}
+
+impl Unanswered {
+    /// Whether it certainly was not done, and asking again may help.
+    fn may_pass(&self) -> bool {
+        let reason = match self {
+            Self::Refused(refusal) => refusal.reason,
+            Self::Silent(_) => return false,
+        };
+        matches!(reason, GroupReason::NoLeader | GroupReason::NotReady)
+    }
+
+    /// The one of two nodes' answers to go by. A node that is recovering must not hide that another one has said
+    /// that an election is worth waiting for.
+    fn or_earlier(self, earlier: Option<Self>) -> Self {
+        earlier.filter(|it| self.is_silence() && it.may_pass()).unwrap_or(self)
+    }
+
+    /// Whether nobody answered, or not in time.
+    fn is_silence(&self) -> bool {
+        matches!(self, Self::Silent(_))
+    }
+
+    /// Whether what was asked for is so already.
+    pub(crate) fn is_no_change(&self) -> bool {
+        matches!(self, Self::Refused(refusal) if refusal.reason == GroupReason::NoChange)
+    }
+
+    /// Says why, to people or to programs.
+    pub(crate) fn report(&self, as_json: bool) -> ExitCode {
+        if as_json {
+            println!("{}", self.json());
+        }
+        eprintln!("sunstar: {}", self.text());
+        ExitCode::from(self.code())
+    }
+
+    /// 1: refused; 3: nobody answers, and what became of it is not known.
+    pub(crate) fn code(&self) -> u8 {
+        match self {
+            Self::Refused(_) => 1,
+            Self::Silent(_) => 3,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::GroupRefusal;
+
+    #[test]
+    fn a_recovering_node_does_not_end_the_wait_for_an_election() {
+        let recovering = || Unanswered::Silent("answered 503: recovering".to_owned());
+        let (message, remedy) = (String::new(), String::new());
+        let refusal = GroupRefusal { reason: GroupReason::NoLeader, message, remedy };
+        assert!(recovering().or_earlier(Some(Unanswered::Refused(refusal))).may_pass());
+        assert!(!recovering().or_earlier(None).may_pass());
+    }
+}
