@@ -24,7 +24,8 @@ mod security;
 mod system;
 
 pub use admin::{
-    GroupReplacement, MemberIdentity, Replacement, ReplacementStep, UserOperation, parsers,
+    GroupReplacement, MemberIdentity, ROUTES, Replacement, ReplacementStep, Route, UserOperation,
+    parsers,
 };
 pub use config::{NodeConfig, ReactorBackend, RespConfig, RespDoor};
 pub use data_dir::{

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Output;
 
 use serde_json::Value;
+use sunstar::io::ROUTES;
 use sunstar::reactor::{GroupOperation, PlacementOperation};
 use sunstar::server::SETTINGS;
 use sunstar_testbed::resp::Connection;
@@ -49,10 +50,12 @@ fn command_lines_use_real_subcommands_and_flags() {
 
 #[test]
 fn the_table_of_routes_is_that_of_the_code() {
-    let (page, source) = (read("docs/admin-http.md"), read("src/io/admin/routes.rs"));
-    let routes = rows(&page, "Route").flat_map(|row| between(row[0], "`/", "`"));
-    let documented = routes.filter_map(|route| route.split('<').next());
-    assert_same(documented, between(&source, "\"/", "\""));
+    let page = read("docs/admin-http.md");
+    let documented = rows(&page, "Route").flat_map(|row| {
+        let path = quoted(row[0]).next().expect("a path");
+        row[1].split(',').map(move |method| (path, method.trim()))
+    });
+    assert_same(documented, ROUTES.iter().map(|route| (route.path, route.method)));
 }
 
 #[test]

@@ -1,14 +1,14 @@
 //! `/users` and `/reload`.
 
-use hyper::body::Bytes;
-use hyper::{Method, Request, StatusCode};
+use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sunstar_acl::Edit;
 use sunstar_reactor::{GroupReason, GroupRefusal};
 
-use super::http::{Answer, SILENT, body_of, json, respond, text};
-use super::query::{Author, Inbox, Query, query};
+use super::call::Call;
+use super::http::{Answer, SILENT, json, respond, text};
+use super::query::{Query, query};
 
 /// The body of `POST /users`.
 #[derive(Serialize, Deserialize)]
@@ -28,23 +28,21 @@ pub enum UserOperation {
     },
 }
 
-pub(super) async fn users(request: &Request<Bytes>, inbox: &Inbox) -> Answer {
-    let edit = match (request.method(), body_of(request, "operation")) {
-        (&Method::GET, _) => {
-            return json(
-                StatusCode::OK,
-                query(inbox, Query::Users).await.map(|it| json!({ "users": it })).as_ref(),
-            );
-        }
-        (&Method::POST, Ok(UserOperation::Set { name, rules })) => {
+pub(super) async fn users(call: &Call<'_>) -> Answer {
+    let users = query(call.inbox, Query::Users).await;
+    json(StatusCode::OK, users.map(|users| json!({ "users": users })).as_ref())
+}
+
+pub(super) async fn edit_users(call: &Call<'_>) -> Answer {
+    let edit = match call.body("operation") {
+        Ok(UserOperation::Set { name, rules }) => {
             Edit::Set(name.into(), rules.into_iter().map(Vec::from).collect())
         }
-        (&Method::POST, Ok(UserOperation::Delete { name })) => Edit::Delete(vec![name.into()]),
-        (&Method::POST, Err(cause)) => return text(StatusCode::BAD_REQUEST, cause),
-        _ => return text(StatusCode::METHOD_NOT_ALLOWED, "GET or POST\n"),
+        Ok(UserOperation::Delete { name }) => Edit::Delete(vec![name.into()]),
+        Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
     };
-    match query(inbox, |asker| Query::EditUsers { author: Author::of(request), edit, asker }).await
-    {
+    let author = call.author.clone();
+    match query(call.inbox, |asker| Query::EditUsers { author, edit, asker }).await {
         Some(Ok(deleted)) => respond(&Ok(json!({ "deleted": deleted }))),
         Some(Err(error)) => match error.split_once(' ') {
             Some(("ERR", message)) => {
@@ -57,10 +55,7 @@ pub(super) async fn users(request: &Request<Bytes>, inbox: &Inbox) -> Answer {
     }
 }
 
-pub(super) async fn reload(request: &Request<Bytes>, inbox: &Inbox) -> Answer {
-    if request.method() != Method::POST {
-        return text(StatusCode::METHOD_NOT_ALLOWED, "POST\n");
-    }
+pub(super) async fn reload(&Call { inbox, .. }: &Call<'_>) -> Answer {
     let Some(reloader) = query(inbox, Query::Reloader).await else {
         return text(StatusCode::SERVICE_UNAVAILABLE, SILENT);
     };

@@ -10,9 +10,12 @@ use sunstar_acl::{DEFAULT_USER, LoginError, audit};
 use sunstar_client::Credentials;
 use sunstar_reactor::{GroupReason, GroupRefusal};
 
+use super::call::Call;
 use super::http::{Answer, SILENT, json, text, with_body};
-use super::query::{Author, Inbox, Query, query};
+use super::pages::Names;
+use super::query::{Inbox, Query, query};
 use super::rights::{Admission, Denied, Right};
+use super::routes::Target;
 
 /// Bytes of a body that the audit log shows.
 const LOGGED_MAX: usize = 512;
@@ -21,14 +24,23 @@ pub(super) async fn admit(
     request: Request<Incoming>,
     from: SocketAddr,
     inbox: &Inbox,
-    answer: impl AsyncFnOnce(Request<Bytes>) -> Answer,
+    names: &Names,
 ) -> Answer {
-    let mut request = match with_body(request).await {
+    let request = match with_body(request).await {
         Ok(request) => request,
         Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
     };
     let (method, path, body) = (request.method(), request.uri().path(), request.body());
-    let Some(right) = Right::of(method, path, body) else { return answer(request).await };
+    let target = Target::new(method, path);
+    let answer = async |author| match names.refusal(request.headers()) {
+        Some(refusal) if !target.only_reads() => text(StatusCode::FORBIDDEN, refusal),
+        _ => {
+            target
+                .answer(&Call { request: &request, parameter: target.parameter(), author, inbox })
+                .await
+        }
+    };
+    let Some(right) = target.right(body) else { return answer(String::new()).await };
     let route = format!("{method} {path}");
     // Edits of users hold passwords, and the editor logs them without.
     let action = (!method.is_safe() && matches!(right, Right::Manage | Right::Change))
@@ -40,9 +52,9 @@ pub(super) async fn admit(
         Some(Err(denied)) => return refuse(&denied),
         None => return text(StatusCode::SERVICE_UNAVAILABLE, SILENT),
     };
-    request.extensions_mut().insert(Author(author.clone()));
-    let mut line = action.map(|(route, body)| AuditLine { author, route, body, status: None });
-    let answer = answer(request).await;
+    let mut line =
+        action.map(|(route, body)| AuditLine { author: author.clone(), route, body, status: None });
+    let answer = answer(author).await;
     if let Some(line) = &mut line {
         line.status = Some(answer.status());
     }

@@ -18,29 +18,37 @@
 //! A refusal is a JSON object with `reason`, `message` and `remedy`; its code says whether asking
 //! again may help (503), or not (400, 404, 409).
 
-use hyper::body::Bytes;
-use hyper::{Method, Request, StatusCode};
+use hyper::{Method, StatusCode};
+use serde::de::DeserializeOwned;
 use sunstar_base::GroupId;
 use sunstar_reactor::{AdminOutcome, GroupOperation, PlacementOperation};
 
-use super::http::{Answer, body_of, bytes, json, respond, text};
-use super::query::{Author, Inbox, Query, query};
+use super::call::Call;
+use super::http::{Answer, bytes, json, respond, text};
+use super::query::{Query, query};
 
-/// Answers a request to `/group/<name>`.
-pub(super) async fn group(name: &str, request: Request<Bytes>, inbox: &Inbox) -> Answer {
+/// Whether the body of a POST to `/group/<id>` changes nothing.
+pub(super) fn asks_group(body: &[u8]) -> bool {
+    matches!(serde_json::from_slice(body), Ok(GroupOperation::Members {}))
+}
+
+/// Whether the body of a POST to `/placement` changes nothing.
+pub(super) fn asks_master(body: &[u8]) -> bool {
+    serde_json::from_slice(body).is_ok_and(|it: PlacementOperation| it.is_question())
+}
+
+/// Answers a request to `/group/<id>`.
+pub(super) async fn group(call: &Call<'_>) -> Answer {
+    let name = call.parameter;
     let Ok(group) = name.parse::<GroupId>() else {
         return text(StatusCode::NOT_FOUND, format!("`{name}` is no group: try /group/1\n"));
     };
-    let operation = match *request.method() {
-        Method::GET => GroupOperation::Members {},
-        Method::POST => match body_of::<GroupOperation>(&request, "operation") {
-            Ok(operation) => operation,
-            Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
-        },
-        _ => return text(StatusCode::METHOD_NOT_ALLOWED, "GET or POST\n"),
+    let operation = match operation_of(call, GroupOperation::Members {}) {
+        Ok(operation) => operation,
+        Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
     };
-    let author = (operation != GroupOperation::Members {}).then(|| Author::of(&request));
-    let answered = query(inbox, move |asker| Query::Group { group, operation, author, asker });
+    let author = (operation != GroupOperation::Members {}).then(|| call.author.clone());
+    let answered = query(call.inbox, move |asker| Query::Group { group, operation, author, asker });
     match answered.await {
         Some(AdminOutcome::Group(answer)) => respond(&answer),
         _ => text(StatusCode::GATEWAY_TIMEOUT, "the group's leader does not answer\n"),
@@ -48,17 +56,16 @@ pub(super) async fn group(name: &str, request: Request<Bytes>, inbox: &Inbox) ->
 }
 
 /// Answers a request to `/placement`.
-pub(super) async fn placement(request: Request<Bytes>, inbox: &Inbox) -> Answer {
-    let operation = match *request.method() {
-        Method::GET => PlacementOperation::Query { epoch: None },
-        Method::POST => match body_of::<PlacementOperation>(&request, "operation") {
-            Ok(operation) => operation,
-            Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
-        },
-        _ => return text(StatusCode::METHOD_NOT_ALLOWED, "GET or POST\n"),
+pub(super) async fn placement(call: &Call<'_>) -> Answer {
+    let operation = match operation_of(call, PlacementOperation::Query { epoch: None }) {
+        Ok(operation) => operation,
+        Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
     };
-    let answered =
-        query(inbox, move |asker| Query::Master { operation, author: Author::of(&request), asker });
+    let answered = query(call.inbox, move |asker| Query::Master {
+        operation,
+        author: call.author.clone(),
+        asker,
+    });
     match answered.await {
         Some(AdminOutcome::Placement(answer)) => respond(&answer),
         _ => text(StatusCode::GATEWAY_TIMEOUT, "the shard master does not answer\n"),
@@ -66,13 +73,18 @@ pub(super) async fn placement(request: Request<Bytes>, inbox: &Inbox) -> Answer 
 }
 
 /// Answers a request to `/map`.
-pub(super) async fn map(format: Option<&str>, inbox: &Inbox) -> Answer {
-    let answered = query(inbox, Query::Map);
+pub(super) async fn map(call: &Call<'_>) -> Answer {
+    let answered = query(call.inbox, Query::Map);
     let Some(kept) = answered.await else {
         return text(StatusCode::SERVICE_UNAVAILABLE, "core 0 does not answer\n");
     };
-    if format == Some("json") {
+    if call.request.uri().query() == Some("json") {
         return json(StatusCode::OK, Some(&kept.to_json()));
     }
     bytes(kept.encode())
+}
+
+/// The body of a POST; a GET stands for `question`.
+fn operation_of<T: DeserializeOwned>(call: &Call<'_>, question: T) -> Result<T, String> {
+    if call.request.method() == Method::POST { call.body("operation") } else { Ok(question) }
 }

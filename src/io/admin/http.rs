@@ -5,7 +5,6 @@ use hyper::body::{Bytes, Incoming};
 use hyper::header::CONTENT_TYPE;
 use hyper::{Request, Response, StatusCode};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use sunstar_reactor::{GroupReason, GroupRefusal};
 
 /// Bytes of an operation, at most: a move that names every slot by itself fits, however it is indented.
@@ -21,14 +20,6 @@ pub(super) async fn with_body(request: Request<Incoming>) -> Result<Request<Byte
     let body =
         Limited::new(body, BODY_BYTES_MAX).collect().await.map_err(|error| format!("{error}\n"))?;
     Ok(Request::from_parts(head, body.to_bytes()))
-}
-
-/// What a request's body says, which is to be `what`.
-pub(super) fn body_of<T: DeserializeOwned>(
-    request: &Request<Bytes>,
-    what: &str,
-) -> Result<T, String> {
-    serde_json::from_slice(request.body()).map_err(|error| format!("no {what}: {error}\n"))
 }
 
 /// What was asked for, or why not.

@@ -1,10 +1,11 @@
 //! The administration port: HTTP, off the cores' threads.
 //!
-//! Core 0 accepts a connection and passes it to `server`. A request (`routes`) puts its questions to core 0 (`query`).
-//! So does the `sampler`, which applies the health rules at intervals.
+//! Core 0 accepts a connection and passes it to `server`. Each request passes `admission`, and its handler (`routes`)
+//! puts questions to core 0 (`query`). So does the `sampler`, which applies the health rules at intervals.
 
 mod access;
 mod admission;
+mod call;
 mod cluster;
 mod http;
 mod monitoring;
@@ -26,6 +27,7 @@ pub use query::MemberIdentity;
 pub(super) use query::{Asker, Identified, Query};
 pub use replacement::{GroupReplacement, Replacement, ReplacementStep};
 pub(super) use rights::{Admission, Denied};
+pub use routes::{ROUTES, Route};
 pub(super) use sampler::{Observation, Sampler};
 pub(super) use server::{EXECUTOR_MEMLOCK, Server};
 pub(super) use starting::Starting;

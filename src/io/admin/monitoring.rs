@@ -8,6 +8,7 @@ use serde::Serialize;
 use sunstar_base::Micros;
 use sunstar_metrics::{NodeReport, PAGE, Sample, Scrape};
 
+use super::call::Call;
 use super::http::{Answer, SILENT, json, response, text};
 use super::query::{Inbox, Query, query};
 use super::sampler::with_usage;
@@ -30,7 +31,7 @@ pub(super) fn page() -> Answer {
     answer
 }
 
-pub(super) async fn overview(inbox: &Inbox) -> Answer {
+pub(super) async fn overview(&Call { inbox, .. }: &Call<'_>) -> Answer {
     let ask = |refreshes| query(inbox, move |asker| Query::Survey { refreshes, asker });
     let mut survey = ask(true).await;
     for _ in 0..SURVEY_WAITS {
@@ -43,9 +44,10 @@ pub(super) async fn overview(inbox: &Inbox) -> Answer {
     json(StatusCode::OK, survey.map(|survey| survey.overview()).as_ref())
 }
 
-pub(super) async fn metrics(inbox: &Inbox, with_groups: bool) -> Answer {
+pub(super) async fn metrics(call: &Call<'_>) -> Answer {
+    let (inbox, with_groups) = (call.inbox, call.has("groups=1"));
     let observation = query(inbox, Query::Observation);
-    let report = within(SCRAPE_TIME, status(inbox, false)).await.flatten();
+    let report = within(SCRAPE_TIME, report_of(inbox, false)).await.flatten();
     let Some(observation) = observation.await else {
         return text(StatusCode::SERVICE_UNAVAILABLE, SILENT);
     };
@@ -54,20 +56,24 @@ pub(super) async fn metrics(inbox: &Inbox, with_groups: bool) -> Answer {
     response(StatusCode::OK, Scrape::CONTENT_TYPE, scrape.encode().into())
 }
 
+pub(super) async fn status(call: &Call<'_>) -> Answer {
+    json(StatusCode::OK, report_of(call.inbox, call.has("hash=1")).await.as_ref())
+}
+
 /// The node's status; nothing if a core does not answer.
-pub(super) async fn status(inbox: &Inbox, with_hash: bool) -> Option<NodeReport> {
+async fn report_of(inbox: &Inbox, with_hash: bool) -> Option<NodeReport> {
     query(inbox, |asker| Query::Status { with_hash, asker }).await
 }
 
-pub(super) async fn ready(inbox: &Inbox) -> Answer {
-    match status(inbox, false).await.map(|report| report.reasons()) {
+pub(super) async fn ready(&Call { inbox, .. }: &Call<'_>) -> Answer {
+    match report_of(inbox, false).await.map(|report| report.reasons()) {
         Some(reasons) if reasons.is_empty() => text(StatusCode::OK, "ready\n"),
         Some(reasons) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{}\n", reasons.join("\n"))),
         None => text(StatusCode::SERVICE_UNAVAILABLE, SILENT),
     }
 }
 
-pub(super) async fn health(inbox: &Inbox) -> Answer {
+pub(super) async fn health(&Call { inbox, .. }: &Call<'_>) -> Answer {
     #[derive(Serialize)]
     struct Health {
         healthy: bool,
@@ -75,7 +81,7 @@ pub(super) async fn health(inbox: &Inbox) -> Answer {
         warnings: Vec<String>,
     }
     let observation = query(inbox, Query::Observation);
-    let (reasons, warnings) = match status(inbox, false).await {
+    let (reasons, warnings) = match report_of(inbox, false).await {
         Some(report) => {
             (report.reasons(), observation.await.map(|it| it.digest.warnings()).unwrap_or_default())
         }

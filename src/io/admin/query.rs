@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use hyper::Request;
 use serde::{Deserialize, Serialize};
 use sunstar_acl::{Edit, EditAnswer};
 use sunstar_base::{GroupId, Incarnation, Micros, NodeId};
@@ -24,7 +23,7 @@ const ANSWER_TIME: Micros = Micros::from_secs(10);
 pub(super) type Inbox = Mailbox<Query>;
 
 pub(crate) enum Query {
-    /// Whether a request may be answered, and if so its [`Author`].
+    /// Whether a request may be answered, and if so its user and address.
     Admit(Admission, Asker<Result<String, Denied>>),
     /// The lines of `ACL LIST`.
     Users(Asker<Vec<String>>),
@@ -70,16 +69,6 @@ pub(crate) enum Query {
         accept: Option<Incarnation>,
         asker: Asker<Option<Identified>>,
     },
-}
-
-/// An admitted request's user and address, among its extensions.
-#[derive(Clone)]
-pub(super) struct Author(pub(super) String);
-
-impl Author {
-    pub(super) fn of<B>(request: &Request<B>) -> String {
-        request.extensions().get::<Self>().expect("the route is not open").0.clone()
-    }
 }
 
 /// Who a node is, and all groups; or nobody new can be let in.

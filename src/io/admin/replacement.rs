@@ -26,13 +26,13 @@
 //! does a node with an empty disk vote before its groups name it, even for one that has lost `<data>/peers`
 //! and takes it for the node it always was (`raft::Doubt::Blank`).
 
-use hyper::body::Bytes;
-use hyper::{Method, Request, StatusCode};
+use hyper::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use sunstar_base::{GroupId, Incarnation, NodeId};
 use sunstar_reactor::{AdminOutcome, GroupMembers, GroupOperation, GroupReason, GroupRefusal};
 
-use super::http::{Answer, body_of, respond, text};
+use super::call::Call;
+use super::http::{Answer, respond, text};
 use super::query::{Inbox, MemberIdentity, Query, query};
 
 /// Groups asked at once.
@@ -94,17 +94,17 @@ struct Wanted {
 }
 
 /// Answers a request to `/member/<name>`.
-pub(super) async fn member(name: &str, request: Request<Bytes>, inbox: &Inbox) -> Answer {
+pub(super) async fn member(call: &Call<'_>) -> Answer {
+    let &Call { parameter: name, inbox, .. } = call;
     let Ok(node) = name.parse::<NodeId>() else {
         return text(StatusCode::NOT_FOUND, format!("`{name}` is no node: try /member/n2\n"));
     };
-    match *request.method() {
-        Method::GET => respond(&identity_of(node, None, inbox).await.map(|known| known.0)),
-        Method::POST => match body_of::<Wanted>(&request, "request") {
-            Ok(wanted) => respond(&advance(node, wanted.incarnation, inbox).await),
-            Err(cause) => text(StatusCode::BAD_REQUEST, cause),
-        },
-        _ => text(StatusCode::METHOD_NOT_ALLOWED, "GET or POST\n"),
+    if call.request.method() != Method::POST {
+        return respond(&identity_of(node, None, inbox).await.map(|known| known.0));
+    }
+    match call.body::<Wanted>("request") {
+        Ok(wanted) => respond(&advance(node, wanted.incarnation, inbox).await),
+        Err(cause) => text(StatusCode::BAD_REQUEST, cause),
     }
 }
 

@@ -1,11 +1,9 @@
-//! The right that each route takes.
+//! The rights that routes take, and who holds them.
 
 use std::net::SocketAddr;
 
-use hyper::Method;
 use sunstar_acl::{Categories, Demand, LoginError, User};
 use sunstar_client::Credentials;
-use sunstar_reactor::{GroupOperation, PlacementOperation};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Right {
@@ -34,37 +32,6 @@ pub(crate) enum Denied {
 }
 
 impl Right {
-    /// Nothing for the probes, which are open. A route that is not listed takes `+@admin`.
-    pub(super) fn of(method: &Method, path: &str, body: &[u8]) -> Option<Self> {
-        let gets = matches!(*method, Method::GET | Method::HEAD);
-        let route = ["/group/", "/member/"]
-            .into_iter()
-            .find(|prefix| path.starts_with(prefix))
-            .unwrap_or(path);
-        Some(match route {
-            "/livez" | "/readyz" if gets => return None,
-            "/" | "/overview" | "/metrics" | "/health" | "/status" | "/map" | "/placement"
-            | "/group/" | "/member/"
-                if gets =>
-            {
-                Self::Look
-            }
-            "/placement"
-                if serde_json::from_slice(body)
-                    .is_ok_and(|it: PlacementOperation| it.is_question()) =>
-            {
-                Self::Look
-            }
-            "/group/" if matches!(serde_json::from_slice(body), Ok(GroupOperation::Members {})) => {
-                Self::Look
-            }
-            "/users" if gets => Self::ListUsers,
-            "/users" => Self::EditUsers,
-            _ if gets || route == "/reload" => Self::Manage,
-            _ => Self::Change,
-        })
-    }
-
     pub(crate) fn is_held_by(self, user: &User) -> bool {
         let acl = |word| Demand {
             command: "acl",

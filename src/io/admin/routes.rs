@@ -1,69 +1,136 @@
-//! The routes of the administration port.
-//!
-//! | path | answer |
-//! |---|---|
-//! | `/`, `/overview` | the status page, and the whole cluster as JSON for it |
-//! | `/metrics` | for Prometheus; `?groups=1` adds series per group |
-//! | `/livez` | 200 while the process serves |
-//! | `/readyz` | 200 when every group with a replica here has a leader, else 503 and why; at a first start, who is awaited; 503 if the node was removed |
-//! | `/health` | the same as JSON, with reasons |
-//! | `/status` | everything as JSON; `?hash=1` with state hashes, O(state) |
-//! | `/group/<id>` | who belongs to a group, and changing that: see `cluster` |
-//! | `/placement`, `/map` | who owns what, and changing that: see `cluster` |
-//! | `/member/<node>` | who a node is, and putting another incarnation in its place: see `replacement` |
-//! | `/users`, `/reload` | the users, and reading the settings again: see `access` |
-//!
-//! Each takes a right (`rights`). What answers to GET answers to HEAD. Web pages of other sites can change nothing: see `pages`.
+//! The table of routes. Routing, rights, the answers to a wrong path or method, and the tests of the manual all read it.
 
-use hyper::body::Bytes;
-use hyper::{Method, Request, StatusCode};
+use std::pin::Pin;
 
-use super::http::{Answer, json, text};
-use super::monitoring::{self, status};
-use super::pages::Names;
-use super::query::Inbox;
-use super::{access, cluster, replacement};
+use hyper::{Method, StatusCode};
 
-pub(super) async fn answer(mut request: Request<Bytes>, names: Names, inbox: Inbox) -> Answer {
-    if request.method() == Method::HEAD {
-        // What is sent of the answer then, `hyper` knows.
-        *request.method_mut() = Method::GET;
+use super::call::Call;
+use super::http::{Answer, text};
+use super::rights::Right::{self, Change, EditUsers, ListUsers, Look, Manage};
+use super::{access, cluster, monitoring, replacement};
+use Needs::{ChangeUnless, Nothing, Only};
+
+/// Every route of the administration port. HEAD is served wherever GET is.
+pub static ROUTES: &[Route] = &[
+    get("/", Only(Look), |_| Box::pin(async { monitoring::page() })),
+    get("/overview", Only(Look), |call| Box::pin(monitoring::overview(call))).hint(None),
+    get("/metrics", Only(Look), |call| Box::pin(monitoring::metrics(call))),
+    get("/livez", Nothing, |_| Box::pin(async { text(StatusCode::OK, "ok\n") })),
+    get("/readyz", Nothing, |call| Box::pin(monitoring::ready(call))),
+    get("/health", Only(Look), |call| Box::pin(monitoring::health(call))),
+    get("/status", Only(Look), |call| Box::pin(monitoring::status(call))),
+    get("/placement", Only(Look), |call| Box::pin(cluster::placement(call))),
+    post("/placement", ChangeUnless(cluster::asks_master), |call| {
+        Box::pin(cluster::placement(call))
+    }),
+    get("/map", Only(Look), |call| Box::pin(cluster::map(call))),
+    get("/group/<id>", Only(Look), |call| Box::pin(cluster::group(call))).hint(Some("/group/1")),
+    post("/group/<id>", ChangeUnless(cluster::asks_group), |call| Box::pin(cluster::group(call))),
+    get("/member/<node>", Only(Look), |call| Box::pin(replacement::member(call)))
+        .hint(Some("/member/n2")),
+    post("/member/<node>", Only(Change), |call| Box::pin(replacement::member(call))),
+    get("/users", Only(ListUsers), |call| Box::pin(access::users(call))).hint(None),
+    post("/users", Only(EditUsers), |call| Box::pin(access::edit_users(call))),
+    post("/reload", Only(Manage), |call| Box::pin(access::reload(call))),
+];
+
+/// One method at one path of the administration port.
+#[non_exhaustive]
+pub struct Route {
+    /// `GET` or `POST`.
+    pub method: &'static str,
+    /// It may end in a parameter such as `<id>`, which takes the rest of a request's path.
+    pub path: &'static str,
+    needs: Needs,
+    handler: Handler,
+    /// How the answer to an unknown path suggests it, if at all.
+    hint: Option<&'static str>,
+}
+
+/// The right that a route takes.
+#[derive(Clone, Copy)]
+enum Needs {
+    Nothing,
+    Only(Right),
+    /// [`Change`], or [`Look`] if the function finds that the body is only a question.
+    ChangeUnless(fn(&[u8]) -> bool),
+}
+
+type Handler = for<'a> fn(&'a Call<'a>) -> Pin<Box<dyn Future<Output = Answer> + 'a>>;
+
+const fn get(path: &'static str, needs: Needs, handler: Handler) -> Route {
+    Route { method: "GET", path, needs, handler, hint: Some(path) }
+}
+
+const fn post(path: &'static str, needs: Needs, handler: Handler) -> Route {
+    Route { method: "POST", path, needs, handler, hint: None }
+}
+
+impl Route {
+    const fn hint(self, hint: Option<&'static str>) -> Self {
+        Self { hint, ..self }
     }
-    if request.method() != Method::GET
-        && let Some(refusal) = names.refusal(request.headers())
-    {
-        return text(StatusCode::FORBIDDEN, refusal);
+
+    /// The parameter, perhaps empty, if `path` is this route's.
+    fn parameter<'a>(&self, path: &'a str) -> Option<&'a str> {
+        match self.path.split_once('<') {
+            Some((prefix, _)) => path.strip_prefix(prefix),
+            None => (path == self.path).then_some(""),
+        }
     }
-    if let Some(name) = request.uri().path().strip_prefix("/group/").map(str::to_owned) {
-        return cluster::group(&name, request, &inbox).await;
+}
+
+/// Where a request leads.
+pub(super) struct Target<'a> {
+    /// `GET` for `HEAD` too: `hyper` leaves out the body.
+    method: &'a str,
+    path: &'a str,
+}
+
+impl<'a> Target<'a> {
+    pub(super) fn new(method: &'a Method, path: &'a str) -> Self {
+        Self { method: if method == Method::HEAD { "GET" } else { method.as_str() }, path }
     }
-    if let Some(name) = request.uri().path().strip_prefix("/member/").map(str::to_owned) {
-        return replacement::member(&name, request, &inbox).await;
+
+    pub(super) fn only_reads(&self) -> bool {
+        self.method == "GET"
     }
-    match request.uri().path() {
-        "/placement" => return cluster::placement(request, &inbox).await,
-        "/users" => return access::users(&request, &inbox).await,
-        "/reload" => return access::reload(&request, &inbox).await,
-        _ => {}
+
+    /// Nothing if the route is open. A wrong method takes the right of POST at that path, and all else `+@admin`.
+    pub(super) fn right(&self, body: &[u8]) -> Option<Right> {
+        let unlisted = Only(if self.only_reads() { Manage } else { Change });
+        match self.route(self.method).or(self.route("POST")).map_or(unlisted, |route| route.needs) {
+            Nothing => None,
+            Only(right) => Some(right),
+            ChangeUnless(is_question) => Some(if is_question(body) { Look } else { Change }),
+        }
     }
-    if request.method() != Method::GET {
-        return text(StatusCode::METHOD_NOT_ALLOWED, "only GET is served here\n");
+
+    pub(super) fn parameter(&self) -> &'a str {
+        ROUTES.iter().find_map(|route| route.parameter(self.path)).unwrap_or_default()
     }
-    let has = |option| {
-        request.uri().query().is_some_and(|query| query.split('&').any(|part| part == option))
-    };
-    match request.uri().path() {
-        "/" => monitoring::page(),
-        "/overview" => monitoring::overview(&inbox).await,
-        "/metrics" => monitoring::metrics(&inbox, has("groups=1")).await,
-        "/livez" => text(StatusCode::OK, "ok\n"),
-        "/map" => cluster::map(request.uri().query(), &inbox).await,
-        "/readyz" => monitoring::ready(&inbox).await,
-        "/health" => monitoring::health(&inbox).await,
-        "/status" => json(StatusCode::OK, status(&inbox, has("hash=1")).await.as_ref()),
-        _ => text(
-            StatusCode::NOT_FOUND,
-            "try /, /metrics, /livez, /readyz, /health, /status, /placement, /map, /group/1 or /member/n2\n",
-        ),
+
+    pub(super) async fn answer(&self, call: &Call<'_>) -> Answer {
+        if let Some(route) = self.route(self.method) {
+            return (route.handler)(call).await;
+        }
+        let allowed = match (self.route("GET"), self.route("POST")) {
+            (Some(_), Some(_)) => "GET or POST\n",
+            (None, Some(_)) => "POST\n",
+            _ if !self.only_reads() => "only GET is served here\n",
+            _ => {
+                let hints: Vec<&str> = ROUTES.iter().filter_map(|route| route.hint).collect();
+                let (last, others) = hints.split_last().expect("there are routes");
+                return text(
+                    StatusCode::NOT_FOUND,
+                    format!("try {} or {last}\n", others.join(", ")),
+                );
+            }
+        };
+        text(StatusCode::METHOD_NOT_ALLOWED, allowed)
+    }
+
+    fn route(&self, method: &str) -> Option<&'static Route> {
+        ROUTES.iter().find(|route| route.method == method && route.parameter(self.path).is_some())
     }
 }

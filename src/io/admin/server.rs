@@ -26,7 +26,6 @@ use super::admission::admit;
 use super::http::text;
 use super::pages::Names;
 use super::query::{Inbox, Query};
-use super::routes::answer;
 use super::timeout::within;
 use super::transport::Transport;
 use crate::security::{Port, Security, TLS_REQUIRED};
@@ -145,14 +144,13 @@ async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Visit) {
     };
     let lacks_tls = transport.is_plain() && !security.accepts_plain(Port::Admin);
     let service = service_fn(|request| async move {
-        let route = async |request| answer(request, names.clone(), Inbox::clone(inbox)).await;
         Ok::<_, Infallible>(if lacks_tls {
             text(
                 StatusCode::BAD_REQUEST,
                 format!("{TLS_REQUIRED}: use https, or give `sunstar` --cacert\n"),
             )
         } else {
-            admit(request, *address, inbox, route).await
+            admit(request, *address, inbox, names).await
         })
     });
     let served = http1::Builder::new().serve_connection(transport, service);

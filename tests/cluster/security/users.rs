@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use sunstar::base::{AlignedBuf, GroupId, Sequence};
 use sunstar::client::{Access, ClientError, Command, Rejection};
+use sunstar::io::ROUTES;
 use sunstar::wire::client::Outcome;
 use sunstar::wire::frame::{FrameKind, append_frame, trusted_frames};
 use sunstar_testbed::{Node, Shape, wait_until};
 
 use super::site::{LOCKED, PASSWORD, Site, exchange};
-use crate::manual::{assert_same, between, quoted, read, rows};
+use crate::manual::{assert_same, quoted, read, rows};
 use crate::support::RawConnection;
 
 const ONE: Shape = Shape { nodes: 1, smp: 1 };
@@ -132,7 +133,7 @@ fn every_route_takes_the_right_that_the_manual_names() {
         let needed = quoted(row[1]).next().map(|right| right.replace('¦', "|"));
         for request in quoted(row[0]) {
             let (route, body) = request.split_at(request.find(" {").unwrap_or(request.len()));
-            documented.extend(between(&route[route.find('/').unwrap()..], "/", "/").next());
+            documented.insert(without_parameter(route));
             let status = |login: &str| site.http(admin, login, route, body).unwrap();
             assert_eq!(status("") == 401, needed.is_some(), "{request}");
             for right in rights {
@@ -145,10 +146,13 @@ fn every_route_takes_the_right_that_the_manual_names() {
             }
         }
     }
-    assert_same(
-        documented,
-        between(&read("src/io/admin/routes.rs"), "\"/", "\"").map(|it| it.trim_end_matches('/')),
-    );
+    let served = ROUTES.iter().map(|it| without_parameter(&format!("{} {}", it.method, it.path)));
+    assert_same(documented, served);
+}
+
+/// `GET /group` for `GET /group/1`.
+fn without_parameter(request: &str) -> String {
+    request.split('/').take(2).collect::<Vec<_>>().join("/")
 }
 
 #[test]
