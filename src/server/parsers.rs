@@ -2,6 +2,7 @@
 //!
 //! Where a value can be printed, the function returns what the program prints for the text that it has read.
 
+use std::io::{self, Cursor, Read, Write};
 use std::path::Path;
 
 use super::cli::byte_size;
@@ -37,7 +38,23 @@ pub fn nodes(text: &str) -> Option<String> {
 
 /// The status code and body of an HTTP response.
 pub fn http_response(bytes: &[u8]) -> Option<(u16, Vec<u8>)> {
-    http::parse(bytes)
+    /// Answers any request with its bytes.
+    struct Node(Cursor<Vec<u8>>);
+    impl Read for Node {
+        fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+            self.0.read(room)
+        }
+    }
+    impl Write for Node {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            Ok(bytes.len())
+        }
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+    let node = Box::new(Node(Cursor::new(bytes.to_vec())));
+    http::converse(node, hyper::Request::default()).ok().map(|it| (it.code, it.body))
 }
 
 /// The memory and the thousandths of a CPU that control groups allow. `read` gives the text of a file.

@@ -115,7 +115,7 @@ impl HealthCommand {
         }
         let ask = |address: &String| {
             let response = http::get(address, "/overview", OVERVIEW_TIME).ok()?;
-            serde_json::from_str::<Overview>(&response.body).ok()
+            serde_json::from_slice::<Overview>(&response.body).ok()
         };
         self.master.addresses.iter().find_map(ask).map(|it| it.problems).unwrap_or_default()
     }

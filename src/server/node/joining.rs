@@ -23,7 +23,8 @@ use crate::server::config::membership::Joining;
 use crate::server::config::{Config, Home};
 use crate::server::failure::Failure;
 use crate::server::remote::asking::{Pauses, Unanswered, ask};
-use crate::server::remote::{http, status};
+use crate::server::remote::http::{self, Response};
+use crate::server::remote::status;
 
 /// How long a cluster is asked to take the node in.
 const PATIENCE: Duration = Duration::from_mins(2);
@@ -199,15 +200,15 @@ fn is_up(node: NodeId, through: &str) -> Result<bool, Failure> {
 /// # Errors
 /// If this node's password or certificate is refused: waiting would not help.
 fn map_of(address: &str, patience: Duration) -> Result<Result<KeptMap, String>, Failure> {
-    let (is_refused, cause) = match http::get_bytes(address, "/map", patience) {
-        Ok((200, bytes)) => {
+    let (is_refused, cause) = match http::get(address, "/map", patience) {
+        Ok(Response { code: 200, body }) => {
             return Ok(
-                KeptMap::decode(&bytes).map_err(|error| format!("{address} tells no map: {error}"))
+                KeptMap::decode(&body).map_err(|error| format!("{address} tells no map: {error}"))
             );
         }
-        Ok((code, said)) => (
-            matches!(code, 400..=403),
-            format!("{address} answers {code}: {}", http::complaint(&said)),
+        Ok(response) => (
+            matches!(response.code, 400..=403),
+            format!("{address} answers {}: {}", response.code, response.complaint()),
         ),
         Err(error) => (error.kind() == ErrorKind::PermissionDenied, format!("{address}: {error}")),
     };

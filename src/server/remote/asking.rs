@@ -43,11 +43,11 @@ pub(crate) fn answer_of<T: DeserializeOwned>(
     let silent = |cause: String| Unanswered::Silent(format!("{address}: {cause}"));
     let response = response.map_err(|error| silent(error.to_string()))?;
     if response.code == 200 {
-        return serde_json::from_str(&response.body)
+        return serde_json::from_slice(&response.body)
             .map_err(|error| silent(format!("answered what is not understood: {error}")));
     }
-    Err(serde_json::from_str(&response.body).map_or_else(
-        |_| silent(format!("answered {}: {}", response.code, response.body.trim())),
+    Err(serde_json::from_slice(&response.body).map_or_else(
+        |_| silent(format!("answered {}: {}", response.code, response.complaint())),
         Unanswered::Refused,
     ))
 }

@@ -1,134 +1,166 @@
-//! One HTTP/1.1 request over a blocking socket: all that asking an administration port takes.
+//! Requests to an administration port: `hyper` on one blocking connection each.
+//!
+//! Nothing here reads a proxy from the environment, follows a redirect or repeats a request. So credentials go only to
+//! the address that was named, and a change is sent once.
 
-use std::io::{self, Read, Write};
+use std::error::Error;
+use std::io::{self, ErrorKind, Read, Write};
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use http_body_util::{BodyExt, Limited};
+use hyper::Request;
+use hyper::client::conn::http1;
+use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST};
+use hyper::http::request::Builder;
+use hyper::rt::ReadBufCursor;
 
 use super::connection::{access, connect};
 use crate::client::Credentials;
 use crate::io::GroupRefusal;
-use crate::tls::explain;
-
-/// The body of a refusal, for people.
-pub(crate) fn complaint(body: &[u8]) -> String {
-    match serde_json::from_slice(body) {
-        Ok(GroupRefusal { message, remedy, .. }) => format!("{message}; {remedy}"),
-        Err(_) => String::from_utf8_lossy(body).trim().to_owned(),
-    }
-}
+use crate::tls::{Stream, explain};
 
 /// An answer.
 #[derive(Debug)]
 pub(crate) struct Response {
     /// The status code.
     pub(crate) code: u16,
-    /// The body.
-    pub(crate) body: String,
+    pub(crate) body: Vec<u8>,
 }
 
-/// Asks `address` (host:port) for `path`; at most `timeout` for each of connecting, and each read.
+impl Response {
+    /// The body of a refusal, for people.
+    pub(crate) fn complaint(&self) -> String {
+        match serde_json::from_slice(&self.body) {
+            Ok(GroupRefusal { message, remedy, .. }) => format!("{message}; {remedy}"),
+            Err(_) => String::from_utf8_lossy(&self.body).trim().to_owned(),
+        }
+    }
+}
+
+/// Asks `address` (host:port) for `path`; at most `timeout` for connecting, and for each read.
 ///
 /// # Errors
 /// If nobody answers in time, or not with HTTP.
 pub(crate) fn get(address: &str, path: &str, timeout: Duration) -> io::Result<Response> {
-    let (code, body) = get_bytes(address, path, timeout)?;
-    text(address, code, body)
+    exchange(connect(address, timeout)?, address, Request::get(path), "")
 }
 
-/// The same for an answer that is no text: its code and body.
-///
-/// # Errors
-/// As `get`.
-pub(crate) fn get_bytes(
-    address: &str,
-    path: &str,
-    timeout: Duration,
-) -> io::Result<(u16, Vec<u8>)> {
-    request(address, &format!("GET {path}"), "", timeout)
-}
-
-/// Gives `address` (host:port) a `body` of JSON for `path`; otherwise as `get`.
-///
-/// # Errors
-/// If nobody answers in time, or not with HTTP.
+/// Gives `address` a `body` of JSON for `path`; otherwise as `get`.
 pub(crate) fn post(
     address: &str,
     path: &str,
     body: &str,
     timeout: Duration,
 ) -> io::Result<Response> {
-    let length = body.len();
-    let headers = format!("Content-Type: application/json\r\nContent-Length: {length}\r\n");
-    let rest = format!("{headers}\r\n{body}");
-    let (code, body) = request(address, &format!("POST {path}"), &rest, timeout)?;
-    text(address, code, body)
+    let request = Request::post(path).header(CONTENT_TYPE, "application/json");
+    exchange(connect(address, timeout)?, address, request, body)
 }
 
-fn text(address: &str, code: u16, body: Vec<u8>) -> io::Result<Response> {
-    let body = String::from_utf8(body)
-        .map_err(|_| io::Error::other(format!("{address} does not answer with text")))?;
-    Ok(Response { code, body })
-}
-
-/// `rest`: headers, an empty line and a body, if there are any.
-fn request(address: &str, line: &str, rest: &str, timeout: Duration) -> io::Result<(u16, Vec<u8>)> {
-    let mut stream = connect(address, timeout)?;
-    let login = access().credentials.as_ref().map(Credentials::parts).map_or_else(
-        String::new,
-        |(user, password)| {
-            format!(
-                "Authorization: Basic {}\r\n",
-                BASE64_STANDARD.encode([user, password].join(&b':'))
-            )
-        },
-    );
-    let rest = if rest.is_empty() { "\r\n" } else { rest };
-    let request =
-        format!("{line} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n{login}{rest}");
-    stream.write_all(request.as_bytes()).map_err(explain)?;
-    let mut bytes = Vec::new();
-    match stream.take(RESPONSE_MAX).read_to_end(&mut bytes) {
-        // A node that is starting closes without TLS' notice. A body that is cut short does not parse.
-        Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => return Err(explain(error)),
-        _ => {}
+fn exchange(
+    stream: Box<dyn Stream>,
+    address: &str,
+    request: Builder,
+    body: &str,
+) -> io::Result<Response> {
+    let mut request = request.header(HOST, address).header(CONNECTION, "close");
+    if let Some((user, password)) = access().credentials.as_ref().map(Credentials::parts) {
+        let login = BASE64_STANDARD.encode([user, password].join(&b':'));
+        request = request.header(AUTHORIZATION, format!("Basic {login}"));
     }
-    parse(&bytes).ok_or_else(|| io::Error::other(format!("{address} does not speak HTTP")))
-}
-
-pub(crate) fn parse(bytes: &[u8]) -> Option<(u16, Vec<u8>)> {
-    let end = bytes.windows(4).position(|window| window == b"\r\n\r\n")?;
-    let head = std::str::from_utf8(&bytes[..end]).ok()?;
-    let mut lines = head.split("\r\n");
-    let code = lines.next()?.strip_prefix("HTTP/1.1 ")?.get(..3)?.parse().ok()?;
-    let chunked = lines.any(|line| line.eq_ignore_ascii_case("transfer-encoding: chunked"));
-    let body = &bytes[end + 4..];
-    let body = if chunked { unchunk(body)? } else { body.to_vec() };
-    Some((code, body))
-}
-
-/// Source: RFC 9112, section 7.1.
-fn unchunk(mut bytes: &[u8]) -> Option<Vec<u8>> {
-    let mut body = Vec::new();
-    loop {
-        let end = bytes.windows(2).position(|window| window == b"\r\n")?;
-        let size = std::str::from_utf8(&bytes[..end]).ok()?;
-        let size = usize::from_str_radix(size.split(';').next()?.trim(), 16).ok()?;
-        if size == 0 {
-            return Some(body);
+    let request = request.body(body.to_owned()).map_err(io::Error::other)?;
+    converse(stream, request).map_err(|error| {
+        let mut causes = std::iter::successors(Some(&*error as &dyn Error), |&it| it.source());
+        match causes.find_map(|cause| cause.downcast_ref::<io::Error>()) {
+            Some(cause) => io::Error::new(cause.kind(), cause.to_string()),
+            None => io::Error::other(format!("{address} does not speak HTTP")),
         }
-        let chunk = bytes.get(end + 2..)?;
-        body.extend_from_slice(chunk.get(..size)?);
-        bytes = chunk.get(size + 2..)?;
+    })
+}
+
+pub(crate) fn converse(
+    stream: Box<dyn Stream>,
+    request: Request<String>,
+) -> Result<Response, Box<dyn Error + Send + Sync>> {
+    let (mut sender, connection) =
+        finish(http1::handshake(Blocking { stream, has_sent: false }), || {})?;
+    let mut connection = Some(connection);
+    // When it ends it is dropped, and its error reaches whoever waits for the head or the body.
+    let mut advance = || {
+        let context = &mut Context::from_waker(Waker::noop());
+        connection.take_if(|connection| Pin::new(connection).poll(context).is_ready());
+    };
+    let (head, body) = finish(sender.send_request(request), &mut advance)?.into_parts();
+    let body = finish(Limited::new(body, RESPONSE_MAX).collect(), advance)?;
+    Ok(Response { code: head.status.as_u16(), body: body.to_bytes().into() })
+}
+
+/// Calls `advance` until `future` is ready. This does not spin, because `advance` blocks while it waits for the node.
+fn finish<T>(future: impl Future<Output = T>, mut advance: impl FnMut()) -> T {
+    let mut future = pin!(future);
+    loop {
+        match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(output) => return output,
+            Poll::Pending => advance(),
+        }
+    }
+}
+
+/// A blocking stream as `hyper` wants it.
+struct Blocking {
+    stream: Box<dyn Stream>,
+    /// `hyper` tries to read before it writes the request, which would block until the timeout.
+    has_sent: bool,
+}
+
+impl hyper::rt::Read for Blocking {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        mut room: ReadBufCursor<'_>,
+    ) -> Poll<io::Result<()>> {
+        if !self.has_sent {
+            return Poll::Pending;
+        }
+        let mut bytes = vec![0; room.remaining()];
+        match self.stream.read(&mut bytes) {
+            Ok(count) => room.put_slice(&bytes[..count]),
+            Err(error) if error.kind() == ErrorKind::Interrupted => return Poll::Pending,
+            // A node that is starting closes without TLS' notice. `hyper` notices if a body is cut short.
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => {}
+            Err(error) => return Poll::Ready(Err(explain(error))),
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl hyper::rt::Write for Blocking {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.has_sent = true;
+        Poll::Ready(self.stream.write_all(bytes).map(|()| bytes.len()).map_err(explain))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(self.stream.flush().map_err(explain))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
     }
 }
 
 /// A status of many cores and groups is a few hundred kilobytes.
-const RESPONSE_MAX: u64 = 64 << 20;
+const RESPONSE_MAX: usize = 64 << 20;
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::server::parsers::http_response as parse;
 
     #[test]
     fn answers_are_read_plain_and_chunked() {
@@ -147,5 +179,6 @@ mod tests {
         }
         let endless = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nffffffffffffffff\r\n";
         assert!(parse(endless).is_none());
+        assert!(parse(b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n{}").is_none());
     }
 }

@@ -25,13 +25,9 @@ pub(crate) fn ask(address: &str, with_hash: bool) -> Result<NodeStatus, String> 
     let ready = http::get(address, "/readyz", PATIENCE).map_err(|error| fail(error.to_string()))?;
     let status = http::get(address, path, PATIENCE).map_err(|error| fail(error.to_string()))?;
     if status.code != 200 {
-        return Err(fail(format!(
-            "answered {} to {path}: {}",
-            status.code,
-            http::complaint(status.body.as_bytes())
-        )));
+        return Err(fail(format!("answered {} to {path}: {}", status.code, status.complaint())));
     }
-    let json = serde_json::from_str(&status.body)
+    let json = serde_json::from_slice(&status.body)
         .map_err(|error| fail(format!("answered what is not JSON: {error}")))?;
     Ok(NodeStatus { json, is_ready: ready.code == 200 })
 }
