@@ -117,7 +117,7 @@ impl HealthCommand {
             let response = http::get(address, "/overview", OVERVIEW_TIME).ok()?;
             serde_json::from_slice::<Overview>(&response.body).ok()
         };
-        self.master.addresses.iter().find_map(ask).map(|it| it.problems).unwrap_or_default()
+        self.master.candidates().into_iter().find_map(ask).map(|it| it.problems).unwrap_or_default()
     }
 
     fn troubles_at_nodes(&self) -> Vec<Finding> {

@@ -1,5 +1,6 @@
 //! Asking the shard master, through any node that answers.
 
+use std::cell::RefCell;
 use std::io;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -46,13 +47,23 @@ pub(crate) fn addresses(help: &'static str) -> Arg {
 pub(crate) struct Master {
     /// Administration addresses; the first that is ready is asked, and the next where that one cannot tell.
     pub(crate) addresses: Vec<String>,
+    /// Those that were silent, the latest last. They are asked after the others, or a command of many questions would
+    /// wait for the same node before each one.
+    silent: RefCell<Vec<String>>,
 }
 
 impl Master {
     /// The nodes that were named.
     pub(crate) fn read(matches: &ArgMatches) -> Self {
         let addresses = matches.get_many::<String>("admin-addr").into_iter().flatten();
-        Self { addresses: addresses.cloned().collect() }
+        Self { addresses: addresses.cloned().collect(), silent: RefCell::default() }
+    }
+
+    /// The addresses, in the order in which to try them.
+    pub(crate) fn candidates(&self) -> Vec<&String> {
+        let mut addresses: Vec<&String> = self.addresses.iter().collect();
+        addresses.sort_by_key(|&address| self.silent.borrow().iter().position(|it| it == address));
+        addresses
     }
 
     /// Asks for what is so, or for a change. Asked again only while it certainly was not done.
@@ -165,7 +176,7 @@ impl Master {
         passes_on: impl Fn(&Unanswered) -> bool,
     ) -> Result<T, Unanswered> {
         let (mut unready, mut silent, mut last) = (Vec::new(), Vec::new(), None);
-        for address in &self.addresses {
+        for address in self.candidates() {
             match standing(address) {
                 Ok(true) => {}
                 Ok(false) => {
@@ -173,6 +184,8 @@ impl Master {
                     continue;
                 }
                 Err(error) => {
+                    self.silent.borrow_mut().retain(|it| it != address);
+                    self.silent.borrow_mut().push(address.clone());
                     silent.push(format!("{address}: {error}"));
                     continue;
                 }
@@ -251,8 +264,41 @@ impl Unanswered {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::{TcpListener, TcpStream};
+
     use super::*;
     use crate::io::GroupRefusal;
+
+    /// Gives every request `answer` until a connection says nothing. Returns how many requests there were.
+    fn serve(listener: &TcpListener, answer: &str) -> usize {
+        let mut requests = 0;
+        for stream in listener.incoming().map(Result::unwrap) {
+            let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+            if lines.take_while(|line| !line.is_empty()).count() == 0 {
+                break;
+            }
+            (&stream).write_all(answer.as_bytes()).unwrap();
+            requests += 1;
+        }
+        requests
+    }
+
+    #[test]
+    fn a_silent_node_is_not_asked_again_while_another_answers() {
+        let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let addresses = listeners.iter().map(|it| it.local_addr().unwrap().to_string()).collect();
+        let master = Master { addresses, silent: RefCell::default() };
+        let (asked, requests) = std::thread::scope(|scope| {
+            let silent = scope.spawn(|| serve(&listeners[0], ""));
+            scope.spawn(|| serve(&listeners[1], "HTTP/1.1 200 OK\r\n\r\n"));
+            let asked = [(); 3].map(|()| master.any(|it| Ok(it.to_owned()), |_| false).ok());
+            master.addresses.iter().for_each(|address| drop(TcpStream::connect(address)));
+            (asked, silent.join().unwrap())
+        });
+        assert!(asked.iter().all(|it| it.as_ref() == Some(&master.addresses[1])), "{asked:?}");
+        assert_eq!(requests, 2, "/readyz and /livez, once");
+    }
 
     #[test]
     fn a_recovering_node_does_not_end_the_wait_for_an_election() {
