@@ -5,13 +5,12 @@
 //! ```
 //!
 //! A [`User`] has passwords and selectors; a selector permits commands and keys. [`Users`] is the cluster's table of
-//! them. Everything outside this crate treats the table as bytes (`schema/users.md`). This crate knows no command:
-//! callers describe each one by a [`Demand`].
+//! them. Everything outside this crate treats the table as bytes (`schema/users.md`). What a command needs, and the
+//! check itself, are in `sunstar_commands::rights`.
 //!
 //! Source: "ACL" and "ACL SETUSER" in the documentation of Redis 7.2.
 
 mod audit;
-mod category;
 mod editor;
 mod guard;
 mod log;
@@ -26,12 +25,11 @@ mod user;
 mod users;
 
 pub use audit::audit;
-pub use category::Categories;
 pub use editor::{EditAnswer, Editor, EditorOutput};
 pub use guard::{Guard, Login, LoginError, Policy};
 pub use log::{Event, Log, LogEntry, Reason};
 pub use password::Digest;
-pub use selector::{Catalogue, Channel, Demand, Denial, KeyAccess, Selector};
+pub use selector::{Catalogue, Demand, Selector};
 pub use session_cipher::SessionCipher;
 pub use user::{DEFAULT_USER, User};
 pub use users::{Edit, Users};

@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use sunstar_base::glob::Budget;
-
-use crate::selector::KeyAccess;
+use sunstar_commands::rights::KeyAccess;
 
 /// Patterns, and what each permits. After a [`push`](Self::push), only [`settle`](Self::settle) makes them usable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use sunstar_base::glob::Budget;
+use sunstar_commands::rights::{self, KeyAccess, Need};
+use sunstar_commands::{Categories, Command, Id};
 
-use crate::category::Categories;
 use crate::patterns::Patterns;
 
 /// Looks up a lower-case `command` or `command|subcommand`, and says whether it has subcommands.
@@ -19,37 +20,6 @@ pub struct Demand<'a> {
     pub first_argument: Option<&'a [u8]>,
     /// Of the subcommand, if there is one.
     pub categories: Categories,
-}
-
-/// What a command does to a key, or what a pattern permits. `EXISTS` neither reads nor writes, so any pattern will do.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct KeyAccess {
-    /// Returns or copies the value.
-    pub read: bool,
-    /// Changes or removes it.
-    pub write: bool,
-}
-
-/// Why a command is not permitted. A later variant, or a later key, is nearer to success.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Denial<'a> {
-    /// The command itself.
-    Command,
-    /// A key, after so many that are permitted.
-    Key(usize, &'a [u8]),
-    /// A channel, likewise.
-    Channel(usize, &'a [u8]),
-    /// Comparing the user's patterns took too long, and was given up at this key or channel.
-    Undecided(&'a [u8]),
-}
-
-/// A Pub/Sub channel, or a pattern of channels.
-#[derive(Clone, Copy, Debug)]
-pub struct Channel<'a> {
-    /// As the client gave it.
-    pub name: &'a [u8],
-    /// A pattern is permitted only by a rule with the very same pattern.
-    pub is_pattern: bool,
 }
 
 /// One selector. The default permits nothing.
@@ -81,71 +51,35 @@ const AFTER_ALL_CHANNELS: &str = "Adding a pattern after the * pattern (or the '
     does not have any effect. Try 'resetchannels' to start with an empty list of channels";
 
 impl Demand<'_> {
+    /// That of a command or subcommand, whatever its arguments.
+    pub fn of(command: &'static Command) -> Self {
+        Self {
+            command: command.container().name,
+            first_argument: command.is_subcommand().then(|| command.own_name().as_bytes()),
+            categories: command.categories(),
+        }
+    }
+
     /// Administration that is no Redis command. It has the categories of `CONFIG SET`, and no rule can name it.
     pub fn administration() -> Self {
-        Self {
-            command: "",
-            first_argument: None,
-            categories: Categories::of(&["@admin", "@dangerous", "@slow"]),
-        }
+        Self { command: "", first_argument: None, ..Self::of(Id::CONFIG_SET.command()) }
     }
 }
 
-impl KeyAccess {
-    /// Reads only.
-    pub const READ: Self = Self { read: true, write: false };
-    /// Writes only.
-    pub const WRITE: Self = Self { read: false, write: true };
-    /// Both.
-    pub const ALL: Self = Self { read: true, write: true };
-
-    pub(crate) const fn covers(self, wanted: Self) -> bool {
-        (self.read || !wanted.read) && (self.write || !wanted.write)
-    }
-
-    pub(crate) const fn and(self, other: Self) -> Self {
-        Self { read: self.read || other.read, write: self.write || other.write }
+impl rights::Patterns for Selector {
+    fn meet(&self, need: Need<'_>, budget: &mut Budget) -> Option<bool> {
+        match need {
+            Need::Key(..) if self.all_keys => Some(true),
+            Need::Key(key, access) => self.keys.admit(key, access, budget),
+            Need::AllKeys(_) => Some(self.grants_all_keys(KeyAccess::READ)),
+            Need::Channel(_) | Need::Channels(_) if self.all_channels => Some(true),
+            Need::Channel(name) => self.channels.admit(name, KeyAccess::ALL, budget),
+            Need::Channels(pattern) => Some(self.channels.contains(pattern, KeyAccess::ALL)),
+        }
     }
 }
 
 impl Selector {
-    pub(crate) fn check<'a>(
-        &self,
-        demand: Demand<'_>,
-        keys: impl Iterator<Item = (&'a [u8], KeyAccess)>,
-        budget: &mut Budget,
-    ) -> Result<(), Denial<'a>> {
-        if !self.permits(demand) {
-            return Err(Denial::Command);
-        }
-        for (position, (key, access)) in keys.enumerate().take_while(|_| !self.all_keys) {
-            if !self.keys.admit(key, access, budget).ok_or(Denial::Undecided(key))? {
-                return Err(Denial::Key(position, key));
-            }
-        }
-        Ok(())
-    }
-
-    pub(crate) fn check_channels<'a>(
-        &self,
-        channels: impl Iterator<Item = Channel<'a>>,
-        budget: &mut Budget,
-    ) -> Result<(), Denial<'a>> {
-        for (position, Channel { name, is_pattern }) in
-            channels.enumerate().take_while(|_| !self.all_channels)
-        {
-            let is_granted = if is_pattern {
-                self.channels.contains(name, KeyAccess::ALL)
-            } else {
-                self.channels.admit(name, KeyAccess::ALL, budget).ok_or(Denial::Undecided(name))?
-            };
-            if !is_granted {
-                return Err(Denial::Channel(position, name));
-            }
-        }
-        Ok(())
-    }
-
     /// Whether it permits the command, on some keys at least.
     pub fn permits(&self, demand: Demand<'_>) -> bool {
         let last = self.commands.iter().rfind(|rule| rule.matches(demand));

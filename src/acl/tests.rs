@@ -4,6 +4,8 @@ use std::net::IpAddr;
 
 use sunstar_base::Freshness::{Current, Outdated, Unconfirmed};
 use sunstar_base::{GroupId, Micros, SessionId, Time, UserTable};
+use sunstar_commands::Id;
+use sunstar_commands::rights::{Denial, KeyAccess, Need};
 
 use super::*;
 
@@ -36,15 +38,23 @@ fn guard_with(lines: &[&str]) -> Guard {
 fn one_selector_must_permit_the_command_and_all_keys() {
     let guard = guard_with(&["u +@write -del %R~a* %W~b* (+copy ~c)"]);
     let check = |command, from: &'static str, to: &'static str| {
-        let demand =
-            Demand { command, first_argument: None, categories: Categories::of(&["@write"]) };
-        let keys = [(from.as_bytes(), KeyAccess::READ), (to.as_bytes(), KeyAccess::WRITE)];
+        let demand = Demand::of(Id::command(command));
+        let keys = [
+            Need::Key(from.as_bytes(), KeyAccess::READ),
+            Need::Key(to.as_bytes(), KeyAccess::WRITE),
+        ];
         guard.users().get(b"u").unwrap().check(demand, &keys.into_iter())
     };
-    assert_eq!((check("copy", "a1", "b1"), check("copy", "c", "c")), (Ok(()), Ok(())));
-    assert_eq!(check("del", "a1", "b1"), Err(Denial::Command));
-    assert_eq!(check("copy", "b1", "a1"), Err(Denial::Key(0, b"b1")));
-    assert_eq!(check("copy", "c", "b1"), Err(Denial::Key(1, b"b1")));
+    assert_eq!((check(Id::COPY, "a1", "b1"), check(Id::COPY, "c", "c")), (Ok(()), Ok(())));
+    assert_eq!(check(Id::DEL, "a1", "b1"), Err(Denial::Command));
+    assert_eq!(
+        check(Id::COPY, "b1", "a1"),
+        Err(Denial::Unmet(0, Need::Key(b"b1", KeyAccess::READ)))
+    );
+    assert_eq!(
+        check(Id::COPY, "c", "b1"),
+        Err(Denial::Unmet(1, Need::Key(b"b1", KeyAccess::WRITE)))
+    );
 }
 
 #[test]
@@ -190,15 +200,12 @@ fn a_user_with_very_many_rules_is_read_and_checked() {
     user.apply(&rules.chain(["+mget".to_owned()]).collect::<Vec<_>>(), None).unwrap();
     assert_eq!(user.rules().len(), 200_005);
     let keys: Vec<_> = names.iter().map(|name| format!("{name}:key")).collect();
-    let demand =
-        Demand { command: "mget", first_argument: None, categories: Categories::default() };
+    let demand = Demand::of(Id::MGET.command());
     assert_eq!(
-        user.check(demand, &keys.iter().map(|key| (key.as_bytes(), KeyAccess::READ))),
+        user.check(demand, &keys.iter().map(|key| Need::Key(key.as_bytes(), KeyAccess::READ))),
         Ok(())
     );
-    assert!(
-        names.iter().all(|name| user.may_hear(Channel { name: name.as_bytes(), is_pattern: true }))
-    );
+    assert!(names.iter().all(|name| user.may_hear(Need::Channels(name.as_bytes()))));
 }
 
 #[test]

@@ -1,9 +1,9 @@
 //! One user: passwords and selectors, and the rules that change them.
 
-use sunstar_base::glob::Budget;
+use sunstar_commands::rights::{self, Denial, KeyAccess, Need};
 
 use crate::password::{Digest, Passwords};
-use crate::selector::{Catalogue, Channel, Demand, Denial, KeyAccess, SYNTAX, Selector};
+use crate::selector::{Catalogue, Demand, SYNTAX, Selector};
 
 /// The user of a connection that names none.
 pub const DEFAULT_USER: &[u8] = b"default";
@@ -55,51 +55,21 @@ impl User {
         &self.name
     }
 
-    /// Checks that one selector permits the command and all its keys.
+    /// Checks that one selector permits the command and all that it needs.
     ///
     /// # Errors
     /// The denial of the selector that came nearest.
     pub fn check<'a>(
         &self,
         demand: Demand<'_>,
-        keys: &(impl Iterator<Item = (&'a [u8], KeyAccess)> + Clone),
+        needs: &(impl Iterator<Item = Need<'a>> + Clone),
     ) -> Result<(), Denial<'a>> {
-        self.any_selector(|selector, budget| selector.check(demand, keys.clone(), budget))
-    }
-
-    /// Checks that one selector permits the command and all its channels.
-    ///
-    /// # Errors
-    /// The denial of the selector that came nearest.
-    pub fn check_channels<'a>(
-        &self,
-        demand: Demand<'_>,
-        channels: &(impl Iterator<Item = Channel<'a>> + Clone),
-    ) -> Result<(), Denial<'a>> {
-        self.any_selector(|selector, budget| {
-            if !selector.permits(demand) {
-                return Err(Denial::Command);
-            }
-            selector.check_channels(channels.clone(), budget)
-        })
+        rights::check(self.selectors.iter().filter(|selector| selector.permits(demand)), needs)
     }
 
     /// Whether an existing subscription may go on.
-    pub fn may_hear(&self, channel: Channel<'_>) -> bool {
-        self.any_selector(|selector, budget| selector.check_channels([channel].into_iter(), budget))
-            .is_ok()
-    }
-
-    fn any_selector<'a>(
-        &self,
-        check: impl Fn(&Selector, &mut Budget) -> Result<(), Denial<'a>>,
-    ) -> Result<(), Denial<'a>> {
-        let (mut nearest, mut budget) = (Denial::Command, Budget::default());
-        for selector in &self.selectors {
-            let Err(denial) = check(selector, &mut budget) else { return Ok(()) };
-            nearest = nearest.max(denial);
-        }
-        Err(nearest)
+    pub fn may_hear(&self, channel: Need<'_>) -> bool {
+        rights::check(self.selectors.iter(), &[channel].into_iter()).is_ok()
     }
 
     /// Whether one selector permits the command and, if asked, this access to every key.

@@ -25,7 +25,7 @@ pub struct Command {
     pub summary: &'static str,
     /// Its family, as `COMMAND DOCS` calls it.
     pub group: &'static str,
-    /// Its arguments, in the notation that the gateway's `COMMAND DOCS` reads. Empty if it has none.
+    /// Its arguments, in the notation of `resp/commands/synopsis.rs`. Empty if it has none.
     pub synopsis: &'static str,
     /// Which arguments are keys.
     pub keys: &'static [Keys],
@@ -169,6 +169,11 @@ impl Command {
     #[inline]
     pub const fn publishes(&self) -> bool {
         matches!(self.channels, Channels::First)
+    }
+
+    /// Whether it is one of the three kinds of `UNSUBSCRIBE`.
+    pub const fn unsubscribes(&self) -> bool {
+        matches!(self.id, Id::UNSUBSCRIBE | Id::PUNSUBSCRIBE | Id::SUNSUBSCRIBE)
     }
 
     /// The container of a subcommand; otherwise the command itself.

@@ -35,6 +35,15 @@ impl Command {
         parts.next().map_or(Some(command), |own| command.subcommand(own))
     }
 
+    /// The command or subcommand that these arguments call.
+    pub fn called_by(args: &[&[u8]]) -> Option<&'static Self> {
+        let command = Self::named(args.first()?)?;
+        match args.get(1) {
+            Some(name) if command.is_container() => command.subcommand(name),
+            _ => Some(command),
+        }
+    }
+
     /// What a group executes for a call that begins with `name`, which has to be in upper case.
     #[inline]
     pub fn of_call(name: &[u8]) -> Option<&'static Self> {

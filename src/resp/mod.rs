@@ -57,11 +57,8 @@ mod pubsub;
 mod routing;
 mod scripts;
 mod stats;
-mod synopsis;
-mod table;
 #[cfg(test)]
 mod tests;
-mod tips;
 mod tracking;
 
 pub use access::{NativeClient, Screened, catalogue};

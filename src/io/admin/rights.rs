@@ -2,8 +2,9 @@
 
 use std::net::SocketAddr;
 
-use sunstar_acl::{Categories, Demand, LoginError, User};
+use sunstar_acl::{Demand, LoginError, User};
 use sunstar_client::Credentials;
+use sunstar_commands::Id;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Right {
@@ -33,21 +34,12 @@ pub(crate) enum Denied {
 
 impl Right {
     pub(crate) fn is_held_by(self, user: &User) -> bool {
-        let acl = |word| Demand {
-            command: "acl",
-            first_argument: Some(word),
-            ..Demand::administration()
-        };
-        let info = Demand {
-            command: "info",
-            first_argument: None,
-            categories: Categories::of(&["@dangerous", "@slow"]),
-        };
+        let may_run = |id: Id| user.permits(Demand::of(id.command()), None);
         match self {
-            Self::Look => user.permits(info, None) || Self::Manage.is_held_by(user),
+            Self::Look => may_run(Id::INFO) || Self::Manage.is_held_by(user),
             Self::Manage | Self::Change => user.permits(Demand::administration(), None),
-            Self::ListUsers => user.permits(acl(b"list"), None),
-            Self::EditUsers => user.permits(acl(b"setuser"), None),
+            Self::ListUsers => may_run(Id::ACL_LIST),
+            Self::EditUsers => may_run(Id::ACL_SETUSER),
         }
     }
 

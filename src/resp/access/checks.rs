@@ -6,19 +6,15 @@ use std::rc::Rc;
 
 use sunstar_acl::{Event, Guard, LogEntry, Login, LoginError, Policy, Reason};
 use sunstar_base::Freshness;
+use sunstar_commands::{Command, Flags, Id};
 
 use super::rights::{check, check_again, grants_of};
 use crate::connection::{Connection, OUTAGE_MAX, told};
 use crate::context::Context;
 use crate::protocol::{Args, NO_MAJORITY, Verdict};
-use crate::table::Called;
 
 const CUT_OFF: &str =
     "CLUSTERDOWN The cluster is down: this node reaches no majority, or lacks the newest users";
-
-/// Subcommands of administration that change nothing. Edits of users are logged where their outcome is known.
-const NOT_AUDITED: &str = "deluser doctor dryrun get getuser graph histogram history latest len list replicas setuser \
-                           slaves users";
 
 /// The gateway's use of its core's guard.
 #[derive(Debug)]
@@ -74,14 +70,13 @@ impl Access {
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
-        called: Called,
+        called: &'static Command,
         args: Args<'_>,
     ) -> Result<(), Verdict> {
         let touches_data = || {
-            called.has("readonly")
-                || called.has("write")
-                || matches!(called.command.group, "scripting" | "transactions")
-                || called.has("pubsub") && !called.command.name.ends_with("unsubscribe")
+            called.has(Flags::READONLY | Flags::WRITE)
+                || matches!(called.id, Id::Scripting(_) | Id::Transaction(_))
+                || called.has(Flags::PUBSUB) && !called.unsubscribes()
         };
         match self.freshness {
             Freshness::Current => {}
@@ -89,7 +84,7 @@ impl Access {
             _ => self.await_users(cx, state, called)?,
         }
         let Some(login) = &state.auth.login else {
-            let is_open = called.has("no_auth");
+            let is_open = called.has(Flags::NO_AUTH);
             return if is_open {
                 Ok(())
             } else {
@@ -98,7 +93,7 @@ impl Access {
         };
         let user = login.user();
         // Rights may have been taken away since the commands were queued.
-        let queued = state.multi.queued.as_ref().filter(|_| called.command.name == "exec");
+        let queued = state.multi.queued.as_ref().filter(|_| called.id == Id::EXEC);
         let checked = check(user, called, &args.from(0).collect::<Vec<_>>())
             .and_then(|()| queued.map_or(Ok(()), |queued| check_again(user, queued.calls())));
         let Err(refusal) = checked else { return Ok(()) };
@@ -113,26 +108,26 @@ impl Access {
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
-        called: Called,
+        called: &'static Command,
     ) -> Result<(), Verdict> {
         if self.freshness == Freshness::Current {
             return Ok(());
         }
         // Workers exit on `CLUSTERDOWN`.
-        let blocks = called.has("blocking") && state.multi.queued.is_none();
+        let blocks = called.has(Flags::BLOCKING) && state.multi.queued.is_none();
         let (patience, error) =
             if blocks { (OUTAGE_MAX, NO_MAJORITY) } else { (cx.settings.patience, CUT_OFF) };
         if cx.now.since(*state.auth.blocked_since.get_or_insert(cx.now)) < patience {
             return Err(cx.try_later(state));
         }
         // Only `EXEC` refuses a transaction. Without its `MULTI`, the pipelined rest could run command by command.
-        match called.command.name {
-            "exec" if state.multi.queued.take().is_some() => state.multi.watched.clear(),
-            "multi" | "discard" | "unwatch" | "reset" | "quit" => return Ok(()),
+        match called.id {
+            Id::EXEC if state.multi.queued.take().is_some() => state.multi.watched.clear(),
+            Id::MULTI | Id::DISCARD | Id::UNWATCH | Id::RESET | Id::QUIT => return Ok(()),
             _ if state.multi.queued.is_some() => return Ok(()),
             _ => {}
         }
-        Err(cx.reject(state, called.command, error))
+        Err(cx.reject(state, called, error))
     }
 
     /// `AUTH`, also as part of `HELLO`. A failure leaves the connection's user as it was.
@@ -155,7 +150,7 @@ impl Access {
             Err(LoginError::Throttled) => Err(cx.try_later(state)),
             Err(error) => {
                 self.await_users(cx, state, called)?;
-                let object = called.command.name.to_ascii_uppercase().into_bytes();
+                let object = called.name.to_ascii_uppercase().into_bytes();
                 let event = Event {
                     reason: Reason::Auth,
                     context: context_of(state),
@@ -189,15 +184,17 @@ fn context_of(state: &Connection) -> &'static str {
 }
 
 /// Logs a command of administration that was let through.
-pub(crate) fn audit(state: &Connection, called: Called, args: Args<'_>) {
-    let word = called.word.map_or("", |word| word.name);
-    let looks =
-        || NOT_AUDITED.split(' ').any(|it| it == word) || word == "log" && !args.is(2, "reset");
-    if called.has("admin") && !looks() || called.command.name.starts_with("flush") {
+pub(crate) fn audit(state: &Connection, called: &'static Command, args: Args<'_>) {
+    let is_logged = match called.id {
+        Id::ACL_LOG => args.is(2, "reset"),
+        Id::FLUSHALL | Id::FLUSHDB => true,
+        _ => called.has(Flags::ADMIN) && !called.has(Flags::UNAUDITED),
+    };
+    if is_logged {
         let outcome = if state.replies.failure.is_some() { "refused" } else { "accepted" };
         sunstar_acl::audit(
             &state.author(),
-            &told(args).join(&b' ').escape_ascii().to_string(),
+            &told(called.id, args).join(&b' ').escape_ascii().to_string(),
             outcome,
         );
     }

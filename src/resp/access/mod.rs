@@ -11,4 +11,4 @@ pub(crate) use checks::{Access, audit};
 pub use native::NativeClient;
 pub use native::Screened;
 pub use rights::catalogue;
-pub(crate) use rights::{called_by, check, check_again};
+pub(crate) use rights::{check, check_again};

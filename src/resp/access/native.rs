@@ -2,9 +2,11 @@
 
 use std::net::SocketAddr;
 
-use sunstar_acl::{Demand, Guard, KeyAccess, Login, SessionCipher, User};
+use sunstar_acl::{Demand, Guard, Login, SessionCipher, User};
 use sunstar_base::call::arguments_of;
 use sunstar_base::{AlignedBuf, Freshness, GroupId, Index, NodeId, SessionId, Time};
+use sunstar_commands::Id;
+use sunstar_commands::rights::KeyAccess;
 use sunstar_wire::WireError;
 use sunstar_wire::backup::BackupRequest;
 use sunstar_wire::client::{
@@ -13,7 +15,7 @@ use sunstar_wire::client::{
 };
 use sunstar_wire::frame::{Frame, FrameKind, trusted_frames};
 
-use super::rights::{Refusal, check_call};
+use super::rights::{Refusal, check, check_call};
 
 /// A native client that was let in.
 #[derive(Debug)]
@@ -201,12 +203,14 @@ fn encode_write(
 fn check_operation(user: &User, operation: &Operation<'_>) -> Result<(), Refusal> {
     let key = operation.key;
     match operation.kind {
-        OperationKind::Get | OperationKind::Compare => check_call(user, &[b"GET", key]),
-        OperationKind::Put => check_call(user, &[b"SET", key]),
-        OperationKind::CompareAndSet => check_call(user, &[b"SET", key, b"", b"GET"]),
-        OperationKind::Append => check_call(user, &[b"APPEND", key]),
-        OperationKind::Delete => check_call(user, &[b"DEL", key]),
-        OperationKind::Increment => check_call(user, &[b"INCRBY", key]),
+        OperationKind::Get | OperationKind::Compare => {
+            check(user, Id::GET.command(), &[b"GET", key])
+        }
+        OperationKind::Put => check(user, Id::SET.command(), &[b"SET", key]),
+        OperationKind::CompareAndSet => check(user, Id::SET.command(), &[b"SET", key, b"", b"GET"]),
+        OperationKind::Append => check(user, Id::APPEND.command(), &[b"APPEND", key]),
+        OperationKind::Delete => check(user, Id::DEL.command(), &[b"DEL", key]),
+        OperationKind::Increment => check(user, Id::INCRBY.command(), &[b"INCRBY", key]),
         OperationKind::Call if let Some(args) = arguments_of(operation.value) => {
             check_call(user, &args)
         }

@@ -1,44 +1,25 @@
 //! What each command demands of a user. It all follows from the command's row, so a new command is covered too.
 
 use std::cell::LazyCell;
-use std::sync::LazyLock;
 
-use sunstar_acl::{Categories, Channel, Demand, Denial, Event, KeyAccess, Reason, User};
+use sunstar_acl::{Demand, Event, Reason, User};
 use sunstar_base::call::{arguments_of, call_of};
-use sunstar_base::grants::Grants;
 use sunstar_base::scope::unscoped;
+use sunstar_commands::grants::Grants;
+use sunstar_commands::rights::{Denial, Need};
+use sunstar_commands::{Command, Flags, Id};
 
 use crate::protocol::INNER;
-use crate::table::{COMMANDS, Called, Run, find, find_called};
 
-/// Commands of Redis 7.2 that rules may name even where they are not served, so that existing rules can be kept.
+/// Commands of Redis 7.2 that rules may name although they are not served, so that existing rules can be kept.
 const OF_REDIS: &str = "\
     bgrewriteaof bgsave cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|delslots \
     cluster|delslotsrange cluster|failover cluster|flushslots cluster|forget cluster|meet cluster|replicate \
     cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot debug failover migrate module|load \
-    module|loadex module|unload pfselftest psync replconf replicaof restore-asking save shutdown slaveof sync waitaof \
-    xack xadd xautoclaim xclaim xdel xgroup xgroup|create xgroup|createconsumer xgroup|delconsumer \
-    xgroup|destroy xgroup|help xgroup|setid xinfo xinfo|consumers xinfo|groups xinfo|help xinfo|stream xlen \
-    xpending xrange xread xreadgroup xrevrange xsetid xtrim";
-
-/// By position in [`COMMANDS`].
-static CATEGORIES: LazyLock<Vec<Categories>> = LazyLock::new(|| {
-    COMMANDS.iter().map(|it| Categories::of(&Called::from(it).categories())).collect()
-});
-
-/// The commands of which a script's grants speak, by their names.
-static OF_SCRIPTS: LazyLock<Vec<(String, Demand<'static>)>> = LazyLock::new(|| {
-    let all = COMMANDS.iter().flat_map(Called::with_words);
-    let named = |called: Called| {
-        let demand = Demand {
-            command: called.command.name,
-            first_argument: called.word.map(|word| word.name.as_bytes()),
-            categories: Categories::of(&called.categories()),
-        };
-        (called.to_string(), demand)
-    };
-    all.filter(|it| it.word.is_none() || !it.keys().is_empty()).map(named).collect()
-});
+    module|loadex module|unload psync replconf replicaof restore-asking save shutdown slaveof sync waitaof \
+    xack xautoclaim xclaim xgroup xgroup|create xgroup|createconsumer xgroup|delconsumer \
+    xgroup|destroy xgroup|help xgroup|setid xinfo xinfo|consumers xinfo|groups xinfo|help xinfo|stream \
+    xpending xreadgroup";
 
 const UNDECIDED: &str = "The user's patterns take too long to compare with this command: send fewer or shorter \
                          names, or begin the patterns with fixed text";
@@ -55,91 +36,54 @@ pub(crate) struct Refusal {
 
 /// The commands that rules may name: a [`sunstar_acl::Catalogue`].
 pub fn catalogue(name: &[u8]) -> Option<bool> {
-    if let Some(called) = find_called(name) {
-        return Some(called.word.is_none() && matches!(called.command.run, Run::Words(_)));
+    if let Some(called) = Command::listed_as(name) {
+        return Some(called.is_container());
     }
     let rests = || OF_REDIS.split(' ').filter_map(|known| known.as_bytes().strip_prefix(name));
     rests().any(<[u8]>::is_empty).then(|| rests().any(|rest| rest.starts_with(b"|")))
 }
 
-/// The command or subcommand that these arguments call.
-pub(crate) fn called_by(args: &[&[u8]]) -> Option<Called> {
-    let command = find(args.first()?)?;
-    match (command.run, args.get(1)) {
-        (Run::Words(_), Some(word)) => find_called(&[args[0], word].join(&b'|')),
-        _ => Some(command.into()),
-    }
-}
-
 /// Checks a command and, for `ONCE`, the command inside.
-pub(crate) fn check(user: &User, called: Called, args: &[&[u8]]) -> Result<(), Refusal> {
-    if called.command.group == "connection" && called.has("no_auth") {
+pub(crate) fn check(user: &User, called: &'static Command, args: &[&[u8]]) -> Result<(), Refusal> {
+    if called.has(Flags::NO_AUTH) {
         return Ok(());
     }
-    let categories = match called.word {
-        None => CATEGORIES[called.command.position()],
-        Some(_) => Categories::of(&called.categories()),
-    };
-    let demand =
-        Demand { command: called.command.name, first_argument: args.get(1).copied(), categories };
-    let keys = called.keys().iter().flat_map(|keys| {
-        let access = access_of(keys.access_in(args));
-        keys.find(args.len(), |at| args[at]).map(move |at| (args[at], access))
-    });
-    let channels = |count, is_pattern| {
-        args.iter().skip(1).take(count).map(move |name| Channel { name, is_pattern })
-    };
-    let checked = match called.command.name {
-        "publish" | "spublish" => user.check_channels(demand, &channels(1, false)),
-        "subscribe" | "ssubscribe" => user.check_channels(demand, &channels(args.len(), false)),
-        "psubscribe" => user.check_channels(demand, &channels(args.len(), true)),
-        _ => user.check(demand, &keys),
-    };
-    checked.map_err(|denial| match denial {
-        Denial::Command => Refusal::command(called.to_string().as_bytes()),
-        Denial::Key(_, key) => Refusal::of(Reason::Key, key),
-        Denial::Channel(_, name) => Refusal::of(Reason::Channel, name),
-        Denial::Undecided(name) => {
-            let reason = if called.has("pubsub") { Reason::Channel } else { Reason::Key };
-            Refusal { is_undecided: true, ..Refusal::of(reason, name) }
-        }
-    })?;
-    // Which keys a pattern of `SORT` reads is known only when it runs.
-    if let Some(pattern) = called.keys().iter().find_map(|keys| keys.pattern(args))
-        && !user.permits(demand, Some(KeyAccess::READ))
-    {
-        return Err(Refusal::of(Reason::Key, pattern));
-    }
+    let demand = Demand { first_argument: args.get(1).copied(), ..Demand::of(called) };
+    let (needs, is_pattern) =
+        (called.needs(args), |need: &Need<'_>| matches!(need, Need::AllKeys(_)));
+    // The patterns of `SORT` may be granted by another selector than its keys.
+    user.check(demand, &needs.clone().filter(|need| !is_pattern(need)))
+        .and_then(|()| match needs.clone().find(is_pattern) {
+            Some(pattern) => user.check(demand, &[pattern].into_iter()),
+            None => Ok(()),
+        })
+        .map_err(|denial| match denial {
+            Denial::Command => Refusal::command(called.name.as_bytes()),
+            Denial::Unmet(_, need) => Refusal::unmet(need),
+            Denial::Undecided(need) => Refusal { is_undecided: true, ..Refusal::unmet(need) },
+        })?;
     match args.get(INNER..) {
-        Some(inner @ [_, ..]) if called.command.name == "once" => check_inner(user, inner),
+        Some(inner @ [_, ..]) if called.id == Id::ONCE => check_inner(user, inner),
         _ => Ok(()),
     }
 }
 
 /// Checks a call as groups execute it (`schema/values.md`). One that stands for no Redis command is rejected.
 pub(super) fn check_call(user: &User, args: &[&[u8]]) -> Result<(), Refusal> {
-    let name: &[u8] = match args[0] {
-        b"EXEC" => return check_transaction(user, args),
-        b"BLOCK"
-            if let [_, _, _, name, ..] = *args
-                && name != b"BLOCK" =>
-        {
-            return check_call(user, &args[3..]);
-        }
-        b"COUNTSLOT" | b"COUNTSLOTS" => b"dbsize",
-        b"FLUSHSLOT" => b"flushall",
-        b"KEYSSLOT" => b"keys",
-        b"RANDOMSLOT" => b"randomkey",
-        b"SCANSLOT" | b"SCANSLOTS" => b"scan",
-        b"VERSION" => b"watch",
-        b"UNWATCH" => return check_watched(user, &args[1..]),
-        _ => {
-            let called = called_by(args)
-                .filter(|it| !it.keys().is_empty() || it.publishes() || args.len() <= 2);
-            return check(user, called.ok_or_else(|| Refusal::command(args[0]))?, args);
-        }
+    if let [b"BLOCK", _, _, name, ..] = *args
+        && name != b"BLOCK"
+    {
+        return check_call(user, &args[3..]);
+    }
+    let called = match Command::of_call(args[0]) {
+        Some(call) if call.id == Id::CALL_EXEC => return check_transaction(user, args),
+        Some(call) if call.id == Id::CALL_UNWATCH => return check_watched(user, &args[1..]),
+        Some(&Command { stands_for: Some(id), .. }) => return check(user, id.command(), args),
+        Some(call) if call.id.is_keyed() => Some(call),
+        _ => Command::called_by(args),
     };
-    check(user, find(name).expect("in the table").into(), args)
+    let called = called.filter(|it| !it.keys.is_empty() || it.publishes() || args.len() <= 2);
+    check(user, called.ok_or_else(|| Refusal::command(args[0]))?, args)
 }
 
 /// Checks calls that the gateway composed earlier. Restricted native clients cannot send their scope.
@@ -149,10 +93,12 @@ pub(crate) fn check_again(
 ) -> Result<(), Refusal> {
     let present = LazyCell::new(|| grants_of(user));
     calls.into_iter().try_for_each(|call| {
-        match unscoped(&arguments_of(call.as_ref()).expect("the gateway wrote it")) {
-            [b"RUN" | b"RUN_RO", _, grants, ..] if *grants == *present => Ok(()),
-            [b"RUN" | b"RUN_RO", ..] => Err(Refusal::command(b"eval")),
-            args => check_call(user, args),
+        let args = arguments_of(call.as_ref()).expect("the gateway wrote it");
+        let args = unscoped(&args);
+        match Command::of_call(args[0]).map(|it| it.id) {
+            Some(Id::CALL_RUN | Id::CALL_RUN_RO) if args[2] == *present => Ok(()),
+            Some(Id::CALL_RUN | Id::CALL_RUN_RO) => Err(Refusal::command(b"eval")),
+            _ => check_call(user, args),
         }
     })
 }
@@ -165,9 +111,13 @@ pub(super) fn grants_of(user: &User) -> Vec<u8> {
     let ((root, others), mut grants) = (user.selectors(), call_of([user.name()]));
     for selector in [root].into_iter().chain(others) {
         let (mut allowed, mut denied) = (Vec::new(), Vec::new());
-        for (name, demand) in &*OF_SCRIPTS {
-            let names = if selector.permits(*demand) { &mut allowed } else { &mut denied };
-            names.push(name.clone());
+        // Of the subcommands, scripts can call only those with keys.
+        for command in
+            Command::all_with_subcommands().filter(|it| !it.is_subcommand() || !it.keys.is_empty())
+        {
+            let names =
+                if selector.permits(Demand::of(command)) { &mut allowed } else { &mut denied };
+            names.push(command.name.to_owned());
         }
         let patterns = [selector.key_rules(), selector.channel_rules()].concat();
         Grants::push_selector(&mut grants, &allowed, &denied, &patterns);
@@ -184,7 +134,7 @@ fn check_queued(user: &User, calls: &[&[u8]]) -> Result<(), Refusal> {
 
 /// `EXEC count (key sign)* call*`.
 fn check_transaction(user: &User, args: &[&[u8]]) -> Result<(), Refusal> {
-    check(user, find(b"exec").expect("in the table").into(), &args[..1])?;
+    check(user, Id::EXEC.command(), &args[..1])?;
     let count = args.get(1).and_then(|count| str::from_utf8(count).ok()?.parse::<usize>().ok());
     let parts = count.and_then(|count| args[2..].split_at_checked(count.checked_mul(2)?));
     let (watched, calls) = parts.ok_or_else(|| Refusal::command(b"exec"))?;
@@ -193,24 +143,29 @@ fn check_transaction(user: &User, args: &[&[u8]]) -> Result<(), Refusal> {
 }
 
 fn check_watched(user: &User, pairs: &[&[u8]]) -> Result<(), Refusal> {
-    pairs.iter().step_by(2).try_for_each(|key| check_call(user, &[b"WATCH", key]))
+    pairs.iter().step_by(2).try_for_each(|key| check(user, Id::WATCH.command(), &[b"WATCH", key]))
 }
 
 /// Commands that hold others do not nest, which bounds the recursion.
 fn check_inner(user: &User, args: &[&[u8]]) -> Result<(), Refusal> {
-    if ["block", "exec", "once"].iter().any(|name| args[0].eq_ignore_ascii_case(name.as_bytes())) {
+    if args[0].eq_ignore_ascii_case(b"BLOCK")
+        || [Id::EXEC, Id::ONCE].iter().any(|id| id.command().is_named(args[0]))
+    {
         return Err(Refusal::command(args[0]));
     }
     check_call(user, args)
 }
 
-fn access_of(flags: &str) -> KeyAccess {
-    KeyAccess { read: flags.contains("access"), write: !flags.starts_with("RO") }
-}
-
 impl Refusal {
     pub(super) fn command(name: &[u8]) -> Self {
         Self::of(Reason::Command, &name.to_ascii_lowercase())
+    }
+
+    fn unmet(need: Need<'_>) -> Self {
+        match need {
+            Need::Key(key, _) | Need::AllKeys(key) => Self::of(Reason::Key, key),
+            Need::Channel(name) | Need::Channels(name) => Self::of(Reason::Channel, name),
+        }
     }
 
     fn of(reason: Reason, object: &[u8]) -> Self {

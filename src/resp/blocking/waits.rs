@@ -13,6 +13,7 @@
 
 use sunstar_base::{ConnectionId, Micros, Slot, Time};
 use sunstar_client as client;
+use sunstar_commands::Command;
 
 use super::handover::release_record;
 use super::state::Blocking;
@@ -22,7 +23,6 @@ use crate::connection::{
 use crate::context::Context;
 use crate::plan::Way;
 use crate::protocol::{Verdict, refusal, write_encoded};
-use crate::table::Command;
 use crate::tracking::Tracker;
 
 /// The reply of a pop that has timed out.
@@ -106,12 +106,7 @@ impl Blocking {
         state.client.heard = cx.now;
         self.answer_blocked(cx, &mut state, pending, *blocked, progress);
         if state.prefetch.is_none() {
-            cx.stats.settled(
-                &mut state,
-                pending.place,
-                pending.command.into(),
-                (cx.wall_time(), took),
-            );
+            cx.stats.settled(&mut state, pending.place, pending.command, (cx.wall_time(), took));
         }
         let is_probed = state.burst.in_flight > 0;
         cx.connections.put_back(state);
@@ -230,7 +225,7 @@ impl Blocking {
         let pending = cx.calls.pending[ticket].expect("it has a step");
         state.settle(pending.place, true, |_| {});
         state.is_closing = true;
-        cx.stats.settled(state, pending.place, pending.command.into(), (at, Micros(0)));
+        cx.stats.settled(state, pending.place, pending.command, (at, Micros(0)));
         cx.outbox.touched.push(connection);
         let popped = Popped { wait, reply: Vec::new(), is_kept: has_waited || is_withdrawn };
         if is_withdrawn {

@@ -14,7 +14,7 @@ use crate::protocol::{Args, NOT_AN_INTEGER, Verdict, too_many};
 
 const SHOWN_BY_DEFAULT: usize = 10;
 
-pub(crate) fn log(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn log(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let count = match args.get(2).map(integer) {
         _ if args.len() > 3 => return state.fail(&too_many(args)),
         _ if args.is(2, "reset") => {

@@ -5,7 +5,7 @@ use crate::context::{Part, Question};
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Verdict};
 
-pub(crate) fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let text = state.describe(gateway.cx.now);
     state.reply(|writer| writer.verbatim(&text))
 }
@@ -27,7 +27,7 @@ pub(super) fn list(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     })
 }
 
-pub(crate) fn kill(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn kill(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let is_old_form = args.len() == 3;
     let filter = if is_old_form {
         let address = args.text(2).parse().ok();

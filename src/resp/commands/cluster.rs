@@ -10,74 +10,10 @@ use std::fmt::Write as _;
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT, Slot};
 use sunstar_wire::resp::Writer;
 
-use super::keyspace;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::node::View;
 use crate::protocol::{Args, DISABLED, Verdict};
-use crate::table::Word;
-
-const PLAIN: &str = "stale";
-const ADMIN: &str = "admin stale";
-
-pub(crate) static CLUSTER: &[Word] = &[
-    Word::new(
-        "countkeysinslot",
-        3,
-        PLAIN,
-        "3.0.0",
-        "Returns the number of keys in a hash slot.",
-        keyspace::count_keys,
-    ),
-    Word::new(
-        "count-failure-reports",
-        3,
-        ADMIN,
-        "3.0.0",
-        "Returns the number of active failure reports active for a node.",
-        failure_reports,
-    ),
-    Word::new(
-        "getkeysinslot",
-        4,
-        PLAIN,
-        "3.0.0",
-        "Returns the key names in a hash slot.",
-        keyspace::get_keys,
-    ),
-    Word::new("info", 2, PLAIN, "3.0.0", "Returns information about the state of a node.", info),
-    Word::new("keyslot", 3, PLAIN, "3.0.0", "Returns the hash slot for a key.", key_slot),
-    Word::new(
-        "links",
-        2,
-        PLAIN,
-        "7.0.0",
-        "Returns a list of all TCP links to and from peer nodes.",
-        links,
-    ),
-    Word::new("myid", 2, PLAIN, "3.0.0", "Returns the ID of a node.", my_id),
-    Word::new("myshardid", 2, PLAIN, "7.2.0", "Returns the shard ID of a node.", my_id),
-    Word::new("nodes", 2, PLAIN, "3.0.0", "Returns the cluster configuration for a node.", nodes),
-    Word::new("replicas", 3, ADMIN, "5.0.0", "Lists the replica nodes of a master node.", replicas),
-    Word::new(
-        "shards",
-        2,
-        "loading stale",
-        "7.0.0",
-        "Returns the mapping of cluster slots to shards.",
-        shards,
-    ),
-    Word::new("slaves", 3, ADMIN, "3.0.0", "Lists the replica nodes of a master node.", replicas),
-    Word::new(
-        "slots",
-        2,
-        "loading stale",
-        "3.0.0",
-        "Returns the mapping of cluster slots to nodes.",
-        slots,
-    ),
-    Word::help("5.0.0"),
-];
 
 /// Said by a node that has just started. Clients would take a part of the slots for all there are; after an
 /// error they ask another node.
@@ -97,30 +33,30 @@ fn told(
 }
 
 /// Never needed: a slot is served by one node until it is served by another.
-pub(crate) fn asking(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn asking(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     told(gateway, state, |_, writer| writer.ok())
 }
 
-pub(crate) fn read_only(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn read_only(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     state.modes.read_only = !gateway.cx.settings.forward;
     told(gateway, state, |_, writer| writer.ok())
 }
 
-pub(crate) fn read_write(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn read_write(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     state.modes.read_only = false;
     told(gateway, state, |_, writer| writer.ok())
 }
 
-fn my_id(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn my_id(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     told(gateway, state, |gateway, writer| writer.text(&gateway.cx.view.name(gateway.cx.view.node)))
 }
 
-fn key_slot(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn key_slot(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let slot = Slot::of_key(args.at(2)).number();
     told(gateway, state, |_, writer| writer.integer(i64::from(slot)))
 }
 
-fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     told(gateway, state, |gateway, writer| {
         let view = &gateway.cx.view;
         let served = view.map.ranges().into_iter().filter(|&(_, _, g)| view.leader(g).is_some());
@@ -193,7 +129,7 @@ fn joined(runs: impl Iterator<Item = (u16, u16)>) -> Vec<(u16, u16)> {
     joined
 }
 
-fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     if !gateway.cx.settings.forward && !gateway.cx.view.knows_all_masters() {
         return state.fail(PARTIAL);
     }
@@ -220,7 +156,7 @@ fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict 
     })
 }
 
-fn shards(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn shards(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     if !gateway.cx.settings.forward && !gateway.cx.view.knows_all_masters() {
         return state.fail(PARTIAL);
     }
@@ -274,7 +210,7 @@ fn shard_node(
     writer.text(if is_up { "online" } else { "failed" });
 }
 
-fn nodes(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn nodes(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let listener = state.client.listener;
     told(gateway, state, |gateway, writer| {
         let mut text = String::new();
@@ -312,7 +248,7 @@ fn unknown_node(gateway: &Gateway, args: Args<'_>) -> Option<String> {
 }
 
 /// Every node is a master: see above.
-fn replicas(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn replicas(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     match unknown_node(gateway, args) {
         Some(error) => state.fail(&error),
         None => told(gateway, state, |_, writer| writer.array(0)),
@@ -320,7 +256,11 @@ fn replicas(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Ve
 }
 
 /// Nodes find out for themselves who is up.
-fn failure_reports(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn failure_reports(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    args: Args<'_>,
+) -> Verdict {
     match unknown_node(gateway, args) {
         Some(error) => state.fail(&error),
         None => told(gateway, state, |_, writer| writer.integer(0)),
@@ -328,7 +268,7 @@ fn failure_reports(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
 }
 
 /// The connections by which this node finds out who is up. Nothing waits for them.
-fn links(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn links(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     told(gateway, state, |gateway, writer| {
         let view = &gateway.cx.view;
         let up = view.nodes.iter().filter(|&(&node, known)| known.is_up && node != view.node);

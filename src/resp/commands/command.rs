@@ -1,16 +1,12 @@
 //! `COMMAND`: what commands there are, from the table.
 
+use sunstar_commands::{Categories, Command, Keys, Search};
 use sunstar_wire::resp::Writer;
 
-use super::get_keys::{get_keys, get_keys_and_flags};
+use super::synopsis::Synopsis;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::protocol::{Args, Verdict, patterns};
-use crate::synopsis::Synopsis;
-use crate::table::{COMMANDS, Called, Keys, Search, Word, find_called};
-use crate::tips::tips_for;
-
-const FLAGS: &str = "loading stale";
+use crate::protocol::{Args, Verdict, patterns, write_names};
 
 /// Names in one `COMMAND INFO` or `DOCS`, at most: more than Redis has commands. A name of a few bytes is answered
 /// with kilobytes, so a command full of them would take gigabytes.
@@ -18,59 +14,20 @@ const NAMES_MAX: usize = 1_024;
 
 const TOO_MANY_NAMES: &str = "ERR at most 1024 commands can be named: name none to get all";
 
-pub(crate) static COMMAND: &[Word] = &[
-    Word::new("", 1, FLAGS, "2.8.13", "Returns detailed information about all commands.", all),
-    Word::new("count", 2, FLAGS, "2.8.13", "Returns a count of commands.", count),
-    Word::new(
-        "docs",
-        -2,
-        FLAGS,
-        "7.0.0",
-        "Returns documentary information about one, multiple or all commands.",
-        docs,
-    ),
-    Word::new(
-        "getkeys",
-        -3,
-        FLAGS,
-        "2.8.13",
-        "Extracts the key names from an arbitrary command.",
-        get_keys,
-    ),
-    Word::new(
-        "getkeysandflags",
-        -3,
-        FLAGS,
-        "7.0.0",
-        "Extracts the key names and access flags for an arbitrary command.",
-        get_keys_and_flags,
-    ),
-    Word::new(
-        "info",
-        -2,
-        FLAGS,
-        "2.8.13",
-        "Returns information about one, multiple or all commands.",
-        info,
-    ),
-    Word::new("list", -2, FLAGS, "7.0.0", "Returns a list of command names.", list),
-    Word::help("5.0.0"),
-];
-
-fn count(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    state.reply(|writer| writer.integer(COMMANDS.len().try_into().unwrap_or(i64::MAX)))
+pub(super) fn count(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    state.reply(|writer| writer.integer(Command::all().len().try_into().unwrap_or(i64::MAX)))
 }
 
-fn all(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn all(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     state.reply(|writer| {
-        writer.array(COMMANDS.len());
-        for command in COMMANDS {
-            describe(command.into(), writer);
+        writer.array(Command::all().len());
+        for command in Command::all() {
+            describe(command, writer);
         }
     })
 }
 
-fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if args.len() == 2 {
         return all(gateway, state, args);
     }
@@ -80,7 +37,7 @@ fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdic
     state.reply(|writer| {
         writer.array(args.len() - 2);
         for name in args.from(2) {
-            match find_called(name) {
+            match Command::listed_as(name) {
                 Some(called) => describe(called, writer),
                 None => writer.null_array(),
             }
@@ -88,56 +45,51 @@ fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdic
     })
 }
 
-/// The words of what was called, if it is a command that has any.
-fn words(called: Called) -> Vec<Called> {
-    let words = called.command.words().map(|word| Called { word: Some(word), ..called });
-    if called.word.is_none() { words.collect() } else { Vec::new() }
-}
-
-fn describe(called: Called, writer: &mut Writer<'_>) {
+fn describe(command: &'static Command, writer: &mut Writer<'_>) {
     writer.array(10);
-    writer.text(&called.to_string());
-    writer.integer(i64::from(called.arity()));
-    let flags: Vec<&str> = called.flags().split(' ').filter(|flag| !flag.is_empty()).collect();
-    writer.simple_set(&flags);
-    let (first, last, step) = called.key_range();
-    for number in [first, last, step] {
-        writer.integer(i64::from(number));
+    writer.text(command.name);
+    writer.integer(command.arity.into());
+    write_names(command.flags.names(), writer);
+    // Cluster clients route by shard channels as by keys.
+    let specs = [command.keys, command.shard_channels].concat();
+    for number in key_range(&specs) {
+        writer.integer(number.into());
     }
-    writer.simple_set(&called.categories());
-    let tips = tips_for(called);
-    writer.set(tips.len());
-    for tip in tips {
-        writer.text(tip);
+    write_names(command.categories().tags(), writer);
+    writer.set(command.tips.len());
+    for tip in command.tips {
+        writer.text(tip.0);
     }
-    specify(called, writer);
-    let words = words(called);
-    if words.is_empty() {
+    specify(&specs, command.key_notes, writer);
+    if !command.is_container() {
         return writer.set(0);
     }
-    writer.array(words.len());
-    for word in words {
-        describe(word, writer);
+    writer.array(command.subcommands().len());
+    for subcommand in command.subcommands() {
+        describe(subcommand, writer);
     }
+}
+
+/// The keys as one run, which is all that older clients know of: first, last and step. Zeros if there are none.
+fn key_range(specs: &[Keys]) -> [i32; 3] {
+    let all = specs.iter().filter(|keys| keys.search == Search::Range);
+    let Some(first) = all.clone().map(|keys| keys.first).min() else { return [0; 3] };
+    // What counts from the end is behind all that does not.
+    let last = all.map(|keys| keys.last).max_by_key(|last| last.cast_unsigned());
+    [first, last.unwrap_or(first), specs[0].step]
 }
 
 /// Where the keys are, in the words of Redis 7.
-fn specify(called: Called, writer: &mut Writer<'_>) {
-    let notes = match called.command.name {
-        "bitfield" => Some("This command allows both access and modification of the key"),
-        "getex" => Some("RW and UPDATE because it changes the TTL"),
-        "set" => Some("RW and ACCESS due to the optional `GET` argument"),
-        _ => None,
-    };
-    writer.set(called.key_specs().len());
-    for keys in called.key_specs() {
+fn specify(specs: &[Keys], notes: Option<&str>, writer: &mut Writer<'_>) {
+    writer.set(specs.len());
+    for keys in specs {
         writer.map(3 + usize::from(notes.is_some()));
         if let Some(notes) = notes {
             writer.text("notes");
             writer.text(notes);
         }
         writer.text("flags");
-        writer.simple_set(&keys.access.split(' ').collect::<Vec<_>>());
+        write_names(keys.access.names(), writer);
         locate(keys, writer);
     }
 }
@@ -159,7 +111,7 @@ fn locate(keys: &Keys, writer: &mut Writer<'_>) {
             writer.integer(number.into());
         }
     };
-    match keys.search() {
+    match keys.search {
         Search::Range | Search::Counted => {
             step("begin_search", "index", None, &[("index", keys.first)]);
         }
@@ -170,9 +122,9 @@ fn locate(keys: &Keys, writer: &mut Writer<'_>) {
         Search::SortPatterns | Search::SortStore => step("begin_search", "unknown", None, &[]),
     }
     let last = if keys.last < 0 { keys.last } else { keys.last - keys.first };
-    let (kind, numbers): (_, &[_]) = match keys.search() {
+    let (kind, numbers): (_, &[_]) = match keys.search {
         Search::Range | Search::Keyword(_) => {
-            ("range", &[("lastkey", last), ("keystep", keys.step.max(1)), ("limit", 0)])
+            ("range", &[("lastkey", last), ("keystep", keys.step), ("limit", 0)])
         }
         Search::Streams => ("range", &[("lastkey", -1), ("keystep", 1), ("limit", 2)]),
         Search::Counted => ("keynum", &[("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]),
@@ -182,28 +134,26 @@ fn locate(keys: &Keys, writer: &mut Writer<'_>) {
 }
 
 /// What is told of no command that is not there: a smaller map.
-fn docs(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn docs(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if args.len() - 2 > NAMES_MAX {
         return state.fail(TOO_MANY_NAMES);
     }
-    let told: Vec<Called> = if args.len() == 2 {
-        COMMANDS.iter().map(Called::from).collect()
+    let told: Vec<_> = if args.len() == 2 {
+        Command::all().collect()
     } else {
-        args.from(2).filter_map(find_called).collect()
+        args.from(2).filter_map(Command::listed_as).collect()
     };
     state.reply(|writer| document(&told, writer))
 }
 
-fn document(all: &[Called], writer: &mut Writer<'_>) {
+fn document(all: &[&Command], writer: &mut Writer<'_>) {
     writer.map(all.len());
-    for &called in all {
-        let Called { command, word } = called;
-        let (summary, since) =
-            word.map_or((command.summary, command.since), |word| (word.summary, word.since));
-        let (words, synopsis) = (words(called), Synopsis::of(called));
-        writer.text(&called.to_string());
-        writer.map(3 + usize::from(synopsis.is_some()) + usize::from(!words.is_empty()));
-        for (field, text) in [("summary", summary), ("since", since), ("group", command.group)] {
+    for &command in all {
+        let Command { name, summary, since, group, .. } = *command;
+        let synopsis = Synopsis::of(command);
+        writer.text(name);
+        writer.map(3 + usize::from(synopsis.is_some()) + usize::from(command.is_container()));
+        for (field, text) in [("summary", summary), ("since", since), ("group", group)] {
             writer.text(field);
             writer.text(text);
         }
@@ -211,37 +161,36 @@ fn document(all: &[Called], writer: &mut Writer<'_>) {
             writer.text("arguments");
             synopsis.tell(writer);
         }
-        if !words.is_empty() {
+        if command.is_container() {
             writer.text("subcommands");
-            document(&words, writer);
+            document(&command.subcommands().collect::<Vec<_>>(), writer);
         }
     }
 }
 
-fn list(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let all = COMMANDS.iter().map(Called::from);
-    let all = all.flat_map(|called| [called].into_iter().chain(words(called)));
+pub(super) fn list(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let all = Command::all_with_subcommands();
     let is_filtered_by = |what| args.len() == 5 && args.is(2, "filterby") && args.is(3, what);
     let wanted = if args.len() == 2 {
         Ok(all.collect())
     } else if is_filtered_by("module") {
         Ok(Vec::new())
     } else if is_filtered_by("aclcat") {
-        let category = format!("@{}", args.text(4).to_ascii_lowercase());
-        Ok(all.filter(|called| called.categories().contains(&category.as_str())).collect())
+        let category = Categories::named(args.at(4)).unwrap_or_default();
+        Ok(all.filter(|command| command.categories().intersects(category)).collect())
     } else if is_filtered_by("pattern") {
-        patterns::select([args.at(4)], all, Called::to_string)
+        patterns::select([args.at(4)], all, |command| command.name)
     } else {
         Err("ERR syntax error")
     };
-    let names: Vec<String> = match wanted {
-        Ok(wanted) => wanted.iter().map(Called::to_string).collect(),
+    let wanted: Vec<&Command> = match wanted {
+        Ok(wanted) => wanted,
         Err(error) => return state.fail(error),
     };
     state.reply(|writer| {
-        writer.array(names.len());
-        for name in &names {
-            writer.text(name);
+        writer.array(wanted.len());
+        for command in &wanted {
+            writer.text(command.name);
         }
     })
 }

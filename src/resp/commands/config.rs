@@ -12,31 +12,6 @@ use crate::gateway::Gateway;
 use crate::node::{Assignment, Class, Parameter, Stamp};
 use crate::protocol::{Args, Verdict, patterns};
 use crate::pubsub::{NOTIFY, letters_of, text_of};
-use crate::table::Word;
-
-const FLAGS: &str = "admin noscript loading stale";
-
-pub(crate) static CONFIG: &[Word] = &[
-    Word::new(
-        "get",
-        -3,
-        FLAGS,
-        "2.0.0",
-        "Returns the effective values of configuration parameters.",
-        get,
-    ),
-    Word::new("resetstat", 2, FLAGS, "2.0.0", "Resets the server's statistics.", reset_statistics),
-    Word::new(
-        "rewrite",
-        2,
-        FLAGS,
-        "2.8.0",
-        "Persists the effective configuration to file.",
-        rewrite,
-    ),
-    Word::new("set", -4, FLAGS, "2.0.0", "Sets configuration parameters in-flight.", set),
-    Word::help("5.0.0"),
-];
 
 /// How a setting is read and written.
 pub(crate) enum Kind {
@@ -165,7 +140,7 @@ fn bytes(text: &str) -> Option<i64> {
     number.parse::<i64>().ok()?.checked_mul(factor)
 }
 
-fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let found = match patterns::select(args.from(2), SETTINGS.iter(), |(name, _)| *name) {
         Ok(found) => found,
         Err(error) => return state.fail(error),
@@ -180,7 +155,7 @@ fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict
 }
 
 /// All settings are changed, on all cores, or none.
-fn set(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn set(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if !args.len().is_multiple_of(2) {
         return state.fail("ERR syntax error");
     }
@@ -246,11 +221,15 @@ fn read_changes(gateway: &Gateway, args: Args<'_>) -> Result<Vec<(Parameter, i64
     Ok(changes)
 }
 
-fn reset_statistics(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn reset_statistics(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    _: Args<'_>,
+) -> Verdict {
     gateway.broadcast(state, Question::ForgetStatistics)
 }
 
-fn rewrite(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn rewrite(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     state.fail("ERR The server is running without a config file")
 }
 

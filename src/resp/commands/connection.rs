@@ -17,7 +17,7 @@ const HELLO_UNKNOWN: &str = "NOAUTH HELLO must be called with the client already
     <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at \
     the same time";
 
-pub(crate) fn ping(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn ping(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     match args.len() {
         1 | 2 if state.only_listens() => state.reply(|writer| {
             writer.array(2);
@@ -30,17 +30,17 @@ pub(crate) fn ping(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> V
     }
 }
 
-pub(crate) fn echo(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn echo(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     state.reply(|writer| writer.bulk(args.at(1)))
 }
 
-pub(crate) fn quit(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn quit(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     state.ok();
     state.is_closing = true;
     Verdict::Done
 }
 
-pub(crate) fn reset(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn reset(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     gateway.monitors.end_monitor(&mut gateway.cx, state.id);
     gateway.tracker.end_tracking(&mut gateway.cx, state.id);
     gateway.cx.unwatch(&std::mem::take(&mut state.multi.watched));
@@ -52,7 +52,7 @@ pub(crate) fn reset(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
     state.reply(|writer| writer.simple("RESET"))
 }
 
-pub(crate) fn auth(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn auth(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let name = match args.len() {
         2 if gateway.access.guard().users().default_user().needs_no_password() => {
             let waited = gateway.access.await_users(&mut gateway.cx, state, state.called());
@@ -70,7 +70,7 @@ pub(crate) fn auth(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     state.ok()
 }
 
-pub(crate) fn hello(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn hello(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let protocol = match args.get(1).map(integer) {
         None => state.replies.protocol,
         Some(Some(2)) => Protocol::Resp2,

@@ -13,7 +13,7 @@ use crate::plan::{Step, Steps, Way};
 use crate::protocol::{Args, CROSS_SLOT, UNREADABLE, Verdict};
 use crate::routing::MultiStep;
 
-pub(crate) fn select(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn select(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     match database_of(args.at(1)) {
         Ok(database) => state.modes.database = database,
         Err(error) => return state.fail(error),
@@ -22,8 +22,8 @@ pub(crate) fn select(_: &mut Gateway, state: &mut Connection, args: Args<'_>) ->
 }
 
 /// Swaps in the whole cluster, also without `forward`: one run of a group's slots after another.
-pub(crate) fn swap(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let command = state.called().command;
+pub(super) fn swap(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let command = state.called().container();
     for (at, which) in [(1, "first"), (2, "second")] {
         if integer(args.at(at)).is_none_or(|number| i32::try_from(number).is_err()) {
             return state.fail(&format!("ERR invalid {which} DB index"));

@@ -12,6 +12,7 @@ use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::decimal::read as integer;
 use sunstar_base::scope::Scope;
 use sunstar_client as client;
+use sunstar_commands::{Command, Id};
 
 use super::function::function_by_name;
 use super::script::{script_by_sha, script_by_source};
@@ -20,10 +21,9 @@ use crate::gateway::Gateway;
 use crate::plan::{Way, Work};
 use crate::protocol::{Args, NOT_AN_INTEGER, Unfit, Unresolved, Verdict, declared_keys, keys};
 use crate::scripts::Program;
-use crate::table::Command;
 
-pub(crate) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let command = state.called().command;
+pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let command = state.called().container();
     let way = match write_script_call(gateway, state, state.modes.database, command, args) {
         Ok(way) => way,
         Err(unresolved) => return state.give_up(unresolved),
@@ -110,12 +110,12 @@ fn program_of(
     command: &Command,
     args: Args<'_>,
 ) -> Result<Program, Unresolved> {
-    if command.name.starts_with("fcall") {
+    if matches!(command.id, Id::FCALL | Id::FCALL_RO) {
         let program = function_by_name(gateway, state, args.at(1))?;
         return check_key_count(args, "ERR Bad number of keys provided").map(|()| program);
     }
     check_key_count(args, NOT_AN_INTEGER)?;
-    if command.name.starts_with("evalsha") {
+    if matches!(command.id, Id::EVALSHA | Id::EVALSHA_RO) {
         script_by_sha(gateway, state, args.at(1))
     } else {
         script_by_source(gateway, state, args.at(1))

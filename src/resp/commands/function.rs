@@ -11,42 +11,12 @@ use sunstar_lua::Library;
 use sunstar_rdb::payload;
 use sunstar_wire::resp::Writer;
 
-use super::script::kill;
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Unresolved, Verdict, patterns, too_many};
 use crate::routing::{READ, TOO_OLD, WRITE};
 use crate::scripts::{Described, KnownLibraries, Libraries, Program};
-use crate::table::Word;
-
-const GROWS: &str = "write denyoom noscript";
-
-pub(crate) static FUNCTION: &[Word] = &[
-    Word::new("delete", 3, "write noscript", "7.0.0", "Deletes a library.", delete),
-    Word::new("dump", 2, "noscript", "7.0.0", "Serializes all libraries.", dump),
-    Word::new(
-        "flush",
-        -2,
-        "write noscript",
-        "7.0.0",
-        "Deletes all libraries and functions.",
-        flush,
-    ),
-    Word::new(
-        "kill",
-        2,
-        "noscript allow_busy",
-        "7.0.0",
-        "Fails: functions end at their limits.",
-        kill,
-    ),
-    Word::new("list", -2, "noscript", "7.0.0", "Returns information about all libraries.", list),
-    Word::new("load", -3, GROWS, "7.0.0", "Stores a library for the whole cluster.", load),
-    Word::new("restore", -3, GROWS, "7.0.0", "Stores the libraries of a dump.", restore),
-    Word::new("stats", 2, "noscript allow_busy", "7.0.0", "Counts libraries and functions.", stats),
-    Word::help("7.0.0"),
-];
 
 pub(super) fn function_by_name(
     gateway: &mut Gateway,
@@ -144,7 +114,7 @@ fn store_libraries(
     gateway.router.pass_to_registry(&mut gateway.cx, state, &words.collect::<Vec<_>>())
 }
 
-fn load(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn load(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let last = args.len() - 1;
     if let Some(at) = (2..last).find(|&at| !args.is(at, "replace")) {
         return state.fail(&format!("ERR Unknown option given: {}", args.text(at)));
@@ -153,7 +123,7 @@ fn load(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdic
     store_libraries(gateway, state, b"LOAD", policy, &[args.at(last).to_vec()])
 }
 
-fn restore(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn restore(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if args.len() > 4 {
         return state.fail(&too_many(args));
     }
@@ -171,13 +141,13 @@ fn restore(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Ver
     state.fail(error)
 }
 
-fn delete(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn delete(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     state.libraries = None;
     let how: &[u8] = if is_asked_with_others(&gateway.cx) { b"DISCARD" } else { b"DELETE" };
     gateway.router.pass_to_registry(&mut gateway.cx, state, &[WRITE, how, args.at(2)])
 }
 
-fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if args.len() > 3 {
         return state.fail(&too_many(args));
     }
@@ -192,13 +162,13 @@ fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdi
     }
 }
 
-fn dump(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn dump(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     tell_libraries(gateway, state, |libraries, writer| {
         writer.bulk(&payload::of_functions(libraries.all.iter().map(|(_, source)| &source[..])));
     })
 }
 
-fn stats(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn stats(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     tell_libraries(gateway, state, |libraries, writer| {
         writer.map(2);
         writer.text("running_script");
@@ -214,7 +184,7 @@ fn stats(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict 
     })
 }
 
-fn list(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn list(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let (mut words, mut pattern, mut with_code) = (args.from(2), None, false);
     while let Some(word) = words.next() {
         if word.eq_ignore_ascii_case(b"withcode") && !with_code {

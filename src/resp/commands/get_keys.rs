@@ -6,16 +6,16 @@
 use std::ops::Range;
 
 use sunstar_base::decimal;
+use sunstar_commands::{Access, Command, Search};
 
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::protocol::{Args, Verdict};
-use crate::table::{Called, Keys, Search, accepts, find};
+use crate::protocol::{Args, Verdict, write_names};
 
 /// A key's position, and what is done to it.
-type Found = (usize, &'static str);
+type Found = (usize, Access);
 
-pub(crate) fn get_keys(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn get_keys(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let args = args.within(2);
     match keys_of(args) {
         Ok(keys) => state.reply(|writer| {
@@ -40,7 +40,7 @@ pub(super) fn get_keys_and_flags(
             for (at, access) in keys {
                 writer.array(2);
                 writer.bulk(args.at(at));
-                writer.simple_set(&access.split_whitespace().collect::<Vec<_>>());
+                write_names(access.names(), writer);
             }
         }),
         Err(error) => state.fail(error),
@@ -48,19 +48,15 @@ pub(super) fn get_keys_and_flags(
 }
 
 fn keys_of(args: Args<'_>) -> Result<Vec<Found>, &'static str> {
-    let command = find(args.at(0)).ok_or("ERR Invalid command specified")?;
-    let word = command.words().find(|word| args.is(1, word.name));
-    if word.is_none() && command.words().next().is_some() && args.len() > 1 {
-        return Err("ERR Invalid command specified");
-    }
-    let called = Called { command, word };
-    if called.keys().is_empty() {
+    let all: Vec<_> = args.from(0).collect();
+    let command = Command::called_by(&all).ok_or("ERR Invalid command specified")?;
+    if command.keys.is_empty() {
         return Err("ERR The command has no key arguments");
     }
-    if !accepts(called.arity(), args.len()) {
+    if !command.accepts(args.len()) {
         return Err("ERR Invalid number of arguments specified for command");
     }
-    let keys = search(called.keys(), args);
+    let keys = search(command, args, &all);
     // A script need not have keys.
     if keys.is_empty() && !command.runs_script() {
         return Err("ERR Invalid arguments specified for command");
@@ -68,20 +64,19 @@ fn keys_of(args: Args<'_>) -> Result<Vec<Found>, &'static str> {
     Ok(keys)
 }
 
-fn search(rows: &[Keys], args: Args<'_>) -> Vec<Found> {
-    let words: Vec<_> = args.from(0).collect();
+fn search(command: &Command, args: Args<'_>, all: &[&[u8]]) -> Vec<Found> {
     let mut found = Vec::new();
-    for row in rows {
+    for row in command.keys {
         let first = row.first.unsigned_abs() as usize;
         let routed = row.find(args.len(), |at| args.at(at));
-        let positions: Vec<_> = match row.search() {
+        let positions: Vec<_> = match row.search {
             Search::Counted if routed.len() == 0 => return loosely_counted(args, first, &found),
             Search::Range | Search::Counted | Search::SortPatterns => routed.collect(),
             Search::Keyword(word) => routed.chain(after(args, first, word)).take(1).collect(),
             Search::SortStore => Vec::from_iter(sort_destination(args)),
             Search::Streams => streams(args).collect(),
         };
-        let access = row.access_in(&words);
+        let access = command.access_to(row, all);
         found.extend(positions.into_iter().map(|at| (at, access)));
     }
     found
@@ -92,7 +87,10 @@ fn search(rows: &[Keys], args: Args<'_>) -> Vec<Found> {
 fn loosely_counted(args: Args<'_>, at: usize, destination: &[Found]) -> Vec<Found> {
     let count = leading_integer(args.at(at)).filter(|count| (1..args.len() - at).contains(count));
     let Some(count) = count else { return Vec::new() };
-    (at + 1..=at + count).chain(destination.iter().map(|key| key.0)).map(|at| (at, "")).collect()
+    (at + 1..=at + count)
+        .chain(destination.iter().map(|key| key.0))
+        .map(|at| (at, Access::empty()))
+        .collect()
 }
 
 /// As C's `atoi`, which keeps the low 32 bits. `None` unless the text begins with a number that is not negative.

@@ -1,14 +1,14 @@
 //! `HELP` of every container: what Redis says there, of the commands that are served.
 
+use sunstar_commands::Id;
+
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Verdict};
-use crate::table::Word;
 
 /// The lines about each container's commands, between a first and a last that all have.
-const TEXTS: &[(&str, &str)] = &[
-    (
-        "acl",
+const TEXTS: &[(Id, &str)] = &[
+    (Id::ACL,
         "\
 CAT [<category>]
     List all commands that belong to <category>, or all command categories
@@ -37,8 +37,7 @@ USERS
 WHOAMI
     Return the current connection username.",
     ),
-    (
-        "client",
+    (Id::CLIENT,
         "\
 CACHING (YES|NO)
     Enable/disable tracking of the keys for next command in OPTIN/OPTOUT modes.
@@ -92,8 +91,7 @@ NO-EVICT (ON|OFF)
 NO-TOUCH (ON|OFF)
     Will not touch LRU/LFU stats when this mode is on.",
     ),
-    (
-        "cluster",
+    (Id::CLUSTER,
         "\
 COUNT-FAILURE-REPORTS <node-id>
     Return number of failure reports for <node-id>.
@@ -123,8 +121,7 @@ LINKS
     Return information about all network links between this node and its peers.
     Output format is an array where each array element is a map containing attributes of a link",
     ),
-    (
-        "command",
+    (Id::COMMAND,
         "\
 (no subcommand)
     Return details about all Redis commands.
@@ -145,8 +142,7 @@ GETKEYS <full-command>
 GETKEYSANDFLAGS <full-command>
     Return the keys and the access flags from a full Redis command.",
     ),
-    (
-        "config",
+    (Id::CONFIG,
         "\
 GET <pattern>
     Return parameters matching the glob-like <pattern> and their values.
@@ -157,8 +153,7 @@ RESETSTAT
 REWRITE
     Rewrite the configuration file.",
     ),
-    (
-        "function",
+    (Id::FUNCTION,
         "\
 LOAD [REPLACE] <code>
     Store a library for the whole cluster.
@@ -177,8 +172,7 @@ DUMP
 RESTORE <payload> [FLUSH|APPEND|REPLACE]
     Store the libraries of a DUMP.",
     ),
-    (
-        "latency",
+    (Id::LATENCY,
         "\
 DOCTOR
     Return a human readable latency analysis report.
@@ -195,8 +189,7 @@ HISTOGRAM [COMMAND ...]
     Return a cumulative distribution of latencies in the format of a histogram for the specified command names.
     If no commands are specified then all histograms are replied.",
     ),
-    (
-        "memory",
+    (Id::MEMORY,
         "\
 DOCTOR
     Return memory problems reports.
@@ -210,14 +203,12 @@ USAGE <key> [SAMPLES <count>]
     Return memory in bytes used by <key> and its value. Nested values are
     sampled up to <count> times (default: 5, 0 means sample all).",
     ),
-    (
-        "module",
+    (Id::MODULE,
         "\
 LIST
     Return a list of loaded modules.",
     ),
-    (
-        "object",
+    (Id::OBJECT,
         "\
 ENCODING <key>
     Return the kind of internal representation used in order to store the value
@@ -232,8 +223,7 @@ REFCOUNT <key>
     Return the number of references of the value associated with the specified
     <key>.",
     ),
-    (
-        "pubsub",
+    (Id::PUBSUB,
         "\
 CHANNELS [<pattern>]
     List the channels that have subscribers, all or those matching <pattern>.
@@ -246,8 +236,7 @@ SHARDCHANNELS [<pattern>]
 SHARDNUMSUB [<shardchannel> ...]
     Like NUMSUB, for shard channels.",
     ),
-    (
-        "script",
+    (Id::SCRIPT,
         "\
 DEBUG NO
     Does nothing: there is no debugger.
@@ -260,8 +249,7 @@ KILL
 LOAD <script>
     Store a script for the whole cluster.",
     ),
-    (
-        "session",
+    (Id::SESSION,
         "\
 OPEN
     Open a session for ONCE, which is good for 24 hours.
@@ -270,8 +258,7 @@ INFO <key> <session>
 CLOSE <key> <session>
     Forget a session in the slot of <key>, and refuse it there from then on.",
     ),
-    (
-        "slowlog",
+    (Id::SLOWLOG,
         "\
 GET [<count>]
     Return top <count> entries from the slowlog (default: 10, -1 mean all).
@@ -285,21 +272,13 @@ RESET
     ),
 ];
 
-impl Word {
-    /// The one that every container has.
-    pub(crate) const fn help(since: &'static str) -> Self {
-        let summary = "Returns helpful text about the different subcommands.";
-        Self::new("help", 2, "loading stale", since, summary, help)
-    }
-}
-
-fn help(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let container = args.text(0).to_ascii_lowercase();
-    let found = TEXTS.iter().find(|(name, _)| *name == container);
-    let (name, text) = found.expect("every container has its text");
+pub(super) fn help(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    let container = state.called().container();
+    let found = TEXTS.iter().find(|(id, _)| *id == container.id);
+    let (_, text) = found.expect("every container has its text");
     let first = format!(
         "{} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        name.to_ascii_uppercase()
+        container.name.to_ascii_uppercase()
     );
     let lines: Vec<&str> = [&first[..]]
         .into_iter()
@@ -316,22 +295,22 @@ fn help(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
 
 #[cfg(test)]
 mod tests {
+    use sunstar_commands::Command;
+
     use super::*;
-    use crate::table::{COMMANDS, Run};
 
     #[test]
-    fn every_word_of_every_container_is_explained() {
-        for command in COMMANDS {
-            let Run::Words(_) = command.run else { continue };
-            let text = TEXTS.iter().find(|(name, _)| *name == command.name);
+    fn every_subcommand_of_every_container_is_explained() {
+        for command in Command::all().filter(|command| command.is_container()) {
+            let text = TEXTS.iter().find(|(id, _)| *id == command.id);
             let (_, text) = text.unwrap_or_else(|| panic!("{command:?}"));
             let names = text.lines().filter(|line| !line.starts_with(' '));
             let names: Vec<String> =
                 names.filter_map(|line| Some(line.split(' ').next()?.to_lowercase())).collect();
-            for word in command.words().filter(|word| word.name != "help") {
-                let is_named = names.iter().any(|name| name == word.name);
+            for own in command.subcommands().map(Command::own_name).filter(|own| *own != "help") {
+                let is_named = names.iter().any(|name| name == own);
                 // `SLAVES` is the old name of `REPLICAS`, and told by nobody.
-                assert!(is_named || word.name == "slaves", "{command:?} {}", word.name);
+                assert!(is_named || own == "slaves", "{command:?} {own}");
             }
         }
     }

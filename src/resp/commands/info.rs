@@ -40,7 +40,7 @@ const SECTIONS: &[Section] = &[
     section("Raft", true, raft),
 ];
 
-pub(crate) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let is_named = |name: &str| args.from(1).any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
     let all = is_named("all") || is_named("everything");
     let default = args.len() == 1 || is_named("default");

@@ -12,6 +12,7 @@ use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::Scope;
 use sunstar_base::{SLOT_COUNT, Slot};
 use sunstar_client::{self as client, Reply};
+use sunstar_commands::Id;
 use sunstar_wire::resp::Writer;
 
 use crate::connection::{Connection, Shape};
@@ -76,7 +77,7 @@ impl Steps<'_> {
     }
 }
 
-pub(crate) fn scan(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn scan(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if !state.takes(Way::Read) {
         return Verdict::Wait;
     }
@@ -149,7 +150,7 @@ impl MultiStep for Scan {
     }
 }
 
-pub(crate) fn keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if !state.takes(Way::Read) {
         return Verdict::Wait;
     }
@@ -193,7 +194,7 @@ impl MultiStep for Matches {
     }
 }
 
-pub(crate) fn size(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn size(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     if !state.takes(Way::Read) {
         return Verdict::Wait;
     }
@@ -221,7 +222,7 @@ impl MultiStep for Size {
     }
 }
 
-pub(crate) fn random(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn random(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     if !state.takes(Way::Read) {
         return Verdict::Wait;
     }
@@ -285,8 +286,8 @@ impl MultiStep for Random {
 }
 
 /// `FLUSHALL` and `FLUSHDB`.
-pub(crate) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let command = state.called().command;
+pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let command = state.called().container();
     if !state.is_settled() {
         return Verdict::Wait;
     }
@@ -298,7 +299,7 @@ pub(crate) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     let job = Flush { is_begun: false, error: None };
     gateway.begin_steps(state, Way::Node, job, |steps| {
         let own = steps.database;
-        for database in (0..DATABASES).filter(|&it| it == own || command.name == "flushall") {
+        for database in (0..DATABASES).filter(|&it| it == own || command.id == Id::FLUSHALL) {
             steps.database = database;
             steps.count_from(0, SLOT_COUNT);
         }
@@ -356,7 +357,7 @@ pub(super) fn count_keys(gateway: &mut Gateway, state: &mut Connection, args: Ar
     }
 }
 
-pub(crate) fn get_keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn get_keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let count = integer(args.at(3));
     match (slot_number(args.at(2)), count) {
         (Ok(slot), Some(0..)) => {
@@ -380,7 +381,7 @@ fn ask_slot(cx: &mut Context, state: &mut Connection, slot: Slot, call: &[u8]) -
     if !state.takes(Way::Read) {
         return Verdict::Wait;
     }
-    let command = state.called().command;
+    let command = state.called().container();
     let call = &Scope::of(state.modes.database).around(call);
     let native = client::Command::CallSlot { slot, call, reads: true };
     cx.begin(state, command, (Way::Read, Shape::Reply), native)

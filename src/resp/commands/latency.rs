@@ -10,54 +10,6 @@ use crate::gateway::Gateway;
 use crate::node::Parameter;
 use crate::protocol::{Args, Verdict};
 use crate::stats::{Event, Latencies};
-use crate::table::Word;
-
-const FLAGS: &str = "admin noscript loading stale";
-
-pub(crate) static LATENCY: &[Word] = &[
-    Word::new(
-        "doctor",
-        2,
-        FLAGS,
-        "2.8.13",
-        "Returns a human-readable latency analysis report.",
-        doctor,
-    ),
-    Word::new("graph", 3, FLAGS, "2.8.13", "Returns a latency graph for an event.", graph),
-    Word::new(
-        "histogram",
-        -2,
-        FLAGS,
-        "7.0.0",
-        "Returns the cumulative distribution of latencies of a subset or all commands.",
-        histogram,
-    ),
-    Word::new(
-        "history",
-        3,
-        FLAGS,
-        "2.8.13",
-        "Returns timestamp-latency samples for an event.",
-        history,
-    ),
-    Word::new(
-        "latest",
-        2,
-        FLAGS,
-        "2.8.13",
-        "Returns the latest latency samples for all events.",
-        latest,
-    ),
-    Word::new(
-        "reset",
-        -2,
-        FLAGS,
-        "2.8.13",
-        "Resets the latency data for one or more events.",
-        reset,
-    ),
-    Word::help("2.8.13"),
-];
 
 fn gathered(parts: Vec<Part>) -> Latencies {
     Latencies::merged(parts.into_iter().filter_map(|part| match part {
@@ -66,7 +18,7 @@ fn gathered(parts: Vec<Part>) -> Latencies {
     }))
 }
 
-fn latest(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn latest(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     gateway.ask(state, Question::Latencies, |_, parts, writer| {
         let Latencies(events) = gathered(parts);
         writer.array(events.len());
@@ -81,7 +33,7 @@ fn latest(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict
     })
 }
 
-fn history(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn history(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let wanted = args.text(2);
     gateway.ask(state, Question::Latencies, move |_, parts, writer| {
         let Latencies(mut events) = gathered(parts);
@@ -95,7 +47,7 @@ fn history(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Ver
     })
 }
 
-fn graph(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn graph(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let wanted = args.text(2);
     gateway.ask(state, Question::Latencies, move |cx, parts, writer| {
         let Latencies(events) = gathered(parts);
@@ -123,14 +75,14 @@ fn ago(seconds: u64) -> String {
     }
 }
 
-fn reset(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn reset(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let events = (2..args.len()).map(|at| args.text(at)).collect();
     gateway.ask(state, Question::ForgetLatencies(events), |_, parts, writer| {
         writer.amount(gathered(parts).0.len());
     })
 }
 
-fn histogram(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn histogram(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let wanted: Vec<String> = (2..args.len()).map(|at| args.text(at).to_lowercase()).collect();
     gateway.ask(state, Question::Report, move |_, parts, writer| {
         let statistics = sum_of(parts).statistics;
@@ -160,7 +112,7 @@ fn histogram(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> V
     })
 }
 
-fn doctor(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn doctor(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     gateway.ask(state, Question::Latencies, |cx, parts, writer| {
         let Latencies(events) = gathered(parts);
         let threshold = cx.stats.parameters.amount(Parameter::LatencyMillis);

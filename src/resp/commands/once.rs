@@ -7,6 +7,7 @@
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_client as client;
+use sunstar_commands::{Command, Flags};
 
 use super::eval::write_script_call;
 use crate::blocking::block;
@@ -15,52 +16,19 @@ use crate::context::write_call;
 use crate::gateway::Gateway;
 use crate::plan::Way;
 use crate::protocol::{Args, INNER, Verdict, keys, unknown, wrong_arity};
-use crate::routing::call_word;
-use crate::table::{Keys, Native, Run, Word, find};
 
-pub(crate) static SESSION: &[Word] = &[
-    Word {
-        name: "close",
-        arity: 4,
-        flags: "write",
-        keys: &[Keys::second("RW delete")],
-        since: "7.2.0",
-        summary: "Forgets what a session was told in the key's slot, and refuses it there from then on.",
-        run: close,
-    },
-    Word {
-        name: "info",
-        arity: 4,
-        flags: "readonly",
-        keys: &[Keys::second("RO")],
-        since: "7.2.0",
-        summary: "Returns what is remembered of a session in the key's slot.",
-        run: info,
-    },
-    Word {
-        name: "open",
-        arity: 2,
-        flags: "write",
-        keys: &[],
-        since: "7.2.0",
-        summary: "Opens a session for ONCE, which is good for 24 hours.",
-        run: open,
-    },
-    Word::help("7.2.0"),
-];
-
-pub(crate) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if !state.takes(Way::Write) {
         return Verdict::Wait;
     }
-    let command = state.called().command;
-    let Some(inner) = find(args.at(INNER)) else {
+    let command = state.called().container();
+    let Some(inner) = Command::named(args.at(INNER)) else {
         return gateway.cx.reject(state, command, &unknown(args.within(INNER)));
     };
     if !inner.accepts(args.len() - INNER) {
         return gateway.cx.reject(state, command, &wrong_arity(inner.name));
     }
-    if !matches!(inner.run, Run::Keys(_)) && !inner.runs_script() {
+    if !inner.id.is_keyed() && !inner.runs_script() {
         return gateway.cx.reject(state, command, "ERR Command not allowed inside ONCE");
     }
     let keys =
@@ -81,7 +49,7 @@ pub(crate) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
         return state.give_up(unresolved);
     }
     call.extend_from_slice(&gateway.cx.calls.buffer);
-    if matches!(inner.run, Run::Keys(Native::Blocking)) {
+    if inner.has(Flags::BLOCKING) {
         return block(&mut gateway.cx, state, command, slot, call);
     }
     let native = client::Command::Call { key, call: &call, reads: false };
@@ -89,18 +57,10 @@ pub(crate) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
 }
 
 /// A token is good for every slot, wherever it was made: here, if this node leads any.
-fn open(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    let command = state.called().command;
+pub(super) fn open(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    let command = state.called().container();
     let slot = gateway.cx.any_slot();
     let call = call_of(["SESSION", "OPEN"]);
     let native = client::Command::CallSlot { slot, call: &call, reads: false };
     gateway.cx.begin(state, command, (Way::Write, Shape::Reply), native)
-}
-
-fn close(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    call_word(&mut gateway.cx, state, Way::Write, args)
-}
-
-fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    call_word(&mut gateway.cx, state, Way::Read, args)
 }

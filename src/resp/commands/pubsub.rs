@@ -1,5 +1,6 @@
 //! `PUBLISH`, `PUBSUB`, and the three kinds of `SUBSCRIBE` and `UNSUBSCRIBE`.
 
+use sunstar_commands::Id;
 use sunstar_wire::pubsub::{Audience, Kind, Request};
 
 use crate::connection::Connection;
@@ -7,12 +8,12 @@ use crate::gateway::Gateway;
 use crate::protocol::{Args, Verdict, too_many};
 use crate::pubsub::{SUBSCRIBE, Shape, UNSUBSCRIBE, route_shard_channels};
 
-pub(crate) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     // A subscriber must find what the publisher wrote before.
     if !state.is_settled() && !state.is_alone() {
         return Verdict::Wait;
     }
-    let (kind, audience) = if args.is(0, "publish") {
+    let (kind, audience) = if state.called().id == Id::PUBLISH {
         (Kind::Channel, Audience::Cluster)
     } else {
         match route_shard_channels(&mut gateway.cx, state, args.from(1).take(1)) {
@@ -30,11 +31,11 @@ pub(crate) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<
     )
 }
 
-pub(crate) fn channels(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn channels(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if args.len() > 3 {
         return state.fail(&too_many(args));
     }
-    let kind = if args.is(1, "channels") { Kind::Channel } else { Kind::Shard };
+    let kind = kind_of(state);
     gateway.pubsub.survey(
         &mut gateway.cx,
         state,
@@ -43,7 +44,7 @@ pub(crate) fn channels(gateway: &mut Gateway, state: &mut Connection, args: Args
     )
 }
 
-pub(crate) fn numpat(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn numpat(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     gateway.pubsub.survey(
         &mut gateway.cx,
         state,
@@ -52,8 +53,8 @@ pub(crate) fn numpat(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>)
     )
 }
 
-pub(crate) fn numsub(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let kind = if args.is(1, "numsub") { Kind::Channel } else { Kind::Shard };
+pub(super) fn numsub(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let kind = kind_of(state);
     let batch = args.from(2).map(|channel| Request::Count(kind, channel)).collect();
     gateway.pubsub.survey(
         &mut gateway.cx,
@@ -63,8 +64,8 @@ pub(crate) fn numsub(gateway: &mut Gateway, state: &mut Connection, args: Args<'
     )
 }
 
-pub(crate) fn subscribe(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let kind = kind_of(SUBSCRIBE, args);
+pub(super) fn subscribe(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let kind = kind_of(state);
     if kind == Kind::Shard {
         if state.multi.is_in_exec {
             return state.fail("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client");
@@ -80,12 +81,12 @@ pub(crate) fn subscribe(gateway: &mut Gateway, state: &mut Connection, args: Arg
     Verdict::Done
 }
 
-pub(crate) fn unsubscribe(
+pub(super) fn unsubscribe(
     gateway: &mut Gateway,
     state: &mut Connection,
     args: Args<'_>,
 ) -> Verdict {
-    let kind = kind_of(UNSUBSCRIBE, args);
+    let kind = kind_of(state);
     let names =
         if args.len() > 1 { args.from(1).map(Vec::from).collect() } else { state.names(kind) };
     if names.is_empty() {
@@ -98,6 +99,12 @@ pub(crate) fn unsubscribe(
     Verdict::Done
 }
 
-fn kind_of(commands: [&str; 3], args: Args<'_>) -> Kind {
-    Kind::ALL[commands.iter().position(|name| args.is(0, name)).expect("the table says so")]
+fn kind_of(state: &Connection) -> Kind {
+    match state.called().id {
+        Id::PSUBSCRIBE | Id::PUNSUBSCRIBE => Kind::Pattern,
+        Id::SSUBSCRIBE | Id::SUNSUBSCRIBE | Id::PUBSUB_SHARDCHANNELS | Id::PUBSUB_SHARDNUMSUB => {
+            Kind::Shard
+        }
+        _ => Kind::Channel,
+    }
 }

@@ -6,25 +6,8 @@ use crate::gateway::Gateway;
 use crate::protocol::{Args, Unresolved, Verdict};
 use crate::routing::{READ, TOO_OLD, WRITE};
 use crate::scripts::{Program, Sha};
-use crate::table::Word;
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
-
-pub(crate) static SCRIPT: &[Word] = &[
-    Word::new("debug", 3, "noscript", "3.2.0", "Accepts only NO: there is no debugger.", debug),
-    Word::new("exists", -3, "noscript", "2.6.0", "Says which scripts the cluster has.", exists),
-    Word::new("flush", -2, "noscript", "2.6.0", "Removes all scripts.", flush),
-    Word::new(
-        "kill",
-        2,
-        "noscript allow_busy",
-        "2.6.0",
-        "Fails: scripts end at their limits.",
-        kill,
-    ),
-    Word::new("load", 3, "noscript stale", "2.6.0", "Stores a script for the whole cluster.", load),
-    Word::help("5.0.0"),
-];
 
 pub(super) fn script_by_sha(
     gateway: &mut Gateway,
@@ -61,7 +44,7 @@ pub(super) fn script_by_source(
     Ok(gateway.scripts.cache.insert(source)?)
 }
 
-fn load(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn load(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     match gateway.scripts.cache.add(args.at(2)) {
         Ok(()) => {
             gateway.router.pass_to_registry(&mut gateway.cx, state, &[WRITE, b"KEEP", args.at(2)])
@@ -70,12 +53,12 @@ fn load(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdic
     }
 }
 
-fn exists(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn exists(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let words: Vec<&[u8]> = [READ, b"EXISTS"].into_iter().chain(args.from(2)).collect();
     gateway.router.pass_to_registry(&mut gateway.cx, state, &words)
 }
 
-fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if args.len() > 3 || args.len() == 3 && !args.is(2, "sync") && !args.is(2, "async") {
         return state.fail("ERR SCRIPT FLUSH only support SYNC|ASYNC option");
     }
@@ -85,11 +68,11 @@ fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdi
     }
 }
 
-pub(crate) fn kill(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn kill(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     state.fail("NOTBUSY No scripts in execution right now.")
 }
 
-fn debug(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn debug(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if !args.is(2, "no") {
         return state
             .fail("ERR there is no debugger, since scripts run on all replicas: use redis.log");

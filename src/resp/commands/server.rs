@@ -6,14 +6,8 @@ use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::node::REDIS_VERSION;
 use crate::protocol::{Args, NOT_AN_INTEGER, Verdict};
-use crate::table::Word;
 
-pub(crate) static MODULE: &[Word] = &[
-    Word::new("list", 2, "admin noscript", "4.0.0", "Returns all loaded modules.", modules),
-    Word::help("5.0.0"),
-];
-
-pub(crate) fn time(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn time(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let (seconds, micros) = gateway.cx.wall();
     state.reply(|writer| {
         writer.array(2);
@@ -23,13 +17,13 @@ pub(crate) fn time(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
 }
 
 /// All that was acknowledged is saved.
-pub(crate) fn last_save(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn last_save(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let (seconds, _) = gateway.cx.wall();
     state.reply(|writer| writer.integer(i64::try_from(seconds).unwrap_or(i64::MAX)))
 }
 
 /// Replicas are the concern of groups: to clients every node is a master without.
-pub(crate) fn role(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn role(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     state.reply(|writer| {
         writer.array(3);
         writer.text("master");
@@ -39,7 +33,7 @@ pub(crate) fn role(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verd
 }
 
 /// Whatever was acknowledged is on most replicas of its group: all but this one of those.
-pub(crate) fn wait(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn wait(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if integer(args.at(1)).is_none() {
         return state.fail(NOT_AN_INTEGER);
     }
@@ -53,16 +47,16 @@ pub(crate) fn wait(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     state.reply(|writer| writer.integer(others.try_into().unwrap_or(i64::MAX)))
 }
 
-pub(crate) fn lolwut(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn lolwut(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let text = format!("  \\ | /\n -- * --   Sunstar\n  / | \\\n\nRedis ver. {REDIS_VERSION}\n");
     state.reply(|writer| writer.verbatim(&text))
 }
 
-fn modules(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn modules(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     state.reply(|writer| writer.array(0))
 }
 
-pub(crate) fn monitor(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn monitor(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     gateway.monitors.begin_monitor(&mut gateway.cx, state);
     state.ok()
 }

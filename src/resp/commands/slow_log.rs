@@ -12,16 +12,6 @@ use crate::gateway::Gateway;
 use crate::node::Parameter;
 use crate::protocol::{Args, Verdict, too_many};
 use crate::stats::SlowCommand;
-use crate::table::Word;
-
-const FLAGS: &str = "admin loading stale";
-
-pub(crate) static SLOWLOG: &[Word] = &[
-    Word::new("get", -2, FLAGS, "2.2.12", "Returns the slow log's entries.", get),
-    Word::new("len", 2, FLAGS, "2.2.12", "Returns the number of entries in the slow log.", length),
-    Word::new("reset", 2, FLAGS, "2.2.12", "Clears all entries from the slow log.", reset),
-    Word::help("6.2.0"),
-];
 
 /// Entries that `SLOWLOG GET` shows unless it is told how many.
 const SHOWN: usize = 10;
@@ -39,7 +29,7 @@ fn gathered(cx: &Context, parts: Vec<Part>) -> Vec<SlowCommand> {
     commands
 }
 
-fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if args.len() > 3 {
         return state.fail(&too_many(args));
     }
@@ -75,12 +65,12 @@ fn tell(command: &SlowCommand, writer: &mut Writer<'_>) {
     writer.bulk(&command.name);
 }
 
-fn length(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn length(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     gateway.ask(state, Question::SlowCommands, |cx, parts, writer| {
         writer.amount(gathered(cx, parts).len());
     })
 }
 
-fn reset(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn reset(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     gateway.broadcast(state, Question::ForgetSlowCommands)
 }

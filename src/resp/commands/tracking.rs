@@ -150,7 +150,7 @@ fn overlapping<'a>(prefixes: &[&'a [u8]]) -> BTreeSet<&'a [u8]> {
     found
 }
 
-pub(crate) fn tracking(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn tracking(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let options = match Options::read(args) {
         Ok(options) => options,
         Err(error) => return state.fail(&error),

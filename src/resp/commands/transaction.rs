@@ -7,7 +7,7 @@ use crate::protocol::{Args, Verdict};
 
 const SPOILED: &str = "EXECABORT Transaction discarded because of previous errors.";
 
-pub(crate) fn multi(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn multi(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     if state.multi.queued.is_some() {
         return state.fail("ERR MULTI calls can not be nested");
     }
@@ -16,7 +16,7 @@ pub(crate) fn multi(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Ver
     state.ok()
 }
 
-pub(crate) fn discard(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn discard(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     if state.multi.queued.take().is_none() {
         return state.fail("ERR DISCARD without MULTI");
     }
@@ -24,7 +24,7 @@ pub(crate) fn discard(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>
     state.ok()
 }
 
-pub(crate) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let Some(transaction) = &state.multi.queued else {
         return state.fail("ERR EXEC without MULTI");
     };
@@ -35,7 +35,7 @@ pub(crate) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     if !state.takes(if is_alone { Way::Node } else { Way::Write }) {
         return Verdict::Wait;
     }
-    let command = state.called().command;
+    let command = state.called().container();
     let mut transaction = state.multi.queued.take().expect("looked at above");
     let watched = std::mem::take(&mut state.multi.watched);
     if transaction.is_spoiled {

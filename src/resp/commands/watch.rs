@@ -28,12 +28,12 @@ const LOOK: u32 = 0;
 
 const MARK: u32 = 1;
 
-pub(crate) fn unwatch(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn unwatch(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     gateway.cx.unwatch(&mem::take(&mut state.multi.watched));
     state.ok()
 }
 
-pub(crate) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if state.multi.queued.is_some() {
         return state.fail("ERR WATCH inside MULTI is not allowed");
     }
@@ -41,7 +41,7 @@ pub(crate) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     if !state.is_settled() {
         return Verdict::Wait;
     }
-    let command = state.called().command;
+    let command = state.called().container();
     let watched = state.multi.watched.iter().map(|watched| &watched.key[..]);
     let refusal = match keys::slot_of(watched.chain(args.from(1))) {
         Ok(found) => gateway.cx.moved(state, found.expect("there is one at least").1, Way::Write),

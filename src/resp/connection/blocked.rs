@@ -4,6 +4,9 @@ use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::scope::unscoped;
 use sunstar_base::{Micros, Slot};
 use sunstar_client::{Applied, Outcome, Rejection};
+use sunstar_commands::{Command, Id};
+
+use crate::protocol::INNER;
 
 /// How long past its own timeout a command waits for a majority.
 pub(crate) const OUTAGE_MAX: Micros = Micros::from_secs(30);
@@ -81,10 +84,12 @@ impl Wait {
     /// The command's own timeout, unless it waits for ever.
     pub(crate) fn timeout(&self) -> Option<Micros> {
         let call = arguments_of(&self.command)?;
-        let ([b"ONCE", _, _, _, args @ ..] | args) = unscoped(&call);
-        let (text, unit) = match args {
-            [b"BLMPOP" | b"BZMPOP", seconds, ..] => (seconds, 1e6),
-            [b"XREAD", ..] => {
+        let id_of = |args: &[&[u8]]| Command::of_call(args.first()?).map(|it| it.id);
+        let args = unscoped(&call);
+        let args = if id_of(args)? == Id::CALL_ONCE { args.get(INNER..)? } else { args };
+        let (text, unit) = match id_of(args)? {
+            Id::BLMPOP | Id::BZMPOP => (args.get(1)?, 1e6),
+            Id::XREAD => {
                 (&args.windows(2).find(|it| it[0].eq_ignore_ascii_case(b"BLOCK"))?[1], 1e3)
             }
             _ => (args.last()?, 1e6),

@@ -140,7 +140,7 @@ impl Connection {
             self.replies.out.len(),
             self.replies.unsent,
             self.held() + size_of::<Connection>(),
-            self.last.map_or_else(|| "NULL".to_owned(), |called| called.to_string()),
+            self.last.map_or("NULL", |called| called.name),
             text(self.user_name()),
             self.redirection(),
             self.replies.protocol.number(),

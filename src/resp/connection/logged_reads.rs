@@ -19,7 +19,6 @@ use sunstar_client::{Completion, Outcome, Place, Rejection};
 
 use super::pending::Pending;
 use crate::plan::Way;
-use crate::table::Run;
 
 /// Mean bytes of a reply up to which reads are logged. Replicas hash and store each reply, and once a frame's
 /// replies pass a megabyte its remaining commands, those of other connections too, need another round.
@@ -88,7 +87,7 @@ impl LoggedReads {
 impl Fallback {
     fn sets_aside(&mut self, pending: &Pending, completion: &Completion<'_>) -> bool {
         let is_read = pending.reach.way == Way::LoggedRead;
-        let is_keyed = matches!(pending.command.run, Run::Keys(_));
+        let is_keyed = pending.command.id.is_keyed();
         let rejection = match completion.outcome {
             // A read changes nothing, so it is never uncertain.
             Outcome::Unknown(_) if is_read => Rejection::TimedOut,

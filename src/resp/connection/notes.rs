@@ -1,6 +1,7 @@
 //! What commands were, shortly told: for the slow log, and for those who watch.
 
 use sunstar_base::call::{arguments_of, push_argument};
+use sunstar_commands::Id;
 
 use crate::protocol::Args;
 
@@ -39,14 +40,14 @@ impl Notes {
     }
 
     /// Notes the command whose reply has this place.
-    pub(super) fn add(&mut self, place: u64, args: Args<'_>) {
+    pub(super) fn add(&mut self, place: u64, id: Id, args: Args<'_>) {
         if self.starts.is_empty() {
             self.starts.reserve(self.before.0);
             self.bytes.reserve(self.before.1);
         }
         self.starts.push((place, self.bytes.len()));
         let told = if self.bytes.len() < NOTES_MAX { ARGUMENTS_MAX } else { 2.min(args.len()) };
-        shorten(args, told, |argument| push_argument(&mut self.bytes, argument));
+        shorten(id, args, told, |argument| push_argument(&mut self.bytes, argument));
     }
 
     /// The arguments of the command whose reply has this place, if it was noted.
@@ -59,22 +60,19 @@ impl Notes {
 }
 
 /// The arguments of a command as the slow log tells them.
-pub(crate) fn told(args: Args<'_>) -> Vec<Vec<u8>> {
+pub(crate) fn told(id: Id, args: Args<'_>) -> Vec<Vec<u8>> {
     let mut told = Vec::new();
-    shorten(args, ARGUMENTS_MAX, |argument| told.push(argument.to_vec()));
+    shorten(id, args, ARGUMENTS_MAX, |argument| told.push(argument.to_vec()));
     told
 }
 
 /// Hands over at most `count` arguments, each shortened, the last of them saying how many more there are.
-fn shorten(args: Args<'_>, count: usize, mut take: impl FnMut(&[u8])) {
+fn shorten(id: Id, args: Args<'_>, count: usize, mut take: impl FnMut(&[u8])) {
     let is_whole = args.len() <= count;
     let shown = if is_whole { args.len() } else { count - 1 };
-    let name = args.at(0);
-    let has_secrets = ["auth", "hello", "acl", "config"]
-        .iter()
-        .any(|it| name.eq_ignore_ascii_case(it.as_bytes()));
+    let has_secrets = matches!(id, Id::Connection(_) | Id::Server(_));
     for (at, argument) in args.from(0).take(shown).enumerate() {
-        if has_secrets && is_secret(args, at) {
+        if has_secrets && is_secret(id, args, at) {
             take(b"(redacted)");
         } else if argument.len() <= BYTES_MAX {
             take(argument);
@@ -91,16 +89,16 @@ fn shorten(args: Args<'_>, count: usize, mut take: impl FnMut(&[u8])) {
 }
 
 /// Whether the argument at `at` belongs to a name and password.
-pub(crate) fn is_secret(args: Args<'_>, at: usize) -> bool {
+pub(crate) fn is_secret(id: Id, args: Args<'_>, at: usize) -> bool {
     let follows = |distance| at > distance && args.is(at - distance, "auth");
-    match at {
-        0 => false,
-        _ if args.is(0, "auth") => true,
-        _ if args.is(0, "acl") => at > 1 && (args.is(1, "setuser") || args.is(1, "dryrun")),
-        _ if args.is(0, "config") => {
-            args.is(at - 1, "requirepass") || args.is(at - 1, "masterauth")
+    match id {
+        Id::AUTH => at > 0,
+        Id::ACL_SETUSER | Id::ACL_DRYRUN => at > 1,
+        Id::HELLO => follows(1) || follows(2),
+        _ if id.command().container().id == Id::CONFIG => {
+            at > 0 && (args.is(at - 1, "requirepass") || args.is(at - 1, "masterauth"))
         }
-        _ => args.is(0, "hello") && (follows(1) || follows(2)),
+        _ => false,
     }
 }
 
@@ -110,11 +108,12 @@ mod tests {
 
     use super::*;
 
-    fn with_args<R>(line: &str, look: impl FnOnce(Args<'_>) -> R) -> R {
+    fn with_args<R>(line: &str, look: impl FnOnce(Id, Args<'_>) -> R) -> R {
         let mut parser = RequestParser::default();
         let limits = Limits { argument_max: 1 << 20, arguments_max: 100 };
         parser.step(line.as_bytes(), &limits).expect("a command");
-        look(Args::new(&parser, line.as_bytes()))
+        let args = Args::new(&parser, line.as_bytes());
+        look(sunstar_commands::Command::named(args.at(0)).expect("a command").id, args)
     }
 
     fn texts(arguments: Vec<Vec<u8>>) -> Vec<String> {
@@ -124,18 +123,23 @@ mod tests {
     #[test]
     fn long_commands_are_told_shortly() {
         let long = format!("SET k {}\n", "x".repeat(130));
-        let shown = with_args(&long, |args| texts(told(args)));
+        let shown = with_args(&long, |id, args| texts(told(id, args)));
         assert_eq!(shown[2], format!("{}... (2 more bytes)", "x".repeat(128)));
-        let many = with_args(&format!("DEL{}\n", " k".repeat(40)), |args| texts(told(args)));
+        let many =
+            with_args(&format!("DEL{}\n", " k".repeat(40)), |id, args| texts(told(id, args)));
         assert_eq!((many.len(), many[31].as_str()), (32, "... (10 more arguments)"));
-        assert_eq!(with_args(&format!("DEL{}\n", " k".repeat(31)), |args| told(args).len()), 32);
+        assert_eq!(
+            with_args(&format!("DEL{}\n", " k".repeat(31)), |id, args| told(id, args).len()),
+            32
+        );
     }
 
     #[test]
     fn passwords_are_not_told() {
-        let shown = with_args("HELLO 3 AUTH me secret SETNAME x\n", |args| texts(told(args)));
+        let shown =
+            with_args("HELLO 3 AUTH me secret SETNAME x\n", |id, args| texts(told(id, args)));
         assert_eq!(shown.join(" "), "HELLO 3 AUTH (redacted) (redacted) SETNAME x");
-        let shown = with_args("AUTH secret\n", |args| texts(told(args)));
+        let shown = with_args("AUTH secret\n", |id, args| texts(told(id, args)));
         assert_eq!(shown, ["AUTH", "(redacted)"]);
     }
 
@@ -144,7 +148,7 @@ mod tests {
         let mut notes = Notes::default();
         let line = format!("SET k {}\n", "x".repeat(100));
         for place in 5..5_005 {
-            with_args(&line, |args| notes.add(place, args));
+            with_args(&line, |id, args| notes.add(place, id, args));
         }
         assert!(notes.bytes.len() < 5_000 * 50, "{}", notes.bytes.len());
         assert_eq!(texts(notes.of(5).expect("the first"))[1], "k");

@@ -2,11 +2,11 @@
 
 use sunstar_base::{ConnectionId, Mistake, Time, makes};
 use sunstar_client::{Applied, Effect, Outcome, Rejection};
+use sunstar_commands::Command;
 use sunstar_wire::resp::Writer;
 
 use crate::plan::{Reach, Step, Way};
 use crate::protocol::{UNCERTAIN, refusal, write_encoded};
-use crate::table::{Called, Command};
 
 /// A command in flight.
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +30,7 @@ pub(crate) struct Awaited {
     pub(crate) connection: ConnectionId,
     pub(crate) place: u64,
     pub(crate) silent: bool,
-    pub(crate) called: Called,
+    pub(crate) called: &'static Command,
     pub(crate) began: Time,
 }
 

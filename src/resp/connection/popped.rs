@@ -6,6 +6,7 @@ use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::scope::Scope;
 use sunstar_base::{Slot, decimal};
 use sunstar_client::Reply;
+use sunstar_commands::{Command, Id};
 
 use super::blocked::{Blocked, Wait};
 use super::pending::Pending;
@@ -44,12 +45,13 @@ impl Popped {
             let keys = usize::try_from(decimal::read(args[2])?).ok()?;
             Some(args.get(3 + keys)?.eq_ignore_ascii_case(b"RIGHT"))
         };
-        let (name, option): (&[u8], Option<&[u8]>) = match args[0] {
-            b"BRPOP" => (b"RPUSH", None),
-            b"BLMPOP" if is_right() == Some(true) => (b"RPUSH", None),
-            b"BLPOP" | b"BLMPOP" => (b"LPUSH", None),
+        let (name, option): (&[u8], Option<&[u8]>) = match Command::of_call(args[0]).map(|it| it.id)
+        {
+            Some(Id::BRPOP) => (b"RPUSH", None),
+            Some(Id::BLMPOP) if is_right() == Some(true) => (b"RPUSH", None),
+            Some(Id::BLPOP | Id::BLMPOP) => (b"LPUSH", None),
             // A member that was added again meanwhile keeps its newer score.
-            b"BZPOPMIN" | b"BZPOPMAX" | b"BZMPOP" => (b"ZADD", Some(b"NX")),
+            Some(Id::BZPOPMIN | Id::BZPOPMAX | Id::BZMPOP) => (b"ZADD", Some(b"NX")),
             _ => return Vec::new(),
         };
         let mut texts = Vec::new();

@@ -2,6 +2,7 @@
 
 use sunstar_acl::{DEFAULT_USER, Login};
 use sunstar_base::{ConnectionId, Time};
+use sunstar_commands::Command;
 use sunstar_wire::resp::{Protocol, Writer};
 
 use super::burst::Burst;
@@ -17,7 +18,6 @@ use super::tracking::Tracking;
 use crate::plan::{Calls, ExecReply, Multi, Reach, Way};
 use crate::protocol::{Args, Unresolved, Verdict};
 use crate::scripts::KnownLibraries;
-use crate::table::{Called, Command};
 
 /// Bytes held for a connection that are worth mentioning.
 const HELD_STEP: usize = 16 << 10;
@@ -42,7 +42,7 @@ pub(crate) struct Connection {
     /// What was done for the current command so far, if it is looked at more than once.
     pub(crate) prefetch: Option<Box<Prefetch>>,
     /// The command that it executes, or executed last.
-    pub(crate) last: Option<Called>,
+    pub(crate) last: Option<&'static Command>,
     /// Its next command is held back.
     pub(crate) is_postponed: bool,
     /// Nothing is executed any more, and the connection is closed once all is answered.
@@ -78,7 +78,7 @@ impl Connection {
     }
 
     /// The command that is being executed.
-    pub(crate) const fn called(&self) -> Called {
+    pub(crate) const fn called(&self) -> &'static Command {
         self.last.expect("a command is being executed")
     }
 
@@ -223,8 +223,8 @@ impl Connection {
     }
 
     /// Notes what the command is that was just begun.
-    pub(crate) fn note(&mut self, args: Args<'_>) {
-        self.burst.notes.add(self.replies.last_place(), args);
+    pub(crate) fn note(&mut self, called: &'static Command, args: Args<'_>) {
+        self.burst.notes.add(self.replies.last_place(), called.id, args);
     }
 
     /// A command in flight has its outcome. `silent`: the client is not told.

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use sunstar_acl::{Channel, User};
+use sunstar_acl::User;
 use sunstar_base::Time;
+use sunstar_commands::rights::Need;
 use sunstar_wire::pubsub::Kind;
 
 /// A connection's subscriptions; there is at least one.
@@ -20,9 +21,8 @@ pub(crate) struct Subscriber {
 impl Subscriber {
     pub(crate) fn is_permitted(&self, user: &User) -> bool {
         Kind::ALL.into_iter().zip(&self.names).all(|(kind, names)| {
-            names
-                .iter()
-                .all(|name| user.may_hear(Channel { name, is_pattern: kind == Kind::Pattern }))
+            let need = if kind == Kind::Pattern { Need::Channels } else { Need::Channel };
+            names.iter().all(|name| user.may_hear(need(name)))
         })
     }
 }

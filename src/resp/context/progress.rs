@@ -9,7 +9,6 @@ use super::state::Context;
 use crate::connection::{Awaited, Pending};
 use crate::plan::{Reached, Way};
 use crate::protocol::{Args, LIMITS, keys};
-use crate::table::Run;
 
 impl Context {
     /// Answers a command that has waited alone.
@@ -79,7 +78,7 @@ impl Context {
                     pending.answer(&outcome, writer);
                 });
                 let when = (self.wall_time(), self.now.since(pending.began));
-                self.stats.settled(&mut state, pending.place, pending.command.into(), when);
+                self.stats.settled(&mut state, pending.place, pending.command, when);
             } else if reached.takes(pending.reach) {
                 reached.add(pending.reach);
                 self.repeat(pending, state.modes.database, &fallback.bytes[pending.offset..]);
@@ -95,12 +94,11 @@ impl Context {
     /// Submits the command that `bytes` begin with again.
     fn repeat(&mut self, pending: Pending, database: u8, bytes: &[u8]) {
         let command = pending.command;
-        let Run::Keys(native) = command.run else { unreachable!("{command:?} was set aside") };
         let mut parser = RequestParser::default();
         parser.step(bytes, &LIMITS).expect("it was parsed before");
         let args = Args::new(&parser, bytes);
         let key = keys::of(command, args).next().unwrap_or(args.at(0));
-        let submitted = self.submit_keyed((command, native), (pending.reach, database), key, args);
+        let submitted = self.submit_keyed(command, (pending.reach, database), key, args);
         let (ticket, shape) = submitted.expect("it was accepted before");
         self.put_in_flight(ticket, Pending { shape, ..pending });
     }

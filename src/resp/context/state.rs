@@ -1,6 +1,7 @@
 //! The shared state, and how a command is rejected.
 
 use sunstar_base::{ConnectionId, Slot, Time, WallTime};
+use sunstar_commands::{Command, Id};
 
 use super::calls::Submitter;
 use super::messages::{Content, Message, Pause};
@@ -10,7 +11,6 @@ use crate::node::{Settings, View};
 use crate::plan::Steps;
 use crate::protocol::Verdict;
 use crate::stats::Stats;
-use crate::table::{Called, Command};
 
 /// What all topics of a gateway share.
 #[derive(Debug)]
@@ -79,10 +79,10 @@ impl Context {
     pub(crate) fn reject_or_abort(
         &mut self,
         state: &mut Connection,
-        Called { command, .. }: Called,
+        command: &'static Command,
         error: &str,
     ) -> Verdict {
-        if command.name != "exec" || state.multi.queued.is_none() {
+        if command.id != Id::EXEC || state.multi.queued.is_none() {
             return self.reject(state, command, error);
         }
         state.multi.queued = None;
@@ -97,7 +97,7 @@ impl Context {
         command: &'static Command,
         error: &str,
     ) -> Verdict {
-        self.stats.statistics.rejected(command.into());
+        self.stats.statistics.rejected(command.container());
         state.spoil();
         state.replies.error(error);
         Verdict::Rejected

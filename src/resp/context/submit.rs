@@ -5,12 +5,12 @@ use sunstar_base::decimal::read as integer;
 use sunstar_base::scope::Scope;
 use sunstar_base::{ConnectionId, Slot};
 use sunstar_client::{self as client, CommandError};
+use sunstar_commands::{Command, Id};
 
 use super::state::Context;
 use crate::connection::{Connection, Pending, Shape};
 use crate::plan::{Reach, Watched, Way};
 use crate::protocol::{Args, NOT_AN_INTEGER, Verdict};
-use crate::table::{Command, Native, find};
 
 /// In the sign of a key that is not there, and in no other.
 const MARKED: u8 = b'.';
@@ -22,13 +22,14 @@ impl Context {
     /// Gives such a command to the client core. Returns its ticket and the shape of its reply, or the error to reply with.
     pub(crate) fn submit_keyed(
         &mut self,
-        (command, native): (&Command, Native),
+        command: &Command,
         (reach, database): (Reach, u8),
         key: &[u8],
         args: Args<'_>,
     ) -> Result<(usize, Shape), String> {
-        let native = if database == 0 { native } else { Native::Call };
-        let (ticket, shape) = if let Some((native, shape)) = native_command(native, key, args)? {
+        let may_be_native = database == 0 && reach.way != Way::LoggedRead;
+        let native = if may_be_native { native_command(command.id, key, args)? } else { None };
+        let (ticket, shape) = if let Some((native, shape)) = native {
             (self.submit(native, reach.slot), shape)
         } else {
             let mut call = std::mem::take(&mut self.calls.buffer);
@@ -43,7 +44,10 @@ impl Context {
 
     /// The scope of a command whose named keys share a slot. The patterns of `SORT` may name others.
     pub(crate) fn scope_of(&self, command: &Command, database: u8) -> Scope {
-        Scope { database, is_across: self.settings.forward && command.name.starts_with("sort") }
+        Scope {
+            database,
+            is_across: self.settings.forward && matches!(command.id, Id::SORT | Id::SORT_RO),
+        }
     }
 
     /// What to say if the slot is served elsewhere and its clients are to go there.
@@ -121,7 +125,7 @@ impl Context {
             place: 0,
             silent: true,
             shape: Shape::Ok,
-            command: find(b"unwatch").expect("of the table"),
+            command: Id::UNWATCH.command(),
             reach: Way::Write.on(slot),
             offset: 0,
             began: self.now,
@@ -140,25 +144,26 @@ pub(crate) fn write_call(scope: Scope, command: &Command, args: Args<'_>, call: 
     args.from(1).for_each(|argument| push_argument(call, argument));
 }
 
-/// The command of the native protocol that does the same, if one does, and what becomes of its answer.
+/// The command of the native protocol that does the same, if one does, and what becomes of its answer. It is shorter
+/// than a call.
 fn native_command<'a>(
-    native: Native,
+    id: Id,
     key: &'a [u8],
     args: Args<'a>,
 ) -> Result<Option<(client::Command<'a>, Shape)>, &'static str> {
-    Ok(Some(match native {
-        Native::Get => (client::Command::Get { key }, Shape::Value),
-        Native::Set if args.len() == 3 => {
-            (client::Command::Put { key, value: args.at(2) }, Shape::Ok)
-        }
-        Native::Append => (client::Command::Append { key, value: args.at(2) }, Shape::Number),
-        Native::Increment(delta) => (client::Command::Increment { key, delta }, Shape::Number),
-        Native::IncrementBy(sign) => {
+    Ok(Some(match id {
+        Id::GET => (client::Command::Get { key }, Shape::Value),
+        Id::SET if args.len() == 3 => (client::Command::Put { key, value: args.at(2) }, Shape::Ok),
+        Id::APPEND => (client::Command::Append { key, value: args.at(2) }, Shape::Number),
+        Id::INCR => (client::Command::Increment { key, delta: 1 }, Shape::Number),
+        Id::DECR => (client::Command::Increment { key, delta: -1 }, Shape::Number),
+        Id::INCRBY | Id::DECRBY => {
+            let sign = if id == Id::INCRBY { 1 } else { -1 };
             let by = integer(args.at(2)).ok_or(NOT_AN_INTEGER)?;
             let delta = by.checked_mul(sign).ok_or("ERR decrement would overflow")?;
             (client::Command::Increment { key, delta }, Shape::Number)
         }
-        Native::Delete if args.len() == 2 => (client::Command::Delete { key }, Shape::Number),
-        Native::Set | Native::Delete | Native::Call | Native::Blocking => return Ok(None),
+        Id::DEL | Id::UNLINK if args.len() == 2 => (client::Command::Delete { key }, Shape::Number),
+        _ => return Ok(None),
     }))
 }

@@ -82,7 +82,7 @@ impl Gateway {
                 None => pending.answer(&completion.outcome, writer),
             });
             let took = self.cx.now.since(pending.began);
-            self.cx.stats.settled(state, pending.place, pending.command.into(), (at, took));
+            self.cx.stats.settled(state, pending.place, pending.command, (at, took));
         }
         while let Some(connection) = self.cx.outbox.answered.pop() {
             self.cx.proceed(connection);

@@ -1,10 +1,12 @@
 //! Looks a command up, checks it, and calls its handler.
 
+use sunstar_commands::{Command, Flags, Id};
+
 use crate::access::audit;
+use crate::commands::{Handler, Run, run_of};
 use crate::connection::{BURST_MAX, Connection, ReplyMode};
 use crate::gateway::Gateway;
 use crate::protocol::{Args, TOLD_MAX, Verdict, told, unknown, wrong_arity};
-use crate::table::{Called, Handler, Run, Word, find};
 
 /// What requests of HTTP begin with that a web page may have a browser send, and what follows in any: their body
 /// could be commands.
@@ -24,8 +26,8 @@ impl Gateway {
         }
         // Most commands are like the one before.
         let name = args.at(0);
-        let same = state.last.map(|last| last.command).filter(|last| last.is_called(name));
-        let Some(command) = same.or_else(|| find(name)) else {
+        let same = state.last.map(Command::container).filter(|last| last.is_named(name));
+        let Some(command) = same.or_else(|| Command::named(name)) else {
             if PARTS_OF_HTTP.iter().any(|part| name.eq_ignore_ascii_case(part)) {
                 state.hang_up("it sends HTTP, perhaps for a web page (POST or Host:)");
                 return Verdict::Rejected;
@@ -36,26 +38,23 @@ impl Gateway {
         };
         if !command.accepts(args.len()) {
             let mut error = wrong_arity(command.name);
-            if command.name == "exec" {
+            if command.id == Id::EXEC {
                 // Whoever says `EXEC` has nothing to add to it.
                 (state.multi.queued, state.multi.watched) = (None, Vec::new());
                 error = error.replace("ERR", "EXECABORT Transaction discarded because of:");
             }
             let verdict = self.cx.reject(state, command, &error);
-            return self.answered(state, Some(command.into()), args, verdict);
+            return self.answered(state, Some(command), args, verdict);
         }
-        if self.cx.is_parting && (command.name == "exec" || !Called::from(command).has("loading")) {
-            let verdict = self.cx.reject_or_abort(state, command.into(), STOPPING);
-            return self.answered(state, Some(command.into()), args, verdict);
+        if self.cx.is_parting && (command.id == Id::EXEC || !command.has(Flags::LOADING)) {
+            let verdict = self.cx.reject_or_abort(state, command, STOPPING);
+            return self.answered(state, Some(command), args, verdict);
         }
-        let word = match command.run {
-            Run::Words(words) => find_word(words, args).map(Some),
-            _ => Ok(None),
-        };
-        let called = Called { command, word: word.as_ref().ok().copied().flatten() };
+        let found = if command.is_container() { subcommand_of(command, args) } else { Ok(command) };
+        let called = found.as_ref().map_or(command, |called| *called);
         // A user with all commands and keys may still lack channels.
-        if (!self.access.waves_through(state) || command.group == "pubsub")
-            && word.is_ok()
+        if (!self.access.waves_through(state) || matches!(command.id, Id::PubSub(_)))
+            && found.is_ok()
             && let Err(verdict) = self.access.screen(&mut self.cx, state, called, args)
         {
             return self.answered(state, Some(called), args, verdict);
@@ -68,12 +67,13 @@ impl Gateway {
         {
             return self.cx.postpone(state);
         }
-        if matches!(command.run, Run::Alone(_) | Run::Words(_)) && !state.is_settled() {
+        let run = run_of(called.id);
+        if matches!(run, Run::Alone(_)) && !state.is_settled() {
             return Verdict::Wait;
         }
         state.last = Some(called);
-        let verdict = match (command.run, word) {
-            _ if state.modes.monitors && (called.has("readonly") || called.has("write")) => {
+        let verdict = match (run, found) {
+            _ if state.modes.monitors && called.has(Flags::READONLY | Flags::WRITE) => {
                 self.cx.reject(state, command, "ERR Replica can't interact with the keyspace")
             }
             (_, Err(error)) => self.cx.reject(state, command, &error),
@@ -82,15 +82,11 @@ impl Gateway {
             {
                 self.cx.reject(state, command, &error)
             }
-            _ if state.multi.queued.is_some() && !command.ends_queue() => {
+            _ if state.multi.queued.is_some() && !ends_queue(command.id) => {
                 self.queue(state, called, args)
             }
             (Run::Here(run) | Run::Alone(run), _) => self.run_here(state, (called, run), args),
-            (Run::Keys(native), _) => self.router.keyed(&mut self.cx, state, command, native, args),
-            (Run::Words(_), Ok(word)) => {
-                let word = word.expect("a container is called by one of its words");
-                self.run_here(state, (called, word.run), args)
-            }
+            (Run::Keyed, _) => self.router.keyed(&mut self.cx, state, command, args),
         };
         self.answered(state, Some(called), args, verdict)
     }
@@ -98,7 +94,7 @@ impl Gateway {
     fn run_here(
         &mut self,
         state: &mut Connection,
-        (called, run): (Called, Handler),
+        (called, run): (&'static Command, Handler),
         args: Args<'_>,
     ) -> Verdict {
         let verdict = run(self, state, args);
@@ -113,7 +109,7 @@ impl Gateway {
     fn answered(
         &mut self,
         state: &mut Connection,
-        called: Option<Called>,
+        called: Option<&'static Command>,
         args: Args<'_>,
         verdict: Verdict,
     ) -> Verdict {
@@ -125,7 +121,7 @@ impl Gateway {
             }
             (Verdict::Begun, Some(called)) => {
                 if self.cx.stats.wants_notes() {
-                    state.note(args);
+                    state.note(called, args);
                 }
                 self.monitors.show_command(&mut self.cx, state, called, args);
             }
@@ -147,32 +143,28 @@ impl Gateway {
 }
 
 /// Whether the command may change something, or, if it is `EXEC`, one of those that it has executed.
-fn writes(state: &Connection, called: Called) -> bool {
+fn writes(state: &Connection, called: &'static Command) -> bool {
     let queued = || state.multi.queued.as_ref().is_some_and(|transaction| transaction.writes());
-    called.has("write")
+    called.has(Flags::WRITE)
         || called.publishes()
-        || called.command.runs_script() && !called.command.reads()
-        || called.command.name == "exec" && queued()
+        || called.runs_script() && !called.reads()
+        || called.id == Id::EXEC && queued()
 }
 
-/// The word that follows the command's name.
-fn find_word(words: &'static [Word], args: Args<'_>) -> Result<&'static Word, String> {
-    let container = args.text(0).to_ascii_uppercase();
-    let given = args.get(1).unwrap_or_default();
-    let is_it = |word: &&Word| {
-        given.eq_ignore_ascii_case(word.name.as_bytes())
-            && word.name.is_empty() == (args.len() == 1)
-    };
-    let found = words.iter().find(is_it);
-    match found {
-        Some(word) if word.accepts(args.len()) => Ok(word),
-        Some(word) => {
-            let name = format!("{}|{}", container.to_ascii_lowercase(), word.name);
-            Err(wrong_arity(&name))
-        }
+/// Whether a command is executed at once also after `MULTI`.
+const fn ends_queue(id: Id) -> bool {
+    matches!(id, Id::DISCARD | Id::EXEC | Id::MULTI | Id::QUIT | Id::RESET | Id::WATCH)
+}
+
+/// What a container is called for: the subcommand that follows its name, or else itself.
+fn subcommand_of(container: &'static Command, args: Args<'_>) -> Result<&'static Command, String> {
+    let Some(given) = args.get(1) else { return Ok(container) };
+    match container.subcommand(given) {
+        Some(subcommand) if subcommand.accepts(args.len()) => Ok(subcommand),
+        Some(subcommand) => Err(wrong_arity(subcommand.name)),
         None => {
-            let given = told(given, TOLD_MAX);
-            Err(format!("ERR unknown subcommand '{given}'. Try {container} HELP."))
+            let (given, name) = (told(given, TOLD_MAX), container.name.to_ascii_uppercase());
+            Err(format!("ERR unknown subcommand '{given}'. Try {name} HELP."))
         }
     }
 }
@@ -181,6 +173,6 @@ impl Connection {
     /// Whether this command may join those in flight although they are alone: the broker keeps messages in order.
     fn goes_on_publishing(&self, args: Args<'_>) -> bool {
         self.burst.in_flight < BURST_MAX
-            && self.last.is_some_and(|last| last.publishes() && last.command.is_called(args.at(0)))
+            && self.last.is_some_and(|last| last.publishes() && last.is_named(args.at(0)))
     }
 }

@@ -2,6 +2,7 @@
 
 use sunstar_base::ConnectionId;
 use sunstar_base::limits::VALUE_MAX;
+use sunstar_commands::Id;
 use sunstar_wire::resp::{Limits, ProtocolError, RequestParser, Step};
 
 use crate::connection::{AHEAD_MAX, Connection, QUERY_MAX};
@@ -191,6 +192,6 @@ fn parse(parser: &mut RequestParser, bytes: &[u8]) -> Result<Step, ProtocolError
     let is_payload = matches!(step, Err(ProtocolError::Length))
         && parser.pass_over().is_some()
         && parser.len() == 3
-        && parser.argument(bytes, 0).eq_ignore_ascii_case(b"restore");
+        && Id::RESTORE.command().is_named(parser.argument(bytes, 0));
     if is_payload { parser.step(bytes, &LIMITS) } else { step }
 }

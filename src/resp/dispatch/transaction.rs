@@ -3,6 +3,7 @@
 use sunstar_base::Slot;
 use sunstar_base::limits::CALL_MAX;
 use sunstar_base::scope::database_of;
+use sunstar_commands::{Command, Flags, Id};
 use sunstar_wire::resp::{Limits, RequestParser};
 
 use crate::commands::write_queued_script;
@@ -11,7 +12,6 @@ use crate::context::write_call;
 use crate::gateway::Gateway;
 use crate::plan::{Calls, Exec, WATCHED_MAX, Way};
 use crate::protocol::{Args, Verdict, declared_keys, keys, write_encoded};
-use crate::table::{Called, Run};
 
 const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
 const NOT_SENT: &str = "ERR not executed: the first command of the transaction says why";
@@ -22,11 +22,12 @@ const QUEUED_MAX: usize = CALL_MAX - WATCHED_MAX - (64 << 10);
 /// What can be part of no transaction, although Redis has it there: what takes keys away slot by slot would do so
 /// before or behind all that is queued, and `ONCE` has its own order. Or answers would be as many as were announced
 /// no longer.
-fn is_apart(called: Called, args: Args<'_>) -> bool {
-    let name = called.to_string();
-    called.command.group == "transactions" && name != "unwatch"
-        || name == "client|reply" && !args.is(2, "on")
-        || matches!(name.as_str(), "flushall" | "flushdb" | "monitor" | "swapdb")
+fn is_apart(called: &'static Command, args: Args<'_>) -> bool {
+    match called.id {
+        Id::Transaction(_) => called.id != Id::UNWATCH,
+        Id::CLIENT_REPLY => !args.is(2, "on"),
+        id => matches!(id, Id::FLUSHALL | Id::FLUSHDB | Id::MONITOR | Id::SWAPDB),
+    }
 }
 
 impl Gateway {
@@ -34,11 +35,11 @@ impl Gateway {
     pub(super) fn queue(
         &mut self,
         state: &mut Connection,
-        called: Called,
+        called: &'static Command,
         args: Args<'_>,
     ) -> Verdict {
-        let command = called.command;
-        let mut writes = called.has("write");
+        let command = called.container();
+        let mut writes = called.has(Flags::WRITE);
         if command.runs_script() {
             let database =
                 state.multi.queued.as_ref().map_or(0, |transaction| transaction.database);
@@ -48,7 +49,7 @@ impl Gateway {
             writes = way == Way::Write;
         }
         let transaction = state.multi.queued.as_mut().expect("looked at by the caller");
-        match command.run {
+        match called.id {
             _ if command.runs_script() => {
                 transaction.add_call(
                     command,
@@ -56,11 +57,7 @@ impl Gateway {
                     declared_keys(command, args).map(Slot::of_key),
                 );
             }
-            Run::Keys(_) | Run::Words(_)
-                if keys::named_by(called.keys(), args).next().is_some()
-                    && command.group != "transactions" =>
-            {
-                let keys = keys::named_by(called.keys(), args);
+            id if !matches!(id, Id::Transaction(_)) && keys::of(called, args).next().is_some() => {
                 write_call(
                     self.cx.scope_of(command, transaction.database),
                     command,
@@ -70,14 +67,14 @@ impl Gateway {
                 transaction.add_call(
                     command,
                     &self.cx.calls.buffer,
-                    keys.map(|(key, _)| Slot::of_key(key)),
+                    keys::of(called, args).map(Slot::of_key),
                 );
             }
             _ if is_apart(called, args) => return self.cx.reject(state, command, NOT_ALLOWED),
-            _ => {
-                if command.name == "select" {
+            id => {
+                if id == Id::SELECT {
                     transaction.database = database_of(args.at(1)).unwrap_or(transaction.database);
-                } else if command.name == "script" && args.is(1, "load") {
+                } else if id == Id::SCRIPT_LOAD {
                     // For an `EVALSHA` in the same transaction. The command itself reports an error.
                     _ = self.scripts.cache.add(args.at(2));
                 }

@@ -6,11 +6,11 @@
 use std::fmt::Write as _;
 
 use sunstar_base::ConnectionId;
+use sunstar_commands::{Command, Flags};
 
 use crate::connection::{Connection, is_secret};
 use crate::context::{Content, Context};
 use crate::protocol::Args;
-use crate::table::Called;
 
 /// Who watches.
 #[derive(Debug, Default)]
@@ -61,10 +61,10 @@ impl Monitors {
         &mut self,
         cx: &mut Context,
         state: &Connection,
-        called: Called,
+        called: &'static Command,
         args: Args<'_>,
     ) {
-        if self.is_active() && !called.has("admin") {
+        if self.is_active() && !called.has(Flags::ADMIN) {
             let (seconds, micros) = cx.wall();
             let lines = &mut self.lines;
             write!(
@@ -74,7 +74,8 @@ impl Monitors {
             )
             .expect("fits");
             for (at, argument) in args.from(0).enumerate() {
-                let argument = if is_secret(args, at) { b"(redacted)" } else { argument };
+                let argument =
+                    if is_secret(called.id, args, at) { b"(redacted)" } else { argument };
                 lines.push_str(" \"");
                 quote(argument, lines);
                 lines.push('"');

@@ -9,6 +9,7 @@ use std::mem;
 use sunstar_base::call::{arguments_of, call_of, push_argument};
 use sunstar_base::scope::{Scope, unscoped};
 use sunstar_base::{Slot, decimal};
+use sunstar_commands::{Command, Id};
 use sunstar_wire::resp::elements_of;
 
 use super::steps::{Step, Steps};
@@ -106,12 +107,12 @@ impl Split {
         }
         let args = arguments_of(call)?;
         let (head, rest) = args.split_at(args.len() - unscoped(&args).len() + 1);
-        let (width, sum) = match *head.last()? {
+        let (width, sum) = match Command::of_call(head.last()?)?.id {
             // A value is missing. Without any arguments it gets the same error.
-            b"MSET" if rest.len() % 2 == 1 => return self.add(&call_of(head), &[], anywhere),
-            b"MSET" => (2, Sum::One(Vec::new())),
-            b"DEL" | b"EXISTS" | b"TOUCH" | b"UNLINK" => (1, Sum::Number(0)),
-            b"MGET" => (1, Sum::Values(vec![Vec::new(); slots.len()])),
+            Id::MSET if rest.len() % 2 == 1 => return self.add(&call_of(head), &[], anywhere),
+            Id::MSET => (2, Sum::One(Vec::new())),
+            Id::DEL | Id::EXISTS | Id::TOUCH | Id::UNLINK => (1, Sum::Number(0)),
+            Id::MGET => (1, Sum::Values(vec![Vec::new(); slots.len()])),
             _ => return None,
         };
         let mut positions: Vec<usize> = (0..slots.len()).collect();

@@ -21,6 +21,7 @@ use std::collections::VecDeque;
 
 use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, push_argument};
+use sunstar_commands::Command;
 use sunstar_wire::resp::Writer;
 
 use super::reach::Way;
@@ -28,7 +29,6 @@ use super::split::Work;
 use super::spread::Spread;
 use super::watch::Watched;
 use crate::protocol::write_encoded;
-use crate::table::Command;
 
 /// What a connection has of transactions.
 #[derive(Debug, Default)]

@@ -4,25 +4,17 @@ use std::borrow::Cow;
 
 use sunstar_base::Slot;
 use sunstar_base::limits::KEY_MAX;
+use sunstar_commands::Command;
 
 use super::args::Args;
-use crate::table::{Command, Keys};
 
 pub(crate) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 
 /// The keys of a command that has as many arguments as it needs.
 pub(crate) fn of<'a>(command: &Command, args: Args<'a>) -> impl Iterator<Item = &'a [u8]> + Clone {
-    named_by(command.keys, args).map(|(key, _)| key)
-}
-
-/// The keys that rows name, each with its row.
-pub(crate) fn named_by<'a>(
-    keys: &'static [Keys],
-    args: Args<'a>,
-) -> impl Iterator<Item = (&'a [u8], &'static Keys)> + Clone {
-    keys.iter().flat_map(move |keys| {
-        keys.find(args.len(), |at| args.at(at)).map(move |at| (args.at(at), keys))
-    })
+    let positions =
+        command.keys.iter().flat_map(move |keys| keys.find(args.len(), |at| args.at(at)));
+    positions.map(move |at| args.at(at))
 }
 
 /// Why keys cannot be those of one command.

@@ -14,6 +14,6 @@ pub(crate) use errors::{
 pub(crate) use keys::{CROSS_SLOT, Unfit, declared_keys};
 pub(crate) use replies::{
     UNCERTAIN, UNREADABLE, elements_in, is_unknown_call, refusal, reply_of, write_array,
-    write_encoded, write_reply,
+    write_encoded, write_names, write_reply,
 };
 pub(crate) use verdict::{Unresolved, Verdict};

@@ -1,6 +1,8 @@
 //! From what a group has answered to what a client is told.
 
+use sunstar_base::ClusterVersion;
 use sunstar_client::{Outcome, Rejection, Reply};
+use sunstar_commands::Command;
 use sunstar_wire::resp::{Writer, elements_of};
 
 use super::errors::NOT_AN_INTEGER;
@@ -37,9 +39,26 @@ pub(crate) fn is_unknown_call(error: &str) -> bool {
 /// Writes the reply to a call in the connection's protocol.
 #[inline]
 pub(crate) fn write_encoded(reply: &[u8], writer: &mut Writer<'_>) {
-    if writer.resp3(reply).is_err() {
+    if let [b'-', error @ ..] = reply
+        && let Some(error) = awaits_upgrade(error)
+    {
+        writer.error(&error);
+    } else if writer.resp3(reply).is_err() {
         writer.error(UNREADABLE);
     }
+}
+
+/// Explains an error, if it says that a command is unknown which only needs the upgrade to be finished. Groups cannot:
+/// until then they reply exactly as older nodes do.
+#[cold]
+fn awaits_upgrade(error: &[u8]) -> Option<String> {
+    let name = error.strip_prefix(b"ERR unknown command '")?.split(|&byte| byte == b'\'').next()?;
+    // Commands of released versions keep the error that they have had.
+    let version = Some(Command::of_call(name)?.version).filter(|it| *it > ClusterVersion::THIRD)?;
+    Some(format!(
+        "ERR unknown command '{}': it needs cluster version {version}: finish the upgrade of all nodes",
+        name.escape_ascii()
+    ))
 }
 
 /// Writes a reply that was read.
@@ -61,7 +80,13 @@ pub(crate) fn write_reply(reply: &Reply, writer: &mut Writer<'_>) {
     }
 }
 
-/// The same of an array's elements.
+/// Writes a set of flags.
+pub(crate) fn write_names(names: impl Iterator<Item = String>, writer: &mut Writer<'_>) {
+    let names: Vec<_> = names.collect();
+    writer.simple_set(&names.iter().map(String::as_str).collect::<Vec<_>>());
+}
+
+/// Writes an array of replies that were read.
 pub(crate) fn write_array(values: &[Reply], writer: &mut Writer<'_>) {
     writer.array(values.len());
     for value in values {

@@ -1,6 +1,7 @@
 //! The three kinds of `SUBSCRIBE` and `UNSUBSCRIBE`, and whatever else ends a subscription.
 
 use sunstar_base::{Slot, Time};
+use sunstar_commands::{Command, Id};
 use sunstar_wire::pubsub::{Audience, Kind};
 use sunstar_wire::resp::Writer;
 
@@ -8,7 +9,6 @@ use super::state::PubSub;
 use crate::connection::{Connection, Subscriber};
 use crate::context::Context;
 use crate::protocol::{Unfit, Verdict};
-use crate::table::Called;
 
 /// What a subscription costs besides two copies of its name, about.
 const OVERHEAD: usize = 192;
@@ -84,7 +84,7 @@ pub(crate) fn route_shard_channels<'a>(
     } else {
         "CLUSTERDOWN Hash slot not served".into()
     };
-    Err(cx.reject(state, state.called().command, &error))
+    Err(cx.reject(state, state.called().container(), &error))
 }
 
 /// Whether the map puts a replica of the slot's group on this node.
@@ -96,12 +96,15 @@ fn holds(cx: &Context, slot: Slot) -> bool {
 impl Connection {
     /// The error for a command that such a connection may not send.
     #[cold]
-    pub(crate) fn listeners_error(&self, called: Called) -> Option<String> {
-        let allowed = [SUBSCRIBE, UNSUBSCRIBE, ["ping", "quit", "reset"]];
-        (!self.multi.is_in_exec && !allowed.as_flattened().contains(&called.command.name)).then(|| {
+    pub(crate) fn listeners_error(&self, called: &'static Command) -> Option<String> {
+        let is_allowed = matches!(
+            called.id,
+            Id::SUBSCRIBE | Id::PSUBSCRIBE | Id::SSUBSCRIBE | Id::PING | Id::QUIT | Id::RESET
+        ) || called.unsubscribes();
+        (!self.multi.is_in_exec && !is_allowed).then(|| {
             format!(
-                "ERR Can't execute '{called}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET \
-                 are allowed in this context"
+                "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET \
+                 are allowed in this context", called.name
             )
         })
     }

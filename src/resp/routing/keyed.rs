@@ -2,6 +2,7 @@
 
 use sunstar_base::Slot;
 use sunstar_base::scope::Scope;
+use sunstar_commands::{Command, Flags, Id};
 
 use super::state::Router;
 use crate::blocking::block;
@@ -9,7 +10,6 @@ use crate::connection::Connection;
 use crate::context::{Context, write_call};
 use crate::plan::{Reach, Way};
 use crate::protocol::{Args, Unfit, Verdict, keys};
-use crate::table::{Command, Native};
 
 impl Router {
     /// Puts a command on keys in flight, or says who has them.
@@ -18,7 +18,6 @@ impl Router {
         cx: &mut Context,
         state: &mut Connection,
         command: &'static Command,
-        native: Native,
         args: Args<'_>,
     ) -> Verdict {
         let way = if command.reads() { Way::Read } else { Way::Write };
@@ -27,24 +26,23 @@ impl Router {
             _ if !state.takes(way) => return Verdict::Wait,
             // Its count of keys is wrong. Any group can say how.
             Ok(None) => {
-                return begin_keyed(cx, state, (command, native), way.into(), args.at(0), args);
+                return begin_keyed(cx, state, command, way.into(), args.at(0), args);
             }
             Err(Unfit::CrossSlot) if cx.settings.forward => {
-                return self.spread_command(cx, state, (command, native), args);
+                return self.spread_command(cx, state, command, args);
             }
             Err(unfit) => return cx.reject(state, command, &unfit.text()),
         };
         if let Some(moved) = cx.moved(state, slot, way) {
             return cx.reject(state, command, &moved);
         }
-        if native == Native::Blocking && may_wait(command, args) {
+        if command.has(Flags::BLOCKING) && may_wait(command, args) {
             let mut call = Vec::new();
             write_call(Scope::of(state.modes.database), command, args, &mut call);
             return block(cx, state, command, slot, call);
         }
         let Some(reach) = admit(cx, state, command, way, slot) else { return Verdict::Wait };
-        let native = if reach.way == Way::LoggedRead { Native::Call } else { native };
-        begin_keyed(cx, state, (command, native), reach, key, args)
+        begin_keyed(cx, state, command, reach, key, args)
     }
 }
 
@@ -52,12 +50,12 @@ impl Router {
 fn begin_keyed(
     cx: &mut Context,
     state: &mut Connection,
-    (command, native): (&'static Command, Native),
+    command: &'static Command,
     reach: Reach,
     key: &[u8],
     args: Args<'_>,
 ) -> Verdict {
-    match cx.submit_keyed((command, native), (reach, state.modes.database), key, args) {
+    match cx.submit_keyed(command, (reach, state.modes.database), key, args) {
         Ok((ticket, shape)) => {
             cx.put_in_flight(ticket, state.begin_call(command, (reach, shape), cx.now));
             Verdict::Begun
@@ -67,23 +65,19 @@ fn begin_keyed(
 }
 
 /// Puts a subcommand (`OBJECT ENCODING`) in flight, whose key is the argument behind both names.
-pub(crate) fn call_word(
-    cx: &mut Context,
-    state: &mut Connection,
-    way: Way,
-    args: Args<'_>,
-) -> Verdict {
+pub(crate) fn call_subcommand(cx: &mut Context, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let way = if state.called().reads() { Way::Read } else { Way::Write };
     if !state.takes(way) {
         return Verdict::Wait;
     }
-    let command = state.called().command;
+    let command = state.called().container();
     let (key, slot) = match keys::slot_of(std::iter::once(args.at(2))) {
         Ok(found) => found.expect("there is one"),
         Err(unfit) => return cx.reject(state, command, &unfit.text()),
     };
     match cx.moved(state, slot, way) {
         Some(moved) => cx.reject(state, command, &moved),
-        None => begin_keyed(cx, state, (command, Native::Call), way.on(slot), key, args),
+        None => begin_keyed(cx, state, command, way.on(slot), key, args),
     }
 }
 
@@ -117,7 +111,7 @@ fn admit(
 
 fn may_log(cx: &Context, state: &Connection, command: &Command) -> bool {
     // `LCS` takes quadratic time. `BITPOS` has other edge cases in entries of the first cluster version.
-    !matches!(command.name, "lcs" | "bitpos")
+    !matches!(command.id, Id::LCS | Id::BITPOS)
         && !state.burst.logged_reads.has_large_replies
         // The client's own earlier write would invalidate what it has just read.
         && state.tracking.is_none()

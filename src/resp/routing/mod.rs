@@ -8,6 +8,6 @@ mod spread;
 mod state;
 mod transaction;
 
-pub(crate) use keyed::call_word;
+pub(crate) use keyed::call_subcommand;
 pub(crate) use registry::{READ, TOO_OLD, WRITE};
 pub(crate) use state::{EncodedMultiStep, MultiStep, Router};

@@ -7,13 +7,13 @@
 //! A multi-step command goes on although its client has left: what was begun is executed.
 
 use sunstar_client as client;
+use sunstar_commands::Command;
 
 use super::state::{EncodedMultiStep, InFlight, Router};
 use crate::connection::{Connection, Pending, Shape};
 use crate::context::Context;
 use crate::plan::{Request, Step, Steps, Way};
 use crate::protocol::Verdict;
-use crate::table::Command;
 
 impl Router {
     /// Begins a multi-step command, whose first steps `ask` asks for.
@@ -27,7 +27,7 @@ impl Router {
     ) -> Verdict {
         let mut steps = cx.steps(state.modes.database);
         ask(&mut steps);
-        self.send_requests(cx, state, (state.called().command, way), job, steps.into_requests())
+        self.send_requests(cx, state, (state.called().container(), way), job, steps.into_requests())
     }
 
     /// The same where the first steps are known.
@@ -78,7 +78,7 @@ impl Router {
         in_flight.job.finish(&mut state);
         state.settle(pending.place, pending.silent, |writer| in_flight.job.answer(writer));
         if state.prefetch.is_none() {
-            cx.stats.settled(&mut state, pending.place, pending.command.into(), (at, took));
+            cx.stats.settled(&mut state, pending.place, pending.command, (at, took));
         }
         cx.connections.put_back(state);
         cx.proceed(pending.connection);

@@ -6,6 +6,7 @@
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_base::{Micros, Slot};
+use sunstar_commands::{Command, Id};
 use sunstar_wire::resp::Writer;
 
 use super::state::{EncodedMultiStep, Router};
@@ -14,7 +15,6 @@ use crate::connection::{Connection, OUTAGE_MAX};
 use crate::context::Context;
 use crate::plan::{Step, Steps, Way};
 use crate::protocol::{Args, CROSS_SLOT, NO_MAJORITY, Verdict, write_encoded};
-use crate::table::Command;
 
 /// One look at all keys.
 #[derive(Debug, Default)]
@@ -33,7 +33,9 @@ impl Router {
         command: &'static Command,
         args: Args<'_>,
     ) -> Verdict {
-        if self.is_strict || !matches!(command.name, "blpop" | "brpop" | "bzpopmin" | "bzpopmax") {
+        if self.is_strict
+            || !matches!(command.id, Id::BLPOP | Id::BRPOP | Id::BZPOPMIN | Id::BZPOPMAX)
+        {
             return cx.reject(state, command, CROSS_SLOT);
         }
         let timeout = match timeout_of(&args.text(args.len() - 1)) {

@@ -9,6 +9,7 @@
 
 use sunstar_base::Slot;
 use sunstar_base::scope::{SLOT_ELSEWHERE, Scope};
+use sunstar_commands::{Command, Flags};
 use sunstar_wire::resp::Writer;
 
 use super::keyed::may_wait;
@@ -18,7 +19,6 @@ use crate::connection::Connection;
 use crate::context::{Context, write_call};
 use crate::plan::{ABORTED, ExecReply, Split, Spread, Step, Steps, Way, Work};
 use crate::protocol::{Args, CROSS_SLOT, Verdict, elements_in, is_unknown_call, keys};
-use crate::table::{Command, Native};
 
 impl Router {
     /// Puts a command in flight whose keys are in several slots.
@@ -26,19 +26,18 @@ impl Router {
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
-        (command, native): (&'static Command, Native),
+        command: &'static Command,
         args: Args<'_>,
     ) -> Verdict {
         let (slots, mut call) = (keys::of(command, args).map(Slot::of_key).collect(), Vec::new());
         write_call(Scope::of(state.modes.database), command, args, &mut call);
         let work = Work::command(call, slots, command.reads());
-        match native {
-            Native::Blocking if !may_wait(command, args) => self.spread(cx, state, command, work),
-            Native::Blocking if cx.view.is_one_group(&work.slots) => {
-                block(cx, state, command, work.slots[0], work.whole())
-            }
-            Native::Blocking => self.poll_keys(cx, state, command, args),
-            _ => self.spread(cx, state, command, work),
+        if !(command.has(Flags::BLOCKING) && may_wait(command, args)) {
+            self.spread(cx, state, command, work)
+        } else if cx.view.is_one_group(&work.slots) {
+            block(cx, state, command, work.slots[0], work.whole())
+        } else {
+            self.poll_keys(cx, state, command, args)
         }
     }
 

@@ -2,13 +2,13 @@
 
 use sunstar_base::Slot;
 use sunstar_client as client;
+use sunstar_commands::Command;
 
 use super::state::Router;
 use crate::connection::{Connection, Shape};
 use crate::context::Context;
 use crate::plan::{Route, Way, Work, exec_call};
 use crate::protocol::{CROSS_SLOT, Verdict};
-use crate::table::Command;
 
 impl Router {
     /// Decides where a transaction goes: nowhere if it needs no group.

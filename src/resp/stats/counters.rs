@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{Micros, Time};
 use sunstar_client::{Applied, Effect};
+use sunstar_commands::{Command, Id};
 
 use super::histogram::Histogram;
 use crate::connection::Shape;
-use crate::table::{COMMANDS, Called};
 
 /// Codes of errors that are told apart, at most.
 const CODES_MAX: usize = 128;
@@ -32,10 +32,8 @@ pub(crate) struct Figures {
 /// Since the start of this core, or since `CONFIG RESETSTAT`.
 #[derive(Clone, Debug)]
 pub(crate) struct Statistics {
-    /// As in [`COMMANDS`].
+    /// By [`Id::index`].
     figures: Vec<Figures>,
-    /// Of commands of commands.
-    words: BTreeMap<String, Figures>,
     pub(crate) bytes_in: u64,
     pub(crate) bytes_out: u64,
     /// Replies that were errors, by their codes.
@@ -100,8 +98,7 @@ pub struct CommandTotals {
 impl Statistics {
     pub(super) fn new() -> Self {
         Self {
-            figures: vec![Figures::default(); COMMANDS.len()],
-            words: BTreeMap::new(),
+            figures: vec![Figures::default(); Id::COUNT],
             bytes_in: 0,
             bytes_out: 0,
             errors: BTreeMap::new(),
@@ -119,7 +116,13 @@ impl Statistics {
     }
 
     /// A command has its answer. `keeps_spread`: how long it took is kept by itself, too.
-    pub(crate) fn done(&mut self, called: Called, took: Micros, failed: bool, keeps_spread: bool) {
+    pub(crate) fn done(
+        &mut self,
+        called: &Command,
+        took: Micros,
+        failed: bool,
+        keeps_spread: bool,
+    ) {
         self.commands += 1;
         let figures = self.of(called);
         figures.calls += 1;
@@ -130,7 +133,7 @@ impl Statistics {
         }
     }
 
-    pub(crate) fn rejected(&mut self, called: Called) {
+    pub(crate) fn rejected(&mut self, called: &Command) {
         self.of(called).rejected += 1;
     }
 
@@ -198,9 +201,6 @@ impl Statistics {
         for (own, other) in self.figures.iter_mut().zip(&other.figures) {
             own.add(other);
         }
-        for (name, figures) in &other.words {
-            self.words.entry(name.clone()).or_default().add(figures);
-        }
         for (code, count) in &other.errors {
             *self.errors.entry(code.clone()).or_default() += count;
         }
@@ -223,18 +223,17 @@ impl Statistics {
         }
     }
 
-    /// Commands that were sent, by name, and their figures.
+    /// Commands that were sent, by name, and their figures. Subcommands come last.
     pub(crate) fn of_commands(&self) -> impl Iterator<Item = (&str, &Figures)> {
-        let rows = COMMANDS.iter().map(|command| command.name).zip(&self.figures);
-        let words = self.words.iter().map(|(name, figures)| (name.as_str(), figures));
-        rows.chain(words).filter(|(_, figures)| figures.calls + figures.rejected > 0)
+        let all = Command::all_with_subcommands().map(|it| (it.name, &self.figures[it.id.index()]));
+        let mut sent: Vec<_> =
+            all.filter(|(_, figures)| figures.calls + figures.rejected > 0).collect();
+        sent.sort_by_key(|&(name, _)| (name.contains('|'), name));
+        sent.into_iter()
     }
 
-    fn of(&mut self, called: Called) -> &mut Figures {
-        if called.word.is_some() {
-            return self.words.entry(called.to_string()).or_default();
-        }
-        &mut self.figures[called.command.position()]
+    fn of(&mut self, called: &Command) -> &mut Figures {
+        &mut self.figures[called.id.index()]
     }
 }
 
@@ -253,11 +252,10 @@ impl Figures {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::find;
 
     #[test]
     fn figures_of_cores_are_added_up() {
-        let get = Called::from(find(b"get").expect("a command"));
+        let get = Id::GET.command();
         let mut one = Statistics::new();
         one.done(get, Micros(5), false, true);
         one.error("ERR".to_owned());

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use sunstar_base::{Micros, WallTime};
-
-use crate::table::Called;
+use sunstar_commands::{Command, Flags};
 
 /// Samples of an event, at most.
 const SAMPLES_MAX: usize = 160;
@@ -38,13 +37,13 @@ impl Latencies {
     /// Takes in a command, if it took at least so many milliseconds.
     pub(super) fn sample(
         &mut self,
-        called: Called,
+        called: &'static Command,
         (at, took): (WallTime, Micros),
         threshold: u64,
     ) {
         let millis = took.0 / 1_000;
         if threshold > 0 && millis >= threshold {
-            let event = if called.has("fast") { "fast-command" } else { "command" };
+            let event = if called.has(Flags::FAST) { "fast-command" } else { "command" };
             self.0.entry(event.to_owned()).or_default().add(at.0 / 1_000_000, millis);
         }
     }
@@ -82,11 +81,10 @@ impl Latencies {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::find;
 
     #[test]
     fn samples_of_cores_are_put_together_second_by_second() {
-        let set = Called::from(find(b"set").expect("a command"));
+        let set = sunstar_commands::Id::SET.command();
         let sample = |latencies: &mut Latencies, second: u64, millis| {
             let when = (WallTime(second * 1_000_000), Micros::from_millis(millis));
             latencies.sample(set, when, 10);

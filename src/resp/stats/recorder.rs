@@ -1,6 +1,7 @@
 //! What a core notes of the commands that are done: counts, latencies, and which were slow.
 
 use sunstar_base::{Micros, WallTime};
+use sunstar_commands::Command;
 
 use super::counters::Statistics;
 use super::latency::Latencies;
@@ -8,7 +9,6 @@ use super::slow_log::SlowLog;
 use crate::connection::{Connection, told};
 use crate::node::{Parameter, Parameters};
 use crate::protocol::Args;
-use crate::table::Called;
 
 /// All that is noted, and the settings that say how much.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl Stats {
         &mut self,
         state: &mut Connection,
         place: u64,
-        called: Called,
+        called: &'static Command,
         (at, took): (WallTime, Micros),
     ) {
         self.done(state, called, (at, took));
@@ -58,13 +58,13 @@ impl Stats {
     pub(crate) fn answered(
         &mut self,
         state: &mut Connection,
-        called: Called,
+        called: &'static Command,
         args: Args<'_>,
         at: WallTime,
     ) {
         self.done(state, called, (at, Micros(0)));
         if self.is_slow(Micros(0)) {
-            self.note_slow((at, Micros(0)), state, told(args));
+            self.note_slow((at, Micros(0)), state, told(called.id, args));
         }
     }
 
@@ -79,7 +79,12 @@ impl Stats {
         failed
     }
 
-    fn done(&mut self, state: &mut Connection, called: Called, (at, took): (WallTime, Micros)) {
+    fn done(
+        &mut self,
+        state: &mut Connection,
+        called: &'static Command,
+        (at, took): (WallTime, Micros),
+    ) {
         let failed = self.take_failure(state);
         let keeps_spread = self.parameters.get(Parameter::LatencyTracking) != 0;
         self.statistics.done(called, took, failed, keeps_spread);

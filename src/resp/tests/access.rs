@@ -3,11 +3,11 @@
 use sunstar_acl::Edit;
 use sunstar_base::call::call_of;
 use sunstar_base::{AlignedBuf, Freshness, Sequence, SessionId, UserTable};
+use sunstar_commands::Command;
 use sunstar_wire::client::{Operation, OperationKind, RequestBuilder};
 use sunstar_wire::frame::scan_trusted;
 
 use super::*;
-use crate::table::{COMMANDS, Called};
 use crate::{NativeClient, Screened, catalogue};
 
 impl Door {
@@ -42,19 +42,16 @@ fn door_with(rules: &str) -> (Door, ConnectionId, ConnectionId) {
 fn all_commands_but_four_need_a_login_and_a_right() {
     let (mut door, _, user) = door_with("~*");
     let stranger = door.connect(3);
-    let guarded =
-        COMMANDS.iter().filter(|it| !["auth", "hello", "quit", "reset"].contains(&it.name));
-    for called in guarded
-        .flat_map(Called::with_words)
-        .filter(|it| it.word.is_some() || it.command.words().count() == 0)
-    {
-        let name = called.to_string().replace('|', " ");
-        let missing = called.arity().unsigned_abs() as usize - name.split(' ').count();
+    let guarded = Command::all_with_subcommands()
+        .filter(|it| !["auth", "hello", "quit", "reset"].contains(&it.name));
+    for called in guarded.filter(|it| !it.is_container()) {
+        let name = called.name.replace('|', " ");
+        let missing = called.arity.unsigned_abs() as usize - name.split(' ').count();
         let line = format!("{name}{}\r\n", " 1".repeat(missing));
         assert_eq!(door.say(stranger, &line), "-NOAUTH Authentication required.\r\n", "{line}");
         assert_eq!(
             door.say(user, &line),
-            format!("-NOPERM User u has no permissions to run the '{called}' command\r\n")
+            format!("-NOPERM User u has no permissions to run the '{}' command\r\n", called.name)
         );
     }
 }

@@ -1,9 +1,9 @@
 //! Arguments at the ends of their ranges, and counters after years: none ends the node or takes its memory.
 
+use sunstar_commands::Command;
 use sunstar_wire::resp::{Protocol, Writer};
 
 use super::*;
-use crate::table::{COMMANDS, Called, find};
 
 const EXTREMES: [&[u8]; 10] = [
     b"",
@@ -21,13 +21,13 @@ const EXTREMES: [&[u8]; 10] = [
 #[test]
 fn every_command_survives_extreme_arguments() {
     let mut random = fastrand::Rng::with_seed(1);
-    for called in COMMANDS.iter().flat_map(Called::with_words) {
+    for called in Command::all_with_subcommands() {
         let mut door = Door::new(Faults::default());
-        let name = called.to_string();
+        let name = called.name;
         for number in 1..=24 {
             let mut words: Vec<_> = name.split('|').map(str::as_bytes).collect();
-            let count = called.arity().unsigned_abs() as usize
-                + random.usize(..3) * usize::from(called.arity() < 0);
+            let count = called.arity.unsigned_abs() as usize
+                + random.usize(..3) * usize::from(called.arity < 0);
             words.resize_with(count, || EXTREMES[random.usize(..EXTREMES.len())]);
             let mut request = Vec::new();
             let mut writer = Writer::new(&mut request, Protocol::Resp2);
@@ -65,9 +65,9 @@ fn a_soft_limit_may_be_passed_for_ever() {
 #[test]
 fn the_time_of_all_calls_may_add_up_to_anything() {
     let mut door = Door::new(Faults::default());
-    let (client, get) = (door.connect(1), find(b"get").expect("of the table"));
+    let (client, get) = (door.connect(1), sunstar_commands::Id::GET.command());
     for _ in 0..2 {
-        door.gateway.cx.stats.statistics.done(get.into(), Micros(u64::MAX - 1), false, true);
+        door.gateway.cx.stats.statistics.done(get, Micros(u64::MAX - 1), false, true);
     }
     assert!(
         door.say(client, "INFO all\r\n").contains("cmdstat_get:calls=2,usec=18446744073709551615,")

@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{Change, ConnectionId, GroupId, Index, Mistake, makes};
 use sunstar_client::{Outcome, Place};
+use sunstar_commands::{Command, Flags, Id};
 
 use super::readers::Readers;
 use crate::connection::{CarriedOut, Connection, Pending, Tracking};
@@ -26,7 +27,6 @@ use crate::context::{Content, Context, Output};
 use crate::plan::Way;
 use crate::protocol::{Args, Verdict, keys};
 use crate::stats::TrackingCounts;
-use crate::table::Called;
 
 /// Bytes that one core spends on knowing who has read what, about.
 const BYTES_MAX: usize = 64 << 20;
@@ -149,19 +149,19 @@ impl Tracker {
     pub(crate) fn note_reads(
         &mut self,
         state: &mut Connection,
-        called: Option<Called>,
+        called: Option<&'static Command>,
         args: Args<'_>,
         verdict: Verdict,
     ) {
         let Some(tracking) = &mut state.tracking else { return };
-        if let Some(called) = called.filter(|it| it.has("readonly") || it.command.runs_script()) {
-            keys::named_by(called.keys(), args).for_each(|(key, _)| tracking.name(key));
+        if let Some(called) = called.filter(|it| it.has(Flags::READONLY) || it.runs_script()) {
+            keys::of(called, args).for_each(|key| tracking.name(key));
         }
         if state.multi.queued.is_some() {
             return;
         }
-        let keeps_word = called.is_some_and(|called| called.command.name == "client");
-        let named = tracking.take_named(keeps_word);
+        let keeps_caching = called.is_some_and(|called| called.container().id == Id::CLIENT);
+        let named = tracking.take_named(keeps_caching);
         if verdict != Verdict::Begun {
             return;
         }

@@ -1,4 +1,4 @@
-//! The arguments of commands, a line for each, as `COMMAND DOCS` tells them: `redis-cli` shows them while one types.
+//! Reads the synopsis in a command's row, for `COMMAND DOCS`: `redis-cli` shows it while one types.
 //!
 //! ```text
 //! key value [condition: NX | XX] [GET] [expiration: EX seconds | PX milliseconds]
@@ -9,173 +9,8 @@
 //!
 //! Source: "COMMAND DOCS" of Redis' documentation, and its commands' pages.
 
-mod collections;
-
+use sunstar_commands::Command;
 use sunstar_wire::resp::Writer;
-
-use super::table::Called;
-
-const LIFETIME: &str = "key seconds [condition: NX | XX | GT | LT]";
-const LIFETIME_MS: &str = "key milliseconds [condition: NX | XX | GT | LT]";
-
-/// By name; those that are not here take none.
-const LINES: &[(&str, &str)] = &[
-    ("acl|cat", "[category]"),
-    ("acl|deluser", "username ..."),
-    ("acl|dryrun", "username command [arg ...]"),
-    ("acl|genpass", "[bits]"),
-    ("acl|getuser", "username"),
-    ("acl|log", "[operation: count | RESET]"),
-    ("acl|setuser", "username [rule ...]"),
-    ("append", "key value"),
-    ("auth", "[username] password"),
-    ("bitcount", "key [range: start end [unit: BYTE | BIT]]"),
-    (
-        "bitfield",
-        "key [operation: GET <get-block: encoding offset> | <write: OVERFLOW [overflow-block: WRAP | SAT | FAIL] \
-         <write-operation: SET <set-block: encoding offset value> | INCRBY <incrby-block: encoding offset increment>>>] ...",
-    ),
-    ("bitfield_ro", "key [GET <get-block: encoding offset> ...]"),
-    ("bitop", "<operation: AND | OR | XOR | NOT> destkey key ..."),
-    ("bitpos", "key bit [range: start [end-unit-block: end [unit: BYTE | BIT]]]"),
-    ("client|caching", "<mode: YES | NO>"),
-    (
-        "client|kill",
-        "<filter: ip:port | <new-format: ID client-id | TYPE <client-type: NORMAL | MASTER | SLAVE | REPLICA | PUBSUB> | \
-         USER username | ADDR ip:port | LADDR ip:port | SKIPME <skipme: YES | NO>> ...>",
-    ),
-    ("client|list", "[TYPE <client-type: NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id ...]"),
-    ("client|no-evict", "<enabled: ON | OFF>"),
-    ("client|no-touch", "<enabled: ON | OFF>"),
-    ("client|pause", "timeout [mode: WRITE | ALL]"),
-    ("client|reply", "<action: ON | OFF | SKIP>"),
-    ("client|setinfo", "<attr: LIB-NAME libname | LIB-VER libver>"),
-    ("client|setname", "connection-name"),
-    (
-        "client|tracking",
-        "<status: ON | OFF> [REDIRECT client-id] [PREFIX prefix ...] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
-    ),
-    ("client|unblock", "client-id [unblock-type: TIMEOUT | ERROR]"),
-    ("cluster|count-failure-reports", "node-id"),
-    ("cluster|countkeysinslot", "slot"),
-    ("cluster|getkeysinslot", "slot count"),
-    ("cluster|keyslot", "name"),
-    ("cluster|replicas", "node-id"),
-    ("cluster|slaves", "node-id"),
-    ("command|docs", "[command-name ...]"),
-    ("command|getkeys", "command [arg ...]"),
-    ("command|getkeysandflags", "command [arg ...]"),
-    ("command|info", "[command-name ...]"),
-    (
-        "command|list",
-        "[FILTERBY <filterby: MODULE module-name | ACLCAT category | PATTERN pattern>]",
-    ),
-    ("config|get", "parameter ..."),
-    ("config|set", "<data: parameter value> ..."),
-    ("copy", "source destination [DB destination-db] [REPLACE]"),
-    ("decr", "key"),
-    ("decrby", "key decrement"),
-    ("del", "key ..."),
-    ("dump", "key"),
-    ("echo", "message"),
-    ("eval", "script numkeys [key ...] [arg ...]"),
-    ("eval_ro", "script numkeys [key ...] [arg ...]"),
-    ("evalsha", "sha1 numkeys [key ...] [arg ...]"),
-    ("evalsha_ro", "sha1 numkeys [key ...] [arg ...]"),
-    ("exists", "key ..."),
-    ("expire", LIFETIME),
-    ("expireat", "key unix-time-seconds [condition: NX | XX | GT | LT]"),
-    ("expiretime", "key"),
-    ("fcall", "function numkeys [key ...] [arg ...]"),
-    ("fcall_ro", "function numkeys [key ...] [arg ...]"),
-    ("flushall", "[flush-type: ASYNC | SYNC]"),
-    ("flushdb", "[flush-type: ASYNC | SYNC]"),
-    ("function|delete", "library-name"),
-    ("function|flush", "[flush-type: ASYNC | SYNC]"),
-    ("function|list", "[LIBRARYNAME library-name-pattern] [WITHCODE]"),
-    ("function|load", "[REPLACE] function-code"),
-    ("function|restore", "serialized-value [policy: FLUSH | APPEND | REPLACE]"),
-    ("get", "key"),
-    ("getbit", "key offset"),
-    ("getdel", "key"),
-    (
-        "getex",
-        "key [expiration: EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST]",
-    ),
-    ("getrange", "key start end"),
-    ("getset", "key value"),
-    ("hello", "[arguments: protover [AUTH <auth: username password>] [SETNAME clientname]]"),
-    ("incr", "key"),
-    ("incrby", "key increment"),
-    ("incrbyfloat", "key float-increment"),
-    ("info", "[section ...]"),
-    ("keys", "pattern"),
-    ("latency|graph", "event"),
-    ("latency|histogram", "[command ...]"),
-    ("latency|history", "event"),
-    ("latency|reset", "[event ...]"),
-    ("lcs", "key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]"),
-    ("lolwut", "[VERSION version]"),
-    ("memory|usage", "key [SAMPLES count]"),
-    ("mget", "key ..."),
-    ("move", "key db"),
-    ("mset", "<data: key value> ..."),
-    ("msetnx", "<data: key value> ..."),
-    ("object|encoding", "key"),
-    ("object|freq", "key"),
-    ("object|idletime", "key"),
-    ("object|refcount", "key"),
-    ("once", "key session sequence command [arg ...]"),
-    ("persist", "key"),
-    ("pexpire", LIFETIME_MS),
-    ("pexpireat", "key unix-time-milliseconds [condition: NX | XX | GT | LT]"),
-    ("pexpiretime", "key"),
-    ("ping", "[message]"),
-    ("psetex", "key milliseconds value"),
-    ("psubscribe", "pattern ..."),
-    ("pttl", "key"),
-    ("publish", "channel message"),
-    ("pubsub|channels", "[pattern]"),
-    ("pubsub|numsub", "[channel ...]"),
-    ("pubsub|shardchannels", "[pattern]"),
-    ("pubsub|shardnumsub", "[shardchannel ...]"),
-    ("punsubscribe", "[pattern ...]"),
-    ("rename", "key newkey"),
-    ("renamenx", "key newkey"),
-    ("restore", "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]"),
-    ("scan", "cursor [MATCH pattern] [COUNT count] [TYPE type]"),
-    ("script|debug", "<mode: YES | SYNC | NO>"),
-    ("script|exists", "sha1 ..."),
-    ("script|flush", "[flush-type: ASYNC | SYNC]"),
-    ("script|load", "script"),
-    ("select", "index"),
-    ("session|close", "key session"),
-    ("session|info", "key session"),
-    (
-        "set",
-        "key value [condition: NX | XX] [GET] [expiration: EX seconds | PX milliseconds | EXAT unix-time-seconds | \
-         PXAT unix-time-milliseconds | KEEPTTL]",
-    ),
-    ("setbit", "key offset value"),
-    ("setex", "key seconds value"),
-    ("setnx", "key value"),
-    ("setrange", "key offset value"),
-    ("slowlog|get", "[count]"),
-    ("spublish", "shardchannel message"),
-    ("ssubscribe", "shardchannel ..."),
-    ("strlen", "key"),
-    ("subscribe", "channel ..."),
-    ("substr", "key start end"),
-    ("sunsubscribe", "[shardchannel ...]"),
-    ("swapdb", "index1 index2"),
-    ("touch", "key ..."),
-    ("ttl", "key"),
-    ("type", "key"),
-    ("unlink", "key ..."),
-    ("unsubscribe", "[channel ...]"),
-    ("wait", "numreplicas timeout"),
-    ("watch", "key ..."),
-];
 
 /// Arguments of these names are keys.
 const KEYS: &[&str] = &[
@@ -257,15 +92,13 @@ pub(super) struct Synopsis {
 }
 
 impl Synopsis {
-    pub(super) fn of(called: Called) -> Option<Self> {
-        let name = called.to_string();
-        let &(_, mut line) =
-            LINES.iter().chain(collections::LINES).find(|(own, _)| *own == name)?;
+    pub(super) fn of(command: &Command) -> Option<Self> {
+        let mut line = Some(command.synopsis).filter(|line| !line.is_empty())?;
         let arguments = match read(&mut line) {
             Argument { name: "", kind: Kind::Block(all), .. } => all,
             one => vec![one],
         };
-        Some(Self { arguments, keys: called.keys().len() })
+        Some(Self { arguments, keys: command.keys.len() })
     }
 
     pub(super) fn tell(&self, writer: &mut Writer<'_>) {
@@ -409,8 +242,9 @@ fn next(line: &mut &'static str) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
+    use sunstar_commands::Id;
+
     use super::*;
-    use crate::table::{COMMANDS, find_called};
 
     /// How many arguments there are at least, and whether there may be more.
     fn count(argument: &Argument) -> (usize, bool) {
@@ -432,48 +266,35 @@ mod tests {
 
     #[test]
     fn as_many_arguments_are_told_as_are_taken() {
-        let all = COMMANDS.iter().flat_map(|command| {
-            let words = command.words().map(move |word| Called { command, word: Some(word) });
-            std::iter::once(command.into()).chain(words)
-        });
-        let (mut told, mut wrong) = (0, Vec::new());
-        for called in all {
-            let names = 1 + usize::from(called.word.is_some());
+        let mut wrong = Vec::new();
+        for called in Command::all_with_subcommands() {
+            let names = 1 + usize::from(called.is_subcommand());
             let arguments = match Synopsis::of(called) {
                 Some(synopsis) => synopsis.arguments,
-                // Those of its words.
-                None if called.word.is_none() && called.command.words().next().is_some() => {
-                    continue;
-                }
+                None if called.is_container() => continue,
                 None => Vec::new(),
             };
-            told += usize::from(!arguments.is_empty());
             let counts: Vec<_> = arguments.iter().map(count).collect();
             let least = names + counts.iter().map(|(least, _)| least).sum::<usize>();
             let is_open = counts.iter().any(|(_, is_open)| *is_open);
             let least = i32::try_from(least).expect("a few");
             // Whatever follows QUIT is passed over.
-            let is_open = is_open || called.to_string() == "quit";
+            let is_open = is_open || called.id == Id::QUIT;
             let arity = if is_open { -least } else { least };
-            if called.arity() != arity {
-                wrong.push(format!("{called}: {arity}, not {}", called.arity()));
+            if called.arity != arity {
+                wrong.push(format!("{called:?}: {arity}, not {}", called.arity));
             }
             let has_keys =
                 KEYS.iter().any(|key| format!("{arguments:?}").contains(&format!("{key:?}")));
-            assert!(called.keys().is_empty() || has_keys, "{called}");
+            assert!(called.keys.is_empty() || has_keys, "{called:?}");
         }
         assert_eq!(wrong, [""; 0]);
-        assert_eq!(
-            told,
-            LINES.len() + collections::LINES.len(),
-            "each line is some command's, and no two are one's"
-        );
     }
 
     #[test]
     fn a_line_becomes_what_redis_tells() {
         let mut bytes = Vec::new();
-        let called = find_called(b"getex").expect("a command");
+        let called = Id::GETEX.command();
         let mut writer = Writer::new(&mut bytes, sunstar_wire::resp::Protocol::Resp3);
         Synopsis::of(called).expect("a line").tell(&mut writer);
         let text = String::from_utf8(bytes).expect("a text");

@@ -1,0 +1,204 @@
+//! Which function executes each command.
+
+use sunstar_commands::Id;
+
+use super::{
+    acl, acl_log, client, client_list, cluster, command, config, connection, databases, eval,
+    function, get_keys, help, info, keyspace, latency, memory, once, pubsub, script, server,
+    slow_log, tracking, transaction, watch,
+};
+use crate::connection::Connection;
+use crate::gateway::Gateway;
+use crate::protocol::{Args, Verdict};
+use crate::routing::call_subcommand;
+
+/// Executes a command whose arity and rights are checked.
+pub(crate) type Handler = fn(&mut Gateway, &mut Connection, Args<'_>) -> Verdict;
+
+/// Where and when a command is executed.
+#[derive(Clone, Copy)]
+pub(crate) enum Run {
+    /// By the group of its keys.
+    Keyed,
+    /// Here, in its turn among the replies.
+    Here(Handler),
+    /// Here, when all before it is answered: it changes what the connection is, or tells of it.
+    Alone(Handler),
+}
+
+#[expect(clippy::too_many_lines, reason = "one arm for each handler")]
+#[inline]
+pub(crate) const fn run_of(id: Id) -> Run {
+    use Run::{Alone, Here, Keyed};
+    match id {
+        Id::Bitmap(_)
+        | Id::Generic(_)
+        | Id::Geo(_)
+        | Id::Hash(_)
+        | Id::HyperLogLog(_)
+        | Id::List(_)
+        | Id::Set(_)
+        | Id::SortedSet(_)
+        | Id::Stream(_)
+        | Id::String(_)
+        | Id::Call(_) => Keyed,
+        Id::ACL_CAT => Alone(acl::categories),
+        Id::ACL_DELUSER => Alone(acl::delete_users),
+        Id::ACL_DRYRUN => Alone(acl::dry_run),
+        Id::ACL_GENPASS => Alone(acl::password),
+        Id::ACL_GETUSER => Alone(acl::user),
+        Id::ACL_LIST => Alone(acl::rules),
+        Id::ACL_LOAD => Alone(acl::load),
+        Id::ACL_LOG => Alone(acl_log::log),
+        Id::ACL_SAVE => Alone(acl::save),
+        Id::ACL_SETUSER => Alone(acl::set_user),
+        Id::ACL_USERS => Alone(acl::users),
+        Id::ACL_WHOAMI => Alone(acl::who_am_i),
+        Id::ASKING => Here(cluster::asking),
+        Id::AUTH => Alone(connection::auth),
+        Id::CLIENT_CACHING => Alone(tracking::caching),
+        Id::CLIENT_GETNAME => Alone(client::get_name),
+        Id::CLIENT_GETREDIR => Alone(tracking::get_redirection),
+        Id::CLIENT_ID => Alone(client::id),
+        Id::CLIENT_INFO => Alone(client_list::info),
+        Id::CLIENT_KILL => Alone(client_list::kill),
+        Id::CLIENT_LIST => Alone(client_list::list),
+        Id::CLIENT_NO_EVICT => Alone(client::no_evict),
+        Id::CLIENT_NO_TOUCH => Alone(client::no_touch),
+        Id::CLIENT_PAUSE => Alone(client::pause),
+        Id::CLIENT_REPLY => Alone(client::reply),
+        Id::CLIENT_SETINFO => Alone(client::set_info),
+        Id::CLIENT_SETNAME => Alone(client::set_name),
+        Id::CLIENT_TRACKING => Alone(tracking::tracking),
+        Id::CLIENT_TRACKINGINFO => Alone(tracking::tracking_info),
+        Id::CLIENT_UNBLOCK => Alone(client::unblock),
+        Id::CLIENT_UNPAUSE => Alone(client::unpause),
+        Id::CLUSTER_COUNT_FAILURE_REPORTS => Alone(cluster::failure_reports),
+        Id::CLUSTER_COUNTKEYSINSLOT => Alone(keyspace::count_keys),
+        Id::CLUSTER_GETKEYSINSLOT => Alone(keyspace::get_keys),
+        Id::CLUSTER_INFO => Alone(cluster::info),
+        Id::CLUSTER_KEYSLOT => Alone(cluster::key_slot),
+        Id::CLUSTER_LINKS => Alone(cluster::links),
+        Id::CLUSTER_MYID | Id::CLUSTER_MYSHARDID => Alone(cluster::my_id),
+        Id::CLUSTER_NODES => Alone(cluster::nodes),
+        Id::CLUSTER_REPLICAS | Id::CLUSTER_SLAVES => Alone(cluster::replicas),
+        Id::CLUSTER_SHARDS => Alone(cluster::shards),
+        Id::CLUSTER_SLOTS => Alone(cluster::slots),
+        Id::COMMAND => Alone(command::all),
+        Id::COMMAND_COUNT => Alone(command::count),
+        Id::COMMAND_DOCS => Alone(command::docs),
+        Id::COMMAND_GETKEYS => Alone(get_keys::get_keys),
+        Id::COMMAND_GETKEYSANDFLAGS => Alone(get_keys::get_keys_and_flags),
+        Id::COMMAND_INFO => Alone(command::info),
+        Id::COMMAND_LIST => Alone(command::list),
+        Id::CONFIG_GET => Alone(config::get),
+        Id::CONFIG_RESETSTAT => Alone(config::reset_statistics),
+        Id::CONFIG_REWRITE => Alone(config::rewrite),
+        Id::CONFIG_SET => Alone(config::set),
+        Id::DBSIZE => Here(keyspace::size),
+        Id::DISCARD => Here(transaction::discard),
+        Id::ECHO => Here(connection::echo),
+        Id::EVAL | Id::EVAL_RO | Id::EVALSHA | Id::EVALSHA_RO | Id::FCALL | Id::FCALL_RO => {
+            Here(eval::run)
+        }
+        Id::EXEC => Here(transaction::exec),
+        Id::FLUSHALL | Id::FLUSHDB => Here(keyspace::flush),
+        Id::FUNCTION_DELETE => Alone(function::delete),
+        Id::FUNCTION_DUMP => Alone(function::dump),
+        Id::FUNCTION_FLUSH => Alone(function::flush),
+        Id::FUNCTION_KILL | Id::SCRIPT_KILL => Alone(script::kill),
+        Id::FUNCTION_LIST => Alone(function::list),
+        Id::FUNCTION_LOAD => Alone(function::load),
+        Id::FUNCTION_RESTORE => Alone(function::restore),
+        Id::FUNCTION_STATS => Alone(function::stats),
+        Id::HELLO => Alone(connection::hello),
+        Id::INFO => Alone(info::info),
+        Id::KEYS => Here(keyspace::keys),
+        Id::LASTSAVE => Here(server::last_save),
+        Id::LATENCY_DOCTOR => Alone(latency::doctor),
+        Id::LATENCY_GRAPH => Alone(latency::graph),
+        Id::LATENCY_HISTOGRAM => Alone(latency::histogram),
+        Id::LATENCY_HISTORY => Alone(latency::history),
+        Id::LATENCY_LATEST => Alone(latency::latest),
+        Id::LATENCY_RESET => Alone(latency::reset),
+        Id::LOLWUT => Here(server::lolwut),
+        Id::MEMORY_DOCTOR => Alone(memory::doctor),
+        Id::MEMORY_MALLOC_STATS => Alone(memory::allocator),
+        Id::MEMORY_PURGE => Alone(memory::purge),
+        Id::MEMORY_STATS => Alone(memory::statistics),
+        Id::MODULE_LIST => Alone(server::modules),
+        Id::MONITOR => Alone(server::monitor),
+        Id::MULTI => Here(transaction::multi),
+        Id::ONCE => Here(once::once),
+        Id::PING => Here(connection::ping),
+        Id::PSUBSCRIBE | Id::SSUBSCRIBE | Id::SUBSCRIBE => Alone(pubsub::subscribe),
+        Id::PUBLISH | Id::SPUBLISH => Here(pubsub::publish),
+        Id::PUBSUB_CHANNELS | Id::PUBSUB_SHARDCHANNELS => Alone(pubsub::channels),
+        Id::PUBSUB_NUMPAT => Alone(pubsub::numpat),
+        Id::PUBSUB_NUMSUB | Id::PUBSUB_SHARDNUMSUB => Alone(pubsub::numsub),
+        Id::PUNSUBSCRIBE | Id::SUNSUBSCRIBE | Id::UNSUBSCRIBE => Alone(pubsub::unsubscribe),
+        Id::QUIT => Alone(connection::quit),
+        Id::RANDOMKEY => Here(keyspace::random),
+        Id::READONLY => Here(cluster::read_only),
+        Id::READWRITE => Here(cluster::read_write),
+        Id::RESET => Alone(connection::reset),
+        Id::ROLE => Here(server::role),
+        Id::SCAN => Here(keyspace::scan),
+        Id::SCRIPT_DEBUG => Alone(script::debug),
+        Id::SCRIPT_EXISTS => Alone(script::exists),
+        Id::SCRIPT_FLUSH => Alone(script::flush),
+        Id::SCRIPT_LOAD => Alone(script::load),
+        Id::SELECT => Alone(databases::select),
+        Id::SESSION_OPEN => Alone(once::open),
+        Id::SLOWLOG_GET => Alone(slow_log::get),
+        Id::SLOWLOG_LEN => Alone(slow_log::length),
+        Id::SLOWLOG_RESET => Alone(slow_log::reset),
+        Id::SWAPDB => Alone(databases::swap),
+        Id::TIME => Here(server::time),
+        Id::UNWATCH => Here(watch::unwatch),
+        Id::WAIT => Here(server::wait),
+        Id::WATCH => Here(watch::watch),
+        Id::ACL
+        | Id::CLIENT
+        | Id::CLUSTER
+        | Id::CONFIG
+        | Id::FUNCTION
+        | Id::LATENCY
+        | Id::MEMORY
+        | Id::MODULE
+        | Id::OBJECT
+        | Id::PUBSUB
+        | Id::SCRIPT
+        | Id::SESSION
+        | Id::SLOWLOG => Alone(by_subcommand),
+        Id::ACL_HELP
+        | Id::CLIENT_HELP
+        | Id::CLUSTER_HELP
+        | Id::COMMAND_HELP
+        | Id::CONFIG_HELP
+        | Id::FUNCTION_HELP
+        | Id::LATENCY_HELP
+        | Id::MEMORY_HELP
+        | Id::MODULE_HELP
+        | Id::OBJECT_HELP
+        | Id::PUBSUB_HELP
+        | Id::SCRIPT_HELP
+        | Id::SESSION_HELP
+        | Id::SLOWLOG_HELP => Alone(help::help),
+        Id::MEMORY_USAGE
+        | Id::OBJECT_ENCODING
+        | Id::OBJECT_FREQ
+        | Id::OBJECT_IDLETIME
+        | Id::OBJECT_REFCOUNT
+        | Id::SESSION_CLOSE
+        | Id::SESSION_INFO => Alone(keyed_subcommand),
+    }
+}
+
+fn by_subcommand(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    unreachable!("{:?} is rejected unless it has a subcommand", state.called())
+}
+
+fn keyed_subcommand(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    call_subcommand(&mut gateway.cx, state, args)
+}
