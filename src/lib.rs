@@ -22,8 +22,13 @@
 //! - `tls` (part of `load`): `client::ClientTls`.
 //! - `load` (part of `server`): the load engine behind `sunstar bench`.
 
-#[doc(inline)]
-pub use sunstar_base as base;
+/// Identifiers, integer time, aligned bytes and limits.
+pub mod base {
+    #[doc(inline)]
+    pub use sunstar_base::*;
+    #[doc(hidden)]
+    pub use sunstar_commands::{grants, signature};
+}
 #[cfg(not(doc))]
 pub use {sunstar_client as client, sunstar_merge as merge, sunstar_raft as raft};
 // Rustdoc reads these crates from their source. It would spell out every `Self` and type alias of a re-exported
@@ -47,9 +52,10 @@ pub use sunstar_load_engine as load;
 pub use sunstar_tls as tls;
 #[doc(hidden)]
 pub use {
-    sunstar_acl as acl, sunstar_history as history, sunstar_kv as kv, sunstar_peering as peering,
-    sunstar_placement as placement, sunstar_rdb as rdb, sunstar_reactor as reactor,
-    sunstar_resp as resp, sunstar_simulation as sim, sunstar_wal as wal, sunstar_wire as wire,
+    sunstar_acl as acl, sunstar_commands as commands, sunstar_history as history, sunstar_kv as kv,
+    sunstar_peering as peering, sunstar_placement as placement, sunstar_rdb as rdb,
+    sunstar_reactor as reactor, sunstar_resp as resp, sunstar_simulation as sim,
+    sunstar_wal as wal, sunstar_wire as wire,
 };
 // Not hidden from clippy, because the lints that require documentation skip hidden modules.
 #[cfg(feature = "server")]

@@ -17,8 +17,6 @@ pub mod float;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod glob;
 #[cfg_attr(not(clippy), doc(hidden))]
-pub mod grants;
-#[cfg_attr(not(clippy), doc(hidden))]
 pub mod hex_dump;
 pub mod ids;
 mod incarnation;
@@ -28,8 +26,6 @@ mod planted;
 pub mod runs;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod scope;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod signature;
 pub mod slot;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod slot_runs;

@@ -21,6 +21,7 @@ const ARROWS: &[(&str, &[&str])] = &[(
         "placement",
         "io",
         "client",
+        "commands",
         "load",
     ],
 )];

@@ -1,9 +1,9 @@
 //! Sends one command at a time, writes under `ONCE`, and tries until it has the reply.
 
 use fastrand::Rng;
-use sunstar_base::signature::{Signature, is_readonly};
 use sunstar_base::{ConnectionId, Micros, NodeId, Time};
 use sunstar_client::Reply;
+use sunstar_commands::Command;
 
 use super::connection::{Awaited, Connection};
 use super::ledger::Ledger;
@@ -154,7 +154,7 @@ impl Caller {
             _ if self.is_bare => (0, false),
             "EVAL" | "EVALSHA" | "FCALL" => (3, false),
             "EVAL_RO" => (3, true),
-            name => (1, is_readonly(Signature::of(name).flags)),
+            name => (1, Command::named(name.as_bytes()).expect("a command").reads()),
         };
         let line = match &self.session {
             None => "SESSION OPEN",

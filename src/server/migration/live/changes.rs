@@ -6,6 +6,7 @@ use sunstar_rdb::Value;
 
 use super::trouble::Trouble;
 use crate::base::decimal;
+use crate::commands::{Command, Id};
 use crate::server::migration::options::Databases;
 use crate::server::migration::skipped::{Reason, Skip};
 use crate::server::migration::target::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
@@ -62,47 +63,53 @@ impl Changes {
         let number = |text| decimal::read(text).ok_or_else(unfollowable);
         let database = |text| number(text).map(i64::cast_unsigned);
         let here = self.selected;
-        match words[..] {
-            [
-                b"PING" | b"REPLCONF" | b"MULTI" | b"EXEC" | b"PUBLISH" | b"SPUBLISH" | b"SCRIPT",
-                ..,
-            ] => return Ok(false),
-            [b"SELECT", selected] => {
+        match (Command::named(words[0]).map(|it| it.id), &words[1..]) {
+            (
+                Some(Id::PING | Id::MULTI | Id::EXEC | Id::PUBLISH | Id::SPUBLISH | Id::SCRIPT),
+                _,
+            ) => return Ok(false),
+            // These two belong to replication and resharding, so Sunstar has no rows for them.
+            (None, _) if words[0] == b"REPLCONF" => return Ok(false),
+            (None, _) if words[0] == b"RESTORE-ASKING" => return Err(Trouble::resharded()),
+            (Some(Id::SELECT), &[selected]) => {
                 self.selected = database(selected)?;
                 return Ok(false);
             }
-            [b"SET", key, value] => self.set(key, value, None),
-            [b"SET", key, value, b"PXAT", date] => self.set(key, value, Some(number(date)?)),
-            [b"MSET", ref pairs @ ..] => {
+            (Some(Id::SET), &[key, value]) => self.set(key, value, None),
+            (Some(Id::SET), &[key, value, b"PXAT", date]) => {
+                self.set(key, value, Some(number(date)?));
+            }
+            (Some(Id::MSET), pairs) => {
                 pairs.as_chunks().0.iter().for_each(|[key, value]| self.set(key, value, None));
             }
-            [b"DEL" | b"UNLINK", ref keys @ ..] => {
+            (Some(Id::DEL | Id::UNLINK), keys) => {
                 for key in keys {
                     self.note(here, key, Some(State::Absent));
                 }
             }
-            [b"MOVE", key, to, ..] => {
+            (Some(Id::MOVE), &[key, to, ..]) => {
                 self.note(here, key, Some(State::Absent));
                 self.note(database(to)?, key, None);
             }
-            [b"COPY", _, key, ref options @ ..] => {
+            (Some(Id::COPY), &[_, key, ref options @ ..]) => {
                 let to = options.windows(2).rfind(|pair| pair[0].eq_ignore_ascii_case(b"DB"));
                 self.note(to.map_or(Ok(here), |pair| database(pair[1]))?, key, None);
             }
-            [b"FLUSHDB", ..] => self.imported.find(here).into_iter().for_each(|it| self.flush(it)),
-            [b"FLUSHALL", ..] => self.imported.all().for_each(|it| self.flush(it)),
-            [b"SWAPDB", one, other]
+            (Some(Id::FLUSHDB), _) => {
+                self.imported.find(here).into_iter().for_each(|it| self.flush(it));
+            }
+            (Some(Id::FLUSHALL), _) => self.imported.all().for_each(|it| self.flush(it)),
+            (Some(Id::SWAPDB), &[one, other])
                 if [database(one)?, database(other)?].map(|it| self.imported.find(it))
                     == [None; 2] => {}
-            [b"FUNCTION", action, ..] => {
+            (Some(Id::FUNCTION), &[action, ..]) => {
                 self.skips.push(Skip {
                     reason: Reason::Functions,
                     name: [b"FUNCTION ", action].concat(),
                 });
             }
-            [b"RESTORE-ASKING", ..] => return Err(Trouble::resharded()),
             // A script that is replicated verbatim may write keys that it does not declare.
-            [b"SWAPDB" | b"EVAL" | b"EVALSHA", ..] => return Err(unfollowable()),
+            (Some(Id::SWAPDB | Id::EVAL | Id::EVALSHA), _) => return Err(unfollowable()),
             _ => match &keys()?[..] {
                 [] => return Err(unfollowable()),
                 keys => keys.iter().for_each(|key| self.note(here, key, None)),

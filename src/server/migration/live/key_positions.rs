@@ -4,8 +4,8 @@ use super::connection::Connection;
 use super::replication::strings;
 use super::trouble::Trouble;
 use crate::base::collections::Map;
-use crate::base::signature::Keys;
 use crate::client::Reply;
+use crate::commands::{Access, Keys};
 
 /// By command name; `None` where the positions depend on the arguments.
 #[derive(Default)]
@@ -23,7 +23,10 @@ impl KeyPositions {
             self.0.insert(name.clone(), fixed_positions(&info));
         }
         if let Some(keys) = self.0[name] {
-            return Ok(keys.positions(command.len()).map(|at| command[at].clone()).collect());
+            return Ok(keys
+                .find(command.len(), |at| &command[at])
+                .map(|at| command[at].clone())
+                .collect());
         }
         let mut question = vec![&b"COMMAND"[..], b"GETKEYS"];
         question.extend(command.iter().map(Vec::as_slice));
@@ -46,6 +49,6 @@ pub(super) fn fixed_positions(info: &Reply) -> Option<Keys> {
         return None;
     };
     let [first, last, step] = [first, last, step].map(|&number| i32::try_from(number).ok());
-    let keys = Keys { access: "", first: first?, last: last?, step: step? };
+    let keys = Keys { step: step?, ..Keys::range(first?, last?, Access::empty()) };
     (!flags.contains(&Simple("movablekeys".to_owned()))).then_some(keys)
 }

@@ -31,7 +31,8 @@ pub fn redis_replies(bytes: &[u8], arguments: usize) -> Vec<(Reply, u64, Vec<usi
     let mut replies = Replies { input: bytes, consumed: 0 };
     let next = || {
         let reply = replies.value(super::connection::DEPTH_MAX, VALUE_MAX).ok()?;
-        let keys = fixed_positions(&reply).into_iter().flat_map(|keys| keys.positions(arguments));
+        let keys =
+            fixed_positions(&reply).into_iter().flat_map(|keys| keys.find(arguments, |_| b""));
         let keys = keys.collect();
         Some((reply, replies.consumed, keys))
     };
