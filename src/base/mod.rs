@@ -18,6 +18,8 @@ pub mod float;
 pub mod glob;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod hex_dump;
+#[cfg_attr(not(clippy), doc(hidden))]
+pub mod histogram;
 pub mod ids;
 mod incarnation;
 pub mod limits;

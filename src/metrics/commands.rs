@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::histogram::Histogram;
+use sunstar_base::histogram::Histogram;
+
 use crate::report::CoreMeters;
 
 /// Native outcomes that are ordinary answers.
@@ -45,9 +46,8 @@ impl Commands {
                 let key = ("redis", it.name.clone(), outcome.to_owned());
                 *self.outcomes.entry(key).or_default() += count;
             }
-            if !it.faster_than.is_empty() {
-                let durations = Histogram::from_cumulative(&it.faster_than, it.took);
-                self.add_durations(("redis", it.name.clone()), &durations);
+            if let Some(durations) = &it.durations {
+                self.add_durations(("redis", it.name.clone()), durations);
             }
         }
         for (code, count) in &core.redis.errors {

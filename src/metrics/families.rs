@@ -2,11 +2,11 @@
 
 use prometheus_client::metrics::MetricType;
 use sunstar_base::Micros;
+use sunstar_base::histogram::Histogram;
 use sunstar_peering::ClockOffset;
 use sunstar_reactor::{GroupStatus, MemberProgress};
 
 use self::Source::{Core, Health, Labelled, Led, Member, Node, Peer, Replica, Sum};
-use crate::histogram::Histogram;
 use crate::report::{CoreReport, PeerReport};
 use crate::sample::Sample;
 

@@ -15,7 +15,6 @@ mod commands;
 mod digest;
 mod exposition;
 mod families;
-mod histogram;
 mod monitor;
 mod overview;
 mod report;
@@ -27,7 +26,6 @@ mod tests;
 
 pub use digest::{Digest, Problem};
 pub use exposition::Scrape;
-pub use histogram::Histogram;
 pub use monitor::{Monitor, SAMPLE_INTERVAL};
 pub use overview::{Overview, Survey};
 pub use report::{
@@ -35,6 +33,7 @@ pub use report::{
 };
 pub use requests::{NativeCounts, Requests};
 pub use sample::{Host, Sample, Volume};
+pub use sunstar_base::histogram::Histogram;
 
 /// The status page: one HTML document that loads nothing but an [`Overview`].
 pub const PAGE: &str = concat!(

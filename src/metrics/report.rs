@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use serde::Serialize;
+use sunstar_base::histogram::Histogram;
 use sunstar_base::{ClusterVersion, GroupId, Incarnation, Micros, NodeId};
 use sunstar_peering::ClockOffset;
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{CoreStatus, GroupMembers, GroupStatus};
 use sunstar_wire::map::SlotRun;
 
-use crate::histogram::Histogram;
 use crate::requests::NativeCounts;
 
 /// What became of a node that the shard map names no longer.

@@ -4,13 +4,12 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::histogram::Histogram;
 use sunstar_base::{ConnectionId, Micros, Time};
 use sunstar_wire::client::{
     OperationKind, Outcome, ReplyView, Status, operation_kinds, parse_reply, route,
 };
 use sunstar_wire::frame::{Frame, FrameKind, trusted_frames};
-
-use crate::histogram::Histogram;
 
 /// Frames that one core times at once, at most. Further ones are not counted.
 const PENDING_MAX: usize = 1 << 18;

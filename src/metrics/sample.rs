@@ -1,10 +1,10 @@
 //! Everything that is known about a node at one moment, and what changed between two moments.
 
 use serde::{Deserialize, Serialize};
+use sunstar_base::histogram::Histogram;
 use sunstar_base::{Micros, WallTime};
 
 use crate::commands::Commands;
-use crate::histogram::Histogram;
 use crate::report::{CoreReport, NodeReport};
 
 /// A node at one moment.

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::histogram::{FineHistogram, Histogram};
 use sunstar_base::{Micros, Time};
 use sunstar_client::{Applied, Effect};
 use sunstar_commands::{Command, Id};
 
-use super::histogram::Histogram;
 use crate::connection::Shape;
 
 /// Codes of errors that are told apart, at most.
@@ -26,7 +26,7 @@ pub(crate) struct Figures {
     /// Begun, and answered with an error.
     pub(crate) failed: u64,
     /// How long calls took, if that is kept.
-    pub(crate) spread: Option<Histogram>,
+    pub(crate) spread: Option<Box<FineHistogram>>,
 }
 
 /// Since the start of this core, or since `CONFIG RESETSTAT`.
@@ -91,8 +91,8 @@ pub struct CommandTotals {
     pub rejected: u64,
     /// The total duration of `calls`.
     pub took: Micros,
-    /// Ascending powers of two, each with the number of calls that took fewer microseconds.
-    pub faster_than: Vec<(u64, u64)>,
+    /// How long they took, unless `latency-tracking` was off throughout.
+    pub durations: Option<Histogram>,
 }
 
 impl Statistics {
@@ -129,7 +129,7 @@ impl Statistics {
         figures.took.0 = figures.took.0.saturating_add(took.0);
         figures.failed += u64::from(failed);
         if keeps_spread {
-            figures.spread.get_or_insert_default().record(took.0);
+            figures.spread.get_or_insert_default().record(took, 1);
         }
     }
 
@@ -189,8 +189,8 @@ impl Statistics {
     pub(crate) fn totals(&self) -> Totals {
         let commands = self.of_commands().map(|(name, figures)| {
             let Figures { calls, took, rejected, failed, ref spread } = *figures;
-            let faster_than = spread.as_ref().map(Histogram::doublings).unwrap_or_default();
-            CommandTotals { name: name.to_owned(), calls, failed, rejected, took, faster_than }
+            let durations = spread.as_ref().map(|spread| spread.to_coarse(took));
+            CommandTotals { name: name.to_owned(), calls, failed, rejected, took, durations }
         });
         let Statistics { hits, misses, ref errors, .. } = *self;
         Totals { commands: commands.collect(), errors: errors.clone(), hits, misses }
@@ -244,7 +244,8 @@ impl Figures {
         self.rejected += other.rejected;
         self.failed += other.failed;
         if let Some(spread) = &other.spread {
-            self.spread.get_or_insert_default().add(spread);
+            let own = self.spread.get_or_insert_default();
+            **own = own.plus(spread);
         }
     }
 }

@@ -1,7 +1,6 @@
 //! What a core counts for `INFO`, `SLOWLOG`, `LATENCY` and metrics. No decision depends on it.
 
 mod counters;
-mod histogram;
 mod latency;
 mod recorder;
 mod report;
