@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
+use diffy::patch_set::{FileOperation, ParseOptions, PatchSet};
+
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 fn main() -> Result<()> {
@@ -18,7 +20,7 @@ fn main() -> Result<()> {
         let entry = entry?;
         fs::write(out.join(entry.file_name()), fs::read(entry.path())?)?;
     }
-    apply(include_str!("vm/edits.txt"), &out)?;
+    apply(include_str!("vm/lua.patch"), &out)?;
     cc::Build::new()
         .file("vm/all.c")
         .include(&out)
@@ -46,24 +48,18 @@ fn find_sources(probe: &Path) -> Result<PathBuf> {
     Ok(directory.ok_or("the preprocessor wrote no line marker")?.to_owned())
 }
 
-/// `vm/edits.txt` describes its own format.
-fn apply(edits: &str, directory: &Path) -> Result<()> {
-    let (mut file, mut old) = ("", "");
-    for line in edits.lines() {
-        match line.split_once(' ') {
-            Some(("@", name)) => file = name,
-            Some(("-", text)) => old = text,
-            Some(("+", new)) => {
-                let text = fs::read_to_string(directory.join(file))?;
-                let count = text.matches(old).count();
-                if count != 1 {
-                    println!("cargo::error={file} has `{old}` {count} times instead of once");
-                }
-                fs::write(directory.join(file), text.replace(old, &new.replace('$', old)))?;
-            }
-            _ if line.is_empty() || line.starts_with('#') => {}
-            _ => return Err(format!("not an edit: {line}").into()),
-        }
+/// Does what `patch -p1` does in `directory`. A hunk whose context does not match is an error.
+fn apply(diff: &str, directory: &Path) -> Result<()> {
+    for patch in PatchSet::parse(diff, ParseOptions::unidiff()) {
+        let patch = patch?;
+        let (FileOperation::Modify { modified: name, .. }, Some(hunks)) =
+            (patch.operation().strip_prefix(1), patch.patch().as_text())
+        else {
+            return Err("lua.patch may only modify text files".into());
+        };
+        let file = directory.join(&*name);
+        let text = diffy::apply(&fs::read_to_string(&file)?, hunks);
+        fs::write(file, text.map_err(|error| format!("lua.patch, {name}: {error}"))?)?;
     }
     Ok(())
 }

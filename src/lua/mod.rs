@@ -8,7 +8,7 @@
 //!             └─▶ reply (Lua value to RESP3)
 //! ```
 //!
-//! - `vm/edits.txt` lists each change to Lua with its reason.
+//! - `vm/lua.patch` has each change to Lua with its reason.
 //! - Everything that outlives a run is read-only. The libraries keep their state in a `Run`.
 //! - Garbage is collected only between runs.
 //! - A run is charged to the meter of its call, and can be suspended (`suspension`). It keeps its interpreter meanwhile.

@@ -1,4 +1,4 @@
-/* The interpreter as one translation unit: Lua's files after edits.txt, without those that reach the system. */
+/* The interpreter as one translation unit: Lua's files after lua.patch, without those that reach the system. */
 
 #define LUA_CORE
 #define LUA_USE_ULONGJMP
