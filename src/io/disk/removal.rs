@@ -1,7 +1,7 @@
 //! How a file gives its room back: a little at a time.
 //!
-//! A disk that is told which blocks are free (`discard`, mount(8)) may serve nobody meanwhile. With the 64 MiB of
-//! a log segment that took 40 ms on a virtual disk, in which nothing became durable; with one MiB, 1 to 2 ms.
+//! A disk that is told which blocks are free (`discard`, mount(8)) may serve nobody meanwhile. For a whole log
+//! segment that can be tens of milliseconds in which nothing becomes durable; for one MiB it is hardly felt.
 
 use std::fs::{self, File};
 use std::io;

@@ -16,8 +16,7 @@ pub(crate) fn pin_to(cpu: usize) -> io::Result<()> {
 /// Cores that share CPUs (`--overprovisioned`) wake each other with every message they send. By
 /// default the one that is woken may run at once: in the middle of the other's turn, on the little
 /// that has been sent so far. `SCHED_BATCH` (sched(7)) leaves the turn whole, so that the other one
-/// finds all of it. Measured at 512 writes outstanding on three nodes that share two CPUs: 10 to
-/// 15 percent less CPU per write, turns half as large again.
+/// finds all of it: turns are larger, and a write costs less CPU time.
 ///
 /// # Errors
 /// If the system refuses; nothing depends on it but efficiency.
