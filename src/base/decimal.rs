@@ -48,24 +48,27 @@ const SAFE_DIGITS: usize = 18;
 
 /// Reads an integer in its one decimal form: a minus sign perhaps, no leading zeros, nothing else. That is how
 /// Redis reads them.
+#[inline]
 pub fn read(text: &[u8]) -> Option<i64> {
     let (digits, negative) = match text {
         [b'-', digits @ ..] => (digits, true),
         digits => (digits, false),
     };
-    let is_canonical = match digits {
-        [] => false,
-        [b'0', ..] => text.len() == 1,
-        digits => digits.iter().all(u8::is_ascii_digit),
-    };
-    if !is_canonical {
-        return None;
+    match digits {
+        [b'1'..=b'9', ..] if digits.len() <= SAFE_DIGITS => {}
+        [b'1'..=b'9', ..] => return read_long(text),
+        _ => return (text == b"0").then_some(0),
     }
-    if digits.len() > SAFE_DIGITS {
-        return std::str::from_utf8(text).ok()?.parse().ok();
-    }
-    let number = digits.iter().fold(0, |number, digit| number * 10 + i64::from(digit - b'0'));
+    let number = digits.iter().try_fold(0_i64, |number, digit| {
+        let digit = digit.wrapping_sub(b'0');
+        (digit < 10).then(|| number.wrapping_mul(10).wrapping_add(digit.into()))
+    })?;
     Some(if negative { -number } else { number })
+}
+
+#[cold]
+fn read_long(text: &[u8]) -> Option<i64> {
+    std::str::from_utf8(text).ok()?.parse().ok()
 }
 
 #[cfg(test)]

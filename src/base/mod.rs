@@ -25,6 +25,8 @@ mod incarnation;
 pub mod limits;
 mod planted;
 #[cfg_attr(not(clippy), doc(hidden))]
+pub mod resp;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod runs;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod scope;

@@ -1,5 +1,7 @@
 //! What a call is told, read.
 
+use sunstar_base::resp::{Reader, Token};
+
 /// A value in RESP3, as far as calls are told any: see `schema/values.md`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
@@ -24,49 +26,30 @@ const DEPTH_MAX: usize = 16;
 
 impl Reply {
     /// Reads a value that is all of `bytes`; `None` if they are none.
-    pub fn read(mut bytes: &[u8]) -> Option<Self> {
-        let reply = Self::take(&mut bytes, DEPTH_MAX)?;
-        bytes.is_empty().then_some(reply)
+    pub fn read(bytes: &[u8]) -> Option<Self> {
+        let mut reader = Reader::new(bytes);
+        Self::take(&mut reader, DEPTH_MAX).filter(|_| reader.position() == bytes.len())
     }
 
-    fn take(bytes: &mut &[u8], depth: usize) -> Option<Self> {
+    fn take(reader: &mut Reader<'_>, depth: usize) -> Option<Self> {
         let depth = depth.checked_sub(1)?;
-        let line = take_line(bytes)?;
-        let (kind, text) = line.split_first()?;
-        let count = || std::str::from_utf8(text).ok()?.parse::<usize>().ok();
-        let words = || String::from_utf8_lossy(text).into_owned();
-        Some(match kind {
-            b'+' => Self::Simple(words()),
-            b'-' => Self::Error(words()),
-            b':' => Self::Integer(words().parse().ok()?),
-            b',' => Self::Bulk(text.to_vec()),
-            b'_' => Self::Null,
-            b'*' if text == b"-1" => Self::Null,
-            b'$' => {
-                let (content, rest) = bytes.split_at_checked(count()?)?;
-                *bytes = rest.strip_prefix(b"\r\n")?;
-                Self::Bulk(content.to_vec())
+        let token = reader.token().ok()?;
+        let mut next = || Self::take(reader, depth);
+        Some(match token {
+            Token::Simple(text) => Self::Simple(String::from_utf8_lossy(text).into_owned()),
+            Token::Error(text) => Self::Error(String::from_utf8_lossy(text).into_owned()),
+            Token::Integer(number) => Self::Integer(number),
+            Token::Bulk(bytes) | Token::Double(bytes) => Self::Bulk(bytes.to_vec()),
+            Token::Null | Token::NullArray => Self::Null,
+            Token::Array(count) | Token::Set(count) | Token::Pairs(count) => {
+                Self::Array((0..count).map(|_| next()).collect::<Option<_>>()?)
             }
-            b'*' | b'~' => {
-                let values = (0..count()?).map(|_| Self::take(bytes, depth));
-                Self::Array(values.collect::<Option<_>>()?)
-            }
-            b'%' => {
-                let pairs = (0..count()?)
-                    .map(|_| Some((Self::take(bytes, depth)?, Self::take(bytes, depth)?)));
-                Self::Map(pairs.collect::<Option<_>>()?)
+            Token::Map(count) | Token::NestedMap(count) => {
+                Self::Map((0..count).map(|_| Some((next()?, next()?))).collect::<Option<_>>()?)
             }
             _ => return None,
         })
     }
-}
-
-/// What stands before the next line end.
-fn take_line<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let end = bytes.windows(2).position(|pair| pair == b"\r\n")?;
-    let (line, rest) = bytes.split_at(end);
-    *bytes = &rest[2..];
-    Some(line)
 }
 
 #[cfg(test)]

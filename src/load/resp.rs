@@ -25,7 +25,7 @@ use sunstar_client::{
     Applied, Command, Completion, Credentials, Doubt, Effect, Evidence, Outcome, Place, Rejection,
 };
 use sunstar_wire::handshake::is_lasting_refusal;
-use sunstar_wire::resp::Token;
+use sunstar_wire::resp::{Reader, Token};
 
 use super::client::{Client, Ended};
 use super::options::{LoadOptions, Protocol};
@@ -417,8 +417,8 @@ impl RespClient {
             return;
         }
         self.question = Question::Due;
-        let runs = match Token::read(bytes) {
-            Ok(Some((Token::Error(error), _))) => {
+        let runs = match Reader::new(bytes).token() {
+            Ok(Token::Error(error)) => {
                 Err(format!("{} said: {}", link.address, String::from_utf8_lossy(error)))
             }
             _ if !self.is_cluster => Ok(Vec::new()),
@@ -471,12 +471,12 @@ fn ended(ticket: u64, reply: &[u8]) -> Ended<'_> {
     let applied = |effect, number, value| {
         told(Outcome::Applied(Applied { effect, number, value, place: Place::default() }))
     };
-    match Token::read(reply) {
-        Ok(Some((Token::Simple(_), _))) => applied(Effect::Done, 0, &[]),
-        Ok(Some((Token::Integer(number), _))) => applied(Effect::Done, number, &[]),
-        Ok(Some((Token::Bulk(value), _))) => applied(Effect::Done, 0, value),
-        Ok(Some((Token::Null, _))) => applied(Effect::NotFound, 0, &[]),
-        Ok(Some((Token::Error(error), _))) if !error.starts_with(b"UNCERTAIN ") => {
+    match Reader::new(reply).token() {
+        Ok(Token::Simple(_)) => applied(Effect::Done, 0, &[]),
+        Ok(Token::Integer(number)) => applied(Effect::Done, number, &[]),
+        Ok(Token::Bulk(value)) => applied(Effect::Done, 0, value),
+        Ok(Token::Null | Token::NullArray) => applied(Effect::NotFound, 0, &[]),
+        Ok(Token::Error(error)) if !error.starts_with(b"UNCERTAIN ") => {
             Ended::Refused { ticket, words: str::from_utf8(error).unwrap_or("an unreadable error") }
         }
         // Our door says so at the end of its patience; and no load asks for arrays.

@@ -1,4 +1,7 @@
 //! A blocking client for RESP2 and RESP3 that never retries or redirects: what a test sends is what the server gets.
+//!
+//! It shares no code with the server's reader and writer, on purpose: tests judge the server's bytes with it, and a
+//! mistake that both sides made would go unseen.
 
 use std::fmt;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};

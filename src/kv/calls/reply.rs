@@ -1,7 +1,8 @@
-//! Replies in RESP3, as they are remembered and sent.
+//! The reply of a call, in the stored form of [`sunstar_base::resp`]. This adds what is replicated besides the
+//! bytes: what writing them costs, and how many there may be.
 
-use sunstar_base::decimal::Decimal;
 use sunstar_base::limits::CALL_REPLY_MAX;
+use sunstar_base::resp::{Protocol, Writer};
 use sunstar_meter as meter;
 
 use super::failure::{Failure, fixed_limit};
@@ -25,12 +26,10 @@ impl Reply {
         Self(buffer)
     }
 
-    /// All of it.
     pub(crate) fn into_bytes(self) -> Vec<u8> {
         self.0
     }
 
-    /// How many bytes there are.
     pub(crate) const fn len(&self) -> usize {
         self.0.len()
     }
@@ -50,46 +49,37 @@ impl Reply {
         self.0.extend_from_slice(value);
     }
 
-    /// A short text of ours.
     pub(crate) fn simple(&mut self, text: &str) {
-        self.line(b'+', text.as_bytes());
+        self.writer().simple(text);
     }
 
-    /// That it is done.
     pub(crate) fn ok(&mut self) {
-        self.simple("OK");
+        self.writer().ok();
     }
 
     /// An error: a code, and words for people. Line ends in it become spaces.
     pub(crate) fn error(&mut self, text: &str) {
-        let text = text.replace(['\r', '\n'], " ");
-        self.line(b'-', text.as_bytes());
+        self.writer().error(text);
     }
 
-    /// A number.
     pub(crate) fn integer(&mut self, number: i64) {
-        self.line(b':', Decimal::new(number).as_slice());
+        self.writer().integer(number);
     }
 
     /// A count of things in memory.
     pub(crate) fn count(&mut self, count: usize) {
-        self.sized(b':', count);
+        self.writer().amount(count);
     }
 
-    /// Bytes.
     pub(crate) fn bulk(&mut self, bytes: &[u8]) {
         meter::charge_bytes(4, bytes.len());
-        self.sized(b'$', bytes.len());
-        self.0.extend_from_slice(bytes);
-        self.0.extend_from_slice(b"\r\n");
+        self.writer().bulk(bytes);
     }
 
-    /// Nothing.
     pub(crate) fn null(&mut self) {
-        self.line(b'_', b"");
+        self.writer().null();
     }
 
-    /// Bytes, or nothing.
     pub(crate) fn maybe_bulk(&mut self, bytes: Option<&[u8]>) {
         match bytes {
             Some(bytes) => self.bulk(bytes),
@@ -99,39 +89,37 @@ impl Reply {
 
     /// Begins an array of so many values.
     pub(crate) fn array(&mut self, values: usize) {
-        self.sized(b'*', values);
+        self.writer().array(values);
     }
 
     /// Begins a map of so many pairs.
     pub(crate) fn map(&mut self, pairs: usize) {
-        self.sized(b'%', pairs);
+        self.writer().map(pairs);
     }
 
     /// The same, but each pair is an array in RESP2.
     pub(crate) fn nested_map(&mut self, pairs: usize) {
-        self.0.push(b'%');
-        self.sized(b'+', pairs);
+        self.writer().stored_nested_map(pairs);
     }
 
     /// Begins a set of so many members.
     pub(crate) fn set(&mut self, members: usize) {
-        self.sized(b'~', members);
+        self.writer().set(members);
     }
 
     /// Begins an array of so many arrays of two, which is one flat array in RESP2.
     pub(crate) fn pairs(&mut self, pairs: usize) {
-        self.0.push(b'*');
-        self.sized(b'+', pairs);
+        self.writer().stored_pairs(pairs);
     }
 
     /// Nothing, where RESP2 has a null array.
     pub(crate) fn null_array(&mut self) {
-        self.line(b'*', b"-1");
+        self.writer().stored_null_array();
     }
 
     pub(crate) fn double(&mut self, number: f64) {
         meter::charge(40);
-        self.line(b',', float::text(number).as_bytes());
+        self.writer().double(&float::text(number));
     }
 
     pub(crate) fn maybe_double(&mut self, number: Option<f64>) {
@@ -154,18 +142,7 @@ impl Reply {
         if self.len() > ELEMENTS_BYTES_MAX { Err(TOO_LONG) } else { Ok(()) }
     }
 
-    #[inline]
-    fn sized(&mut self, kind: u8, size: usize) {
-        match u8::try_from(size) {
-            Ok(size @ ..10) => self.0.extend_from_slice(&[kind, b'0' + size, b'\r', b'\n']),
-            _ => self.line(kind, Decimal::new((size as u64).cast_signed()).as_slice()),
-        }
-    }
-
-    #[inline]
-    fn line(&mut self, kind: u8, text: &[u8]) {
-        self.0.push(kind);
-        self.0.extend_from_slice(text);
-        self.0.extend_from_slice(b"\r\n");
+    const fn writer(&mut self) -> Writer<'_> {
+        Writer::new(&mut self.0, Protocol::Resp3)
     }
 }

@@ -3,6 +3,7 @@
 //! The waiter's record holds the reply, so whoever forgets the record can put its elements back, and only once. They are
 //! pushed by ordinary commands, so that events, watches and other waiters see them.
 
+use sunstar_base::resp::{Reader, Token};
 use sunstar_base::{Slot, decimal};
 use sunstar_commands::Id;
 
@@ -167,19 +168,11 @@ fn hash_of(value: &[u8]) -> u64 {
 const HASHED_MAX: usize = 1_024;
 
 /// The strings and doubles of a reply, in order.
-fn texts_of(mut reply: &[u8]) -> Vec<&[u8]> {
-    let mut texts = Vec::new();
-    while let Some(end) = reply.windows(2).position(|pair| pair == b"\r\n") {
-        let (line, rest) = (&reply[..end], &reply[end + 2..]);
-        reply = rest;
-        if let [b',', number @ ..] = line {
-            texts.push(number);
-        } else if let Some(length) = line.strip_prefix(b"$").and_then(decimal::read)
-            && let Some((text, rest)) =
-                usize::try_from(length).ok().and_then(|it| rest.split_at_checked(it))
-        {
+fn texts_of(reply: &[u8]) -> Vec<&[u8]> {
+    let (mut reader, mut texts) = (Reader::new(reply), Vec::new());
+    while let Ok(token) = reader.token() {
+        if let Token::Bulk(text) | Token::Double(text) = token {
             texts.push(text);
-            reply = rest.get(2..).unwrap_or_default();
         }
     }
     texts

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use sunstar_base::{ConnectionId, Slot, Time};
-use sunstar_wire::resp::{MalformedReply, Protocol, Token, Writer};
+use sunstar_wire::resp::{Protocol, ReadError, Reader, Writer};
 
 /// A command whose reply is awaited.
 #[derive(Clone, Copy, Debug)]
@@ -133,10 +133,13 @@ impl Link {
     ///
     /// # Errors
     /// If it is none, or one to nothing that was asked.
-    pub(super) fn next_reply(&mut self) -> Result<Option<Reply>, MalformedReply> {
-        let Some(length) = length_of(self.received.rest())? else { return Ok(None) };
+    pub(super) fn next_reply(&mut self) -> Result<Option<Reply>, ReadError> {
+        let length = match Reader::new(self.received.rest()).value() {
+            Err(ReadError::Incomplete) => return Ok(None),
+            reply => reply?.len(),
+        };
         let asked = self.awaited.pop_front_if(|(_, request)| *request <= self.sent);
-        let (awaited, request) = asked.ok_or(MalformedReply(0))?;
+        let (awaited, request) = asked.ok_or(ReadError::Malformed(0))?;
         self.sent -= request;
         let (request, bytes) = (self.requests.take(request), self.received.take(length));
         Ok(Some(Reply { awaited, request, bytes }))
@@ -203,20 +206,6 @@ impl Stream {
         self.taken += count;
         began..self.taken
     }
-}
-
-/// How many bytes the reply has that `bytes` begin with, if it is whole.
-fn length_of(bytes: &[u8]) -> Result<Option<usize>, MalformedReply> {
-    let (mut length, mut missing) = (0, 1);
-    while missing > 0 {
-        let Some((token, more)) = Token::read(&bytes[length..])? else { return Ok(None) };
-        length += more;
-        missing -= 1;
-        if let Token::Array(count) = token {
-            missing += count;
-        }
-    }
-    Ok(Some(length))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Who has which slots, as a cluster says.
 
 use sunstar_base::{SLOT_COUNT, Slot};
-use sunstar_wire::resp::{MalformedReply, Token};
+use sunstar_wire::resp::{ReadError, Reader, Token};
 
 /// Slots from the first to the last, and the server that has them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,23 +17,25 @@ pub(crate) struct Run {
 ///
 /// # Errors
 /// If it is something else.
-pub(crate) fn read_runs(reply: &[u8], asked: &str) -> Result<Vec<Run>, MalformedReply> {
-    let mut tokens = Tokens { reply, at: 0 };
-    let count = tokens.array()?;
+pub(crate) fn read_runs(reply: &[u8], asked: &str) -> Result<Vec<Run>, ReadError> {
+    let reader = &mut Reader::new(reply);
+    let count = array(reader)?;
     let mut runs = Vec::new();
     for _ in 0..count {
-        let parts = tokens.array()?;
-        let (first, last) = (tokens.slot()?, tokens.slot()?);
-        let server = tokens.array()?;
-        let host = match tokens.next()? {
+        let parts = array(reader)?;
+        let (first, last) = (slot(reader)?, slot(reader)?);
+        let server = array(reader)?;
+        let host = match reader.token()? {
             Token::Bulk(host) => String::from_utf8_lossy(host).into_owned(),
-            Token::Null => String::new(),
-            _ => return Err(tokens.malformed()),
+            Token::Null | Token::NullArray => String::new(),
+            _ => return Err(reader.malformed()),
         };
-        let port = tokens.integer()?;
+        let port = integer(reader)?;
         let rest = server.checked_sub(2).zip(parts.checked_sub(3));
-        let (of_server, others) = rest.ok_or(tokens.malformed())?;
-        tokens.skip(of_server + others)?;
+        let (of_server, others) = rest.ok_or(reader.malformed())?;
+        for _ in 0..of_server + others {
+            reader.value()?;
+        }
         runs.push(Run { first, last, address: address_of(&host, &port.to_string(), asked) });
     }
     Ok(runs)
@@ -57,53 +59,19 @@ fn address_of(host: &str, port: &str, asked: &str) -> String {
     }
 }
 
-/// A reply, token by token.
-struct Tokens<'a> {
-    reply: &'a [u8],
-    at: usize,
+fn array(reader: &mut Reader<'_>) -> Result<usize, ReadError> {
+    let Token::Array(count) = reader.token()? else { return Err(reader.malformed()) };
+    Ok(count)
 }
 
-impl<'a> Tokens<'a> {
-    const fn malformed(&self) -> MalformedReply {
-        MalformedReply(self.at)
-    }
+fn integer(reader: &mut Reader<'_>) -> Result<i64, ReadError> {
+    let Token::Integer(number) = reader.token()? else { return Err(reader.malformed()) };
+    Ok(number)
+}
 
-    fn next(&mut self) -> Result<Token<'a>, MalformedReply> {
-        let (token, length) = Token::read(&self.reply[self.at..])?.ok_or(self.malformed())?;
-        self.at += length;
-        Ok(token)
-    }
-
-    fn array(&mut self) -> Result<usize, MalformedReply> {
-        match self.next()? {
-            Token::Array(count) => Ok(count),
-            _ => Err(self.malformed()),
-        }
-    }
-
-    fn integer(&mut self) -> Result<i64, MalformedReply> {
-        match self.next()? {
-            Token::Integer(number) => Ok(number),
-            _ => Err(self.malformed()),
-        }
-    }
-
-    fn slot(&mut self) -> Result<u16, MalformedReply> {
-        let number = u16::try_from(self.integer()?).ok().filter(|&number| number < SLOT_COUNT);
-        number.ok_or(self.malformed())
-    }
-
-    /// Passes over so many replies.
-    fn skip(&mut self, replies: usize) -> Result<(), MalformedReply> {
-        let mut missing = replies;
-        while missing > 0 {
-            missing -= 1;
-            if let Token::Array(count) = self.next()? {
-                missing += count;
-            }
-        }
-        Ok(())
-    }
+fn slot(reader: &mut Reader<'_>) -> Result<u16, ReadError> {
+    let number = u16::try_from(integer(reader)?).ok().filter(|&number| number < SLOT_COUNT);
+    number.ok_or(reader.malformed())
 }
 
 #[cfg(test)]

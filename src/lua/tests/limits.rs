@@ -1,6 +1,6 @@
 //! Every way to use time, memory or stack ends in an error.
 
-use sunstar_wire::resp::elements_of;
+use sunstar_base::resp::elements_of;
 
 use super::{Case, Fixture, Interpreter, SMALL, eval, invocation, show};
 

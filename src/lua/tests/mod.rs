@@ -3,7 +3,7 @@
 mod limits;
 mod replicas;
 
-use sunstar_wire::resp::{Protocol, Writer, convert};
+use sunstar_base::resp::{Protocol, Writer, convert};
 
 use crate::interpreter::{Interpreter, LIMITS, Limits};
 use crate::{Exceeded, Host, Invocation};

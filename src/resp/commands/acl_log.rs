@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use sunstar_acl::{Log, LogEntry};
 use sunstar_base::Time;
 use sunstar_base::decimal::read as integer;
-use sunstar_wire::resp::{Protocol, Writer};
+use sunstar_wire::resp::Writer;
 
 use crate::connection::Connection;
 use crate::context::{Context, Part, Question};
@@ -53,10 +53,7 @@ fn describe_refusal(cx: &Context, entry: &LogEntry, writer: &mut Writer<'_>) {
     let age = cx.now.since(entry.updated).0 / 1_000;
     let age = format!("{}.{:03}", age / 1_000, age % 1_000);
     writer.text("age-seconds");
-    match writer.protocol() {
-        Protocol::Resp2 => writer.text(&age),
-        Protocol::Resp3 => writer.encoded(format!(",{age}\r\n").as_bytes()),
-    }
+    writer.double(&age);
     writer.text("client-info");
     writer.text(&entry.client);
     let date = |time: Time| (cx.settings.wall_offset + time.0) / 1_000;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use sunstar_base::{ConnectionId, NodeId};
 use sunstar_client::Reply;
-use sunstar_wire::resp::Token;
+use sunstar_wire::resp::{ReadError, Reader, Token};
 
 use super::cache::Cache;
 use super::ledger::Ledger;
@@ -86,9 +86,9 @@ impl Connection {
     /// If the node sends what is not RESP, or what nobody asked for.
     pub(super) fn poll(&mut self, ledger: &mut Ledger) -> Option<(Awaited, Vec<Reply>)> {
         loop {
-            let mut rest = &self.input[..];
-            let reply = read(&mut rest)?;
-            let (is_push, length) = (self.input[0] == b'>', self.input.len() - rest.len());
+            let mut reader = Reader::new(&self.input);
+            let reply = read(&mut reader)?;
+            let (is_push, length) = (self.input[0] == b'>', reader.position());
             self.input.drain(..length);
             if let (true, Reply::Array(message)) = (is_push, &reply) {
                 ledger.count("invalidation");
@@ -108,26 +108,19 @@ impl Connection {
     }
 }
 
-/// Takes a whole value of RESP2 or RESP3 from `bytes`. Maps and pushes become arrays.
-fn read(bytes: &mut &[u8]) -> Option<Reply> {
-    let line = bytes.iter().position(|&byte| byte == b'\n')? + 1;
+/// Reads a value of RESP2 or RESP3, if it is whole. Maps and pushes become arrays.
+fn read(reader: &mut Reader<'_>) -> Option<Reply> {
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-    let count = || text(&bytes[1..line - 2]).parse::<usize>().expect("a count");
-    let (token, length) = match bytes[0] {
-        b'_' => (Token::Null, line),
-        b'>' => (Token::Array(count()), line),
-        b'%' => (Token::Array(2 * count()), line),
-        _ => Token::read(bytes).expect("nodes speak RESP")?,
+    let count = match reader.token() {
+        Err(ReadError::Incomplete) => return None,
+        Ok(Token::Simple(words)) => return Some(Reply::Simple(text(words))),
+        Ok(Token::Error(words)) => return Some(Reply::Error(text(words))),
+        Ok(Token::Integer(number)) => return Some(Reply::Integer(number)),
+        Ok(Token::Bulk(value)) => return Some(Reply::Bulk(value.to_vec())),
+        Ok(Token::Null | Token::NullArray) => return Some(Reply::Null),
+        Ok(Token::Array(count) | Token::Push(count)) => count,
+        Ok(Token::Map(count)) => 2 * count,
+        other => panic!("no command of this client is answered with {other:?}"),
     };
-    *bytes = &bytes[length..];
-    Some(match token {
-        Token::Simple(words) => Reply::Simple(text(words)),
-        Token::Error(words) => Reply::Error(text(words)),
-        Token::Integer(number) => Reply::Integer(number),
-        Token::Bulk(value) => Reply::Bulk(value.to_vec()),
-        Token::Null => Reply::Null,
-        Token::Array(count) => {
-            Reply::Array((0..count).map(|_| read(bytes)).collect::<Option<_>>()?)
-        }
-    })
+    (0..count).map(|_| read(reader)).collect::<Option<_>>().map(Reply::Array)
 }

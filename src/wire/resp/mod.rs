@@ -1,10 +1,6 @@
-//! RESP2 and RESP3, the protocols of Redis: what its clients send, and what they are answered.
+//! RESP2 and RESP3, the protocols of Redis: the commands that its clients send.
 //!
-//! ```text
-//! bytes ──RequestParser──▶ arguments, in place           Writer ──▶ bytes, as the connection's protocol has it
-//!                                            RESP3 reply ──convert──▶ the same for RESP2
-//! bytes ◀── Writer, as arrays of bulk strings                         Token ◀── replies, in place
-//! ```
+//! Replies are in [`sunstar_base::resp`], because the state machine and scripts read and write them too.
 //!
 //! The parser goes on where it stopped, so that a command that comes in a thousand pieces is read
 //! once; it allocates a range per argument that is there, and nothing for what a length claims.
@@ -14,14 +10,13 @@
 
 mod inline;
 mod passing;
-mod reply;
 mod request;
-mod token;
 
 pub use passing::Passing;
-pub use reply::{MalformedReply, Protocol, Writer, convert, elements_of};
 pub use request::{Limits, ProtocolError, RequestParser, Step};
-pub use token::Token;
+pub use sunstar_base::resp::{
+    Line, Protocol, ReadError, Reader, Token, Writer, convert, elements_of,
+};
 
 #[cfg(test)]
 mod tests;

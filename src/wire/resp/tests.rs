@@ -1,6 +1,6 @@
 //! The codec beside examples of Redis' own, and beside itself when bytes come in pieces.
 
-use super::{Limits, Protocol, ProtocolError, RequestParser, Step, Writer, convert};
+use super::{Limits, Protocol, ProtocolError, RequestParser, Step, Writer};
 
 const LIMITS: Limits = Limits { argument_max: 1 << 20, arguments_max: 1 << 20 };
 
@@ -103,46 +103,5 @@ fn pieces_of_any_length_are_the_same_commands() {
         let whole = commands(&bytes);
         let lengths: Vec<usize> = (0..bytes.len()).map(|_| random.usize(0..9)).collect();
         assert_eq!(in_pieces(&bytes, &lengths), whole, "round {round}: {bytes:?}");
-    }
-}
-
-#[test]
-fn replies_as_each_protocol_has_them() {
-    let write = |protocol| {
-        let mut out = Vec::new();
-        let mut writer = Writer::new(&mut out, protocol);
-        writer.map(1);
-        writer.text("k");
-        writer.set(2);
-        writer.null();
-        writer.boolean(true);
-        writer.integer(-12);
-        writer.error("ERR a\r\nb");
-        writer.verbatim("hi");
-        String::from_utf8(out).expect("text")
-    };
-    assert_eq!(
-        write(Protocol::Resp2),
-        "*2\r\n$1\r\nk\r\n*2\r\n$-1\r\n:1\r\n:-12\r\n-ERR a  b\r\n$2\r\nhi\r\n"
-    );
-    assert_eq!(
-        write(Protocol::Resp3),
-        "%1\r\n$1\r\nk\r\n~2\r\n_\r\n#t\r\n:-12\r\n-ERR a  b\r\n=6\r\ntxt:hi\r\n"
-    );
-}
-
-#[test]
-fn a_reply_is_converted_whole_or_not_at_all() {
-    let reply = b"%2\r\n$1\r\na\r\n,1.5\r\n+b\r\n~2\r\n_\r\n#f\r\n";
-    let mut out = b"x".to_vec();
-    convert(reply, Protocol::Resp2, &mut out).expect("well formed");
-    assert_eq!(out, b"x*4\r\n$1\r\na\r\n$3\r\n1.5\r\n+b\r\n*2\r\n$-1\r\n:0\r\n");
-    out.clear();
-    convert(reply, Protocol::Resp3, &mut out).expect("well formed");
-    assert_eq!(out, reply);
-    for end in 0..reply.len() {
-        let mut out = b"x".to_vec();
-        assert!(convert(&reply[..end], Protocol::Resp2, &mut out).is_err(), "{end}");
-        assert_eq!(out, b"x");
     }
 }

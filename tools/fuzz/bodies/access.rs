@@ -8,7 +8,7 @@ use sunstar::acl::{Digest, Edit, Guard, Policy, Users};
 use sunstar::base::{ClusterId, ConnectionId, Freshness, Micros, NodeId, Time};
 use sunstar::placement::ShardMap;
 use sunstar::resp::{Gateway, Output, Settings, View, catalogue};
-use sunstar::wire::resp::Token;
+use sunstar::wire::resp::{Reader, Token};
 
 /// Without the password, nothing is answered but errors, `QUIT` and `RESET`, and nothing is done.
 pub(super) fn stranger(input: &[u8]) {
@@ -85,16 +85,18 @@ pub(super) fn client(input: &[u8]) {
         gateway.tick(Time(0));
         while let Some(output) = gateway.poll() {
             let Output::Send { bytes, .. } = output else { continue };
-            let (mut rest, mut missing) = (&bytes[..], 0_usize);
-            // `Token` knows RESP2 only.
-            while !rest.is_empty() && !line.to_ascii_uppercase().windows(5).any(|it| it == b"HELLO")
-            {
-                let Ok(Some((token, length))) = Token::read(rest) else {
-                    panic!("{}", bytes.escape_ascii())
+            let (mut reader, mut missing) = (Reader::new(&bytes), 0_usize);
+            // Without `HELLO` the replies are whole, and RESP2.
+            let is_resp2 = !line.to_ascii_uppercase().windows(5).any(|it| it == b"HELLO");
+            while is_resp2 && reader.position() < bytes.len() {
+                let kind = bytes[reader.position()];
+                let nested = match reader.token() {
+                    Ok(Token::Array(count)) => count,
+                    Ok(Token::NullArray) => 0,
+                    Ok(_) if b"+-:$".contains(&kind) => 0,
+                    _ => panic!("{}", bytes.escape_ascii()),
                 };
-                missing = missing.saturating_sub(1)
-                    + if let Token::Array(count) = token { count } else { 0 };
-                rest = &rest[length..];
+                missing = missing.saturating_sub(1) + nested;
             }
             assert_eq!(missing, 0, "{}", bytes.escape_ascii());
         }

@@ -1,7 +1,7 @@
 //! What clients of Redis send, and replies on their way to them.
 
 use sunstar::client::Reply;
-use sunstar::wire::resp::{Limits, Protocol, RequestParser, Step, Token, convert, elements_of};
+use sunstar::wire::resp::{Limits, Protocol, Reader, RequestParser, Step, convert, elements_of};
 
 const LIMITS: Limits = Limits { argument_max: 1 << 16, arguments_max: 1 << 10 };
 
@@ -36,10 +36,9 @@ pub(super) fn read(input: &[u8]) {
 
 /// A reply as clients read it, and a command that is passed over because it is too large.
 pub(super) fn reply(input: &[u8]) {
-    let mut rest = input;
-    while let Ok(Some((_, length))) = Token::read(rest) {
-        assert!(length > 0);
-        rest = &rest[length..];
+    let (mut reader, mut before) = (Reader::new(input), 0);
+    while reader.token().is_ok() {
+        assert!(std::mem::replace(&mut before, reader.position()) < reader.position());
     }
     let elements = elements_of(input);
     assert!(elements.iter().flatten().map(|it| it.len()).sum::<usize>() <= input.len());

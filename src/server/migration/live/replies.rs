@@ -3,6 +3,7 @@
 use std::io::{self, BufRead, ErrorKind, Read};
 
 use super::trouble::Trouble;
+use crate::base::resp::{Line, Token};
 use crate::client::Reply;
 
 const LINE_MAX: u64 = 64 << 10;
@@ -31,20 +32,17 @@ impl<R: BufRead> Replies<R> {
     pub(super) fn value(&mut self, depth: usize, limit: usize) -> Result<Reply, Trouble> {
         let malformed = || Trouble::source("it does not speak Redis' protocol: check the port");
         let depth = depth.checked_sub(1).ok_or_else(malformed)?;
-        Ok(match self.line()?.split_at_checked(1).ok_or_else(malformed)? {
-            ("+", text) => Reply::Simple(text.to_owned()),
-            ("-", text) => Reply::Error(text.to_owned()),
-            (":", number) => Reply::Integer(number.parse().map_err(|_| malformed())?),
-            ("$" | "*", "-1") => Reply::Null,
-            ("$", length) => {
-                Reply::Bulk(self.bulk(length.parse().map_err(|_| malformed())?, limit)?)
-            }
-            ("*", count) => {
-                let count: u32 = count.parse().map_err(|_| malformed())?;
-                Reply::Array(
-                    (0..count).map(|_| self.value(depth, limit)).collect::<Result<_, _>>()?,
-                )
-            }
+        let line = self.line()?;
+        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+        Ok(match Line::parse(line.as_bytes()).ok_or_else(malformed)? {
+            Line::Token(Token::Simple(bytes)) => Reply::Simple(text(bytes)),
+            Line::Token(Token::Error(bytes)) => Reply::Error(text(bytes)),
+            Line::Token(Token::Integer(number)) => Reply::Integer(number),
+            Line::Token(Token::Null | Token::NullArray) => Reply::Null,
+            Line::Token(Token::Array(count)) => Reply::Array(
+                (0..count).map(|_| self.value(depth, limit)).collect::<Result<_, _>>()?,
+            ),
+            Line::Bulk(length) => Reply::Bulk(self.bulk(length, limit)?),
             _ => return Err(malformed()),
         })
     }

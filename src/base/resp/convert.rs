@@ -1,0 +1,149 @@
+//! Turns a stored reply into what a connection speaks.
+
+use super::{Protocol, ReadError, Reader, Token, Writer};
+
+/// Levels of nesting, at most: the 100 of a script's reply, and what may surround it.
+const DEPTH_MAX: usize = 116;
+
+/// Appends `reply`, which is in the stored form, to `out` in `protocol`.
+///
+/// # Errors
+/// If it is not one whole reply; then `out` is as before.
+pub fn convert(reply: &[u8], protocol: Protocol, out: &mut Vec<u8>) -> Result<(), ReadError> {
+    // Most replies to writes are one line that both protocols share.
+    if let [b'+' | b':', text @ .., b'\r', b'\n'] = reply
+        && text.iter().all(|&byte| byte != b'\r')
+    {
+        out.extend_from_slice(reply);
+        return Ok(());
+    }
+    let before = out.len();
+    let (reader, writer) = (Reader::new(reply), Writer::new(out, protocol));
+    let done = Converter { reply, reader, writer, written: 0 }.run();
+    if done.is_err() {
+        out.truncate(before);
+    }
+    done
+}
+
+/// Most tokens are the same in all forms. Runs of those are copied at once.
+struct Converter<'a> {
+    reply: &'a [u8],
+    reader: Reader<'a>,
+    writer: Writer<'a>,
+    /// Bytes of `reply` that have been copied or replaced.
+    written: usize,
+}
+
+impl<'a> Converter<'a> {
+    fn run(&mut self) -> Result<(), ReadError> {
+        self.values(1, 0)?;
+        if self.reader.position() < self.reply.len() {
+            return Err(self.reader.malformed());
+        }
+        self.writer.encoded(&self.reply[self.written..]);
+        Ok(())
+    }
+
+    fn values(&mut self, count: usize, depth: usize) -> Result<(), ReadError> {
+        if depth > DEPTH_MAX {
+            return Err(self.reader.malformed());
+        }
+        let is_resp2 = self.writer.protocol() == Protocol::Resp2;
+        for _ in 0..count {
+            let start = self.reader.position();
+            match self.reader.token()? {
+                Token::Simple(_) | Token::Error(_) | Token::Integer(_) | Token::Bulk(_) => {}
+                Token::Verbatim(_) | Token::Double(_) | Token::BigNumber(_) if !is_resp2 => {}
+                Token::Verbatim([_, _, _, _, text @ ..])
+                | Token::Double(text)
+                | Token::BigNumber(text) => self.replace(start).bulk(text),
+                Token::Boolean(truth) => self.replace(start).boolean(truth),
+                Token::Null => self.replace(start).null(),
+                Token::NullArray => self.replace(start).null_array(),
+                Token::Array(count) => self.values(count, depth + 1)?,
+                Token::Set(count) => {
+                    self.replace(start).set(count);
+                    self.values(count, depth + 1)?;
+                }
+                Token::NestedMap(count) if is_resp2 => {
+                    self.replace(start).array(count);
+                    for _ in 0..count {
+                        self.replace(self.reader.position()).array(2);
+                        self.values(2, depth + 1)?;
+                    }
+                }
+                Token::Map(count) | Token::NestedMap(count) => {
+                    self.replace(start).map(count);
+                    self.values(2 * count, depth + 1)?;
+                }
+                Token::Pairs(count) => {
+                    self.replace(start).array(if is_resp2 { 2 * count } else { count });
+                    (0..count).try_for_each(|_| self.pair(is_resp2, depth + 1))?;
+                }
+                Token::Verbatim(_) | Token::Push(_) => return Err(ReadError::Malformed(start)),
+            }
+        }
+        Ok(())
+    }
+
+    /// An array of two, without its head if it `is_flat`.
+    fn pair(&mut self, is_flat: bool, depth: usize) -> Result<(), ReadError> {
+        let start = self.reader.position();
+        if self.reader.token()? != Token::Array(2) {
+            return Err(ReadError::Malformed(start));
+        }
+        if is_flat {
+            self.replace(start);
+        }
+        self.values(2, depth)
+    }
+
+    /// Drops what was read since `start`, and returns the writer for what takes its place.
+    #[inline]
+    fn replace(&mut self, start: usize) -> &mut Writer<'a> {
+        if self.written < start {
+            self.writer.encoded(&self.reply[self.written..start]);
+        }
+        self.written = self.reader.position();
+        &mut self.writer
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reply_is_converted_whole_or_not_at_all() {
+        let map = "%2 $1 a ,1.5 +b ~2 _ #f";
+        let texts = "*3 =5 txt:a (7 -ERR";
+        for [stored, resp3, resp2] in [
+            [map, map, "*4 $1 a $3 1.5 +b *2 $-1 :0"],
+            [texts, texts, "*3 $1 a $1 7 -ERR"],
+            ["*2 *-1 :1", "*2 _ :1", "*2 *-1 :1"],
+            ["*+2 *2 :1 :2 *2 :3 _", "*2 *2 :1 :2 *2 :3 _", "*4 :1 :2 :3 $-1"],
+            ["%+2 :1 :2 :3 *0", "%2 :1 :2 :3 *0", "*2 *2 :1 :2 *2 :3 *0"],
+        ] {
+            let bytes = |words: &str| (words.replace(' ', "\r\n") + "\r\n").into_bytes();
+            for (protocol, expected) in [(Protocol::Resp3, resp3), (Protocol::Resp2, resp2)] {
+                let (reply, mut out) = (bytes(stored), b"x".to_vec());
+                for end in 0..reply.len() {
+                    assert!(convert(&reply[..end], protocol, &mut out).is_err(), "{stored} {end}");
+                }
+                assert!(convert(&reply.repeat(2), protocol, &mut out).is_err(), "{stored}");
+                assert_eq!(convert(&reply, protocol, &mut out), Ok(()));
+                assert_eq!(out, bytes(&format!("x{expected}")), "{stored}");
+            }
+        }
+    }
+
+    #[test]
+    fn nesting_is_limited() {
+        let nested = |depth| {
+            let reply = "*1\r\n".repeat(depth) + "_\r\n";
+            convert(reply.as_bytes(), Protocol::Resp2, &mut Vec::new()).is_ok()
+        };
+        assert_eq!([DEPTH_MAX, DEPTH_MAX + 1, 100_000].map(nested), [true, false, false]);
+    }
+}
