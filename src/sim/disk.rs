@@ -34,7 +34,7 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 
 use contents::{SECTOR, pieces};
-pub use harm::{Place, WriteHarm};
+pub use harm::{FilePosition, WriteHarm};
 use map::MapTask;
 use segments::Segments;
 use snapshots::{SnapshotStep, SnapshotTask, Snapshots};

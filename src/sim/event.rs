@@ -10,9 +10,9 @@ use super::network::Way;
 #[derive(Debug)]
 pub(super) enum Event {
     /// A core takes a turn, if its process still runs.
-    Turn(Place),
+    Turn(CoreAddress),
     /// A letter from another core of the same process arrives.
-    Letter(Place, Box<Letter>),
+    Letter(CoreAddress, Box<Letter>),
     /// A process looks at its clock.
     Tick { node: NodeId, life: Life },
     /// A disk is done with something, unless it is later by now.
@@ -64,7 +64,7 @@ pub(super) struct Life(pub(super) u64);
 
 /// A core of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct CoreAddress {
     pub(super) node: NodeId,
     pub(super) life: Life,
     pub(super) core: CoreId,
@@ -74,10 +74,10 @@ impl Event {
     /// What distinguishes it, for the trace.
     pub(super) fn mark(&self) -> [u64; 3] {
         match *self {
-            Self::Turn(Place { node, life, core }) => {
+            Self::Turn(CoreAddress { node, life, core }) => {
                 [1 + (u64::from(core.0) << 8), node.0, life.0]
             }
-            Self::Letter(Place { node, life, core }, _) => {
+            Self::Letter(CoreAddress { node, life, core }, _) => {
                 [2 + (u64::from(core.0) << 8), node.0, life.0]
             }
             Self::Tick { node, life } => [3, node.0, life.0],

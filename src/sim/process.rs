@@ -10,7 +10,7 @@ use sunstar_reactor::{Input, Reactor};
 use sunstar_resp::Door;
 
 use super::costs::Sent;
-use super::event::{Event, Life, Place};
+use super::event::{CoreAddress, Event, Life};
 use super::letter::Letter;
 use super::network::Wire;
 use super::sockets::Socket;
@@ -100,8 +100,8 @@ impl Process {
         u16::try_from(self.cores.len()).expect("cores are numbered by u16")
     }
 
-    pub(super) fn place(&self, core: CoreId) -> Place {
-        Place { node: self.node, life: self.life, core }
+    pub(super) fn place(&self, core: CoreId) -> CoreAddress {
+        CoreAddress { node: self.node, life: self.life, core }
     }
 
     /// Gives a core something for its next turn.

@@ -6,7 +6,7 @@ use sunstar_base::{ClusterVersion, ConnectionId, Micros, NodeId, Time};
 use sunstar_placement::ShardMap;
 
 use super::door::Doors;
-use super::event::{Event, Life, Place};
+use super::event::{CoreAddress, Event, Life};
 use super::letter::Letter;
 use super::network::{Network, Side, Wire};
 use super::packet::{Packet, Port};
@@ -106,7 +106,7 @@ impl Surroundings {
     }
 
     /// Sends a letter from core to core.
-    pub(super) fn post(&mut self, to: Place, letter: Letter) {
+    pub(super) fn post(&mut self, to: CoreAddress, letter: Letter) {
         self.plan_in(self.mesh_delay, Event::Letter(to, Box::new(letter)));
     }
 }

@@ -39,7 +39,7 @@ pub(crate) struct Laws {
     /// The committed configurations by their place, the first one at 0.
     pub(crate) configurations: BTreeMap<Index, Configuration>,
     /// Where each node was after its last step in this life.
-    places: BTreeMap<NodeId, Place>,
+    places: BTreeMap<NodeId, Progress>,
     /// Nodes that stood because their leader told them to, and the terms they stood in.
     successors: BTreeSet<(Term, NodeId)>,
     /// A question before an election on its way into a node, and that node's term before it.
@@ -49,7 +49,7 @@ pub(crate) struct Laws {
 
 /// How far a node was.
 #[derive(Clone, Copy, Default)]
-struct Place {
+struct Progress {
     term: Term,
     commit: Index,
     last: Index,
@@ -240,7 +240,7 @@ impl Laws {
     /// Nothing goes back while a node lives but the end of its log.
     fn check_order(&mut self, id: NodeId, raft: &Raft, entries: &[Entry]) {
         let place =
-            Place { term: raft.term(), commit: raft.commit_index(), last: raft.last_index() };
+            Progress { term: raft.term(), commit: raft.commit_index(), last: raft.last_index() };
         let before = self.places.insert(id, place).unwrap_or_default();
         assert!(before.term <= place.term, "{id}: term {} after {}", place.term, before.term);
         let (commit, committed) = (place.commit, before.commit);

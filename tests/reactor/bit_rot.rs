@@ -11,7 +11,7 @@ const SECTOR: usize = 512;
 /// One bit that is wrong.
 #[derive(Debug)]
 pub(crate) struct BitRot {
-    place: Place,
+    place: Target,
     mask: u8,
     /// Whether a log with this damage may be refused: a segment's header, and the preamble that the log
     /// begins with, are not repaired (`schema/log.md`).
@@ -19,7 +19,7 @@ pub(crate) struct BitRot {
 }
 
 #[derive(Debug)]
-enum Place {
+enum Target {
     Segment(SegmentId, usize),
     Snapshot(GroupId, usize),
 }
@@ -31,7 +31,7 @@ impl BitRot {
         if random.u32(0..4) == 0 && !disk.snapshots.is_empty() {
             let which = random.usize(0..disk.snapshots.len());
             let (&group, (_, file)) = disk.snapshots.iter().nth(which).expect("just counted");
-            let place = Place::Snapshot(group, random.usize(0..file.len()));
+            let place = Target::Snapshot(group, random.usize(0..file.len()));
             return Some(Self { place, mask, refusable: false });
         }
         let mut view = LogView::default();
@@ -55,16 +55,16 @@ impl BitRot {
             there && batch.number == view.start()
         });
         let refusable = at < SECTOR || first;
-        Some(Self { place: Place::Segment(segment, at), mask, refusable })
+        Some(Self { place: Target::Segment(segment, at), mask, refusable })
     }
 
     /// Flips it.
     pub(crate) fn apply(&self, disk: &mut Disk) {
         let byte = match self.place {
-            Place::Segment(segment, at) => {
+            Target::Segment(segment, at) => {
                 &mut disk.segments.get_mut(&segment).expect("chosen")[at]
             }
-            Place::Snapshot(group, at) => {
+            Target::Snapshot(group, at) => {
                 &mut disk.snapshots.get_mut(&group).expect("chosen").1[at]
             }
         };

@@ -35,7 +35,7 @@ pub(super) trait Replica: Sized {
     type Settings;
 
     /// A replica of a group that has never been started.
-    fn new(place: Place, settings: &Self::Settings) -> Self;
+    fn new(id: ReplicaId, settings: &Self::Settings) -> Self;
     /// The node (from 0) a message is for.
     fn receiver(message: &Self::Message) -> usize;
     /// Stands for election.
@@ -54,7 +54,7 @@ pub(super) trait Replica: Sized {
 
 /// Which replica it is.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place {
+pub(super) struct ReplicaId {
     /// From 0.
     pub(super) node: usize,
     /// From 0.
@@ -208,7 +208,9 @@ impl<R: Replica> Cluster<R> {
 impl<R: Replica> Node<R> {
     fn new(node: usize, groups: u32, settings: &R::Settings) -> Self {
         Self {
-            replicas: (0..groups).map(|group| R::new(Place { node, group }, settings)).collect(),
+            replicas: (0..groups)
+                .map(|group| R::new(ReplicaId { node, group }, settings))
+                .collect(),
             touched: Vec::new(),
             is_touched: vec![false; groups as usize],
             inbox: Vec::new(),

@@ -6,7 +6,7 @@ use sunstar::raft::{
 };
 
 use super::cluster::{
-    ELECTION_TICKS, Effects, IN_FLIGHT_MAX, MESSAGE_BYTES_MAX, NODES, PAYLOAD, Place, Replica,
+    ELECTION_TICKS, Effects, IN_FLIGHT_MAX, MESSAGE_BYTES_MAX, NODES, PAYLOAD, Replica, ReplicaId,
     TICK_MS, TRAILING_ENTRIES,
 };
 
@@ -33,10 +33,10 @@ impl Replica for Ours {
     type Message = Message;
     type Settings = Settings;
 
-    fn new(place: Place, settings: &Settings) -> Self {
-        let node = node_id(place.node);
+    fn new(id: ReplicaId, settings: &Settings) -> Self {
+        let node = node_id(id.node);
         let configuration = Configuration::new((0..NODES).map(node_id));
-        let group = GroupId(place.group);
+        let group = GroupId(id.group);
         let config = RaftConfig {
             election_timeout: Micros::from_millis(TICK_MS * ELECTION_TICKS),
             heartbeat_interval: Micros::from_millis(TICK_MS),
@@ -52,7 +52,7 @@ impl Replica for Ours {
         let mut raft = Raft::new(Time(0), config, stored);
         let mut output = Output::default();
         if settings.shared_detector {
-            for peer in (0..NODES).filter(|&peer| peer != place.node).map(node_id) {
+            for peer in (0..NODES).filter(|&peer| peer != id.node).map(node_id) {
                 raft.step(Time(0), Input::PeerUp { peer, incarnation: 1 }, &mut output);
             }
         }

@@ -9,7 +9,7 @@ use raft::storage::MemStorage;
 use raft::{Config, RawNode, StateRole};
 
 use super::cluster::{
-    ELECTION_TICKS, Effects, IN_FLIGHT_MAX, MESSAGE_BYTES_MAX, NODES, PAYLOAD, Place, Replica,
+    ELECTION_TICKS, Effects, IN_FLIGHT_MAX, MESSAGE_BYTES_MAX, NODES, PAYLOAD, Replica, ReplicaId,
     TRAILING_ENTRIES,
 };
 
@@ -33,9 +33,9 @@ impl Replica for Theirs {
     type Message = Message;
     type Settings = Settings;
 
-    fn new(place: Place, settings: &Settings) -> Self {
+    fn new(id: ReplicaId, settings: &Settings) -> Self {
         let config = Config {
-            id: node_id(place.node),
+            id: node_id(id.node),
             election_tick: usize::try_from(ELECTION_TICKS).expect("small"),
             heartbeat_tick: 1,
             max_size_per_msg: u64::from(MESSAGE_BYTES_MAX),

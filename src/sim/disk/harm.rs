@@ -29,7 +29,7 @@ impl WriteHarm {
 
 /// Where bytes were harmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct FilePosition {
     /// Whose file; nobody's in the root of the data directory.
     pub core: Option<CoreId>,
     /// Which file.
@@ -57,11 +57,11 @@ impl Disk {
     }
 
     /// Chooses a place that was written once; nothing if there is none.
-    pub fn choose_place(&mut self) -> Option<Place> {
+    pub fn choose_place(&mut self) -> Option<FilePosition> {
         if self.random.u32(0..SUPERBLOCK_ONE_IN) == 0 {
             let at = self.random.u64(0..2) * BLOCK as u64 + self.random.u64(0..128);
             let file = FileName::Superblock;
-            return self.root.open(file).map(|_| Place { core: None, file, at });
+            return self.root.open(file).map(|_| FilePosition { core: None, file, at });
         }
         let cores = self.layouts.get(&self.layout)?;
         let which = self.random.usize(0..cores.len());
@@ -75,14 +75,14 @@ impl Disk {
             contents.block_written(self.random.usize(0..contents.blocks_written()))?;
         let within = byte_of(bytes, &mut self.random);
         let at = (block * BLOCK as u64 + within as u64).min(contents.length() - 1);
-        Some(Place { core: Some(core), file, at })
+        Some(FilePosition { core: Some(core), file, at })
     }
 
     /// A bit changes; whether it does, which it does not where nobody could find it.
     ///
     /// # Panics
     /// If there is no such place.
-    pub fn rot(&mut self, place: Place) -> bool {
+    pub fn rot(&mut self, place: FilePosition) -> bool {
         if !self.may_rot(place) {
             return false;
         }
@@ -114,7 +114,7 @@ impl Disk {
     ///
     /// # Panics
     /// If there is no such place.
-    pub fn make_unreadable(&mut self, place: Place) {
+    pub fn make_unreadable(&mut self, place: FilePosition) {
         let (volume, file) = self.locate(place);
         volume.file_mut(file).make_unreadable(place.at / BLOCK as u64);
     }
@@ -179,7 +179,7 @@ impl Disk {
         })
     }
 
-    fn locate(&mut self, place: Place) -> (&mut Volume, FileId) {
+    fn locate(&mut self, place: FilePosition) -> (&mut Volume, FileId) {
         let volume = match place.core {
             Some(core) => &mut self.core_mut(core).volume,
             None => &mut self.root,

@@ -10,7 +10,7 @@ use sunstar_reactor::LogWrite;
 use sunstar_wal::{BLOCK, BatchNumber, LogView, SegmentId, SegmentView};
 
 use super::volume::FileName;
-use super::{CoreFiles, Disk, Operation, Place, WriteHarm};
+use super::{CoreFiles, Disk, FilePosition, Operation, WriteHarm};
 
 /// What is known of the end of a core's log.
 #[derive(Debug)]
@@ -89,7 +89,7 @@ impl Disk {
 
     /// Whether a byte may go bad without that the damage is more than can be told from a write that
     /// never finished; takes note of it.
-    pub(super) fn may_rot(&mut self, place: Place) -> bool {
+    pub(super) fn may_rot(&mut self, place: FilePosition) -> bool {
         let (Some(core), FileName::Segment(segment)) = (place.core, place.file) else {
             return true;
         };

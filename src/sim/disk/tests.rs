@@ -336,7 +336,7 @@ fn a_write_that_fails_ends_the_process_and_any_part_of_it_is_there() {
 fn what_the_medium_cannot_read_is_refused_at_a_start_and_empty_in_service() {
     let mut writer = sealed_writer(1, 3);
     let file = FileName::Segment(SegmentId(0));
-    writer.disk.make_unreadable(Place { core: Some(CORE), file, at: 4096 });
+    writer.disk.make_unreadable(FilePosition { core: Some(CORE), file, at: 4096 });
     let read = LogRead { read: 9, segment: SegmentId(0), offset: 4096, length: 4096 };
     writer.disk.read(writer.now, CORE, read);
     writer.now = writer.disk.deadline().expect("a read is under way");

@@ -11,14 +11,14 @@ use fastrand::Rng;
 
 /// Somebody with an address: a node by position, or whoever is in the hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Place {
+pub(crate) enum Host {
     /// A node.
     Node(usize),
     /// The clients.
     Hub,
 }
 
-impl Place {
+impl Host {
     /// Its address.
     pub(crate) fn address(self) -> Ipv4Addr {
         let host = match self {
@@ -32,12 +32,12 @@ impl Place {
 /// From whom to whom nothing goes through.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Cut {
-    dropped: BTreeSet<(Place, Place)>,
+    dropped: BTreeSet<(Host, Host)>,
 }
 
 impl Cut {
     /// Nothing between the places of one side and of another, either way.
-    pub(crate) fn between(side: &[Place], other: &[Place]) -> Self {
+    pub(crate) fn between(side: &[Host], other: &[Host]) -> Self {
         let mut cut = Self::default();
         for (&a, &b) in side.iter().flat_map(|a| other.iter().map(move |b| (a, b))) {
             cut.dropped.extend([(a, b), (b, a)]);
@@ -47,16 +47,15 @@ impl Cut {
 
     /// One node alone; its clients reach it still unless `clients` too are cut off.
     pub(crate) fn isolate(node: usize, nodes: &[usize], clients: bool) -> Self {
-        let others = all_but(node, nodes).into_iter().map(Place::Node);
-        let others: Vec<_> = others.chain(clients.then_some(Place::Hub)).collect();
-        Self::between(&[Place::Node(node)], &others)
+        let others = all_but(node, nodes).into_iter().map(Host::Node);
+        let others: Vec<_> = others.chain(clients.then_some(Host::Hub)).collect();
+        Self::between(&[Host::Node(node)], &others)
     }
 
     /// What one node says is not heard by the others, or the other way round.
     pub(crate) fn one_way(node: usize, nodes: &[usize], mute: bool) -> Self {
-        let others = all_but(node, nodes).into_iter().map(Place::Node);
-        let pair =
-            |other| if mute { (Place::Node(node), other) } else { (other, Place::Node(node)) };
+        let others = all_but(node, nodes).into_iter().map(Host::Node);
+        let pair = |other| if mute { (Host::Node(node), other) } else { (other, Host::Node(node)) };
         Self { dropped: others.map(pair).collect() }
     }
 
@@ -73,13 +72,12 @@ impl Cut {
     fn sides(mut nodes: Vec<usize>, random: &mut Rng) -> Self {
         random.shuffle(&mut nodes);
         let (one, other) = nodes.split_at(nodes.len() / 2);
-        let places =
-            |side: &[usize]| side.iter().map(|node| Place::Node(*node)).collect::<Vec<_>>();
+        let places = |side: &[usize]| side.iter().map(|node| Host::Node(*node)).collect::<Vec<_>>();
         Self::between(&places(one), &places(other))
     }
 
     /// From whom `to` hears nothing.
-    fn unheard_by(&self, to: Place) -> impl Iterator<Item = Place> {
+    fn unheard_by(&self, to: Host) -> impl Iterator<Item = Host> {
         self.dropped.iter().filter(move |(_, found)| *found == to).map(|(from, _)| *from)
     }
 
@@ -88,7 +86,7 @@ impl Cut {
         let mut rules = "table inet nemesis\ndelete table inet nemesis\ntable inet nemesis {\n\
                          chain input {\ntype filter hook input priority 0; policy accept;\n"
             .to_owned();
-        for from in self.unheard_by(Place::Node(position)) {
+        for from in self.unheard_by(Host::Node(position)) {
             writeln!(rules, "ip saddr {} drop", from.address()).expect("strings take all");
         }
         rules.push_str("}\n}\n");
@@ -100,7 +98,7 @@ fn all_but(node: usize, nodes: &[usize]) -> Vec<usize> {
     nodes.iter().copied().filter(|other| *other != node).collect()
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Host {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Node(position) => write!(f, "n{}", position + 1),
@@ -129,7 +127,7 @@ mod tests {
     use super::*;
 
     fn heard(cut: &Cut, from: usize, to: usize) -> bool {
-        !cut.dropped.contains(&(Place::Node(from), Place::Node(to)))
+        !cut.dropped.contains(&(Host::Node(from), Host::Node(to)))
     }
 
     #[test]
@@ -137,7 +135,7 @@ mod tests {
         let cut = Cut::isolate(1, &[0, 1, 2], false);
         assert!(!heard(&cut, 0, 1) && !heard(&cut, 1, 2) && heard(&cut, 0, 2));
         assert_eq!(cut.dropped.len(), 4);
-        assert!(Cut::isolate(1, &[0, 1, 2], true).dropped.contains(&(Place::Hub, Place::Node(1))));
+        assert!(Cut::isolate(1, &[0, 1, 2], true).dropped.contains(&(Host::Hub, Host::Node(1))));
     }
 
     #[test]

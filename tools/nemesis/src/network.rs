@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use sunstar_disks::network::Network;
 use sunstar_disks::programs;
 
-use crate::cut::{Cut, Place};
+use crate::cut::{Cut, Host};
 use crate::trouble::Trouble;
 
 /// The networks; gone when dropped. Processes in them must have ended.
@@ -36,7 +36,7 @@ impl Networks {
         let hub = Network::create(&format!("{prefix}-hub"))?;
         hub.enter()?;
         bridge::make("hub")?;
-        let address = format!("{}/24", Place::Hub.address());
+        let address = format!("{}/24", Host::Hub.address());
         programs::run("ip", &["addr", "add", &address, "dev", "hub"])?;
         Ok(Self { nodes: BTreeMap::new(), prefix: prefix.to_owned(), _hub: hub })
     }
@@ -52,7 +52,7 @@ impl Networks {
         let pair = ["link", "add", "eth0", "netns", name, "type", "veth", "peer", "name", &end];
         programs::run("ip", &pair)?;
         bridge::join(&end, "hub")?;
-        let address = format!("{}/24", Place::Node(position).address());
+        let address = format!("{}/24", Host::Node(position).address());
         programs::run("ip", &["-n", name, "addr", "add", &address, "dev", "eth0"])?;
         programs::run("ip", &["-n", name, "link", "set", "eth0", "up"])?;
         self.nodes.insert(position, node);

@@ -9,7 +9,7 @@ use sunstar_testbed::{NodeConfig, Signal};
 
 use crate::clock::{self, NodeClock};
 use crate::cluster::Shape;
-use crate::cut::Place;
+use crate::cut::Host;
 use crate::disk::Disk;
 use crate::trouble::{Trouble, at};
 
@@ -64,7 +64,7 @@ pub(crate) fn admin_address(position: usize) -> SocketAddr {
 }
 
 fn address(position: usize, port: u16) -> SocketAddr {
-    (Place::Node(position).address(), port).into()
+    (Host::Node(position).address(), port).into()
 }
 
 /// How the node at `position` is called.

@@ -55,7 +55,7 @@ fn a_snapshot_counts_once_it_is_whole_and_has_its_name_for_good() {
 #[test]
 fn a_snapshot_that_went_bad_can_be_made_good() {
     let mut writer = sealed_writer(3, 1);
-    let bad = Place { core: Some(CORE), file: FileName::Snapshot(GROUP, Index(5)), at: 151 };
+    let bad = FilePosition { core: Some(CORE), file: FileName::Snapshot(GROUP, Index(5)), at: 151 };
     let written = |writer: &mut Writer, number, index| {
         snapshot(writer, number, index);
         while writer.disk.poll(writer.now).is_some() || writer.disk.deadline().is_some() {
