@@ -9,6 +9,9 @@ use std::{fmt, iter};
 
 const WORD: usize = 8;
 
+/// Bytes of the smallest buffer that [`Bytes`] takes over rather than copies.
+const ADOPTED_MIN: usize = 1 << 10;
+
 /// A growable byte buffer whose first byte is aligned to eight bytes.
 #[derive(Clone, Default)]
 pub struct AlignedBuf {
@@ -127,22 +130,37 @@ impl Eq for AlignedBuf {}
 /// Immutable bytes shared within one core: an entry's payload, held by the Raft log, the log write,
 /// the messages to followers and the state machine at once. Cloning copies a pointer.
 ///
-/// Words and their count are one allocation, and the length is beside the pointer: a core goes through thousands
-/// of payloads between two looks at the same one, so each block that it need not touch is a wait for memory less.
-///
 /// Counted without atomics: it never leaves its core.
 #[derive(Clone, Default)]
 pub struct Bytes {
-    /// Storage, aligned; `words.len() * 8 >= length`. Absent if there are no bytes.
-    words: Option<Rc<[u64]>>,
+    /// At least `length` bytes.
+    storage: Storage,
     length: usize,
+}
+
+/// A core goes through thousands of payloads between two looks at the same one, so each block of memory that it need
+/// not touch saves a cache miss. Only large payloads are worth a second block.
+#[derive(Clone)]
+enum Storage {
+    /// The words and their reference count in one block.
+    Copied(Rc<[u64]>),
+    /// A buffer that was taken over; `None` if there are no bytes. A third variant would take another word.
+    Adopted(Option<Rc<AlignedBuf>>),
+}
+
+const _: () = assert!(size_of::<Bytes>() == 3 * size_of::<usize>());
+
+impl Default for Storage {
+    fn default() -> Self {
+        Self::Adopted(None)
+    }
 }
 
 impl Bytes {
     /// No bytes.
     #[must_use]
     pub const fn new() -> Self {
-        Self { words: None, length: 0 }
+        Self { storage: Storage::Adopted(None), length: 0 }
     }
 
     /// A copy of `bytes`.
@@ -153,7 +171,7 @@ impl Bytes {
         let mut words: Rc<[u64]> = iter::repeat_n(0, bytes.len().div_ceil(WORD)).collect();
         let own = Rc::get_mut(&mut words).expect("nobody else has it yet");
         bytemuck::cast_slice_mut(own)[..bytes.len()].copy_from_slice(bytes);
-        Self { words: Some(words), length: bytes.len() }
+        Self { storage: Storage::Copied(words), length: bytes.len() }
     }
 
     /// How many there are.
@@ -169,7 +187,11 @@ impl Bytes {
     }
 
     fn of_words(words: &[u64], length: usize) -> Self {
-        Self { words: (length > 0).then(|| words.into()), length }
+        if length == 0 {
+            Self::new()
+        } else {
+            Self { storage: Storage::Copied(words.into()), length }
+        }
     }
 }
 
@@ -180,9 +202,14 @@ impl From<&AlignedBuf> for Bytes {
     }
 }
 
+/// Takes a large buffer over, unless it has spare capacity, which those who count memory by length would overlook.
 impl From<AlignedBuf> for Bytes {
     fn from(buffer: AlignedBuf) -> Self {
-        Self::from(&buffer)
+        let length = buffer.length;
+        if length < ADOPTED_MIN || buffer.capacity() - length > ADOPTED_MIN / 16 {
+            return Self::from(&buffer);
+        }
+        Self { storage: Storage::Adopted(Some(Rc::new(buffer))), length }
     }
 }
 
@@ -191,7 +218,11 @@ impl Deref for Bytes {
 
     #[inline]
     fn deref(&self) -> &[u8] {
-        let words = self.words.as_deref().unwrap_or_default();
+        let words: &[u64] = match &self.storage {
+            Storage::Copied(words) => words,
+            Storage::Adopted(Some(buffer)) => &buffer.words,
+            Storage::Adopted(None) => &[],
+        };
         &bytemuck::cast_slice(words)[..self.length]
     }
 }
@@ -225,6 +256,19 @@ mod tests {
             assert_eq!(&bytes[..], &text[..length]);
             assert_eq!(bytes, Bytes::from(AlignedBuf::copy_of(&text[..length])));
             assert!(length == 0 || bytes.as_ptr().align_offset(WORD) == 0, "{length}");
+        }
+    }
+
+    #[test]
+    fn only_a_large_and_full_buffer_is_taken_over() {
+        for (length, capacity, is_adopted) in
+            [(4099, 4147, true), (4099, 8192, false), (99, 99, false)]
+        {
+            let (mut buffer, text) = (AlignedBuf::with_capacity(capacity), vec![7; length]);
+            buffer.extend_from_slice(&text);
+            let address = buffer.as_ptr();
+            let bytes = Bytes::from(buffer);
+            assert_eq!((&bytes[..], bytes.as_ptr() == address), (&text[..], is_adopted));
         }
     }
 
