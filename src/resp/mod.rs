@@ -47,7 +47,6 @@ mod commands;
 mod connection;
 mod context;
 mod dispatch;
-mod door;
 mod gateway;
 mod node;
 mod node_wide;
@@ -60,11 +59,12 @@ mod stats;
 #[cfg(test)]
 mod tests;
 mod tracking;
+mod transport;
 
 pub use access::{NativeClient, Screened, catalogue};
 pub use connection::{AHEAD_MAX, QUERY_MAX, REPLIES_MAX};
 pub use context::{Message, Output};
-pub use door::{Door, DoorOutput};
 pub use gateway::Gateway;
 pub use node::{NodeFigures, NodeView, Settings, View};
 pub use stats::{CommandTotals, Totals};
+pub use transport::{Transport, TransportOutput};

@@ -109,12 +109,12 @@ impl Node {
         for (core, recovered) in (0..).map(CoreId).zip(cores) {
             let config = self.config(core, now, (shape, &map), &superblock);
             let peering = Peering::new(peering_settings(&config), map.clone(), stored(&self.disk));
-            let door = out.doors.map(|doors| doors.open(&config, map.clone(), now));
+            let transport = out.gateways.map(|gateways| gateways.open(&config, map.clone(), now));
             let mut reactor = Reactor::new(now, config, recovered)?;
             reactor.set_limits(shape.limits);
             reactor.step(now, Input::LimitMesh { nodes: shape.mesh_max });
             reactor.step(now, Input::HoldVersion { newest: out.version_max });
-            started.push(Core::new(reactor, peering, door));
+            started.push(Core::new(reactor, peering, transport));
         }
         if !std::mem::replace(&mut self.powered, true) {
             out.network.lighten(out.now, self.id);

@@ -11,7 +11,7 @@ use sunstar_client::Options;
 use sunstar_kv::Limits;
 use sunstar_raft::Lease;
 
-use super::door::Doors;
+use super::gateway::Gateways;
 use super::shape::Shape;
 use super::siege::Siege;
 use super::workload::Habits;
@@ -21,9 +21,9 @@ use super::workload::Habits;
 pub(super) struct Plan {
     pub(super) shape: Shape,
     pub(super) habits: Habits,
-    /// Without clients, unless there are `doors`.
+    /// Without clients, unless there are `gateways`.
     pub(super) redis_habits: Habits,
-    pub(super) doors: Option<Doors>,
+    pub(super) gateways: Option<Gateways>,
     /// How clients behave; each has a seed of its own.
     pub(super) options: Options,
     /// So long there are faults.
@@ -65,12 +65,12 @@ impl Plan {
         let lifetime = Micros::from_secs(random.u64(5..60));
         let options = options(&mut random, shape.election_timeout);
         let upgrade_after = (random.u32(..4) == 0).then(|| Micros(random.u64(..2 * stormy.0)));
-        let (redis_habits, doors) = redis(&mut random, &habits, stormy);
-        shape.limits = limits(seed, doors.is_some());
+        let (redis_habits, gateways) = redis(&mut random, &habits, stormy);
+        shape.limits = limits(seed, gateways.is_some());
         if upgrade_after.is_none() && habits.value_max < 1_000 {
             maybe_shrink_memory(&mut shape, &mut random);
         }
-        Self { shape, habits, redis_habits, doors, options, stormy, lifetime, upgrade_after }
+        Self { shape, habits, redis_habits, gateways, options, stormy, lifetime, upgrade_after }
     }
 
     /// What `seed` chooses for a siege: enough nodes for a fault to spare some groups.
@@ -95,8 +95,8 @@ impl Plan {
             (shape.election_timeout, shape.election_timeout);
         // A write in doubt stays with the group that was asked, whatever becomes of that one.
         options.operation_timeout = Micros::from_secs(4);
-        let (redis_habits, doors) = redis(&mut random, &habits, stormy);
-        shape.limits = limits(seed, doors.is_some());
+        let (redis_habits, gateways) = redis(&mut random, &habits, stormy);
+        shape.limits = limits(seed, gateways.is_some());
         if kind == Siege::Memory {
             // The witness of litter sets thousands of keys in one transaction.
             shape.limits = Limits { work_max: 16_000_000, reply_max: 64 << 10, ..shape.limits };
@@ -106,7 +106,7 @@ impl Plan {
             shape,
             habits,
             redis_habits,
-            doors,
+            gateways,
             options,
             stormy,
             lifetime: stormy,
@@ -174,12 +174,17 @@ fn maybe_shrink_memory(shape: &mut Shape, random: &mut fastrand::Rng) {
 }
 
 /// Half of the runs have Redis clients.
-fn redis(random: &mut fastrand::Rng, habits: &Habits, stormy: Micros) -> (Habits, Option<Doors>) {
+fn redis(
+    random: &mut fastrand::Rng,
+    habits: &Habits,
+    stormy: Micros,
+) -> (Habits, Option<Gateways>) {
     let clients = if random.bool() { random.usize(2..=4) } else { 0 };
-    let doors = Doors { forward: random.bool(), patience: Micros::from_secs(random.u64(1..=4)) };
+    let gateways =
+        Gateways { forward: random.bool(), patience: Micros::from_secs(random.u64(1..=4)) };
     (
         habits.for_redis(clients, stormy.0 * clients as u64 / PIPELINE_PAUSES),
-        (clients > 0).then_some(doors),
+        (clients > 0).then_some(gateways),
     )
 }
 
@@ -234,8 +239,8 @@ impl fmt::Display for Plan {
             options.operation_timeout.0 / 1_000,
             stormy.0 / 1_000_000,
             if shape.harsh_links { ", harsh links" } else { "" },
-            match self.doors {
-                Some(Doors { forward: true, .. }) => ", forwarded Redis clients",
+            match self.gateways {
+                Some(Gateways { forward: true, .. }) => ", forwarded Redis clients",
                 Some(_) => ", redirected Redis clients",
                 None => "",
             },

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use sunstar_base::{CoreId, Incarnation, Micros, NodeId, Time};
 use sunstar_peering::{Deadlines, Peering};
 use sunstar_reactor::{Input, Reactor};
-use sunstar_resp::Door;
+use sunstar_resp::Transport;
 
 use super::costs::Sent;
 use super::event::{CoreAddress, Event, Life};
@@ -60,7 +60,7 @@ pub(super) struct Core {
     pub(super) tick_is_due: bool,
     pub(super) peering: Peering<Wire>,
     /// In runs with Redis clients.
-    pub(super) door: Option<Door<Wire>>,
+    pub(super) transport: Option<Transport<Wire>>,
     /// Of native clients' handshakes.
     pub(super) greetings: Deadlines<Wire>,
 }
@@ -136,7 +136,7 @@ impl Process {
             let is_busy = self.core(core).busy_until > reach.out.now;
             if !is_busy {
                 self.on_tick(core, reach);
-                self.pump_door(core, reach);
+                self.pump_gateway(core, reach);
             }
             let own = self.core(core);
             own.tick_is_due = is_busy;
@@ -198,7 +198,11 @@ impl Process {
 }
 
 impl Core {
-    pub(super) fn new(reactor: Reactor, peering: Peering<Wire>, door: Option<Door<Wire>>) -> Self {
+    pub(super) fn new(
+        reactor: Reactor,
+        peering: Peering<Wire>,
+        transport: Option<Transport<Wire>>,
+    ) -> Self {
         Self {
             reactor,
             inbox: Vec::new(),
@@ -207,7 +211,7 @@ impl Core {
             busy_until: Time(0),
             tick_is_due: false,
             peering,
-            door,
+            transport,
             greetings: Deadlines::default(),
         }
     }

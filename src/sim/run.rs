@@ -117,7 +117,7 @@ const LIVE_WITHIN: u64 = 10;
 impl<'a, 'b> Run<'a, 'b> {
     fn new(seed: u64, plan: Plan, limits: &'a Limits, watch: &'a mut Watch<'b>) -> Self {
         let mut world = World::new(seed, plan.shape.clone());
-        world.out.doors = plan.doors;
+        world.out.gateways = plan.gateways;
         world.name_slots(plan.habits.keys().chain(plan.redis_habits.keys()).map(Slot::of_key));
         world.name_slots(TAGS.map(|tag| Slot::of_key(tag.as_bytes())));
         if let Some(after) = plan.upgrade_after {
@@ -432,7 +432,7 @@ mod tests {
             "trial ran",
             "woken",
         ];
-        let found = (0..30).filter(|&seed| Plan::of(seed).doors.is_some()).any(|seed| {
+        let found = (0..30).filter(|&seed| Plan::of(seed).gateways.is_some()).any(|seed| {
             let report = run_once(seed);
             assert_eq!(report.failure, None, "seed {seed}");
             missing.retain(|&event| !report.redis.contains_key(event));

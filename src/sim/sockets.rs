@@ -8,7 +8,7 @@ use sunstar_peering::{Ending, Inbound, check_batch, check_request};
 use sunstar_reactor::Input;
 use sunstar_wire::frame::{Frame, Scan, scan};
 
-use super::door::ADDRESS;
+use super::gateway::ADDRESS;
 use super::letter::Letter;
 use super::network::{Side, Wire};
 use super::packet::{Packet, Port};
@@ -103,7 +103,7 @@ impl Process {
                 self.send_bytes(reach.out, wire, &reply);
             }
             Role::Redis => {
-                own.door().gateway.connected(token(wire), (ADDRESS, ADDRESS), 0, reach.now);
+                own.transport().gateway.connected(token(wire), (ADDRESS, ADDRESS), 0, reach.now);
             }
             Role::Forward(_) => unreachable!("it stays on the core that dialled"),
             Role::Peering => own.peering.accepted(reach.now, wire),
@@ -138,13 +138,13 @@ impl Process {
             return;
         }
         if socket.role == Role::Redis {
-            self.core(core).door().gateway.ended(token(wire), reach.now);
+            self.core(core).transport().gateway.ended(token(wire), reach.now);
         } else {
             self.close(core, reach, wire);
         }
     }
 
-    /// Returns how many bytes were handled: all by the door, otherwise one whole frame or none.
+    /// Returns how many bytes were handled: all by the transport, otherwise one whole frame or none.
     fn take_bytes(
         &mut self,
         core: CoreId,
@@ -155,11 +155,11 @@ impl Process {
         let own = self.core(core);
         let body_max = match role {
             Role::Redis => {
-                own.door().gateway.received(token(wire), bytes, reach.now);
+                own.transport().gateway.received(token(wire), bytes, reach.now);
                 return Ok(bytes.len());
             }
             Role::Forward(connection) => {
-                own.door().replied(connection, bytes, reach.now);
+                own.transport().replied(connection, bytes, reach.now);
                 return Ok(bytes.len());
             }
             Role::Greeting => HANDSHAKE_BODY_MAX,
@@ -232,8 +232,8 @@ impl Process {
         let own = self.core(core);
         match role {
             Role::Greeting => {}
-            Role::Redis => own.door().gateway.closed(token(wire)),
-            Role::Forward(connection) => own.door().route_closed(connection, reach.now),
+            Role::Redis => own.transport().gateway.closed(token(wire)),
+            Role::Forward(connection) => own.transport().route_closed(connection, reach.now),
             Role::Client => own.step(reach.now, Input::ClientClosed { connection: token(wire) }),
             Role::Peering | Role::LinkIn(_) => {
                 own.peering.closed(reach.now, wire);

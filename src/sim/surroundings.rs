@@ -5,8 +5,8 @@ use std::rc::Rc;
 use sunstar_base::{ClusterVersion, ConnectionId, Micros, NodeId, Time};
 use sunstar_placement::ShardMap;
 
-use super::door::Doors;
 use super::event::{CoreAddress, Event, Life};
+use super::gateway::Gateways;
 use super::letter::Letter;
 use super::network::{Network, Side, Wire};
 use super::packet::{Packet, Port};
@@ -30,7 +30,7 @@ pub(super) struct Surroundings {
     /// The newest version that nodes say they know.
     pub(super) version_max: ClusterVersion,
     /// How nodes serve Redis clients, if they do.
-    pub(super) doors: Option<Doors>,
+    pub(super) gateways: Option<Gateways>,
     /// The next bytes of a native client are damaged on their way.
     pub(super) flips_bit: bool,
     /// Processes started so far.
@@ -53,7 +53,7 @@ impl Surroundings {
             mesh_delay,
             random,
             version_max: ClusterVersion::NEWEST,
-            doors: None,
+            gateways: None,
             flips_bit: false,
             lives: 0,
         }

@@ -74,13 +74,13 @@ impl Process {
         for letter in std::mem::take(&mut self.core(core).inbox) {
             self.open_letter(core, reach, letter);
         }
-        self.pump_door(core, reach);
+        self.pump_gateway(core, reach);
         let turned = self.finish_turn(core, reach);
         if turned != Turned::Died
-            && let Some(door) = &mut self.core(core).door
+            && let Some(transport) = &mut self.core(core).transport
         {
-            door.gateway.end_turn();
-            self.pump_door(core, reach);
+            transport.gateway.end_turn();
+            self.pump_gateway(core, reach);
         }
         let own = self.core(core);
         if own.stepped || own.reactor.deadline() == Time(0) {
@@ -93,7 +93,7 @@ impl Process {
         self.expire_greetings(core, reach);
         self.core(core).peering.tick(reach.now);
         self.pump_peering(core, reach);
-        self.tick_door(core, reach);
+        self.tick_gateway(core, reach);
     }
 
     fn open_letter(&mut self, core: CoreId, reach: &mut Reach<'_>, letter: Letter) {
@@ -107,7 +107,7 @@ impl Process {
                 own.peering.told(now, news);
                 self.pump_peering(core, reach);
             }
-            Letter::Gateway(from, message) => own.door().gateway.heard(from.0, *message, now),
+            Letter::Gateway(from, message) => own.transport().gateway.heard(from.0, *message, now),
             Letter::Socket(wire) => self.adopt(core, reach, wire),
             Letter::Readable(wire) => self.read(core, reach, wire),
         }
@@ -158,14 +158,17 @@ impl Process {
         match effect {
             Effect::Peer(send) => self.send_to_peer(core, reach, send),
             Effect::Core(CoreSend { to, message }) => self.send_to_core(core, reach, to, message),
-            Effect::Reply(Reply { connection, bytes }) => match &mut self.core(core).door {
-                Some(door) if door.owns(connection) => door.replied(connection, &bytes, reach.now),
+            Effect::Reply(Reply { connection, bytes }) => match &mut self.core(core).transport {
+                Some(transport) if transport.owns(connection) => {
+                    transport.replied(connection, &bytes, reach.now)
+                }
                 _ => self.send_bytes(reach.out, wire_of(connection), &bytes),
             },
-            Effect::Changes(changes) => self.core(core).door().gateway.changed(changes),
+            Effect::Changes(changes) => self.core(core).transport().gateway.changed(changes),
             Effect::PubSub(message) => self.pass_to_gateway(core, message, reach.now),
             Effect::Close(Close { connection, reason }) => {
-                let is_local = self.core(core).door.as_ref().is_some_and(|it| it.owns(connection));
+                let is_local =
+                    self.core(core).transport.as_ref().is_some_and(|it| it.owns(connection));
                 assert!(!is_local, "the reactor cannot read its own gateway: {reason}");
                 self.close(core, reach, wire_of(connection));
             }

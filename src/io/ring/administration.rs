@@ -8,8 +8,8 @@ use sunstar_metrics::{PeerReport, RefusedReport, Survey};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{AdminAnswer, Input, MasterRequest};
 
+use super::authentication::EditAsker;
 use super::core::Core;
-use super::gate::EditAsker;
 use super::letter::Letter;
 use super::questions::Questions;
 use crate::admin::{CoreReport, Identified, MemberIdentity, Names, NodeReport, Query};
@@ -21,7 +21,7 @@ impl Core {
         let own = self.peering.map().node(self.node.config.node);
         let own = own.into_iter().flat_map(|node| [&node.client_address, &node.peer_address]);
         let names = Names::new(own.map(String::as_str));
-        let security = self.gate.security.clone();
+        let security = self.auth.security.clone();
         self.questions().server.serve(stream, names, security);
     }
 
@@ -29,7 +29,7 @@ impl Core {
         match query {
             Query::Admit(admission, asker) => self.admit_request(admission, asker),
             Query::Users(asker) => {
-                let guard = self.gate.guard.borrow();
+                let guard = self.auth.guard.borrow();
                 asker.answer(
                     guard
                         .users()
@@ -42,7 +42,7 @@ impl Core {
                 self.edit_users(EditAsker::Admin(asker), (author, edit));
             }
             Query::Reloader(asker) => asker.answer(self.node.config.reloader.clone()),
-            Query::HandshakeFailed => self.gate.handshakes.failed += 1,
+            Query::HandshakeFailed => self.auth.handshakes.failed += 1,
             Query::Status { with_hash, asker } => {
                 let ticket = self.questions().reports.issue((asker, Vec::new()));
                 self.mesh.broadcast(|| Letter::StatusRequest { ticket, with_hash });

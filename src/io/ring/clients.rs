@@ -55,11 +55,11 @@ impl Core {
     }
 
     fn begin_handshake(&mut self, token: Token, port: Port) {
-        if let Some(oldest) = self.gate.handshakes.begin(token, self.gate.security.handshakes_max) {
+        if let Some(oldest) = self.auth.handshakes.begin(token, self.auth.security.handshakes_max) {
             self.end_handshake(oldest, &CloseReason::Displaced);
         }
         self.deadlines.begin(self.now, token);
-        if self.gate.security.tls.is_none() {
+        if self.auth.security.tls.is_none() {
             self.enter(token, port);
         }
     }
@@ -70,7 +70,7 @@ impl Core {
             .sockets
             .get(token)
             .is_some_and(|it| it.role == Role::Arriving(Port::Resp) && it.tunnel.is_none());
-        if is_silent_resp && self.gate.security.accepts_plain(Port::Resp) {
+        if is_silent_resp && self.auth.security.accepts_plain(Port::Resp) {
             self.enter(token, Port::Resp);
         } else {
             self.close(token, reason);
@@ -82,7 +82,7 @@ impl Core {
         match port {
             Port::Client => self.sockets.set_role(token, Role::ClientGreeting),
             Port::Resp => {
-                self.gate.handshakes.end(token);
+                self.auth.handshakes.end(token);
                 self.sockets.set_role(token, Role::Resp);
                 self.resp_connected(token);
             }
@@ -96,7 +96,7 @@ impl Core {
 
     /// Takes out a socket whose greeting was just read, with the `rest` of what was read.
     pub(super) fn hand_over(&mut self, token: Token, rest: &[u8]) -> Option<Handed> {
-        self.gate.handshakes.end(token);
+        self.auth.handshakes.end(token);
         if let Some(socket) = self.sockets.get(token).filter(|socket| !socket.is_drained()) {
             self.close(token, &CloseReason::TooSlow(socket.unsent()));
         }
@@ -130,8 +130,8 @@ impl Core {
         let Some(token) = self.sockets.insert(handed, Role::Client) else { return };
         match self.log_in(credentials, address, "native") {
             Ok(login) => {
-                let client = NativeClient::new(&self.gate.guard.borrow(), login, address);
-                self.gate.clients.insert(token, client);
+                let client = NativeClient::new(&self.auth.guard.borrow(), login, address);
+                self.auth.clients.insert(token, client);
                 self.send(token, self.peering.client_reply(self.id, None));
             }
             Err(error) => {

@@ -9,10 +9,9 @@ use sunstar_peering::{Deadlines, Incarnations, Peering, Settings};
 use sunstar_reactor::map_bytes::encode_map;
 use sunstar_reactor::{Effects, Input, MapWrite, Reactor};
 
+use super::authentication::Authentication;
 use super::buffers::clients_max;
 use super::dialling::Dialler;
-use super::front::Front;
-use super::gate::Gate;
 use super::gather::Gather;
 use super::keeper::Keeper;
 use super::listeners::{Listeners, Listening};
@@ -20,6 +19,7 @@ use super::mesh::Mesh;
 use super::meters::Meters;
 use super::parting::Parting;
 use super::questions::Questions;
+use super::resp_listener::RespListener;
 use super::role::Role;
 use super::shared::Node;
 use super::sockets::{Sockets, Token};
@@ -47,10 +47,10 @@ pub(crate) struct Core {
     pub(super) stepped: bool,
     pub(super) peering: Peering<Token>,
     /// For Redis clients, if the node serves them.
-    pub(super) front: Option<Box<Front>>,
+    pub(super) resp: Option<Box<RespListener>>,
     pub(super) gather: Gather<(Token, Role)>,
     pub(super) parting: Parting,
-    pub(super) gate: Gate,
+    pub(super) auth: Authentication,
 
     pub(super) ring: Ring,
     pub(super) mesh: Mesh,
@@ -105,7 +105,7 @@ impl Core {
         mesh.listen_on(&ring)?;
         let mut read_buffer = AlignedBuf::new();
         read_buffer.resize(READ_BYTES);
-        let gate = Gate::new(&config.security);
+        let auth = Authentication::new(&config.security);
         Ok(Self {
             id,
             now: node.clock.now(),
@@ -114,7 +114,7 @@ impl Core {
             meters: Meters::default(),
             reactor,
             stepped: true,
-            front: Front::new(&node, id.0, map.clone(), &gate).map(Box::new),
+            resp: RespListener::new(&node, id.0, map.clone(), &auth).map(Box::new),
             peering: Peering::new(settings, map, incarnations),
             gather: Gather::new(),
             parting: Parting::default(),
@@ -124,7 +124,7 @@ impl Core {
             users_keeper: (id == CoreId(0))
                 .then(|| Keeper::start("users", write_users, config, bell))
                 .transpose()?,
-            gate,
+            auth,
             questions: listeners.admin.is_some().then(|| Questions::start(&node)).transpose()?,
             listening: Listening::new(listeners, bell, &mut ring)?,
             ring,

@@ -14,7 +14,7 @@ use crate::system::{Bell, Mailbox};
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Caller {
     Peering(Dial),
-    Door(ConnectionId),
+    Gateway(ConnectionId),
 }
 
 pub(super) struct Dialler {

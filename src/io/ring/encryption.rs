@@ -26,7 +26,7 @@ pub(super) const HANDSHAKES_PER_TURN: usize = 8;
 impl Core {
     /// The first bytes of a connection at a node that has a certificate.
     pub(super) fn arrived(&mut self, token: Token, port: Port, bytes: &[u8]) {
-        let security = &self.gate.security;
+        let security = &self.auth.security;
         match (&security.tls, self.sockets.get_mut(token)) {
             (Some(tls), Some(socket)) if bytes.first() == Some(&HANDSHAKE_BYTE) => {
                 socket.tunnel = Some(Box::new(if port == Port::Peer {
@@ -72,7 +72,7 @@ impl Core {
         let claimed =
             PeerHello::parse(frame).ok().and_then(|hello| self.peering.map().node(hello.node));
         let checked = claimed.map_or(Ok(()), |node| tunnel.check_name(&node.peer_address));
-        checked.inspect_err(|_| self.gate.handshakes.failed += 1).map_err(CloseReason::Tls)
+        checked.inspect_err(|_| self.auth.handshakes.failed += 1).map_err(CloseReason::Tls)
     }
 
     /// On core 0: hands settings that were read again to all cores.
@@ -96,13 +96,13 @@ impl Core {
         for token in self.sockets.select(|socket| socket.tunnel.is_none() && forbids(socket.role)) {
             self.close(token, &Ending::Superseded.into());
         }
-        self.gate.guard.borrow_mut().set_policy(security.policy);
-        self.gate.security = security;
+        self.auth.guard.borrow_mut().set_policy(security.policy);
+        self.auth.security = security;
         self.guard_changed();
     }
 
     fn refuse_transport(&mut self, token: Token, reason: &CloseReason) {
-        self.gate.handshakes.failed += 1;
+        self.auth.handshakes.failed += 1;
         self.close(token, reason);
     }
 }

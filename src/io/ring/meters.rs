@@ -50,7 +50,7 @@ impl Meters {
 
 impl Core {
     pub(super) fn read_meters(&self) -> CoreMeters {
-        let gateway = self.front.as_ref().map(|front| &front.door.gateway);
+        let gateway = self.resp.as_ref().map(|listener| &listener.transport.gateway);
         CoreMeters {
             busy: self.meters.busy(),
             letters: self.mesh.sent,
@@ -71,7 +71,7 @@ impl Core {
         let refusals = || cores.iter().map(|core| core.meters.refusals);
         SecurityReport {
             open: self.is_exposed(),
-            certificate_expires_at: self.gate.security.tls.as_ref().map(|tls| tls.expires_at),
+            certificate_expires_at: self.auth.security.tls.as_ref().map(|tls| tls.expires_at),
             failed_logins: refusals().map(|it| it.failed_logins).sum(),
             denied_commands: refusals().map(|it| it.denied_commands).sum(),
             failed_handshakes: refusals().map(|it| it.failed_handshakes).sum(),
@@ -79,13 +79,13 @@ impl Core {
     }
 
     fn refusals(&self) -> SecurityReport {
-        let log = &self.gate.guard.borrow().log;
+        let log = &self.auth.guard.borrow().log;
         SecurityReport {
             failed_logins: log.total(Reason::Auth),
             denied_commands: log.total(Reason::Command)
                 + log.total(Reason::Key)
                 + log.total(Reason::Channel),
-            failed_handshakes: self.gate.handshakes.failed,
+            failed_handshakes: self.auth.handshakes.failed,
             ..SecurityReport::default()
         }
     }

@@ -14,13 +14,12 @@
 //! nodes and administrators.
 
 mod administration;
+mod authentication;
 mod buffers;
 mod clients;
 mod core;
 mod dialling;
 mod encryption;
-mod front;
-mod gate;
 mod gather;
 mod keeper;
 mod letter;
@@ -32,6 +31,7 @@ mod peers;
 mod questions;
 mod receiving;
 mod resp;
+mod resp_listener;
 mod role;
 mod sending;
 mod shared;

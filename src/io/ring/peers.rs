@@ -53,7 +53,7 @@ impl Core {
 
     /// A greeting, its answer, a ping or a pong. `rest` is what was read behind it.
     pub(super) fn take_peer_frame(&mut self, token: Token, frame: &Frame<'_>, rest: &[u8]) {
-        self.gate.handshakes.end(token);
+        self.auth.handshakes.end(token);
         let time = (self.now, self.node.clock.wall(self.now));
         let inbound =
             self.peering.frame(time, token, frame, &mut PeersFile(&self.node.config.data_dir));
@@ -83,7 +83,7 @@ impl Core {
     pub(super) fn call(&mut self, caller: Caller, name: &str, address: Option<SocketAddr>) {
         let mut connect = |role| {
             let address = address?;
-            let tunnel = self.gate.security.outgoing().map(|tls| tls.connect(name)).transpose();
+            let tunnel = self.auth.security.outgoing().map(|tls| tls.connect(name)).transpose();
             let tunnel =
                 tunnel.inspect_err(|error| tracing::warn!(%error, "cannot connect")).ok()?;
             let token = self.sockets.connect(address, tunnel, role);
@@ -92,14 +92,20 @@ impl Core {
             }
             token
         };
-        match (caller, &mut self.front) {
+        match (caller, &mut self.resp) {
             (Caller::Peering(dial), _) => {
                 self.peering.dialled(self.now, dial, connect(Role::Calling));
             }
-            (Caller::Door(connection), Some(front)) if front.door.is_dialling(connection) => {
-                front.door.dialled(connection, connect(Role::Forward(connection)), self.now);
+            (Caller::Gateway(connection), Some(listener))
+                if listener.transport.is_dialling(connection) =>
+            {
+                listener.transport.dialled(
+                    connection,
+                    connect(Role::Forward(connection)),
+                    self.now,
+                );
             }
-            (Caller::Door(_), _) => {}
+            (Caller::Gateway(_), _) => {}
         }
         self.pump_peering();
     }

@@ -18,8 +18,8 @@ impl Core {
     pub(super) fn read(&mut self, token: Token) {
         let Some(socket) = self.sockets.get_mut(token) else { return };
         if matches!(socket.role, Role::Arriving(_)) {
-            self.gate.handshakes.steps += 1;
-            if self.gate.handshakes.steps > HANDSHAKES_PER_TURN {
+            self.auth.handshakes.steps += 1;
+            if self.auth.handshakes.steps > HANDSHAKES_PER_TURN {
                 return socket.skip_read();
             }
         }
@@ -74,10 +74,10 @@ impl Core {
         self.serve_held();
         let Some(socket) = self.sockets.get_mut(token) else { return };
         let connection = ConnectionId(token.0);
-        match (socket.role, &mut self.front) {
-            (Role::Resp, Some(front)) if reason.is_end_of_input() => {
+        match (socket.role, &mut self.resp) {
+            (Role::Resp, Some(listener)) if reason.is_end_of_input() => {
                 socket.exhausted = Some(reason);
-                front.door.gateway.ended(connection, self.now);
+                listener.transport.gateway.ended(connection, self.now);
             }
             (Role::Client, _)
                 if reason.is_end_of_input() && socket.unanswered + socket.unsent() > 0 =>
@@ -160,8 +160,8 @@ impl Core {
                 self.take_peer_frame(token, frame, rest);
             }
             Role::Forward(connection) => {
-                let front = self.front.as_mut().expect("it made the connection");
-                front.door.replied(connection, frame.bytes, self.now);
+                let listener = self.resp.as_mut().expect("it made the connection");
+                listener.transport.replied(connection, frame.bytes, self.now);
             }
             Role::Arriving(_) | Role::Resp | Role::Parted => unreachable!("these send no frames"),
         }
@@ -169,11 +169,11 @@ impl Core {
     }
 
     fn screen(&mut self, token: Token, frame: &Frame<'_>) -> Result<(), Ending> {
-        let client = &self.gate.clients[&token];
+        let client = &self.auth.clients[&token];
         let screened = if client.needs_no_check() {
             Screened::Passed
         } else {
-            client.screen(&mut self.gate.guard.borrow_mut(), frame, self.now)?
+            client.screen(&mut self.auth.guard.borrow_mut(), frame, self.now)?
         };
         match screened {
             Screened::Passed => self.take_request(token, frame.bytes),
@@ -203,8 +203,10 @@ impl Core {
 
     fn serve(&mut self, (token, role): (Token, Role), request: &[u8]) {
         let connection = ConnectionId(token.0);
-        match (role, &mut self.front) {
-            (Role::Resp, Some(front)) => front.door.gateway.received(connection, request, self.now),
+        match (role, &mut self.resp) {
+            (Role::Resp, Some(listener)) => {
+                listener.transport.gateway.received(connection, request, self.now)
+            }
             _ => self.step(Input::ClientFrame { connection, frame: request }),
         }
     }

@@ -3,21 +3,21 @@
 use sunstar_base::{ConnectionId, CoreId};
 use sunstar_peering::Ending;
 use sunstar_reactor::Input;
-use sunstar_resp::{DoorOutput, Output};
+use sunstar_resp::{Output, TransportOutput};
 use sunstar_wire::frame::trusted_frames;
 use sunstar_wire::pubsub::ToGateway;
 
+use super::authentication::EditAsker;
 use super::core::Core;
 use super::dialling::Caller;
-use super::front::{KEEPALIVE_SECONDS, figures_of};
-use super::gate::EditAsker;
 use super::letter::Letter;
+use super::resp_listener::{KEEPALIVE_SECONDS, figures_of};
 use super::role::CloseReason;
 use super::sockets::Token;
 
 impl Core {
     pub(super) fn resp_connected(&mut self, token: Token) {
-        let (Some(socket), Some(front)) = (self.sockets.get(token), &mut self.front) else {
+        let (Some(socket), Some(listener)) = (self.sockets.get(token), &mut self.resp) else {
             return;
         };
         let address = socket.address;
@@ -25,45 +25,50 @@ impl Core {
             tracing::warn!(core = %self.id, %address, %error, "a client may be gone unnoticed");
         }
         let (local, elsewhere) =
-            (socket.local_address().unwrap_or(address), front.clients_elsewhere(&self.node));
-        front.door.gateway.connected(ConnectionId(token.0), (address, local), elsewhere, self.now);
-        front.tell_clients(&self.node);
+            (socket.local_address().unwrap_or(address), listener.clients_elsewhere(&self.node));
+        listener.transport.gateway.connected(
+            ConnectionId(token.0),
+            (address, local),
+            elsewhere,
+            self.now,
+        );
+        listener.tell_clients(&self.node);
     }
 
     pub(super) fn resp_closed(&mut self, token: Token) {
-        if let Some(front) = &mut self.front {
-            front.door.gateway.closed(ConnectionId(token.0));
-            front.tell_clients(&self.node);
+        if let Some(listener) = &mut self.resp {
+            listener.transport.gateway.closed(ConnectionId(token.0));
+            listener.tell_clients(&self.node);
         }
     }
 
     pub(super) fn pass_to_gateway(&mut self, message: ToGateway) {
-        if let Some(front) = &mut self.front {
-            front.door.gateway.brokered(message, self.now);
+        if let Some(listener) = &mut self.resp {
+            listener.transport.gateway.brokered(message, self.now);
         } else if let Some(answer) = message.unserved() {
             self.step(Input::PubSub(answer));
         }
     }
 
-    pub(super) fn pump_front(&mut self) {
-        while let Some(front) = &mut self.front
-            && let Some(output) = front.door.poll(self.now, &|| figures_of(&self.reactor))
+    pub(super) fn pump_gateway(&mut self) {
+        while let Some(listener) = &mut self.resp
+            && let Some(output) = listener.transport.poll(self.now, &|| figures_of(&self.reactor))
         {
             match output {
-                DoorOutput::Gateway(output) => self.obey_gateway(output),
-                DoorOutput::Local(connection, frames) => {
+                TransportOutput::Gateway(output) => self.obey_gateway(output),
+                TransportOutput::Local(connection, frames) => {
                     for frame in trusted_frames(&frames) {
                         self.step(Input::ClientFrame { connection, frame: frame.bytes });
                     }
                 }
-                DoorOutput::LocalClosed(connection) => {
+                TransportOutput::LocalClosed(connection) => {
                     self.step(Input::ClientClosed { connection });
                 }
-                DoorOutput::Dial(connection, name) => {
-                    self.dialler.look_up(Caller::Door(connection), name);
+                TransportOutput::Dial(connection, name) => {
+                    self.dialler.look_up(Caller::Gateway(connection), name);
                 }
-                DoorOutput::Forward(token, bytes) => self.send(token, bytes),
-                DoorOutput::HangUp(token) => self.close(token, &Ending::Superseded.into()),
+                TransportOutput::Forward(token, bytes) => self.send(token, bytes),
+                TransportOutput::HangUp(token) => self.close(token, &Ending::Superseded.into()),
             }
         }
     }

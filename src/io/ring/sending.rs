@@ -29,7 +29,7 @@ impl Core {
         if socket.role == Role::Client {
             self.meters.requests.answered(self.now, connection, &bytes);
             socket.unanswered = socket.unanswered.saturating_sub(trusted_frames(&bytes).count());
-            bytes = self.gate.clients[&token].conceal_sessions(bytes);
+            bytes = self.auth.clients[&token].conceal_sessions(bytes);
         }
         self.send(token, bytes);
     }
@@ -50,8 +50,8 @@ impl Core {
             spare = socket.sent(bytes, result)?.filter(|_| socket.role == Role::Resp);
             Ok(())
         });
-        if let (Some(spare), Some(front)) = (spare, &mut self.front) {
-            front.door.gateway.recycle(spare);
+        if let (Some(spare), Some(listener)) = (spare, &mut self.resp) {
+            listener.transport.gateway.recycle(spare);
         }
     }
 
@@ -74,9 +74,10 @@ impl Core {
             Err(error) => return self.close(token, &error.into()),
         }
         let backlog = socket.backlog();
-        match (socket.role, &mut self.front) {
-            (Role::Resp, Some(front)) => {
-                let (gateway, connection) = (&mut front.door.gateway, ConnectionId(token.0));
+        match (socket.role, &mut self.resp) {
+            (Role::Resp, Some(listener)) => {
+                let (gateway, connection) =
+                    (&mut listener.transport.gateway, ConnectionId(token.0));
                 (0..socket.take_receipts()).for_each(|_| gateway.written(connection));
                 if backlog != before {
                     gateway.unsent(connection, backlog, self.now);
@@ -140,11 +141,11 @@ impl Core {
         let Some(socket) = self.sockets.remove(token) else { return };
         let (core, address, role) = (self.id, socket.address, socket.role);
         let receipts = socket.close(token.0, &mut self.ring);
-        if let Some(front) = &mut self.front {
-            (0..receipts).for_each(|_| front.door.gateway.written(ConnectionId(token.0)));
+        if let Some(listener) = &mut self.resp {
+            (0..receipts).for_each(|_| listener.transport.gateway.written(ConnectionId(token.0)));
         }
-        self.gate.handshakes.end(token);
-        self.gate.clients.remove(&token);
+        self.auth.handshakes.end(token);
+        self.auth.clients.remove(&token);
         self.meters.closed(token, role, reason);
         if reason.is_ordinary(role) {
             tracing::debug!(%core, %address, ?role, %reason, "connection closed");
@@ -160,8 +161,8 @@ impl Core {
             Role::Client => self.step(Input::ClientClosed { connection: ConnectionId(token.0) }),
             Role::Resp => self.resp_closed(token),
             Role::Forward(connection) => {
-                let front = self.front.as_mut().expect("it made the connection");
-                front.door.route_closed(connection, self.now);
+                let listener = self.resp.as_mut().expect("it made the connection");
+                listener.transport.route_closed(connection, self.now);
             }
             Role::Peer | Role::Calling | Role::LinkIn(_) => {
                 self.peering.closed(self.now, token);

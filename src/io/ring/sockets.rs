@@ -15,21 +15,21 @@ use crate::system::{Ring, Wait};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Token(pub(super) u64);
 
-/// Low bits of a token: the place in the table. The rest counts the uses of that place.
-const PLACE_BITS: u32 = 16;
+/// Low bits of a token: the index in the table. The rest counts the uses of that entry.
+const INDEX_BITS: u32 = 16;
 /// Sockets of one core, at most.
-const SOCKETS_MAX: usize = 1 << PLACE_BITS;
+const SOCKETS_MAX: usize = 1 << INDEX_BITS;
 
 impl Token {
-    fn place(self) -> usize {
+    fn index(self) -> usize {
         usize::try_from(self.0 % SOCKETS_MAX as u64).expect("16 bits fit")
     }
 }
 
 #[derive(Default)]
 pub(super) struct Sockets {
-    places: Vec<Place>,
-    /// Places not in use.
+    entries: Vec<TableEntry>,
+    /// Entries not in use.
     free: Vec<usize>,
     /// Sockets that were borrowed mutably since the last submission, each once.
     changed_nodes: Vec<Token>,
@@ -40,7 +40,7 @@ pub(super) struct Sockets {
     pub(super) buffers: Buffers,
 }
 
-struct Place {
+struct TableEntry {
     /// Of its present or last socket.
     token: Token,
     is_changed: bool,
@@ -73,14 +73,14 @@ impl Sockets {
     }
 
     pub(super) fn get(&self, token: Token) -> Option<&Socket> {
-        self.places.get(token.place()).filter(|place| place.token == token)?.socket.as_ref()
+        self.entries.get(token.index()).filter(|entry| entry.token == token)?.socket.as_ref()
     }
 
     /// The next submission acts on whatever the caller changes.
     pub(super) fn get_mut(&mut self, token: Token) -> Option<&mut Socket> {
-        let place = self.places.get_mut(token.place()).filter(|place| place.token == token)?;
-        let socket = place.socket.as_mut()?;
-        if !std::mem::replace(&mut place.is_changed, true) {
+        let entry = self.entries.get_mut(token.index()).filter(|entry| entry.token == token)?;
+        let socket = entry.socket.as_mut()?;
+        if !std::mem::replace(&mut entry.is_changed, true) {
             let list = if socket.role.is_client() {
                 &mut self.changed_clients
             } else {
@@ -100,8 +100,8 @@ impl Sockets {
     /// The caller is to [`close`](Socket::close) it.
     pub(super) fn remove(&mut self, token: Token) -> Option<Socket> {
         self.get(token)?;
-        self.free.push(token.place());
-        self.places[token.place()].socket.take()
+        self.free.push(token.index());
+        self.entries[token.index()].socket.take()
     }
 
     /// Takes out a socket whose greeting was just read, with the `rest` of what was read.
@@ -110,11 +110,11 @@ impl Sockets {
     }
 
     pub(super) fn submit_to_nodes(&mut self, ring: &mut Ring) {
-        submit(&mut self.changed_nodes, &mut self.places, &mut self.unread, ring);
+        submit(&mut self.changed_nodes, &mut self.entries, &mut self.unread, ring);
     }
 
     pub(super) fn submit_to_clients(&mut self, ring: &mut Ring) {
-        submit(&mut self.changed_clients, &mut self.places, &mut self.unread, ring);
+        submit(&mut self.changed_clients, &mut self.entries, &mut self.unread, ring);
     }
 
     /// Keeps bytes that cannot be consumed yet.
@@ -150,12 +150,12 @@ impl Sockets {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.places.len() - self.free.len()
+        self.entries.len() - self.free.len()
     }
 
     /// Ends all connections, when the core stops.
     pub(super) fn close_all(self, ring: &mut Ring) {
-        for Place { token, socket, .. } in self.places {
+        for TableEntry { token, socket, .. } in self.entries {
             let Some(mut socket) = socket else { continue };
             if socket.role.is_client() && socket.flush().is_ok() {
                 socket.say_goodbye();
@@ -170,7 +170,7 @@ impl Sockets {
     }
 
     fn all(&self) -> impl Iterator<Item = (Token, &Socket)> {
-        self.places.iter().filter_map(|place| Some((place.token, place.socket.as_ref()?)))
+        self.entries.iter().filter_map(|entry| Some((entry.token, entry.socket.as_ref()?)))
     }
 
     fn try_insert(&mut self, handed: Handed, role: Role) -> io::Result<Token> {
@@ -179,12 +179,12 @@ impl Sockets {
         }
         let socket = Some(Socket::new(handed, role, self.buffers.begin(role))?);
         let number = self.free.pop().unwrap_or_else(|| {
-            let token = Token(self.places.len() as u64);
-            self.places.push(Place { token, is_changed: false, socket: None });
-            token.place()
+            let token = Token(self.entries.len() as u64);
+            self.entries.push(TableEntry { token, is_changed: false, socket: None });
+            token.index()
         });
-        let token = Token(self.places[number].token.0 + SOCKETS_MAX as u64);
-        self.places[number] = Place { token, is_changed: false, socket };
+        let token = Token(self.entries[number].token.0 + SOCKETS_MAX as u64);
+        self.entries[number] = TableEntry { token, is_changed: false, socket };
         // Has it watched from the next submission on.
         self.get_mut(token);
         Ok(token)
@@ -193,14 +193,14 @@ impl Sockets {
 
 fn submit(
     changed: &mut Vec<Token>,
-    places: &mut [Place],
+    entries: &mut [TableEntry],
     unread: &mut Vec<Token>,
     ring: &mut Ring,
 ) {
     for token in changed.drain(..) {
-        let place = &mut places[token.place()];
-        if let Some(socket) = place.socket.as_mut().filter(|_| place.token == token) {
-            place.is_changed = false;
+        let entry = &mut entries[token.index()];
+        if let Some(socket) = entry.socket.as_mut().filter(|_| entry.token == token) {
+            entry.is_changed = false;
             socket.submit(token.0, ring);
             if socket.is_unread() {
                 unread.push(token);

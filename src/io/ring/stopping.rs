@@ -65,8 +65,8 @@ impl Core {
             self.accept();
             self.listening.close();
             self.parting.takes_leave = Some(self.now);
-            if let Some(front) = &mut self.front {
-                front.door.gateway.part();
+            if let Some(listener) = &mut self.resp {
+                listener.transport.gateway.part();
             }
         }
         if let Some(since) = self.parting.takes_leave
@@ -107,7 +107,7 @@ impl Core {
     /// Whether nobody waits for anything from this core, nor for what it has sent to another.
     fn owes_nothing(&self) -> bool {
         self.reactor.owes_nothing()
-            && self.front.as_ref().is_none_or(|front| front.door.gateway.owes_nothing())
+            && self.resp.as_ref().is_none_or(|listener| listener.transport.gateway.owes_nothing())
             && self.sockets.all_sent()
             && self.mesh.is_delivered()
     }

@@ -3,8 +3,8 @@
 use sunstar_base::{CoreId, Time};
 use sunstar_reactor::{Close, CoreMessage, CoreSend, Effects, Input, Reply};
 
+use super::authentication::EditAsker;
 use super::core::Core;
-use super::gate::EditAsker;
 use super::letter::Letter;
 use super::listeners::EPOLL;
 use super::questions::Questions;
@@ -20,7 +20,7 @@ impl Core {
     pub(super) fn turn(&mut self) -> bool {
         let began = self.node.clock.now();
         self.now = began;
-        self.gate.handshakes.steps = 0;
+        self.auth.handshakes.steps = 0;
         self.part();
         if began >= self.ticks.next() {
             self.on_tick();
@@ -30,13 +30,13 @@ impl Core {
         if self.gather.begins_round(self.now) {
             self.serve_held();
         }
-        self.pump_front();
+        self.pump_gateway();
         let has_worked = self.finish_turn();
-        if let Some(front) = &mut self.front {
-            front.door.gateway.end_turn();
+        if let Some(listener) = &mut self.resp {
+            listener.transport.gateway.end_turn();
         }
         // What was answered may let others begin: theirs is the next turn.
-        self.pump_front();
+        self.pump_gateway();
         self.now = self.node.clock.now();
         self.complain_of_long_turn(began);
         has_worked
@@ -118,8 +118,8 @@ impl Core {
             return false;
         }
         self.ticks.keep_busy();
-        if let Some(front) = &mut self.front {
-            front.reactor_worked();
+        if let Some(listener) = &mut self.resp {
+            listener.reactor_worked();
         }
         let mut effects = self.effects.take().unwrap_or_default();
         self.reactor.finish_turn(self.now, &mut effects);
@@ -134,7 +134,7 @@ impl Core {
             self.adopt_map(map);
         }
         if let Some((table, freshness)) = effects.users.take() {
-            self.gate.guard.borrow_mut().update(&table, freshness);
+            self.auth.guard.borrow_mut().update(&table, freshness);
             self.guard_changed();
         }
         if let Some(strangers) = effects.strangers.take() {
@@ -154,26 +154,26 @@ impl Core {
             self.send_to_core(to, message);
         }
         for Reply { connection, bytes } in effects.replies.drain(..) {
-            match &mut self.front {
-                Some(front) if front.door.owns(connection) => {
-                    front.door.replied(connection, &bytes, self.now);
+            match &mut self.resp {
+                Some(listener) if listener.transport.owns(connection) => {
+                    listener.transport.replied(connection, &bytes, self.now);
                 }
                 _ => self.reply(connection, bytes),
             }
         }
-        if let Some(front) = &mut self.front
+        if let Some(listener) = &mut self.resp
             && !effects.changes.is_empty()
         {
-            front.door.gateway.changed(std::mem::take(&mut effects.changes));
+            listener.transport.gateway.changed(std::mem::take(&mut effects.changes));
         }
         for message in effects.pubsub.drain(..) {
             self.pass_to_gateway(message);
         }
         for Close { connection, reason } in effects.closes.drain(..) {
-            match &mut self.front {
-                Some(front) if front.door.owns(connection) => {
+            match &mut self.resp {
+                Some(listener) if listener.transport.owns(connection) => {
                     tracing::error!(core = %self.id, reason, "the reactor could not read a frame of the gateway's");
-                    front.door.route_closed(connection, self.now);
+                    listener.transport.route_closed(connection, self.now);
                 }
                 _ => self.close_when_sent(Token(connection.0), reason),
             }
@@ -228,9 +228,9 @@ impl Core {
         self.pump_peering();
         // What failed for want of descriptors or disk space is tried again.
         self.take_rare_events();
-        if let Some(front) = &mut self.front {
-            front.tick(self.now, &self.node, &self.reactor, &self.peering);
-            if front.door.gateway.is_busy() {
+        if let Some(listener) = &mut self.resp {
+            listener.tick(self.now, &self.node, &self.reactor, &self.peering);
+            if listener.transport.gateway.is_busy() {
                 self.ticks.keep_busy();
             }
         }
@@ -241,8 +241,8 @@ impl Core {
         let Some(offset) = self.node.clock.moved_from(self.wall_offset) else { return };
         self.wall_offset = offset;
         self.step(Input::WallClock { offset });
-        if let Some(front) = &mut self.front {
-            front.door.gateway.wall_clock_set(offset);
+        if let Some(listener) = &mut self.resp {
+            listener.transport.gateway.wall_clock_set(offset);
         }
     }
 
@@ -273,8 +273,8 @@ impl Core {
                 self.pump_peering();
             }
             Letter::Resp(message) => {
-                let front = self.front.as_mut().expect("all cores have one, or none");
-                front.door.gateway.heard(from.0, *message, self.now);
+                let listener = self.resp.as_mut().expect("all cores have one, or none");
+                listener.transport.gateway.heard(from.0, *message, self.now);
             }
             Letter::StatusRequest { ticket, with_hash } => {
                 let report = Box::new(self.report(with_hash));

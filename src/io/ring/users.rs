@@ -7,8 +7,8 @@ use sunstar_base::{CoreId, Freshness, GroupId};
 use sunstar_client::Credentials;
 use sunstar_reactor::{AdminAnswer, AdminOutcome, Input, MasterRequest};
 
+use super::authentication::EditAsker;
 use super::core::Core;
-use super::gate::EditAsker;
 use super::letter::Letter;
 use super::role::{CloseReason, Role};
 use crate::admin::{Admission, Asker, Denied, Query};
@@ -23,20 +23,20 @@ const WAITING_MAX: usize = 256;
 impl Core {
     /// Every connection gets its user's present rights.
     pub(super) fn guard_changed(&mut self) {
-        if let Some(front) = &mut self.front {
-            front.door.gateway.follow_guard(&self.gate.guard);
+        if let Some(listener) = &mut self.resp {
+            listener.transport.gateway.follow_guard(&self.auth.guard);
         }
         for token in self.sockets.select(|socket| socket.role == Role::Client) {
             let renewed =
-                self.gate.clients.get(&token).and_then(|it| it.renewed(&self.gate.guard.borrow()));
+                self.auth.clients.get(&token).and_then(|it| it.renewed(&self.auth.guard.borrow()));
             match renewed {
-                Some(client) => _ = self.gate.clients.insert(token, client),
+                Some(client) => _ = self.auth.clients.insert(token, client),
                 None => self.close(token, &CloseReason::Revoked),
             }
         }
         if self.id == CoreId(0) {
             self.warn_if_exposed();
-            for query in std::mem::take(&mut self.gate.parked) {
+            for query in std::mem::take(&mut self.auth.parked) {
                 self.take_query(query);
             }
             self.pump_editor();
@@ -45,7 +45,7 @@ impl Core {
 
     /// Whether other hosts can use this node without a password.
     pub(super) fn is_exposed(&self) -> bool {
-        let (guard, config) = (self.gate.guard.borrow(), &self.node.config);
+        let (guard, config) = (self.auth.guard.borrow(), &self.node.config);
         let doors = config.resp.iter().flat_map(|resp| &resp.doors).map(|door| door.addr);
         let mut addresses = doors.chain([config.client_addr]).chain(config.admin_addr);
         guard.is_open()
@@ -55,7 +55,7 @@ impl Core {
 
     fn warn_if_exposed(&mut self) {
         let is_exposed = self.is_exposed();
-        if !std::mem::replace(&mut self.gate.has_warned, is_exposed) && is_exposed {
+        if !std::mem::replace(&mut self.auth.has_warned, is_exposed) && is_exposed {
             tracing::warn!(
                 "NO PASSWORD: anybody who reaches this node can read, write and administer the cluster. Set one with \
                  --password-file, or serve only this host with --protected-mode"
@@ -71,7 +71,7 @@ impl Core {
         context: &'static str,
     ) -> Result<Login, LoginError> {
         let (mut guard, parts) =
-            (self.gate.guard.borrow_mut(), credentials.map(Credentials::parts));
+            (self.auth.guard.borrow_mut(), credentials.map(Credentials::parts));
         let login = guard.admit(parts, from.ip(), self.now);
         if let (Err(LoginError::Wrong), Some((user, _))) = (&login, parts) {
             let event = Event {
@@ -90,9 +90,9 @@ impl Core {
         admission: Admission,
         asker: Asker<Result<String, Denied>>,
     ) {
-        let freshness = self.gate.guard.borrow().freshness();
-        if freshness == Freshness::Outdated && self.gate.parked.len() < WAITING_MAX {
-            return self.gate.parked.push(Query::Admit(admission, asker));
+        let freshness = self.auth.guard.borrow().freshness();
+        if freshness == Freshness::Outdated && self.auth.parked.len() < WAITING_MAX {
+            return self.auth.parked.push(Query::Admit(admission, asker));
         }
         let Admission { credentials, from, right, route } = admission;
         asker.answer(match self.log_in(credentials.as_ref(), from, "admin") {
@@ -100,7 +100,7 @@ impl Core {
             Ok(login) if !right.is_held_by(login.user()) => {
                 let (object, user) = (route.into_bytes(), login.user().name().to_vec());
                 let event = Event { reason: Reason::Command, context: "admin", object, user };
-                self.gate.guard.borrow_mut().log.add(event, format!("addr={from}"), self.now);
+                self.auth.guard.borrow_mut().log.add(event, format!("addr={from}"), self.now);
                 Err(Denied::Right(right))
             }
             Ok(_) if right.changes_cluster() && freshness != Freshness::Current => {
@@ -112,14 +112,14 @@ impl Core {
 
     /// On core 0.
     pub(super) fn edit_users(&mut self, asker: EditAsker, (author, edit): (String, Edit)) {
-        self.gate.editor.request(asker, author, edit, self.now);
+        self.auth.editor.request(asker, author, edit, self.now);
         self.pump_editor();
     }
 
     /// On core 0.
     pub(super) fn pump_editor(&mut self) {
         loop {
-            let output = self.gate.editor.poll(&self.gate.guard.borrow(), self.now);
+            let output = self.auth.editor.poll(&self.auth.guard.borrow(), self.now);
             match output {
                 None => return,
                 Some(EditorOutput::Propose(attempt, table)) => {
@@ -137,29 +137,29 @@ impl Core {
     }
 
     pub(super) fn users_edited(&mut self, ticket: u64, answer: EditAnswer) {
-        self.front
+        self.resp
             .as_mut()
             .expect("it has asked")
-            .door
+            .transport
             .gateway
             .users_edited(ticket, answer, self.now);
     }
 
     /// Tells the shard master who is about to change a group.
     pub(super) fn attribute(&mut self, ticket: u64, group: GroupId, author: String) {
-        self.gate.authors.insert(ticket, (group, author.clone()));
-        if self.gate.authors.len() > WAITING_MAX {
-            self.gate.authors.pop_first();
+        self.auth.authors.insert(ticket, (group, author.clone()));
+        if self.auth.authors.len() > WAITING_MAX {
+            self.auth.authors.pop_first();
         }
         self.ask_master(NO_TICKET, MasterRequest::Attribute { group, author, is_withdrawn: false });
     }
 
     /// On core 0: an answer may be the editor's, or end an attribution.
     pub(super) fn note_answer(&mut self, AdminAnswer { ticket, answer }: &AdminAnswer) {
-        match (answer, self.gate.authors.remove(ticket)) {
+        match (answer, self.auth.authors.remove(ticket)) {
             (AdminOutcome::Placement(answer), _) if ticket & EDITOR_TICKET != 0 => {
                 let answer = answer.as_ref().map(drop).map_err(|refusal| refusal.message.clone());
-                self.gate.editor.answered(ticket ^ EDITOR_TICKET, answer, self.now);
+                self.auth.editor.answered(ticket ^ EDITOR_TICKET, answer, self.now);
                 self.pump_editor();
             }
             (AdminOutcome::Group(Err(_)), Some((group, author))) => {

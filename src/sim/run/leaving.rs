@@ -17,7 +17,7 @@ const ANSWERED_WITHIN: Micros = Micros::from_secs(60);
 
 impl Run<'_, '_> {
     pub(super) fn let_redis_clients_leave(&mut self) -> Result<(), Failure> {
-        if self.plan.doors.is_none() {
+        if self.plan.gateways.is_none() {
             return Ok(());
         }
         let node = self.random.choice(self.world.members()).expect("a cluster has members");

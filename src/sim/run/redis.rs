@@ -79,7 +79,7 @@ impl Run<'_, '_> {
 
     /// Those of collections and scripts. They never give up, so there are none where a group is lost for good.
     pub(super) fn add_patient_clients(&mut self) {
-        if self.plan.doors.is_some() && self.limits.siege != Some(Siege::Loss) {
+        if self.plan.gateways.is_some() && self.limits.siege != Some(Siege::Loss) {
             self.collections =
                 Collections::new(&mut self.next_client, &mut self.random, &mut self.world);
             self.scripts = Some(Scripts::new(self.next_client, &mut self.random, &mut self.world));

@@ -68,7 +68,8 @@ impl Run<'_, '_> {
             return Ok(());
         }
         let Tester { trials, repeats, random, .. } = &mut self.tester;
-        let (is_redis, tag) = (self.plan.doors.is_some() && random.bool(), TAGS[random.usize(..2)]);
+        let (is_redis, tag) =
+            (self.plan.gateways.is_some() && random.bool(), TAGS[random.usize(..2)]);
         let mut volley = std::mem::take(repeats);
         volley.retain(|&number| !is_redis || trials.get(number).lines().len() == 1);
         for _ in 0..random.usize(1..=VOLLEY_MAX) {

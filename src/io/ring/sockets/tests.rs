@@ -176,7 +176,7 @@ fn a_closed_socket_sends_its_last_words_and_its_token_finds_nothing() {
         table.socket(old).send(b"bye".to_vec()).unwrap();
         table.sockets.remove(old).unwrap().close(old.0, &mut table.ring);
         let (new, _other) = table.accept(Role::Client);
-        assert_eq!((new.place(), table.sockets.len()), (old.place(), 1));
+        assert_eq!((new.index(), table.sockets.len()), (old.index(), 1));
         assert!(table.sockets.get(old).is_none());
         other.set_nonblocking(true).unwrap();
         let mut last = Vec::new();

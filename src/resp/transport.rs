@@ -20,7 +20,7 @@ const LOCAL: u64 = 1 << 63;
 
 /// One core's door for Redis clients. `S` names a socket.
 #[derive(Debug)]
-pub struct Door<S> {
+pub struct Transport<S> {
     /// Takes all events but those of routes.
     pub gateway: Gateway,
     routes: BTreeMap<ConnectionId, Route<S>>,
@@ -35,14 +35,14 @@ enum Route<S> {
 
 /// One thing to do.
 #[derive(Debug)]
-pub enum DoorOutput<S> {
+pub enum TransportOutput<S> {
     /// Any output of the gateway but [`Output::Core`].
     Gateway(Output),
     /// Pass these frames to this core's reactor, as a client's. Their checksums need no check.
     Local(ConnectionId, AlignedBuf),
     /// Tell the reactor that this client is gone.
     LocalClosed(ConnectionId),
-    /// Connect to this `host:port`, then call [`Door::dialled`].
+    /// Connect to this `host:port`, then call [`Transport::dialled`].
     Dial(ConnectionId, String),
     /// Send these frames to another node, once the connection is established.
     Forward(S, Vec<u8>),
@@ -50,7 +50,7 @@ pub enum DoorOutput<S> {
     HangUp(S),
 }
 
-impl<S: Copy> Door<S> {
+impl<S: Copy> Transport<S> {
     /// A door without routes.
     pub const fn new(gateway: Gateway) -> Self {
         Self { gateway, routes: BTreeMap::new() }
@@ -73,7 +73,7 @@ impl<S: Copy> Door<S> {
         self.gateway.core_closed(connection, now);
     }
 
-    /// Whether a [`DoorOutput::Dial`] is still wanted.
+    /// Whether a [`TransportOutput::Dial`] is still wanted.
     pub fn is_dialling(&self, connection: ConnectionId) -> bool {
         matches!(self.routes.get(&connection), Some(Route::Dialling))
     }
@@ -86,7 +86,11 @@ impl<S: Copy> Door<S> {
     }
 
     /// The next thing to do. `figures` is as for [`Gateway::poll_with`].
-    pub fn poll(&mut self, now: Time, figures: &dyn Fn() -> NodeFigures) -> Option<DoorOutput<S>> {
+    pub fn poll(
+        &mut self,
+        now: Time,
+        figures: &dyn Fn() -> NodeFigures,
+    ) -> Option<TransportOutput<S>> {
         loop {
             let output = match self.gateway.poll_with(figures)? {
                 Output::Core(Action::Connect { connection, address }) => {
@@ -94,7 +98,7 @@ impl<S: Copy> Door<S> {
                 }
                 Output::Core(Action::Send { connection }) => self.send(connection, now),
                 Output::Core(Action::Close { connection }) => self.close(connection),
-                other => Some(DoorOutput::Gateway(other)),
+                other => Some(TransportOutput::Gateway(other)),
             };
             if output.is_some() {
                 return output;
@@ -107,7 +111,7 @@ impl<S: Copy> Door<S> {
         connection: ConnectionId,
         address: String,
         now: Time,
-    ) -> Option<DoorOutput<S>> {
+    ) -> Option<TransportOutput<S>> {
         let view = self.gateway.view();
         let is_here = view.map.node(view.node).is_some_and(|node| node.client_address == address);
         if is_here || address == self.gateway.client_address() {
@@ -116,17 +120,17 @@ impl<S: Copy> Door<S> {
             return None;
         }
         self.routes.insert(connection, Route::Dialling);
-        Some(DoorOutput::Dial(connection, address))
+        Some(TransportOutput::Dial(connection, address))
     }
 
-    fn send(&mut self, connection: ConnectionId, now: Time) -> Option<DoorOutput<S>> {
+    fn send(&mut self, connection: ConnectionId, now: Time) -> Option<TransportOutput<S>> {
         let bytes = self.gateway.core_unsent(connection);
         match *self.routes.get(&connection)? {
             Route::Dialling => None,
             Route::Remote(socket) => {
                 let bytes = bytes.to_vec();
                 self.gateway.core_sent(connection, bytes.len());
-                Some(DoorOutput::Forward(socket, bytes))
+                Some(TransportOutput::Forward(socket, bytes))
             }
             Route::Local => {
                 let mut frames = AlignedBuf::copy_of(bytes);
@@ -137,16 +141,16 @@ impl<S: Copy> Door<S> {
                     self.replied(connection, &self.welcome(&hello), now);
                     frames.consume(hello.bytes.len());
                 }
-                Some(DoorOutput::Local(ConnectionId(connection.0 | LOCAL), frames))
+                Some(TransportOutput::Local(ConnectionId(connection.0 | LOCAL), frames))
             }
         }
     }
 
-    fn close(&mut self, connection: ConnectionId) -> Option<DoorOutput<S>> {
+    fn close(&mut self, connection: ConnectionId) -> Option<TransportOutput<S>> {
         match self.routes.remove(&connection)? {
             Route::Dialling => None,
-            Route::Remote(socket) => Some(DoorOutput::HangUp(socket)),
-            Route::Local => Some(DoorOutput::LocalClosed(ConnectionId(connection.0 | LOCAL))),
+            Route::Remote(socket) => Some(TransportOutput::HangUp(socket)),
+            Route::Local => Some(TransportOutput::LocalClosed(ConnectionId(connection.0 | LOCAL))),
         }
     }
 

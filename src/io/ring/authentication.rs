@@ -15,7 +15,7 @@ use crate::admin::{Asker, Query};
 use crate::security::Security;
 use crate::system::process::fill_unguessable;
 
-pub(super) struct Gate {
+pub(super) struct Authentication {
     pub(super) security: Arc<Security>,
     /// The gateway uses it too.
     pub(super) guard: Rc<RefCell<Guard>>,
@@ -52,7 +52,7 @@ pub(super) struct Handshakes {
     pub(super) failed: u64,
 }
 
-impl Gate {
+impl Authentication {
     pub(super) fn new(security: &Security) -> Self {
         let mut random = [0; 32];
         fill_unguessable(&mut random);

@@ -1,4 +1,4 @@
-//! A core's door for Redis clients, and what it is told about the node and the cluster.
+//! A core's listener for Redis clients: its gateway, and what it is told about the node and the cluster.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -8,9 +8,9 @@ use sunstar_base::{GroupId, Micros, NodeId, Time};
 use sunstar_peering::Peering;
 use sunstar_placement::ShardMap;
 use sunstar_reactor::Reactor;
-use sunstar_resp::{Door, Gateway, NodeFigures, NodeView, Settings, View};
+use sunstar_resp::{Gateway, NodeFigures, NodeView, Settings, Transport, View};
 
-use super::gate::Gate;
+use super::authentication::Authentication;
 use super::shared::{CoreFigures, Node};
 use super::sockets::Token;
 use crate::config::RespConfig;
@@ -26,8 +26,8 @@ pub(super) const KEEPALIVE_SECONDS: u32 = 300;
 /// How often the figures of `INFO` are taken.
 const FIGURES_INTERVAL: Micros = Micros::from_millis(500);
 
-pub(super) struct Front {
-    pub(super) door: Door<Token>,
+pub(super) struct RespListener {
+    pub(super) transport: Transport<Token>,
     core: usize,
     /// When the node's figures were last added up.
     figures_at: Time,
@@ -36,8 +36,13 @@ pub(super) struct Front {
     are_figures_stale: bool,
 }
 
-impl Front {
-    pub(super) fn new(node: &Node, core: u16, map: Rc<ShardMap>, gate: &Gate) -> Option<Self> {
+impl RespListener {
+    pub(super) fn new(
+        node: &Node,
+        core: u16,
+        map: Rc<ShardMap>,
+        auth: &Authentication,
+    ) -> Option<Self> {
         let config = &node.config;
         let resp = config.resp.as_ref()?;
         let client_address =
@@ -67,13 +72,13 @@ impl Front {
             nodes: BTreeMap::new(),
             figures: NodeFigures::default(),
         };
-        let mut door = Door::new(Gateway::new(settings, view));
-        door.gateway.follow_guard(&gate.guard);
+        let mut transport = Transport::new(Gateway::new(settings, view));
+        transport.gateway.follow_guard(&auth.guard);
         if resp.refuses_cross_group {
-            door.gateway.refuse_cross_group();
+            transport.gateway.refuse_cross_group();
         }
         Some(Self {
-            door,
+            transport,
             core: core.into(),
             figures_at: Time(0),
             is_view_stale: true,
@@ -92,7 +97,7 @@ impl Front {
         reactor: &Reactor,
         peering: &Peering<Token>,
     ) {
-        let gateway = &mut self.door.gateway;
+        let gateway = &mut self.transport.gateway;
         if std::mem::take(&mut self.is_view_stale) {
             gateway.see(view(node, reactor, peering, &gateway.view().figures));
         }
@@ -108,7 +113,7 @@ impl Front {
 
     /// Tells the other cores how many Redis clients this one has.
     pub(super) fn tell_clients(&self, node: &Node) {
-        node.figures[self.core].clients.store(self.door.gateway.clients(), Ordering::Relaxed);
+        node.figures[self.core].clients.store(self.transport.gateway.clients(), Ordering::Relaxed);
     }
 
     pub(super) fn clients_elsewhere(&self, node: &Node) -> usize {

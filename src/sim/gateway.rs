@@ -1,4 +1,4 @@
-//! Drives a core's [`Door`] for Redis clients.
+//! Drives a core's [`Transport`] for Redis clients.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -8,7 +8,9 @@ use sunstar_acl::{Guard, Policy};
 use sunstar_base::{CoreId, Freshness, Micros, Time};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{Input, ReactorConfig};
-use sunstar_resp::{Door, DoorOutput, Gateway, NodeFigures, NodeView, Output, Settings, View};
+use sunstar_resp::{
+    Gateway, NodeFigures, NodeView, Output, Settings, Transport, TransportOutput, View,
+};
 use sunstar_wire::frame::trusted_frames;
 use sunstar_wire::pubsub::ToGateway;
 
@@ -26,16 +28,21 @@ pub(super) const ADDRESS: SocketAddr =
 
 /// How all nodes of a run serve Redis clients.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Doors {
+pub(super) struct Gateways {
     /// See [`Settings::forward`].
     pub(super) forward: bool,
     /// See [`Settings::patience`].
     pub(super) patience: Micros,
 }
 
-impl Doors {
-    /// The door of the core with this configuration.
-    pub(super) fn open(self, config: &ReactorConfig, map: Rc<ShardMap>, now: Time) -> Door<Wire> {
+impl Gateways {
+    /// The transport of the core with this configuration.
+    pub(super) fn open(
+        self,
+        config: &ReactorConfig,
+        map: Rc<ShardMap>,
+        now: Time,
+    ) -> Transport<Wire> {
         let ReactorConfig { cluster, node, core, smp, seed, wall_offset, .. } = *config;
         let settings = Settings {
             core: core.0,
@@ -55,43 +62,43 @@ impl Doors {
             unguessable: |bytes| bytes.fill(0),
         };
         let (leaders, nodes, figures) = Default::default();
-        Door::new(Gateway::new(settings, View { cluster, node, map, leaders, nodes, figures }))
+        Transport::new(Gateway::new(settings, View { cluster, node, map, leaders, nodes, figures }))
     }
 }
 
 impl Process {
     pub(super) fn pass_to_gateway(&mut self, core: CoreId, message: ToGateway, now: Time) {
         let own = self.core(core);
-        if let Some(door) = &mut own.door {
-            door.gateway.brokered(message, now);
+        if let Some(transport) = &mut own.transport {
+            transport.gateway.brokered(message, now);
         } else if let Some(answer) = message.unserved() {
             own.step(now, Input::PubSub(answer));
         }
     }
 
-    /// Performs the door's outputs.
-    pub(super) fn pump_door(&mut self, core: CoreId, reach: &mut Reach<'_>) {
+    /// Performs the transport's outputs.
+    pub(super) fn pump_gateway(&mut self, core: CoreId, reach: &mut Reach<'_>) {
         let now = reach.now;
-        while let Some(door) = &mut self.core(core).door
-            && let Some(output) = door.poll(now, &NodeFigures::default)
+        while let Some(transport) = &mut self.core(core).transport
+            && let Some(output) = transport.poll(now, &NodeFigures::default)
         {
             match output {
-                DoorOutput::Gateway(output) => self.perform_for_gateway(core, reach, output),
-                DoorOutput::Local(connection, frames) => {
+                TransportOutput::Gateway(output) => self.perform_for_gateway(core, reach, output),
+                TransportOutput::Local(connection, frames) => {
                     for frame in trusted_frames(&frames) {
                         self.core(core)
                             .step(now, Input::ClientFrame { connection, frame: frame.bytes });
                     }
                 }
-                DoorOutput::LocalClosed(connection) => {
+                TransportOutput::LocalClosed(connection) => {
                     self.core(core).step(now, Input::ClientClosed { connection });
                 }
-                DoorOutput::Dial(connection, address) => {
+                TransportOutput::Dial(connection, address) => {
                     let wire = self.dial(reach.out, core, &address, Role::Forward(connection));
-                    self.core(core).door().dialled(connection, Some(wire), now);
+                    self.core(core).transport().dialled(connection, Some(wire), now);
                 }
-                DoorOutput::Forward(wire, bytes) => self.send_bytes(reach.out, wire, &bytes),
-                DoorOutput::HangUp(wire) => _ = self.hang_up(reach.out, wire),
+                TransportOutput::Forward(wire, bytes) => self.send_bytes(reach.out, wire, &bytes),
+                TransportOutput::HangUp(wire) => _ = self.hang_up(reach.out, wire),
             }
         }
     }
@@ -103,7 +110,7 @@ impl Process {
             }
             Output::Deliver { connection, bytes } => {
                 self.send_bytes(reach.out, wire_of(connection), &bytes);
-                self.core(core).door().gateway.written(connection);
+                self.core(core).transport().gateway.written(connection);
             }
             // A simulated socket takes all bytes at once, so none are left to wait for.
             Output::Close { connection } | Output::Cut { connection, .. } => {
@@ -119,16 +126,16 @@ impl Process {
             // These only bound the memory of sockets, which is not simulated.
             Output::Pause { .. } | Output::Resume { .. } | Output::Hold { .. } => {}
             Output::EditUsers { .. } => unreachable!("no simulated client sends ACL"),
-            Output::Core(action) => unreachable!("the door routes {action:?} itself"),
+            Output::Core(action) => unreachable!("the transport routes {action:?} itself"),
         }
     }
 
     /// Time has passed for the gateway, and its view of the cluster is renewed.
-    pub(super) fn tick_door(&mut self, core: CoreId, reach: &Reach<'_>) {
+    pub(super) fn tick_gateway(&mut self, core: CoreId, reach: &Reach<'_>) {
         let is_leaving = self.leaving;
         let own = self.core(core);
         let view = own.newer_view();
-        let Some(Door { gateway, .. }) = &mut own.door else { return };
+        let Some(Transport { gateway, .. }) = &mut own.transport else { return };
         if let Some(view) = view {
             gateway.see(view);
         }
@@ -144,20 +151,22 @@ impl Process {
 }
 
 impl Core {
-    pub(super) fn door(&mut self) -> &mut Door<Wire> {
-        self.door.as_mut().expect("this run has Redis clients")
+    pub(super) fn transport(&mut self) -> &mut Transport<Wire> {
+        self.transport.as_mut().expect("this run has Redis clients")
     }
 
     /// A gateway serves no keys while it may have missed a change of users. That must not cost availability.
     pub(super) fn trust_users(&mut self, freshness: Freshness) {
-        if let Some(door) = &mut self.door {
-            door.gateway.follow_guard(&Rc::new(Guard::new(Policy::default(), freshness).into()));
+        if let Some(transport) = &mut self.transport {
+            transport
+                .gateway
+                .follow_guard(&Rc::new(Guard::new(Policy::default(), freshness).into()));
         }
     }
 
     /// The view, if it has changed: building one at every tick would take much of a run's time.
     fn newer_view(&self) -> Option<View> {
-        let old = self.door.as_ref()?.gateway.view();
+        let old = self.transport.as_ref()?.gateway.view();
         let (map, peers) = (self.peering.map(), self.peering.nodes());
         let leaders = map
             .groups
