@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use sunstar_base::{AlignedBuf, ConnectionId, GroupId, Mistake, Sequence, SessionId, Time, makes};
-use sunstar_wire::client::{Operation, Request, RequestBuilder, parse_request};
+use sunstar_base::{ConnectionId, GroupId, Mistake, Sequence, SessionId, Time, makes};
+use sunstar_wire::client::{Operation, Request, RequestBuilder, SealedRequest, parse_request};
 use sunstar_wire::frame::scan_trusted;
 
 use super::command::{Caller, Fields, Stray};
@@ -43,18 +43,15 @@ impl Staged {
         }
         self.callers.push(caller);
         let Fields { kind, flags, key, value, expected, .. } = *fields;
-        self.builder.push(&Operation { sequence, kind, flags, key, value, expected });
+        let operation = Operation { sequence, kind, flags, key, value, expected };
+        self.builder.push_with(&operation, fields.tail_length(), |out| fields.write_tail(out));
     }
 
     /// Its commands go to other channels: none was sent.
-    pub(super) fn stray(self, shared: &mut Shared) {
-        let (group, mut frame) = (GroupId::default(), Vec::new());
-        if self.first_sequence == Sequence(0) {
-            self.builder.encode_read(0, group, &mut frame);
-        } else {
-            let (session, lowest) = (SessionId::default(), Sequence(1));
-            self.builder.encode_write(0, group, session, lowest, &mut frame);
-        }
+    pub(super) fn stray(mut self, shared: &mut Shared) {
+        let session =
+            (self.first_sequence != Sequence(0)).then(|| (SessionId::default(), Sequence(1)));
+        let frame = self.builder.seal((0, GroupId::default()), session, SealedRequest::default());
         strays_of(&frame, &self.callers, &mut shared.strays);
         shared.recycle_staged(self);
     }
@@ -80,7 +77,7 @@ pub(super) struct Batch {
     /// Writes: the session and the sequence of the first command. `None`: reads.
     pub(super) identity: Option<(SessionId, Sequence)>,
     /// The whole frame: what is sent, and sent again.
-    pub(super) frame: Vec<u8>,
+    pub(super) frame: SealedRequest,
     /// One per command, in order.
     pub(super) callers: Vec<Caller>,
     /// When the patience of the first command's caller ends.
@@ -142,9 +139,8 @@ impl Batch {
 
 /// Reads a frame of our own making back into commands: off the steady path, when what was never
 /// executed needs another session or another group.
-pub(super) fn strays_of(frame: &[u8], callers: &[Caller], strays: &mut Vec<Stray>) {
-    let aligned = AlignedBuf::copy_of(frame);
-    let frame = scan_trusted(&aligned).expect("a frame of our own encoding");
+pub(super) fn strays_of(frame: &SealedRequest, callers: &[Caller], strays: &mut Vec<Stray>) {
+    let frame = scan_trusted(frame.bytes()).expect("a frame of our own encoding");
     let (operations, atomic, reads) =
         match parse_request(&frame).expect("a frame of our own encoding") {
             Request::Write(batch) => (batch.operations(), batch.atomic, false),
@@ -153,7 +149,7 @@ pub(super) fn strays_of(frame: &[u8], callers: &[Caller], strays: &mut Vec<Stray
         };
     let fields = operations.map(|operation| {
         let Operation { kind, flags, key, value, expected, .. } = operation;
-        Fields { kind, flags, key, value, expected, reads }
+        Fields { kind, flags, key, value, tail: None, expected, reads }
     });
     if atomic {
         strays.push(Stray::new(&fields.collect::<Vec<_>>(), callers[0]));

@@ -236,7 +236,7 @@ impl Channel {
         for batch in &mut self.in_flight {
             if batch.state == BatchState::Waiting {
                 shared.counters.frames_repeated += 1;
-                send(batch, link, shared);
+                send(batch, self.position, link, shared);
             }
         }
     }
@@ -256,34 +256,29 @@ impl Channel {
             let Some(staged) = self.staged_writes.pop_front_if(|staged| fits(staged)) else {
                 break;
             };
-            let request = shared.take_request();
-            let mut frame = shared.spare_frames.pop().unwrap_or_default();
-            let group = self.group;
-            staged.builder.encode_write(request, group, session, lowest_awaited, &mut frame);
-            let identity = Some((session, staged.first_sequence));
-            self.launch(staged, request, identity, frame, link, shared);
+            self.launch(staged, Some((session, lowest_awaited)), link, shared);
         }
     }
 
     fn seal_reads(&mut self, link: ConnectionId, shared: &mut Shared) {
         while self.frames_in_flight(false) < shared.options.frames_in_flight_max {
             let Some(staged) = self.staged_reads.pop_front() else { break };
-            let request = shared.take_request();
-            let mut frame = shared.spare_frames.pop().unwrap_or_default();
-            staged.builder.encode_read(request, self.group, &mut frame);
-            self.launch(staged, request, None, frame, link, shared);
+            self.launch(staged, None, link, shared);
         }
     }
 
+    /// Seals a frame and sends it. Writes have a `session`, with its lowest awaited sequence.
     fn launch(
         &mut self,
         mut staged: Staged,
-        request: u64,
-        identity: Option<(SessionId, Sequence)>,
-        frame: Vec<u8>,
+        session: Option<(SessionId, Sequence)>,
         link: ConnectionId,
         shared: &mut Shared,
     ) {
+        let (request, spare) =
+            (shared.take_request(), shared.spare_frames.pop().unwrap_or_default());
+        let frame = staged.builder.seal((request, self.group), session, spare);
+        let identity = session.map(|(session, _)| (session, staged.first_sequence));
         let spare = shared.spare_callers.pop().unwrap_or_default();
         let callers = std::mem::replace(&mut staged.callers, spare);
         let Staged { deadline, atomic, .. } = staged;
@@ -302,8 +297,14 @@ impl Channel {
             in_doubt: false,
             is_followed,
         };
-        send(&mut batch, link, shared);
+        send(&mut batch, self.position, link, shared);
         self.in_flight.push_back(batch);
+    }
+
+    /// The frame with this number, unless it is settled.
+    pub(super) fn frame(&self, request: u64) -> Option<&[u8]> {
+        let batch = self.in_flight.iter().rfind(|batch| batch.request == request)?;
+        Some(batch.frame.bytes())
     }
 
     fn frames_in_flight(&self, writes: bool) -> usize {
@@ -352,8 +353,8 @@ impl Channel {
     }
 }
 
-fn send(batch: &mut Batch, link: ConnectionId, shared: &mut Shared) {
-    shared.output(link).extend_from_slice(&batch.frame);
+fn send(batch: &mut Batch, channel: usize, link: ConnectionId, shared: &mut Shared) {
+    shared.announce(link).send(batch, channel);
     batch.state = BatchState::Sent { on: link, at: shared.now };
     shared.counters.frames_sent += 1;
     shared.wake_before(shared.now + shared.options.request_timeout);

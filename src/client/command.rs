@@ -1,5 +1,7 @@
 //! Commands as callers say them, and as they travel.
 
+use std::fmt;
+
 use sunstar_base::limits::{
     CALL_MAX, CLIENT_FRAME_BODY_MAX, FRAME_COMMANDS_MAX, KEY_MAX, VALUE_MAX,
 };
@@ -115,6 +117,26 @@ pub enum CommandError {
     },
 }
 
+/// The end of a command's value, which the caller writes straight into the frame instead of gathering it first.
+#[doc(hidden)]
+pub struct Tail<'a> {
+    length: usize,
+    write: &'a dyn Fn(&mut Vec<u8>),
+}
+
+impl<'a> Tail<'a> {
+    /// `write` appends `length` bytes, and changes nothing before them.
+    pub const fn new(length: usize, write: &'a dyn Fn(&mut Vec<u8>)) -> Self {
+        Self { length, write }
+    }
+}
+
+impl fmt::Debug for Tail<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Tail({} bytes)", self.length)
+    }
+}
+
 /// A command's fields as they travel: kind, flags and three runs of bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Fields<'a> {
@@ -122,6 +144,8 @@ pub(super) struct Fields<'a> {
     pub(super) flags: u8,
     pub(super) key: &'a [u8],
     pub(super) value: &'a [u8],
+    /// The rest of the value.
+    pub(super) tail: Option<&'a Tail<'a>>,
     pub(super) expected: &'a [u8],
     /// Whether it is read: no part of the log.
     pub(super) reads: bool,
@@ -147,7 +171,7 @@ impl<'a> Command<'a> {
     pub(super) fn fields(self, number: &'a mut [u8; 8]) -> Fields<'a> {
         let plain = |kind, key, value| {
             let reads = kind == OperationKind::Get;
-            Fields { kind, flags: 0, key, value, expected: &[], reads }
+            Fields { kind, flags: 0, key, value, tail: None, expected: &[], reads }
         };
         match self {
             Self::Get { key } => plain(OperationKind::Get, key, &[]),
@@ -159,6 +183,7 @@ impl<'a> Command<'a> {
                 flags: if expected.is_none() { EXPECT_ABSENT } else { 0 },
                 key,
                 value,
+                tail: None,
                 expected: expected.unwrap_or(&[]),
                 reads: false,
             },
@@ -171,6 +196,7 @@ impl<'a> Command<'a> {
                 flags: if expected.is_none() { EXPECT_ABSENT } else { 0 },
                 key,
                 value: &[],
+                tail: None,
                 expected: expected.unwrap_or(&[]),
                 reads: false,
             },
@@ -194,7 +220,7 @@ impl Fields<'_> {
             length if length > KEY_MAX => return Err(CommandError::KeyTooLong(length)),
             _ => {}
         }
-        let longest = self.value.len().max(self.expected.len());
+        let longest = (self.value.len() + self.tail_length()).max(self.expected.len());
         match self.kind {
             OperationKind::Call if longest > CALL_MAX => Err(CommandError::CallTooLong(longest)),
             OperationKind::Call => Ok(()),
@@ -211,8 +237,18 @@ impl Fields<'_> {
     }
 
     /// Bytes of key, value and expected value.
-    pub(super) const fn size(&self) -> usize {
-        self.key.len() + self.value.len() + self.expected.len()
+    pub(super) fn size(&self) -> usize {
+        self.key.len() + self.value.len() + self.tail_length() + self.expected.len()
+    }
+
+    pub(super) fn tail_length(&self) -> usize {
+        self.tail.map_or(0, |tail| tail.length)
+    }
+
+    pub(super) fn write_tail(&self, out: &mut Vec<u8>) {
+        if let Some(tail) = self.tail {
+            (tail.write)(out);
+        }
     }
 
     pub(super) const fn is_read(&self) -> bool {
@@ -307,11 +343,13 @@ impl Stray {
 
 impl Owned {
     pub(super) fn of(fields: &Fields<'_>) -> Self {
+        let mut value = fields.value.to_vec();
+        fields.write_tail(&mut value);
         Self {
             kind: fields.kind,
             flags: fields.flags,
             key: fields.key.to_vec(),
-            value: fields.value.to_vec(),
+            value,
             expected: fields.expected.to_vec(),
             reads: fields.reads,
         }
@@ -319,6 +357,6 @@ impl Owned {
 
     pub(super) fn fields(&self) -> Fields<'_> {
         let Self { kind, flags, key, value, expected, reads } = self;
-        Fields { kind: *kind, flags: *flags, key, value, expected, reads: *reads }
+        Fields { kind: *kind, flags: *flags, key, value, tail: None, expected, reads: *reads }
     }
 }

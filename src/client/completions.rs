@@ -1,7 +1,8 @@
-//! Outcomes on their way to the caller: rows beside one blob of values, so that a batch of replies
-//! costs no allocation per command.
+//! Outcomes on their way to the caller: rows that point into the values of their replies, so that a command costs no
+//! allocation and its value is not copied.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use super::outcome::{Applied, Effect, Evidence, Outcome};
 
@@ -20,52 +21,65 @@ pub struct Completion<'a> {
 #[derive(Debug)]
 struct Row {
     ticket: u64,
-    /// `Applied::value` is empty here; the bytes are the next `length` of the blob.
+    /// `Applied::value` is empty here.
     outcome: Outcome<'static>,
     evidence: Evidence,
-    length: usize,
+    value: Range<usize>,
+    /// Whether `value` lies in the next buffer, rather than in that of the rows before.
+    begins_buffer: bool,
 }
 
 /// A queue of outcomes.
 #[derive(Debug, Default)]
 pub(super) struct Completions {
     rows: VecDeque<Row>,
-    /// Values of the rows, one after another; emptied once all rows are taken.
-    blob: Vec<u8>,
-    /// Where in the blob the front row's value begins; advanced by `take`.
-    taken: usize,
+    /// One for each row that begins a buffer.
+    buffers: VecDeque<Vec<u8>>,
+    /// The buffer of the rows that were taken last.
+    current: Vec<u8>,
+    /// Whether the newest rows point into a buffer that `supply` has yet to bring.
+    awaits_buffer: bool,
 }
 
 impl Completions {
-    /// Queues an execution's answer.
+    /// Queues an execution's answer. `value` is a range of the buffer that is supplied next.
+    #[inline]
     pub(super) fn applied(
         &mut self,
         ticket: u64,
         (effect, number): (Effect, i64),
         evidence: Evidence,
-        value: &[u8],
+        value: Range<usize>,
     ) {
-        self.recycle();
-        self.blob.extend_from_slice(value);
+        let begins_buffer = !value.is_empty() && !std::mem::replace(&mut self.awaits_buffer, true);
         let place = evidence.place;
         let outcome = Outcome::Applied(Applied { effect, number, value: &[], place });
-        self.rows.push_back(Row { ticket, outcome, evidence, length: value.len() });
+        self.rows.push_back(Row { ticket, outcome, evidence, value, begins_buffer });
+    }
+
+    /// Brings the values of the answers that were queued since the last call, if they have any.
+    pub(super) fn supply(&mut self, values: impl FnOnce() -> Vec<u8>) {
+        if std::mem::take(&mut self.awaits_buffer) {
+            self.buffers.push_back(values());
+        }
     }
 
     /// Queues an outcome without a value.
     pub(super) fn failed(&mut self, ticket: u64, outcome: Outcome<'static>, evidence: Evidence) {
-        self.rows.push_back(Row { ticket, outcome, evidence, length: 0 });
+        self.rows.push_back(Row { ticket, outcome, evidence, value: 0..0, begins_buffer: false });
     }
 
     /// Takes the oldest.
     #[inline]
     pub(super) fn take(&mut self) -> Option<Completion<'_>> {
-        let Row { ticket, outcome, evidence, length } = self.rows.pop_front()?;
-        let start = self.taken;
-        self.taken += length;
-        let value = &self.blob[start..self.taken];
+        let Row { ticket, outcome, evidence, value, begins_buffer } = self.rows.pop_front()?;
+        if begins_buffer {
+            self.current = self.buffers.pop_front().expect("supplied with its rows");
+        }
         let outcome = match outcome {
-            Outcome::Applied(applied) => Outcome::Applied(Applied { value, ..applied }),
+            Outcome::Applied(applied) if !value.is_empty() => {
+                Outcome::Applied(Applied { value: &self.current[value], ..applied })
+            }
             other => other,
         };
         Some(Completion { ticket, outcome, evidence })
@@ -74,14 +88,6 @@ impl Completions {
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.rows.is_empty()
-    }
-
-    /// Frees the blob when nothing refers to it any more.
-    fn recycle(&mut self) {
-        if self.rows.is_empty() {
-            self.blob.clear();
-            self.taken = 0;
-        }
     }
 }
 
@@ -93,22 +99,24 @@ mod tests {
     #[test]
     fn values_stay_with_their_rows() {
         let mut queue = Completions::default();
-        for round in 0..3_u64 {
-            queue.applied(round, (Effect::Done, 0), Evidence::default(), b"first");
-            let rejected = Outcome::Rejected(Rejection::TimedOut);
-            queue.failed(round + 10, rejected, Evidence::default());
-            queue.applied(round + 20, (Effect::Done, 0), Evidence::default(), b"2nd");
-            let value = |completion: Option<Completion<'_>>| match completion {
-                Some(Completion { outcome: Outcome::Applied(applied), .. }) => {
-                    applied.value.to_vec()
-                }
-                other => panic!("{other:?}"),
+        let (done, evidence) = ((Effect::Done, 0), Evidence::default());
+        queue.applied(0, done, evidence, 0..5);
+        queue.failed(1, Outcome::Rejected(Rejection::TimedOut), evidence);
+        queue.applied(2, done, evidence, 7..10);
+        queue.supply(|| b"first, 2nd".to_vec());
+        queue.applied(3, done, evidence, 20..20);
+        queue.supply(|| unreachable!("no row needs these values"));
+        queue.applied(4, done, evidence, 1..4);
+        queue.supply(|| b" 3rd".to_vec());
+        let expected = [Some(&b"first"[..]), None, Some(b"2nd"), Some(b""), Some(b"3rd")];
+        for (ticket, expected) in (0..).zip(expected) {
+            let completion = queue.take().expect("queued");
+            let value = match completion.outcome {
+                Outcome::Applied(applied) => Some(applied.value),
+                _ => None,
             };
-            assert_eq!(value(queue.take()), b"first");
-            assert_eq!(queue.take().expect("queued").ticket, round + 10);
-            assert_eq!(value(queue.take()), b"2nd");
-            assert!(queue.take().is_none());
+            assert_eq!((completion.ticket, value), (ticket, expected));
         }
-        assert!(queue.blob.len() <= 8, "the blob is reused: {}", queue.blob.len());
+        assert!(queue.take().is_none() && queue.buffers.is_empty());
     }
 }

@@ -11,6 +11,7 @@
 
 mod courses;
 mod links;
+mod local;
 mod map;
 #[cfg(test)]
 mod tests;
@@ -19,10 +20,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use map::MapFetch;
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
-use sunstar_base::{ConnectionId, GroupId, Micros, Slot, Time};
-use sunstar_wire::client::{Outcome as Fate, parse_reply};
-use sunstar_wire::frame::{Frame, FrameKind, Scan, scan};
+use sunstar_base::{ConnectionId, GroupId, Micros, PeerCore, Slot, Time};
+use sunstar_wire::client::{Outcome as Fate, ReplyView, parse_reply};
+use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scan, scan};
 use sunstar_wire::handshake::{ClientHelloReply, is_lasting_refusal};
+use sunstar_wire::map::parse_map_reply;
 
 use super::access::Credentials;
 use super::channel::Channel;
@@ -34,6 +36,8 @@ use super::options::Options;
 use super::outcome::{Evidence, Outcome, Rejection};
 use super::shared::Shared;
 
+#[doc(hidden)]
+pub use super::command::Tail;
 pub use super::shared::Counters;
 
 /// What the driver is to do.
@@ -126,23 +130,24 @@ impl Core {
         ticket: u64,
         command: Command<'_>,
     ) -> Result<(), CommandError> {
-        self.submit_with_slot(now, ticket, command, None)
+        self.submit_with_tail(now, ticket, (command, None), None)
     }
 
-    /// [`submit`](Self::submit) for a caller that may have hashed the key already: `slot` is the command's.
+    /// [`submit`](Self::submit) for a command whose value may continue with a `Tail`. `slot`, if given, is the command's,
+    /// and saves hashing its key.
     ///
     /// # Errors
     /// As `submit`.
     #[doc(hidden)]
-    pub fn submit_with_slot(
+    pub fn submit_with_tail(
         &mut self,
         now: Time,
         ticket: u64,
-        command: Command<'_>,
+        (command, tail): (Command<'_>, Option<&Tail<'_>>),
         slot: Option<Slot>,
     ) -> Result<(), CommandError> {
         let mut delta = [0; 8];
-        let fields = command.fields(&mut delta);
+        let fields = Fields { tail, ..command.fields(&mut delta) };
         fields.check()?;
         self.shared.advance(now);
         if self.closing {
@@ -270,13 +275,20 @@ impl Core {
         self.shared.advance(now);
         let Some(link) = self.shared.links.get_mut(&connection) else { return };
         link.heard_at = self.shared.now;
-        link.input.extend_from_slice(bytes);
         // Out of the link, so that handling a frame may change anything, this link included.
         let mut input = std::mem::take(&mut link.input);
-        match self.handle_frames(connection, &input) {
+        let is_read_in_place = input.is_empty() && bytes.as_ptr().addr().is_multiple_of(8);
+        if !is_read_in_place {
+            input.extend_from_slice(bytes);
+        }
+        match self.handle_frames(connection, if is_read_in_place { bytes } else { &input }) {
             Ok(taken) => {
-                if let Some(link) = self.shared.links.get_mut(&connection) {
+                if is_read_in_place {
+                    input.extend_from_slice(&bytes[taken..]);
+                } else {
                     input.consume(taken);
+                }
+                if let Some(link) = self.shared.links.get_mut(&connection) {
                     link.input = input;
                 }
             }
@@ -361,6 +373,14 @@ impl Core {
         }
     }
 
+    /// Takes all of `unsent`, as if it went out.
+    #[doc(hidden)]
+    pub fn take_unsent(&mut self, connection: ConnectionId) -> Vec<u8> {
+        let Some(link) = self.shared.links.get_mut(&connection) else { return Vec::new() };
+        link.output.drain(..std::mem::take(&mut link.sent));
+        std::mem::take(&mut link.output)
+    }
+
     /// Ends the client: everything outstanding gets an outcome, and the groups are asked to forget
     /// its sessions. Drive it on until `is_closed`, or drop it and let the sessions expire.
     pub fn shut_down(&mut self, now: Time) {
@@ -434,31 +454,42 @@ impl Core {
         frame: &Frame<'_>,
     ) -> Result<(), Distrust> {
         // A frame before it may have closed the connection.
-        let Some(link) = self.shared.links.get_mut(&connection) else { return Ok(()) };
+        let Some(link) = self.shared.links.get(&connection) else { return Ok(()) };
         match (link.phase, link.purpose) {
-            (Phase::Greeting, purpose) => {
+            (Phase::Greeting, _) => {
                 let hello = ClientHelloReply::parse(frame).map_err(|_| Distrust)?;
                 if let Some(reason) = hello.refusal.as_deref().filter(|it| is_lasting_refusal(it)) {
                     self.handle_refusal(reason);
                     return Err(Distrust);
                 }
-                let hello = link.welcome(hello).ok_or(Distrust)?;
-                self.refusals = None;
-                self.on_ready(connection, purpose, &hello);
-                Ok(())
+                if hello.refusal.is_some() || hello.protocol != PROTOCOL_VERSION {
+                    return Err(Distrust);
+                }
+                self.on_ready(
+                    connection,
+                    PeerCore { node: hello.node, core: hello.core },
+                    hello.smp,
+                )
             }
             (Phase::Ready, Purpose::Map) if frame.kind == FrameKind::MapReply => {
-                self.on_map(connection, frame)
+                self.on_map(connection, &parse_map_reply(frame).map_err(|_| Distrust)?.1)
             }
             (Phase::Ready, Purpose::Commands(_)) if frame.kind == FrameKind::Reply => {
-                self.on_reply(connection, frame)
+                let reply = parse_reply(frame).map_err(|_| Distrust)?;
+                let result = self.on_reply(connection, &reply);
+                self.shared.completions.supply(|| reply.values().to_vec());
+                result
             }
             _ => Err(Distrust),
         }
     }
 
-    fn on_reply(&mut self, connection: ConnectionId, frame: &Frame<'_>) -> Result<(), Distrust> {
-        let reply = parse_reply(frame).map_err(|_| Distrust)?;
+    /// The caller then supplies the reply's values to the completions.
+    fn on_reply(
+        &mut self,
+        connection: ConnectionId,
+        reply: &ReplyView<'_>,
+    ) -> Result<(), Distrust> {
         if self.closing {
             self.farewells.remove(&reply.head.request);
             return Ok(());
@@ -474,7 +505,7 @@ impl Core {
             channel.on_busy(connection, &self.shared);
             return Ok(());
         }
-        channel.on_reply(connection, &reply, &mut self.shared).map_err(|_| Distrust)?;
+        channel.on_reply(connection, reply, &mut self.shared).map_err(|_| Distrust)?;
         self.queue(position);
         self.send_on();
         let known = self.shared.routing.as_ref().map_or(0, |routing| routing.epoch);

@@ -1,10 +1,11 @@
 //! One connection to one node: its handshake, the bytes to send and the bytes received.
 
-use sunstar_base::{AlignedBuf, ClusterId, GroupId, Micros, PeerCore, Time};
+use sunstar_base::{AlignedBuf, ClusterId, CoreId, GroupId, Micros, NodeId, PeerCore, Time};
 use sunstar_wire::frame::PROTOCOL_VERSION;
-use sunstar_wire::handshake::{ClientHello, ClientHelloReply};
+use sunstar_wire::handshake::ClientHello;
 
 use super::access::Credentials;
+use super::batch::Batch;
 
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +54,18 @@ pub(super) struct Link {
     pub(super) sent: usize,
     /// Whether a `Send` action is queued for it.
     pub(super) announced: bool,
+    /// Present on a local connection: the frames of commands to send, which are not copied to `output`.
+    pub(super) loans: Option<Vec<Loan>>,
+}
+
+/// A frame of commands that is sent from where its channel keeps it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Loan {
+    /// The channel's position.
+    pub(super) channel: usize,
+    pub(super) request: u64,
+    /// Bytes of the link's `output` that go before it.
+    pub(super) behind: usize,
 }
 
 impl Link {
@@ -73,6 +86,7 @@ impl Link {
             output: Vec::new(),
             sent: 0,
             announced: false,
+            loans: None,
         }
     }
 
@@ -84,20 +98,31 @@ impl Link {
             .encode_with(credentials.map(Credentials::parts), &mut self.output);
     }
 
-    /// Takes the node's hello, and returns it if it is welcome. On which core the connection ended, the
-    /// node knows better than whoever began it.
-    pub(super) fn welcome(&mut self, hello: ClientHelloReply) -> Option<ClientHelloReply> {
-        if hello.refusal.is_some() || hello.protocol != PROTOCOL_VERSION {
-            return None;
-        }
+    /// The connection has reached this core of this node; returns whether that is the node it was meant for. On which
+    /// core it ended, the node knows better than whoever began it.
+    pub(super) fn welcome(&mut self, node: NodeId, core: CoreId) -> bool {
         if let Purpose::Commands(home) = &mut self.purpose {
-            if home.node != hello.node {
-                return None;
+            if home.node != node {
+                return false;
             }
-            home.core = hello.core;
+            home.core = core;
         }
         self.phase = Phase::Ready;
-        Some(hello)
+        true
+    }
+
+    /// Queues a frame of the channel at position `channel`.
+    pub(super) fn send(&mut self, batch: &mut Batch, channel: usize) {
+        // Writes are stored as they are, and the log's format gives every frame its checksums.
+        if self.loans.is_none() || batch.identity.is_some() {
+            batch.frame.add_checksums();
+        }
+        match &mut self.loans {
+            Some(loans) => {
+                loans.push(Loan { channel, request: batch.request, behind: self.output.len() });
+            }
+            None => self.output.extend_from_slice(batch.frame.bytes()),
+        }
     }
 
     /// Whether it stands and channels send on it: then it has no deadline.

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, PeerCore, Time};
 use sunstar_placement::ShardMap;
+use sunstar_wire::client::SealedRequest;
 
 use super::batch::Staged;
 use super::command::{Caller, Stray};
@@ -53,7 +54,7 @@ pub(super) struct Shared {
     pub(super) next_connection: u64,
     /// Buffers of settled batches, to be filled again.
     pub(super) spare_staged: Vec<Staged>,
-    pub(super) spare_frames: Vec<Vec<u8>>,
+    pub(super) spare_frames: Vec<SealedRequest>,
     pub(super) spare_callers: Vec<Vec<Caller>>,
     pub(super) counters: Counters,
 }
@@ -226,16 +227,21 @@ impl Shared {
     }
 
     /// Where the bytes for `connection` go; the driver will be told that there are some.
+    pub(super) fn output(&mut self, connection: ConnectionId) -> &mut Vec<u8> {
+        &mut self.announce(connection).output
+    }
+
+    /// Tells the driver that there is something to send on `connection`.
     ///
     /// # Panics
     /// If there is no such connection: a bug of ours.
-    pub(super) fn output(&mut self, connection: ConnectionId) -> &mut Vec<u8> {
+    pub(super) fn announce(&mut self, connection: ConnectionId) -> &mut Link {
         let link = self.links.get_mut(&connection).expect("sent on a link that stands");
         if !link.announced {
             link.announced = true;
             self.actions.push_back(Action::Send { connection });
         }
-        &mut link.output
+        link
     }
 
     /// A pause for the `failures`th failure in a row: doubling, bounded, drawn from its upper half.
@@ -268,9 +274,8 @@ impl Shared {
         }
     }
 
-    pub(super) fn recycle_batch(&mut self, mut frame: Vec<u8>, mut callers: Vec<Caller>) {
+    pub(super) fn recycle_batch(&mut self, frame: SealedRequest, mut callers: Vec<Caller>) {
         if self.spare_frames.len() < SPARES_MAX {
-            frame.clear();
             self.spare_frames.push(frame);
             callers.clear();
             self.spare_callers.push(callers);

@@ -9,6 +9,7 @@ use sunstar_base::{
 };
 use sunstar_placement::ShardMap;
 use sunstar_wal::{SegmentId, WriteId};
+use sunstar_wire::client::LocalReply;
 use sunstar_wire::pubsub::{Packet, ToGateway};
 
 use crate::admin::words::GroupAnswer;
@@ -40,6 +41,8 @@ pub struct Effects {
     pub core_sends: Vec<CoreSend>,
     /// One buffer per connection, any number of whole frames.
     pub replies: Vec<Reply>,
+    /// The same for the connections of this core's Redis gateway.
+    pub local_replies: Vec<LocalReplies>,
     /// Connections to close, after their reply if any.
     pub closes: Vec<Close>,
     /// Pieces of snapshots to write.
@@ -78,6 +81,7 @@ impl Effects {
             && self.peer_sends.is_empty()
             && self.core_sends.is_empty()
             && self.replies.is_empty()
+            && self.local_replies.is_empty()
             && self.closes.is_empty()
             && self.snapshot_writes.is_empty()
             && self.admin_answers.is_empty()
@@ -169,6 +173,8 @@ pub enum CoreMessage {
         /// Whole frames.
         bytes: Vec<u8>,
     },
+    /// The same for a local connection.
+    LocalReplies(LocalReplies),
     /// Where a group is.
     Whereabouts {
         /// The group.
@@ -220,6 +226,15 @@ pub struct Reply {
     pub connection: ConnectionId,
     /// Whole frames.
     pub bytes: Vec<u8>,
+}
+
+/// Replies for a local connection (`wire::client::is_local`).
+#[derive(Debug)]
+pub struct LocalReplies {
+    /// Where to.
+    pub connection: ConnectionId,
+    /// In order.
+    pub replies: Vec<LocalReply>,
 }
 
 /// A connection to close because of what its client sent.

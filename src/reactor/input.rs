@@ -15,6 +15,7 @@ use crate::master::words::{MasterRequest, PlacementOperation};
 pub enum Input<'a> {
     /// A whole, checksummed frame from a client whose handshake is done (`wire::frame::Frame`,
     /// header included, eight-byte aligned, padded). Its bytes are copied before `step` returns.
+    /// On a local connection (`wire::client::is_local`) the commands are not verified, and reads need no checksums.
     ClientFrame {
         /// Where it came from and the reply goes.
         connection: ConnectionId,

@@ -66,8 +66,8 @@ pub use config::{ReactorConfig, RecoverError, Recovered};
 /// The bytes of maps, and of the shard master's words.
 pub use convert::map as map_bytes;
 pub use effects::{
-    AdminAnswer, AdminOutcome, Close, CoreMessage, CoreSend, Effects, LogRead, LogWrite, MapWrite,
-    PeerSend, PrepareSegment, Reply, SnapshotWrite,
+    AdminAnswer, AdminOutcome, Close, CoreMessage, CoreSend, Effects, LocalReplies, LogRead,
+    LogWrite, MapWrite, PeerSend, PrepareSegment, Reply, SnapshotWrite,
 };
 pub use input::Input;
 pub use master::words::{
@@ -90,7 +90,6 @@ use sunstar_wire::peer::Versions;
 use self::admin::{Administration, Asker};
 use self::agreement::Comparisons;
 use self::clients::Changes;
-use self::clients::queue::Origin;
 use self::core::Core;
 use self::leadership::Handovers;
 use self::master::Placement;
@@ -139,7 +138,7 @@ impl Reactor {
     pub fn step(&mut self, now: Time, input: Input<'_>) {
         match input {
             Input::ClientFrame { connection, frame } => {
-                self.client_frame(now, Origin { core: None, connection }, frame);
+                self.client_frame(now, connection, frame);
             }
             Input::PeerFrame { from, frame } => self.peer_frame(now, from, frame),
             Input::CoreMessage { from, message } => self.core_message(now, from, message),

@@ -1,24 +1,24 @@
-//! A gateway together with the routes of its client core, as the server and the simulator drive it.
+//! How a gateway's commands reach the reactors: the local transport within its node, and TCP to the others.
 //!
-//! The client core thinks in connections to nodes. Those to this node need no socket: their frames go straight to the
-//! reactor, as if a client had sent them. Those to other nodes are TCP, made when first needed.
+//! ```text
+//!              ┌─ this node ───  lend_frames ──▶ reactor ──▶ local_replies ─┐
+//! client core ─┤                                                            ├─▶ client core
+//!              └─ another node ─ Forward ──────▶ socket ───▶ received ──────┘
+//! ```
+//!
+//! The server, the simulator and the benchmark all drive a gateway through its [`Transport`].
 
 use std::collections::BTreeMap;
 
-use sunstar_base::{AlignedBuf, ConnectionId, CoreId, GroupId, Time};
-use sunstar_client::core::Action;
-use sunstar_placement::ShardMap;
-use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, scan_trusted};
-use sunstar_wire::handshake::{ClientHello, ClientHelloReply};
+use sunstar_base::{ConnectionId, Time};
+use sunstar_client::core::{Action, Core};
+use sunstar_wire::client::{LOCAL, LocalReply};
 
 use crate::context::Output;
 use crate::gateway::Gateway;
 use crate::node::NodeFigures;
 
-/// Marks the reactor's name for a local connection. No socket has this bit.
-const LOCAL: u64 = 1 << 63;
-
-/// One core's door for Redis clients. `S` names a socket.
+/// One core's gateway with the routes of its client core. `S` names a socket.
 #[derive(Debug)]
 pub struct Transport<S> {
     /// Takes all events but those of routes.
@@ -38,9 +38,9 @@ enum Route<S> {
 pub enum TransportOutput<S> {
     /// Any output of the gateway but [`Output::Core`].
     Gateway(Output),
-    /// Pass these frames to this core's reactor, as a client's. Their checksums need no check.
-    Local(ConnectionId, AlignedBuf),
-    /// Tell the reactor that this client is gone.
+    /// Pass what [`Transport::lend_frames`] shows to this core's reactor, as frames of this connection.
+    Local(ConnectionId),
+    /// Tell the reactor that this connection is gone.
     LocalClosed(ConnectionId),
     /// Connect to this `host:port`, then call [`Transport::dialled`].
     Dial(ConnectionId, String),
@@ -51,26 +51,33 @@ pub enum TransportOutput<S> {
 }
 
 impl<S: Copy> Transport<S> {
-    /// A door without routes.
+    /// A transport without routes.
     pub const fn new(gateway: Gateway) -> Self {
         Self { gateway, routes: BTreeMap::new() }
     }
 
-    /// Whether the reactor's `connection` is one of this door's.
-    pub const fn owns(&self, connection: ConnectionId) -> bool {
-        connection.0 & LOCAL != 0
+    /// Shows `receive` the frames of a [`TransportOutput::Local`], in order.
+    pub fn lend_frames(&mut self, connection: ConnectionId, receive: impl FnMut(&[u8])) {
+        self.gateway.cx.calls.core.lend_frames(own_name(connection), receive);
     }
 
-    /// Replies from the reactor or from another node.
-    pub fn replied(&mut self, connection: ConnectionId, bytes: &[u8], now: Time) {
-        self.gateway.core_received(ConnectionId(connection.0 & !LOCAL), bytes, now);
+    /// Replies from this core's reactor.
+    pub fn local_replies(&mut self, connection: ConnectionId, replies: Vec<LocalReply>, now: Time) {
+        let (core, now) = self.core_at(now);
+        for reply in replies {
+            core.handle_local_reply(own_name(connection), reply, now);
+        }
+    }
+
+    /// Bytes from another node.
+    pub fn received(&mut self, connection: ConnectionId, bytes: &[u8], now: Time) {
+        self.gateway.core_received(connection, bytes, now);
     }
 
     /// The reactor or another node has closed a connection, or it could not be made.
     pub fn route_closed(&mut self, connection: ConnectionId, now: Time) {
-        let connection = ConnectionId(connection.0 & !LOCAL);
-        self.routes.remove(&connection);
-        self.gateway.core_closed(connection, now);
+        self.routes.remove(&own_name(connection));
+        self.gateway.core_closed(own_name(connection), now);
     }
 
     /// Whether a [`TransportOutput::Dial`] is still wanted.
@@ -96,9 +103,9 @@ impl<S: Copy> Transport<S> {
                 Output::Core(Action::Connect { connection, address }) => {
                     self.connect(connection, address, now)
                 }
-                Output::Core(Action::Send { connection }) => self.send(connection, now),
+                Output::Core(Action::Send { connection }) => self.send(connection),
                 Output::Core(Action::Close { connection }) => self.close(connection),
-                other => Some(TransportOutput::Gateway(other)),
+                other => return Some(TransportOutput::Gateway(other)),
             };
             if output.is_some() {
                 return output;
@@ -115,34 +122,24 @@ impl<S: Copy> Transport<S> {
         let view = self.gateway.view();
         let is_here = view.map.node(view.node).is_some_and(|node| node.client_address == address);
         if is_here || address == self.gateway.client_address() {
+            let node = (view.node, self.gateway.cx.settings.smp);
             self.routes.insert(connection, Route::Local);
-            self.gateway.core_connected(connection, now);
+            let (core, now) = self.core_at(now);
+            core.handle_connected_locally(connection, node, now);
             return None;
         }
         self.routes.insert(connection, Route::Dialling);
         Some(TransportOutput::Dial(connection, address))
     }
 
-    fn send(&mut self, connection: ConnectionId, now: Time) -> Option<TransportOutput<S>> {
-        let bytes = self.gateway.core_unsent(connection);
+    fn send(&mut self, connection: ConnectionId) -> Option<TransportOutput<S>> {
         match *self.routes.get(&connection)? {
             Route::Dialling => None,
-            Route::Remote(socket) => {
-                let bytes = bytes.to_vec();
-                self.gateway.core_sent(connection, bytes.len());
-                Some(TransportOutput::Forward(socket, bytes))
-            }
-            Route::Local => {
-                let mut frames = AlignedBuf::copy_of(bytes);
-                self.gateway.core_sent(connection, frames.len());
-                if let Some(hello) =
-                    scan_trusted(&frames).filter(|it| it.kind == FrameKind::ClientHello)
-                {
-                    self.replied(connection, &self.welcome(&hello), now);
-                    frames.consume(hello.bytes.len());
-                }
-                Some(TransportOutput::Local(ConnectionId(connection.0 | LOCAL), frames))
-            }
+            Route::Remote(socket) => Some(TransportOutput::Forward(
+                socket,
+                self.gateway.cx.calls.core.take_unsent(connection),
+            )),
+            Route::Local => Some(TransportOutput::Local(reactors_name(connection))),
         }
     }
 
@@ -150,21 +147,22 @@ impl<S: Copy> Transport<S> {
         match self.routes.remove(&connection)? {
             Route::Dialling => None,
             Route::Remote(socket) => Some(TransportOutput::HangUp(socket)),
-            Route::Local => Some(TransportOutput::LocalClosed(ConnectionId(connection.0 | LOCAL))),
+            Route::Local => Some(TransportOutput::LocalClosed(reactors_name(connection))),
         }
     }
 
-    /// The reactor forwards frames to their group's core, so the connection seems to end there.
-    fn welcome(&self, hello: &Frame<'_>) -> Vec<u8> {
-        let (view, settings) = (self.gateway.view(), &self.gateway.cx.settings);
-        let (cluster, node, smp) = (view.cluster, view.node, settings.smp);
-        let core = match ClientHello::parse(hello).expect("the client core wrote it").group {
-            GroupId(0) => CoreId(settings.core),
-            group => ShardMap::home_core(group, smp),
-        };
-        let mut bytes = Vec::new();
-        ClientHelloReply { protocol: PROTOCOL_VERSION, cluster, node, core, smp, refusal: None }
-            .encode(&mut bytes);
-        bytes
+    /// The client core, and the gateway's time, which never goes back.
+    fn core_at(&mut self, now: Time) -> (&mut Core, Time) {
+        self.gateway.cx.now = self.gateway.cx.now.max(now);
+        (&mut self.gateway.cx.calls.core, self.gateway.cx.now)
     }
+}
+
+/// What the reactor calls a local connection of the client core.
+const fn reactors_name(connection: ConnectionId) -> ConnectionId {
+    ConnectionId(connection.0 | LOCAL)
+}
+
+const fn own_name(connection: ConnectionId) -> ConnectionId {
+    ConnectionId(connection.0 & !LOCAL)
 }

@@ -1,4 +1,4 @@
-//! Drives a core's [`Transport`] for Redis clients.
+//! Drives a core's gateway for Redis clients, through its [`Transport`].
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -11,7 +11,6 @@ use sunstar_reactor::{Input, ReactorConfig};
 use sunstar_resp::{
     Gateway, NodeFigures, NodeView, Output, Settings, Transport, TransportOutput, View,
 };
-use sunstar_wire::frame::trusted_frames;
 use sunstar_wire::pubsub::ToGateway;
 
 use super::letter::Letter;
@@ -36,7 +35,7 @@ pub(super) struct Gateways {
 }
 
 impl Gateways {
-    /// The transport of the core with this configuration.
+    /// The gateway of the core with this configuration.
     pub(super) fn open(
         self,
         config: &ReactorConfig,
@@ -76,7 +75,7 @@ impl Process {
         }
     }
 
-    /// Performs the transport's outputs.
+    /// Performs the gateway's outputs.
     pub(super) fn pump_gateway(&mut self, core: CoreId, reach: &mut Reach<'_>) {
         let now = reach.now;
         while let Some(transport) = &mut self.core(core).transport
@@ -84,11 +83,12 @@ impl Process {
         {
             match output {
                 TransportOutput::Gateway(output) => self.perform_for_gateway(core, reach, output),
-                TransportOutput::Local(connection, frames) => {
-                    for frame in trusted_frames(&frames) {
-                        self.core(core)
-                            .step(now, Input::ClientFrame { connection, frame: frame.bytes });
-                    }
+                TransportOutput::Local(connection) => {
+                    let Core { transport, reactor, stepped, .. } = self.core(core);
+                    *stepped = true;
+                    transport.as_mut().expect("it was polled").lend_frames(connection, |frame| {
+                        reactor.step(now, Input::ClientFrame { connection, frame });
+                    });
                 }
                 TransportOutput::LocalClosed(connection) => {
                     self.core(core).step(now, Input::ClientClosed { connection });

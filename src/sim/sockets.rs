@@ -144,7 +144,7 @@ impl Process {
         }
     }
 
-    /// Returns how many bytes were handled: all by the transport, otherwise one whole frame or none.
+    /// Returns how many bytes were handled: all by the gateway, otherwise one whole frame or none.
     fn take_bytes(
         &mut self,
         core: CoreId,
@@ -159,7 +159,7 @@ impl Process {
                 return Ok(bytes.len());
             }
             Role::Forward(connection) => {
-                own.transport().replied(connection, bytes, reach.now);
+                own.transport().received(connection, bytes, reach.now);
                 return Ok(bytes.len());
             }
             Role::Greeting => HANDSHAKE_BODY_MAX,

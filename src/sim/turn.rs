@@ -3,10 +3,11 @@
 
 use sunstar_base::{Change, CoreId, GroupId, Micros, Time, WallTime};
 use sunstar_reactor::{
-    AdminAnswer, Close, CoreMessage, CoreSend, Effects, Input, LogRead, LogWrite, MapWrite,
-    PeerSend, Reply, SnapshotWrite,
+    AdminAnswer, Close, CoreMessage, CoreSend, Effects, Input, LocalReplies, LogRead, LogWrite,
+    MapWrite, PeerSend, Reply, SnapshotWrite,
 };
 use sunstar_wal::SegmentId;
+use sunstar_wire::client::is_local;
 use sunstar_wire::pubsub::ToGateway;
 
 use super::disk::Disk;
@@ -25,6 +26,7 @@ enum Effect {
     Read(LogRead),
     Core(CoreSend),
     Reply(Reply),
+    LocalReplies(LocalReplies),
     Changes(Vec<Change>),
     PubSub(ToGateway),
     Close(Close),
@@ -158,18 +160,16 @@ impl Process {
         match effect {
             Effect::Peer(send) => self.send_to_peer(core, reach, send),
             Effect::Core(CoreSend { to, message }) => self.send_to_core(core, reach, to, message),
-            Effect::Reply(Reply { connection, bytes }) => match &mut self.core(core).transport {
-                Some(transport) if transport.owns(connection) => {
-                    transport.replied(connection, &bytes, reach.now)
-                }
-                _ => self.send_bytes(reach.out, wire_of(connection), &bytes),
-            },
+            Effect::Reply(Reply { connection, bytes }) => {
+                self.send_bytes(reach.out, wire_of(connection), &bytes);
+            }
+            Effect::LocalReplies(LocalReplies { connection, replies }) => {
+                self.core(core).transport().local_replies(connection, replies, reach.now);
+            }
             Effect::Changes(changes) => self.core(core).transport().gateway.changed(changes),
             Effect::PubSub(message) => self.pass_to_gateway(core, message, reach.now),
             Effect::Close(Close { connection, reason }) => {
-                let is_local =
-                    self.core(core).transport.as_ref().is_some_and(|it| it.owns(connection));
-                assert!(!is_local, "the reactor cannot read its own gateway: {reason}");
+                assert!(!is_local(connection), "the reactor cannot read its own gateway: {reason}");
                 self.close(core, reach, wire_of(connection));
             }
             Effect::Answer(answer) => reach.answers.push(answer),
@@ -215,6 +215,7 @@ impl Process {
 fn in_some_order(effects: Effects, random: &mut fastrand::Rng) -> Vec<Effect> {
     // A connection is closed after what is still to be said on it.
     let replies = effects.replies.into_iter().map(Effect::Reply);
+    let replies = replies.chain(effects.local_replies.into_iter().map(Effect::LocalReplies));
     let changes = Some(effects.changes).filter(|it| !it.is_empty()).map(Effect::Changes);
     let changes = changes.into_iter().chain(effects.pubsub.into_iter().map(Effect::PubSub));
     let mut kinds: [Vec<Effect>; 12] = [

@@ -4,18 +4,22 @@
 //! commands cost one check of offsets and one pass over their lengths, and no allocation.
 
 mod answer;
+mod local;
 mod reply;
 mod request;
 mod request_builder;
 
 pub use answer::{Answer, Outcome, Status};
-pub use reply::{Answers, REPLY_VALUES_MAX, ReplyBuilder, ReplyHead, ReplyView, parse_reply};
+pub use local::{LOCAL, LocalReply, is_local};
+pub use reply::{
+    Answers, OwnedReply, REPLY_VALUES_MAX, ReplyBuilder, ReplyHead, ReplyView, parse_reply,
+};
 pub use request::{
     BY_SLOT, EXPECT_ABSENT, Operation, OperationKind, Operations, ReadBatch, Request, WriteBatch,
     operation_kinds, parse_request, route,
 };
 pub use request_builder::{
-    RequestBuilder, encode_close_session, encode_map_request, encode_open_session,
+    RequestBuilder, SealedRequest, encode_close_session, encode_map_request, encode_open_session,
 };
 
 #[cfg(test)]

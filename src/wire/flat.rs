@@ -15,7 +15,7 @@
 use flatbuffers::VOffsetT;
 
 use super::WireError;
-use super::frame::{FrameKind, append_written};
+use super::frame::{FrameKind, HEADER, append_written};
 
 /// A flat root table, read in place.
 #[derive(Clone, Copy)]
@@ -169,6 +169,16 @@ pub(super) fn append_flat<const FIELDS: usize>(
 ) {
     const { assert!(FIELDS <= FIELDS_MAX) };
     append_written(kind, out, |out| write_flat(fields, out));
+}
+
+/// Replaces `out` by what precedes the elements of a frame's last vector, which is to be given with its count and no
+/// bytes. The header is left blank. Behind the elements belongs one zero.
+pub(super) fn write_prefix<const FIELDS: usize>(fields: &[Field<'_>; FIELDS], out: &mut Vec<u8>) {
+    const { assert!(FIELDS <= FIELDS_MAX) };
+    out.clear();
+    out.extend_from_slice(&[0; HEADER]);
+    write_flat(fields, out);
+    out.pop();
 }
 
 /// `out`: ends where a body begins, at a multiple of eight bytes.

@@ -12,7 +12,7 @@
 mod encoder;
 
 pub use encoder::append_frame;
-pub(super) use encoder::{FrameEncoder, append_written};
+pub(super) use encoder::{FrameEncoder, add_checksums, append_written, finish_frame};
 
 use sunstar_base::checksum::crc32c;
 
@@ -250,17 +250,14 @@ impl Header {
         }
     }
 
-    /// The header of a frame whose padded body is `padded` and whose body has `length` bytes.
-    fn of(kind: FrameKind, length: usize, padded: &[u8]) -> [u8; HEADER] {
+    /// The header of a frame whose body has `length` bytes, without its checksums.
+    fn of(kind: FrameKind, length: usize) -> [u8; HEADER] {
         let length = u32::try_from(length).expect("bodies are limited to megabytes");
         assert_eq!(FrameKind::from_number(kind as u8), Some(kind), "no receiver knows this kind");
         let mut bytes = [0; HEADER];
         bytes[..4].copy_from_slice(&length.to_le_bytes());
         bytes[4] = kind as u8;
         bytes[5] = FRAME_VERSION;
-        bytes[8..HEADER_CHECKED].copy_from_slice(&crc32c(padded).to_le_bytes());
-        let own_crc = crc32c(&bytes[..HEADER_CHECKED]);
-        bytes[HEADER_CHECKED..].copy_from_slice(&own_crc.to_le_bytes());
         bytes
     }
 

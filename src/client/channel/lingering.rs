@@ -5,7 +5,7 @@
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::{Micros, Sequence};
-use sunstar_wire::client::OperationKind;
+use sunstar_wire::client::{OperationKind, SealedRequest};
 
 use super::super::batch::{Batch, BatchState, Staged, strays_of};
 use super::super::command::{Caller, Fields};
@@ -50,9 +50,10 @@ impl Channel {
                 continue;
             }
             let (sequence, request) = (Sequence(first.0 + offset as u64), shared.take_request());
-            let (mut staged, mut frame) = (Staged::default(), Vec::new());
+            let (mut staged, spare) = (Staged::default(), SealedRequest::default());
             staged.push(sequence, &commands[offset].fields()[0], caller);
-            staged.builder.encode_write(request, self.group, session, lowest_awaited, &mut frame);
+            let frame =
+                staged.builder.seal((request, self.group), Some((session, lowest_awaited)), spare);
             let own = Batch {
                 request,
                 identity: Some((session, sequence)),

@@ -1,5 +1,7 @@
 //! What a channel makes of replies, refusals and lost connections.
 
+use std::ops::Range;
+
 use sunstar_base::{ConnectionId, Mistake, NodeId, makes};
 use sunstar_wire::client::{Answer, Outcome as Fate, ReplyView, Status};
 
@@ -14,7 +16,7 @@ use super::{Channel, Session, TRIES_PER_MEMBER};
 pub(crate) struct Mismatch;
 
 impl Channel {
-    /// A reply came in on `link`.
+    /// A reply came in on `link`. The caller then supplies its values to the completions.
     ///
     /// # Errors
     /// If it does not match its request.
@@ -169,7 +171,7 @@ impl Channel {
         }
         let batch = self.in_flight.remove(at).expect("found by the caller");
         self.failures = 0;
-        let mut again = false;
+        let (mut again, mut offset) = (false, 0);
         let evidence = batch.evidence();
         for ((caller, evidence), (row, value)) in
             batch.callers.iter().zip(evidence).zip(reply.answers())
@@ -178,7 +180,9 @@ impl Channel {
             again |= verdict.is_again();
             let place = Place { group: self.group, index: row.index, position: row.position };
             let evidence = Evidence { place, ..evidence };
-            settle_answer(caller.ticket, evidence, &verdict, (row.number, value), shared);
+            let range = offset..offset + value.len();
+            offset = range.end;
+            settle_answer(caller.ticket, evidence, &verdict, (row.number, value, range), shared);
         }
         if again {
             self.send_back(&batch, reply, shared);
@@ -316,14 +320,14 @@ fn settle_answer(
     ticket: u64,
     evidence: Evidence,
     verdict: &Verdict,
-    (number, value): (i64, &[u8]),
+    (number, value, range): (i64, &[u8], Range<usize>),
     shared: &mut Shared,
 ) {
     match *verdict {
         Verdict::Applied(effect) => {
-            shared.completions.applied(ticket, (effect, number), evidence, value);
+            shared.completions.applied(ticket, (effect, number), evidence, range);
         }
-        Verdict::Waiting => shared.hold((ticket, number), evidence, value),
+        Verdict::Waiting => shared.hold((ticket, number), evidence, (value, range)),
         Verdict::Rejected(rejection) => {
             shared.completions.failed(ticket, Outcome::Rejected(rejection), evidence);
         }

@@ -1,24 +1,30 @@
 //! Connections that come about, break, fall silent or are not needed any more, and the channels on them.
 
-use sunstar_base::{ConnectionId, Time};
-use sunstar_wire::handshake::ClientHelloReply;
+use sunstar_base::{ConnectionId, PeerCore, Time};
 
 use super::super::link::{LINGER, Phase, Purpose};
-use super::Core;
 use super::map::MapFetch;
+use super::{Core, Distrust};
 
 impl Core {
-    /// The node at the other end said hello: what waited for the connection can be sent.
+    /// The connection has reached `end`, on a node of `smp` cores: what waited for it can be sent.
     pub(super) fn on_ready(
         &mut self,
         connection: ConnectionId,
-        purpose: Purpose,
-        hello: &ClientHelloReply,
-    ) {
-        self.shared.learn_smp(hello.node, hello.smp);
-        self.shared.learn_distance(hello.node, connection);
+        end: PeerCore,
+        smp: u16,
+    ) -> Result<(), Distrust> {
+        let link = self.shared.links.get_mut(&connection).expect("found by the caller");
+        if !link.welcome(end.node, end.core) {
+            return Err(Distrust);
+        }
+        let purpose = link.purpose;
+        self.refusals = None;
+        self.shared.learn_smp(end.node, smp);
+        self.shared.learn_distance(end.node, connection);
         if purpose == Purpose::Map {
-            return MapFetch::ask(connection, &mut self.shared);
+            MapFetch::ask(connection, &mut self.shared);
+            return Ok(());
         }
         self.keep(connection);
         for position in 0..self.channels.len() {
@@ -26,6 +32,7 @@ impl Core {
                 self.queue(position);
             }
         }
+        Ok(())
     }
 
     /// Ends a connection whose other end is silent or does not speak as it should.

@@ -3,8 +3,7 @@
 
 use sunstar_base::{ConnectionId, GroupId, Micros, Time};
 use sunstar_wire::client::encode_map_request;
-use sunstar_wire::frame::Frame;
-use sunstar_wire::map::{ClusterView, parse_map_reply};
+use sunstar_wire::map::ClusterView;
 
 use super::super::channel::Channel;
 use super::super::link::Purpose;
@@ -98,9 +97,8 @@ impl Core {
     pub(super) fn on_map(
         &mut self,
         connection: ConnectionId,
-        frame: &Frame<'_>,
+        view: &ClusterView,
     ) -> Result<(), Distrust> {
-        let (_, view) = parse_map_reply(frame).map_err(|_| Distrust)?;
         if let Some(routing) = &self.shared.routing {
             if routing.cluster != view.cluster {
                 return Err(Distrust);
@@ -114,7 +112,7 @@ impl Core {
         if self.shared.routing.as_ref().is_none_or(|routing| routing.epoch < view.epoch) {
             self.forget_detours();
         }
-        self.install(&view);
+        self.install(view);
         self.shared.strays.append(&mut self.unmapped);
         self.unmapped_slots.clear();
         self.map.done(connection, &mut self.shared);

@@ -4,6 +4,7 @@
 //! waiter first, the call completes with that result instead.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use sunstar_base::{Micros, Time};
 
@@ -53,10 +54,15 @@ impl Held {
 }
 
 impl Shared {
-    /// `notice` is the reply.
-    pub(crate) fn hold(&mut self, key @ (ticket, token): Key, evidence: Evidence, notice: &[u8]) {
+    /// `notice` is the call's reply, and `range` where that lies in the values of its frame.
+    pub(crate) fn hold(
+        &mut self,
+        key @ (ticket, token): Key,
+        evidence: Evidence,
+        (notice, range): (&[u8], Range<usize>),
+    ) {
         if self.held.hurried.contains(&ticket) || self.held.tickets.contains_key(&token) {
-            return self.completions.applied(ticket, (Effect::Done, 0), evidence, notice);
+            return self.completions.applied(ticket, (Effect::Done, 0), evidence, range);
         }
         let until = self.now + pause_of(notice);
         self.held.calls.insert(key, Call { until, evidence, notice: notice.to_vec() });
@@ -108,7 +114,8 @@ impl Shared {
 
     fn release(&mut self, key @ (ticket, _): Key, served: Option<&[u8]>) {
         let Call { evidence, notice, .. } = self.held.remove(key);
-        let (number, reply) = served.map_or((0, &notice[..]), |reply| (Applied::SERVED, reply));
-        self.completions.applied(ticket, (Effect::Done, number), evidence, reply);
+        let (number, reply) = served.map_or((0, notice), |reply| (Applied::SERVED, reply.to_vec()));
+        self.completions.applied(ticket, (Effect::Done, number), evidence, 0..reply.len());
+        self.completions.supply(|| reply);
     }
 }

@@ -8,6 +8,7 @@ use sunstar_client::Credentials;
 use sunstar_peering::News;
 use sunstar_reactor::{AdminAnswer, CoreMessage, GroupOperation};
 use sunstar_resp::Message;
+use sunstar_wire::client::LocalReply;
 
 use super::socket::Handed;
 use crate::admin::CoreReport;
@@ -46,6 +47,9 @@ impl Letter {
         match self {
             Self::Core(CoreMessage::Request { frame, .. }) => frame.len(),
             Self::Core(CoreMessage::Reply { bytes, .. }) => bytes.len(),
+            Self::Core(CoreMessage::LocalReplies(it)) => {
+                it.replies.iter().map(LocalReply::size).sum()
+            }
             _ => 0,
         }
     }

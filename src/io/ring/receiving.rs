@@ -161,7 +161,7 @@ impl Core {
             }
             Role::Forward(connection) => {
                 let listener = self.resp.as_mut().expect("it made the connection");
-                listener.transport.replied(connection, frame.bytes, self.now);
+                listener.transport.received(connection, frame.bytes, self.now);
             }
             Role::Arriving(_) | Role::Resp | Role::Parted => unreachable!("these send no frames"),
         }
@@ -205,7 +205,7 @@ impl Core {
         let connection = ConnectionId(token.0);
         match (role, &mut self.resp) {
             (Role::Resp, Some(listener)) => {
-                listener.transport.gateway.received(connection, request, self.now)
+                listener.transport.gateway.received(connection, request, self.now);
             }
             _ => self.step(Input::ClientFrame { connection, frame: request }),
         }

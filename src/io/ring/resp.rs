@@ -1,10 +1,9 @@
-//! Redis clients: carries out what their door asks for.
+//! Redis clients: carries out what their gateway asks for.
 
 use sunstar_base::{ConnectionId, CoreId};
 use sunstar_peering::Ending;
 use sunstar_reactor::Input;
 use sunstar_resp::{Output, TransportOutput};
-use sunstar_wire::frame::trusted_frames;
 use sunstar_wire::pubsub::ToGateway;
 
 use super::authentication::EditAsker;
@@ -56,10 +55,11 @@ impl Core {
         {
             match output {
                 TransportOutput::Gateway(output) => self.obey_gateway(output),
-                TransportOutput::Local(connection, frames) => {
-                    for frame in trusted_frames(&frames) {
-                        self.step(Input::ClientFrame { connection, frame: frame.bytes });
-                    }
+                TransportOutput::Local(connection) => {
+                    self.stepped = true;
+                    listener.transport.lend_frames(connection, |frame| {
+                        self.reactor.step(self.now, Input::ClientFrame { connection, frame });
+                    });
                 }
                 TransportOutput::LocalClosed(connection) => {
                     self.step(Input::ClientClosed { connection });
@@ -104,7 +104,7 @@ impl Core {
             }
             Output::TellChanges { wanted } => self.step(Input::TellChanges { wanted }),
             Output::PubSub(message) => self.step(Input::PubSub(message)),
-            Output::Core(_) => unreachable!("the door routes the client core"),
+            Output::Core(_) => unreachable!("the transport routes the client core"),
         }
     }
 }

@@ -1,7 +1,8 @@
 //! A turn: everything that waits is taken in, the reactor does its work, and what it asks for is queued.
 
 use sunstar_base::{CoreId, Time};
-use sunstar_reactor::{Close, CoreMessage, CoreSend, Effects, Input, Reply};
+use sunstar_reactor::{Close, CoreMessage, CoreSend, Effects, Input, LocalReplies, Reply};
+use sunstar_wire::client::is_local;
 
 use super::authentication::EditAsker;
 use super::core::Core;
@@ -154,12 +155,11 @@ impl Core {
             self.send_to_core(to, message);
         }
         for Reply { connection, bytes } in effects.replies.drain(..) {
-            match &mut self.resp {
-                Some(listener) if listener.transport.owns(connection) => {
-                    listener.transport.replied(connection, &bytes, self.now);
-                }
-                _ => self.reply(connection, bytes),
-            }
+            self.reply(connection, bytes);
+        }
+        for LocalReplies { connection, replies } in effects.local_replies.drain(..) {
+            let listener = self.resp.as_mut().expect("it made the connection");
+            listener.transport.local_replies(connection, replies, self.now);
         }
         if let Some(listener) = &mut self.resp
             && !effects.changes.is_empty()
@@ -171,7 +171,7 @@ impl Core {
         }
         for Close { connection, reason } in effects.closes.drain(..) {
             match &mut self.resp {
-                Some(listener) if listener.transport.owns(connection) => {
+                Some(listener) if is_local(connection) => {
                     tracing::error!(core = %self.id, reason, "the reactor could not read a frame of the gateway's");
                     listener.transport.route_closed(connection, self.now);
                 }

@@ -1,4 +1,4 @@
-//! Answers as frames: results of applied entries (`entries`), values read (`rounds`), refusals.
+//! Answers: results of applied entries (`entries`), values read (`rounds`), refusals.
 
 mod entries;
 mod rounds;
@@ -26,7 +26,7 @@ pub(crate) struct Counters {
     pub expired: u64,
 }
 
-/// Builds answers; its buffers are reused, so that an answer costs no allocation.
+/// Builds answers, which share their reply's buffers, so that an answer costs no allocation.
 #[derive(Default)]
 pub(super) struct Answers {
     builder: ReplyBuilder,
@@ -70,7 +70,7 @@ impl Answers {
         let answer = Answer { status: Status::Ok, number, index: Index::ZERO, position: 0 };
         self.builder.push(answer, Some(value));
         let head = context.head(waiting.request, Outcome::Ok);
-        replies.append_values(waiting.origin, |out| self.builder.encode(&head, out));
+        replies.send_values(waiting.origin, &head, &mut self.builder);
     }
 
     /// Tells a waiter that its frame did not and will not happen.
@@ -83,7 +83,7 @@ impl Answers {
         replies: &mut Replies,
     ) {
         let head = context.head(waiting.request, outcome);
-        self.builder.encode_refusal(&head, detail, replies.buffer(waiting.origin));
+        replies.send_refusal(waiting.origin, (&head, detail), &mut self.builder);
     }
 
     /// Refuses a frame, some of whose slots other groups are to be asked for.
@@ -96,7 +96,8 @@ impl Answers {
         replies: &mut Replies,
     ) {
         let head = context.head(waiting.request, outcome);
-        self.builder.encode_elsewhere(&head, elsewhere, replies.buffer(waiting.origin));
+        self.builder.name_elsewhere(elsewhere);
+        replies.send(waiting.origin, &head, &mut self.builder);
     }
 }
 

@@ -30,7 +30,7 @@ use self::proposed::Proposed;
 use self::queue::{Draft, Origin, Queue, Waiting};
 use self::reads::Reads;
 use self::replies::Replies;
-use crate::effects::Effects;
+use crate::effects::{Effects, LocalReplies};
 use crate::movement::orders::Hosted;
 
 /// The writes and reads that wait at one replica.
@@ -132,7 +132,12 @@ impl Outbox {
 
     /// Passes another core's reply on to a connection of this one.
     pub(crate) fn relay(&mut self, connection: ConnectionId, bytes: &[u8]) {
-        self.replies.buffer(Origin { core: None, connection }).extend_from_slice(bytes);
+        self.replies.buffer(Origin { core: None, connection }).frames.extend_from_slice(bytes);
+    }
+
+    /// The same for a local connection.
+    pub(crate) fn relay_local(&mut self, LocalReplies { connection, replies }: LocalReplies) {
+        self.replies.buffer(Origin { core: None, connection }).local.extend(replies);
     }
 
     /// Hands the turn's replies out.

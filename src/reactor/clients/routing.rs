@@ -1,58 +1,82 @@
 //! Where a client's frame goes: into a group's queue here, to the core that has the group, or back
 //! with the name of the node that has it.
 
-use sunstar_base::{AlignedBuf, ConnectionId, GroupId, Mistake, NodeId, Time, makes};
+use sunstar_base::{AlignedBuf, ConnectionId, CoreId, GroupId, Mistake, NodeId, Time, makes};
 use sunstar_placement::{META, ShardMap};
 use sunstar_wire::backup::BackupRequest;
-use sunstar_wire::client::{Operation, OperationKind, Outcome, Request, parse_request};
+use sunstar_wire::client::{
+    Operation, OperationKind, Outcome, Request, is_local, parse_request, route,
+};
 use sunstar_wire::frame::{self, Frame, FrameKind};
 use sunstar_wire::map::{ClusterView, GroupView, NodeView, SlotRun};
 
 use super::Outbox;
 use super::answers::Context;
-use super::queue::{Draft, Origin, Waiting};
+use super::queue::{Draft, Origin, Queue, Waiting, payload_of};
 use crate::Reactor;
 use crate::effects::{CoreMessage, CoreSend};
 use crate::members::directory::Whereabouts;
 
 impl Reactor {
-    /// A frame from a client of this core, or of another core of this node.
-    pub(crate) fn client_frame(&mut self, now: Time, origin: Origin, bytes: &[u8]) {
-        let parsed = frame::scan_trusted(bytes);
-        if let Some(frame) = parsed.filter(|frame| frame.kind == FrameKind::Backup) {
-            return match BackupRequest::parse(&frame) {
-                Ok(request) => self.backup_request(now, origin, request),
-                Err(error) => self.malformed(origin, error.to_string()),
-            };
-        }
-        let request = parsed.as_ref().map(parse_request);
-        match (parsed, request) {
-            (Some(frame), Some(Ok(request))) => self.request(now, origin, &frame, request),
-            (_, Some(Err(error))) => self.malformed(origin, error.to_string()),
-            _ => self.malformed(origin, "not a frame".to_owned()),
+    /// A frame from a client of this core. Bytes that no client of ours sends close the connection.
+    pub(crate) fn client_frame(&mut self, now: Time, connection: ConnectionId, bytes: &[u8]) {
+        let origin = Origin { core: None, connection };
+        let Some(frame) = frame::scan_trusted(bytes) else {
+            return self.core.outbox.replies.close(connection, "not a frame".to_owned());
+        };
+        let routed = match frame.kind {
+            FrameKind::Backup => BackupRequest::parse(&frame)
+                .map(|request| self.backup_request(now, origin, request)),
+            // The node's own gateway has built the frame, and has checked its commands.
+            _ if is_local(connection) => {
+                route(&frame).map(|to| self.request(now, origin, to, &frame))
+            }
+            _ => parse_request(&frame).map(|it| self.request(now, origin, it.route(), &frame)),
+        };
+        if let Err(error) = routed {
+            self.core.outbox.replies.close(connection, error.to_string());
         }
     }
 
-    fn request(&mut self, now: Time, origin: Origin, frame: &Frame<'_>, request: Request<'_>) {
-        match request {
-            Request::Map { request } => self.map(Waiting { origin, request }),
-            Request::Read(batch) => {
-                let waiting = Waiting { origin, request: batch.request };
-                self.read(waiting, batch.group, frame);
-            }
-            Request::Write(batch) => {
-                let waiting = Waiting { origin, request: batch.request };
-                let grows = || !batch.operations().all(|operation| shrinks(&operation));
-                let refused =
-                    self.is_memory_full() && self.admits_by_memory(batch.group) && grows();
-                self.write(now, waiting, batch.group, frame, refused);
-            }
-            // Without a session nobody could delete.
-            Request::OpenSession { request, group }
-            | Request::CloseSession { request, group, .. } => {
-                self.write(now, Waiting { origin, request }, group, frame, false);
-            }
+    /// A frame that another core of this node has taken from its client and verified. Writes keep their buffer.
+    pub(crate) fn forwarded_frame(
+        &mut self,
+        now: Time,
+        (core, connection): (CoreId, ConnectionId),
+        bytes: AlignedBuf,
+    ) {
+        let frame = frame::scan_trusted(&bytes).expect("it was a frame when it left");
+        let (request, group) = route(&frame).expect("it was a request when it left");
+        let waiting = Waiting { origin: Origin { core: Some(core), connection }, request };
+        if frame.kind == FrameKind::Read {
+            self.read(waiting, group, &frame);
+        } else if let Some(i) =
+            self.admit_write(now, waiting, group, &frame, self.is_too_much(group, &frame))
+        {
+            self.enqueue(i, |queue| queue.push_owned(&[waiting], bytes));
         }
+    }
+
+    fn request(
+        &mut self,
+        now: Time,
+        origin: Origin,
+        (request, group): (u64, GroupId),
+        frame: &Frame<'_>,
+    ) {
+        let waiting = Waiting { origin, request };
+        match frame.kind {
+            FrameKind::MapRequest => self.map(waiting),
+            FrameKind::Read => self.read(waiting, group, frame),
+            _ => self.write(now, waiting, group, frame, self.is_too_much(group, frame)),
+        }
+    }
+
+    /// Whether there is no memory for a client's frame. Sessions are exempt: without one nobody could delete.
+    fn is_too_much(&self, group: GroupId, frame: &Frame<'_>) -> bool {
+        self.is_memory_full()
+            && self.admits_by_memory(group)
+            && matches!(parse_request(frame), Ok(Request::Write(batch)) if !batch.operations().all(|it| shrinks(&it)))
     }
 
     /// Whether full memory keeps a group's frames out of its log. With allowances each command has its own fate there.
@@ -75,8 +99,23 @@ impl Reactor {
         frame: &Frame<'_>,
         too_much: bool,
     ) {
+        if let Some(i) = self.admit_write(now, waiting, group, frame, too_much) {
+            self.enqueue(i, |queue| queue.push(waiting, frame.bytes));
+        }
+    }
+
+    /// The position of the replica that takes such a frame. If there is none, the frame was rejected or passed on.
+    fn admit_write(
+        &mut self,
+        now: Time,
+        waiting: Waiting,
+        group: GroupId,
+        frame: &Frame<'_>,
+        too_much: bool,
+    ) -> Option<usize> {
         let Some(i) = self.served_position(group) else {
-            return self.elsewhere(waiting, group, frame);
+            self.elsewhere(waiting, group, frame);
+            return None;
         };
         let (lane, length) = (self.lane_for(i), frame.bytes.len());
         let crowded = self.is_crowded(length);
@@ -84,34 +123,32 @@ impl Reactor {
             let (context, detail) = (self.replicas[i].context(&self.core), refusal.to_string());
             let Outbox { answers, replies } = &mut self.core.outbox;
             let outcome = Outcome::Overloaded;
-            return answers.refuse(waiting, outcome, Some(&detail), context, replies);
+            answers.refuse(waiting, outcome, Some(&detail), context, replies);
+            return None;
         }
         let replica = &mut self.replicas[i];
         let leads = lane.is_some() || replica.is_leader() || replica.awaits_leader();
-        let refusal = if !leads || replica.is_quarantined() || replica.is_fenced(&self.core) {
-            Some(Outcome::NotLeader)
+        if !leads || replica.is_quarantined() || replica.is_fenced(&self.core) {
+            replica.refuse_all(&mut self.core, &[waiting], Outcome::NotLeader);
         } else if replica.is_stalled() {
-            Some(Outcome::MemoryFull)
+            replica.refuse_all(&mut self.core, &[waiting], Outcome::MemoryFull);
         } else if too_much {
-            return replica.refuse_and_send_on(
-                &mut self.core,
-                (waiting, frame),
-                Outcome::MemoryFull,
-            );
+            replica.refuse_and_send_on(&mut self.core, (waiting, frame), Outcome::MemoryFull);
         } else if replica.lacks_room_elsewhere(&self.core, (frame, lane), now) {
-            return replica.refuse_and_send_on(&mut self.core, (waiting, frame), Outcome::DiskFull);
+            replica.refuse_and_send_on(&mut self.core, (waiting, frame), Outcome::DiskFull);
         } else if crowded || replica.requests.queue.is_full(length) {
-            Some(Outcome::Overloaded)
+            replica.refuse_all(&mut self.core, &[waiting], Outcome::Overloaded);
         } else {
-            None
-        };
-        if let Some(outcome) = refusal {
-            return replica.refuse_all(&mut self.core, &[waiting], outcome);
+            return Some(i);
         }
-        if !replica.has_to_propose() {
+        None
+    }
+
+    fn enqueue(&mut self, i: usize, push: impl FnOnce(&mut Queue)) {
+        if !self.replicas[i].has_to_propose() {
             self.queued.push(i);
         }
-        replica.requests.queue.push(waiting, frame.bytes);
+        push(&mut self.replicas[i].requests.queue);
         self.count(i);
     }
 
@@ -149,8 +186,7 @@ impl Reactor {
         let is_here = member && group != META && group.lane() == 0;
         if is_here && home != config.core && waiting.origin.core.is_none() {
             let connection = waiting.origin.connection;
-            let frame = AlignedBuf::copy_of(frame.bytes);
-            let message = CoreMessage::Request { connection, frame };
+            let message = CoreMessage::Request { connection, frame: payload_of(frame.bytes) };
             self.forwards.push(CoreSend { to: home, message });
             return;
         }
@@ -163,15 +199,7 @@ impl Reactor {
     /// Too much waits for the core that this frame was to go to.
     pub(crate) fn not_forwarded(&mut self, connection: ConnectionId, bytes: &[u8]) {
         let frame = frame::scan_trusted(bytes).expect("it was a frame when it left");
-        let (request, group) = match parse_request(&frame) {
-            Ok(Request::Read(batch)) => (batch.request, batch.group),
-            Ok(Request::Write(batch)) => (batch.request, batch.group),
-            Ok(
-                Request::OpenSession { request, group }
-                | Request::CloseSession { request, group, .. },
-            ) => (request, group),
-            Ok(Request::Map { .. }) | Err(_) => unreachable!("nothing else is for another core"),
-        };
+        let (request, group) = route(&frame).expect("it was a request when it left");
         let waiting = Waiting { origin: Origin { core: None, connection }, request };
         let leader = self.core.known_leader(group);
         let context = Context { group, epoch: self.core.map.epoch, leader };
@@ -246,15 +274,7 @@ impl Reactor {
                 .map(|(first, last, group)| SlotRun { first, last, group })
                 .collect(),
         };
-        view.encode(waiting.request, self.core.outbox.replies.buffer(waiting.origin));
-    }
-
-    /// Bytes that no client of ours sends: the connection is closed.
-    fn malformed(&mut self, origin: Origin, reason: String) {
-        match origin.core {
-            None => self.core.outbox.replies.close(origin.connection, reason),
-            Some(core) => tracing::error!(%core, reason, "a core forwarded a malformed frame"),
-        }
+        self.core.outbox.replies.send_map(waiting, view);
     }
 
     /// Clients' commands came for a lane here.
@@ -263,11 +283,7 @@ impl Reactor {
         if self.is_crowded(length) || replica.requests.queue.is_full(length) {
             return replica.refuse_all(&mut self.core, &draft.waiting, Outcome::Overloaded);
         }
-        if !replica.has_to_propose() {
-            self.queued.push(i);
-        }
-        self.replicas[i].requests.queue.push_draft(draft);
-        self.count(i);
+        self.enqueue(i, |queue| queue.push_owned(&draft.waiting, draft.payload));
     }
 }
 

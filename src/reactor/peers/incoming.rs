@@ -6,7 +6,6 @@ use sunstar_raft as raft;
 use sunstar_wire::frame;
 use sunstar_wire::peer::{self, PeerMessage};
 
-use crate::clients::queue;
 use crate::convert::Incoming;
 use crate::effects::CoreMessage;
 use crate::members::presence::says_who_leads;
@@ -95,11 +94,12 @@ impl Reactor {
     pub(crate) fn core_message(&mut self, now: Time, from: CoreId, message: CoreMessage) {
         match message {
             CoreMessage::Request { connection, frame } => {
-                self.client_frame(now, queue::Origin { core: Some(from), connection }, &frame);
+                self.forwarded_frame(now, (from, connection), frame);
             }
             CoreMessage::Reply { connection, bytes } => {
                 self.core.outbox.relay(connection, &bytes);
             }
+            CoreMessage::LocalReplies(replies) => self.core.outbox.relay_local(replies),
             CoreMessage::Whereabouts { group, told } => _ = self.learn(group, &told),
             CoreMessage::Map { bytes } => self.adopt_map(now, &bytes),
             CoreMessage::MapOverdue { bytes } => self.map_overdue(&bytes),

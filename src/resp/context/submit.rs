@@ -4,6 +4,7 @@ use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::decimal::read as integer;
 use sunstar_base::scope::Scope;
 use sunstar_base::{ConnectionId, Slot};
+use sunstar_client::core::Tail;
 use sunstar_client::{self as client, CommandError};
 use sunstar_commands::{Command, Id};
 
@@ -32,11 +33,14 @@ impl Context {
         let (ticket, shape) = if let Some((native, shape)) = native {
             (self.submit(native, reach.slot), shape)
         } else {
-            let mut call = std::mem::take(&mut self.calls.buffer);
-            write_call(self.scope_of(command, database), command, args, &mut call);
-            let reads = reach.way == Way::Read;
-            let ticket = self.submit(client::Command::Call { key, call: &call, reads }, reach.slot);
-            self.calls.buffer = call;
+            let mut head = std::mem::take(&mut self.calls.buffer);
+            write_head(self.scope_of(command, database), command, &mut head);
+            let call = client::Command::Call { key, call: &head, reads: reach.way == Way::Read };
+            // The arguments go from where they were received straight into the frame.
+            let length = args.from(1).map(|argument| size_of::<u32>() + argument.len()).sum();
+            let write = |out: &mut Vec<u8>| write_arguments(args, out);
+            let ticket = self.submit_with_tail(call, Some(&Tail::new(length, &write)), reach.slot);
+            self.calls.buffer = head;
             (ticket, Shape::Reply)
         };
         Ok((ticket.map_err(|error| format!("ERR {error}"))?, shape))
@@ -91,8 +95,17 @@ impl Context {
         native: client::Command<'_>,
         slot: Option<Slot>,
     ) -> Result<usize, CommandError> {
+        self.submit_with_tail(native, None, slot)
+    }
+
+    fn submit_with_tail(
+        &mut self,
+        native: client::Command<'_>,
+        tail: Option<&Tail<'_>>,
+        slot: Option<Slot>,
+    ) -> Result<usize, CommandError> {
         let ticket = self.calls.free_tickets.pop().unwrap_or(self.calls.pending.len());
-        let taken = self.calls.core.submit_with_slot(self.now, ticket as u64, native, slot);
+        let taken = self.calls.core.submit_with_tail(self.now, ticket as u64, (native, tail), slot);
         if taken.is_err() && ticket < self.calls.pending.len() {
             self.calls.free_tickets.push(ticket);
         }
@@ -136,11 +149,20 @@ impl Context {
 
 /// A command as a call: its name in upper case, and its arguments as they are.
 pub(crate) fn write_call(scope: Scope, command: &Command, args: Args<'_>, call: &mut Vec<u8>) {
+    write_head(scope, command, call);
+    write_arguments(args, call);
+}
+
+/// Replaces `call` by what precedes a command's arguments.
+fn write_head(scope: Scope, command: &Command, call: &mut Vec<u8>) {
     call.clear();
     scope.write(call);
     push_argument(call, command.name.as_bytes());
     let name = call.len() - command.name.len();
     call[name..].make_ascii_uppercase();
+}
+
+fn write_arguments(args: Args<'_>, call: &mut Vec<u8>) {
     args.from(1).for_each(|argument| push_argument(call, argument));
 }
 

@@ -1,6 +1,6 @@
 //! Replies: built by servers, read by clients.
 
-use std::slice;
+use std::{mem, slice};
 
 use sunstar_base::limits::{
     CLIENT_FRAME_BODY_MAX, FRAME_COMMANDS_MAX, FRAME_REPLIES_MAX, VALUE_MAX,
@@ -100,6 +100,11 @@ impl ReplyBuilder {
         self.data.extend_from_slice(value);
     }
 
+    /// Bytes of its answers and their values.
+    pub fn size(&self) -> usize {
+        size_of_val(&self.answers[..]) + self.data.len()
+    }
+
     /// The status of the answer that was added last.
     pub fn last_status(&self) -> Option<Status> {
         self.answers.last().map(|&row| Status::from_number(schema::Answer(row).status()))
@@ -129,8 +134,9 @@ impl ReplyBuilder {
         self.encode_with(head, detail, out);
     }
 
-    /// Appends a refusal for want of room to `out` that says whom to ask for some ascending runs of slots.
-    pub fn encode_elsewhere(&mut self, head: &ReplyHead, runs: &[SlotRun], out: &mut Vec<u8>) {
+    /// Replaces the answers by those of a refusal for want of room, which say whom to ask for some ascending runs of
+    /// slots.
+    pub fn name_elsewhere(&mut self, runs: &[SlotRun]) {
         self.clear();
         for &SlotRun { first, last, group } in runs {
             let (position, index) = (first.into(), Index(last.into()));
@@ -139,7 +145,15 @@ impl ReplyBuilder {
                 None,
             );
         }
-        self.encode(head, out);
+    }
+
+    /// Hands the answers over as they are, to a client in this process, and is empty again.
+    pub fn take(&mut self, head: &ReplyHead) -> OwnedReply {
+        OwnedReply {
+            head: *head,
+            answers: hand_over(&mut self.answers),
+            data: hand_over(&mut self.data),
+        }
     }
 
     /// Drops the answers; the storage stays.
@@ -171,12 +185,45 @@ impl ReplyBuilder {
     }
 }
 
+/// Takes what `buffer` holds, and leaves room for about as much, because growing would copy the next reply.
+fn hand_over<T>(buffer: &mut Vec<T>) -> Vec<T> {
+    if buffer.is_empty() {
+        return Vec::new();
+    }
+    mem::replace(buffer, Vec::with_capacity(buffer.capacity().min(2 * buffer.len())))
+}
+
 /// A `schema::Answer` as it lies in the frame.
 type Row = [u8; size_of::<schema::Answer>()];
 
 /// The longest beginning of `text` that is within `DETAIL_MAX`.
 fn cut(text: &str) -> &str {
     &text[..text.floor_char_boundary(DETAIL_MAX)]
+}
+
+/// A reply that never was a frame: the buffers in which a [`ReplyBuilder`] gathered it.
+#[derive(Debug)]
+pub struct OwnedReply {
+    head: ReplyHead,
+    answers: Vec<Row>,
+    data: Vec<u8>,
+}
+
+impl OwnedReply {
+    /// What [`parse_reply`] would make of its frame, without the `detail` for people.
+    pub fn view(&self) -> ReplyView<'_> {
+        ReplyView { head: self.head, detail: "", answers: &self.answers, data: &self.data }
+    }
+
+    /// See [`ReplyView::values`].
+    pub fn into_values(self) -> Vec<u8> {
+        self.data
+    }
+
+    /// Bytes of memory that it holds.
+    pub fn size(&self) -> usize {
+        size_of::<Self>() + self.answers.capacity() * size_of::<Row>() + self.data.capacity()
+    }
 }
 
 /// A reply, read in place.
@@ -209,6 +256,11 @@ impl<'a> ReplyView<'a> {
         let run = schema::Answer(*self.answers.get(self.answers.partition_point(is_before))?);
         let group = u32::try_from(run.number()).ok().map(GroupId);
         group.filter(|_| run.position() <= slot.number().into())
+    }
+
+    /// The values of all answers, one after another.
+    pub const fn values(&self) -> &'a [u8] {
+        self.data
     }
 
     /// The answers in the commands' order, each with the value it read or nothing.

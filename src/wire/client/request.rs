@@ -46,6 +46,19 @@ pub enum Request<'a> {
     },
 }
 
+impl Request<'_> {
+    /// What [`route`] says of its frame.
+    pub const fn route(&self) -> (u64, GroupId) {
+        match *self {
+            Self::Write(WriteBatch { request, group, .. })
+            | Self::Read(ReadBatch { request, group, .. })
+            | Self::OpenSession { request, group }
+            | Self::CloseSession { request, group, .. } => (request, group),
+            Self::Map { request } => (request, GroupId(0)),
+        }
+    }
+}
+
 /// Commands of one session for one group.
 #[derive(Clone, Copy, Debug)]
 pub struct WriteBatch<'a> {

@@ -1,5 +1,7 @@
 //! Encoding requests: the client's side.
 
+use std::{iter, mem};
+
 use sunstar_base::limits::{
     CALL_MAX, CLIENT_FRAME_BODY_MAX, FRAME_COMMANDS_MAX, KEY_MAX, VALUE_MAX,
 };
@@ -7,19 +9,49 @@ use sunstar_base::{GroupId, Sequence, SessionId};
 
 use super::request::Row;
 use super::{Operation, OperationKind};
-use crate::flat::{Field, append_flat};
-use crate::frame::{FrameKind, HEADER};
+use crate::flat::{Field, append_flat, write_prefix};
+use crate::frame::{FrameKind, HEADER, add_checksums, finish_frame};
 use crate::generated::client as schema;
 
 /// Gathers commands and encodes them as one frame; used again and again, it allocates nothing.
+///
+/// The commands' bytes end the frame. They are written behind some headroom, so that sealing can put the rest in front
+/// of them without moving them.
 #[derive(Default)]
 pub struct RequestBuilder {
     /// At most `FRAME_COMMANDS_MAX`.
     rows: Vec<Row>,
-    /// The commands' bytes: as many as the rows' lengths add up to.
-    data: Vec<u8>,
+    /// `headroom` bytes of no meaning, then the commands' bytes: as many as the rows' lengths add up to.
+    buffer: Vec<u8>,
+    /// A multiple of eight. Grows when a frame needs more.
+    headroom: usize,
+    /// Scratch space for what precedes the commands' bytes.
+    prefix: Vec<u8>,
     /// Whether all of the commands are to happen or none; the next `clear` ends it.
     atomic: bool,
+}
+
+/// A `Write` or `Read` frame, in the buffer in which its commands were gathered.
+#[derive(Debug, Default)]
+pub struct SealedRequest {
+    buffer: Vec<u8>,
+    /// Where in it the frame begins.
+    start: usize,
+    has_checksums: bool,
+}
+
+impl SealedRequest {
+    /// The frame. Its checksums are zero until they are added.
+    pub fn bytes(&self) -> &[u8] {
+        &self.buffer[self.start..]
+    }
+
+    /// Adds the checksums, which a frame needs on a network and in a log.
+    pub fn add_checksums(&mut self) {
+        if !mem::replace(&mut self.has_checksums, true) {
+            add_checksums(&mut self.buffer[self.start..]);
+        }
+    }
 }
 
 impl RequestBuilder {
@@ -46,13 +78,14 @@ impl RequestBuilder {
     }
 
     /// Bytes of the commands' keys, values and expected values.
+    #[inline]
     pub fn data_len(&self) -> usize {
-        self.data.len()
+        self.buffer.len() - self.headroom
     }
 
     /// Whether one more command with this many bytes of key, value and expected value fits the frame.
     pub fn fits(&self, bytes: usize) -> bool {
-        Self::holds(self.rows.len() + 1, self.data.len() + bytes)
+        Self::holds(self.rows.len() + 1, self.data_len() + bytes)
     }
 
     /// Whether one frame holds so many commands with so many bytes of keys, values and expected values.
@@ -66,16 +99,31 @@ impl RequestBuilder {
     /// # Panics
     /// If the key, value or expected value breaks a limit, or the frame is full: `fits` tells.
     pub fn push(&mut self, operation: &Operation<'_>) {
+        self.push_with(operation, 0, |_| {});
+    }
+
+    /// Adds a command whose value continues with the `more` bytes that `write` appends.
+    ///
+    /// # Panics
+    /// As `push`, and if `write` appends another number of bytes.
+    #[inline]
+    pub fn push_with(
+        &mut self,
+        operation: &Operation<'_>,
+        more: usize,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) {
         let Operation { sequence, kind, flags, key, value, expected } = *operation;
-        let lengths = [key.len(), value.len(), expected.len()];
+        let value_length = value.len() + more;
+        let size = key.len() + value_length + expected.len();
         assert!((1..=KEY_MAX).contains(&key.len()), "a key of {} bytes", key.len());
         let value_max = if kind == OperationKind::Call { CALL_MAX } else { VALUE_MAX };
-        assert!(value.len() <= value_max, "a value of {} bytes", value.len());
+        assert!(value_length <= value_max, "a value of {value_length} bytes");
         assert!(expected.len() <= VALUE_MAX, "an expected value of {} bytes", expected.len());
-        assert!(self.fits(lengths.iter().sum()), "{lengths:?} bytes do not fit the frame");
+        assert!(self.fits(size), "{size} bytes do not fit the frame");
         let row = schema::Operation::new(
             sequence.0,
-            u32::try_from(value.len()).expect("VALUE_MAX is far below"),
+            u32::try_from(value_length).expect("VALUE_MAX is far below"),
             u32::try_from(expected.len()).expect("VALUE_MAX is far below"),
             u16::try_from(key.len()).expect("KEY_MAX is far below"),
             kind.number(),
@@ -83,9 +131,17 @@ impl RequestBuilder {
             0,
         );
         self.rows.push(row.0);
-        for bytes in [key, value, expected] {
-            self.data.extend_from_slice(bytes);
+        let end = self.buffer.len() + size;
+        self.buffer.reserve(size + SUFFIX_MAX);
+        self.buffer.extend_from_slice(key);
+        if !value.is_empty() {
+            self.buffer.extend_from_slice(value);
         }
+        write(&mut self.buffer);
+        if !expected.is_empty() {
+            self.buffer.extend_from_slice(expected);
+        }
+        assert_eq!(self.buffer.len(), end, "a value has the length that was announced");
     }
 
     /// Adds a read of `key`.
@@ -106,41 +162,110 @@ impl RequestBuilder {
         lowest_awaited: Sequence,
         out: &mut Vec<u8>,
     ) {
-        let fields = [
-            Field::U64(request),
-            Field::U64(session.0),
-            Field::U64(lowest_awaited.0),
-            Field::U32(group.0),
-            Field::structs(&self.rows),
-            Field::bytes(&self.data),
-            if self.atomic { Field::U8(1) } else { Field::Absent },
-        ];
+        let data = Field::bytes(&self.buffer[self.headroom..]);
+        let fields = write_fields(
+            (request, group),
+            (session, lowest_awaited),
+            self.atomic,
+            &self.rows,
+            data,
+        );
         self.append(FrameKind::Write, &fields, out);
     }
 
     /// Appends a `Read` frame of the commands to `out`. They stay, to be sent again or cleared.
     pub fn encode_read(&self, request: u64, group: GroupId, out: &mut Vec<u8>) {
-        let (rows, data) = (Field::structs(&self.rows), Field::bytes(&self.data));
-        let fields = [Field::U64(request), Field::U32(group.0), rows, data];
-        self.append(FrameKind::Read, &fields, out);
+        let data = Field::bytes(&self.buffer[self.headroom..]);
+        self.append(FrameKind::Read, &read_fields((request, group), &self.rows, data), out);
+    }
+
+    /// Turns the commands into a frame where they are, and is empty again: a `Write` of a session with its lowest
+    /// awaited sequence, or without one a `Read`. The builder goes on in the buffer of `spare`.
+    ///
+    /// # Panics
+    /// If the frame is larger than `holds` expects: a bug of ours.
+    pub fn seal(
+        &mut self,
+        route: (u64, GroupId),
+        session: Option<(SessionId, Sequence)>,
+        spare: SealedRequest,
+    ) -> SealedRequest {
+        let data = Field::Vector { count: self.data_len(), bytes: &[] };
+        let kind = if let Some(session) = session {
+            write_prefix(
+                &write_fields(route, session, self.atomic, &self.rows, data),
+                &mut self.prefix,
+            );
+            FrameKind::Write
+        } else {
+            write_prefix(&read_fields(route, &self.rows, data), &mut self.prefix);
+            FrameKind::Read
+        };
+        if self.prefix.len() > self.headroom {
+            let more = self.prefix.len().next_power_of_two() - self.headroom;
+            self.buffer.splice(..0, iter::repeat_n(0, more));
+            self.headroom += more;
+        }
+        let (start, data_length) = (self.headroom - self.prefix.len(), self.data_len());
+        let mut buffer = mem::replace(&mut self.buffer, spare.buffer);
+        buffer[start..self.headroom].copy_from_slice(&self.prefix);
+        buffer.push(0);
+        finish_frame(kind, &mut buffer, start);
+        self.check_overhead(buffer.len() - start - data_length);
+        self.clear();
+        SealedRequest { buffer, start, has_checksums: false }
     }
 
     /// Drops the commands; the storage stays.
     pub fn clear(&mut self) {
         self.rows.clear();
-        self.data.clear();
+        self.buffer.resize(self.headroom, 0);
         self.atomic = false;
     }
 
-    #[inline]
     fn append<const N: usize>(&self, kind: FrameKind, fields: &[Field<'_>; N], out: &mut Vec<u8>) {
-        let body_start = out.len() + HEADER;
+        let start = out.len();
         append_flat(kind, fields, out);
-        // `holds` relies on it: a server closes the connection of a frame that is too large.
-        let overhead = out.len() - body_start - size_of_val(&self.rows[..]) - self.data.len();
-        assert!(overhead <= BODY_OVERHEAD, "{overhead} bytes beside the commands of a {kind:?}");
+        self.check_overhead(out.len() - start - self.data_len());
+    }
+
+    /// `holds` relies on it: a server closes the connection of a frame that is too large.
+    fn check_overhead(&self, frame_without_data: usize) {
+        let overhead = frame_without_data - HEADER - size_of_val(&self.rows[..]);
+        assert!(overhead <= BODY_OVERHEAD, "{overhead} bytes beside the commands of a frame");
     }
 }
+
+#[inline]
+const fn write_fields<'a>(
+    (request, group): (u64, GroupId),
+    (session, lowest_awaited): (SessionId, Sequence),
+    atomic: bool,
+    rows: &'a [Row],
+    data: Field<'a>,
+) -> [Field<'a>; 7] {
+    [
+        Field::U64(request),
+        Field::U64(session.0),
+        Field::U64(lowest_awaited.0),
+        Field::U32(group.0),
+        Field::structs(rows),
+        data,
+        if atomic { Field::U8(1) } else { Field::Absent },
+    ]
+}
+
+#[inline]
+const fn read_fields<'a>(
+    (request, group): (u64, GroupId),
+    rows: &'a [Row],
+    data: Field<'a>,
+) -> [Field<'a>; 4] {
+    [Field::U64(request), Field::U32(group.0), Field::structs(rows), data]
+}
+
+/// Bytes of a frame behind its commands' bytes, at most: a zero, and padding.
+const SUFFIX_MAX: usize = 8;
 
 /// Bytes of a `Write` or `Read` body beside its rows and data, at most.
 const BODY_OVERHEAD: usize = 128;

@@ -396,3 +396,53 @@ fn every_number_is_kept() {
     assert_eq!(Status::from_number(10), Status::ReplyFull);
     assert_eq!(OperationKind::from_number(8), OperationKind::Unknown(8));
 }
+
+#[test]
+fn a_frame_sealed_in_place_has_the_bytes_of_one_that_is_encoded() {
+    let mut random = fastrand::Rng::with_seed(41);
+    let (mut builder, mut spare) = (RequestBuilder::new(), SealedRequest::default());
+    for request in 0..500 {
+        let mut whole = RequestBuilder::new();
+        for sequence in (0..random.u64(0..=request / 4)).map(Sequence) {
+            let bytes: Vec<u8> = (0..random.usize(2..60)).map(|_| random.u8(..)).collect();
+            let (key, value, expected) = (&bytes[..1], &bytes[1..], &bytes[..random.usize(..2)]);
+            let operation =
+                Operation { sequence, kind: OperationKind::Call, flags: 0, key, value, expected };
+            whole.push(&operation);
+            let (value, rest) = value.split_at(random.usize(..=value.len()));
+            builder
+                .push_with(&Operation { value, ..operation }, rest.len(), |out| out.extend(rest));
+        }
+        if random.bool() {
+            whole.make_atomic();
+            builder.make_atomic();
+        }
+        let (group, session) = (GroupId(2), random.bool().then_some((SessionId(3), Sequence(4))));
+        let expected = encoded(|out| match session {
+            Some((session, lowest)) => whole.encode_write(request, group, session, lowest, out),
+            None => whole.encode_read(request, group, out),
+        });
+        spare = builder.seal((request, group), session, spare);
+        spare.add_checksums();
+        assert_eq!(spare.bytes(), &expected[..], "frame {request}");
+    }
+}
+
+#[test]
+fn a_reply_that_is_handed_over_reads_as_its_frame_does() {
+    let mut builder = ReplyBuilder::new();
+    for values in [&[&b"one"[..], b"", b"three"][..], &[], &[b""]] {
+        let fill = |builder: &mut ReplyBuilder| {
+            for value in values {
+                builder.push(ANSWER, Some(value));
+            }
+        };
+        fill(&mut builder);
+        let owned = builder.take(&HEAD);
+        fill(&mut builder);
+        let frame = encoded(|out| builder.encode(&HEAD, out));
+        let parsed = parse_reply(&sole_frame(&frame)).expect("a reply");
+        assert_eq!(format!("{:?}", owned.view()), format!("{parsed:?}"));
+        assert_eq!(owned.into_values(), values.concat());
+    }
+}

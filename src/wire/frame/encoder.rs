@@ -1,8 +1,9 @@
 //! Building frames.
 
 use flatbuffers::{FlatBufferBuilder, Vector, WIPOffset};
+use sunstar_base::checksum::crc32c;
 
-use super::{ALIGNMENT, FrameKind, HEADER, Header};
+use super::{ALIGNMENT, FrameKind, HEADER, HEADER_CHECKED, Header};
 
 /// Appends a frame with this body to `out`.
 ///
@@ -19,15 +20,28 @@ pub fn append_frame(kind: FrameKind, body: &[u8], out: &mut Vec<u8>) {
 pub(crate) fn append_written(kind: FrameKind, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     assert!(start.is_multiple_of(ALIGNMENT), "{start} bytes are not whole frames");
-    let body_start = start + HEADER;
     // Most frames are the only one of their buffer, and fit this.
     out.reserve(512);
     out.extend_from_slice(&[0; HEADER]);
     write(out);
+    finish_frame(kind, out, start);
+    add_checksums(&mut out[start..]);
+}
+
+/// Pads the frame that reaches from `start` to the end of `out`, and fills in its header but for the checksums.
+pub(crate) fn finish_frame(kind: FrameKind, out: &mut Vec<u8>, start: usize) {
+    let body_start = start + HEADER;
     let length = out.len() - body_start;
     out.resize(body_start + length.next_multiple_of(ALIGNMENT), 0);
-    let header = Header::of(kind, length, &out[body_start..]);
-    out[start..body_start].copy_from_slice(&header);
+    out[start..body_start].copy_from_slice(&Header::of(kind, length));
+}
+
+/// Fills in the checksums of a finished frame.
+pub(crate) fn add_checksums(frame: &mut [u8]) {
+    let (header, padded) = frame.split_at_mut(HEADER);
+    header[8..HEADER_CHECKED].copy_from_slice(&crc32c(padded).to_le_bytes());
+    let own_crc = crc32c(&header[..HEADER_CHECKED]);
+    header[HEADER_CHECKED..].copy_from_slice(&own_crc.to_le_bytes());
 }
 
 /// Builds bodies in storage it keeps, so that encoding allocates nothing once it is warm.

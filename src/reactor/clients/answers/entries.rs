@@ -130,7 +130,7 @@ impl Answers {
                     };
                 if let Some(waiting) = waiting.get(at.ordinal as usize) {
                     let head = ReplyHead { request: waiting.request, ..head };
-                    self.builder.encode(&head, replies.buffer(waiting.origin));
+                    replies.send(waiting.origin, &head, &mut self.builder);
                 }
                 at.ordinal += 1;
             }
@@ -145,7 +145,7 @@ impl Answers {
                 position: 0,
             };
             self.builder.push_written(answer, Some(&reply));
-            self.builder.encode(&context.head(0, Outcome::Ok), replies.buffer(origin));
+            replies.send(origin, &context.head(0, Outcome::Ok), &mut self.builder);
         }
         None
     }

@@ -77,7 +77,7 @@ impl Answers {
                 whom_to_ask(signpost, context.group, u16::try_from(slot).ok().and_then(Slot::new))
             });
             let head = context.head(waiting.request, Outcome::Ok);
-            replies.append_values(waiting.origin, |out| self.builder.encode(&head, out));
+            replies.send_values(waiting.origin, &head, &mut self.builder);
             round.answered += 1;
             round.answered_bytes += frame.bytes.len();
         }

@@ -1,0 +1,37 @@
+//! The local transport: how a Redis gateway reaches the reactors of its own node.
+//!
+//! Nothing here crosses a network, so there is no handshake and no byte stream. Requests are frames, because log entries
+//! hold them verbatim, but nobody verifies them. Replies are handed over as values.
+
+use sunstar_base::ConnectionId;
+
+use super::OwnedReply;
+use crate::map::ClusterView;
+
+/// Marks a reactor's name for a local connection. No socket has this bit.
+pub const LOCAL: u64 = 1 << 63;
+
+/// Whether a reactor's `connection` is a local one.
+#[inline]
+pub const fn is_local(connection: ConnectionId) -> bool {
+    connection.0 & LOCAL != 0
+}
+
+/// What a reactor says on a local connection.
+#[derive(Debug)]
+pub enum LocalReply {
+    /// In place of a `Reply` frame.
+    Answers(OwnedReply),
+    /// In place of a `MapReply` frame.
+    Map(ClusterView),
+}
+
+impl LocalReply {
+    /// Bytes of memory that its answers hold.
+    pub fn size(&self) -> usize {
+        match self {
+            Self::Answers(reply) => reply.size(),
+            Self::Map(_) => 0,
+        }
+    }
+}
