@@ -8,7 +8,7 @@ use sunstar::base::{
     Slot, Time,
 };
 use sunstar::placement::{NodeInfo, ShardMap};
-use sunstar::reactor::{Effects, Input, Reactor, ReactorConfig, Recovered, Reply};
+use sunstar::reactor::{Effects, Input, LocalReplies, Reactor, ReactorConfig, Recovered, Reply};
 use sunstar::wal::{SegmentId, WriteId};
 use sunstar::wire::frame::{Frame, Scan, scan};
 
@@ -30,6 +30,7 @@ pub(super) struct Cluster {
     nodes: Vec<Node>,
     /// Answers to clients that these have not taken yet.
     replies: Vec<Reply>,
+    local_replies: Vec<LocalReplies>,
 }
 
 struct Node {
@@ -71,7 +72,7 @@ impl Cluster {
             .map_err(|error| BenchError::Failed(error.to_string()))?;
         let now = Time(1_000_000);
         let nodes = ids.clone().map(|id| Node::new(now, id, &map, entries_memory_max)).collect();
-        let mut cluster = Self { now, map, nodes, replies: Vec::new() };
+        let mut cluster = Self { now, map, nodes, replies: Vec::new(), local_replies: Vec::new() };
         for node in &mut cluster.nodes {
             for other in ids.clone().filter(|&other| other != node.id) {
                 let incarnation = Incarnation(other.0);
@@ -131,6 +132,16 @@ impl Cluster {
         node.inbox.push(Arrival::Client(connection, AlignedBuf::copy_of(bytes)));
     }
 
+    /// Gives the first node a frame of its own gateway.
+    pub(super) fn send_locally(&mut self, connection: ConnectionId, frame: &[u8]) {
+        self.nodes[0].reactor.step(self.now, Input::ClientFrame { connection, frame });
+    }
+
+    /// What that gateway was answered.
+    pub(super) fn take_local_replies(&mut self) -> Vec<LocalReplies> {
+        std::mem::take(&mut self.local_replies)
+    }
+
     /// What clients were answered.
     pub(super) fn take_replies(&mut self) -> Vec<Reply> {
         std::mem::take(&mut self.replies)
@@ -166,6 +177,7 @@ impl Cluster {
         effects.map_adopted = None;
         effects.users = None;
         self.replies.append(&mut effects.replies);
+        self.local_replies.append(&mut effects.local_replies);
         assert!(effects.is_empty(), "nothing else is asked for here: {effects:?}");
         self.nodes[at].effects = effects;
     }

@@ -1,40 +1,44 @@
 //! Redis clients of a gateway on the first node. Each sends its next command when it has the reply to the last.
 
-use std::collections::BTreeMap;
 use std::io::Write;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use sunstar::base::{AlignedBuf, ClusterId, ConnectionId, CoreId, Micros, NodeId, Time};
-use sunstar::client::core::Action;
-use sunstar::resp::{Gateway, NodeFigures, NodeView, Output, Settings, View};
-use sunstar::wire::frame::{FrameKind, PROTOCOL_VERSION};
+use sunstar::base::{ClusterId, ConnectionId, CoreId, Micros, NodeId, Time};
+use sunstar::resp::{
+    Gateway, NodeFigures, NodeView, Output, Settings, Transport, TransportOutput, View,
+};
+use sunstar::wire::frame::{FrameKind, PROTOCOL_VERSION, scan_trusted};
 use sunstar::wire::handshake::ClientHelloReply;
 
 use super::Options;
-use super::cluster::{Cluster, for_each_frame};
+use super::cluster::Cluster;
 use crate::error::BenchError;
 
-/// Keys that are written and read.
-const KEYS: u64 = 12_000;
+/// Keys that are written and read, at most.
+const KEYS_MAX: usize = 12_000;
+
+/// Bytes of all their values, at most.
+const VALUES_MAX: usize = 8 << 20;
 
 /// What the clients send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Command {
     Set,
     Get,
+    Hset,
 }
 
 struct Clients {
-    gateway: Gateway,
-    /// Whom each of the gateway's own connections reaches.
-    nodes: BTreeMap<ConnectionId, NodeId>,
+    /// Its sockets are named by their connections and the nodes that they reach.
+    transport: Transport<(ConnectionId, NodeId)>,
     /// Commands that the gateway gets in the next turn.
     unsent: Vec<(ConnectionId, Vec<u8>)>,
     /// Replies that the clients have not looked at.
     replies: Vec<(ConnectionId, Vec<u8>)>,
+    keys: Vec<String>,
     value: String,
-    sent: u64,
+    sent: usize,
 }
 
 /// Writes every key, and then has the clients send `command` for the turns of one measurement. Returns how many were
@@ -46,10 +50,10 @@ pub(super) fn work(
     options: &Options,
     cluster: &mut Cluster,
     command: Command,
-) -> Result<u64, BenchError> {
+) -> Result<usize, BenchError> {
     let mut clients = Clients::new(cluster, options);
-    while clients.sent < 2 * KEYS {
-        clients.send_next(Command::Set)?;
+    while clients.sent < 2 * clients.keys.len() {
+        clients.send_next(if command == Command::Get { Command::Set } else { command })?;
         clients.turn(cluster);
     }
     let before = clients.sent;
@@ -86,11 +90,16 @@ impl Clients {
             keepalive_seconds: 300,
             unguessable: |bytes| bytes.fill(0),
         };
+        let (leaders, own) = (cluster.groups(), map.nodes[0].id);
+        let is_led_here = |key: &String| leaders.contains(&(cluster.group_of(key.as_bytes()), own));
+        let keys = (0_u64..u64::MAX).map(|number| format!("{number:016}"));
+        let keys = keys.filter(|key| !options.local || is_led_here(key));
+        let keys = keys.take(KEYS_MAX.min(VALUES_MAX / options.value_size.max(1))).collect();
         let up = NodeView { resp_address: None, is_up: true, since: Time(0) };
         let view = View {
             cluster: ClusterId(7),
-            node: map.nodes[0].id,
-            leaders: cluster.groups().into_iter().collect(),
+            node: own,
+            leaders: leaders.into_iter().collect(),
             nodes: map.nodes.iter().map(|node| (node.id, up.clone())).collect(),
             map: Rc::new(map),
             figures: NodeFigures::default(),
@@ -103,7 +112,14 @@ impl Clients {
             (connection, Vec::new())
         });
         let (replies, value) = (replies.collect(), "v".repeat(options.value_size));
-        Self { gateway, nodes: BTreeMap::new(), unsent: Vec::new(), replies, value, sent: 0 }
+        Self {
+            transport: Transport::new(gateway),
+            unsent: Vec::new(),
+            replies,
+            keys,
+            value,
+            sent: 0,
+        }
     }
 
     /// Each client that was answered makes its next command.
@@ -112,14 +128,18 @@ impl Clients {
             if bytes.starts_with(b"-") || bytes.starts_with(b"$-1") {
                 return Err(BenchError::Failed(format!("a reply was {}", bytes.escape_ascii())));
             }
-            let (key, value) = (self.sent % KEYS, &self.value);
+            let (key, value) = (&self.keys[self.sent % self.keys.len()], &self.value);
+            let size = value.len();
             bytes.clear();
             let written = match command {
-                Command::Get => write!(bytes, "*2\r\n$3\r\nGET\r\n$16\r\n{key:016}\r\n"),
+                Command::Get => write!(bytes, "*2\r\n$3\r\nGET\r\n$16\r\n{key}\r\n"),
                 Command::Set => {
-                    let size = value.len();
-                    write!(bytes, "*3\r\n$3\r\nSET\r\n$16\r\n{key:016}\r\n${size}\r\n{value}\r\n")
+                    write!(bytes, "*3\r\n$3\r\nSET\r\n$16\r\n{key}\r\n${size}\r\n{value}\r\n")
                 }
+                Command::Hset => write!(
+                    bytes,
+                    "*4\r\n$4\r\nHSET\r\n$16\r\n{key}\r\n$5\r\nfield\r\n${size}\r\n{value}\r\n"
+                ),
             };
             written.expect("it is written to memory");
             self.unsent.push((connection, bytes));
@@ -130,43 +150,49 @@ impl Clients {
 
     fn turn(&mut self, cluster: &mut Cluster) {
         cluster.turn(|| {});
-        let now = cluster.now();
-        self.gateway.tick(now);
+        let (now, transport) = (cluster.now(), &mut self.transport);
+        transport.gateway.tick(now);
         for reply in cluster.take_replies() {
-            self.gateway.core_received(reply.connection, &reply.bytes, now);
+            transport.received(reply.connection, &reply.bytes, now);
+        }
+        for local in cluster.take_local_replies() {
+            transport.local_replies(local.connection, local.replies, now);
         }
         for (connection, bytes) in self.unsent.drain(..) {
-            self.gateway.received(connection, &bytes, now);
+            transport.gateway.received(connection, &bytes, now);
         }
-        self.gateway.end_turn();
-        while let Some(output) = self.gateway.poll() {
+        transport.gateway.end_turn();
+        while let Some(output) = transport.poll(now, &NodeFigures::default) {
             match output {
-                Output::Send { connection, bytes } => self.replies.push((connection, bytes)),
-                Output::Core(Action::Connect { connection, address }) => {
-                    let node = cluster.map().nodes.iter().find(|it| it.client_address == address);
-                    self.nodes.insert(connection, node.expect("one of the map's").id);
-                    self.gateway.core_connected(connection, now);
+                TransportOutput::Gateway(Output::Send { connection, bytes }) => {
+                    self.replies.push((connection, bytes));
                 }
-                Output::Core(Action::Send { connection }) => self.pass_on(connection, cluster),
+                TransportOutput::Local(connection) => {
+                    transport
+                        .lend_frames(connection, |frame| cluster.send_locally(connection, frame));
+                }
+                TransportOutput::Dial(connection, address) => {
+                    let node = cluster.map().nodes.iter().find(|it| it.client_address == address);
+                    let socket = (connection, node.expect("one of the map's").id);
+                    transport.dialled(connection, Some(socket), now);
+                }
+                TransportOutput::Forward((connection, node), bytes) => {
+                    if scan_trusted(&bytes).is_some_and(|it| it.kind == FrameKind::ClientHello) {
+                        transport.received(connection, &welcome(node), now);
+                    } else {
+                        cluster.send(node, connection, &bytes);
+                    }
+                }
                 _ => {}
             }
         }
     }
+}
 
-    /// Greetings are answered here, as sockets do; the rest is for the reactors.
-    fn pass_on(&mut self, connection: ConnectionId, cluster: &mut Cluster) {
-        let (node, frames) =
-            (self.nodes[&connection], AlignedBuf::copy_of(self.gateway.core_unsent(connection)));
-        self.gateway.core_sent(connection, frames.len());
-        for_each_frame(&frames, |frame| {
-            if frame.kind != FrameKind::ClientHello {
-                return cluster.send(node, connection, frame.bytes);
-            }
-            let (mut reply, now, protocol) = (Vec::new(), cluster.now(), PROTOCOL_VERSION);
-            let (cluster, core) = (ClusterId(7), CoreId(0));
-            ClientHelloReply { protocol, cluster, node, core, smp: 1, refusal: None }
-                .encode(&mut reply);
-            self.gateway.core_received(connection, &reply, now);
-        });
-    }
+/// Another node's answer to a greeting, which comes from its sockets and not from its reactor.
+fn welcome(node: NodeId) -> Vec<u8> {
+    let (mut reply, cluster, core) = (Vec::new(), ClusterId(7), CoreId(0));
+    ClientHelloReply { protocol: PROTOCOL_VERSION, cluster, node, core, smp: 1, refusal: None }
+        .encode(&mut reply);
+    reply
 }

@@ -54,6 +54,10 @@ pub(crate) struct Options {
     /// Send this command through a Redis gateway instead, from as many clients as `--outstanding` says.
     #[arg(long, requires = "uncounted")]
     redis: Option<gateway::Command>,
+    /// Use only keys that the gateway's own node leads, as a client of Redis Cluster does. Otherwise two thirds of the
+    /// commands are forwarded.
+    #[arg(long, requires = "redis")]
+    local: bool,
 }
 
 /// Measures clusters that differ in their number of groups, prints one JSON line for each.
