@@ -151,6 +151,8 @@ fn what_a_lost_connection_leaves_open_is_unknown_and_never_twice() {
         history: Some(path.clone()),
         keys: 50,
         in_flight: 12,
+        // An open loop sends its 2,000 commands on any machine, so some connection reaches its end.
+        rate: Some(20_000),
         ..of_redis(&served, Protocol::RespCluster)
     };
     let report = run(&options, &mut |_| {}).expect("it serves");
