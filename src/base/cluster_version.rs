@@ -40,6 +40,11 @@ impl ClusterVersion {
         self.0 >= Self::FOURTH.0
     }
 
+    /// Whether `RESTORE` takes the payloads of Redis 8.
+    pub const fn restores_redis_8(self) -> bool {
+        self.0 >= Self::FOURTH.0
+    }
+
     /// Whether an element that was popped for a client that has left can be put back.
     pub const fn returns_elements(self) -> bool {
         self.0 >= Self::FOURTH.0

@@ -2,8 +2,6 @@
 
 use std::io;
 
-use crate::{REDIS_VERSION_MAX, VALKEY_VERSION};
-
 /// Why a file or payload cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -14,10 +12,7 @@ pub enum Error {
     #[error("not an RDB file: it does not begin with REDIS or VALKEY and a version")]
     NotRdb,
     /// The version is unknown.
-    #[error(
-        "RDB version {0} is not supported, only 1 to {REDIS_VERSION_MAX} (Redis 7.4) and \
-         {VALKEY_VERSION} (Valkey 9)"
-    )]
+    #[error("RDB version {0} is not supported: the data is damaged, or not from Redis or Valkey")]
     Version(u16),
     /// The bytes end early.
     #[error("the data ends early: it is truncated or damaged")]
@@ -26,7 +21,7 @@ pub enum Error {
     #[error("the checksum is wrong: the data is damaged")]
     Checksum,
     /// A type or opcode whose length cannot be known.
-    #[error("unknown type {0}: the data is damaged, or from an unsupported server")]
+    #[error("unknown type {0}: the data is damaged, or newer than Redis 8.8 and Valkey 9")]
     UnknownType(u8),
     /// A field has an impossible value.
     #[error("invalid {0}: the data is damaged")]

@@ -9,7 +9,9 @@
 //! total length, so `value.rs` walks their structure to skip them. To support such a type, give [`Value`] a variant and
 //! decode it there; the compiler then points at `RESTORE` and the importer.
 //!
-//! Source: `rdb.h` of Redis 7.4 and Valkey 9, and the files in `fixtures`, which those servers wrote.
+//! Newer versions than those known are tried: they have only ever added types and opcodes.
+//!
+//! Source: `rdb.h` of Redis 7.4 and Valkey 9, and the files in `fixtures`, which those servers and Redis 8 wrote.
 
 mod collection;
 mod error;
@@ -28,11 +30,19 @@ pub use stream::StreamId;
 pub use value::{Kind, Value};
 pub use writer::Writer;
 
-/// The newest version of Redis' own numbering that is read: Redis 7.4.
-const REDIS_VERSION_MAX: u16 = 12;
+/// The version of Redis 7.4.
+pub const REDIS_7_4: u16 = 12;
+
+/// The version of Redis 8.8, the newest of Redis' own numbering whose types are all known.
+pub const REDIS_8_8: u16 = 14;
 
 /// The version of Valkey 9. It extends version 11, and gives the codes that Redis added later other meanings.
 const VALKEY_VERSION: u16 = 80;
+
+/// Whether a version has the types and opcodes that Redis added after 7.4.
+const fn is_redis_8(version: u16) -> bool {
+    version > REDIS_7_4 && version < VALKEY_VERSION
+}
 
 static CRC: crc::Crc<u64, crc::Table<16>> =
     crc::Crc::<u64, crc::Table<16>>::new(&crc::CRC_64_REDIS);
@@ -42,7 +52,12 @@ type Digest = crc::Digest<'static, u64, crc::Table<16>>;
 /// The first byte of each part of a file. `value.rs` has the types other than strings.
 mod code {
     pub(crate) const STRING: u8 = 0;
+    /// No type that is known has a higher code.
+    pub(crate) const ARRAY: u8 = 28;
+    /// Of Valkey.
     pub(crate) const SLOT_IMPORT: u8 = 243;
+    /// Of Redis.
+    pub(crate) const KEY_METADATA: u8 = 243;
     pub(crate) const SLOT_INFO: u8 = 244;
     pub(crate) const FUNCTIONS: u8 = 245;
     pub(crate) const FUNCTIONS_PRERELEASE: u8 = 246;

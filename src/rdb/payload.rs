@@ -7,7 +7,7 @@ use sunstar_base::limits::VALUE_MAX;
 
 use crate::input::Input;
 use crate::writer::push_string;
-use crate::{CRC, Collection, Error, REDIS_VERSION_MAX, VALKEY_VERSION, Value, code, value};
+use crate::{CRC, Collection, Error, REDIS_7_4, REDIS_8_8, VALKEY_VERSION, Value, code, value};
 
 /// Bytes by which a payload is longer than its string, at most: type, length, version and checksum.
 const OVERHEAD_MAX: usize = 1 + 5 + 2 + 8;
@@ -36,20 +36,28 @@ fn seal(mut payload: Vec<u8>) -> Vec<u8> {
     payload
 }
 
-/// The value in a payload. As in Redis, bytes between the value and the version are ignored.
+/// The value in a payload of any version. As in Redis, bytes between the value and the version are ignored.
 ///
 /// # Errors
-/// [`Error::Checksum`] or [`Error::Version`] if the last ten bytes are wrong, others if the value is malformed.
+/// [`Error::Checksum`] if the last eight bytes are wrong, others if the value is malformed.
 pub fn read(payload: &[u8]) -> Result<Value, Error> {
-    read_within(payload, usize::MAX)
+    read_up_to(payload, usize::MAX, u16::MAX)
 }
 
-/// The same, but a collection that expands to more than about `size_max` bytes is [`Value::TooLarge`].
+/// [`read_up_to`] Redis 7.4.
 ///
 /// # Errors
-/// As [`read`].
+/// As that.
 pub fn read_within(payload: &[u8], size_max: usize) -> Result<Value, Error> {
-    let (body, version) = unseal(payload)?;
+    read_up_to(payload, size_max, REDIS_7_4)
+}
+
+/// As [`read`], but a collection that expands to more than about `size_max` bytes is [`Value::TooLarge`].
+///
+/// # Errors
+/// Also [`Error::Version`] if the version is neither Valkey 9's nor at most `version_max`.
+pub fn read_up_to(payload: &[u8], size_max: usize, version_max: u16) -> Result<Value, Error> {
+    let (body, version) = unseal(payload, version_max)?;
     let mut input = Input::new(body);
     let code = input.byte()?;
     value::read(&mut input, code, version, size_max)
@@ -68,10 +76,10 @@ pub fn of_functions<'a>(sources: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
 /// The sources of the libraries in such a payload.
 ///
 /// # Errors
-/// As [`read`].
+/// As [`read_up_to`] Redis 8.8.
 pub fn read_functions(payload: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
     let (mut input, mut sources, mut room) =
-        (Input::new(unseal(payload)?.0), Vec::new(), VALUE_MAX);
+        (Input::new(unseal(payload, REDIS_8_8)?.0), Vec::new(), VALUE_MAX);
     while let Ok(code) = input.byte() {
         let source =
             input.string_within(room)?.filter(|it| code == code::FUNCTIONS && !it.is_empty());
@@ -82,11 +90,11 @@ pub fn read_functions(payload: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
     Ok(sources)
 }
 
-fn unseal(payload: &[u8]) -> Result<(&[u8], u16), Error> {
+fn unseal(payload: &[u8], version_max: u16) -> Result<(&[u8], u16), Error> {
     let (covered, checksum) = payload.split_last_chunk().ok_or(Error::Checksum)?;
     let (body, version) = covered.split_last_chunk().ok_or(Error::Checksum)?;
     let version = u16::from_le_bytes(*version);
-    if version > REDIS_VERSION_MAX && version != VALKEY_VERSION {
+    if version > version_max && version != VALKEY_VERSION {
         return Err(Error::Version(version));
     }
     if CRC.checksum(covered) != u64::from_le_bytes(*checksum) {

@@ -4,8 +4,8 @@ use std::io::Read;
 
 use crate::input::Input;
 use crate::value::Field::{Bytes, Lengths, Repeated, Text};
-use crate::value::{self, Kind, Value, skip, skip_module};
-use crate::{Error, REDIS_VERSION_MAX, VALKEY_VERSION, code};
+use crate::value::{self, Kind, Value, skip, skip_module, with_metadata};
+use crate::{Error, VALKEY_VERSION, code, is_redis_8};
 
 /// Reads a snapshot in small steps, so give it a buffered source. It consumes nothing after the checksum.
 pub struct Reader<R> {
@@ -46,13 +46,13 @@ impl<R: Read> Reader<R> {
     /// Reads the header.
     ///
     /// # Errors
-    /// If there is none, or its version is unknown.
+    /// If there is none, or its version is impossible.
     pub fn new(source: R) -> Result<Self, Error> {
         let mut input = Input::new(source);
         let header: [u8; 9] = input.array()?;
         let (digits, known) = match header.strip_prefix(b"VALKEY") {
-            Some(digits) => (Some(digits), VALKEY_VERSION..=VALKEY_VERSION),
-            None => (header.strip_prefix(b"REDIS"), 1..=REDIS_VERSION_MAX),
+            Some(digits) => (Some(digits), VALKEY_VERSION..u16::MAX),
+            None => (header.strip_prefix(b"REDIS"), 1..VALKEY_VERSION),
         };
         let version = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
         match version.ok_or(Error::NotRdb)? {
@@ -79,7 +79,7 @@ impl<R: Read> Reader<R> {
     /// # Errors
     /// If the source fails or the snapshot is damaged. Do not call again after an error or the end.
     pub fn next_item(&mut self) -> Result<Option<Item>, Error> {
-        let (input, mut expiry_ms) = (&mut self.input, None);
+        let (input, mut expiry_ms, mut metadata) = (&mut self.input, None, None);
         let item = loop {
             match input.byte()? {
                 code::END => return self.verify().map(|()| None),
@@ -105,13 +105,18 @@ impl<R: Read> Reader<R> {
                     skip(input, &[Text, Repeated(&[Text]), Text])?;
                     break Item::Functions(name);
                 }
-                code::SLOT_IMPORT if self.version == VALKEY_VERSION => {
+                code::SLOT_IMPORT if self.version >= VALKEY_VERSION => {
                     skip(input, &[Text, Repeated(&[Lengths(2)])])?;
                     break Item::SlotImport;
                 }
+                code::KEY_METADATA if is_redis_8(self.version) => {
+                    metadata = Some(with_metadata(input)?)
+                }
+                code if code > code::ARRAY => return Err(Error::UnknownType(code)),
                 code => {
                     let key = input.string()?;
                     let value = value::read(input, code, self.version, usize::MAX)?;
+                    let value = metadata.unwrap_or(value);
                     break Item::Key(Record { database: self.database, key, value, expiry_ms });
                 }
             }

@@ -1,7 +1,7 @@
 //! Streams without consumer groups, written in the encoding of Redis 5.
 //!
 //! ```text
-//! stream:  (base ID, node)*   length   last ID   [more counters]   groups
+//! stream:  (base ID, node)*   length   last ID   [more counters]   groups   [producers]
 //! node:    a listpack of   live  deleted  n  field×n  0   entry*
 //! entry:   flags  ms − base  sequence − base   (value×n | m (field value)×m)   its number of texts
 //! ```
@@ -73,8 +73,11 @@ const ID: Field = Bytes(16);
 const PENDING: Field = Repeated(&[ID, DATE, Lengths(1)]);
 const CONSUMERS: Field = Repeated(&[Text, DATE, Repeated(&[ID])]);
 const ACTIVE_CONSUMERS: Field = Repeated(&[Text, DATE, DATE, Repeated(&[ID])]);
+/// What `XADD … IDMP` remembers for some seconds: two settings, each producer's recent IDs, and two counters.
+const PRODUCERS: &[Field] =
+    &[Lengths(2), Repeated(&[Text, Repeated(&[Text, Lengths(2)])]), Lengths(2)];
 
-/// Reads the encoding of code 15, 19 or 21.
+/// Reads the encoding of code 15, 19, 21, 26 or 27.
 pub(crate) fn read(
     input: &mut Input<impl Read>,
     code: u8,
@@ -105,16 +108,19 @@ pub(crate) fn read(
     Ok(Value::Collection(stream))
 }
 
-/// Skips the groups and the counters that serve them, and returns how many groups there are.
+/// Skips the groups, the counters that serve them and the producers, and returns how many groups there are.
 fn skip_groups(input: &mut Input<impl Read>, code: u8) -> Result<u64, Error> {
-    let (counters, group) = match code {
-        15 => (0, [Text, Lengths(2), PENDING, CONSUMERS]),
-        19 => (5, [Text, Lengths(3), PENDING, CONSUMERS]),
-        _ => (5, [Text, Lengths(3), PENDING, ACTIVE_CONSUMERS]),
+    let (counters, group): (_, &[Field]) = match code {
+        15 => (0, &[Text, Lengths(2), PENDING, CONSUMERS]),
+        19 => (5, &[Text, Lengths(3), PENDING, CONSUMERS]),
+        21 | 26 => (5, &[Text, Lengths(3), PENDING, ACTIVE_CONSUMERS]),
+        // With the entries that `XNACK` has released.
+        _ => (5, &[Text, Lengths(3), PENDING, ACTIVE_CONSUMERS, Repeated(&[ID])]),
     };
     skip(input, &[Lengths(counters)])?;
     let groups = input.length()?;
-    (0..groups).try_for_each(|_| skip(input, &group))?;
+    (0..groups).try_for_each(|_| skip(input, group))?;
+    skip(input, if code >= 26 { PRODUCERS } else { &[] })?;
     Ok(groups)
 }
 

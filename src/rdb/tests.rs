@@ -4,11 +4,13 @@ use sunstar_base::limits::VALUE_MAX;
 
 use super::*;
 
-const FIXTURES: [&[u8]; 4] = [
+const FIXTURES: [&[u8]; 6] = [
     include_bytes!("fixtures/redis-6.2.rdb"),
     include_bytes!("fixtures/redis-7.0.rdb"),
     include_bytes!("fixtures/redis-7.4.rdb"),
     include_bytes!("fixtures/valkey-9.rdb"),
+    include_bytes!("fixtures/redis-8.6.rdb"),
+    include_bytes!("fixtures/redis-8.8.rdb"),
 ];
 
 fn items(mut bytes: &[u8]) -> Result<Vec<Item>, Error> {
@@ -83,7 +85,8 @@ fn real_snapshots_give_their_values_and_name_all_else() {
         holding("hash:large", Type::Hash, &format!("a={long}")),
         other("stream:a", "stream with consumer groups"),
     ]);
-    let traits = [(0, 3, false), (1, 3, false), (1, 0, true), (1, 3, true)];
+    let traits =
+        [(0, 3, false), (1, 3, false), (1, 0, true), (1, 3, true), (1, 3, true), (1, 3, true)];
     for (fixture, (libraries, database, fields_expire)) in FIXTURES.iter().zip(traits) {
         let mut expected = expected.clone();
         expected.extend([("hash:small-expiring", "1"), ("hash:large-expiring", &long)].map(
@@ -130,6 +133,48 @@ fn encodings_that_the_fixtures_lack_are_read_or_skipped() {
     assert_eq!(items(b"REDIS0004\xff").unwrap(), []);
 }
 
+/// The layouts are those of `DUMP` in Redis 8.6 and 8.8. Another key follows each value, and is spoiled by any byte too many.
+#[test]
+fn what_redis_8_has_added_is_read_or_named() {
+    const NODE: &[u8] = b"\x01\x10\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01\x1d\x1d\0\0\0\x0a\0\x01\x01\0\x01\x01\x01\x81f\x02\0\x01\
+        \x02\x01\0\x01\0\x01\x81v\x02\x04\x01\xff\x01\x01\x01\x01\x01\0\0\x01";
+    const ID: &[u8] = b"\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01";
+    const NO_PRODUCER: &[u8] = b"\x40\x64\x40\x64\0\0\0";
+    let mut stream = Collection::new(Type::Stream);
+    stream.push(&[0; 16], ID);
+    stream.push(ID, &sunstar_base::call::call_of(["f", "v"]));
+    let stream = key("k", Value::Collection(stream), None);
+    let released = [b"\x01\x01g\x01\x01\x01\x01", ID, &[0; 8], b"\x01\0\x01", ID].concat();
+    let cases: [(&[&[u8]], Item); 5] = [
+        (&[b"\x1b\x01k", NODE, b"\0", NO_PRODUCER], stream.clone()),
+        (
+            &[b"\x1a\x01k", NODE, b"\0\x40\x64\x40\x64\x01\x04prod\x01\x04iid1\x01\x01\x01\0"],
+            stream,
+        ),
+        (&[b"\x1b\x01k", NODE, &released, NO_PRODUCER], other("k", "stream with consumer groups")),
+        (&[b"\x1c\x01k\x03\x01\0\0\x03\x01x\x01\x01eight...\x03\0\x04long"], other("k", "array")),
+        // This one is made up, since only modules attach metadata.
+        (&[b"\xf3\x01name\x02\x05\0\0\x01k\x01v"], other("k", "key with a module's metadata")),
+    ];
+    for (parts, item) in cases {
+        let file =
+            [b"REDIS0014", &snapshot(&[&parts.concat()[..], b"\0\x01n\0"].concat())[9..]].concat();
+        assert_eq!(items(&file).unwrap(), [item, key("n", Value::String(Vec::new()), None)]);
+    }
+}
+
+#[test]
+fn a_newer_version_is_read_up_to_the_first_unknown_type() {
+    for header in [b"REDIS0015", b"VALKEY081"] {
+        let file = |body| [header, &snapshot(body)[9..]].concat();
+        assert_eq!(
+            items(&file(b"\0\x01k\0")).unwrap(),
+            [key("k", Value::String(Vec::new()), None)]
+        );
+        assert!(matches!(items(&file(b"\0\x01k\0\xf2\x81")), Err(Error::UnknownType(242))));
+    }
+}
+
 #[test]
 fn damage_is_refused_wherever_it_is() {
     let fixture = FIXTURES[2];
@@ -139,7 +184,7 @@ fn damage_is_refused_wherever_it_is() {
         flipped[at] ^= 0x10;
         assert!(items(&flipped).is_err(), "flipped at {at}");
     }
-    assert!(matches!(items(b"REDIS0013"), Err(Error::Version(13))));
+    assert!(matches!(items(b"REDIS0000"), Err(Error::Version(0))));
     assert!(matches!(items(&snapshot(b"\x06\x01k")), Err(Error::UnknownType(6))));
     assert!(matches!(items(&snapshot(b"\0\x01k\x81exabytes")), Err(Error::Truncated)));
     assert!(matches!(items(&snapshot(b"\0\x01k\xc3\x81exabytes\x01")), Err(Error::Invalid(_))));

@@ -5,7 +5,7 @@ use std::io::Read;
 
 use crate::collection::{self, Collection};
 use crate::input::Input;
-use crate::{Error, VALKEY_VERSION, code, stream};
+use crate::{Error, VALKEY_VERSION, code, is_redis_8, stream};
 use Field::{Bytes, Lengths, Repeated, Text};
 
 /// What a key holds.
@@ -62,6 +62,9 @@ pub(crate) fn read(
     match code {
         code::STRING => Ok(input.string()?.map_or(Value::TooLarge, Value::String)),
         15 | 19 | 21 => stream::read(input, code, size_max),
+        26 | 27 if is_redis_8(version) => stream::read(input, code, size_max),
+        code::ARRAY if is_redis_8(version) => skip_array(input),
+        code::KEY_METADATA if is_redis_8(version) => with_metadata(input),
         MODULE => skip_module(input).map(Value::Unsupported),
         _ => {
             let (name, fields) = layout(code, version).ok_or(Error::UnknownType(code))?;
@@ -74,8 +77,8 @@ pub(crate) fn read(
 /// Type 6 is absent: only the module that wrote such a value, in a release candidate of Redis 4, knows its length.
 fn layout(code: u8, version: u16) -> Option<(&'static str, &'static [Field])> {
     Some(match code {
-        22 if version == VALKEY_VERSION => (EXPIRING_HASH, &[Repeated(&[Text, Text, DATE])]),
-        _ if version == VALKEY_VERSION => return None,
+        22 if version >= VALKEY_VERSION => (EXPIRING_HASH, &[Repeated(&[Text, Text, DATE])]),
+        _ if version >= VALKEY_VERSION => return None,
         22 => (EXPIRING_HASH, &[EXPIRING_FIELDS]),
         23 => (EXPIRING_HASH, &[Text]),
         24 => (EXPIRING_HASH, &[DATE, EXPIRING_FIELDS]),
@@ -94,14 +97,42 @@ pub(crate) fn skip(input: &mut Input<impl Read>, fields: &[Field]) -> Result<(),
     })
 }
 
+/// An array of Redis 8.8: a count, an optional cursor, and each element's index, tag and value.
+fn skip_array(input: &mut Input<impl Read>) -> Result<Value, Error> {
+    let count = input.length()?;
+    skip(input, &[Repeated(&[Lengths(1)])])?;
+    for _ in 0..count {
+        let field = match [input.length()?, input.length()?] {
+            [_, 0 | 3] => Text,
+            [_, 1 | 2] => Bytes(8),
+            _ => return Err(Error::Invalid("element of an array")),
+        };
+        skip(input, &[field])?;
+    }
+    Ok(Value::Unsupported(Kind("array".to_owned())))
+}
+
+/// Skips what modules have attached to the key that follows, and returns what that key then counts as.
+pub(crate) fn with_metadata(input: &mut Input<impl Read>) -> Result<Value, Error> {
+    for _ in 0..input.length()? {
+        input.skip(4)?;
+        skip_module_fields(input)?;
+    }
+    Ok(Value::Unsupported(Kind("key with a module's metadata".to_owned())))
+}
+
 /// Skips what a module saved: its ID, which is nine 6-bit letters and a 10-bit version, and tagged fields.
 pub(crate) fn skip_module(input: &mut Input<impl Read>) -> Result<Kind, Error> {
     const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let id = input.length()?;
     let name = (0..9).map(|at| char::from(LETTERS[(id >> (58 - 6 * at) & 63) as usize]));
+    skip_module_fields(input).map(|()| Kind(name.collect()))
+}
+
+fn skip_module_fields(input: &mut Input<impl Read>) -> Result<(), Error> {
     loop {
         let field = match input.length()? {
-            0 => return Ok(Kind(name.collect())),
+            0 => return Ok(()),
             1 | 2 => Lengths(1),
             3 => Bytes(4),
             4 => Bytes(8),

@@ -8,6 +8,8 @@ Each key is named after its type. The committed files used these settings:
     redis-6.2.rdb   --maxmemory-policy allkeys-lru
     redis-7.0.rdb
     redis-7.4.rdb   --cluster-enabled yes
+    redis-8.6.rdb
+    redis-8.8.rdb
     valkey-9.rdb    --maxmemory-policy allkeys-lfu
 """
 

@@ -1,6 +1,6 @@
 //! `DUMP` and `RESTORE`: values in Redis' serialization.
 
-use sunstar_rdb::{Error, Value, payload};
+use sunstar_rdb::{Error, REDIS_7_4, REDIS_8_8, Value, payload};
 
 use super::lifetimes::Until;
 use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, limit};
@@ -36,7 +36,9 @@ pub(super) fn restore(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
     // In Redis, a sum that overflows lies in the past.
     let moment = (ttl != 0).then(|| options.until.moment(ttl, space).unwrap_or(0));
     let expiry = moment.unwrap_or(0).cast_unsigned();
-    match decode(args[3])? {
+    let newest =
+        if space.tables().moment().rules.restores_redis_8() { REDIS_8_8 } else { REDIS_7_4 };
+    match decode(args[3], newest)? {
         _ if moment.is_some_and(|moment| moment <= space.now()) => _ = space.remove(key),
         Decoded::String(value) => space.put(key, &value, expiry),
         Decoded::Collection(collection) => space.store_until(key, collection, expiry),
@@ -50,13 +52,13 @@ enum Decoded {
     Collection(Collection<'static>),
 }
 
-fn decode(bytes: &[u8]) -> Result<Decoded, Failure> {
+fn decode(bytes: &[u8], version_max: u16) -> Result<Decoded, Failure> {
     /// Bytes that a compressed payload may expand to.
     const DECODED_MAX: usize = 32 << 20;
     const BAD_FORMAT: Failure = fixed("ERR Bad data format");
     // For the checksum.
     sunstar_meter::charge(bytes.len() as u64 / 2);
-    match payload::read_within(bytes, DECODED_MAX) {
+    match payload::read_up_to(bytes, DECODED_MAX, version_max) {
         Ok(Value::String(value)) => Ok(Decoded::String(value)),
         Ok(Value::Collection(collection)) => {
             work::check(collection.elements().len())?;

@@ -703,3 +703,16 @@ fn dump_and_restore_exist_from_the_third_version_on() {
     assert_eq!(host.call(&[&restore[..], &[b"REPLACE", b"ABSTTL"]].concat()), "+OK");
     assert_eq!(host.say("DUMP {t}a"), "_");
 }
+
+#[test]
+fn restore_takes_a_stream_of_redis_8_8_from_the_fourth_version_on() {
+    let payload = b"\x1b\x01\x10\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01\x1d\x1d\0\0\0\x0a\0\x01\x01\0\x01\x01\x01\x81\x66\x02\0\
+        \x01\x02\x01\0\x01\0\x01\x81\x76\x02\x04\x01\xff\x01\x01\x01\x01\x01\0\0\x01\0\x40\x64\
+        \x40\x64\0\0\0\x0e\0\x57\x73\x06\xf1\x2d\x03\x6a\xd7";
+    let restore = [&b"RESTORE"[..], b"{t}a", b"0", payload];
+    let mut old = Host::of_version(ClusterVersion::THIRD);
+    assert_eq!(old.call(&restore), "-ERR DUMP payload version or checksum are wrong");
+    let mut host = Host::new();
+    assert_eq!(host.call(&restore), "+OK");
+    assert_eq!(host.say("XRANGE {t}a - +"), "*1 *2 $3 1-1 *2 $1 f $1 v");
+}
