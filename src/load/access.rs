@@ -100,7 +100,10 @@ fn only_line(bytes: &[u8]) -> Option<Vec<u8>> {
         [0xef, 0xbb, 0xbf, rest @ ..] | rest => rest.to_vec(),
     };
     let mut lines = text.split(|byte| b"\r\n".contains(byte)).filter(|line| !line.is_empty());
-    lines.next().filter(|line| line.len() <= PASSWORD_MAX && lines.next().is_none()).map(Vec::from)
+    // Templates leave indented empty lines. If there is nothing else, the blanks are the password.
+    let mut written = lines.clone().filter(|line| !line.trim_ascii().is_empty());
+    let line = written.next().or_else(|| lines.next().filter(|_| lines.next().is_none()))?;
+    (line.len() <= PASSWORD_MAX && written.next().is_none()).then(|| line.to_vec())
 }
 
 #[cfg(test)]
@@ -113,8 +116,10 @@ mod tests {
         {
             assert_eq!(only_line(saved).unwrap(), b"a b");
         }
+        assert_eq!(only_line(b"\t\n a b \n  \r\n").unwrap(), b" a b ");
+        assert_eq!(only_line(b"  \n").unwrap(), b"  ");
         assert!(
-            [&b""[..], b"\n", b"a\nb", &[b'a'; 2_049]]
+            [&b""[..], b"\n", b" \n ", b"a\nb", &[b'a'; 2_049]]
                 .iter()
                 .all(|saved| only_line(saved).is_none())
         );
