@@ -11,10 +11,32 @@ use crate::source::{SourceFile, named_paths};
 
 /// A directory and its folders, lowest first: each may import only those before it. Single files beside the folders
 /// need no place in the order.
-pub(crate) const ORDERS: &[(&str, &[&str])] = &[(
-    "src/server",
-    &["cli", "config", "remote", "node", "backup", "migration", "inspect", "ctl", "dev"],
-)];
+pub(crate) const ORDERS: &[(&str, &[&str])] = &[
+    (
+        "src/server",
+        &["cli", "config", "remote", "node", "backup", "migration", "inspect", "ctl", "dev"],
+    ),
+    (
+        "src/resp",
+        &[
+            "protocol",
+            "node",
+            "plan",
+            "scripts",
+            "connection",
+            "stats",
+            "context",
+            "access",
+            "node_wide",
+            "tracking",
+            "blocking",
+            "routing",
+            "pubsub",
+            "commands",
+            "dispatch",
+        ],
+    ),
+];
 
 /// A module's path from the directory that is checked.
 type Module = Vec<String>;

@@ -1,6 +1,7 @@
 //! How commands and transactions become calls on slots: values without I/O, which connections keep and `routing` sends.
 
 mod reach;
+mod reply;
 mod split;
 mod spread;
 mod steps;
@@ -8,8 +9,9 @@ mod transaction;
 mod watch;
 
 pub(crate) use reach::{Reach, Reached, Way};
+pub(crate) use reply::ExecReply;
 pub(crate) use split::{ABORTED, Split, Work};
 pub(crate) use spread::Spread;
 pub(crate) use steps::{Request, Step, Steps};
-pub(crate) use transaction::{Calls, Exec, ExecReply, Multi, Route, Transaction};
+pub(crate) use transaction::{Calls, Exec, Multi, Route, Transaction};
 pub(crate) use watch::{WATCHED_MAX, Watched, exec_call};

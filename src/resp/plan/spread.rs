@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use super::reach::Way;
+use super::reply::ExecReply;
 use super::split::{Split, Work};
-use super::transaction::ExecReply;
 
 /// Work on several slots.
 #[derive(Debug)]

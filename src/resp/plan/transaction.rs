@@ -22,13 +22,11 @@ use std::collections::VecDeque;
 use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, push_argument};
 use sunstar_commands::Command;
-use sunstar_wire::resp::Writer;
 
 use super::reach::Way;
 use super::split::Work;
 use super::spread::Spread;
 use super::watch::Watched;
-use crate::protocol::write_encoded;
 
 /// What a connection has of transactions.
 #[derive(Debug, Default)]
@@ -146,27 +144,5 @@ pub(crate) enum Route {
 impl Route {
     pub(crate) const fn way(&self) -> Way {
         if let Self::Spread(spread) = self { spread.way } else { Way::Write }
-    }
-}
-
-/// What `EXEC` is answered when the outcome of its call is known, or the first command of that call.
-#[derive(Debug)]
-pub(crate) enum ExecReply {
-    /// So many replies follow.
-    Count(usize),
-    Reply(Vec<u8>),
-    /// Nothing was done: a watched key had changed.
-    Nothing,
-    Error(String),
-}
-
-impl ExecReply {
-    pub(crate) fn tell(&self, writer: &mut Writer<'_>) {
-        match self {
-            Self::Count(count) => writer.array(*count),
-            Self::Reply(reply) => write_encoded(reply, writer),
-            Self::Nothing => writer.null_array(),
-            Self::Error(error) => writer.error(error),
-        }
     }
 }
