@@ -23,7 +23,7 @@ pub struct RequestBuilder {
     rows: Vec<Row>,
     /// `headroom` bytes of no meaning, then the commands' bytes: as many as the rows' lengths add up to.
     buffer: Vec<u8>,
-    /// A multiple of eight. Grows when a frame needs more.
+    /// A multiple of eight. Grows when a frame needs more, and halves after each that needs far less.
     headroom: usize,
     /// Scratch space for what precedes the commands' bytes.
     prefix: Vec<u8>,
@@ -212,6 +212,9 @@ impl RequestBuilder {
         buffer.push(0);
         finish_frame(kind, &mut buffer, start);
         self.check_overhead(buffer.len() - start - data_length);
+        if self.prefix.len() * 16 < self.headroom {
+            self.headroom /= 2;
+        }
         self.clear();
         SealedRequest { buffer, start, has_checksums: false }
     }
@@ -290,4 +293,32 @@ pub fn encode_close_session(request: u64, group: GroupId, session: SessionId, ou
 /// Appends a `MapRequest` frame to `out`.
 pub fn encode_map_request(request: u64, out: &mut Vec<u8>) {
     append_flat(FrameKind::MapRequest, &[Field::U64(request)], out);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::OperationKind;
+
+    #[test]
+    fn one_frame_of_many_commands_does_not_make_all_later_ones_large() {
+        let mut builder = RequestBuilder::new();
+        let mut seal = |commands| {
+            for sequence in (0..commands).map(Sequence) {
+                let (kind, key, none) = (OperationKind::Get, b"k", b"");
+                builder.push(&Operation {
+                    sequence,
+                    kind,
+                    flags: 0,
+                    key,
+                    value: none,
+                    expected: none,
+                });
+            }
+            builder.seal((1, GroupId(1)), None, SealedRequest::default()).buffer.len()
+        };
+        assert!(seal(10_000) > 200_000);
+        let sizes: Vec<_> = (0..12).map(|_| seal(1)).collect();
+        assert!(sizes[11] < 4_096, "{sizes:?}");
+    }
 }
