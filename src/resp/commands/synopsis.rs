@@ -26,7 +26,7 @@ const KEYS: &[&str] = &[
     "dst",
 ];
 
-/// Arguments of these names are whole numbers.
+/// Arguments of these names are whole numbers, and so are those that begin with `num`.
 const INTEGERS: &[&str] = &[
     "bit",
     "bits",
@@ -46,11 +46,8 @@ const INTEGERS: &[&str] = &[
     "min-match-len",
     "len",
     "limit",
-    "num-matches",
-    "numkeys",
     "rank",
     "stop",
-    "numreplicas",
     "offset",
     "protover",
     "seconds",
@@ -160,7 +157,9 @@ impl Argument {
             Kind::Block(_) => "block",
             Kind::OneOf(_) => "oneof",
             Kind::Value if KEYS.contains(&self.name) => "key",
-            Kind::Value if INTEGERS.contains(&self.name) => "integer",
+            Kind::Value if INTEGERS.contains(&self.name) || self.name.starts_with("num") => {
+                "integer"
+            }
             Kind::Value if self.name.starts_with("unix-time") => "unix-time",
             Kind::Value
                 if matches!(
