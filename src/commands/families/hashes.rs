@@ -13,6 +13,9 @@ family! {
         { synopsis: "key field", keys: &[first(RO_ACCESS)] }
     HGETALL("hgetall", 2, [READONLY], Safe, "2.0.0", "Lists fields and values.")
         { synopsis: "key", keys: &[first(RO_ACCESS)], tips: &[UNORDERED] }
+    HGETDEL("hgetdel", -5, [WRITE FAST], Safe, "8.0.0", "Reads fields and removes them.")
+        { synopsis: "key FIELDS <fields: numfields field ...>", keys: &[first(RW_ACCESS_DELETE)],
+          event: Edit(hash("hdel")), version: ClusterVersion::FOURTH }
     HINCRBY("hincrby", 4, [WRITE DENYOOM FAST], Safe, "2.0.0", "Adds an integer to a field.")
         { synopsis: "key field increment", keys: &[first(RW_ACCESS_UPDATE)], event: Always(hash("hincrby")) }
     HINCRBYFLOAT("hincrbyfloat", 4, [WRITE DENYOOM FAST], Safe, "2.6.0", "Adds a decimal to a field.")

@@ -3,7 +3,7 @@
 use sunstar_commands::{HashCommand, Id};
 
 use super::elements;
-use crate::calls::arguments::integer;
+use crate::calls::arguments::{at_least, integer, is};
 use crate::calls::failure::{Failure, NOT_A_FLOAT, fixed, wrong_arity};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::number::{self, Decimal};
@@ -17,6 +17,7 @@ pub(super) const fn handler(id: HashCommand) -> Handler {
         HashCommand::HEXISTS => elements::contains,
         HashCommand::HGET | HashCommand::HMGET => get,
         HashCommand::HGETALL | HashCommand::HKEYS | HashCommand::HVALS => all,
+        HashCommand::HGETDEL => take,
         HashCommand::HINCRBY => increment,
         HashCommand::HINCRBYFLOAT => increment_decimal,
         HashCommand::HLEN => elements::length,
@@ -59,6 +60,29 @@ fn get(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
         reply.maybe_bulk(hash.get(field));
         reply.check()
     })
+}
+
+/// `HGETDEL key FIELDS numfields field…`. As in Redis, the key's type is checked before the arguments.
+fn take(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    space.edit(args[1], Hash, |hash| {
+        if !is(args[2], "FIELDS") {
+            return Err(fixed(
+                "ERR Mandatory argument FIELDS is missing or not at the right position",
+            ));
+        }
+        let fields = &args[4..];
+        if at_least(1, args[3], "ERR Number of fields must be a positive integer")? != fields.len()
+        {
+            return Err(fixed("ERR The `numfields` parameter must match the number of arguments"));
+        }
+        reply.array(fields.len());
+        // A reply that grows too long is a limit, so the call is undone.
+        fields.iter().try_for_each(|field| {
+            reply.maybe_bulk(hash.get(field));
+            hash.remove(field);
+            reply.check()
+        })
+    })?
 }
 
 /// `HSTRLEN`.

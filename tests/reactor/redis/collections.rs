@@ -1,6 +1,6 @@
 //! Collections and blocking commands, through a gateway.
 
-use sunstar::base::{ConnectionId, GroupId, NodeId, Slot};
+use sunstar::base::{ClusterVersion, ConnectionId, GroupId, NodeId, Slot};
 use sunstar::reactor::PlacementOperation;
 
 use crate::front_door::Door;
@@ -33,6 +33,55 @@ fn replies_have_the_shapes_of_each_protocol_also_in_transactions() {
     assert!(door.say(client, commands).ends_with("*3 *2 $1 a $3 1.5 +PONG *-1"));
     door.say(client, "HELLO 3");
     assert!(door.say(client, commands).ends_with("*3 *1 *2 $1 a ,1.5 +PONG _"));
+}
+
+#[test]
+fn hgetdel_returns_fields_and_removes_them() {
+    let mut door = Door::new(1, false);
+    let client = door.connect(1);
+    door.script(
+        client,
+        "HSET h a 1 b 2 c 3 => :3
+         HGETDEL h fields 3 a none a => *3 $1 1 $-1 $-1
+         HGETDEL h FIELDS 1 => -ERR wrong number of arguments for 'hgetdel' command
+         HGETDEL h 1 b c => -ERR Mandatory argument FIELDS is missing or not at the right position
+         HGETDEL h FIELDS 0 b => -ERR Number of fields must be a positive integer
+         HGETDEL h FIELDS x b => -ERR Number of fields must be a positive integer
+         HGETDEL h FIELDS 1 b c => -ERR The `numfields` parameter must match the number of arguments
+         EVAL \"return redis.call('hgetdel', KEYS[1], 'FIELDS', 1, 'b')\" 1 h => *1 $1 2
+         HGETDEL h FIELDS 1 c => *1 $1 3
+         HGETDEL h FIELDS 1 c => *1 $-1
+         EXISTS h => :0
+         SET h text => +OK
+         HGETDEL h 1 b c => -WRONGTYPE Operation against a key holding the wrong kind of value",
+    );
+}
+
+#[test]
+fn hgetdel_removes_nothing_if_its_reply_is_too_long() {
+    let mut door = Door::new(1, false);
+    let client = door.connect(1);
+    let fill = "EVAL \"for i = 1, 3 do redis.call('hset', KEYS[1], i, ('x'):rep(9e5)) end\" 1 h";
+    assert_eq!(door.say(client, fill), "$-1");
+    assert!(door.say(client, "HGETDEL h FIELDS 3 1 2 3").starts_with("-ERR"));
+    assert_eq!(door.say(client, "HLEN h"), ":3");
+}
+
+/// Inside a transaction or script, the reply is the group's own: that of a node which has never heard of the command.
+#[test]
+fn a_command_of_a_later_cluster_version_is_unknown() {
+    let mut door = Door::of_version(1, false, ClusterVersion::THIRD);
+    let client = door.connect(1);
+    door.script(
+        client,
+        "HSET h a 1 => :1
+         HGETDEL h FIELDS 1 a => -ERR unknown command 'HGETDEL': it needs cluster version 4: finish the upgrade of all nodes
+         EVAL \"return redis.pcall('hgetdel', KEYS[1])\" 1 h => -ERR Unknown Redis command called from script
+         MULTI => +OK
+         HGETDEL h FIELDS 1 a => +QUEUED
+         EXEC => *1 -ERR unknown command 'HGETDEL', with args beginning with: 'h' 'FIELDS' '1' 'a'
+         HLEN h => :1",
+    );
 }
 
 #[test]

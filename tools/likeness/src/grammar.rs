@@ -200,6 +200,7 @@ const APART: &[(&str, &str)] = &[
     ("cluster", "the node serves as if it were alone"),
     ("command|docs", "there is more to say of Redis' commands, and more of them"),
     ("function|dump", "libraries have no order"),
+    ("hgetdel", "it came with Redis 8.0"),
     ("info", "another server"),
     ("lastsave", "another server"),
     ("lolwut", "another picture"),
