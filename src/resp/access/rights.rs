@@ -119,7 +119,11 @@ pub(super) fn grants_of(user: &User) -> Vec<u8> {
                 if selector.permits(Demand::of(command)) { &mut allowed } else { &mut denied };
             names.push(command.name.to_owned());
         }
-        let patterns = [selector.key_rules(), selector.channel_rules()].concat();
+        let mut patterns = [selector.key_rules(), selector.channel_rules()].concat();
+        // Grants have only the shorter spelling.
+        if let Some(all) = patterns.iter_mut().find(|pattern| *pattern == b"%RW~*") {
+            *all = b"~*".to_vec();
+        }
         Grants::push_selector(&mut grants, &allowed, &denied, &patterns);
     }
     grants

@@ -4,6 +4,8 @@ use sunstar_acl::Edit;
 use sunstar_base::call::call_of;
 use sunstar_base::{AlignedBuf, Freshness, Sequence, SessionId, UserTable};
 use sunstar_commands::Command;
+use sunstar_commands::grants::Grants;
+use sunstar_commands::rights::{KeyAccess, Need};
 use sunstar_wire::client::{Operation, OperationKind, RequestBuilder};
 use sunstar_wire::frame::scan_trusted;
 
@@ -54,6 +56,14 @@ fn all_commands_but_four_need_a_login_and_a_right() {
             format!("-NOPERM User u has no permissions to run the '{}' command\r\n", called.name)
         );
     }
+}
+
+#[test]
+fn a_script_may_use_every_key_if_its_user_may_read_and_write_them_all() {
+    let (mut door, _, user) = door_with("+@all %R~* %W~*");
+    let state = door.gateway.cx.connections.get(user).unwrap();
+    let grants = Grants::read(door.gateway.access.grants_for(state));
+    assert_eq!(grants.check(b"incr", &[Need::Key(b"k", KeyAccess::ALL)]), Ok(()));
 }
 
 #[test]
