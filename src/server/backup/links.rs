@@ -35,8 +35,7 @@ pub(super) fn client(matches: &ArgMatches) -> Result<Client, Failure> {
 }
 
 fn client_addresses(matches: &ArgMatches) -> Result<BTreeMap<NodeId, String>, Failure> {
-    let view = Master::read(matches).view();
-    let view = view.map_err(|why| Failure { text: why.text(), code: why.code() })?;
+    let view = Master::read(matches).view()?;
     Ok(view.nodes.into_iter().map(|node| (node.node, node.client_address)).collect())
 }
 

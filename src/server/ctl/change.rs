@@ -7,9 +7,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::ArgMatches;
-use serde_json::json;
 
-use super::views::{Movement, all_groups, groups, json as view_json, lanes, named};
+use super::outcome::{Trouble, conclude};
+use super::views::{Movement, all_groups, groups, lanes, named};
 use crate::base::{GroupId, NodeId, slot_runs};
 use crate::io::{GroupMembers, GroupReason, PlacementOperation, PlacementView};
 use crate::server::cli::is_json;
@@ -38,23 +38,6 @@ enum Wanted {
     MoveHalf { of: GroupId, to: GroupId },
     /// Drain a node, and remove it when it holds nothing.
     Decommission(NodeId),
-}
-
-/// Why it is not done.
-#[derive(Debug)]
-enum Trouble {
-    /// It did not begin, as far as is known.
-    Unanswered(Unanswered),
-    /// It cannot be, and what can.
-    Impossible(String, &'static str),
-    /// It began, and is not done in time; it goes on.
-    Late(String),
-}
-
-impl From<Unanswered> for Trouble {
-    fn from(why: Unanswered) -> Self {
-        Self::Unanswered(why)
-    }
 }
 
 impl ChangeCommand {
@@ -108,13 +91,7 @@ impl ChangeCommand {
     /// or is done if that was waited for, or was so already; 1: it is refused; 3: nobody answers, or it is
     /// not done in time.
     pub(crate) fn run(&self) -> ExitCode {
-        match self.carry_out() {
-            Ok(view) => {
-                print!("{}", if self.as_json { view_json(&view) } else { groups(&view) });
-                ExitCode::SUCCESS
-            }
-            Err(trouble) => trouble.report(self.as_json),
-        }
+        conclude(self.carry_out(), self.as_json, groups)
     }
 
     fn carry_out(&self) -> Result<PlacementView, Trouble> {
@@ -140,22 +117,22 @@ impl ChangeCommand {
     }
 
     /// What is so already is well.
-    fn begin(&self, operation: &PlacementOperation) -> Result<PlacementView, Trouble> {
+    fn begin(&self, operation: &PlacementOperation) -> Result<PlacementView, Unanswered> {
         match self.master.ask(operation) {
-            Err(why) if why.is_no_change() => {
+            Err(why) if why.is(GroupReason::NoChange) => {
                 if !self.as_json {
                     eprintln!("nothing is left to do: it is so already");
                 }
-                Ok(self.master.view()?)
+                self.master.view()
             }
-            answer => Ok(answer?),
+            answer => answer,
         }
     }
 
     fn decommission(&self, node: NodeId) -> Result<PlacementView, Trouble> {
         match self.master.ask(&PlacementOperation::Drain { node }) {
             // It is drained, or about to be: the rest is left to do.
-            Err(why) if why.is_no_change() => {}
+            Err(why) if why.is(GroupReason::NoChange) => {}
             answer => drop(answer?),
         }
         let mut pauses = Pauses::within(self.wait.unwrap_or_default());
@@ -163,9 +140,8 @@ impl ChangeCommand {
         loop {
             match self.begin(&PlacementOperation::RemoveNode { node }) {
                 // The meta group's leader hears of it a moment later.
-                Err(Trouble::Unanswered(Unanswered::Refused(refusal)))
-                    if refusal.reason == GroupReason::UnderWay && pauses.take_one() => {}
-                answer => return answer,
+                Err(why) if why.is(GroupReason::UnderWay) && pauses.take_one() => {}
+                answer => return Ok(answer?),
             }
         }
     }
@@ -231,7 +207,10 @@ impl ChangeCommand {
                 Err(why) => self.tell(&why.text(), &mut last, pauses),
             }
             if !pauses.take_one() {
-                return Err(Trouble::Late(last));
+                let message =
+                    format!("it has begun, and goes on by itself, but is not done: {last}");
+                let remedy = "`sunstar ctl health` says when it is";
+                return Err(Trouble::new(Failure::unreachable, "late", &message, remedy));
             }
         }
     }
@@ -245,23 +224,8 @@ impl ChangeCommand {
     }
 }
 
-impl Trouble {
-    fn report(&self, as_json: bool) -> ExitCode {
-        let (reason, message, remedy, code) = match self {
-            Self::Unanswered(why) => return why.report(as_json),
-            Self::Impossible(message, remedy) => ("invalid", message.clone(), *remedy, 1),
-            Self::Late(left) => {
-                let message =
-                    format!("it has begun, and goes on by itself, but is not done: {left}");
-                ("late", message, "`sunstar ctl health` says when it is", 3)
-            }
-        };
-        if as_json {
-            println!("{}", json!({ "reason": reason, "message": message, "remedy": remedy }));
-        }
-        eprintln!("sunstar: {message}; {remedy}");
-        ExitCode::from(code)
-    }
+fn impossible(message: &str, remedy: &str) -> Trouble {
+    Trouble::new(Failure::failed, "invalid", message, remedy)
 }
 
 /// Whether these, and nobody else, are the members, for good.
@@ -279,13 +243,13 @@ fn group_of(text: &str) -> Result<GroupId, Failure> {
 fn half_of(view: &PlacementView, group: GroupId) -> Result<Vec<slot_runs::Run>, Trouble> {
     let known = view.groups.iter().find(|placed| placed.group == group);
     let placed = known.ok_or_else(|| {
-        Trouble::Impossible(format!("there is no {group}"), "`sunstar ctl groups` lists the groups")
+        impossible(&format!("there is no {group}"), "`sunstar ctl groups` lists the groups")
     })?;
     let half = slot_runs::upper_half(&placed.slots);
     if half.is_empty() {
         let count = placed.slot_count;
         let message = format!("{group} has {count} slots, of which half is none");
-        return Err(Trouble::Impossible(message, "name slots, or another group"));
+        return Err(impossible(&message, "name slots, or another group"));
     }
     Ok(half)
 }
@@ -341,7 +305,7 @@ mod tests {
     fn half_of_a_group_is_known_by_the_map() {
         let view = sample();
         assert_eq!(half_of(&view, GroupId(1)).expect("it has some"), [(4_096, 8_191)]);
-        assert!(matches!(half_of(&view, GroupId(3)), Err(Trouble::Impossible(..))));
-        assert!(matches!(half_of(&view, GroupId(9)), Err(Trouble::Impossible(..))));
+        assert_eq!(half_of(&view, GroupId(3)).unwrap_err().json["reason"], "invalid");
+        assert_eq!(half_of(&view, GroupId(9)).unwrap_err().json["reason"], "invalid");
     }
 }

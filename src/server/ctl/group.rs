@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 
+use super::outcome::{Trouble, conclude};
 use crate::base::{GroupId, NodeId};
 use crate::io::{GroupMembers, GroupOperation, GroupReason};
 use crate::server::cli::is_json;
@@ -68,13 +69,7 @@ impl GroupCommand {
 
     /// Asks, waits, and shows the members. Exit code 0: it is done, or was so already.
     pub(crate) fn run(&self) -> ExitCode {
-        match self.carry_out() {
-            Ok(members) => {
-                print!("{}", if self.as_json { json(&members) } else { table(&members) });
-                ExitCode::SUCCESS
-            }
-            Err(trouble) => self.report(&trouble),
-        }
+        conclude(self.carry_out(), self.as_json, table)
     }
 
     fn carry_out(&self) -> Result<GroupMembers, Trouble> {
@@ -82,15 +77,16 @@ impl GroupCommand {
         let mut members = self.begin(&mut pauses)?;
         while self.wait.is_some() && !is_done(&self.operation, &members) {
             if !pauses.take_one() {
-                return Err(Trouble::Late(Box::new(members)));
+                return Err(late(&members));
             }
             match self.ask(self.question(&pauses)) {
                 Ok(now) => members = now,
-                Err(trouble) if trouble.may_pass() || trouble.is_under_way() => {}
-                Err(trouble) => return Err(trouble),
+                Err(why) if why.may_pass() || why.is_silence() || why.is(GroupReason::UnderWay) => {
+                }
+                Err(why) => return Err(why.into()),
             }
             if is_undone(&self.operation, &members) {
-                return Err(Trouble::Undone(Box::new(members)));
+                return Err(undone(&members));
             }
         }
         Ok(members)
@@ -108,102 +104,42 @@ impl GroupCommand {
     }
 
     /// Has the operation begun; asks again where that may help, while there is time.
-    fn begin(&self, pauses: &mut Pauses) -> Result<GroupMembers, Trouble> {
+    fn begin(&self, pauses: &mut Pauses) -> Result<GroupMembers, Unanswered> {
         loop {
             match self.ask(&self.operation) {
-                Err(trouble) if trouble.reason() == Some(GroupReason::NoChange) => {
+                Err(why) if why.is(GroupReason::NoChange) => {
                     return self.ask(&GroupOperation::Members {});
                 }
-                Err(trouble) if trouble.may_pass() && pauses.take_one() => {}
+                Err(why) if (why.may_pass() || why.is_silence()) && pauses.take_one() => {}
                 answer => return answer,
             }
         }
     }
 
-    fn ask(&self, operation: &GroupOperation) -> Result<GroupMembers, Trouble> {
-        self.nodes.ask_group(self.group, operation).map_err(Trouble::Unanswered)
-    }
-
-    fn report(&self, trouble: &Trouble) -> ExitCode {
-        if self.as_json {
-            println!("{}", trouble.json());
-        }
-        eprintln!("sunstar: {}", trouble.text());
-        ExitCode::from(trouble.code())
+    fn ask(&self, operation: &GroupOperation) -> Result<GroupMembers, Unanswered> {
+        self.nodes.ask_group(self.group, operation)
     }
 }
 
-/// Why it is not done.
-#[derive(Debug)]
-enum Trouble {
-    /// It did not begin, as far as is known.
-    Unanswered(Unanswered),
-    /// It began, and is not done in time; it may be yet.
-    Late(Box<GroupMembers>),
-    /// It began, and another change undid it.
-    Undone(Box<GroupMembers>),
+/// It began, and is not done in time; it may be yet.
+fn late(members: &GroupMembers) -> Trouble {
+    let trouble =
+        Trouble::new(Failure::unreachable, "late", "it has begun, but is not done yet", LOOK_AGAIN);
+    with_members(trouble, members)
 }
 
-impl Trouble {
-    /// Whether asking again may help.
-    fn may_pass(&self) -> bool {
-        match self {
-            Self::Unanswered(Unanswered::Refused(refusal)) => {
-                matches!(refusal.reason, GroupReason::NoLeader | GroupReason::NotReady)
-            }
-            Self::Unanswered(Unanswered::Silent(_)) => true,
-            Self::Late(_) | Self::Undone(_) => false,
-        }
-    }
+/// It began, and another change undid it.
+fn undone(members: &GroupMembers) -> Trouble {
+    let (message, remedy) = ("another change has undone it", "ask again if it is still wanted");
+    let trouble = Trouble::new(Failure::failed, "undone", message, remedy);
+    with_members(Trouble { failure: Failure::failed(message), ..trouble }, members)
+}
 
-    /// Why it was refused, if it was.
-    fn reason(&self) -> Option<GroupReason> {
-        match self {
-            Self::Unanswered(Unanswered::Refused(refusal)) => Some(refusal.reason),
-            _ => None,
-        }
-    }
-
-    /// Whether what was asked for again is on its way still.
-    fn is_under_way(&self) -> bool {
-        self.reason() == Some(GroupReason::UnderWay)
-    }
-
-    fn text(&self) -> String {
-        match self {
-            Self::Unanswered(why) => why.text(),
-            Self::Late(members) => format!(
-                "it has begun, but is not done yet; {LOOK_AGAIN}; the members are now:\n{}",
-                table(members)
-            ),
-            Self::Undone(members) => {
-                format!("another change has undone it; the members are now:\n{}", table(members))
-            }
-        }
-    }
-
-    /// 1: refused, or undone; 3: nobody answers, or it is not done in time.
-    fn code(&self) -> u8 {
-        match self {
-            Self::Unanswered(why) => why.code(),
-            Self::Late(_) => 3,
-            Self::Undone(_) => 1,
-        }
-    }
-
-    fn json(&self) -> serde_json::Value {
-        match self {
-            Self::Unanswered(why) => why.json(),
-            Self::Late(members) => serde_json::json!({
-                "reason": "late", "message": "it has begun, but is not done yet",
-                "remedy": LOOK_AGAIN, "members": members,
-            }),
-            Self::Undone(members) => serde_json::json!({
-                "reason": "undone", "message": "another change has undone it",
-                "remedy": "ask again if it is still wanted", "members": members,
-            }),
-        }
-    }
+fn with_members(mut trouble: Trouble, members: &GroupMembers) -> Trouble {
+    trouble.failure.text =
+        format!("{}; the members are now:\n{}", trouble.failure.text, table(members));
+    trouble.json["members"] = serde_json::json!(members);
+    trouble
 }
 
 /// Whether the members are as `operation` wants them, for good.
@@ -239,11 +175,6 @@ fn is_settled(members: &GroupMembers) -> bool {
 
 fn same(a: &[NodeId], b: &[NodeId]) -> bool {
     a.iter().all(|node| b.contains(node)) && b.iter().all(|node| a.contains(node))
-}
-
-fn json(members: &GroupMembers) -> String {
-    let text = serde_json::to_string(members).expect("members are plain data");
-    format!("{text}\n")
 }
 
 fn table(members: &GroupMembers) -> String {

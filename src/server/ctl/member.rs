@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 
+use super::outcome::{Trouble, conclude};
 use crate::base::{Incarnation, NodeId};
 use crate::io::{GroupReason, Replacement, ReplacementStep};
 use crate::server::cli::is_json;
@@ -32,15 +33,6 @@ pub(crate) struct ReplaceCommand {
     as_json: bool,
 }
 
-/// Why it is not done.
-#[derive(Debug)]
-enum Trouble {
-    /// Nobody answers, or it cannot be done so.
-    Unanswered(Unanswered),
-    /// It is not done in time; it may be yet.
-    Late(Replacement),
-}
-
 impl ReplaceCommand {
     /// Reads what was typed after `ctl member replace`.
     ///
@@ -62,22 +54,7 @@ impl ReplaceCommand {
 
     /// Asks until it is done, and shows how far it is. Exit code 0: it is done, or was so already.
     pub(crate) fn run(&self) -> ExitCode {
-        match self.carry_out() {
-            Ok(replacement) => {
-                print!("{}", if self.as_json { json(&replacement) } else { table(&replacement) });
-                ExitCode::SUCCESS
-            }
-            Err(trouble) => {
-                if self.as_json {
-                    println!("{}", trouble.json());
-                }
-                eprintln!("sunstar: {}", trouble.text());
-                ExitCode::from(match trouble {
-                    Trouble::Unanswered(why) => why.code(),
-                    Trouble::Late(_) => 3,
-                })
-            }
-        }
+        conclude(self.carry_out(), self.as_json, table)
     }
 
     fn carry_out(&self) -> Result<Replacement, Trouble> {
@@ -88,13 +65,16 @@ impl ReplaceCommand {
                 Ok(replacement) if replacement.is_done() || self.wait.is_zero() => {
                     return Ok(replacement);
                 }
-                Ok(replacement) if pauses.left() == 0 => return Err(Trouble::Late(replacement)),
+                Ok(replacement) if pauses.left() == 0 => return Err(late(&replacement)),
                 Ok(replacement) => last = Some(replacement),
-                Err(why) if may_pass(&why) && pauses.left() > 0 => {}
+                // With no change to make, the node may only be about to call.
+                Err(why)
+                    if (why.is_silence() || why.is(GroupReason::NoChange)) && pauses.left() > 0 => {
+                }
                 Err(why) => {
                     // The time may have been over before the last question was answered.
-                    let last = last.filter(|_| matches!(why, Unanswered::Silent(_)));
-                    return Err(last.map_or(Trouble::Unanswered(why), Trouble::Late));
+                    let last = last.filter(|_| why.is_silence());
+                    return Err(last.as_ref().map_or(why.into(), late));
                 }
             }
             pauses.take_one();
@@ -111,39 +91,12 @@ impl ReplaceCommand {
     }
 }
 
-/// Whether asking again may help.
-fn may_pass(why: &Unanswered) -> bool {
-    match why {
-        Unanswered::Silent(_) => true,
-        // The node may only be about to call.
-        Unanswered::Refused(refusal) => refusal.reason == GroupReason::NoChange,
-    }
-}
-
-impl Trouble {
-    fn text(&self) -> String {
-        match self {
-            Self::Unanswered(why) => why.text(),
-            Self::Late(replacement) => format!(
-                "it is not done yet, and goes on when this is repeated:\n{}",
-                table(replacement)
-            ),
-        }
-    }
-
-    fn json(&self) -> serde_json::Value {
-        match self {
-            Self::Unanswered(why) => why.json(),
-            Self::Late(replacement) => {
-                serde_json::json!({ "reason": "late", "replacement": replacement })
-            }
-        }
-    }
-}
-
-fn json(replacement: &Replacement) -> String {
-    let text = serde_json::to_string(replacement).expect("a replacement is plain data");
-    format!("{text}\n")
+/// It is not done in time; it may be yet.
+fn late(replacement: &Replacement) -> Trouble {
+    let text =
+        format!("it is not done yet, and goes on when this is repeated:\n{}", table(replacement));
+    let json = serde_json::json!({ "reason": "late", "replacement": replacement });
+    Trouble { failure: Failure::unreachable(text), json }
 }
 
 fn table(replacement: &Replacement) -> String {

@@ -5,6 +5,7 @@ mod change;
 mod group;
 mod health;
 mod member;
+mod outcome;
 mod status;
 mod users;
 mod views;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::ArgMatches;
 use serde_json::{Value, json};
 
+use super::outcome::Trouble;
 use crate::acl::Digest;
 use crate::io::UserOperation;
 use crate::load::access::read_password;
@@ -25,7 +26,7 @@ pub(super) fn user(command: &str, matches: &ArgMatches) -> Result<ExitCode, Fail
         _ => None,
     };
     match (Master::read(matches).users(operation.as_ref()), operation) {
-        (Err(unanswered), _) => return Ok(unanswered.report(is_json(matches))),
+        (Err(unanswered), _) => return Ok(Trouble::from(unanswered).report(is_json(matches))),
         (Ok(answer), _) if is_json(matches) => println!("{answer}"),
         (Ok(_), Some(UserOperation::Set { name, .. })) => println!("user {name} is set"),
         (Ok(answer), Some(_)) if answer["deleted"] == 0 => println!("there is no user {}", name()),

@@ -78,7 +78,7 @@ impl ViewCommand {
 }
 
 /// All that was answered.
-pub(super) fn json(view: &PlacementView) -> String {
+fn json(view: &PlacementView) -> String {
     let text = serde_json::to_string(view).expect("a view is plain data");
     format!("{text}\n")
 }

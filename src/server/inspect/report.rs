@@ -4,6 +4,8 @@ use std::fmt::Write as _;
 
 use serde_json::{Map, Value, json};
 
+use crate::server::cli::table::aligned;
+
 /// Everything that was found.
 #[derive(Debug, Default)]
 pub(super) struct Report {
@@ -126,18 +128,11 @@ impl Table {
         self.rows.iter().map(|row| Value::from(named(row))).collect()
     }
 
-    /// Pads each column to its widest text.
     fn text(&self) -> String {
         let heads = self.columns.iter().map(|name| name.replace('_', " ").to_uppercase());
         let rows = self.rows.iter().map(|row| row.iter().map(shown).collect());
         let lines: Vec<Vec<String>> = std::iter::once(heads.collect()).chain(rows).collect();
-        let width = |column: usize| lines.iter().map(|line| line[column].len()).max().unwrap_or(0);
-        let widths: Vec<usize> = (0..self.columns.len()).map(width).collect();
-        let padded = |line: &Vec<String>| {
-            let cells = line.iter().zip(&widths).map(|(text, width)| format!("{text:<width$}  "));
-            format!("  {}\n", cells.collect::<String>().trim_end())
-        };
-        lines.iter().map(padded).collect()
+        aligned(&lines).split_inclusive('\n').flat_map(|line| ["  ", line]).collect()
     }
 }
 

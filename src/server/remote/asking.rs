@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::http;
 use crate::io::GroupRefusal;
+use crate::server::failure::Failure;
 
 /// Between two questions while waiting.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -61,6 +62,14 @@ impl Unanswered {
         format!("{message}; {remedy}")
     }
 
+    /// 1: refused; 3: nobody answers, and what became of it is not known.
+    pub(crate) fn code(&self) -> u8 {
+        match self {
+            Self::Refused(_) => 1,
+            Self::Silent(_) => 3,
+        }
+    }
+
     pub(crate) fn json(&self) -> serde_json::Value {
         match self {
             Self::Silent(cause) => {
@@ -68,6 +77,12 @@ impl Unanswered {
             }
             Self::Refused(refusal) => serde_json::json!(refusal),
         }
+    }
+}
+
+impl From<Unanswered> for Failure {
+    fn from(why: Unanswered) -> Self {
+        Self { text: why.text(), code: why.code() }
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::io;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Command};
@@ -132,12 +131,7 @@ impl Master {
         let path = format!("/member/{node}");
         self.any(
             |address| ask(address, &path, &body, patience),
-            |it| match it {
-                Unanswered::Refused(refusal) => {
-                    it.may_pass() || refusal.reason == GroupReason::UnknownNode
-                }
-                Unanswered::Silent(_) => true,
-            },
+            |it| it.may_pass() || it.is_silence() || it.is(GroupReason::UnknownNode),
         )
     }
 
@@ -220,12 +214,8 @@ fn standing(address: &str) -> io::Result<bool> {
 
 impl Unanswered {
     /// Whether it certainly was not done, and asking again may help.
-    fn may_pass(&self) -> bool {
-        let reason = match self {
-            Self::Refused(refusal) => refusal.reason,
-            Self::Silent(_) => return false,
-        };
-        matches!(reason, GroupReason::NoLeader | GroupReason::NotReady)
+    pub(crate) fn may_pass(&self) -> bool {
+        self.is(GroupReason::NoLeader) || self.is(GroupReason::NotReady)
     }
 
     /// The one of two nodes' answers to go by. A node that is recovering must not hide that another one has said
@@ -235,30 +225,13 @@ impl Unanswered {
     }
 
     /// Whether nobody answered, or not in time.
-    fn is_silence(&self) -> bool {
+    pub(crate) fn is_silence(&self) -> bool {
         matches!(self, Self::Silent(_))
     }
 
-    /// Whether what was asked for is so already.
-    pub(crate) fn is_no_change(&self) -> bool {
-        matches!(self, Self::Refused(refusal) if refusal.reason == GroupReason::NoChange)
-    }
-
-    /// Says why, to people or to programs.
-    pub(crate) fn report(&self, as_json: bool) -> ExitCode {
-        if as_json {
-            println!("{}", self.json());
-        }
-        eprintln!("sunstar: {}", self.text());
-        ExitCode::from(self.code())
-    }
-
-    /// 1: refused; 3: nobody answers, and what became of it is not known.
-    pub(crate) fn code(&self) -> u8 {
-        match self {
-            Self::Refused(_) => 1,
-            Self::Silent(_) => 3,
-        }
+    /// Whether it was refused for this reason.
+    pub(crate) fn is(&self, reason: GroupReason) -> bool {
+        matches!(self, Self::Refused(refusal) if refusal.reason == reason)
     }
 }
 
