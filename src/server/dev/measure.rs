@@ -38,14 +38,13 @@ pub(crate) fn measure(
 const GLANCE: Duration = Duration::from_micros(1);
 
 fn load_options(targets: Vec<String>, options: &Options) -> LoadOptions {
-    let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
     LoadOptions {
         targets,
         workload: workload(&options.workload),
-        connections: size(options.connections.min(options.in_flight)),
-        in_flight: size(options.in_flight),
+        connections: options.connections.min(options.in_flight),
+        in_flight: options.in_flight,
         duration: Micros::from_secs(options.duration_s),
-        value_size: size(options.value_size),
+        value_size: options.value_size,
         ..LoadOptions::default()
     }
 }

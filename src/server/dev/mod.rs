@@ -34,10 +34,10 @@ pub(super) use options::command;
 /// # Errors
 /// If the nodes could not be made ready, or the load could not run.
 pub(crate) fn run(matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    let options = &Options::read(matches)?;
+    let options = &Options::read(matches);
     let mut interrupt = Interrupt::listen().map_err(Failure::failed)?;
     let folder = match &options.dir {
-        Some(path) => Folder::given(path),
+        Some(path) => Folder::given(path.as_ref()),
         None => Folder::temporary(options.keep),
     }
     .map_err(Failure::failed)?;
@@ -66,7 +66,7 @@ fn run_in(
     introduce(nodes, folder);
     let mut code = ExitCode::SUCCESS;
     if options.duration_s > 0 {
-        let targets = nodes.iter().map(|node| node.client_address.clone()).collect();
+        let targets = nodes.iter().map(|node| node.plan.client_address.clone()).collect();
         code = measure::measure(targets, options, interrupt)?;
     }
     if !options.once {
@@ -84,7 +84,7 @@ fn await_ready(nodes: &mut [Node], interrupt: &mut Interrupt) -> Result<(), Fail
             if let Some(end) = node.take_end() {
                 return Err(Failure::failed(format!(
                     "{} ended before it was ready ({end}); the end of {}:\n{}",
-                    node.id,
+                    node.plan.id,
                     node.log_path.display(),
                     node.log_tail(LOG_LINES)
                 )));
@@ -103,13 +103,13 @@ fn await_ready(nodes: &mut [Node], interrupt: &mut Interrupt) -> Result<(), Fail
 
 /// What `node` still lacks.
 fn unready(node: &Node) -> Option<String> {
-    match status::ask(&node.admin_address, false) {
-        Ok(status) if !status.is_ready => Some(format!("{} says it is not ready", node.id)),
+    match status::ask(&node.plan.admin_address, false) {
+        Ok(status) if !status.is_ready => Some(format!("{} says it is not ready", node.plan.id)),
         Ok(status) if !status.knows_all_leaders() => {
-            Some(format!("{} knows no leader of some groups", node.id))
+            Some(format!("{} knows no leader of some groups", node.plan.id))
         }
         Ok(_) => None,
-        Err(cause) => Some(format!("{}: {cause}", node.id)),
+        Err(cause) => Some(format!("{}: {cause}", node.plan.id)),
     }
 }
 
@@ -119,7 +119,7 @@ fn introduce(nodes: &[Node], folder: &Folder) {
         let pid = node.pid().map_or("gone".to_owned(), |pid| pid.to_string());
         eprintln!(
             "  {}  clients {}  redis {}  admin http://{}/status  pid {pid}",
-            node.id, node.client_address, node.resp_address, node.admin_address
+            node.plan.id, node.plan.client_address, node.plan.resp_address, node.plan.admin_address
         );
     }
 }
@@ -128,17 +128,20 @@ fn suggest(nodes: &[Node]) {
     let join = |of: fn(&Node) -> &str| nodes.iter().map(of).collect::<Vec<_>>().join(",");
     let program = std::env::args().next().unwrap_or_else(|| "sunstar".to_owned());
     eprintln!("\nThe nodes run until Ctrl-C. In another terminal, try:");
-    eprintln!("  {program} ctl status --admin-addr {}", join(|node| &node.admin_address));
+    eprintln!("  {program} ctl status --admin-addr {}", join(|node| &node.plan.admin_address));
     if let Some(node) = nodes.first() {
-        let port = node.resp_address.rsplit_once(':').map_or("", |(_, port)| port);
+        let port = node.plan.resp_address.rsplit_once(':').map_or("", |(_, port)| port);
         eprintln!("  redis-cli -c -p {port} set greeting hello   # if redis-cli is installed");
     }
-    eprintln!("  {program} bench --target {} --duration 30s", join(|node| &node.client_address));
+    eprintln!(
+        "  {program} bench --target {} --duration 30s",
+        join(|node| &node.plan.client_address)
+    );
     let running = nodes.iter().rev().find_map(|node| Some((node, node.pid()?)));
     if let Some((node, pid)) = running {
         eprintln!("Kill a node under that load, and bring it back:");
         eprintln!("  kill -9 {pid}");
-        eprintln!("  {program} start --config {}", node.config_path.display());
+        eprintln!("  {program} start --config {}", node.plan.config_path.display());
     }
 }
 
@@ -147,7 +150,7 @@ fn stay(nodes: &mut [Node], interrupt: &mut Interrupt) {
     while !interrupt.wait(STAY_STEP) {
         for node in nodes.iter_mut() {
             if let Some(end) = node.take_end() {
-                eprintln!("{} ended ({end}); its log: {}", node.id, node.log_path.display());
+                eprintln!("{} ended ({end}); its log: {}", node.plan.id, node.log_path.display());
             }
         }
     }

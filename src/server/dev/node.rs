@@ -16,23 +16,14 @@ use crate::server::node::start::EXIT_WITH_PARENT;
 
 /// A node as a child process.
 pub(crate) struct Node {
-    /// Which.
-    pub(crate) id: NodeId,
-    /// For clients.
-    pub(crate) client_address: String,
-    /// For administration.
-    pub(crate) admin_address: String,
-    /// For clients of Redis, or `none`.
-    pub(crate) resp_address: String,
-    /// Its configuration.
-    pub(crate) config_path: PathBuf,
+    pub(crate) plan: Plan,
     /// What it writes to its standard output and error.
     pub(crate) log_path: PathBuf,
     /// The process; taken when its end was seen.
     child: Option<Child>,
 }
 
-/// A node's files and addresses, before it runs.
+/// A node's files and addresses.
 pub(crate) struct Plan {
     /// Which node.
     pub(crate) id: NodeId,
@@ -68,15 +59,7 @@ impl Node {
         for setting in SETTINGS.iter().filter(|setting| setting.section() != "logging") {
             command.env_remove(setting.variable());
         }
-        Ok(Self {
-            id: plan.id,
-            client_address: plan.client_address,
-            admin_address: plan.admin_address,
-            resp_address: plan.resp_address,
-            config_path: plan.config_path,
-            log_path,
-            child: Some(command.spawn()?),
-        })
+        Ok(Self { plan, log_path, child: Some(command.spawn()?) })
     }
 
     /// The process id, while it runs.
