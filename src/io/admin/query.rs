@@ -5,12 +5,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use sunstar_acl::{Edit, EditAnswer};
 use sunstar_base::{GroupId, Incarnation, Micros, NodeId};
-use sunstar_metrics::{NodeReport, Survey};
+use sunstar_metrics::{Digest, Host, NodeReport, Survey};
 use sunstar_peering::NoRoom;
 use sunstar_reactor::{AdminOutcome, GroupOperation, PlacementOperation};
 
 use super::rights::{Admission, Denied};
-use super::sampler::Observation;
 use super::timeout::within;
 use crate::data_dir::KeptMap;
 use crate::security::Reloader;
@@ -69,6 +68,13 @@ pub(crate) enum Query {
         accept: Option<Incarnation>,
         asker: Asker<Option<Identified>>,
     },
+}
+
+/// The result of one sample.
+#[derive(Default)]
+pub(crate) struct Observation {
+    pub(crate) digest: Arc<Digest>,
+    pub(super) host: Host,
 }
 
 /// Who a node is, and all groups; or nobody new can be let in.

@@ -11,9 +11,9 @@ use std::time::Duration;
 use flume::{Receiver, RecvTimeoutError, Sender};
 use rustix::process::{Resource, getrlimit};
 use sunstar_base::{Micros, WallTime};
-use sunstar_metrics::{Digest, Host, Monitor, NodeReport, SAMPLE_INTERVAL, Sample, Volume};
+use sunstar_metrics::{Host, Monitor, NodeReport, SAMPLE_INTERVAL, Sample, Volume};
 
-use super::query::{Inbox, Query, post};
+use super::query::{Inbox, Observation, Query, post};
 use crate::config::NodeConfig;
 use crate::data_dir::Progress;
 use crate::system::{Clock, process};
@@ -21,13 +21,6 @@ use crate::system::{Clock, process};
 const INTERVAL: Duration = Duration::from_micros(SAMPLE_INTERVAL.0);
 /// How often the end of the recovery is looked for.
 const RECOVERY_INTERVAL: Duration = Duration::from_millis(20);
-
-/// The result of one sample.
-#[derive(Default)]
-pub(crate) struct Observation {
-    pub(crate) digest: Arc<Digest>,
-    pub(super) host: Host,
-}
 
 /// Samples until it is dropped.
 pub(crate) struct Sampler {
