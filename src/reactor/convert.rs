@@ -1,11 +1,14 @@
 //! Between the words of the modules below: Raft's entries and messages, the log's records, the
 //! wire's views. The modules do not know each other; here they meet.
 
+pub mod map;
+
 use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, NodeId, WallTime};
 use sunstar_kv as kv;
 use sunstar_raft::{self as raft, Configuration, EntryKind, MessageBody, Refusal, Standing};
 use sunstar_wal as wal;
-use sunstar_wire::client::{self as wire_client, EXPECT_ABSENT, OperationKind};
+use sunstar_wire::client as wire_client;
+use sunstar_wire::client::{EXPECT_ABSENT, OperationKind};
 use sunstar_wire::movement::Order;
 use sunstar_wire::peer::{
     AppendHead, Entries, PeerBatchBuilder, PeerBody, PeerEntry, PeerMessage, PeerRefusal,
@@ -14,8 +17,6 @@ use sunstar_wire::peer::{
 
 use crate::members::directory::Whereabouts;
 use crate::snapshots::chunk::{Chunk, ChunkAck};
-
-pub mod map;
 
 pub(crate) fn record_of(entry: raft::Entry) -> wal::EntryRecord {
     let raft::Entry { term, index, timestamp, kind, payload } = entry;

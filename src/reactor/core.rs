@@ -2,19 +2,21 @@
 
 use std::rc::Rc;
 
-use sunstar_base::{GroupId, Micros, NodeId, Time, WallTime};
+use sunstar_base::{ClusterVersion, GroupId, Micros, NodeId, Time, WallTime};
 use sunstar_kv::Remains;
-use sunstar_placement::ShardMap;
+use sunstar_placement::{META, ShardMap};
+use sunstar_wire::peer::PeerBody;
 
 use crate::agreement::Divergences;
-use crate::backups::Backups;
-use crate::clients::{LongCalls, Outbox};
+use crate::clients::Outbox;
+use crate::clients::long_calls::LongCalls;
 use crate::config::ReactorConfig;
-use crate::holdings::Holdings;
-use crate::members::directory::Directory;
+use crate::effects::CoreSend;
+use crate::host::holdings::Holdings;
+use crate::members::directory::{Directory, Whereabouts};
 use crate::memory::Memory;
 use crate::peers::Peers;
-use crate::pubsub::Broker;
+use crate::pubsub::broker::Broker;
 use crate::snapshots::Snapshots;
 use crate::storage::Retention;
 use crate::storage::persistence::Persistence;
@@ -30,6 +32,12 @@ pub(crate) struct Core {
     pub config: ReactorConfig,
     /// The newest shard map known here. Its epoch never falls.
     pub map: Rc<ShardMap>,
+    /// A newer one, which is overdue at the disk: slots move by it, and nothing else.
+    pub overdue_map: Option<Rc<ShardMap>>,
+    /// What is to be told to other cores of this node.
+    pub forwards: Vec<CoreSend>,
+    /// Bytes of messages about slots that wait for the end of the turn.
+    pub inbox_bytes: usize,
     /// What all replicas hold together: the sum of their `counted`.
     pub held: Holdings,
     /// States that are of no use any more and whose memory is not given back yet.
@@ -47,7 +55,6 @@ pub(crate) struct Core {
     pub persistence: Persistence,
     pub retention: Retention,
     pub snapshots: Snapshots,
-    pub backups: Backups,
     pub broker: Broker,
     pub directory: Directory,
     pub divergences: Divergences,
@@ -66,6 +73,9 @@ impl Core {
             memory: Memory::new(&config),
             config,
             map,
+            overdue_map: None,
+            forwards: Vec::new(),
+            inbox_bytes: 0,
             directory,
             persistence,
             peers: Peers::default(),
@@ -77,7 +87,6 @@ impl Core {
             reclaim_at: None,
             numbered: 0,
             snapshots: Snapshots::default(),
-            backups: Backups::default(),
             divergences: Divergences::default(),
         }
     }
@@ -115,5 +124,42 @@ impl Core {
             let held = !self.remains.is_empty();
             self.reclaim_at = held.then_some(if more { Time(0) } else { now + HELD_FOR });
         }
+    }
+
+    /// The map that slots move by.
+    pub(crate) fn map_for_slots(&self) -> &Rc<ShardMap> {
+        self.overdue_map.as_ref().unwrap_or(&self.map)
+    }
+
+    /// The version that this core knows to be in force.
+    pub(crate) fn cluster_version(&self) -> ClusterVersion {
+        self.peers.versions.in_force
+    }
+
+    /// The version that groups which are led here are to go by.
+    pub(crate) fn version_wanted(&self) -> ClusterVersion {
+        self.cluster_version().min(self.peers.versions.knows)
+    }
+
+    /// Asks all nodes but strangers where a group is, by telling them what is known here.
+    pub(crate) fn inquire(&mut self, group: GroupId) {
+        let Some(known) = self.directory.find(group).cloned() else { return };
+        for node in self.peers.audience() {
+            self.send_whereabouts(node, group, &known);
+        }
+    }
+
+    pub(crate) fn send_whereabouts(&mut self, node: NodeId, group: GroupId, told: &Whereabouts) {
+        let configuration = &told.configuration.encode();
+        let (committed, leader) = (told.committed, told.leader);
+        let body = PeerBody::Whereabouts { committed, leader, configuration };
+        self.peers.send_body(node, group, told.term, &body);
+    }
+
+    /// The nodes that hold group 0 or are to. Some are named twice.
+    pub(crate) fn hubs(&self) -> impl Iterator<Item = NodeId> {
+        let known = self.directory.find(META).into_iter();
+        let placed = self.map.meta.members.iter().copied();
+        placed.chain(known.flat_map(|known| known.configuration.members()))
     }
 }

@@ -15,9 +15,9 @@ use sunstar_wire::pubsub::{Packet, ToGateway};
 use crate::admin::words::GroupAnswer;
 use crate::master::words::PlacementAnswer;
 use crate::members::directory::Whereabouts;
-use crate::memory::MemoryWord;
+use crate::memory::bank::MemoryWord;
 use crate::merging::words::LaneWord;
-use crate::users::UsersWord;
+use crate::users::state::UsersWord;
 
 /// All that one turn asks of the outside. The order between kinds does not matter: a reply or
 /// message that depends on a write is only handed out once that write's completion came in.

@@ -14,7 +14,7 @@
 //! sessions tell what was done. The one that holds most is chosen, so that many that hold little are
 //! not in the way of each other, and one that takes nothing is not in the way of others.
 //!
-//! The reactor's own bounds are at the top of `reactor/holdings.rs`.
+//! The reactor's own bounds are at the top of `reactor/host/holdings.rs`.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -2,85 +2,41 @@
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use sunstar_base::{GroupId, NodeId, Term, Time};
+use sunstar_base::{GroupId, NodeId, Term};
 use sunstar_placement::META;
 use sunstar_wire::peer::PeerBody;
 
-use super::words::{
-    GroupAnswer, GroupOperation, GroupReason, GroupRefusal, refusal, unknown_group,
-};
-use super::{Asked, Asker, Question};
-use crate::Reactor;
+use super::words::{GroupAnswer, GroupReason, GroupRefusal, refusal, unknown_group};
+use super::{Administration, Asked, Asker, Question};
+use crate::core::Core;
 use crate::effects::{AdminAnswer, AdminOutcome};
-use crate::master::words::{MasterRequest, PlacementAnswer};
+use crate::host::Host;
+use crate::master::words::PlacementAnswer;
 
 /// Requests that may wait for another node's answer; whoever asked gives up by himself.
 const WAITING_MAX: usize = 256;
 
-impl Reactor {
-    /// This node's administrator asks.
-    pub(crate) fn administer(
-        &mut self,
-        now: Time,
-        ticket: u64,
-        group: GroupId,
-        operation: &GroupOperation,
-    ) {
-        let leads = self.position(group).is_some_and(|i| self.replicas[i].is_leader());
-        let answer = if leads {
-            self.operate(now, group, operation)
-        } else {
-            let only_reads = *operation == GroupOperation::Members {};
-            let question = Question { ticket, group, asked: Asked::Group, only_reads };
-            match self.ask_leader(question, operation) {
-                Ok(()) => return,
-                Err(refusal) => Err(refusal),
-            }
-        };
-        self.answer_admin(Asker::Here(ticket), group, answer);
-    }
-
-    /// Another node's administrator asks.
-    pub(crate) fn admin_requested(
-        &mut self,
-        now: Time,
-        from: NodeId,
-        group: GroupId,
-        request: u64,
-        body: &[u8],
-    ) {
-        if group == META
-            && let Some(asked) = master_request_of(body)
-        {
-            return self.ask_master(now, Asker::Node(from, request), asked);
-        }
-        let answer = match serde_json::from_slice(body) {
-            Ok(operation) => self.operate(now, group, &operation),
-            Err(error) => Err(refusal(GroupReason::Invalid, error.to_string())),
-        };
-        self.answer_admin(Asker::Node(from, request), group, answer);
-    }
-
+impl Administration {
     /// A leader answers.
-    pub(crate) fn admin_replied(&mut self, request: u64, body: &[u8]) {
-        let Some((_, question)) = self.administration.waiting.remove(&request) else { return };
+    pub(crate) fn replied(&mut self, core: &mut Core, request: u64, body: &[u8]) {
+        let Some((_, question)) = self.waiting.remove(&request) else { return };
         let Question { ticket, group, asked, .. } = question;
         match asked {
-            Asked::Group => self.answer_admin(Asker::Here(ticket), group, answer_of(body)),
-            Asked::Placement => self.placement_answered(ticket, answer_of(body)),
+            Asked::Group => self.answer_group(core, Asker::Here(ticket), group, answer_of(body)),
+            Asked::Placement => self.placement_answered(core, ticket, answer_of(body)),
         }
     }
 
     /// Refuses the reads that a lost node was to answer. Its changes may have begun, so they run out of time.
-    pub(crate) fn admin_contact_lost(&mut self, node: NodeId) {
-        let waiting = &mut self.administration.waiting;
+    pub(crate) fn contact_lost(&mut self, core: &mut Core, node: NodeId) {
+        let waiting = &mut self.waiting;
         let lost: Vec<_> =
             waiting.extract_if(.., |_, (to, it)| *to == node && it.only_reads).collect();
         for (_, (_, Question { ticket, group, asked, .. })) in lost {
             let refusal = out_of_reach(node, group);
             match asked {
-                Asked::Group => self.answer_admin(Asker::Here(ticket), group, Err(refusal)),
-                Asked::Placement => self.placement_answered(ticket, Err(refusal)),
+                Asked::Group => self.answer_group(core, Asker::Here(ticket), group, Err(refusal)),
+                Asked::Placement => self.placement_answered(core, ticket, Err(refusal)),
             }
         }
     }
@@ -88,23 +44,23 @@ impl Reactor {
     /// Sends a request to whoever leads its group.
     pub(crate) fn ask_leader(
         &mut self,
+        host: &mut Host,
         question: Question,
         operation: &impl Serialize,
     ) -> Result<(), GroupRefusal> {
         let group = question.group;
-        let known = self.core.known_leader(group).ok_or_else(|| unknown_group(group))?;
-        let replica = self.position(group).and_then(|i| self.replicas[i].raft.leader());
+        let known = host.core.known_leader(group).ok_or_else(|| unknown_group(group))?;
+        let replica = host.position(group).and_then(|i| host.replicas[i].raft.leader());
         let leader = replica.unwrap_or(known);
         let body = &serde_json::to_vec(operation).expect("an operation is plain data");
-        let administration = &mut self.administration;
-        administration.numbered += 1;
-        let request = administration.numbered;
-        let node = self.core.config.node;
+        self.numbered += 1;
+        let request = self.numbered;
+        let node = host.core.config.node;
         if leader == node {
             let message = format!("{node} led {group} last, and leads it no longer");
             return Err(refusal(GroupReason::NoLeader, message));
         }
-        if !self.core.peers.send_body(
+        if !host.core.peers.send_body(
             leader,
             group,
             Term(0),
@@ -112,63 +68,67 @@ impl Reactor {
         ) {
             return Err(out_of_reach(leader, group));
         }
-        administration.waiting.insert(request, (leader, question));
-        if administration.waiting.len() > WAITING_MAX {
-            administration.waiting.pop_first();
+        self.waiting.insert(request, (leader, question));
+        if self.waiting.len() > WAITING_MAX {
+            self.waiting.pop_first();
         }
         Ok(())
     }
 
-    fn answer_admin(&mut self, asker: Asker, group: GroupId, answer: GroupAnswer) {
+    pub(crate) fn answer_group(
+        &mut self,
+        core: &mut Core,
+        asker: Asker,
+        group: GroupId,
+        answer: GroupAnswer,
+    ) {
         match asker {
             Asker::Here(ticket) => {
                 let lost = |refusal: &GroupRefusal| refusal.reason == GroupReason::NoLeader;
                 if answer.as_ref().is_err_and(lost) {
                     // For the next time it is asked.
-                    self.inquire(group);
+                    core.inquire(group);
                 }
                 let answer = AdminOutcome::Group(answer);
-                self.administration.answers.push(AdminAnswer { ticket, answer });
+                self.answers.push(AdminAnswer { ticket, answer });
             }
             Asker::Node(node, request) => {
                 let body = &serde_json::to_vec(&answer).expect("an answer is plain data");
                 let reply = PeerBody::AdminReply { request, body };
-                self.core.peers.send_body(node, group, Term(0), &reply);
+                core.peers.send_body(node, group, Term(0), &reply);
             }
         }
     }
 
-    pub(crate) fn answer_placement(&mut self, asker: Asker, answer: PlacementAnswer) {
+    pub(crate) fn answer_placement(
+        &mut self,
+        core: &mut Core,
+        asker: Asker,
+        answer: PlacementAnswer,
+    ) {
         match asker {
-            Asker::Here(ticket) => self.placement_answered(ticket, answer),
+            Asker::Here(ticket) => self.placement_answered(core, ticket, answer),
             Asker::Node(node, request) => {
                 let body = &serde_json::to_vec(&answer).expect("an answer is plain data");
                 let reply = PeerBody::AdminReply { request, body };
-                self.core.peers.send_body(node, META, Term(0), &reply);
+                core.peers.send_body(node, META, Term(0), &reply);
             }
         }
     }
 
     /// The shard master's answer, for this node's administrator.
-    fn placement_answered(&mut self, ticket: u64, answer: PlacementAnswer) {
+    fn placement_answered(&mut self, core: &mut Core, ticket: u64, answer: PlacementAnswer) {
         if answer.as_ref().is_err_and(|refused| refused.reason == GroupReason::NoLeader) {
             // For the next time it is asked.
-            self.inquire(META);
+            core.inquire(META);
         }
         let answer = AdminOutcome::Placement(answer);
-        self.administration.answers.push(AdminAnswer { ticket, answer });
+        self.answers.push(AdminAnswer { ticket, answer });
     }
 }
 
 fn out_of_reach(leader: NodeId, group: GroupId) -> GroupRefusal {
     refusal(GroupReason::NoLeader, format!("{leader} led {group} last and cannot be reached"))
-}
-
-/// What a node asks of the shard master, in either form.
-fn master_request_of(body: &[u8]) -> Option<MasterRequest> {
-    let bare = serde_json::from_slice(body)
-        .map(|operation| MasterRequest::Govern { author: None, operation });
-    bare.or_else(|_| serde_json::from_slice(body)).ok()
 }
 
 /// What a leader answers.

@@ -69,7 +69,7 @@ pub(crate) struct Comparisons {
 }
 
 impl Comparisons {
-    /// When `Reactor::compare_states` has something to do.
+    /// When `Self::compare_states` has something to do.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.due
     }

@@ -29,10 +29,10 @@ use sunstar_kv::Machine;
 use sunstar_raft::{EntryKind, SnapshotMeta};
 use sunstar_wire::peer::{PeerBody, StateMessage};
 
-use super::Quarantine;
 use super::hashes::Judgement;
-use crate::Reactor;
+use super::{Comparisons, Quarantine};
 use crate::core::Core;
+use crate::host::Host;
 use crate::master::state::MasterState;
 use crate::movement::orders::Hosted;
 use crate::movement::state::GroupState;
@@ -402,44 +402,44 @@ impl Replica {
     }
 }
 
-impl Reactor {
+impl Comparisons {
     /// Puts a replica on the list of those with something to compare, if it has.
-    pub(crate) fn note_comparison(&mut self, now: Time, i: usize) {
-        let replica = &mut self.replicas[i];
+    pub(crate) fn note(&mut self, host: &mut Host, now: Time, i: usize) {
+        let replica = &mut host.replicas[i];
         if !replica.agreement.compares && replica.has_to_compare() {
             replica.agreement.compares = true;
-            self.comparisons.pending.push(i);
-            let due = now + self.core.config.election_timeout;
-            self.comparisons.due.get_or_insert(due);
+            self.pending.push(i);
+            let due = now + host.core.config.election_timeout;
+            self.due.get_or_insert(due);
         }
     }
 
     /// Now and then: asks, and asks again.
-    pub(crate) fn compare_states(&mut self, now: Time) {
-        if self.comparisons.due.is_none_or(|due| due > now) {
+    pub(crate) fn compare_states(&mut self, host: &mut Host, now: Time) {
+        if self.due.is_none_or(|due| due > now) {
             return;
         }
-        self.comparisons.due = None;
-        for i in std::mem::take(&mut self.comparisons.pending) {
-            let replica = self.touch(i);
+        self.due = None;
+        for i in std::mem::take(&mut self.pending) {
+            let replica = host.touch(i);
             replica.agreement.compares = false;
-            if self.replicas[i].compare(&mut self.core, now) {
-                self.replicas[i].agreement.compares = true;
-                self.comparisons.pending.push(i);
+            if host.replicas[i].compare(&mut host.core, now) {
+                host.replicas[i].agreement.compares = true;
+                self.pending.push(i);
             }
         }
-        if !self.comparisons.pending.is_empty() {
-            self.comparisons.due = Some(now + self.core.config.election_timeout);
+        if !self.pending.is_empty() {
+            self.due = Some(now + host.core.config.election_timeout);
         }
     }
 
     /// A node came up, perhaps with another state than it went with.
-    pub(crate) fn compare_with(&mut self, now: Time, node: NodeId) {
-        for i in 0..self.replicas.len() {
-            let replica = &mut self.replicas[i];
+    pub(crate) fn compare_with(&mut self, host: &mut Host, now: Time, node: NodeId) {
+        for i in 0..host.replicas.len() {
+            let replica = &mut host.replicas[i];
             if replica.is_leader() && replica.raft.configuration().is_member(node) {
                 replica.agreement.hashes.forget_question();
-                self.note_comparison(now, i);
+                self.note(host, now, i);
             }
         }
     }

@@ -15,11 +15,11 @@ use sunstar_wire::backup::{BackupRequest, BackupStep, IMAGE_LIFETIME, PAUSE_MAX,
 use sunstar_wire::client::Outcome;
 
 use self::images::Images;
-use crate::Reactor;
 use crate::clients::answers::Context;
 use crate::clients::queue::{Origin, Waiting};
 use crate::core::Core;
-use crate::memory::{Cost, Holder, READ_WITHIN};
+use crate::host::Host;
+use crate::memory::cost::{Cost, Holder, READ_WITHIN};
 use crate::replica::Replica;
 
 /// Backups of one group at a time.
@@ -92,34 +92,18 @@ impl Backups {
             costs.push(Cost { group, holder: Holder::Backup(backup), bytes, bytes_max, is_kept });
         }
     }
-}
 
-impl Core {
-    /// Frees about `bytes` that a backup of a group can do without. Returns how many are freed.
-    pub(crate) fn release_for_backup(&mut self, key: (GroupId, u64), bytes: u64) -> u64 {
-        let session = self.backups.sessions.get_mut(&key);
-        session.map_or(0, |session| session.images.release(bytes, &mut self.remains))
-    }
-
-    /// Drops the cut that a backup copies of a group. It takes another.
-    pub(crate) fn drop_for_backup(&mut self, key: (GroupId, u64)) {
-        if let Some(session) = self.backups.sessions.get_mut(&key) {
-            session.images.abandon(&mut self.remains);
-        }
-        // Its attempt fails for all groups: it is not to fail once for each.
-        for (_, session) in self.backups.sessions.iter_mut().filter(|(its, _)| its.1 == key.1) {
-            session.was_dropped = true;
-        }
-    }
-}
-
-impl Reactor {
-    pub(crate) fn backup_request(&mut self, now: Time, origin: Origin, request: BackupRequest) {
+    pub(crate) fn request(
+        &mut self,
+        host: &mut Host,
+        now: Time,
+        origin: Origin,
+        request: BackupRequest,
+    ) {
         let BackupRequest { request, group, backup, step } = request;
         let (waiting, key) = (Waiting { origin, request }, (group, backup));
-        let core = &mut self.core;
-        core.backups.deadline = Some(now);
-        let mut session = core.backups.sessions.get_mut(&key);
+        self.deadline = Some(now);
+        let mut session = self.sessions.get_mut(&key);
         if let Some(session) = &mut session {
             session.ends = now + IMAGE_LIFETIME;
             if !matches!(step, BackupStep::Keep { .. }) {
@@ -127,37 +111,40 @@ impl Reactor {
             }
         }
         let result = match (step, session) {
-            (BackupStep::Pin { pause }, _) => match self.begin_pin(now, key, pause, waiting) {
-                Ok(()) => return,
-                Err(refusal) => Err(refusal),
-            },
+            (BackupStep::Pin { pause }, _) => {
+                match self.begin_pin(host, now, key, pause, waiting) {
+                    Ok(()) => return,
+                    Err(refusal) => Err(refusal),
+                }
+            }
             (_, None) => Err(NO_IMAGE),
             (BackupStep::Resume { keep }, Some(session)) => {
                 session.paused_until = None;
-                session.images.decide(keep, &mut core.remains);
+                session.images.decide(keep, &mut host.core.remains);
                 Ok(Vec::new())
             }
-            (BackupStep::Fetch(_), _) if core.outbox.is_full() => Err(BUSY),
+            (BackupStep::Fetch(_), _) if host.core.outbox.is_full() => Err(BUSY),
             (BackupStep::Fetch(fetch), Some(session)) => {
                 session.images.fetch(&fetch).map(|fetched| fetched.encode()).ok_or(NO_IMAGE)
             }
             (BackupStep::Keep { images }, Some(session)) => {
-                session.images.keep(images.into(), &mut core.remains);
+                session.images.keep(images.into(), &mut host.core.remains);
                 Ok(Vec::new())
             }
         };
-        self.answer_backup(waiting, group, result);
+        answer_backup(host, waiting, group, result);
     }
 
     fn begin_pin(
         &mut self,
+        host: &Host,
         now: Time,
         key @ (group, _): (GroupId, u64),
         pause: Micros,
         waiting: Waiting,
     ) -> Result<(), Refusal> {
-        self.served_position(group).ok_or(NO_REPLICA)?;
-        let Backups { sessions, pins, .. } = &mut self.core.backups;
+        host.served_position(group).ok_or(NO_REPLICA)?;
+        let Backups { sessions, pins, .. } = self;
         let others = sessions.range((group, 0)..=(group, u64::MAX)).filter(|it| *it.0 != key);
         if others.count() >= BACKUPS_MAX {
             return Err(TOO_MANY);
@@ -172,16 +159,16 @@ impl Reactor {
     }
 
     /// Ends the pauses and sessions whose time is up. Runs before anything is proposed.
-    pub(crate) fn review_backups(&mut self, now: Time) {
-        let Backups { sessions, deadline, is_paused, pins } = &mut self.core.backups;
+    pub(crate) fn review(&mut self, core: &mut Core, now: Time) {
+        let Backups { sessions, deadline, is_paused, pins } = self;
         if deadline.is_none_or(|deadline| now < deadline) {
             return;
         }
         sessions.retain(|key, session| {
             session.paused_until.take_if(|until| *until <= now);
             if session.ends <= now {
-                session.images.decide(None, &mut self.core.remains);
-                session.images.keep(0, &mut self.core.remains);
+                session.images.decide(None, &mut core.remains);
+                session.images.keep(0, &mut core.remains);
             }
             !session.images.is_empty() || pins.contains_key(key)
         });
@@ -190,38 +177,55 @@ impl Reactor {
     }
 
     /// Takes the images that need wait no longer. Runs after entries are applied.
-    pub(crate) fn pin_images(&mut self) {
-        if self.core.backups.pins.is_empty() {
+    pub(crate) fn pin_images(&mut self, host: &mut Host) {
+        if self.pins.is_empty() {
             return;
         }
-        for (key @ (group, _), waiting) in std::mem::take(&mut self.core.backups.pins) {
-            let Some(i) = self.position(group) else {
-                self.answer_backup(waiting, group, Err(NO_REPLICA));
+        for (key @ (group, _), waiting) in std::mem::take(&mut self.pins) {
+            let Some(i) = host.position(group) else {
+                answer_backup(host, waiting, group, Err(NO_REPLICA));
                 continue;
             };
-            let (replica, backups) = (&self.replicas[i], &mut self.core.backups);
-            let session = backups.sessions.get_mut(&key).expect("kept while a request waits");
+            let replica = &host.replicas[i];
+            let session = self.sessions.get_mut(&key).expect("kept while a request waits");
             let is_paused = session.paused_until.is_some();
             if is_paused && replica.is_draining() || replica.machine.is_suspended() {
-                backups.pins.insert(key, waiting);
+                self.pins.insert(key, waiting);
                 continue;
             }
-            session.images.pin(replica.machine.image(), &mut self.core.remains);
+            session.images.pin(replica.machine.image(), &mut host.core.remains);
             let pinned = replica.describe_image(is_paused);
-            self.answer_backup(waiting, group, Ok(pinned.encode()));
+            answer_backup(host, waiting, group, Ok(pinned.encode()));
         }
     }
 
-    fn answer_backup(
-        &mut self,
-        waiting: Waiting,
-        group: GroupId,
-        result: Result<Vec<u8>, Refusal>,
-    ) {
-        let context = Context { group, epoch: self.core.map.epoch, leader: self.leader_of(group) };
-        let number = i64::from(self.core.is_hurried());
-        self.core.outbox.answer(waiting, result.map(|value| (number, value)), context);
+    /// Frees about `bytes` that a backup of a group can do without. Returns how many are freed.
+    pub(crate) fn release(&mut self, core: &mut Core, key: (GroupId, u64), bytes: u64) -> u64 {
+        let session = self.sessions.get_mut(&key);
+        session.map_or(0, |session| session.images.release(bytes, &mut core.remains))
     }
+
+    /// Drops the cut that a backup copies of a group. It takes another.
+    pub(crate) fn drop_cut(&mut self, core: &mut Core, key: (GroupId, u64)) {
+        if let Some(session) = self.sessions.get_mut(&key) {
+            session.images.abandon(&mut core.remains);
+        }
+        // Its attempt fails for all groups: it is not to fail once for each.
+        for (_, session) in self.sessions.iter_mut().filter(|(its, _)| its.1 == key.1) {
+            session.was_dropped = true;
+        }
+    }
+}
+
+fn answer_backup(
+    host: &mut Host,
+    waiting: Waiting,
+    group: GroupId,
+    result: Result<Vec<u8>, Refusal>,
+) {
+    let context = Context { group, epoch: host.core.map.epoch, leader: host.leader_of(group) };
+    let number = i64::from(host.core.is_hurried());
+    host.core.outbox.answer(waiting, result.map(|value| (number, value)), context);
 }
 
 impl Replica {

@@ -1,7 +1,7 @@
 //! Answers: results of applied entries (`entries`), values read (`rounds`), refusals.
 
-mod entries;
-mod rounds;
+pub(crate) mod entries;
+pub(crate) mod rounds;
 
 use sunstar_base::{GroupId, Index, NodeId, SessionId, Slot};
 use sunstar_kv::Limits;
@@ -9,8 +9,6 @@ use sunstar_placement::ShardMap;
 use sunstar_wire::client::{Answer, Outcome, ReplyBuilder, ReplyHead, Status};
 use sunstar_wire::map::SlotRun;
 
-pub(super) use self::entries::{Applying, EntryRest};
-pub(super) use self::rounds::{Answered, ReadRest};
 use super::queue::Waiting;
 use super::replies::Replies;
 use super::waits::Waits;
@@ -28,11 +26,11 @@ pub(crate) struct Counters {
 
 /// Builds answers, which share their reply's buffers, so that an answer costs no allocation.
 #[derive(Default)]
-pub(super) struct Answers {
+pub(crate) struct Answers {
     builder: ReplyBuilder,
     /// How many of the builder's answers refuse a write for want of memory, for the first time.
     newly_refused: usize,
-    pub(super) limits: Limits,
+    pub limits: Limits,
     pub(super) counters: Counters,
     pub(super) waits: Waits,
 }

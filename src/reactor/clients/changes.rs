@@ -15,7 +15,8 @@
 
 use sunstar_base::{Change, NodeId};
 
-use crate::Reactor;
+use super::Changes;
+use crate::host::Host;
 use crate::replica::Replica;
 
 impl Replica {
@@ -28,16 +29,16 @@ impl Replica {
     }
 }
 
-impl Reactor {
+impl Changes {
     /// Begins to tell what changes, and of which groups; or ends it.
-    pub(crate) fn tell_changes(&mut self, wanted: bool) {
-        self.changes.noted = wanted.then(Vec::new);
-        for i in 0..self.replicas.len() {
-            let replica = &mut self.replicas[i];
+    pub(crate) fn tell_changes(&mut self, host: &mut Host, wanted: bool) {
+        self.noted = wanted.then(Vec::new);
+        for i in 0..host.replicas.len() {
+            let replica = &mut host.replicas[i];
             replica.requests.names_changes = None;
             if wanted {
                 replica.machine.note_changes();
-                self.touch(i);
+                host.touch(i);
             } else {
                 replica.machine.ignore_changes();
             }
@@ -45,15 +46,15 @@ impl Reactor {
     }
 
     /// Takes what a replica's entries have changed, and whether it hears of all of them.
-    pub(crate) fn note_changes(&mut self, i: usize) {
-        let Some(changes) = &mut self.changes.noted else { return };
-        let replica = &mut self.replicas[i];
+    pub(crate) fn note_changes(&mut self, host: &mut Host, i: usize) {
+        let Some(changes) = &mut self.noted else { return };
+        let replica = &mut host.replicas[i];
         // What a lane hears, its group's state comes to.
         if replica.lanes.is_stateless() {
             return;
         }
-        let is_told = replica.hears_all(self.core.config.node)
-            && self.merges.hear_all(&replica.lanes, replica.group);
+        let is_told = replica.hears_all(host.core.config.node)
+            && host.merges.hear_all(&replica.lanes, replica.group);
         if replica.machine.note_changes() {
             changes.push(Change::Any);
         }

@@ -13,15 +13,14 @@
 //! memory of half-made results grows with the number of groups.
 
 use sunstar_base::{GroupId, Time, WallTime};
-use sunstar_kv::Limits;
 use sunstar_raft as raft;
 use sunstar_wire::client::Outcome;
 
-use super::answers::{Applying, EntryRest, ReadRest};
+use super::answers::entries::{Applying, EntryRest};
+use super::answers::rounds::ReadRest;
 use super::notices::Notices;
 use super::queue::Waiting;
 use super::reads::Round;
-use crate::Reactor;
 use crate::core::Core;
 use crate::movement::orders::Hosted;
 use crate::replica::Replica;
@@ -83,14 +82,6 @@ impl LongCalls {
 
     fn release(&mut self, group: GroupId) {
         self.heavy.take_if(|heavy| *heavy == group);
-    }
-}
-
-impl Reactor {
-    /// Calls have other limits than the standard ones. For tests and simulators, which must give the same ones to every
-    /// reactor of a cluster before its first turn.
-    pub const fn set_limits(&mut self, limits: Limits) {
-        self.core.outbox.answers.limits = limits;
     }
 }
 

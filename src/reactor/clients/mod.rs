@@ -4,27 +4,27 @@
 //! propose, answer or refuse what waits (`requests`), to apply an entry and reply (`answers`), and to go on with what
 //! takes longer than a slice (`long_calls`, `notices`).
 //!
-//! A follower refuses a write with `NotLeader` and serves a read: see `write` and `read` in `routing`.
+//! A follower refuses a write with `NotLeader` and serves a read: see `route_write` and `route_read` in `routing`.
 
 pub(crate) mod answers;
 mod changes;
-mod long_calls;
+pub(crate) mod long_calls;
 mod no_room;
-mod notices;
+pub(crate) mod notices;
 pub(crate) mod proposed;
 pub(crate) mod queue;
 mod reads;
 mod replies;
 mod requests;
-mod routing;
-mod waits;
+pub(crate) mod routing;
+pub(crate) mod waits;
 
 use sunstar_base::{Change, ConnectionId, GroupId, Index};
 use sunstar_raft as raft;
 use sunstar_wire::client::Outcome;
 
-use self::answers::{Answers, Applying, Context, Counters};
-pub(crate) use self::long_calls::LongCalls;
+use self::answers::entries::Applying;
+use self::answers::{Answers, Context, Counters};
 use self::long_calls::Suspension;
 use self::proposed::Proposed;
 use self::queue::{Draft, Origin, Queue, Waiting};
@@ -39,7 +39,7 @@ pub(crate) struct Requests {
     /// Whether clients were told that its changes are named; `None`: nothing was said.
     names_changes: Option<bool>,
     /// Commands not yet in the log.
-    queue: Queue,
+    pub queue: Queue,
     /// Proposed entries whose outcome is awaited here.
     proposed: Proposed<Vec<Waiting>>,
     reads: Reads,
@@ -91,7 +91,7 @@ impl Requests {
 /// The core's replies of this turn.
 #[derive(Default)]
 pub(crate) struct Outbox {
-    answers: Answers,
+    pub answers: Answers,
     replies: Replies,
 }
 

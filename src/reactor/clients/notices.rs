@@ -9,7 +9,7 @@ use sunstar_wire::client::Outcome;
 
 use super::Requests;
 use super::queue::{Origin, Waiting};
-use crate::Reactor;
+use crate::host::Host;
 
 /// How long a group is busy before the first notice, and between two.
 const INTERVAL: Micros = Micros::from_millis(500);
@@ -34,16 +34,14 @@ impl Notices {
     }
 }
 
-impl Reactor {
-    /// Gives the notices that are due, also to those who wait at other lanes of these groups.
-    #[inline]
-    pub(crate) fn give_notices(&mut self) {
-        while let Some(group) = self.core.long_calls.notices_due.pop() {
-            for replica in self.replicas.iter().filter(|replica| replica.group.base() == group) {
-                let notice = |origin| Waiting { origin, request: 0 };
-                let waiting: Vec<_> = replica.requests.origins().into_iter().map(notice).collect();
-                replica.refuse_all(&mut self.core, &waiting, Outcome::Overloaded);
-            }
+/// Gives the notices that are due, also to those who wait at other lanes of these groups.
+#[inline]
+pub(crate) fn give_notices(host: &mut Host) {
+    while let Some(group) = host.core.long_calls.notices_due.pop() {
+        for replica in host.replicas.iter().filter(|replica| replica.group.base() == group) {
+            let notice = |origin| Waiting { origin, request: 0 };
+            let waiting: Vec<_> = replica.requests.origins().into_iter().map(notice).collect();
+            replica.refuse_all(&mut host.core, &waiting, Outcome::Overloaded);
         }
     }
 }

@@ -123,7 +123,7 @@ impl Queue {
     }
 
     /// Adds frames in a buffer of their own: another core's frame, or another queue's draft.
-    pub(super) fn push_owned(&mut self, waiting: &[Waiting], frames: AlignedBuf) {
+    pub(crate) fn push_owned(&mut self, waiting: &[Waiting], frames: AlignedBuf) {
         let parts = self.make_room(frames.len());
         if parts.appends(frames.len()) {
             parts.draft.payload.extend_from_slice(&frames);

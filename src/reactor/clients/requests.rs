@@ -4,7 +4,8 @@ use sunstar_base::{Bytes, GroupId, Index, Mistake, Term, Time, WallTime, makes};
 use sunstar_raft::{ProposeError, ReadError};
 use sunstar_wire::client::Outcome;
 
-use super::answers::{Answered, Context, ReadRest};
+use super::answers::Context;
+use super::answers::rounds::{Answered, ReadRest};
 use super::queue::Waiting;
 use super::reads::Round;
 use crate::core::Core;
@@ -186,7 +187,7 @@ impl Replica {
         }
     }
 
-    pub(super) fn refuse_all(&self, core: &mut Core, waiting: &[Waiting], outcome: Outcome) {
+    pub(crate) fn refuse_all(&self, core: &mut Core, waiting: &[Waiting], outcome: Outcome) {
         let context = self.context(core);
         core.outbox.refuse_all(waiting, outcome, context);
     }

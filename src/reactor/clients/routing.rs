@@ -12,279 +12,248 @@ use sunstar_wire::map::{ClusterView, GroupView, NodeView, SlotRun};
 
 use super::Outbox;
 use super::answers::Context;
-use super::queue::{Draft, Origin, Queue, Waiting, payload_of};
-use crate::Reactor;
+use super::queue::{Origin, Waiting, payload_of};
+use crate::backups::Backups;
+use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend};
+use crate::host::Host;
 use crate::members::directory::Whereabouts;
+use crate::merging::turn::{admit, lane_for};
 
-impl Reactor {
-    /// A frame from a client of this core. Bytes that no client of ours sends close the connection.
-    pub(crate) fn client_frame(&mut self, now: Time, connection: ConnectionId, bytes: &[u8]) {
-        let origin = Origin { core: None, connection };
-        let Some(frame) = frame::scan_trusted(bytes) else {
-            return self.core.outbox.replies.close(connection, "not a frame".to_owned());
-        };
-        let routed = match frame.kind {
-            FrameKind::Backup => BackupRequest::parse(&frame)
-                .map(|request| self.backup_request(now, origin, request)),
-            // The node's own gateway has built the frame, and has checked its commands.
-            _ if is_local(connection) => {
-                route(&frame).map(|to| self.request(now, origin, to, &frame))
-            }
-            _ => parse_request(&frame).map(|it| self.request(now, origin, it.route(), &frame)),
-        };
-        if let Err(error) = routed {
-            self.core.outbox.replies.close(connection, error.to_string());
+/// A frame from a client of this core. Bytes that no client of ours sends close the connection.
+pub(crate) fn client_frame(
+    host: &mut Host,
+    backups: &mut Backups,
+    now: Time,
+    connection: ConnectionId,
+    bytes: &[u8],
+) {
+    let origin = Origin { core: None, connection };
+    let Some(frame) = frame::scan_trusted(bytes) else {
+        return host.core.outbox.replies.close(connection, "not a frame".to_owned());
+    };
+    let routed = match frame.kind {
+        FrameKind::Backup => {
+            BackupRequest::parse(&frame).map(|request| backups.request(host, now, origin, request))
         }
-    }
-
-    /// A frame that another core of this node has taken from its client and verified. Writes keep their buffer.
-    pub(crate) fn forwarded_frame(
-        &mut self,
-        now: Time,
-        (core, connection): (CoreId, ConnectionId),
-        bytes: AlignedBuf,
-    ) {
-        let frame = frame::scan_trusted(&bytes).expect("it was a frame when it left");
-        let (request, group) = route(&frame).expect("it was a request when it left");
-        let waiting = Waiting { origin: Origin { core: Some(core), connection }, request };
-        if frame.kind == FrameKind::Read {
-            self.read(waiting, group, &frame);
-        } else if let Some(i) =
-            self.admit_write(now, waiting, group, &frame, self.is_too_much(group, &frame))
-        {
-            self.enqueue(i, |queue| queue.push_owned(&[waiting], bytes));
+        // The node's own gateway has built the frame, and has checked its commands.
+        _ if is_local(connection) => {
+            route(&frame).map(|to| route_request(host, now, origin, to, &frame))
         }
+        _ => parse_request(&frame).map(|it| route_request(host, now, origin, it.route(), &frame)),
+    };
+    if let Err(error) = routed {
+        host.core.outbox.replies.close(connection, error.to_string());
     }
+}
 
-    fn request(
-        &mut self,
-        now: Time,
-        origin: Origin,
-        (request, group): (u64, GroupId),
-        frame: &Frame<'_>,
-    ) {
-        let waiting = Waiting { origin, request };
-        match frame.kind {
-            FrameKind::MapRequest => self.map(waiting),
-            FrameKind::Read => self.read(waiting, group, frame),
-            _ => self.write(now, waiting, group, frame, self.is_too_much(group, frame)),
-        }
+/// A frame that another core of this node has taken from its client and verified. Writes keep their buffer.
+pub(crate) fn forwarded_frame(
+    host: &mut Host,
+    now: Time,
+    (core, connection): (CoreId, ConnectionId),
+    bytes: AlignedBuf,
+) {
+    let frame = frame::scan_trusted(&bytes).expect("it was a frame when it left");
+    let (request, group) = route(&frame).expect("it was a request when it left");
+    let waiting = Waiting { origin: Origin { core: Some(core), connection }, request };
+    if frame.kind == FrameKind::Read {
+        route_read(host, waiting, group, &frame);
+    } else if let Some(i) =
+        admit_write(host, now, waiting, group, &frame, is_too_much(host, group, &frame))
+    {
+        host.enqueue(i, |queue| queue.push_owned(&[waiting], bytes));
     }
+}
 
-    /// Whether there is no memory for a client's frame. Sessions are exempt: without one nobody could delete.
-    fn is_too_much(&self, group: GroupId, frame: &Frame<'_>) -> bool {
-        self.is_memory_full()
-            && self.admits_by_memory(group)
-            && matches!(parse_request(frame), Ok(Request::Write(batch)) if !batch.operations().all(|it| shrinks(&it)))
+fn route_request(
+    host: &mut Host,
+    now: Time,
+    origin: Origin,
+    (request, group): (u64, GroupId),
+    frame: &Frame<'_>,
+) {
+    let waiting = Waiting { origin, request };
+    match frame.kind {
+        FrameKind::MapRequest => answer_map(host, waiting),
+        FrameKind::Read => route_read(host, waiting, group, frame),
+        _ => route_write(host, now, waiting, group, frame, is_too_much(host, group, frame)),
     }
+}
 
-    /// Whether full memory keeps a group's frames out of its log. With allowances each command has its own fate there.
-    fn admits_by_memory(&self, group: GroupId) -> bool {
-        let has_allowances = |i: usize| self.replicas[i].machine.version().has_allowances();
-        !self.position(group).is_some_and(has_allowances) || makes(Mistake::FullMemoryRefusesFrames)
+/// Whether there is no memory for a client's frame. Sessions are exempt: without one nobody could delete.
+fn is_too_much(host: &Host, group: GroupId, frame: &Frame<'_>) -> bool {
+    host.is_memory_full()
+        && admits_by_memory(host, group)
+        && matches!(parse_request(frame), Ok(Request::Write(batch)) if !batch.operations().all(|it| shrinks(&it)))
+}
+
+/// Whether full memory keeps a group's frames out of its log. With allowances each command has its own fate there.
+fn admits_by_memory(host: &Host, group: GroupId) -> bool {
+    let has_allowances = |i: usize| host.replicas[i].machine.version().has_allowances();
+    !host.position(group).is_some_and(has_allowances) || makes(Mistake::FullMemoryRefusesFrames)
+}
+
+/// A frame that belongs into the log; `too_much`: there is no memory for it.
+pub(super) fn route_write(
+    host: &mut Host,
+    now: Time,
+    waiting: Waiting,
+    group: GroupId,
+    frame: &Frame<'_>,
+    too_much: bool,
+) {
+    if let Some(i) = admit_write(host, now, waiting, group, frame, too_much) {
+        host.enqueue(i, |queue| queue.push(waiting, frame.bytes));
     }
+}
 
-    /// Where a replica is in the tables that clients may use, if it is here. Lanes are none of their business.
-    pub(crate) fn served_position(&self, group: GroupId) -> Option<usize> {
-        self.position(group).filter(|_| group != META && group.lane() == 0)
+/// The position of the replica that takes such a frame. If there is none, the frame was rejected or passed on.
+fn admit_write(
+    host: &mut Host,
+    now: Time,
+    waiting: Waiting,
+    group: GroupId,
+    frame: &Frame<'_>,
+    too_much: bool,
+) -> Option<usize> {
+    let Some(i) = host.served_position(group) else {
+        route_elsewhere(&mut host.core, waiting, group, frame);
+        return None;
+    };
+    let (lane, length) = (lane_for(host, i), frame.bytes.len());
+    let crowded = host.is_crowded(length);
+    if let Err(refusal) = admit(host, i, lane, length) {
+        let (context, detail) = (host.replicas[i].context(&host.core), refusal.to_string());
+        let Outbox { answers, replies } = &mut host.core.outbox;
+        let outcome = Outcome::Overloaded;
+        answers.refuse(waiting, outcome, Some(&detail), context, replies);
+        return None;
     }
-
-    /// A frame that belongs into the log; `too_much`: there is no memory for it.
-    pub(super) fn write(
-        &mut self,
-        now: Time,
-        waiting: Waiting,
-        group: GroupId,
-        frame: &Frame<'_>,
-        too_much: bool,
-    ) {
-        if let Some(i) = self.admit_write(now, waiting, group, frame, too_much) {
-            self.enqueue(i, |queue| queue.push(waiting, frame.bytes));
-        }
+    let replica = &mut host.replicas[i];
+    let leads = lane.is_some() || replica.is_leader() || replica.awaits_leader();
+    if !leads || replica.is_quarantined() || replica.is_fenced(&host.core) {
+        replica.refuse_all(&mut host.core, &[waiting], Outcome::NotLeader);
+    } else if replica.is_stalled() {
+        replica.refuse_all(&mut host.core, &[waiting], Outcome::MemoryFull);
+    } else if too_much {
+        replica.refuse_and_send_on(&mut host.core, (waiting, frame), Outcome::MemoryFull);
+    } else if replica.lacks_room_elsewhere(&host.core, (frame, lane), now) {
+        replica.refuse_and_send_on(&mut host.core, (waiting, frame), Outcome::DiskFull);
+    } else if crowded || replica.requests.queue.is_full(length) {
+        replica.refuse_all(&mut host.core, &[waiting], Outcome::Overloaded);
+    } else {
+        return Some(i);
     }
+    None
+}
 
-    /// The position of the replica that takes such a frame. If there is none, the frame was rejected or passed on.
-    fn admit_write(
-        &mut self,
-        now: Time,
-        waiting: Waiting,
-        group: GroupId,
-        frame: &Frame<'_>,
-        too_much: bool,
-    ) -> Option<usize> {
-        let Some(i) = self.served_position(group) else {
-            self.elsewhere(waiting, group, frame);
-            return None;
-        };
-        let (lane, length) = (self.lane_for(i), frame.bytes.len());
-        let crowded = self.is_crowded(length);
-        if let Err(refusal) = self.admit(i, lane, length) {
-            let (context, detail) = (self.replicas[i].context(&self.core), refusal.to_string());
-            let Outbox { answers, replies } = &mut self.core.outbox;
-            let outcome = Outcome::Overloaded;
-            answers.refuse(waiting, outcome, Some(&detail), context, replies);
-            return None;
-        }
-        let replica = &mut self.replicas[i];
-        let leads = lane.is_some() || replica.is_leader() || replica.awaits_leader();
-        if !leads || replica.is_quarantined() || replica.is_fenced(&self.core) {
-            replica.refuse_all(&mut self.core, &[waiting], Outcome::NotLeader);
-        } else if replica.is_stalled() {
-            replica.refuse_all(&mut self.core, &[waiting], Outcome::MemoryFull);
-        } else if too_much {
-            replica.refuse_and_send_on(&mut self.core, (waiting, frame), Outcome::MemoryFull);
-        } else if replica.lacks_room_elsewhere(&self.core, (frame, lane), now) {
-            replica.refuse_and_send_on(&mut self.core, (waiting, frame), Outcome::DiskFull);
-        } else if crowded || replica.requests.queue.is_full(length) {
-            replica.refuse_all(&mut self.core, &[waiting], Outcome::Overloaded);
-        } else {
-            return Some(i);
-        }
+/// Reads are served by any replica that can reach its leader.
+fn route_read(host: &mut Host, waiting: Waiting, group: GroupId, frame: &Frame<'_>) {
+    let Some(i) = host.served_position(group) else {
+        return route_elsewhere(&mut host.core, waiting, group, frame);
+    };
+    let behind = host.core.persistence.is_reserve_low();
+    let crowded = host.is_crowded(frame.bytes.len());
+    let replica = host.touch(i);
+    let wrong = replica.is_quarantined() && !makes(Mistake::QuarantinedServes);
+    // Its log stands still: what the leader has committed by now it may never see.
+    let stands = behind && !replica.is_leader() && !replica.awaits_leader();
+    let refusal = if stands || wrong || replica.is_stalled() {
+        Some(Outcome::NotLeader)
+    } else if crowded || replica.requests.reads.is_full(frame.bytes.len()) {
+        Some(Outcome::Overloaded)
+    } else {
         None
+    };
+    if let Some(outcome) = refusal {
+        return host.replicas[i].refuse_all(&mut host.core, &[waiting], outcome);
     }
+    replica.requests.reads.push(waiting, frame.bytes);
+    host.count(i);
+}
 
-    fn enqueue(&mut self, i: usize, push: impl FnOnce(&mut Queue)) {
-        if !self.replicas[i].has_to_propose() {
-            self.queued.push(i);
-        }
-        push(&mut self.replicas[i].requests.queue);
-        self.count(i);
+/// The group lives on another core, or on other nodes only.
+fn route_elsewhere(core: &mut Core, waiting: Waiting, group: GroupId, frame: &Frame<'_>) {
+    let config = &core.config;
+    let home = ShardMap::home_core(group, config.smp);
+    let known = core.directory.find(group);
+    let member = known.is_some_and(|known| known.configuration.is_member(config.node));
+    let is_here = member && group != META && group.lane() == 0;
+    if is_here && home != config.core && waiting.origin.core.is_none() {
+        let connection = waiting.origin.connection;
+        let message = CoreMessage::Request { connection, frame: payload_of(frame.bytes) };
+        core.forwards.push(CoreSend { to: home, message });
+        return;
     }
+    let leader = known.map(|known| known.leader);
+    let context = Context { group, epoch: core.map.epoch, leader };
+    let Outbox { answers, replies } = &mut core.outbox;
+    answers.refuse(waiting, Outcome::WrongGroup, None, context, replies);
+}
 
-    /// Reads are served by any replica that can reach its leader.
-    fn read(&mut self, waiting: Waiting, group: GroupId, frame: &Frame<'_>) {
-        let Some(i) = self.served_position(group) else {
-            return self.elsewhere(waiting, group, frame);
-        };
-        let behind = self.core.persistence.is_reserve_low();
-        let crowded = self.is_crowded(frame.bytes.len());
-        let replica = self.touch(i);
-        let wrong = replica.is_quarantined() && !makes(Mistake::QuarantinedServes);
-        // Its log stands still: what the leader has committed by now it may never see.
-        let stands = behind && !replica.is_leader() && !replica.awaits_leader();
-        let refusal = if stands || wrong || replica.is_stalled() {
-            Some(Outcome::NotLeader)
-        } else if crowded || replica.requests.reads.is_full(frame.bytes.len()) {
-            Some(Outcome::Overloaded)
-        } else {
-            None
-        };
-        if let Some(outcome) = refusal {
-            return self.replicas[i].refuse_all(&mut self.core, &[waiting], outcome);
-        }
-        replica.requests.reads.push(waiting, frame.bytes);
-        self.count(i);
-    }
+/// Too much waits for the core that this frame was to go to.
+pub(crate) fn not_forwarded(core: &mut Core, connection: ConnectionId, bytes: &[u8]) {
+    let frame = frame::scan_trusted(bytes).expect("it was a frame when it left");
+    let (request, group) = route(&frame).expect("it was a request when it left");
+    let waiting = Waiting { origin: Origin { core: None, connection }, request };
+    let leader = core.known_leader(group);
+    let context = Context { group, epoch: core.map.epoch, leader };
+    let Outbox { answers, replies } = &mut core.outbox;
+    answers.refuse(waiting, Outcome::Overloaded, None, context, replies);
+}
 
-    /// The group lives on another core, or on other nodes only.
-    fn elsewhere(&mut self, waiting: Waiting, group: GroupId, frame: &Frame<'_>) {
-        let config = &self.core.config;
-        let home = ShardMap::home_core(group, config.smp);
-        let known = self.core.directory.find(group);
-        let member = known.is_some_and(|known| known.configuration.is_member(config.node));
-        let is_here = member && group != META && group.lane() == 0;
-        if is_here && home != config.core && waiting.origin.core.is_none() {
-            let connection = waiting.origin.connection;
-            let message = CoreMessage::Request { connection, frame: payload_of(frame.bytes) };
-            self.forwards.push(CoreSend { to: home, message });
-            return;
-        }
-        let leader = known.map(|known| known.leader);
-        let context = Context { group, epoch: self.core.map.epoch, leader };
-        let Outbox { answers, replies } = &mut self.core.outbox;
-        answers.refuse(waiting, Outcome::WrongGroup, None, context, replies);
-    }
-
-    /// Too much waits for the core that this frame was to go to.
-    pub(crate) fn not_forwarded(&mut self, connection: ConnectionId, bytes: &[u8]) {
-        let frame = frame::scan_trusted(bytes).expect("it was a frame when it left");
-        let (request, group) = route(&frame).expect("it was a request when it left");
-        let waiting = Waiting { origin: Origin { core: None, connection }, request };
-        let leader = self.core.known_leader(group);
-        let context = Context { group, epoch: self.core.map.epoch, leader };
-        let Outbox { answers, replies } = &mut self.core.outbox;
-        answers.refuse(waiting, Outcome::Overloaded, None, context, replies);
-    }
-
-    /// Who leads `group`, as far as is known here; nobody while the replica here knows none.
-    pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
-        match self.position(group) {
-            Some(i) => self.replicas[i].raft.leader(),
-            None => self.core.directory.find(group).map(|known| known.leader),
-        }
-    }
-
-    /// Whom clients of this node are to turn to for `group`. A node that leads one of its lanes names itself:
-    /// whoever asks it is nearer to it than to others.
-    pub fn nearest_leader_of(&self, group: GroupId) -> Option<NodeId> {
-        let own = self.core.config.node;
-        let leads = |lane| self.leader_of(lane) == Some(own);
-        let here = self.core.map.lanes_of(group).any(leads).then_some(own);
-        here.or_else(|| self.leader_of(group))
-    }
-
-    /// Answers with the shard map, and who leads as far as is known here. What belongs to a group of which no
-    /// leader was heard yet, its former owner is told to have: clients would wait for the new one, which
-    /// may not come to be for long. Who asks the former owner too late is sent on by it.
-    fn map(&mut self, waiting: Waiting) {
-        let config = &self.core.config;
-        let map = &self.core.map;
-        let others = |group: GroupId, first: NodeId| -> Vec<NodeId> {
-            let lanes = map.lanes_of(group).skip(1).chain([group]);
-            let mut leaders: Vec<NodeId> = lanes.filter_map(|lane| self.leader_of(lane)).collect();
-            leaders.sort_unstable();
-            leaders.dedup();
-            leaders.retain(|leader| *leader != first);
-            leaders
-        };
-        let is_led = |group| self.core.directory.find(group).is_some_and(Whereabouts::is_led);
-        let smp = |node| {
-            if node == config.node { config.smp } else { self.core.peers.smp(node).unwrap_or(0) }
-        };
-        let view = ClusterView {
-            cluster: config.cluster,
-            epoch: map.epoch,
-            nodes: map
-                .nodes
-                .iter()
-                .map(|node| NodeView {
-                    node: node.id,
-                    client_address: node.client_address.clone(),
-                    smp: smp(node.id),
-                })
-                .collect(),
-            groups: map
-                .groups
-                .iter()
-                .map(|group| {
-                    let known = self.core.directory.find(group.id).expect("a group of the map");
-                    let leader = self.nearest_leader_of(group.id).unwrap_or(known.leader);
-                    GroupView {
-                        group: group.id,
-                        members: known.configuration.members().collect(),
-                        leader,
-                        other_leaders: others(group.id, leader),
-                    }
-                })
-                .collect(),
-            slots: map
-                .ranges_where(is_led)
-                .into_iter()
-                .map(|(first, last, group)| SlotRun { first, last, group })
-                .collect(),
-        };
-        self.core.outbox.replies.send_map(waiting, view);
-    }
-
-    /// Clients' commands came for a lane here.
-    pub(crate) fn take_commands(&mut self, i: usize, draft: Draft) {
-        let (length, replica) = (draft.payload.len(), &self.replicas[i]);
-        if self.is_crowded(length) || replica.requests.queue.is_full(length) {
-            return replica.refuse_all(&mut self.core, &draft.waiting, Outcome::Overloaded);
-        }
-        self.enqueue(i, |queue| queue.push_owned(&draft.waiting, draft.payload));
-    }
+/// Answers with the shard map, and who leads as far as is known here. What belongs to a group of which no
+/// leader was heard yet, its former owner is told to have: clients would wait for the new one, which
+/// may not come to be for long. Who asks the former owner too late is sent on by it.
+fn answer_map(host: &mut Host, waiting: Waiting) {
+    let config = &host.core.config;
+    let map = &host.core.map;
+    let others = |group: GroupId, first: NodeId| -> Vec<NodeId> {
+        let lanes = map.lanes_of(group).skip(1).chain([group]);
+        let mut leaders: Vec<NodeId> = lanes.filter_map(|lane| host.leader_of(lane)).collect();
+        leaders.sort_unstable();
+        leaders.dedup();
+        leaders.retain(|leader| *leader != first);
+        leaders
+    };
+    let is_led = |group| host.core.directory.find(group).is_some_and(Whereabouts::is_led);
+    let smp = |node| {
+        if node == config.node { config.smp } else { host.core.peers.smp(node).unwrap_or(0) }
+    };
+    let view = ClusterView {
+        cluster: config.cluster,
+        epoch: map.epoch,
+        nodes: map
+            .nodes
+            .iter()
+            .map(|node| NodeView {
+                node: node.id,
+                client_address: node.client_address.clone(),
+                smp: smp(node.id),
+            })
+            .collect(),
+        groups: map
+            .groups
+            .iter()
+            .map(|group| {
+                let known = host.core.directory.find(group.id).expect("a group of the map");
+                let leader = host.nearest_leader_of(group.id).unwrap_or(known.leader);
+                GroupView {
+                    group: group.id,
+                    members: known.configuration.members().collect(),
+                    leader,
+                    other_leaders: others(group.id, leader),
+                }
+            })
+            .collect(),
+        slots: map
+            .ranges_where(is_led)
+            .into_iter()
+            .map(|(first, last, group)| SlotRun { first, last, group })
+            .collect(),
+    };
+    host.core.outbox.replies.send_map(waiting, view);
 }
 
 /// Whether an operation can do nothing but make what is held smaller: such are taken when memory is full.

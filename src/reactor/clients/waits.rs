@@ -14,7 +14,8 @@ use sunstar_wire::client::{BY_SLOT, Operation, OperationKind, RequestBuilder, Wr
 use sunstar_wire::frame;
 
 use super::queue::{Origin, Waiting};
-use crate::Reactor;
+use super::routing::route_write;
+use crate::host::Host;
 
 /// Marks the frames by which a leader suspends waiters. No client is ever given this session.
 pub(super) const SUSPENDING: SessionId = SessionId(u64::MAX);
@@ -74,26 +75,23 @@ impl Waits {
     }
 }
 
-impl Reactor {
-    /// Proposes that nothing is popped for the waiters of a closed connection until they are renewed.
-    pub(crate) fn suspend_waiters(&mut self, now: Time, connection: ConnectionId) {
-        let origin = Origin { core: None, connection };
-        for (group, route) in self.core.outbox.answers.waits.take_all_of(origin) {
-            let (mut builder, mut bytes, sequence) =
-                (RequestBuilder::new(), Vec::new(), Sequence(1));
-            builder.push(&Operation {
-                sequence,
-                kind: OperationKind::Call,
-                flags: BY_SLOT,
-                key: &route.slot.number().to_le_bytes(),
-                value: &call_of([&b"BLOCK"[..], b"SUSPEND", &route.id]),
-                expected: &[],
-            });
-            builder.encode_write(0, group, SUSPENDING, sequence, &mut bytes);
-            let bytes = AlignedBuf::copy_of(&bytes);
-            let frame = frame::scan_trusted(&bytes).expect("written just now");
-            self.write(now, Waiting { origin, request: 0 }, group, &frame, false);
-        }
+/// Proposes that nothing is popped for the waiters of a closed connection until they are renewed.
+pub(crate) fn suspend_waiters(host: &mut Host, now: Time, connection: ConnectionId) {
+    let origin = Origin { core: None, connection };
+    for (group, route) in host.core.outbox.answers.waits.take_all_of(origin) {
+        let (mut builder, mut bytes, sequence) = (RequestBuilder::new(), Vec::new(), Sequence(1));
+        builder.push(&Operation {
+            sequence,
+            kind: OperationKind::Call,
+            flags: BY_SLOT,
+            key: &route.slot.number().to_le_bytes(),
+            value: &call_of([&b"BLOCK"[..], b"SUSPEND", &route.id]),
+            expected: &[],
+        });
+        builder.encode_write(0, group, SUSPENDING, sequence, &mut bytes);
+        let bytes = AlignedBuf::copy_of(&bytes);
+        let frame = frame::scan_trusted(&bytes).expect("written just now");
+        route_write(host, now, Waiting { origin, request: 0 }, group, &frame, false);
     }
 }
 

@@ -1,12 +1,12 @@
 //! The shard map as the reactor needs it: its bytes, which `wire` defines, and a group's first configuration.
 
+use sunstar_placement::GroupInfo;
+use sunstar_raft::Configuration;
+
 pub use sunstar_wire::placement::{
     MapBytesError, author_of_command, decode_answer, decode_command, decode_map, decode_master,
     encode_answer, encode_command, encode_command_by, encode_map, encode_master,
 };
-
-use sunstar_placement::GroupInfo;
-use sunstar_raft::Configuration;
 
 /// Of a group that has no log yet.
 pub(crate) fn first_configuration(info: &GroupInfo) -> Configuration {

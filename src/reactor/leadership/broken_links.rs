@@ -9,8 +9,8 @@ use sunstar_base::{ClusterVersion, Mistake, NodeId, Time, makes};
 use sunstar_wire::movement::Message;
 
 use super::BrokenLinks;
-use crate::Reactor;
 use crate::core::Core;
+use crate::host::Host;
 use crate::replica::Replica;
 
 impl BrokenLinks {
@@ -42,27 +42,25 @@ impl Replica {
     }
 }
 
-impl Reactor {
-    /// Tells the other members of each lane if one of them is missed here. Returns whether any is.
-    pub(super) fn tell_broken_links(&mut self, now: Time) -> bool {
-        // Programs that know only the first version say nothing, and would pass for well connected.
-        let all_tell = self.cluster_version() > ClusterVersion::FIRST;
-        if self.core.map.lanes.is_empty() || !all_tell || makes(Mistake::LanesStayApart) {
-            return false;
-        }
-        let (core, mut any) = (&mut self.core, false);
-        let node = core.config.node;
-        for replica in self.replicas.iter_mut().filter(|replica| replica.is_here()) {
-            let mut voters = replica.raft.configuration().voters.iter();
-            let misses = core.map.has_lanes(replica.group)
-                && voters.any(|&voter| voter != node && !core.peers.is_up(voter));
-            let since = &mut replica.leadership.broken_links.since;
-            *since = misses.then(|| since.unwrap_or(now));
-            if misses {
-                replica.tell_voters(core, replica.group, &Message::LinkBroken { node });
-            }
-            any |= misses;
-        }
-        any
+/// Tells the other members of each lane if one of them is missed here. Returns whether any is.
+pub(super) fn tell_broken_links(host: &mut Host, now: Time) -> bool {
+    // Programs that know only the first version say nothing, and would pass for well connected.
+    let all_tell = host.core.cluster_version() > ClusterVersion::FIRST;
+    if host.core.map.lanes.is_empty() || !all_tell || makes(Mistake::LanesStayApart) {
+        return false;
     }
+    let (core, mut any) = (&mut host.core, false);
+    let node = core.config.node;
+    for replica in host.replicas.iter_mut().filter(|replica| replica.is_here()) {
+        let mut voters = replica.raft.configuration().voters.iter();
+        let misses = core.map.has_lanes(replica.group)
+            && voters.any(|&voter| voter != node && !core.peers.is_up(voter));
+        let since = &mut replica.leadership.broken_links.since;
+        *since = misses.then(|| since.unwrap_or(now));
+        if misses {
+            replica.tell_voters(core, replica.group, &Message::LinkBroken { node });
+        }
+        any |= misses;
+    }
+    any
 }

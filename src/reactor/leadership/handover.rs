@@ -3,9 +3,10 @@
 use sunstar_base::{Micros, NodeId, Time};
 use sunstar_raft as raft;
 
-use super::patience;
-use crate::Reactor;
+use super::broken_links::tell_broken_links;
+use super::{Handovers, patience};
 use crate::core::Core;
+use crate::host::Host;
 use crate::replica::Replica;
 
 /// How long leadership and the preferred node must have been steady before it goes back there, in
@@ -23,92 +24,85 @@ const LEAVING_ATTEMPTS_MAX: u32 = 2;
 /// Between two rounds of asking all voters to take over, at first, in election timeouts.
 const PAUSE_TIMEOUTS: u64 = 5;
 
-impl Reactor {
-    /// Whether, after `Input::HandOver`, every group led here is led elsewhere or cannot be.
-    pub fn has_handed_over(&self) -> bool {
-        self.replicas.iter().all(Replica::has_handed_over)
-    }
-
+impl Handovers {
     /// The node is about to stop: leadership goes to others now.
-    pub(crate) fn leave(&mut self, now: Time) {
-        if !self.handovers.leaving {
-            self.handovers.leaving = true;
-            self.review_leadership_soon(now);
-            for i in 0..self.replicas.len() {
-                self.touch(i);
-                self.replicas[i].hand_over(&self.core, now);
+    pub(crate) fn leave(&mut self, host: &mut Host, now: Time) {
+        if !self.leaving {
+            self.leaving = true;
+            self.review_soon(&host.core, now);
+            for i in 0..host.replicas.len() {
+                host.touch(i);
+                host.replicas[i].hand_over(&host.core, now);
             }
         }
     }
 
     /// Now and then: hands over what is led here and ought not to be, and ends waits.
-    pub(crate) fn look_at_leadership(&mut self, now: Time) {
-        if now < self.handovers.look_at {
+    pub(crate) fn look(&mut self, host: &mut Host, now: Time) {
+        if now < self.look_at {
             return;
         }
-        let full = self.core.persistence.is_full();
+        let full = host.core.persistence.is_full();
         let again = |replica: &Replica| replica.is_to_be_looked_at(full);
-        let again = self.tell_broken_links(now)
-            || self.handovers.leaving
-            || self.replicas.iter().any(again);
-        self.handovers.look_at = Time(u64::MAX);
+        let again = tell_broken_links(host, now) || self.leaving || host.replicas.iter().any(again);
+        self.look_at = Time(u64::MAX);
         if again {
-            self.review_leadership_soon(now);
+            self.review_soon(&host.core, now);
         }
-        for i in 0..self.replicas.len() {
-            let replica = &mut self.replicas[i];
+        for i in 0..host.replicas.len() {
+            let replica = &mut host.replicas[i];
             if replica.leadership.expire(now) {
-                self.touch(i);
+                host.touch(i);
             } else if replica.is_leader() && replica.raft.transfer_target().is_none() {
-                self.review(i, now);
+                self.review(host, i, now);
             }
         }
     }
 
     /// Leadership is to be looked at before long: never while all is as it ought to be, so that an
     /// idle core sleeps.
-    pub(crate) fn review_leadership_soon(&mut self, now: Time) {
-        let at = now + patience(self.core.config.election_timeout);
-        self.handovers.look_at = self.handovers.look_at.min(at);
+    pub(crate) fn review_soon(&mut self, core: &Core, now: Time) {
+        let at = now + patience(core.config.election_timeout);
+        self.look_at = self.look_at.min(at);
     }
 
     /// Whether the group's leadership ought to be elsewhere; if so, hands it over.
-    fn review(&mut self, i: usize, now: Time) {
-        let (node, group) = (self.core.config.node, self.replicas[i].group);
-        let preferred = self.core.map.group(group).map(|info| info.preferred_leader);
-        if self.handovers.leaving {
-            self.touch(i);
-            self.replicas[i].hand_over(&self.core, now);
-        } else if self.core.persistence.is_full() {
-            self.touch(i);
-            self.replicas[i].move_off(&self.core, now);
-        } else if let Some(other) = self.replicas[i].better_connected(&self.core, now) {
-            let pause = Micros(self.core.config.election_timeout.0 * STEADY_TIMEOUTS);
-            let replica = self.touch(i);
+    fn review(&self, host: &mut Host, i: usize, now: Time) {
+        let (node, group) = (host.core.config.node, host.replicas[i].group);
+        let preferred = host.core.map.group(group).map(|info| info.preferred_leader);
+        if self.leaving {
+            host.touch(i);
+            host.replicas[i].hand_over(&host.core, now);
+        } else if host.core.persistence.is_full() {
+            host.touch(i);
+            host.replicas[i].move_off(&host.core, now);
+        } else if let Some(other) = host.replicas[i].better_connected(&host.core, now) {
+            let pause = Micros(host.core.config.election_timeout.0 * STEADY_TIMEOUTS);
+            let replica = host.touch(i);
             if replica.leadership.is_due(now) {
                 replica.leadership.attempted(now, pause);
                 replica.transfer(other, now);
             }
         } else if let Some(preferred) = preferred.filter(|preferred| *preferred != node) {
-            self.touch(i);
-            self.replicas[i].give_back(&self.core, preferred, now);
+            host.touch(i);
+            host.replicas[i].give_back(&host.core, preferred, now);
         }
     }
 
     /// Where this node leads by preference and nobody is known to, it stands as soon as it can see
     /// a majority: a cluster that starts need not wait for an election timeout.
-    pub(crate) fn campaign_where_preferred(&mut self, now: Time) {
-        if self.handovers.leaving || self.core.persistence.is_full() {
+    pub(crate) fn campaign_where_preferred(&self, host: &mut Host, now: Time) {
+        if self.leaving || host.core.persistence.is_full() {
             return;
         }
-        for i in 0..self.replicas.len() {
-            let replica = &self.replicas[i];
-            let Some(info) = self.core.map.group(replica.group) else { continue };
-            let node = self.core.config.node;
-            let seen = |member: &&NodeId| **member == node || self.core.peers.is_up(**member);
+        for i in 0..host.replicas.len() {
+            let replica = &host.replicas[i];
+            let Some(info) = host.core.map.group(replica.group) else { continue };
+            let node = host.core.config.node;
+            let seen = |member: &&NodeId| **member == node || host.core.peers.is_up(**member);
             let majority = info.members.iter().filter(seen).count() * 2 > info.members.len();
             if info.preferred_leader == node && replica.raft.leader().is_none() && majority {
-                self.step_raft(now, i, raft::Input::Campaign);
+                host.step_raft(now, i, raft::Input::Campaign);
             }
         }
     }
@@ -168,7 +162,7 @@ impl Replica {
 
     /// Whether, on a node that stops, nothing more can be done for the group to have a leader
     /// elsewhere.
-    fn has_handed_over(&self) -> bool {
+    pub(crate) fn has_handed_over(&self) -> bool {
         if self.is_leader() {
             self.raft.transfer_target().is_none()
         } else {

@@ -28,9 +28,12 @@ use sunstar_placement::{Losses, META, Master, Reconciliation, ShardMap, SlotRang
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Award, Message, Order, Return};
 
+use super::Placement;
 use super::state::Decision;
-use crate::Reactor;
 use crate::convert::map::encode_map;
+use crate::core::Core;
+use crate::host::Host;
+use crate::movement::Movement;
 use crate::movement::ways::By;
 
 /// How often groups are asked that have not answered.
@@ -118,34 +121,52 @@ impl Census {
     }
 }
 
-impl Reactor {
+impl Placement {
     /// A group answers a census, or asks for one because it is halted.
-    pub(super) fn census_answered(&mut self, now: Time, i: usize, answer: &Return) {
+    pub(super) fn census_answered(
+        &mut self,
+        host: &mut Host,
+        movement: &mut Movement,
+        now: Time,
+        i: usize,
+        answer: &Return,
+    ) {
         let group = answer.group;
-        if self.census_master(i).is_none_or(|it| self.newest_of(it).group(group).is_none()) {
+        if self
+            .census_master(host, i)
+            .is_none_or(|it| newest_of(&host.core, it).group(group).is_none())
+        {
             return;
         }
         let is_counted = |census: &Census| {
             let known = census.returns.get(&group);
             known.is_some_and(|it| (it.round, it.halt) == (answer.round, answer.halt))
         };
-        match &self.placement.leader.census {
+        match &self.leader.census {
             Some(census) if census.is_open() => {}
-            Some(census) if is_counted(census) => return self.send_award(now, group),
+            Some(census) if is_counted(census) => {
+                return self.send_award(host, movement, now, group);
+            }
             // The group asks again when that is over.
             Some(Census { stage: Stage::Proposed(..), .. }) => return,
             _ if answer.halt == Index::ZERO => return,
-            _ => self.begin_census(now, i),
+            _ => self.begin_census(host, now, i),
         }
-        let leader = &mut self.placement.leader;
+        let leader = &mut self.leader;
         leader.census.as_mut().expect("it is open").returns.insert(group, answer.clone());
         leader.census_at = Some(now);
     }
 
     /// After a turn's entries of group 0 were applied: gives out awards, or begins the census that the shard master needs.
-    pub(super) fn note_census(&mut self, now: Time, i: usize, decisions: &[Decision]) {
-        let applied = self.replicas[i].applied_index();
-        let leader = &mut self.placement.leader;
+    pub(super) fn note_census(
+        &mut self,
+        host: &mut Host,
+        now: Time,
+        i: usize,
+        decisions: &[Decision],
+    ) {
+        let applied = host.replicas[i].applied_index();
+        let leader = &mut self.leader;
         if let Some(census) = &mut leader.census
             && let Stage::Proposed(index, outcome) = &census.stage
             && *index <= applied
@@ -164,76 +185,69 @@ impl Reactor {
         }
         let is_over = |it: &Census| matches!(it.stage, Stage::Decided(_));
         let is_idle = leader.census_at.is_none() && leader.census.as_ref().is_none_or(is_over);
-        if is_idle && self.census_master(i).is_some_and(|master| self.needs_census(i, master)) {
-            self.begin_census(now, i);
+        if is_idle
+            && self.census_master(host, i).is_some_and(|master| needs_census(host, i, master))
+        {
+            self.begin_census(host, now, i);
         }
     }
 
     /// Takes the census a step further, if that is due.
-    pub(crate) fn take_census(&mut self, now: Time) {
-        if self.placement.leader.census_at.take_if(|at| *at <= now).is_none() {
+    pub(crate) fn take_census(&mut self, host: &mut Host, movement: &mut Movement, now: Time) {
+        if self.leader.census_at.take_if(|at| *at <= now).is_none() {
             return;
         }
-        let Some(i) = self.position(META) else { return };
-        let Some(mut census) = self.placement.leader.census.take() else { return };
-        let Some(master) = self.census_master(i).cloned() else { return };
-        if census.is_open() && !self.advance_census(now, i, &master, &mut census) {
+        let Some(i) = host.position(META) else { return };
+        let Some(mut census) = self.leader.census.take() else { return };
+        let Some(master) = self.census_master(host, i).cloned() else { return };
+        if census.is_open() && !self.advance_census(host, movement, now, i, &master, &mut census) {
             return;
         }
         let groups: Vec<GroupId> = census.returns.keys().copied().collect();
-        self.placement.leader.census_at = census.is_open().then_some(census.ask_at);
-        self.placement.leader.census = Some(census);
+        self.leader.census_at = census.is_open().then_some(census.ask_at);
+        self.leader.census = Some(census);
         for group in groups {
-            self.send_award(now, group);
+            self.send_award(host, movement, now, group);
         }
     }
 
     /// The shard master, if this replica leads it, has applied all of earlier terms, and goes by rules that know a census.
-    fn census_master(&self, i: usize) -> Option<&Master> {
-        let replica = &self.replicas[i];
-        let leads = self.placement.leader.leads == Some(replica.raft.term()) && replica.governs();
+    fn census_master<'a>(&self, host: &'a Host, i: usize) -> Option<&'a Master> {
+        let replica = &host.replicas[i];
+        let leads = self.leader.leads == Some(replica.raft.term()) && replica.governs();
         let is_current = replica.log_applied().1 == replica.raft.term();
         let master = replica.shard_master.master.as_deref();
         master.filter(|_| leads && is_current && replica.machine.version().reconciles())
     }
 
-    /// Whether the shard master may have lost epochs, or has.
-    fn needs_census(&self, i: usize, master: &Master) -> bool {
-        master.recovered().is_some()
-            || self.replicas[i].slots.early_recovery().is_some()
-            || master.latest().epoch < self.map_for_slots().epoch
-    }
-
-    fn newest_of<'a>(&'a self, master: &'a Master) -> &'a ShardMap {
-        let here = self.map_for_slots();
-        if here.epoch > master.latest().epoch { here } else { master.latest() }
-    }
-
-    fn begin_census(&mut self, now: Time, i: usize) {
+    fn begin_census(&mut self, host: &mut Host, now: Time, i: usize) {
         // Not the term alone: a recovered group 0 may come to the same one twice.
-        let seed = self.core.config.seed ^ self.replicas[i].raft.term().0.rotate_left(48);
-        let round = fastrand::Rng::with_seed(seed ^ self.core.config.wall(now).0).u64(..);
-        let round = round.wrapping_add(self.core.next_number());
-        self.placement.leader.census = Some(Census::new(now, round));
-        self.placement.leader.census_at = Some(now);
+        let seed = host.core.config.seed ^ host.replicas[i].raft.term().0.rotate_left(48);
+        let round = fastrand::Rng::with_seed(seed ^ host.core.config.wall(now).0).u64(..);
+        let round = round.wrapping_add(host.core.next_number());
+        self.leader.census = Some(Census::new(now, round));
+        self.leader.census_at = Some(now);
     }
 
     /// Asks, and goes on to the next stage when all have answered. Returns whether the census is needed at all.
     fn advance_census(
-        &mut self,
+        &self,
+        host: &mut Host,
+        movement: &mut Movement,
         now: Time,
         i: usize,
         master: &Master,
         census: &mut Census,
     ) -> bool {
-        let map = self.newest_of(master).clone();
+        let map = newest_of(&host.core, master).clone();
         census.returns.retain(|&group, _| map.group(group).is_some());
         let abandoned = census.abandoned(master, now);
         let mut groups = census.unheard(&map);
         groups.retain(|group| !abandoned.contains(group));
-        let is_suspect = self.needs_census(i, master);
-        let nodes = if is_suspect { self.nodes_unheard(census, &map) } else { Vec::new() };
-        let early = self.replicas[i].slots.early_recovery().map(<[_]>::to_vec);
+        let is_suspect = needs_census(host, i, master);
+        let nodes =
+            if is_suspect { self.nodes_unheard(&host.core, census, &map) } else { Vec::new() };
+        let early = host.replicas[i].slots.early_recovery().map(<[_]>::to_vec);
         let is_complete = groups.is_empty()
             && early.is_none()
             && (nodes.is_empty() || !census.is_patient(now))
@@ -245,22 +259,22 @@ impl Reactor {
         }
         if is_complete {
             let skipped = if nodes.is_empty() { 0 } else { EPOCHS_SKIPPED };
-            self.propose_outcome(now, (i, master), census, (&map, skipped), abandoned);
+            propose_outcome(host, now, (i, master), census, (&map, skipped), abandoned);
         }
         if now >= census.ask_at {
             census.ask_at = now + ASK_EVERY;
             let round = if matches!(census.stage, Stage::Count) { census.round } else { 0 };
             for &group in &groups {
-                self.tell_group(now, group, By::Any, &Message::Census { round });
+                tell_group(host, movement, now, group, By::Any, &Message::Census { round });
             }
-            if let Some(abandoned) = early.filter(|_| !self.replicas[i].has_orders_in_flight()) {
-                self.order(i, &Order::Recovered { abandoned });
+            if let Some(abandoned) = early.filter(|_| !host.replicas[i].has_orders_in_flight()) {
+                host.order(i, &Order::Recovered { abandoned });
             }
         }
         if now >= census.line_at && !groups.is_empty() {
             census.line_at = now + LINE_INTERVAL;
             for &group in &groups {
-                self.inquire(group);
+                host.core.inquire(group);
             }
             report_unheard(&groups);
         }
@@ -268,63 +282,81 @@ impl Reactor {
     }
 
     /// The nodes that may have a newer map than `map`. Those that a recovery left out of a group are taken as lost.
-    fn nodes_unheard(&self, census: &Census, map: &ShardMap) -> Vec<NodeId> {
+    fn nodes_unheard(&self, core: &Core, census: &Census, map: &ShardMap) -> Vec<NodeId> {
         let recovered = census.returns.values().filter(|it| it.inventory.is_recovered);
         let recovered: Vec<GroupId> = recovered.map(|it| it.group).chain([META]).collect();
         let leaves_out = |group: GroupId, node: NodeId| {
-            let known = self.core.directory.find(group).filter(|known| known.is_led());
+            let known = core.directory.find(group).filter(|known| known.is_led());
             map.group(group).is_some_and(|info| info.members.contains(&node))
                 && known.is_some_and(|known| !known.configuration.is_voter(node))
         };
-        let is_unheard = |&node: &NodeId| match self.placement.leader.map_of(node) {
+        let is_unheard = |&node: &NodeId| match self.leader.map_of(node) {
             Some(epoch) => epoch > map.epoch,
-            None if self.core.peers.is_up(node) => true,
+            None if core.peers.is_up(node) => true,
             None => !recovered.iter().any(|&group| leaves_out(group, node)),
         };
-        let others = map.nodes.iter().map(|it| it.id).filter(|&it| it != self.core.config.node);
+        let others = map.nodes.iter().map(|it| it.id).filter(|&it| it != core.config.node);
         others.filter(is_unheard).collect()
     }
 
-    fn propose_outcome(
-        &mut self,
-        now: Time,
-        (i, master): (usize, &Master),
-        census: &mut Census,
-        (newest, skipped): (&ShardMap, u64),
-        abandoned: Vec<GroupId>,
-    ) {
-        let epoch =
-            census.returns.values().map(|it| it.epoch).fold(newest.epoch, u64::max) + skipped;
-        let mut next = master.clone();
-        let target = (newest.clone(), epoch + 1);
-        if next.reconcile(target, &abandoned, Losses::default(), WallTime(0)).is_err() {
-            return;
-        }
-        let inventories = census.returns.iter().map(|(&group, it)| (group, &it.inventory));
-        let reconciliation = Reconciliation::of(&inventories.collect(), next.latest());
-        let order = Order::Reconcile {
-            epoch: epoch + 1,
-            map: &encode_map(newest),
-            abandoned,
-            doubted: runs_of(&reconciliation.losses.doubted),
-            emptied: runs_of(&reconciliation.losses.emptied),
-        };
-        if let Ok((_, index)) = self.propose_order(now, i, &order) {
-            census.stage = Stage::Proposed(index, Outcome { epoch, reconciliation });
+    fn send_award(&self, host: &mut Host, movement: &mut Movement, now: Time, group: GroupId) {
+        if let Some(award) = self.leader.census.as_ref().and_then(|it| it.award(group)) {
+            tell_group(host, movement, now, group, By::Usual, &Message::Award(award));
         }
     }
+}
 
-    fn send_award(&mut self, now: Time, group: GroupId) {
-        if let Some(award) = self.placement.leader.census.as_ref().and_then(|it| it.award(group)) {
-            self.tell_group(now, group, By::Usual, &Message::Award(award));
-        }
-    }
+/// Whether the shard master may have lost epochs, or has.
+fn needs_census(host: &Host, i: usize, master: &Master) -> bool {
+    master.recovered().is_some()
+        || host.replicas[i].slots.early_recovery().is_some()
+        || master.latest().epoch < host.core.map_for_slots().epoch
+}
 
-    fn tell_group(&mut self, now: Time, group: GroupId, by: By, message: &Message<'_>) {
-        let mut frame = Vec::new();
-        message.encode(&mut frame);
-        self.send_to_leader(now, (META, group), by, AlignedBuf::copy_of(&frame));
+fn newest_of<'a>(core: &'a Core, master: &'a Master) -> &'a ShardMap {
+    let here = core.map_for_slots();
+    if here.epoch > master.latest().epoch { here } else { master.latest() }
+}
+
+fn propose_outcome(
+    host: &mut Host,
+    now: Time,
+    (i, master): (usize, &Master),
+    census: &mut Census,
+    (newest, skipped): (&ShardMap, u64),
+    abandoned: Vec<GroupId>,
+) {
+    let epoch = census.returns.values().map(|it| it.epoch).fold(newest.epoch, u64::max) + skipped;
+    let mut next = master.clone();
+    let target = (newest.clone(), epoch + 1);
+    if next.reconcile(target, &abandoned, Losses::default(), WallTime(0)).is_err() {
+        return;
     }
+    let inventories = census.returns.iter().map(|(&group, it)| (group, &it.inventory));
+    let reconciliation = Reconciliation::of(&inventories.collect(), next.latest());
+    let order = Order::Reconcile {
+        epoch: epoch + 1,
+        map: &encode_map(newest),
+        abandoned,
+        doubted: runs_of(&reconciliation.losses.doubted),
+        emptied: runs_of(&reconciliation.losses.emptied),
+    };
+    if let Ok((_, index)) = host.propose_order(now, i, &order) {
+        census.stage = Stage::Proposed(index, Outcome { epoch, reconciliation });
+    }
+}
+
+fn tell_group(
+    host: &mut Host,
+    movement: &mut Movement,
+    now: Time,
+    group: GroupId,
+    by: By,
+    message: &Message<'_>,
+) {
+    let mut frame = Vec::new();
+    message.encode(&mut frame);
+    movement.send_to_leader(host, now, (META, group), by, AlignedBuf::copy_of(&frame));
 }
 
 fn report_unheard(groups: &[GroupId]) {

@@ -21,33 +21,38 @@
 
 use std::rc::Rc;
 
-use sunstar_base::{CoreId, Micros, Mistake, NodeId, Term, Time, makes};
-use sunstar_placement::{META, ShardMap};
+use sunstar_base::{CoreId, Micros, NodeId, Term, Time};
+use sunstar_placement::META;
 use sunstar_wire::peer::PeerBody;
 
-use crate::Reactor;
+use super::Placement;
 use crate::convert::map::{decode_map, encode_map};
+use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend, MapWrite};
+use crate::host::Host;
+use crate::movement::Movement;
 
 /// After so long a map that is not durable is overdue.
 const WRITTEN_WITHIN: Micros = Micros::from_millis(500);
 
-impl Reactor {
-    /// The epoch of the map that this core goes by.
-    pub fn map_epoch(&self) -> u64 {
-        self.core.map.epoch
-    }
-
+impl Placement {
     /// The epoch of the newest map that came here.
-    pub(super) fn newest_map(&self) -> u64 {
-        self.placement.maps.writing.as_ref().map_or(self.core.map.epoch, |write| write.epoch)
+    pub(super) fn newest_map(&self, core: &Core) -> u64 {
+        self.unkept_epoch().unwrap_or(core.map.epoch)
     }
 
     /// Another node, or group 0's replica here, tells the map of an epoch.
-    pub(crate) fn map_told(&mut self, now: Time, epoch: u64, bytes: &[u8]) {
+    pub(crate) fn map_told(
+        &mut self,
+        host: &mut Host,
+        movement: &mut Movement,
+        now: Time,
+        epoch: u64,
+        bytes: &[u8],
+    ) {
         // A map is told again and again until this node says that it has it.
-        self.pass_overdue_map_on(now);
-        if epoch <= self.newest_map() || self.core.config.core != CoreId(0) {
+        self.pass_overdue_map_on(host, movement, now);
+        if epoch <= self.newest_map(&host.core) || host.core.config.core != CoreId(0) {
             return;
         }
         match decode_map(bytes) {
@@ -58,135 +63,97 @@ impl Reactor {
             Err(error) => return tracing::warn!(epoch, %error, "a shard map is refused"),
         }
         let write = MapWrite { epoch, bytes: bytes.to_vec() };
-        if self.placement.maps.writing.replace(write.clone()).is_none() {
-            self.placement.maps.writing_since = now;
+        if self.maps.writing.replace(write.clone()).is_none() {
+            self.maps.writing_since = now;
         }
-        self.placement.maps.write = Some(write);
-        if makes(Mistake::MapUnkept) {
-            self.map_written(now, epoch);
-        }
+        self.maps.write = Some(write);
     }
 
-    /// The map that slots move by.
-    pub(crate) fn map_for_slots(&self) -> &Rc<ShardMap> {
-        self.placement.maps.overdue.as_ref().unwrap_or(&self.core.map)
-    }
-
-    fn pass_overdue_map_on(&mut self, now: Time) {
-        let is_overdue = self.placement.maps.writing_since + WRITTEN_WITHIN <= now;
-        let is_news = |write: &&MapWrite| is_overdue && write.epoch > self.map_for_slots().epoch;
-        let Some(MapWrite { bytes, .. }) =
-            self.placement.maps.writing.as_ref().filter(is_news).cloned()
+    fn pass_overdue_map_on(&self, host: &mut Host, movement: &mut Movement, now: Time) {
+        let is_overdue = self.maps.writing_since + WRITTEN_WITHIN <= now;
+        let is_news =
+            |write: &&MapWrite| is_overdue && write.epoch > host.core.map_for_slots().epoch;
+        let Some(MapWrite { bytes, .. }) = self.maps.writing.as_ref().filter(is_news).cloned()
         else {
             return;
         };
-        for to in (1..self.core.config.smp).map(CoreId) {
+        for to in (1..host.core.config.smp).map(CoreId) {
             let message = CoreMessage::MapOverdue { bytes: bytes.clone() };
-            self.forwards.push(CoreSend { to, message });
+            host.core.forwards.push(CoreSend { to, message });
         }
-        self.map_overdue(&bytes);
-    }
-
-    /// Slots move by this map from now on, although it is not durable here. `bytes`: looked at before.
-    pub(crate) fn map_overdue(&mut self, bytes: &[u8]) {
-        let map = decode_map(bytes).expect("core 0 has read it");
-        if map.epoch > self.map_for_slots().epoch {
-            self.placement.maps.overdue = Some(Rc::new(map));
-            self.report_movements();
-        }
+        map_overdue(host, movement, &bytes);
     }
 
     /// Another node tells a map, or that it has it.
-    pub(crate) fn map_message(&mut self, now: Time, from: NodeId, epoch: u64, bytes: &[u8]) {
+    pub(crate) fn map_message(
+        &mut self,
+        host: &mut Host,
+        movement: &mut Movement,
+        now: Time,
+        from: NodeId,
+        epoch: u64,
+        bytes: &[u8],
+    ) {
         if bytes.is_empty() {
-            self.placement.leader.map_known(from, epoch);
-            return self.compare_maps(from, epoch);
+            self.leader.map_known(from, epoch);
+            return self.compare_maps(&mut host.core, from, epoch);
         }
-        self.map_told(now, epoch, bytes);
-        if self.core.map.epoch >= epoch {
-            self.say_map_known(from);
-            self.say_progress_again();
-        }
-    }
-
-    /// Whoever leads group 0 now may not know how far the groups are that are led on this node.
-    pub(super) fn say_progress_again(&mut self) {
-        let bytes = encode_map(&self.core.map);
-        self.pass_map_on(&bytes);
-        self.report_movements();
-    }
-
-    fn pass_map_on(&mut self, bytes: &[u8]) {
-        for to in (1..self.core.config.smp).map(CoreId) {
-            let message = CoreMessage::Map { bytes: bytes.to_vec() };
-            self.forwards.push(CoreSend { to, message });
+        self.map_told(host, movement, now, epoch, bytes);
+        if host.core.map.epoch >= epoch {
+            say_map_known(&mut host.core, from);
+            say_progress_again(host, movement);
         }
     }
 
     /// Another node has the map of this epoch: who has the older one is told the other.
-    fn compare_maps(&mut self, with: NodeId, epoch: u64) {
-        if epoch > self.newest_map() {
-            self.say_map_known(with);
-        } else if epoch < self.core.map.epoch && !self.placement.leader.tells_maps() {
-            let (epoch, bytes) = (self.core.map.epoch, encode_map(&self.core.map));
+    fn compare_maps(&self, core: &mut Core, with: NodeId, epoch: u64) {
+        if epoch > self.newest_map(core) {
+            say_map_known(core, with);
+        } else if epoch < core.map.epoch && !self.leader.tells_maps() {
+            let (epoch, bytes) = (core.map.epoch, encode_map(&core.map));
             let body = PeerBody::Map { epoch, body: &bytes };
-            self.core.peers.send_body(with, META, Term(0), &body);
+            core.peers.send_body(with, META, Term(0), &body);
         }
-    }
-
-    /// A node came up, or may have missed what it was told: it hears which epoch this one has.
-    pub(super) fn say_map_again(&mut self, to: NodeId) {
-        if self.core.config.core == CoreId(0) {
-            self.say_map_known(to);
-        }
-    }
-
-    fn say_map_known(&mut self, to: NodeId) {
-        let body = PeerBody::Map { epoch: self.core.map.epoch, body: &[] };
-        self.core.peers.send_body(to, META, Term(0), &body);
-    }
-
-    /// The map that was to be kept is.
-    pub(crate) fn map_written(&mut self, now: Time, epoch: u64) {
-        let Some(write) = self.placement.maps.writing.take_if(|write| write.epoch == epoch) else {
-            return;
-        };
-        self.pass_map_on(&write.bytes);
-        self.adopt_map(now, &write.bytes);
-        for node in self.core.peers.audience() {
-            self.say_map_known(node);
-        }
-    }
-
-    /// Goes by this map from now on, unless that or a newer one is known: then it is told to have
-    /// group 0's leader know how far the groups are. `bytes`: looked at before.
-    pub(crate) fn adopt_map(&mut self, now: Time, bytes: &[u8]) {
-        let map = decode_map(bytes).expect("core 0 has read it");
-        if map.epoch <= self.core.map.epoch {
-            return self.report_movements();
-        }
-        tracing::info!(epoch = map.epoch, core = %self.core.config.core, "a new shard map");
-        let before = self.core.map.epoch;
-        self.placement.maps.overdue.take_if(|overdue| overdue.epoch <= map.epoch);
-        self.core.map = Rc::new(map);
-        self.core.directory.follow(&self.core.map);
-        self.core.peers.review_strangers_soon();
-        self.placement.maps.adopted = Some(self.core.map.clone());
-        for i in 0..self.replicas.len() {
-            self.touch(i);
-            self.replicas[i].follow(&self.core.map);
-        }
-        self.report_movements();
-        self.found_groups(now);
-        self.ask_for_groups_born_after(before);
-        self.campaign_where_preferred(now);
-        self.review_leadership_soon(now);
-        self.look_at_members_at(now);
     }
 
     /// A node came up, or its link was reset: it may have missed a map.
-    pub(crate) fn resume_maps_with(&mut self, node: NodeId) {
-        self.placement.leader.forget_told(node);
-        self.say_map_again(node);
+    pub(crate) fn resume_maps_with(&mut self, core: &mut Core, node: NodeId) {
+        self.leader.forget_told(node);
+        say_map_again(core, node);
     }
+}
+
+/// Slots move by this map from now on, although it is not durable here. `bytes`: looked at before.
+pub(crate) fn map_overdue(host: &mut Host, movement: &mut Movement, bytes: &[u8]) {
+    let map = decode_map(bytes).expect("core 0 has read it");
+    if map.epoch > host.core.map_for_slots().epoch {
+        host.core.overdue_map = Some(Rc::new(map));
+        movement.report_all(host);
+    }
+}
+
+/// Whoever leads group 0 now may not know how far the groups are that are led on this node.
+pub(super) fn say_progress_again(host: &mut Host, movement: &mut Movement) {
+    let bytes = encode_map(&host.core.map);
+    pass_map_on(&mut host.core, &bytes);
+    movement.report_all(host);
+}
+
+pub(crate) fn pass_map_on(core: &mut Core, bytes: &[u8]) {
+    for to in (1..core.config.smp).map(CoreId) {
+        let message = CoreMessage::Map { bytes: bytes.to_vec() };
+        core.forwards.push(CoreSend { to, message });
+    }
+}
+
+/// A node came up, or may have missed what it was told: it hears which epoch this one has.
+pub(super) fn say_map_again(core: &mut Core, to: NodeId) {
+    if core.config.core == CoreId(0) {
+        say_map_known(core, to);
+    }
+}
+
+pub(crate) fn say_map_known(core: &mut Core, to: NodeId) {
+    let body = PeerBody::Map { epoch: core.map.epoch, body: &[] };
+    core.peers.send_body(to, META, Term(0), &body);
 }

@@ -15,10 +15,10 @@
 mod census;
 mod checks;
 mod leader;
-mod map;
+pub(crate) mod map;
 mod requests;
 pub(crate) mod state;
-mod versions;
+pub(crate) mod versions;
 pub(crate) mod views;
 pub(crate) mod words;
 
@@ -29,6 +29,7 @@ use sunstar_base::{Index, Time};
 use sunstar_placement::ShardMap;
 
 use self::leader::Leader;
+use crate::core::Core;
 use crate::effects::{Effects, MapWrite};
 
 /// The core's dealings with the shard master: requests, maps and versions.
@@ -53,6 +54,26 @@ impl Placement {
         effects.map_write = self.maps.write.take().or(effects.map_write.take());
         effects.map_adopted = self.maps.adopted.take().or(effects.map_adopted.take());
     }
+
+    /// The epoch of the map that is on its way to the disk.
+    pub(crate) fn unkept_epoch(&self) -> Option<u64> {
+        self.maps.writing.as_ref().map(|write| write.epoch)
+    }
+
+    /// The map of `epoch` is durable. Returns its bytes, unless a newer one has come meanwhile.
+    pub(crate) fn map_kept(&mut self, epoch: u64) -> Option<Vec<u8>> {
+        self.maps.writing.take_if(|write| write.epoch == epoch).map(|write| write.bytes)
+    }
+
+    /// The core goes by `map` from now on.
+    pub(crate) fn adopt(&mut self, core: &mut Core, map: ShardMap) {
+        tracing::info!(epoch = map.epoch, core = %core.config.core, "a new shard map");
+        core.overdue_map.take_if(|overdue| overdue.epoch <= map.epoch);
+        core.map = Rc::new(map);
+        core.directory.follow(&core.map);
+        core.peers.review_strangers_soon();
+        self.maps.adopted = Some(core.map.clone());
+    }
 }
 
 /// Maps on their way, on core 0, and what is to be handed out of them.
@@ -62,8 +83,6 @@ struct Maps {
     writing: Option<MapWrite>,
     /// Since when there has been such a one.
     writing_since: Time,
-    /// On every core: a map that is newer than the one it goes by, and overdue.
-    overdue: Option<Rc<ShardMap>>,
     /// To be handed out at the end of the turn.
     write: Option<MapWrite>,
     /// To be handed out at the end of the turn.

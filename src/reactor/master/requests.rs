@@ -5,26 +5,38 @@ use sunstar_placement::{Command, META, Refusal};
 use sunstar_wire::movement::{Message, Order};
 use sunstar_wire::peer::PeerBody;
 
+use super::Placement;
 use super::checks::Checks;
 use super::leader::Request;
+use super::map::say_progress_again;
 use super::state::Decision;
 use super::views::transition;
 use super::words::{
     GroupProgress, MasterRequest, PlacementOperation, PlacementView, refused_by_master,
 };
-use crate::Reactor;
 use crate::admin::words::{GroupReason, GroupRefusal, refusal};
-use crate::admin::{Asked, Asker, Question};
+use crate::admin::{Administration, Asked, Asker, Question};
 use crate::clients::proposed::Awaited;
 use crate::convert::map::{decode_command, encode_command_by, encode_map};
 use crate::core::Core;
+use crate::host::Host;
+use crate::movement::Movement;
 use crate::movement::ways::{By, Origin};
+use crate::users::state::Users;
 
-impl Reactor {
+impl Placement {
     /// An administrator asks something of the shard master.
-    pub(crate) fn ask_master(&mut self, now: Time, asker: Asker, request: MasterRequest) {
-        let leader = self.position(META).filter(|&i| self.replicas[i].governs());
-        let is_older = self.cluster_version() < ClusterVersion::THIRD;
+    pub(crate) fn ask(
+        &mut self,
+        host: &mut Host,
+        administration: &mut Administration,
+        users: &mut Users,
+        now: Time,
+        asker: Asker,
+        request: MasterRequest,
+    ) {
+        let leader = host.position(META).filter(|&i| host.replicas[i].governs());
+        let is_older = host.core.cluster_version() < ClusterVersion::THIRD;
         let only_reads = matches!(
             request,
             MasterRequest::Govern { operation: PlacementOperation::Query { .. }, .. }
@@ -33,10 +45,10 @@ impl Reactor {
             |ticket| Question { ticket, group: META, asked: Asked::Placement, only_reads };
         let begun = match (leader, asker, request) {
             (Some(i), _, MasterRequest::Govern { author, operation }) => {
-                self.propose_request(now, i, Request { asker, operation }, author.as_deref())
+                self.propose_request(host, now, i, Request { asker, operation }, author.as_deref())
             }
             (None, Asker::Here(ticket), MasterRequest::Govern { operation, .. }) if is_older => {
-                self.ask_leader(question(ticket), &operation)
+                administration.ask_leader(host, question(ticket), &operation)
             }
             (_, Asker::Here(_), _) if is_older => {
                 let message = "this needs version 3 of the cluster: run the newest program on every node, without \
@@ -44,58 +56,66 @@ impl Reactor {
                 Err(refusal(GroupReason::NotReady, message.to_owned()))
             }
             (Some(i), _, MasterRequest::SetUsers(table)) => {
-                self.propose_users(now, i, asker, &table)
+                users.propose(host, now, i, asker, &table)
             }
             (Some(_), _, MasterRequest::Attribute { group, author, is_withdrawn }) => {
-                self.placement.leader.attribute(now, group, author, is_withdrawn);
-                return self.answer_placement(asker, Ok(PlacementView::default()));
+                self.leader.attribute(now, group, author, is_withdrawn);
+                return administration.answer_placement(
+                    &mut host.core,
+                    asker,
+                    Ok(PlacementView::default()),
+                );
             }
-            (None, Asker::Here(ticket), request) => self.ask_leader(question(ticket), &request),
+            (None, Asker::Here(ticket), request) => {
+                administration.ask_leader(host, question(ticket), &request)
+            }
             (None, Asker::Node(..), _) => {
-                let message = format!("{} does not lead the meta group", self.core.config.node);
+                let message = format!("{} does not lead the meta group", host.core.config.node);
                 Err(refusal(GroupReason::NoLeader, message))
             }
         };
         if let Err(refusal) = begun {
-            self.answer_placement(asker, Err(refusal));
+            administration.answer_placement(&mut host.core, asker, Err(refusal));
         }
     }
 
     /// The leader of another group asks what an epoch means for it, or says how far it is, or what somebody did
     /// to it.
-    pub(crate) fn master_told(
+    pub(crate) fn told(
         &mut self,
+        host: &mut Host,
+        movement: &mut Movement,
         now: Time,
         i: usize,
         origin: Option<Origin>,
         message: &Message<'_>,
     ) {
-        let replica = &self.replicas[i];
-        if replica.is_quarantined() || replica.is_fenced(&self.core) {
+        let replica = &host.replicas[i];
+        if replica.is_quarantined() || replica.is_fenced(&host.core) {
             return;
         }
         match *message {
             Message::TransitionWanted { group, epoch } => {
-                let Some(master) = &self.replicas[i].shard_master.master else { return };
+                let Some(master) = &host.replicas[i].shard_master.master else { return };
                 let Some((gained, lost)) = transition(master, group, epoch) else { return };
                 let mut frame = Vec::new();
                 Message::Transition { epoch, gained, lost }.encode(&mut frame);
                 let by = origin.map_or(By::Usual, |origin| By::Node(origin.node));
-                self.send_to_leader(now, (META, group), by, AlignedBuf::copy_of(&frame));
+                movement.send_to_leader(host, now, (META, group), by, AlignedBuf::copy_of(&frame));
             }
             Message::Progress { group, epoch, members_epoch, arriving, leaving }
-                if self.placement.leader.leads.is_some() =>
+                if self.leader.leads.is_some() =>
             {
                 let progress = GroupProgress { epoch, members_epoch, arriving, leaving };
-                let known = self.placement.leader.progress.entry(group).or_insert(progress);
+                let known = self.leader.progress.entry(group).or_insert(progress);
                 // What was said before may come late.
                 if progress.is_later_than(known) {
                     *known = progress;
                 }
                 // Perhaps it was the last one that a newer version waited for.
-                self.touch(i);
+                host.touch(i);
             }
-            Message::Inventory(ref answer) => self.census_answered(now, i, answer),
+            Message::Inventory(ref answer) => self.census_answered(host, movement, now, i, answer),
             // Leaders of groups may give no other commands.
             Message::DoneByHand { command }
                 if let Ok(
@@ -103,10 +123,9 @@ impl Reactor {
                     | Command::SetLeader { group, .. }),
                 ) = decode_command(command) =>
             {
-                let command =
-                    &encode_command_by(command, self.placement.leader.author_of(now, group));
+                let command = &encode_command_by(command, self.leader.author_of(now, group));
                 let order = Order::Govern { command };
-                if let Err(refused) = self.propose_order(now, i, &order) {
+                if let Err(refused) = host.propose_order(now, i, &order) {
                     tracing::debug!(refused.message, "the map does not take note now");
                 }
             }
@@ -115,109 +134,121 @@ impl Reactor {
     }
 
     /// Tells the map again to those that do not have it.
-    pub(crate) fn tell_map_again(&mut self, now: Time) {
-        if self.placement.leader.tell_at.is_some_and(|at| at <= now)
-            && let Some(i) = self.position(META)
+    pub(crate) fn tell_map_again(&mut self, host: &mut Host, movement: &mut Movement, now: Time) {
+        if self.leader.tell_at.is_some_and(|at| at <= now)
+            && let Some(i) = host.position(META)
         {
-            self.tell_map(now, i);
+            self.tell_map(host, movement, now, i);
         }
     }
 
     /// Has group 0's log say which map it begins with, if nobody has yet.
-    pub(crate) fn found_master(&mut self, now: Time) {
-        let Some(i) = self.position(META).filter(|&i| self.replicas[i].touched) else { return };
-        let replica = &self.replicas[i];
+    pub(crate) fn found_master(&mut self, host: &mut Host, now: Time) {
+        let Some(i) = host.position(META).filter(|&i| host.replicas[i].touched) else { return };
+        let replica = &host.replicas[i];
         let term = replica.raft.term();
         let wanted = replica.governs() && replica.shard_master.master.is_none();
-        if !wanted
-            || self.placement.leader.founded_in == Some(term)
-            || self.core.persistence.is_full()
-        {
+        if !wanted || self.leader.founded_in == Some(term) || host.core.persistence.is_full() {
             return;
         }
-        let map = encode_map(&self.core.map);
-        if self.propose_order(now, i, &Order::FoundMaster { map: &map }).is_ok() {
-            self.placement.leader.founded_in = Some(term);
+        let map = encode_map(&host.core.map);
+        if host.propose_order(now, i, &Order::FoundMaster { map: &map }).is_ok() {
+            self.leader.founded_in = Some(term);
         }
     }
 
     /// After a turn's entries were applied: answers, and tells the map to those that have an older one.
-    pub(crate) fn note_master(&mut self, now: Time, i: usize) {
-        if self.replicas[i].group != META {
+    pub(crate) fn note(
+        &mut self,
+        host: &mut Host,
+        movement: &mut Movement,
+        administration: &mut Administration,
+        users: &mut Users,
+        now: Time,
+        i: usize,
+    ) {
+        if host.replicas[i].group != META {
             return;
         }
-        let replica = &mut self.replicas[i];
+        let replica = &mut host.replicas[i];
         let decisions = std::mem::take(&mut replica.shard_master.decisions);
         let leads = replica.governs().then(|| replica.raft.term());
-        if self.placement.leader.observe(leads) {
-            self.say_progress_again();
+        if self.leader.observe(leads) {
+            say_progress_again(host, movement);
         }
-        self.settle_requests(i, &decisions);
-        self.note_census(now, i, &decisions);
-        self.note_users(now, i, &decisions);
-        self.tell_map(now, i);
+        self.settle_requests(host, administration, i, &decisions);
+        self.note_census(host, now, i, &decisions);
+        users.note(host, administration, now, i, &decisions);
+        self.tell_map(host, movement, now, i);
     }
 
     /// Proposes what is asked, unless it is refused as things stand.
     fn propose_request(
         &mut self,
+        host: &mut Host,
         now: Time,
         i: usize,
         request: Request,
         author: Option<&str>,
     ) -> Result<(), GroupRefusal> {
-        let Core { config, peers, directory, .. } = &self.core;
-        let (replica, progress) = (&self.replicas[i], &self.placement.leader.progress);
+        let Core { config, peers, directory, .. } = &host.core;
+        let (replica, progress) = (&host.replicas[i], &self.leader.progress);
         let command =
             Checks { replica, config, peers, directory, progress }.command(&request.operation)?;
-        if command.is_some() && replica.is_fenced(&self.core) {
+        if command.is_some() && replica.is_fenced(&host.core) {
             return Err(refused_by_master(&Refusal::Recovering));
         }
         let bytes = command.map(|it| encode_command_by(&it, author)).unwrap_or_default();
-        let (term, index) = self.propose_order(now, i, &Order::Govern { command: &bytes })?;
-        self.placement.leader.proposed.push(term, index, request);
+        let (term, index) = host.propose_order(now, i, &Order::Govern { command: &bytes })?;
+        self.leader.proposed.push(term, index, request);
         Ok(())
     }
 
     /// Answers those whose entries were applied, or replaced.
-    fn settle_requests(&mut self, i: usize, decisions: &[Decision]) {
-        let applied = self.replicas[i].applied_index();
-        while let Some(awaited) = self.placement.leader.proposed.take_upto(applied) {
+    fn settle_requests(
+        &mut self,
+        host: &mut Host,
+        administration: &mut Administration,
+        i: usize,
+        decisions: &[Decision],
+    ) {
+        let applied = host.replicas[i].applied_index();
+        while let Some(awaited) = self.leader.proposed.take_upto(applied) {
             let Awaited { term, index, by: Request { asker, operation } } = awaited;
             let found = decisions.iter().find(|it| (it.term, it.index) == (term, index));
             let answer = match (
                 found.map(|decisions| &decisions.result),
-                &self.replicas[i].shard_master.master,
+                &host.replicas[i].shard_master.master,
             ) {
-                (Some(Ok(_)), Some(master)) => self.placement.leader.view(master, &operation),
+                (Some(Ok(_)), Some(master)) => self.leader.view(master, &operation),
                 (Some(Err(refused)), _) => Err(refused_by_master(refused)),
                 _ => {
                     let message = "another node took over; nothing was done here".to_owned();
                     Err(refusal(GroupReason::NoLeader, message))
                 }
             };
-            self.answer_placement(asker, answer);
+            administration.answer_placement(&mut host.core, asker, answer);
         }
     }
 
     /// Tells the newest map to this node and, leading, to all that are up.
-    fn tell_map(&mut self, now: Time, i: usize) {
-        self.placement.leader.tell_at = None;
-        let replica = &self.replicas[i];
+    fn tell_map(&mut self, host: &mut Host, movement: &mut Movement, now: Time, i: usize) {
+        self.leader.tell_at = None;
+        let replica = &host.replicas[i];
         let Some(epoch) = replica.shard_master.epoch().filter(|_| !replica.is_quarantined()) else {
             return;
         };
-        let nodes = self.placement.leader.nodes_to_tell(now, epoch, &self.core.peers);
-        if nodes.is_empty() && self.newest_map() >= epoch {
+        let nodes = self.leader.nodes_to_tell(now, epoch, &host.core.peers);
+        if nodes.is_empty() && self.newest_map(&host.core) >= epoch {
             return;
         }
-        let master = self.replicas[i].shard_master.master.as_ref().expect("looked at above");
+        let master = host.replicas[i].shard_master.master.as_ref().expect("looked at above");
         let bytes = encode_map(master.latest());
-        self.map_told(now, epoch, &bytes);
+        self.map_told(host, movement, now, epoch, &bytes);
         for node in nodes {
             let body = PeerBody::Map { epoch, body: &bytes };
-            if self.core.peers.send_body(node, META, Term(0), &body) {
-                self.placement.leader.told.insert(node, (epoch, now));
+            if host.core.peers.send_body(node, META, Term(0), &body) {
+                self.leader.told.insert(node, (epoch, now));
             }
         }
     }

@@ -22,111 +22,45 @@ use sunstar_placement::{FIRST_EPOCH, META, ShardMap};
 use sunstar_wire::movement::Order;
 use sunstar_wire::peer::Versions;
 
-use crate::Reactor;
+use super::Placement;
+use super::map::say_map_again;
+use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend};
+use crate::host::Host;
 
 /// So soon after the last node has come a version is in force, unless something is wrong.
 const RAISED_WITHIN: Micros = Micros::from_secs(2);
 
-impl Reactor {
-    /// Another node's core says what it knows of versions.
-    pub(crate) fn versions_told(&mut self, from: NodeId, told: Versions) {
-        if self.core.peers.knows(from, told.knows)
-            && let Some(i) = self.position(META)
-        {
-            // Perhaps it was the last one that somebody waited for.
-            self.touch(i);
-        }
-        self.version_in_force(told.in_force, true);
-    }
-
-    /// This node is not to say that its program knows versions after `newest`: so the cluster keeps to that one,
-    /// and the program that ran before can take its place again.
-    pub(crate) fn hold_version(&mut self, newest: ClusterVersion) {
-        let newest = newest.clamp(ClusterVersion::FIRST, ClusterVersion::NEWEST);
-        self.core.peers.versions.knows = newest;
-    }
-
-    /// The version that this core knows to be in force.
-    pub fn cluster_version(&self) -> ClusterVersion {
-        self.core.peers.versions.in_force
-    }
-
-    /// The version that groups take up in a moment if they have not yet. A new cluster begins with the first one, which
-    /// its first clients are not to meet.
-    pub fn version_at_hand(&self, now: Time) -> ClusterVersion {
-        let (peers, map) = (&self.core.peers, &self.core.map);
-        let last_came = map.nodes.iter().filter_map(|node| peers.up_since(node.id)).max();
-        if last_came.is_none_or(|at| now < at + RAISED_WITHIN) {
-            self.known_by_all(map)
-        } else {
-            ClusterVersion::FIRST
-        }
-    }
-
-    fn known_by_all(&self, map: &ShardMap) -> ClusterVersion {
-        let others = map.nodes.iter().filter(|node| node.id != self.core.config.node);
-        let known = others.map(|node| self.core.peers.known_by(node.id));
-        known.fold(self.core.peers.versions.knows, ClusterVersion::min)
-    }
-
-    /// The version that groups which are led here are to go by.
-    pub(crate) fn version_wanted(&self) -> ClusterVersion {
-        self.cluster_version().min(self.core.peers.versions.knows)
-    }
-
-    /// A version is in force. `is_news`: the other cores of this node may not have heard of it.
-    pub(crate) fn version_in_force(&mut self, version: ClusterVersion, is_news: bool) {
-        let known = &mut self.core.peers.versions.in_force;
-        if version <= *known {
-            return;
-        }
-        *known = version;
-        if is_news {
-            let here = self.core.config.core;
-            for to in (0..self.core.config.smp).map(CoreId).filter(|core| *core != here) {
-                let message = CoreMessage::VersionInForce { version };
-                self.forwards.push(CoreSend { to, message });
-            }
-        }
-        // Every batch says it: this is one to each node.
-        for node in self.core.peers.audience() {
-            self.say_map_again(node);
-        }
-        for i in 0..self.replicas.len() {
-            self.touch(i);
-        }
-    }
-
+impl Placement {
     /// Looks whether what was applied concerns versions: then the next turn comes at once.
-    pub(crate) fn note_version(&mut self, i: usize) {
-        let version = self.replicas[i].machine.version();
-        let Versions { knows, in_force } = self.core.peers.versions;
-        if version > in_force || version < knows && self.raise_wanted(i).is_some() {
-            self.placement.raising.insert(i);
+    pub(crate) fn note_version(&mut self, host: &Host, i: usize) {
+        let version = host.replicas[i].machine.version();
+        let Versions { knows, in_force } = host.core.peers.versions;
+        if version > in_force || version < knows && self.raise_wanted(host, i).is_some() {
+            self.raising.insert(i);
         }
     }
 
     /// Has the logs of groups that are led here say from where on they go by a newer version.
-    pub(crate) fn raise_versions(&mut self, now: Time) {
-        if self.placement.raising.is_empty() {
+    pub(crate) fn raise_versions(&mut self, host: &mut Host, now: Time) {
+        if self.raising.is_empty() {
             return;
         }
-        for i in std::mem::take(&mut self.placement.raising) {
-            self.version_in_force(self.replicas[i].machine.version(), true);
-            if let Some(order) = self.raise_wanted(i) {
-                let proposed = self.propose_order(now, i, &order).ok().map(|(_, index)| index);
+        for i in std::mem::take(&mut self.raising) {
+            version_in_force(host, host.replicas[i].machine.version(), true);
+            if let Some(order) = self.raise_wanted(host, i) {
+                let proposed = host.propose_order(now, i, &order).ok().map(|(_, index)| index);
                 // What is refused now is said again once something else was applied.
-                let next = self.replicas[i].log_applied().0.next();
-                self.replicas[i].raised_at.0 = proposed.unwrap_or(next);
+                let next = host.replicas[i].log_applied().0.next();
+                host.replicas[i].raised_at.0 = proposed.unwrap_or(next);
             }
         }
     }
 
     /// What is to be said in the log of a group that does not go by the newest version, if it is led here and nothing
     /// stands against it.
-    fn raise_wanted(&self, i: usize) -> Option<Order<'static>> {
-        let replica = &self.replicas[i];
+    fn raise_wanted(&self, host: &Host, i: usize) -> Option<Order<'static>> {
+        let replica = &host.replicas[i];
         let (applied, term) = replica.log_applied();
         let decides = replica.governs() && replica.is_here() && term == replica.raft.term();
         // A lane that is not its group's first has no state.
@@ -134,11 +68,11 @@ impl Reactor {
             return None;
         }
         if replica.group == META {
-            return self.raise_of_cluster(i);
+            return self.raise_of_cluster(host, i);
         }
         // A group of the first start gets its slots from nobody, and only the first rules create them.
-        let joined = || self.core.map.group(replica.group).is_some_and(|it| it.born > FIRST_EPOCH);
-        let version = self.version_wanted();
+        let joined = || host.core.map.group(replica.group).is_some_and(|it| it.born > FIRST_EPOCH);
+        let version = host.core.version_wanted();
         let may = replica.slots.is_born() || joined() || replica.owes_recovery(version);
         let wanted = version > replica.machine.version() && may;
         wanted.then_some(Order::Raise { epoch: 0, version })
@@ -146,15 +80,74 @@ impl Reactor {
 
     /// The highest version that all nodes of the newest map know, if it is not in force yet and all slots were created:
     /// from then on the shard master may forget the first epoch.
-    fn raise_of_cluster(&self, i: usize) -> Option<Order<'static>> {
-        let map = self.replicas[i].shard_master.master.as_ref()?.latest();
+    fn raise_of_cluster(&self, host: &Host, i: usize) -> Option<Order<'static>> {
+        let map = host.replicas[i].shard_master.master.as_ref()?.latest();
         // After `recover-quorum` this log may lack a version that is in force, and lost nodes say nothing.
-        if self.version_wanted() > self.replicas[i].machine.version() {
-            return Some(Order::Raise { epoch: map.epoch, version: self.version_wanted() });
+        if host.core.version_wanted() > host.replicas[i].machine.version() {
+            return Some(Order::Raise { epoch: map.epoch, version: host.core.version_wanted() });
         }
-        let version = self.known_by_all(map);
-        let wanted = version > self.replicas[i].machine.version()
-            && self.placement.leader.all_slots_created(map);
+        let version = known_by_all(&host.core, map);
+        let wanted =
+            version > host.replicas[i].machine.version() && self.leader.all_slots_created(map);
         wanted.then_some(Order::Raise { epoch: map.epoch, version })
+    }
+}
+
+/// Another node's core says what it knows of versions.
+pub(crate) fn versions_told(host: &mut Host, from: NodeId, told: Versions) {
+    if host.core.peers.knows(from, told.knows)
+        && let Some(i) = host.position(META)
+    {
+        // Perhaps it was the last one that somebody waited for.
+        host.touch(i);
+    }
+    version_in_force(host, told.in_force, true);
+}
+
+/// This node is not to say that its program knows versions after `newest`: so the cluster keeps to that one,
+/// and the program that ran before can take its place again.
+pub(crate) fn hold_version(core: &mut Core, newest: ClusterVersion) {
+    let newest = newest.clamp(ClusterVersion::FIRST, ClusterVersion::NEWEST);
+    core.peers.versions.knows = newest;
+}
+
+/// The version that groups take up in a moment if they have not yet. A new cluster begins with the first one, which
+/// its first clients are not to meet.
+pub(crate) fn version_at_hand(core: &Core, now: Time) -> ClusterVersion {
+    let (peers, map) = (&core.peers, &core.map);
+    let last_came = map.nodes.iter().filter_map(|node| peers.up_since(node.id)).max();
+    if last_came.is_none_or(|at| now < at + RAISED_WITHIN) {
+        known_by_all(core, map)
+    } else {
+        ClusterVersion::FIRST
+    }
+}
+
+fn known_by_all(core: &Core, map: &ShardMap) -> ClusterVersion {
+    let others = map.nodes.iter().filter(|node| node.id != core.config.node);
+    let known = others.map(|node| core.peers.known_by(node.id));
+    known.fold(core.peers.versions.knows, ClusterVersion::min)
+}
+
+/// A version is in force. `is_news`: the other cores of this node may not have heard of it.
+pub(crate) fn version_in_force(host: &mut Host, version: ClusterVersion, is_news: bool) {
+    let known = &mut host.core.peers.versions.in_force;
+    if version <= *known {
+        return;
+    }
+    *known = version;
+    if is_news {
+        let here = host.core.config.core;
+        for to in (0..host.core.config.smp).map(CoreId).filter(|core| *core != here) {
+            let message = CoreMessage::VersionInForce { version };
+            host.core.forwards.push(CoreSend { to, message });
+        }
+    }
+    // Every batch says it: this is one to each node.
+    for node in host.core.peers.audience() {
+        say_map_again(&mut host.core, node);
+    }
+    for i in 0..host.replicas.len() {
+        host.touch(i);
     }
 }

@@ -25,10 +25,13 @@ use sunstar_placement::{Command, GroupInfo, META, ShardMap};
 use sunstar_raft::Configuration;
 use sunstar_wire::movement::Order;
 
+use super::Reviews;
 use super::directory::{Directory, Whereabouts};
-use super::operations::with_voters;
-use crate::Reactor;
+use super::operations::{change_members, with_voters};
+use super::replacement::name_incarnations;
 use crate::admin::words::GroupReason;
+use crate::host::Host;
+use crate::movement::Movement;
 use crate::replica::Replica;
 
 /// How often members that are not as the map says are looked at.
@@ -168,76 +171,78 @@ impl View<'_> {
     }
 }
 
-impl Reactor {
+impl Reviews {
     /// Members are to be compared with the map's before long.
     pub(crate) fn look_at_members_at(&mut self, at: Time) {
-        self.reviews.members_at = Some(self.reviews.members_at.map_or(at, |known| known.min(at)));
+        self.members_at = Some(self.members_at.map_or(at, |known| known.min(at)));
     }
 
     /// Looks whether the members of a group are to be compared with the map's: its leader may be another.
-    pub(crate) fn note_members(&mut self, now: Time, i: usize) {
-        if self.reviews.members_at.is_none() && self.members_view(i).is_unsettled() {
+    pub(crate) fn note_members(&mut self, host: &Host, now: Time, i: usize) {
+        if self.members_at.is_none() && members_view(host, i).is_unsettled() {
             self.look_at_members_at(now + LOOK_EVERY);
         }
     }
 
     /// Now and then: takes groups led here that are not as the map says, or the map, a step further.
-    pub(crate) fn look_at_members(&mut self, now: Time) {
-        if self.reviews.members_at.is_none_or(|at| at > now) {
+    pub(crate) fn look_at_members(&mut self, host: &mut Host, movement: &mut Movement, now: Time) {
+        if self.members_at.is_none_or(|at| at > now) {
             return;
         }
-        self.reviews.members_at = None;
-        let map = self.core.map.clone();
-        for i in 0..self.replicas.len() {
-            let Some(info) = map.group(self.replicas[i].group) else { continue };
-            if !self.members_view(i).is_unsettled() {
+        self.members_at = None;
+        let map = host.core.map.clone();
+        for i in 0..host.replicas.len() {
+            let Some(info) = map.group(host.replicas[i].group) else { continue };
+            if !members_view(host, i).is_unsettled() {
                 continue;
             }
             self.look_at_members_at(now + LOOK_EVERY);
-            match self.members_view(i).next_step(info) {
+            match members_view(host, i).next_step(info) {
                 Some(Step::Change { voters, learners }) => {
-                    self.bring_members(now, i, (&voters, &learners));
+                    bring_members(host, now, i, (&voters, &learners));
                 }
-                Some(Step::Settle { epoch }) => self.order(i, &Order::MembersSettled { epoch }),
-                Some(Step::TellMaster(command)) => self.tell_done_by_hand(now, info.id, &command),
-                Some(Step::Inquire) => self.inquire(info.id.base()),
+                Some(Step::Settle { epoch }) => host.order(i, &Order::MembersSettled { epoch }),
+                Some(Step::TellMaster(command)) => {
+                    movement.tell_done_by_hand(host, now, info.id, &command);
+                }
+                Some(Step::Inquire) => host.core.inquire(info.id.base()),
                 None => {}
             }
-            if let Some(lane) = self.replicas[i].missing_lane(&self.core.map) {
-                self.add_lane(now, i, lane);
+            if let Some(lane) = host.replicas[i].missing_lane(&host.core.map) {
+                add_lane(host, now, i, lane);
             }
         }
     }
+}
 
-    fn bring_members(&mut self, now: Time, i: usize, (voters, learners): (&[NodeId], &[NodeId])) {
-        let group = self.replicas[i].group;
-        let mut target = with_voters(self.replicas[i].raft.configuration(), voters);
-        target.learners = learners.iter().copied().filter(|it| !voters.contains(it)).collect();
-        self.name_incarnations(i, &mut target);
-        match self.change_members(now, i, &target) {
-            Ok(()) => tracing::info!(%group, members = ?voters, "members follow the map"),
-            Err(refused) if refused.reason == GroupReason::UnderWay => {}
-            Err(refused) => {
-                tracing::debug!(%group, refused.message, "members follow the map later");
-            }
+fn bring_members(host: &mut Host, now: Time, i: usize, (voters, learners): (&[NodeId], &[NodeId])) {
+    let group = host.replicas[i].group;
+    let mut target = with_voters(host.replicas[i].raft.configuration(), voters);
+    target.learners = learners.iter().copied().filter(|it| !voters.contains(it)).collect();
+    name_incarnations(host, i, &mut target);
+    match change_members(host, now, i, &target) {
+        Ok(()) => tracing::info!(%group, members = ?voters, "members follow the map"),
+        Err(refused) if refused.reason == GroupReason::UnderWay => {}
+        Err(refused) => {
+            tracing::debug!(%group, refused.message, "members follow the map later");
         }
     }
+}
 
-    /// Has a group's log say that another lane takes part, once that has a leader: all are to wait for it.
-    fn add_lane(&mut self, now: Time, i: usize, lane: GroupId) {
-        let is_led = self.core.directory.find(lane).is_some_and(Whereabouts::is_led);
-        if !is_led || self.replicas[i].has_orders_in_flight() {
-            return;
-        }
-        if let Ok((_, index)) = self.propose_order(now, i, &Order::AddLane { lane }) {
-            self.replicas[i].ordered = index;
-            tracing::info!(%lane, "a lane is to take part");
-        }
+/// Has a group's log say that another lane takes part, once that has a leader: all are to wait for it.
+fn add_lane(host: &mut Host, now: Time, i: usize, lane: GroupId) {
+    let is_led = host.core.directory.find(lane).is_some_and(Whereabouts::is_led);
+    if !is_led || host.replicas[i].has_orders_in_flight() {
+        return;
     }
+    if let Ok((_, index)) = host.propose_order(now, i, &Order::AddLane { lane }) {
+        host.replicas[i].ordered = index;
+        tracing::info!(%lane, "a lane is to take part");
+    }
+}
 
-    fn members_view(&self, i: usize) -> View<'_> {
-        View { replica: &self.replicas[i], map: &self.core.map, directory: &self.core.directory }
-    }
+fn members_view(host: &Host, i: usize) -> View<'_> {
+    View { replica: &host.replicas[i], map: &host.core.map, directory: &host.core.directory }
 }
 
 impl Replica {

@@ -6,10 +6,10 @@
 
 pub(crate) mod directory;
 mod following;
-mod operations;
+pub(crate) mod operations;
 pub(crate) mod presence;
-mod replacement;
-mod whereabouts;
+pub(crate) mod replacement;
+pub(crate) mod whereabouts;
 
 use sunstar_base::{Index, NodeId, Term, Time};
 

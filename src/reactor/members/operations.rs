@@ -4,134 +4,131 @@ use sunstar_base::{GroupId, NodeId, Time};
 use sunstar_placement::{Command, META};
 use sunstar_raft::{Configuration, TransferError};
 
-use crate::Reactor;
+use super::replacement::{name_incarnations, replace_member};
 use crate::admin::words::{
     GroupAnswer, GroupMembers, GroupOperation, GroupReason, GroupRefusal, MemberProgress,
     not_changed, refusal,
 };
+use crate::core::Core;
+use crate::host::Host;
+use crate::movement::Movement;
 
-impl Reactor {
-    /// Does what is asked, if the group's leader is here.
-    pub(crate) fn operate(
-        &mut self,
-        now: Time,
-        group: GroupId,
-        operation: &GroupOperation,
-    ) -> GroupAnswer {
-        let leads = |&i: &usize| self.replicas[i].is_leader();
-        let Some(i) = self.position(group).filter(leads) else {
-            let message = format!("{} does not lead {group}", self.core.config.node);
-            return Err(refusal(GroupReason::NoLeader, message));
+/// Does what is asked, if the group's leader is here.
+pub(crate) fn operate(
+    host: &mut Host,
+    movement: &mut Movement,
+    now: Time,
+    group: GroupId,
+    operation: &GroupOperation,
+) -> GroupAnswer {
+    let leads = |&i: &usize| host.replicas[i].is_leader();
+    let Some(i) = host.position(group).filter(leads) else {
+        let message = format!("{} does not lead {group}", host.core.config.node);
+        return Err(refusal(GroupReason::NoLeader, message));
+    };
+    match operation {
+        GroupOperation::Members {} => {}
+        GroupOperation::Transfer { node } => {
+            hand_over(host, now, i, *node)?;
+            // Else it would go back before long to whom the map prefers. Of lanes that follows from the group's.
+            if group.lane() == 0 {
+                movement.tell_done_by_hand(
+                    host,
+                    now,
+                    group,
+                    &Command::SetLeader { group, leader: *node },
+                );
+            }
+        }
+        GroupOperation::Replace { node, incarnation } => {
+            replace_member(host, now, i, *node, *incarnation)?;
+        }
+        change => {
+            let present = host.replicas[i].raft.configuration();
+            let mut target = target(group, present, change)?;
+            name_incarnations(host, i, &mut target);
+            check_free_to_choose(group, present, &target)?;
+            change_members(host, now, i, &target)?;
+        }
+    }
+    Ok(describe_members(host, i))
+}
+
+fn hand_over(host: &mut Host, now: Time, i: usize, to: NodeId) -> Result<(), GroupRefusal> {
+    if to == host.core.config.node {
+        return Ok(());
+    }
+    check_reachable(&host.core, to, false)?;
+    let replica = host.touch(i);
+    replica.raft.transfer(now, to, &mut replica.output).map_err(|error| {
+        let reason = match error {
+            TransferError::NotLeader { .. } => GroupReason::NoLeader,
+            TransferError::NotAnotherVoter => GroupReason::NotAVoter,
+            TransferError::UnderWay { .. } => GroupReason::UnderWay,
         };
-        match operation {
-            GroupOperation::Members {} => {}
-            GroupOperation::Transfer { node } => {
-                self.hand_over(now, i, *node)?;
-                // Else it would go back before long to whom the map prefers. Of lanes that follows from the group's.
-                if group.lane() == 0 {
-                    self.tell_done_by_hand(
-                        now,
-                        group,
-                        &Command::SetLeader { group, leader: *node },
-                    );
-                }
-            }
-            GroupOperation::Replace { node, incarnation } => {
-                self.replace_member(now, i, *node, *incarnation)?;
-            }
-            change => {
-                let present = self.replicas[i].raft.configuration();
-                let mut target = target(group, present, change)?;
-                self.name_incarnations(i, &mut target);
-                check_free_to_choose(group, present, &target)?;
-                self.change_members(now, i, &target)?;
-            }
-        }
-        Ok(self.members(i))
-    }
+        refusal(reason, format!("{to} cannot lead: {error}"))
+    })
+}
 
-    fn hand_over(&mut self, now: Time, i: usize, to: NodeId) -> Result<(), GroupRefusal> {
-        if to == self.core.config.node {
-            return Ok(());
-        }
-        self.check_reachable(to, false)?;
-        let replica = self.touch(i);
-        replica.raft.transfer(now, to, &mut replica.output).map_err(|error| {
-            let reason = match error {
-                TransferError::NotLeader { .. } => GroupReason::NoLeader,
-                TransferError::NotAnotherVoter => GroupReason::NotAVoter,
-                TransferError::UnderWay { .. } => GroupReason::UnderWay,
-            };
-            refusal(reason, format!("{to} cannot lead: {error}"))
-        })
-    }
+pub(super) fn change_members(
+    host: &mut Host,
+    now: Time,
+    i: usize,
+    target: &Configuration,
+) -> Result<(), GroupRefusal> {
+    let present = host.replicas[i].raft.configuration();
+    let new: Vec<NodeId> = target.members().filter(|&node| !present.is_member(node)).collect();
+    // A group cannot leave a draining node until its lanes have caught up with its members.
+    let is_lane = host.replicas[i].group.lane() > 0;
+    new.into_iter().try_for_each(|node| check_reachable(&host.core, node, is_lane))?;
+    let wall = host.log_time(i, now);
+    let replica = host.touch(i);
+    let changed = replica.raft.change_members(now, wall, target, &mut replica.output);
+    changed.map(|_| ()).map_err(|error| not_changed(&error))
+}
 
-    pub(super) fn change_members(
-        &mut self,
-        now: Time,
-        i: usize,
-        target: &Configuration,
-    ) -> Result<(), GroupRefusal> {
-        let present = self.replicas[i].raft.configuration();
-        let new: Vec<NodeId> = target.members().filter(|&node| !present.is_member(node)).collect();
-        // A group cannot leave a draining node until its lanes have caught up with its members.
-        let is_lane = self.replicas[i].group.lane() > 0;
-        new.into_iter().try_for_each(|node| self.check_reachable(node, is_lane))?;
-        let wall = self.log_time(i, now);
-        let replica = self.touch(i);
-        let changed = replica.raft.change_members(now, wall, target, &mut replica.output);
-        changed.map(|_| ()).map_err(|error| not_changed(&error))
+fn check_reachable(core: &Core, node: NodeId, may_be_draining: bool) -> Result<(), GroupRefusal> {
+    if core.map.node(node).is_none() {
+        return Err(refusal(GroupReason::UnknownNode, format!("there is no {node}")));
     }
-
-    fn check_reachable(&self, node: NodeId, may_be_draining: bool) -> Result<(), GroupRefusal> {
-        if self.core.map.node(node).is_none() {
-            return Err(refusal(GroupReason::UnknownNode, format!("there is no {node}")));
-        }
-        if !may_be_draining && self.core.map.draining.contains(&node) {
-            let message = format!("{node} is to hold nothing");
-            let remedy = "`sunstar ctl undrain` lets it hold and lead groups again".to_owned();
-            return Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) });
-        }
-        if node != self.core.config.node && !self.core.peers.is_up(node) {
-            return Err(refusal(GroupReason::NodeDown, format!("{node} cannot be reached")));
-        }
-        Ok(())
+    if !may_be_draining && core.map.draining.contains(&node) {
+        let message = format!("{node} is to hold nothing");
+        let remedy = "`sunstar ctl undrain` lets it hold and lead groups again".to_owned();
+        return Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) });
     }
-
-    /// The groups led here, as whoever asks is told.
-    pub fn groups_led(&self) -> impl Iterator<Item = GroupMembers> {
-        let led = (0..self.replicas.len()).filter(|&i| self.replicas[i].is_leader());
-        led.map(|i| self.members(i))
+    if node != core.config.node && !core.peers.is_up(node) {
+        return Err(refusal(GroupReason::NodeDown, format!("{node} cannot be reached")));
     }
+    Ok(())
+}
 
-    fn members(&self, i: usize) -> GroupMembers {
-        let replica = &self.replicas[i];
-        let (raft, own) = (&replica.raft, self.core.config.node);
-        let (configuration, last_index) = (raft.configuration().clone(), raft.last_index());
-        let progress = |node| {
-            let match_index =
-                if node == own { last_index } else { raft.match_index(node).unwrap_or_default() };
-            MemberProgress {
-                node,
-                up: node == own || self.core.peers.is_up(node),
-                match_index,
-                lag: last_index.0.saturating_sub(match_index.0),
-            }
-        };
-        GroupMembers {
-            group: replica.group,
-            leader: own,
-            term: raft.term(),
-            last_index,
-            commit_index: raft.commit_index(),
-            committed: raft.is_configuration_committed(),
-            incarnations: configuration.incarnations.iter().copied().collect(),
-            replicas: configuration.members().map(progress).collect(),
-            voters: configuration.voters,
-            outgoing: configuration.outgoing,
-            learners: configuration.learners,
-            voters_next: configuration.voters_next,
+pub(crate) fn describe_members(host: &Host, i: usize) -> GroupMembers {
+    let replica = &host.replicas[i];
+    let (raft, own) = (&replica.raft, host.core.config.node);
+    let (configuration, last_index) = (raft.configuration().clone(), raft.last_index());
+    let progress = |node| {
+        let match_index =
+            if node == own { last_index } else { raft.match_index(node).unwrap_or_default() };
+        MemberProgress {
+            node,
+            up: node == own || host.core.peers.is_up(node),
+            match_index,
+            lag: last_index.0.saturating_sub(match_index.0),
         }
+    };
+    GroupMembers {
+        group: replica.group,
+        leader: own,
+        term: raft.term(),
+        last_index,
+        commit_index: raft.commit_index(),
+        committed: raft.is_configuration_committed(),
+        incarnations: configuration.incarnations.iter().copied().collect(),
+        replicas: configuration.members().map(progress).collect(),
+        voters: configuration.voters,
+        outgoing: configuration.outgoing,
+        learners: configuration.learners,
+        voters_next: configuration.voters_next,
     }
 }
 

@@ -26,11 +26,12 @@ use sunstar_raft::{self as raft, HardState, RoleKind};
 use sunstar_wal::SnapshotMark;
 use sunstar_wire::peer::{PeerBody, PeerMessage};
 
-use super::{Grounds, Presence};
+use super::{Grounds, Presence, Reviews};
 use crate::core::Core;
-use crate::recovery::losses;
+use crate::host::Host;
+use crate::merging::outlet::lane_gone;
+use crate::recovery::{self, losses};
 use crate::replica::Replica;
-use crate::{Reactor, recovery};
 
 /// Election timeouts that a replica stays after it has learnt that it is out.
 const PAUSE_TIMEOUTS: u64 = 4;
@@ -64,168 +65,169 @@ impl Replica {
     }
 }
 
-impl Reactor {
+impl Reviews {
     /// Makes room for a group that has none here, if it is its leader who says so. Returns where it
     /// is in the tables.
-    pub(crate) fn take_in(&mut self, now: Time, message: &PeerMessage<'_>) -> Option<usize> {
+    pub(crate) fn take_in(
+        &mut self,
+        host: &mut Host,
+        now: Time,
+        message: &PeerMessage<'_>,
+    ) -> Option<usize> {
         let (group, term) = (message.group, message.term);
-        let config = &self.core.config;
+        let config = &host.core.config;
         let here = ShardMap::home_core(group, config.smp) == config.core;
-        let known = self.core.directory.find(group)?;
+        let known = host.core.directory.find(group)?;
         let stale = term < known.term && !known.configuration.is_member(config.node);
         if !says_who_leads(message) || !here || stale {
             return None;
         }
-        let i = match self.positions.get(&group) {
-            Some(&i) if self.replicas[i].membership.presence == Presence::Going => return None,
+        let i = match host.positions.get(&group) {
+            Some(&i) if host.replicas[i].membership.presence == Presence::Going => return None,
             Some(&i) => i,
-            None => self.add_vacant(now, group),
+            None => add_vacant(host, now, group),
         };
-        tracing::info!(%group, core = %self.core.config.core, "a replica begins, empty");
-        self.core.persistence.log_mut().stage_reset(group, SnapshotMark::default());
-        self.replicas[i].membership.presence = Presence::Leaving { since: now };
-        self.replicas[i].membership.judged_on = None;
-        self.replicas[i].tell_state(&self.core, now);
-        for node in self.core.peers.nodes() {
-            let input = self.core.peers.liveness(node);
-            self.step_raft(now, i, input);
+        tracing::info!(%group, core = %host.core.config.core, "a replica begins, empty");
+        host.core.persistence.log_mut().stage_reset(group, SnapshotMark::default());
+        host.replicas[i].membership.presence = Presence::Leaving { since: now };
+        host.replicas[i].membership.judged_on = None;
+        host.replicas[i].tell_state(&host.core, now);
+        for node in host.core.peers.nodes() {
+            let input = host.core.peers.liveness(node);
+            host.step_raft(now, i, input);
         }
-        self.look_for_departures_at(now + self.pause());
+        self.look_for_departures_at(now + leaving_pause(&host.core));
         Some(i)
     }
 
     /// Looks whether a replica still belongs here; it may have learnt something this turn.
-    pub(crate) fn update_presence(&mut self, now: Time, i: usize) {
-        let replica = &mut self.replicas[i];
-        let grounds = replica.grounds(&self.core);
+    pub(crate) fn update_presence(&mut self, host: &mut Host, now: Time, i: usize) {
+        let replica = &mut host.replicas[i];
+        let grounds = replica.grounds(&host.core);
         if grounds.is_some() && replica.membership.judged_on == grounds {
             return;
         }
         replica.membership.judged_on = grounds;
-        let out = replica.is_here() && replica.is_out(self.core.config.node, &self.core);
+        let out = replica.is_here() && replica.is_out(host.core.config.node, &host.core);
         match replica.membership.presence {
             Presence::Here if out => {
                 replica.membership.presence = Presence::Leaving { since: now };
-                self.look_for_departures_at(now + self.pause());
+                self.look_for_departures_at(now + leaving_pause(&host.core));
             }
             Presence::Leaving { .. } if !out => replica.membership.presence = Presence::Here,
             Presence::Here | Presence::Leaving { .. } | Presence::Going | Presence::Absent => {}
         }
     }
 
-    /// The leader wrote to a replica: whatever that has heard, it is counted on.
-    pub(crate) fn claimed(&mut self, now: Time, i: usize, leader: NodeId) {
-        let replica = &mut self.replicas[i];
-        if replica.raft.leader() == Some(leader)
-            && let Presence::Leaving { since } = &mut replica.membership.presence
-        {
-            *since = now;
-        }
-    }
-
     /// Gives up the replicas whose pause is over.
-    pub(crate) fn retire_departed(&mut self, now: Time) {
-        if self.reviews.departures_at.is_none_or(|at| at > now) {
+    pub(crate) fn retire_departed(&mut self, host: &mut Host, now: Time) {
+        if self.departures_at.is_none_or(|at| at > now) {
             return;
         }
-        self.reviews.departures_at = None;
-        for i in 0..self.replicas.len() {
-            let Presence::Leaving { since } = self.replicas[i].membership.presence else {
+        self.departures_at = None;
+        for i in 0..host.replicas.len() {
+            let Presence::Leaving { since } = host.replicas[i].membership.presence else {
                 continue;
             };
-            let due = since + self.pause();
+            let due = since + leaving_pause(&host.core);
             if due > now {
                 self.look_for_departures_at(due);
-            } else if self.core.snapshots.is_under_way(self.replicas[i].group) {
+            } else if host.core.snapshots.is_under_way(host.replicas[i].group) {
                 self.look_for_departures_at(now + BUSY_FOR);
             } else {
-                self.retire(now, i);
+                retire(host, now, i);
             }
         }
-    }
-
-    /// The log has it that a group is gone: its snapshots may go too.
-    pub(crate) fn retired(&mut self, group: GroupId) {
-        self.core.snapshots.remove(&[group]);
-    }
-
-    /// The snapshots of a group that is gone are gone.
-    pub(crate) fn snapshots_removed(&mut self, group: GroupId) {
-        if let Some(&i) = self.positions.get(&group) {
-            let presence = &mut self.replicas[i].membership.presence;
-            assert_eq!(*presence, Presence::Going, "{group}");
-            *presence = Presence::Absent;
-        }
-    }
-
-    /// Adds an entry to the tables for a group never seen here.
-    fn add_vacant(&mut self, now: Time, group: GroupId) -> usize {
-        let salt = self.core.next_number();
-        let hard_state = HardState::default();
-        let replica = recovery::vacant(now, &self.core.config, group, (hard_state, None), salt);
-        self.add(replica)
-    }
-
-    /// Gives a replica up. All that it wanted of this turn was performed.
-    fn retire(&mut self, now: Time, i: usize) {
-        let salt = self.core.next_number();
-        let replica = &mut self.replicas[i];
-        let (group, hard_state) = (replica.group, replica.raft.hard_state());
-        let votes = (hard_state, losses::after_leaving(replica.raft.doubt()));
-        assert!(replica.output.hard_state.is_none(), "{group}: term and vote are in the log");
-        replica.abandon_suspended(&mut self.core);
-        replica.turn_everyone_away(&mut self.core);
-        replica.give_up_receiving(&mut self.core);
-        self.core.persistence.stage_retirement(group);
-        let mut vacant = recovery::vacant(now, &self.core.config, group, votes, salt);
-        vacant.follow(&self.core.map);
-        let replaced = std::mem::replace(replica, vacant);
-        // Its places on the turn's list and in the timer table are still the same.
-        (replica.touched, replica.timer) = (replaced.touched, replaced.timer);
-        replica.counted = replaced.counted;
-        replica.membership.presence = Presence::Going;
-        self.core.remains.add_machine(replaced.machine);
-        self.merges.look_at(group);
-        self.lane_gone(now, group);
-        self.core.peers.review_strangers_soon();
-        self.count(i);
-        tracing::info!(%group, core = %self.core.config.core, "the replica is out of its group: it goes");
-    }
-
-    fn pause(&self) -> Micros {
-        Micros(PAUSE_TIMEOUTS * self.core.config.election_timeout.0)
     }
 
     fn look_for_departures_at(&mut self, at: Time) {
-        self.reviews.departures_at =
-            Some(self.reviews.departures_at.map_or(at, |known| known.min(at)));
+        self.departures_at = Some(self.departures_at.map_or(at, |known| known.min(at)));
     }
+}
 
-    /// Begins the replicas of new groups that this node is a founder of.
-    pub(crate) fn found_groups(&mut self, now: Time) {
-        let map = self.core.map.clone();
-        let config = &self.core.config;
-        let (node, core, smp) = (config.node, config.core, config.smp);
-        let ours = map.all_groups().filter(|info| {
-            info.founders.contains(&node) && ShardMap::home_core(info.id, smp) == core
-        });
-        for info in ours.filter(|info| !self.positions.contains_key(&info.id)).collect::<Vec<_>>() {
-            let (replica, doubt) = recovery::founded(now, &self.core.config, info);
-            assert_eq!(replica.membership.presence, Presence::Here, "{}", info.id);
-            let is_certain = doubt.is_none();
-            if let Some(record) = doubt {
-                self.core.persistence.log_mut().stage_doubt(info.id, record);
-            }
-            let i = self.add(replica);
-            for node in self.core.peers.nodes() {
-                let input: raft::Input = self.core.peers.liveness(node);
-                self.step_raft(now, i, input);
-            }
-            if is_certain {
-                self.touch(i).tell_certain();
-            }
-            tracing::info!(group = %info.id, %core, "a replica begins, of a new group");
+/// The leader wrote to a replica: whatever that has heard, it is counted on.
+pub(crate) fn claimed(host: &mut Host, now: Time, i: usize, leader: NodeId) {
+    let replica = &mut host.replicas[i];
+    if replica.raft.leader() == Some(leader)
+        && let Presence::Leaving { since } = &mut replica.membership.presence
+    {
+        *since = now;
+    }
+}
+
+/// The snapshots of a group that is gone are gone.
+pub(crate) fn snapshots_removed(host: &mut Host, group: GroupId) {
+    if let Some(&i) = host.positions.get(&group) {
+        let presence = &mut host.replicas[i].membership.presence;
+        assert_eq!(*presence, Presence::Going, "{group}");
+        *presence = Presence::Absent;
+    }
+}
+
+/// Adds an entry to the tables for a group never seen here.
+fn add_vacant(host: &mut Host, now: Time, group: GroupId) -> usize {
+    let salt = host.core.next_number();
+    let hard_state = HardState::default();
+    let mut replica = recovery::vacant(now, &host.core.config, group, (hard_state, None), salt);
+    replica.follow(&host.core.map);
+    host.add(replica)
+}
+
+/// Gives a replica up. All that it wanted of this turn was performed.
+fn retire(host: &mut Host, now: Time, i: usize) {
+    let salt = host.core.next_number();
+    let replica = &mut host.replicas[i];
+    let (group, hard_state) = (replica.group, replica.raft.hard_state());
+    let votes = (hard_state, losses::after_leaving(replica.raft.doubt()));
+    assert!(replica.output.hard_state.is_none(), "{group}: term and vote are in the log");
+    replica.abandon_suspended(&mut host.core);
+    replica.turn_everyone_away(&mut host.core);
+    replica.give_up_receiving(&mut host.core);
+    host.core.persistence.stage_retirement(group);
+    let mut vacant = recovery::vacant(now, &host.core.config, group, votes, salt);
+    vacant.follow(&host.core.map);
+    let replaced = std::mem::replace(replica, vacant);
+    // Its places on the turn's list and in the timer table are still the same.
+    (replica.touched, replica.timer) = (replaced.touched, replaced.timer);
+    replica.counted = replaced.counted;
+    replica.membership.presence = Presence::Going;
+    host.core.remains.add_machine(replaced.machine);
+    host.merges.look_at(group);
+    lane_gone(host, now, group);
+    host.core.peers.review_strangers_soon();
+    host.count(i);
+    tracing::info!(%group, core = %host.core.config.core, "the replica is out of its group: it goes");
+}
+
+fn leaving_pause(core: &Core) -> Micros {
+    Micros(PAUSE_TIMEOUTS * core.config.election_timeout.0)
+}
+
+/// Begins the replicas of new groups that this node is a founder of.
+pub(crate) fn found_groups(host: &mut Host, now: Time) {
+    let map = host.core.map.clone();
+    let config = &host.core.config;
+    let (node, core, smp) = (config.node, config.core, config.smp);
+    let ours = map
+        .all_groups()
+        .filter(|info| info.founders.contains(&node) && ShardMap::home_core(info.id, smp) == core);
+    for info in ours.filter(|info| !host.positions.contains_key(&info.id)).collect::<Vec<_>>() {
+        let (mut replica, doubt) = recovery::founded(now, &host.core.config, info);
+        assert_eq!(replica.membership.presence, Presence::Here, "{}", info.id);
+        let is_certain = doubt.is_none();
+        if let Some(record) = doubt {
+            host.core.persistence.log_mut().stage_doubt(info.id, record);
         }
+        replica.follow(&map);
+        let i = host.add(replica);
+        for node in host.core.peers.nodes() {
+            let input: raft::Input = host.core.peers.liveness(node);
+            host.step_raft(now, i, input);
+        }
+        if is_certain {
+            host.touch(i).tell_certain();
+        }
+        tracing::info!(group = %info.id, %core, "a replica begins, of a new group");
     }
 }
 

@@ -7,75 +7,73 @@
 use sunstar_base::{Incarnation, Mistake, NodeId, Time, makes};
 use sunstar_raft::{Configuration, Message};
 
-use crate::Reactor;
 use crate::admin::words::{GroupReason, GroupRefusal, not_changed, refusal};
+use crate::host::Host;
 
-impl Reactor {
-    /// Whether a message is to reach a replica.
-    pub(crate) fn counts(&self, i: usize, message: &Message) -> bool {
-        let configuration = self.replicas[i].raft.configuration();
-        !message.body.is_counted()
-            || makes(Mistake::AnyIncarnationCounts)
-            || self.core.peers.identity(message.from).is_some_and(|(incarnation, first)| {
-                configuration.counts(message.from, incarnation, first)
-            })
-    }
+/// Whether a message is to reach a replica.
+pub(crate) fn counts(host: &Host, i: usize, message: &Message) -> bool {
+    let configuration = host.replicas[i].raft.configuration();
+    !message.body.is_counted()
+        || makes(Mistake::AnyIncarnationCounts)
+        || host.core.peers.identity(message.from).is_some_and(|(incarnation, first)| {
+            configuration.counts(message.from, incarnation, first)
+        })
+}
 
-    /// Puts another incarnation of a node in the place of the one that is a member.
-    pub(super) fn replace_member(
-        &mut self,
-        now: Time,
-        i: usize,
-        node: NodeId,
-        incarnation: Incarnation,
-    ) -> Result<(), GroupRefusal> {
-        self.check_replaceable(i, node, incarnation)?;
-        let wall = self.log_time(i, now);
-        let replica = self.touch(i);
-        let output = &mut replica.output;
-        let replaced = replica.raft.replace_member(now, wall, (node, incarnation), output);
-        replaced.map(|_| ()).map_err(|error| not_changed(&error))
-    }
+/// Puts another incarnation of a node in the place of the one that is a member.
+pub(super) fn replace_member(
+    host: &mut Host,
+    now: Time,
+    i: usize,
+    node: NodeId,
+    incarnation: Incarnation,
+) -> Result<(), GroupRefusal> {
+    check_replaceable(host, i, node, incarnation)?;
+    let wall = host.log_time(i, now);
+    let replica = host.touch(i);
+    let output = &mut replica.output;
+    let replaced = replica.raft.replace_member(now, wall, (node, incarnation), output);
+    replaced.map(|_| ()).map_err(|error| not_changed(&error))
+}
 
-    fn check_replaceable(
-        &self,
-        i: usize,
-        node: NodeId,
-        incarnation: Incarnation,
-    ) -> Result<(), GroupRefusal> {
-        let group = self.replicas[i].group;
-        if self.core.map.node(node).is_none() {
-            return Err(refusal(GroupReason::UnknownNode, format!("there is no {node}")));
-        }
-        if node == self.core.config.node {
-            let message = format!("{node} leads {group}, with the disk it has");
-            return Err(refusal(GroupReason::NodeUp, message));
-        }
-        if !self.replicas[i].raft.configuration().is_member(node) {
-            let message = format!("{node} does not belong to {group}");
-            return Err(refusal(GroupReason::NotAMember, message));
-        }
-        let known = self.core.peers.identity(node).filter(|_| self.core.peers.is_up(node));
-        match known {
-            Some((old, _)) if old != incarnation => {
-                let message = format!("{node} is up as incarnation {old}");
-                Err(refusal(GroupReason::NodeUp, message))
-            }
-            _ => Ok(()),
-        }
+fn check_replaceable(
+    host: &Host,
+    i: usize,
+    node: NodeId,
+    incarnation: Incarnation,
+) -> Result<(), GroupRefusal> {
+    let group = host.replicas[i].group;
+    if host.core.map.node(node).is_none() {
+        return Err(refusal(GroupReason::UnknownNode, format!("there is no {node}")));
     }
+    if node == host.core.config.node {
+        let message = format!("{node} leads {group}, with the disk it has");
+        return Err(refusal(GroupReason::NodeUp, message));
+    }
+    if !host.replicas[i].raft.configuration().is_member(node) {
+        let message = format!("{node} does not belong to {group}");
+        return Err(refusal(GroupReason::NotAMember, message));
+    }
+    let known = host.core.peers.identity(node).filter(|_| host.core.peers.is_up(node));
+    match known {
+        Some((old, _)) if old != incarnation => {
+            let message = format!("{node} is up as incarnation {old}");
+            Err(refusal(GroupReason::NodeUp, message))
+        }
+        _ => Ok(()),
+    }
+}
 
-    /// Notes which incarnation each new member is: that one is taken in, and no other.
-    pub(super) fn name_incarnations(&self, i: usize, target: &mut Configuration) {
-        let (present, config) = (self.replicas[i].raft.configuration(), &self.core.config);
-        let of = |node| {
-            if present.is_member(node) {
-                return present.incarnation_of(node);
-            }
-            let reached = self.core.peers.identity(node).map(|identity| identity.0);
-            if node == config.node { Some(config.incarnation) } else { reached }
-        };
-        let named = target.members().filter_map(|node| Some((node, of(node)?)));
-        target.incarnations = named.collect();
-    }
+/// Notes which incarnation each new member is: that one is taken in, and no other.
+pub(super) fn name_incarnations(host: &Host, i: usize, target: &mut Configuration) {
+    let (present, config) = (host.replicas[i].raft.configuration(), &host.core.config);
+    let of = |node| {
+        if present.is_member(node) {
+            return present.incarnation_of(node);
+        }
+        let reached = host.core.peers.identity(node).map(|identity| identity.0);
+        if node == config.node { Some(config.incarnation) } else { reached }
+    };
+    let named = target.members().filter_map(|node| Some((node, of(node)?)));
+    target.incarnations = named.collect();
 }

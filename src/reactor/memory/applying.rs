@@ -13,8 +13,8 @@ use sunstar_raft::{EntryKind, Message, MessageBody};
 use sunstar_wire::allowance::AllowanceView;
 use sunstar_wire::peer::RoomMessage;
 
-use crate::Reactor;
 use crate::core::Core;
+use crate::host::Host;
 use crate::replica::Replica;
 
 /// A member keeps its word while it lacks no more than this part of the memory with which it gave it.
@@ -22,10 +22,10 @@ const LOWERED_PART: u64 = 5;
 
 /// What keeps a replica from applying.
 #[derive(Debug, Default)]
-pub(super) struct Gate {
+pub(crate) struct Gate {
     stall: Option<Stall>,
     /// An image of the state costs too much (`images`).
-    pub(super) is_paused: bool,
+    pub is_paused: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -178,12 +178,10 @@ impl Replica {
     }
 }
 
-impl Reactor {
-    /// Whether a message for a replica counts as lost for want of memory.
-    #[inline]
-    pub(crate) fn declines_for_memory(&self, i: usize, message: &Message) -> bool {
-        self.replicas[i].declines(message, || self.is_crowded(0))
-    }
+/// Whether a message for a replica counts as lost for want of memory.
+#[inline]
+pub(crate) fn declines_for_memory(host: &Host, i: usize, message: &Message) -> bool {
+    host.replicas[i].declines(message, || host.is_crowded(0))
 }
 
 /// The size that an entry may give the state, unless this node has reserved it; else 0.

@@ -23,28 +23,24 @@
 //!
 //! Owns the core's [`Memory`] and each replica's [`Room`].
 
-mod applying;
+pub(crate) mod applying;
 mod asking;
-mod bank;
+pub(crate) mod bank;
 mod claims;
-mod images;
+pub(crate) mod cost;
 mod offers;
 mod share;
-mod shrinking;
-mod turn;
+pub(crate) mod shrinking;
+pub(crate) mod turn;
 
 use std::collections::BTreeSet;
 
 use sunstar_base::{GroupId, Time};
 
 use self::applying::Gate;
-pub(crate) use self::applying::allowance_of;
 use self::asking::Asking;
-pub use self::bank::MemoryWord;
 use self::claims::Claims;
-use self::images::Images;
-pub(crate) use self::images::{Cost, Holder, READ_WITHIN};
-pub(crate) use self::share::Share;
+use self::share::Share;
 use crate::config::ReactorConfig;
 
 /// What a core knows of its node's memory, and who waits for some.
@@ -60,7 +56,8 @@ pub(crate) struct Memory {
     reclaim_at: Time,
     /// Replicas in the core's tables.
     replicas: u64,
-    images: Images,
+    /// Bytes that only this core's images hold, about (`images`).
+    pub image_bytes: u64,
     /// Groups whose states are to get a snapshot for having shrunk.
     shrunk: BTreeSet<GroupId>,
 }
@@ -74,7 +71,7 @@ impl Memory {
             alarms: BTreeSet::new(),
             reclaim_at: Time(0),
             replicas: 0,
-            images: Images::default(),
+            image_bytes: 0,
             shrunk: BTreeSet::new(),
         }
     }
@@ -82,7 +79,7 @@ impl Memory {
     /// When a turn is wanted.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let alarm = self.alarms.first().map(|&(at, _)| at);
-        alarm.into_iter().chain(self.share.deadline()).chain(self.images.due).min()
+        alarm.into_iter().chain(self.share.deadline()).min()
     }
 
     /// The core's tables have another replica.
@@ -103,7 +100,7 @@ pub(crate) struct Room {
     claims: Claims,
     /// What it has asked of the members, if it proposes commands or takes slots in.
     asking: Option<Box<Asking>>,
-    gate: Gate,
+    pub gate: Gate,
     /// The largest size of the state since it last got a snapshot for having shrunk.
     peak: u64,
     /// The log that it started from goes by rules with allowances, though the state may not have come so far.

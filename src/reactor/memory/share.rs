@@ -112,7 +112,7 @@ impl Core {
     fn usage(&self) -> Usage {
         let (held, replicas) = (&self.held, self.memory.replicas);
         let reserved = if makes(Mistake::RoomPromisedTwice) { 0 } else { held.reserved };
-        let (state, received, images) = (held.state, held.received, self.image_bytes());
+        let (state, received, images) = (held.state, held.received, self.memory.image_bytes);
         Usage { state, held: state + reserved, received, images, replicas }
     }
 
@@ -270,4 +270,31 @@ impl Core {
         let share = &mut self.memory.share;
         (share.portion, share.settled, share.is_news) = (portion, share.reported, true);
     }
+
+    /// What states and received snapshots may take before images have no more than their least.
+    pub(crate) const fn footprint_max(&self) -> u64 {
+        self.config.memory_max.saturating_add(self.config.memory_max / 5 * EXTRA_FIFTHS)
+    }
+
+    /// Whether images have used half of their room: who reads them is to do so as fast as it can.
+    pub(crate) fn is_hurried(&self) -> bool {
+        self.memory.image_bytes > self.image_room() / 2
+    }
+
+    /// What this core's images may cost: cores cut back in proportion.
+    pub(crate) fn image_room(&self) -> u64 {
+        let (others, own) = (self.memory.share.others(), self.memory.image_bytes);
+        let taken = self.node_state() + self.held.received + others.received;
+        let room = self.footprint_max().saturating_sub(taken);
+        let room = room.max(self.config.memory_max / LEAST_PART);
+        let part = u128::from(room) * u128::from(own) / u128::from((own + others.images).max(1));
+        u64::try_from(part).expect("a part of `room`").max(room.saturating_sub(others.images))
+    }
 }
+
+/// States, received snapshots and images may exceed the node's memory by so many fifths of it. The rest of twice the memory
+/// is for entries, buffers, journals and the allocator.
+const EXTRA_FIFTHS: u64 = 2;
+
+/// Images always have this part of the node's memory.
+const LEAST_PART: u64 = 8;

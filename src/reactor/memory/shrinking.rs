@@ -3,9 +3,9 @@
 //! A node that restarts goes through each group's sizes since its last snapshot, and each group at its own pace. Groups
 //! that had the same memory one after the other would then need it all at once.
 
-use crate::Reactor;
 use crate::core::Core;
 use crate::effects::Effects;
+use crate::host::Host;
 use crate::replica::Replica;
 
 /// All groups together may have shrunk by this part of the node's memory without a snapshot, and by half of their sizes:
@@ -31,23 +31,21 @@ impl Replica {
     }
 }
 
-impl Reactor {
-    /// Begins a snapshot of a state that has shrunk, if there is one.
-    pub(crate) fn cover_shrunk(&mut self, effects: &mut Effects) {
-        while let Some(group) = self.core.memory.shrunk.pop_first() {
-            let Some(i) = self.position(group).filter(|&i| self.may_cover(i)) else { continue };
-            let replica = &mut self.replicas[i];
-            if !replica.has_shrunk(&self.core) {
-                continue;
-            }
-            if replica.machine.is_suspended() {
-                // `note_size` names it again.
-                continue;
-            }
-            replica.room.peak = replica.counted.state;
-            if replica.durable.snapshot_index() < replica.covers(group) {
-                return self.core.make_trim(replica, effects);
-            }
+/// Begins a snapshot of a state that has shrunk, if there is one.
+pub(crate) fn cover_shrunk(host: &mut Host, effects: &mut Effects) {
+    while let Some(group) = host.core.memory.shrunk.pop_first() {
+        let Some(i) = host.position(group).filter(|&i| host.may_cover(i)) else { continue };
+        let replica = &mut host.replicas[i];
+        if !replica.has_shrunk(&host.core) {
+            continue;
+        }
+        if replica.machine.is_suspended() {
+            // `note_size` names it again.
+            continue;
+        }
+        replica.room.peak = replica.counted.state;
+        if replica.durable.snapshot_index() < replica.covers(group) {
+            return host.core.make_trim(replica, effects);
         }
     }
 }

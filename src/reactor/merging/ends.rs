@@ -6,6 +6,7 @@ use sunstar_base::{GroupId, Index, Time, WallTime};
 use sunstar_merge::HybridClock;
 use sunstar_raft::SnapshotMeta;
 
+use super::CLOCK_AHEAD_MAX;
 use super::words::Standing;
 use crate::clients::queue::Waiting;
 
@@ -48,7 +49,7 @@ impl Outlet {
             covered: SnapshotMeta::default(),
             may_skip: Index::ZERO,
             up_to: WallTime(0),
-            clock: HybridClock::new(super::CLOCK_AHEAD_MAX),
+            clock: HybridClock::new(CLOCK_AHEAD_MAX),
             rounds: Vec::new(),
             read: Vec::new(),
             told: None,

@@ -4,191 +4,197 @@ use sunstar_base::{Bytes, GroupId, Index, Mistake, Time, WallTime, makes};
 use sunstar_placement::ShardMap;
 use sunstar_wire::client::Outcome;
 
-use super::Merging;
 use super::ends::{Inlet, Inlets, Wanted};
+use super::outlet::refuse_for;
 use super::words::{FromLane, Handed, LaneWord, Role, ToLane, Word};
-use crate::Reactor;
+use super::{Merging, entry_of, meta_of};
+use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend};
+use crate::host::Host;
 
-impl Reactor {
-    /// Says something to another lane of a group whose state is at home here.
-    pub(super) fn tell_lane(&mut self, lane: GroupId, word: ToLane) {
-        let (own, smp) = (self.core.config.core, self.core.config.smp);
-        let to = ShardMap::home_core(lane, smp);
-        if to == own {
-            return self.merges.said.push_back((lane, word));
-        }
-        let word = Box::new(LaneWord(Word::ToLane(word.sent(own, to))));
-        self.forwards.push(CoreSend { to, message: CoreMessage::Lane { lane, word } });
+/// Says something to another lane of a group whose state is at home here.
+pub(super) fn tell_lane(host: &mut Host, lane: GroupId, word: ToLane) {
+    let (own, smp) = (host.core.config.core, host.core.config.smp);
+    let to = ShardMap::home_core(lane, smp);
+    if to == own {
+        return host.merges.said.push_back((lane, word));
     }
+    let word = Box::new(LaneWord(Word::ToLane(word.sent(own, to))));
+    host.core.forwards.push(CoreSend { to, message: CoreMessage::Lane { lane, word } });
+}
 
-    /// A lane says something to its group's state.
-    pub(super) fn lane_told(&mut self, now: Time, lane: GroupId, word: FromLane<Bytes>) {
-        let base = lane.base();
-        let inlet = self.merges.inlet(lane);
-        match word {
-            FromLane::Stands(standing) => {
-                let heard = std::mem::replace(&mut inlet.standing, standing).hears_all;
-                if heard != standing.hears_all
-                    && let Some(i) = self.position(base)
-                {
-                    self.touch(i);
-                }
-            }
-            FromLane::Entries { asked, entries } => self.take_entries(now, lane, asked, entries),
-            FromLane::Lacks { asked, first } => {
-                if inlet.wanted == Wanted::Entries(asked) {
-                    inlet.wanted = Wanted::Lacking(first);
-                }
-            }
-            FromLane::Read { round, index } => self.round_ended(lane, round, index),
-            FromLane::Skips { upto } => return self.answer_skip(now, lane, upto),
-            FromLane::Crowded => _ = self.merges.crowded.insert(base),
-            FromLane::Gone => {
-                let rounds: Vec<u64> = inlet.rounds.iter().map(|(round, _)| *round).collect();
-                for round in rounds {
-                    self.round_ended(lane, round, None);
-                }
-                let waiting = self.merges.inlet(lane).give_up(Index(u64::MAX));
-                self.merges.forget(lane);
-                self.refuse_for(lane, &waiting, Outcome::Unknown);
-            }
-        }
-        self.merges.look_at(base);
-    }
-
-    /// Entries of a lane are committed.
-    fn take_entries(&mut self, now: Time, lane: GroupId, asked: u64, entries: Vec<Handed<Bytes>>) {
-        let state = self.position(lane.base());
-        let wall = state.map(|i| self.log_time(i, now)).unwrap_or_default();
-        let replica = state.map(|i| &mut self.replicas[i]);
-        let answers = replica.as_ref().is_some_and(|replica| !replica.is_quarantined());
-        let merging = replica.and_then(|replica| replica.lanes.merging.as_mut());
-        let inlet = self.merges.inlet(lane);
-        // Those of an earlier question come again.
-        let mut merging = merging.filter(|it| !it.is_new && inlet.wanted == Wanted::Entries(asked));
-        let mut lost = Vec::new();
-        for entry in entries {
-            let (entry, waiting) = entry.into_entry();
-            if merging.is_none() || !answers {
-                lost.extend(waiting);
-            } else if !waiting.is_empty() {
-                inlet.waiting.push_back((entry.index, waiting));
-            }
-            if let Some(merging) = &mut merging {
-                merging.merge.committed(wall, lane, super::entry_of(&entry));
-            }
-        }
-        self.refuse_for(lane, &lost, Outcome::Unknown);
-    }
-
-    /// A read round that a lane was asked for has its index, or failed.
-    fn round_ended(&mut self, lane: GroupId, round: u64, index: Option<Index>) {
-        let inlet = self.merges.inlet(lane);
-        let Some(at) = inlet.rounds.iter().position(|(known, _)| *known == round) else { return };
-        let (_, context) = inlet.rounds.swap_remove(at);
-        let Some(i) = self.position(lane.base()) else { return };
-        self.replicas[i].requests.round_ended(context, index);
-    }
-
-    /// Whether a lane's log may go on behind `upto`: as far must the state be, for good. If it is not, that is to come
-    /// first. A state that is not to stay, or is not here, says nothing.
-    fn answer_skip(&mut self, now: Time, lane: GroupId, upto: Index) {
-        let state = self.position(lane.base());
-        let stays = |&i: &usize| self.replicas[i].membership.stays();
-        if let Some(i) = state.filter(stays) {
-            let replica = &mut self.replicas[i];
-            if replica.covers(lane) >= upto {
-                self.merges.crowded.insert(lane.base());
-            } else if !replica.is_quarantined() {
-                replica.lack_entries(&mut self.core, now);
-                self.touch(i);
-            }
-        } else {
-            self.tell_lane(lane, ToLane::MaySkip { upto });
-        }
-    }
-
-    /// Tells the lanes what the merge wants of them. Returns whether what it needs next is nowhere on this node.
-    pub(super) fn tell_lanes(&mut self, merging: &mut Merging, inlets: &mut Inlets) -> bool {
-        let (is_new, map) = (std::mem::take(&mut merging.is_new), self.core.map.clone());
-        merging.has_covered = false;
-        let mut lacks = false;
-        for (&lane, inlet) in inlets {
-            if is_new {
-                inlet.wanted = Wanted::Unsaid;
-            }
-            let (next, merge) = (merging.merge.next_index(lane), &merging.merge);
-            let is_there = match (inlet.wanted, next) {
-                (Wanted::Unsaid | Wanted::Nothing, Some(_)) => true,
-                (Wanted::Lacking(first), Some(next)) => {
-                    lacks |= first > next && merge.needs(lane);
-                    first <= next
-                }
-                _ => false,
-            };
-            if is_there {
-                let asked = self.core.next_number();
-                inlet.wanted = Wanted::Entries(asked);
-                self.tell_lane(lane, ToLane::Wants { asked, next });
-            }
-            let point = match &merging.durable {
-                _ if makes(Mistake::LaneForgetsTooSoon) => merging.merge.point(lane),
-                durable => durable.as_ref().and_then(|cut| cut.lanes.get(&lane)),
-            };
-            if let Some(point) = point.filter(|point| point.index > inlet.covered)
-                && let Some(place) = super::meta_of(point, map.group(lane))
+/// A lane says something to its group's state.
+pub(super) fn lane_told(host: &mut Host, now: Time, lane: GroupId, word: FromLane<Bytes>) {
+    let base = lane.base();
+    let inlet = host.merges.inlet(lane);
+    match word {
+        FromLane::Stands(standing) => {
+            let heard = std::mem::replace(&mut inlet.standing, standing).hears_all;
+            if heard != standing.hears_all
+                && let Some(i) = host.position(base)
             {
-                inlet.covered = point.index;
-                self.tell_lane(lane, ToLane::Covered(Box::new(place)));
+                host.touch(i);
             }
-            let wanted = merging.merge.wanted(lane, inlet.standing.appended);
-            self.tell_stamp(lane, inlet, wanted);
         }
-        lacks
-    }
-
-    /// There is no state, or none that merges yet: lanes led here keep up all the same, since elsewhere they may be
-    /// waited for.
-    pub(super) fn tell_lanes_without_state(&mut self, base: GroupId, inlets: &mut Inlets) {
-        let own = self.position(base).map(|i| self.replicas[i].raft.last_timestamp());
-        let stamps = inlets.values().map(|inlet| inlet.standing.appended).chain(own);
-        let highest = stamps.max().unwrap_or_default();
-        for (&lane, inlet) in inlets {
-            if own.is_none() && inlet.wanted != Wanted::Nothing {
-                inlet.wanted = Wanted::Nothing;
-                // Who asked for them went with the state. One that comes numbers its rounds anew.
-                inlet.rounds.clear();
-                let asked = self.core.next_number();
-                self.tell_lane(lane, ToLane::Wants { asked, next: None });
+        FromLane::Entries { asked, entries } => take_entries(host, now, lane, asked, entries),
+        FromLane::Lacks { asked, first } => {
+            if inlet.wanted == Wanted::Entries(asked) {
+                inlet.wanted = Wanted::Lacking(first);
             }
-            let behind = inlet.standing.appended < highest;
-            self.tell_stamp(lane, inlet, Some(highest).filter(|_| behind));
+        }
+        FromLane::Read { round, index } => round_ended(host, lane, round, index),
+        FromLane::Skips { upto } => return answer_skip(host, now, lane, upto),
+        FromLane::Crowded => _ = host.merges.crowded.insert(base),
+        FromLane::Gone => {
+            let rounds: Vec<u64> = inlet.rounds.iter().map(|(round, _)| *round).collect();
+            for round in rounds {
+                round_ended(host, lane, round, None);
+            }
+            let waiting = host.merges.inlet(lane).give_up(Index(u64::MAX));
+            host.merges.forget(lane);
+            refuse_for(&mut host.core, lane, &waiting, Outcome::Unknown);
         }
     }
+    host.merges.look_at(base);
+}
 
-    /// Tells who leads a lane how far others are that wait for it, if it is here and has not heard.
-    fn tell_stamp(&mut self, lane: GroupId, inlet: &mut Inlet, stamp: Option<WallTime>) {
-        let leads = inlet.standing.role == Role::Leads;
-        if let Some(stamp) = stamp.filter(|&stamp| leads && stamp > inlet.up_to) {
-            inlet.up_to = stamp;
-            self.tell_lane(lane, ToLane::UpTo(stamp));
+/// Entries of a lane are committed.
+fn take_entries(
+    host: &mut Host,
+    now: Time,
+    lane: GroupId,
+    asked: u64,
+    entries: Vec<Handed<Bytes>>,
+) {
+    let state = host.position(lane.base());
+    let wall = state.map(|i| host.log_time(i, now)).unwrap_or_default();
+    let replica = state.map(|i| &mut host.replicas[i]);
+    let answers = replica.as_ref().is_some_and(|replica| !replica.is_quarantined());
+    let merging = replica.and_then(|replica| replica.lanes.merging.as_mut());
+    let inlet = host.merges.inlet(lane);
+    // Those of an earlier question come again.
+    let mut merging = merging.filter(|it| !it.is_new && inlet.wanted == Wanted::Entries(asked));
+    let mut lost = Vec::new();
+    for entry in entries {
+        let (entry, waiting) = entry.into_entry();
+        if merging.is_none() || !answers {
+            lost.extend(waiting);
+        } else if !waiting.is_empty() {
+            inlet.waiting.push_back((entry.index, waiting));
+        }
+        if let Some(merging) = &mut merging {
+            merging.merge.committed(wall, lane, entry_of(&entry));
         }
     }
+    refuse_for(&mut host.core, lane, &lost, Outcome::Unknown);
+}
 
-    /// Whoever awaits entries of lanes that are not merged here cannot be told what became of them.
-    pub(super) fn give_up_unmerged(&mut self, merging: &Merging, inlets: &mut Inlets, all: bool) {
-        for (&lane, inlet) in inlets {
-            let merged = merging.merge.point(lane).map_or(Index::ZERO, |point| point.index);
-            let lost = inlet.give_up(if all { Index(u64::MAX) } else { merged });
-            self.refuse_for(lane, &lost, Outcome::Unknown);
+/// A read round that a lane was asked for has its index, or failed.
+fn round_ended(host: &mut Host, lane: GroupId, round: u64, index: Option<Index>) {
+    let inlet = host.merges.inlet(lane);
+    let Some(at) = inlet.rounds.iter().position(|(known, _)| *known == round) else { return };
+    let (_, context) = inlet.rounds.swap_remove(at);
+    let Some(i) = host.position(lane.base()) else { return };
+    host.replicas[i].requests.round_ended(context, index);
+}
+
+/// Whether a lane's log may go on behind `upto`: as far must the state be, for good. If it is not, that is to come
+/// first. A state that is not to stay, or is not here, says nothing.
+fn answer_skip(host: &mut Host, now: Time, lane: GroupId, upto: Index) {
+    let state = host.position(lane.base());
+    let stays = |&i: &usize| host.replicas[i].membership.stays();
+    if let Some(i) = state.filter(stays) {
+        let replica = &mut host.replicas[i];
+        if replica.covers(lane) >= upto {
+            host.merges.crowded.insert(lane.base());
+        } else if !replica.is_quarantined() {
+            replica.lack_entries(&mut host.core, now);
+            host.touch(i);
         }
+    } else {
+        tell_lane(host, lane, ToLane::MaySkip { upto });
     }
+}
 
-    /// Has a read round begin at a lane.
-    pub(super) fn ask_lane(&mut self, lane: GroupId, inlet: &mut Inlet, context: u64) {
-        let round = self.core.next_number();
-        inlet.rounds.push((round, context));
-        self.tell_lane(lane, ToLane::Read { round });
+/// Tells the lanes what the merge wants of them. Returns whether what it needs next is nowhere on this node.
+pub(super) fn tell_lanes(host: &mut Host, merging: &mut Merging, inlets: &mut Inlets) -> bool {
+    let (is_new, map) = (std::mem::take(&mut merging.is_new), host.core.map.clone());
+    merging.has_covered = false;
+    let mut lacks = false;
+    for (&lane, inlet) in inlets {
+        if is_new {
+            inlet.wanted = Wanted::Unsaid;
+        }
+        let (next, merge) = (merging.merge.next_index(lane), &merging.merge);
+        let is_there = match (inlet.wanted, next) {
+            (Wanted::Unsaid | Wanted::Nothing, Some(_)) => true,
+            (Wanted::Lacking(first), Some(next)) => {
+                lacks |= first > next && merge.needs(lane);
+                first <= next
+            }
+            _ => false,
+        };
+        if is_there {
+            let asked = host.core.next_number();
+            inlet.wanted = Wanted::Entries(asked);
+            tell_lane(host, lane, ToLane::Wants { asked, next });
+        }
+        let point = match &merging.durable {
+            _ if makes(Mistake::LaneForgetsTooSoon) => merging.merge.point(lane),
+            durable => durable.as_ref().and_then(|cut| cut.lanes.get(&lane)),
+        };
+        if let Some(point) = point.filter(|point| point.index > inlet.covered)
+            && let Some(place) = meta_of(point, map.group(lane))
+        {
+            inlet.covered = point.index;
+            tell_lane(host, lane, ToLane::Covered(Box::new(place)));
+        }
+        let wanted = merging.merge.wanted(lane, inlet.standing.appended);
+        tell_stamp(host, lane, inlet, wanted);
     }
+    lacks
+}
+
+/// There is no state, or none that merges yet: lanes led here keep up all the same, since elsewhere they may be
+/// waited for.
+pub(super) fn tell_lanes_without_state(host: &mut Host, base: GroupId, inlets: &mut Inlets) {
+    let own = host.position(base).map(|i| host.replicas[i].raft.last_timestamp());
+    let stamps = inlets.values().map(|inlet| inlet.standing.appended).chain(own);
+    let highest = stamps.max().unwrap_or_default();
+    for (&lane, inlet) in inlets {
+        if own.is_none() && inlet.wanted != Wanted::Nothing {
+            inlet.wanted = Wanted::Nothing;
+            // Who asked for them went with the state. One that comes numbers its rounds anew.
+            inlet.rounds.clear();
+            let asked = host.core.next_number();
+            tell_lane(host, lane, ToLane::Wants { asked, next: None });
+        }
+        let behind = inlet.standing.appended < highest;
+        tell_stamp(host, lane, inlet, Some(highest).filter(|_| behind));
+    }
+}
+
+/// Tells who leads a lane how far others are that wait for it, if it is here and has not heard.
+fn tell_stamp(host: &mut Host, lane: GroupId, inlet: &mut Inlet, stamp: Option<WallTime>) {
+    let leads = inlet.standing.role == Role::Leads;
+    if let Some(stamp) = stamp.filter(|&stamp| leads && stamp > inlet.up_to) {
+        inlet.up_to = stamp;
+        tell_lane(host, lane, ToLane::UpTo(stamp));
+    }
+}
+
+/// Whoever awaits entries of lanes that are not merged here cannot be told what became of them.
+pub(super) fn give_up_unmerged(core: &mut Core, merging: &Merging, inlets: &mut Inlets, all: bool) {
+    for (&lane, inlet) in inlets {
+        let merged = merging.merge.point(lane).map_or(Index::ZERO, |point| point.index);
+        let lost = inlet.give_up(if all { Index(u64::MAX) } else { merged });
+        refuse_for(core, lane, &lost, Outcome::Unknown);
+    }
+}
+
+/// Has a read round begin at a lane.
+pub(super) fn ask_lane(host: &mut Host, lane: GroupId, inlet: &mut Inlet, context: u64) {
+    let round = host.core.next_number();
+    inlet.rounds.push((round, context));
+    tell_lane(host, lane, ToLane::Read { round });
 }

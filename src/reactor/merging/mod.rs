@@ -28,9 +28,9 @@
 mod ends;
 mod inlet;
 mod learners;
-mod outlet;
+pub(crate) mod outlet;
 mod places;
-mod turn;
+pub(crate) mod turn;
 pub(crate) mod words;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -10,11 +10,14 @@ use sunstar_raft::{ReadError, SnapshotMeta};
 use sunstar_wire::client::Outcome;
 
 use super::ends::Wants;
+use super::inlet::lane_told;
+use super::turn::write_up_to;
 use super::words::{FromLane, Handed, LaneWord, Role, Standing, ToLane, Word};
-use crate::Reactor;
 use crate::clients::answers::Context;
 use crate::clients::queue::Waiting;
+use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend};
+use crate::host::Host;
 use crate::replica::Replica;
 
 /// Bytes of entries that are handed on in one turn, about.
@@ -70,164 +73,162 @@ impl Replica {
     }
 }
 
-impl Reactor {
-    /// Says something to the state of a lane's group.
-    fn tell_state_of(&mut self, now: Time, lane: GroupId, word: FromLane<Bytes>) {
-        let (own, smp) = (self.core.config.core, self.core.config.smp);
-        let to = ShardMap::home_core(lane.base(), smp);
-        if to == own {
-            return self.lane_told(now, lane, word);
-        }
-        let word = Box::new(LaneWord(Word::FromLane(word.sent(own, to))));
-        self.forwards.push(CoreSend { to, message: CoreMessage::Lane { lane, word } });
+/// Says something to the state of a lane's group.
+fn tell_state_of(host: &mut Host, now: Time, lane: GroupId, word: FromLane<Bytes>) {
+    let (own, smp) = (host.core.config.core, host.core.config.smp);
+    let to = ShardMap::home_core(lane.base(), smp);
+    if to == own {
+        return lane_told(host, now, lane, word);
     }
+    let word = Box::new(LaneWord(Word::FromLane(word.sent(own, to))));
+    host.core.forwards.push(CoreSend { to, message: CoreMessage::Lane { lane, word } });
+}
 
-    /// The state of a lane's group says something to the lane.
-    pub(super) fn state_told(&mut self, now: Time, lane: GroupId, word: ToLane) {
-        let Some(i) = self.position(lane) else {
-            return self.told_in_vain(now, lane, word);
-        };
-        if let ToLane::Commands(_, time) = word {
-            self.replicas[i].time.observe(now, time);
-        }
-        let wall = self.log_time(i, now);
-        let outlet = self.replicas[i].lanes.outlet.as_mut().expect("only lanes are told");
-        match word {
-            ToLane::Wants { asked, next } => {
-                let entries = |next| Wants::Entries { asked, next };
-                outlet.wants = next.map_or(Wants::Nothing, entries);
-            }
-            ToLane::Covered(place) => {
-                outlet.may_skip = outlet.may_skip.max(place.index);
-                outlet.covered = *place;
-                outlet.crowded_at = None;
-            }
-            ToLane::MaySkip { upto } => outlet.may_skip = outlet.may_skip.max(upto),
-            ToLane::UpTo(stamp) => {
-                outlet.up_to = outlet.up_to.max(stamp);
-                outlet.clock.follow(wall, stamp);
-            }
-            ToLane::Commands(draft, _) => return self.take_commands(i, draft),
-            ToLane::Read { round } => outlet.rounds.push(round),
-        }
-        self.merges.tell(i);
+/// The state of a lane's group says something to the lane.
+pub(super) fn state_told(host: &mut Host, now: Time, lane: GroupId, word: ToLane) {
+    let Some(i) = host.position(lane) else {
+        return told_in_vain(host, now, lane, word);
+    };
+    if let ToLane::Commands(_, time) = word {
+        host.replicas[i].time.observe(now, time);
     }
-
-    /// The lane is not here (any more): nobody is to wait for it.
-    fn told_in_vain(&mut self, now: Time, lane: GroupId, word: ToLane) {
-        match word {
-            ToLane::Commands(draft, _) => self.refuse_for(lane, &draft.waiting, Outcome::NotLeader),
-            ToLane::Read { round } => {
-                self.tell_state_of(now, lane, FromLane::Read { round, index: None });
-            }
-            _ => {}
+    let wall = host.log_time(i, now);
+    let outlet = host.replicas[i].lanes.outlet.as_mut().expect("only lanes are told");
+    match word {
+        ToLane::Wants { asked, next } => {
+            let entries = |next| Wants::Entries { asked, next };
+            outlet.wants = next.map_or(Wants::Nothing, entries);
         }
+        ToLane::Covered(place) => {
+            outlet.may_skip = outlet.may_skip.max(place.index);
+            outlet.covered = *place;
+            outlet.crowded_at = None;
+        }
+        ToLane::MaySkip { upto } => outlet.may_skip = outlet.may_skip.max(upto),
+        ToLane::UpTo(stamp) => {
+            outlet.up_to = outlet.up_to.max(stamp);
+            outlet.clock.follow(wall, stamp);
+        }
+        ToLane::Commands(draft, _) => return host.take_commands(i, draft),
+        ToLane::Read { round } => outlet.rounds.push(round),
     }
+    host.merges.tell(i);
+}
 
-    /// Refuses what came for a lane that is not here.
-    pub(super) fn refuse_for(&mut self, lane: GroupId, waiting: &[Waiting], outcome: Outcome) {
-        let (group, epoch) = (lane.base(), self.core.map.epoch);
-        let context = Context { group, epoch, leader: self.core.known_leader(lane) };
-        self.core.outbox.refuse_all(waiting, outcome, context);
+/// The lane is not here (any more): nobody is to wait for it.
+fn told_in_vain(host: &mut Host, now: Time, lane: GroupId, word: ToLane) {
+    match word {
+        ToLane::Commands(draft, _) => {
+            refuse_for(&mut host.core, lane, &draft.waiting, Outcome::NotLeader);
+        }
+        ToLane::Read { round } => {
+            tell_state_of(host, now, lane, FromLane::Read { round, index: None });
+        }
+        _ => {}
     }
+}
 
-    /// A lane goes on as far as others are, and says what is new. Returns whether its replica has something to
-    /// perform.
-    pub(super) fn let_out(&mut self, now: Time, i: usize) -> bool {
-        let (own, lane) = (self.core.config.node, self.replicas[i].group);
-        if !self.replicas[i].is_here() {
-            return false;
-        }
-        let up_to = self.replicas[i].lanes.outlet.as_ref().expect("a lane has one").up_to;
-        self.write_up_to(now, i, up_to);
-        self.replicas[i].ask_for_state(now);
-        self.hand_on(now, i);
-        let replica = &mut self.replicas[i];
-        let (standing, outlet) = (replica.standing(own), replica.lanes.outlet.as_mut());
-        let outlet = outlet.expect("a lane has one");
-        let is_new = outlet.told.replace(standing) != Some(standing);
-        for (round, index) in std::mem::take(&mut outlet.read) {
-            self.tell_state_of(now, lane, FromLane::Read { round, index });
-        }
-        if is_new {
-            self.tell_state_of(now, lane, FromLane::Stands(standing));
-        }
-        !self.replicas[i].output.is_empty()
+/// Refuses what came for a lane that is not here.
+pub(super) fn refuse_for(core: &mut Core, lane: GroupId, waiting: &[Waiting], outcome: Outcome) {
+    let (group, epoch) = (lane.base(), core.map.epoch);
+    let context = Context { group, epoch, leader: core.known_leader(lane) };
+    core.outbox.refuse_all(waiting, outcome, context);
+}
+
+/// A lane goes on as far as others are, and says what is new. Returns whether its replica has something to
+/// perform.
+pub(super) fn let_out(host: &mut Host, now: Time, i: usize) -> bool {
+    let (own, lane) = (host.core.config.node, host.replicas[i].group);
+    if !host.replicas[i].is_here() {
+        return false;
     }
-
-    /// Hands on the entries that are committed, as far as one turn may.
-    fn hand_on(&mut self, now: Time, i: usize) {
-        let replica = &mut self.replicas[i];
-        let (lane, applied) = (replica.group, replica.raft.applied_index());
-        let outlet = replica.lanes.outlet.as_mut().expect("a lane has one");
-        if outlet.wants == Wants::Nothing {
-            // There is no state here that could answer.
-            return replica.turn_everyone_away(&mut self.core);
-        }
-        let Wants::Entries { asked, next } = outlet.wants else { return };
-        if next > applied {
-            return;
-        }
-        let Some(entries) = replica.raft.entries_between(next.previous(), applied) else {
-            outlet.wants = Wants::Unknown;
-            let first = replica.raft.first_index();
-            return self.tell_state_of(now, lane, FromLane::Lacks { asked, first });
-        };
-        let mut left = TURN_BYTES;
-        let fits = |entry: &&sunstar_raft::Entry| {
-            let fits = left > 0;
-            left = left.saturating_sub(entry.cost());
-            fits
-        };
-        let entries = entries.take_while(fits).map(|entry| Handed::new(entry, Vec::new()));
-        let mut entries: Vec<Handed<Bytes>> = entries.collect();
-        for entry in &mut entries {
-            entry.waiting = replica.settle(&mut self.core, (entry.term, entry.index));
-        }
-        let next = next.plus(entries.len() as u64);
-        replica.lanes.outlet.as_mut().expect("a lane has one").wants =
-            Wants::Entries { asked, next };
-        self.tell_state_of(now, lane, FromLane::Entries { asked, entries });
-        if next <= applied {
-            self.merges.tell(i);
-        }
+    let up_to = host.replicas[i].lanes.outlet.as_ref().expect("a lane has one").up_to;
+    write_up_to(host, now, i, up_to);
+    host.replicas[i].ask_for_state(now);
+    hand_on(host, now, i);
+    let replica = &mut host.replicas[i];
+    let (standing, outlet) = (replica.standing(own), replica.lanes.outlet.as_mut());
+    let outlet = outlet.expect("a lane has one");
+    let is_new = outlet.told.replace(standing) != Some(standing);
+    for (round, index) in std::mem::take(&mut outlet.read) {
+        tell_state_of(host, now, lane, FromLane::Read { round, index });
     }
-
-    /// What the next entry of a lane's log is to be stamped with.
-    pub(super) fn lane_clock(&self, i: usize, wall: WallTime) -> WallTime {
-        self.replicas[i].lanes.outlet.as_ref().map_or(wall, |outlet| outlet.clock.read(wall))
+    if is_new {
+        tell_state_of(host, now, lane, FromLane::Stands(standing));
     }
+    !host.replicas[i].output.is_empty()
+}
 
-    /// Whether a replica's log may go on behind `index`. That of a lane may if the state has what is before it; if
-    /// that is not known here, the state is asked, and whoever offered the place will again.
-    pub(crate) fn may_skip(&mut self, now: Time, i: usize, index: Index) -> bool {
-        let lane = self.replicas[i].group;
-        let may =
-            self.replicas[i].lanes.outlet.as_ref().is_none_or(|outlet| outlet.may_skip >= index);
-        if !may {
-            self.tell_state_of(now, lane, FromLane::Skips { upto: index });
-        }
-        may
+/// Hands on the entries that are committed, as far as one turn may.
+fn hand_on(host: &mut Host, now: Time, i: usize) {
+    let replica = &mut host.replicas[i];
+    let (lane, applied) = (replica.group, replica.raft.applied_index());
+    let outlet = replica.lanes.outlet.as_mut().expect("a lane has one");
+    if outlet.wants == Wants::Nothing {
+        // There is no state here that could answer.
+        return replica.turn_everyone_away(&mut host.core);
     }
-
-    /// The log has no room for a lane's entries that the state has, but not durably: it is asked for a snapshot.
-    /// Returns whether that is to be waited for.
-    pub(crate) fn ask_to_cover(&mut self, now: Time, i: usize) -> bool {
-        let lane = self.replicas[i].group;
-        let Some(outlet) = &mut self.replicas[i].lanes.outlet else { return false };
-        let is_first = outlet.crowded_at.is_none();
-        if outlet.crowded_at.is_some_and(|at| now < at + PATIENCE) {
-            return true;
-        }
-        outlet.crowded_at = Some(now);
-        self.tell_state_of(now, lane, FromLane::Crowded);
-        is_first
+    let Wants::Entries { asked, next } = outlet.wants else { return };
+    if next > applied {
+        return;
     }
+    let Some(entries) = replica.raft.entries_between(next.previous(), applied) else {
+        outlet.wants = Wants::Unknown;
+        let first = replica.raft.first_index();
+        return tell_state_of(host, now, lane, FromLane::Lacks { asked, first });
+    };
+    let mut left = TURN_BYTES;
+    let fits = |entry: &&sunstar_raft::Entry| {
+        let fits = left > 0;
+        left = left.saturating_sub(entry.cost());
+        fits
+    };
+    let entries = entries.take_while(fits).map(|entry| Handed::new(entry, Vec::new()));
+    let mut entries: Vec<Handed<Bytes>> = entries.collect();
+    for entry in &mut entries {
+        entry.waiting = replica.settle(&mut host.core, (entry.term, entry.index));
+    }
+    let next = next.plus(entries.len() as u64);
+    replica.lanes.outlet.as_mut().expect("a lane has one").wants = Wants::Entries { asked, next };
+    tell_state_of(host, now, lane, FromLane::Entries { asked, entries });
+    if next <= applied {
+        host.merges.tell(i);
+    }
+}
 
-    /// A lane's replica goes.
-    pub(crate) fn lane_gone(&mut self, now: Time, lane: GroupId) {
-        if lane.lane() > 0 {
-            self.tell_state_of(now, lane, FromLane::Gone);
-        }
+/// What the next entry of a lane's log is to be stamped with.
+pub(super) fn lane_clock(host: &Host, i: usize, wall: WallTime) -> WallTime {
+    host.replicas[i].lanes.outlet.as_ref().map_or(wall, |outlet| outlet.clock.read(wall))
+}
+
+/// Whether a replica's log may go on behind `index`. That of a lane may if the state has what is before it; if
+/// that is not known here, the state is asked, and whoever offered the place will again.
+pub(crate) fn may_skip(host: &mut Host, now: Time, i: usize, index: Index) -> bool {
+    let lane = host.replicas[i].group;
+    let may = host.replicas[i].lanes.outlet.as_ref().is_none_or(|outlet| outlet.may_skip >= index);
+    if !may {
+        tell_state_of(host, now, lane, FromLane::Skips { upto: index });
+    }
+    may
+}
+
+/// The log has no room for a lane's entries that the state has, but not durably: it is asked for a snapshot.
+/// Returns whether that is to be waited for.
+pub(crate) fn ask_to_cover(host: &mut Host, now: Time, i: usize) -> bool {
+    let lane = host.replicas[i].group;
+    let Some(outlet) = &mut host.replicas[i].lanes.outlet else { return false };
+    let is_first = outlet.crowded_at.is_none();
+    if outlet.crowded_at.is_some_and(|at| now < at + PATIENCE) {
+        return true;
+    }
+    outlet.crowded_at = Some(now);
+    tell_state_of(host, now, lane, FromLane::Crowded);
+    is_first
+}
+
+/// A lane's replica goes.
+pub(crate) fn lane_gone(host: &mut Host, now: Time, lane: GroupId) {
+    if lane.lane() > 0 {
+        tell_state_of(host, now, lane, FromLane::Gone);
     }
 }

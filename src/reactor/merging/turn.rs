@@ -5,12 +5,16 @@ use sunstar_merge::{Content, Entry, Merged, Refusal};
 use sunstar_raft::{self as raft, EntryKind};
 
 use super::ends::{Inlet, Inlets};
+use super::inlet::{
+    ask_lane, give_up_unmerged, lane_told, tell_lane, tell_lanes, tell_lanes_without_state,
+};
+use super::outlet::{lane_clock, let_out, state_told};
 use super::words::{LaneWord, Role, ToLane, Word};
 use super::{Lanes, Merging, entry_of};
-use crate::Reactor;
 use crate::clients::queue::Waiting;
 use crate::core::Core;
 use crate::effects::Effects;
+use crate::host::Host;
 use crate::replica::Replica;
 
 /// Bytes of entries that a group applies at once, about: as many as one with one lane does in a turn.
@@ -20,239 +24,235 @@ const TURN_BYTES: usize = 1 << 20;
 /// comes of it.
 const EXCHANGES: usize = 3;
 
-impl Reactor {
-    /// Looks whether a replica has something new for the merge of its group.
-    pub(crate) fn note_merging(&mut self, i: usize) {
-        let replica = &self.replicas[i];
-        if replica.lanes.is_stateless() {
-            if replica.has_to_tell(self.core.config.node) {
-                self.merges.tell(i);
+/// Looks whether a replica has something new for the merge of its group.
+pub(crate) fn note_merging(host: &mut Host, i: usize) {
+    let replica = &host.replicas[i];
+    if replica.lanes.is_stateless() {
+        if replica.has_to_tell(host.core.config.node) {
+            host.merges.tell(i);
+        }
+    } else if (replica.lanes.merging.is_some() || host.merges.inlets.contains_key(&replica.group))
+        && replica.is_news()
+    {
+        host.merges.due.insert(replica.group);
+    }
+}
+
+/// Another core of this node says something of a lane, or to one.
+pub(crate) fn lane_word(host: &mut Host, now: Time, lane: GroupId, word: LaneWord) {
+    match word.0 {
+        Word::FromLane(word) => lane_told(host, now, lane, word.received()),
+        Word::ToLane(word) => state_told(host, now, lane, word),
+    }
+}
+
+/// Lanes here say what is new, and states here go on with what they heard. Returns whether there is more to
+/// perform.
+pub(crate) fn merge_lanes(host: &mut Host, now: Time) -> bool {
+    let mut touched = false;
+    for _ in 0..EXCHANGES {
+        if !host.merges.is_due() {
+            break;
+        }
+        for i in std::mem::take(&mut host.merges.telling) {
+            if let_out(host, now, i) {
+                host.touch(i);
+                touched = true;
             }
-        } else if (replica.lanes.merging.is_some()
-            || self.merges.inlets.contains_key(&replica.group))
-            && replica.is_news()
+            host.count(i);
+        }
+        for base in std::mem::take(&mut host.merges.due) {
+            let mut inlets = host.merges.inlets.remove(&base).unwrap_or_default();
+            if let Some(i) =
+                host.position(base).filter(|&i| host.replicas[i].lanes.merging.is_some())
+            {
+                touched |= merge_group(host, now, i, &mut inlets);
+                host.count(i);
+            } else {
+                tell_lanes_without_state(host, base, &mut inlets);
+            }
+            if !inlets.is_empty() {
+                host.merges.inlets.insert(base, inlets);
+            }
+        }
+        deliver(host, now);
+    }
+    touched
+}
+
+/// Lanes here hear what states here have said to them.
+fn deliver(host: &mut Host, now: Time) {
+    while let Some((lane, word)) = host.merges.said.pop_front() {
+        state_told(host, now, lane, word);
+    }
+}
+
+/// The lane through which a client's command or read goes that came to this node, unless that is the first one.
+/// One that is led here, the lowest, so that what a client sends one after the other stays in order.
+pub(crate) fn lane_for(host: &Host, base: usize) -> Option<GroupId> {
+    let replica = &host.replicas[base];
+    let merging = replica.lanes.merging.as_ref()?;
+    let inlets = host.merges.inlets.get(&replica.group)?;
+    merging.lane_for(replica, inlets)
+}
+
+/// Whether a group may take `bytes` more of commands, through `lane` unless that is its first one.
+///
+/// # Errors
+/// If too much waits for another lane, which has fallen silent.
+pub(crate) fn admit(
+    host: &Host,
+    base: usize,
+    lane: Option<GroupId>,
+    bytes: usize,
+) -> Result<(), Refusal> {
+    let Replica { lanes: Lanes { merging, .. }, group, .. } = &host.replicas[base];
+    let lane = lane.unwrap_or(*group);
+    merging.as_ref().map_or(Ok(()), |merging| merging.merge.admit(lane, bytes))
+}
+
+/// Commands that came where their group's state is go on to the lane that takes them.
+pub(crate) fn pass_commands_on(host: &mut Host, now: Time) {
+    if host.merges.inlets.is_empty() {
+        return;
+    }
+    for i in std::mem::take(&mut host.queued) {
+        if let Some(lane) = lane_for(host, i)
+            && host.replicas[i].prepare_allowance(&mut host.core, now)
         {
-            self.merges.due.insert(replica.group);
-        }
-    }
-
-    /// Another core of this node says something of a lane, or to one.
-    pub(crate) fn lane_word(&mut self, now: Time, lane: GroupId, word: LaneWord) {
-        match word.0 {
-            Word::FromLane(word) => self.lane_told(now, lane, word.received()),
-            Word::ToLane(word) => self.state_told(now, lane, word),
-        }
-    }
-
-    /// Lanes here say what is new, and states here go on with what they heard. Returns whether there is more to
-    /// perform.
-    pub(crate) fn merge_lanes(&mut self, now: Time) -> bool {
-        let mut touched = false;
-        for _ in 0..EXCHANGES {
-            if !self.merges.is_due() {
-                break;
+            let time = host.log_time(i, now);
+            while let Some(mut draft) = host.replicas[i].requests.take_draft() {
+                host.replicas[i].append_allowance(&mut draft.payload);
+                tell_lane(host, lane, ToLane::Commands(draft, time));
             }
-            for i in std::mem::take(&mut self.merges.telling) {
-                if self.let_out(now, i) {
-                    self.touch(i);
-                    touched = true;
-                }
-                self.count(i);
-            }
-            for base in std::mem::take(&mut self.merges.due) {
-                let mut inlets = self.merges.inlets.remove(&base).unwrap_or_default();
-                if let Some(i) =
-                    self.position(base).filter(|&i| self.replicas[i].lanes.merging.is_some())
-                {
-                    touched |= self.merge_group(now, i, &mut inlets);
-                    self.count(i);
-                } else {
-                    self.tell_lanes_without_state(base, &mut inlets);
-                }
-                if !inlets.is_empty() {
-                    self.merges.inlets.insert(base, inlets);
-                }
-            }
-            self.deliver(now);
+            host.count(i);
         }
-        touched
-    }
-
-    /// Lanes here hear what states here have said to them.
-    fn deliver(&mut self, now: Time) {
-        while let Some((lane, word)) = self.merges.said.pop_front() {
-            self.state_told(now, lane, word);
+        if host.replicas[i].has_to_propose() {
+            host.queued.push(i);
         }
     }
+    deliver(host, now);
+}
 
-    /// The lane through which a client's command or read goes that came to this node, unless that is the first one.
-    /// One that is led here, the lowest, so that what a client sends one after the other stays in order.
-    pub(crate) fn lane_for(&self, base: usize) -> Option<GroupId> {
-        let replica = &self.replicas[base];
-        let merging = replica.lanes.merging.as_ref()?;
-        let inlets = self.merges.inlets.get(&replica.group)?;
-        merging.lane_for(replica, inlets)
+/// What the next entry of a replica's log is to be stamped with.
+pub(crate) fn next_stamp(host: &mut Host, i: usize, now: Time) -> WallTime {
+    let (wall, replica) = (host.log_time(i, now), &host.replicas[i]);
+    match &replica.lanes.merging {
+        Some(merging) => merging.merge.stamp(wall, replica.raft.last_timestamp()),
+        None => lane_clock(host, i, wall),
     }
+}
 
-    /// Whether a group may take `bytes` more of commands, through `lane` unless that is its first one.
-    ///
-    /// # Errors
-    /// If too much waits for another lane, which has fallen silent.
-    pub(crate) fn admit(
-        &self,
-        base: usize,
-        lane: Option<GroupId>,
-        bytes: usize,
-    ) -> Result<(), Refusal> {
-        let Replica { lanes: Lanes { merging, .. }, group, .. } = &self.replicas[base];
-        let lane = lane.unwrap_or(*group);
-        merging.as_ref().map_or(Ok(()), |merging| merging.merge.admit(lane, bytes))
+/// Merges what is new, and does what follows from it. Returns whether the replica has something to perform.
+fn merge_group(host: &mut Host, now: Time, base: usize, inlets: &mut Inlets) -> bool {
+    let wall = host.log_time(base, now);
+    let mut merging = host.replicas[base].lanes.merging.take().expect("looked at before");
+    let whole = merging.take_from(wall, &host.replicas[base]);
+    for (&lane, inlet) in &*inlets {
+        merging.merge.appended(wall, lane, inlet.standing.appended);
     }
-
-    /// Commands that came where their group's state is go on to the lane that takes them.
-    pub(crate) fn pass_commands_on(&mut self, now: Time) {
-        if self.merges.inlets.is_empty() {
-            return;
-        }
-        for i in std::mem::take(&mut self.queued) {
-            if let Some(lane) = self.lane_for(i)
-                && self.replicas[i].prepare_allowance(&mut self.core, now)
-            {
-                let time = self.log_time(i, now);
-                while let Some(mut draft) = self.replicas[i].requests.take_draft() {
-                    self.replicas[i].append_allowance(&mut draft.payload);
-                    self.tell_lane(lane, ToLane::Commands(draft, time));
-                }
-                self.count(i);
-            }
-            if self.replicas[i].has_to_propose() {
-                self.queued.push(i);
-            }
-        }
-        self.deliver(now);
+    // What is part of a state that came from elsewhere is not merged here.
+    let replica = &mut host.replicas[base];
+    let (group, is_quarantined) = (replica.group, replica.is_quarantined());
+    let merged = merging.merge.point(group).map_or(Index::ZERO, |point| point.index);
+    replica.give_up_awaited(&mut host.core, merged);
+    give_up_unmerged(&mut host.core, &merging, inlets, is_quarantined);
+    let before = merging.merge.index();
+    let was_awaited = host.replicas[base].time.is_expiry_awaited();
+    let answer = |replica: &mut Replica, core: &mut Core, merging: &Merging| {
+        replica.answer_confirmed(core, wall, |lane, index| {
+            matches!(merging.merge.read_index(lane.unwrap_or(group), index), Ok(Some(_)))
+        })
+    };
+    let replica = &mut host.replicas[base];
+    replica.machine.begin_slice();
+    replica.answer_reads_first(&mut host.core, |it, core| _ = answer(it, core, &merging));
+    let has_more = apply_merged(host, base, &mut merging, inlets, (now, wall));
+    if answer(&mut host.replicas[base], &mut host.core, &merging) || has_more {
+        host.merges.due.insert(group);
     }
-
-    /// What the next entry of a replica's log is to be stamped with.
-    pub(crate) fn stamp(&mut self, i: usize, now: Time) -> WallTime {
-        let (wall, replica) = (self.log_time(i, now), &self.replicas[i]);
-        match &replica.lanes.merging {
-            Some(merging) => merging.merge.stamp(wall, replica.raft.last_timestamp()),
-            None => self.lane_clock(i, wall),
-        }
+    let lacks = tell_lanes(host, &mut merging, inlets) || !whole;
+    ask_for_reads(host, now, base, &merging, inlets);
+    let last = host.replicas[base].raft.last_timestamp();
+    if let Some(stamp) = merging.merge.wanted(group, last) {
+        write_up_to(host, now, base, stamp);
     }
+    let replica = &mut host.replicas[base];
+    let mut touched = merging.merge.index() > before
+        || !replica.output.is_empty()
+        || replica.machine.is_suspended()
+        || replica.time.is_expiry_awaited() && !was_awaited;
+    replica.lanes.merging = Some(merging);
+    if lacks && !is_quarantined {
+        replica.lack_entries(&mut host.core, now);
+        touched = true;
+    }
+    if touched {
+        host.touch(base);
+    }
+    touched
+}
 
-    /// Merges what is new, and does what follows from it. Returns whether the replica has something to perform.
-    fn merge_group(&mut self, now: Time, base: usize, inlets: &mut Inlets) -> bool {
-        let wall = self.log_time(base, now);
-        let mut merging = self.replicas[base].lanes.merging.take().expect("looked at before");
-        let whole = merging.take_from(wall, &self.replicas[base]);
-        for (&lane, inlet) in &*inlets {
-            merging.merge.appended(wall, lane, inlet.standing.appended);
+/// Applies what is merged, as far as one turn may. Returns whether there may be more.
+fn apply_merged(
+    host: &mut Host,
+    base: usize,
+    merging: &mut Merging,
+    inlets: &mut Inlets,
+    (now, wall): (Time, WallTime),
+) -> bool {
+    let replica = &mut host.replicas[base];
+    let mut left = TURN_BYTES;
+    while left > 0 && replica.may_begin(&host.core) {
+        if !replica.may_merge(&mut host.core, now, merging.next_commands()) {
+            return false;
         }
-        // What is part of a state that came from elsewhere is not merged here.
-        let replica = &mut self.replicas[base];
-        let (group, is_quarantined) = (replica.group, replica.is_quarantined());
-        let merged = merging.merge.point(group).map_or(Index::ZERO, |point| point.index);
-        replica.give_up_awaited(&mut self.core, merged);
-        self.give_up_unmerged(&merging, inlets, is_quarantined);
-        let before = merging.merge.index();
-        let was_awaited = self.replicas[base].time.is_expiry_awaited();
-        let answer = |replica: &mut Replica, core: &mut Core, merging: &Merging| {
-            replica.answer_confirmed(core, wall, |lane, index| {
-                matches!(merging.merge.read_index(lane.unwrap_or(group), index), Ok(Some(_)))
-            })
+        let Some(merged) = merging.merge.take_merged(wall) else { return false };
+        merging.waits = merging.waits - merging.waits / 16 + merged.waited.0;
+        let Entry { index, term, .. } = merged.entry;
+        left = left.saturating_sub(merged.entry.cost());
+        let waiting = match inlets.get_mut(&merged.lane) {
+            Some(inlet) => inlet.settle(index),
+            None => replica.settle(&mut host.core, (term, index)),
         };
-        let replica = &mut self.replicas[base];
-        replica.machine.begin_slice();
-        replica.answer_reads_first(&mut self.core, |it, core| _ = answer(it, core, &merging));
-        let has_more = self.apply_merged(base, &mut merging, inlets, (now, wall));
-        if answer(&mut self.replicas[base], &mut self.core, &merging) || has_more {
-            self.merges.due.insert(group);
-        }
-        let lacks = self.tell_lanes(&mut merging, inlets) || !whole;
-        self.ask_for_reads(now, base, &merging, inlets);
-        let last = self.replicas[base].raft.last_timestamp();
-        if let Some(stamp) = merging.merge.wanted(group, last) {
-            self.write_up_to(now, base, stamp);
-        }
-        let replica = &mut self.replicas[base];
-        let mut touched = merging.merge.index() > before
-            || !replica.output.is_empty()
-            || replica.machine.is_suspended()
-            || replica.time.is_expiry_awaited() && !was_awaited;
-        replica.lanes.merging = Some(merging);
-        if lacks && !is_quarantined {
-            replica.lack_entries(&mut self.core, now);
-            touched = true;
-        }
-        if touched {
-            self.touch(base);
-        }
-        touched
+        replica.apply_merged(&mut host.core, merged, waiting);
     }
+    true
+}
 
-    /// Applies what is merged, as far as one turn may. Returns whether there may be more.
-    fn apply_merged(
-        &mut self,
-        base: usize,
-        merging: &mut Merging,
-        inlets: &mut Inlets,
-        (now, wall): (Time, WallTime),
-    ) -> bool {
-        let replica = &mut self.replicas[base];
-        let mut left = TURN_BYTES;
-        while left > 0 && replica.may_begin(&self.core) {
-            if !replica.may_merge(&mut self.core, now, merging.next_commands()) {
-                return false;
-            }
-            let Some(merged) = merging.merge.take_merged(wall) else { return false };
-            merging.waits = merging.waits - merging.waits / 16 + merged.waited.0;
-            let Entry { index, term, .. } = merged.entry;
-            left = left.saturating_sub(merged.entry.cost());
-            let waiting = match inlets.get_mut(&merged.lane) {
-                Some(inlet) => inlet.settle(index),
-                None => replica.settle(&mut self.core, (term, index)),
-            };
-            replica.apply_merged(&mut self.core, merged, waiting);
-        }
-        true
+/// Begins a read round, if one is wanted, at the lane that is led here or at the group's own.
+fn ask_for_reads(host: &mut Host, now: Time, base: usize, merging: &Merging, inlets: &mut Inlets) {
+    let replica = &mut host.replicas[base];
+    let lane = merging.lane_for(replica, inlets);
+    let Some((lane, inlet)) = lane.and_then(|lane| Some((lane, inlets.get_mut(&lane)?))) else {
+        return replica.ask(&mut host.core, now);
+    };
+    if let Some(context) = replica.requests.begin_round_at(lane) {
+        ask_lane(host, lane, inlet, context);
     }
+}
 
-    /// Begins a read round, if one is wanted, at the lane that is led here or at the group's own.
-    fn ask_for_reads(&mut self, now: Time, base: usize, merging: &Merging, inlets: &mut Inlets) {
-        let replica = &mut self.replicas[base];
-        let lane = merging.lane_for(replica, inlets);
-        let Some((lane, inlet)) = lane.and_then(|lane| Some((lane, inlets.get_mut(&lane)?))) else {
-            return replica.ask(&mut self.core, now);
-        };
-        if let Some(context) = replica.requests.begin_round_at(lane) {
-            self.ask_lane(lane, inlet, context);
-        }
+/// Whoever leads a lane writes as far as others have, who wait for it.
+pub(super) fn write_up_to(host: &mut Host, now: Time, i: usize, stamp: WallTime) {
+    // Without it the whole group stands still: only what no group can do without comes first.
+    let may_write = !host.core.persistence.is_reserve_low();
+    let Replica { raft, output, .. } = &mut host.replicas[i];
+    if may_write && stamp > raft.last_timestamp() {
+        // One that does not lead, or hands over, leaves it to the leader.
+        let _ = raft.propose(now, stamp, Bytes::default(), output);
     }
+}
 
-    /// Whoever leads a lane writes as far as others have, who wait for it.
-    pub(super) fn write_up_to(&mut self, now: Time, i: usize, stamp: WallTime) {
-        // Without it the whole group stands still: only what no group can do without comes first.
-        let may_write = !self.core.persistence.is_reserve_low();
-        let Replica { raft, output, .. } = &mut self.replicas[i];
-        if may_write && stamp > raft.last_timestamp() {
-            // One that does not lead, or hands over, leaves it to the leader.
-            let _ = raft.propose(now, stamp, Bytes::default(), output);
+/// Begins a snapshot of a state that other cores' logs wait for.
+pub(crate) fn cover_lanes(host: &mut Host, effects: &mut Effects) {
+    for group in host.merges.crowded.clone() {
+        let state = host.position(group);
+        if state.is_some_and(|i| !host.may_cover(i) || host.replicas[i].machine.is_suspended()) {
+            continue;
         }
-    }
-
-    /// Begins a snapshot of a state that other cores' logs wait for.
-    pub(crate) fn cover_lanes(&mut self, effects: &mut Effects) {
-        for group in self.merges.crowded.clone() {
-            let state = self.position(group);
-            if state.is_some_and(|i| !self.may_cover(i) || self.replicas[i].machine.is_suspended())
-            {
-                continue;
-            }
-            self.merges.crowded.remove(&group);
-            if let Some(i) = state {
-                return self.core.make_trim(&self.replicas[i], effects);
-            }
+        host.merges.crowded.remove(&group);
+        if let Some(i) = state {
+            return host.core.make_trim(&host.replicas[i], effects);
         }
     }
 }
@@ -283,7 +283,7 @@ impl Merging {
         true
     }
 
-    /// See [`Reactor::lane_for`].
+    /// See [`lane_for`].
     fn lane_for(&self, own: &Replica, inlets: &Inlets) -> Option<GroupId> {
         // After an outage only the first lane's leader knows what time it is. A key that was stamped before it has said
         // so would lose the outage from its life.

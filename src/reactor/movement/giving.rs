@@ -31,7 +31,7 @@ use super::pull::RETRY_AFTER;
 use super::room::FIRST_MAX;
 use super::state::{runs_of, slots_of};
 use super::view::{Means, View};
-use crate::memory::{Cost, Holder, READ_WITHIN};
+use crate::memory::cost::{Cost, Holder, READ_WITHIN};
 
 /// After so many rounds the slot is frozen however much there is left: it is written to faster than it is
 /// sent, and that would never end.
@@ -390,28 +390,11 @@ impl Export {
     fn begin_round(&mut self, view: View<'_>, slot: Slot) -> Answer {
         let Ok(latest) = view.machine.export(slot) else { return Answer::Nothing };
         let Means { piece_bytes, .. } = view.means;
-        let is_little = |bytes: u64| bytes <= piece_bytes as u64;
-        // A round is taken to be as long as the one before.
-        let (number, arrived, length) = match &self.round {
-            None => (1, 0, latest.bytes()),
-            Some(round) => (round.number.saturating_add(1), round.latest.bytes(), round.bytes),
-        };
-        if !latest.is_final() {
-            // What was asked for will do: a slot that keeps growing would always need a little more.
-            let met = self.wish.filter(|wish| wish.bytes <= self.room);
-            // Without room for a long last round the rounds go on: a later one may be short.
-            let may_freeze =
-                met.map_or(self.wish.is_none() || length <= FIRST_MAX, |wish| wish.is_to_freeze);
-            let is_to_freeze = may_freeze && (is_little(length) || number > ROUNDS_MAX);
-            let growth = latest.bytes().saturating_sub(arrived);
-            let bytes = if is_to_freeze { growth.max(length) } else { growth };
-            if bytes > self.room && met.is_none() {
-                self.wish = Some(Wish { bytes, is_to_freeze });
-                return Answer::Room(bytes);
-            }
-            if is_to_freeze {
-                return Answer::Freeze;
-            }
+        let number = self.round.as_ref().map_or(1, |round| round.number.saturating_add(1));
+        if !latest.is_final()
+            && let Some(first) = self.room_or_freeze(latest.bytes(), number, piece_bytes)
+        {
+            return first;
         }
         self.wish = None;
         let pieces = match &self.round {
@@ -425,6 +408,28 @@ impl Export {
         let piece = round.advance(piece_bytes).expect("every round has a piece");
         self.round = Some(round);
         Answer::Piece(piece)
+    }
+
+    /// What must come before round `number` of a slot that is still served and has `size` bytes: more room at the new
+    /// owner, or the freeze. Nothing if the round may begin.
+    fn room_or_freeze(&mut self, size: u64, number: u32, piece_bytes: usize) -> Option<Answer> {
+        // A round is taken to be as long as the one before.
+        let (arrived, length) =
+            self.round.as_ref().map_or((0, size), |round| (round.latest.bytes(), round.bytes));
+        let is_last = length <= piece_bytes as u64 || number > ROUNDS_MAX;
+        // What was asked for will do: a slot that keeps growing would always need a little more.
+        if let Some(met) = self.wish.filter(|wish| wish.bytes <= self.room) {
+            return (met.is_to_freeze && is_last).then_some(Answer::Freeze);
+        }
+        // Without room for a long last round the rounds go on: a later one may be short.
+        let is_to_freeze = is_last && (self.wish.is_none() || length <= FIRST_MAX);
+        let growth = size.saturating_sub(arrived);
+        let bytes = if is_to_freeze { growth.max(length) } else { growth };
+        if bytes > self.room {
+            self.wish = Some(Wish { bytes, is_to_freeze });
+            return Some(Answer::Room(bytes));
+        }
+        is_to_freeze.then_some(Answer::Freeze)
     }
 }
 

@@ -9,8 +9,9 @@ use sunstar_placement::META;
 use sunstar_wire::movement::Message;
 use sunstar_wire::peer::PeerBody;
 
-use crate::Reactor;
+use super::Movement;
 use crate::core::Core;
+use crate::host::Host;
 use crate::replica::Replica;
 
 /// How often a full disk is told of.
@@ -19,20 +20,20 @@ const TELL_EVERY: Micros = Micros::from_millis(300);
 /// For so long it is believed.
 const BELIEVED_FOR: Micros = Micros::from_millis(1_000);
 
-impl Reactor {
+impl Movement {
     /// Now and then while the disk is full, and once afterwards: tells the other voters of the groups that have a replica here.
-    pub(super) fn tell_disk_full(&mut self, now: Time) {
-        let (node, is_full) = (self.core.config.node, self.core.persistence.is_full());
-        let message = match self.movement.full_told_at {
+    pub(crate) fn tell_disk_full(&mut self, host: &mut Host, now: Time) {
+        let (node, is_full) = (host.core.config.node, host.core.persistence.is_full());
+        let message = match self.full_told_at {
             Some(_) if !is_full => Message::DiskHasRoom { node },
             at if is_full && at.is_none_or(|at| at <= now) => Message::DiskFull { node },
             _ => return,
         };
-        self.movement.full_told_at = is_full.then(|| now + TELL_EVERY);
+        self.full_told_at = is_full.then(|| now + TELL_EVERY);
         // A lane too: it may be alone on a core that is full before the others, and its group stops with it.
         let has_slots = |it: &&Replica| it.is_here() && it.group != META;
-        for replica in self.replicas.iter().filter(has_slots) {
-            replica.tell_voters(&mut self.core, replica.group.base(), &message);
+        for replica in host.replicas.iter().filter(has_slots) {
+            replica.tell_voters(&mut host.core, replica.group.base(), &message);
         }
     }
 }

@@ -43,7 +43,7 @@
 mod doings;
 mod gaining;
 mod giving;
-pub(crate) mod halt;
+mod halt;
 mod leading;
 mod legs;
 mod members;
@@ -53,7 +53,7 @@ mod pull;
 mod report;
 mod room;
 pub(crate) mod state;
-mod turn;
+pub(crate) mod turn;
 mod view;
 pub(crate) mod ways;
 
@@ -74,8 +74,6 @@ pub(crate) struct Movement {
     /// Messages that are to be looked at, oldest first: each with the group that it is for, and where it came from if
     /// that was another node.
     inbox: VecDeque<(GroupId, Option<Origin>, AlignedBuf)>,
-    /// Bytes of them.
-    inbox_bytes: usize,
     /// Replicas to be looked at in the next turn.
     ready: BTreeSet<usize>,
     /// When others are: `replicas[i].moves.due`.
@@ -98,7 +96,6 @@ impl Movement {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             inbox: VecDeque::new(),
-            inbox_bytes: 0,
             ready: BTreeSet::new(),
             due: BTreeSet::new(),
             promising: BTreeSet::new(),
@@ -124,15 +121,9 @@ impl Movement {
         !self.exporting.is_empty()
     }
 
-    /// Bytes of messages held.
-    pub(crate) const fn bytes(&self) -> usize {
-        self.inbox_bytes
-    }
-
-    fn pop(&mut self) -> Option<(GroupId, Option<Origin>, AlignedBuf)> {
-        let (group, origin, frame) = self.inbox.pop_front()?;
-        self.inbox_bytes -= frame.len();
-        Some((group, origin, frame))
+    /// How many messages wait.
+    pub(crate) fn messages(&self) -> usize {
+        self.inbox.len()
     }
 }
 

@@ -1,13 +1,12 @@
 //! Other nodes as this core sees them: which are up, how many cores they run, and one batch of
 //! messages per peer core and turn.
 //!
-//! Owns [`Peers`]. Offers each node's liveness, incarnation, version and clock, and sends to it. `incoming` receives.
+//! Owns [`Peers`]. Offers each node's liveness, incarnation, version and clock, and sends to it.
 //! `strangers` decides whom a large cluster leaves unwatched.
 
-mod incoming;
 mod strangers;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{
     ClusterVersion, CoreId, GroupId, Incarnation, NodeId, PeerCore, Term, Time, WallTime,
@@ -16,7 +15,6 @@ use sunstar_placement::{META, ShardMap};
 use sunstar_raft as raft;
 use sunstar_wire::peer::{PeerBatchBuilder, PeerBody, PeerClock, Versions};
 
-use self::strangers::Strangers;
 use crate::convert;
 use crate::effects::{Effects, PeerSend};
 
@@ -109,7 +107,7 @@ impl Peers {
     }
 
     /// A node is reached as this incarnation.
-    fn identified(&mut self, node: NodeId, incarnation: Incarnation, first: bool) {
+    pub(crate) fn identified(&mut self, node: NodeId, incarnation: Incarnation, first: bool) {
         self.identities.insert(node, (incarnation, first));
     }
 
@@ -126,7 +124,7 @@ impl Peers {
         })
     }
 
-    fn down(&mut self, node: NodeId) {
+    pub(crate) fn down(&mut self, node: NodeId) {
         self.up.remove(&node);
         self.clocks.remove(&node);
     }
@@ -236,4 +234,17 @@ impl Peers {
         }
         outgoing
     }
+}
+
+/// This core's place in a large cluster.
+#[derive(Default)]
+pub(super) struct Strangers {
+    /// Up to this many nodes there are no strangers. `None`: there never are.
+    mesh_max: Option<usize>,
+    /// As last reported in `Effects::strangers`.
+    pub(super) nodes: BTreeSet<NodeId>,
+    /// The cluster is large, and this node holds group 0.
+    is_hub: bool,
+    /// The two above are computed again at the end of the turn.
+    is_stale: bool,
 }

@@ -12,26 +12,12 @@
 
 use std::collections::BTreeSet;
 
-use sunstar_base::{ClusterVersion, NodeId};
-use sunstar_placement::META;
+use sunstar_base::{ClusterVersion, GroupId, NodeId};
+use sunstar_placement::{META, ShardMap};
+use sunstar_raft::Raft;
 
-use super::Peers;
-use crate::Reactor;
+use super::{Peers, Strangers};
 use crate::effects::Effects;
-use crate::replica::Replica;
-
-/// This core's place in a large cluster.
-#[derive(Default)]
-pub(super) struct Strangers {
-    /// Up to this many nodes there are no strangers. `None`: there never are.
-    mesh_max: Option<usize>,
-    /// As last reported in `Effects::strangers`.
-    pub(super) nodes: BTreeSet<NodeId>,
-    /// The cluster is large, and this node holds group 0.
-    is_hub: bool,
-    /// The two above are computed again at the end of the turn.
-    is_stale: bool,
-}
 
 impl Peers {
     /// The nodes that get this core's broadcasts, in order.
@@ -54,63 +40,57 @@ impl Peers {
         self.strangers.is_stale = true;
     }
 
-    /// Notices a stranger in a replica's group: a quiet group relies on the failure detector.
-    pub(crate) fn note_partners(&mut self, replica: &Replica) {
+    /// Notices a stranger in the group of a replica here: a quiet group relies on the failure detector.
+    pub(crate) fn note_partners(&mut self, group: GroupId, raft: &Raft) {
         let Strangers { nodes, is_stale, .. } = &mut self.strangers;
-        if !nodes.is_empty() && replica.is_here() {
-            *is_stale |= replica.group == META || partners(replica).any(|it| nodes.contains(&it));
+        if !nodes.is_empty() {
+            *is_stale |= group == META || partners(raft).any(|it| nodes.contains(&it));
         }
     }
-}
 
-impl Reactor {
-    pub(crate) fn review_strangers(&mut self, effects: &mut Effects) {
-        let known = &mut self.core.peers.strangers;
-        if !std::mem::take(&mut known.is_stale) {
-            return;
+    /// Whether [`Self::review_strangers`] is due.
+    pub(crate) const fn are_strangers_stale(&self) -> bool {
+        self.strangers.is_stale
+    }
+
+    /// Decides anew who is a stranger to the node `own`, which has these replicas. Returns the nodes that may have missed
+    /// its broadcasts.
+    pub(crate) fn review_strangers<'a>(
+        &mut self,
+        (own, map): (NodeId, &ShardMap),
+        hubs: &[NodeId],
+        replicas: impl Iterator<Item = (GroupId, &'a Raft)> + Clone,
+        effects: &mut Effects,
+    ) -> Vec<NodeId> {
+        self.strangers.is_stale = false;
+        let is_large = self.strangers.mesh_max.is_some_and(|max| map.nodes.len() > max);
+        let is_hub = is_large && (hubs.contains(&own) || replicas.clone().any(|it| it.0 == META));
+        let mut nodes = BTreeSet::new();
+        if is_large && !is_hub && hubs.iter().any(|&hub| self.is_up(hub)) {
+            let mut needed: BTreeSet<NodeId> = hubs.iter().copied().chain([own]).collect();
+            let placed_here = map.groups.iter().filter(|info| info.members.contains(&own));
+            needed.extend(placed_here.flat_map(|info| &info.members));
+            needed.extend(replicas.flat_map(|(_, raft)| partners(raft)));
+            nodes.extend(map.nodes.iter().map(|node| node.id).filter(|it| !needed.contains(it)));
         }
-        let is_large = known.mesh_max.is_some_and(|max| self.core.map.nodes.len() > max);
-        let is_hub = self.hubs().any(|hub| hub == self.core.config.node);
-        let is_hub = is_large && (is_hub || self.position(META).is_some());
-        let is_served = is_large && !is_hub && self.hubs().any(|hub| self.core.peers.is_up(hub));
-        let nodes = if is_served { self.find_strangers() } else { BTreeSet::new() };
 
-        let known = &mut self.core.peers.strangers;
+        let known = &mut self.strangers;
         let becomes_hub = !std::mem::replace(&mut known.is_hub, is_hub) && is_hub;
         let before = std::mem::replace(&mut known.nodes, nodes);
         if known.nodes != before {
             effects.strangers = Some(known.nodes.clone());
         }
-        for node in self.core.peers.audience() {
-            if before.contains(&node) {
-                // It may have stopped unnoticed, to run an older program.
-                self.core.peers.knows(node, ClusterVersion::FIRST);
-            }
-            if becomes_hub || before.contains(&node) {
-                self.resume_maps_with(node);
-                self.tell_all_whereabouts(node);
-            }
+        let mut behind = self.audience();
+        behind.retain(|node| becomes_hub || before.contains(node));
+        for &node in behind.iter().filter(|node| before.contains(node)) {
+            // It may have stopped unnoticed, to run an older program.
+            self.knows(node, ClusterVersion::FIRST);
         }
-    }
-
-    /// The nodes that hold group 0 or are to. Some are named twice.
-    pub(super) fn hubs(&self) -> impl Iterator<Item = NodeId> {
-        let known = self.core.directory.find(META).into_iter();
-        let placed = self.core.map.meta.members.iter().copied();
-        placed.chain(known.flat_map(|known| known.configuration.members()))
-    }
-
-    fn find_strangers(&self) -> BTreeSet<NodeId> {
-        let (map, own) = (&self.core.map, self.core.config.node);
-        let mut needed: BTreeSet<NodeId> = self.hubs().chain([own]).collect();
-        let placed_here = map.groups.iter().filter(|info| info.members.contains(&own));
-        needed.extend(placed_here.flat_map(|info| &info.members));
-        needed.extend(self.replicas.iter().filter(|it| it.is_here()).flat_map(partners));
-        map.nodes.iter().map(|node| node.id).filter(|node| !needed.contains(node)).collect()
+        behind
     }
 }
 
 /// A new replica has a leader before it has a configuration.
-fn partners(replica: &Replica) -> impl Iterator<Item = NodeId> {
-    replica.raft.configuration().members().chain(replica.raft.leader())
+fn partners(raft: &Raft) -> impl Iterator<Item = NodeId> {
+    raft.configuration().members().chain(raft.leader())
 }

@@ -14,8 +14,8 @@
 //! Nobody waits for a node that is down. Its requests are kept for a while, because it may already have subscribers when
 //! the failure detector still calls it down. If they are dropped, it is told so.
 
-mod broker;
-mod events;
+pub(crate) mod broker;
+pub(crate) mod events;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -24,9 +24,7 @@ use sunstar_base::{ClusterVersion, CoreId, NodeId, PeerCore, Time};
 use sunstar_wire::peer::PeerBody;
 use sunstar_wire::pubsub::{Audience, Batch, Packet, Request, ToBroker, ToGateway};
 
-pub(crate) use self::broker::Broker;
 use self::broker::{Contact, Party};
-pub(crate) use self::events::Publisher;
 use self::stream::RETENTION;
 use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend, Effects};

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use sunstar_base::{Index, Micros, NodeId, Term, Time};
 use sunstar_raft::Doubt;
 
-use crate::Reactor;
+use crate::host::Host;
 use crate::replica::Replica;
 
 /// How long nodes that are started together may take to meet, before anything is said.
@@ -29,6 +29,29 @@ impl FirstStart {
     pub(crate) fn new(now: Time) -> Self {
         Self { line_at: Some(now + FIRST_LINE_AFTER) }
     }
+
+    /// Tells whom this core waits for. Replicas in doubt want a tick each election timeout, so that this
+    /// needs no timer of its own.
+    pub(crate) fn tell_who_is_awaited(&mut self, host: &Host, now: Time) {
+        if self.line_at.is_none_or(|at| now < at) {
+            return;
+        }
+        let blank = || host.replicas.iter().filter(|replica| replica.is_blank());
+        let groups = blank().count();
+        let awaited: BTreeSet<NodeId> =
+            blank().flat_map(|replica| replica.raft.unheard()).collect();
+        self.line_at = (groups > 0).then(|| now + LINE_INTERVAL);
+        if !awaited.is_empty() {
+            let names: Vec<String> = awaited.iter().map(NodeId::to_string).collect();
+            tracing::info!(
+                core = %host.core.config.core,
+                groups,
+                "waiting for {} at the first start: a group forms once all its first members have met. \
+                 A node whose data directory is lost comes back by `sunstar ctl member replace`",
+                names.join(", ")
+            );
+        }
+    }
 }
 
 impl Replica {
@@ -43,31 +66,6 @@ impl Replica {
         let begins = term == Term(0) && last == Index::ZERO;
         if self.output.doubt_ended && !begins {
             tracing::info!(group = %self.group, "repaired: the replica counts again");
-        }
-    }
-}
-
-impl Reactor {
-    /// Tells whom this core waits for. Replicas in doubt want a tick each election timeout, so that this
-    /// needs no timer of its own.
-    pub(crate) fn tell_who_is_awaited(&mut self, now: Time) {
-        if self.first_start.line_at.is_none_or(|at| now < at) {
-            return;
-        }
-        let blank = || self.replicas.iter().filter(|replica| replica.is_blank());
-        let groups = blank().count();
-        let awaited: BTreeSet<NodeId> =
-            blank().flat_map(|replica| replica.raft.unheard()).collect();
-        self.first_start.line_at = (groups > 0).then(|| now + LINE_INTERVAL);
-        if !awaited.is_empty() {
-            let names: Vec<String> = awaited.iter().map(NodeId::to_string).collect();
-            tracing::info!(
-                core = %self.core.config.core,
-                groups,
-                "waiting for {} at the first start: a group forms once all its first members have met. \
-                 A node whose data directory is lost comes back by `sunstar ctl member replace`",
-                names.join(", ")
-            );
         }
     }
 }

@@ -7,53 +7,33 @@ use sunstar_wal as wal;
 
 use super::stream::SnapshotStream;
 use super::{Install, Making, Purpose};
-use crate::Reactor;
 use crate::core::Core;
 use crate::effects::Effects;
+use crate::host::Host;
 use crate::replica::Replica;
 
-impl Reactor {
-    pub(crate) fn snapshot_written(&mut self, now: Time, number: u64) {
-        if let Some(making) = self.core.snapshots.piece_written(number) {
-            let Some(i) = self.position(making.group) else { return };
-            self.touch(i);
-            self.core.made(making, &mut self.replicas[i], now);
-        }
+pub(crate) fn snapshot_written(host: &mut Host, now: Time, number: u64) {
+    if let Some(making) = host.core.snapshots.piece_written(number) {
+        let Some(i) = host.position(making.group) else { return };
+        host.touch(i);
+        host.core.made(making, &mut host.replicas[i], now);
     }
+}
 
-    /// The disk had no room for a snapshot: the one in the making is gone. A received one is to be sent
-    /// again, by whoever sent it.
-    pub(crate) fn snapshot_failed(&mut self, now: Time, number: u64) {
-        let Some(making) = self.core.snapshots.piece_failed(now, number) else { return };
-        self.core.persistence.give_way(making.stream.frozen_bytes());
-        if let Some(i) = self.position(making.group) {
-            self.touch(i);
-            self.core.not_made(making, &mut self.replicas[i]);
-        }
-    }
-
-    /// Begins to write the received state that has waited longest and is still wanted. One that is not must not
-    /// be written: its file would take the place of a later one's, from which the log goes on.
-    pub(crate) fn begin_install(&mut self, now: Time, effects: &mut Effects) {
-        while let Some((group, meta, install)) = self.core.snapshots.next_install() {
-            let Some(i) = self.position(group) else {
-                self.core.remains.add_machine(install.machine);
-                continue;
-            };
-            let replica = &self.replicas[i];
-            let wanted = replica.wants_state(meta.index);
-            let passed = replica.has_passed(install.cut.as_ref());
-            if wanted && !passed && self.may_skip(now, i, meta.index) {
-                return self.core.make_install((group, meta, install), effects);
-            }
-            self.core.give_up(install, &mut self.replicas[i]);
-        }
+/// The disk had no room for a snapshot: the one in the making is gone. A received one is to be sent
+/// again, by whoever sent it.
+pub(crate) fn snapshot_failed(host: &mut Host, now: Time, number: u64) {
+    let Some(making) = host.core.snapshots.piece_failed(now, number) else { return };
+    host.core.persistence.give_way(making.stream.frozen_bytes());
+    if let Some(i) = host.position(making.group) {
+        host.touch(i);
+        host.core.not_made(making, &mut host.replicas[i]);
     }
 }
 
 impl Core {
     /// Begins to write a received state.
-    fn make_install(
+    pub(crate) fn make_install(
         &mut self,
         (group, meta, install): (GroupId, SnapshotMeta, Install),
         effects: &mut Effects,
@@ -105,7 +85,7 @@ impl Core {
     }
 
     /// A received state is not installed.
-    fn give_up(&mut self, install: Install, replica: &mut Replica) {
+    pub(crate) fn give_up(&mut self, install: Install, replica: &mut Replica) {
         let Install { from, transfer, bytes, machine, .. } = install;
         self.remains.add_machine(machine);
         replica.end_receiving(self, (from, transfer, bytes), false);

@@ -4,11 +4,11 @@
 //! one (`transfer`), and to load a file (`stream`). `storage` and `merging` decide when one is needed.
 
 pub(crate) mod chunk;
-mod making;
+pub(crate) mod making;
 mod receiving;
 mod sendings;
 pub(crate) mod stream;
-mod transfer;
+pub(crate) mod transfer;
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -22,7 +22,7 @@ use self::receiving::Receiving;
 use self::sendings::Sendings;
 use self::stream::SnapshotStream;
 use crate::effects::{Effects, SnapshotWrite};
-use crate::memory::{Cost, Holder};
+use crate::memory::cost::{Cost, Holder};
 use crate::peers::Peers;
 
 /// How long after the disk had no room for a snapshot the next may be begun.
@@ -166,7 +166,7 @@ impl Snapshots {
     }
 
     /// The received state that has waited longest to be written.
-    fn next_install(&mut self) -> Option<(GroupId, SnapshotMeta, Install)> {
+    pub(crate) fn next_install(&mut self) -> Option<(GroupId, SnapshotMeta, Install)> {
         self.installs.pop_front()
     }
 

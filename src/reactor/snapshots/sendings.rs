@@ -23,7 +23,7 @@ use sunstar_wire::peer::PeerBody;
 
 use super::chunk::ChunkAck;
 use super::stream::{PIECE_BYTES, SnapshotStream};
-use crate::memory::{Cost, Holder, READ_WITHIN};
+use crate::memory::cost::{Cost, Holder, READ_WITHIN};
 use crate::peers::Peers;
 
 /// Transfers of one core at once, at most.

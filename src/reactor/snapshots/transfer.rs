@@ -24,8 +24,8 @@ use super::chunk::{Chunk, ChunkAck};
 use super::receiving::{Receiving, Sender, Taken};
 use super::sendings::{FrozenMax, Progress};
 use super::stream::PIECE_BYTES;
-use crate::Reactor;
 use crate::core::Core;
+use crate::host::Host;
 use crate::replica::Replica;
 
 /// Bytes of snapshots that a node takes in, at most, beyond what it may hold anyway.
@@ -230,28 +230,26 @@ impl Replica {
     }
 }
 
-impl Reactor {
-    /// Ends a transfer whose state costs too much. The follower asks again.
-    pub(crate) fn drop_sending(&mut self, now: Time, group: GroupId, to: NodeId) {
-        self.core.snapshots.sendings.drop_dear((group, to));
-        if let Some(i) = self.position(group) {
-            self.step_raft(now, i, raft::Input::SnapshotFailed { to });
-        }
+/// Ends a transfer whose state costs too much. The follower asks again.
+pub(crate) fn drop_sending(host: &mut Host, now: Time, group: GroupId, to: NodeId) {
+    host.core.snapshots.sendings.drop_dear((group, to));
+    if let Some(i) = host.position(group) {
+        host.step_raft(now, i, raft::Input::SnapshotFailed { to });
     }
+}
 
-    /// Goes on with the states that are received, a piece of each in turn, as far as one turn may.
-    pub(crate) fn restore_received(&mut self) {
-        let mut left = TURN_BYTES;
-        while left > 0 {
-            let Some(group) = self.core.snapshots.restoring.pop_front() else { break };
-            let Some(i) = self.position(group) else { continue };
-            self.touch(i);
-            let restored = self.replicas[i].restore_piece(&mut self.core);
-            let (bytes, more) = restored.unwrap_or_default();
-            left = left.saturating_sub(bytes);
-            if more {
-                self.core.snapshots.restoring.push_back(group);
-            }
+/// Goes on with the states that are received, a piece of each in turn, as far as one turn may.
+pub(crate) fn restore_received(host: &mut Host) {
+    let mut left = TURN_BYTES;
+    while left > 0 {
+        let Some(group) = host.core.snapshots.restoring.pop_front() else { break };
+        let Some(i) = host.position(group) else { continue };
+        host.touch(i);
+        let restored = host.replicas[i].restore_piece(&mut host.core);
+        let (bytes, more) = restored.unwrap_or_default();
+        left = left.saturating_sub(bytes);
+        if more {
+            host.core.snapshots.restoring.push_back(group);
         }
     }
 }

@@ -28,43 +28,48 @@ use sunstar_base::{Mistake, Time, makes};
 use sunstar_raft::{Message, MessageBody};
 use sunstar_wal::SegmentId;
 
-use crate::Reactor;
+use crate::core::Core;
+use crate::host::Host;
+use crate::leadership::Handovers;
 
-impl Reactor {
-    /// A segment could not be made. If it was to be the only spare, what is led here had better be led
-    /// elsewhere, at once, so that clients wait for the successor instead of being refused.
-    pub(crate) fn segment_failed(&mut self, now: Time, segment: SegmentId) {
-        let was_full = self.core.persistence.is_full();
-        self.core.persistence.segment_failed(segment, now);
-        if self.core.persistence.is_full() && !was_full {
-            tracing::warn!(core = %self.core.config.core, "the disk is full: writes are refused");
-            for i in 0..self.replicas.len() {
-                if self.replicas[i].is_leader() {
-                    self.touch(i);
-                    self.replicas[i].move_off(&self.core, now);
-                }
+/// A segment could not be made. If it was to be the only spare, what is led here had better be led
+/// elsewhere, at once, so that clients wait for the successor instead of being refused.
+pub(crate) fn segment_failed(
+    host: &mut Host,
+    handovers: &mut Handovers,
+    now: Time,
+    segment: SegmentId,
+) {
+    let was_full = host.core.persistence.is_full();
+    host.core.persistence.segment_failed(segment, now);
+    if host.core.persistence.is_full() && !was_full {
+        tracing::warn!(core = %host.core.config.core, "the disk is full: writes are refused");
+        for i in 0..host.replicas.len() {
+            if host.replicas[i].is_leader() {
+                host.touch(i);
+                host.replicas[i].move_off(&host.core, now);
             }
-            self.review_leadership_soon(now);
         }
+        handovers.review_soon(&host.core, now);
     }
+}
 
-    /// A segment is there.
-    pub(crate) fn segment_ready(&mut self, segment: SegmentId) {
-        if self.core.persistence.is_full() {
-            tracing::info!(core = %self.core.config.core, "the disk has room again");
-        }
-        self.core.persistence.segment_ready(segment);
+/// A segment is there.
+pub(crate) fn segment_ready(core: &mut Core, segment: SegmentId) {
+    if core.persistence.is_full() {
+        tracing::info!(core = %core.config.core, "the disk has room again");
     }
+    core.persistence.segment_ready(segment);
+}
 
-    /// Whether a message is not heard because the disk is full. It counts as lost on the way.
-    pub(crate) fn is_declined(&self, message: &Message) -> bool {
-        match &message.body {
-            MessageBody::TimeoutNow => self.core.persistence.is_full(),
-            MessageBody::Append { entries, .. } => {
-                let low = self.core.persistence.is_reserve_low();
-                !entries.is_empty() && low && !makes(Mistake::ReserveUsedUp)
-            }
-            _ => false,
+/// Whether a message is not heard because the disk is full. It counts as lost on the way.
+pub(crate) fn is_declined(core: &Core, message: &Message) -> bool {
+    match &message.body {
+        MessageBody::TimeoutNow => core.persistence.is_full(),
+        MessageBody::Append { entries, .. } => {
+            let low = core.persistence.is_reserve_low();
+            !entries.is_empty() && low && !makes(Mistake::ReserveUsedUp)
         }
+        _ => false,
     }
 }

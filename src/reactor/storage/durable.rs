@@ -4,47 +4,46 @@ use sunstar_base::{Index, Term, Time};
 use sunstar_raft as raft;
 
 use super::persistence::Release;
-use crate::Reactor;
+use crate::host::Host;
 use crate::replica::Replica;
 
-impl Reactor {
-    /// Delivers what has become durable.
-    pub(crate) fn release(&mut self, now: Time, ready: Vec<Release>) {
-        for release in ready {
-            match release {
-                Release::Appended(group, term, index) => {
-                    let Some(i) = self.position(group) else { continue };
-                    self.replicas[i].appended(now, term, index);
-                    self.touch_if_wanted(i);
-                }
-                Release::Message(group, message) if message.to == self.core.config.node => {
-                    let Some(i) = self.position(group) else { continue };
-                    self.step_raft(now, i, raft::Input::Message(message));
-                }
-                // What a replica vouched for that has gone since, it vouches for no longer.
-                Release::Message(group, message) => {
-                    if let Some(i) = self.position(group) {
-                        self.replicas[i].send(&mut self.core, now, &message);
-                    }
-                }
-                Release::Retired(group) => self.retired(group),
+/// Delivers what has become durable.
+pub(crate) fn release(host: &mut Host, now: Time, ready: Vec<Release>) {
+    for release in ready {
+        match release {
+            Release::Appended(group, term, index) => {
+                let Some(i) = host.position(group) else { continue };
+                host.replicas[i].appended(now, term, index);
+                host.touch_if_wanted(i);
             }
+            Release::Message(group, message) if message.to == host.core.config.node => {
+                let Some(i) = host.position(group) else { continue };
+                host.step_raft(now, i, raft::Input::Message(message));
+            }
+            // What a replica vouched for that has gone since, it vouches for no longer.
+            Release::Message(group, message) => {
+                if let Some(i) = host.position(group) {
+                    host.replicas[i].send(&mut host.core, now, &message);
+                }
+            }
+            // The log has it that the group is gone: its snapshots may go too.
+            Release::Retired(group) => host.core.snapshots.remove(&[group]),
         }
     }
+}
 
-    /// Applied entries leave memory, the oldest first, where there are too many.
-    pub(crate) fn let_go_of_entries(&mut self, now: Time) {
-        while let Some(oldest) =
-            self.core.retention.trailing.excess(self.core.config.entries_memory_max)
-        {
-            if let Some(i) = self.position(oldest.group) {
-                let stored_from = self.core.persistence.log().first_stored(oldest.group);
-                if !self.replicas[i].evict(now, oldest.upto, stored_from) {
-                    return;
-                }
+/// Applied entries leave memory, the oldest first, where there are too many.
+pub(crate) fn let_go_of_entries(host: &mut Host, now: Time) {
+    while let Some(oldest) =
+        host.core.retention.trailing.excess(host.core.config.entries_memory_max)
+    {
+        if let Some(i) = host.position(oldest.group) {
+            let stored_from = host.core.persistence.log().first_stored(oldest.group);
+            if !host.replicas[i].evict(now, oldest.upto, stored_from) {
+                return;
             }
-            self.core.retention.trailing.let_go();
         }
+        host.core.retention.trailing.let_go();
     }
 }
 

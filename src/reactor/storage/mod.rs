@@ -4,11 +4,11 @@
 //! writes, to release what waited for them (`durable`), to read entries back (`old_entries`) and to free segments
 //! (`rewriting`). `disk_full` says what goes on without room.
 
-mod disk_full;
-mod durable;
-mod old_entries;
+pub(crate) mod disk_full;
+pub(crate) mod durable;
+pub(crate) mod old_entries;
 pub(crate) mod persistence;
-mod rewriting;
+pub(crate) mod rewriting;
 mod segment_waits;
 mod trailing;
 

@@ -18,8 +18,10 @@ use sunstar_base::{GroupId, Index, NodeId, Time};
 use sunstar_raft as raft;
 use sunstar_wal::{BatchNumber, Stretch};
 
+use super::rewriting::rewrite_read;
+use crate::convert;
 use crate::effects::{Effects, LogRead};
-use crate::{Reactor, convert};
+use crate::host::Host;
 
 /// Reads under way at once, at most: each holds its bytes in memory.
 const READS_MAX: usize = 4;
@@ -64,78 +66,76 @@ impl OldEntries {
     }
 }
 
-impl Reactor {
-    /// Begins reads that wait, a few at a time.
-    pub(crate) fn read_old_entries(&mut self, now: Time, effects: &mut Effects) {
-        while self.core.retention.old_entries.reading.len() < READS_MAX
-            && let Some(wanted) = self.core.retention.old_entries.waiting.pop_front()
-        {
-            let cheaper = self.is_snapshot_cheaper(wanted);
-            let log = self.core.persistence.log_mut();
-            let stretch = match wanted {
-                Wanted::Entries { .. } if cheaper => None,
-                Wanted::Entries { group, from, .. } => log.begin_read(group, from, READ_BYTES_MAX),
-                Wanted::Copies(from) => log.begin_rewrite(from, READ_BYTES_MAX),
-            };
-            match (stretch, wanted) {
-                (Some(stretch), _) => {
-                    effects.log_reads.push(self.core.retention.old_entries.begin(wanted, stretch));
-                }
-                (None, Wanted::Entries { group, from, to }) => {
-                    self.entries_read(now, group, (to, from), Vec::new());
-                }
-                (None, Wanted::Copies(_)) => self.rewrite_read(None),
+/// Begins reads that wait, a few at a time.
+pub(crate) fn read_old_entries(host: &mut Host, now: Time, effects: &mut Effects) {
+    while host.core.retention.old_entries.reading.len() < READS_MAX
+        && let Some(wanted) = host.core.retention.old_entries.waiting.pop_front()
+    {
+        let cheaper = is_snapshot_cheaper(host, wanted);
+        let log = host.core.persistence.log_mut();
+        let stretch = match wanted {
+            Wanted::Entries { .. } if cheaper => None,
+            Wanted::Entries { group, from, .. } => log.begin_read(group, from, READ_BYTES_MAX),
+            Wanted::Copies(from) => log.begin_rewrite(from, READ_BYTES_MAX),
+        };
+        match (stretch, wanted) {
+            (Some(stretch), _) => {
+                effects.log_reads.push(host.core.retention.old_entries.begin(wanted, stretch));
             }
-        }
-    }
-
-    /// Whether a follower had better be sent a snapshot than the entries it lacks.
-    fn is_snapshot_cheaper(&self, wanted: Wanted) -> bool {
-        let Wanted::Entries { group, from, .. } = wanted else { return false };
-        // Where a lane goes on is little, but the state that lacks what is before it is not.
-        let Some(i) = self.position(group).filter(|_| group.lane() == 0) else { return false };
-        let (replica, log) = (&self.replicas[i], self.core.persistence.log());
-        // A state that is made of several logs may be behind what is wanted of this one.
-        let covered = replica.covers(group);
-        if covered <= from {
-            return false;
-        }
-        let rest = log.span_from(group, covered.next()).unwrap_or_default();
-        let saved = log.span_from(group, from).map(|span| span.saturating_sub(rest));
-        let in_memory = self.core.config.entries_memory_max;
-        saved.is_some_and(|saved| prefers_snapshot(saved, replica.machine.bytes(), in_memory))
-    }
-
-    /// A read is done.
-    pub(crate) fn log_read(&mut self, now: Time, read: u64, bytes: &[u8]) {
-        let (wanted, stretch) = self.core.retention.old_entries.end(read);
-        self.core.persistence.log_mut().end_read(&stretch);
-        let found = stretch.decode(bytes);
-        match wanted {
-            Wanted::Copies(_) => self.rewrite_read(Some((&stretch, found))),
-            Wanted::Entries { group, from, to } => {
-                let records = found.unwrap_or_else(|error| {
-                    tracing::warn!(%group, follower = %to, %error, "entries read back are damaged");
-                    Vec::new()
-                });
-                let records = records.into_iter().map(|(_, record)| record);
-                let entries = records.map_while(convert::entry_of).collect();
-                self.entries_read(now, group, (to, from), entries);
+            (None, Wanted::Entries { group, from, to }) => {
+                entries_read(host, now, group, (to, from), Vec::new());
             }
+            (None, Wanted::Copies(_)) => rewrite_read(&mut host.core, None),
         }
     }
+}
 
-    /// What a follower lacks was read; nothing if it is gone.
-    fn entries_read(
-        &mut self,
-        now: Time,
-        group: GroupId,
-        (to, from): (NodeId, Index),
-        entries: Vec<raft::Entry>,
-    ) {
-        if let Some(i) = self.position(group) {
-            self.step_raft(now, i, raft::Input::EntriesRead { to, from, entries });
+/// Whether a follower had better be sent a snapshot than the entries it lacks.
+fn is_snapshot_cheaper(host: &Host, wanted: Wanted) -> bool {
+    let Wanted::Entries { group, from, .. } = wanted else { return false };
+    // Where a lane goes on is little, but the state that lacks what is before it is not.
+    let Some(i) = host.position(group).filter(|_| group.lane() == 0) else { return false };
+    let (replica, log) = (&host.replicas[i], host.core.persistence.log());
+    // A state that is made of several logs may be behind what is wanted of this one.
+    let covered = replica.covers(group);
+    if covered <= from {
+        return false;
+    }
+    let rest = log.span_from(group, covered.next()).unwrap_or_default();
+    let saved = log.span_from(group, from).map(|span| span.saturating_sub(rest));
+    let in_memory = host.core.config.entries_memory_max;
+    saved.is_some_and(|saved| prefers_snapshot(saved, replica.machine.bytes(), in_memory))
+}
+
+/// A read is done.
+pub(crate) fn log_read(host: &mut Host, now: Time, read: u64, bytes: &[u8]) {
+    let (wanted, stretch) = host.core.retention.old_entries.end(read);
+    host.core.persistence.log_mut().end_read(&stretch);
+    let found = stretch.decode(bytes);
+    match wanted {
+        Wanted::Copies(_) => rewrite_read(&mut host.core, Some((&stretch, found))),
+        Wanted::Entries { group, from, to } => {
+            let records = found.unwrap_or_else(|error| {
+                tracing::warn!(%group, follower = %to, %error, "entries read back are damaged");
+                Vec::new()
+            });
+            let records = records.into_iter().map(|(_, record)| record);
+            let entries = records.map_while(convert::entry_of).collect();
+            entries_read(host, now, group, (to, from), entries);
         }
+    }
+}
+
+/// What a follower lacks was read; nothing if it is gone.
+fn entries_read(
+    host: &mut Host,
+    now: Time,
+    group: GroupId,
+    (to, from): (NodeId, Index),
+    entries: Vec<raft::Entry>,
+) {
+    if let Some(i) = host.position(group) {
+        host.step_raft(now, i, raft::Input::EntriesRead { to, from, entries });
     }
 }
 

@@ -24,8 +24,12 @@ use sunstar_wal::{BatchNumber, EntryRecord, Holder, LogError, SegmentId, Stretch
 
 use super::Rewriting;
 use super::old_entries::Wanted;
-use crate::Reactor;
+use crate::core::Core;
 use crate::effects::Effects;
+use crate::host::Host;
+use crate::memory::shrinking::cover_shrunk;
+use crate::merging::outlet::{ask_to_cover, may_skip};
+use crate::merging::turn::cover_lanes;
 
 /// What part of a segment is written again at most to free it: as much is the log's work increased.
 const REWRITTEN_PART: u64 = 8;
@@ -34,139 +38,149 @@ const REWRITTEN_PART: u64 = 8;
 /// named and flushed.
 const SNAPSHOT_PART: u64 = 64;
 
-impl Reactor {
-    /// Goes on with the snapshot in the making. Frees the oldest segment where there are too many.
-    pub(crate) fn free_segments(&mut self, now: Time, effects: &mut Effects) {
-        self.core.snapshots.write_due_piece(effects);
-        if self.core.snapshots.can_make(now) {
-            self.begin_install(now, effects);
-        }
-        if self.core.snapshots.can_make(now) {
-            self.cover_lanes(effects);
-        }
-        if self.core.snapshots.can_make(now) {
-            self.cover_shrunk(effects);
-        }
-        let can_make = self.core.snapshots.can_make(now);
-        let log = self.core.persistence.log();
-        let enough = log.live_segments() <= self.core.config.live_segments_max;
-        if self.core.retention.rewriting.is_some() {
-            self.go_on_rewriting();
-        } else if let Some(oldest) = log.oldest_segment()
-            && can_make
-            && !(enough || log.has_staged_copies())
-        {
-            self.free_segment(now, oldest, effects);
-        }
+/// Goes on with the snapshot in the making. Frees the oldest segment where there are too many.
+pub(crate) fn free_segments(host: &mut Host, now: Time, effects: &mut Effects) {
+    host.core.snapshots.write_due_piece(effects);
+    if host.core.snapshots.can_make(now) {
+        begin_install(host, now, effects);
     }
-
-    fn free_segment(&mut self, now: Time, segment: SegmentId, effects: &mut Effects) {
-        let mut holders = Vec::new();
-        self.core.persistence.log().groups_holding_oldest(&mut holders);
-        if holders.is_empty() {
-            return;
-        }
-        let bytes: u64 = holders.iter().map(|holder| holder.bytes as u64).sum();
-        let little = bytes <= self.core.config.segment_bytes / REWRITTEN_PART
-            && !self.core.persistence.is_reserve_low();
-        let readable = self.core.retention.unreadable != Some(segment);
-        let heaviest = holders.iter().filter_map(|holder| self.weight(holder)).max();
-        let is_better_covered = |(bytes, i): (usize, usize)| bytes as u64 > self.snapshot_cost(i);
-        if little && readable && !heaviest.is_some_and(is_better_covered) {
-            self.begin_rewriting(segment);
-        } else if let Some((_, i)) = heaviest {
-            // If not now, then in the turn in which its call ends.
-            if !self.replicas[i].machine.is_suspended() {
-                self.core.make_trim(&self.replicas[i], effects);
-            }
-        } else if holders.iter().any(|holder| self.is_to_be_covered(now, holder.group)) {
-            // The state of a lane's group is elsewhere: its snapshot is awaited.
-        } else if readable {
-            self.begin_rewriting(segment);
-        }
+    if host.core.snapshots.can_make(now) {
+        cover_lanes(host, effects);
     }
-
-    fn begin_rewriting(&mut self, segment: SegmentId) {
-        let (next, found) = (BatchNumber::default(), Vec::new());
-        self.core.retention.rewriting = Some(Rewriting { segment, next, reads: false, found });
-        self.go_on_rewriting();
+    if host.core.snapshots.can_make(now) {
+        cover_shrunk(host, effects);
     }
+    let can_make = host.core.snapshots.can_make(now);
+    let log = host.core.persistence.log();
+    let enough = log.live_segments() <= host.core.config.live_segments_max;
+    if host.core.retention.rewriting.is_some() {
+        go_on_rewriting(host);
+    } else if let Some(oldest) = log.oldest_segment()
+        && can_make
+        && !(enough || log.has_staged_copies())
+    {
+        free_segment(host, now, oldest, effects);
+    }
+}
 
-    /// What a snapshot of a group's replica would free, and where that is, if there is anything to
-    /// take a snapshot of.
-    fn weight(&self, holder: &Holder) -> Option<(usize, usize)> {
-        let i = self.position(holder.group)?;
-        let replica = &self.replicas[i];
-        let frees = if replica.lanes.is_stateless() {
-            replica.place_covered().is_some()
-        } else {
-            replica.durable.snapshot_index < replica.covers(holder.group) && self.may_cover(i)
+fn free_segment(host: &mut Host, now: Time, segment: SegmentId, effects: &mut Effects) {
+    let mut holders = Vec::new();
+    host.core.persistence.log().groups_holding_oldest(&mut holders);
+    if holders.is_empty() {
+        return;
+    }
+    let bytes: u64 = holders.iter().map(|holder| holder.bytes as u64).sum();
+    let little = bytes <= host.core.config.segment_bytes / REWRITTEN_PART
+        && !host.core.persistence.is_reserve_low();
+    let readable = host.core.retention.unreadable != Some(segment);
+    let heaviest = holders.iter().filter_map(|holder| weight(host, holder)).max();
+    let is_better_covered = |(bytes, i): (usize, usize)| bytes as u64 > snapshot_cost(host, i);
+    if little && readable && !heaviest.is_some_and(is_better_covered) {
+        begin_rewriting(host, segment);
+    } else if let Some((_, i)) = heaviest {
+        // If not now, then in the turn in which its call ends.
+        if !host.replicas[i].machine.is_suspended() {
+            host.core.make_trim(&host.replicas[i], effects);
+        }
+    } else if holders.iter().any(|holder| is_to_be_covered(host, now, holder.group)) {
+        // The state of a lane's group is elsewhere: its snapshot is awaited.
+    } else if readable {
+        begin_rewriting(host, segment);
+    }
+}
+
+fn begin_rewriting(host: &mut Host, segment: SegmentId) {
+    let (next, found) = (BatchNumber::default(), Vec::new());
+    host.core.retention.rewriting = Some(Rewriting { segment, next, reads: false, found });
+    go_on_rewriting(host);
+}
+
+/// What a snapshot of a group's replica would free, and where that is, if there is anything to
+/// take a snapshot of.
+fn weight(host: &Host, holder: &Holder) -> Option<(usize, usize)> {
+    let i = host.position(holder.group)?;
+    let replica = &host.replicas[i];
+    let frees = if replica.lanes.is_stateless() {
+        replica.place_covered().is_some()
+    } else {
+        replica.durable.snapshot_index < replica.covers(holder.group) && host.may_cover(i)
+    };
+    frees.then_some((holder.bytes, i))
+}
+
+/// What a snapshot of a replica's state costs, as bytes of entries written again.
+fn snapshot_cost(host: &Host, i: usize) -> u64 {
+    host.replicas[i].machine.bytes() + host.core.config.segment_bytes / SNAPSHOT_PART
+}
+
+/// Whether a lane waits for a snapshot of its group's state.
+fn is_to_be_covered(host: &mut Host, now: Time, group: GroupId) -> bool {
+    host.position(group).is_some_and(|i| ask_to_cover(host, now, i))
+}
+
+/// Copies what was read, or has the next part of the segment read.
+fn go_on_rewriting(host: &mut Host) {
+    // The rest of a full disk is for terms and votes.
+    let low = host.core.persistence.is_reserve_low();
+    let log = host.core.persistence.log();
+    let (oldest, busy) = (log.oldest_segment(), log.has_staged_copies());
+    let Some(rewriting) = &mut host.core.retention.rewriting else { return };
+    let found = std::mem::take(&mut rewriting.found);
+    if low || oldest != Some(rewriting.segment) {
+        host.core.retention.rewriting = None;
+    } else if !found.is_empty() {
+        for (group, record) in found {
+            copy_entry(host, group, record);
+        }
+    } else if !rewriting.reads && !busy {
+        rewriting.reads = true;
+        host.core.retention.old_entries.want(Wanted::Copies(rewriting.next));
+    }
+}
+
+fn copy_entry(host: &mut Host, group: GroupId, record: EntryRecord) {
+    let Some(i) = host.position(group) else { return };
+    let (raft, index) = (&host.replicas[i].raft, record.index);
+    if index <= raft.applied_index() || raft.term_at(index) == Some(record.term) {
+        host.core.persistence.log_mut().stage_copy(group, record);
+    }
+}
+
+/// A part of the segment was read; nothing of it is needed any more, or it cannot be read: then
+/// snapshots must free it.
+pub(super) fn rewrite_read(core: &mut Core, read: Option<(&Stretch, Result<Found, LogError>)>) {
+    let Some(rewriting) = &mut core.retention.rewriting else { return };
+    rewriting.reads = false;
+    match read {
+        Some((stretch, Ok(found))) if stretch.segment == rewriting.segment => {
+            rewriting.next = stretch.last_batch().next();
+            rewriting.found = found;
+        }
+        Some((stretch, Err(error))) => {
+            let segment = stretch.segment;
+            tracing::warn!(%segment, %error, "a segment cannot be written again: it is damaged");
+            core.retention.unreadable = Some(segment);
+            core.retention.rewriting = None;
+        }
+        _ => core.retention.rewriting = None,
+    }
+}
+
+/// Begins to write the received state that has waited longest and is still wanted. One that is not must not
+/// be written: its file would take the place of a later one's, from which the log goes on.
+fn begin_install(host: &mut Host, now: Time, effects: &mut Effects) {
+    while let Some((group, meta, install)) = host.core.snapshots.next_install() {
+        let Some(i) = host.position(group) else {
+            host.core.remains.add_machine(install.machine);
+            continue;
         };
-        frees.then_some((holder.bytes, i))
-    }
-
-    /// What a snapshot of a replica's state costs, as bytes of entries written again.
-    fn snapshot_cost(&self, i: usize) -> u64 {
-        self.replicas[i].machine.bytes() + self.core.config.segment_bytes / SNAPSHOT_PART
-    }
-
-    /// Whether a snapshot of a state may take the place of what is in its logs.
-    pub(crate) fn may_cover(&self, i: usize) -> bool {
-        let replica = &self.replicas[i];
-        !replica.is_quarantined() && !replica.keeps_logs(self.core.config.node)
-    }
-
-    /// Whether a lane waits for a snapshot of its group's state.
-    fn is_to_be_covered(&mut self, now: Time, group: GroupId) -> bool {
-        self.position(group).is_some_and(|i| self.ask_to_cover(now, i))
-    }
-
-    /// Copies what was read, or has the next part of the segment read.
-    fn go_on_rewriting(&mut self) {
-        // The rest of a full disk is for terms and votes.
-        let low = self.core.persistence.is_reserve_low();
-        let log = self.core.persistence.log();
-        let (oldest, busy) = (log.oldest_segment(), log.has_staged_copies());
-        let Some(rewriting) = &mut self.core.retention.rewriting else { return };
-        let found = std::mem::take(&mut rewriting.found);
-        if low || oldest != Some(rewriting.segment) {
-            self.core.retention.rewriting = None;
-        } else if !found.is_empty() {
-            for (group, record) in found {
-                self.copy(group, record);
-            }
-        } else if !rewriting.reads && !busy {
-            rewriting.reads = true;
-            self.core.retention.old_entries.want(Wanted::Copies(rewriting.next));
+        let replica = &host.replicas[i];
+        let wanted = replica.wants_state(meta.index);
+        let passed = replica.has_passed(install.cut.as_ref());
+        if wanted && !passed && may_skip(host, now, i, meta.index) {
+            return host.core.make_install((group, meta, install), effects);
         }
-    }
-
-    fn copy(&mut self, group: GroupId, record: EntryRecord) {
-        let Some(i) = self.position(group) else { return };
-        let (raft, index) = (&self.replicas[i].raft, record.index);
-        if index <= raft.applied_index() || raft.term_at(index) == Some(record.term) {
-            self.core.persistence.log_mut().stage_copy(group, record);
-        }
-    }
-
-    /// A part of the segment was read; nothing of it is needed any more, or it cannot be read: then
-    /// snapshots must free it.
-    pub(super) fn rewrite_read(&mut self, read: Option<(&Stretch, Result<Found, LogError>)>) {
-        let Some(rewriting) = &mut self.core.retention.rewriting else { return };
-        rewriting.reads = false;
-        match read {
-            Some((stretch, Ok(found))) if stretch.segment == rewriting.segment => {
-                rewriting.next = stretch.last_batch().next();
-                rewriting.found = found;
-            }
-            Some((stretch, Err(error))) => {
-                let segment = stretch.segment;
-                tracing::warn!(%segment, %error, "a segment cannot be written again: it is damaged");
-                self.core.retention.unreadable = Some(segment);
-                self.core.retention.rewriting = None;
-            }
-            _ => self.core.retention.rewriting = None,
-        }
+        host.core.give_up(install, &mut host.replicas[i]);
     }
 }
 

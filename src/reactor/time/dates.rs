@@ -11,7 +11,9 @@ use sunstar_base::{ClusterVersion, Micros, NodeId, Time, WallTime};
 use sunstar_raft::Configuration;
 use sunstar_wire::movement::Order;
 
-use crate::Reactor;
+use super::Alarms;
+use crate::core::Core;
+use crate::host::Host;
 
 /// By so much a date may be off before the log corrects it: clocks that are set by NTP are never apart by as much, and
 /// messages seldom take so long.
@@ -20,28 +22,28 @@ const OFF_MAX: Micros = Micros::from_millis(50);
 /// When what could not be decided is looked at again.
 const AGAIN_AFTER: Micros = Micros::from_millis(500);
 
-impl Reactor {
+impl Alarms {
     /// Whoever begins to lead a group, or to go by rules that know dates, looks at them; and again when the log has set
     /// the date, since clocks may have changed while that entry was on its way.
-    pub(crate) fn note_dates(&mut self, now: Time, i: usize) {
-        let replica = &mut self.replicas[i];
+    pub(crate) fn note_dates(&mut self, host: &mut Host, now: Time, i: usize) {
+        let replica = &mut host.replicas[i];
         let version = replica.machine.version();
         if replica.is_leader() && version > ClusterVersion::FIRST {
             let leads = Some((replica.raft.term(), replica.machine.date_ahead()));
             if std::mem::replace(&mut replica.time.dated, leads) != leads {
-                self.alarms.dates_at = Some(now);
+                self.dates_at = Some(now);
             }
         }
     }
 
     /// Compares the dates of the groups led here with the members' clocks, if one of those has changed.
-    pub(crate) fn correct_dates(&mut self, now: Time) {
-        if self.alarms.dates_at.is_none_or(|at| at > now) {
+    pub(crate) fn correct_dates(&mut self, host: &mut Host, now: Time) {
+        if self.dates_at.is_none_or(|at| at > now) {
             return;
         }
-        self.alarms.dates_at = None;
-        for i in 0..self.replicas.len() {
-            let replica = &self.replicas[i];
+        self.dates_at = None;
+        for i in 0..host.replicas.len() {
+            let replica = &host.replicas[i];
             let has_dates = replica.machine.version() > ClusterVersion::FIRST;
             if !has_dates
                 || !replica.governs()
@@ -50,41 +52,40 @@ impl Reactor {
             {
                 continue;
             }
-            let log_time = self.log_time(i, now);
-            let replica = &self.replicas[i];
+            let log_time = host.log_time(i, now);
+            let replica = &host.replicas[i];
             let present = replica.machine.date_ahead();
-            let Some(ahead) = self.date_ahead(replica.raft.configuration(), log_time, present, now)
+            let Some(ahead) =
+                date_ahead(&host.core, replica.raft.configuration(), log_time, present, now)
             else {
-                self.alarms.dates_at = Some(now + AGAIN_AFTER);
+                self.dates_at = Some(now + AGAIN_AFTER);
                 continue;
             };
             if ahead.abs_diff(present) > OFF_MAX.0 {
                 tracing::info!(group = %replica.group, ahead_us = ahead, "the date is set anew");
                 // Whether it comes to that is seen when it is looked at again.
-                self.alarms.dates_at = Some(now + AGAIN_AFTER);
-                let _ = self.propose_order(now, i, &Order::SetDate { ahead });
+                self.dates_at = Some(now + AGAIN_AFTER);
+                let _ = host.propose_order(now, i, &Order::SetDate { ahead });
             }
         }
     }
+}
 
-    /// What is to be added to log time for the time of day, `present` being what is; nothing while somebody who is up
-    /// has not said what time it is.
-    fn date_ahead(
-        &self,
-        members: &Configuration,
-        log_time: WallTime,
-        present: i64,
-        now: Time,
-    ) -> Option<i64> {
-        let is_there =
-            |node: &&NodeId| **node == self.core.config.node || self.core.peers.is_up(**node);
-        let walls =
-            members.voters.iter().filter(is_there).map(|&node| self.core.wall_of(node, now));
-        let mut ahead = walls
-            .map(|wall| Some(wall?.0.wrapping_sub(log_time.0).cast_signed()))
-            .collect::<Option<Vec<i64>>>()?;
-        ahead.sort_unstable();
-        let last = ahead.len().checked_sub(1)?;
-        Some(present.clamp(ahead[last / 2], ahead[last.div_ceil(2)]))
-    }
+/// What is to be added to log time for the time of day, `present` being what is; nothing while somebody who is up
+/// has not said what time it is.
+fn date_ahead(
+    core: &Core,
+    members: &Configuration,
+    log_time: WallTime,
+    present: i64,
+    now: Time,
+) -> Option<i64> {
+    let is_there = |node: &&NodeId| **node == core.config.node || core.peers.is_up(**node);
+    let walls = members.voters.iter().filter(is_there).map(|&node| core.wall_of(node, now));
+    let mut ahead = walls
+        .map(|wall| Some(wall?.0.wrapping_sub(log_time.0).cast_signed()))
+        .collect::<Option<Vec<i64>>>()?;
+    ahead.sort_unstable();
+    let last = ahead.len().checked_sub(1)?;
+    Some(present.clamp(ahead[last / 2], ahead[last.div_ceil(2)]))
 }

@@ -13,9 +13,9 @@
 
 use sunstar_base::{Bytes, Index, Micros, Mistake, Time, WallTime, makes};
 
-use super::Expiring;
-use crate::Reactor;
+use super::{Alarms, Expiring};
 use crate::core::Core;
+use crate::host::Host;
 use crate::replica::Replica;
 
 /// Between two entries proposed for keys that nobody asks for, at least.
@@ -24,33 +24,33 @@ const PAUSE: Micros = Micros::from_millis(100);
 /// When it is tried again, if an entry could not be proposed.
 const RETRY_AFTER: Micros = Micros::from_millis(20);
 
-impl Reactor {
+impl Alarms {
     /// Sees to it that a turn comes when the first key of a replica is due.
-    pub(crate) fn note_expiry(&mut self, now: Time, i: usize) {
-        let replica = &mut self.replicas[i];
+    pub(crate) fn note_expiry(&mut self, host: &mut Host, now: Time, i: usize) {
+        let replica = &mut host.replicas[i];
         if makes(Mistake::ExpiresByOwnClock) {
-            replica.machine.expire_by_own_clock(self.core.config.wall(now));
+            replica.machine.expire_by_own_clock(host.core.config.wall(now));
         }
-        let wanted = replica.next_expiry(&self.core, now);
+        let wanted = replica.next_expiry(&host.core, now);
         let before = replica.time.expiring.at;
         if before == wanted {
             return;
         }
         replica.time.expiring.at = wanted;
         if let Some(at) = before {
-            self.alarms.expiries.remove(at, i);
+            self.expiries.remove(at, i);
         }
         if let Some(at) = wanted {
-            self.alarms.expiries.insert(at, i);
+            self.expiries.insert(at, i);
         }
     }
 
-    /// Lets time pass in the groups in which a key is due.
-    pub(crate) fn expire(&mut self, now: Time) {
-        while let Some(i) = self.alarms.expiries.pop_reached(now) {
-            self.replicas[i].time.expiring.at = None;
-            self.replicas[i].let_time_pass(&mut self.core, now);
-            self.touch(i);
+    /// Lets time pass in the groups in which a key is due. `is_paused`: a backup wants nothing proposed.
+    pub(crate) fn expire(&mut self, host: &mut Host, now: Time, is_paused: bool) {
+        while let Some(i) = self.expiries.pop_reached(now) {
+            host.replicas[i].time.expiring.at = None;
+            host.replicas[i].let_time_pass(&host.core, now, is_paused);
+            host.touch(i);
         }
     }
 }
@@ -76,13 +76,13 @@ impl Replica {
     }
 
     /// Proposes an entry without commands.
-    fn let_time_pass(&mut self, core: &mut Core, now: Time) {
+    fn let_time_pass(&mut self, core: &Core, now: Time, is_paused: bool) {
         self.time.expiring.failed_at = Some(now);
         // On a full disk it can wait, unless somebody does; what clients wrote is an entry in itself.
         let persistence = &core.persistence;
         let has_room = !persistence.is_full()
             || self.time.expiring.is_awaited && !persistence.is_reserve_low();
-        let may_write = has_room && persistence.accepts() && !core.backups.is_paused();
+        let may_write = has_room && persistence.accepts() && !is_paused;
         if !may_write || self.requests.has_commands() {
             return;
         }

@@ -6,12 +6,12 @@
 mod dates;
 mod expiring;
 mod log_clock;
-mod stamps;
+pub(crate) mod stamps;
 
 use sunstar_base::{Index, Term, Time, WallTime};
 
 use self::log_clock::LogClock;
-use crate::timers::Timers;
+use crate::host::timers::Timers;
 
 /// What one replica knows of its group's time.
 #[derive(Default)]

@@ -6,9 +6,10 @@ use sunstar_raft::{EntryKind, Message, MessageBody, Raft};
 use sunstar_wire::movement::Order;
 use sunstar_wire::peer::PeerClock;
 
+use super::Alarms;
 use super::log_clock::LogClock;
-use crate::Reactor;
 use crate::core::Core;
+use crate::host::Host;
 use crate::replica::Replica;
 
 /// How long a start waits for a wall clock that was set back. One that is further behind is taken to be right.
@@ -79,61 +80,59 @@ impl Replica {
     }
 }
 
-impl Reactor {
-    /// See [`Replica::log_time`].
-    pub(crate) fn log_time(&mut self, i: usize, now: Time) -> WallTime {
-        self.replicas[i].log_time(&self.core, now)
-    }
-
-    /// How long to wait after recovery, until the wall clock shows the dates of the last entries again.
-    ///
-    /// Log time cannot go back. If all members started with clocks that are behind their logs, the dates would have to,
-    /// and every key would report an earlier expiry than it was given. Call [`Self::restart_log_time`] after the wait.
-    pub fn wall_clock_lag(&self, now: Time) -> Micros {
-        let wall = self.core.config.wall(now);
-        let lags = self.replicas.iter().filter(|it| !it.lanes.is_stateless()).map(|replica| {
-            let ahead = logged_date_ahead(&replica.raft, &replica.machine);
-            let date = replica.time.log_clock.stamp.0.saturating_add_signed(ahead);
-            Micros(date.saturating_sub(wall.0))
-        });
-        lags.filter(|&lag| lag <= LAG_MAX).max().unwrap_or_default()
-    }
-
-    /// Lets log time go on from the last entries at `now`. Only before the first step.
-    pub fn restart_log_time(&mut self, now: Time) {
-        for replica in &mut self.replicas {
-            replica.time.log_clock = LogClock::default();
-            replica.note_log_time(now);
-        }
-    }
-
+impl Alarms {
     /// Another node says what time it is.
-    pub(crate) fn clock_told(&mut self, now: Time, from: NodeId, clock: PeerClock) {
+    pub(crate) fn clock_told(
+        &mut self,
+        host: &mut Host,
+        now: Time,
+        from: NodeId,
+        clock: PeerClock,
+    ) {
         let PeerClock { group, log_time, .. } = clock;
-        if self.core.peers.note_clock(now, from, &clock) {
-            self.alarms.dates_at = Some(now);
+        if host.core.peers.note_clock(now, from, &clock) {
+            self.dates_at = Some(now);
         }
-        if let Some((i, time)) = self.position(group).zip(log_time) {
-            self.replicas[i].log_time_told(now, from, time);
+        if let Some((i, time)) = host.position(group).zip(log_time) {
+            host.replicas[i].log_time_told(now, from, time);
         }
     }
 
     /// This node's wall clock was set, or has moved away from the monotonic one.
-    pub(crate) fn wall_clock_set(&mut self, now: Time, offset: u64) {
-        self.core.config.wall_offset = offset;
-        self.alarms.dates_at = Some(now);
-        if self.core.config.core.0 > 0 {
+    pub(crate) fn wall_clock_set(&mut self, core: &mut Core, now: Time, offset: u64) {
+        core.config.wall_offset = offset;
+        self.dates_at = Some(now);
+        if core.config.core.0 > 0 {
             return;
         }
-        let wall = self.core.config.wall(now);
-        for node in self.core.peers.audience() {
+        let wall = core.config.wall(now);
+        for node in core.peers.audience() {
             // Any group of each core: nothing is said of its log time.
-            for core in 0..self.core.peers.smp(node).unwrap_or_default() {
-                let group = GroupId(core.into());
+            for number in 0..core.peers.smp(node).unwrap_or_default() {
+                let group = GroupId(number.into());
                 let clock = PeerClock { group, log_time: None, wall, clock: now };
-                self.core.peers.tell_clock(node, clock);
+                core.peers.tell_clock(node, clock);
             }
         }
+    }
+}
+
+/// How long to wait after recovery, until the wall clock shows the dates of the last entries again.
+pub(crate) fn wall_clock_lag(host: &Host, now: Time) -> Micros {
+    let wall = host.core.config.wall(now);
+    let lags = host.replicas.iter().filter(|it| !it.lanes.is_stateless()).map(|replica| {
+        let ahead = logged_date_ahead(&replica.raft, &replica.machine);
+        let date = replica.time.log_clock.stamp.0.saturating_add_signed(ahead);
+        Micros(date.saturating_sub(wall.0))
+    });
+    lags.filter(|&lag| lag <= LAG_MAX).max().unwrap_or_default()
+}
+
+/// Lets log time go on from the last entries at `now`. Only before the first step.
+pub(crate) fn restart_log_time(host: &mut Host, now: Time) {
+    for replica in &mut host.replicas {
+        replica.time.log_clock = LogClock::default();
+        replica.note_log_time(now);
     }
 }
 

@@ -4,12 +4,13 @@ use sunstar_base::limits::USER_TABLE_MAX;
 use sunstar_base::{ClusterVersion, Micros, Mistake, Time, UserTable, makes};
 use sunstar_wire::movement::Order;
 
-use super::spreading::is_majority;
-use super::state::Spreading;
-use crate::Reactor;
-use crate::admin::Asker;
+use super::spreading::{configurations, is_majority};
+use super::state::{Spreading, Users};
 use crate::admin::words::{GroupReason, GroupRefusal, refusal};
+use crate::admin::{Administration, Asker};
 use crate::clients::proposed::Awaited;
+use crate::core::Core;
+use crate::host::Host;
 use crate::master::state::Decision;
 use crate::master::words::PlacementView;
 
@@ -18,16 +19,17 @@ const ALL_NODES_TIME: Micros = Micros::from_secs(2);
 /// By then whoever asked has given up.
 const ANSWER_TIME: Micros = Micros::from_secs(5);
 
-impl Reactor {
+impl Users {
     /// On the leader of group 0, which is replica `i`.
-    pub(crate) fn propose_users(
+    pub(crate) fn propose(
         &mut self,
+        host: &mut Host,
         now: Time,
         i: usize,
         asker: Asker,
         table: &UserTable,
     ) -> Result<(), GroupRefusal> {
-        if self.replicas[i].machine.version() < ClusterVersion::THIRD {
+        if host.replicas[i].machine.version() < ClusterVersion::THIRD {
             return Err(refusal(
                 GroupReason::NotReady,
                 "the shard master is still recovering".to_owned(),
@@ -40,56 +42,76 @@ impl Reactor {
             ));
         }
         let order = Order::SetUsers { version: table.version, table: &table.bytes };
-        let (term, index) = self.propose_order(now, i, &order)?;
-        self.users.proposed.push(term, index, asker);
+        let (term, index) = host.propose_order(now, i, &order)?;
+        self.proposed.push(term, index, asker);
         Ok(())
     }
 
     /// After group 0, which is replica `i`, has applied entries.
-    pub(crate) fn note_users(&mut self, now: Time, i: usize, decisions: &[Decision]) {
-        let (replica, held) = (&self.replicas[i], self.users.table.version);
-        self.users.is_stale |= !self.users.has_quorum;
+    pub(crate) fn note(
+        &mut self,
+        host: &mut Host,
+        administration: &mut Administration,
+        now: Time,
+        i: usize,
+        decisions: &[Decision],
+    ) {
+        let (replica, held) = (&host.replicas[i], self.table.version);
+        self.is_stale |= !self.has_quorum;
         let applied = replica.applied_index();
         if let Some(table) = replica.shard_master.users().filter(|it| it.version > held).cloned() {
-            self.adopt_users(&table);
+            self.adopt(&mut host.core, &table);
         }
-        while let Some(Awaited { term, index, by: asker }) = self.users.proposed.take_upto(applied)
-        {
+        while let Some(Awaited { term, index, by: asker }) = self.proposed.take_upto(applied) {
             match decisions
                 .iter()
                 .find(|it| (it.term, it.index) == (term, index))
                 .map(|it| &it.result)
             {
                 Some(&Ok(Some(version))) => {
-                    self.users.spreading.push(Spreading { asker, version, since: now });
+                    self.spreading.push(Spreading { asker, version, since: now });
                 }
                 Some(_) => {
                     let message = "another change came first".to_owned();
-                    self.answer_placement(asker, Err(refusal(GroupReason::UnderWay, message)));
+                    administration.answer_placement(
+                        &mut host.core,
+                        asker,
+                        Err(refusal(GroupReason::UnderWay, message)),
+                    );
                 }
                 // The entry was replaced, or is inside a snapshot. Silence leaves the outcome unknown.
                 None => {}
             }
-            self.users.review_soon();
+            self.review_soon();
         }
     }
 
-    pub(super) fn answer_spread_changes(&mut self, now: Time) {
-        for change in std::mem::take(&mut self.users.spreading) {
-            if self.has_spread(&change, now) || makes(Mistake::UsersAnsweredEarly) {
-                self.answer_placement(change.asker, Ok(PlacementView::default()));
+    pub(super) fn answer_spread_changes(
+        &mut self,
+        core: &mut Core,
+        administration: &mut Administration,
+        now: Time,
+    ) {
+        for change in std::mem::take(&mut self.spreading) {
+            if self.has_spread(core, &change, now) || makes(Mistake::UsersAnsweredEarly) {
+                administration.answer_placement(core, change.asker, Ok(PlacementView::default()));
             } else if now < change.since + ANSWER_TIME {
-                self.users.spreading.push(change);
+                self.spreading.push(change);
             }
         }
     }
 
-    fn has_spread(&self, &Spreading { version, since, .. }: &Spreading, now: Time) -> bool {
-        let enforces = |node| self.users_progress(node).is_some_and(|it| it.applied >= version);
+    fn has_spread(
+        &self,
+        core: &Core,
+        &Spreading { version, since, .. }: &Spreading,
+        now: Time,
+    ) -> bool {
+        let enforces = |node| self.progress(core, node).is_some_and(|it| it.applied >= version);
         let keeps =
-            |node| self.users_progress(node).is_some_and(|it| it.applied.min(it.stored) >= version);
-        let mut reached = self.core.peers.nodes().into_iter().chain([self.core.config.node]);
+            |node| self.progress(core, node).is_some_and(|it| it.applied.min(it.stored) >= version);
+        let mut reached = core.peers.nodes().into_iter().chain([core.config.node]);
         (now >= since + ALL_NODES_TIME || reached.all(enforces))
-            && self.configurations().all(|it| is_majority(it, keeps))
+            && configurations(core).all(|it| is_majority(it, keeps))
     }
 }

@@ -16,7 +16,4 @@
 
 mod changes;
 mod spreading;
-mod state;
-
-pub(crate) use state::Users;
-pub use state::UsersWord;
+pub(crate) mod state;

@@ -16,7 +16,7 @@ use crate::clients::queue::{Origin, Waiting};
 use crate::clients::replies::Replies;
 use crate::clients::waits::{self, SUSPENDING};
 use crate::convert;
-use crate::memory::allowance_of;
+use crate::memory::applying::allowance_of;
 use crate::movement::orders::Hosted;
 
 /// Commands of a brief frame, at most. Each hashes two values at worst: some milliseconds in all.

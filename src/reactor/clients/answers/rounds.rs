@@ -23,7 +23,7 @@ pub(crate) struct ReadRest(Suspended<(ReplyBuilder, Read)>);
 type Read = Result<(), WallTime>;
 
 /// How far a round of reads is answered.
-pub(in crate::clients) enum Answered {
+pub(crate) enum Answered {
     /// To its end.
     Wholly,
     /// As far as one turn may.

@@ -9,7 +9,7 @@ use sunstar_wire::peer::PeerBatchBuilder;
 
 use super::*;
 use crate::snapshots::stream::SnapshotStream;
-use crate::{Effects, Input, ReactorConfig, Recovered};
+use crate::{Effects, Input, Reactor, ReactorConfig, Recovered};
 
 const G1: GroupId = GroupId(1);
 const G2: GroupId = GroupId(2);
@@ -100,8 +100,12 @@ impl Follower {
     }
 
     fn receiving(&self, group: GroupId) -> &Receiving {
-        let i = self.reactor.position(group).expect("it is here");
-        self.reactor.replicas[i].reception.receiving.as_ref().expect("a snapshot is on its way")
+        let i = self.reactor.host.position(group).expect("it is here");
+        self.reactor.host.replicas[i]
+            .reception
+            .receiving
+            .as_ref()
+            .expect("a snapshot is on its way")
     }
 
     fn restored(&self, group: GroupId) -> u64 {
@@ -156,8 +160,8 @@ fn however_much_arrives_a_turn_restores_a_piece_and_the_next_follows_at_once() {
         assert!(restored > 0 && restored <= TURN_MAX, "{restored} bytes in turn {turns}");
         if !follower.waits_to_be_installed(G1) {
             assert_eq!(follower.reactor.deadline(), Time(0), "there is more to do");
-            let i = follower.reactor.position(G1).expect("it is here");
-            let replica = &follower.reactor.replicas[i];
+            let i = follower.reactor.host.position(G1).expect("it is here");
+            let replica = &follower.reactor.host.replicas[i];
             assert_eq!((replica.applied_index(), replica.machine.keys()), (Index(0), 0));
         }
     }
@@ -210,6 +214,6 @@ fn what_was_restored_of_a_snapshot_given_up_is_freed_little_by_little() {
     }
     let falls = steps.windows(2).map(|pair| pair[0] - pair[1]);
     assert!(steps[0] > 10_000 && falls.max() <= Some(4_096 + 8), "{steps:?}");
-    let i = follower.reactor.position(G1).expect("it is here");
-    assert!(follower.reactor.replicas[i].reception.receiving.is_none());
+    let i = follower.reactor.host.position(G1).expect("it is here");
+    assert!(follower.reactor.host.replicas[i].reception.receiving.is_none());
 }

@@ -1,16 +1,19 @@
-//! Orders: entries that a group's leader writes for the cluster, and not for a client.
+//! Gives replicas something to propose: clients' commands, and orders.
 //!
-//! Any topic may give one. `movement::orders` says what they do when they are applied.
+//! An order is an entry that a group's leader writes for the cluster, and not for a client. Any topic may give one.
+//! `state::movement::orders` says what they do when they are applied.
 
 use sunstar_base::{Bytes, Index, Term, Time, WallTime};
+use sunstar_wire::client::Outcome;
 use sunstar_wire::movement::Order;
 
-use crate::Reactor;
+use super::Host;
 use crate::admin::words::{GroupReason, GroupRefusal, refusal};
+use crate::clients::queue::{Draft, Queue};
 use crate::core::Core;
 use crate::replica::Replica;
 
-impl Reactor {
+impl Host {
     /// Has a replica's log say something, if it leads. It is not known whether it will: whoever orders
     /// something orders it again.
     pub(crate) fn order(&mut self, i: usize, order: &Order<'_>) {
@@ -53,6 +56,23 @@ impl Reactor {
             let message = format!("the group takes nothing now: {error}");
             refusal(GroupReason::NoLeader, message)
         })
+    }
+
+    /// Clients' commands came for a lane here.
+    pub(crate) fn take_commands(&mut self, i: usize, draft: Draft) {
+        let (length, replica) = (draft.payload.len(), &self.replicas[i]);
+        if self.is_crowded(length) || replica.requests.queue.is_full(length) {
+            return replica.refuse_all(&mut self.core, &draft.waiting, Outcome::Overloaded);
+        }
+        self.enqueue(i, |queue| queue.push_owned(&draft.waiting, draft.payload));
+    }
+
+    pub(crate) fn enqueue(&mut self, i: usize, push: impl FnOnce(&mut Queue)) {
+        if !self.replicas[i].has_to_propose() {
+            self.queued.push(i);
+        }
+        push(&mut self.replicas[i].requests.queue);
+        self.count(i);
     }
 }
 

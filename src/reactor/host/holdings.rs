@@ -25,7 +25,7 @@
 //! Before version 4 of the cluster the bound on the state is a leader's, and what was under way when it was reached comes
 //! on top.
 
-use crate::Reactor;
+use super::Host;
 use crate::config::ReactorConfig;
 use crate::core::Core;
 use crate::replica::Replica;
@@ -79,7 +79,7 @@ impl Replica {
     }
 }
 
-impl Reactor {
+impl Host {
     /// Takes note of what a replica holds now.
     pub(crate) fn count(&mut self, i: usize) {
         self.replicas[i].count(&mut self.core);
@@ -100,7 +100,7 @@ impl Reactor {
         let held = &self.core.held;
         // What was let go with a log that began anew still stands among the applied.
         let unapplied = held.entries.saturating_sub(self.core.retention.applied_bytes());
-        held.commands + held.reads + unapplied + self.movement.bytes() as u64
+        held.commands + held.reads + unapplied + self.core.inbox_bytes as u64
     }
 
     /// Asserts that what is counted is what there is.

@@ -1,0 +1,134 @@
+//! A core's replicas, in tables, beside what they share.
+//!
+//! A topic that concerns more than one replica takes the [`Host`]. It finds a replica by its group, and puts it on the
+//! turn's list; `queues` gives a replica something to propose, and `holdings` bounds what they all hold.
+
+pub(crate) mod holdings;
+mod queues;
+pub(crate) mod timers;
+
+use sunstar_base::collections::Map;
+use sunstar_base::{GroupId, NodeId, Time, WallTime};
+use sunstar_placement::META;
+use sunstar_raft as raft;
+
+use self::timers::Timers;
+use crate::core::Core;
+use crate::merging::Merges;
+use crate::replica::Replica;
+
+/// The replicas of one core, and which of them have something to do.
+pub(crate) struct Host {
+    pub core: Core,
+    /// Of this life and of those before, in the order they came; each keeps its place.
+    pub replicas: Vec<Replica>,
+    /// Where in `replicas` a group is, whether its replica is here or not.
+    pub positions: Map<GroupId, usize>,
+    /// Replicas with something to do at the end of the turn: `replicas[i].touched`.
+    pub touched: Vec<usize>,
+    /// Replicas whose commands wait for the log to accept a write, in the order they came.
+    pub queued: Vec<usize>,
+    /// When each replica wants a tick.
+    pub timers: Timers,
+    /// What the lanes and the states among the replicas have to say to each other.
+    pub merges: Merges,
+}
+
+impl Host {
+    pub(crate) fn new(core: Core, replicas: Vec<Replica>) -> Self {
+        let mut host = Self {
+            core,
+            replicas: Vec::with_capacity(replicas.len()),
+            positions: Map::default(),
+            touched: Vec::new(),
+            queued: Vec::new(),
+            timers: Timers::default(),
+            merges: Merges::default(),
+        };
+        for replica in replicas {
+            host.add(replica);
+        }
+        host
+    }
+
+    /// Adds a replica to the tables.
+    pub(crate) fn add(&mut self, replica: Replica) -> usize {
+        let (i, group) = (self.replicas.len(), replica.group);
+        self.timers.insert(replica.timer, i);
+        self.positions.insert(group, i);
+        if replica.lanes.is_stateless() {
+            self.merges.tell(i);
+        }
+        self.replicas.push(replica);
+        self.core.memory.add_replica();
+        self.count(i);
+        i
+    }
+
+    /// Where a replica of `group` is in the tables, if it is here.
+    pub(crate) fn position(&self, group: GroupId) -> Option<usize> {
+        self.positions.get(&group).copied().filter(|&i| self.replicas[i].is_here())
+    }
+
+    /// Puts a replica on the turn's list.
+    pub(crate) fn touch(&mut self, i: usize) -> &mut Replica {
+        let replica = &mut self.replicas[i];
+        if !replica.touched {
+            replica.touched = true;
+            self.touched.push(i);
+        }
+        replica
+    }
+
+    pub(crate) fn step_raft(&mut self, now: Time, i: usize, input: raft::Input) {
+        self.touch(i).step(now, input);
+    }
+
+    /// Puts a replica on the turn's list if its last step asked for anything. Writes and acknowledgements come
+    /// one by one, and of those that make an entry durable only one commits it.
+    pub(crate) fn touch_if_wanted(&mut self, i: usize) {
+        let replica = &self.replicas[i];
+        if !replica.output.is_empty() || replica.raft.deadline() < replica.timer {
+            self.touch(i);
+        }
+    }
+
+    pub(crate) fn rearm(&mut self, i: usize) {
+        let replica = &mut self.replicas[i];
+        replica.timer = replica.raft.deadline();
+        self.timers.insert(replica.timer, i);
+    }
+
+    /// Where a replica is in the tables that clients may use, if it is here. Lanes are none of their business.
+    pub(crate) fn served_position(&self, group: GroupId) -> Option<usize> {
+        self.position(group).filter(|_| group != META && group.lane() == 0)
+    }
+
+    /// Who leads `group`, as far as is known here; nobody while the replica here knows none.
+    pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
+        match self.position(group) {
+            Some(i) => self.replicas[i].raft.leader(),
+            None => self.core.directory.find(group).map(|known| known.leader),
+        }
+    }
+
+    /// Whom clients of this node are to turn to for `group`. A node that leads one of its lanes names itself:
+    /// whoever asks it is nearer to it than to others.
+    pub(crate) fn nearest_leader_of(&self, group: GroupId) -> Option<NodeId> {
+        let own = self.core.config.node;
+        let leads = |lane| self.leader_of(lane) == Some(own);
+        let here = self.core.map.lanes_of(group).any(leads).then_some(own);
+        here.or_else(|| self.leader_of(group))
+    }
+
+    /// See [`Replica::log_time`].
+    pub(crate) fn log_time(&mut self, i: usize, now: Time) -> WallTime {
+        self.replicas[i].log_time(&self.core, now)
+    }
+
+    /// Whether a snapshot of a state may take the place of what is in its logs.
+    pub(crate) fn may_cover(&self, i: usize) -> bool {
+        let replica = &self.replicas[i];
+        !replica.is_quarantined() && !replica.keeps_logs(self.core.config.node)
+    }
+}

@@ -1,0 +1,343 @@
+//! The reactor itself: it owns the tables and each topic's state, and calls the topics in the order of a turn.
+//!
+//! Only this folder knows [`Reactor`]. `incoming` passes messages to their topics, `cluster` is what several topics do when
+//! a node or the map changes, and `queries` answers the reactor's driver.
+
+mod cluster;
+mod incoming;
+mod queries;
+
+use sunstar_base::{ClusterVersion, Mistake, Time, makes};
+use sunstar_raft as raft;
+use sunstar_wire::peer::Versions;
+
+use crate::admin::{Administration, Asker};
+use crate::agreement::Comparisons;
+use crate::backups::Backups;
+use crate::clients::Changes;
+use crate::clients::notices::give_notices;
+use crate::clients::routing::{client_frame, not_forwarded};
+use crate::clients::waits::suspend_waiters;
+use crate::config::{ReactorConfig, RecoverError, Recovered};
+use crate::effects::Effects;
+use crate::host::Host;
+use crate::images::Images;
+use crate::input::Input;
+use crate::leadership::Handovers;
+use crate::master::Placement;
+use crate::master::versions::hold_version;
+use crate::master::words::MasterRequest;
+use crate::members::Reviews;
+use crate::members::presence::snapshots_removed;
+use crate::members::whereabouts::ask_whereabouts;
+use crate::memory::turn::{note_memory, review_memory, settle_memory};
+use crate::merging::turn::{merge_lanes, next_stamp, note_merging, pass_commands_on};
+use crate::movement::Movement;
+use crate::recovery;
+use crate::recovery::first_start::FirstStart;
+use crate::snapshots::making::{snapshot_failed, snapshot_written};
+use crate::snapshots::transfer::restore_received;
+use crate::storage::disk_full::{segment_failed, segment_ready};
+use crate::storage::durable::{let_go_of_entries, release};
+use crate::storage::old_entries::{log_read, read_old_entries};
+use crate::storage::rewriting::free_segments;
+use crate::time::Alarms;
+use crate::users::state::Users;
+
+/// One core's replicas, log, sessions and routing, as one deterministic state machine.
+pub struct Reactor {
+    pub(crate) host: Host,
+    turns: u64,
+
+    // The topics' own state.
+    changes: Changes,
+    administration: Administration,
+    first_start: FirstStart,
+    handovers: Handovers,
+    reviews: Reviews,
+    alarms: Alarms,
+    comparisons: Comparisons,
+    backups: Backups,
+    images: Images,
+    movement: Movement,
+    placement: Placement,
+    users: Users,
+}
+
+impl Reactor {
+    /// Takes one input in. Cheap: the work of a turn is done in [`Reactor::finish_turn`].
+    pub fn step(&mut self, now: Time, input: Input<'_>) {
+        match input {
+            Input::ClientFrame { connection, frame } => {
+                client_frame(&mut self.host, &mut self.backups, now, connection, frame);
+            }
+            Input::PeerFrame { from, frame } => self.peer_frame(now, from, frame),
+            Input::CoreMessage { from, message } => self.core_message(now, from, message),
+            Input::NotForwarded { connection, frame } => {
+                not_forwarded(&mut self.host.core, connection, frame);
+            }
+            Input::LogWritten { write } => {
+                let ready = self.host.core.persistence.written(write);
+                release(&mut self.host, now, ready);
+            }
+            Input::LogReadDone { read, bytes } => log_read(&mut self.host, now, read, bytes),
+            Input::SegmentReady { segment } => segment_ready(&mut self.host.core, segment),
+            Input::SegmentFailed { segment } => {
+                segment_failed(&mut self.host, &mut self.handovers, now, segment);
+            }
+            Input::SnapshotWritten { snapshot } => snapshot_written(&mut self.host, now, snapshot),
+            Input::SnapshotFailed { snapshot } => snapshot_failed(&mut self.host, now, snapshot),
+            Input::SnapshotsRemoved { group } => snapshots_removed(&mut self.host, group),
+            Input::Administer { ticket, group, operation } => {
+                self.administer(now, ticket, group, &operation);
+            }
+            Input::Govern { ticket, operation } => {
+                let request = MasterRequest::Govern { author: None, operation };
+                self.ask_master(now, Asker::Here(ticket), request);
+            }
+            Input::AskMaster { ticket, request } => {
+                self.ask_master(now, Asker::Here(ticket), *request);
+            }
+            Input::UsersFound { table } => self.users.found(&mut self.host.core, table),
+            Input::UsersWritten { version } => self.users.written(version),
+            Input::MapWritten { epoch } => self.map_written(now, epoch),
+            Input::MapTold { epoch, bytes } => {
+                self.placement.map_told(&mut self.host, &mut self.movement, now, epoch, bytes);
+            }
+            Input::NodeUp { node, incarnation, first, smp } => {
+                self.node_up(now, node, (incarnation, first), smp);
+            }
+            Input::NodeDown { node } => self.node_down(now, node),
+            Input::PeerLinkReset { peer } => self.reset_peer(now, peer.node),
+            Input::HandOver => self.handovers.leave(&mut self.host, now),
+            Input::TellChanges { wanted } => self.changes.tell_changes(&mut self.host, wanted),
+            Input::PubSub(message) => self.host.core.pubsub_from_gateway(now, message),
+            Input::HoldVersion { newest } => hold_version(&mut self.host.core, newest),
+            Input::LimitMesh { nodes } => self.host.core.peers.limit_mesh(nodes),
+            Input::WallClock { offset } => {
+                self.alarms.wall_clock_set(&mut self.host.core, now, offset);
+            }
+            // What a closed connection still awaits runs its course: a hang-up undoes no command.
+            Input::ClientClosed { connection } => suspend_waiters(&mut self.host, now, connection),
+            Input::Tick => {}
+        }
+    }
+
+    /// Ends the turn: proposes, replicates, applies, and adds all that is to be performed to
+    /// `effects`.
+    pub fn finish_turn(&mut self, now: Time, effects: &mut Effects) {
+        self.turns += 1;
+        self.host.core.long_calls.begin_turn();
+        give_notices(&mut self.host);
+        self.tick(now);
+        self.backups.review(&mut self.host.core, now);
+        review_memory(&mut self.host, now);
+        self.alarms.expire(&mut self.host, now, self.backups.is_paused());
+        self.move_slots(now);
+        self.comparisons.compare_states(&mut self.host, now);
+        self.placement.found_master(&mut self.host, now);
+        self.placement.take_census(&mut self.host, &mut self.movement, now);
+        self.placement.raise_versions(&mut self.host, now);
+        self.alarms.correct_dates(&mut self.host, now);
+        self.propose(now);
+        restore_received(&mut self.host);
+        self.perform(now);
+        if merge_lanes(&mut self.host, now) {
+            self.perform(now);
+        }
+        self.reviews.retire_departed(&mut self.host, now);
+        free_segments(&mut self.host, now, effects);
+        self.host.core.persistence.issue(now, effects);
+        // With nothing in flight, what was staged without records waits for nothing.
+        let ready = self.host.core.persistence.take_ready();
+        if !ready.is_empty() {
+            release(&mut self.host, now, ready);
+            self.perform(now);
+            self.host.core.persistence.issue(now, effects);
+        }
+        self.backups.pin_images(&mut self.host);
+        self.images.review(&mut self.host, &mut self.movement, &mut self.backups, now);
+        self.movement.reclaim(&mut self.host, now);
+        settle_memory(&mut self.host.core, now);
+        let_go_of_entries(&mut self.host, now);
+        read_old_entries(&mut self.host, now, effects);
+        if makes(Mistake::MapUnkept)
+            && let Some(epoch) = self.placement.unkept_epoch()
+        {
+            self.map_written(now, epoch);
+        }
+        self.review_strangers(effects);
+        self.users.review(&mut self.host, &mut self.administration, now, effects);
+        self.host.core.review_pubsub(now, effects);
+        self.host.core.snapshots.send(&mut self.host.core.peers);
+        self.host.core.peers.take(effects);
+        self.host.core.outbox.take(effects);
+        effects.core_sends.append(&mut self.host.core.forwards);
+        self.administration.take(effects);
+        self.placement.take(effects);
+        self.host.core.snapshots.take(effects);
+        self.changes.take(effects);
+    }
+
+    /// When a turn is wanted next even if nothing arrives: at once, while entries wait to be
+    /// applied.
+    pub fn deadline(&self) -> Time {
+        if !self.host.touched.is_empty() || self.host.merges.is_due() {
+            return Time(0);
+        }
+        let deadlines = [
+            self.host.timers.next(),
+            self.host.core.deadline(),
+            self.alarms.deadline(),
+            self.reviews.deadline(),
+            self.placement.deadline(),
+            self.users.deadline(),
+            self.comparisons.deadline(),
+            self.movement.deadline(),
+            self.backups.deadline(),
+            self.host.core.memory.deadline(),
+            self.images.deadline(),
+            self.host.core.broker.deadline(),
+        ];
+        deadlines.into_iter().flatten().fold(self.handovers.deadline(), Time::min)
+    }
+
+    /// A core as it was when its process ended.
+    ///
+    /// # Errors
+    /// If a snapshot is damaged, or entries are missing between a group's snapshot and its log.
+    pub fn new(
+        now: Time,
+        config: ReactorConfig,
+        recovered: Recovered,
+    ) -> Result<Self, RecoverError> {
+        let (mut core, mut replicas) = recovery::recover(now, config, recovered)?;
+        for replica in &mut replicas {
+            replica.reserve_for_log();
+            replica.note_log_time(now);
+            replica.tell_state(&core, now);
+        }
+        let versions = replicas.iter().map(|replica| replica.machine.version());
+        let in_force = versions.max().unwrap_or_default();
+        core.peers.versions = Versions { knows: ClusterVersion::NEWEST, in_force };
+        let seed = core.config.seed;
+        let mut reactor = Self {
+            host: Host::new(core, replicas),
+            alarms: Alarms::default(),
+            administration: Administration::new(seed),
+            comparisons: Comparisons::default(),
+            movement: Movement::new(seed),
+            backups: Backups::default(),
+            images: Images::default(),
+            first_start: FirstStart::new(now),
+            placement: Placement::default(),
+            users: Users::default(),
+            reviews: Reviews::new(now),
+            handovers: Handovers::new(now),
+            changes: Changes::default(),
+            turns: 0,
+        };
+        reactor.handovers.campaign_where_preferred(&mut reactor.host, now);
+        Ok(reactor)
+    }
+
+    fn tick(&mut self, now: Time) {
+        while let Some(i) = self.host.timers.pop_reached(now) {
+            // A timer is not moved when a deadline moves away, only when it is reached: most are
+            // pushed back by every heartbeat.
+            if self.host.replicas[i].raft.deadline() <= now {
+                self.host.step_raft(now, i, raft::Input::Tick);
+                let next = self.host.replicas[i].raft.deadline();
+                assert!(next > now, "a tick moves the deadline on: {next:?} at {now:?}");
+            }
+            self.host.rearm(i);
+        }
+        for (group, to) in self.host.core.snapshots.check_transfers(now) {
+            let Some(i) = self.host.position(group) else { continue };
+            self.host.step_raft(now, i, raft::Input::SnapshotFailed { to });
+        }
+        self.handovers.look(&mut self.host, now);
+        self.reviews.look_at_members(&mut self.host, &mut self.movement, now);
+        self.placement.tell_map_again(&mut self.host, &mut self.movement, now);
+        self.first_start.tell_who_is_awaited(&self.host, now);
+    }
+
+    /// Turns what clients asked into entries and read rounds.
+    fn propose(&mut self, now: Time) {
+        if self.backups.is_paused() {
+            return;
+        }
+        pass_commands_on(&mut self.host, now);
+        if self.host.core.persistence.accepts() || self.host.core.persistence.is_full() {
+            let mut queued = std::mem::take(&mut self.host.queued);
+            queued.retain(|&i| {
+                self.host.touch(i);
+                let wall = next_stamp(&mut self.host, i, now);
+                self.host.replicas[i].propose(&mut self.host.core, now, wall);
+                self.host.replicas[i].has_to_propose()
+            });
+            assert!(self.host.queued.is_empty(), "proposing queues no other replica");
+            self.host.queued = queued;
+        }
+    }
+
+    /// Performs what the replicas on the turn's list ask for.
+    fn perform(&mut self, now: Time) {
+        // In the order of touching, which the inputs determine.
+        let mut touched = std::mem::take(&mut self.host.touched);
+        let (mut looks, full) = (false, self.host.core.persistence.is_full());
+        for &i in &touched {
+            let replica = &mut self.host.replicas[i];
+            replica.touched = false;
+            if !replica.is_merged() {
+                replica.ask(&mut self.host.core, now);
+            }
+            replica.perform(&mut self.host.core, now);
+            looks |= replica.is_to_be_looked_at(full);
+            if replica.raft.deadline() < replica.timer {
+                self.host.timers.remove(replica.timer, i);
+                self.host.rearm(i);
+            }
+            self.note(now, i);
+        }
+        if looks {
+            self.handovers.review_soon(&self.host.core, now);
+        }
+        assert!(self.host.touched.is_empty(), "performing touches no other replica");
+        touched.retain(|&i| {
+            let replica = &mut self.host.replicas[i];
+            replica.touched = replica.has_more_to_apply() || replica.has_more_to_answer();
+            replica.touched
+        });
+        // What a turn may spend is not always spent by the same.
+        let first = touched.len().min(1);
+        touched.rotate_left(first);
+        self.host.touched = touched;
+    }
+
+    /// Each topic looks at what a replica's turn came to.
+    fn note(&mut self, now: Time, i: usize) {
+        let Self { host, movement, reviews, alarms, placement, administration, users, .. } = self;
+        host.count(i);
+        note_memory(host, now, i);
+        movement.note_room_for_slots(host, i);
+        reviews.tell_whereabouts(host, movement, i);
+        ask_whereabouts(host, now, i);
+        reviews.update_presence(host, now, i);
+        self.comparisons.note(host, now, i);
+        note_merging(host, i);
+        movement.note(host, i);
+        alarms.note_expiry(host, now, i);
+        alarms.note_dates(host, now, i);
+        placement.note(host, movement, administration, users, now, i);
+        reviews.note_members(host, now, i);
+        placement.note_version(host, i);
+        let replica = &host.replicas[i];
+        if replica.is_here() {
+            host.core.peers.note_partners(replica.group, &replica.raft);
+        }
+        if self.changes.is_wanted() {
+            self.changes.note_changes(host, i);
+        }
+    }
+}

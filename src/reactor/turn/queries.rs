@@ -1,0 +1,181 @@
+//! What the reactor's driver may ask between turns, and what it may set before the first.
+
+use sunstar_base::limits::DATABASES;
+use sunstar_base::{ClusterVersion, GroupId, Micros, NodeId, SlotSet, Time};
+use sunstar_kv::Limits;
+use sunstar_wire::map::SlotRun;
+
+use super::Reactor;
+use crate::admin::words::GroupMembers;
+use crate::master::versions::version_at_hand;
+use crate::members::operations::describe_members;
+use crate::movement::state::runs_of;
+use crate::replica::Replica;
+use crate::status::{CoreStatus, GroupStatus, MemoryView, ReplicaView};
+use crate::time::stamps::{restart_log_time, wall_clock_lag};
+
+impl Reactor {
+    /// The keys and the expiring keys of databases 1 and up, in the groups led here.
+    pub fn database_sizes(&self) -> [(u64, u64); DATABASES as usize] {
+        let mut totals = Default::default();
+        for replica in self.host.replicas.iter().filter(|replica| replica.is_leader()) {
+            replica.machine.add_database_sizes(&mut totals);
+        }
+        totals
+    }
+
+    /// A summary for the administration port; `with_hash` computes state hashes, O(state).
+    pub fn status(&self, with_hash: bool) -> CoreStatus {
+        let counters = self.host.core.outbox.counters();
+        let (log_writes, log_bytes, waits) = self.host.core.persistence.totals();
+        CoreStatus {
+            core: self.host.core.config.core,
+            groups: self.statuses(with_hash),
+            state_bytes: self.host.core.held.state,
+            memory_max: self.host.core.shown_share(),
+            reserved_bytes: self.host.core.held.reserved,
+            memory_full: self.host.core.is_out_of_memory(),
+            disk_full: self.host.core.persistence.is_full(),
+            turns: self.turns,
+            commands: counters.commands,
+            reads: counters.reads,
+            deduplicated: counters.deduplicated,
+            expired_keys: counters.expired,
+            log_writes,
+            log_bytes,
+            log_segment_waits: waits.count,
+            log_segment_wait_ms: waits.total.0 / 1_000,
+            log_segment_wait_max_ms: waits.longest.0 / 1_000,
+            log_reads: self.host.core.retention.reads(),
+            log_segments: self.host.core.persistence.log().live_segments() as u64,
+            log_size_bytes: self.host.core.persistence.log().live_bytes(),
+            entries_in_memory_bytes: self.host.core.held.entries,
+            under_way_bytes: self.host.under_way(),
+            under_way_max: self.host.core.config.under_way_max(),
+            snapshots_frozen_bytes: self.host.core.snapshots.frozen_bytes(),
+            images_bytes: self.host.core.memory.image_bytes,
+            snapshots_received_bytes: self.host.core.held.received,
+            unreclaimed_keys: self.movement.unreclaimed_keys(&self.host),
+            snapshots: self.host.core.snapshots.finished(),
+            makes_snapshot: self.host.core.snapshots.is_making(),
+            divergences: self.host.core.divergences.count(),
+        }
+    }
+
+    /// What it holds in memory; cheap.
+    pub fn memory(&self) -> MemoryView {
+        let (held, overdrawn_max) = (self.host.core.held, self.host.core.config.overdrawn_max());
+        let (state, reserved, received) = (held.state, held.reserved, held.received);
+        MemoryView {
+            state,
+            reserved,
+            images: self.host.core.memory.image_bytes,
+            received,
+            overdrawn_max,
+        }
+    }
+
+    /// What its replicas that are here look like from outside, in no order that means anything; cheap.
+    pub fn replicas(&self) -> impl Iterator<Item = ReplicaView> {
+        self.host.replicas.iter().filter(|replica| replica.is_here()).map(Replica::view)
+    }
+
+    /// The slots that groups led here are still to receive or to give up, each run with its owner by the map.
+    pub fn slots_in_transit(&self) -> impl Iterator<Item = SlotRun> {
+        let led = self.host.replicas.iter().filter(|replica| replica.is_leader());
+        let sets = led.flat_map(|it| [it.slots.arriving(), it.slots.leaving()]);
+        sets.flat_map(|set| {
+            runs_of(set.iter().map(|&slot| (slot, self.host.core.map.group_of(slot))))
+        })
+    }
+
+    fn statuses(&self, with_hash: bool) -> Vec<GroupStatus> {
+        let here = self.host.replicas.iter().filter(|replica| replica.is_here());
+        let mut statuses: Vec<_> = here.map(|replica| replica.status(with_hash)).collect();
+        for lane in statuses.iter_mut().flat_map(|status| &mut status.lanes) {
+            lane.leader = self.host.leader_of(lane.lane);
+        }
+        statuses.sort_by_key(|status| status.group);
+        statuses
+    }
+
+    /// Calls have other limits than the standard ones. For tests and simulators, which must give the same ones to every
+    /// reactor of a cluster before its first turn.
+    pub const fn set_limits(&mut self, limits: Limits) {
+        self.host.core.outbox.answers.limits = limits;
+    }
+
+    /// Whether, after `Input::HandOver`, every group led here is led elsewhere or cannot be.
+    pub fn has_handed_over(&self) -> bool {
+        self.host.replicas.iter().all(Replica::has_handed_over)
+    }
+
+    /// The epoch of the map that this core goes by.
+    pub fn map_epoch(&self) -> u64 {
+        self.host.core.map.epoch
+    }
+
+    /// The groups led here, as whoever asks is told.
+    pub fn groups_led(&self) -> impl Iterator<Item = GroupMembers> {
+        let led = (0..self.host.replicas.len()).filter(|&i| self.host.replicas[i].is_leader());
+        led.map(|i| describe_members(&self.host, i))
+    }
+
+    /// The slots that `group` serves, as far as its replica here has come, if there is one.
+    pub fn served_slots(&self, group: GroupId) -> Option<&SlotSet> {
+        self.host.position(group).map(|i| self.host.replicas[i].machine.served_slots())
+    }
+
+    /// Whether nothing is in flight: no log bytes, no command or read that awaits its outcome.
+    pub fn is_quiescent(&self) -> bool {
+        self.host.core.persistence.is_quiescent() && self.owes_nothing()
+    }
+
+    /// Whether no command or read awaits its outcome here. The log may be busy with what others lead.
+    pub fn owes_nothing(&self) -> bool {
+        self.host.core.outbox.is_empty()
+            && self.host.merges.is_quiescent()
+            && self.host.replicas.iter().all(Replica::is_quiescent)
+    }
+
+    /// Asserts what must hold between the parts, after any turn. For tests and simulators.
+    pub fn check_invariants(&self) {
+        self.host.replicas.iter().for_each(Replica::check_invariants);
+        self.host.check_holdings();
+    }
+
+    /// Who leads `group`, as far as is known here; nobody while the replica here knows none.
+    pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
+        self.host.leader_of(group)
+    }
+
+    /// Whom clients of this node are to turn to for `group`. A node that leads one of its lanes names itself:
+    /// whoever asks it is nearer to it than to others.
+    pub fn nearest_leader_of(&self, group: GroupId) -> Option<NodeId> {
+        self.host.nearest_leader_of(group)
+    }
+
+    /// The version that this core knows to be in force.
+    pub fn cluster_version(&self) -> ClusterVersion {
+        self.host.core.cluster_version()
+    }
+
+    /// The version that groups take up in a moment if they have not yet. A new cluster begins with the first one, which
+    /// its first clients are not to meet.
+    pub fn version_at_hand(&self, now: Time) -> ClusterVersion {
+        version_at_hand(&self.host.core, now)
+    }
+
+    /// How long to wait after recovery, until the wall clock shows the dates of the last entries again.
+    ///
+    /// Log time cannot go back. If all members started with clocks that are behind their logs, the dates would have to,
+    /// and every key would report an earlier expiry than it was given. Call [`Self::restart_log_time`] after the wait.
+    pub fn wall_clock_lag(&self, now: Time) -> Micros {
+        wall_clock_lag(&self.host, now)
+    }
+
+    /// Lets log time go on from the last entries at `now`. Only before the first step.
+    pub fn restart_log_time(&mut self, now: Time) {
+        restart_log_time(&mut self.host, now);
+    }
+}
