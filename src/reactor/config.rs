@@ -7,8 +7,6 @@ use sunstar_placement::ShardMap;
 use sunstar_raft::Lease;
 use sunstar_wal as wal;
 
-use crate::snapshots::stream::LoadedSnapshot;
-
 /// The settings of one core's reactor.
 #[derive(Clone, Debug)]
 pub struct ReactorConfig {
@@ -77,29 +75,15 @@ impl ReactorConfig {
             core: self.core,
         }
     }
-}
 
-/// What this core found on its disk.
-#[derive(Debug, Default)]
-pub struct Recovered {
-    /// What the log holds.
-    pub log: wal::Recovered,
-    /// Every snapshot of this core that is whole, in any order.
-    pub snapshots: Vec<LoadedSnapshot>,
-    /// Groups whose newest snapshot is damaged: see [`Self::lose_snapshot`].
-    pub snapshots_lost: Vec<GroupId>,
-}
+    /// What the node's states may come to by entries that it has reserved nothing for.
+    pub(crate) const fn overdrawn_max(&self) -> u64 {
+        self.memory_max.saturating_add(self.memory_max / OVERDRAFT_PART + OVERDRAFT_BYTES)
+    }
 
-impl Recovered {
-    /// Notes that the newest snapshot of `group` is damaged. `index` is the one in its file's name.
-    ///
-    /// Only that name tells whether the log reaches as far as the snapshot did: copies of a group's first entries can
-    /// outlast the segments with its later ones.
-    pub fn lose_snapshot(&mut self, group: GroupId, index: Index) {
-        self.snapshots_lost.push(group);
-        if let Some(log) = self.log.groups.get_mut(&group) {
-            log.entries_lost |= log.entries.last().is_some_and(|last| last.index < index);
-        }
+    /// Bytes of commands, reads and entries that may be under way.
+    pub(crate) fn under_way_max(&self) -> u64 {
+        (self.memory_max / u64::from(self.smp) / 2).clamp(UNDER_WAY_RANGE.0, UNDER_WAY_RANGE.1)
     }
 }
 
@@ -140,3 +124,12 @@ pub enum RecoverError {
         snapshot: Index,
     },
 }
+
+/// The node's states may exceed its memory by this part of it, and by `OVERDRAFT_BYTES`, through entries that it has
+/// reserved nothing for: replicas that catch up do so at different paces.
+const OVERDRAFT_PART: u64 = 4;
+
+const OVERDRAFT_BYTES: u64 = 8 << 20;
+
+/// Bounds of what may be under way on a core: the smaller one is some of the largest frames.
+const UNDER_WAY_RANGE: (u64, u64) = (16 << 20, 128 << 20);

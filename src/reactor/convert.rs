@@ -15,8 +15,8 @@ use sunstar_wire::peer::{
     RoomMessage, StateMessage, UsersMessage,
 };
 
-use crate::members::directory::Whereabouts;
-use crate::snapshots::chunk::{Chunk, ChunkAck};
+use crate::messages::chunk::{Chunk, ChunkAck};
+use crate::messages::whereabouts::Whereabouts;
 
 pub(crate) fn record_of(entry: raft::Entry) -> wal::EntryRecord {
     let raft::Entry { term, index, timestamp, kind, payload } = entry;

@@ -7,19 +7,20 @@ use sunstar_kv::Remains;
 use sunstar_placement::{META, ShardMap};
 use sunstar_wire::peer::PeerBody;
 
-use crate::agreement::Divergences;
-use crate::clients::Outbox;
-use crate::clients::long_calls::LongCalls;
 use crate::config::ReactorConfig;
 use crate::effects::CoreSend;
-use crate::host::holdings::Holdings;
-use crate::members::directory::{Directory, Whereabouts};
-use crate::memory::Memory;
+use crate::messages::whereabouts::Whereabouts;
 use crate::peers::Peers;
 use crate::pubsub::broker::Broker;
-use crate::snapshots::Snapshots;
-use crate::storage::Retention;
-use crate::storage::persistence::Persistence;
+use crate::pubsub::routes::Nodes;
+use crate::state::agreement::Divergences;
+use crate::state::clients::Outbox;
+use crate::state::clients::suspension::LongCalls;
+use crate::state::directory::Directory;
+use crate::state::memory::{Holdings, Memory};
+use crate::state::snapshots::Snapshots;
+use crate::state::storage::Retention;
+use crate::state::storage::persistence::Persistence;
 
 /// Keys of states that are of no use any more that one turn frees, about: some tenths of a millisecond.
 const TURN_KEYS: usize = 4_096;
@@ -162,4 +163,28 @@ impl Core {
         let placed = self.map.meta.members.iter().copied();
         placed.chain(known.flat_map(|known| known.configuration.members()))
     }
+
+    /// The broker, and the nodes that it may send to.
+    pub(crate) fn pubsub(&mut self) -> (&mut Broker, Nodes<'_>) {
+        (&mut self.broker, Nodes { own: self.config.node, map: &self.map, peers: &self.peers })
+    }
+
+    /// Bytes of all states of the node; those of other cores as of the last round.
+    pub(crate) const fn node_state(&self) -> u64 {
+        self.held.state + self.memory.share.others().state
+    }
+
+    /// Bytes of snapshots on their way in on other cores.
+    pub(crate) const fn received_elsewhere(&self) -> u64 {
+        self.memory.share.others().received
+    }
+
+    /// What states and received snapshots may take before images have no more than their least.
+    pub(crate) const fn footprint_max(&self) -> u64 {
+        self.config.memory_max.saturating_add(self.config.memory_max / 5 * EXTRA_FIFTHS)
+    }
 }
+
+/// States, received snapshots and images may exceed the node's memory by so many fifths of it. The rest of twice the memory
+/// is for entries, buffers, journals and the allocator.
+const EXTRA_FIFTHS: u64 = 2;

@@ -12,12 +12,12 @@ use sunstar_wal::{SegmentId, WriteId};
 use sunstar_wire::client::LocalReply;
 use sunstar_wire::pubsub::{Packet, ToGateway};
 
-use crate::admin::words::GroupAnswer;
-use crate::master::words::PlacementAnswer;
-use crate::members::directory::Whereabouts;
-use crate::memory::bank::MemoryWord;
-use crate::merging::words::LaneWord;
-use crate::users::state::UsersWord;
+use crate::messages::admin::GroupAnswer;
+use crate::messages::lanes::LaneWord;
+use crate::messages::master::PlacementAnswer;
+use crate::messages::memory::MemoryWord;
+use crate::messages::users::UsersWord;
+use crate::messages::whereabouts::Whereabouts;
 
 /// All that one turn asks of the outside. The order between kinds does not matter: a reply or
 /// message that depends on a write is only handed out once that write's completion came in.

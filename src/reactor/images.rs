@@ -19,10 +19,10 @@ use sunstar_kv::IMAGE_PAGES;
 
 use crate::backups::Backups;
 use crate::host::Host;
-use crate::memory::cost::{Cost, Holder};
 use crate::movement::Movement;
 use crate::movement::turn::drop_export;
 use crate::snapshots::transfer::drop_sending;
+use crate::state::memory::cost::{Cost, Holder};
 
 /// Pages that are measured at once, and how often: if images may come to cost too much, and if they cannot.
 const STEP_PAGES: usize = 8;

@@ -6,9 +6,9 @@ use sunstar_base::{
 use sunstar_wal::{SegmentId, WriteId};
 use sunstar_wire::pubsub::ToBroker;
 
-use crate::admin::words::GroupOperation;
 use crate::effects::CoreMessage;
-use crate::master::words::{MasterRequest, PlacementOperation};
+use crate::messages::admin::GroupOperation;
+use crate::messages::master::{MasterRequest, PlacementOperation};
 
 /// What can happen to a core.
 #[derive(Debug)]

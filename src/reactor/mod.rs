@@ -28,8 +28,19 @@
 //! byte. Nothing iterates a hash map, nothing reads a clock; what is random comes from the seed.
 //!
 //! # Layout
-//! Each topic has a folder, whose `mod.rs` explains it. Its functions take the replicas' tables (`host`), their `core`
-//! or the topic's own state. Only `turn` knows the [`Reactor`].
+//! Imports point down:
+//!
+//! ```text
+//!  turn                      the Reactor: it owns all below, and calls the topics in the order of a turn
+//!  clients … time, recovery  the topics, one folder each, in the order of `tests/architecture/folders.rs`
+//!  host                      the replicas of a core, in tables
+//!  replica, core.rs          one replica; what all replicas share
+//!  state, pubsub, peers      what those two hold, by topic
+//!  messages, convert         what is said to others
+//! ```
+//!
+//! A topic's `mod.rs` explains it. What it keeps in a `Replica` or the `Core` is in `state`, under the topic's name.
+//! What only the topic needs is private to its folder, and the [`Reactor`] passes it in.
 
 mod admin;
 mod agreement;
@@ -47,22 +58,21 @@ mod master;
 mod members;
 mod memory;
 mod merging;
+mod messages;
 mod movement;
 mod peers;
 mod pubsub;
 mod recovery;
 mod replica;
 mod snapshots;
+mod state;
 mod status;
 mod storage;
 mod time;
 mod turn;
 mod users;
 
-pub use admin::words::{
-    GroupAnswer, GroupMembers, GroupOperation, GroupReason, GroupRefusal, MemberProgress,
-};
-pub use config::{ReactorConfig, RecoverError, Recovered};
+pub use config::{ReactorConfig, RecoverError};
 /// The bytes of maps, and of the shard master's words.
 pub use convert::map as map_bytes;
 pub use effects::{
@@ -70,15 +80,19 @@ pub use effects::{
     LogWrite, MapWrite, PeerSend, PrepareSegment, Reply, SnapshotWrite,
 };
 pub use input::Input;
-pub use master::words::{
+pub use messages::admin::{
+    GroupAnswer, GroupMembers, GroupOperation, GroupReason, GroupRefusal, MemberProgress,
+};
+pub use messages::lanes::{LaneStatus, LaneWord};
+pub use messages::master::{
     EpochView, GroupPlacement, GroupProgress, MasterRequest, NodePlacement, PlacementAnswer,
     PlacementOperation, PlacementView,
 };
-pub use members::directory::Whereabouts;
-pub use memory::bank::MemoryWord;
-pub use merging::words::LaneWord;
+pub use messages::memory::MemoryWord;
+pub use messages::users::UsersWord;
+pub use messages::whereabouts::Whereabouts;
+pub use recovery::Recovered;
 pub use recovery::lost_quorum::{Forcing, Offline, Survivor};
-pub use snapshots::stream::{LoadedSnapshot, SnapshotLoader};
-pub use status::{CoreStatus, DifferenceStatus, GroupStatus, LaneStatus, MemoryView, ReplicaView};
+pub use state::snapshots::stream::{LoadedSnapshot, SnapshotLoader};
+pub use status::{CoreStatus, DifferenceStatus, GroupStatus, MemoryView, ReplicaView};
 pub use turn::Reactor;
-pub use users::state::UsersWord;

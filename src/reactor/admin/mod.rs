@@ -1,7 +1,7 @@
 //! What an administrator asks of a group: who belongs to it, and to change that.
 //!
-//! Owns the requests that await another node ([`Administration`]). Offers to forward and answer them (`requests`), and the
-//! refusals (`words`). `members` and `master` decide them.
+//! Owns the requests that await another node ([`Administration`]). Offers to forward and answer them (`requests`).
+//! `members` and `master` decide them.
 //!
 //! ```text
 //!  any node: home core of the group ──AdminRequest──▶ the leader's node: home core of the group
@@ -13,7 +13,6 @@
 //! An answer says that the change has begun; how far it is shows in the members.
 
 mod requests;
-pub(crate) mod words;
 
 use std::collections::BTreeMap;
 

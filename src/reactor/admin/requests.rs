@@ -6,12 +6,12 @@ use sunstar_base::{GroupId, NodeId, Term};
 use sunstar_placement::META;
 use sunstar_wire::peer::PeerBody;
 
-use super::words::{GroupAnswer, GroupReason, GroupRefusal, refusal, unknown_group};
 use super::{Administration, Asked, Asker, Question};
 use crate::core::Core;
 use crate::effects::{AdminAnswer, AdminOutcome};
 use crate::host::Host;
-use crate::master::words::PlacementAnswer;
+use crate::messages::admin::{GroupAnswer, GroupReason, GroupRefusal, refusal, unknown_group};
+use crate::messages::master::PlacementAnswer;
 
 /// Requests that may wait for another node's answer; whoever asked gives up by himself.
 const WAITING_MAX: usize = 256;

@@ -25,40 +25,21 @@
 use std::collections::BTreeMap;
 
 use sunstar_base::{Index, Micros, Mistake, NodeId, Term, Time, makes};
-use sunstar_kv::Machine;
-use sunstar_raft::{EntryKind, SnapshotMeta};
+use sunstar_raft::SnapshotMeta;
 use sunstar_wire::peer::{PeerBody, StateMessage};
 
-use super::hashes::Judgement;
-use super::{Comparisons, Quarantine};
+use super::Comparisons;
 use crate::core::Core;
 use crate::host::Host;
-use crate::master::state::MasterState;
-use crate::movement::orders::Hosted;
-use crate::movement::state::GroupState;
 use crate::replica::Replica;
-use crate::snapshots::Install;
+use crate::state::agreement::Quarantine;
+use crate::state::agreement::hashes::Judgement;
+use crate::state::snapshots::Install;
 
 /// Election timeouts without a leader after which a quarantined replica stands: a sound one that can win has by then.
 const STAND_IN_TIMEOUTS: u64 = 2;
 
 impl Replica {
-    pub(crate) fn is_quarantined(&self) -> bool {
-        self.agreement.quarantine.is_some()
-    }
-
-    /// Whether it leads, with a state that it may decide by.
-    pub(crate) fn governs(&self) -> bool {
-        self.is_leader() && !self.is_quarantined()
-    }
-
-    /// Whether a state at `index` is wanted in the place of this one. Not one before the newest snapshot
-    /// here: that would count again after a restart.
-    pub(crate) fn wants_state(&self, index: Index) -> bool {
-        let heals = self.is_quarantined() && index >= self.durable.snapshot_index();
-        self.raft.wants_snapshot(index) || heals
-    }
-
     /// Whether there is something to compare, or to be healed of.
     fn has_to_compare(&self) -> bool {
         if self.group.lane() > 0 {
@@ -101,15 +82,6 @@ impl Replica {
         }
     }
 
-    /// Notes the hash if it is wanted after this entry, which was just applied.
-    #[inline]
-    pub(crate) fn note_applied(&mut self, index: Index) {
-        if self.agreement.hashes.is_wanted(index) {
-            self.agreement.hashes.note(index, self.machine.state_hash());
-            self.agreement.noted = Some(index);
-        }
-    }
-
     /// Tells the leader what was noted this turn.
     pub(crate) fn tell_noted(&mut self, core: &mut Core, now: Time) {
         let Some(index) = self.agreement.noted.take() else { return };
@@ -149,11 +121,6 @@ impl Replica {
             }
             StateMessage::Answer { index, hash } => self.hear(core, now, from, index, Some(hash)),
             StateMessage::Quarantined { index } => self.hear(core, now, from, index, None),
-            StateMessage::Wants if self.governs() => {
-                if self.raft.configuration().is_member(from) {
-                    self.begin_sending(core, from, now);
-                }
-            }
             StateMessage::Ask { .. }
             | StateMessage::Verdict { .. }
             | StateMessage::Undecided { .. }
@@ -326,73 +293,6 @@ impl Replica {
     pub(crate) fn heal_with(&mut self, meta: SnapshotMeta, install: Install) {
         if let Some(quarantine) = &mut self.agreement.quarantine {
             quarantine.healing = Some((meta, install));
-        }
-    }
-
-    /// Puts the right state in the place of the wrong one, once that has come as far.
-    pub(crate) fn heal(&mut self, core: &mut Core, now: Time) {
-        if self.machine.is_suspended() {
-            return;
-        }
-        let applied = self.raft.applied_index();
-        let healing =
-            self.agreement.quarantine.as_mut().and_then(|quarantine| {
-                quarantine.healing.take_if(|(meta, _)| meta.index <= applied)
-            });
-        let Some((meta, install)) = healing else { return };
-        let Install { from, transfer, bytes, machine, cut } = install;
-        let healed = match cut {
-            // What comes behind it is merged anew.
-            Some(cut) => Some((machine, Some(cut))),
-            None if self.lanes.merges() => None,
-            None => self.caught_up(core, machine).map(|machine| (machine, None)),
-        };
-        if let Some(healed) = healed {
-            self.take_state(healed, core);
-            core.persistence.log_mut().trim(self.group, meta.index);
-            self.compacted(now, meta);
-            self.end_quarantine();
-            self.end_receiving(core, (from, transfer, bytes), true);
-        } else {
-            tracing::warn!(group = %self.group, "the leader's state came too late to go on from");
-            self.end_receiving(core, (from, transfer, bytes), false);
-        }
-    }
-
-    /// Applies to `machine` what this replica has applied since; nothing if that is not in memory.
-    fn caught_up(&self, core: &mut Core, mut machine: Machine) -> Option<Machine> {
-        let (context, map, group) = (self.context(core), core.map.clone(), self.group);
-        let mut slots = GroupState::of(&machine).expect("an annex is read where it is taken in");
-        let mut shard_master = MasterState::of(&machine);
-        let entries = self.raft.entries_between(machine.applied().0, self.applied_index())?;
-        for entry in entries {
-            match entry.kind {
-                EntryKind::Command => {
-                    let (machine, slots, map) = (&mut machine, &mut slots, &*map);
-                    let shard_master = &mut shard_master;
-                    let hosted = Hosted { group, machine, slots, shard_master, map };
-                    core.outbox.apply_whole(hosted, entry, context);
-                }
-                EntryKind::Noop | EntryKind::Configuration => {
-                    machine.begin_entry(entry.index, entry.term, entry.timestamp);
-                }
-            }
-        }
-        assert_eq!(machine.applied().0, self.applied_index(), "{}: caught up", self.group);
-        Some(machine)
-    }
-
-    /// The state is the leader's now.
-    pub(crate) fn end_quarantine(&mut self) {
-        self.agreement.hashes.begin_anew();
-        self.agreement.noted = None;
-        if self.agreement.quarantine.take().is_some() {
-            self.raft.bar(false);
-            tracing::warn!(
-                group = %self.group,
-                index = %self.applied_index(),
-                "the state of this replica is the leader's again: it serves"
-            );
         }
     }
 

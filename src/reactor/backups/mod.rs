@@ -15,12 +15,12 @@ use sunstar_wire::backup::{BackupRequest, BackupStep, IMAGE_LIFETIME, PAUSE_MAX,
 use sunstar_wire::client::Outcome;
 
 use self::images::Images;
-use crate::clients::answers::Context;
-use crate::clients::queue::{Origin, Waiting};
 use crate::core::Core;
 use crate::host::Host;
-use crate::memory::cost::{Cost, Holder, READ_WITHIN};
+use crate::messages::requests::{Origin, Waiting};
 use crate::replica::Replica;
+use crate::state::clients::answers::Context;
+use crate::state::memory::cost::{Cost, Holder, READ_WITHIN};
 
 /// Backups of one group at a time.
 const BACKUPS_MAX: usize = 4;

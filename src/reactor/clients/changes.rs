@@ -13,21 +13,10 @@
 //! Another state in the place of this one was changed by entries that nobody looked at here: any key may have
 //! changed.
 
-use sunstar_base::{Change, NodeId};
+use sunstar_base::Change;
 
 use super::Changes;
 use crate::host::Host;
-use crate::replica::Replica;
-
-impl Replica {
-    /// Whether it hears of everything that happens to its group.
-    pub(crate) fn hears_all(&self, node: NodeId) -> bool {
-        self.membership.stays()
-            && self.raft.leader().is_some()
-            && self.raft.configuration().voters.contains(&node)
-            && !self.is_quarantined()
-    }
-}
 
 impl Changes {
     /// Begins to tell what changes, and of which groups; or ends it.

@@ -10,10 +10,10 @@ use sunstar_wire::client::{Outcome, Request, parse_request};
 use sunstar_wire::frame::{Frame, FrameKind, trusted_frames};
 use sunstar_wire::map::SlotRun;
 
-use super::queue::Waiting;
 use crate::core::Core;
-use crate::movement::state::{NOBODY, runs_of};
+use crate::messages::requests::Waiting;
 use crate::replica::Replica;
+use crate::state::movement::state::{NOBODY, runs_of};
 
 /// So long followers take entries into their reserves: their next snapshot may end the shortage.
 const BRIDGED_FOR: Micros = Micros::from_secs(2);

@@ -1,24 +1,30 @@
 //! Where a client's frame goes: into a group's queue here, to the core that has the group, or back
 //! with the name of the node that has it.
 
-use sunstar_base::{AlignedBuf, ConnectionId, CoreId, GroupId, Mistake, NodeId, Time, makes};
+use sunstar_base::call::call_of;
+use sunstar_base::{
+    AlignedBuf, ConnectionId, CoreId, GroupId, Mistake, NodeId, Sequence, Time, makes,
+};
 use sunstar_placement::{META, ShardMap};
 use sunstar_wire::backup::BackupRequest;
 use sunstar_wire::client::{
-    Operation, OperationKind, Outcome, Request, is_local, parse_request, route,
+    BY_SLOT, Operation, OperationKind, Outcome, Request, RequestBuilder, is_local, parse_request,
+    route,
 };
 use sunstar_wire::frame::{self, Frame, FrameKind};
 use sunstar_wire::map::{ClusterView, GroupView, NodeView, SlotRun};
 
-use super::Outbox;
-use super::answers::Context;
-use super::queue::{Origin, Waiting, payload_of};
 use crate::backups::Backups;
 use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend};
 use crate::host::Host;
-use crate::members::directory::Whereabouts;
 use crate::merging::turn::{admit, lane_for};
+use crate::messages::requests::{Origin, Waiting};
+use crate::messages::whereabouts::Whereabouts;
+use crate::state::clients::Outbox;
+use crate::state::clients::answers::Context;
+use crate::state::clients::queue::payload_of;
+use crate::state::clients::waits::SUSPENDING;
 
 /// A frame from a client of this core. Bytes that no client of ours sends close the connection.
 pub(crate) fn client_frame(
@@ -262,5 +268,37 @@ fn shrinks(operation: &Operation<'_>) -> bool {
         OperationKind::Delete | OperationKind::Compare => true,
         OperationKind::Call => sunstar_kv::only_shrinks(operation.value),
         _ => false,
+    }
+}
+
+/// Proposes that nothing is popped for the waiters of a closed connection until they are renewed.
+pub(crate) fn suspend_waiters(host: &mut Host, now: Time, connection: ConnectionId) {
+    let origin = Origin { core: None, connection };
+    for (group, route) in host.core.outbox.answers.waits.take_all_of(origin) {
+        let (mut builder, mut bytes, sequence) = (RequestBuilder::new(), Vec::new(), Sequence(1));
+        builder.push(&Operation {
+            sequence,
+            kind: OperationKind::Call,
+            flags: BY_SLOT,
+            key: &route.slot.number().to_le_bytes(),
+            value: &call_of([&b"BLOCK"[..], b"SUSPEND", &route.id]),
+            expected: &[],
+        });
+        builder.encode_write(0, group, SUSPENDING, sequence, &mut bytes);
+        let bytes = AlignedBuf::copy_of(&bytes);
+        let frame = frame::scan_trusted(&bytes).expect("written just now");
+        route_write(host, now, Waiting { origin, request: 0 }, group, &frame, false);
+    }
+}
+
+/// Gives the notices that are due, also to those who wait at other lanes of these groups.
+#[inline]
+pub(crate) fn give_notices(host: &mut Host) {
+    while let Some(group) = host.core.long_calls.notices_due.pop() {
+        for replica in host.replicas.iter().filter(|replica| replica.group.base() == group) {
+            let notice = |origin| Waiting { origin, request: 0 };
+            let waiting: Vec<_> = replica.requests.origins().into_iter().map(notice).collect();
+            replica.refuse_all(&mut host.core, &waiting, Outcome::Overloaded);
+        }
     }
 }

@@ -11,7 +11,7 @@
 //! | entries read back | 4 reads of 1 MiB or of one batch | they wait |
 //! | state that snapshots freeze, as far as it was written over since | the largest group's for the one being written; those being sent: `memory_max`, or one | followers ask again |
 //! | images for backups, as far as they were written over since | of a group: 3 cuts and an attempt for each of 4 backups, for 2 minutes after the last request | another backup is refused |
-//! | what those three kinds of images hold of overwritten data | 1.4 times `--memory`, with states and states being received | dropped, or writes wait (`memory/images.rs`) |
+//! | what those three kinds of images hold of overwritten data | 1.4 times `--memory`, with states and states being received | dropped, or writes wait (`images`) |
 //! | pieces of snapshots on their way to followers | 1 MiB to a node, and a piece of each of 8 | they wait |
 //! | states being received | `--memory` and 64 MiB, with the other cores | refused, and sent again later |
 //! | Pub/Sub messages that are not acknowledged | 32 MiB, shared by their destinations | the oldest are dropped, and subscribers there disconnected |
@@ -26,58 +26,7 @@
 //! on top.
 
 use super::Host;
-use crate::config::ReactorConfig;
-use crate::core::Core;
-use crate::replica::Replica;
-
-/// Bounds of what may be under way on a core: the smaller one is some of the largest frames.
-const UNDER_WAY_RANGE: (u64, u64) = (16 << 20, 128 << 20);
-
-/// Bytes that a replica holds; or all of a core's.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Holdings {
-    /// Keys, values and sessions.
-    pub state: u64,
-    /// What is reserved for them beyond that.
-    pub reserved: u64,
-    /// Log entries in memory, applied or not.
-    pub entries: u64,
-    /// Clients' frames and orders that are not yet in an entry.
-    pub commands: u64,
-    /// Frames of reads that are not yet answered.
-    pub reads: u64,
-    /// A snapshot on its way in, or the state it holds.
-    pub received: u64,
-}
-
-impl Holdings {
-    /// A replica that held `before` holds `after`.
-    fn replace(&mut self, before: Self, after: Self) {
-        let replace = |total: &mut u64, before, after| *total = *total - before + after;
-        replace(&mut self.state, before.state, after.state);
-        replace(&mut self.reserved, before.reserved, after.reserved);
-        replace(&mut self.entries, before.entries, after.entries);
-        replace(&mut self.commands, before.commands, after.commands);
-        replace(&mut self.reads, before.reads, after.reads);
-        replace(&mut self.received, before.received, after.received);
-    }
-}
-
-impl ReactorConfig {
-    /// Bytes of commands, reads and entries that may be under way.
-    pub(crate) fn under_way_max(&self) -> u64 {
-        (self.memory_max / u64::from(self.smp) / 2).clamp(UNDER_WAY_RANGE.0, UNDER_WAY_RANGE.1)
-    }
-}
-
-impl Replica {
-    /// Takes note of what it holds now.
-    pub(crate) fn count(&mut self, core: &mut Core) {
-        let held = self.holdings();
-        let before = std::mem::replace(&mut self.counted, held);
-        core.held.replace(before, held);
-    }
-}
+use crate::state::memory::Holdings;
 
 impl Host {
     /// Takes note of what a replica holds now.

@@ -3,7 +3,7 @@
 //! A topic that concerns more than one replica takes the [`Host`]. It finds a replica by its group, and puts it on the
 //! turn's list; `queues` gives a replica something to propose, and `holdings` bounds what they all hold.
 
-pub(crate) mod holdings;
+mod holdings;
 mod queues;
 pub(crate) mod timers;
 
@@ -14,8 +14,8 @@ use sunstar_raft as raft;
 
 use self::timers::Timers;
 use crate::core::Core;
-use crate::merging::Merges;
 use crate::replica::Replica;
+use crate::state::merging::Merges;
 
 /// The replicas of one core, and which of them have something to do.
 pub(crate) struct Host {

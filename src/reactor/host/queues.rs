@@ -8,10 +8,11 @@ use sunstar_wire::client::Outcome;
 use sunstar_wire::movement::Order;
 
 use super::Host;
-use crate::admin::words::{GroupReason, GroupRefusal, refusal};
-use crate::clients::queue::{Draft, Queue};
 use crate::core::Core;
+use crate::messages::admin::{GroupReason, GroupRefusal, refusal};
+use crate::messages::requests::Draft;
 use crate::replica::Replica;
+use crate::state::clients::queue::Queue;
 
 impl Host {
     /// Has a replica's log say something, if it leads. It is not known whether it will: whoever orders

@@ -8,24 +8,9 @@
 use sunstar_base::{ClusterVersion, Mistake, NodeId, Time, makes};
 use sunstar_wire::movement::Message;
 
-use super::BrokenLinks;
 use crate::core::Core;
 use crate::host::Host;
 use crate::replica::Replica;
-
-impl BrokenLinks {
-    pub(super) fn tell(&mut self, node: NodeId, now: Time) {
-        self.told.retain(|(other, _)| *other != node);
-        self.told.push((node, now));
-    }
-
-    /// Whether `node` misses a member.
-    pub(super) fn concern(&self, node: NodeId, core: &Core, now: Time) -> bool {
-        self.told
-            .iter()
-            .any(|&(other, at)| other == node && now < at + core.config.election_timeout)
-    }
-}
 
 impl Replica {
     /// A voter that misses nobody, if this replica has missed one for so long that the others would have said so too.
@@ -36,7 +21,7 @@ impl Replica {
             .filter(|&since| since + core.config.election_timeout <= now)?;
         self.raft.successor(|node| {
             core.peers.is_up(node)
-                && !self.leadership.broken_links.concern(node, core, now)
+                && !self.leadership.broken_links.concern(node, core.config.election_timeout, now)
                 && !self.agreement.distrusts(node)
         })
     }

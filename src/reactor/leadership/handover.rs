@@ -3,11 +3,12 @@
 use sunstar_base::{Micros, NodeId, Time};
 use sunstar_raft as raft;
 
+use super::Handovers;
 use super::broken_links::tell_broken_links;
-use super::{Handovers, patience};
 use crate::core::Core;
 use crate::host::Host;
 use crate::replica::Replica;
+use crate::state::leadership::patience;
 
 /// How long leadership and the preferred node must have been steady before it goes back there, in
 /// election timeouts: a node that comes and goes is not followed.
@@ -109,11 +110,6 @@ impl Handovers {
 }
 
 impl Replica {
-    /// Whether requests wait for the next leader, or for a transfer to fail.
-    pub(crate) fn awaits_leader(&self) -> bool {
-        self.leadership.waits() || self.raft.transfer_target().is_some()
-    }
-
     /// Whether time may change something: requests wait, or the preferred node may come to lead, or
     /// any other, the disk here being `full`.
     pub(crate) fn is_to_be_looked_at(&self, full: bool) -> bool {
@@ -143,7 +139,7 @@ impl Replica {
         let steady = Micros(core.config.election_timeout.0 * STEADY_TIMEOUTS);
         let ready = self.raft.configuration().is_incoming(preferred)
             && !self.agreement.distrusts(preferred)
-            && !self.leadership.broken_links.concern(preferred, core, now)
+            && !self.leadership.broken_links.concern(preferred, core.config.election_timeout, now)
             && self.raft.lag(preferred).is_some_and(|lag| lag <= LAG_MAX)
             && core.peers.up_since(preferred).is_some_and(|since| now.since(since) >= steady);
         let due = self.leadership.is_due(now) && self.leadership.is_steady(now, steady);

@@ -21,105 +21,24 @@
 //! # Deliberately absent
 //! No group is given up for being silent: it may hold the newest copy of any slot. Only the operator can abandon one.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use sunstar_base::{AlignedBuf, GroupId, Index, Micros, NodeId, Time, WallTime};
-use sunstar_placement::{Losses, META, Master, Reconciliation, ShardMap, SlotRange};
-use sunstar_wire::map::SlotRun;
-use sunstar_wire::movement::{Award, Message, Order, Return};
+use sunstar_placement::{Losses, META, Master, Reconciliation, ShardMap};
+use sunstar_wire::movement::{Message, Order, Return};
 
 use super::Placement;
-use super::state::Decision;
+use super::returns::{Census, LINE_INTERVAL, Outcome, Stage, runs_of};
 use crate::convert::map::encode_map;
 use crate::core::Core;
 use crate::host::Host;
 use crate::movement::Movement;
 use crate::movement::ways::By;
+use crate::state::master::Decision;
 
 /// How often groups are asked that have not answered.
 const ASK_EVERY: Micros = Micros::from_millis(100);
 
-/// How long nodes are waited for that may have a newer map, and groups that were declared lost.
-const PATIENCE: Micros = Micros::from_secs(5);
-
-/// How often the log says who is awaited.
-const LINE_INTERVAL: Micros = Micros::from_secs(5);
-
 /// Epochs that a recovered shard master skips if a node is not heard, so that no map of that node's is newer.
 const EPOCHS_SKIPPED: u64 = 1_000;
-
-/// One attempt at reconciling all groups.
-#[derive(Debug)]
-pub(super) struct Census {
-    stage: Stage,
-    /// Tells its answers from those to any other census; not 0.
-    round: u64,
-    begun_at: Time,
-    /// When groups are asked next, and when the log is told next who is awaited.
-    ask_at: Time,
-    line_at: Time,
-    /// The last answer of each group.
-    returns: BTreeMap<GroupId, Return>,
-}
-
-#[derive(Debug)]
-enum Stage {
-    RollCall,
-    Count,
-    /// `Reconcile` is in the log, at this index.
-    Proposed(Index, Outcome),
-    Decided(Outcome),
-}
-
-#[derive(Clone, Debug)]
-struct Outcome {
-    /// The epoch that groups go on from: none is further, and the next map is the one after it.
-    epoch: u64,
-    reconciliation: Reconciliation,
-}
-
-impl Census {
-    fn new(now: Time, round: u64) -> Self {
-        let (stage, returns, line_at) = (Stage::RollCall, BTreeMap::new(), now + LINE_INTERVAL);
-        Self { stage, round: round.max(1), begun_at: now, ask_at: now, line_at, returns }
-    }
-
-    fn is_open(&self) -> bool {
-        matches!(self.stage, Stage::RollCall | Stage::Count)
-    }
-
-    /// The groups of `map` whose answer is missing at this stage.
-    fn unheard(&self, map: &ShardMap) -> Vec<GroupId> {
-        let counts = |it: &Return| matches!(self.stage, Stage::RollCall) || it.round == self.round;
-        let groups = map.groups.iter().map(|info| info.id);
-        groups.filter(|group| !self.returns.get(group).is_some_and(counts)).collect()
-    }
-
-    /// The groups that the operator declared lost and that have not answered for long.
-    fn abandoned(&self, master: &Master, now: Time) -> Vec<GroupId> {
-        let named = self.returns.values().flat_map(|it| &it.abandoned);
-        let named: BTreeSet<_> = named.chain(master.recovered().unwrap_or_default()).collect();
-        let is_lost = |it: &GroupId| !self.returns.contains_key(it) && !self.is_patient(now);
-        named.into_iter().copied().filter(is_lost).collect()
-    }
-
-    fn is_patient(&self, now: Time) -> bool {
-        now < self.begun_at + PATIENCE
-    }
-
-    /// What is left to a group, once that is decided.
-    fn award(&self, group: GroupId) -> Option<Award> {
-        let Stage::Decided(Outcome { epoch, reconciliation }) = &self.stage else { return None };
-        let mut slots = runs_of(&reconciliation.keepers);
-        slots.retain(|run| run.group == group);
-        Some(Award {
-            epoch: *epoch,
-            round: self.round,
-            halt: self.returns.get(&group)?.halt,
-            slots,
-        })
-    }
-}
 
 impl Placement {
     /// A group answers a census, or asks for one because it is halted.
@@ -366,8 +285,4 @@ fn report_unheard(groups: &[GroupId]) {
          recover them. If no replica of one is left, repeat `sunstar recover-quorum` with --abandon",
         names.join(", ")
     );
-}
-
-fn runs_of(ranges: &[SlotRange]) -> Vec<SlotRun> {
-    ranges.iter().map(|&(first, last, group)| SlotRun { first, last, group }).collect()
 }

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use sunstar_base::{ClusterVersion, GroupId, Incarnation, NodeId, WallTime};
 use sunstar_placement::{Command, GroupInfo, META, Master, REPLICAS, ShardMap};
 
-use super::words::{GroupProgress, PlacementOperation, command_of};
-use crate::admin::words::{GroupReason, GroupRefusal, refusal};
 use crate::config::ReactorConfig;
-use crate::members::directory::Directory;
+use crate::messages::admin::{GroupReason, GroupRefusal, refusal};
+use crate::messages::master::{GroupProgress, PlacementOperation, command_of};
 use crate::peers::Peers;
 use crate::replica::Replica;
+use crate::state::directory::Directory;
 
 /// All that the checks read.
 pub(super) struct Checks<'a> {

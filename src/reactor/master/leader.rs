@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, VecDeque};
 use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
 use sunstar_placement::{FIRST_EPOCH, ShardMap};
 
-use super::census::Census;
-use super::words::{GroupProgress, PlacementOperation};
+use super::returns::Census;
 use crate::admin::Asker;
-use crate::clients::proposed::Proposed;
+use crate::messages::master::{GroupProgress, PlacementOperation};
 use crate::peers::Peers;
+use crate::state::clients::proposed::Proposed;
 
 /// How often a node is told the map that has not said to have it.
 const TELL_EVERY: Micros = Micros::from_millis(200);

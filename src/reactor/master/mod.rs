@@ -1,7 +1,8 @@
 //! What an administrator asks of the shard master: nodes, groups, and who owns which slots.
 //!
-//! Owns the replicated shard master (`state`) and the core's [`Placement`]. Offers to decide `requests`, to store and
-//! spread each new `map`, to raise the cluster's version (`versions`), and to reconcile groups after a recovery (`census`).
+//! Owns the core's [`Placement`]; the shard master itself is in `state::master`. Offers to decide `requests`, to
+//! store and spread each new `map`, to raise the cluster's version (`versions`), and to reconcile
+//! groups after a recovery (`census`).
 //!
 //! ```text
 //!  any node ────▶ leader of group 0: Order::Govern in its log ──applied──▶ Master: the next epoch, or a refusal
@@ -17,15 +18,14 @@ mod checks;
 mod leader;
 pub(crate) mod map;
 mod requests;
-pub(crate) mod state;
+mod returns;
 pub(crate) mod versions;
-pub(crate) mod views;
-pub(crate) mod words;
+mod views;
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use sunstar_base::{Index, Time};
+use sunstar_base::Time;
 use sunstar_placement::ShardMap;
 
 use self::leader::Leader;
@@ -88,7 +88,3 @@ struct Maps {
     /// To be handed out at the end of the turn.
     adopted: Option<Rc<ShardMap>>,
 }
-
-/// The entry in which a leader last proposed a newer version. It proposes no other until that index is applied.
-#[derive(Default)]
-pub(crate) struct RaisedAt(Index);

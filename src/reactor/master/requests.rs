@@ -9,19 +9,19 @@ use super::Placement;
 use super::checks::Checks;
 use super::leader::Request;
 use super::map::say_progress_again;
-use super::state::Decision;
 use super::views::transition;
-use super::words::{
-    GroupProgress, MasterRequest, PlacementOperation, PlacementView, refused_by_master,
-};
-use crate::admin::words::{GroupReason, GroupRefusal, refusal};
 use crate::admin::{Administration, Asked, Asker, Question};
-use crate::clients::proposed::Awaited;
 use crate::convert::map::{decode_command, encode_command_by, encode_map};
 use crate::core::Core;
 use crate::host::Host;
+use crate::messages::admin::{GroupReason, GroupRefusal, refusal};
+use crate::messages::master::{
+    GroupProgress, MasterRequest, PlacementOperation, PlacementView, refused_by_master,
+};
 use crate::movement::Movement;
 use crate::movement::ways::{By, Origin};
+use crate::state::clients::proposed::Awaited;
+use crate::state::master::Decision;
 use crate::users::state::Users;
 
 impl Placement {

@@ -1,15 +1,16 @@
 //! The shard master's answers to administrators and to groups.
 
 use sunstar_base::GroupId;
-use sunstar_placement::{FIRST_EPOCH, GroupInfo, META, Master, ShardMap, Transition};
+use sunstar_placement::{FIRST_EPOCH, GroupInfo, Master, ShardMap, Transition};
 use sunstar_wire::map::SlotRun;
 
 use super::leader::Leader;
-use super::words::{
+use crate::messages::admin::{GroupReason, GroupRefusal, refusal};
+use crate::messages::master::{
     EpochView, GroupPlacement, NodePlacement, PlacementAnswer, PlacementOperation, PlacementView,
 };
-use crate::admin::words::{GroupReason, GroupRefusal, refusal};
-use crate::movement::state::runs_of;
+use crate::state::movement::deciding::first_slots;
+use crate::state::movement::state::runs_of;
 
 impl Leader {
     /// What is asked for, as the shard master sees it.
@@ -87,9 +88,4 @@ pub(super) fn transition(
     }
     let Transition { gained, lost } = Transition::between(&master.query(epoch - 1)?, &after, group);
     Some((runs_of(gained), runs_of(lost)))
-}
-
-/// The slots that the map of the first epoch gives a group: nobody had them.
-pub(crate) fn first_slots(map: &ShardMap, group: GroupId) -> Vec<SlotRun> {
-    runs_of(map.owned(group).iter().map(|slot| (slot, META)))
 }

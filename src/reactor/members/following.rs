@@ -14,7 +14,7 @@
 //! A map knows no learners. They stay until their group follows the map again, or their node is to hold nothing. So
 //! none is left over when a node was replaced while a change waited that put it out.
 //!
-//! A lane follows its group, learners included, and those that are to vote (`learners`): it is of no use elsewhere.
+//! A lane follows its group, learners included, and those that are to vote (`replica::learners`): it is of no use elsewhere.
 //! Which lanes a group has the map says, and then the group's log, once the lane has a leader.
 //!
 //! All is judged by what the log and the map say, and said again until it is done: a new leader goes on
@@ -26,13 +26,14 @@ use sunstar_raft::Configuration;
 use sunstar_wire::movement::Order;
 
 use super::Reviews;
-use super::directory::{Directory, Whereabouts};
 use super::operations::{change_members, with_voters};
 use super::replacement::name_incarnations;
-use crate::admin::words::GroupReason;
 use crate::host::Host;
+use crate::messages::admin::GroupReason;
+use crate::messages::whereabouts::Whereabouts;
 use crate::movement::Movement;
 use crate::replica::Replica;
+use crate::state::directory::Directory;
 
 /// How often members that are not as the map says are looked at.
 const LOOK_EVERY: Micros = Micros::from_millis(100);
@@ -243,18 +244,4 @@ fn add_lane(host: &mut Host, now: Time, i: usize, lane: GroupId) {
 
 fn members_view(host: &Host, i: usize) -> View<'_> {
     View { replica: &host.replicas[i], map: &host.core.map, directory: &host.core.directory }
-}
-
-impl Replica {
-    /// A map says who ought to lead, who the members ought to be, and since when; and whether there are other lanes,
-    /// which wait on every node for what is committed here.
-    pub(crate) fn follow(&mut self, map: &ShardMap) {
-        let info = map.group(self.group);
-        self.raft.set_preferred_leader(info.map(|info| info.preferred_leader));
-        self.membership.epoch = info.map_or(0, |info| info.members_epoch);
-        self.membership.placed = info.map(|info| info.members.clone()).unwrap_or_default();
-        if map.has_lanes(self.group) {
-            self.raft.count_everywhere();
-        }
-    }
 }

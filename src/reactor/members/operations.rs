@@ -5,12 +5,12 @@ use sunstar_placement::{Command, META};
 use sunstar_raft::{Configuration, TransferError};
 
 use super::replacement::{name_incarnations, replace_member};
-use crate::admin::words::{
+use crate::core::Core;
+use crate::host::Host;
+use crate::messages::admin::{
     GroupAnswer, GroupMembers, GroupOperation, GroupReason, GroupRefusal, MemberProgress,
     not_changed, refusal,
 };
-use crate::core::Core;
-use crate::host::Host;
 use crate::movement::Movement;
 
 /// Does what is asked, if the group's leader is here.

@@ -26,12 +26,13 @@ use sunstar_raft::{self as raft, HardState, RoleKind};
 use sunstar_wal::SnapshotMark;
 use sunstar_wire::peer::{PeerBody, PeerMessage};
 
-use super::{Grounds, Presence, Reviews};
+use super::Reviews;
 use crate::core::Core;
 use crate::host::Host;
 use crate::merging::outlet::lane_gone;
 use crate::recovery::{self, losses};
 use crate::replica::Replica;
+use crate::state::membership::{Grounds, Presence};
 
 /// Election timeouts that a replica stays after it has learnt that it is out.
 const PAUSE_TIMEOUTS: u64 = 4;
@@ -46,11 +47,6 @@ impl Replica {
         let configuration = self.raft.configuration_index();
         let is_certain = self.raft.is_configuration_committed();
         is_certain.then_some(Grounds { configuration, leads, directory })
-    }
-
-    /// Whether messages and clients reach it.
-    pub(crate) fn is_here(&self) -> bool {
-        matches!(self.membership.presence, Presence::Here | Presence::Leaving { .. })
     }
 
     /// Whether its group goes on without it.

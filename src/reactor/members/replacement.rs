@@ -7,8 +7,8 @@
 use sunstar_base::{Incarnation, Mistake, NodeId, Time, makes};
 use sunstar_raft::{Configuration, Message};
 
-use crate::admin::words::{GroupReason, GroupRefusal, not_changed, refusal};
 use crate::host::Host;
+use crate::messages::admin::{GroupReason, GroupRefusal, not_changed, refusal};
 
 /// Whether a message is to reach a replica.
 pub(crate) fn counts(host: &Host, i: usize, message: &Message) -> bool {

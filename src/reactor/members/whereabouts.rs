@@ -5,10 +5,10 @@ use sunstar_placement::{META, ShardMap};
 use sunstar_raft::RoleKind;
 
 use super::Reviews;
-use super::directory::Whereabouts;
 use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend};
 use crate::host::Host;
+use crate::messages::whereabouts::Whereabouts;
 use crate::movement::Movement;
 use crate::replica::Replica;
 

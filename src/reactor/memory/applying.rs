@@ -8,7 +8,6 @@
 //! state, if that is small enough by now. Meanwhile it takes no entries, serves no reads, and hands its leadership over.
 
 use sunstar_base::{Bytes, NodeId, Time};
-use sunstar_kv::Allowance;
 use sunstar_raft::{EntryKind, Message, MessageBody};
 use sunstar_wire::allowance::AllowanceView;
 use sunstar_wire::peer::RoomMessage;
@@ -16,36 +15,10 @@ use sunstar_wire::peer::RoomMessage;
 use crate::core::Core;
 use crate::host::Host;
 use crate::replica::Replica;
+use crate::state::memory::gate::Stall;
 
 /// A member keeps its word while it lacks no more than this part of the memory with which it gave it.
 const LOWERED_PART: u64 = 5;
-
-/// What keeps a replica from applying.
-#[derive(Debug, Default)]
-pub(crate) struct Gate {
-    stall: Option<Stall>,
-    /// An image of the state costs too much (`images`).
-    pub is_paused: bool,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Stall {
-    /// The size that the next entries may give the state.
-    bytes_max: u64,
-    /// When to say so, or to look for a way out, next.
-    review_at: Time,
-    /// It lasts: a shorter one only waits for the other cores.
-    is_declared: bool,
-}
-
-/// The allowance of a command entry. One that names none puts off all that grows the state, to be sent again: its leader
-/// did not know yet by which rules it would be applied.
-#[inline]
-pub(crate) fn allowance_of(payload: &[u8]) -> Allowance {
-    let named = AllowanceView::of_entry(payload);
-    let (bytes_max, is_final) = named.map_or((0, false), |it| (it.bytes_max, it.is_final));
-    Allowance { bytes_max, is_final }
-}
 
 impl Replica {
     /// Whether there is room for what Raft has handed out.
@@ -91,25 +64,6 @@ impl Replica {
             self.room.wake(&mut core.memory, self.group, review_at);
         }
         false
-    }
-
-    /// There is room, or another state, which does not go on with the same entries.
-    pub(crate) fn end_stall(&mut self, core: &mut Core) {
-        let Some(stall) = self.room.gate.stall.take() else { return };
-        core.memory.stalled.remove(&self.group);
-        if stall.is_declared {
-            tracing::info!(group = %self.group, "the replica has memory again: it goes on applying");
-        }
-    }
-
-    /// Whether committed entries wait for memory.
-    pub(crate) const fn waits_to_apply(&self) -> bool {
-        self.room.gate.stall.is_some() || self.room.gate.is_paused
-    }
-
-    /// Whether they have for a while.
-    pub(crate) fn is_stalled(&self) -> bool {
-        self.room.gate.stall.is_some_and(|stall| stall.is_declared)
     }
 
     /// By how much the entries that wait may grow the state.

@@ -9,9 +9,10 @@ use sunstar_wire::allowance::AllowanceView;
 use sunstar_wire::movement::Order;
 use sunstar_wire::peer::{RoomAsk, RoomMessage, RoomOffer, Verdict};
 
-use super::bank::Lack;
 use crate::core::Core;
+use crate::messages::memory::Lack;
 use crate::replica::Replica;
+use crate::state::memory::claims::{Claim, Claims, Fading, Until};
 
 /// With less than this part of its memory free, a node takes nothing back for a group whose command it refuses anyway.
 const CRUMBS_PART: u64 = 64;
@@ -19,90 +20,12 @@ const CRUMBS_PART: u64 = 64;
 /// Other groups are waited for so long at least: longer than they keep room for a command that is not sent again.
 const PATIENCE_MIN: Micros = Micros::from_secs(1);
 
-/// What a replica has reserved.
-#[derive(Debug, Default)]
-pub(super) struct Claims {
-    /// One for each node that proposes commands, or did.
-    by_node: Vec<Claim>,
-    /// What entries in flight may still use of reservations that were lowered.
-    fading: Vec<Fading>,
-    /// The largest of all those.
-    bytes: u64,
-}
-
-#[derive(Debug)]
-struct Claim {
-    node: NodeId,
-    /// The term in which it asked.
-    term: Term,
-    ask: RoomAsk,
-    /// The size that is reserved.
-    bytes: u64,
-    /// What was answered last; nothing while the request is unanswered.
-    verdict: Option<Verdict>,
-    /// The round of the cores that the answer waits for, if it has to.
-    round: Option<u64>,
-    /// Until when other groups are waited for, and when that is forgotten. It outlasts the request: room that was
-    /// not given back is not waited for again and again.
-    patience: Option<(Time, Time)>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Fading {
-    bytes: u64,
-    until: Until,
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Until {
-    /// This entry is applied, or one of a later term.
-    Applied(Term, Index),
-    /// Entries of other lanes have no place here before they are merged: they get time.
-    Time(Time),
-}
-
 /// Sizes that a member goes by when it answers.
 struct Aim {
     /// It waits for other groups until it has so much.
     must: u64,
     /// It reserves so much if that is free.
     may: u64,
-}
-
-impl Claims {
-    pub(super) const fn bytes(&self) -> u64 {
-        self.bytes
-    }
-
-    /// Whether applying an entry may end a reservation.
-    pub(super) fn may_lapse(&self, term: Term) -> bool {
-        !self.fading.is_empty() || self.by_node.iter().any(|claim| claim.has_lapsed(term))
-    }
-
-    /// A node is another process, which numbers its requests anew.
-    pub(super) fn forget_numbers(&mut self, node: NodeId) {
-        self.by_node.iter_mut().filter(|it| it.node == node).for_each(|it| it.ask.number = 0);
-    }
-
-    /// The size that is reserved and not fading.
-    fn standing(&self) -> u64 {
-        self.by_node.iter().map(|it| it.bytes).max().unwrap_or(0)
-    }
-
-    fn add_up(&mut self) {
-        self.bytes = self.fading.iter().map(|it| it.bytes).fold(self.standing(), u64::max);
-    }
-}
-
-impl Claim {
-    /// Whether all entries of its leader are applied, given the term of the last one that is.
-    fn has_lapsed(&self, applied: Term) -> bool {
-        self.ask.fence.is_some() && self.term < applied
-    }
-
-    fn is_open(&self) -> bool {
-        self.verdict.is_none_or(|verdict| verdict == Verdict::Pending)
-    }
 }
 
 impl Replica {

@@ -2,111 +2,16 @@
 
 use sunstar_base::{CoreId, Mistake, Time, makes};
 
-use super::bank::{Bank, Lack, MemoryWord, Portion, Tally, Usage, Word, divide};
-use crate::config::ReactorConfig;
 use crate::core::Core;
-use crate::effects::{CoreMessage, CoreSend};
-
-/// The core that holds the rounds.
-const BANK: CoreId = CoreId(0);
+use crate::messages::memory::{MemoryWord, Portion, Tally, Usage, Word};
+use crate::state::memory::bank::divide;
+use crate::state::memory::share::BANK;
 
 /// What the other cores do not know of a core's usage is about this part of the node's memory at most, all together.
 const UNTOLD_PART: u64 = 64;
 
 /// Less is not worth a round.
 const UNTOLD_MIN: u64 = 256;
-
-/// The node's states may exceed its memory by this part of it, and by `OVERDRAFT_BYTES`, through entries that it has
-/// reserved nothing for: replicas that catch up do so at different paces.
-const OVERDRAFT_PART: u64 = 4;
-const OVERDRAFT_BYTES: u64 = 8 << 20;
-
-/// What a core may hold, and what it knows of the others.
-#[derive(Debug)]
-pub(crate) struct Share {
-    /// Of the last round, but for what was given up in one that is under way.
-    portion: Portion,
-    /// What it reported last.
-    told: Tally,
-    /// It is to report at the end of the turn: by then those who waited have used the last portion.
-    is_collected: bool,
-    /// What its replicas lack.
-    pub(super) lack: Lack,
-    /// How many reports it has made, and how many of those rounds have ended.
-    reported: u64,
-    settled: u64,
-    /// The round that it has asked for last.
-    asked: u64,
-    /// The portion is new, and those who wait have not been told.
-    pub(super) is_news: bool,
-    /// So many bytes more were refused last for want of memory, and the node has not had them since.
-    refused: Option<u64>,
-    bank: Bank,
-    sends: Vec<CoreSend>,
-}
-
-impl ReactorConfig {
-    /// What the node's states may come to by entries that it has reserved nothing for.
-    pub(crate) const fn overdrawn_max(&self) -> u64 {
-        self.memory_max.saturating_add(self.memory_max / OVERDRAFT_PART + OVERDRAFT_BYTES)
-    }
-}
-
-impl Share {
-    pub(super) fn new(config: &ReactorConfig) -> Self {
-        let mut bank = Bank::default();
-        if config.core == BANK && config.smp > 1 {
-            bank.want();
-        }
-        Self {
-            portion: Portion {
-                shown: config.memory_max / u64::from(config.smp),
-                ..Portion::default()
-            },
-            told: Tally::default(),
-            is_collected: false,
-            lack: Lack::default(),
-            reported: 0,
-            settled: 0,
-            asked: 1,
-            is_news: false,
-            refused: None,
-            bank,
-            sends: Vec::new(),
-        }
-    }
-
-    pub(super) fn deadline(&self) -> Option<Time> {
-        if self.is_news { Some(Time(0)) } else { self.bank.deadline() }
-    }
-
-    /// What the other cores held in the last round.
-    pub(super) const fn others(&self) -> Usage {
-        self.portion.others
-    }
-
-    /// Whether groups of another core come first among those that wait.
-    pub(super) const fn is_outranked(&self) -> bool {
-        self.portion.is_outranked
-    }
-
-    /// Whether the round of this number has ended.
-    pub(super) const fn has_settled(&self, round: u64) -> bool {
-        self.settled >= round
-    }
-
-    /// Hands out what is to be said to other cores.
-    pub(crate) fn take(&mut self, sends: &mut Vec<CoreSend>) {
-        if !self.sends.is_empty() {
-            sends.append(&mut self.sends);
-        }
-    }
-
-    fn send(&mut self, to: CoreId, word: Word) {
-        let message = CoreMessage::Memory(Box::new(MemoryWord(word)));
-        self.sends.push(CoreSend { to, message });
-    }
-}
 
 impl Core {
     fn usage(&self) -> Usage {
@@ -116,20 +21,10 @@ impl Core {
         Usage { state, held: state + reserved, received, images, replicas }
     }
 
-    /// Bytes of all states of the node; those of other cores as of the last round.
-    pub(crate) const fn node_state(&self) -> u64 {
-        self.held.state + self.memory.share.portion.others.state
-    }
-
     /// The core's part of the node's memory, for the status. Its states exceed that only if the node's exceed the whole.
     pub(crate) fn shown_share(&self) -> u64 {
         let has_room = self.node_state() <= self.config.memory_max;
         self.portion().shown.max(if has_room { self.held.state } else { 0 })
-    }
-
-    /// Bytes of snapshots on their way in on other cores.
-    pub(crate) const fn received_elsewhere(&self) -> u64 {
-        self.memory.share.portion.others.received
     }
 
     /// What the core may reserve beyond what it holds.
@@ -271,11 +166,6 @@ impl Core {
         (share.portion, share.settled, share.is_news) = (portion, share.reported, true);
     }
 
-    /// What states and received snapshots may take before images have no more than their least.
-    pub(crate) const fn footprint_max(&self) -> u64 {
-        self.config.memory_max.saturating_add(self.config.memory_max / 5 * EXTRA_FIFTHS)
-    }
-
     /// Whether images have used half of their room: who reads them is to do so as fast as it can.
     pub(crate) fn is_hurried(&self) -> bool {
         self.memory.image_bytes > self.image_room() / 2
@@ -291,10 +181,6 @@ impl Core {
         u64::try_from(part).expect("a part of `room`").max(room.saturating_sub(others.images))
     }
 }
-
-/// States, received snapshots and images may exceed the node's memory by so many fifths of it. The rest of twice the memory
-/// is for entries, buffers, journals and the allocator.
-const EXTRA_FIFTHS: u64 = 2;
 
 /// Images always have this part of the node's memory.
 const LEAST_PART: u64 = 8;

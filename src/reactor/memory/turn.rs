@@ -3,9 +3,9 @@
 use sunstar_base::{Micros, NodeId, Term, Time};
 use sunstar_wire::peer::{PeerBody, RoomMessage};
 
-use super::bank::Lack;
 use crate::core::Core;
 use crate::host::Host;
+use crate::messages::memory::Lack;
 use crate::replica::Replica;
 
 /// How often unused reservations are asked for while something waits for them.

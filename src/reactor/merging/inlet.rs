@@ -4,13 +4,14 @@ use sunstar_base::{Bytes, GroupId, Index, Mistake, Time, WallTime, makes};
 use sunstar_placement::ShardMap;
 use sunstar_wire::client::Outcome;
 
-use super::ends::{Inlet, Inlets, Wanted};
-use super::outlet::refuse_for;
-use super::words::{FromLane, Handed, LaneWord, Role, ToLane, Word};
-use super::{Merging, entry_of, meta_of};
 use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend};
 use crate::host::Host;
+use crate::messages::lanes::{FromLane, Handed, LaneWord, Role, ToLane, Word};
+use crate::messages::requests::Waiting;
+use crate::state::clients::answers::Context;
+use crate::state::merging::ends::{Inlet, Inlets, Wanted};
+use crate::state::merging::{Merging, entry_of, meta_of};
 
 /// Says something to another lane of a group whose state is at home here.
 pub(super) fn tell_lane(host: &mut Host, lane: GroupId, word: ToLane) {
@@ -197,4 +198,11 @@ pub(super) fn ask_lane(host: &mut Host, lane: GroupId, inlet: &mut Inlet, contex
     let round = host.core.next_number();
     inlet.rounds.push((round, context));
     tell_lane(host, lane, ToLane::Read { round });
+}
+
+/// Refuses what came for a lane that is not here.
+pub(super) fn refuse_for(core: &mut Core, lane: GroupId, waiting: &[Waiting], outcome: Outcome) {
+    let (group, epoch) = (lane.base(), core.map.epoch);
+    let context = Context { group, epoch, leader: core.known_leader(lane) };
+    core.outbox.refuse_all(waiting, outcome, context);
 }

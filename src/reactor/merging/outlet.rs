@@ -6,19 +6,15 @@
 
 use sunstar_base::{Bytes, GroupId, Index, Micros, NodeId, Time, WallTime};
 use sunstar_placement::ShardMap;
-use sunstar_raft::{ReadError, SnapshotMeta};
+use sunstar_raft::ReadError;
 use sunstar_wire::client::Outcome;
 
-use super::ends::Wants;
-use super::inlet::lane_told;
-use super::turn::write_up_to;
-use super::words::{FromLane, Handed, LaneWord, Role, Standing, ToLane, Word};
-use crate::clients::answers::Context;
-use crate::clients::queue::Waiting;
-use crate::core::Core;
+use super::inlet::{lane_told, refuse_for};
 use crate::effects::{CoreMessage, CoreSend};
 use crate::host::Host;
+use crate::messages::lanes::{FromLane, Handed, LaneWord, Role, Standing, ToLane, Word};
 use crate::replica::Replica;
+use crate::state::merging::ends::Wants;
 
 /// Bytes of entries that are handed on in one turn, about.
 const TURN_BYTES: usize = 4 << 20;
@@ -62,14 +58,6 @@ impl Replica {
         };
         let asks = !(outlet.read.is_empty() && outlet.rounds.is_empty());
         behind || asks || outlet.told != Some(self.standing(own))
-    }
-
-    /// Up to where a snapshot of a lane's place would free its log, if that is further than the last one.
-    pub(crate) fn place_covered(&self) -> Option<&SnapshotMeta> {
-        let covered = &self.lanes.outlet.as_ref()?.covered;
-        // It may be behind a state that came from elsewhere.
-        let is_new = self.durable.snapshot_index() < covered.index;
-        (is_new && covered.index <= self.raft.applied_index()).then_some(covered)
     }
 }
 
@@ -126,13 +114,6 @@ fn told_in_vain(host: &mut Host, now: Time, lane: GroupId, word: ToLane) {
         }
         _ => {}
     }
-}
-
-/// Refuses what came for a lane that is not here.
-pub(super) fn refuse_for(core: &mut Core, lane: GroupId, waiting: &[Waiting], outcome: Outcome) {
-    let (group, epoch) = (lane.base(), core.map.epoch);
-    let context = Context { group, epoch, leader: core.known_leader(lane) };
-    core.outbox.refuse_all(waiting, outcome, context);
 }
 
 /// A lane goes on as far as others are, and says what is new. Returns whether its replica has something to
@@ -230,5 +211,16 @@ pub(crate) fn ask_to_cover(host: &mut Host, now: Time, i: usize) -> bool {
 pub(crate) fn lane_gone(host: &mut Host, now: Time, lane: GroupId) {
     if lane.lane() > 0 {
         tell_state_of(host, now, lane, FromLane::Gone);
+    }
+}
+
+/// Whoever leads a lane writes as far as others have, who wait for it.
+pub(super) fn write_up_to(host: &mut Host, now: Time, i: usize, stamp: WallTime) {
+    // Without it the whole group stands still: only what no group can do without comes first.
+    let may_write = !host.core.persistence.is_reserve_low();
+    let Replica { raft, output, .. } = &mut host.replicas[i];
+    if may_write && stamp > raft.last_timestamp() {
+        // One that does not lead, or hands over, leaves it to the leader.
+        let _ = raft.propose(now, stamp, Bytes::default(), output);
     }
 }

@@ -1,21 +1,21 @@
 //! Merging's part of a turn: passes requests to lanes, and applies their entries in the merged order.
 
-use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, Time, WallTime};
+use sunstar_base::{ClusterVersion, GroupId, Index, Time, WallTime};
 use sunstar_merge::{Content, Entry, Merged, Refusal};
 use sunstar_raft::{self as raft, EntryKind};
 
-use super::ends::{Inlet, Inlets};
 use super::inlet::{
     ask_lane, give_up_unmerged, lane_told, tell_lane, tell_lanes, tell_lanes_without_state,
 };
-use super::outlet::{lane_clock, let_out, state_told};
-use super::words::{LaneWord, Role, ToLane, Word};
-use super::{Lanes, Merging, entry_of};
-use crate::clients::queue::Waiting;
+use super::outlet::{lane_clock, let_out, state_told, write_up_to};
 use crate::core::Core;
 use crate::effects::Effects;
 use crate::host::Host;
+use crate::messages::lanes::{LaneWord, Role, ToLane, Word};
+use crate::messages::requests::Waiting;
 use crate::replica::Replica;
+use crate::state::merging::ends::{Inlet, Inlets};
+use crate::state::merging::{Lanes, Merging, entry_of};
 
 /// Bytes of entries that a group applies at once, about: as many as one with one lane does in a turn.
 const TURN_BYTES: usize = 1 << 20;
@@ -232,17 +232,6 @@ fn ask_for_reads(host: &mut Host, now: Time, base: usize, merging: &Merging, inl
     }
 }
 
-/// Whoever leads a lane writes as far as others have, who wait for it.
-pub(super) fn write_up_to(host: &mut Host, now: Time, i: usize, stamp: WallTime) {
-    // Without it the whole group stands still: only what no group can do without comes first.
-    let may_write = !host.core.persistence.is_reserve_low();
-    let Replica { raft, output, .. } = &mut host.replicas[i];
-    if may_write && stamp > raft.last_timestamp() {
-        // One that does not lead, or hands over, leaves it to the leader.
-        let _ = raft.propose(now, stamp, Bytes::default(), output);
-    }
-}
-
 /// Begins a snapshot of a state that other cores' logs wait for.
 pub(crate) fn cover_lanes(host: &mut Host, effects: &mut Effects) {
     for group in host.merges.crowded.clone() {
@@ -258,15 +247,6 @@ pub(crate) fn cover_lanes(host: &mut Host, effects: &mut Effects) {
 }
 
 impl Merging {
-    /// The payload of the entry that is merged next, if it has commands.
-    fn next_commands(&self) -> Option<&[u8]> {
-        if let Content::Commands(payload) = &self.merge.peek()?.content {
-            Some(payload)
-        } else {
-            None
-        }
-    }
-
     /// Takes from the group's own log what is new. Returns whether all of it that is needed was still there.
     fn take_from(&mut self, wall: WallTime, own: &Replica) -> bool {
         let (group, upto) = (own.group, own.raft.applied_index());
@@ -314,7 +294,11 @@ impl Replica {
 
     /// Applies an entry in its place in the merged order.
     fn apply_merged(&mut self, core: &mut Core, merged: Merged, waiting: Vec<Waiting>) {
-        self.prepare_events(core, (merged.lane == self.group).then_some(merged.entry.term));
+        self.publisher.prepare(
+            &mut self.machine,
+            &core.broker,
+            (merged.lane == self.group).then_some(merged.entry.term),
+        );
         let Merged { index, entry: Entry { term, timestamp, content, .. }, .. } = merged;
         // Terms are a lane's own. The state wants them in order, and makes nothing else of them.
         let term = term.max(self.machine.applied().1);

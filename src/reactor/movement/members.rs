@@ -4,13 +4,11 @@
 //! So a member whose disk is full tells the others. The leader then takes in no slot that can stay where it is,
 //! and refuses clients' writes if the shortage lasts (`no_room`).
 
-use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
+use sunstar_base::{Micros, NodeId, Time};
 use sunstar_placement::META;
 use sunstar_wire::movement::Message;
-use sunstar_wire::peer::PeerBody;
 
 use super::Movement;
-use crate::core::Core;
 use crate::host::Host;
 use crate::replica::Replica;
 
@@ -39,17 +37,6 @@ impl Movement {
 }
 
 impl Replica {
-    /// Says something to the other voters' replicas of `group`: any of them may lead the group, or one of its lanes.
-    pub(crate) fn tell_voters(&self, core: &mut Core, group: GroupId, message: &Message<'_>) {
-        let mut frame = Vec::new();
-        message.encode(&mut frame);
-        // No other group's leader says it: there is nothing to be learnt of ways.
-        let body = PeerBody::Movement { body: &frame, sender: group, sent: 0 };
-        for &voter in &self.raft.configuration().voters {
-            core.peers.send_body(voter, group, Term(0), &body);
-        }
-    }
-
     /// A member says that its disk is full.
     pub(super) fn note_full(&mut self, node: NodeId, now: Time) {
         let since = self.full_since(node, now).unwrap_or(now);

@@ -1,7 +1,7 @@
 //! Slots on their way between groups.
 //!
-//! Owns each group's `state`, each leader's [`Moves`] and the core's [`Movement`]. Decisions (`leading`) read a `view` and
-//! return `doings`, which `turn` carries out. Offers to apply `orders`, and to reach another group's leader (`ways`).
+//! Owns the core's [`Movement`]. A leader decides in `state::movement` (`leading`), and `turn` carries that out. Offers
+//! to reach another group's leader (`ways`, `sending`).
 //!
 //! # The problem
 //! The shard master says in each epoch which group is to have which slot. Getting there takes time: a slot may
@@ -31,7 +31,7 @@
 //! done, and asks the shard master what they mean. That is a special case of the above, so a group may change to
 //! version 2 in the middle of a move, or when the shard master has forgotten its next epoch.
 //!
-//! Leaders drive this (`gaining`, `giving`). They go by the state that their logs gave them, and say again what
+//! Leaders drive this (`gaining` and `giving` in `state::movement`). They go by their logs, and say again what
 //! is not answered: whatever they hold in memory may be lost. `orders` says what the entries do, `state` what
 //! they leave behind. **A group that is where the map has it costs nothing**: no timer, no message.
 //!
@@ -40,32 +40,16 @@
 //! A message that comes is kept for the end of the turn: pieces are made and taken by a bounded number of
 //! bytes a turn, so that clients are served beside them.
 
-mod doings;
-mod gaining;
-mod giving;
-mod halt;
 mod leading;
-mod legs;
 mod members;
-mod offers;
-pub(crate) mod orders;
-mod pull;
-mod report;
-mod room;
-pub(crate) mod state;
+mod sending;
 pub(crate) mod turn;
-mod view;
 pub(crate) mod ways;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
-use sunstar_base::{AlignedBuf, GroupId, NodeId, Term, Time};
+use sunstar_base::{AlignedBuf, GroupId, Time};
 
-use self::gaining::Gaining;
-use self::giving::Giving;
-use self::halt::Pleading;
-use self::offers::Offers;
-use self::report::Report;
 use self::ways::{Origin, Ways};
 
 /// What a core knows of movements beside its replicas.
@@ -124,35 +108,5 @@ impl Movement {
     /// How many messages wait.
     pub(crate) fn messages(&self) -> usize {
         self.inbox.len()
-    }
-}
-
-/// What a leader does about its group's slots. Ends with its leadership.
-#[derive(Default)]
-pub(crate) struct Moves {
-    /// The last term in which this replica led, and had reported how far its group is.
-    reported_in: Term,
-    /// In which term; nothing while there is nothing to do.
-    term: Option<Term>,
-    /// The state's count of changes when it was looked at last.
-    seen: u64,
-    /// When to look again, as it stands in `Movement::due`.
-    due: Option<Time>,
-    gaining: Gaining,
-    giving: Giving,
-    offers: Offers,
-    pleading: Pleading,
-    /// Members whose disks are full, and when they said so first and last.
-    full: BTreeMap<NodeId, (Time, Time)>,
-    /// In which epoch it last tried to begin a later one, and when.
-    advanced: Option<(u64, Time)>,
-    report: Report,
-}
-
-impl Moves {
-    /// Nothing is to be done, or the state that this went by is another one.
-    pub(crate) fn forget(&mut self) {
-        let Self { due, reported_in, full, .. } = std::mem::take(self);
-        *self = Self { reported_in, due, full, ..Self::default() };
     }
 }

@@ -5,15 +5,15 @@ use sunstar_placement::{Command, META};
 use sunstar_wire::movement::Message;
 
 use super::Movement;
-use super::doings::{Doings, Saying};
-use super::report::{LAST_WORDS, Report};
-use super::room::Room;
-use super::view::Means;
 use super::ways::{By, Origin};
 use crate::convert::map::encode_command;
 use crate::core::Core;
 use crate::host::Host;
-use crate::memory::cost::Cost;
+use crate::state::memory::cost::Cost;
+use crate::state::movement::doings::{Doings, Saying};
+use crate::state::movement::report::{LAST_WORDS, Report};
+use crate::state::movement::room::Room;
+use crate::state::movement::view::Means;
 
 /// Bytes of messages that may wait for the end of the turn; more are as if they were lost.
 const INBOX_BYTES_MAX: usize = 32 << 20;

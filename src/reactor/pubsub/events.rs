@@ -4,11 +4,11 @@
 //! even if it has stepped down since. The entries of further lanes go with the last entry of the group's own log.
 
 use sunstar_base::{Micros, Term, Time};
-use sunstar_kv::Event;
+use sunstar_kv::{Event, Machine};
 use sunstar_wire::pubsub::{Audience, Batch, Kind, Notifications, Request};
 
-use crate::core::Core;
-use crate::replica::Replica;
+use super::broker::Broker;
+use super::routes::Nodes;
 
 /// Bytes of events that are submitted together, about. The broker never divides them.
 const BATCH_BYTES: usize = 64 << 10;
@@ -26,34 +26,25 @@ impl Publisher {
     pub(crate) const fn state_replaced(&mut self) {
         self.applying = None;
     }
-}
 
-impl Replica {
-    /// Before an entry is applied. `term` is the entry's, if it is of the group's own log.
+    /// In each turn of a replica that leads. It has one before any entry of its term is durable.
+    pub(crate) const fn lead(&mut self, term: Term) {
+        self.led = Some(term);
+    }
+
+    /// Before an entry is applied to `machine`. `term` is the entry's, if it is of the group's own log.
     #[inline]
-    pub(crate) fn prepare_events(&mut self, core: &Core, term: Option<Term>) {
-        let (Publisher { led, applying }, setting) = (&mut self.publisher, &core.broker.setting);
+    pub(crate) fn prepare(&mut self, machine: &mut Machine, broker: &Broker, term: Option<Term>) {
+        let (Self { led, applying }, setting) = (self, &broker.setting);
         *applying = term.or(*applying);
         let classes = if setting.has(b'K') || setting.has(b'E') { setting.letters } else { 0 };
-        self.machine.record_events((led.is_some() && led == applying).then_some(classes));
-    }
-
-    /// In each of the replica's turns. A leader has one before any entry of its term is durable.
-    #[inline]
-    pub(crate) fn publish_events(&mut self, core: &mut Core, now: Time) {
-        if self.governs() {
-            self.publisher.led = Some(self.raft.term());
-        }
-        let events = self.machine.take_events();
-        if !events.is_empty() {
-            core.submit_events(now, &events);
-        }
+        machine.record_events((led.is_some() && led == applying).then_some(classes));
     }
 }
 
-impl Core {
-    fn submit_events(&mut self, now: Time, events: &[Event]) {
-        let setting = self.broker.setting;
+impl Broker {
+    pub(crate) fn submit_events(&mut self, nodes: Nodes<'_>, now: Time, events: &[Event]) {
+        let setting = self.setting;
         let audience = |event: &Event| match event {
             Event::Key { .. } if !setting.spread => Audience::Node,
             _ => Audience::Cluster,
@@ -64,7 +55,7 @@ impl Core {
             if batch.size() >= BATCH_BYTES
                 || events.get(at + 1).map(audience) != Some(audience(event))
             {
-                self.submit(now, None, audience(event), std::mem::take(&mut batch));
+                self.submit_to(nodes, now, None, audience(event), std::mem::take(&mut batch));
             }
         }
     }

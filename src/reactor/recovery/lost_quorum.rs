@@ -18,12 +18,13 @@ use sunstar_wal::{SegmentId, WriteId};
 use sunstar_wire::frame::{FrameKind, scan_trusted};
 use sunstar_wire::movement::{Order, parse_order};
 
-use crate::config::{ReactorConfig, RecoverError, Recovered};
+use super::Recovered;
+use crate::config::{ReactorConfig, RecoverError};
 use crate::core::Core;
 use crate::effects::Effects;
-use crate::movement::state::slots_of;
 use crate::recovery;
 use crate::replica::Replica;
+use crate::state::movement::state::slots_of;
 
 /// No time passes.
 const NOW: Time = Time(0);

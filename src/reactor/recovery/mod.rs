@@ -18,13 +18,13 @@ use sunstar_raft::{
 use sunstar_wal::{self as wal, RecoveredGroup};
 
 use self::losses::Losses;
-use crate::config::{ReactorConfig, RecoverError, Recovered};
+use crate::config::{ReactorConfig, RecoverError};
 use crate::convert;
 use crate::convert::map::first_configuration;
 use crate::core::Core;
 use crate::replica::Replica;
-use crate::snapshots::stream::{LoadError, Loaded, LoadedSnapshot};
-use crate::storage::persistence::Persistence;
+use crate::state::snapshots::stream::{Loaded, LoadedSnapshot};
+use crate::state::storage::persistence::Persistence;
 
 /// Append messages on their way to one follower, at most.
 const IN_FLIGHT_MESSAGES_MAX: usize = 256;
@@ -331,15 +331,26 @@ fn first_state(group: GroupId) -> Machine {
     Machine::of_version(ClusterVersion::FIRST, group, &SlotSet::new())
 }
 
-impl From<LoadError> for RecoverError {
-    fn from(error: LoadError) -> Self {
-        match error {
-            LoadError::File(error) => Self::Snapshot(error),
-            LoadError::Contents(group, error) => {
-                Self::Contents { group, reason: error.to_string() }
-            }
-            LoadError::Annex(group, reason) => Self::Contents { group, reason },
-            LoadError::Cut(group, error) => Self::Contents { group, reason: error.to_string() },
+/// What this core found on its disk.
+#[derive(Debug, Default)]
+pub struct Recovered {
+    /// What the log holds.
+    pub log: wal::Recovered,
+    /// Every snapshot of this core that is whole, in any order.
+    pub snapshots: Vec<LoadedSnapshot>,
+    /// Groups whose newest snapshot is damaged: see [`Self::lose_snapshot`].
+    pub snapshots_lost: Vec<GroupId>,
+}
+
+impl Recovered {
+    /// Notes that the newest snapshot of `group` is damaged. `index` is the one in its file's name.
+    ///
+    /// Only that name tells whether the log reaches as far as the snapshot did: copies of a group's first entries can
+    /// outlast the segments with its later ones.
+    pub fn lose_snapshot(&mut self, group: GroupId, index: Index) {
+        self.snapshots_lost.push(group);
+        if let Some(log) = self.log.groups.get_mut(&group) {
+            log.entries_lost |= log.entries.last().is_some_and(|last| last.index < index);
         }
     }
 }

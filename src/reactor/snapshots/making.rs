@@ -1,16 +1,20 @@
 //! Writes snapshots to this core's disk, one at a time: its replicas' own states, and received ones before they are installed.
 
 use sunstar_base::{GroupId, Time};
+use sunstar_kv::Machine;
 use sunstar_merge::Cut;
-use sunstar_raft::{self as raft, SnapshotMeta};
+use sunstar_raft::{self as raft, EntryKind, SnapshotMeta};
 use sunstar_wal as wal;
 
-use super::stream::SnapshotStream;
-use super::{Install, Making, Purpose};
 use crate::core::Core;
 use crate::effects::Effects;
 use crate::host::Host;
 use crate::replica::Replica;
+use crate::state::master::MasterState;
+use crate::state::movement::orders::Hosted;
+use crate::state::movement::state::GroupState;
+use crate::state::snapshots::stream::SnapshotStream;
+use crate::state::snapshots::{Install, Making, Purpose};
 
 pub(crate) fn snapshot_written(host: &mut Host, now: Time, number: u64) {
     if let Some(making) = host.core.snapshots.piece_written(number) {
@@ -122,5 +126,60 @@ impl Core {
         replica.install((machine, cut), meta.index, self);
         replica.step(now, raft::Input::SnapshotInstalled { from, snapshot: meta });
         replica.end_receiving(self, (from, transfer, bytes), true);
+    }
+}
+
+impl Replica {
+    /// Puts the right state in the place of the wrong one, once that has come as far.
+    pub(crate) fn heal(&mut self, core: &mut Core, now: Time) {
+        if self.machine.is_suspended() {
+            return;
+        }
+        let applied = self.raft.applied_index();
+        let healing =
+            self.agreement.quarantine.as_mut().and_then(|quarantine| {
+                quarantine.healing.take_if(|(meta, _)| meta.index <= applied)
+            });
+        let Some((meta, install)) = healing else { return };
+        let Install { from, transfer, bytes, machine, cut } = install;
+        let healed = match cut {
+            // What comes behind it is merged anew.
+            Some(cut) => Some((machine, Some(cut))),
+            None if self.lanes.merges() => None,
+            None => self.caught_up(core, machine).map(|machine| (machine, None)),
+        };
+        if let Some(healed) = healed {
+            self.take_state(healed, core);
+            core.persistence.log_mut().trim(self.group, meta.index);
+            self.compacted(now, meta);
+            self.end_quarantine();
+            self.end_receiving(core, (from, transfer, bytes), true);
+        } else {
+            tracing::warn!(group = %self.group, "the leader's state came too late to go on from");
+            self.end_receiving(core, (from, transfer, bytes), false);
+        }
+    }
+
+    /// Applies to `machine` what this replica has applied since; nothing if that is not in memory.
+    fn caught_up(&self, core: &mut Core, mut machine: Machine) -> Option<Machine> {
+        let (context, map, group) = (self.context(core), core.map.clone(), self.group);
+        let mut slots = GroupState::of(&machine).expect("an annex is read where it is taken in");
+        let mut shard_master = MasterState::of(&machine);
+        let entries = self.raft.entries_between(machine.applied().0, self.applied_index())?;
+        for entry in entries {
+            match entry.kind {
+                EntryKind::Command => {
+                    let (machine, slots, map) = (&mut machine, &mut slots, &*map);
+                    let shard_master = &mut shard_master;
+                    let hosted = Hosted { group, machine, slots, shard_master, map };
+                    core.outbox.apply_whole(hosted, entry, context);
+                }
+                EntryKind::Noop | EntryKind::Configuration => {
+                    machine.begin_entry(entry.index, entry.term, entry.timestamp);
+                }
+            }
+        }
+        assert_eq!(machine.applied().0, self.applied_index(), "{}: caught up", self.group);
+        Some(machine)
     }
 }

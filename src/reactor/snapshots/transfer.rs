@@ -19,14 +19,14 @@ use sunstar_base::{GroupId, NodeId, Term, Time};
 use sunstar_raft as raft;
 use sunstar_wire::peer::PeerBody;
 
-use super::Install;
-use super::chunk::{Chunk, ChunkAck};
-use super::receiving::{Receiving, Sender, Taken};
-use super::sendings::{FrozenMax, Progress};
-use super::stream::PIECE_BYTES;
 use crate::core::Core;
 use crate::host::Host;
+use crate::messages::chunk::{Chunk, ChunkAck};
 use crate::replica::Replica;
+use crate::state::snapshots::Install;
+use crate::state::snapshots::receiving::{Receiving, Sender, Taken};
+use crate::state::snapshots::sendings::{FrozenMax, Progress};
+use crate::state::snapshots::stream::PIECE_BYTES;
 
 /// Bytes of snapshots that a node takes in, at most, beyond what it may hold anyway.
 const RECEIVED_SLACK: u64 = 64 << 20;
@@ -227,6 +227,13 @@ impl Replica {
     fn acknowledge(&self, core: &mut Core, to: Sender, next_offset: u64, failed: bool) {
         let ack = PeerBody::SnapshotAck { transfer: to.transfer, next_offset, failed };
         core.peers.send_body(to.node, self.group, self.raft.term(), &ack);
+    }
+
+    /// A member that is quarantined asks for the state.
+    pub(crate) fn state_wanted(&mut self, core: &mut Core, from: NodeId, now: Time) {
+        if self.governs() && self.raft.configuration().is_member(from) {
+            self.begin_sending(core, from, now);
+        }
     }
 }
 

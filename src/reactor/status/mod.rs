@@ -1,13 +1,14 @@
 //! What a core says of itself.
 //!
-//! Owns no state. Offers the types here, which `report` fills in.
+//! Owns no state. Offers the types here, which `report` and `turn::queries` fill in.
 
 mod report;
 
 use serde::Serialize;
 use sunstar_base::{CoreId, GroupId, Index, NodeId, Term};
 
-use crate::agreement::hashes::Difference;
+use crate::messages::lanes::LaneStatus;
+use crate::state::agreement::hashes::Difference;
 
 /// One core's summary.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -143,21 +144,6 @@ pub struct GroupStatus {
     pub leaving: usize,
     /// Hash of keys, values and sessions at `applied_index`, 16 hex digits; only when asked for.
     pub state_hash: Option<String>,
-}
-
-/// A lane of a group, as the merge of their logs sees it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct LaneStatus {
-    /// Which.
-    pub lane: GroupId,
-    /// Who leads it, as far as is known here.
-    pub leader: Option<NodeId>,
-    /// Everything that it holds up to this time stamp is known here, µs since the Unix epoch.
-    pub frontier_us: u64,
-    /// By how much that is behind what others wait for: 0 if nobody waits for this lane.
-    pub lag_us: u64,
-    /// Its committed entries that wait for other lanes.
-    pub waiting: usize,
 }
 
 /// What a core holds, in bytes, for who checks after every turn that no node exceeds its memory.

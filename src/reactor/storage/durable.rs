@@ -3,9 +3,9 @@
 use sunstar_base::{Index, Term, Time};
 use sunstar_raft as raft;
 
-use super::persistence::Release;
 use crate::host::Host;
 use crate::replica::Replica;
+use crate::state::storage::persistence::Release;
 
 /// Delivers what has become durable.
 pub(crate) fn release(host: &mut Host, now: Time, ready: Vec<Release>) {
@@ -54,30 +54,5 @@ impl Replica {
             self.durable.index = self.durable.index.max(index);
         }
         self.step(now, raft::Input::Appended { term, index });
-    }
-
-    /// A snapshot up to `snapshot` is durable: the log on the disk before it may go. What is in memory
-    /// goes when it is old.
-    pub(crate) fn compacted(&mut self, now: Time, snapshot: raft::SnapshotMeta) {
-        self.durable.snapshot_index = self.durable.snapshot_index.max(snapshot.index);
-        let keep_from = self.raft.first_index().min(snapshot.index.next());
-        self.step(now, raft::Input::Compacted { snapshot, keep_from });
-    }
-
-    /// The applied entries up to `upto` leave memory, if they can be read back by then. Returns whether
-    /// they could; `stored_from`: the first entry in the log.
-    pub(crate) fn evict(&mut self, now: Time, upto: Index, stored_from: Option<Index>) -> bool {
-        // A replica that began anew may not have come so far yet.
-        let mut upto = upto.min(self.raft.applied_index());
-        if upto > self.durable.index.max(self.durable.snapshot_index) {
-            return false;
-        }
-        let taken = self.lanes.taken(self.group, upto);
-        // The rest goes with what comes behind it. Others do not wait for this group.
-        upto = upto.min(taken.max(self.durable.snapshot_index));
-        let keep_from = upto.next();
-        let stored_from = stored_from.unwrap_or(keep_from);
-        self.step(now, raft::Input::Evicted { keep_from, stored_from });
-        true
     }
 }

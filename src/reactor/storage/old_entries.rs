@@ -12,16 +12,14 @@
 //! entries were gone: the follower gets a snapshot. So it does if that is far less than what would be
 //! read: entries that change the same keys again and again are many, and their state is small.
 
-use std::collections::{BTreeMap, VecDeque};
-
 use sunstar_base::{GroupId, Index, NodeId, Time};
 use sunstar_raft as raft;
-use sunstar_wal::{BatchNumber, Stretch};
 
 use super::rewriting::rewrite_read;
 use crate::convert;
-use crate::effects::{Effects, LogRead};
+use crate::effects::Effects;
 use crate::host::Host;
+use crate::state::storage::old_entries::Wanted;
 
 /// Reads under way at once, at most: each holds its bytes in memory.
 const READS_MAX: usize = 4;
@@ -29,42 +27,6 @@ const READS_MAX: usize = 4;
 /// Bytes of one read, at most, unless one batch alone is larger: what one turn spends on sending them, or on writing
 /// them again, is bounded by it.
 const READ_BYTES_MAX: usize = 256 << 10;
-
-/// What is to be read.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Wanted {
-    /// Entries of a group from one on, for a follower.
-    Entries { group: GroupId, from: Index, to: NodeId },
-    /// Entries to be written again, from this batch of the oldest segment on.
-    Copies(BatchNumber),
-}
-
-/// What waits to be read and what is being read.
-#[derive(Debug, Default)]
-pub(super) struct OldEntries {
-    waiting: VecDeque<Wanted>,
-    /// By the number of the read.
-    reading: BTreeMap<u64, (Wanted, Stretch)>,
-    /// Reads begun since start: numbers them, and is shown in the status.
-    pub count: u64,
-}
-
-impl OldEntries {
-    pub(super) fn want(&mut self, wanted: Wanted) {
-        self.waiting.push_back(wanted);
-    }
-
-    fn begin(&mut self, wanted: Wanted, stretch: Stretch) -> LogRead {
-        self.count += 1;
-        let Stretch { segment, offset, length, .. } = stretch;
-        self.reading.insert(self.count, (wanted, stretch));
-        LogRead { read: self.count, segment, offset, length }
-    }
-
-    fn end(&mut self, read: u64) -> (Wanted, Stretch) {
-        self.reading.remove(&read).expect("a read ends once")
-    }
-}
 
 /// Begins reads that wait, a few at a time.
 pub(crate) fn read_old_entries(host: &mut Host, now: Time, effects: &mut Effects) {

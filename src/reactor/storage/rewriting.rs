@@ -22,14 +22,14 @@
 use sunstar_base::{GroupId, Time};
 use sunstar_wal::{BatchNumber, EntryRecord, Holder, LogError, SegmentId, Stretch};
 
-use super::Rewriting;
-use super::old_entries::Wanted;
 use crate::core::Core;
 use crate::effects::Effects;
 use crate::host::Host;
 use crate::memory::shrinking::cover_shrunk;
 use crate::merging::outlet::{ask_to_cover, may_skip};
 use crate::merging::turn::cover_lanes;
+use crate::state::storage::Rewriting;
+use crate::state::storage::old_entries::Wanted;
 
 /// What part of a segment is written again at most to free it: as much is the log's work increased.
 const REWRITTEN_PART: u64 = 8;

@@ -13,10 +13,11 @@
 
 use sunstar_base::{Bytes, Index, Micros, Mistake, Time, WallTime, makes};
 
-use super::{Alarms, Expiring};
+use super::Alarms;
 use crate::core::Core;
 use crate::host::Host;
 use crate::replica::Replica;
+use crate::state::time::Expiring;
 
 /// Between two entries proposed for keys that nobody asks for, at least.
 const PAUSE: Micros = Micros::from_millis(100);

@@ -5,23 +5,23 @@ use sunstar_placement::META;
 use sunstar_raft as raft;
 use sunstar_wire::frame;
 use sunstar_wire::movement::parse_message;
-use sunstar_wire::peer::{self, PeerMessage};
+use sunstar_wire::peer::{self, PeerMessage, StateMessage};
 
 use super::Reactor;
-use crate::admin::words::{GroupOperation, GroupReason, refusal};
 use crate::admin::{Asked, Asker, Question};
 use crate::clients::routing::forwarded_frame;
 use crate::convert::{self, Incoming};
 use crate::effects::CoreMessage;
 use crate::master::map::map_overdue;
 use crate::master::versions::{version_in_force, versions_told};
-use crate::master::words::MasterRequest;
 use crate::members::operations::operate;
 use crate::members::presence::{claimed, says_who_leads};
 use crate::members::replacement::counts;
 use crate::memory::applying::declines_for_memory;
 use crate::memory::turn::room_message;
 use crate::merging::turn::lane_word;
+use crate::messages::admin::{GroupOperation, GroupReason, refusal};
+use crate::messages::master::MasterRequest;
 use crate::movement::ways::Origin;
 use crate::storage::disk_full::is_declined;
 
@@ -76,7 +76,9 @@ impl Reactor {
             (Some(Incoming::Users(message)), _) => {
                 self.users.message(&mut self.host.core, from.node, &message);
             }
-            (Some(Incoming::PubSub(body)), _) => self.host.core.pubsub_from_peer(now, from, body),
+            (Some(Incoming::PubSub(body)), _) => {
+                self.host.core.broker.take_from_peer(now, from, body);
+            }
             (Some(Incoming::Map { epoch, body }), _) => {
                 self.placement.map_message(
                     &mut self.host,
@@ -123,6 +125,10 @@ impl Reactor {
                     now,
                 );
             }
+            (Some(Incoming::State(StateMessage::Wants)), Some(i)) => {
+                self.host.replicas[i].state_wanted(&mut self.host.core, from.node, now);
+                self.host.touch(i);
+            }
             (Some(Incoming::State(message)), Some(i)) => {
                 let core = &mut self.host.core;
                 self.host.replicas[i].state_message(core, now, (from.node, term), message);
@@ -155,7 +161,7 @@ impl Reactor {
             }
             CoreMessage::Memory(word) => self.host.core.memory_word(now, from, &word),
             CoreMessage::Users(word) => self.users.word(&mut self.host.core, from, *word),
-            CoreMessage::PubSub(packet) => self.host.core.pubsub_from_core(now, from, *packet),
+            CoreMessage::PubSub(packet) => self.host.core.broker.take_from_core(now, from, *packet),
             CoreMessage::VersionInForce { version } => {
                 version_in_force(&mut self.host, version, false);
             }

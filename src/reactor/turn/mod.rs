@@ -5,6 +5,7 @@
 
 mod cluster;
 mod incoming;
+mod performing;
 mod queries;
 
 use sunstar_base::{ClusterVersion, Mistake, Time, makes};
@@ -15,10 +16,8 @@ use crate::admin::{Administration, Asker};
 use crate::agreement::Comparisons;
 use crate::backups::Backups;
 use crate::clients::Changes;
-use crate::clients::notices::give_notices;
-use crate::clients::routing::{client_frame, not_forwarded};
-use crate::clients::waits::suspend_waiters;
-use crate::config::{ReactorConfig, RecoverError, Recovered};
+use crate::clients::routing::{client_frame, give_notices, not_forwarded, suspend_waiters};
+use crate::config::{ReactorConfig, RecoverError};
 use crate::effects::Effects;
 use crate::host::Host;
 use crate::images::Images;
@@ -26,15 +25,15 @@ use crate::input::Input;
 use crate::leadership::Handovers;
 use crate::master::Placement;
 use crate::master::versions::hold_version;
-use crate::master::words::MasterRequest;
 use crate::members::Reviews;
 use crate::members::presence::snapshots_removed;
 use crate::members::whereabouts::ask_whereabouts;
 use crate::memory::turn::{note_memory, review_memory, settle_memory};
 use crate::merging::turn::{merge_lanes, next_stamp, note_merging, pass_commands_on};
+use crate::messages::master::MasterRequest;
 use crate::movement::Movement;
-use crate::recovery;
 use crate::recovery::first_start::FirstStart;
+use crate::recovery::{self, Recovered};
 use crate::snapshots::making::{snapshot_failed, snapshot_written};
 use crate::snapshots::transfer::restore_received;
 use crate::storage::disk_full::{segment_failed, segment_ready};
@@ -111,7 +110,10 @@ impl Reactor {
             Input::PeerLinkReset { peer } => self.reset_peer(now, peer.node),
             Input::HandOver => self.handovers.leave(&mut self.host, now),
             Input::TellChanges { wanted } => self.changes.tell_changes(&mut self.host, wanted),
-            Input::PubSub(message) => self.host.core.pubsub_from_gateway(now, message),
+            Input::PubSub(message) => {
+                let (broker, nodes) = self.host.core.pubsub();
+                broker.take_from_gateway(nodes, now, message);
+            }
             Input::HoldVersion { newest } => hold_version(&mut self.host.core, newest),
             Input::LimitMesh { nodes } => self.host.core.peers.limit_mesh(nodes),
             Input::WallClock { offset } => {
@@ -168,14 +170,15 @@ impl Reactor {
         }
         self.review_strangers(effects);
         self.users.review(&mut self.host, &mut self.administration, now, effects);
-        self.host.core.review_pubsub(now, effects);
-        self.host.core.snapshots.send(&mut self.host.core.peers);
-        self.host.core.peers.take(effects);
-        self.host.core.outbox.take(effects);
-        effects.core_sends.append(&mut self.host.core.forwards);
+        let core = &mut self.host.core;
+        core.broker.review(&mut core.peers, &core.map, now, effects);
+        core.snapshots.send(&mut core.peers);
+        core.peers.take(effects);
+        core.outbox.take(effects);
+        effects.core_sends.append(&mut core.forwards);
         self.administration.take(effects);
         self.placement.take(effects);
-        self.host.core.snapshots.take(effects);
+        core.snapshots.take(effects);
         self.changes.take(effects);
     }
 

@@ -6,11 +6,11 @@ use sunstar_kv::Limits;
 use sunstar_wire::map::SlotRun;
 
 use super::Reactor;
-use crate::admin::words::GroupMembers;
 use crate::master::versions::version_at_hand;
 use crate::members::operations::describe_members;
-use crate::movement::state::runs_of;
+use crate::messages::admin::GroupMembers;
 use crate::replica::Replica;
+use crate::state::movement::state::runs_of;
 use crate::status::{CoreStatus, GroupStatus, MemoryView, ReplicaView};
 use crate::time::stamps::{restart_log_time, wall_clock_lag};
 

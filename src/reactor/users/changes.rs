@@ -6,13 +6,13 @@ use sunstar_wire::movement::Order;
 
 use super::spreading::{configurations, is_majority};
 use super::state::{Spreading, Users};
-use crate::admin::words::{GroupReason, GroupRefusal, refusal};
 use crate::admin::{Administration, Asker};
-use crate::clients::proposed::Awaited;
 use crate::core::Core;
 use crate::host::Host;
-use crate::master::state::Decision;
-use crate::master::words::PlacementView;
+use crate::messages::admin::{GroupReason, GroupRefusal, refusal};
+use crate::messages::master::PlacementView;
+use crate::state::clients::proposed::Awaited;
+use crate::state::master::Decision;
 
 /// For so long a change waits for every node that is up. After that the majorities suffice.
 const ALL_NODES_TIME: Micros = Micros::from_secs(2);

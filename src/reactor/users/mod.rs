@@ -1,6 +1,6 @@
 //! How the table of users reaches every core, and when a core may trust its copy.
 //!
-//! Owns [`Users`]. Offers `Effects::users` to whoever admits clients, and takes `changes` for the shard master.
+//! Owns [`Users`](state::Users). Offers `Effects::users` to whoever admits clients, and takes `changes` for the shard master.
 //!
 //! ```text
 //!  group 0's log ──▶ core 0 ──▶ the other cores, and the disk

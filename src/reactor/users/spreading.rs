@@ -5,11 +5,12 @@ use sunstar_placement::META;
 use sunstar_raft::Configuration;
 use sunstar_wire::peer::{PeerBody, UsersMessage};
 
-use super::state::{Progress, Users, UsersWord};
+use super::state::{Progress, Users};
 use crate::admin::Administration;
 use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend, Effects};
 use crate::host::Host;
+use crate::messages::users::UsersWord;
 
 const ASK_EVERY: Micros = Micros::from_millis(200);
 

@@ -5,20 +5,7 @@ use std::collections::BTreeMap;
 use sunstar_base::{CoreId, Freshness, NodeId, Time, UserTable};
 
 use crate::admin::Asker;
-use crate::clients::proposed::Proposed;
-
-/// What the cores of a node tell each other.
-#[derive(Clone, Debug)]
-pub enum UsersWord {
-    /// From core 0: the newest table.
-    Table(UserTable),
-    /// From core 0: whether the node reaches a majority, and the highest version that it has heard of.
-    Contact(bool, u64),
-    /// To core 0: the sender enforces this version.
-    Applied(u64),
-    /// To core 0: this node has named this version.
-    Heard(NodeId, u64),
-}
+use crate::state::clients::proposed::Proposed;
 
 #[derive(Default)]
 pub(crate) struct Users {

@@ -8,7 +8,7 @@ use sunstar_wal as wal;
 use sunstar_wire::peer::PeerBatchBuilder;
 
 use super::*;
-use crate::snapshots::stream::SnapshotStream;
+use crate::state::snapshots::stream::SnapshotStream;
 use crate::{Effects, Input, Reactor, ReactorConfig, Recovered};
 
 const G1: GroupId = GroupId(1);

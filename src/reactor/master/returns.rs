@@ -1,0 +1,91 @@
+//! What the groups have answered in a `census`, and how far it is.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sunstar_base::{GroupId, Index, Micros, Time};
+use sunstar_placement::{Master, Reconciliation, ShardMap, SlotRange};
+use sunstar_wire::map::SlotRun;
+use sunstar_wire::movement::{Award, Return};
+
+/// How long nodes are waited for that may have a newer map, and groups that were declared lost.
+const PATIENCE: Micros = Micros::from_secs(5);
+
+/// How often the log says who is awaited.
+pub(super) const LINE_INTERVAL: Micros = Micros::from_secs(5);
+
+/// One attempt at reconciling all groups.
+#[derive(Debug)]
+pub(super) struct Census {
+    pub(super) stage: Stage,
+    /// Tells its answers from those to any other census; not 0.
+    pub(super) round: u64,
+    begun_at: Time,
+    /// When groups are asked next, and when the log is told next who is awaited.
+    pub(super) ask_at: Time,
+    pub(super) line_at: Time,
+    /// The last answer of each group.
+    pub(super) returns: BTreeMap<GroupId, Return>,
+}
+
+#[derive(Debug)]
+pub(super) enum Stage {
+    RollCall,
+    Count,
+    /// `Reconcile` is in the log, at this index.
+    Proposed(Index, Outcome),
+    Decided(Outcome),
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Outcome {
+    /// The epoch that groups go on from: none is further, and the next map is the one after it.
+    pub(super) epoch: u64,
+    pub(super) reconciliation: Reconciliation,
+}
+
+impl Census {
+    pub(super) fn new(now: Time, round: u64) -> Self {
+        let (stage, returns, line_at) = (Stage::RollCall, BTreeMap::new(), now + LINE_INTERVAL);
+        Self { stage, round: round.max(1), begun_at: now, ask_at: now, line_at, returns }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        matches!(self.stage, Stage::RollCall | Stage::Count)
+    }
+
+    /// The groups of `map` whose answer is missing at this stage.
+    pub(super) fn unheard(&self, map: &ShardMap) -> Vec<GroupId> {
+        let counts = |it: &Return| matches!(self.stage, Stage::RollCall) || it.round == self.round;
+        let groups = map.groups.iter().map(|info| info.id);
+        groups.filter(|group| !self.returns.get(group).is_some_and(counts)).collect()
+    }
+
+    /// The groups that the operator declared lost and that have not answered for long.
+    pub(super) fn abandoned(&self, master: &Master, now: Time) -> Vec<GroupId> {
+        let named = self.returns.values().flat_map(|it| &it.abandoned);
+        let named: BTreeSet<_> = named.chain(master.recovered().unwrap_or_default()).collect();
+        let is_lost = |it: &GroupId| !self.returns.contains_key(it) && !self.is_patient(now);
+        named.into_iter().copied().filter(is_lost).collect()
+    }
+
+    pub(super) fn is_patient(&self, now: Time) -> bool {
+        now < self.begun_at + PATIENCE
+    }
+
+    /// What is left to a group, once that is decided.
+    pub(super) fn award(&self, group: GroupId) -> Option<Award> {
+        let Stage::Decided(Outcome { epoch, reconciliation }) = &self.stage else { return None };
+        let mut slots = runs_of(&reconciliation.keepers);
+        slots.retain(|run| run.group == group);
+        Some(Award {
+            epoch: *epoch,
+            round: self.round,
+            halt: self.returns.get(&group)?.halt,
+            slots,
+        })
+    }
+}
+
+pub(super) fn runs_of(ranges: &[SlotRange]) -> Vec<SlotRun> {
+    ranges.iter().map(|&(first, last, group)| SlotRun { first, last, group }).collect()
+}

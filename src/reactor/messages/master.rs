@@ -1,0 +1,293 @@
+//! What is asked of the shard master, and what it answers, as the administration port has it.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use sunstar_base::{GroupId, Incarnation, NodeId, Slot, UserTable};
+use sunstar_placement::{Command, NodeInfo, Refusal};
+
+use super::admin::{GroupReason, GroupRefusal, refusal};
+
+/// What a node asks of the shard master. Before version 3 of the cluster, only a bare operation travels between nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum MasterRequest {
+    /// An administrator's operation.
+    Govern {
+        /// Who asks, for the history of epochs.
+        author: Option<String>,
+        /// What is asked.
+        operation: PlacementOperation,
+    },
+    /// Replace the users. Answered with an empty view once they are in force.
+    SetUsers(UserTable),
+    /// Somebody is changing a group by hand. Its leader reports the result, but may not be the one that was asked.
+    Attribute {
+        /// The group.
+        group: GroupId,
+        /// Who asks.
+        author: String,
+        /// The group has refused, so the earlier request of this kind does not count.
+        is_withdrawn: bool,
+    },
+}
+
+/// What an administrator asks of the shard master.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum PlacementOperation {
+    /// Who owns what?
+    Query {
+        /// In which epoch; the latest if none is named.
+        #[serde(default)]
+        epoch: Option<u64>,
+    },
+    /// What did the latest epochs change?
+    History {
+        /// How many of them.
+        last: usize,
+    },
+    /// Add so many groups, with an even share of the slots.
+    Join {
+        /// How many.
+        groups: u32,
+        /// How many leaders each is to have.
+        #[serde(default = "one")]
+        lanes: u16,
+    },
+    /// Have these groups own nothing.
+    Leave {
+        /// Which.
+        groups: Vec<GroupId>,
+    },
+    /// Give slots to a group.
+    Move {
+        /// Runs of slots, both ends included.
+        slots: Vec<(u16, u16)>,
+        /// Whose they become.
+        to: GroupId,
+    },
+    /// Add a node, or say where one listens now.
+    AddNode {
+        /// The node.
+        node: NodeId,
+        /// Where clients reach it, `host:port`.
+        client_address: String,
+        /// Where other nodes reach it, `host:port`.
+        peer_address: String,
+    },
+    /// Have a node hold nothing.
+    Drain {
+        /// The node.
+        node: NodeId,
+    },
+    /// Let a node hold replicas again.
+    Undrain {
+        /// The node.
+        node: NodeId,
+    },
+    /// Remove a drained node.
+    RemoveNode {
+        /// The node.
+        node: NodeId,
+    },
+    /// List a group no longer that has left.
+    Forget {
+        /// The group.
+        group: GroupId,
+    },
+}
+
+/// The shard map of an epoch, as the shard master sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlacementView {
+    /// Which epoch.
+    pub epoch: u64,
+    /// Its nodes, ascending.
+    pub nodes: Vec<NodePlacement>,
+    /// Group 0: it owns no slots.
+    pub meta: GroupPlacement,
+    /// The groups that own slots or have left, ascending.
+    pub groups: Vec<GroupPlacement>,
+    /// What the latest epochs changed, if that was asked for; the latest last.
+    pub history: Vec<EpochView>,
+}
+
+/// A node, as the shard master sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodePlacement {
+    /// The node.
+    pub node: NodeId,
+    /// Where clients reach it.
+    pub client_address: String,
+    /// Where other nodes reach it.
+    pub peer_address: String,
+    /// Whether it is to hold nothing.
+    pub draining: bool,
+}
+
+/// A group, as the shard master sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupPlacement {
+    /// The group.
+    pub group: GroupId,
+    /// Who is to hold it.
+    pub members: Vec<NodeId>,
+    /// Since which epoch.
+    #[serde(default)]
+    pub members_epoch: u64,
+    /// Who is to lead it.
+    pub preferred_leader: NodeId,
+    /// Of a group with several leaders: who else is to lead it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_leaders: Vec<NodeId>,
+    /// Whether it is to own nothing.
+    pub leaving: bool,
+    /// How many slots it is to own.
+    pub slot_count: usize,
+    /// Which: runs, both ends included.
+    pub slots: Vec<(u16, u16)>,
+    /// How far it is, as its leader said last; nothing if it has not said so to this leader of
+    /// group 0.
+    pub progress: Option<GroupProgress>,
+}
+
+impl PlacementView {
+    /// Whether every slot and every replica is where the map says, as far as the shard master has heard.
+    pub fn is_followed(&self) -> bool {
+        self.groups.iter().all(|group| {
+            group.progress.is_some_and(|at| {
+                at.epoch >= self.epoch
+                    && at.members_epoch >= group.members_epoch
+                    && at.arriving + at.leaving == 0
+            })
+        })
+    }
+}
+
+/// How far a group is behind the map.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupProgress {
+    /// The epoch that it has begun.
+    pub epoch: u64,
+    /// The members of which epoch it has.
+    pub members_epoch: u64,
+    /// Slots on their way in.
+    pub arriving: u32,
+    /// Slots not given up yet.
+    pub leaving: u32,
+}
+
+impl GroupProgress {
+    /// Whether a group that was as far as `other` came to be so later: within an epoch slots only come and go.
+    pub(crate) fn is_later_than(&self, other: &Self) -> bool {
+        let place = |it: &Self| (it.epoch, it.members_epoch, Reverse(it.arriving + it.leaving));
+        place(self) > place(other)
+    }
+}
+
+/// What an epoch changed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EpochView {
+    /// Which.
+    pub epoch: u64,
+    /// When it began, ms since 1970.
+    pub at_ms: u64,
+    /// By what.
+    pub what: String,
+    /// Who asked for it, as `user@address`, if that is known.
+    #[serde(default)]
+    pub by: Option<String>,
+}
+
+impl PlacementOperation {
+    /// Whether nothing changes by it, however often it is asked.
+    pub const fn is_question(&self) -> bool {
+        matches!(self, Self::Query { .. } | Self::History { .. })
+    }
+}
+
+/// What became of a request to the shard master.
+pub type PlacementAnswer = Result<PlacementView, GroupRefusal>;
+
+/// The shard master's command for what is asked; nothing for a question. `incarnations`: of the nodes,
+/// ascending.
+pub(crate) fn command_of(
+    operation: &PlacementOperation,
+    incarnations: &[(NodeId, Incarnation)],
+) -> Result<Option<Command>, GroupRefusal> {
+    Ok(Some(match operation {
+        PlacementOperation::Query { .. } | PlacementOperation::History { .. } => return Ok(None),
+        &PlacementOperation::Join { groups, lanes } => {
+            Command::Join { groups, lanes, incarnations: incarnations.to_vec() }
+        }
+        PlacementOperation::Leave { groups } => Command::Leave { groups: groups.clone() },
+        PlacementOperation::Move { slots, to } => {
+            Command::Move { slots: slots_of(slots)?, to: *to }
+        }
+        PlacementOperation::AddNode { node, client_address, peer_address } => {
+            Command::AddNode(NodeInfo {
+                id: *node,
+                client_address: client_address.clone(),
+                peer_address: peer_address.clone(),
+            })
+        }
+        PlacementOperation::Drain { node } => Command::Drain(*node),
+        PlacementOperation::Undrain { node } => Command::Undrain(*node),
+        PlacementOperation::RemoveNode { node } => Command::RemoveNode(*node),
+        PlacementOperation::Forget { group } => Command::Forget(*group),
+    }))
+}
+
+const fn one() -> u16 {
+    1
+}
+
+/// The slots of runs that may overlap, ascending.
+fn slots_of(runs: &[(u16, u16)]) -> Result<Vec<Slot>, GroupRefusal> {
+    let mut slots = BTreeSet::new();
+    for &(first, last) in runs {
+        let run = (first..=last).map(Slot::new).collect::<Option<Vec<Slot>>>();
+        let Some(run) = run.filter(|run| !run.is_empty()) else {
+            let message =
+                format!("{first}-{last} is no run of slots: they are numbered 0 to 16383");
+            return Err(refusal(GroupReason::Invalid, message));
+        };
+        slots.extend(run);
+    }
+    Ok(slots.into_iter().collect())
+}
+
+pub(crate) fn refused_by_master(refused: &Refusal) -> GroupRefusal {
+    let reason = match refused {
+        Refusal::NoChange => GroupReason::NoChange,
+        Refusal::Recovering => GroupReason::NotReady,
+        Refusal::UnknownNode(_) => GroupReason::UnknownNode,
+        Refusal::UnknownGroup(_) => GroupReason::UnknownGroup,
+        _ => GroupReason::Refused,
+    };
+    GroupRefusal { reason, message: refused.to_string(), remedy: refused.remedy().to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_group_said_before_does_not_count_when_it_comes_late() {
+        let at = |epoch, members_epoch, arriving, leaving| GroupProgress {
+            epoch,
+            members_epoch,
+            arriving,
+            leaving,
+        };
+        let told = [at(3, 1, 0, 0), at(4, 1, 5, 2), at(4, 1, 1, 2), at(4, 4, 1, 2), at(4, 4, 0, 0)];
+        for (i, earlier) in told.iter().enumerate() {
+            assert!(!earlier.is_later_than(earlier));
+            for later in &told[i + 1..] {
+                assert!(later.is_later_than(earlier) && !earlier.is_later_than(later));
+            }
+        }
+    }
+}

@@ -1,0 +1,12 @@
+//! What the topics say to other cores, to other nodes and to an administrator.
+//!
+//! Only data: [`Input`](crate::Input) and [`Effects`](crate::Effects) carry it.
+
+pub(crate) mod admin;
+pub(crate) mod chunk;
+pub(crate) mod lanes;
+pub(crate) mod master;
+pub(crate) mod memory;
+pub(crate) mod requests;
+pub(crate) mod users;
+pub(crate) mod whereabouts;

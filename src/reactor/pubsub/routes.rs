@@ -1,0 +1,119 @@
+//! Connects the broker with its gateway, the other cores and the other nodes.
+
+use sunstar_base::{ClusterVersion, CoreId, NodeId, PeerCore, Time};
+use sunstar_placement::ShardMap;
+use sunstar_wire::peer::PeerBody;
+use sunstar_wire::pubsub::{Audience, Batch, Packet, Request, ToBroker, ToGateway};
+
+use super::broker::{Broker, Contact, Party};
+use super::stream::RETENTION;
+use crate::effects::{CoreMessage, CoreSend, Effects};
+use crate::peers::Peers;
+
+/// The nodes that a broker may send to.
+#[derive(Clone, Copy)]
+pub(crate) struct Nodes<'a> {
+    pub own: NodeId,
+    pub map: &'a ShardMap,
+    pub peers: &'a Peers,
+}
+
+impl Broker {
+    pub(crate) fn take_from_gateway(&mut self, nodes: Nodes<'_>, now: Time, message: ToBroker) {
+        match message {
+            ToBroker::Served(id, answers) => {
+                self.receive(now, Party::Gateway, Packet::Ack(id, answers));
+            }
+            ToBroker::Submit(ticket, _, batch)
+                if nodes.is_upgrade_pending(now)
+                    && matches!(batch.requests().next(), Some(Request::Publish(..))) =>
+            {
+                self.refuse(now, ticket);
+            }
+            ToBroker::Submit(ticket, audience, batch) => {
+                self.submit_to(nodes, now, Some(ticket), audience, batch);
+            }
+        }
+    }
+
+    pub(crate) fn take_from_core(&mut self, now: Time, from: CoreId, packet: Packet) {
+        self.receive(now, Party::Core(from), packet);
+    }
+
+    pub(crate) fn take_from_peer(&mut self, now: Time, from: PeerCore, bytes: &[u8]) {
+        match Packet::parse(bytes) {
+            Ok(packet) => self.receive(now, Party::Peer(from), packet),
+            Err(error) => tracing::warn!(%from, %error, "Pub/Sub packet refused"),
+        }
+    }
+
+    /// At the end of a turn.
+    #[inline]
+    pub(crate) fn review(
+        &mut self,
+        peers: &mut Peers,
+        map: &ShardMap,
+        now: Time,
+        effects: &mut Effects,
+    ) {
+        if self.deadline().is_some_and(|due| due <= now) {
+            self.send_all(peers, map, now, effects);
+        }
+    }
+
+    fn send_all(&mut self, peers: &mut Peers, map: &ShardMap, now: Time, effects: &mut Effects) {
+        let understands =
+            |node| peers.known_by(node).max(peers.versions.in_force) >= ClusterVersion::THIRD;
+        self.flush(now, |node| match map.node(node) {
+            Some(_) if peers.is_up(node) && understands(node) => Contact::Up,
+            Some(_) => Contact::Down,
+            None => Contact::Removed,
+        });
+        for (party, packet) in self.packets.drain(..) {
+            match (party, packet) {
+                (Party::Gateway, Packet::Batch(id, batch)) => {
+                    effects.pubsub.push(ToGateway::Serve(id, batch));
+                }
+                (Party::Gateway, Packet::Ack(..)) => unreachable!("a gateway submits by ticket"),
+                (Party::Core(to), packet) => {
+                    let message = CoreMessage::PubSub(Box::new(packet));
+                    effects.core_sends.push(CoreSend { to, message });
+                }
+                (Party::Peer(to), packet) => {
+                    peers.send_to_core(to, &PeerBody::PubSub(&packet.encode()));
+                }
+            }
+        }
+        effects.pubsub.extend(self.outcomes.drain(..).map(|(ticket, answers)| {
+            answers.map_or(ToGateway::Refused(ticket), |answers| ToGateway::Done(ticket, answers))
+        }));
+    }
+
+    pub(super) fn submit_to(
+        &mut self,
+        nodes: Nodes<'_>,
+        now: Time,
+        ticket: Option<u64>,
+        audience: Audience,
+        batch: Batch,
+    ) {
+        let (all, members): (&[_], &[NodeId]) = match audience {
+            Audience::Node => (&[], &[]),
+            Audience::Group(group) if let Some(info) = nodes.map.group(group) => {
+                (&[], &info.members)
+            }
+            Audience::Group(_) | Audience::Cluster => (&nodes.map.nodes, &[]),
+        };
+        let all = all.iter().map(|node| node.id).chain(members.iter().copied());
+        self.submit(now, ticket, all.filter(|&node| node != nodes.own), batch);
+    }
+}
+
+impl Nodes<'_> {
+    /// Whether the cluster stays at a version without Pub/Sub. A new cluster has one too, but only for a moment.
+    fn is_upgrade_pending(self, now: Time) -> bool {
+        let last_came = || self.map.nodes.iter().filter_map(|it| self.peers.up_since(it.id)).max();
+        self.peers.versions.in_force < ClusterVersion::THIRD
+            && last_came().is_some_and(|at| now.since(at) >= RETENTION)
+    }
+}

@@ -1,0 +1,139 @@
+//! Applies committed entries to a replica's state, or puts another state in its place.
+
+use sunstar_base::{Index, Mistake, Time, makes};
+use sunstar_kv::Machine;
+use sunstar_merge::Cut;
+use sunstar_raft::{self as raft, EntryKind};
+
+use super::Replica;
+use crate::core::Core;
+use crate::state::movement::state::GroupState;
+
+impl Replica {
+    /// Applies committed entries until one is suspended; those behind it stay in the output.
+    pub(crate) fn apply_committed(&mut self, core: &mut Core, now: Time) {
+        let mut committed = std::mem::take(&mut self.output.committed);
+        let mut done = 0;
+        for entry in &committed {
+            // From there on the merge takes them, out of the log.
+            if self.is_merged() || self.begins_to_merge(entry) {
+                done = committed.len();
+                break;
+            }
+            if !self.apply_entry(core, now, entry) {
+                committed.remove(done);
+                break;
+            }
+            done += 1;
+        }
+        let cost = committed[..done].iter().map(raft::Entry::cost).sum();
+        let last = committed.drain(..done).next_back().map(|entry| entry.index);
+        // Kept for its storage, unless it was much.
+        committed.shrink_to(COMMITTED_KEPT_MAX);
+        self.output.committed = committed;
+        if let Some(last) = last {
+            self.count_expired(core);
+            self.tell_applied(core, now, last, cost);
+        }
+    }
+
+    /// Returns whether the entry is applied, and not suspended.
+    fn apply_entry(&mut self, core: &mut Core, now: Time, entry: &raft::Entry) -> bool {
+        let applied = self.applied_index();
+        assert_eq!(entry.index, applied.next(), "{}: entries apply in order", self.group);
+        let waiting = self.settle(core, (entry.term, entry.index));
+        self.publisher.prepare(&mut self.machine, &core.broker, Some(entry.term));
+        match entry.kind {
+            EntryKind::Command => {
+                if !self.apply_commands(core, entry, waiting) {
+                    return false;
+                }
+            }
+            EntryKind::Noop | EntryKind::Configuration => {
+                let own = makes(Mistake::OwnTime);
+                let timestamp = if own { core.config.wall(now) } else { entry.timestamp };
+                self.machine.begin_entry(entry.index, entry.term, timestamp);
+            }
+        }
+        self.note_applied(entry.index);
+        true
+    }
+
+    /// An entry that was suspended is applied. Raft has been told of a merged one when the merge took it.
+    pub(crate) fn end_suspended_entry(&mut self, core: &mut Core, now: Time, entry: &raft::Entry) {
+        self.note_applied(entry.index);
+        self.count_expired(core);
+        if !self.is_merged() {
+            self.tell_applied(core, now, entry.index, entry.cost());
+        }
+    }
+
+    /// Entries of this `cost` are applied, up to `last`.
+    fn tell_applied(&mut self, core: &mut Core, now: Time, last: Index, cost: usize) {
+        core.retention.applied(self.group, last, cost as u64);
+        self.step(now, raft::Input::Applied { index: last });
+    }
+
+    /// Puts a newer state in the place of ours. Whether commands proposed here are part of it cannot
+    /// be told: their clients learn just that, and a retry within the session settles it.
+    pub(crate) fn install(
+        &mut self,
+        (machine, cut): (Machine, Option<Cut>),
+        snapshot_index: Index,
+        core: &mut Core,
+    ) {
+        self.take_state((machine, cut), core);
+        self.durable.installed(snapshot_index);
+        // Committed in this very turn, and part of the new state already.
+        self.output.committed.clear();
+        self.end_quarantine();
+        self.give_up_awaited(core, snapshot_index);
+    }
+
+    /// Puts a state in the place of this one, which is freed little by little.
+    pub(crate) fn take_state(&mut self, (machine, cut): (Machine, Option<Cut>), core: &mut Core) {
+        self.abandon_suspended(core);
+        self.take_place(cut);
+        self.slots = GroupState::of(&machine).expect("an annex is read where it is taken in");
+        self.shard_master.reload(&machine);
+        self.moves.forget();
+        self.end_stall(core);
+        self.publisher.state_replaced();
+        core.remains.add_machine(std::mem::replace(&mut self.machine, machine));
+    }
+
+    /// Notes the hash if it is wanted after this entry, which was just applied.
+    #[inline]
+    pub(crate) fn note_applied(&mut self, index: Index) {
+        if self.agreement.hashes.is_wanted(index) {
+            self.agreement.hashes.note(index, self.machine.state_hash());
+            self.agreement.noted = Some(index);
+        }
+    }
+
+    /// The state is the leader's now.
+    pub(crate) fn end_quarantine(&mut self) {
+        self.agreement.hashes.begin_anew();
+        self.agreement.noted = None;
+        if self.agreement.quarantine.take().is_some() {
+            self.raft.bar(false);
+            tracing::warn!(
+                group = %self.group,
+                index = %self.applied_index(),
+                "the state of this replica is the leader's again: it serves"
+            );
+        }
+    }
+
+    /// There is room, or another state, which does not go on with the same entries.
+    pub(crate) fn end_stall(&mut self, core: &mut Core) {
+        let Some(stall) = self.room.gate.stall.take() else { return };
+        core.memory.stalled.remove(&self.group);
+        if stall.is_declared {
+            tracing::info!(group = %self.group, "the replica has memory again: it goes on applying");
+        }
+    }
+}
+
+/// Committed entries that a replica keeps room for between turns.
+const COMMITTED_KEPT_MAX: usize = 16;

@@ -1,0 +1,90 @@
+//! Keeps a replica's `log_clock` current from its log, and tells the peers the time.
+
+use sunstar_base::{Index, Mistake, Time, WallTime, makes};
+use sunstar_kv::Machine;
+use sunstar_raft::{EntryKind, Message, MessageBody, Raft};
+use sunstar_wire::movement::Order;
+use sunstar_wire::peer::PeerClock;
+
+use super::Replica;
+use crate::core::Core;
+
+impl Replica {
+    /// The group's log time, as far as it is known here: what the next entry is stamped with if this replica leads.
+    pub(crate) fn log_time(&mut self, core: &Core, now: Time) -> WallTime {
+        self.note_log_time(now);
+        let term = self.raft.term();
+        if self.is_leader() && self.time.log_clock.led != term {
+            let has_state = !self.lanes.is_stateless();
+            let configuration = self.raft.configuration();
+            let (raft, machine) = (&self.raft, &self.machine);
+            let walls = || {
+                let ahead = logged_date_ahead(raft, machine);
+                let ahead = if makes(Mistake::OutageSetsClock) { 0 } else { ahead };
+                let voters = configuration.voters.iter().chain(&configuration.outgoing);
+                let walls = voters.filter_map(|&voter| core.wall_of(voter, now));
+                let walls = walls.map(|wall| WallTime(wall.0.saturating_sub_signed(ahead)));
+                if has_state { walls.collect() } else { Vec::new() }
+            };
+            self.time.log_clock.lead(now, term, walls);
+            if makes(Mistake::StampsWallClock) {
+                self.time.log_clock.observe(now, core.config.wall(now));
+            }
+            // The log may have the last word.
+            self.note_log_time(now);
+        }
+        self.time.log_clock.read(now)
+    }
+
+    /// Takes note of what the log says.
+    pub(crate) fn note_log_time(&mut self, now: Time) {
+        let last = self.raft.last_timestamp().max(self.machine.clock());
+        // A busy leader sends no heartbeats: its entries say what time it is.
+        let is_new = std::mem::replace(&mut self.time.log_clock.stamp, last) < last;
+        if is_new && !self.is_leader() {
+            self.time.log_clock.approach(now, last);
+        } else {
+            self.time.log_clock.observe(now, last);
+        }
+    }
+
+    /// Sends a message of Raft's, and the time with it where somebody may need that.
+    pub(crate) fn send(&mut self, core: &mut Core, now: Time, message: &Message) {
+        core.peers.send(self.group, message);
+        if tells_time(&message.body) {
+            let time = self.log_time(core, now);
+            let log_time = self.time.log_clock.has_counted.then_some(time);
+            let wall = core.config.wall(now);
+            let clock = PeerClock { group: self.group, log_time, wall, clock: now };
+            core.peers.tell_clock(message.to, clock);
+        }
+    }
+}
+
+/// Whether the time goes with it. Not with what replicas say all the time; what begins a conversation, or decides who
+/// leads, is not that.
+fn tells_time(body: &MessageBody) -> bool {
+    match body {
+        MessageBody::Append { entries, .. } => {
+            // A new leader's first entry is no command.
+            entries.last().is_none_or(|entry| entry.kind != EntryKind::Command)
+        }
+        MessageBody::Heartbeat { .. }
+        | MessageBody::HeartbeatResponse { .. }
+        | MessageBody::PreVote { .. }
+        | MessageBody::PreVoteResponse { .. }
+        | MessageBody::Vote { .. }
+        | MessageBody::VoteResponse { .. }
+        | MessageBody::Survey { .. }
+        | MessageBody::SurveyResponse { .. } => true,
+        _ => false,
+    }
+}
+
+/// What the log says last is to be added to log time for the date. After a start it is not applied before somebody leads.
+pub(crate) fn logged_date_ahead(raft: &Raft, machine: &Machine) -> i64 {
+    let log = (raft.first_index().0..=raft.last_index().0).rev();
+    let log = log.filter_map(|index| raft.entry(Index(index)));
+    let mut log = log.filter(|entry| entry.kind == EntryKind::Command);
+    log.find_map(|entry| Order::sets_date(&entry.payload)).unwrap_or(machine.date_ahead())
+}

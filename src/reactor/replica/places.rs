@@ -1,0 +1,151 @@
+//! Where a replica's state stands in the logs that it is made of.
+
+use sunstar_base::{Bytes, GroupId, Index, Term, Time};
+use sunstar_merge::{Cut, Point};
+use sunstar_placement::ShardMap;
+use sunstar_raft::{self as raft, EntryKind, SnapshotMeta};
+
+use super::Replica;
+use crate::state::merging::{Merging, lane_added, meta_of};
+
+impl Replica {
+    /// Whether its log is one of several that a state is made of.
+    pub(crate) fn is_merged(&self) -> bool {
+        self.lanes.merging.is_some() || self.lanes.is_stateless()
+    }
+
+    /// The last entry of its own log that the state has; of a lane that has no state, the last one applied.
+    pub(crate) fn log_applied(&self) -> (Index, Term) {
+        if self.lanes.is_stateless() {
+            let index = self.raft.applied_index();
+            return (index, self.raft.term_at(index).unwrap_or_default());
+        }
+        let own = self.lanes.merging.as_ref().and_then(|merging| merging.merge.point(self.group));
+        let (index, term, _) = self.machine.applied();
+        own.map_or((index, term), |point| (point.index, point.term))
+    }
+
+    /// Up to where the log of `lane` is in this group's state.
+    pub(crate) fn covers(&self, lane: GroupId) -> Index {
+        match &self.lanes.merging {
+            Some(merging) => merging.merge.point(lane).map_or(Index::ZERO, |point| point.index),
+            None if lane == self.group => self.applied_index(),
+            None => Index::ZERO,
+        }
+    }
+
+    /// The last entry that the state will come to with what is known here.
+    pub(crate) fn state_end(&self) -> Index {
+        self.lanes.merging.as_ref().map_or_else(
+            || self.raft.last_index(),
+            |merging| merging.merge.index().plus(merging.merge.waiting() as u64),
+        )
+    }
+
+    /// How many entries are known here that are not applied, those of other lanes included.
+    pub(crate) fn unapplied(&self) -> u64 {
+        let waiting =
+            self.lanes.merging.as_ref().map_or(0, |merging| merging.merge.waiting() as u64);
+        self.raft.last_index().0 - self.raft.applied_index().0 + waiting
+    }
+
+    /// Where its log and those of the other lanes go on behind the present state.
+    pub(crate) fn place(&self, map: &ShardMap) -> (SnapshotMeta, Option<Cut>) {
+        let (mut index, mut term, mut timestamp) = self.machine.applied();
+        let cut = self.lanes.merging.as_ref().map(|merging| merging.merge.cut());
+        if let Some(point) = cut.as_ref().and_then(|cut| cut.lanes.get(&self.group)) {
+            if let Some(own) = meta_of(point, map.group(self.group)) {
+                return (own, cut);
+            }
+            (index, term, timestamp) = (point.index, point.term, point.timestamp);
+        }
+        let configuration = self.raft.configuration_at(index).clone();
+        (SnapshotMeta { index, term, timestamp, configuration }, cut)
+    }
+
+    /// Whether the logs here go on behind a later state than a received one is.
+    pub(crate) fn has_passed(&self, cut: Option<&Cut>) -> bool {
+        self.lanes.merging.as_ref().is_some_and(|merging| merging.has_passed(cut))
+    }
+
+    /// A snapshot of the state is durable; `cut` says where the lanes go on.
+    pub(crate) fn note_covered(&mut self, cut: Option<Cut>) {
+        if let Some((merging, cut)) = self.lanes.merging.as_mut().zip(cut) {
+            (merging.covered, merging.durable) = (cut.index, Some(cut));
+            merging.has_covered = true;
+        }
+    }
+
+    /// The state is another one, of a group with lanes if there is a `cut`.
+    pub(crate) fn take_place(&mut self, cut: Option<Cut>) {
+        match (&mut self.lanes.merging, cut) {
+            (Some(merging), Some(cut)) => merging.replace(cut),
+            (merging, cut) => *merging = cut.map(|cut| Box::new(Merging::restored(cut))),
+        }
+    }
+
+    /// If the next entry says that another lane takes part, the group is one with lanes from there on.
+    pub(crate) fn begins_to_merge(&mut self, entry: &raft::Entry) -> bool {
+        if entry.kind != EntryKind::Command || lane_added(&entry.payload).is_none() {
+            return false;
+        }
+        let (index, term, timestamp) = self.machine.applied();
+        // One that came later may not have been told yet who held the group at first.
+        let configuration = self.raft.configuration_at(index);
+        let is_known = !configuration.voters.is_empty();
+        let configuration = if is_known { configuration.encode() } else { Bytes::default() };
+        let point = Point { index, term, timestamp, configuration };
+        let lanes = [(self.group, point)].into();
+        let cut = Cut { index, newest: self.group, lanes };
+        self.lanes.merging = Some(Box::new(Merging::new(cut, self.durable.snapshot_index())));
+        tracing::info!(group = %self.group, %index, "several lanes are merged from here on");
+        true
+    }
+
+    /// The next lane that the map gives a group and its log has not named, once it has a leader: without one all
+    /// would wait for it.
+    pub(crate) fn missing_lane(&self, map: &ShardMap) -> Option<GroupId> {
+        if map.lanes.is_empty() || self.group.lane() > 0 || !self.slots.is_born() {
+            return None;
+        }
+        let merge = self.lanes.merging.as_ref().map(|merging| &merging.merge);
+        let is_new = |lane: &GroupId| match merge {
+            Some(merge) => merge.next_index(*lane).is_some() && !merge.takes_part(*lane),
+            None => *lane != self.group,
+        };
+        map.lanes_of(self.group).find(is_new)
+    }
+
+    /// Up to where a snapshot of a lane's place would free its log, if that is further than the last one.
+    pub(crate) fn place_covered(&self) -> Option<&SnapshotMeta> {
+        let covered = &self.lanes.outlet.as_ref()?.covered;
+        // It may be behind a state that came from elsewhere.
+        let is_new = self.durable.snapshot_index() < covered.index;
+        (is_new && covered.index <= self.raft.applied_index()).then_some(covered)
+    }
+
+    /// A snapshot up to `snapshot` is durable: the log on the disk before it may go. What is in memory
+    /// goes when it is old.
+    pub(crate) fn compacted(&mut self, now: Time, snapshot: SnapshotMeta) {
+        self.durable.snapshot_index = self.durable.snapshot_index.max(snapshot.index);
+        let keep_from = self.raft.first_index().min(snapshot.index.next());
+        self.step(now, raft::Input::Compacted { snapshot, keep_from });
+    }
+
+    /// The applied entries up to `upto` leave memory, if they can be read back by then. Returns whether
+    /// they could; `stored_from`: the first entry in the log.
+    pub(crate) fn evict(&mut self, now: Time, upto: Index, stored_from: Option<Index>) -> bool {
+        // A replica that began anew may not have come so far yet.
+        let mut upto = upto.min(self.raft.applied_index());
+        if upto > self.durable.index.max(self.durable.snapshot_index) {
+            return false;
+        }
+        let taken = self.lanes.taken(self.group, upto);
+        // The rest goes with what comes behind it. Others do not wait for this group.
+        upto = upto.min(taken.max(self.durable.snapshot_index));
+        let keep_from = upto.next();
+        let stored_from = stored_from.unwrap_or(keep_from);
+        self.step(now, raft::Input::Evicted { keep_from, stored_from });
+        true
+    }
+}

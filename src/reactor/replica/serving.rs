@@ -1,0 +1,186 @@
+//! How a replica serves its requests: it settles writes, confirms and answers reads, and refuses what it cannot serve.
+
+use sunstar_base::{GroupId, Index, Mistake, Term, Time, WallTime, makes};
+use sunstar_raft::ReadError;
+use sunstar_wire::client::Outcome;
+
+use super::Replica;
+use crate::core::Core;
+use crate::messages::requests::Waiting;
+use crate::state::clients::answers::Context;
+use crate::state::clients::answers::rounds::{Answered, ReadRest};
+use crate::state::clients::reads::Round;
+
+impl Replica {
+    /// What all answers of this group have in common.
+    pub(crate) fn context(&self, core: &Core) -> Context {
+        Context {
+            group: self.group.base(),
+            epoch: core.map.epoch,
+            leader: self.raft.leader().or_else(|| core.known_leader(self.group)),
+        }
+    }
+
+    /// Who awaits the entry at a place. Those whose own entry was replaced by it learn that theirs never happens.
+    pub(crate) fn settle(&mut self, core: &mut Core, (term, index): (Term, Index)) -> Vec<Waiting> {
+        let mut waiting = Vec::new();
+        while let Some(awaited) = self.requests.proposed.take_upto(index) {
+            let same_term = awaited.term == term || makes(Mistake::SettledByIndex);
+            if awaited.index == index && same_term {
+                waiting = awaited.by;
+            } else {
+                self.refuse_all(core, &awaited.by, Outcome::Superseded);
+            }
+        }
+        waiting
+    }
+
+    /// Begins a read round, if one is wanted and someone can be asked.
+    pub(crate) fn ask(&mut self, core: &mut Core, now: Time) {
+        // A round confirmed just now makes room for the next.
+        self.confirm_reads(core);
+        let Some(context) = self.requests.reads.wants_round() else { return };
+        if makes(Mistake::ReadsUnasked) {
+            self.requests.reads.begun(context, None);
+            return self.requests.reads.confirmed(context, self.applied_index());
+        }
+        match self.raft.read(now, context, &mut self.output) {
+            Ok(()) => self.requests.reads.begun(context, None),
+            // The leader's first entry is on its way: its commit brings this replica back here.
+            Err(ReadError::NotReady) => {}
+            Err(ReadError::NoLeader) if self.awaits_leader() => {}
+            Err(ReadError::NoLeader) => {
+                let round = self.requests.reads.take_gathering();
+                self.refuse_all(core, &round.waiting, Outcome::NotLeader);
+            }
+        }
+    }
+
+    pub(crate) fn confirm_reads(&mut self, core: &mut Core) {
+        if self.lanes.take_reads(&mut self.output) {
+            return;
+        }
+        while let Some(read) = self.output.reads.pop() {
+            self.requests.reads.confirmed(read.context, read.index);
+        }
+        while let Some(context) = self.output.reads_failed.pop() {
+            let Some(round) = self.requests.reads.failed(context) else { continue };
+            if self.awaits_leader() {
+                self.requests.reads.ask_again(round);
+            } else {
+                self.refuse_all(core, &round.waiting, Outcome::NotLeader);
+            }
+        }
+    }
+
+    pub(crate) fn answer_reads(&mut self, core: &mut Core, now: Time) {
+        if self.is_merged() {
+            return;
+        }
+        let early = makes(Mistake::ReadBeforeApplied);
+        let applied = if early { Index(u64::MAX) } else { self.applied_index() };
+        let time = self.log_time(core, now);
+        self.answer_confirmed(core, time, |_, index| index <= applied);
+    }
+
+    /// Answers the confirmed rounds whose read index the state `sees`, as far as one turn may. Returns whether there
+    /// are more.
+    pub(crate) fn answer_confirmed(
+        &mut self,
+        core: &mut Core,
+        time: WallTime,
+        sees: impl Fn(Option<GroupId>, Index) -> bool,
+    ) -> bool {
+        if !self.may_begin(core) {
+            return self.requests.reads.has_confirmed();
+        }
+        let clock = self.machine.clock();
+        while let Some(round) = self.requests.reads.pop_confirmed(clock, &sees) {
+            if self.is_fenced(core) {
+                self.refuse_all(core, &round.waiting[round.answered..], Outcome::NotLeader);
+            } else if !self.answer_round(core, time, round, None) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Answers a round, or goes on with the `rest` of one of its frames. Returns whether the next round may follow.
+    pub(super) fn answer_round(
+        &mut self,
+        core: &mut Core,
+        time: WallTime,
+        mut round: Round,
+        rest: Option<ReadRest>,
+    ) -> bool {
+        let (context, replies) = (self.context(core), &mut core.outbox.replies);
+        let own = (&mut self.machine, (&self.slots, &*core.map));
+        match core.outbox.answers.read(own, time, (&mut round, rest), context, replies) {
+            Answered::Wholly => return true,
+            Answered::UpTo(due) => {
+                round.due = due;
+                self.time.await_expiry();
+                self.requests.reads.put_back(round);
+                return true;
+            }
+            Answered::Partly => self.requests.reads.put_back(round),
+            Answered::Suspended(rest) => self.suspend_read(round, time, rest),
+        }
+        false
+    }
+
+    /// Whether there are more reads to answer than one turn may spend on it.
+    pub(crate) fn has_more_to_answer(&self) -> bool {
+        !self.is_merged()
+            && self.requests.reads.has_applied(self.applied_index(), self.machine.clock())
+    }
+
+    /// Whether what was proposed here up to `index` is part of a state that came from elsewhere cannot be told.
+    pub(crate) fn give_up_awaited(&mut self, core: &mut Core, index: Index) {
+        while let Some(awaited) = self.requests.proposed.take_upto(index) {
+            self.refuse_all(core, &awaited.by, Outcome::Unknown);
+        }
+    }
+
+    /// Whoever waits for anything here waits in vain. What became of commands on their way cannot be
+    /// told; a retry within the session settles it.
+    pub(crate) fn turn_everyone_away(&mut self, core: &mut Core) {
+        self.disown_suspended(core);
+        self.refuse_proposed(core, Outcome::Unknown);
+        while let Some(draft) = self.requests.queue.pop() {
+            self.refuse_all(core, &draft.waiting, Outcome::NotLeader);
+        }
+        let rounds: Vec<Round> = self.requests.reads.take_all().collect();
+        for round in rounds {
+            self.refuse_all(core, &round.waiting, Outcome::NotLeader);
+        }
+    }
+
+    pub(crate) fn refuse_all(&self, core: &mut Core, waiting: &[Waiting], outcome: Outcome) {
+        let context = self.context(core);
+        core.outbox.refuse_all(waiting, outcome, context);
+    }
+
+    /// Whether nothing of a client's waits here.
+    pub(crate) fn is_quiescent(&self) -> bool {
+        self.requests.queue.is_empty()
+            && self.requests.proposed.is_empty()
+            && self.requests.reads.is_idle()
+            && !self.machine.is_suspended()
+    }
+
+    /// Of all replicas that remove a key because it is due, the leader's counts.
+    pub(crate) fn count_expired(&mut self, core: &mut Core) {
+        let expired = self.machine.take_expired();
+        if self.is_leader() {
+            core.outbox.answers.counters.expired += expired;
+        }
+    }
+
+    /// Gives `outcome` to all who await entries that were proposed here.
+    pub(crate) fn refuse_proposed(&mut self, core: &mut Core, outcome: Outcome) {
+        while let Some(awaited) = self.requests.proposed.take_first() {
+            self.refuse_all(core, &awaited.by, outcome);
+        }
+    }
+}

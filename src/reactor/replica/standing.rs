@@ -1,0 +1,77 @@
+//! Whether a replica is here, may decide, may serve and may apply.
+
+use sunstar_base::{ClusterVersion, Index, NodeId};
+use sunstar_placement::ShardMap;
+
+use super::Replica;
+use crate::core::Core;
+use crate::state::membership::Presence;
+
+impl Replica {
+    /// Whether messages and clients reach it.
+    pub(crate) fn is_here(&self) -> bool {
+        matches!(self.membership.presence, Presence::Here | Presence::Leaving { .. })
+    }
+
+    /// A map says who ought to lead, who the members ought to be, and since when; and whether there are other lanes,
+    /// which wait on every node for what is committed here.
+    pub(crate) fn follow(&mut self, map: &ShardMap) {
+        let info = map.group(self.group);
+        self.raft.set_preferred_leader(info.map(|info| info.preferred_leader));
+        self.membership.epoch = info.map_or(0, |info| info.members_epoch);
+        self.membership.placed = info.map(|info| info.members.clone()).unwrap_or_default();
+        if map.has_lanes(self.group) {
+            self.raft.count_everywhere();
+        }
+    }
+
+    pub(crate) fn is_quarantined(&self) -> bool {
+        self.agreement.quarantine.is_some()
+    }
+
+    /// Whether it leads, with a state that it may decide by.
+    pub(crate) fn governs(&self) -> bool {
+        self.is_leader() && !self.is_quarantined()
+    }
+
+    /// Whether a state at `index` is wanted in the place of this one. Not one before the newest snapshot
+    /// here: that would count again after a restart.
+    pub(crate) fn wants_state(&self, index: Index) -> bool {
+        let heals = self.is_quarantined() && index >= self.durable.snapshot_index();
+        self.raft.wants_snapshot(index) || heals
+    }
+
+    /// Whether requests wait for the next leader, or for a transfer to fail.
+    pub(crate) fn awaits_leader(&self) -> bool {
+        self.leadership.waits() || self.raft.transfer_target().is_some()
+    }
+
+    /// Whether it hears of everything that happens to its group.
+    pub(crate) fn hears_all(&self, node: NodeId) -> bool {
+        self.membership.stays()
+            && self.raft.leader().is_some()
+            && self.raft.configuration().voters.contains(&node)
+            && !self.is_quarantined()
+    }
+
+    /// Whether it must serve nothing, because its group was recovered and its slots may be another's.
+    pub(crate) fn is_fenced(&self, core: &Core) -> bool {
+        self.slots.is_fenced() || self.owes_recovery(core.peers.versions.in_force)
+    }
+
+    /// Whether its log has to say again that it was recovered: it went by rules that know no census then, but the
+    /// cluster does by now.
+    pub(crate) fn owes_recovery(&self, in_force: ClusterVersion) -> bool {
+        self.slots.early_recovery().is_some() && in_force.reconciles()
+    }
+
+    /// Whether committed entries wait for memory.
+    pub(crate) const fn waits_to_apply(&self) -> bool {
+        self.room.gate.stall.is_some() || self.room.gate.is_paused
+    }
+
+    /// Whether they have for a while.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.room.gate.stall.is_some_and(|stall| stall.is_declared)
+    }
+}

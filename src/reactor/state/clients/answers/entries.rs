@@ -1,0 +1,325 @@
+//! Applies the frames of a command entry, and answers those who await them here.
+//!
+//! A frame that may take long is executed by a task, which can be suspended; the rest of the entry then waits in an
+//! [`EntryRest`]. Brief frames, which most are, are executed and answered in one pass.
+
+use sunstar_base::{GroupId, WallTime};
+use sunstar_kv::{self as kv, Machine, Place, Progress, SessionError, Sliced, Suspended};
+use sunstar_raft as raft;
+use sunstar_wire::client::{
+    Answer, OperationKind, Outcome, ReplyHead, Request, Status, WriteBatch, parse_request,
+};
+use sunstar_wire::frame::{self, Frame, FrameKind};
+
+use super::{Answers, Context, Signpost, whom_to_ask};
+use crate::convert;
+use crate::messages::requests::{Origin, Waiting};
+use crate::state::clients::replies::Replies;
+use crate::state::clients::waits::{self, SUSPENDING};
+use crate::state::memory::gate::allowance_of;
+use crate::state::movement::orders::Hosted;
+
+/// Commands of a brief frame, at most. Each hashes two values at worst: some milliseconds in all.
+const BRIEF_COMMANDS_MAX: usize = 32;
+
+/// An entry of which a frame is suspended.
+pub(crate) struct EntryRest {
+    /// The suspended frame.
+    at: At,
+    task: Suspended<Executed>,
+}
+
+/// An entry that is being applied, and who awaits its answers here.
+#[derive(Clone, Copy)]
+pub(crate) struct Applying<'a> {
+    pub entry: &'a raft::Entry,
+    /// One for each of its clients' frames, on one replica of a group at most; else empty.
+    pub waiting: &'a [Waiting],
+    pub context: Context,
+}
+
+/// Where in an entry a frame stands.
+#[derive(Clone, Copy, Debug, Default)]
+struct At {
+    /// Bytes before it.
+    offset: usize,
+    /// Clients' frames before it.
+    ordinal: u32,
+    /// Commands before its first.
+    position: u32,
+}
+
+/// What a task has made of a frame of writes.
+struct Executed {
+    result: Result<(), SessionError>,
+    /// Empty if nobody awaits them here.
+    answers: Vec<kv::Answer>,
+    /// How many came from the session's memory.
+    repeated: u64,
+}
+
+/// To whom the answers of a frame go.
+#[derive(Clone, Copy)]
+struct Recipient<'a> {
+    origin: Origin,
+    group: GroupId,
+    signpost: Signpost<'a>,
+    time: WallTime,
+}
+
+impl EntryRest {
+    /// The instructions of the call in which it is suspended, so far.
+    pub(crate) const fn call_work(&self) -> u64 {
+        self.task.call_work()
+    }
+
+    /// How many of those who wait have their answers.
+    pub(crate) const fn answered(&self) -> usize {
+        self.at.ordinal as usize
+    }
+
+    /// Leaves `machine` good only for being freed.
+    pub(crate) fn abandon(self, machine: &mut Machine) {
+        self.task.abandon(machine);
+    }
+}
+
+impl Answers {
+    /// Applies a command entry to what is `hosted`, until it ends or the slice does.
+    pub(crate) fn apply(
+        &mut self,
+        hosted: Hosted<'_>,
+        applying: Applying<'_>,
+        replies: &mut Replies,
+    ) -> Option<EntryRest> {
+        let entry = applying.entry;
+        hosted.machine.set_limits(self.limits);
+        hosted.machine.begin_entry(entry.index, entry.term, entry.timestamp);
+        hosted.machine.allow(allowance_of(&entry.payload));
+        self.apply_from(hosted, applying, (At::default(), None), replies)
+    }
+
+    /// Goes on with it.
+    pub(crate) fn resume_entry(
+        &mut self,
+        hosted: Hosted<'_>,
+        applying: Applying<'_>,
+        rest: EntryRest,
+        replies: &mut Replies,
+    ) -> Option<EntryRest> {
+        self.apply_from(hosted, applying, (rest.at, Some(rest.task)), replies)
+    }
+
+    /// `task`: that of the frame `at`, if it was begun.
+    fn apply_from(
+        &mut self,
+        mut hosted: Hosted<'_>,
+        applying: Applying<'_>,
+        (mut at, mut task): (At, Option<Suspended<Executed>>),
+        replies: &mut Replies,
+    ) -> Option<EntryRest> {
+        let Applying { entry, waiting, context } = applying;
+        while let Some(frame) = frame::scan_trusted(&entry.payload[at.offset..]) {
+            if frame.kind == FrameKind::Order {
+                hosted.obey(&frame);
+            } else if frame.kind != FrameKind::Allowance {
+                let head =
+                    match self.apply_frame(&mut hosted, applying, &frame, (&mut at, task.take())) {
+                        Progress::Done(head) => head,
+                        Progress::Suspended(task) => return Some(EntryRest { at, task }),
+                    };
+                if let Some(waiting) = waiting.get(at.ordinal as usize) {
+                    let head = ReplyHead { request: waiting.request, ..head };
+                    replies.send(waiting.origin, &head, &mut self.builder);
+                }
+                at.ordinal += 1;
+            }
+            at.offset += frame.bytes.len();
+        }
+        for (token, reply) in hosted.machine.take_served() {
+            let Some(origin) = self.waits.take(hosted.group, token) else { continue };
+            let answer = Answer {
+                status: Status::Ok,
+                number: token.cast_signed(),
+                index: entry.index,
+                position: 0,
+            };
+            self.builder.push_written(answer, Some(&reply));
+            replies.send(origin, &context.head(0, Outcome::Ok), &mut self.builder);
+        }
+        None
+    }
+
+    fn apply_frame(
+        &mut self,
+        hosted: &mut Hosted<'_>,
+        applying: Applying<'_>,
+        frame: &Frame<'_>,
+        (at, task): (&mut At, Option<Suspended<Executed>>),
+    ) -> Progress<ReplyHead, Suspended<Executed>> {
+        let mut head = applying.context.head(0, Outcome::Ok);
+        match parse_request(frame) {
+            // Proposed before its leader had applied the entry that says that the group was recovered.
+            Ok(Request::Write(_)) if hosted.slots.is_fenced() => head.outcome = Outcome::NotLeader,
+            Ok(Request::Write(batch)) => {
+                head.outcome = match self.apply_batch(hosted, applying, &batch, (*at, task)) {
+                    Progress::Done(result) => self.outcome_of_batch(result),
+                    Progress::Suspended(task) => return Progress::Suspended(task),
+                };
+                self.counters.commands += batch.len() as u64;
+                at.position +=
+                    u32::try_from(batch.len()).expect("a frame's commands are counted in 16 bits");
+            }
+            Ok(Request::OpenSession { .. }) => match hosted.machine.open_session(at.ordinal) {
+                Ok(session) => head.session = session,
+                Err(error) => head.outcome = outcome_of(error),
+            },
+            Ok(Request::CloseSession { session, .. }) => hosted.machine.close_session(session),
+            // The leader lets none of these in; all replicas pass over one in the same way.
+            Ok(Request::Read(_) | Request::Map { .. }) | Err(_) => {
+                head.outcome = Outcome::Malformed;
+            }
+        }
+        Progress::Done(head)
+    }
+
+    /// Executes a frame of writes, and gathers its answers if they are awaited here.
+    fn apply_batch(
+        &mut self,
+        hosted: &mut Hosted<'_>,
+        Applying { entry, waiting, .. }: Applying<'_>,
+        batch: &WriteBatch<'_>,
+        (at, task): (At, Option<Suspended<Executed>>),
+    ) -> Progress<Result<(), SessionError>, Suspended<Executed>> {
+        let Hosted { group, machine, slots, map, .. } = hosted;
+        let origin = waiting.get(at.ordinal as usize).map(|waiting| waiting.origin);
+        let recipient = |machine: &Machine| {
+            let (group, time) = (*group, machine.applied().2);
+            origin.map(|origin| Recipient { origin, group, signpost: (slots, map), time })
+        };
+        let first = Place { index: entry.index, position: at.position };
+        let progress = match task {
+            Some(task) => task.resume(machine),
+            None if is_brief(batch) && !machine.is_slice_over() => {
+                let recipient = recipient(machine);
+                return Progress::Done(execute(machine, batch, first, |command, answer| {
+                    self.counters.deduplicated += u64::from(answer.repeated);
+                    if let Some(recipient) = &recipient {
+                        self.push_write(recipient, command, &answer);
+                    }
+                }));
+            }
+            None => start(machine, (entry, at.offset), first, origin.is_some()),
+        };
+        let Executed { result, answers, repeated } = match progress {
+            Progress::Done(executed) => executed,
+            Progress::Suspended(task) => return Progress::Suspended(task),
+        };
+        self.counters.deduplicated += repeated;
+        if let Some(recipient) = recipient(machine) {
+            for (answer, operation) in answers.iter().zip(batch.operations()) {
+                // Most answers do not depend on their command.
+                let needs_it = answer.reply.is_some() || answer.status == kv::Status::WrongSlot;
+                let command = needs_it.then(|| convert::command_of(&operation)).flatten();
+                self.push_write(&recipient, command, answer);
+            }
+        }
+        Progress::Done(result)
+    }
+
+    #[inline]
+    fn push_write(
+        &mut self,
+        recipient: &Recipient<'_>,
+        command: Option<kv::Command<'_>>,
+        answer: &kv::Answer,
+    ) {
+        let &Recipient { origin, group, signpost, time } = recipient;
+        let (mut row, reply) = (convert::row_of(answer), answer.reply.as_deref());
+        match answer.status {
+            kv::Status::WrongSlot => {
+                row.number = whom_to_ask(signpost, group, command.map(|it| it.operation.slot()));
+            }
+            kv::Status::MemoryFull => self.newly_refused += usize::from(!answer.repeated),
+            _ => {
+                if let Some(kv::Notice { token, .. }) = reply.and_then(kv::Notice::read)
+                    && let Some(command) = command
+                    && self.waits.add((group, token), origin, command.operation, time)
+                {
+                    (row.status, row.number) = (Status::Waiting, token.cast_signed());
+                }
+            }
+        }
+        self.builder.push_written(row, reply);
+    }
+
+    /// Clients of releases before cluster version 4 know want of memory only of a whole frame, so it is said of the frame
+    /// where it holds for each command. A client in doubt asks again, and is then told of each.
+    fn outcome_of_batch(&mut self, result: Result<(), SessionError>) -> Outcome {
+        let refused = std::mem::take(&mut self.newly_refused);
+        if refused > 0 && refused == self.builder.len() {
+            self.builder.clear();
+            return Outcome::MemoryFull;
+        }
+        result.map_or_else(outcome_of, |()| Outcome::Ok)
+    }
+}
+
+fn is_brief(batch: &WriteBatch<'_>) -> bool {
+    batch.len() <= BRIEF_COMMANDS_MAX
+        && !batch.operations().any(|it| it.kind == OperationKind::Call)
+}
+
+/// Has a task execute the frame at `offset` of an entry.
+fn start(
+    machine: &mut Machine,
+    (entry, offset): (&raft::Entry, usize),
+    first: Place,
+    is_awaited: bool,
+) -> Sliced<Executed> {
+    let payload = entry.payload.clone();
+    machine.apply_in_slices(move |machine| {
+        let frame = frame::scan_trusted(&payload[offset..]).expect("it was scanned before");
+        let Ok(Request::Write(batch)) = parse_request(&frame) else {
+            unreachable!("it was parsed before")
+        };
+        let mut answers = Vec::with_capacity(if is_awaited { batch.len() } else { 0 });
+        let mut repeated = 0;
+        let result = execute(machine, &batch, first, |_, answer| {
+            repeated += u64::from(answer.repeated);
+            if is_awaited {
+                answers.push(answer);
+            }
+        });
+        Executed { result, answers, repeated }
+    })
+}
+
+/// Executes a frame of writes whose first command stands at `first`, and gives each answer to `tell`.
+fn execute<'b>(
+    machine: &mut Machine,
+    batch: &WriteBatch<'b>,
+    first: Place,
+    mut tell: impl FnMut(Option<kv::Command<'b>>, kv::Answer),
+) -> Result<(), SessionError> {
+    if batch.session == SUSPENDING {
+        waits::suspend(machine, batch);
+    }
+    let mut session = machine.begin_batch(batch.session, batch.lowest_awaited)?;
+    let commands = batch.operations().map(|operation| convert::command_of(&operation));
+    if batch.atomic {
+        let commands: Vec<_> = commands.collect();
+        let answers = session.apply_atomic(first, &commands);
+        commands.into_iter().zip(answers).for_each(|(command, answer)| tell(command, answer));
+    } else {
+        session.apply_all(first, commands, tell);
+    }
+    Ok(())
+}
+
+const fn outcome_of(error: SessionError) -> Outcome {
+    match error {
+        SessionError::Expired => Outcome::SessionExpired,
+        SessionError::Full => Outcome::SessionsFull,
+    }
+}

@@ -1,0 +1,175 @@
+//! Answers a round of reads from the state.
+//!
+//! Values are looked up at once. A frame with calls is read by a task, which can be suspended.
+
+use sunstar_base::{AlignedBuf, Index, Slot, WallTime};
+use sunstar_kv::{self as kv, Machine, Progress, Suspended};
+use sunstar_wire::client::{
+    Answer, Operation, OperationKind, Outcome, ReadBatch, ReplyBuilder, Request, Status,
+    parse_request,
+};
+use sunstar_wire::frame::{self, Frame};
+
+use super::{Answers, Context, Signpost, whom_to_ask};
+use crate::convert;
+use crate::state::clients::reads::Round;
+use crate::state::clients::replies::Replies;
+
+/// A suspended frame of reads.
+pub(crate) struct ReadRest(Suspended<(ReplyBuilder, Read)>);
+
+/// What came of reading a frame: see [`Machine::read_at`]. Its answers are in a builder, with the slot for the number of
+/// each `WrongSlot`.
+type Read = Result<(), WallTime>;
+
+/// How far a round of reads is answered.
+pub(crate) enum Answered {
+    /// To its end.
+    Wholly,
+    /// As far as one turn may.
+    Partly,
+    /// The next one met something that is gone once the log's time is so late: it is for the log to say so.
+    UpTo(WallTime),
+    /// The next one is being read.
+    Suspended(ReadRest),
+}
+
+impl ReadRest {
+    /// The instructions of the call in which it is suspended, so far.
+    pub(crate) const fn call_work(&self) -> u64 {
+        self.0.call_work()
+    }
+
+    /// Ends it unanswered. A read leaves `machine` as it was.
+    pub(crate) fn abandon(self, machine: &mut Machine) {
+        self.0.abandon(machine);
+    }
+}
+
+impl Answers {
+    /// Answers a round of reads from `machine` as of the log time `now`, everything they must see being applied. With
+    /// `rest`, goes on with the frame that was suspended, and begins no other.
+    pub(crate) fn read(
+        &mut self,
+        (machine, signpost): (&mut Machine, Signpost<'_>),
+        now: WallTime,
+        (round, mut rest): (&mut Round, Option<ReadRest>),
+        context: Context,
+        replies: &mut Replies,
+    ) -> Answered {
+        let is_resumed = rest.is_some();
+        while let Some(waiting) = round.waiting.get(round.answered) {
+            if rest.is_none() && (is_resumed || replies.is_full()) {
+                return Answered::Partly;
+            }
+            let frame = frame::scan_trusted(&round.frames[round.answered_bytes..]);
+            let frame = frame.expect("a round holds a frame per waiter");
+            match self.read_frame(machine, &frame, now, rest.take()) {
+                Progress::Done(Ok(())) => {}
+                Progress::Done(Err(due)) => {
+                    self.builder.clear();
+                    return Answered::UpTo(due);
+                }
+                Progress::Suspended(rest) => return Answered::Suspended(rest),
+            }
+            self.counters.reads += self.builder.len() as u64;
+            self.builder.renumber(Status::WrongSlot, |slot| {
+                whom_to_ask(signpost, context.group, u16::try_from(slot).ok().and_then(Slot::new))
+            });
+            let head = context.head(waiting.request, Outcome::Ok);
+            replies.send_values(waiting.origin, &head, &mut self.builder);
+            round.answered += 1;
+            round.answered_bytes += frame.bytes.len();
+        }
+        Answered::Wholly
+    }
+
+    fn read_frame(
+        &mut self,
+        machine: &mut Machine,
+        frame: &Frame<'_>,
+        now: WallTime,
+        rest: Option<ReadRest>,
+    ) -> Progress<Read, ReadRest> {
+        let batch = batch_of(frame);
+        let progress = if let Some(ReadRest(task)) = rest {
+            task.resume(machine)
+        } else if batch.operations().any(|operation| operation.kind == OperationKind::Call) {
+            let bytes = AlignedBuf::copy_of(frame.bytes);
+            let mut builder = std::mem::take(&mut self.builder);
+            machine.set_limits(self.limits);
+            machine.read_in_slices(move |machine| {
+                let batch = batch_of(&frame::scan_trusted(&bytes).expect("a copy of a frame"));
+                let read = machine.read_at(now, || read_each(machine, &batch, &mut builder));
+                (builder, read)
+            })
+        } else {
+            let read = || get_all(machine, batch.operations(), &mut self.builder);
+            return Progress::Done(machine.read_at(now, read));
+        };
+        match progress {
+            Progress::Done((builder, read)) => {
+                self.builder = builder;
+                Progress::Done(read)
+            }
+            Progress::Suspended(task) => Progress::Suspended(ReadRest(task)),
+        }
+    }
+}
+
+fn batch_of<'a>(frame: &Frame<'a>) -> ReadBatch<'a> {
+    let Ok(Request::Read(batch)) = parse_request(frame) else {
+        unreachable!("only read frames that could be parsed are gathered")
+    };
+    batch
+}
+
+/// Once a reply has not fitted, what follows is not read: the client asks for it again, in order.
+fn read_each(machine: &Machine, batch: &ReadBatch<'_>, builder: &mut ReplyBuilder) {
+    let (applied, ..) = machine.applied();
+    for operation in batch.operations() {
+        if builder.last_status() == Some(Status::ReplyFull) {
+            builder.push(answer(Status::ReplyFull, 0, applied), None);
+        } else if operation.kind == OperationKind::Call {
+            call(machine, &operation, builder);
+        } else {
+            get_all(machine, std::iter::once(operation), builder);
+        }
+    }
+}
+
+fn call(machine: &Machine, operation: &Operation<'_>, builder: &mut ReplyBuilder) {
+    let (applied, ..) = machine.applied();
+    match operation.slot().map(|slot| machine.call(slot, operation.value)) {
+        Some(Ok((status, reply))) => {
+            let looked_up = machine.take_lookups().number();
+            builder.push(answer(convert::status_of(status), looked_up, applied), Some(&reply));
+        }
+        Some(Err(kv::WrongSlot)) => builder.push(wrong_slot(operation, applied), None),
+        None => builder.push(answer(Status::UnknownCommand, 0, applied), None),
+    }
+}
+
+fn get_all<'a>(
+    machine: &Machine,
+    mut operations: impl Iterator<Item = Operation<'a>> + Clone,
+    builder: &mut ReplyBuilder,
+) {
+    let (applied, ..) = machine.applied();
+    machine.get_all(operations.clone().map(|operation| operation.key), |value| {
+        let operation = operations.next().expect("a value for each of them");
+        match value {
+            Ok(value) => builder.push(answer(Status::Ok, 0, applied), Some(value)),
+            Err(kv::Status::WrongSlot) => builder.push(wrong_slot(&operation, applied), None),
+            Err(status) => builder.push(answer(convert::status_of(status), 0, applied), None),
+        }
+    });
+}
+
+fn wrong_slot(operation: &Operation<'_>, applied: Index) -> Answer {
+    answer(Status::WrongSlot, operation.slot().map_or(-1, |slot| slot.number().into()), applied)
+}
+
+const fn answer(status: Status, number: i64, applied: Index) -> Answer {
+    Answer { status, number, index: applied, position: 0 }
+}

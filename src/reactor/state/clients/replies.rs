@@ -1,0 +1,117 @@
+//! Where answers go: one buffer per connection and turn, so that each gets one write. A local connection gets its
+//! replies as they were gathered, without frames.
+
+use std::collections::BTreeMap;
+
+use sunstar_base::ConnectionId;
+use sunstar_wire::client::{LocalReply, ReplyBuilder, ReplyHead, is_local};
+use sunstar_wire::map::ClusterView;
+
+use crate::effects::{Close, CoreMessage, CoreSend, Effects, LocalReplies, Reply};
+use crate::messages::requests::{Origin, Waiting};
+
+/// Bytes of values read that one turn answers with, about.
+const ANSWER_BYTES_MAX: usize = 16 << 20;
+
+/// The answers of the turn in progress.
+#[derive(Debug, Default)]
+pub(crate) struct Replies {
+    buffers: BTreeMap<Origin, Buffer>,
+    closes: Vec<Close>,
+    /// Bytes of replies with values read.
+    values: usize,
+}
+
+/// What one connection is told. One of the two stays empty.
+#[derive(Debug, Default)]
+pub(super) struct Buffer {
+    /// Whole frames, for a socket.
+    pub(super) frames: Vec<u8>,
+    pub(super) local: Vec<LocalReply>,
+}
+
+impl Replies {
+    pub(super) fn buffer(&mut self, origin: Origin) -> &mut Buffer {
+        self.buffers.entry(origin).or_default()
+    }
+
+    /// Replies with the answers of `builder`, which is then empty.
+    pub(super) fn send(&mut self, origin: Origin, head: &ReplyHead, builder: &mut ReplyBuilder) {
+        let buffer = self.buffer(origin);
+        if is_local(origin.connection) {
+            buffer.local.push(LocalReply::Answers(builder.take(head)));
+        } else {
+            builder.encode(head, &mut buffer.frames);
+        }
+    }
+
+    /// The same of answers with values read.
+    pub(super) fn send_values(
+        &mut self,
+        origin: Origin,
+        head: &ReplyHead,
+        builder: &mut ReplyBuilder,
+    ) {
+        self.values += builder.size();
+        self.send(origin, head, builder);
+    }
+
+    /// Replies without answers, and drops those of `builder`. `detail` is for people, so a gateway does without.
+    pub(super) fn send_refusal(
+        &mut self,
+        origin: Origin,
+        (head, detail): (&ReplyHead, Option<&str>),
+        builder: &mut ReplyBuilder,
+    ) {
+        if is_local(origin.connection) {
+            builder.clear();
+            self.send(origin, head, builder);
+        } else {
+            builder.encode_refusal(head, detail, &mut self.buffer(origin).frames);
+        }
+    }
+
+    pub(crate) fn send_map(&mut self, Waiting { origin, request }: Waiting, view: ClusterView) {
+        let buffer = self.buffer(origin);
+        if is_local(origin.connection) {
+            buffer.local.push(LocalReply::Map(view));
+        } else {
+            view.encode(request, &mut buffer.frames);
+        }
+    }
+
+    /// Whether the turn has answered with as many values as it may.
+    pub(super) fn is_full(&self) -> bool {
+        self.values >= ANSWER_BYTES_MAX
+    }
+
+    /// Closes a connection of this core after its replies.
+    pub(crate) fn close(&mut self, connection: ConnectionId, reason: String) {
+        self.closes.push(Close { connection, reason });
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.buffers.is_empty() && self.closes.is_empty()
+    }
+
+    /// Hands the turn's answers out.
+    pub(super) fn take(&mut self, effects: &mut Effects) {
+        while let Some((Origin { core, connection }, buffer)) = self.buffers.pop_first() {
+            let Buffer { frames: bytes, local: replies } = buffer;
+            match (core, is_local(connection)) {
+                (None, false) => effects.replies.push(Reply { connection, bytes }),
+                (None, true) => effects.local_replies.push(LocalReplies { connection, replies }),
+                (Some(to), false) => {
+                    let message = CoreMessage::Reply { connection, bytes };
+                    effects.core_sends.push(CoreSend { to, message });
+                }
+                (Some(to), true) => {
+                    let message = CoreMessage::LocalReplies(LocalReplies { connection, replies });
+                    effects.core_sends.push(CoreSend { to, message });
+                }
+            }
+        }
+        effects.closes.append(&mut self.closes);
+        self.values = 0;
+    }
+}

@@ -1,0 +1,67 @@
+//! Calls that are suspended between two slices (`replica::long_calls`).
+
+use sunstar_base::{GroupId, WallTime};
+use sunstar_raft as raft;
+
+use super::answers::entries::EntryRest;
+use super::answers::rounds::ReadRest;
+use super::notices::Notices;
+use super::reads::Round;
+use crate::messages::requests::Waiting;
+
+/// A core's share of this topic.
+#[derive(Default)]
+pub(crate) struct LongCalls {
+    /// Counts turns.
+    pub turn: u64,
+    /// The group whose heavy call may go on.
+    heavy: Option<GroupId>,
+    /// Groups whose clients are to be told that they are busy.
+    pub notices_due: Vec<GroupId>,
+}
+
+/// A replica's.
+#[derive(Default)]
+pub(crate) struct Suspension {
+    /// There is some exactly while the machine is suspended.
+    pub work: Option<Box<Work>>,
+    /// The turn in which the last suspended work ended.
+    pub ended_in: Option<u64>,
+    /// That was an entry, so reads come before the next one.
+    pub has_reads_first: bool,
+    pub notices: Notices,
+}
+
+impl Suspension {
+    /// Who awaits the suspended work.
+    pub(super) fn waiting(&self) -> &[Waiting] {
+        match self.work.as_deref() {
+            Some(Work::Entry { waiting, .. }) => waiting,
+            Some(Work::Read { round, .. }) => &round.waiting,
+            None => &[],
+        }
+    }
+}
+
+pub(crate) enum Work {
+    Entry { entry: raft::Entry, waiting: Vec<Waiting>, rest: EntryRest },
+    Read { round: Round, time: WallTime, rest: ReadRest },
+}
+
+impl LongCalls {
+    pub(crate) const fn begin_turn(&mut self) {
+        self.turn += 1;
+    }
+
+    /// Whether a group's call goes on in this turn.
+    pub(crate) fn admits(&mut self, group: GroupId, is_heavy: bool) -> bool {
+        if !is_heavy {
+            self.release(group);
+        }
+        !is_heavy || *self.heavy.get_or_insert(group) == group
+    }
+
+    pub(crate) fn release(&mut self, group: GroupId) {
+        self.heavy.take_if(|heavy| *heavy == group);
+    }
+}

@@ -1,0 +1,85 @@
+//! The connections of clients that wait for an element.
+//!
+//! Waiters are part of a group's state. Only the way to their clients is kept here, by the replica that answered their
+//! last call. If it is lost, a client learns its result with its next renewal.
+
+use std::collections::BTreeMap;
+
+use sunstar_base::call::arguments_of;
+use sunstar_base::{GroupId, Micros, SessionId, Slot, WallTime};
+use sunstar_kv::{self as kv, Machine};
+use sunstar_wire::client::WriteBatch;
+
+use crate::messages::requests::Origin;
+
+/// Marks the frames by which a leader suspends waiters. No client is ever given this session.
+pub(crate) const SUSPENDING: SessionId = SessionId(u64::MAX);
+
+/// A route that was not renewed for so long belongs to a wait that has ended or gone elsewhere.
+const KEPT_FOR: Micros = Micros::from_secs(5);
+
+#[derive(Default)]
+pub(crate) struct Waits(BTreeMap<GroupId, Routes>);
+
+#[derive(Default)]
+struct Routes {
+    by_token: BTreeMap<u64, Route>,
+    /// When old routes were last removed.
+    swept: WallTime,
+}
+
+pub(crate) struct Route {
+    origin: Origin,
+    pub slot: Slot,
+    pub id: Vec<u8>,
+    renewed: WallTime,
+}
+
+impl Waits {
+    /// Notes where the call came from that left the waiter of `token` waiting, at log time `now`. Returns false if
+    /// the call is no wait: a script can reply anything.
+    pub(super) fn add(
+        &mut self,
+        (group, token): (GroupId, u64),
+        origin: Origin,
+        operation: kv::Operation<'_>,
+        now: WallTime,
+    ) -> bool {
+        let kv::Operation::Call { slot, call } = operation else { return false };
+        let Some(id) = id_in(call) else { return false };
+        let Routes { by_token, swept } = self.0.entry(group).or_default();
+        by_token.insert(token, Route { origin, slot, id: id.to_vec(), renewed: now });
+        if now.0.abs_diff(swept.0) > KEPT_FOR.0 {
+            by_token.retain(|_, route| now.0.abs_diff(route.renewed.0) <= KEPT_FOR.0);
+            *swept = now;
+        }
+        true
+    }
+
+    /// Where to send the reply of a waiter that was served.
+    pub(super) fn take(&mut self, group: GroupId, token: u64) -> Option<Origin> {
+        self.0.get_mut(&group)?.by_token.remove(&token).map(|route| route.origin)
+    }
+
+    pub(crate) fn take_all_of(&mut self, origin: Origin) -> Vec<(GroupId, Route)> {
+        let all = self.0.iter_mut().flat_map(|(&group, routes)| {
+            let own = routes.by_token.extract_if(.., move |_, route| route.origin == origin);
+            own.map(move |(_, route)| (group, route))
+        });
+        all.collect()
+    }
+}
+
+/// Applies a frame of the session [`SUSPENDING`].
+#[cold]
+pub(super) fn suspend(machine: &mut Machine, batch: &WriteBatch<'_>) {
+    for operation in batch.operations() {
+        if let Some((slot, id)) = operation.slot().zip(id_in(operation.value)) {
+            machine.suspend_waiter(slot, id);
+        }
+    }
+}
+
+fn id_in(call: &[u8]) -> Option<&[u8]> {
+    if let [b"BLOCK", _, id, ..] = arguments_of(call)?[..] { Some(id) } else { None }
+}

@@ -1,0 +1,182 @@
+//! The shard master as replicated state: what the entries of group 0 do to it.
+
+use sunstar_base::limits::{FIRST_NODES_MAX, USER_TABLE_MAX};
+use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, Term, UserTable};
+use sunstar_kv::Machine;
+use sunstar_placement::{Command, Losses, META, Master, Refusal};
+
+use crate::convert::map::{
+    MapBytesError, author_of_command, decode_command, decode_map, decode_master, encode_master,
+};
+
+/// The shard master, in a replica of group 0; empty in any other.
+#[derive(Default)]
+pub(crate) struct MasterState {
+    /// The shard master, of group 0: as of `machine.applied()`, and in its annex.
+    pub master: Option<Box<Master>>,
+    /// What became of requests to the shard master that were applied this turn.
+    pub decisions: Vec<Decision>,
+}
+
+impl MasterState {
+    /// As the annex of `machine` has it.
+    pub(crate) fn of(machine: &Machine) -> Self {
+        let mut state = Self::default();
+        state.reload(machine);
+        state
+    }
+
+    /// Another machine takes the place of the replica's. Decisions that are not answered yet remain.
+    pub(crate) fn reload(&mut self, machine: &Machine) {
+        self.master = master_of(machine).expect("an annex is read where it is taken in");
+    }
+
+    /// The newest epoch, once the shard master has begun.
+    pub(crate) fn epoch(&self) -> Option<u64> {
+        self.master.as_ref().map(|master| master.latest().epoch)
+    }
+
+    /// The users, once the shard master has begun.
+    pub(crate) fn users(&self) -> Option<&UserTable> {
+        self.master.as_deref().map(Master::users)
+    }
+
+    /// The shard master takes a table of users, or refuses.
+    pub(crate) fn set_users(&mut self, machine: &mut Machine, version: u64, table: &[u8]) {
+        let is_valid = machine.version() >= ClusterVersion::THIRD && table.len() <= USER_TABLE_MAX;
+        let Some(master) = self.master.as_mut().filter(|_| is_valid) else { return };
+        let result = master.set_users(UserTable { version, bytes: table.to_vec() });
+        self.decide(machine, result.map(Some));
+    }
+
+    /// The shard master begins with this map, unless there is one.
+    pub(crate) fn found(&mut self, machine: &mut Machine, map: &[u8]) {
+        if self.master.is_some() {
+            return;
+        }
+        match decode_map(map) {
+            Ok(map) => {
+                self.master = Some(Box::new(Master::new(map)));
+                self.keep(machine);
+            }
+            Err(error) => tracing::error!(%error, "a first shard map that is none is passed over"),
+        }
+    }
+
+    /// The shard master obeys a command, or refuses. An empty one is a question.
+    pub(crate) fn obey(&mut self, machine: &mut Machine, command: &[u8]) {
+        let Some(master) = self.master.as_mut() else { return };
+        let (index, _, at) = machine.applied();
+        let author =
+            author_of_command(command).filter(|_| machine.version() >= ClusterVersion::THIRD);
+        let result = if command.is_empty() {
+            Ok(None)
+        } else {
+            match decode_command(command) {
+                Ok(command) if exceeds_version(master, &command, machine.version()) => {
+                    Err(Refusal::TooManyNodes)
+                }
+                Ok(command) => master.apply_by(&command, at, author.as_deref()).map(Some),
+                Err(error) => {
+                    return tracing::error!(%index, %error, "a command that is none is passed over");
+                }
+            }
+        };
+        self.decide(machine, result);
+    }
+
+    /// Whether it was recovered, and the groups are not reconciled yet.
+    pub(crate) fn is_recovered(&self) -> bool {
+        self.master.as_ref().is_some_and(|master| master.recovered().is_some())
+    }
+
+    /// The log of group 0 may have lost entries.
+    pub(crate) fn recover(&mut self, machine: &mut Machine, abandoned: Vec<GroupId>) {
+        let Some(master) = self.master.as_mut() else { return };
+        master.recover(abandoned);
+        self.keep(machine);
+    }
+
+    /// The shard master takes note of a census, or refuses: see `Master::reconcile`.
+    pub(crate) fn reconcile(
+        &mut self,
+        machine: &mut Machine,
+        (newest, epoch): (&[u8], u64),
+        abandoned: &[GroupId],
+        losses: Losses,
+    ) {
+        let (Some(master), Ok(newest)) = (self.master.as_mut(), decode_map(newest)) else { return };
+        let result = master.reconcile((newest, epoch), abandoned, losses, machine.applied().2);
+        self.decide(machine, result.map(Some));
+    }
+
+    fn decide(&mut self, machine: &mut Machine, result: Result<Option<u64>, Refusal>) {
+        let (index, term, _) = machine.applied();
+        if result.as_ref().is_ok_and(Option::is_some) {
+            self.keep(machine);
+        }
+        self.decisions.push(Decision { term, index, result });
+    }
+
+    fn keep(&self, machine: &mut Machine) {
+        let master = self.master.as_ref().expect("there is one");
+        let bytes = encode_master(master);
+        machine.set_annex(Bytes::copy_of(&bytes));
+    }
+}
+
+/// Whether a command adds a node that older programs have no room for.
+fn exceeds_version(master: &Master, command: &Command, version: ClusterVersion) -> bool {
+    let map = master.latest();
+    let is_full = version == ClusterVersion::FIRST && map.nodes.len() >= FIRST_NODES_MAX;
+    is_full && matches!(command, Command::AddNode(node) if map.node(node.id).is_none())
+}
+
+/// What became of an entry that asked something of the shard master.
+#[derive(Debug)]
+pub(crate) struct Decision {
+    pub(crate) term: Term,
+    pub(crate) index: Index,
+    /// Nothing was to change, or the epoch or version of the users that began, or why none did.
+    pub(crate) result: Result<Option<u64>, Refusal>,
+}
+
+/// The shard master that the state of group 0 holds; none of any other group, and before it began.
+///
+/// # Errors
+/// If the annex is none of this version's.
+pub(crate) fn master_of(machine: &Machine) -> Result<Option<Box<Master>>, MapBytesError> {
+    let annex = machine.annex();
+    if machine.group() != META || annex.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(Box::new(decode_master(annex)?)))
+}
+
+/// The entry in which a leader last proposed a newer version. It proposes no other until that index is applied.
+#[derive(Default)]
+pub(crate) struct RaisedAt(pub Index);
+
+#[cfg(test)]
+mod tests {
+    use sunstar_base::NodeId;
+    use sunstar_placement::{NodeInfo, ShardMap};
+
+    use super::*;
+
+    #[test]
+    fn the_65th_node_waits_for_cluster_version_2() {
+        let node = |id| NodeInfo {
+            id: NodeId(id),
+            client_address: format!("n{id}:1"),
+            peer_address: format!("n{id}:2"),
+        };
+        let refuses = |nodes, id, version| {
+            let master =
+                Master::new(ShardMap::initial((1..=nodes).map(node).collect(), 1).unwrap());
+            exceeds_version(&master, &Command::AddNode(node(id)), ClusterVersion(version))
+        };
+        assert!(refuses(64, 65, 1));
+        assert!(!refuses(64, 65, 2) && !refuses(63, 64, 1) && !refuses(64, 7, 1));
+    }
+}

@@ -1,0 +1,112 @@
+//! What a proposer has asked of the members of its group (`memory::asking`).
+
+use sunstar_base::{AlignedBuf, Index, Term, Time};
+use sunstar_wire::allowance::encode_allowance;
+use sunstar_wire::peer::RoomAsk;
+
+use super::offers::Offers;
+
+/// What a replica has asked for in one term, and got.
+#[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
+pub(crate) struct Asking {
+    pub term: Term,
+    /// The configuration whose members are asked; nothing while entries have no allowances, and only this node is asked.
+    pub members_of: Option<Index>,
+    pub offers: Offers,
+    /// The last request, and when it was sent first and last.
+    pub ask: RoomAsk,
+    pub opened_at: Time,
+    pub asked_at: Time,
+    /// Some member has yet to answer it.
+    pub is_open: bool,
+    /// It is on behalf of a command that was stopped.
+    pub is_for_command: bool,
+    /// The last one that was answered got less than it wanted.
+    pub is_short: bool,
+    /// The part of it that is for commands; the rest is for slots.
+    pub ceiling: u64,
+
+    /// The size that all members have room for.
+    pub offered: u64,
+    /// What entries get of that.
+    pub allowance: u64,
+    pub refusal: Option<Refusal>,
+    /// The frame that says both.
+    pub frame: AlignedBuf,
+    /// While the state and what waits stay below, there is nothing to decide; 0 if there is.
+    pub calm_below: u64,
+    /// A state below has freed so much that the reservation is lowered.
+    pub lower_below: u64,
+
+    /// The size that a command had reached when it was stopped, and until when that counts.
+    pub need: Option<(u64, Time)>,
+    /// Headroom for commands that grow the state by far more than their own bytes. Doubles whenever one is stopped.
+    pub boost: u64,
+    /// Bytes that arriving slots were promised.
+    pub promised: u64,
+    /// More can be promised than when that was last asked.
+    pub has_more_for_slots: bool,
+    /// Commands wait for the answers.
+    pub is_holding: bool,
+}
+
+/// A member has no more to give.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Refusal {
+    pub at: Time,
+    /// What this node's other states took then.
+    pub others: u64,
+}
+
+impl Asking {
+    /// By how much a command that was stopped exceeds the allowance.
+    pub(crate) fn lacking(&self) -> u64 {
+        self.need.map_or(0, |(least, _)| least.saturating_sub(self.allowance))
+    }
+
+    /// The size at which half of the headroom is used.
+    pub(crate) fn half_used(&self) -> u64 {
+        self.allowance - self.allowance.saturating_sub(self.ask.size) / 2
+    }
+
+    /// Forgets a need that is met or old. Returns whether there was such a one.
+    pub(crate) fn forget_need(&mut self, now: Time, size: u64) -> bool {
+        // Its command may be among those that wait.
+        let is_old = |until| until <= now && !self.is_holding;
+        self.need.take_if(|&mut (least, until)| least <= size || is_old(until)).is_some()
+    }
+
+    /// Goes by the offers, and ends the request if nobody is awaited. `refusal`: what stands then if a member is exhausted.
+    pub(crate) fn conclude(&mut self, refusal: Refusal) {
+        if self.is_open && self.offers.awaited(self.ask.number).next().is_none() {
+            self.is_open = false;
+            self.is_short = self.offers.least(self.offered) < self.ask.wanted;
+            self.refusal = (self.is_for_command && self.offers.is_exhausted()).then_some(refusal);
+        }
+        self.take_offers();
+    }
+
+    pub(crate) fn take_offers(&mut self) {
+        let offered = self.offers.least(self.offered);
+        self.has_more_for_slots |= offered > self.offered;
+        self.offered = offered;
+        self.allowance = offered.saturating_sub(self.promised).min(self.ceiling);
+        self.write_frame();
+    }
+
+    pub(crate) fn note_calm(&mut self) {
+        let is_calm = self.need.is_none() && self.refusal.is_none() && !self.is_holding;
+        self.calm_below = if is_calm { self.half_used() } else { 0 };
+    }
+
+    pub(crate) fn write_frame(&mut self) {
+        self.note_calm();
+        let mut frame = Vec::new();
+        if self.members_of.is_some() {
+            let is_final = self.refusal.is_some();
+            encode_allowance(self.allowance, is_final, self.offers.sponsors(), &mut frame);
+        }
+        self.frame = AlignedBuf::copy_of(&frame);
+    }
+}

@@ -1,0 +1,132 @@
+//! What a core knows of its node's memory, and what each replica has reserved of it.
+
+pub(crate) mod asking;
+pub(crate) mod bank;
+pub(crate) mod claims;
+pub(crate) mod cost;
+pub(crate) mod gate;
+mod offers;
+pub(crate) mod share;
+
+use std::collections::BTreeSet;
+
+use sunstar_base::{GroupId, Time};
+
+use self::asking::Asking;
+use self::claims::Claims;
+use self::gate::Gate;
+use self::share::Share;
+use crate::config::ReactorConfig;
+
+/// What a core knows of its node's memory, and who waits for some.
+pub(crate) struct Memory {
+    pub share: Share,
+    /// Groups with a claim that is not answered conclusively, in the order in which they came.
+    pub waiting: Vec<GroupId>,
+    /// Groups whose next entry waits for room.
+    pub stalled: BTreeSet<GroupId>,
+    /// When groups have something to do though nothing arrives. Being early does no harm.
+    pub alarms: BTreeSet<(Time, GroupId)>,
+    /// Unused reservations are not asked for again before.
+    pub reclaim_at: Time,
+    /// Replicas in the core's tables.
+    pub replicas: u64,
+    /// Bytes that only this core's images hold, about (`images`).
+    pub image_bytes: u64,
+    /// Groups whose states are to get a snapshot for having shrunk.
+    pub shrunk: BTreeSet<GroupId>,
+}
+
+impl Memory {
+    pub(crate) fn new(config: &ReactorConfig) -> Self {
+        Self {
+            share: Share::new(config),
+            waiting: Vec::new(),
+            stalled: BTreeSet::new(),
+            alarms: BTreeSet::new(),
+            reclaim_at: Time(0),
+            replicas: 0,
+            image_bytes: 0,
+            shrunk: BTreeSet::new(),
+        }
+    }
+
+    /// When a turn is wanted.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        let alarm = self.alarms.first().map(|&(at, _)| at);
+        alarm.into_iter().chain(self.share.deadline()).min()
+    }
+
+    /// The core's tables have another replica.
+    pub(crate) const fn add_replica(&mut self) {
+        self.replicas += 1;
+    }
+
+    /// How many replicas the node has, about.
+    pub(crate) fn node_replicas(&self) -> u64 {
+        (self.replicas + self.share.others().replicas).max(1)
+    }
+}
+
+/// A replica's part in all that.
+#[derive(Default)]
+pub(crate) struct Room {
+    /// What it has reserved, and for whom.
+    pub claims: Claims,
+    /// What it has asked of the members, if it proposes commands or takes slots in.
+    pub asking: Option<Box<Asking>>,
+    pub gate: Gate,
+    /// The largest size of the state since it last got a snapshot for having shrunk.
+    pub peak: u64,
+    /// The log that it started from goes by rules with allowances, though the state may not have come so far.
+    pub expects_allowances: bool,
+    /// As it stands in `Memory::alarms`.
+    pub alarm: Option<Time>,
+}
+
+impl Room {
+    /// The size that is reserved for the state.
+    pub(crate) const fn reserved(&self) -> u64 {
+        self.claims.bytes()
+    }
+
+    /// Has the replica of `group`, whose this is, looked at by then.
+    pub(crate) fn wake(&mut self, memory: &mut Memory, group: GroupId, at: Time) {
+        if self.alarm.is_none_or(|alarm| at < alarm) {
+            if let Some(later) = self.alarm.replace(at) {
+                memory.alarms.remove(&(later, group));
+            }
+            memory.alarms.insert((at, group));
+        }
+    }
+}
+
+/// Bytes that a replica holds; or all of a core's.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Holdings {
+    /// Keys, values and sessions.
+    pub state: u64,
+    /// What is reserved for them beyond that.
+    pub reserved: u64,
+    /// Log entries in memory, applied or not.
+    pub entries: u64,
+    /// Clients' frames and orders that are not yet in an entry.
+    pub commands: u64,
+    /// Frames of reads that are not yet answered.
+    pub reads: u64,
+    /// A snapshot on its way in, or the state it holds.
+    pub received: u64,
+}
+
+impl Holdings {
+    /// A replica that held `before` holds `after`.
+    pub(crate) fn replace(&mut self, before: Self, after: Self) {
+        let replace = |total: &mut u64, before, after| *total = *total - before + after;
+        replace(&mut self.state, before.state, after.state);
+        replace(&mut self.reserved, before.reserved, after.reserved);
+        replace(&mut self.entries, before.entries, after.entries);
+        replace(&mut self.commands, before.commands, after.commands);
+        replace(&mut self.reads, before.reads, after.reads);
+        replace(&mut self.received, before.received, after.received);
+    }
+}

@@ -1,0 +1,112 @@
+//! What the members of a group have answered to the one that asks them for room.
+
+use sunstar_base::{Micros, NodeId, Time};
+use sunstar_wire::peer::{RoomOffer, Verdict};
+
+/// A member that has never answered is waited for this part of an election timeout, and others for a whole one. The
+/// former is mostly the leader before, whose silence has cost clients an election already.
+const FIRST_PATIENCE_PART: u64 = 4;
+
+/// The members' offers.
+#[derive(Debug, Default)]
+pub(crate) struct Offers(Vec<Member>);
+
+#[derive(Debug)]
+struct Member {
+    node: NodeId,
+    /// Its last answer, lowered to what was asked for since. Nothing before the first, and once it is left out.
+    offer: Option<RoomOffer>,
+    /// Since when it has said nothing, though it was asked.
+    silent_since: Option<Time>,
+    /// It is down or silent: the group goes on without it until it answers.
+    is_left_out: bool,
+}
+
+impl Offers {
+    /// These are the members from now on.
+    pub(crate) fn set_members(&mut self, nodes: impl Iterator<Item = NodeId>) {
+        let mut before = std::mem::take(&mut self.0);
+        for node in nodes {
+            let known = before.iter().position(|member| member.node == node);
+            self.0.push(known.map_or_else(|| Member::new(node), |at| before.swap_remove(at)));
+        }
+    }
+
+    pub(crate) fn nodes(&self) -> Vec<NodeId> {
+        self.0.iter().map(|member| member.node).collect()
+    }
+
+    /// A node is down or another process: what it had reserved is gone. Returns whether it is a member.
+    pub(crate) fn forget(&mut self, node: NodeId, is_up: bool) -> bool {
+        let member = self.0.iter_mut().find(|member| member.node == node);
+        member.map(|member| *member = Member { is_left_out: !is_up, ..Member::new(node) }).is_some()
+    }
+
+    /// All are asked anew, and keep no more than `ceiling` for sure.
+    pub(crate) fn asked(&mut self, now: Time, ceiling: u64, is_up: impl Fn(NodeId) -> bool) {
+        for member in &mut self.0 {
+            member.silent_since.get_or_insert(now);
+            member.is_left_out |= !is_up(member.node);
+            if let Some(offer) = &mut member.offer {
+                offer.bytes = offer.bytes.min(ceiling);
+            }
+        }
+    }
+
+    /// A member answers. Only an answer to the request `number` says what is reserved.
+    pub(crate) fn hear(&mut self, now: Time, node: NodeId, offer: RoomOffer, number: u64) {
+        let Some(member) = self.0.iter_mut().find(|member| member.node == node) else { return };
+        let is_current = offer.number == number;
+        if is_current {
+            (member.offer, member.is_left_out) = (Some(offer), false);
+        }
+        member.silent_since = (!member.has_answered(number)).then_some(now);
+    }
+
+    /// Leaves out who has been silent for too long.
+    pub(crate) fn leave_out_silent(&mut self, now: Time, timeout: Micros) {
+        for member in &mut self.0 {
+            let part = if member.offer.is_some() { 1 } else { FIRST_PATIENCE_PART };
+            if member.silent_since.is_some_and(|since| now.since(since).0 >= timeout.0 / part) {
+                (member.offer, member.is_left_out) = (None, true);
+            }
+        }
+    }
+
+    /// Who has yet to say its last word on the request `number`.
+    pub(crate) fn awaited(&self, number: u64) -> impl Iterator<Item = NodeId> {
+        self.counted().filter(move |it| !it.has_answered(number)).map(|it| it.node)
+    }
+
+    /// The size that all have room for; one that has not said yet is taken to have `standing`.
+    pub(super) fn least(&self, standing: u64) -> u64 {
+        let offered = self.counted().map(|it| it.offer.map_or(standing, |offer| offer.bytes));
+        offered.min().unwrap_or(standing)
+    }
+
+    /// Whether the member that offers least has no more.
+    pub(super) fn is_exhausted(&self) -> bool {
+        let offers = self.0.iter().filter_map(|member| member.offer);
+        let least = offers.min_by_key(|offer| (offer.bytes, offer.verdict != Verdict::Exhausted));
+        least.is_some_and(|offer| offer.verdict == Verdict::Exhausted)
+    }
+
+    /// Who has made an offer, each with its memory.
+    pub(super) fn sponsors(&self) -> impl Iterator<Item = (NodeId, u64)> {
+        self.0.iter().filter_map(|member| Some((member.node, member.offer?.memory)))
+    }
+
+    fn counted(&self) -> impl Iterator<Item = &Member> {
+        self.0.iter().filter(|member| !member.is_left_out)
+    }
+}
+
+impl Member {
+    const fn new(node: NodeId) -> Self {
+        Self { node, offer: None, silent_since: None, is_left_out: false }
+    }
+
+    fn has_answered(&self, number: u64) -> bool {
+        self.offer.is_some_and(|it| it.number == number && it.verdict != Verdict::Pending)
+    }
+}

@@ -1,0 +1,143 @@
+//! What a group's leader decides about its slots, when time passes and when a message comes.
+
+use sunstar_base::{GroupId, Time};
+use sunstar_placement::{FIRST_EPOCH, META, ShardMap};
+use sunstar_wire::map::SlotRun;
+use sunstar_wire::movement::{Message, Order};
+
+use super::Moves;
+use super::doings::Doings;
+use super::gaining::{Gaining, tell_verdicts};
+use super::giving::Giving;
+use super::legs::Leg;
+use super::pull::RETRY_AFTER;
+use super::state::{Verdict, runs_of};
+use super::view::View;
+
+impl Moves {
+    /// Does what is to be done about the group's slots.
+    pub(crate) fn go_on(
+        &mut self,
+        view: View<'_>,
+        map: &ShardMap,
+        is_halted: bool,
+        now: Time,
+    ) -> Doings {
+        let (newest, mut doings) = (map.epoch, Doings::default());
+        self.seen = view.slots.changes();
+        if is_halted {
+            (self.gaining, self.giving) = (Gaining::default(), Giving::default());
+            self.pleading.go_on(view, now, &mut doings);
+            return doings;
+        }
+        self.gaining.go_on(view, now, &mut doings);
+        self.giving.go_on(view, now, &mut doings);
+        if view.skips_epochs() {
+            self.offers.go_on(view, map, now, &mut doings);
+        }
+        if view.slots.epoch() < newest && (view.skips_epochs() || view.slots.is_done()) {
+            self.advance(view, map, now, &mut doings);
+        }
+        self.report.tell(view, now, &mut doings);
+        doings
+    }
+
+    /// The leader of another group, or of group 0, says something to this one.
+    pub(crate) fn told(
+        &mut self,
+        view: View<'_>,
+        message: Message<'_>,
+        is_halted: bool,
+        now: Time,
+    ) -> Doings {
+        let mut doings = Doings::default();
+        match message {
+            Message::Census { round } => view.counted(round, &mut doings),
+            Message::Award(award) => view.awarded(award, &mut doings),
+            // What it would answer may be a verdict that it has given otherwise, and forgotten.
+            _ if is_halted => {}
+            Message::Transition { epoch, gained, lost } => {
+                let next = view.slots.goes_on_to(epoch);
+                if next && view.slots.is_done() && !view.in_flight && !view.skips_epochs() {
+                    doings.order(&Order::BeginEpoch { epoch, gained, lost });
+                }
+            }
+            Message::Pull { epoch, group, slot, arrival, next, room } => {
+                let (taker, wanted) = (Leg { group, epoch }, (slot, arrival, next, room));
+                self.giving.pulled(view, taker, wanted, now, &mut doings);
+            }
+            Message::Offer { epoch, group, slots } => {
+                view.expect((group, epoch), &slots, &mut doings);
+                if self.gaining.offered(group, &slots) {
+                    self.gaining.go_on(view, now, &mut doings);
+                }
+            }
+            Message::PieceSent { epoch, bytes, .. } => {
+                self.gaining.piece(view, epoch, bytes, &mut doings);
+            }
+            Message::RoomWanted { slot, arrival, bytes, .. } => {
+                self.gaining.room_wanted(view, (slot, arrival, bytes), now, &mut doings);
+            }
+            Message::ArrivalUnknown { slot, arrival, .. } => {
+                self.gaining.unknown(view, (slot, arrival), &mut doings);
+            }
+            Message::TakenAsked { epoch, group, slots } => {
+                let awaited = view.judged(&slots, epoch, Verdict::Awaited);
+                view.expect((group, epoch), &awaited, &mut doings);
+                self.gaining.hurry(view, &awaited, now, &mut doings);
+                tell_verdicts(view, (group, epoch), &slots, &mut doings);
+            }
+            Message::Taken { epoch, slots } => Giving::taken(view, epoch, &slots, &mut doings),
+            Message::Refused { epoch, slots } => Giving::refused(view, epoch, &slots, &mut doings),
+            Message::TransitionWanted { .. }
+            | Message::DiskFull { .. }
+            | Message::DiskHasRoom { .. }
+            | Message::LinkBroken { .. }
+            | Message::Progress { .. }
+            | Message::Inventory(_)
+            | Message::DoneByHand { .. } => {}
+        }
+        doings
+    }
+
+    /// Has the group begin a later epoch, and tries again until it has.
+    fn advance(&mut self, view: View<'_>, map: &ShardMap, now: Time, doings: &mut Doings) {
+        let present = view.slots.epoch();
+        let tried = self.advanced.filter(|&(epoch, _)| epoch == present);
+        let again = tried.map(|(_, at)| at + RETRY_AFTER);
+        if let Some(again) = again.filter(|&again| now < again) {
+            return doings.wake(again);
+        }
+        doings.wake(now + RETRY_AFTER);
+        // Pieces may be in flight all the time, and an adoption need not wait for them.
+        if view.in_flight && (again.is_some() || !view.skips_epochs()) {
+            return;
+        }
+        self.advanced = Some((present, now));
+        if !view.skips_epochs() {
+            view.begin_next_epoch(map, again.is_some(), doings);
+        } else if let Some(order) = view.adoption(map) {
+            doings.order(&order);
+        }
+    }
+}
+
+impl View<'_> {
+    /// Asks what the next epoch means for the group, unless it is the first and that is known here.
+    fn begin_next_epoch(self, map: &ShardMap, again: bool, doings: &mut Doings) {
+        let Some(info) = map.group(self.group) else { return };
+        let (group, born) = (self.group, self.slots.is_born());
+        let epoch = if born { self.slots.epoch() + 1 } else { info.born };
+        if !born && (epoch, map.epoch) == (FIRST_EPOCH, FIRST_EPOCH) {
+            let (gained, lost) = (first_slots(map, group), Vec::new());
+            doings.order(&Order::BeginEpoch { epoch, gained, lost });
+        } else {
+            doings.say_again(META, &Message::TransitionWanted { group, epoch }, again);
+        }
+    }
+}
+
+/// The slots that the map of the first epoch gives a group: nobody had them.
+pub(crate) fn first_slots(map: &ShardMap, group: GroupId) -> Vec<SlotRun> {
+    runs_of(map.owned(group).iter().map(|slot| (slot, META)))
+}

@@ -1,0 +1,255 @@
+//! A group's leader fetches the slots that an epoch gives its group.
+//!
+//! ```text
+//!  Arriving ── Pull(next) ──▶ old owner's leader
+//!           ◀── piece ────── through our log ── next + 1 … ── the last of a frozen source ──▶ Served ── Taken ──▶
+//! ```
+//!
+//! What is asked for next is what the state says is missing, so nothing here need outlive a leader: the next
+//! one asks again. So does this one, if there is no answer for a while, and then by all ways (`ways`).
+//!
+//! Whatever is asked for has been promised room (`room`), and the old owner freezes nothing that has not. What it has
+//! frozen already, be it for a leader before this one, is fetched at once and in any case.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+
+use sunstar_base::{ClusterVersion, GroupId, Index, Mistake, Slot, Time, makes};
+use sunstar_kv::{Arrival, PiecePlace, SlotState};
+use sunstar_wire::map::SlotRun;
+use sunstar_wire::movement::{Message, Order};
+
+use super::doings::Doings;
+use super::pull::{Pull, Step};
+use super::room::Room;
+use super::state::{NOBODY, Verdict, runs_of, slots_of};
+use super::view::View;
+
+/// Slots fetched at a time.
+const SLOTS_MAX: usize = 32;
+
+/// What a leader knows of the slots on their way in.
+#[derive(Debug, Default)]
+pub(crate) struct Gaining {
+    /// The slots being fetched: `SLOTS_MAX` at most, and those that are served by nobody.
+    pulls: BTreeMap<Slot, Pull>,
+    /// Those behind it have their turn next.
+    cursor: Slot,
+    /// Groups that did not answer for some slot: they are down, or have not got all that they are thought to have.
+    silent: BTreeSet<GroupId>,
+    /// What those have offered since. Their other slots take nobody's turn.
+    offered: BTreeSet<Slot>,
+}
+
+impl View<'_> {
+    /// Whether the group goes straight to the newest map, as it does from version 2 of the cluster on.
+    pub(super) fn skips_epochs(self) -> bool {
+        self.machine.version() > ClusterVersion::FIRST && !makes(Mistake::EpochsOneByOne)
+    }
+
+    /// Those of these slots whose freeze of that number has this verdict.
+    pub(super) fn judged(self, slots: &[SlotRun], number: u64, verdict: Verdict) -> Vec<SlotRun> {
+        let has_it = |slot: &Slot| self.slots.verdict(*slot, number, self.machine) == verdict;
+        runs_of(slots_of(slots).filter(has_it).map(|slot| (slot, self.group)))
+    }
+}
+
+impl Gaining {
+    /// Asks for what is missing, and tells the old owners what has come.
+    pub(super) fn go_on(&mut self, view: View<'_>, now: Time, doings: &mut Doings) {
+        self.tell_taken(view, doings);
+        self.fill_up(view);
+        let crowded = view.slots.arriving().len() > self.pulls.len();
+        let mut room = view.means.room;
+        let mut yielding = Vec::new();
+        for (&slot, pull) in &mut self.pulls {
+            let SlotState::Arriving(arrival) = view.machine.slot_state(slot) else { continue };
+            go_on(pull, view, (slot, arrival), &mut room, now, doings);
+            if crowded && pull.is_to_yield() {
+                yielding.push(slot);
+                self.silent.extend(view.skips_epochs().then_some(pull.from));
+            }
+        }
+        for slot in yielding {
+            self.pulls.remove(&slot);
+        }
+    }
+
+    /// A group offers slots. Returns whether they would not have been asked for otherwise.
+    pub(super) fn offered(&mut self, holder: GroupId, slots: &[SlotRun]) -> bool {
+        let was_silent = self.silent.contains(&holder);
+        if was_silent {
+            self.offered.extend(slots_of(slots));
+        }
+        was_silent
+    }
+
+    /// A piece came, of a handover of `epoch`. It is given to the log if it is the one that was asked for.
+    pub(super) fn piece(&mut self, view: View<'_>, epoch: u64, bytes: &[u8], doings: &mut Doings) {
+        let Ok(PiecePlace { slot, arrival, number, completes, is_final }) = PiecePlace::of(bytes)
+        else {
+            tracing::warn!(group = %view.group, "what came is no piece of a slot");
+            return;
+        };
+        let Some(pull) = self.pulls.get_mut(&slot) else { return };
+        if !view.slots.accepts(slot, epoch) || !pull.comes((arrival, number), bytes.len() as u64) {
+            return;
+        }
+        pull.frozen |= is_final;
+        pull.number = Some(epoch);
+        doings.order_if(&Order::Piece { epoch, bytes }, is_final);
+        if completes {
+            doings.order_if(&Order::Serve { epoch, slot, arrival }, true);
+        }
+    }
+
+    /// The old owner has so much more of a slot, and waits until there is room for it.
+    pub(super) fn room_wanted(
+        &mut self,
+        view: View<'_>,
+        (slot, arrival, bytes): (Slot, Index, u64),
+        now: Time,
+        doings: &mut Doings,
+    ) {
+        let SlotState::Arriving(present) = view.machine.slot_state(slot) else { return };
+        let Some(pull) = self.pulls.get_mut(&slot) else { return };
+        let mut room = view.means.room;
+        if present.since == arrival && pull.is_promised_more(bytes, &mut room) {
+            go_on(pull, view, (slot, present), &mut room, now, doings);
+        }
+    }
+
+    /// The old owner's leader knows nothing of the arrival's beginning: it begins anew.
+    pub(super) fn unknown(
+        &self,
+        view: View<'_>,
+        (slot, arrival): (Slot, Index),
+        doings: &mut Doings,
+    ) {
+        let present = match view.machine.slot_state(slot) {
+            SlotState::Arriving(present) if present.since == arrival => present,
+            _ => return,
+        };
+        if let Some(pull) = self.pulls.get(&slot).filter(|_| present.next > 0 && !view.in_flight) {
+            let epoch = view.slots.epoch();
+            doings.order_if(&Order::RestartArrival { epoch, slot, arrival }, pull.frozen);
+        }
+    }
+
+    /// The old owner has frozen these slots, and nobody asks it for them. Those that are not here yet have their
+    /// turn at once, whatever else is being fetched: nobody serves them.
+    pub(super) fn hurry(
+        &mut self,
+        view: View<'_>,
+        slots: &[SlotRun],
+        now: Time,
+        doings: &mut Doings,
+    ) {
+        for slot in slots_of(slots) {
+            let SlotState::Arriving(arrival) = view.machine.slot_state(slot) else { continue };
+            let from = view.slots.source_of(slot).expect("what arrives comes from somewhere");
+            match self.pulls.entry(slot) {
+                Entry::Occupied(pull) => pull.into_mut().frozen = true,
+                Entry::Vacant(place) => {
+                    let pull = place.insert(Pull::new(from));
+                    pull.frozen = true;
+                    go_on(pull, view, (slot, arrival), &mut Room::default(), now, doings);
+                }
+            }
+        }
+    }
+
+    fn tell_taken(&mut self, view: View<'_>, doings: &mut Doings) {
+        let mut ended: BTreeMap<(GroupId, u64), Vec<(Slot, GroupId)>> = BTreeMap::new();
+        self.pulls.retain(|&slot, pull| {
+            let arrives = view.slots.arriving().contains(&slot);
+            if let Some(number) = pull.number.filter(|_| !arrives) {
+                ended.entry((pull.from, number)).or_default().push((slot, view.group));
+            }
+            arrives && view.slots.source_of(slot) == Some(pull.from)
+        });
+        for (freeze, slots) in ended {
+            tell_verdicts(view, freeze, &runs_of(slots), doings);
+        }
+    }
+
+    /// Bytes that each slot was promised.
+    pub(crate) fn promised(&self) -> impl Iterator<Item = u64> {
+        self.pulls.values().map(Pull::promised)
+    }
+
+    /// If slots wait for room: the bytes that the most modest one lacks, and those that all do.
+    pub(crate) fn lacking(&self) -> Option<(u64, u64)> {
+        let lacks = || self.pulls.values().map(Pull::lacking).filter(|&bytes| bytes > 0);
+        Some((lacks().min()?, lacks().fold(0, u64::saturating_add)))
+    }
+
+    /// Has as many slots fetched as may be, each in its turn.
+    fn fill_up(&mut self, view: View<'_>) {
+        let arriving = view.slots.arriving();
+        let behind =
+            arriving.range(self.cursor..).skip(usize::from(arriving.contains(&self.cursor)));
+        for &slot in behind.chain(arriving.range(..=self.cursor)) {
+            if self.pulls.len() >= SLOTS_MAX {
+                break;
+            }
+            let from = view.slots.source_of(slot).expect("what arrives comes from somewhere");
+            // One that is still frozen here comes back after it is dropped.
+            let has_place = || matches!(view.machine.slot_state(slot), SlotState::Arriving(_));
+            if from != NOBODY
+                && (!self.silent.contains(&from) || self.offered.contains(&slot))
+                && has_place()
+                && let Entry::Vacant(place) = self.pulls.entry(slot)
+            {
+                place.insert(Pull::new(from));
+                self.offered.remove(&slot);
+                self.cursor = slot;
+            }
+        }
+    }
+}
+
+/// Tells `giver` what is decided about these slots, if it froze them in `epoch`.
+pub(super) fn tell_verdicts(
+    view: View<'_>,
+    (giver, epoch): (GroupId, u64),
+    slots: &[SlotRun],
+    doings: &mut Doings,
+) {
+    let [taken, refused] =
+        [Verdict::Taken, Verdict::Refused].map(|it| view.judged(slots, epoch, it));
+    if !taken.is_empty() {
+        doings.say(giver, &Message::Taken { epoch, slots: taken });
+    }
+    if !refused.is_empty() {
+        doings.say(giver, &Message::Refused { epoch, slots: refused });
+    }
+}
+
+/// Takes a slot a step further.
+fn go_on(
+    pull: &mut Pull,
+    view: View<'_>,
+    (slot, arrival): (Slot, Arrival),
+    room: &mut Room,
+    now: Time,
+    doings: &mut Doings,
+) {
+    let (epoch, group, next) = (view.slots.epoch(), view.group, arrival.next);
+    match pull.step(view, arrival, room, now, doings) {
+        Step::Wait => {}
+        Step::Ask { again, room } => {
+            let arrival = arrival.since;
+            let message = Message::Pull { epoch, group, slot, arrival, next, room };
+            doings.say_again(pull.from, &message, again);
+        }
+        Step::Restart => {
+            tracing::warn!(%group, %slot, "what comes of a slot does not fit what is here: once more");
+            let arrival = arrival.since;
+            doings.order_if(&Order::RestartArrival { epoch, slot, arrival }, pull.frozen);
+        }
+        Step::Serve => {
+            doings.order_if(&Order::Serve { epoch, slot, arrival: arrival.since }, true);
+        }
+    }
+}

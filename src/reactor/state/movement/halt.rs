@@ -1,0 +1,64 @@
+//! A group's part in the census that follows `recover-quorum` (`master::census`).
+//!
+//! ```text
+//!                 Recovered: it serves nothing either
+//!  moving slots ───────────────────────────────────────▶ halted ── Settle ──▶ moving slots
+//!               └─ Halt, for a census ──────────────────▶  │ ▲
+//!                                                          └─┘ Halt, for another census
+//! ```
+//!
+//! While a group is halted none of its slots changes its state, so what it reports stays true. Its leader reports until
+//! it is settled: no halt is forgotten, whoever leads group 0. A `Settle` names the halt that was reported, and so
+//! comes to nothing once another census has counted on the group.
+
+use sunstar_base::{GroupId, Index};
+
+use super::legs::{StateError, array};
+
+/// What the annex of a halted group begins with, and the bytes before its groups.
+const FORMAT: u32 = 3;
+const HEADER_BYTES: usize = 25;
+
+/// Why none of a group's slots changes its state. Replicated.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Halt {
+    /// The census that asked last; 0 before the first.
+    pub round: u64,
+    /// The entry that said so: the name of this halt.
+    pub since: Index,
+    /// Whether the group may have lost entries. Its slots may be another's then, so it serves none.
+    pub is_recovered: bool,
+    /// The groups that were declared lost when it was recovered.
+    pub abandoned: Vec<GroupId>,
+}
+
+impl Halt {
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        let count = u32::try_from(self.abandoned.len()).expect("an order names few groups");
+        out.extend_from_slice(&FORMAT.to_le_bytes());
+        out.extend_from_slice(&self.round.to_le_bytes());
+        out.extend_from_slice(&self.since.0.to_le_bytes());
+        out.push(self.is_recovered.into());
+        out.extend_from_slice(&count.to_le_bytes());
+        out.extend(self.abandoned.iter().flat_map(|group| group.0.to_le_bytes()));
+    }
+
+    /// The halt that an annex begins with, if it does, and the rest.
+    pub(super) fn decode(annex: &[u8]) -> Result<(Option<Self>, &[u8]), StateError> {
+        if !annex.starts_with(&FORMAT.to_le_bytes()) {
+            return Ok((None, annex));
+        }
+        let wrong = StateError::Length(annex.len());
+        let (header, rest) = annex.split_at_checked(HEADER_BYTES).ok_or(wrong)?;
+        let count = u32::from_le_bytes(array(header, 21)) as usize;
+        let (groups, rest) = rest.split_at_checked(count * 4).ok_or(wrong)?;
+        let group = |at| GroupId(u32::from_le_bytes(array(groups, at * 4)));
+        let halt = Self {
+            round: u64::from_le_bytes(array(header, 4)),
+            since: Index(u64::from_le_bytes(array(header, 12))),
+            is_recovered: header[20] != 0,
+            abandoned: (0..count).map(group).collect(),
+        };
+        Ok((Some(halt), rest))
+    }
+}

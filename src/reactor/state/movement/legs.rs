@@ -1,0 +1,115 @@
+//! Slots, each with another group and an epoch: where they come from or go to, and since when.
+
+use sunstar_base::{GroupId, SLOT_COUNT, Slot};
+use sunstar_wire::map::SlotRun;
+
+/// The other end of a slot's way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Leg {
+    pub group: GroupId,
+    pub epoch: u64,
+}
+
+/// A [`Leg`] for each of some slots, in ascending runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Legs(Vec<(SlotRun, u64)>);
+
+impl Legs {
+    /// Ascending runs, all of one epoch.
+    pub(super) fn of_runs(runs: &[SlotRun], epoch: u64) -> Self {
+        Self(runs.iter().map(|&run| (run, epoch)).collect())
+    }
+
+    pub(super) fn get(&self, slot: Slot) -> Option<Leg> {
+        let number = slot.number();
+        let &(run, epoch) = self.0.get(self.0.partition_point(|(run, _)| run.last < number))?;
+        (run.first <= number).then_some(Leg { group: run.group, epoch })
+    }
+
+    /// Slot by slot, ascending.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Slot, Leg)> {
+        self.0.iter().flat_map(|&(SlotRun { first, last, group }, epoch)| {
+            (first..=last).filter_map(Slot::new).map(move |slot| (slot, Leg { group, epoch }))
+        })
+    }
+
+    /// How many runs there are.
+    pub(super) fn count(&self) -> u32 {
+        u32::try_from(self.0.len()).expect("runs of distinct slots")
+    }
+
+    /// Bytes of one run, with its epoch or without.
+    pub(super) const fn run_bytes(with_epochs: bool) -> usize {
+        if with_epochs { 16 } else { 8 }
+    }
+
+    pub(super) fn encode(&self, with_epochs: bool, out: &mut Vec<u8>) {
+        for (run, epoch) in &self.0 {
+            out.extend_from_slice(&run.first.to_le_bytes());
+            out.extend_from_slice(&run.last.to_le_bytes());
+            out.extend_from_slice(&run.group.0.to_le_bytes());
+            if with_epochs {
+                out.extend_from_slice(&epoch.to_le_bytes());
+            }
+        }
+    }
+
+    /// Reads whole runs. `epoch`: that of all of them, if they were written without.
+    pub(super) fn decode(bytes: &[u8], epoch: Option<u64>) -> Result<Self, StateError> {
+        let mut free_from = 0;
+        let run = |bytes: &[u8]| {
+            let first = u16::from_le_bytes(array(bytes, 0));
+            let last = u16::from_le_bytes(array(bytes, 2));
+            if first < free_from || first > last || last >= SLOT_COUNT {
+                return Err(StateError::Run { first, last });
+            }
+            free_from = last + 1;
+            let run = SlotRun { first, last, group: GroupId(u32::from_le_bytes(array(bytes, 4))) };
+            Ok((run, epoch.unwrap_or_else(|| u64::from_le_bytes(array(bytes, 8)))))
+        };
+        let runs = bytes.chunks_exact(Self::run_bytes(epoch.is_none()));
+        runs.map(run).collect::<Result<_, _>>().map(Self)
+    }
+}
+
+/// Of ascending slots.
+impl FromIterator<(Slot, Leg)> for Legs {
+    fn from_iter<I: IntoIterator<Item = (Slot, Leg)>>(slots: I) -> Self {
+        let mut runs: Vec<(SlotRun, u64)> = Vec::new();
+        for (slot, Leg { group, epoch }) in slots {
+            let number = slot.number();
+            assert!(runs.last().is_none_or(|(run, _)| run.last < number), "{slot} out of order");
+            match runs.last_mut() {
+                Some((run, its)) if (run.group, *its, run.last + 1) == (group, epoch, number) => {
+                    run.last = number;
+                }
+                _ => runs.push((SlotRun { first: number, last: number, group }, epoch)),
+            }
+        }
+        Self(runs)
+    }
+}
+
+/// The bytes of a number that stands at `at`.
+pub(super) fn array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
+    *bytes[at..].first_chunk().expect("within what was split off")
+}
+
+/// Why an annex says nothing of a group's slots.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum StateError {
+    /// It is shorter or longer than what it says is in it.
+    #[error("the annex of a group has {0} bytes, which is not what it says of itself")]
+    Length(usize),
+    /// Another version wrote it.
+    #[error("the annex of a group has format {0}; this version reads formats up to 3")]
+    Format(u32),
+    /// A run of slots that is none, or not behind the one before it.
+    #[error("the annex of a group has a run of slots {first} to {last}, which cannot be there")]
+    Run {
+        /// Its first slot.
+        first: u16,
+        /// Its last one.
+        last: u16,
+    },
+}

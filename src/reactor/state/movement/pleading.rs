@@ -1,0 +1,101 @@
+//! What the leader of a group says in a census, and until its `halt` is settled.
+
+use sunstar_base::{Index, Micros, Slot, Time};
+use sunstar_kv::SlotState;
+use sunstar_placement::{Held, Holding, Inventory, META};
+use sunstar_wire::movement::{Award, Message, Order, Return};
+
+use super::doings::Doings;
+use super::halt::Halt;
+use super::view::View;
+
+/// How often a halted group reports.
+const REPORT_EVERY: Micros = Micros::from_millis(200);
+
+/// When a halted group's leader reported last, and which halt.
+#[derive(Debug, Default)]
+pub(super) struct Pleading(Option<(Index, Time)>);
+
+impl Pleading {
+    /// Reports a new halt at once, and an old one now and then.
+    pub(super) fn go_on(&mut self, view: View<'_>, now: Time, doings: &mut Doings) {
+        let name = view.slots.halt().map_or(Index::ZERO, |halt| halt.since);
+        let last = self.0.filter(|&(told, _)| told == name);
+        if let Some(due) = last.map(|(_, at)| at + REPORT_EVERY).filter(|&due| now < due) {
+            return doings.wake(due);
+        }
+        self.0 = Some((name, now));
+        doings.wake(now + REPORT_EVERY);
+        match view.slots.early_recovery() {
+            Some(_) if view.in_flight || !view.machine.version().reconciles() => {}
+            Some(groups) => doings.order_if(&Order::Recovered { abandoned: groups.to_vec() }, true),
+            None => doings.say_again(META, &view.census_return(), last.is_some()),
+        }
+    }
+}
+
+impl View<'_> {
+    /// The leader of group 0 takes a census.
+    pub(super) fn counted(self, round: u64, doings: &mut Doings) {
+        if !self.machine.version().reconciles() || self.slots.early_recovery().is_some() {
+            return;
+        }
+        if round == 0 || self.slots.halt().is_some_and(|halt| halt.round == round) {
+            doings.say(META, &self.census_return());
+        } else {
+            doings.order_if(&Order::Halt { round }, true);
+        }
+    }
+
+    /// It has decided.
+    pub(super) fn awarded(self, award: Award, doings: &mut Doings) {
+        if self.slots.is_halted_for(&award) {
+            doings.order_if(&Order::Settle(award), true);
+        }
+    }
+
+    fn census_return(self) -> Message<'static> {
+        let Halt { round, since, is_recovered, abandoned } =
+            self.slots.halt().cloned().unwrap_or_default();
+        let holdings = if round == 0 { Vec::new() } else { self.holdings() };
+        Message::Inventory(Return {
+            group: self.group,
+            epoch: self.slots.epoch(),
+            map_epoch: self.means.map_epoch,
+            round,
+            halt: since,
+            abandoned,
+            inventory: Inventory { is_recovered, holdings },
+        })
+    }
+
+    fn holdings(self) -> Vec<Holding> {
+        let mut runs: Vec<Holding> = Vec::new();
+        for slot in Slot::all() {
+            let Some((held, epoch)) = self.held(slot) else { continue };
+            let number = slot.number();
+            match runs.last_mut() {
+                Some(run) if (run.held, run.epoch, run.last + 1) == (held, epoch, number) => {
+                    run.last = number;
+                }
+                _ => runs.push(Holding { first: number, last: number, held, epoch }),
+            }
+        }
+        runs
+    }
+
+    fn held(self, slot: Slot) -> Option<(Held, u64)> {
+        let epoch = self.slots.epoch();
+        match self.machine.slot_state(slot) {
+            SlotState::Absent => None,
+            SlotState::Arriving(_) => self.machine.has_copy(slot).then_some((Held::Copied, epoch)),
+            SlotState::Frozen { .. } => {
+                Some((Held::Frozen, self.slots.handover_of(slot).map_or(epoch, |leg| leg.epoch)))
+            }
+            SlotState::Served if self.slots.leaving().contains(&slot) => {
+                Some((Held::Leaving, epoch))
+            }
+            SlotState::Served => Some((Held::Served, epoch)),
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! Room for slots on their way in: in memory, and in the log while the disk is full.
+//!
+//! A slot that is frozen is served by nobody until the new owner has all of it. So the new owner says first how much
+//! it has room for, and keeps that much for it: what is promised is taken in even if memory or the disk is full by
+//! then. Of the disk that is part of the reserve that the log keeps for such times (`disk_full`), and nothing is
+//! promised of it once it is needed.
+
+/// What the log has for slots that are promised room, as a part of a segment. While the disk is full half a segment is left
+/// for entries; these are written by members who may be further in theirs.
+const LOG_PART: u64 = 4;
+
+/// What one slot may have of that, as a part of it: a larger one arrives in rounds, and the last of them is small.
+const SLOT_PART: u64 = 2;
+
+/// Slots that are to have room at the same time to begin with, most of them being small.
+const SLOTS: u64 = 64;
+
+/// Bytes that a slot is promised to begin with, at most.
+pub(super) const FIRST_MAX: u64 = 16 << 10;
+
+/// And at least.
+const FIRST_MIN: u64 = 256;
+
+/// Bytes that may be promised.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Room {
+    memory: u64,
+    log: u64,
+    /// What one slot takes of `log` at most.
+    log_each: u64,
+    /// What every slot is promised to begin with.
+    first: u64,
+}
+
+impl Room {
+    /// `memory`: bytes that every member has reserved, and that are not promised; `segment`: those of a log segment, or none if nothing may be promised of the disk.
+    pub(crate) const fn new(memory: u64, segment: u64) -> Self {
+        let log = segment / LOG_PART;
+        let first = log / SLOTS;
+        let first = if first > FIRST_MAX { FIRST_MAX } else { first };
+        let first = if first < FIRST_MIN { FIRST_MIN } else { first };
+        Self { memory, log, log_each: log / SLOT_PART, first }
+    }
+
+    /// What every slot is promised to begin with.
+    pub(super) const fn first(&self) -> u64 {
+        self.first
+    }
+
+    /// Promises a slot so much, if that is left. Returns whether it is.
+    pub(super) fn take(&mut self, bytes: u64) -> bool {
+        let log = bytes.min(self.log_each);
+        let fits = self.memory >= bytes && self.log >= log && self.log > 0;
+        if fits {
+            self.memory -= bytes;
+            self.log -= log;
+        }
+        fits
+    }
+
+    /// What a slot was promised is kept for it in the log, which the core's groups share, whatever is left.
+    pub(crate) fn keep(&mut self, bytes: u64) {
+        self.log = self.log.saturating_sub(bytes.min(self.log_each));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_promised_is_kept() {
+        let mut room = Room::new(1_000, 800);
+        assert!(!room.take(1_001), "more than there is memory");
+        assert!(room.take(100) && room.take(60), "of 200 bytes in the log");
+        assert!(!room.take(50) && room.take(40));
+        let mut room = Room::new(1_000, 800);
+        assert!(room.take(500), "it takes half of the log's at most");
+        room.keep(400);
+        assert_eq!(room, Room { memory: 500, log: 0, ..Room::new(1_000, 800) });
+        assert!(!Room::new(1_000, 0).take(1), "the disk is full");
+    }
+}

@@ -1,0 +1,232 @@
+//! The snapshots that a core is writing, sending and restoring.
+
+pub(crate) mod receiving;
+pub(crate) mod sendings;
+pub(crate) mod stream;
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use sunstar_base::{GroupId, Micros, Mistake, NodeId, Time, makes};
+use sunstar_kv::{Machine, Remains};
+use sunstar_merge::Cut;
+use sunstar_raft::SnapshotMeta;
+
+use self::receiving::Receiving;
+use self::sendings::Sendings;
+use self::stream::SnapshotStream;
+use super::memory::cost::{Cost, Holder};
+use crate::effects::{Effects, SnapshotWrite};
+use crate::peers::Peers;
+
+/// How long after the disk had no room for a snapshot the next may be begun.
+const SNAPSHOT_RETRY_AFTER: Micros = Micros::from_secs(1);
+
+/// The snapshot that one replica is receiving, if any.
+#[derive(Default)]
+pub(crate) struct Reception {
+    pub receiving: Option<Box<Receiving>>,
+}
+
+impl Reception {
+    pub(crate) fn is_active(&self) -> bool {
+        self.receiving.is_some()
+    }
+
+    /// Bytes of memory that it takes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.receiving.as_deref().map_or(0, Receiving::held)
+    }
+}
+
+/// The snapshots that the core is writing, sending and restoring.
+#[derive(Default)]
+pub(crate) struct Snapshots {
+    pub making: Option<Making>,
+    /// Whether the piece before is written and the next one is due.
+    pub piece_due: bool,
+    /// No snapshot is begun before: the disk had no room for the last one.
+    paused_until: Option<Time>,
+    /// Received states that wait for their turn to be written.
+    installs: VecDeque<(GroupId, SnapshotMeta, Install)>,
+    /// Groups of which pieces of received snapshots wait to be restored, each once, in turn.
+    pub restoring: VecDeque<GroupId>,
+    /// Snapshots on their way to followers.
+    pub sendings: Sendings,
+    /// Groups whose snapshot files are to go.
+    removals: Vec<GroupId>,
+    /// Snapshots finished since start, for the status.
+    finished: u64,
+}
+
+impl Snapshots {
+    /// When a turn is wanted: at once while received pieces wait to be restored.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        if !self.restoring.is_empty() {
+            return Some(Time(0));
+        }
+        self.sendings.deadline().into_iter().chain(self.paused_until).min()
+    }
+
+    /// Sends this turn's pieces to followers.
+    pub(crate) fn send(&mut self, peers: &mut Peers) {
+        self.sendings.send(peers);
+    }
+
+    /// Pieces on their way to `node` may be lost: they are sent again.
+    pub(crate) fn link_reset(&mut self, node: NodeId) {
+        self.sendings.reset(node);
+    }
+
+    /// Resends to silent followers. Returns the transfers that were given up.
+    pub(crate) fn check_transfers(&mut self, now: Time) -> Vec<(GroupId, NodeId)> {
+        self.sendings.check(now)
+    }
+
+    /// Has the states freed that finished transfers held on to.
+    pub(crate) fn discard_ended(&mut self, remains: &mut Remains) {
+        for stream in self.sendings.take_ended() {
+            remains.add_snapshot(stream.into_contents());
+        }
+    }
+
+    /// Has the snapshot files of these groups deleted.
+    pub(crate) fn remove(&mut self, groups: &[GroupId]) {
+        self.removals.extend_from_slice(groups);
+    }
+
+    /// Hands the turn's removals out.
+    pub(crate) fn take(&mut self, effects: &mut Effects) {
+        effects.snapshot_removals.append(&mut self.removals);
+    }
+
+    pub(crate) fn finished(&self) -> u64 {
+        self.finished
+    }
+
+    /// A received state wants to be written and installed.
+    pub(crate) fn install_wanted(&mut self, group: GroupId, meta: SnapshotMeta, install: Install) {
+        self.installs.push_back((group, meta, install));
+    }
+
+    /// Whether a snapshot of `group` is in the making or about to be.
+    pub(crate) fn is_under_way(&self, group: GroupId) -> bool {
+        self.making.as_ref().is_some_and(|making| making.group == group)
+            || self.installs.iter().any(|install| install.0 == group)
+    }
+
+    /// Whether a snapshot may be begun: none is in the making, and the disk may have room.
+    pub(crate) fn can_make(&mut self, now: Time) -> bool {
+        self.paused_until.take_if(|until| *until <= now);
+        self.making.is_none() && self.paused_until.is_none()
+    }
+
+    /// Bytes of state that snapshots under way hold on to, as far as it is written over meanwhile.
+    pub(crate) fn frozen_bytes(&self) -> u64 {
+        let making = self.making.as_ref().map_or(0, |making| making.stream.frozen_bytes());
+        making + self.sendings.frozen_bytes()
+    }
+
+    /// Whether snapshots are being written or sent.
+    pub(crate) fn has_images(&self) -> bool {
+        self.making.is_some() || !self.sendings.is_empty()
+    }
+
+    /// Measures these pages of them, and says what they cost.
+    pub(crate) fn measure<'a>(
+        &mut self,
+        now: Time,
+        (state, pages): (&impl Fn(GroupId) -> Option<&'a Machine>, &Range<usize>),
+        costs: &mut Vec<Cost>,
+    ) {
+        // Nobody writes to a received state.
+        if let Some(Making { group, purpose: Purpose::Trim, stream, .. }) = &mut self.making {
+            let (bytes, bytes_max) = (stream.measure(state(*group), pages), stream.frozen_bytes());
+            // The log cannot be freed without it, and the disk is always reading.
+            costs.push(Cost {
+                group: *group,
+                holder: Holder::Disk,
+                bytes,
+                bytes_max,
+                is_kept: true,
+            });
+        }
+        self.sendings.measure(now, (state, pages), costs);
+    }
+
+    /// Whether a snapshot is being written.
+    pub(crate) fn is_making(&self) -> bool {
+        self.making.is_some()
+    }
+
+    /// The received state that has waited longest to be written.
+    pub(crate) fn next_install(&mut self) -> Option<(GroupId, SnapshotMeta, Install)> {
+        self.installs.pop_front()
+    }
+
+    /// Hands the next piece of the snapshot in the making to the disk, if the one before is written.
+    pub(crate) fn write_due_piece(&mut self, effects: &mut Effects) {
+        let Some(making) = self.making.as_mut().filter(|_| self.piece_due) else { return };
+        self.piece_due = false;
+        let (bytes, last) = making.stream.next_piece();
+        let offset = making.offset;
+        making.offset += bytes.len() as u64;
+        making.ended = last;
+        effects.snapshot_writes.push(SnapshotWrite {
+            snapshot: making.number,
+            group: making.group,
+            index: making.stream.meta.index,
+            offset,
+            bytes,
+            last,
+        });
+    }
+
+    /// A piece was written. Returns the snapshot once it is whole and durable.
+    pub(crate) fn piece_written(&mut self, number: u64) -> Option<Making> {
+        let ended = |making: &Making| making.ended || makes(Mistake::SnapshotDoneTooSoon);
+        let making = self.making.take_if(|making| making.number == number && ended(making));
+        self.finished += u64::from(making.is_some());
+        self.piece_due = self.making.as_ref().is_some_and(|making| making.number == number);
+        making
+    }
+
+    /// A piece found no room on the disk. Returns the snapshot, which will not be.
+    pub(crate) fn piece_failed(&mut self, now: Time, number: u64) -> Option<Making> {
+        let making = self.making.take_if(|making| making.number == number)?;
+        self.piece_due = false;
+        self.paused_until = Some(now + SNAPSHOT_RETRY_AFTER);
+        Some(making)
+    }
+}
+
+/// A snapshot being written to our disk; one at a time on a core.
+pub(crate) struct Making {
+    pub number: u64,
+    pub group: GroupId,
+    pub purpose: Purpose,
+    pub stream: SnapshotStream,
+    pub offset: u64,
+    /// Whether the last piece was handed out.
+    pub ended: bool,
+}
+
+/// Why a snapshot is written to our disk.
+pub(crate) enum Purpose {
+    /// To free log segments.
+    Trim,
+    /// To take the place of our state, which fell behind.
+    Install(Box<Install>),
+}
+
+/// A received state that takes the place of ours once it is durable.
+pub(crate) struct Install {
+    pub from: NodeId,
+    /// The sending it came by.
+    pub transfer: u64,
+    /// Its bytes as they were sent: acknowledged when it is installed.
+    pub bytes: u64,
+    pub machine: Machine,
+    /// Of a group with several lanes: where their logs go on.
+    pub cut: Option<Cut>,
+}

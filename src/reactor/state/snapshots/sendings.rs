@@ -1,0 +1,362 @@
+//! Snapshots on their way to followers, all of a core's.
+//!
+//! ```text
+//!              acknowledged           sent       produced
+//!   gone ──────┤ kept: on their way ──┤ to go again ┤ ─ still in the stream ─▶
+//!              └──────────────── WINDOW_BYTES ──────┘
+//! ```
+//!
+//! Pieces are kept until the follower has them, so that a transfer survives its link: what was on
+//! its way when the link was reset goes again. What the follower says it has is the truth. The
+//! number of transfers bounds the bytes on their way, and the states they are of what they may keep in
+//! memory while it is written over; a follower beyond it asks again by itself.
+//!
+//! A turn sends a piece or two, whatever the number of transfers, and a node is sent no more than a window
+//! while it does not answer: what groups say to each other meanwhile waits behind that on the same link.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::{Bound, Range};
+
+use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
+use sunstar_kv::Machine;
+use sunstar_wire::peer::PeerBody;
+
+use super::stream::{PIECE_BYTES, SnapshotStream};
+use crate::messages::chunk::ChunkAck;
+use crate::peers::Peers;
+use crate::state::memory::cost::{Cost, Holder, READ_WITHIN};
+
+/// Transfers of one core at once, at most.
+const SENDINGS_MAX: usize = 8;
+
+/// Bytes that one turn sends, about: to make and to send so much takes a fraction of a millisecond.
+const TURN_BYTES: usize = PIECE_BYTES;
+
+/// Bytes on their way to one node after which nothing more is sent to it, until it acknowledges; but of each
+/// transfer a piece.
+const WINDOW_BYTES: u64 = 4 * PIECE_BYTES as u64;
+
+/// A follower that says nothing for this long lost what was sent, or the link lost its answer.
+const RESEND_AFTER: Micros = Micros::from_secs(1);
+
+/// A follower that says nothing for this long has lost the transfer.
+const SILENCE_MAX: Micros = Micros::from_secs(10);
+
+/// What became of a transfer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Progress {
+    /// It goes on.
+    Continues,
+    /// The follower has everything.
+    Finished,
+    /// It is of no use any more.
+    Failed,
+}
+
+/// A piece of a snapshot file that the follower is not known to have.
+struct Piece {
+    offset: u64,
+    bytes: Vec<u8>,
+    last: bool,
+}
+
+impl Piece {
+    fn end(&self) -> u64 {
+        self.offset + self.bytes.len() as u64
+    }
+}
+
+/// A snapshot on its way to one follower. Ends with the term of the leader that sends it.
+struct Sending {
+    /// Names this sending among all of this process's life.
+    transfer: u64,
+    /// The leader's term when it began.
+    term: Term,
+    stream: SnapshotStream,
+    /// Where the next piece of the stream goes: the bytes taken out of it so far.
+    produced: u64,
+    /// Whether the stream's last piece was taken out.
+    ended: bool,
+    /// What the follower is not known to have, in order, without gaps up to `produced`.
+    pieces: VecDeque<Piece>,
+    /// How many of `pieces`, from the first on, are on their way as far as is known.
+    sent: usize,
+    /// Where the follower said it lacks a piece, if what follows went again because of that: every
+    /// piece behind a lost one brings the same answer.
+    lacking: Option<u64>,
+    /// When the follower was last heard, or the sending began.
+    heard_at: Time,
+}
+
+impl Sending {
+    /// Everything below was acknowledged; never falls.
+    fn acknowledged(&self) -> u64 {
+        self.pieces.front().map_or(self.produced, |piece| piece.offset)
+    }
+
+    /// Bytes that were taken out of the stream and that the follower is not known to have.
+    fn on_their_way(&self) -> u64 {
+        self.produced - self.acknowledged()
+    }
+
+    /// Whether there is a piece to send now, so many bytes being on their way to the node in all.
+    fn has_piece(&self, on_their_way: u64) -> bool {
+        let may = on_their_way < WINDOW_BYTES || self.pieces.is_empty();
+        self.sent < self.pieces.len() || !self.ended && may
+    }
+
+    /// The next piece to send, if there is one.
+    fn next_piece(&mut self, on_their_way: u64) -> Option<&Piece> {
+        if !self.has_piece(on_their_way) {
+            return None;
+        }
+        if self.sent == self.pieces.len() {
+            let (bytes, last) = self.stream.next_piece();
+            let piece = Piece { offset: self.produced, bytes, last };
+            self.produced = piece.end();
+            self.ended = last;
+            self.pieces.push_back(piece);
+        }
+        self.sent += 1;
+        self.pieces.get(self.sent - 1)
+    }
+
+    /// The follower has everything below `next_offset`, and nothing behind it.
+    fn heard(&mut self, next_offset: u64, now: Time) -> Progress {
+        if next_offset == 0 && self.acknowledged() > 0 {
+            // It was started anew: what it had is gone on both sides.
+            return Progress::Failed;
+        }
+        if next_offset > self.produced || next_offset < self.acknowledged() {
+            return Progress::Continues;
+        }
+        self.heard_at = now;
+        if next_offset == self.acknowledged() {
+            self.resend_lacking(next_offset);
+        }
+        while self.pieces.pop_front_if(|piece| piece.end() <= next_offset).is_some() {
+            self.sent = self.sent.saturating_sub(1);
+        }
+        let finished = self.ended && self.pieces.is_empty();
+        if finished { Progress::Finished } else { Progress::Continues }
+    }
+
+    /// Nothing behind `next_offset` arrived: once, it goes again.
+    fn resend_lacking(&mut self, next_offset: u64) {
+        if self.lacking != Some(next_offset) {
+            self.lacking = Some(next_offset);
+            self.sent = 0;
+        }
+    }
+}
+
+/// All transfers of a core's replicas to their followers.
+#[derive(Default)]
+pub(crate) struct Sendings {
+    /// At most `SENDINGS_MAX`.
+    under_way: BTreeMap<(GroupId, NodeId), Sending>,
+    /// When silent followers are looked for next; set while there are transfers.
+    check_at: Option<Time>,
+    /// Who was sent a piece last: the others come first.
+    served: Option<(GroupId, NodeId)>,
+    /// Whether there is more to send than the last turn could.
+    more: bool,
+    /// What is left of transfers that are over.
+    ended: Vec<SnapshotStream>,
+    /// Transfers that were dropped for their cost, and have not succeeded since.
+    dropped: BTreeSet<(GroupId, NodeId)>,
+}
+
+/// Bytes of state that transfers may hold on to, all together, unless there is only one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FrozenMax(pub u64);
+
+impl Sendings {
+    pub(super) fn is_empty(&self) -> bool {
+        self.under_way.is_empty()
+    }
+
+    /// Whether no further transfer may begin, of a state of so many bytes.
+    pub(crate) fn is_full(&self, bytes: u64, FrozenMax(max): FrozenMax) -> bool {
+        let too_much = !self.is_empty() && self.frozen_bytes() + bytes > max;
+        too_much || self.under_way.len() >= SENDINGS_MAX
+    }
+
+    /// Bytes of state that the transfers hold on to, at most.
+    pub(super) fn frozen_bytes(&self) -> u64 {
+        self.under_way.values().map(|sending| sending.stream.frozen_bytes()).sum()
+    }
+
+    /// Measures these pages of the transfers' states, and says what they cost.
+    pub(super) fn measure<'a>(
+        &mut self,
+        now: Time,
+        (state, pages): (&impl Fn(GroupId) -> Option<&'a Machine>, &Range<usize>),
+        costs: &mut Vec<Cost>,
+    ) {
+        for (key @ &(group, to), Sending { stream, heard_at, .. }) in &mut self.under_way {
+            let (bytes, bytes_max) = (stream.measure(state(group), pages), stream.frozen_bytes());
+            let is_kept = self.dropped.contains(key) && now.since(*heard_at) < READ_WITHIN;
+            costs.push(Cost { group, holder: Holder::Member(to), bytes, bytes_max, is_kept });
+        }
+    }
+
+    /// Ends a transfer that costs too much.
+    pub(crate) fn drop_dear(&mut self, key: (GroupId, NodeId)) {
+        self.end(|its, _| *its == key);
+        self.dropped.insert(key);
+    }
+
+    pub(crate) fn contains(&self, group: GroupId, to: NodeId) -> bool {
+        self.under_way.contains_key(&(group, to))
+    }
+
+    /// Begins a transfer; its pieces leave with `send`.
+    pub(crate) fn begin(
+        &mut self,
+        now: Time,
+        (group, to): (GroupId, NodeId),
+        (transfer, term): (u64, Term),
+        stream: SnapshotStream,
+    ) {
+        let free = self.under_way.len() < SENDINGS_MAX;
+        assert!(free && !self.contains(group, to), "{group} to {to}: not to begin");
+        let sending = Sending {
+            transfer,
+            term,
+            stream,
+            produced: 0,
+            ended: false,
+            pieces: VecDeque::new(),
+            sent: 0,
+            lacking: None,
+            heard_at: now,
+        };
+        self.under_way.insert((group, to), sending);
+        self.check_at.get_or_insert(now + RESEND_AFTER);
+    }
+
+    /// Sends as many pieces as the windows and one turn allow, of each transfer in turn.
+    pub(super) fn send(&mut self, peers: &mut Peers) {
+        let mut left = TURN_BYTES;
+        self.more = false;
+        while let Some(key) = self.next_to_send(peers) {
+            if left == 0 {
+                self.more = true;
+                return;
+            }
+            self.served = Some(key);
+            left = left.saturating_sub(self.send_piece(key, peers));
+        }
+    }
+
+    /// The transfer whose turn it is, of those that have a piece to send.
+    fn next_to_send(&self, peers: &Peers) -> Option<(GroupId, NodeId)> {
+        let may = |(key, sending): (&(GroupId, NodeId), &Sending)| {
+            let goes = peers.is_up(key.1) && sending.has_piece(self.on_their_way_to(key.1));
+            goes.then_some(*key)
+        };
+        let after = self.served.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut later = self.under_way.range((after, Bound::Unbounded));
+        later.find_map(may).or_else(|| self.under_way.iter().find_map(may))
+    }
+
+    /// Bytes of snapshots that were taken out for a node and that it is not known to have.
+    fn on_their_way_to(&self, node: NodeId) -> u64 {
+        let to_it = self.under_way.iter().filter(|((_, to), _)| *to == node);
+        to_it.map(|(_, sending)| sending.on_their_way()).sum()
+    }
+
+    /// Sends the next piece of a transfer. Returns how long it was.
+    fn send_piece(&mut self, key: (GroupId, NodeId), peers: &mut Peers) -> usize {
+        let (on_their_way, (group, to)) = (self.on_their_way_to(key.1), key);
+        let Some(sending) = self.under_way.get_mut(&key) else { return 0 };
+        let (transfer, term) = (sending.transfer, sending.term);
+        let (index, covered) = (sending.stream.meta.index, sending.stream.meta.term);
+        let Some(Piece { offset, bytes, last }) = sending.next_piece(on_their_way) else {
+            return 0;
+        };
+        let (offset, last, data) = (*offset, *last, &bytes[..]);
+        let chunk = PeerBody::SnapshotChunk { transfer, index, term: covered, offset, last, data };
+        peers.send_body(to, group, term, &chunk);
+        data.len()
+    }
+
+    /// A follower answered. A transfer that does not go on is over.
+    pub(crate) fn acknowledged(
+        &mut self,
+        now: Time,
+        (group, from): (GroupId, NodeId),
+        ack: ChunkAck,
+    ) -> Progress {
+        let Some(sending) = self.under_way.get_mut(&(group, from)) else {
+            return Progress::Continues;
+        };
+        if sending.transfer != ack.transfer {
+            return Progress::Continues;
+        }
+        let progress =
+            if ack.failed { Progress::Failed } else { sending.heard(ack.next_offset, now) };
+        if progress == Progress::Finished {
+            self.dropped.remove(&(group, from));
+        }
+        if progress != Progress::Continues {
+            self.end(|key, _| *key == (group, from));
+        }
+        progress
+    }
+
+    /// The link to a node was reset: what was on its way goes again.
+    pub(super) fn reset(&mut self, node: NodeId) {
+        for (_, sending) in self.under_way.iter_mut().filter(|((_, to), _)| *to == node) {
+            sending.sent = 0;
+        }
+    }
+
+    /// Ends the transfers of a group that were begun in another term than the one it leads in.
+    pub(crate) fn end_but_of(&mut self, group: GroupId, leads_in: Option<Term>) {
+        if !self.is_empty() {
+            self.end(|key, sending| key.0 == group && Some(sending.term) != leads_in);
+        }
+    }
+
+    /// Ends some transfers, and names them.
+    fn end(
+        &mut self,
+        ends: impl Fn(&(GroupId, NodeId), &Sending) -> bool,
+    ) -> Vec<(GroupId, NodeId)> {
+        let ended = self.under_way.extract_if(.., |key, sending| ends(key, sending));
+        let (keys, streams): (_, Vec<_>) = ended.map(|(key, ended)| (key, ended.stream)).unzip();
+        self.ended.extend(streams);
+        keys
+    }
+
+    /// What is left of transfers that are over: it is to be freed.
+    pub(super) fn take_ended(&mut self) -> Vec<SnapshotStream> {
+        std::mem::take(&mut self.ended)
+    }
+
+    /// Sends again to followers that are silent; gives up those that are for long, and names them.
+    pub(super) fn check(&mut self, now: Time) -> Vec<(GroupId, NodeId)> {
+        if self.check_at.is_none_or(|at| now < at) {
+            return Vec::new();
+        }
+        let silent = |sending: &Sending| now.since(sending.heard_at);
+        let lost = self.end(|_, sending| silent(sending) >= SILENCE_MAX);
+        for sending in self.under_way.values_mut() {
+            if silent(sending) >= RESEND_AFTER {
+                sending.sent = 0;
+            }
+        }
+        self.check_at = (!self.is_empty()).then(|| now + RESEND_AFTER);
+        lost
+    }
+
+    /// When `send` or `check` has something to do.
+    pub(super) fn deadline(&self) -> Option<Time> {
+        if self.more { Some(Time(0)) } else { self.check_at }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,91 @@
+use expect_test::{ExpectFile, expect_file};
+use sunstar_base::hex_dump;
+use sunstar_base::{
+    Bytes, ClusterId, ClusterVersion, CoreId, Incarnation, Index, NodeId, Sequence, SlotSet, Term,
+    WallTime,
+};
+use sunstar_kv::{Command, Operation, Place};
+
+use super::*;
+use crate::state::movement::state::GroupState;
+
+const GROUP: GroupId = GroupId(5);
+
+fn identity() -> wal::Identity {
+    wal::Identity {
+        cluster: ClusterId(0x0102_0304_0506_0708),
+        node: NodeId(2),
+        incarnation: Incarnation(0x1112_1314_1516_1718),
+        core: CoreId(1),
+    }
+}
+
+/// A group in its first epoch.
+fn annex() -> Bytes {
+    GroupState::settled(1).encode()
+}
+
+/// Two keys in one slot and one in another, a session with three results and an idle one, an annex.
+fn machine(version: ClusterVersion) -> Machine {
+    let mut machine = Machine::of_version(version, GROUP, &SlotSet::full());
+    machine.begin_entry(Index(0x41), Term(6), WallTime(0x0001_0203_0405_0607));
+    let session = machine.open_session(0).expect("there is room");
+    machine.open_session(1).expect("there is room");
+    machine.begin_entry(Index(0x42), Term(7), WallTime(0x0001_0203_0405_0608));
+    let mut batch = machine.begin_batch(session, Sequence(3)).expect("open");
+    let operations = [
+        Operation::Put { key: b"{a}one", value: b"first value" },
+        Operation::Increment { key: b"{a}two", delta: -5 },
+        Operation::Append { key: b"b", value: b"" },
+    ];
+    for (position, operation) in (0..).zip(operations) {
+        let sequence = Sequence(3 + 2 * u64::from(position));
+        let place = Place { index: Index(0x42), position };
+        batch.apply(place, Some(Command { sequence, operation }));
+    }
+    machine.set_annex(annex());
+    machine
+}
+
+/// By which version of the cluster the group of an example goes, and where the example stands.
+const EXAMPLES: [(ClusterVersion, &str); 2] = [
+    (ClusterVersion::FIRST, include_str!("../../../../../schema/snapshot.hex")),
+    (ClusterVersion::SECOND, include_str!("../../../../../schema/snapshot-2.hex")),
+];
+
+#[test]
+fn the_formats_are_those_written_down() {
+    let files = [
+        expect_file!["../../../../../schema/snapshot.hex"],
+        expect_file!["../../../../../schema/snapshot-2.hex"],
+    ];
+    for (file, (version, example)) in files.into_iter().zip(EXAMPLES) {
+        the_format_is_the_one_written_down(version, &file, example);
+    }
+}
+
+fn the_format_is_the_one_written_down(version: ClusterVersion, file: &ExpectFile, example: &str) {
+    let configuration = Configuration {
+        voters: [1, 2, 3].map(NodeId).to_vec(),
+        learners: vec![NodeId(4)],
+        ..Configuration::default()
+    };
+    let machine = machine(version);
+    let mut stream = SnapshotStream::new(identity(), GROUP, &machine, &configuration);
+    let (mut written, mut last) = (Vec::new(), false);
+    while !last {
+        let piece;
+        (piece, last) = stream.next_piece();
+        written.extend(piece);
+    }
+    file.assert_eq(&hex_dump::of(&written));
+
+    let bytes = hex_dump::bytes(example, written.len());
+    let loaded = LoadedSnapshot::load(&bytes).expect("undamaged").0;
+    assert_eq!(loaded.group, GROUP);
+    assert_eq!((loaded.meta.index, loaded.meta.term), (Index(0x42), Term(7)));
+    assert_eq!(loaded.meta.configuration, configuration);
+    assert_eq!(loaded.machine.get(b"{a}two"), Ok(Some(&b"-5"[..])));
+    assert_eq!(loaded.machine.annex()[..], annex()[..]);
+    assert_eq!(loaded.machine.state_hash(), machine.state_hash());
+}

@@ -1,0 +1,86 @@
+//! The core's log, and the applied entries that it still keeps.
+
+pub(crate) mod old_entries;
+pub(crate) mod persistence;
+mod segment_waits;
+mod trailing;
+
+use sunstar_base::{GroupId, Index};
+use sunstar_raft::{self as raft, Raft};
+use sunstar_wal::{BatchNumber, EntryRecord, SegmentId};
+
+use self::old_entries::{OldEntries, Wanted};
+use self::trailing::Trailing;
+
+/// Applied entries that the core still keeps, in memory or in old segments.
+#[derive(Default)]
+pub(crate) struct Retention {
+    /// Applied entries in memory.
+    pub trailing: Trailing,
+    /// Entries being read back from the log.
+    pub old_entries: OldEntries,
+    /// The segment being freed by copies.
+    pub rewriting: Option<Rewriting>,
+    /// A segment that cannot be read back: only snapshots can free it.
+    pub unreadable: Option<SegmentId>,
+}
+
+impl Retention {
+    /// Entries of `group` up to `upto` were applied, which take `bytes` of memory.
+    pub(crate) fn applied(&mut self, group: GroupId, upto: Index, bytes: u64) {
+        self.trailing.applied(group, upto, bytes);
+    }
+
+    /// Queues reads of the entries that Raft wants for followers and no longer has in memory.
+    pub(crate) fn read_back(&mut self, group: GroupId, output: &mut raft::Output) {
+        for raft::EntriesRequest { to, from, .. } in output.entries_wanted.drain(..) {
+            self.old_entries.want(Wanted::Entries { group, from, to });
+        }
+    }
+
+    /// Bytes of applied entries in memory.
+    pub(crate) fn applied_bytes(&self) -> u64 {
+        self.trailing.bytes()
+    }
+
+    /// Reads of the log since start.
+    pub(crate) fn reads(&self) -> u64 {
+        self.old_entries.count
+    }
+}
+
+/// How much of one replica's log and state is on the disk.
+pub(crate) struct Durable {
+    /// The index the newest durable snapshot covers.
+    pub snapshot_index: Index,
+    /// Everything up to here is durable here, as entries or in a snapshot. Never falls.
+    pub index: Index,
+}
+
+impl Durable {
+    /// `raft`: as it was recovered, so that all it has is durable.
+    pub(crate) fn new(raft: &Raft) -> Self {
+        Self { snapshot_index: raft.applied_index(), index: raft.last_index() }
+    }
+
+    pub(crate) fn snapshot_index(&self) -> Index {
+        self.snapshot_index
+    }
+
+    /// A received snapshot up to `index` has replaced the state.
+    pub(crate) fn installed(&mut self, index: Index) {
+        self.snapshot_index = index;
+    }
+}
+
+/// The segment being freed by copies.
+#[derive(Debug)]
+pub(crate) struct Rewriting {
+    pub segment: SegmentId,
+    /// The batches before this one were read.
+    pub next: BatchNumber,
+    /// Whether a read waits or is under way.
+    pub reads: bool,
+    /// What was read and is not staged yet.
+    pub found: Vec<(GroupId, EntryRecord)>,
+}

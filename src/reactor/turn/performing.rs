@@ -1,0 +1,74 @@
+//! One replica's part of a turn: what its Raft asked for, and each topic's step in between.
+
+use sunstar_base::{Mistake, Time, makes};
+use sunstar_raft as raft;
+use sunstar_wire::client::Outcome;
+
+use crate::core::Core;
+use crate::replica::Replica;
+
+impl Replica {
+    /// Performs what Raft asked for, short of the log write that `Persistence` makes of all groups.
+    pub(crate) fn perform(&mut self, core: &mut Core, now: Time) {
+        self.note_log_time(now);
+        self.accept_forwarded(core, now);
+        if makes(Mistake::StepDownSettles) && !self.is_leader() {
+            self.refuse_proposed(core, Outcome::NotLeader);
+        }
+        self.tell_certainty();
+        self.tell_state(core, now);
+        self.apply_deferred = !self.apply_deferred && self.writes_before_applying();
+        core.persistence.stage(self.group, &mut self.output);
+        let mut messages = std::mem::take(&mut self.output.messages);
+        for message in messages.drain(..) {
+            self.send(core, now, &message);
+        }
+        // Kept for its storage.
+        self.output.messages = messages;
+        self.begin_slice(core, now);
+        if !self.apply_deferred
+            && (self.is_merged() || self.may_begin(core))
+            && self.may_apply(core, now)
+        {
+            self.apply_committed(core, now);
+        }
+        if self.governs() {
+            self.publisher.lead(self.raft.term());
+        }
+        let events = self.machine.take_events();
+        if !events.is_empty() {
+            let (broker, nodes) = core.pubsub();
+            broker.submit_events(nodes, now, &events);
+        }
+        self.tell_noted(core, now);
+        self.heal(core, now);
+        self.confirm_reads(core);
+        self.answer_reads(core, now);
+        self.end_transfers_of_other_terms(core);
+        core.retention.read_back(self.group, &mut self.output);
+        for request in std::mem::take(&mut self.output.snapshots) {
+            self.begin_sending(core, request.to, now);
+        }
+    }
+
+    /// Proposes what other nodes' replicas forwarded here.
+    fn accept_forwarded(&mut self, core: &Core, now: Time) {
+        for forwarded in std::mem::take(&mut self.output.forwarded) {
+            let time = self.log_time(core, now);
+            self.raft.accept(now, time, forwarded, &mut self.output);
+        }
+    }
+
+    /// An append also commits the entries before it. A follower applies those in the next turn, while its disk works:
+    /// the leader waits for the write, and nobody for the result.
+    fn writes_before_applying(&self) -> bool {
+        let cost = || self.output.committed.iter().map(raft::Entry::cost).sum::<usize>();
+        !self.output.entries.is_empty()
+            && !self.is_leader()
+            && !self.is_merged()
+            && cost() >= DEFERRED_BYTES_MIN
+    }
+}
+
+/// Fewer bytes of entries are applied faster than another turn is taken.
+const DEFERRED_BYTES_MIN: usize = 2 << 10;
