@@ -170,34 +170,27 @@ impl Master {
         passes_on: impl Fn(&Unanswered) -> bool,
     ) -> Result<T, Unanswered> {
         let (mut unready, mut silent, mut last) = (Vec::new(), Vec::new(), None);
+        let mut ask = |address: &str| match question(address) {
+            Err(unanswered) if passes_on(&unanswered) => {
+                last = Some(unanswered.or_earlier(last.take()));
+                None
+            }
+            answer => Some(answer),
+        };
         for address in self.candidates() {
             match standing(address) {
+                Ok(true) if let Some(answer) = ask(address) => return answer,
                 Ok(true) => {}
-                Ok(false) => {
-                    unready.push(address);
-                    continue;
-                }
+                Ok(false) => unready.push(address),
                 Err(error) => {
                     self.silent.borrow_mut().retain(|it| it != address);
                     self.silent.borrow_mut().push(address.clone());
                     silent.push(format!("{address}: {error}"));
-                    continue;
                 }
-            }
-            match question(address) {
-                Err(unanswered) if passes_on(&unanswered) => {
-                    last = Some(unanswered.or_earlier(last));
-                }
-                answer => return answer,
             }
         }
-        for address in unready {
-            match question(address) {
-                Err(unanswered) if passes_on(&unanswered) => {
-                    last = Some(unanswered.or_earlier(last));
-                }
-                answer => return answer,
-            }
+        if let Some(answer) = unready.into_iter().find_map(|address| ask(address)) {
+            return answer;
         }
         let nobody = || Unanswered::Silent(format!("no node answers: {}", silent.join("; ")));
         Err(last.unwrap_or_else(nobody))
