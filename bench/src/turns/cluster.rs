@@ -4,8 +4,8 @@
 //! checked as `io` checks them.
 
 use sunstar::base::{
-    AlignedBuf, ClusterId, ConnectionId, CoreId, GroupId, Incarnation, Micros, NodeId, PeerCore,
-    Slot, Time,
+    AlignedBuf, ClusterId, ClusterVersion, ConnectionId, CoreId, GroupId, Incarnation, Micros,
+    NodeId, PeerCore, Slot, Time,
 };
 use sunstar::placement::{NodeInfo, ShardMap};
 use sunstar::reactor::{Effects, Input, LocalReplies, Reactor, ReactorConfig, Recovered, Reply};
@@ -87,6 +87,21 @@ impl Cluster {
             cluster.turn(|| {});
         }
         Err(BenchError::Failed(format!("not all of {groups} groups have the leader they should")))
+    }
+
+    /// Takes turns until every group goes by the newest cluster version. The first one has no collections.
+    ///
+    /// # Errors
+    /// If some do not.
+    pub(super) fn await_newest_version(&mut self) -> Result<(), BenchError> {
+        for _ in 0..ELECTION_TURNS / 100 {
+            let mut groups = self.nodes.iter().flat_map(|node| node.reactor.status(false).groups);
+            if groups.all(|group| group.version == ClusterVersion::NEWEST.0) {
+                return Ok(());
+            }
+            (0..100).for_each(|_| self.turn(|| {}));
+        }
+        Err(BenchError::Failed("not all groups have the newest cluster version".to_owned()))
     }
 
     /// One turn of every node; `between` is called before each.

@@ -51,6 +51,7 @@ pub(super) fn work(
     cluster: &mut Cluster,
     command: Command,
 ) -> Result<usize, BenchError> {
+    cluster.await_newest_version()?;
     let mut clients = Clients::new(cluster, options);
     while clients.sent < 2 * clients.keys.len() {
         clients.send_next(if command == Command::Get { Command::Set } else { command })?;
