@@ -95,3 +95,13 @@ fn signatures_spell_the_rows_out() {
         assert!(keys.iter().map(|it| it.search()).eq(row.keys.iter().map(|it| it.search)));
     }
 }
+
+/// A row without a `version` has that of its family, which is released. Old replicas would find it unknown while new
+/// ones execute it.
+#[test]
+fn released_cluster_versions_gain_no_command() {
+    let executed =
+        || rows().filter(|row| Command::of_call(row.name.to_uppercase().as_bytes()).is_some());
+    let counts = [1, 2, 3].map(|version| executed().filter(|row| row.version.0 == version).count());
+    assert_eq!(counts, [70, 2, 125], "give the new row the open cluster version");
+}
