@@ -110,7 +110,7 @@ impl<R: Read> Reader<R> {
                     break Item::SlotImport;
                 }
                 code::KEY_METADATA if is_redis_8(self.version) => {
-                    metadata = Some(with_metadata(input)?)
+                    metadata = Some(with_metadata(input)?);
                 }
                 code if code > code::ARRAY => return Err(Error::UnknownType(code)),
                 code => {
