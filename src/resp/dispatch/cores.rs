@@ -13,7 +13,7 @@ use crate::stats::Report;
 use crate::tracking::target_gone;
 
 impl Gateway {
-    /// The answer to [`Output::EditUsers`].
+    /// The answer to [`Output::EditUsers`](crate::Output::EditUsers).
     pub fn users_edited(&mut self, ticket: u64, answer: EditAnswer, now: Time) {
         self.cx.advance(now);
         self.take_part(ticket, Part::Edited(answer));
