@@ -73,11 +73,25 @@ pub(super) fn counterpart(line: &Line, ours: &[u8]) -> Vec<Line> {
     vec![words(candidates), words("COPY key copy REPLACE"), removal, pop]
 }
 
+/// Sunstar has all of Redis 7.2's commands on hashes, and one of Redis 8.0.
+fn judge_hash_commands(ours: &[u8], theirs: &[u8]) -> Verdict {
+    let mut expected = Parts::of(theirs);
+    expected.values.push(b"hgetdel");
+    if ours[0] == theirs[0] && Parts::of(ours).sorted(1) == expected.sorted(1) {
+        Verdict::Excused(Exception::CommandList)
+    } else {
+        Verdict::Different
+    }
+}
+
 /// Judges the node's reply by Redis' replies to the [`counterpart`].
 pub(super) fn judge(line: &Line, ours: &[u8], replies: &[Vec<u8>]) -> Verdict {
     let theirs = &replies[replies.len() - 1];
     if ours == theirs {
         return Verdict::Same;
+    }
+    if line[..] == ["ACL", "CAT", "hash"] {
+        return judge_hash_commands(ours, theirs);
     }
     let name = line[0].as_str();
     let has_scores = name.starts_with('Z') || name.starts_with("BZ") || name == "EXEC";
