@@ -30,6 +30,21 @@ impl ClusterVersion {
         self.0 >= Self::FOURTH.0
     }
 
+    /// Whether keys, values, calls and replies may be longer than a frame allows, and keys may be empty.
+    pub const fn has_long_values(self) -> bool {
+        self.0 >= Self::FOURTH.0
+    }
+
+    /// Whether a group keeps the sources of scripts, so that a call may name one by its hash.
+    pub const fn keeps_scripts(self) -> bool {
+        self.0 >= Self::FOURTH.0
+    }
+
+    /// Whether a script's garbage is credited to it while it runs.
+    pub const fn collects_garbage(self) -> bool {
+        self.0 >= Self::FOURTH.0
+    }
+
     /// Whether an entry says how large it may make its group's state.
     pub const fn has_allowances(self) -> bool {
         self.0 >= Self::FOURTH.0

@@ -12,16 +12,25 @@ pub const HANDSHAKE_BODY_MAX: usize = 4 << 10;
 /// Bytes of a ping's body, at most: it names every node that was ever replaced.
 pub const PING_BODY_MAX: usize = 64 << 10;
 
-/// Bytes of a key, at most.
+/// Bytes of a key in a frame, at most, and of any key before cluster version 4.
 pub const KEY_MAX: usize = 16 << 10;
 
-/// Bytes of a value, at most, what `append` makes of it included.
+/// Bytes of a value in a frame, at most, and of any value before cluster version 4.
 pub const VALUE_MAX: usize = 1 << 20;
+
+/// Bytes of a key from cluster version 4 on, at most. It may be empty.
+pub const LONG_KEY_MAX: usize = 60 << 10;
+
+/// Bytes of a string, an element or a message from cluster version 4 on, at most.
+pub const LONG_VALUE_MAX: usize = 512 << 20;
+
+/// Bytes of a call from cluster version 4 on, at most. One beyond [`CALL_MAX`] is staged in pieces.
+pub const LONG_CALL_MAX: usize = 1 << 30;
 
 /// Numbered databases, as Redis has by default.
 pub const DATABASES: u8 = 16;
 
-/// Bytes of a call's arguments with their lengths, at most.
+/// Bytes of a call in a frame, at most: its arguments with their lengths.
 pub const CALL_MAX: usize = (3 << 20) + (512 << 10);
 
 /// Commands in one client frame, at most.
@@ -31,7 +40,7 @@ pub const FRAME_COMMANDS_MAX: usize = 16 << 10;
 /// which sequences are remembered.
 pub const SESSION_WINDOW_MAX: u64 = 64 << 10;
 
-/// Bytes of the reply to one call, at most.
+/// Bytes of a call's reply in a frame, at most. A longer one is fetched in pieces.
 pub const CALL_REPLY_MAX: usize = 2 << 20;
 
 /// Bytes of the replies to the calls of one frame of writes, at most.

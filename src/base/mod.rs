@@ -34,6 +34,8 @@ pub mod slot;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod slot_runs;
 pub mod slot_set;
+#[doc(hidden)]
+pub mod stage;
 pub mod time;
 mod unreachable;
 mod user_table;
