@@ -34,7 +34,7 @@ pub mod slot;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod slot_runs;
 pub mod slot_set;
-#[doc(hidden)]
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod stage;
 pub mod time;
 mod unreachable;

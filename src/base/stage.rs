@@ -2,13 +2,13 @@
 //!
 //! ```text
 //! long call    STAGE OPEN ─▶ token ─▶ STAGE PUT … ─▶ STAGE RUN ─▶ the call's reply
-//! long reply   any call with a secret ─▶ &token length ─▶ STAGE GET … ─▶ STAGE DROP
+//! long reply   any call with an owner ─▶ a handle ─▶ STAGE GET … ─▶ STAGE DROP
 //! ```
 //!
 //! The pieces are ordinary calls, so sessions, redirects and memory allowances cover them, and other clients' commands
 //! pass between them.
 
-use super::call::{call_of, push_argument};
+use super::call::call_of;
 
 /// The name of all these calls.
 pub const STAGE: &[u8] = b"STAGE";
@@ -16,17 +16,35 @@ pub const STAGE: &[u8] = b"STAGE";
 /// The name of the call that carries native operations which no frame can hold as they are.
 pub const OPERATIONS: &[u8] = b"OPERATIONS";
 
-/// The reply if a token names nothing (any more).
-pub const GONE: &str = "GONE the pieces have expired";
+// These replies, and handles, begin like no value of RESP. So no script can return one.
+
+/// The reply if a token names nothing any more. Nothing was executed.
+pub const GONE: &[u8] = b"&gone";
 
 /// The reply to a read if its replica holds too many long replies already.
-pub const CROWDED: &str = "TRYAGAIN too many long replies are being fetched";
+pub const CROWDED: &[u8] = b"&crowded";
 
-/// Begins every token of one client, so that no other user can guess it.
-pub type Secret = [u8; 8];
+/// Precedes the bytes in the replies to [`Stage::Get`] and [`OPERATIONS`].
+pub const RAW: u8 = b'\\';
 
-/// Names a staged call or a long reply: a secret, and what the group adds to make it unique.
+/// Begins the error of [`OPERATIONS`] if one of them fails. Its position and its status follow.
+pub const ABORTED: &str = "ABORTED";
+
+/// Whose pieces they are. A call's expected value names it, which says that its client takes long replies. Clients send
+/// [`ANY_OWNER`], and the node replaces that for a restricted user.
+pub type Owner = [u8; 8];
+
+/// Stands for an owner of all zeros.
+pub const ANY_OWNER: &[u8] = &[0];
+
+/// Names a staged call or a long reply: its owner, and what the group adds to make it unique.
 pub type Token = [u8; 24];
+
+/// The owner that a call's expected value names, if any.
+#[inline]
+pub fn owner_of(expected: &[u8]) -> Option<Owner> {
+    (!expected.is_empty()).then(|| expected.try_into().unwrap_or_default())
+}
 
 /// One of the calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +52,7 @@ pub type Token = [u8; 24];
 pub enum Stage<'a> {
     /// Begins a call of so many staged bytes. The reply is a [`Handle`].
     Open(u64),
-    /// Brings the bytes from an offset on.
+    /// Brings the next bytes, which begin at this offset.
     Put(&'a Token, u64, &'a [u8]),
     /// Executes the call, and removes its pieces.
     Run(&'a Token, Envelope<'a>),
@@ -75,13 +93,20 @@ impl<'a> Stage<'a> {
         })
     }
 
+    /// The token that it names.
+    pub const fn token(self) -> Option<&'a Token> {
+        match self {
+            Self::Open(_) => None,
+            Self::Put(token, ..)
+            | Self::Run(token, _)
+            | Self::Get(token, ..)
+            | Self::Drop(token) => Some(token),
+        }
+    }
+
     /// The call.
     pub fn to_call(self) -> Vec<u8> {
-        let call = |rest: &[&[u8]]| {
-            let mut call = call_of([STAGE]);
-            rest.iter().for_each(|argument| push_argument(&mut call, argument));
-            call
-        };
+        let call = |rest: &[&[u8]]| call_of([&STAGE].into_iter().chain(rest));
         match self {
             Self::Open(length) => call(&[b"OPEN", &length.to_le_bytes()]),
             Self::Put(token, offset, bytes) => call(&[b"PUT", token, &offset.to_le_bytes(), bytes]),
@@ -96,6 +121,32 @@ impl<'a> Stage<'a> {
     }
 }
 
+/// One of the operations of [`OPERATIONS`], with the fields that it has in a frame (`schema/client.fbs`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Operation<'a> {
+    /// The number of its kind.
+    pub kind: u8,
+    /// Its flags.
+    pub flags: u8,
+    /// Its key.
+    pub key: &'a [u8],
+    /// Its value.
+    pub value: &'a [u8],
+    /// Its expected value.
+    pub expected: &'a [u8],
+}
+
+/// The operations of a call, if it is a well-formed one of [`OPERATIONS`].
+pub fn operations_of<'a>(args: &[&'a [u8]]) -> Option<Vec<Operation<'a>>> {
+    let (rows, []) = args.strip_prefix(&[OPERATIONS])?.as_chunks() else { return None };
+    let read = |&[head, key, value, expected]: &[&'a [u8]; 4]| {
+        let &[kind, flags] = head else { return None };
+        Some(Operation { kind, flags, key, value, expected })
+    };
+    rows.iter().map(read).collect()
+}
+
 /// Stands in the place of a reply, and says where its bytes are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Handle {
@@ -106,7 +157,6 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// Begins no value of RESP, so no script can return one.
     const SIGN: u8 = b'&';
 
     /// The handle that a call's reply is, if it is one.

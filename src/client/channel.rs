@@ -15,6 +15,7 @@ mod lingering;
 mod nearest;
 mod parting;
 mod reply;
+mod steps;
 mod verdict;
 
 use std::collections::VecDeque;

@@ -3,10 +3,13 @@
 use std::fmt;
 
 use sunstar_base::limits::{
-    CALL_MAX, CLIENT_FRAME_BODY_MAX, FRAME_COMMANDS_MAX, KEY_MAX, VALUE_MAX,
+    CALL_MAX, KEY_MAX, LONG_CALL_MAX, LONG_KEY_MAX, LONG_VALUE_MAX, VALUE_MAX,
 };
+use sunstar_base::stage::ANY_OWNER;
 use sunstar_base::{Sequence, Slot, Time};
-use sunstar_wire::client::{BY_SLOT, EXPECT_ABSENT, Operation, OperationKind, RequestBuilder};
+use sunstar_wire::client::{BY_SLOT, EXPECT_ABSENT, Operation, OperationKind};
+
+use super::long::OPERATION_BYTES;
 
 /// One command on one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,17 +86,17 @@ pub enum Command<'a> {
 /// A command that no server would accept; nothing was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
-    /// The key is empty.
-    #[error("the key is empty: a key has 1 to {KEY_MAX} bytes")]
+    /// No longer returned: a key may be empty.
+    #[error("the key is empty")]
     EmptyKey,
     /// The key is too long.
-    #[error("the key has {0} bytes: a key has 1 to {KEY_MAX} bytes")]
+    #[error("the key has {0} bytes: a key has at most {LONG_KEY_MAX} bytes")]
     KeyTooLong(usize),
     /// The value, or the value expected, is too long.
-    #[error("the value has {0} bytes: a value has at most {VALUE_MAX} bytes")]
+    #[error("the value has {0} bytes: a value has at most {LONG_VALUE_MAX} bytes")]
     ValueTooLong(usize),
     /// A call is too long.
-    #[error("the arguments have {0} bytes together: a call has at most {CALL_MAX} bytes")]
+    #[error("the arguments have {0} bytes together: a call has at most {LONG_CALL_MAX} bytes")]
     CallTooLong(usize),
     /// An atomic batch has no command, or one that reads, or a call.
     #[error("an atomic batch is made of one command or more, none of them a get or a call")]
@@ -104,10 +107,10 @@ pub enum CommandError {
          {{tag}}"
     )]
     CrossSlot(usize),
-    /// An atomic batch does not fit one frame.
+    /// An atomic batch is too long.
     #[error(
-        "the batch has {commands} commands and {bytes} bytes of keys and values: it must fit one \
-         frame, of {FRAME_COMMANDS_MAX} commands and about {CLIENT_FRAME_BODY_MAX} bytes at most"
+        "the batch has {commands} commands and {bytes} bytes of keys and values: with \
+         {OPERATION_BYTES} bytes more for each command, it may have {LONG_CALL_MAX} bytes at most"
     )]
     BatchTooLarge {
         /// How many commands.
@@ -201,12 +204,13 @@ impl<'a> Command<'a> {
                 reads: false,
             },
             Self::Call { key, call, reads } => {
-                Fields { reads, ..plain(OperationKind::Call, key, call) }
+                Fields { reads, expected: ANY_OWNER, ..plain(OperationKind::Call, key, call) }
             }
             Self::CallSlot { slot, call, reads } => {
                 let place = &mut number[..2];
                 place.copy_from_slice(&slot.number().to_le_bytes());
-                Fields { reads, flags: BY_SLOT, ..plain(OperationKind::Call, place, call) }
+                let call = plain(OperationKind::Call, place, call);
+                Fields { reads, flags: BY_SLOT, expected: ANY_OWNER, ..call }
             }
         }
     }
@@ -214,19 +218,28 @@ impl<'a> Command<'a> {
 
 impl Fields<'_> {
     /// Refuses what exceeds the limits of key and value.
+    #[inline]
     pub(super) fn check(&self) -> Result<(), CommandError> {
-        match self.key.len() {
-            0 => return Err(CommandError::EmptyKey),
-            length if length > KEY_MAX => return Err(CommandError::KeyTooLong(length)),
-            _ => {}
+        if self.key.len() > LONG_KEY_MAX {
+            return Err(CommandError::KeyTooLong(self.key.len()));
         }
-        let longest = (self.value.len() + self.tail_length()).max(self.expected.len());
-        match self.kind {
-            OperationKind::Call if longest > CALL_MAX => Err(CommandError::CallTooLong(longest)),
-            OperationKind::Call => Ok(()),
-            _ if longest > VALUE_MAX => Err(CommandError::ValueTooLong(longest)),
-            _ => Ok(()),
+        match (self.kind, self.longest()) {
+            (OperationKind::Call, ..=LONG_CALL_MAX) | (_, ..=LONG_VALUE_MAX) => Ok(()),
+            (OperationKind::Call, length) => Err(CommandError::CallTooLong(length)),
+            (_, length) => Err(CommandError::ValueTooLong(length)),
         }
+    }
+
+    /// Whether a frame takes it as it is, if it takes calls of up to `call_max` bytes.
+    #[inline]
+    pub(super) fn fits_frame(&self, call_max: usize) -> bool {
+        let value_max = if self.kind == OperationKind::Call { CALL_MAX } else { VALUE_MAX };
+        (1..=KEY_MAX).contains(&self.key.len()) && self.longest() <= value_max.min(call_max)
+    }
+
+    #[inline]
+    fn longest(&self) -> usize {
+        (self.value.len() + self.tail_length()).max(self.expected.len())
     }
 
     /// The slot it concerns.
@@ -270,7 +283,7 @@ pub(super) fn check_batch(commands: &[Fields<'_>]) -> Result<(), CommandError> {
         }
     }
     let bytes = commands.iter().map(Fields::size).sum();
-    if RequestBuilder::holds(commands.len(), bytes) {
+    if bytes + commands.len() * OPERATION_BYTES < LONG_CALL_MAX {
         return Ok(());
     }
     Err(CommandError::BatchTooLarge { commands: commands.len(), bytes })
@@ -333,6 +346,11 @@ impl Stray {
     /// How many commands.
     pub(super) const fn len(&self) -> usize {
         self.commands.len()
+    }
+
+    /// That of the first.
+    pub(super) fn kind(&self) -> OperationKind {
+        self.commands[0].kind
     }
 
     /// One for each command.

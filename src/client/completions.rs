@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use super::command::Stray;
 use super::outcome::{Applied, Effect, Evidence, Outcome};
 
 /// The outcome of one submitted command.
@@ -17,6 +18,27 @@ pub struct Completion<'a> {
     pub evidence: Evidence,
 }
 
+/// Tickets from here on, 2^40 of them, are the core's own. Callers count from zero or down from the largest.
+pub(super) const FIRST_STEP: u64 = 0xa5c3_9e00_0000_0000;
+
+/// Whether a ticket is that of a step of a transfer.
+#[inline]
+pub(super) const fn is_step(ticket: u64) -> bool {
+    ticket >> 40 == FIRST_STEP >> 40
+}
+
+/// An outcome that is for a transfer, not for a caller.
+#[derive(Debug)]
+pub(super) struct Step {
+    pub(super) ticket: u64,
+    /// `Applied::value` is empty here.
+    pub(super) outcome: Outcome<'static>,
+    pub(super) evidence: Evidence,
+    pub(super) value: Vec<u8>,
+    /// A caller's command whose answer did not fit its frame. The transfer has yet to begin.
+    pub(super) command: Option<Stray>,
+}
+
 /// A row with its value elsewhere.
 #[derive(Debug)]
 struct Row {
@@ -27,6 +49,8 @@ struct Row {
     value: Range<usize>,
     /// Whether `value` lies in the next buffer, rather than in that of the rows before.
     begins_buffer: bool,
+    /// Whether that buffer was fetched in pieces, and holds no other row's value.
+    is_long: bool,
 }
 
 /// A queue of outcomes.
@@ -39,6 +63,9 @@ pub(super) struct Completions {
     current: Vec<u8>,
     /// Whether the newest rows point into a buffer that `supply` has yet to bring.
     awaits_buffer: bool,
+    /// The value of the row that was taken last, if it is long.
+    long: Option<Range<usize>>,
+    pub(super) steps: Vec<Step>,
 }
 
 impl Completions {
@@ -54,7 +81,23 @@ impl Completions {
         let begins_buffer = !value.is_empty() && !std::mem::replace(&mut self.awaits_buffer, true);
         let place = evidence.place;
         let outcome = Outcome::Applied(Applied { effect, number, value: &[], place });
-        self.rows.push_back(Row { ticket, outcome, evidence, value, begins_buffer });
+        let row = Row { ticket, outcome, evidence, value, begins_buffer, is_long: false };
+        self.rows.push_back(row);
+    }
+
+    /// Queues an execution's answer whose value is a range of a buffer of its own.
+    pub(super) fn applied_in(
+        &mut self,
+        ticket: u64,
+        result: (Effect, i64),
+        evidence: Evidence,
+        (buffer, value): (Vec<u8>, Range<usize>),
+        is_long: bool,
+    ) {
+        self.applied(ticket, result, evidence, value);
+        let row = self.rows.back_mut().expect("pushed just now");
+        row.is_long = is_long && row.begins_buffer;
+        self.supply(|| buffer);
     }
 
     /// Brings the values of the answers that were queued since the last call, if they have any.
@@ -66,13 +109,23 @@ impl Completions {
 
     /// Queues an outcome without a value.
     pub(super) fn failed(&mut self, ticket: u64, outcome: Outcome<'static>, evidence: Evidence) {
-        self.rows.push_back(Row { ticket, outcome, evidence, value: 0..0, begins_buffer: false });
+        if is_step(ticket) {
+            let step = Step { ticket, outcome, evidence, value: Vec::new(), command: None };
+            return self.steps.push(step);
+        }
+        let (begins_buffer, is_long) = (false, false);
+        self.rows.push_back(Row { ticket, outcome, evidence, value: 0..0, begins_buffer, is_long });
     }
 
     /// Takes the oldest.
     #[inline]
     pub(super) fn take(&mut self) -> Option<Completion<'_>> {
-        let Row { ticket, outcome, evidence, value, begins_buffer } = self.rows.pop_front()?;
+        if self.long.take().is_some() {
+            self.current = Vec::new();
+        }
+        let Row { ticket, outcome, evidence, value, begins_buffer, is_long } =
+            self.rows.pop_front()?;
+        self.long = is_long.then(|| value.clone());
         if begins_buffer {
             self.current = self.buffers.pop_front().expect("supplied with its rows");
         }
@@ -83,6 +136,12 @@ impl Completions {
             other => other,
         };
         Some(Completion { ticket, outcome, evidence })
+    }
+
+    /// The buffer of the row that was taken last, if its value is long, and where in it that lies.
+    #[inline]
+    pub(super) fn take_long(&mut self) -> Option<(Vec<u8>, Range<usize>)> {
+        self.long.take().map(|value| (std::mem::take(&mut self.current), value))
     }
 
     #[inline]

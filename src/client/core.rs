@@ -15,6 +15,7 @@ mod local;
 mod map;
 #[cfg(test)]
 mod tests;
+mod transfers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,6 +26,7 @@ use sunstar_wire::client::{Outcome as Fate, ReplyView, parse_reply};
 use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scan, scan};
 use sunstar_wire::handshake::{ClientHelloReply, is_lasting_refusal};
 use sunstar_wire::map::parse_map_reply;
+use transfers::Transfers;
 
 use super::access::Credentials;
 use super::channel::Channel;
@@ -38,6 +40,8 @@ use super::shared::Shared;
 
 #[doc(hidden)]
 pub use super::command::Tail;
+#[doc(hidden)]
+pub use super::long::LongCall;
 pub use super::shared::Counters;
 
 /// What the driver is to do.
@@ -85,6 +89,8 @@ pub struct Core {
     unmapped: Vec<Stray>,
     /// With `Options::in_order`, their slots: other commands on these wait too, so as not to overtake them.
     unmapped_slots: BTreeSet<Slot>,
+    /// Commands and replies that travel in pieces.
+    transfers: Transfers,
     /// The last `Caller::serial` given.
     serial: u64,
     /// Set by `shut_down`: nothing is taken any more.
@@ -114,6 +120,7 @@ impl Core {
             detours: Detours::default(),
             unmapped: Vec::new(),
             unmapped_slots: BTreeSet::new(),
+            transfers: Transfers::default(),
             serial: 0,
             closing: false,
             farewells: BTreeMap::new(),
@@ -130,11 +137,15 @@ impl Core {
         ticket: u64,
         command: Command<'_>,
     ) -> Result<(), CommandError> {
-        self.submit_with_tail(now, ticket, (command, None), None)
+        let mut delta = [0; 8];
+        let fields = command.fields(&mut delta);
+        fields.check()?;
+        self.submit_checked(now, ticket, &[fields]);
+        Ok(())
     }
 
     /// [`submit`](Self::submit) for a command whose value may continue with a `Tail`. `slot`, if given, is the command's,
-    /// and saves hashing its key.
+    /// and saves hashing its key. A [long](Self::is_long) one keeps no order with others, whatever the options say.
     ///
     /// # Errors
     /// As `submit`.
@@ -155,8 +166,12 @@ impl Core {
             self.shared.completions.failed(ticket, outcome, Evidence::default());
             return Ok(());
         }
-        let caller = self.caller(ticket);
-        self.route(slot.unwrap_or_else(|| fields.slot()), &[fields], caller);
+        if fields.fits_frame(self.transfers.call_max) {
+            let caller = self.caller(ticket);
+            self.route(slot.unwrap_or_else(|| fields.slot()), &[fields], caller);
+        } else {
+            self.transfer(ticket, &[fields]);
+        }
         Ok(())
     }
 
@@ -189,7 +204,7 @@ impl Core {
         if self.closing {
             self.reject_all(&[Stray::new(commands, caller)], Rejection::Closed);
         } else {
-            self.route(commands[0].slot(), commands, caller);
+            self.submit_in_order(commands, caller);
         }
     }
 
@@ -320,12 +335,15 @@ impl Core {
             self.queue(position);
         }
         self.give_up_silent();
+        self.resume_transfers();
     }
 
     /// The next thing to do, if any.
     #[inline]
     pub fn poll_action(&mut self) -> Option<Action> {
+        self.transfers.newest = None;
         let is_idle = self.shared.actions.is_empty()
+            && self.shared.completions.steps.is_empty()
             && self.to_pump.is_empty()
             && self.shared.strays.is_empty()
             && !self.shared.map_stale
@@ -391,6 +409,7 @@ impl Core {
         for channel in &mut self.channels {
             self.farewells.extend(channel.shut_down(&mut self.shared));
         }
+        self.end_transfers();
     }
 
     /// Whether nothing more needs to be sent or awaited after `shut_down`.
@@ -415,6 +434,7 @@ impl Core {
 
     fn pump(&mut self) {
         self.route_strays();
+        self.advance_transfers();
         for at in 0..self.to_pump.len() {
             let position = self.to_pump[at];
             let channel = &mut self.channels[position];
@@ -478,6 +498,7 @@ impl Core {
                 let reply = parse_reply(frame).map_err(|_| Distrust)?;
                 let result = self.on_reply(connection, &reply);
                 self.shared.completions.supply(|| reply.values().to_vec());
+                self.advance_transfers();
                 result
             }
             _ => Err(Distrust),

@@ -33,6 +33,9 @@
 //! frame still on its way can happen once the slot is back. While a slot is on its way its commands
 //! wait, others do not.
 //!
+//! A command or a reply that no frame can hold travels in pieces (`core/transfers.rs`). Each piece has the whole
+//! `operation_timeout`, and the command is executed once, when all have arrived.
+//!
 //! Commands outstanding at the same time have no order among each other, of the same key neither: a
 //! later one may be answered while an earlier one is sent again or on. Wait for one before submitting
 //! another that must come later.
@@ -51,6 +54,7 @@ mod completions;
 pub mod core;
 mod detours;
 mod link;
+mod long;
 mod machine;
 mod multi;
 mod options;

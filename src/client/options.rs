@@ -10,7 +10,7 @@ use sunstar_base::limits::FRAME_COMMANDS_MAX;
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// How long a command may take, retries included, before its caller is told that it was
-    /// rejected or that its outcome is unknown.
+    /// rejected or that its outcome is unknown. For one that travels in pieces, how long each piece may take.
     pub operation_timeout: Micros,
     /// How long one frame may go unanswered before its connection is given up and it is sent
     /// elsewhere.

@@ -5,7 +5,7 @@
 
 use sunstar_base::glob::Budget;
 
-use crate::{Access, Channels, Command};
+use crate::{Access, Channels, Command, Id};
 
 /// What a command needs besides the right to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -111,4 +111,21 @@ impl From<Access> for KeyAccess {
     fn from(access: Access) -> Self {
         Self { read: access.contains(Access::ACCESS), write: !access.contains(Access::RO) }
     }
+}
+
+/// The command whose rights a native operation needs, by the number of its kind in `schema/client.fbs`; its arguments,
+/// and how many of them count.
+pub fn command_of_operation(kind: u8, key: &[u8]) -> Option<(&'static Command, [&[u8]; 4], usize)> {
+    let (id, count) = match kind {
+        0 | 6 => (Id::GET, 2),
+        1 => (Id::SET, 2),
+        2 => (Id::APPEND, 2),
+        3 => (Id::DEL, 2),
+        // A compare-and-set also reads.
+        4 => (Id::SET, 4),
+        5 => (Id::INCRBY, 2),
+        _ => return None,
+    };
+    let command = id.command();
+    Some((command, [command.name.as_bytes(), key, b"", b"GET"], count))
 }

@@ -34,13 +34,14 @@ fn many_keys_are_read_in_order_by_one_frame_for_each_group() {
     }
     let frames = client.counters().frames_sent;
     let mut wanted: Vec<&[u8]> = keys.iter().rev().map(Vec::as_slice).collect();
-    wanted.insert(3, b"");
+    let long = vec![0; 64 << 10];
+    wanted.insert(3, &long);
     let answers = client.mget(&wanted);
     assert_eq!(client.counters().frames_sent - frames, 3);
     assert_eq!(answers.len(), wanted.len());
     for (key, answer) in wanted.iter().zip(answers) {
-        if key.is_empty() {
-            assert_eq!(answer, Err(ClientError::Command(CommandError::EmptyKey)));
+        if key.len() == long.len() {
+            assert_eq!(answer, Err(ClientError::Command(CommandError::KeyTooLong(long.len()))));
             continue;
         }
         let written = keys[..60].iter().any(|other| other == key);

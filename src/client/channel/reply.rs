@@ -6,8 +6,10 @@ use sunstar_base::{ConnectionId, Mistake, NodeId, makes};
 use sunstar_wire::client::{Answer, Outcome as Fate, ReplyView, Status};
 
 use super::super::batch::{Batch, BatchState, strays_of};
+use super::super::completions::is_step;
 use super::super::outcome::{Doubt, Evidence, Outcome, Place, Rejection};
 use super::super::shared::{Misplaced, Shared};
+use super::steps::{may_be_long, step_of};
 use super::verdict::Verdict;
 use super::{Channel, Session, TRIES_PER_MEMBER};
 
@@ -173,8 +175,9 @@ impl Channel {
         self.failures = 0;
         let (mut again, mut offset) = (false, 0);
         let evidence = batch.evidence();
-        for ((caller, evidence), (row, value)) in
-            batch.callers.iter().zip(evidence).zip(reply.answers())
+        let mut commands = Vec::new();
+        for (at, ((caller, evidence), (row, value))) in
+            batch.callers.iter().zip(evidence).zip(reply.answers()).enumerate()
         {
             let verdict = Verdict::of(row, &batch);
             again |= verdict.is_again();
@@ -182,6 +185,13 @@ impl Channel {
             let evidence = Evidence { place, ..evidence };
             let range = offset..offset + value.len();
             offset = range.end;
+            if (is_step(caller.ticket) || may_be_long(row, value))
+                && let Some(step) =
+                    step_of((&batch, &mut commands), at, &verdict, (row, value, evidence))
+            {
+                shared.completions.steps.push(step);
+                continue;
+            }
             settle_answer(caller.ticket, evidence, &verdict, (row.number, value, range), shared);
         }
         if again {

@@ -8,6 +8,7 @@ use sunstar_wire::client::{Answer, Status};
 
 use super::super::batch::Batch;
 use super::super::command::Stray;
+use super::super::long::meaning_of;
 use super::super::outcome::{Doubt, Effect, Rejection};
 use super::super::shared::{Misplaced, Shared};
 
@@ -34,9 +35,6 @@ impl Verdict {
     pub(super) fn of(row: Answer, batch: &Batch) -> Self {
         let is_read = batch.identity.is_none();
         match row.status {
-            Status::Ok => Self::Applied(Effect::Done),
-            Status::NotFound => Self::Applied(Effect::NotFound),
-            Status::CompareFailed => Self::Applied(Effect::CompareFailed),
             Status::Waiting => Self::Waiting,
             Status::WrongSlot => {
                 let named = GroupId(u32::try_from(row.number).unwrap_or_default());
@@ -48,13 +46,7 @@ impl Verdict {
                 Self::Again(NoEffect { elsewhere: None })
             }
             Status::ReplyFull | Status::Forgotten => Self::Unknown(Doubt::Forgotten),
-            Status::NotANumber => Self::Rejected(Rejection::NotANumber),
-            Status::Overflow => Self::Rejected(Rejection::Overflow),
-            Status::ValueTooLarge => Self::Rejected(Rejection::ValueTooLarge),
-            Status::MemoryFull => Self::Rejected(Rejection::MemoryFull),
-            Status::Aborted => Self::Rejected(Rejection::Aborted),
-            // Also `WrongType`: released programs match the variants exhaustively.
-            _ => Self::Rejected(Rejection::UnknownCommand),
+            status => meaning_of(status).map_or_else(Self::Rejected, Self::Applied),
         }
     }
 

@@ -56,6 +56,7 @@ impl Core {
             (Purpose::Commands(_), LocalReply::Answers(reply)) => {
                 let result = self.on_reply(connection, &reply.view());
                 self.shared.completions.supply(|| reply.into_values());
+                self.advance_transfers();
                 result
             }
             _ => Err(Distrust),

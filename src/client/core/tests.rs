@@ -9,6 +9,7 @@ mod sharing;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sunstar_base::limits::{LONG_KEY_MAX, LONG_VALUE_MAX};
 use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, Time};
 use sunstar_fake_cluster::cluster::{FakeCluster, Faults};
 
@@ -291,11 +292,11 @@ fn a_frame_takes_no_more_than_it_may() {
 fn a_refused_command_costs_nothing() {
     let mut world = World::new(1, 1, Options::default());
     let mut submit = |command| world.core.submit(Time(0), 1, command);
-    assert_eq!(submit(Command::Get { key: b"" }), Err(CommandError::EmptyKey));
-    let long = vec![0; 1 << 21];
-    assert_eq!(submit(Command::Get { key: &long }), Err(CommandError::KeyTooLong(1 << 21)));
+    let long = vec![0; LONG_VALUE_MAX + 1];
+    let key = &long[..=LONG_KEY_MAX];
+    assert_eq!(submit(Command::Get { key }), Err(CommandError::KeyTooLong(key.len())));
     let put = Command::Put { key: b"k", value: &long };
-    assert_eq!(submit(put), Err(CommandError::ValueTooLong(1 << 21)));
+    assert_eq!(submit(put), Err(CommandError::ValueTooLong(long.len())));
     world.submit(1, Command::Put { key: b"k", value: b"no number" });
     world.run_until(1);
     world.submit(2, Command::Increment { key: b"k", delta: 1 });

@@ -1,21 +1,25 @@
 //! Checks a native client's frames. Each operation needs the rights of the Redis command that does the same.
+//!
+//! No node sees a staged call whole. So a restricted user's rights are written into the step that runs it, for the group
+//! to check. Its calls also get an owner of its own, and it may name no other owner's pieces.
 
 use std::net::SocketAddr;
 
 use sunstar_acl::{Demand, Guard, Login, SessionCipher, User};
 use sunstar_base::call::arguments_of;
+use sunstar_base::limits::CALL_MAX;
+use sunstar_base::stage::{Envelope, Owner, Stage, operations_of};
 use sunstar_base::{AlignedBuf, Freshness, GroupId, Index, NodeId, SessionId, Time};
-use sunstar_commands::Id;
-use sunstar_commands::rights::KeyAccess;
+use sunstar_commands::rights::{KeyAccess, command_of_operation};
 use sunstar_wire::WireError;
 use sunstar_wire::backup::BackupRequest;
 use sunstar_wire::client::{
     Answer, Operation, OperationKind, Operations, Outcome, ReplyBuilder, ReplyHead, Request,
-    RequestBuilder, Status, WriteBatch, encode_close_session, parse_reply, parse_request, route,
+    RequestBuilder, Status, encode_close_session, parse_reply, parse_request, route,
 };
 use sunstar_wire::frame::{Frame, FrameKind, trusted_frames};
 
-use super::rights::{Refusal, check, check_call};
+use super::rights::{Refusal, check, check_call, grants_of};
 
 /// A native client that was let in.
 #[derive(Debug)]
@@ -82,7 +86,7 @@ impl NativeClient {
         };
         match denials {
             Some(answers) => Ok(refused(route(frame)?, Outcome::Denied, answers)),
-            None => self.with_real_session(request),
+            None => self.rewritten(request),
         }
     }
 
@@ -131,27 +135,35 @@ impl NativeClient {
         now: Time,
     ) -> Option<ReplyBuilder> {
         let user = Some(self.login.user()).filter(|_| !self.login.is_unrestricted())?;
-        let refusal =
-            operations.clone().find_map(|operation| check_operation(user, &operation).err())?;
+        let owner = owner_by(self.cipher.as_ref()?);
+        let check = |operation: &Operation<'_>| check_operation((user, owner), operation);
+        let refusal = operations.clone().find_map(|operation| check(&operation).err())?;
         self.log(guard, refusal, now);
         let mut answers = ReplyBuilder::new();
         for operation in operations {
-            let status = if check_operation(user, &operation).is_ok() {
-                Status::Aborted
-            } else {
-                Status::Denied
-            };
+            let status = if check(&operation).is_ok() { Status::Aborted } else { Status::Denied };
             answers.push(Answer { status, number: 0, index: Index::ZERO, position: 0 }, None);
         }
         Some(answers)
     }
 
-    fn with_real_session(&self, request: Request<'_>) -> Result<Screened, WireError> {
+    /// The request with its real session, and its calls with their owner.
+    fn rewritten(&self, request: Request<'_>) -> Result<Screened, WireError> {
         let Some(cipher) = &self.cipher else { return Ok(Screened::Passed) };
-        let mut frame = Vec::new();
+        let (mut frame, whose) = (Vec::new(), (self.login.user(), owner_by(cipher)));
         match request {
             Request::Write(batch) => {
-                encode_write(&batch, cipher.decrypt(batch.group, batch.session), &mut frame)?;
+                let mut builder = rebuild(batch.operations(), whose)?;
+                if batch.atomic {
+                    builder.make_atomic();
+                }
+                let (session, lowest) =
+                    (cipher.decrypt(batch.group, batch.session), batch.lowest_awaited);
+                builder.encode_write(batch.request, batch.group, session, lowest, &mut frame);
+            }
+            Request::Read(batch) if batch.operations().any(|it| it.kind == OperationKind::Call) => {
+                let builder = rebuild(batch.operations(), whose)?;
+                builder.encode_read(batch.request, batch.group, &mut frame);
             }
             Request::CloseSession { request, group, session } => {
                 encode_close_session(request, group, cipher.decrypt(group, session), &mut frame);
@@ -176,44 +188,59 @@ fn refused(
     Screened::Refused(reply)
 }
 
+/// The owner of a restricted user's pieces: the same on every node, and no other user's.
+fn owner_by(cipher: &SessionCipher) -> Owner {
+    (cipher.encrypt(GroupId(0), SessionId(0)).0 | 1).to_le_bytes()
+}
+
 /// The frame is built anew: in a crafted one, the session's bytes could also be part of a key that was checked.
-fn encode_write(
-    batch: &WriteBatch<'_>,
-    session: SessionId,
-    out: &mut Vec<u8>,
-) -> Result<(), WireError> {
-    let mut builder = RequestBuilder::new();
-    if batch.atomic {
-        builder.make_atomic();
-    }
-    for operation in batch.operations() {
-        if !builder.fits(operation.key.len() + operation.value.len() + operation.expected.len()) {
-            return Err(WireError::TooMany {
-                what: "commands",
-                count: batch.len(),
-                max: builder.len(),
-            });
+fn rebuild(
+    operations: Operations<'_>,
+    (user, owner): (&User, Owner),
+) -> Result<RequestBuilder, WireError> {
+    let (mut builder, count) = (RequestBuilder::new(), operations.len());
+    for mut operation in operations {
+        let mut run = None;
+        if operation.kind == OperationKind::Call {
+            let stage = arguments_of(operation.value).and_then(|args| Stage::read(&args));
+            if let Some(Stage::Run(token, envelope)) = stage {
+                let grants = &grants_of(user);
+                run = Some(Stage::Run(token, Envelope { grants, ..envelope }).to_call());
+            }
+            if !operation.expected.is_empty() {
+                operation.expected = &owner;
+            }
+        }
+        let operation = Operation { value: run.as_deref().unwrap_or(operation.value), ..operation };
+        let size = operation.key.len() + operation.value.len() + operation.expected.len();
+        if operation.value.len() > CALL_MAX || !builder.fits(size) {
+            return Err(WireError::TooMany { what: "commands", count, max: builder.len() });
         }
         builder.push(&operation);
     }
-    builder.encode_write(batch.request, batch.group, session, batch.lowest_awaited, out);
-    Ok(())
+    Ok(builder)
 }
 
-fn check_operation(user: &User, operation: &Operation<'_>) -> Result<(), Refusal> {
-    let key = operation.key;
-    match operation.kind {
-        OperationKind::Get | OperationKind::Compare => {
-            check(user, Id::GET.command(), &[b"GET", key])
-        }
-        OperationKind::Put => check(user, Id::SET.command(), &[b"SET", key]),
-        OperationKind::CompareAndSet => check(user, Id::SET.command(), &[b"SET", key, b"", b"GET"]),
-        OperationKind::Append => check(user, Id::APPEND.command(), &[b"APPEND", key]),
-        OperationKind::Delete => check(user, Id::DEL.command(), &[b"DEL", key]),
-        OperationKind::Increment => check(user, Id::INCRBY.command(), &[b"INCRBY", key]),
-        OperationKind::Call if let Some(args) = arguments_of(operation.value) => {
-            check_call(user, &args)
-        }
-        OperationKind::Call | OperationKind::Unknown(_) => Err(Refusal::command(b"(unknown)")),
+fn check_operation(
+    (user, owner): (&User, Owner),
+    operation: &Operation<'_>,
+) -> Result<(), Refusal> {
+    let args = (operation.kind == OperationKind::Call).then(|| arguments_of(operation.value));
+    let Some(args) = args.flatten() else {
+        return check_native(user, operation.kind.number(), operation.key);
+    };
+    if let Some(stage) = Stage::read(&args) {
+        let is_own = stage.token().is_none_or(|token| token.starts_with(&owner));
+        return if is_own { Ok(()) } else { Err(Refusal::command(args[0])) };
     }
+    match operations_of(&args) {
+        Some(all) => all.iter().try_for_each(|it| check_native(user, it.kind, it.key)),
+        None => check_call(user, &args),
+    }
+}
+
+fn check_native(user: &User, kind: u8, key: &[u8]) -> Result<(), Refusal> {
+    let (command, args, count) =
+        command_of_operation(kind, key).ok_or_else(|| Refusal::command(b"(unknown)"))?;
+    check(user, command, &args[..count])
 }

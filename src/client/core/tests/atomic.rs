@@ -67,15 +67,13 @@ fn what_is_no_batch_is_refused_unsent() {
     let (put, get) = (|key| Command::Put { key, value: b"v" }, Command::Get { key: b"{t}" });
     assert_eq!(submit(&[]), Err(CommandError::NotABatch));
     assert_eq!(submit(&[put(b"{t}"), get]), Err(CommandError::NotABatch));
-    assert_eq!(submit(&[put(b"{t}"), put(b"")]), Err(CommandError::EmptyKey));
+    let long = vec![0; LONG_VALUE_MAX];
+    assert_eq!(submit(&[put(b"{t}"), put(&long)]), Err(CommandError::KeyTooLong(long.len())));
     assert_eq!(submit(&[put(b"{t}"), put(b"{t}a"), put(b"t")]), Ok(()));
     assert_eq!(submit(&[put(b"{t}"), put(b"{u}")]), Err(CommandError::CrossSlot(1)));
-    let long = vec![0; 1 << 20];
     let put = Command::Put { key: b"k", value: &long };
-    let bytes = 5 * ((1 << 20) + 1);
-    assert_eq!(submit(&[put; 5]), Err(CommandError::BatchTooLarge { commands: 5, bytes }));
-    let many = vec![Command::Delete { key: b"k" }; (16 << 10) + 1];
-    assert!(matches!(submit(&many), Err(CommandError::BatchTooLarge { .. })));
+    let bytes = 2 * (long.len() + 1);
+    assert_eq!(submit(&[put; 2]), Err(CommandError::BatchTooLarge { commands: 2, bytes }));
 }
 
 /// Leaders change, sessions end, slots go there and back, replies and connections are lost.
