@@ -77,7 +77,7 @@ fn the_format_is_the_documented_one() {
             (time, content.content_hash(), -2)
         );
     }
-    assert!(content.strings(0).eq([(&b"{a}b"[..], &b"2"[..], 0), (b"{a}c", b"3", 503)]));
+    assert!(content.strings(0).eq([(&b"{a}b"[..], b"2".into(), 0), (b"{a}c", b"3".into(), 503)]));
 }
 
 #[test]

@@ -141,7 +141,7 @@ pub enum Status {
     NotANumber = 4,
     /// Increment: the sum leaves the 64-bit range.
     Overflow = 5,
-    /// The value would exceed `VALUE_MAX`; nothing was written.
+    /// The value would exceed the limit, and nothing was written; or a read has met a long string.
     ValueTooLarge = 6,
     /// The sequence lies below what the client still awaits: it was given its result, which is
     /// forgotten; nothing was done this time.

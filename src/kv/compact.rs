@@ -4,6 +4,7 @@
 //! allocator overhead; otherwise it costs one of each.
 
 use super::collection::{Kind, Large};
+use super::long_string::LongString;
 
 /// Bytes held in place, at most.
 pub(super) const INLINE_MAX: usize = 35;
@@ -23,15 +24,21 @@ pub(super) enum Compact {
         end: u8,
         bytes: [u8; INLINE_MAX],
     },
-    /// A large collection is held beside the content.
     Heap {
         kind: Option<Kind>,
         database: u8,
         key: u32,
         end: u32,
         storage: Box<[u8]>,
-        large: Option<Box<Large>>,
+        beside: Option<Box<Beside>>,
     },
+}
+
+/// A value that clones share, which is held beside the content.
+#[derive(Clone)]
+pub(super) enum Beside {
+    Collection(Large),
+    String(LongString),
 }
 
 impl Compact {
@@ -106,26 +113,26 @@ impl Compact {
     }
 
     #[inline]
-    pub(super) fn large(&self) -> Option<&Large> {
-        if let Self::Heap { large, .. } = self { large.as_deref() } else { None }
+    pub(super) fn beside(&self) -> Option<&Beside> {
+        if let Self::Heap { beside, .. } = self { beside.as_deref() } else { None }
     }
 
     #[inline]
-    pub(super) fn large_mut(&mut self) -> Option<&mut Large> {
-        if let Self::Heap { large, .. } = self { large.as_deref_mut() } else { None }
+    pub(super) fn beside_mut(&mut self) -> Option<&mut Beside> {
+        if let Self::Heap { beside, .. } = self { beside.as_deref_mut() } else { None }
     }
 
-    pub(super) fn take_large(&mut self) -> Option<Large> {
-        if let Self::Heap { large, .. } = self { large.take().map(|large| *large) } else { None }
+    pub(super) fn take_beside(&mut self) -> Option<Beside> {
+        if let Self::Heap { beside, .. } = self { beside.take().map(|it| *it) } else { None }
     }
 
-    pub(super) fn set_large(&mut self, new: Large) {
-        if let Self::Heap { large, .. } = self {
-            *large = Some(Box::new(new));
+    pub(super) fn set_beside(&mut self, new: Beside) {
+        if let Self::Heap { beside, .. } = self {
+            *beside = Some(Box::new(new));
         } else {
             *self = Self::on_heap(self.kind(), [self.key(), self.content(), &[]], self.len())
                 .in_database(self.database());
-            self.set_large(new);
+            self.set_beside(new);
         }
     }
 
@@ -137,10 +144,10 @@ impl Compact {
             Self::Inline { kind, end, .. } if new <= INLINE_MAX => {
                 (*kind, *end) = (new_kind, short(new));
             }
-            Self::Heap { kind, end, storage, large, .. }
+            Self::Heap { kind, end, storage, beside, .. }
                 if new > INLINE_MAX && (new..=room_for(new)).contains(&storage.len()) =>
             {
-                (*kind, *end, *large) = (new_kind, long(new), None);
+                (*kind, *end, *beside) = (new_kind, long(new), None);
             }
             _ => {
                 return *self =
@@ -198,7 +205,14 @@ impl Compact {
         }
         let (key, end) = (long(parts[0].len()), long(storage.len()));
         storage.resize(room, 0);
-        Self::Heap { kind, database: 0, key, end, storage: storage.into_boxed_slice(), large: None }
+        Self::Heap {
+            kind,
+            database: 0,
+            key,
+            end,
+            storage: storage.into_boxed_slice(),
+            beside: None,
+        }
     }
 }
 

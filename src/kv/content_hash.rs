@@ -73,6 +73,25 @@ pub(super) fn of_value_range(key: u64, value: &[u8], (start, end): (usize, usize
     words.fold(0, u64::wrapping_add)
 }
 
+/// The hash of `bytes` that stand in a long string from `position` on, a multiple of eight: a sum over the words that are
+/// not zero, so that gaps need not be looked at.
+pub(super) fn of_sparse(position: usize, bytes: &[u8]) -> u64 {
+    let hash = |place: u64, word: u64| if word == 0 { 0 } else { fold(place ^ word, WORD) };
+    let (words, tail) = bytes.as_chunks();
+    let (mut sum, mut place) =
+        (0_u64, (position as u64 / 8).wrapping_mul(PLACE).wrapping_add(FINISH));
+    for &word in words {
+        sum = sum.wrapping_add(hash(place, u64::from_le_bytes(word)));
+        place = place.wrapping_add(PLACE);
+    }
+    if tail.is_empty() { sum } else { sum.wrapping_add(hash(place, word_of(tail))) }
+}
+
+/// What its length adds to that.
+pub(super) const fn of_length(length: usize) -> u64 {
+    (length as u64).wrapping_mul(EXPIRY)
+}
+
 /// The hash of what a key of hash `key` has besides its value: the version, and the expiry if it has one.
 #[inline]
 pub(super) fn of_stamp(key: u64, version: u64, expiry: u64) -> u64 {
@@ -111,6 +130,7 @@ mod tests {
         assert_eq!(of_first(13), 17_130_155_142_815_021_202);
         assert_eq!(of_first(19), 3_560_663_780_393_249_036);
         assert_eq!(of_words(1, &[2, 3]), 10_763_595_839_679_664_797);
+        assert_eq!(of_sparse(8, text).wrapping_add(of_length(27)), 10_932_341_179_113_921_210);
         assert_eq!(of_value(1, text), 10_008_202_055_879_059_329);
     }
 

@@ -17,13 +17,13 @@
 //! A key whose expiry has come is absent. A put ends a key's expiry, an append or an increment keeps it.
 
 use sunstar_base::decimal::{self, Decimal};
-use sunstar_base::limits::VALUE_MAX;
 
 use super::ahead::Located;
 use super::command::{Operation, Status};
 use super::events::{DEL, NEW};
 use super::slot_tables::{KeyCursor, SlotTables};
 use super::table::{Entry, Name};
+use super::text::Text;
 
 /// An operation's outcome and the number that goes with it.
 pub(super) type Outcome = (Status, i64);
@@ -58,12 +58,13 @@ pub(super) fn execute_at(
     if !tables.serves(at.slot) {
         return (Status::WrongSlot, 0);
     }
-    let has_events = tables.recorder.wants_keys();
+    let (has_events, value_max) = (tables.recorder.wants_keys(), tables.moment().value_max());
     let mut cursor = tables.cursor_at(at, Name::of_key(operation.key()));
     if is_wrong_type(operation, || cursor.entry()) {
         return (Status::WrongType, 0);
     }
-    let (outcome, change) = judge(operation, || cursor.value());
+    let (outcome, change) =
+        judge(operation, value_max, || cursor.entry().map(|it| it.text().unwrap_or_default()));
     if has_events {
         change.record(&mut cursor);
     }
@@ -82,19 +83,22 @@ fn is_wrong_type<'e>(operation: &Operation<'_>, entry: impl FnOnce() -> Option<&
 #[inline]
 fn judge<'a, 'h>(
     operation: &Operation<'a>,
-    held: impl Fn() -> Option<&'h [u8]>,
+    value_max: usize,
+    held: impl Fn() -> Option<Text<'h>>,
 ) -> (Outcome, Change<'a>) {
     let refused = |status| ((status, 0), Change::Keep);
     match *operation {
-        Operation::Append { value, .. } => append(held(), value),
+        Operation::Append { value, .. } => append(held(), value, value_max),
         Operation::Delete { .. } if held().is_none() => refused(Status::NotFound),
         Operation::Delete { .. } => ((Status::Ok, 1), Change::Remove),
         Operation::CompareAndSet { expected, .. } | Operation::Compare { expected, .. }
-            if held() != expected =>
+            if !is_expected(held(), expected) =>
         {
             refused(Status::CompareFailed)
         }
-        Operation::Put { value, .. } | Operation::CompareAndSet { value, .. } => put(value),
+        Operation::Put { value, .. } | Operation::CompareAndSet { value, .. } => {
+            put(value, value_max)
+        }
         Operation::Compare { .. } => ((Status::Ok, 0), Change::Keep),
         Operation::Increment { delta, .. } => increment(held(), delta),
         // Calls are carried out by `calls`, and are part of no atomic batch.
@@ -102,25 +106,32 @@ fn judge<'a, 'h>(
     }
 }
 
+fn is_expected(held: Option<Text<'_>>, expected: Option<&[u8]>) -> bool {
+    match (held, expected) {
+        (Some(held), Some(expected)) => held.is(expected),
+        (held, expected) => held.is_none() && expected.is_none(),
+    }
+}
+
 #[inline]
-const fn put(value: &[u8]) -> (Outcome, Change<'_>) {
-    if value.len() > VALUE_MAX {
+const fn put(value: &[u8], value_max: usize) -> (Outcome, Change<'_>) {
+    if value.len() > value_max {
         return ((Status::ValueTooLarge, 0), Change::Keep);
     }
     ((Status::Ok, 0), Change::Put(value))
 }
 
-fn append<'a>(held: Option<&[u8]>, tail: &'a [u8]) -> (Outcome, Change<'a>) {
-    let length = held.map_or(0, <[u8]>::len) + tail.len();
-    if length > VALUE_MAX {
+fn append<'a>(held: Option<Text<'_>>, tail: &'a [u8], value_max: usize) -> (Outcome, Change<'a>) {
+    let length = held.map_or(0, Text::len) + tail.len();
+    if length > value_max {
         return ((Status::ValueTooLarge, 0), Change::Keep);
     }
-    let number = i64::try_from(length).expect("at most VALUE_MAX");
+    let number = i64::try_from(length).expect("at most `value_max`");
     ((Status::Ok, number), Change::Append(tail))
 }
 
-fn increment(held: Option<&[u8]>, delta: i64) -> (Outcome, Change<'static>) {
-    let Some(old) = held.map_or(Some(0), decimal::read) else {
+fn increment(held: Option<Text<'_>>, delta: i64) -> (Outcome, Change<'static>) {
+    let Some(old) = held.map_or(Some(0), |text| decimal::read(text.short()?)) else {
         return ((Status::NotANumber, 0), Change::Keep);
     };
     match old.checked_add(delta) {
@@ -160,34 +171,71 @@ impl Change<'_> {
 
 #[cfg(test)]
 mod tests {
-    use sunstar_base::{Slot, SlotSet};
+    use sunstar_base::limits::VALUE_MAX;
+    use sunstar_base::{ClusterVersion, Slot, SlotSet};
 
     use super::*;
     use crate::ownership::Ownership;
+    use crate::slot_tables::Moment;
 
     /// Runs operations on one key in turn and gives each outcome, then the value.
     fn run(operations: &[Operation<'_>]) -> (Vec<Outcome>, Option<Vec<u8>>) {
+        run_by(ClusterVersion::NEWEST, operations)
+    }
+
+    fn run_by(
+        rules: ClusterVersion,
+        operations: &[Operation<'_>],
+    ) -> (Vec<Outcome>, Option<Vec<u8>>) {
         let mut tables = SlotTables::new(Ownership::new(&SlotSet::full()));
+        tables.set_moment(Moment { rules, ..Moment::default() });
         let outcomes = operations.iter().map(|operation| execute(&mut tables, operation)).collect();
         let key = operations[0].key();
-        (outcomes, tables.live(Slot::of_key(key), Name::of_key(key)).map(|it| it.value().to_vec()))
+        (
+            outcomes,
+            tables
+                .live(Slot::of_key(key), Name::of_key(key))
+                .and_then(Entry::text)
+                .map(Text::to_vec),
+        )
     }
 
     #[test]
     fn the_largest_value_fits_and_no_larger() {
         let (key, value) = (&b"k"[..], vec![b'x'; VALUE_MAX + 1]);
-        let (outcomes, held) = run(&[
-            Operation::Put { key, value: &value },
-            Operation::CompareAndSet { key, expected: None, value: &value },
-            Operation::Append { key, value: &value },
-            Operation::Put { key, value: &value[1..] },
-            Operation::Append { key, value: b"y" },
-            Operation::Append { key, value: b"" },
-        ]);
+        let (outcomes, held) = run_by(
+            ClusterVersion::THIRD,
+            &[
+                Operation::Put { key, value: &value },
+                Operation::CompareAndSet { key, expected: None, value: &value },
+                Operation::Append { key, value: &value },
+                Operation::Put { key, value: &value[1..] },
+                Operation::Append { key, value: b"y" },
+                Operation::Append { key, value: b"" },
+            ],
+        );
         let large = (Status::ValueTooLarge, 0);
         let full = i64::try_from(VALUE_MAX).expect("small");
         assert_eq!(outcomes, [large, large, large, (Status::Ok, 0), large, (Status::Ok, full)]);
         assert_eq!(held.map(|value| value.len()), Some(VALUE_MAX));
+    }
+
+    #[test]
+    fn every_operation_works_on_a_long_string() {
+        let (key, value) = (&b"k"[..], vec![b'1'; VALUE_MAX + 1]);
+        let other = [&value[1..], b"2"].concat();
+        let (outcomes, held) = run(&[
+            Operation::Put { key, value: &value[1..] },
+            Operation::Append { key, value: b"1" },
+            Operation::Increment { key, delta: 1 },
+            Operation::Compare { key, expected: Some(&other) },
+            Operation::Compare { key, expected: Some(b"") },
+            Operation::CompareAndSet { key, expected: Some(&value), value: &other },
+        ]);
+        let (done, failed) = ((Status::Ok, 0), (Status::CompareFailed, 0));
+        let appended = (Status::Ok, (1 << 20) + 1);
+        assert_eq!(outcomes, [done, appended, (Status::NotANumber, 0), failed, failed, done]);
+        assert!(held == Some(other));
     }
 
     #[test]

@@ -143,7 +143,7 @@ impl SlotPieces {
     }
 
     /// The next piece: as a rule of at least `about_bytes`, and longer than that by one key with its
-    /// value or one element at most. `None` after the last one; every round has at least one.
+    /// short value, one element or one block at most. `None` after the last one; every round has at least one.
     pub fn next_piece(&mut self, about_bytes: usize) -> Option<Vec<u8>> {
         self.next?;
         let mut piece = Vec::with_capacity(about_bytes.min(ROOM_MAX));
@@ -153,7 +153,7 @@ impl SlotPieces {
             && (piece.len() == header_bytes || piece.len() < about_bytes)
         {
             self.next = self.write_next(next, about_bytes.saturating_sub(piece.len()), &mut piece);
-            // An unfinished collection has used up the piece's bytes or its time.
+            // An unfinished value has used up the piece's bytes or its time.
             if matches!(self.next, Some(Next::New(.., at)) if at != Progress::default()) {
                 break;
             }

@@ -27,7 +27,7 @@ pub(super) const STEP_MAX: u64 = 64 << 10;
 )]
 pub(super) fn cost_of(entry: &Entry) -> u64 {
     let heap = if entry.len() <= INLINE_MAX { 0 } else { allocated(entry.len() as u64) };
-    KEY_BYTES + heap + expiry_cost(entry) + entry.large().map_or(0, Large::cost)
+    KEY_BYTES + heap + expiry_cost(entry) + entry.shared_cost()
 }
 
 /// The same as cluster versions 1 to 3 count it. They derive a script's work from it, and reply with it.

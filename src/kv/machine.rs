@@ -290,12 +290,12 @@ impl Machine {
         if due_ms == 0 { Ok(answer) } else { Err(WallTime(due_ms.saturating_mul(1_000))) }
     }
 
-    /// The string under `key`; nothing if it holds a collection, or its expiry is not after the latest time stamp.
+    /// The string under `key`; nothing if it holds a collection or a long string, or its expiry is not after the latest time stamp.
     ///
     /// # Errors
     /// [`WrongSlot`] if the group does not serve the key's slot.
     pub fn get(&self, key: &[u8]) -> Result<Option<&[u8]>, WrongSlot> {
-        Ok(self.get_at(Located::of_key(key), key)?.and_then(Entry::string))
+        Ok(self.get_at(Located::of_key(key), key)?.and_then(|entry| entry.text()?.short()))
     }
 
     fn get_at(&self, at: Located, key: &[u8]) -> Result<Option<&Entry>, WrongSlot> {
@@ -305,7 +305,8 @@ impl Machine {
         if read { Ok(value()) } else { Err(WrongSlot) }
     }
 
-    /// The values of several keys, given to `tell` in order; or `NotFound`, `WrongType` or `WrongSlot`.
+    /// The values of several keys, given to `tell` in order; or `NotFound`, `WrongType` or `WrongSlot`; or
+    /// `ValueTooLarge` for a long string, which only a call can read.
     pub fn get_all<'k>(
         &self,
         keys: impl Iterator<Item = &'k [u8]>,
@@ -320,7 +321,10 @@ impl Machine {
             }
             for (at, key) in &next[..count] {
                 tell(match self.get_at(*at, key) {
-                    Ok(Some(entry)) => entry.string().ok_or(Status::WrongType),
+                    Ok(Some(entry)) => entry
+                        .text()
+                        .ok_or(Status::WrongType)
+                        .and_then(|text| text.short().ok_or(Status::ValueTooLarge)),
                     Ok(None) => Err(Status::NotFound),
                     Err(WrongSlot) => Err(Status::WrongSlot),
                 });

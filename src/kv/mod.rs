@@ -29,7 +29,8 @@
 //! way of the content. What decides when a slot moves, and brings pieces from one group to the other, is
 //! not here.
 //!
-//! **Hashes, lists, sets and sorted sets** are values like strings: `collection`.
+//! **Hashes, lists, sets and sorted sets** are values like strings: `collection`. **Long strings** are blocks that
+//! snapshots and replies share: `long_string`. Commands read either kind of string as a `Text`.
 //!
 //! **Whole or not at all.** A call that meets one of its [`Limits`] or its entry's [`Allowance`] of memory is undone
 //! (`calls/whole`, `slot_tables/journal`), and so is an atomic batch of which a command fails (`atomic`).
@@ -74,6 +75,7 @@ mod footprint;
 mod hash_index;
 mod image;
 mod limits;
+mod long_string;
 mod lookups;
 mod machine;
 mod marks;
@@ -90,6 +92,7 @@ mod slot_content;
 mod slot_tables;
 mod snapshot;
 mod table;
+mod text;
 mod waiters;
 
 pub use allowance::Allowance;

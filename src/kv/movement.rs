@@ -184,8 +184,8 @@ impl Machine {
         }
         self.check_place(&header, &arrival)?;
         // Its source goes by that version, so every node knows it.
-        if piece.is_typed {
-            self.raise(ClusterVersion::THIRD);
+        if piece.version() > ClusterVersion::FIRST {
+            self.raise(piece.version());
         }
         for change in piece.changes() {
             match change {

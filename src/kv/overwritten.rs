@@ -86,13 +86,16 @@ pub(super) fn of_table(old: &Table, new: Option<&Table>) -> u64 {
     (cost / samples as u64 * blocks as u64).min(bytes)
 }
 
-/// What an entry costs whose block was copied. The copy of a large collection shares its nodes.
+/// What an entry costs whose block was copied. The copy of a large collection or a long string shares its nodes.
 fn of_entry(old: &Entry, table: &Table) -> u64 {
     let large = old.large().map_or(0, |large| {
         let new = table.named(old.name()).and_then(Entry::large);
         new.map_or_else(|| large.cost(), |new| large.unshared_cost(new))
     });
-    ENTRY_BYTES + old.len() as u64 + large
+    let long = old
+        .long()
+        .map_or(0, |string| string.unshared_cost(table.named(old.name()).and_then(Entry::long)));
+    ENTRY_BYTES + old.len() as u64 + large + long
 }
 
 #[cfg(test)]

@@ -3,8 +3,8 @@
 //!
 //! They come from another node: all of them are looked at before the first one counts.
 
-use sunstar_base::limits::{KEY_MAX, VALUE_MAX};
-use sunstar_base::{Index, Slot, WallTime};
+use sunstar_base::limits::{KEY_MAX, LONG_KEY_MAX, LONG_VALUE_MAX, VALUE_MAX};
+use sunstar_base::{ClusterVersion, Index, Slot, WallTime};
 
 use super::collection::{Form, PART_MAX};
 use super::reader::{CutShort, Reader};
@@ -16,6 +16,9 @@ const FORMAT: u16 = 2;
 
 /// That of a piece with collections, waiters, databases or scripts, which came with cluster version 3.
 const TYPED_FORMAT: u16 = 3;
+
+/// That of a piece with long keys, strings or elements, which came with cluster version 4.
+const LONG_FORMAT: u16 = 4;
 
 /// Where the flags stand.
 const FLAGS_AT: usize = 4;
@@ -43,7 +46,7 @@ pub enum PieceError {
     #[error("it is cut short")]
     Truncated,
     /// The format is another version's.
-    #[error("it has format {0}; this version reads formats {FORMAT} and {TYPED_FORMAT}")]
+    #[error("it has format {0}; this version reads formats {FORMAT} to {LONG_FORMAT}")]
     Format(u16),
     /// There is no such slot.
     #[error("it is of slot {0}, which does not exist")]
@@ -113,7 +116,7 @@ impl Header {
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, PieceError> {
         let format = u16::from_le_bytes(reader.array()?);
-        if format != FORMAT && format != TYPED_FORMAT {
+        if !(FORMAT..=LONG_FORMAT).contains(&format) {
             return Err(PieceError::Format(format));
         }
         let slot = u16::from_le_bytes(reader.array()?);
@@ -157,6 +160,11 @@ impl PiecePlace {
     }
 }
 
+/// The format that bytes say they have.
+pub(super) fn format_of(piece: &[u8]) -> Option<u16> {
+    piece.first_chunk().copied().map(u16::from_le_bytes)
+}
+
 /// Says in a piece that was written that it is the last one of its round.
 pub(super) fn mark_last(piece: &mut [u8]) {
     piece[FLAGS_AT] |= LAST;
@@ -183,9 +191,8 @@ impl<'a> Change<'a> {
             let length = u32::try_from(length).expect("keys and values are far below 4 GiB");
             length.to_le_bytes()
         };
-        if self.is_typed() {
-            out[..2].copy_from_slice(&TYPED_FORMAT.to_le_bytes());
-        }
+        let format = self.format().max(format_of(out).expect("the header is written"));
+        out[..2].copy_from_slice(&format.to_le_bytes());
         match *self {
             Self::Put { name, meta: Meta { version, expiry }, form, value } => {
                 let expires = if expiry == 0 { 0 } else { EXPIRES };
@@ -207,7 +214,8 @@ impl<'a> Change<'a> {
         }
     }
 
-    fn read(reader: &mut Reader<'a>, is_typed: bool) -> Result<Self, PieceError> {
+    fn read(reader: &mut Reader<'a>, format: u16) -> Result<Self, PieceError> {
+        let (is_typed, is_long) = (format >= TYPED_FORMAT, format >= LONG_FORMAT);
         let [kind, flags] = reader.array()?;
         let known = match kind {
             PUT if is_typed => Name::FLAGS | EXPIRES | Form::FLAGS,
@@ -220,7 +228,8 @@ impl<'a> Change<'a> {
             return Err(PieceError::BadFlags(flags));
         }
         let name_of = |bytes| Name::read(flags, bytes).ok_or(PieceError::BadFlags(flags));
-        let key_length = length(reader, KEY_MAX + usize::from(flags & Name::FLAGS > Name::OURS))?;
+        let key_max = if is_long { LONG_KEY_MAX } else { KEY_MAX };
+        let key_length = length(reader, key_max + usize::from(flags & Name::FLAGS > Name::OURS))?;
         if kind == REMOVE {
             return Ok(Self::Remove { name: name_of(reader.take(key_length)?)? });
         }
@@ -234,8 +243,22 @@ impl<'a> Change<'a> {
         let name = name_of(reader.take(key_length)?)?;
         let meta = Meta { version, expiry };
         let value = reader.take(value_length)?;
-        let form = Form::checked(flags, value).ok_or(PieceError::BadCollection)?;
+        let form = Form::checked(flags, value).filter(|form| is_long || !form.is_long());
+        let form = form.ok_or(PieceError::BadCollection)?;
+        if matches!(form, Form::FirstBlocks | Form::NextBlocks) && !name.is_record {
+            length(&mut Reader(value), LONG_VALUE_MAX)?;
+        }
         Ok(Self::Put { name, meta, form, value })
+    }
+
+    /// The oldest format that can hold it.
+    fn format(&self) -> u16 {
+        match *self {
+            _ if self.name().key.len() > KEY_MAX => LONG_FORMAT,
+            Self::Put { form, .. } if form.is_long() => LONG_FORMAT,
+            _ if self.is_typed() => TYPED_FORMAT,
+            _ => FORMAT,
+        }
     }
 
     /// Whether it needs cluster version 3, which also brought the records that never expire.
@@ -265,8 +288,7 @@ fn length(reader: &mut Reader<'_>, max: usize) -> Result<usize, PieceError> {
 /// A piece all of whose bytes are in order.
 pub(super) struct Piece<'a> {
     pub(super) header: Header,
-    /// Whether it needs cluster version 3.
-    pub(super) is_typed: bool,
+    format: u16,
     /// Records, one after another.
     records: &'a [u8],
 }
@@ -279,21 +301,30 @@ impl<'a> Piece<'a> {
     pub(super) fn parse(bytes: &'a [u8]) -> Result<Self, PieceError> {
         let mut reader = Reader(bytes);
         let header = Header::read(&mut reader)?;
-        let (records, is_typed) = (reader.0, bytes.starts_with(&TYPED_FORMAT.to_le_bytes()));
+        let (records, format) = (reader.0, format_of(bytes).expect("the header was read"));
         while !reader.0.is_empty() {
-            let change = Change::read(&mut reader, is_typed)?;
+            let change = Change::read(&mut reader, format)?;
             let name = change.name();
             if !name.is_record && Slot::of_key(name.key) != header.slot {
                 return Err(PieceError::BadKey(header.slot));
             }
         }
-        Ok(Self { header, is_typed, records })
+        Ok(Self { header, format, records })
+    }
+
+    /// The cluster version that it needs.
+    pub(super) const fn version(&self) -> ClusterVersion {
+        match self.format {
+            FORMAT => ClusterVersion::FIRST,
+            TYPED_FORMAT => ClusterVersion::THIRD,
+            _ => ClusterVersion::FOURTH,
+        }
     }
 
     /// What it changes, in order.
     pub(super) fn changes(&self) -> impl Iterator<Item = Change<'a>> {
-        let (mut reader, is_typed) = (Reader(self.records), self.is_typed);
-        std::iter::from_fn(move || Change::read(&mut reader, is_typed).ok())
+        let (mut reader, format) = (Reader(self.records), self.format);
+        std::iter::from_fn(move || Change::read(&mut reader, format).ok())
     }
 }
 

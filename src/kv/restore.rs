@@ -367,7 +367,7 @@ impl Restore {
             && (name.is_record || Slot::of_key(name.key) == slot);
         let mut cursor = self.tables.raw_cursor(slot, name);
         let form = Form::checked(flags, value).ok_or(RestoreError::BadKey(slot))?;
-        if !is_sound || cursor.entry().is_some() != matches!(form, Form::NextPart(_)) {
+        if !is_sound || cursor.entry().is_some() != form.is_further() {
             return Err(RestoreError::BadKey(slot));
         }
         cursor.load(form, value, Meta { version, expiry });

@@ -1,5 +1,7 @@
 //! A slot outside any group, rebuilt from the pieces in a backup.
 
+use std::borrow::Cow;
+
 use sunstar_base::limits::DATABASES;
 use sunstar_base::{Slot, WallTime};
 
@@ -128,9 +130,9 @@ impl SlotContent {
     }
 
     /// The keys of a database that hold strings, each with its value and its expiry in the slot's time, or 0.
-    pub fn strings(&self, database: u8) -> impl Iterator<Item = (&[u8], &[u8], u64)> {
+    pub fn strings(&self, database: u8) -> impl Iterator<Item = (&[u8], Cow<'_, [u8]>, u64)> {
         let keys = self.keys_in(database);
-        keys.filter_map(|entry| Some((entry.key(), entry.string()?, entry.expiry())))
+        keys.filter_map(|entry| Some((entry.key(), entry.text()?.bytes(), entry.expiry())))
     }
 
     /// The earliest expiry of any key or record, in the slot's time.

@@ -13,6 +13,7 @@ mod journal;
 use std::cell::Cell;
 use std::rc::Rc;
 
+use sunstar_base::limits::{KEY_MAX, LONG_KEY_MAX, LONG_VALUE_MAX, VALUE_MAX};
 use sunstar_base::{ClusterVersion, Mistake, SLOT_COUNT, Slot, makes};
 use sunstar_meter as meter;
 
@@ -92,6 +93,18 @@ impl Moment {
     /// Whether keys that are not there may have marks, and versions name their groups.
     pub(super) fn has_marks(self) -> bool {
         self.rules > ClusterVersion::FIRST
+    }
+
+    /// Bytes of a key, at most.
+    #[inline]
+    pub(super) const fn key_max(self) -> usize {
+        if self.rules.has_long_values() { LONG_KEY_MAX } else { KEY_MAX }
+    }
+
+    /// Bytes of a string or an element, at most.
+    #[inline]
+    pub(super) const fn value_max(self) -> usize {
+        if self.rules.has_long_values() { LONG_VALUE_MAX } else { VALUE_MAX }
     }
 }
 

@@ -5,6 +5,7 @@
 use std::ops::Range;
 use std::rc::Rc;
 
+use sunstar_base::limits::KEY_MAX;
 use sunstar_base::{
     ClusterVersion, GroupId, Index, Mistake, Sequence, Slot, Term, WallTime, makes,
 };
@@ -79,7 +80,7 @@ pub struct Snapshot {
     written: u64,
     /// What is to be written next.
     next: Next,
-    /// How much of the next entry is written, if it is a large collection.
+    /// How much of the next entry is written, if it is a large collection or a long string.
     progress: Progress,
 }
 
@@ -292,7 +293,10 @@ impl Snapshot {
                 if from == 0 && self.progress == Progress::default() {
                     encode_slot(out, slot);
                 }
-                let (form, value, rest) = entry.part(None, self.progress, PART_BYTES);
+                // Each part repeats the key.
+                let key_bytes = entry.key().len();
+                let part_bytes = if key_bytes > KEY_MAX { key_bytes } else { PART_BYTES };
+                let (form, value, rest) = entry.part(None, self.progress, part_bytes);
                 encode_entry(out, entry, form, &value);
                 let hash = entry.name().record_hash(form, &value, entry.meta());
                 self.written = self.written.wrapping_add(hash);

@@ -90,7 +90,7 @@ impl Machine {
 
 impl SlotTables {
     pub(super) fn waiter(&self, slot: Slot, name: &[u8]) -> Option<Waiter> {
-        Waiter::decode(self.live(slot, Name::of_record(name))?.value()).ok()
+        Waiter::decode(&self.live(slot, Name::of_record(name))?.text()?.bytes()).ok()
     }
 }
 

@@ -17,7 +17,7 @@ pub(crate) enum Failure {
     Limit(Cow<'static, str>),
     /// The call needs more memory than its entry allows.
     NoRoom(Shortage),
-    /// A value would exceed `VALUE_MAX`.
+    /// A value would be too long.
     TooLarge,
     /// A key is in a slot that the group does not serve.
     Elsewhere,

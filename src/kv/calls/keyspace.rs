@@ -3,7 +3,6 @@
 use std::cell::Cell;
 use std::collections::VecDeque;
 
-use sunstar_base::limits::{KEY_MAX, VALUE_MAX};
 use sunstar_base::scope::Scope;
 use sunstar_base::{ClusterVersion, GroupId, SLOT_COUNT, Slot};
 use sunstar_commands::Command;
@@ -17,9 +16,11 @@ use crate::collection::{Collection, Kind};
 use crate::command::Place;
 use crate::content_hash;
 use crate::limits::Limits;
+use crate::long_string::LongString;
 use crate::marks::Mark;
 use crate::slot_tables::{KeyCursor, SlotTables};
 use crate::table::{Entry, Name};
+use crate::text::Text;
 
 /// Instructions to find a key.
 const LOOKUP_WORK: u64 = 20;
@@ -134,9 +135,9 @@ impl<'a> Keyspace<'a> {
 
     /// Refuses a key that cannot be, or is out of scope.
     pub(crate) fn check_key(&self, key: &[u8]) -> Outcome {
-        if key.len() > KEY_MAX {
-            let length = key.len();
-            return Err(limit(format!("ERR the key has {length} bytes: {KEY_MAX} at most")));
+        let (length, key_max) = (key.len(), self.tables().moment().key_max());
+        if length > key_max {
+            return Err(limit(format!("ERR the key has {length} bytes: {key_max} at most")));
         }
         match Slot::of_key(key) {
             slot if slot == self.slot => Ok(()),
@@ -144,6 +145,18 @@ impl<'a> Keyspace<'a> {
             slot if self.tables().serves(slot) => Ok(()),
             _ => Err(Failure::Elsewhere),
         }
+    }
+
+    /// Refuses a string or an element of so many bytes, if it is too long.
+    #[inline]
+    pub(crate) fn check_length(&self, length: usize) -> Outcome {
+        if length > self.tables().moment().value_max() { Err(Failure::TooLarge) } else { Ok(()) }
+    }
+
+    /// Refuses to build a result of so many bytes beside all that is held, if there is no room for it.
+    pub(crate) fn check_room(&self, bytes: usize) -> Outcome {
+        let tables = self.tables();
+        Ok(self.room.check_running(tables.bytes() + tables.journal_bytes() + bytes as u64)?)
     }
 
     /// The slot of a key that was checked.
@@ -211,7 +224,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// A key's value.
-    pub(crate) fn value(&self, key: &[u8]) -> Result<Option<&[u8]>, Failure> {
+    pub(crate) fn value(&self, key: &[u8]) -> Result<Option<Text<'_>>, Failure> {
         string_of(self.entry(key))
     }
 
@@ -226,7 +239,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// The same of a key's value.
-    pub(crate) fn look_up_value(&self, key: &[u8]) -> Result<Option<&[u8]>, Failure> {
+    pub(crate) fn look_up_value(&self, key: &[u8]) -> Result<Option<Text<'_>>, Failure> {
         string_of(self.look_up(key))
     }
 
@@ -286,7 +299,7 @@ impl<'a> Keyspace<'a> {
 
     /// Bytes of a key's value.
     pub(crate) fn length(&self, key: &[u8]) -> Result<usize, Failure> {
-        Ok(self.value(key)?.map_or(0, <[u8]>::len))
+        Ok(self.value(key)?.map_or(0, Text::len))
     }
 
     /// Whether a key is there.
@@ -307,6 +320,11 @@ impl<'a> Keyspace<'a> {
     /// Sets a key to a value, and leaves its expiry as it is.
     pub(crate) fn put_keeping(&mut self, key: &[u8], value: &[u8]) {
         self.cursor(key).put_keeping(value);
+    }
+
+    /// As [`Self::put`], in constant time unless the string is short.
+    pub(crate) fn put_long(&mut self, key: &[u8], string: LongString, expiry: u64) {
+        self.cursor(key).put_long(string, expiry);
     }
 
     /// Sets a record of ours.
@@ -332,6 +350,11 @@ impl<'a> Keyspace<'a> {
         self.cursor(key).append(tail);
     }
 
+    /// Fills a key's value up with zeros to `length` bytes, which is more than it has.
+    pub(crate) fn lengthen(&mut self, key: &[u8], length: usize) {
+        self.cursor(key).lengthen(length);
+    }
+
     /// Writes over a key's value from byte `at` on, with zeros before it where there is none.
     pub(crate) fn write_at(&mut self, key: &[u8], at: usize, bytes: &[u8]) {
         self.cursor(key).write_at(at, bytes);
@@ -339,8 +362,8 @@ impl<'a> Keyspace<'a> {
 
     /// The same; a value that has these bytes there already has not changed.
     pub(crate) fn write_over(&mut self, key: &[u8], at: usize, bytes: &[u8]) {
-        let held = self.entry(key).and_then(|entry| entry.value().get(at..at + bytes.len()));
-        if held != Some(bytes) || !self.has_marks() {
+        let held = self.entry(key).and_then(Entry::text);
+        if !held.is_some_and(|held| held.has_at(at, bytes)) || !self.has_marks() {
             self.write_at(key, at, bytes);
         }
     }
@@ -431,13 +454,8 @@ impl<'a> Keyspace<'a> {
     }
 }
 
-/// Refuses a value of so many bytes, if it is too long.
-pub(crate) const fn check_length(length: usize) -> Result<(), Failure> {
-    if length > VALUE_MAX { Err(Failure::TooLarge) } else { Ok(()) }
-}
-
-fn string_of(entry: Option<&Entry>) -> Result<Option<&[u8]>, Failure> {
-    entry.map(|entry| entry.string().ok_or(WRONG_TYPE)).transpose()
+fn string_of(entry: Option<&Entry>) -> Result<Option<Text<'_>>, Failure> {
+    entry.map(|entry| entry.text().ok_or(WRONG_TYPE)).transpose()
 }
 
 fn collection_of(entry: Option<&Entry>, kind: Kind) -> Result<Collection<'_>, Failure> {

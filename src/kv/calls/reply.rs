@@ -1,12 +1,15 @@
 //! The reply of a call, in the stored form of [`sunstar_base::resp`]. This adds what is replicated besides the
 //! bytes: what writing them costs, and how many there may be.
 
+use std::ops::Range;
+
 use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_base::resp::{Protocol, Writer};
 use sunstar_meter as meter;
 
 use super::failure::{Failure, fixed_limit};
 use super::float;
+use crate::text::Text;
 
 /// Bytes of a reply with elements, at most. The rest is left for what follows it in a transaction.
 pub(crate) const ELEMENTS_BYTES_MAX: usize = CALL_REPLY_MAX - (32 << 10);
@@ -74,6 +77,21 @@ impl Reply {
     pub(crate) fn bulk(&mut self, bytes: &[u8]) {
         meter::charge_bytes(4, bytes.len());
         self.writer().bulk(bytes);
+    }
+
+    /// A range of a string, as a bulk string.
+    #[inline]
+    pub(crate) fn text(&mut self, text: Text<'_>, range: Range<usize>) {
+        self.bulk(&text.bytes_of(range));
+    }
+
+    /// All of a string, or null.
+    #[inline]
+    pub(crate) fn maybe_text(&mut self, text: Option<Text<'_>>) {
+        match text {
+            Some(text) => self.text(text, 0..text.len()),
+            None => self.null(),
+        }
     }
 
     pub(crate) fn null(&mut self) {

@@ -1,8 +1,9 @@
-//! Trees that nobody refers to any more, freed a few nodes at a time.
+//! Trees and long strings that nobody refers to any more, freed a few nodes at a time.
 //!
 //! The last holder of a large collection may be a key, a snapshot, an export or a dropped slot. So the collection
 //! itself knows where to leave its nodes. This is no part of the replicated state.
 
+use std::any::Any;
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 
@@ -11,7 +12,16 @@ use super::tree::{Node, Tree};
 /// A tree of so many items is freed at once.
 const AT_ONCE: usize = 128;
 
-type Nodes = RefCell<Vec<Rc<Node>>>;
+type Nodes = RefCell<Vec<Waste>>;
+
+enum Waste {
+    Node(Rc<Node>),
+    /// It is freed in one go, which takes as long as for so many nodes.
+    Lump {
+        _held: Rc<dyn Any>,
+        weight: usize,
+    },
+}
 
 /// Nodes that wait to be freed.
 #[derive(Default)]
@@ -39,10 +49,18 @@ impl Garbage {
     /// Frees up to `nodes_max` nodes; returns whether there are more.
     pub(crate) fn free(&self, nodes_max: usize) -> bool {
         let mut nodes = self.0.borrow_mut();
-        for _ in 0..nodes_max {
-            let Some(node) = nodes.pop() else { break };
-            if let Some(Node::Branch(children)) = Rc::into_inner(node) {
-                nodes.extend(children.into_iter().map(|child| child.node));
+        let mut left = nodes_max;
+        while left > 0
+            && let Some(waste) = nodes.pop()
+        {
+            match waste {
+                Waste::Lump { weight, .. } => left = left.saturating_sub(weight),
+                Waste::Node(node) => {
+                    left -= 1;
+                    if let Some(Node::Branch(children)) = Rc::into_inner(node) {
+                        nodes.extend(children.into_iter().map(|child| Waste::Node(child.node)));
+                    }
+                }
             }
         }
         !nodes.is_empty()
@@ -54,7 +72,15 @@ impl Chute {
         if tree.len() > AT_ONCE
             && let Some(nodes) = self.0.upgrade()
         {
-            nodes.borrow_mut().extend(tree.take_root().filter(|root| Rc::strong_count(root) == 1));
+            let root = tree.take_root().filter(|root| Rc::strong_count(root) == 1);
+            nodes.borrow_mut().extend(root.map(Waste::Node));
+        }
+    }
+
+    /// Leaves something that takes as long to free as `weight` nodes.
+    pub(crate) fn discard_lump(&self, lump: Rc<dyn Any>, weight: usize) {
+        if let Some(nodes) = self.0.upgrade() {
+            nodes.borrow_mut().push(Waste::Lump { _held: lump, weight });
         }
     }
 }

@@ -27,7 +27,7 @@ use sunstar_meter as meter;
 pub(crate) use garbage::{Chute, Garbage};
 pub(crate) use large::{Held, Large};
 use leaf::{Item, Key};
-pub(crate) use parts::{Form, PART_MAX, Progress, hash_under};
+pub(crate) use parts::{Form, PART_MAX, Progress, hash_of_string, hash_under, part_of_string};
 pub(crate) use stream::Header;
 pub(crate) use trail::Trail;
 

@@ -11,6 +11,7 @@ use super::leaf::Item;
 use super::packed::{self, Run};
 use super::{Kind, score, stream};
 use crate::content_hash;
+use crate::long_string::{LongString, StringPart};
 
 const PUT: u8 = 1;
 const REMOVE: u8 = 2;
@@ -31,9 +32,12 @@ pub(crate) enum Form {
     FirstPart(Kind),
     /// A part to be applied to what the key holds.
     NextPart(Kind),
+    /// The same two of a long string.
+    FirstBlocks,
+    NextBlocks,
 }
 
-/// The ranks up to which an earlier and a later version have been compared.
+/// The ranks up to which an earlier and a later version have been compared. Of a string, `later` is a block.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
     earlier: usize,
@@ -50,13 +54,27 @@ impl Form {
             Self::Packed(kind) => 0x10 | (kind as u8) << 2,
             Self::FirstPart(kind) => 0x20 | (kind as u8) << 2,
             Self::NextPart(kind) => 0x30 | (kind as u8) << 2,
+            Self::FirstBlocks => 0x64,
+            Self::NextBlocks => 0x74,
         }
+    }
+
+    /// Whether the value applies to what the key holds.
+    pub(crate) const fn is_further(self) -> bool {
+        matches!(self, Self::NextPart(_) | Self::NextBlocks)
+    }
+
+    /// Whether the value needs cluster version 4.
+    pub(crate) const fn is_long(self) -> bool {
+        matches!(self, Self::FirstBlocks | Self::NextBlocks)
     }
 
     /// The form of a value from outside, if the value is well-formed.
     pub(crate) fn checked(flags: u8, mut value: &[u8]) -> Option<Self> {
         let kind = match flags & Self::FLAGS {
             0x60 | 0x70 => Kind::Stream,
+            0x64 => return StringPart::read(value).map(|_| Self::FirstBlocks),
+            0x74 => return StringPart::read(value).map(|_| Self::NextBlocks),
             0x40.. => return None,
             _ => Kind::PACKABLE[usize::from(flags >> 2 & 3)],
         };
@@ -81,6 +99,8 @@ impl Form {
             }
             Self::FirstPart(kind) => hash_under(key, kind, sum_of(kind, value)),
             Self::NextPart(kind) => sum_of(kind, value).wrapping_mul(key | 1),
+            Self::FirstBlocks => hash_of_string(key, StringPart::of(value).hash(true)),
+            Self::NextBlocks => StringPart::of(value).hash(false).wrapping_mul(key | 1),
         }
     }
 
@@ -95,6 +115,27 @@ impl Form {
 /// and renaming looks at no element.
 pub(crate) fn hash_under(key: u64, kind: Kind, sum: u64) -> u64 {
     content_hash::of_words(key, &[kind as u64]).wrapping_add(sum.wrapping_mul(key | 1))
+}
+
+/// The same of a long string.
+pub(crate) fn hash_of_string(key: u64, hash: u64) -> u64 {
+    let form = Form::FirstBlocks.flags().into();
+    content_hash::of_words(key, &[form]).wrapping_add(hash.wrapping_mul(key | 1))
+}
+
+/// As [`Large::part`].
+pub(crate) fn part_of_string(
+    string: &LongString,
+    earlier: Option<&LongString>,
+    at: Progress,
+    about_bytes: usize,
+) -> (Form, Vec<u8>, Option<Progress>) {
+    // Starting again frees the old blocks in steps.
+    let earlier = earlier.filter(|it| it.len() <= string.len());
+    let is_first = earlier.is_none() && at == Progress::default();
+    let (part, next) = string.part(earlier, at.later, about_bytes.min(PART_BYTES));
+    let form = if is_first { Form::FirstBlocks } else { Form::NextBlocks };
+    (form, part, next.map(|later| Progress { later, ..at }))
 }
 
 impl Large {

@@ -3,10 +3,11 @@
 use sunstar_commands::Id;
 
 use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed};
-use crate::calls::keyspace::{Keyspace, check_length};
+use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number};
 use crate::table::Entry;
+use crate::text::Text;
 
 /// An integer's width and whether it has a sign.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -150,8 +151,8 @@ fn operations_of(words: &[&[u8]]) -> Result<Vec<Operation>, Failure> {
 }
 
 /// The bits of an integer as they are in a value that goes on with zeros.
-fn bits_of(value: &[u8], operation: &Operation) -> u64 {
-    let bit = |at: usize| value.get(at / 8).map_or(0, |byte| byte >> (7 - at % 8) & 1);
+fn bits_of(value: Text<'_>, operation: &Operation) -> u64 {
+    let bit = |at: usize| value.byte(at / 8) >> (7 - at % 8) & 1;
     (operation.offset..operation.end()).fold(0, |bits, at| bits << 1 | u64::from(bit(at)))
 }
 
@@ -169,10 +170,10 @@ pub(super) fn bitfield(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
     if let Some(end) = end {
         // As long as the furthest write needs it, be that one carried out or not.
         let bytes = end.div_ceil(8);
-        check_length(bytes)?;
+        space.check_length(bytes)?;
         let held = space.length(args[1])?;
         if bytes > held {
-            space.append(args[1], &vec![0; bytes - held]);
+            space.lengthen(args[1], bytes);
         }
     }
     reply.array(operations.len());
@@ -188,7 +189,7 @@ pub(super) fn bitfield(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
 /// Carries out one operation; the number to be told, or none if it overflows and must not.
 fn perform(space: &mut Keyspace<'_>, key: &[u8], operation: &Operation) -> Option<i64> {
     let width = operation.width;
-    let bits = bits_of(space.entry(key).map_or(&[], Entry::value), operation);
+    let bits = bits_of(space.entry(key).and_then(Entry::text).unwrap_or_default(), operation);
     let held = width.number_of(bits);
     let (number, told) = match operation.action {
         Action::Get => return Some(held),
@@ -211,8 +212,8 @@ fn perform(space: &mut Keyspace<'_>, key: &[u8], operation: &Operation) -> Optio
 /// Writes the low bits of `number`, where the value has bytes for all of them.
 fn write_bits(space: &mut Keyspace<'_>, key: &[u8], operation: &Operation, number: u64) {
     let (first, end) = (operation.offset / 8, operation.end().div_ceil(8));
-    let value = space.entry(key).expect("made long enough before").value();
-    let mut bytes = value[first..end].to_vec();
+    let value = space.entry(key).and_then(Entry::text).expect("made long enough before");
+    let mut bytes = value.bytes_of(first..end).into_owned();
     for place in 0..operation.width.bits as usize {
         let at = operation.offset + place - first * 8;
         let bit = number >> (operation.width.bits as usize - 1 - place) & 1;

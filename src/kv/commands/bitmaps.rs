@@ -1,14 +1,18 @@
 //! Values as rows of bits: bit 0 is the highest of the first byte.
 
+use sunstar_base::limits::VALUE_MAX;
 use sunstar_commands::BitmapCommand;
 use sunstar_meter as meter;
 
 use super::bitfield;
 use super::strings::{nearest_range, range_of};
 use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, fixed_limit};
-use crate::calls::keyspace::{Keyspace, check_length};
+use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::{Args, Handler, Outcome, number};
+use crate::calls::{Args, Handler, Outcome, number, work};
+use crate::long_string::LongString;
+use crate::table::Entry;
+use crate::text::Text;
 
 pub(super) const fn handler(id: BitmapCommand) -> Handler {
     match id {
@@ -24,8 +28,11 @@ pub(super) const fn handler(id: BitmapCommand) -> Handler {
 /// Bits that Redis numbers: those of 512 MiB.
 const BITS_END: u64 = 1 << 32;
 
-/// Bytes of values that one `BITOP` reads, at most: what takes some milliseconds.
+/// Bytes of values that one `BITOP` reads before cluster version 4, at most: what takes some milliseconds.
 const OPERANDS_MAX: usize = 64 << 20;
+
+/// `BITOP` computes so many bytes at a time.
+const STRETCH_BYTES: usize = 64 << 10;
 
 /// A bit's number.
 fn offset_of(text: &[u8]) -> Result<usize, Failure> {
@@ -34,13 +41,14 @@ fn offset_of(text: &[u8]) -> Result<usize, Failure> {
     offset.ok_or(fixed("ERR bit offset is not an integer or out of range"))
 }
 
-fn bit_at(value: &[u8], offset: usize) -> u8 {
-    value.get(offset / 8).map_or(0, |byte| byte >> (7 - offset % 8) & 1)
+const fn bit_of(byte: u8, offset: usize) -> u8 {
+    byte >> (7 - offset % 8) & 1
 }
 
 fn getbit(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let offset = offset_of(args[2])?;
-    reply.integer(bit_at(space.look_up_value(args[1])?.unwrap_or_default(), offset).into());
+    let byte = space.look_up_value(args[1])?.unwrap_or_default().byte(offset / 8);
+    reply.integer(bit_of(byte, offset).into());
     Ok(())
 }
 
@@ -51,10 +59,9 @@ fn setbit(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
         b"1" => 1,
         _ => return Err(fixed("ERR bit is not an integer or out of range")),
     };
-    check_length(offset / 8 + 1)?;
-    let held = space.value(args[1])?.unwrap_or_default();
-    let old = bit_at(held, offset);
-    let byte = held.get(offset / 8).copied().unwrap_or(0);
+    space.check_length(offset / 8 + 1)?;
+    let byte = space.value(args[1])?.unwrap_or_default().byte(offset / 8);
+    let old = bit_of(byte, offset);
     let mask = 0x80 >> (offset % 8);
     let byte = if bit == 1 { byte | mask } else { byte & !mask };
     space.write_over(args[1], offset / 8, &[byte]);
@@ -102,14 +109,20 @@ fn bitcount(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
     }
     let count = bits_of(&args[2..], value.len(), range_of)?.map_or(0, |(first, last)| {
         let (from, to) = (first / 8, last / 8);
-        meter::charge((to - from) as u64 / 8);
-        let all: u32 = value[from..=to].iter().map(|byte| byte.count_ones()).sum();
-        let before = value[from] & !(0xff_u8 >> (first % 8));
-        let behind = value[to] & (0x7f_u8 >> (last % 8));
-        all - before.count_ones() - behind.count_ones()
+        let all: usize = value.blocks(from..to + 1).map(ones_in).sum();
+        let before = value.byte(from) & !(0xff_u8 >> (first % 8));
+        let behind = value.byte(to) & (0x7f_u8 >> (last % 8));
+        all - (before.count_ones() + behind.count_ones()) as usize
     });
-    reply.integer(count.into());
+    reply.count(count);
     Ok(())
+}
+
+fn ones_in(bytes: &[u8]) -> usize {
+    meter::charge((bytes.len() as u64 - 1) / 8);
+    let (words, tail) = bytes.as_chunks();
+    let words = words.iter().map(|&word| u64::from_le_bytes(word).count_ones());
+    words.chain(tail.iter().map(|byte| byte.count_ones())).sum::<u32>() as usize
 }
 
 fn bitpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -133,7 +146,6 @@ fn bitpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     let range_of = if space.is_amended() { nearest_range } else { range_of };
     let range = bits_of(&args[3..], value.len(), range_of)?;
     let found = range.and_then(|range| first_bit(value, bit, range));
-    meter::charge(range.map_or(0, |(first, last)| found.unwrap_or(last) - first) as u64 / 32);
     match found {
         Some(at) => reply.count(at),
         // Zeros go on behind the end, unless an end was named.
@@ -144,63 +156,83 @@ fn bitpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 }
 
 /// The first bit from `first` to `last` that is `bit`.
-fn first_bit(value: &[u8], bit: u8, (first, last): (usize, usize)) -> Option<usize> {
-    let mut at = first;
-    while at <= last {
-        let none = if bit == 1 { 0 } else { 0xff };
-        if at.is_multiple_of(8) && value[at / 8] == none {
-            at += 8;
-        } else if bit_at(value, at) == bit {
-            return Some(at);
-        } else {
-            at += 1;
-        }
-    }
-    None
+fn first_bit(value: Text<'_>, bit: u8, (first, last): (usize, usize)) -> Option<usize> {
+    let (none, mut start) = (if bit == 1 { 0 } else { 0xff }, first / 8 * 8);
+    value.blocks(first / 8..last / 8 + 1).find_map(|block| {
+        let (from, to) = (first.max(start), last.min(start + block.len() * 8 - 1));
+        let bytes = block.iter().zip((start..).step_by(8)).filter(|&(&byte, _)| byte != none);
+        let mut bits =
+            bytes.flat_map(|(&byte, at)| (at..at + 8).filter(move |&at| bit_of(byte, at) == bit));
+        let found = bits.find(|&at| at >= from).filter(|&at| at <= to);
+        meter::charge((found.unwrap_or(to) - from) as u64 / 32);
+        start += block.len() * 8;
+        found
+    })
 }
 
 fn bitop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (target, sources) = (args[2], &args[3..]);
     let name = args[1].to_ascii_uppercase();
-    let join: fn(u8, u8) -> u8 = match &name[..] {
-        b"AND" => |a, b| a & b,
-        b"OR" => |a, b| a | b,
-        b"XOR" => |a, b| a ^ b,
-        b"NOT" if sources.len() == 1 => |a, _| !a,
+    let join: Join = match &name[..] {
+        b"AND" => |result, other| result.iter_mut().zip(other).for_each(|(a, b)| *a &= b),
+        b"OR" => |result, other| result.iter_mut().zip(other).for_each(|(a, b)| *a |= b),
+        b"XOR" => |result, other| result.iter_mut().zip(other).for_each(|(a, b)| *a ^= b),
+        b"NOT" if sources.len() == 1 => {
+            |result, other| result.iter_mut().zip(other).for_each(|(a, b)| *a = !b)
+        }
         b"NOT" => return Err(fixed("ERR BITOP NOT must be called with a single source key.")),
         _ => return Err(SYNTAX),
     };
     sources.iter().try_for_each(|key| space.look_up_value(key).map(drop))?;
     let lengths = sources.iter().flat_map(|key| space.length(key));
     let longest = lengths.max().unwrap_or(0);
-    if longest * sources.len() > OPERANDS_MAX {
+    if longest * sources.len() > OPERANDS_MAX && !space.tables().moment().rules.has_long_values() {
         return Err(fixed_limit("ERR the source keys of one BITOP have more than 64 MiB in all"));
     }
-    let padded = |key: &[u8]| {
-        let mut value = space.entry(key).map_or_else(Vec::new, |entry| entry.value().to_vec());
-        value.resize(longest, 0);
-        value
-    };
-    meter::charge(longest as u64 / 4);
-    let mut result = padded(sources[0]);
-    if name == b"NOT" {
-        for byte in &mut result {
-            *byte = join(*byte, 0);
-        }
-    }
-    for source in &sources[1..] {
-        meter::charge(longest as u64 / 2);
-        let other = space.value(source)?.unwrap_or_default();
-        let other = other.iter().chain(std::iter::repeat(&0));
-        for (byte, other) in result.iter_mut().zip(other) {
-            *byte = join(*byte, *other);
-        }
-    }
-    if result.is_empty() {
+    space.check_room(longest)?;
+    let texts =
+        sources.iter().map(|key| space.entry(key).and_then(Entry::text).unwrap_or_default());
+    let (texts, neutral) = (texts.collect::<Vec<_>>(), if name == b"AND" { 0xff } else { 0 });
+    if longest == 0 {
         space.remove(target);
-    } else {
+    } else if longest <= VALUE_MAX {
+        let result = joined(&texts, 0..longest, neutral, join)?;
         space.put(target, &result, 0);
+    } else {
+        let mut result = LongString::new();
+        for start in (0..longest).step_by(STRETCH_BYTES) {
+            result.append(&joined(
+                &texts,
+                start..longest.min(start + STRETCH_BYTES),
+                neutral,
+                join,
+            )?);
+        }
+        space.put_long(target, result, 0);
     }
     reply.count(longest);
     Ok(())
+}
+
+/// Combines the bytes of a source with those of the result so far.
+type Join = fn(&mut [u8], &[u8]);
+
+/// A range of the result of `BITOP`. Sources go on with zeros.
+fn joined(
+    sources: &[Text<'_>],
+    range: std::ops::Range<usize>,
+    neutral: u8,
+    join: Join,
+) -> Result<Vec<u8>, Failure> {
+    let mut result = vec![neutral; range.len()];
+    for source in sources {
+        meter::charge_bytes(4, range.len());
+        work::check(0)?;
+        let mut rest = &mut result[..];
+        for block in source.blocks(range.start.min(source.len())..range.end.min(source.len())) {
+            join(rest.split_off_mut(..block.len()).expect("the blocks lie in the range"), block);
+        }
+        join(rest, &vec![0; rest.len()]);
+    }
+    Ok(result)
 }

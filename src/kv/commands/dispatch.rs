@@ -2,6 +2,7 @@
 
 use sunstar_base::Slot;
 use sunstar_base::call::arguments_of;
+use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::scope::{Scope, unscoped};
 use sunstar_commands::{CallCommand, Command, Flags, Id};
 use sunstar_meter as meter;
@@ -12,7 +13,7 @@ use super::{
     sorted_sets, streams, strings, transaction, watch,
 };
 use crate::calls::failure::{Failure, unknown_command, wrong_arity};
-use crate::calls::keyspace::{Keyspace, check_length};
+use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Handler, Outcome};
 
@@ -74,8 +75,8 @@ pub(super) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
     }
     space.brings_data |= command.has(Flags::DENYOOM) && !command.has(Flags::NO_NEW_DATA);
     args.keys().try_for_each(|key| space.check_key(key))?;
-    if command.has(Flags::ELEMENTS) {
-        args.iter().try_for_each(|argument| check_length(argument.len()))?;
+    if command.has(Flags::ELEMENTS) && args.iter().any(|argument| argument.len() > VALUE_MAX) {
+        return Err(Failure::TooLarge);
     }
     if space.scope.is_across
         && let Some(key) = args.keys().next()

@@ -13,7 +13,8 @@ use crate::table::Entry;
 pub(super) fn dump(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let entry = space.look_up(args[1]);
     let Some(collection) = entry.and_then(Entry::collection) else {
-        reply.maybe_bulk(entry.map(Entry::value).map(payload::of_string).as_deref());
+        let text = entry.and_then(Entry::text);
+        reply.maybe_bulk(text.map(|text| payload::of_string(&text.bytes())).as_deref());
         return Ok(());
     };
     if collection.size() > ELEMENTS_BYTES_MAX {

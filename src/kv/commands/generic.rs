@@ -11,9 +11,10 @@ use crate::calls::failure::{
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Handler, Outcome, number};
-use crate::collection::{Collection, Large};
+use crate::collection::Collection;
 use crate::footprint::{cost_of, nominal_cost_of};
 use crate::table::Entry;
+use crate::text::Text;
 
 pub(super) const fn handler(id: GenericCommand) -> Handler {
     match id {
@@ -78,7 +79,7 @@ fn rename(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 }
 
 fn move_value(space: &mut Keyspace<'_>, from: &[u8], to: (u8, &[u8])) {
-    let shared = space.entry(from).and_then(Entry::large).map_or(0, Large::cost);
+    let shared = space.entry(from).map_or(0, Entry::shared_cost);
     copy_value(space, from, to);
     let before = space.tables().journal_bytes();
     space.remove(from);
@@ -97,6 +98,9 @@ fn copy_value(space: &mut Keyspace<'_>, from: &[u8], (database, to): (u8, &[u8])
     };
     if let Some(collection) = entry.collection().map(Collection::into_owned) {
         return space.in_database(database, |space| space.store_until(to, collection, expiry));
+    }
+    if let Some(string) = entry.long().cloned() {
+        return space.in_database(database, |space| space.put_long(to, string, expiry));
     }
     let value = entry.value().to_vec();
     space.in_database(database, |space| space.put(to, &value, expiry));
@@ -183,7 +187,7 @@ fn encoding(entry: &Entry) -> &'static [u8] {
     if let Some(collection) = entry.collection() {
         return collection.encoding().as_bytes();
     }
-    let value = entry.value();
+    let Some(value) = entry.text().and_then(Text::short) else { return b"raw" };
     match number::integer(value) {
         Some(_) => b"int",
         None if value.len() <= EMBEDDED_MAX => b"embstr",

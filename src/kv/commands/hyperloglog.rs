@@ -13,6 +13,7 @@ use crate::calls::failure::{Failure, fixed, worded};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Handler, Outcome, work};
+use crate::text::Text;
 
 pub(super) const fn handler(id: HyperLogLogCommand) -> Handler {
     match id {
@@ -65,7 +66,7 @@ fn debug(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
     let (action, was_sparse) = (args[1].to_ascii_uppercase(), !sketch.is_dense());
     match &action[..] {
         b"ENCODING" => reply.simple(if was_sparse { "sparse" } else { "dense" }),
-        b"DECODE" if was_sparse => reply.bulk(describe_runs(value).as_bytes()),
+        b"DECODE" if was_sparse => reply.bulk(describe_runs(&value.bytes()).as_bytes()),
         b"DECODE" => return Err(fixed("ERR HLL encoding is not sparse")),
         b"TODENSE" => reply.integer(was_sparse.into()),
         b"GETREG" => {
@@ -119,7 +120,9 @@ fn union<'a>(space: &'a Keyspace<'_>, keys: &[&[u8]]) -> Result<Sketch<'a>, Fail
     Ok(union)
 }
 
-fn decode(value: Option<&[u8]>) -> Result<Sketch<'_>, Failure> {
+fn decode(value: Option<Text<'_>>) -> Result<Sketch<'_>, Failure> {
+    // No sketch is a long string.
+    let value = value.map(|text| text.short().unwrap_or_default());
     let length = value.map_or(0, <[u8]>::len);
     let sketch = value.map_or(Ok(Sketch::EMPTY), Sketch::decode);
     // Runs are decoded one by one.

@@ -60,6 +60,7 @@ pub(super) fn lcs(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
             "ERR Insufficient memory, failed allocating transient memory for LCS",
         ));
     }
+    let (first, second) = (&*first.bytes(), &*second.bytes());
     let lengths = Lengths::of(first, second);
     let total = lengths.at(first.len(), second.len()) as usize;
     if options.length_only {

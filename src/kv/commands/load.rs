@@ -11,7 +11,7 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number};
 use crate::collection::Form;
-use crate::piece::{Change, Piece};
+use crate::piece::{Change, Piece, format_of};
 use crate::slot_tables::{ORDER, Order};
 
 /// How far a slot's time may be from the date, in milliseconds: over 500 years, and far from any overflow.
@@ -22,6 +22,13 @@ pub(super) fn load(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     check(space, &args, 3)?;
     let date_ahead = number::integer(args[1]).filter(|ms| ms.unsigned_abs() <= DATE_AHEAD_MAX);
     let date_ahead = date_ahead.ok_or(NOT_AN_INTEGER)?;
+    if let Some(format @ (..2 | 4..)) = format_of(args[2])
+        && !space.tables().moment().rules.has_long_values()
+    {
+        // The words of the programs that know no later version: replies are part of the state.
+        let text = format!("it has format {format}; this version reads formats 2 and 3");
+        return Err(worded(format!("ERR bad piece: {text}")));
+    }
     let piece = Piece::parse(args[2]).map_err(|error| worded(format!("ERR bad piece: {error}")))?;
     let slot = space.slot;
     if piece.header.slot != slot || !piece.changes().all(is_loadable) {

@@ -7,6 +7,7 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::number::{self, Decimal};
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
+use crate::text::Text;
 
 /// `INCR`, `DECR`, `INCRBY` and `DECRBY`.
 pub(super) fn count(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -19,7 +20,8 @@ pub(super) fn count(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     } else {
         by
     };
-    let held = space.value(args[1])?.map_or(Some(0), number::integer).ok_or(NOT_AN_INTEGER)?;
+    let held = space.value(args[1])?.map_or(Some(0), |text| number::integer(text.short()?));
+    let held = held.ok_or(NOT_AN_INTEGER)?;
     let overflow = fixed("ERR increment or decrement would overflow");
     let sum = held.checked_add(by).ok_or(overflow)?;
     space.put_keeping(args[1], sum.to_string().as_bytes());
@@ -38,7 +40,8 @@ pub(super) fn count_decimal(
         None if !(space.is_amended() && number::is_infinite(text)) => Err(NOT_A_FLOAT),
         number => Ok(number),
     };
-    let held = read(space.value(args[1])?.unwrap_or(b"0"))?;
+    let held = space.value(args[1])?.map_or(Some(&b"0"[..]), Text::short);
+    let held = read(held.ok_or(NOT_A_FLOAT)?)?;
     let by = read(args[2])?;
     let sum = held.zip(by).and_then(|(held, by)| held.plus(by));
     let sum = sum.ok_or(fixed("ERR increment would produce NaN or Infinity"))?.text();

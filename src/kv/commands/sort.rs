@@ -3,7 +3,6 @@
 use std::ops::Range;
 
 use sunstar_base::Slot;
-use sunstar_base::limits::KEY_MAX;
 use sunstar_commands::Id;
 
 use crate::calls::arguments::{integer, is, magnitude};
@@ -12,6 +11,7 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, float, work};
 use crate::collection::{Collection, Element, Kind};
+use crate::text::Text;
 
 #[derive(Default)]
 struct Options<'a> {
@@ -152,7 +152,8 @@ fn confined<'a>(
         let tag = split(prefix, b"{").and_then(|(_, rest)| split(rest, b"}"));
         tag.is_some_and(|(tag, _)| !tag.is_empty()) && Slot::of_key(prefix) == space.slot
     });
-    if (is_confined || space.sees_all_slots()) && pattern.len() <= KEY_MAX {
+    if (is_confined || space.sees_all_slots()) && pattern.len() <= space.tables().moment().key_max()
+    {
         return Ok(pattern);
     }
     Err(worded(format!("ERR {option} option of SORT denied in Cluster mode.")))
@@ -164,13 +165,14 @@ fn fetch(space: &Keyspace<'_>, pattern: &[u8], element: &[u8]) -> Option<Vec<u8>
     if pattern == b"#" {
         return Some(element.to_vec());
     }
-    let (prefix, rest) = split(pattern, b"*").filter(|_| element.len() <= KEY_MAX)?;
+    let (prefix, rest) =
+        split(pattern, b"*").filter(|_| element.len() <= space.tables().moment().key_max())?;
     let key = |suffix| [prefix, element, suffix].concat();
     match split(rest, b"->").filter(|(_, field)| !field.is_empty()) {
         Some((suffix, field)) => {
             space.look_up_collection(&key(suffix), Kind::Hash).ok()?.get(field).map(Vec::from)
         }
-        None => space.look_up_value(&key(rest)).ok()?.map(Vec::from),
+        None => space.look_up_value(&key(rest)).ok()?.map(Text::to_vec),
     }
 }
 

@@ -11,7 +11,7 @@ use sunstar_rdb::StreamId;
 
 use crate::calls::arguments::{integer, is};
 use crate::calls::failure::{Failure, SYNTAX, fixed, worded, wrong_arity};
-use crate::calls::keyspace::{Keyspace, check_length};
+use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Handler, Outcome, work};
 use crate::collection::Kind::Stream;
@@ -42,7 +42,9 @@ fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     if id == NewId::Exactly(StreamId::ZERO) {
         return Err(fixed("ERR The ID specified in XADD must be greater than 0-0"));
     }
-    check_length(fields.len())?;
+    if fields.len() > sunstar_base::limits::VALUE_MAX {
+        return Err(Failure::TooLarge);
+    }
     let date = space.now_ms().saturating_add_signed(space.date_ahead());
     let added = space.edit(args[1], Stream, |stream| {
         if stream.is_empty() && options.needs_stream {

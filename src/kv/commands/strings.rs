@@ -6,9 +6,10 @@ use sunstar_commands::{Id, StringCommand};
 use super::lifetimes::{Until, expiry_of};
 use super::{lcs, numbers};
 use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, fixed_limit, wrong_arity};
-use crate::calls::keyspace::{Keyspace, check_length};
+use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Handler, Outcome, number};
+use crate::text::Text;
 
 pub(super) const fn handler(id: StringCommand) -> Handler {
     match id {
@@ -35,7 +36,7 @@ pub(super) const fn handler(id: StringCommand) -> Handler {
 }
 
 fn get(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.maybe_bulk(space.look_up_value(args[1])?);
+    reply.maybe_text(space.look_up_value(args[1])?);
     Ok(())
 }
 
@@ -83,11 +84,11 @@ fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let options = Options::read(&args[3..], true, space.is_amended())?;
     let until = options.until.map(|(until, number)| expiry_of(space, until, number, b"set"));
     let until = until.transpose()?;
-    check_length(value.len())?;
+    space.check_length(value.len())?;
     let there = space.has(key);
     let refused = options.only_absent && there || options.only_present && !there;
     if options.get {
-        reply.maybe_bulk(space.look_up_value(key)?);
+        reply.maybe_text(space.look_up_value(key)?);
     } else if refused {
         reply.null();
     } else {
@@ -115,7 +116,7 @@ fn put_until(space: &mut Keyspace<'_>, (key, value): (&[u8], &[u8]), expiry: u64
 }
 
 fn setnx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    check_length(args[2].len())?;
+    space.check_length(args[2].len())?;
     let there = space.has(args[1]);
     if !there {
         space.put(args[1], args[2], 0);
@@ -127,21 +128,21 @@ fn setnx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
 fn setex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let until = if args.id() == Id::SETEX { Until::InSeconds } else { Until::InMillis };
     let expiry = expiry_of(space, until, args[2], args[0])?;
-    check_length(args[3].len())?;
+    space.check_length(args[3].len())?;
     put_until(space, (args[1], args[3]), expiry);
     reply.ok();
     Ok(())
 }
 
 fn getset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    check_length(args[2].len())?;
-    reply.maybe_bulk(space.look_up_value(args[1])?);
+    space.check_length(args[2].len())?;
+    reply.maybe_text(space.look_up_value(args[1])?);
     space.put(args[1], args[2], 0);
     Ok(())
 }
 
 fn getdel(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.maybe_bulk(space.look_up_value(args[1])?);
+    reply.maybe_text(space.look_up_value(args[1])?);
     space.remove(args[1]);
     Ok(())
 }
@@ -150,12 +151,12 @@ fn getex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
     let options = Options::read(&args[2..], false, space.is_amended())?;
     if space.is_amended() && space.value(args[1])?.is_none() {
         // Whatever its expiry was to be.
-        reply.maybe_bulk(space.look_up_value(args[1])?);
+        reply.maybe_text(space.look_up_value(args[1])?);
         return Ok(());
     }
     let until = options.until.map(|(until, number)| expiry_of(space, until, number, b"getex"));
     let until = until.transpose()?;
-    reply.maybe_bulk(space.look_up_value(args[1])?);
+    reply.maybe_text(space.look_up_value(args[1])?);
     match until {
         Some(expiry) if expiry <= space.now_ms() => {
             space.remove(args[1]);
@@ -174,7 +175,7 @@ fn mget(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     }
     reply.array(args.len() - 1);
     for key in &args[1..] {
-        reply.maybe_bulk(space.look_up_value(key).unwrap_or(None));
+        reply.maybe_text(space.look_up_value(key).unwrap_or(None));
     }
     Ok(())
 }
@@ -184,7 +185,7 @@ fn mset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     if !rest.is_empty() {
         return Err(wrong_arity(args[0]));
     }
-    pairs.iter().try_for_each(|[_, value]| check_length(value.len()))?;
+    pairs.iter().try_for_each(|[_, value]| space.check_length(value.len()))?;
     let only_absent = args.id() == Id::MSETNX;
     if only_absent && pairs.iter().any(|[key, _]| space.has(key)) {
         reply.integer(0);
@@ -203,14 +204,14 @@ fn mset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
 
 fn append(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let length = space.length(args[1])? + args[2].len();
-    check_length(length)?;
+    space.check_length(length)?;
     space.append(args[1], args[2]);
     reply.count(length);
     Ok(())
 }
 
 fn strlen(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.count(space.look_up_value(args[1])?.map_or(0, <[u8]>::len));
+    reply.count(space.look_up_value(args[1])?.map_or(0, Text::len));
     Ok(())
 }
 
@@ -219,7 +220,7 @@ fn getrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
     let end = number::integer(args[3]).ok_or(NOT_AN_INTEGER)?;
     let value = space.look_up_value(args[1])?.unwrap_or_default();
     let range = range_of((start, end), value.len());
-    reply.bulk(range.map_or(&[][..], |(first, last)| &value[first..=last]));
+    reply.text(value, range.map_or(0..0, |(first, last)| first..last + 1));
     Ok(())
 }
 
@@ -243,7 +244,7 @@ fn setrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
     let offset = usize::try_from(offset).map_err(|_| fixed("ERR offset is out of range"))?;
     space.value(args[1])?;
     if !args[3].is_empty() {
-        check_length(offset.saturating_add(args[3].len()))?;
+        space.check_length(offset.saturating_add(args[3].len()))?;
         space.write_at(args[1], offset, args[3]);
     }
     reply.count(space.length(args[1])?);

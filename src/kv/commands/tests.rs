@@ -2,6 +2,7 @@
 
 mod blocking;
 mod collections;
+mod long_strings;
 mod recorded;
 mod scopes;
 mod scripts;
@@ -364,7 +365,7 @@ fn reads_change_nothing_and_writes_are_unknown_between_entries() {
 
 #[test]
 fn values_too_large_are_refused_and_change_nothing() {
-    let mut host = Host::new();
+    let mut host = Host::of_version(ClusterVersion::THIRD);
     let mut status = |args: &[&[u8]]| {
         let call = call_of(args);
         let answer = host.entry(Operation::Call { slot: slot(), call: &call });

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sunstar_base::limits::{SESSION_WINDOW_MAX, VALUE_MAX};
+use sunstar_base::limits::{LONG_VALUE_MAX, SESSION_WINDOW_MAX};
 use sunstar_base::{Bytes, GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime};
 
 use crate::{
@@ -420,7 +420,7 @@ impl Model {
             }
             Operation::Call { .. } => unreachable!("histories of calls are another test's"),
         };
-        if new.len() > VALUE_MAX {
+        if new.len() > LONG_VALUE_MAX {
             return (Status::ValueTooLarge, 0);
         }
         self.keys.insert(key, new);

@@ -12,7 +12,9 @@ use crate::collection::{Collection, Form, Kind};
 use crate::content_hash::{of_value_end, of_value_range};
 use crate::events::{Label, Touch};
 use crate::footprint::{cost_of, nominal_cost_of};
+use crate::long_string::LongString;
 use crate::table::{Entry, Meta, Name};
+use crate::text::Text;
 
 /// Instructions to add, change or remove an entry, besides hashing its bytes.
 const CHANGE_WORK: u64 = 25;
@@ -71,10 +73,10 @@ impl KeyCursor<'_> {
         Some(table.entry(position).expect("the key was found there"))
     }
 
-    /// The key's value.
+    /// The length of the key's string; 0 if it has none.
     #[inline]
-    pub(crate) fn value(&self) -> Option<&[u8]> {
-        self.entry().map(Entry::value)
+    fn length(&self) -> usize {
+        self.entry().and_then(Entry::text).map_or(0, Text::len)
     }
 
     /// Sets the value; the key has no expiry then.
@@ -99,10 +101,27 @@ impl KeyCursor<'_> {
     /// Sets value, version and expiry.
     #[inline]
     pub(crate) fn put_as(&mut self, value: &[u8], meta: Meta) {
+        if value.len() > self.name.flat_max() {
+            return self.put_long_as(LongString::of(value), meta);
+        }
         if self.position.is_none() {
             return self.insert(value, meta);
         }
         self.rewrite(|entry| entry.set(value, meta));
+    }
+
+    /// Sets value and expiry, in constant time unless the string is short.
+    pub(crate) fn put_long(&mut self, string: LongString, expiry: u64) {
+        self.put_long_as(string, Meta { version: self.tables.moment.version, expiry });
+    }
+
+    #[inline(never)]
+    fn put_long_as(&mut self, string: LongString, meta: Meta) {
+        if string.len() <= self.name.flat_max() {
+            return self.put_as(&Text::Long(&string).bytes(), meta);
+        }
+        let chute = self.tables.discarded.chute();
+        self.rewrite(|entry| entry.set_long(string, meta, chute));
     }
 
     /// Takes in the value of a record in a snapshot or a piece.
@@ -228,12 +247,15 @@ impl KeyCursor<'_> {
 
     /// Puts `tail` behind the value; an absent key counts as an empty value. The expiry stays.
     pub(crate) fn append(&mut self, tail: &[u8]) {
-        let version = self.tables.moment.version;
+        let (version, held) = (self.tables.moment.version, self.length());
+        if self.is_long_with(held + tail.len()) {
+            return self.write_long(held, tail);
+        }
         if self.position.is_none() {
             return self.insert(tail, Meta { version, expiry: 0 });
         }
         meter::charge_bytes(CHANGE_WORK, tail.len());
-        self.record(|it| Step::Appended { length: it.value().len(), version: it.meta().version });
+        self.record(|it| Step::Appended { length: held, version: it.meta().version });
         self.change(|entry, hash| {
             let (old, expiry) = (entry.value().len(), entry.expiry());
             let part = |entry: &Entry| {
@@ -249,8 +271,10 @@ impl KeyCursor<'_> {
     /// Writes over the value from byte `at` on; a value that ends before is filled up with zeros. The
     /// expiry stays.
     pub(crate) fn write_at(&mut self, at: usize, bytes: &[u8]) {
-        let held = self.value().map_or(0, <[u8]>::len);
-        let end = at + bytes.len();
+        let (held, end) = (self.length(), at + bytes.len());
+        if self.is_long_with(end) {
+            return self.write_long(at, bytes);
+        }
         if end > held || self.position.is_none() {
             self.append(&vec![0; end.saturating_sub(held)]);
         }
@@ -266,9 +290,49 @@ impl KeyCursor<'_> {
                 (Cost::of(entry), words.wrapping_add(entry.stamp_hash(hash)), entry.expiry())
             };
             let before = part(entry);
-            entry.value_mut()[at..end].copy_from_slice(bytes);
-            entry.set_version(version);
+            entry.overwrite(at, bytes, version);
             (before, part(entry))
+        });
+    }
+
+    /// Fills the value up with zeros to `length` bytes, which is more than it has.
+    pub(crate) fn lengthen(&mut self, length: usize) {
+        if self.is_long_with(length) {
+            self.write_long(length, &[]);
+        } else {
+            self.append(&vec![0; length - self.length()]);
+        }
+    }
+
+    /// Whether the value is a long string once it has at least so many bytes.
+    #[inline]
+    fn is_long_with(&self, length: usize) -> bool {
+        length > self.name.flat_max() || self.entry().and_then(Entry::long).is_some()
+    }
+
+    #[inline(never)]
+    fn write_long(&mut self, at: usize, bytes: &[u8]) {
+        let text = self.entry().and_then(Entry::text).unwrap_or_default();
+        if let Text::Short(short) = text {
+            let mut string = LongString::of(short);
+            string.write_at(at, bytes);
+            return self.put_long(string, self.expiry());
+        }
+        let (version, length, end) = (self.tables.moment.version, text.len(), at + bytes.len());
+        meter::charge(CHANGE_WORK);
+        if end >= length {
+            self.record(|entry| Step::Appended { length, version: entry.meta().version });
+        }
+        if at < length {
+            self.record(|entry| {
+                let bytes = entry.text().unwrap_or_default().bytes_of(at..end.min(length)).into();
+                Step::Overwritten { at, bytes, version: entry.meta().version }
+            });
+        }
+        self.change(|entry, hash| {
+            let before = whole(entry, hash);
+            entry.overwrite(at, bytes, version);
+            (before, whole(entry, hash))
         });
     }
 

@@ -167,7 +167,7 @@ impl SlotTables {
         self.journal.bytes
     }
 
-    /// A collection of this cost has gone from one key to another. It shares its nodes with the journal's.
+    /// A value of this cost has gone from one key to another. It shares its nodes with the journal's.
     pub(crate) const fn note_shared(&mut self, cost: u64) {
         self.journal.bytes = self.journal.bytes.saturating_sub(cost);
     }
@@ -254,10 +254,7 @@ fn undo_change(entry: &mut Entry, step: Step) {
             entry.restamp(meta);
         }
         Step::Appended { length, version } => entry.truncate(length, version),
-        Step::Overwritten { at, bytes, version } => {
-            entry.value_mut()[at..][..bytes.len()].copy_from_slice(&bytes);
-            entry.set_version(version);
-        }
+        Step::Overwritten { at, bytes, version } => entry.overwrite(at, &bytes, version),
         Step::Edited { trail, version } => {
             trail.undo(entry.large_in_place().expect("it was large"));
             entry.set_version(version);

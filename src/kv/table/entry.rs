@@ -2,12 +2,15 @@
 
 use std::borrow::Cow;
 
-use sunstar_base::limits::DATABASES;
+use sunstar_base::limits::{DATABASES, VALUE_MAX};
 
 use crate::collection::{
-    Chute, Collection, Form, Held, Kind, Large, Progress, Storage, hash_under,
+    Chute, Collection, Form, Held, Kind, Large, PART_MAX, Progress, Storage, hash_of_string,
+    hash_under, part_of_string,
 };
-use crate::compact::Compact;
+use crate::compact::{Beside, Compact};
+use crate::long_string::{LongString, StringPart};
+use crate::text::Text;
 use crate::{content_hash, marks};
 
 /// Seed of the keys' hashes; their order in a table does not depend on it.
@@ -77,16 +80,17 @@ impl Entry {
         self.bytes.key()
     }
 
-    /// A string, or the bytes of a small collection.
+    /// A short string, or the bytes of a small collection. Where a string may be long, ask for its [`Self::text`].
     #[inline]
     pub(crate) fn value(&self) -> &[u8] {
-        &self.bytes.content()[self.head_bytes()..]
+        debug_assert!(self.long().is_none(), "a long string is read as a short one");
+        self.flat()
     }
 
-    /// The value, to be changed where it is.
-    pub(crate) fn value_mut(&mut self) -> &mut [u8] {
-        let head = self.head_bytes();
-        &mut self.bytes.content_mut()[head..]
+    /// What it holds of its value in its own bytes.
+    #[inline]
+    fn flat(&self) -> &[u8] {
+        &self.bytes.content()[self.head_bytes()..]
     }
 
     /// Key and name.
@@ -157,13 +161,35 @@ impl Entry {
 
     /// The value, if it is a string.
     #[inline]
-    pub(crate) fn string(&self) -> Option<&[u8]> {
-        self.kind().is_none().then(|| self.value())
+    pub(crate) fn text(&self) -> Option<Text<'_>> {
+        self.kind()
+            .is_none()
+            .then(|| self.long().map_or_else(|| Text::Short(self.flat()), Text::Long))
+    }
+
+    #[inline]
+    pub(crate) fn long(&self) -> Option<&LongString> {
+        if let Some(Beside::String(string)) = self.bytes.beside() { Some(string) } else { None }
+    }
+
+    /// Its long string, to be changed where it is.
+    pub(crate) fn long_mut(&mut self) -> Option<&mut LongString> {
+        if let Some(Beside::String(string)) = self.bytes.beside_mut() { Some(string) } else { None }
     }
 
     #[inline]
     pub(crate) fn large(&self) -> Option<&Large> {
-        self.bytes.large()
+        if let Some(Beside::Collection(large)) = self.bytes.beside() { Some(large) } else { None }
+    }
+
+    /// The memory of a value that its clones share: a large collection or a long string.
+    #[inline]
+    pub(crate) fn shared_cost(&self) -> u64 {
+        match self.bytes.beside() {
+            None => 0,
+            Some(Beside::Collection(large)) => large.cost(),
+            Some(Beside::String(string)) => string.cost(),
+        }
     }
 
     #[inline]
@@ -177,13 +203,13 @@ impl Entry {
     /// The tree of its large collection, to be changed where it is.
     #[inline]
     pub(crate) fn large_in_place(&mut self) -> Option<&mut Large> {
-        self.bytes.large_mut()
+        if let Some(Beside::Collection(it)) = self.bytes.beside_mut() { Some(it) } else { None }
     }
 
     /// The same as a collection.
     #[inline]
     pub(crate) fn large_mut(&mut self) -> Option<Collection<'_>> {
-        let large = self.bytes.large_mut()?;
+        let large = self.large_in_place()?;
         Some(Collection::of(large.kind(), Storage::Large(Held::InPlace(large))))
     }
 
@@ -198,22 +224,37 @@ impl Entry {
     fn set_large(&mut self, mut large: Large, meta: Meta, chute: Chute) {
         large.discard_into(chute);
         self.set_typed(Some(large.kind()), &[], meta);
-        self.bytes.set_large(large);
+        self.bytes.set_beside(Beside::Collection(large));
+    }
+
+    /// Holds a string that is longer than [`Name::flat_max`].
+    pub(crate) fn set_long(&mut self, mut string: LongString, meta: Meta, chute: Chute) {
+        string.discard_into(chute);
+        self.set(&[], meta);
+        self.bytes.set_beside(Beside::String(string));
     }
 
     /// Takes in the value of a record in a snapshot or a piece.
     pub(crate) fn load(&mut self, form: Form, value: &[u8], meta: Meta, chute: Chute) {
-        let mut large = match form {
-            Form::String => return self.set(value, meta),
-            Form::Packed(kind) => return self.set_typed(Some(kind), value, meta),
-            Form::FirstPart(kind) => Large::new(kind),
-            Form::NextPart(kind) => {
-                let held = self.bytes.take_large().filter(|held| held.kind() == kind);
-                held.unwrap_or_else(|| Large::new(kind))
+        let held = self.bytes.take_beside().filter(|_| form.is_further());
+        match form {
+            Form::String => self.set(value, meta),
+            Form::Packed(kind) => self.set_typed(Some(kind), value, meta),
+            Form::FirstPart(kind) | Form::NextPart(kind) => {
+                let mut large = match held {
+                    Some(Beside::Collection(held)) if held.kind() == kind => held,
+                    _ => Large::new(kind),
+                };
+                large.apply(value);
+                self.set_large(large, meta, chute);
             }
-        };
-        large.apply(value);
-        self.set_large(large, meta, chute);
+            Form::FirstBlocks | Form::NextBlocks => {
+                let mut string =
+                    if let Some(Beside::String(held)) = held { held } else { LongString::new() };
+                string.apply(StringPart::of(value));
+                self.set_long(string, meta, chute);
+            }
+        }
     }
 
     /// The value of its next such record, and where to go on: see [`Large::part`].
@@ -224,8 +265,15 @@ impl Entry {
         at: Progress,
         about_bytes: usize,
     ) -> (Form, Cow<'_, [u8]>, Option<Progress>) {
-        let Some(large) = self.large() else { return (self.form(), self.value().into(), None) };
-        let (form, part, next) = large.part(earlier.and_then(Self::large), at, about_bytes);
+        let (form, part, next) = match self.bytes.beside() {
+            None => return (self.form(), self.flat().into(), None),
+            Some(Beside::Collection(large)) => {
+                large.part(earlier.and_then(Self::large), at, about_bytes)
+            }
+            Some(Beside::String(string)) => {
+                part_of_string(string, earlier.and_then(Self::long), at, about_bytes)
+            }
+        };
         (form, part.into(), next)
     }
 
@@ -243,16 +291,29 @@ impl Entry {
 
     /// Has only the first `length` bytes of its value, and another version.
     pub(crate) fn truncate(&mut self, length: usize, version: u64) {
-        self.bytes.truncate(self.head_bytes() + length);
+        match self.long_mut() {
+            Some(string) => string.resize(length),
+            None => self.bytes.truncate(self.head_bytes() + length),
+        }
+        self.set_version(version);
+    }
+
+    /// Has other bytes within its value, and another version.
+    pub(crate) fn overwrite(&mut self, at: usize, bytes: &[u8], version: u64) {
+        let head = self.head_bytes();
+        match self.long_mut() {
+            Some(string) => string.write_at(at, bytes),
+            None => self.bytes.content_mut()[head + at..][..bytes.len()].copy_from_slice(bytes),
+        }
         self.set_version(version);
     }
 
     /// Has another version and expiry.
     pub(crate) fn restamp(&mut self, meta: Meta) {
-        let (value, large) = (self.value().to_vec(), self.bytes.take_large());
+        let (value, beside) = (self.flat().to_vec(), self.bytes.take_beside());
         self.set_typed(self.kind(), &value, meta);
-        if let Some(large) = large {
-            self.bytes.set_large(large);
+        if let Some(beside) = beside {
+            self.bytes.set_beside(beside);
         }
     }
 
@@ -286,12 +347,12 @@ impl Entry {
     /// The same, its name's hash being known.
     #[inline]
     pub(crate) fn content_hash_under(&self, hash: u64) -> u64 {
-        self.hash_by(hash, Large::hash)
+        self.hash_by(hash, Large::hash, LongString::hash)
     }
 
     /// The same, by looking at every element.
     pub(crate) fn recomputed_content_hash(&self) -> u64 {
-        self.hash_by(self.hash(), Large::recomputed_hash)
+        self.hash_by(self.hash(), Large::recomputed_hash, LongString::recomputed_hash)
     }
 
     #[inline(always)]
@@ -299,10 +360,16 @@ impl Entry {
         clippy::inline_always,
         reason = "twice in every write, and the parts share their branches"
     )]
-    fn hash_by(&self, hash: u64, sum: impl Fn(&Large) -> u64) -> u64 {
-        let value = match self.large() {
-            Some(large) => hash_under(hash, large.kind(), sum(large)),
-            None => self.form().hash(hash, self.value()),
+    fn hash_by(
+        &self,
+        hash: u64,
+        of_large: impl Fn(&Large) -> u64,
+        of_long: impl Fn(&LongString) -> u64,
+    ) -> u64 {
+        let value = match self.bytes.beside() {
+            None => self.form().hash(hash, self.flat()),
+            Some(Beside::Collection(large)) => hash_under(hash, large.kind(), of_large(large)),
+            Some(Beside::String(string)) => hash_of_string(hash, of_long(string)),
         };
         value.wrapping_add(self.stamp_hash(hash))
     }
@@ -316,7 +383,9 @@ impl Entry {
 
     /// Whether all of it is the same in `other`, which has its name.
     pub(crate) fn is_alike(&self, other: &Self) -> bool {
-        let outline = |it: &Self| (it.stamp, it.kind(), it.large().map(Large::hash));
+        let outline = |it: &Self| {
+            (it.stamp, it.kind(), it.large().map(Large::hash), it.long().map(LongString::hash))
+        };
         outline(self) == outline(other) && self.bytes.content() == other.bytes.content()
     }
 }
@@ -377,11 +446,19 @@ impl<'a> Name<'a> {
     /// What a record in a snapshot or a piece adds to the content hash, unless it replaces something.
     pub(crate) fn record_hash(&self, form: Form, value: &[u8], meta: Meta) -> u64 {
         let key = self.hash();
-        let stamp = match form {
-            Form::NextPart(_) => 0,
-            _ => content_hash::of_stamp(key, meta.version, meta.expiry),
+        let stamp = if form.is_further() {
+            0
+        } else {
+            content_hash::of_stamp(key, meta.version, meta.expiry)
         };
         form.hash(key, value).wrapping_add(stamp)
+    }
+
+    /// A string of more bytes under it is a long one. Cluster versions 1 to 3 could not hold such a string, so theirs
+    /// keep their hashes and formats.
+    #[inline]
+    pub(crate) const fn flat_max(&self) -> usize {
+        if self.is_record { PART_MAX } else { VALUE_MAX }
     }
 
     /// Whether it is a record that connected clients rely on: of `WATCH`, or of a blocking command.

@@ -70,7 +70,7 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
         for database in content.databases() {
             writer.select(database);
             for (key, value, expiry) in content.strings(database) {
-                writer.string(key, value, date(expiry)).map_err(unwritable)?;
+                writer.string(key, &value, date(expiry)).map_err(unwritable)?;
             }
             for (key, value, expiry) in content.collections(database) {
                 writer.collection(key, &value, date(expiry)).map_err(unwritable)?;

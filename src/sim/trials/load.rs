@@ -1,7 +1,7 @@
 //! What takes a trial to a limit, and which limits it may meet.
 
 use fastrand::Rng;
-use sunstar_base::limits::{KEY_MAX, VALUE_MAX};
+use sunstar_base::limits::{KEY_MAX, LONG_KEY_MAX, LONG_VALUE_MAX, VALUE_MAX};
 use sunstar_kv::Limits;
 
 use crate::shape::Shape;
@@ -95,8 +95,9 @@ impl Load {
         let is_cheap = work <= SLICES_MAX * slice_work && random.u64(..work) < MEAN_WORK_MAX;
         let bulk = near(reply_max) - bulk_overhead(reply_max);
         match choice {
-            0 | 1 => Self::Value { length: near(VALUE_MAX) },
-            2 => Self::Key { length: near(KEY_MAX) },
+            0 => Self::Value { length: near(VALUE_MAX) },
+            1 => Self::Value { length: [VALUE_MAX + 1, 3 * VALUE_MAX, LONG_VALUE_MAX + 1][step] },
+            2 => Self::Key { length: [KEY_MAX - 1, KEY_MAX, LONG_KEY_MAX + 1][step] },
             3 | 4 if is_cheap && work < CHURN_WORK_MAX => {
                 Self::Churn { rounds: work.div_ceil(CHURN_WORK) }
             }
@@ -135,8 +136,8 @@ impl Load {
                 length + bulk_overhead(length) + array_overhead(length) > limits.reply_max
             }
             Self::Take { length } => length + bulk_overhead(length) > limits.reply_max,
-            Self::Value { length } => length > VALUE_MAX,
-            Self::Key { length } => length > KEY_MAX,
+            Self::Value { length } => length > LONG_VALUE_MAX,
+            Self::Key { length } => length > LONG_KEY_MAX,
             Self::Spin { rounds } => rounds > limits.work_max,
             Self::LayOut { .. } | Self::Churn { .. } | Self::Ballast { .. } => false,
         }

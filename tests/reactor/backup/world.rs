@@ -106,7 +106,7 @@ impl World {
             for counter @ Counter { key, .. } in &self.counters {
                 let found =
                     slots.values().flat_map(|it| it.strings(0)).find(|it| it.0 == key.as_bytes());
-                let value = found.and_then(|it| number(it.1)).unwrap_or(0);
+                let value = found.and_then(|it| number(&it.1)).unwrap_or(0);
                 let possible = counter.possible_at(Time(cut.time.0));
                 if !possible.contains(&value) {
                     return Err(format!("cut {cuts}: {key} is {value}, not in {possible:?}"));

@@ -194,7 +194,7 @@ impl Host<'_, '_> {
         let entries = args.keys().filter_map(|key| space.entry(key));
         let cost = entries.map(|entry| match entry.collection() {
             Some(elements) => elements.len() as u64 * element_cost,
-            None => entry.value().len() as u64 / bytes,
+            None => entry.text().unwrap_or_default().len() as u64 / bytes,
         });
         cost.sum()
     }

@@ -8,7 +8,7 @@ use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::limits::VALUE_MAX;
 
 use crate::calls::failure::{Failure, SYNTAX, fixed, fixed_limit, worded};
-use crate::calls::keyspace::{Keyspace, check_length};
+use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
 use crate::collection::{Collection, Form, Kind};
@@ -35,6 +35,7 @@ pub(in crate::commands) fn is_record(name: &[u8], form: Form) -> bool {
         Form::Packed(kind) | Form::FirstPart(kind) | Form::NextPart(kind) => {
             kind == Kind::Hash && matches!(name, LOADED | EVALUATED)
         }
+        Form::FirstBlocks | Form::NextBlocks => false,
     }
 }
 
@@ -104,7 +105,9 @@ pub(in crate::commands) fn write(
 }
 
 fn keep(space: &mut Keyspace<'_>, record: &[u8], source: &[u8], reply: &mut Reply) -> Outcome {
-    check_length(source.len())?;
+    if source.len() > VALUE_MAX {
+        return Err(Failure::TooLarge);
+    }
     let (sha, chance) = (sunstar_lua::sha1_hex(source), space.draw(usize::MAX));
     let is_full =
         |it: &Collection<'_>| it.len() >= EVALUATED_MAX || it.size() > EVALUATED_BYTES_MAX;

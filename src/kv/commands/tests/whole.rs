@@ -14,6 +14,13 @@ const COMMANDS: &[&str] = &[
     "APPEND sK V",
     "SETRANGE sK N V",
     "SETBIT sK N 1",
+    "SETRANGE bK 1048570 V",
+    "SETRANGE bK N V",
+    "APPEND bK V",
+    "BITFIELD bK SET u8 30000000 N",
+    "PEXPIRE bK N",
+    "RENAME bK bL",
+    "COPY bK bL REPLACE",
     "INCR nK",
     "DEL sK hK lL",
     "DEL zK xK tK",
@@ -118,7 +125,7 @@ impl Host {
 
 #[test]
 fn an_undone_transaction_leaves_no_trace() {
-    let too_long = call_of(["SETRANGE", "{t}long", "1048576", "x"]);
+    let too_long = call_of(["SETRANGE", "{t}long", "536870912", "x"]);
     for seed in 0..6 {
         let (mut random, mut host) = (fastrand::Rng::with_seed(seed), Host::new());
         host.machine.record_events(Some(u128::MAX));
@@ -157,11 +164,11 @@ fn each_limit_undoes_a_transaction_a_script_and_a_command_under_once() {
     host.call(&["RPUSH", "{t}events", &element, &element, &element]);
     host.call(&["SET", "{t}page", &element]);
     let token = host.say("SESSION OPEN").split(' ').nth(1).unwrap().to_owned();
-    let (before, long_key) = (host.picture(), format!("{{t}}{}", "k".repeat(17_000)));
+    let (before, long_key) = (host.picture(), format!("{{t}}{}", "k".repeat(62_000)));
     for (cause, words) in [
         ("reply would exceed", vec!["LRANGE", "{t}events", "0", "-1"]),
         ("values together exceed", vec!["MGET", "{t}page", "{t}page", "{t}page", "{t}page"]),
-        ("string exceeds", vec!["APPEND", "{t}page", &element]),
+        ("string exceeds", vec!["SETRANGE", "{t}page", "536870000", &element]),
         ("the key has", vec!["GET", &long_key]),
         ("too much work", vec!["SRANDMEMBER", "{t}set", "-600000"]),
         ("memory for LCS", vec!["LCS", "{t}page", "{t}page"]),

@@ -1,0 +1,186 @@
+//! Strings beyond a MiB, in commands and on their way.
+
+use sunstar_base::limits::{LONG_KEY_MAX, VALUE_MAX};
+use sunstar_meter as meter;
+
+use super::*;
+use crate::{PieceSummary, SlotContent, SlotExport};
+
+/// Bytes of a piece in these tests.
+const PIECE_BYTES: usize = 100_000;
+
+impl Host {
+    /// A group without slots, which awaits that of the tests; and the name of the arrival.
+    pub(super) fn awaiting() -> (Self, Index) {
+        let mut host = Self::of_version(ClusterVersion::THIRD);
+        host.machine.discard_slot(slot());
+        let arrival = host.machine.begin_arrival(slot()).unwrap();
+        (host, arrival)
+    }
+
+    pub(super) fn export(&self) -> SlotExport {
+        self.machine.export(slot()).unwrap()
+    }
+
+    /// Takes in a round, with a restart from a snapshot after its first piece. Returns its bytes.
+    pub(super) fn take_round(&mut self, mut round: crate::SlotPieces) -> usize {
+        let mut bytes = 0;
+        while let Some(piece) = round.next_piece(PIECE_BYTES) {
+            assert!(piece.len() < PIECE_BYTES + LONG_KEY_MAX + (65 << 10), "{}", piece.len());
+            self.machine.take_piece(&piece).unwrap();
+            if bytes == 0 {
+                *self = self.restored();
+            }
+            bytes += piece.len();
+        }
+        self.check();
+        assert!(self.machine.has_copy(slot()));
+        bytes
+    }
+
+    /// Another group, into which the slot was restored from a backup.
+    pub(super) fn through_backup(&self) -> Self {
+        let (mut content, mut sum) = (SlotContent::new(slot()), 0_u64);
+        let mut pieces = self.machine.image().pieces(slot(), None);
+        while let Some(piece) = pieces.next_piece(PIECE_BYTES) {
+            content.apply(&piece).unwrap();
+            sum = sum.wrapping_add(PieceSummary::of(&piece).unwrap().puts);
+        }
+        assert_eq!(sum, self.export().content_hash());
+        let (mut other, export) = (Self::new(), content.to_restore(5, None));
+        let mut pieces = export.contents(Index::ZERO);
+        while let Some(piece) = pieces.next_piece(PIECE_BYTES) {
+            let reply = other.call(&[&b"LOADSLOT"[..], b"0", &piece]);
+            assert!(reply.starts_with("*3"), "{reply}");
+        }
+        other.check();
+        assert_eq!(other.export().content_hash(), export.content_hash());
+        other
+    }
+
+    fn value(&self, key: &str) -> Vec<u8> {
+        let entry = self.machine.tables().live(slot(), crate::table::Name::of_key(key.as_bytes()));
+        entry.unwrap().text().unwrap().to_vec()
+    }
+
+    fn work_of(&mut self, words: &str) -> u64 {
+        assert!(!self.say(words).starts_with('-'), "{words}");
+        meter::used()
+    }
+}
+
+#[test]
+fn commands_work_on_long_strings() {
+    let mut host = Host::new();
+    host.script(
+        "SETRANGE {t}a 1048574 ab => :1048576
+         PEXPIRE {t}a 5000 => :1
+         APPEND {t}a cd => :1048578
+         PTTL {t}a => :5000
+         GETRANGE {t}a -4 -1 => $4 abcd
+         SETRANGE {t}a 1048575 XY => :1048578
+         GETRANGE {t}a 1048574 9999999 => $4 aXYd
+         OBJECT ENCODING {t}a => $3 raw
+         TYPE {t}a => +string
+         INCR {t}a => -ERR value is not an integer or out of range
+         INCRBYFLOAT {t}a 1 => -ERR value is not a valid float
+         PFCOUNT {t}a => -WRONGTYPE Key is not a valid HyperLogLog string value.
+         LCS {t}a {t}none LEN => :0
+         LPUSH {t}a x => -WRONGTYPE Operation against a key holding the wrong kind of value
+         COPY {t}a {t}b => :1
+         APPEND {t}b e => :1048579
+         RENAME {t}a {t}c => +OK
+         STRLEN {t}c => :1048578
+         PTTL {t}c => :5000
+         PERSIST {t}c => :1
+         GETRANGE {t}c -2 -1 => $2 Yd
+         SET {t}c short => +OK
+         GET {t}c => $5 short
+         SETBIT {t}x 10000000 1 => :0
+         SETBIT {t}x 131071 1 => :0
+         GETBIT {t}x 10000000 => :1
+         GETBIT {t}x 99999999 => :0
+         BITCOUNT {t}x => :2
+         BITCOUNT {t}x 131072 10000000 BIT => :1
+         BITPOS {t}x 1 => :131071
+         BITPOS {t}x 1 131072 9999999 BIT => :-1
+         BITPOS {t}x 1 16384 => :10000000
+         BITFIELD {t}x GET u2 131071 SET u16 131064 65535 INCRBY u8 16000000 7 => *3 :2 :256 :7
+         BITPOS {t}x 0 16383 => :131080
+         SETBIT {t}y 131072 1 => :0
+         BITOP AND {t}z {t}x {t}y => :2000001
+         BITCOUNT {t}z => :1
+         BITOP XOR {t}z {t}y {t}x => :2000001
+         BITCOUNT {t}z => :19
+         BITOP NOT {t}z {t}z => :2000001
+         BITCOUNT {t}z => :15999989
+         BITOP OR {t}z {t}z {t}x => :2000001
+         BITPOS {t}z 0 => :16000008
+         SETBIT {t}last 4294967295 1 => :0
+         STRLEN {t}last => :536870912",
+    );
+    let value = "v".repeat(VALUE_MAX + 1);
+    assert_eq!(host.call(&["SET", "{t}v", &value]), "+OK");
+    assert!(host.restored().say("GETDEL {t}v") == format!("$1048577 {value}"));
+    host.machine
+        .get_all([&b"{t}v"[..]].into_iter(), |it| assert_eq!(it, Err(Status::ValueTooLarge)));
+    let call = call_of(["APPEND", "{t}last", "x"]);
+    assert_eq!(
+        host.entry(Operation::Call { slot: slot(), call: &call }).status,
+        Status::ValueTooLarge
+    );
+}
+
+#[test]
+fn a_small_change_costs_what_it_costs_on_a_short_string() {
+    let mut host = Host::new();
+    host.script("SETRANGE {t}a 99 x => :100\nSETRANGE {t}b 499999999 x => :500000000");
+    for command in [
+        "APPEND K tail",
+        "SETRANGE K 50 text",
+        "SETBIT K 77 1",
+        "BITFIELD K INCRBY u8 16 1",
+        "GETRANGE K 5 9",
+        "STRLEN K",
+        "EXPIRE K 100",
+        "COPY K {t}c REPLACE",
+        "RENAME K {t}d",
+    ] {
+        let [short, long] = ["{t}a", "{t}b"]
+            .map(|key| host.work_of(&command.replacen(" K", &format!(" {key}"), 1)));
+        assert!(long <= short + 16, "{command}: {long} and {short}");
+    }
+}
+
+#[test]
+fn a_long_string_moves_once_however_it_is_appended_to() {
+    let (mut source, (mut target, arrival)) = (Host::new(), Host::awaiting());
+    let key = format!("{:k<LONG_KEY_MAX$}", "{t}");
+    source.call(&["SET", "{t}log", &"x".repeat(3 << 20)]);
+    source.call(&["SETBIT", &key, "99999999", "1"]);
+    let mut earlier = source.export();
+    assert!(target.take_round(earlier.contents(arrival)) < (3 << 20) + 100_000);
+    assert_eq!(target.machine.version(), ClusterVersion::FOURTH);
+    for change in ["APPEND {t}log more", "SETRANGE {t}log 70000 y", "EXPIRE {t}log 50"] {
+        source.say(change);
+        let crate::SlotState::Arriving(state) = target.machine.slot_state(slot()) else { panic!() };
+        let round = source.export().changes_since(&earlier, arrival, state.next);
+        assert!(target.take_round(round) < 17_000, "{change}");
+        earlier = source.export();
+    }
+    assert!(target.value("{t}log") == source.value("{t}log"));
+    let mut restored = source.through_backup();
+    assert!(restored.value("{t}log") == source.value("{t}log"));
+    assert_eq!(restored.call(&["BITPOS", &key, "1", "12000000"]), ":99999999");
+}
+
+#[test]
+fn a_group_of_version_3_loads_no_long_string() {
+    let mut source = Host::new();
+    source.say("SETBIT {t}a 99999999 1");
+    let piece = source.export().contents(Index::ZERO).next_piece(1).unwrap();
+    assert_eq!(
+        Host::of_version(ClusterVersion::THIRD).call(&[&b"LOADSLOT"[..], b"0", &piece]),
+        "-ERR bad piece: it has format 4; this version reads formats 2 and 3"
+    );
+}
