@@ -99,6 +99,12 @@ impl Room {
         self.check_within(held.saturating_sub(self.journal_max), self.reserve)
     }
 
+    /// What a call may hold beyond `held` before [`Self::check_running`] fails.
+    pub(super) fn left(&self, held: u64) -> u64 {
+        let tables_max = self.bytes_max.saturating_add(self.reserve).saturating_sub(self.others);
+        tables_max.max(self.before).saturating_add(self.journal_max).saturating_sub(held)
+    }
+
     /// At the end of a call, whose reply its session is to remember. Reads among a pipeline's writes are such calls, so
     /// replies are refused only when the sessions hold a journal's worth already.
     pub(super) fn check_reply(&self, tables: u64, reply: usize) -> Result<(), Shortage> {

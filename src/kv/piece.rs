@@ -243,7 +243,7 @@ impl<'a> Change<'a> {
         let name = name_of(reader.take(key_length)?)?;
         let meta = Meta { version, expiry };
         let value = reader.take(value_length)?;
-        let form = Form::checked(flags, value).filter(|form| is_long || !form.is_long());
+        let form = Form::checked(flags, value).filter(|form| is_long || !form.is_long(value));
         let form = form.ok_or(PieceError::BadCollection)?;
         if matches!(form, Form::FirstBlocks | Form::NextBlocks) && !name.is_record {
             length(&mut Reader(value), LONG_VALUE_MAX)?;
@@ -255,7 +255,7 @@ impl<'a> Change<'a> {
     fn format(&self) -> u16 {
         match *self {
             _ if self.name().key.len() > KEY_MAX => LONG_FORMAT,
-            Self::Put { form, .. } if form.is_long() => LONG_FORMAT,
+            Self::Put { form, value, .. } if form.is_long(value) => LONG_FORMAT,
             _ if self.is_typed() => TYPED_FORMAT,
             _ => FORMAT,
         }

@@ -23,6 +23,9 @@ pub use task::{Progress, Task, around_pauses};
 /// Bytes that are copied, compared or hashed in the time of one instruction.
 const BYTES_PER_INSTRUCTION: u64 = 16;
 
+/// A long run of bytes is worked on in steps of so many, between which a slice may end.
+pub const STEP_BYTES: usize = 64 << 10;
+
 struct Meter {
     /// All work of this thread so far. Increases.
     spent: Cell<u64>,
@@ -68,6 +71,12 @@ pub fn begin_call(work_max: u64) {
     });
 }
 
+/// Whether the current call has a limit.
+#[inline]
+pub fn is_limited() -> bool {
+    METER.with(|meter| meter.work_max.get() < u64::MAX)
+}
+
 /// The work of the current call so far.
 #[inline]
 pub fn used() -> u64 {
@@ -105,6 +114,19 @@ pub fn charge_bytes(work: u64, bytes: usize) {
 pub fn pace(work: u64) {
     METER.with(|meter| meter.call_start.set(meter.call_start.get() + work));
     charge(work);
+}
+
+/// Appends bytes. Very many are copied in steps, which are paced.
+#[inline]
+pub fn extend(out: &mut Vec<u8>, bytes: &[u8]) {
+    if bytes.len() <= STEP_BYTES {
+        return out.extend_from_slice(bytes);
+    }
+    out.reserve(bytes.len());
+    for step in bytes.chunks(STEP_BYTES) {
+        pace(step.len() as u64 / BYTES_PER_INSTRUCTION);
+        out.extend_from_slice(step);
+    }
 }
 
 #[cfg(test)]

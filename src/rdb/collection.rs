@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use sunstar_base::limits::VALUE_MAX;
+use sunstar_meter::extend;
 
 use crate::input::Input;
 use crate::writer::{push_length, push_string};
@@ -33,7 +33,7 @@ pub struct Collection {
     bytes: Vec<u8>,
 }
 
-/// Bytes of one packed encoding, at most.
+/// Bytes of one packed encoding, at most, unless an element may be longer.
 const PACKED_MAX: usize = 16 << 20;
 
 impl Collection {
@@ -55,8 +55,8 @@ impl Collection {
     /// Appends an element.
     pub fn push(&mut self, name: &[u8], value: &[u8]) {
         self.sizes.push([name.len(), value.len()]);
-        self.bytes.extend_from_slice(name);
-        self.bytes.extend_from_slice(value);
+        extend(&mut self.bytes, name);
+        extend(&mut self.bytes, value);
     }
 
     /// Each element's name and value.
@@ -110,7 +110,8 @@ pub(crate) fn read(
     (code, kind): (u8, Type),
     size_max: usize,
 ) -> Result<Value, Error> {
-    let mut builder = Builder { collection: Some(Collection::new(kind)), name: None, size_max };
+    let (collection, text_max) = (Some(Collection::new(kind)), input.text_max);
+    let mut builder = Builder { collection, name: None, text_max, size_max };
     let count = if matches!(code, 1..=5 | 14 | 18) { input.length()? } else { 1 };
     for _ in 0..count {
         let unpack = match code {
@@ -146,6 +147,7 @@ struct Builder {
     collection: Option<Collection>,
     /// A name whose value or score comes next.
     name: Option<Vec<u8>>,
+    text_max: usize,
     size_max: usize,
 }
 
@@ -158,7 +160,7 @@ impl Builder {
         if self.collection.is_none() {
             return input.skip_string();
         }
-        let Some(bytes) = input.string_within(PACKED_MAX)? else {
+        let Some(bytes) = input.string_within(input.packed_max(PACKED_MAX))? else {
             self.collection = None;
             return Ok(());
         };
@@ -166,7 +168,7 @@ impl Builder {
     }
 
     fn push(&mut self, text: &[u8]) -> Option<()> {
-        self.collection.take_if(|it| text.len() > VALUE_MAX || it.size() > self.size_max);
+        self.collection.take_if(|it| text.len() > self.text_max || it.size() > self.size_max);
         let Some(collection) = &mut self.collection else { return Some(()) };
         match collection.kind {
             Type::List => collection.push(&[], text),

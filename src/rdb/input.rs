@@ -3,7 +3,8 @@
 use std::io::Read;
 
 use sunstar_base::decimal::Decimal;
-use sunstar_base::limits::VALUE_MAX;
+use sunstar_base::limits::{LONG_VALUE_MAX, VALUE_MAX};
+use sunstar_meter::{self as meter, STEP_BYTES};
 
 use crate::{CRC, Digest, Error};
 
@@ -12,7 +13,12 @@ pub(crate) struct Input<R> {
     source: R,
     digest: Digest,
     pub(crate) position: u64,
+    /// Bytes of a string or an element, at most.
+    pub(crate) text_max: usize,
 }
+
+/// LZF turns three bytes into 264 at best.
+const EXPANSION_MAX: usize = 88;
 
 /// How a string is stored.
 enum Encoding {
@@ -23,7 +29,7 @@ enum Encoding {
 
 impl<R: Read> Input<R> {
     pub(crate) fn new(source: R) -> Self {
-        Self { source, digest: CRC.digest(), position: 0 }
+        Self { source, digest: CRC.digest(), position: 0, text_max: LONG_VALUE_MAX }
     }
 
     pub(crate) fn checksum(&self) -> u64 {
@@ -45,9 +51,14 @@ impl<R: Read> Input<R> {
         self.length_from(first)
     }
 
-    /// Reads a string. One of more than [`VALUE_MAX`] bytes is skipped, and is `None`.
+    /// Reads a string. One of more than `text_max` bytes is skipped, and is `None`.
     pub(crate) fn string(&mut self) -> Result<Option<Vec<u8>>, Error> {
-        self.string_within(VALUE_MAX)
+        self.string_within(self.text_max)
+    }
+
+    /// Bytes of a packed encoding, at most: `usual`, or room for the longest element.
+    pub(crate) fn packed_max(&self, usual: usize) -> usize {
+        usual.max(self.text_max + VALUE_MAX)
     }
 
     /// The text of a score in the oldest encoding of sorted sets.
@@ -115,19 +126,35 @@ impl<R: Read> Input<R> {
         const INVALID: Error = Error::Invalid("compressed string");
         // At worst, LZF spends a control byte on each literal.
         let stored = self.bytes(within(stored, 2 * length).ok_or(INVALID)?)?;
-        sunstar_meter::charge(length as u64);
+        if length > stored.len().saturating_mul(EXPANSION_MAX) {
+            return Err(INVALID);
+        }
+        meter::charge(length.min(VALUE_MAX + length / 4) as u64);
         lzf_rust::decompress_into_vec(&stored, length).map_err(|_| INVALID)
     }
 
     fn bytes(&mut self, count: usize) -> Result<Vec<u8>, Error> {
-        let mut bytes = vec![0; count];
+        let mut bytes = vec![0; count.min(VALUE_MAX)];
         self.fill(&mut bytes)?;
+        // A damaged length takes no more memory than the bytes that are there, or twice that.
+        while let (start, left @ 1..) = (bytes.len(), count - bytes.len()) {
+            if start == bytes.capacity() {
+                bytes.reserve_exact(left.min(start));
+            }
+            bytes.resize(bytes.capacity().min(start + left.min(STEP_BYTES)), 0);
+            self.read(&mut bytes[start..], 8)?;
+        }
         Ok(bytes)
     }
 
+    /// The price covers taking short strings apart, too.
     fn fill(&mut self, bytes: &mut [u8]) -> Result<(), Error> {
+        self.read(bytes, 2)
+    }
+
+    fn read(&mut self, bytes: &mut [u8], bytes_per_instruction: u64) -> Result<(), Error> {
         self.source.read_exact(bytes)?;
-        sunstar_meter::charge(4 + bytes.len() as u64 / 2);
+        meter::charge(4 + bytes.len() as u64 / bytes_per_instruction);
         self.digest.update(bytes);
         self.position += bytes.len() as u64;
         Ok(())

@@ -48,7 +48,7 @@ pub(crate) fn listpack(bytes: &[u8], take: Take<'_>) -> Option<()> {
 
 /// Bytes in which a listpack's entry repeats its size.
 fn width_of(size: usize) -> usize {
-    [0, 128, 16_383, 2_097_151].partition_point(|&least| least <= size)
+    [0, 128, 16_383, 2_097_151, 268_435_455].partition_point(|&least| least <= size)
 }
 
 /// A listpack that is being written.

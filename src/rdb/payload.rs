@@ -3,11 +3,14 @@
 //! Replicas call these functions while they apply entries. A change to any result, such as accepting a newer RDB
 //! version or another type, needs a new cluster version.
 
-use sunstar_base::limits::VALUE_MAX;
+use sunstar_base::limits::{LONG_VALUE_MAX, VALUE_MAX};
+use sunstar_meter::{self as meter, STEP_BYTES};
 
 use crate::input::Input;
-use crate::writer::push_string;
-use crate::{CRC, Collection, Error, REDIS_7_4, REDIS_8_8, VALKEY_VERSION, Value, code, value};
+use crate::writer::{push_length, push_string};
+use crate::{
+    CRC, Collection, Digest, Error, REDIS_7_4, REDIS_8_8, VALKEY_VERSION, Value, code, value,
+};
 
 /// Bytes by which a payload is longer than its string, at most: type, length, version and checksum.
 const OVERHEAD_MAX: usize = 1 + 5 + 2 + 8;
@@ -23,6 +26,24 @@ pub fn of_string(value: &[u8]) -> Vec<u8> {
     seal(payload)
 }
 
+/// The same in runs, of a string that is too long to be a number and comes in runs itself.
+pub fn write_long_string<'a>(
+    length: usize,
+    runs: impl Iterator<Item = &'a [u8]>,
+    mut write: impl FnMut(&[u8]),
+) {
+    let (mut head, mut digest) = (vec![code::STRING], CRC.digest());
+    push_length(&mut head, length);
+    let mut covered = |bytes: &[u8]| {
+        add(&mut digest, bytes);
+        write(bytes);
+    };
+    covered(&head);
+    runs.for_each(&mut covered);
+    covered(&VERSION.to_le_bytes());
+    write(&digest.finalize().to_le_bytes());
+}
+
 /// The payload of a collection.
 pub fn of_collection(collection: &Collection) -> Vec<u8> {
     let mut payload = vec![collection.kind() as u8];
@@ -32,8 +53,21 @@ pub fn of_collection(collection: &Collection) -> Vec<u8> {
 
 fn seal(mut payload: Vec<u8>) -> Vec<u8> {
     payload.extend(VERSION.to_le_bytes());
-    payload.extend(CRC.checksum(&payload).to_le_bytes());
+    payload.extend(checksum_of(&payload).to_le_bytes());
     payload
+}
+
+fn checksum_of(bytes: &[u8]) -> u64 {
+    let mut digest = CRC.digest();
+    add(&mut digest, bytes);
+    digest.finalize()
+}
+
+fn add(digest: &mut Digest, bytes: &[u8]) {
+    for step in bytes.chunks(STEP_BYTES) {
+        meter::charge(step.len() as u64 / 8);
+        digest.update(step);
+    }
 }
 
 /// The value in a payload of any version. As in Redis, bytes between the value and the version are ignored.
@@ -41,7 +75,7 @@ fn seal(mut payload: Vec<u8>) -> Vec<u8> {
 /// # Errors
 /// [`Error::Checksum`] if the last eight bytes are wrong, others if the value is malformed.
 pub fn read(payload: &[u8]) -> Result<Value, Error> {
-    read_up_to(payload, usize::MAX, u16::MAX)
+    read_long(payload, usize::MAX, u16::MAX)
 }
 
 /// [`read_up_to`] Redis 7.4.
@@ -52,13 +86,30 @@ pub fn read_within(payload: &[u8], size_max: usize) -> Result<Value, Error> {
     read_up_to(payload, size_max, REDIS_7_4)
 }
 
-/// As [`read`], but a collection that expands to more than about `size_max` bytes is [`Value::TooLarge`].
+/// As [`read_long`], with the MiB that a string or an element could have before cluster version 4.
+///
+/// # Errors
+/// As that.
+pub fn read_up_to(payload: &[u8], size_max: usize, version_max: u16) -> Result<Value, Error> {
+    decode(payload, [VALUE_MAX, size_max], version_max)
+}
+
+/// As [`read`], but a value that expands to more than about `size_max` bytes is [`Value::TooLarge`].
 ///
 /// # Errors
 /// Also [`Error::Version`] if the version is neither Valkey 9's nor at most `version_max`.
-pub fn read_up_to(payload: &[u8], size_max: usize, version_max: u16) -> Result<Value, Error> {
+pub fn read_long(payload: &[u8], size_max: usize, version_max: u16) -> Result<Value, Error> {
+    decode(payload, [LONG_VALUE_MAX.min(size_max), size_max], version_max)
+}
+
+fn decode(
+    payload: &[u8],
+    [text_max, size_max]: [usize; 2],
+    version_max: u16,
+) -> Result<Value, Error> {
     let (body, version) = unseal(payload, version_max)?;
     let mut input = Input::new(body);
+    input.text_max = text_max;
     let code = input.byte()?;
     value::read(&mut input, code, version, size_max)
 }
@@ -97,7 +148,7 @@ fn unseal(payload: &[u8], version_max: u16) -> Result<(&[u8], u16), Error> {
     if version > version_max && version != VALKEY_VERSION {
         return Err(Error::Version(version));
     }
-    if CRC.checksum(covered) != u64::from_le_bytes(*checksum) {
+    if checksum_of(covered) != u64::from_le_bytes(*checksum) {
         return Err(Error::Checksum);
     }
     Ok((body, version))

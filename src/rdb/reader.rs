@@ -2,6 +2,8 @@
 
 use std::io::Read;
 
+use sunstar_base::limits::VALUE_MAX;
+
 use crate::input::Input;
 use crate::value::Field::{Bytes, Lengths, Repeated, Text};
 use crate::value::{self, Kind, Value, skip, skip_module, with_metadata};
@@ -34,7 +36,7 @@ pub enum Item {
 pub struct Record {
     /// As in `SELECT`.
     pub database: u64,
-    /// `None` if it exceeds even the limit for values.
+    /// `None` if it has more than a MiB.
     pub key: Option<Vec<u8>>,
     /// The value.
     pub value: Value,
@@ -114,7 +116,7 @@ impl<R: Read> Reader<R> {
                 }
                 code if code > code::ARRAY => return Err(Error::UnknownType(code)),
                 code => {
-                    let key = input.string()?;
+                    let key = input.string_within(VALUE_MAX)?;
                     let value = value::read(input, code, self.version, usize::MAX)?;
                     let value = metadata.unwrap_or(value);
                     break Item::Key(Record { database: self.database, key, value, expiry_ms });

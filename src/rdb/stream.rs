@@ -85,10 +85,11 @@ pub(crate) fn read(
 ) -> Result<Value, Error> {
     let mut stream = Collection::new(Type::Stream);
     stream.push(&[0; 16], &[0; 16]);
-    let mut decoder = Decoder { stream, top: StreamId::ZERO, size_max, is_too_large: false };
+    let (top, text_max) = (StreamId::ZERO, input.text_max);
+    let mut decoder = Decoder { stream, top, text_max, size_max, is_too_large: false };
     for _ in 0..input.length()? {
         let base = input.string_within(16)?.filter(|id| id.len() == 16).ok_or(INVALID)?;
-        let limit = if decoder.is_too_large { 0 } else { NODE_BYTES_MAX };
+        let limit = if decoder.is_too_large { 0 } else { input.packed_max(NODE_BYTES_MAX) };
         match input.string_within(limit)? {
             Some(node) => decoder.node(StreamId::from_bytes(&base), &node).ok_or(INVALID)?,
             None => decoder.is_too_large = true,
@@ -128,6 +129,7 @@ struct Decoder {
     stream: Collection,
     /// The ID of the last entry in `stream`.
     top: StreamId,
+    text_max: usize,
     size_max: usize,
     /// Once it is, the rest is skipped.
     is_too_large: bool,
@@ -167,7 +169,7 @@ impl Decoder {
     fn entry(&mut self, id: StreamId, fields: &[u8]) -> Option<()> {
         self.top = (id > self.top && !fields.is_empty()).then_some(id)?;
         self.stream.push(&id.to_bytes(), fields);
-        self.is_too_large = fields.len() > VALUE_MAX || self.stream.size() > self.size_max;
+        self.is_too_large = fields.len() > self.text_max || self.stream.size() > self.size_max;
         Some(())
     }
 }

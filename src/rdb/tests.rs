@@ -193,14 +193,15 @@ fn damage_is_refused_wherever_it_is() {
 #[test]
 fn what_is_written_is_read_at_every_boundary() {
     let numbers = "0 -0 01 127 128 -128 -129 32767 32768 -32769 2147483647 2147483648";
-    let lengths = [0, 63, 64, 16_383, 16_384, VALUE_MAX, VALUE_MAX + 1];
+    let lengths = [0, 63, 64, 16_383, 16_384, VALUE_MAX, VALUE_MAX + 1, 2 * VALUE_MAX + 9];
     let (mut writer, mut expected) = (Writer::new(Vec::new()), Vec::new());
     for text in
         lengths.map(|length| vec![7; length]).into_iter().chain(numbers.split(' ').map(Vec::from))
     {
-        let value =
-            if text.len() > VALUE_MAX { Value::TooLarge } else { Value::String(text.clone()) };
-        assert_eq!(payload::read(&payload::of_string(&text)).unwrap(), value);
+        let (value, dumped) = (Value::String(text.clone()), payload::of_string(&text));
+        assert!(payload::read(&dumped).unwrap() == value);
+        let old = payload::read_within(&dumped, usize::MAX).unwrap();
+        assert!(old == if text.len() > VALUE_MAX { Value::TooLarge } else { value.clone() });
         let expiry_ms = (text.len() % 2 == 0).then_some(5);
         writer.string(b"k", &text, expiry_ms).unwrap();
         expected.push(key("k", value, expiry_ms));

@@ -102,7 +102,7 @@ pub(crate) fn push_string(out: &mut Vec<u8>, text: &[u8]) {
         return;
     }
     push_length(out, text.len());
-    out.extend_from_slice(text);
+    sunstar_meter::extend(out, text);
 }
 
 pub(crate) fn push_length(out: &mut Vec<u8>, length: usize) {

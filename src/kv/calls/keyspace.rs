@@ -11,6 +11,7 @@ use sunstar_rdb::StreamId;
 
 use super::failure::{CROSS_SLOT, Failure, Outcome, WRONG_TYPE, limit};
 use super::wait::Attempt;
+use super::work;
 use crate::allowance::Room;
 use crate::collection::{Collection, Kind};
 use crate::command::Place;
@@ -157,6 +158,21 @@ impl<'a> Keyspace<'a> {
     pub(crate) fn check_room(&self, bytes: usize) -> Outcome {
         let tables = self.tables();
         Ok(self.room.check_running(tables.bytes() + tables.journal_bytes() + bytes as u64)?)
+    }
+
+    /// The most bytes that [`Self::check_room`] accepts.
+    pub(crate) fn room_left(&self) -> usize {
+        let left = self.room.left(self.tables().bytes() + self.tables().journal_bytes());
+        usize::try_from(left).unwrap_or(usize::MAX)
+    }
+
+    /// Between two elements of a collection that a command is making: whether it may go on.
+    pub(crate) fn check_result(&self, result: &Collection<'_>) -> Outcome {
+        if !self.is_whole() {
+            return Ok(());
+        }
+        work::check(0)?;
+        self.check_room(usize::try_from(result.cost()).unwrap_or(usize::MAX))
     }
 
     /// The slot of a key that was checked.

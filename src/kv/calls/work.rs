@@ -10,21 +10,25 @@ use super::failure::{Failure, limit};
 use crate::collection::Collection;
 
 /// Elements that one command may copy, sort, combine or remove one by one, and their bytes.
-const ELEMENTS_MAX: usize = 500_000;
-const BYTES_MAX: usize = 128 << 20;
+const ELEMENTS_MAX: usize = 4_000_000;
+const BYTES_MAX: usize = 1 << 30;
+
+/// The same before cluster version 4, when the meter had no limit and these bounded a command's time too.
+const FIRST_ELEMENTS_MAX: usize = 500_000;
+const FIRST_BYTES_MAX: usize = 128 << 20;
 
 /// Comparing an element of a list is so many times cheaper.
 pub(crate) const SEARCH_DISCOUNT: usize = 32;
 
 pub(crate) fn check(elements: usize) -> Result<(), Failure> {
-    if elements > ELEMENTS_MAX {
+    if elements > limits().0 {
         return Err(too_much());
     }
     if meter::is_exhausted() { Err(exhausted()) } else { Ok(()) }
 }
 
 pub(crate) fn check_bytes(bytes: usize) -> Result<(), Failure> {
-    if bytes <= BYTES_MAX { check(0) } else { Err(too_much()) }
+    if bytes <= limits().1 { check(0) } else { Err(too_much()) }
 }
 
 /// Checks work on `count` elements of the collection's mean size.
@@ -63,9 +67,19 @@ pub(crate) fn exhausted() -> Failure {
 
 #[cold]
 fn too_much() -> Failure {
+    let (elements, bytes) = limits();
     limit(format!(
-        "ERR too much work for one command (the limit is {ELEMENTS_MAX} elements or {} MiB): \
+        "ERR too much work for one command (the limit is {elements} elements or {} MiB): \
          work on smaller ranges or keys",
-        BYTES_MAX >> 20
+        bytes >> 20
     ))
+}
+
+#[inline]
+fn limits() -> (usize, usize) {
+    if meter::is_limited() {
+        (ELEMENTS_MAX, BYTES_MAX)
+    } else {
+        (FIRST_ELEMENTS_MAX, FIRST_BYTES_MAX)
+    }
 }

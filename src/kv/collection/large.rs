@@ -13,15 +13,18 @@
 
 use std::ops::{Deref, Range};
 
+use sunstar_base::limits::VALUE_MAX;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 
 use super::garbage::Chute;
 use super::leaf::{Item, Key};
+use super::long_item::{Unfinished, hash_of_name};
 use super::trail::{Trail, Trailing};
 use super::tree::Tree;
 use super::{Element, Kind, LOOKUP_WORK, score};
 use crate::content_hash;
+use crate::footprint::STEP_MAX;
 
 const NAME_SEED: u64 = 0x3c6e_f372_fe94_f82b;
 
@@ -51,6 +54,8 @@ pub(crate) struct Large {
     /// Empty unless it is a sorted set.
     by_score: Tree,
     totals: Totals,
+    /// What has arrived of a long item.
+    pub(super) unfinished: Option<Box<Unfinished>>,
     chute: Chute,
     trailing: Trailing,
 }
@@ -71,8 +76,8 @@ struct Totals {
 
 impl Large {
     pub(crate) fn new(kind: Kind) -> Self {
-        let (items, by_score, totals, chute, trailing) = Default::default();
-        Self { kind, items, by_score, totals, chute, trailing }
+        let (items, by_score, totals, unfinished, chute, trailing) = Default::default();
+        Self { kind, items, by_score, totals, unfinished, chute, trailing }
     }
 
     pub(crate) const fn kind(&self) -> Kind {
@@ -84,13 +89,14 @@ impl Large {
     }
 
     /// The sum of the elements' hashes.
-    pub(crate) const fn hash(&self) -> u64 {
-        self.totals.hash
+    pub(crate) fn hash(&self) -> u64 {
+        self.totals.hash.wrapping_add(self.unfinished.as_deref().map_or(0, Unfinished::hash))
     }
 
     /// The same, by looking at each element.
     pub(crate) fn recomputed_hash(&self) -> u64 {
-        self.items.items(0..self.len()).map(hash_of).fold(0, u64::wrapping_add)
+        let unfinished = self.unfinished.as_deref().map_or(0, Unfinished::recomputed_hash);
+        self.items.items(0..self.len()).map(hash_of).fold(unfinished, u64::wrapping_add)
     }
 
     /// Bytes of names and values.
@@ -104,8 +110,12 @@ impl Large {
         // What grows at its ends leaves full leaves behind. Other leaves are about two thirds full.
         let (items, bytes) = if self.grows_at_ends() { (31, 1_900) } else { (21, 1_400) };
         let leaves = len.div_ceil(items).max(len.min(size / bytes));
-        let tree = size + size / 6 + len * ITEM_BYTES + leaves * LEAF_BYTES;
-        COLLECTION_BYTES + self.trees() * tree
+        // Room to grow and the allocator's rounding take a sixth of a leaf, but little of a very large one.
+        let spare = (size / 6).min(len * STEP_MAX);
+        let tree = size + spare + len * ITEM_BYTES + leaves * LEAF_BYTES;
+        COLLECTION_BYTES
+            + self.trees() * tree
+            + self.unfinished.as_deref().map_or(0, Unfinished::cost)
     }
 
     /// The same as cluster versions 1 to 3 count it.
@@ -220,8 +230,7 @@ impl Large {
         if window.is_empty() {
             return self.put(Item { order: first, name: &[], value });
         }
-        let moved: Vec<Vec<u8>> =
-            self.items.items(window.clone()).map(|it| it.value.into()).collect();
+        let moved: Vec<Vec<u8>> = self.items.items(window.clone()).map(|it| it.joined()).collect();
         window.clone().for_each(|_| self.remove_item(window.start));
         let (before, after) = moved.split_at(rank - window.start);
         let [before, after] = [before, after].map(|part| part.iter().map(Vec::as_slice));
@@ -306,6 +315,7 @@ fn forget(item: Item<'_>, totals: &mut Totals, by_score: &mut Tree, trailing: &m
 pub(super) fn key_of(kind: Kind, name: &[u8]) -> Key<'_> {
     match kind {
         Kind::Stream => (StreamId::from_bytes(name).parts()[0], name),
+        _ if name.len() > VALUE_MAX => (hash_of_name(NAME_SEED, name) >> 16, name),
         _ => (content_hash::of_bytes(NAME_SEED, name) >> 16, name),
     }
 }
@@ -319,5 +329,8 @@ fn scored(item: Item<'_>) -> Item<'_> {
 }
 
 pub(super) fn hash_of(item: Item<'_>) -> u64 {
+    if item.is_long() {
+        return item.long_hash();
+    }
     content_hash::of_bytes(content_hash::of_bytes(item.order, item.name), item.value)
 }

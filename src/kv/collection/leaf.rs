@@ -6,6 +6,9 @@ const ITEMS_MAX: usize = 31;
 /// So is one with more bytes, unless they are those of one item.
 const BYTES_MAX: usize = 2 << 10;
 
+/// An item with more bytes has a leaf to itself, which is never written: no change of a neighbour copies it.
+const SHARING_MAX: usize = 16 << 10;
+
 /// What items are sorted by: order, then name.
 pub(super) type Key<'a> = (u64, &'a [u8]);
 
@@ -39,9 +42,30 @@ impl<'a> Item<'a> {
     pub(super) const fn size(&self) -> usize {
         self.name.len() + self.value.len()
     }
+
+    pub(super) const fn is_solitary(&self) -> bool {
+        self.size() > SHARING_MAX
+    }
+
+    /// A copy of its name and its value in one run.
+    pub(super) fn joined(&self) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(self.size());
+        sunstar_meter::extend(&mut bytes, self.name);
+        sunstar_meter::extend(&mut bytes, self.value);
+        bytes
+    }
 }
 
 impl Leaf {
+    pub(super) fn of(item: Item<'_>) -> Self {
+        let cell = Cell { order: item.order, start: 0, name_size: narrow(item.name.len()) };
+        Self { cells: vec![cell], bytes: item.joined() }
+    }
+
+    pub(super) const fn is_solitary(&self) -> bool {
+        self.len() == 1 && self.bytes.len() > SHARING_MAX
+    }
+
     pub(super) const fn len(&self) -> usize {
         self.cells.len()
     }
@@ -113,10 +137,14 @@ impl Leaf {
         }
         let at =
             if newest == 0 || newest == self.len() - 1 { newest.max(1) } else { self.len() / 2 };
+        Some(self.split_off(at))
+    }
+
+    pub(super) fn split_off(&mut self, at: usize) -> Self {
         let mut right = Self::default();
         right.extend(self, at);
         self.shrink(at);
-        Some(right)
+        right
     }
 
     /// Keeps the first `len` items, in new storage: allocators do not give back what a small reduction leaves over.

@@ -10,6 +10,7 @@ mod digits;
 mod garbage;
 mod large;
 mod leaf;
+mod long_item;
 mod packed;
 mod parts;
 mod rdb;
@@ -167,6 +168,14 @@ impl<'a> Collection<'a> {
         match &self.storage {
             Storage::Packed(bytes) => bytes.len(),
             Storage::Large(large) => large.size(),
+        }
+    }
+
+    /// Bytes of memory, about.
+    pub(crate) fn cost(&self) -> u64 {
+        match &self.storage {
+            Storage::Packed(bytes) => bytes.len() as u64,
+            Storage::Large(large) => large.cost(),
         }
     }
 

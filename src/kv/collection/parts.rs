@@ -8,19 +8,23 @@ use sunstar_base::{Mistake, makes};
 
 use super::large::{Large, hash_of, named};
 use super::leaf::Item;
+use super::long_item::{Chunk, Outline, Unfinished};
 use super::packed::{self, Run};
-use super::{Kind, score, stream};
+use super::{Element, Kind, score, stream};
 use crate::content_hash;
 use crate::long_string::{LongString, StringPart};
+use crate::reader::Reader;
 
 const PUT: u8 = 1;
 const REMOVE: u8 = 2;
+const PUT_CHUNK: u8 = 3;
+const REMOVE_CHUNK: u8 = 4;
 
 /// A part ends after so many bytes, and after so many pairs of leaves have been compared.
 const PART_BYTES: usize = 512 << 10;
 const PART_LEAVES: usize = 4_096;
 
-/// Bytes of a part, at most: its last element may be a field and a value of the largest size.
+/// Bytes of a part, at most: its last element may be a field and a value of the largest size that is not cut into chunks.
 pub(crate) const PART_MAX: usize = PART_BYTES + 2 * VALUE_MAX + 16;
 
 /// What the value of a record is.
@@ -42,6 +46,26 @@ pub(crate) enum Form {
 pub(crate) struct Progress {
     earlier: usize,
     later: usize,
+    /// Whose chunks come first, and the number of the next one.
+    chunks: Option<(Source, usize)>,
+}
+
+/// A long item that is being written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Source {
+    /// The last one that was compared of the later version, which is put.
+    Later,
+    /// That of the earlier version, which is removed.
+    Earlier,
+    /// The one of which the later version has only some chunks. It comes after all others.
+    Unfinished,
+}
+
+#[derive(Clone, Copy)]
+enum Change<'a> {
+    Put(Item<'a>),
+    Remove(Item<'a>),
+    Chunk(Chunk<'a>),
 }
 
 impl Form {
@@ -65,8 +89,14 @@ impl Form {
     }
 
     /// Whether the value needs cluster version 4.
-    pub(crate) const fn is_long(self) -> bool {
-        matches!(self, Self::FirstBlocks | Self::NextBlocks)
+    pub(crate) fn is_long(self, value: &[u8]) -> bool {
+        match self {
+            Self::String | Self::Packed(_) => false,
+            Self::FirstPart(kind) | Self::NextPart(kind) => {
+                changes(kind, value).any(|change| matches!(change, Change::Chunk(_)))
+            }
+            Self::FirstBlocks | Self::NextBlocks => true,
+        }
     }
 
     /// The form of a value from outside, if the value is well-formed.
@@ -99,15 +129,20 @@ impl Form {
             }
             Self::FirstPart(kind) => hash_under(key, kind, sum_of(kind, value)),
             Self::NextPart(kind) => sum_of(kind, value).wrapping_mul(key | 1),
-            Self::FirstBlocks => hash_of_string(key, StringPart::of(value).hash(true)),
-            Self::NextBlocks => StringPart::of(value).hash(false).wrapping_mul(key | 1),
+            Self::FirstBlocks => hash_of_string(key, StringPart::of(value).hash()),
+            Self::NextBlocks => StringPart::of(value).hash().wrapping_mul(key | 1),
         }
     }
 
     /// Whether the value leaves its key with something to hold.
     pub(crate) fn only_adds(self, value: &[u8]) -> bool {
         let (Self::FirstPart(kind) | Self::NextPart(kind)) = self else { return true };
-        !value.is_empty() && changes(kind, value).all(|(change, _)| change == PUT)
+        !value.is_empty()
+            && changes(kind, value).all(|change| match change {
+                Change::Put(_) => true,
+                Change::Remove(_) => false,
+                Change::Chunk(chunk) => chunk.outline.is_put,
+            })
     }
 }
 
@@ -141,12 +176,26 @@ pub(crate) fn part_of_string(
 impl Large {
     /// Applies a part that [`Form::checked`] has accepted.
     pub(crate) fn apply(&mut self, part: &[u8]) {
-        for (change, item) in changes(self.kind, part) {
-            if change == PUT {
-                self.put(item);
-            } else {
-                self.remove(item.key());
+        for change in changes(self.kind, part) {
+            match change {
+                Change::Put(item) => self.put(item),
+                Change::Remove(item) => _ = self.remove(item.key()),
+                Change::Chunk(chunk) => self.take_chunk(chunk),
             }
+        }
+    }
+
+    fn take_chunk(&mut self, chunk: Chunk<'_>) {
+        let all = Unfinished::with(self.unfinished.take().map(|held| *held), chunk);
+        self.unfinished = all.map(Box::new);
+        let Some(whole) = self.unfinished.take_if(|it| it.is_whole()) else { return };
+        let (Outline { is_put, order, sizes }, bytes) = whole.finish();
+        let (name, value) = bytes.split_at(sizes[0]);
+        let item = item_of(self.kind, order, Element { name, value });
+        if !is_put {
+            self.remove(item.key());
+        } else if is_valid(self.kind, item) {
+            self.put(item);
         }
     }
 
@@ -159,29 +208,68 @@ impl Large {
     ) -> (Form, Vec<u8>, Option<Progress>) {
         // Starting again is shorter than removing most of the elements.
         let earlier = earlier.filter(|it| it.kind == self.kind && it.len() / 2 <= self.len());
+        let earlier = earlier.filter(|it| it.unfinished.is_none() && self.unfinished.is_none());
         let is_first = earlier.is_none() && at == Progress::default();
         let form = if is_first { Form::FirstPart(self.kind) } else { Form::NextPart(self.kind) };
         let nothing = Self::new(self.kind);
         let earlier = earlier.unwrap_or(&nothing);
-        let end = Progress { earlier: earlier.len(), later: self.len() };
+        let end = Progress { earlier: earlier.len(), later: self.len(), chunks: None };
         let (mut part, size) = (Vec::new(), about_bytes.clamp(1, PART_BYTES));
         for _ in 0..PART_LEAVES {
+            if let Some((source, number)) = at.chunks {
+                let rest = self.write_chunks(earlier, at, (source, number), size, &mut part);
+                at.chunks = rest.map(|number| (source, number));
+                if source == Source::Unfinished {
+                    return (form, part, rest.map(|_| at));
+                }
+            }
             if at == end || part.len() >= size {
                 break;
             }
             match earlier.items.shared(at.earlier, &self.items, at.later) {
                 0 => self.compare_leaves(earlier, &mut at, size, &mut part),
-                count => at = Progress { earlier: at.earlier + count, later: at.later + count },
+                count => (at.earlier, at.later) = (at.earlier + count, at.later + count),
+            }
+        }
+        if at == end && self.unfinished.is_some() {
+            at.chunks = Some((Source::Unfinished, 0));
+            if part.is_empty() {
+                let (_, part, next) = self.part(None, at, about_bytes);
+                return (form, part, next);
             }
         }
         (form, part, (at != end).then_some(at))
     }
 
-    /// Writes changes until a leaf of either version ends, or the part has `size` bytes.
+    /// Writes chunks from the one of this number on until the part has `size` bytes. Returns the next, if there is one.
+    fn write_chunks(
+        &self,
+        earlier: &Self,
+        at: Progress,
+        (source, first): (Source, usize),
+        size: usize,
+        part: &mut Vec<u8>,
+    ) -> Option<usize> {
+        let chunks = (first..).map_while(|number| match source {
+            Source::Later => self.items.at(at.later - 1).chunk(true, number),
+            Source::Earlier => name_of(earlier.items.at(at.earlier - 1)).chunk(false, number),
+            Source::Unfinished => self.unfinished.as_ref()?.chunk(number),
+        });
+        for chunk in chunks {
+            if part.len() >= size {
+                return Some(chunk.number);
+            }
+            part.push(if chunk.outline.is_put { PUT_CHUNK } else { REMOVE_CHUNK });
+            chunk.write(part);
+        }
+        None
+    }
+
+    /// Writes changes until a leaf of either version ends, a long item comes, or the part has `size` bytes.
     fn compare_leaves(&self, earlier: &Self, at: &mut Progress, size: usize, part: &mut Vec<u8>) {
         let mut olds = earlier.items.rest_of_leaf(at.earlier).peekable();
         let mut news = self.items.rest_of_leaf(at.later).peekable();
-        while part.len() < size {
+        while part.len() < size && at.chunks.is_none() {
             let key = match (olds.peek(), news.peek()) {
                 (Some(old), Some(new)) => old.key().min(new.key()),
                 (Some(old), None) if at.later == self.len() => old.key(),
@@ -192,9 +280,14 @@ impl Large {
             at.earlier += usize::from(old.is_some());
             at.later += usize::from(new.is_some());
             match (old, new) {
-                (_, Some(item)) if old != new => push_change(self.kind, PUT, item, part),
+                _ if old == new => {}
+                (_, Some(item)) if item.is_long() => at.chunks = Some((Source::Later, 0)),
+                (_, Some(item)) => push_change(self.kind, PUT, item, part),
+                (Some(item), None) if name_of(item).is_long() => {
+                    at.chunks = Some((Source::Earlier, 0));
+                }
                 (Some(item), None) if !makes(Mistake::RoundMissesElements) => {
-                    push_change(self.kind, REMOVE, Item { value: &[], ..item }, part);
+                    push_change(self.kind, REMOVE, name_of(item), part);
                 }
                 _ => {}
             }
@@ -203,7 +296,16 @@ impl Large {
 }
 
 fn sum_of(kind: Kind, part: &[u8]) -> u64 {
-    changes(kind, part).map(|(_, item)| hash_of(item)).fold(0, u64::wrapping_add)
+    let hashes = changes(kind, part).map(|change| match change {
+        Change::Put(item) | Change::Remove(item) => hash_of(item),
+        Change::Chunk(chunk) => chunk.hash(),
+    });
+    hashes.fold(0, u64::wrapping_add)
+}
+
+/// What it takes to remove an item.
+const fn name_of(item: Item<'_>) -> Item<'_> {
+    Item { value: &[], ..item }
 }
 
 fn push_change(kind: Kind, change: u8, item: Item<'_>, out: &mut Vec<u8>) {
@@ -214,23 +316,40 @@ fn push_change(kind: Kind, change: u8, item: Item<'_>, out: &mut Vec<u8>) {
     packed::push(kind, item.into(), out);
 }
 
-fn changes(kind: Kind, mut part: &[u8]) -> impl Iterator<Item = (u8, Item<'_>)> {
+fn changes(kind: Kind, mut part: &[u8]) -> impl Iterator<Item = Change<'_>> {
     std::iter::from_fn(move || take_change(kind, &mut part))
 }
 
-fn take_change<'a>(kind: Kind, part: &mut &'a [u8]) -> Option<(u8, Item<'a>)> {
+fn take_change<'a>(kind: Kind, part: &mut &'a [u8]) -> Option<Change<'a>> {
     let (&change, rest) = part.split_first()?;
-    let (label, rest) = rest.split_at_checked(if kind == Kind::List { 8 } else { 0 })?;
-    let mut run = Run { kind, rest };
-    let element = run.next()?;
+    let mut reader = Reader(rest);
+    if matches!(change, PUT_CHUNK | REMOVE_CHUNK) {
+        let chunk = Chunk::read(change == PUT_CHUNK, &mut reader)?;
+        *part = reader.0;
+        return Some(Change::Chunk(chunk));
+    }
+    let label = if kind == Kind::List { reader.word().ok()? } else { 0 };
+    let mut run = Run { kind, rest: reader.0 };
+    let item = Some(item_of(kind, label, run.next()?)).filter(|item| !item.is_long())?;
     *part = run.rest;
-    let item = match label.try_into() {
-        Ok(label) => Item { order: u64::from_le_bytes(label), name: &[], value: element.value },
-        Err(_) => named(kind, element),
-    };
-    let is_valid = matches!(change, PUT | REMOVE)
-        && item.name.len().max(item.value.len()) <= VALUE_MAX
-        && (kind != Kind::SortedSet || score::is_valid(item.value))
-        && (kind != Kind::Stream || change == REMOVE || stream::is_valid(element));
-    is_valid.then_some((change, item))
+    match change {
+        PUT if is_valid(kind, item) => Some(Change::Put(item)),
+        REMOVE if kind == Kind::Stream || is_valid(kind, item) => Some(Change::Remove(item)),
+        _ => None,
+    }
+}
+
+/// Only a list's order does not follow from the element.
+fn item_of(kind: Kind, label: u64, element @ Element { name, value }: Element<'_>) -> Item<'_> {
+    if kind == Kind::List { Item { order: label, name, value } } else { named(kind, element) }
+}
+
+fn is_valid(kind: Kind, item: Item<'_>) -> bool {
+    match kind {
+        Kind::List => item.name.is_empty(),
+        Kind::Set => item.value.is_empty(),
+        Kind::SortedSet => score::is_valid(item.value),
+        Kind::Hash => true,
+        Kind::Stream => stream::is_valid(item.into()),
+    }
 }

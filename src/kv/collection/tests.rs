@@ -94,6 +94,61 @@ fn a_sorted_set_holds_what_a_map_would() {
 }
 
 #[test]
+fn a_large_element_is_not_copied_when_its_neighbours_change() {
+    for seed in 0..4 {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let (mut hash, mut model) = (Collection::new(Kind::Hash), BTreeMap::new());
+        let (mut earlier, mut copy) = (Large::new(Kind::Hash), Large::new(Kind::Hash));
+        hash.put(b"large", &vec![7; 20_000]);
+        let place = hash.get(b"large").unwrap().as_ptr();
+        for step in 0..3_000 {
+            let name = rng.u32(..if seed < 2 { 12 } else { 300 }).to_string().into_bytes();
+            if rng.u8(..3) == 0 {
+                assert_eq!(hash.remove(&name), model.remove(&name).is_some(), "seed {seed}");
+            } else {
+                let value = vec![rng.u8(..); rng.choice([0, 9, 9, 9, 9, 3_000, 17_000]).unwrap()];
+                assert_eq!(
+                    hash.put(&name, &value),
+                    model.insert(name, value).is_none(),
+                    "seed {seed}"
+                );
+            }
+            if step % 300 == 0 {
+                assert_eq!(hash.len(), model.len() + 1, "seed {seed}");
+                assert!(model.iter().all(|(name, value)| hash.get(name) == Some(value)));
+                transfer(&mut copy, Some(&earlier), &large_of(&hash));
+                earlier = large_of(&hash);
+            }
+        }
+        assert_eq!(hash.get(b"large").unwrap().as_ptr(), place, "seed {seed}");
+    }
+}
+
+#[test]
+fn chunks_that_are_malformed_or_out_of_place_give_no_element() {
+    let (mut list, form) = (Large::new(Kind::List), Form::NextPart(Kind::List));
+    let chunk = |[name, value, number]: [u32; 3], bytes: usize| {
+        let words = [name, value, number].map(u32::to_le_bytes);
+        [&[3][..], &[9; 8], words.as_flattened(), &vec![7; bytes]].concat()
+    };
+    let size = (1 << 20) + 1;
+    for (words, bytes) in [
+        ([0, 1 << 20, 0], 1 << 16),
+        ([0, (512 << 20) + 1, 0], 1 << 16),
+        ([0, size, 17], 0),
+        ([0, size, 15], 1),
+    ] {
+        assert_eq!(Form::checked(form.flags(), &chunk(words, bytes)), None, "{words:?}");
+    }
+    let all = || (0..16).flat_map(|number| chunk([0, size, number], 1 << 16));
+    let end = chunk([0, size, 16], 1);
+    list.apply(&[&end[..], &all().skip(21 + (1 << 16)).collect::<Vec<_>>(), &end].concat());
+    assert_eq!((list.len(), list.hash()), (0, 0));
+    list.apply(&all().chain(end).collect::<Vec<_>>());
+    assert_eq!(list.size(), size as usize);
+}
+
+#[test]
 fn a_queue_shares_its_middle_with_an_earlier_version() {
     let mut list = Collection::new(Kind::List);
     (0..20_000).for_each(|rank| list.insert(rank, b"job"));

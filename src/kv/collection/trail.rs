@@ -43,13 +43,16 @@ impl Trail {
 
     pub(super) fn added(&mut self, item: Item<'_>) {
         self.bytes += STEP_BYTES + item.name.len() as u64;
-        self.steps.push(Step::Added { order: item.order, name: item.name.into() });
+        self.steps.push(Step::Added {
+            order: item.order,
+            name: Item { value: &[], ..item }.joined().into(),
+        });
     }
 
     pub(super) fn dropped(&mut self, item: Item<'_>) {
-        let Item { order, name, value } = item;
+        let Item { order, name, .. } = item;
         self.bytes += STEP_BYTES + item.size() as u64;
-        let bytes = [name, value].concat().into();
+        let bytes = item.joined().into();
         self.steps.push(Step::Dropped { order, name_size: name.len(), bytes });
     }
 

@@ -34,11 +34,20 @@ pub(super) struct Child {
     pub(super) node: Rc<Node>,
 }
 
-/// A key between two nodes. It needs a name only between items of equal order.
+/// A key between two nodes. It needs a name only between items of equal order, and only as much as tells them apart.
 #[derive(Clone, Default)]
 struct Bound {
     order: u64,
     name: Option<Rc<[u8]>>,
+}
+
+/// What became of an item that was to be put.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Put {
+    Added,
+    Replaced,
+    /// A leaf was split where the item belongs, to make room for a leaf of its own.
+    Again,
 }
 
 /// The items of a range of ranks.
@@ -108,20 +117,26 @@ impl Tree {
 
     /// Adds an item. One of the same key is replaced, and shown to `replaced` first.
     pub(super) fn put(&mut self, item: Item<'_>, replaced: &mut dyn FnMut(Item<'_>)) {
-        let root = self.root.get_or_insert_with(|| Rc::new(Node::Leaf(Leaf::default())));
-        let (is_new, right) = Rc::make_mut(root).put(item, replaced);
-        self.len += usize::from(is_new);
+        let Some(root) = &mut self.root else {
+            *self = Self { root: Some(Rc::new(Node::Leaf(Leaf::of(item)))), len: 1 };
+            return;
+        };
+        let (put, right) = Node::put(root, item, replaced);
+        self.len += usize::from(put == Put::Added);
         if let Some(right) = right {
             let count = self.len - right.count;
             let left = Child { bound: Bound::default(), count, node: Rc::clone(root) };
             *root = Rc::new(Node::Branch(vec![left, right]));
+        }
+        if put == Put::Again {
+            self.put(item, replaced);
         }
     }
 
     /// Removes the item of a rank that exists, and shows it to `removed` first.
     pub(super) fn remove(&mut self, rank: usize, removed: &mut dyn FnMut(Item<'_>)) {
         let root = self.root.as_mut().expect("the rank exists");
-        Rc::make_mut(root).remove((rank, self.len), removed);
+        Node::remove(root, (rank, self.len), removed);
         self.len -= 1;
         while let Node::Branch(children) = &**root
             && let [only] = &children[..]
@@ -156,9 +171,16 @@ impl Tree {
 }
 
 impl Node {
-    /// Returns whether the key is new, and the right part if the node was split.
-    fn put(&mut self, item: Item<'_>, replaced: &mut dyn FnMut(Item<'_>)) -> (bool, Option<Child>) {
-        match self {
+    /// Also returns the right part if the node was split.
+    fn put(
+        node: &mut Rc<Self>,
+        item: Item<'_>,
+        replaced: &mut dyn FnMut(Item<'_>),
+    ) -> (Put, Option<Child>) {
+        if matches!(&**node, Self::Leaf(leaf) if leaf.is_solitary() || item.is_solitary()) {
+            return Self::put_apart(node, item, replaced);
+        }
+        match Rc::make_mut(node) {
             Self::Leaf(leaf) => {
                 let found = leaf.search(item.key());
                 let at = found.unwrap_or_else(|at| at);
@@ -167,23 +189,62 @@ impl Node {
                     leaf.remove(at);
                 }
                 leaf.insert(at, item);
-                (found.is_err(), leaf.maybe_split(at).map(|right| Child::after(leaf, right)))
+                let put = if found.is_ok() { Put::Replaced } else { Put::Added };
+                (put, leaf.maybe_split(at).map(|right| Child::after(leaf, right)))
             }
             Self::Branch(children) => {
                 let at = child_for(children, item.key());
-                let (is_new, right) = Rc::make_mut(&mut children[at].node).put(item, replaced);
-                children[at].count += usize::from(is_new);
+                let (put, right) = Self::put(&mut children[at].node, item, replaced);
+                children[at].count += usize::from(put == Put::Added);
                 if let Some(right) = right {
                     children[at].count -= right.count;
                     children.insert(at + 1, right);
                 }
-                (is_new, (children.len() > FANOUT).then(|| split(children)))
+                (put, (children.len() > FANOUT).then(|| split(children)))
             }
         }
     }
 
-    fn remove(&mut self, (rank, count): (usize, usize), removed: &mut dyn FnMut(Item<'_>)) {
-        match self {
+    /// Gives the item a leaf of its own, beside the leaf `node` or in its place.
+    #[cold]
+    fn put_apart(
+        node: &mut Rc<Self>,
+        item: Item<'_>,
+        replaced: &mut dyn FnMut(Item<'_>),
+    ) -> (Put, Option<Child>) {
+        let Self::Leaf(leaf) = &**node else { unreachable!("the caller has looked") };
+        let own = || Rc::new(Self::Leaf(Leaf::of(item)));
+        match leaf.search(item.key()) {
+            Ok(at) if leaf.len() == 1 => {
+                replaced(leaf.item(at));
+                *node = own();
+                (Put::Replaced, None)
+            }
+            Err(0) => {
+                let (bound, count) = (Bound::between(item, leaf.item(0)), leaf.len());
+                (Put::Added, Some(Child { bound, count, node: mem::replace(node, own()) }))
+            }
+            Err(at) if at == leaf.len() => (Put::Added, Some(Child::after(leaf, Leaf::of(item)))),
+            Ok(at) | Err(at) => {
+                let Self::Leaf(leaf) = Rc::make_mut(node) else { unreachable!("as above") };
+                let right = leaf.split_off(at.max(1));
+                (Put::Again, Some(Child::after(leaf, right)))
+            }
+        }
+    }
+
+    /// A node that loses its only item is left as it is, for the caller to drop.
+    fn remove(
+        node: &mut Rc<Self>,
+        (rank, count): (usize, usize),
+        removed: &mut dyn FnMut(Item<'_>),
+    ) {
+        if let Self::Leaf(leaf) = &**node
+            && count == 1
+        {
+            return removed(leaf.item(rank));
+        }
+        match Rc::make_mut(node) {
             Self::Leaf(leaf) => {
                 removed(leaf.item(rank));
                 leaf.remove(rank);
@@ -191,7 +252,7 @@ impl Node {
             Self::Branch(children) => {
                 let (at, rank) = child_at(children, (rank, count));
                 let child = &mut children[at];
-                Rc::make_mut(&mut child.node).remove((rank, child.count), removed);
+                Self::remove(&mut child.node, (rank, child.count), removed);
                 child.count -= 1;
                 if child.count == 0 {
                     children.remove(at);
@@ -212,9 +273,15 @@ impl Node {
 
 impl Child {
     fn after(left: &Leaf, right: Leaf) -> Self {
-        let Item { order, name, .. } = right.item(0);
-        let name = (left.item(left.len() - 1).order == order).then(|| name.into());
-        Self { bound: Bound { order, name }, count: right.len(), node: Rc::new(Node::Leaf(right)) }
+        let bound = Bound::between(left.item(left.len() - 1), right.item(0));
+        Self { bound, count: right.len(), node: Rc::new(Node::Leaf(right)) }
+    }
+}
+
+impl Bound {
+    fn between(left: Item<'_>, Item { order, name, .. }: Item<'_>) -> Self {
+        let common = || left.name.iter().zip(name).take_while(|(one, other)| one == other).count();
+        Self { order, name: (left.order == order).then(|| name[..=common()].into()) }
     }
 }
 

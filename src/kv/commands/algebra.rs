@@ -46,8 +46,8 @@ pub(super) fn combine(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
     let query = Query::read(space, args)?;
     let mut result = Collection::new(query.kind);
     let count = match query.operator {
-        Operator::Union => query.unite(&mut result)?,
-        _ => query.filter(&mut result)?,
+        Operator::Union => query.unite(space, &mut result)?,
+        _ => query.filter(space, &mut result)?,
     };
     match (query.output, query.kind) {
         (Output::Members, Set) => return elements::members(&result, reply),
@@ -152,7 +152,7 @@ impl<'a> Query<'a> {
         Ok(())
     }
 
-    fn unite(&self, result: &mut Collection<'_>) -> Result<usize, Failure> {
+    fn unite(&self, space: &Keyspace<'_>, result: &mut Collection<'_>) -> Result<usize, Failure> {
         work::check(self.sources.iter().map(|source| source.members.len()).sum())?;
         work::check_bytes(self.sources.iter().map(|source| source.members.size()).sum())?;
         for source in &self.sources {
@@ -160,13 +160,14 @@ impl<'a> Query<'a> {
                 let own = or_zero(source.weigh(member));
                 let score = result.score(member.name).map_or(own, |it| (self.aggregate)(it, own));
                 include(result, member.name, score);
+                space.check_result(result)?;
             }
         }
         Ok(result.len())
     }
 
     /// Finds the members of the first source that are in all of the others, or in none.
-    fn filter(&self, result: &mut Collection<'_>) -> Result<usize, Failure> {
+    fn filter(&self, space: &Keyspace<'_>, result: &mut Collection<'_>) -> Result<usize, Failure> {
         let (first, others) = self.sources.split_first().expect("there is at least one key");
         if self.limit == 0 {
             work::check_share(&first.members, first.members.len())?;
@@ -191,6 +192,7 @@ impl<'a> Query<'a> {
             count += 1;
             if self.output != Output::Count {
                 include(result, name, score);
+                space.check_result(result)?;
             } else if count == self.limit {
                 break;
             }

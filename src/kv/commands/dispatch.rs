@@ -2,7 +2,6 @@
 
 use sunstar_base::Slot;
 use sunstar_base::call::arguments_of;
-use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::scope::{Scope, unscoped};
 use sunstar_commands::{CallCommand, Command, Flags, Id};
 use sunstar_meter as meter;
@@ -75,8 +74,8 @@ pub(super) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
     }
     space.brings_data |= command.has(Flags::DENYOOM) && !command.has(Flags::NO_NEW_DATA);
     args.keys().try_for_each(|key| space.check_key(key))?;
-    if command.has(Flags::ELEMENTS) && args.iter().any(|argument| argument.len() > VALUE_MAX) {
-        return Err(Failure::TooLarge);
+    if command.has(Flags::ELEMENTS) {
+        args.iter().try_for_each(|argument| space.check_length(argument.len()))?;
     }
     if space.scope.is_across
         && let Some(key) = args.keys().next()

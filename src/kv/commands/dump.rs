@@ -1,5 +1,6 @@
 //! `DUMP` and `RESTORE`: values in Redis' serialization.
 
+use sunstar_base::limits::LONG_CALL_MAX;
 use sunstar_rdb::{Error, REDIS_7_4, REDIS_8_8, Value, payload};
 
 use super::lifetimes::Until;
@@ -8,13 +9,17 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::{ELEMENTS_BYTES_MAX, Reply, TOO_LONG};
 use crate::calls::{Args, Outcome, number, work};
 use crate::collection::Collection;
+use crate::long_string::LongString;
 use crate::table::Entry;
+use crate::text::Text;
 
 pub(super) fn dump(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let entry = space.look_up(args[1]);
     let Some(collection) = entry.and_then(Entry::collection) else {
-        let text = entry.and_then(Entry::text);
-        reply.maybe_bulk(text.map(|text| payload::of_string(&text.bytes())).as_deref());
+        match entry.and_then(Entry::text) {
+            Some(Text::Long(string)) => dump_long(space, string, reply)?,
+            text => reply.maybe_bulk(text.and_then(Text::short).map(payload::of_string).as_deref()),
+        }
         return Ok(());
     };
     if collection.size() > ELEMENTS_BYTES_MAX {
@@ -22,6 +27,14 @@ pub(super) fn dump(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     }
     work::check(collection.len())?;
     reply.element(&payload::of_collection(&collection.to_rdb()))
+}
+
+fn dump_long(space: &Keyspace<'_>, string: &LongString, reply: &mut Reply) -> Outcome {
+    space.check_room(string.len())?;
+    let (mut dumped, blocks) = (LongString::new(), string.blocks(0..string.len()));
+    payload::write_long_string(string.len(), blocks, |bytes| dumped.append(bytes));
+    reply.text(Text::Long(&dumped), 0..dumped.len());
+    Ok(())
 }
 
 /// `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]`, checked in Redis' order.
@@ -37,9 +50,7 @@ pub(super) fn restore(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
     // In Redis, a sum that overflows lies in the past.
     let moment = (ttl != 0).then(|| options.until.moment(ttl, space).unwrap_or(0));
     let expiry = moment.unwrap_or(0).cast_unsigned();
-    let newest =
-        if space.tables().moment().rules.restores_redis_8() { REDIS_8_8 } else { REDIS_7_4 };
-    match decode(args[3], newest)? {
+    match decode(space, args[3])? {
         _ if moment.is_some_and(|moment| moment <= space.now()) => _ = space.remove(key),
         Decoded::String(value) => space.put(key, &value, expiry),
         Decoded::Collection(collection) => space.store_until(key, collection, expiry),
@@ -53,17 +64,28 @@ enum Decoded {
     Collection(Collection<'static>),
 }
 
-fn decode(bytes: &[u8], version_max: u16) -> Result<Decoded, Failure> {
-    /// Bytes that a compressed payload may expand to.
+fn decode(space: &Keyspace<'_>, bytes: &[u8]) -> Result<Decoded, Failure> {
+    /// Bytes that a compressed payload may expand to before cluster version 4.
     const DECODED_MAX: usize = 32 << 20;
     const BAD_FORMAT: Failure = fixed("ERR Bad data format");
-    // For the checksum.
-    sunstar_meter::charge(bytes.len() as u64 / 2);
-    match payload::read_up_to(bytes, DECODED_MAX, version_max) {
+    let rules = space.tables().moment().rules;
+    let newest = if rules.restores_redis_8() { REDIS_8_8 } else { REDIS_7_4 };
+    space.check_room(bytes.len())?;
+    let size_max = space.room_left().min(LONG_CALL_MAX);
+    let value = if rules.has_long_values() {
+        payload::read_long(bytes, size_max, newest)
+    } else {
+        payload::read_up_to(bytes, DECODED_MAX, newest)
+    };
+    match value {
         Ok(Value::String(value)) => Ok(Decoded::String(value)),
         Ok(Value::Collection(collection)) => {
             work::check(collection.elements().len())?;
             Collection::from_rdb(&collection).map(Decoded::Collection).ok_or(BAD_FORMAT)
+        }
+        // How much it needs is not known, so the call asks for twice the room.
+        Ok(Value::TooLarge) if size_max < LONG_CALL_MAX => {
+            space.check_room(2 * size_max + 1).and(Err(Failure::TooLarge))
         }
         Ok(Value::TooLarge) => Err(Failure::TooLarge),
         Ok(Value::Unsupported(kind)) => Err(limit(format!("ERR the type {kind} is not supported"))),

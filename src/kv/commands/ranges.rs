@@ -60,7 +60,10 @@ pub(super) fn store(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     let set = space.look_up_collection(args[2], SortedSet)?;
     let (ranks, mut result) = (query.ranks(&set), Collection::new(SortedSet));
     work::check_share(&set, ranks.len())?;
-    set.range(ranks).for_each(|member| result.set_score(member.name, member.score()));
+    for member in set.range(ranks) {
+        result.set_score(member.name, member.score());
+        space.check_result(&result)?;
+    }
     reply.count(result.len());
     space.store(args[1], result);
     Ok(())

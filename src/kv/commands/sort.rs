@@ -57,6 +57,7 @@ pub(super) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     for (pattern, element) in wanted {
         list.insert(list.len(), &fetch(space, pattern, element).unwrap_or_default());
         work::check_bytes(list.size())?;
+        space.check_result(&list)?;
     }
     space.store(destination, list);
     reply.count(count);
@@ -116,6 +117,7 @@ impl<'a> Options<'a> {
             let weight = fetch(space, self.by.unwrap_or(b"#"), element);
             bytes += weight.as_ref().map_or(0, Vec::len);
             work::check_bytes(bytes)?;
+            space.check_room(bytes)?;
             // Equal numbers are ordered by their elements; equal texts stay as they are.
             let key = if self.alphabetic {
                 (0.0, weight, &[][..])

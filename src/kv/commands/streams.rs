@@ -42,9 +42,7 @@ fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     if id == NewId::Exactly(StreamId::ZERO) {
         return Err(fixed("ERR The ID specified in XADD must be greater than 0-0"));
     }
-    if fields.len() > sunstar_base::limits::VALUE_MAX {
-        return Err(Failure::TooLarge);
-    }
+    space.check_length(fields.len())?;
     let date = space.now_ms().saturating_add_signed(space.date_ahead());
     let added = space.edit(args[1], Stream, |stream| {
         if stream.is_empty() && options.needs_stream {

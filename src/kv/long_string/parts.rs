@@ -1,7 +1,7 @@
 //! Long strings in snapshots and in pieces of slots. Format: `schema/collections.md`.
 //!
-//! A string travels in *parts*, each its length and some of its blocks. The blocks that an earlier version shares are
-//! left out, and so are gaps.
+//! A string travels in *parts*, each some of its blocks. Those that an earlier version shares are left out, and so are
+//! gaps. The string grows with its parts, as the room that was reserved for them is used up.
 
 use sunstar_base::limits::VALUE_MAX;
 
@@ -12,22 +12,23 @@ use crate::reader::Reader;
 /// A part that is well-formed.
 #[derive(Clone, Copy)]
 pub(crate) struct StringPart<'a> {
-    /// Of the whole string.
-    pub(crate) len: usize,
+    /// Of the string once the part is applied, and how much of that the part adds.
+    len: usize,
+    added: usize,
     blocks: &'a [u8],
 }
 
 impl<'a> StringPart<'a> {
     /// Looks at bytes from outside.
     pub(crate) fn read(bytes: &'a [u8]) -> Option<Self> {
-        let (&len, blocks) = bytes.split_first_chunk()?;
-        let (len, mut reader) = (u32::from_le_bytes(len) as usize, Reader(blocks));
+        let mut reader = Reader(bytes);
+        let (len, added, blocks) = (take_number(&mut reader)?, take_number(&mut reader)?, reader.0);
         while !reader.0.is_empty() {
             take_block(&mut reader).filter(|(number, bytes)| {
                 bytes.len() <= BLOCK_BYTES && number * BLOCK_BYTES + bytes.len().max(1) <= len
             })?;
         }
-        (len > VALUE_MAX).then_some(Self { len, blocks })
+        (len > VALUE_MAX).then_some(Self { len, added, blocks })
     }
 
     /// The same of bytes that were looked at before, or written here.
@@ -35,10 +36,10 @@ impl<'a> StringPart<'a> {
         Self::read(bytes).expect("the part was checked")
     }
 
-    /// What it adds to the string's hash, unless it replaces blocks. The length counts in the first part.
-    pub(crate) fn hash(self, is_first: bool) -> u64 {
+    /// What it adds to the string's hash, unless it replaces blocks.
+    pub(crate) fn hash(self) -> u64 {
         let hashes = self.blocks().map(|(number, bytes)| of_sparse(number * BLOCK_BYTES, bytes));
-        hashes.fold(if is_first { of_length(self.len) } else { 0 }, u64::wrapping_add)
+        hashes.fold(of_length(self.added), u64::wrapping_add)
     }
 
     fn blocks(self) -> impl Iterator<Item = (usize, &'a [u8])> {
@@ -64,7 +65,7 @@ impl LongString {
         first: usize,
         about_bytes: usize,
     ) -> (Vec<u8>, Option<usize>) {
-        let (nothing, mut part) = (Self::new(), narrow(self.len).to_vec());
+        let (nothing, mut part) = (Self::new(), vec![0; 8]);
         let mut differences = self.differences(earlier.unwrap_or(&nothing), first);
         for number in differences.by_ref() {
             let bytes = self.block(number).map_or(&[][..], |block| trimmed(&block.0));
@@ -74,14 +75,22 @@ impl LongString {
                 break;
             }
         }
-        (part, differences.next())
+        let (next, held) = (differences.next(), earlier.map_or(0, Self::len));
+        let reach = |block: usize| (block * BLOCK_BYTES).max(held).max(VALUE_MAX + 1).min(self.len);
+        let len = next.map_or(self.len, reach);
+        let added = len.saturating_sub(if first == 0 { held } else { reach(first) });
+        part[..8].copy_from_slice([narrow(len), narrow(added)].as_flattened());
+        (part, next)
     }
 }
 
 fn take_block<'a>(reader: &mut Reader<'a>) -> Option<(usize, &'a [u8])> {
-    let mut number = || reader.array().ok().map(|bytes| u32::from_le_bytes(bytes) as usize);
-    let (number, size) = (number()?, number()?);
+    let (number, size) = (take_number(reader)?, take_number(reader)?);
     Some((number, reader.take(size).ok()?))
+}
+
+fn take_number(reader: &mut Reader<'_>) -> Option<usize> {
+    reader.array().ok().map(|bytes| u32::from_le_bytes(bytes) as usize)
 }
 
 /// Without the zeros at its end.

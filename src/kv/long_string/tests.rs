@@ -13,7 +13,7 @@ fn send(copy: &mut LongString, earlier: Option<&LongString>, later: &LongString)
         assert!(written.len() < 20_000 + BLOCK_BYTES + 8);
         let part = StringPart::read(&written).expect("as it was written");
         copy.apply(part);
-        (bytes, hash) = (bytes + written.len(), hash.wrapping_add(part.hash(first == 0)));
+        (bytes, hash) = (bytes + written.len(), hash.wrapping_add(part.hash()));
     }
     assert!(earlier.is_some() || hash == later.hash(), "the parts add up");
     assert_eq!((copy.len(), copy.hash()), (later.len(), later.hash()));
@@ -71,7 +71,14 @@ fn a_change_copies_and_sends_one_block() {
     string.write_at(2 << 20, b"x");
     string.append(b"tail");
     assert_eq!(earlier.unshared_cost(Some(&string)), BLOCK_BYTES as u64);
-    assert_eq!(send(&mut copy, Some(&earlier), &string), 4 + 8 + BLOCK_BYTES + 8 + 4);
+    assert_eq!(send(&mut copy, Some(&earlier), &string), 8 + 8 + BLOCK_BYTES + 8 + 4);
+}
+
+#[test]
+fn a_copy_grows_with_its_parts() {
+    let (string, mut copy) = (LongString::of(&vec![7; 3 << 20]), LongString::new());
+    copy.apply(StringPart::of(&string.part(None, 0, 2 << 20).0));
+    assert_eq!(copy.len(), 2 << 20);
 }
 
 #[test]
@@ -95,11 +102,11 @@ fn a_malformed_part_is_refused() {
         StringPart::read(&[&words, bytes].concat()).is_some()
     };
     let len = (1 << 20) + 2;
-    assert!(part(&[len], b"") && part(&[len, 64, 2], b"ab") && part(&[len, 3, 0], b""));
-    assert!(!part(&[], b"") && !part(&[1 << 20], b""), "it is not long");
-    assert!(!part(&[len, 64, 3], b"abc") && !part(&[len, 65, 0], b""), "beyond its end");
-    assert!(!part(&[len, 0, 2], b"a") && !part(&[len, 0], b""), "cut short");
-    assert!(!part(&[len, 0, 16_385], &vec![1; 16_385]), "more than a block");
+    assert!(part(&[len, len], b"") && part(&[len, 0, 64, 2], b"ab") && part(&[len, 0, 3, 0], b""));
+    assert!(!part(&[], b"") && !part(&[1 << 20, 0], b""), "it is not long");
+    assert!(!part(&[len, 0, 64, 3], b"abc") && !part(&[len, 0, 65, 0], b""), "beyond its end");
+    assert!(!part(&[len, 0, 0, 2], b"a") && !part(&[len, 0, 0], b""), "cut short");
+    assert!(!part(&[len, 0, 0, 16_385], &vec![1; 16_385]), "more than a block");
 }
 
 #[test]

@@ -135,7 +135,7 @@ fn only_a_change_gives_a_new_version() {
 
 #[test]
 fn what_is_too_much_is_refused_and_changes_nothing() {
-    let (mut host, element) = (Host::new(), "x".repeat(1 << 20));
+    let (mut host, element) = (Host::of_version(ClusterVersion::THIRD), "x".repeat(1 << 20));
     host.call(&["RPUSH", "{t}a", &element, &element, "y"]);
     for command in ["LRANGE {t}a 0 -1", "LPOP {t}a 2", "DUMP {t}a"] {
         assert!(host.say(command).starts_with("-ERR the reply would exceed"), "{command}");
@@ -148,6 +148,13 @@ fn what_is_too_much_is_refused_and_changes_nothing() {
     assert_eq!(host.restored().say("LLEN {t}a"), ":3");
     fill(&mut host, "SADD {t}s", 0..1_000);
     assert!(host.say(&format!("SUNION{}", " {t}s".repeat(501))).starts_with("-ERR too much work"));
+    assert!(host.say("SRANDMEMBER {t}s -9000000000").starts_with("-ERR too much work"));
+    // Now the meter bounds the time, and the limits on elements only the memory.
+    host.machine.raise(ClusterVersion::FOURTH);
+    assert_eq!(host.say(&format!("SUNIONSTORE {{t}}u{}", " {t}s".repeat(501))), ":1000");
+    assert!(
+        host.say(&format!("SUNION{}", " {t}s".repeat(4_001))).starts_with("-ERR too much work")
+    );
     assert!(host.say("SRANDMEMBER {t}s -9000000000").starts_with("-ERR too much work"));
 }
 

@@ -170,7 +170,7 @@ fn each_limit_undoes_a_transaction_a_script_and_a_command_under_once() {
         ("values together exceed", vec!["MGET", "{t}page", "{t}page", "{t}page", "{t}page"]),
         ("string exceeds", vec!["SETRANGE", "{t}page", "536870000", &element]),
         ("the key has", vec!["GET", &long_key]),
-        ("too much work", vec!["SRANDMEMBER", "{t}set", "-600000"]),
+        ("too much work", vec!["SRANDMEMBER", "{t}set", "-5000000"]),
         ("memory for LCS", vec!["LCS", "{t}page", "{t}page"]),
     ] {
         let (write, limited) = (call_of(["SADD", "{t}set", "m"]), call_of(&words));

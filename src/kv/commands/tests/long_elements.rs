@@ -1,0 +1,139 @@
+//! Elements beyond a MiB, and the work that long values take.
+
+use sunstar_base::limits::VALUE_MAX;
+use sunstar_rdb::payload;
+
+use super::*;
+use crate::{Allowance, Limits, Progress, SlotState};
+
+impl Host {
+    /// As [`Self::script`], with a long text of `a` for each `A` and one of `b` for each `B`, also in replies.
+    fn long_script(&mut self, lines: &str) {
+        let [a, b] = ["a", "b"].map(|letter| letter.repeat(VALUE_MAX + 1));
+        let expand = |word| match word {
+            "A" => &a,
+            "B" => &b,
+            word => word,
+        };
+        for (words, expected) in lines.lines().filter_map(|line| line.trim().split_once(" => ")) {
+            let reply = self.call(&words.split(' ').map(expand).collect::<Vec<_>>());
+            assert!(reply.split(' ').eq(expected.split(' ').map(expand)), "{words}: {reply:.99}");
+        }
+        self.check();
+    }
+}
+
+#[test]
+fn long_elements_of_every_type_move_and_are_backed_up() {
+    let (mut source, (mut target, arrival)) = (Host::new(), Host::awaiting());
+    source.long_script(
+        "RPUSH {t}l A x => :2
+         LINSERT {t}l AFTER A y => :3
+         SADD {t}s A m A => :2
+         ZADD {t}z 1 A 1 a 1 m => :3
+         HSET {t}h f v g B => :2
+         XADD {t}x 1-1 f A => $3 1-1",
+    );
+    let earlier = source.export();
+    assert!(target.take_round(earlier.contents(arrival)) < 5 * VALUE_MAX + 10_000);
+    source.long_script(
+        "LPUSH {t}l first => :4
+         SREM {t}s A => :1
+         ZINCRBY {t}z 0 m => ,1
+         HSET {t}h f A => :0
+         HDEL {t}h g => :1
+         XADD {t}x 1-2 f v => $3 1-2",
+    );
+    let SlotState::Arriving(state) = target.machine.slot_state(slot()) else { panic!() };
+    let round = source.export().changes_since(&earlier, arrival, state.next);
+    assert!(target.take_round(round) < 2 * VALUE_MAX + 10_000, "a member and a value");
+    target.machine.keep_slot(slot());
+    for mut host in [source.restored(), source.through_backup(), target] {
+        host.long_script(
+            "LRANGE {t}l 0 -1 => *4 $5 first $1048577 A $1 y $1 x
+             SMEMBERS {t}s => ~1 $1 m
+             ZRANK {t}z A => :1
+             HGET {t}h f => $1048577 A
+             XRANGE {t}x 1-1 1-1 => *1 *2 $3 1-1 *2 $1 f $1048577 A",
+        );
+    }
+}
+
+#[test]
+fn a_snapshot_keeps_the_first_chunks_of_an_only_element() {
+    let (mut source, (mut target, arrival)) = (Host::new(), Host::awaiting());
+    source.long_script("RPUSH {t}l A => :1");
+    target.take_round(source.export().contents(arrival));
+    target.machine.keep_slot(slot());
+    target.long_script("LPOP {t}l => $1048577 A\nEXISTS {t}l => :0");
+}
+
+#[test]
+fn long_elements_are_put_back_when_a_call_is_undone() {
+    let mut host = Host::new();
+    host.long_script("HSET {t}h A 1 f B => :2");
+    let (before, long) = (host.export().content_hash(), "a".repeat(VALUE_MAX + 1));
+    let changes = [call_of(["HDEL", "{t}h", &long]), call_of(["HSET", "{t}h", "f", &long])];
+    let too_long = call_of(["SETRANGE", "{t}s", "536870912", "x"]);
+    let reply = host.call(&[&b"EXEC"[..], b"0", &changes[0], &changes[1], &too_long]);
+    assert!(reply.starts_with("-EXECABORT"), "{reply}");
+    assert_eq!(host.export().content_hash(), before);
+    host.long_script("HGET {t}h f => $1048577 B\nHGET {t}h A => $1 1");
+}
+
+#[test]
+fn long_values_survive_dump_and_restore_from_version_4_on() {
+    let mut host = Host::new();
+    host.long_script("SET {t}s A => +OK\nRPUSH {t}l A => :1\nXADD {t}x 1-1 f A => $3 1-1");
+    for key in ["{t}s", "{t}l", "{t}x"] {
+        let (_, reply) = host.machine.call(slot(), &call_of(["DUMP", key])).unwrap();
+        let dumped = reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap();
+        assert!(key != "{t}s" || dumped == payload::of_string(&vec![b'a'; VALUE_MAX + 1]));
+        let restore = call_of([&b"RESTORE"[..], b"{t}copy", b"0", dumped, b"REPLACE"]);
+        let restore = Operation::Call { slot: slot(), call: &restore };
+        let mut old = Host::of_version(ClusterVersion::THIRD);
+        assert_eq!(old.entry(restore).status, Status::ValueTooLarge);
+        assert_eq!(host.entry(restore).status, Status::Ok);
+        assert!(host.machine.call(slot(), &call_of(["DUMP", "{t}copy"])).unwrap().1 == reply);
+    }
+}
+
+#[test]
+fn a_long_result_that_has_no_room_is_refused() {
+    let mut host = Host::with_limits(Limits { journal_max: 1 << 10, ..Limits::STANDARD });
+    host.long_script("SETBIT {t}b 4294967295 1 => :0");
+    let dumped = payload::of_string(&vec![7; 40 << 20]);
+    for call in [
+        call_of(["BITOP", "NOT", "{t}c", "{t}b"]),
+        call_of([&b"RESTORE"[..], b"{t}c", b"0", &dumped]),
+    ] {
+        let index = host.machine.applied().0.next();
+        host.machine.begin_entry(index, Term(1), WallTime(host.now_ms * 1_000));
+        host.machine.allow(Allowance { bytes_max: host.machine.bytes(), is_final: true });
+        host.sequence += 1;
+        let (sequence, operation) =
+            (Sequence(host.sequence), Operation::Call { slot: slot(), call: &call });
+        let mut batch = host.machine.begin_batch(host.session, sequence).unwrap();
+        let answer =
+            batch.apply(Place { index, position: 0 }, Some(Command { sequence, operation }));
+        assert_eq!(answer.status, Status::MemoryFull);
+        assert!(sunstar_meter::used() < 3_000_000, "it is refused before it is made");
+    }
+}
+
+#[test]
+fn a_pass_over_a_long_string_is_sliced() {
+    let mut host = Host::with_limits(Limits { slice_work: 10_000, ..Limits::STANDARD });
+    host.say("SETBIT {t}b 16777215 1");
+    for words in ["BITCOUNT {t}b", "BITPOS {t}b 1", "DUMP {t}b"] {
+        host.machine.begin_slice();
+        let call = call_of(words.split(' '));
+        let (mut progress, mut slices) =
+            (host.machine.read_in_slices(move |it| it.call(slot(), &call)), 1);
+        while let Progress::Suspended(rest) = progress {
+            host.machine.begin_slice();
+            (progress, slices) = (rest.resume(&mut host.machine), slices + 1);
+        }
+        assert!(slices > 20, "{words}: {slices}");
+    }
+}
