@@ -212,6 +212,8 @@ pub enum Mistake {
     AllowanceIgnored,
     /// A long call runs to its end without a pause.
     LongCallHoldsCore,
+    /// Of a staged call only the first piece is kept, and zeros for the others.
+    PieceDropped,
 
     // --- client ---
     /// What was sent on a lost connection is not in doubt.
@@ -338,6 +340,7 @@ impl Mistake {
         Self::LimitLeavesTrace,
         Self::AllowanceIgnored,
         Self::LongCallHoldsCore,
+        Self::PieceDropped,
         Self::DoubtForgotten,
         Self::RefusalEndsDoubt,
         Self::ExpiryEndsDoubt,

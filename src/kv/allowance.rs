@@ -89,6 +89,11 @@ impl Room {
         allowance.bytes_max.saturating_sub(others + 2 * STEP_MAX)
     }
 
+    /// So many of the bytes that were there when the command began were its own pieces.
+    pub(super) const fn leave_out(&mut self, bytes: u64) {
+        self.before = self.before.saturating_sub(bytes);
+    }
+
     /// At the end of a command.
     pub(super) fn check(&self, tables: u64, brings_data: bool) -> Result<(), Shortage> {
         self.check_within(tables, if brings_data { 0 } else { self.reserve })

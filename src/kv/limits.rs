@@ -10,8 +10,12 @@ use sunstar_base::limits::CALL_REPLY_MAX;
 pub struct Limits {
     /// Instructions of a call in an entry. A read, which is begun anew when its client asks again, has half as many.
     pub work_max: u64,
-    /// Bytes of its reply. At most [`CALL_REPLY_MAX`].
+    /// Bytes of its reply, if its client takes no long ones. At most [`CALL_REPLY_MAX`].
     pub reply_max: usize,
+    /// The same if it does.
+    pub long_reply_max: usize,
+    /// Such a client fetches a reply of more bytes in pieces. From 64, which a waiter's notice needs, to `reply_max`.
+    pub inline_reply_max: usize,
     /// Bytes that a call may hold beyond its allowance while it runs: new values beside the old ones in its journal.
     pub journal_max: u64,
     /// Bytes beyond its allowance, and beyond a sixteenth of that, which a group may use for calls that bring no data.
@@ -26,6 +30,8 @@ impl Limits {
     pub const STANDARD: Self = Self {
         work_max: 400_000_000,
         reply_max: CALL_REPLY_MAX,
+        long_reply_max: usize::MAX,
+        inline_reply_max: CALL_REPLY_MAX,
         journal_max: 64 << 20,
         reserve_min: 256 << 10,
         slice_work: 400_000,

@@ -4,6 +4,7 @@ mod batch;
 mod slices;
 
 use sunstar_base::limits::DATABASES;
+use sunstar_base::stage::Owner;
 use sunstar_base::{
     Bytes, Change, ClusterVersion, GroupId, Index, Mistake, SessionId, Slot, SlotSet, Term,
     WallTime, makes,
@@ -171,6 +172,7 @@ impl Machine {
         self.grant.allowance = Allowance::UNLIMITED;
         self.tables_mut().served.clear();
         self.tables_mut().overruns.clear();
+        self.tables_mut().held_replies.get_mut().expire(clock.0 / 1_000);
         self.tell_moment();
         self.tables_mut().remove_due(DUE_PER_ENTRY);
     }
@@ -341,13 +343,26 @@ impl Machine {
     /// # Errors
     /// [`WrongSlot`] if the group does not serve the slot.
     pub fn call(&self, slot: Slot, call: &[u8]) -> Result<(Status, Vec<u8>), WrongSlot> {
+        self.call_for(None, slot, call)
+    }
+
+    /// The same for a client that takes long replies, if it names their `owner`.
+    ///
+    /// # Errors
+    /// As [`Self::call`].
+    pub fn call_for(
+        &self,
+        owner: Option<Owner>,
+        slot: Slot,
+        call: &[u8],
+    ) -> Result<(Status, Vec<u8>), WrongSlot> {
         if !self.tables().serves(slot) {
             return Err(WrongSlot);
         }
         let place = Place { index: self.applied.index, position: 0 };
         Ok(commands::read(
             self.tables(),
-            slot,
+            (slot, owner),
             call,
             (Origin { group: self.group, place }, &self.limits),
         ))

@@ -30,6 +30,9 @@ const LIFE_MS: u64 = 24 * 3_600_000;
 /// What the name of a mark begins with. Those of `ONCE` begin with a digit.
 const SIGN: u8 = b'?';
 
+/// What the name of a record of pieces begins with (`commands/stage`).
+pub(super) const STAGED: u8 = b'&';
+
 /// A mark, which no other one ever equals: whose key has not been there since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Mark {
@@ -39,9 +42,9 @@ pub(super) struct Mark {
     pub(super) position: u32,
 }
 
-/// Whether a record of this name is a mark. Those of waiters are counted with them.
+/// Whether a record of this name is a mark. Those of waiters and of pieces are counted with them.
 pub(super) fn is_name(name: &[u8]) -> bool {
-    matches!(name, [SIGN | WAITER | LINE, ..])
+    matches!(name, [SIGN | STAGED | WAITER | LINE, ..])
 }
 
 /// The name of the mark of a key of this hash.

@@ -37,6 +37,8 @@
 //!
 //! **Long calls** run in slices, between which the core does other things: `machine/slices`.
 //!
+//! **Calls and replies beyond a frame** travel in pieces, which wait in records: `commands/stage`.
+//!
 //! **Keys that expire** are gone as soon as an entry's time says so, on every replica at the same entry:
 //! nothing that is due is seen by a command or a read, and entries remove it little by little
 //! (`expiries`). No clock but the log's decides.
@@ -73,6 +75,7 @@ mod expiries;
 mod export;
 mod footprint;
 mod hash_index;
+mod held_replies;
 mod image;
 mod limits;
 mod long_string;

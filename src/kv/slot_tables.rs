@@ -10,7 +10,7 @@ mod cursor;
 mod databases;
 mod journal;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use sunstar_base::limits::{KEY_MAX, LONG_KEY_MAX, LONG_VALUE_MAX, VALUE_MAX};
@@ -23,6 +23,7 @@ use super::changes::Changes;
 use super::discarded::{AT_ONCE, Discarded};
 use super::events::Recorder;
 use super::expiries::Expiries;
+use super::held_replies::HeldReplies;
 use super::lookups::Lookups;
 use super::offsets::Offsets;
 use super::ownership::Ownership;
@@ -160,6 +161,8 @@ pub(super) struct SlotTables {
     pub(super) overruns: Vec<u64>,
     /// Random numbers drawn by reads, so that two at the same entry differ. No part of the state.
     pub(super) draws: Cell<u64>,
+    /// Long replies to reads. No part of the state.
+    pub(super) held_replies: RefCell<HeldReplies>,
 }
 
 impl SlotTables {
@@ -187,12 +190,13 @@ impl SlotTables {
             served: Vec::new(),
             overruns: Vec::new(),
             draws: Cell::default(),
+            held_replies: RefCell::default(),
         }
     }
 
     /// What time it is in `slot` for whoever reads or changes something, in milliseconds.
     pub(super) fn now_ms(&self, slot: Slot) -> u64 {
-        let log_time = self.moment.now_ms.max(self.reading.now_ms.get());
+        let log_time = self.read_time_ms();
         log_time.saturating_add_signed(self.offsets().of(slot))
     }
 
@@ -234,6 +238,11 @@ impl SlotTables {
             self.reading.met.set(self.reading.met.get().max(due));
         }
         is_met
+    }
+
+    /// The time of the current read, or else the log's, in milliseconds.
+    pub(super) fn read_time_ms(&self) -> u64 {
+        self.moment.now_ms.max(self.reading.now_ms.get())
     }
 
     /// What is read until [`Self::end_reading`] is read at that time.

@@ -112,6 +112,11 @@ impl Client {
         }
     }
 
+    /// From now on it stages all but its shortest commands, and fetches long replies in several pieces.
+    pub(super) fn shrink_pieces(&mut self) {
+        self.core.shrink_pieces(8 << self.random.u32(..5), 4 << self.random.u32(..5));
+    }
+
     /// Commands without an outcome, the oldest first.
     pub(super) fn outstanding(&self) -> impl ExactSizeIterator<Item = &Begun> {
         self.begun.values()

@@ -99,7 +99,8 @@ impl Plan {
         shape.limits = limits(seed, gateways.is_some());
         if kind == Siege::Memory {
             // The witness of litter sets thousands of keys in one transaction.
-            shape.limits = Limits { work_max: 16_000_000, reply_max: 64 << 10, ..shape.limits };
+            shape.limits = Limits { work_max: 16_000_000, ..shape.limits };
+            set_reply_max(&mut shape.limits, 64 << 10);
             shape.limits.slice_work = shape.limits.slice_work.max(10_000);
         }
         Self {
@@ -155,19 +156,31 @@ fn limits(seed: u64, has_collections: bool) -> Limits {
     } else {
         10..20
     };
-    Limits {
+    let mut limits = Limits {
         work_max: if is_ample { AMPLE_WORK } else { work_min + random.u64(..200_000) },
         reply_max: 16 << random.u32(10..13),
         journal_max: 1 << random.u32(10..24),
         reserve_min: 1 << random.u32(12..17),
         slice_work: 1 << random.u32(slice_bits),
-    }
+        // In half of the runs ordinary replies are fetched in pieces.
+        inline_reply_max: if random.bool() { 64 << random.u32(..6) } else { usize::MAX },
+        long_reply_max: 0,
+    };
+    let reply_max = limits.reply_max;
+    set_reply_max(&mut limits, reply_max);
+    limits
+}
+
+/// Trials expect one limit, whichever way a reply travels.
+fn set_reply_max(limits: &mut Limits, bytes: usize) {
+    (limits.reply_max, limits.long_reply_max) = (bytes, bytes);
+    limits.inline_reply_max = limits.inline_reply_max.min(bytes);
 }
 
 fn maybe_shrink_memory(shape: &mut Shape, random: &mut fastrand::Rng) {
     if random.u8(..LITTLE_MEMORY_IN) == 0 {
         shape.memory_max = random.u64(512..768) << 10;
-        shape.limits.reply_max = 16 << 10;
+        set_reply_max(&mut shape.limits, 16 << 10);
         // The pieces of a slot that holds all of that must fit into a segment.
         shape.piece_bytes = shape.piece_bytes.min(16 << 10);
     }

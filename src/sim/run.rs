@@ -332,7 +332,14 @@ impl<'a, 'b> Run<'a, 'b> {
         self.next_client += 1;
         let addresses = self.world.addresses();
         let random = self.random.fork();
-        self.clients.insert(number, Client::new(number, &addresses, options, random, ends_at));
+        let mut client = Client::new(number, &addresses, options, random, ends_at);
+        if self.plan.shape.limits.inline_reply_max < self.plan.shape.limits.reply_max
+            && number.is_multiple_of(2)
+            && self.undoes_calls()
+        {
+            client.shrink_pieces();
+        }
+        self.clients.insert(number, client);
         number
     }
 

@@ -16,6 +16,7 @@ mod inspect;
 mod kill;
 mod leaving;
 mod lifecycle;
+mod long_values;
 mod machine;
 mod manual;
 mod membership;

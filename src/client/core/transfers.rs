@@ -41,7 +41,7 @@ pub(super) struct Transfers {
     last_ticket: u64,
     /// A longer call is staged.
     pub(super) call_max: usize,
-    piece_bytes: usize,
+    piece_min: usize,
     /// Bytes of the replies that are being fetched, and how many they may be unless it is only one.
     fetching: usize,
     fetching_max: usize,
@@ -92,11 +92,18 @@ impl Default for Transfers {
             all: BTreeMap::new(),
             last_ticket: FIRST_STEP,
             call_max: CALL_MAX,
-            piece_bytes: PIECE_BYTES,
+            piece_min: PIECE_BYTES,
             fetching: 0,
             fetching_max: usize::MAX,
             newest: None,
         }
+    }
+}
+
+impl Transfers {
+    /// Bytes that one step moves of so many.
+    fn piece_of(&self, bytes: usize) -> usize {
+        (bytes / 4).clamp(self.piece_min, PIECE_BYTES)
     }
 }
 
@@ -151,10 +158,10 @@ impl Core {
         self.transfers.fetching_max = bytes;
     }
 
-    /// Stages what is longer than `call_max`, and moves `piece_bytes` in a step: for tests, which reach that cheaply.
-    pub fn shrink_pieces(&mut self, call_max: usize, piece_bytes: usize) {
+    /// Stages what is longer than `call_max`, and moves as little as `piece_min` in a step: for tests.
+    pub fn shrink_pieces(&mut self, call_max: usize, piece_min: usize) {
         self.transfers.call_max = call_max.min(CALL_MAX);
-        self.transfers.piece_bytes = piece_bytes.clamp(1, PIECE_BYTES);
+        self.transfers.piece_min = piece_min.clamp(1, PIECE_BYTES);
     }
 }
 
@@ -312,7 +319,7 @@ impl Core {
                 (call.buffer, call.body) = (Vec::new(), 0..0);
             }
         } else {
-            let piece = &rest[..rest.len().min(self.transfers.piece_bytes)];
+            let piece = &rest[..rest.len().min(self.transfers.piece_of(call.body.len()))];
             self.send_stage(id, call.slot, Stage::Put(&token, staged as u64, piece));
             transfer.phase = Phase::Putting(token, staged + piece.len());
         }
@@ -371,7 +378,8 @@ impl Core {
 
     fn get_next(&mut self, id: u64, transfer: &mut Transfer, fetched: (Handle, Answered, Vec<u8>)) {
         let (handle, result, bytes) = fetched;
-        let get = Stage::Get(&handle.token, bytes.len() as u64, self.transfers.piece_bytes as u64);
+        let piece = self.transfers.piece_of(length_of(handle));
+        let get = Stage::Get(&handle.token, bytes.len() as u64, piece as u64);
         self.send_stage(id, transfer.call.slot, get);
         transfer.phase = Phase::Fetching(handle, result, bytes);
     }

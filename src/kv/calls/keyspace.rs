@@ -4,12 +4,14 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 
 use sunstar_base::scope::Scope;
+use sunstar_base::stage::Owner;
 use sunstar_base::{ClusterVersion, GroupId, SLOT_COUNT, Slot};
 use sunstar_commands::Command;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 
 use super::failure::{CROSS_SLOT, Failure, Outcome, WRONG_TYPE, limit};
+use super::reply::Reply;
 use super::wait::Attempt;
 use super::work;
 use crate::allowance::Room;
@@ -45,6 +47,10 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) positions: Vec<StreamId>,
     /// Collections that this call has created, with their databases, and that somebody may wait for.
     pub(crate) created: VecDeque<(Kind, u8, Vec<u8>)>,
+    /// Whose its pieces are, if its client takes long replies and the rules know them.
+    pub(crate) owner: Option<Owner>,
+    /// The value of a staged `SET`, which the next [`Self::put`] or [`Self::put_keeping`] stores instead of its own.
+    pub(crate) staged_value: Option<LongString>,
     /// Random numbers drawn by this call.
     draws: Cell<u64>,
 }
@@ -97,6 +103,8 @@ impl<'a> Keyspace<'a> {
             attempt: Attempt::Only,
             positions: Vec::new(),
             created: VecDeque::new(),
+            owner: None,
+            staged_value: None,
             draws: Cell::new(0),
         }
     }
@@ -330,12 +338,18 @@ impl<'a> Keyspace<'a> {
 
     /// Sets a key to a value until `expiry`; for good if that is 0.
     pub(crate) fn put(&mut self, key: &[u8], value: &[u8], expiry: u64) {
-        self.cursor(key).put_until(value, expiry);
+        match self.staged_value.take() {
+            Some(string) => self.put_long(key, string, expiry),
+            None => self.cursor(key).put_until(value, expiry),
+        }
     }
 
     /// Sets a key to a value, and leaves its expiry as it is.
     pub(crate) fn put_keeping(&mut self, key: &[u8], value: &[u8]) {
-        self.cursor(key).put_keeping(value);
+        match self.staged_value.take() {
+            Some(string) => self.put_long(key, string, self.expiry(key)),
+            None => self.cursor(key).put_keeping(value),
+        }
     }
 
     /// As [`Self::put`], in constant time unless the string is short.
@@ -434,6 +448,22 @@ impl<'a> Keyspace<'a> {
     /// Whether a limit ends the whole call. Under earlier rules it is an error of one command like any other.
     pub(crate) fn is_whole(&self) -> bool {
         self.tables().moment().rules.undoes_calls()
+    }
+
+    /// Whether values, calls and replies may be longer than a frame.
+    pub(crate) fn has_long_values(&self) -> bool {
+        self.tables().moment().rules.has_long_values()
+    }
+
+    /// Bytes of the call's reply, at most.
+    pub(crate) const fn reply_max(&self) -> usize {
+        if self.owner.is_some() { self.limits.long_reply_max } else { self.limits.reply_max }
+    }
+
+    /// An empty reply in the storage of `buffer`, for a command whose reply is not sent as it is.
+    pub(crate) fn inner_reply(&self, buffer: Vec<u8>) -> Reply {
+        let state_bytes = self.has_long_values().then(|| self.tables().bytes());
+        Reply::inner(buffer, state_bytes)
     }
 
     /// The instructions that the call may take.

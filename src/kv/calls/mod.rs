@@ -9,6 +9,7 @@ pub(crate) mod float;
 pub(crate) mod keyspace;
 pub(crate) mod number;
 pub(crate) mod reply;
+pub(crate) mod runs;
 pub(crate) mod wait;
 pub(crate) mod whole;
 pub(crate) mod work;

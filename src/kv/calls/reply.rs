@@ -1,55 +1,138 @@
 //! The reply of a call, in the stored form of [`sunstar_base::resp`]. This adds what is replicated besides the
 //! bytes: what writing them costs, and how many there may be.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_base::resp::{Protocol, Writer};
 use sunstar_meter as meter;
 
-use super::failure::{Failure, fixed_limit};
+use super::failure::{Failure, fixed_limit, limit};
 use super::float;
+use super::runs::Runs;
+use crate::long_string::LongString;
 use crate::text::Text;
 
-/// Bytes of a reply with elements, at most. The rest is left for what follows it in a transaction.
-pub(crate) const ELEMENTS_BYTES_MAX: usize = CALL_REPLY_MAX - (32 << 10);
+/// Bytes of a reply with elements that must fit a frame, at most. The rest is left for what follows it in a transaction.
+const ELEMENTS_BYTES_MAX: usize = CALL_REPLY_MAX - (32 << 10);
 
-pub(crate) const TOO_LONG: Failure = fixed_limit(
+const TOO_LONG: Failure = fixed_limit(
     "ERR the reply would exceed 2 MiB: ask for less at a time, or use HSCAN, SSCAN or ZSCAN",
 );
 
+/// What any other reply may copy: so many times its group's state, which has room for all of any key, and so much more.
+/// Only a call that repeats the same bytes can get there.
+const COPIES_MAX: u64 = 4;
+const COPIED_MIN: u64 = 64 << 20;
+
+/// A long reply is kept in runs of about so many bytes.
+const RUN_BYTES: usize = CALL_REPLY_MAX;
+
+/// Bytes around a bulk string, at most.
+const BULK_OVERHEAD_MAX: usize = 16;
+
+/// Less of a long string is copied rather than held.
+const SHARED_MIN: usize = 64 << 10;
+
 /// A reply in the making: whole values, one after another within an array or a map that was begun.
-#[derive(Default)]
-pub(crate) struct Reply(Vec<u8>);
+pub(crate) struct Reply {
+    /// Its beginning, if it is long.
+    runs: Runs,
+    /// The rest.
+    tail: Vec<u8>,
+    /// Whether it may have runs. One that a script or another command reads is a single buffer.
+    is_outer: bool,
+    /// Bytes that it may copy.
+    copied_max: usize,
+}
+
+impl Default for Reply {
+    fn default() -> Self {
+        Self::inner(Vec::new(), None)
+    }
+}
 
 impl Reply {
-    /// An empty one in the storage of `buffer`.
-    pub(crate) fn reusing(mut buffer: Vec<u8>) -> Self {
+    /// An empty one in the storage of `buffer`, which stays one buffer. It may be long if `state_bytes` says how large
+    /// the state is.
+    pub(crate) fn inner(mut buffer: Vec<u8>, state_bytes: Option<u64>) -> Self {
         buffer.clear();
-        Self(buffer)
+        let copied_max = state_bytes.map_or(ELEMENTS_BYTES_MAX, |bytes| {
+            usize::try_from(COPIES_MAX * bytes + COPIED_MIN).unwrap_or(usize::MAX)
+        });
+        Self { runs: Runs::default(), tail: buffer, is_outer: false, copied_max }
     }
 
+    /// The same for a call's client.
+    pub(crate) fn outer(buffer: Vec<u8>, state_bytes: Option<u64>) -> Self {
+        Self { is_outer: true, ..Self::inner(buffer, state_bytes) }
+    }
+
+    /// All of it in one buffer.
+    #[inline]
     pub(crate) fn into_bytes(self) -> Vec<u8> {
-        self.0
+        if self.runs.len() == 0 { self.tail } else { self.since(0).into_owned() }
     }
 
+    /// All of it, which leaves it empty.
+    pub(crate) fn take_runs(&mut self) -> Runs {
+        self.end_run();
+        std::mem::take(&mut self.runs)
+    }
+
+    #[inline]
     pub(crate) const fn len(&self) -> usize {
-        self.0.len()
+        self.runs.len() + self.tail.len()
+    }
+
+    /// Bytes that may still be copied into it.
+    pub(crate) const fn room(&self) -> usize {
+        self.copied_max.saturating_sub(self.runs.copied() + self.tail.len())
     }
 
     /// Forgets what comes after the first `length` bytes.
     pub(crate) fn truncate(&mut self, length: usize) {
-        self.0.truncate(length);
+        self.tail.truncate(length.saturating_sub(self.runs.len()));
+        self.runs.truncate(length);
     }
 
     /// What comes after the first `length` bytes.
-    pub(crate) fn since(&self, length: usize) -> &[u8] {
-        &self.0[length..]
+    pub(crate) fn since(&self, length: usize) -> Cow<'_, [u8]> {
+        if let Some(start) = length.checked_sub(self.runs.len()) {
+            return self.tail[start..].into();
+        }
+        let blocks: Vec<_> = self.runs.blocks(length..usize::MAX).chain([&self.tail[..]]).collect();
+        blocks.concat().into()
     }
 
     /// Bytes that are a whole value in themselves.
+    #[inline]
     pub(crate) fn encoded(&mut self, value: &[u8]) {
-        self.0.extend_from_slice(value);
+        if self.tail.len() + value.len() <= RUN_BYTES {
+            return self.tail.extend_from_slice(value);
+        }
+        self.copy_long(value);
+    }
+
+    /// Neither one copy nor the growth of a buffer takes long.
+    #[cold]
+    fn copy_long(&mut self, bytes: &[u8]) {
+        if !self.is_outer {
+            self.tail.reserve(bytes.len());
+        }
+        for part in bytes.chunks(RUN_BYTES / 4) {
+            if self.is_outer && self.tail.len() + part.len() > RUN_BYTES {
+                self.end_run();
+                self.tail.reserve_exact(RUN_BYTES);
+            }
+            meter::pace(part.len() as u64 / 16);
+            self.tail.extend_from_slice(part);
+        }
+    }
+
+    fn end_run(&mut self) {
+        self.runs.push(std::mem::take(&mut self.tail));
     }
 
     pub(crate) fn simple(&mut self, text: &str) {
@@ -76,13 +159,41 @@ impl Reply {
 
     pub(crate) fn bulk(&mut self, bytes: &[u8]) {
         meter::charge_bytes(4, bytes.len());
-        self.writer().bulk(bytes);
+        if self.tail.len() + bytes.len() + BULK_OVERHEAD_MAX <= RUN_BYTES {
+            return self.writer().bulk(bytes);
+        }
+        self.begin_bulk(bytes.len());
+        self.encoded(bytes);
+        self.encoded(b"\r\n");
+    }
+
+    fn begin_bulk(&mut self, length: usize) {
+        self.encoded(format!("${length}\r\n").as_bytes());
     }
 
     /// A range of a string, as a bulk string.
     #[inline]
     pub(crate) fn text(&mut self, text: Text<'_>, range: Range<usize>) {
-        self.bulk(&text.bytes_of(range));
+        match text {
+            Text::Short(bytes) => self.bulk(&bytes[range]),
+            Text::Long(string) => self.long_text(string, range),
+        }
+    }
+
+    fn long_text(&mut self, string: &LongString, range: Range<usize>) {
+        meter::charge(40);
+        self.begin_bulk(range.len());
+        if self.is_outer && range.len() >= SHARED_MIN {
+            self.end_run();
+            self.runs.share(string, range);
+        } else {
+            self.tail.reserve(range.len() + 2);
+            for block in string.blocks(range) {
+                meter::charge_bytes(0, block.len());
+                self.encoded(block);
+            }
+        }
+        self.encoded(b"\r\n");
     }
 
     /// All of a string, or null.
@@ -156,11 +267,26 @@ impl Reply {
 
     /// Fails if the reply has become too long.
     #[inline]
-    pub(crate) const fn check(&self) -> Result<(), Failure> {
-        if self.len() > ELEMENTS_BYTES_MAX { Err(TOO_LONG) } else { Ok(()) }
+    pub(crate) fn check(&self) -> Result<(), Failure> {
+        if self.runs.copied() + self.tail.len() > self.copied_max {
+            return Err(self.too_long());
+        }
+        Ok(())
+    }
+
+    /// What is said of a reply that has no [room](Self::room).
+    #[cold]
+    pub(crate) fn too_long(&self) -> Failure {
+        match self.copied_max {
+            ELEMENTS_BYTES_MAX => TOO_LONG,
+            bytes => limit(format!(
+                "ERR the reply would exceed {bytes} bytes, several times all that its group holds: \
+                 ask for less at a time"
+            )),
+        }
     }
 
     const fn writer(&mut self) -> Writer<'_> {
-        Writer::new(&mut self.0, Protocol::Resp3)
+        Writer::new(&mut self.tail, Protocol::Resp3)
     }
 }

@@ -47,14 +47,26 @@ pub(crate) fn check_running(space: &Keyspace<'_>, reply_bytes: usize) -> Result<
     Ok(space.room.check_running(tables.bytes() + tables.journal_bytes())?)
 }
 
-fn check_work_and_reply(space: &Keyspace<'_>, reply_bytes: usize) -> Result<(), Failure> {
+/// The same after a command that has added to the call's reply.
+pub(crate) fn check_reply(space: &Keyspace<'_>, reply: &Reply) -> Result<(), Failure> {
+    check_running(space, reply.len())?;
+    if space.owner.is_some() { reply.check() } else { Ok(()) }
+}
+
+pub(crate) fn check_work_and_reply(
+    space: &Keyspace<'_>,
+    reply_bytes: usize,
+) -> Result<(), Failure> {
     if meter::is_exhausted() {
         return Err(work::exhausted());
     }
-    match space.limits.reply_max {
-        bytes_max if reply_bytes > bytes_max => Err(limit(format!(
-            "ERR the reply would exceed {bytes_max} bytes: ask for less in each call"
-        ))),
-        _ => Ok(()),
-    }
+    if reply_bytes > space.reply_max() { Err(reply_too_long(space)) } else { Ok(()) }
+}
+
+#[cold]
+pub(crate) fn reply_too_long(space: &Keyspace<'_>) -> Failure {
+    limit(format!(
+        "ERR the reply would exceed {} bytes: ask for less in each call",
+        space.reply_max()
+    ))
 }

@@ -19,11 +19,11 @@ use sunstar_base::scope::Scope;
 use sunstar_base::{Mistake, SLOT_COUNT, Slot, makes};
 
 use super::{dispatch, returns};
-use crate::calls::Outcome;
 use crate::calls::failure::{Failure, SYNTAX, fixed};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::wait::{Attempt, Wait, line_of};
+use crate::calls::{Outcome, whole};
 use crate::collection::{Collection, Kind};
 use crate::table::Name;
 use crate::waiters::{LINE, Notice, WAITER, Waiter, token_of};
@@ -65,6 +65,14 @@ pub(super) fn block(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply)
             return Err(fixed("UNCERTAIN the wait was interrupted, and its outcome is forgotten"));
         }
         (b"RENEW", Some(waiter)) if waiter.reply.is_empty() => renew(space, &name, waiter, reply),
+        // A client that takes no long reply must not lose the element.
+        (b"RENEW" | b"CANCEL", Some(waiter))
+            if may_return && waiter.reply.len() > space.reply_max() =>
+        {
+            returns::put_back(space, command, &waiter);
+            reply.error(whole::reply_too_long(space).text());
+            forget(space, &name, &waiter);
+        }
         (b"RENEW" | b"CANCEL" | b"RETURN", Some(waiter)) => {
             let is_void = waiter.reply.is_empty()
                 || step == b"RETURN" && returns::put_back(space, command, &waiter);
@@ -165,7 +173,7 @@ fn serve_key(space: &mut Keyspace<'_>, kind: Kind, key: &[u8], serial: &mut u32)
 }
 
 fn maybe_serve(space: &mut Keyspace<'_>, name: &[u8], mut waiter: Waiter) -> bool {
-    let (now, mut reply) = (space.now_ms(), Reply::default());
+    let (now, mut reply) = (space.now_ms(), space.inner_reply(Vec::new()));
     let has_lease = now < waiter.lease && waiter.leadership == space.tables().moment().leadership;
     if !has_lease || !retry(space, &waiter, Attempt::Again, &mut reply) {
         return false;
@@ -176,7 +184,12 @@ fn maybe_serve(space: &mut Keyspace<'_>, name: &[u8], mut waiter: Waiter) -> boo
     leave(space, name, &std::mem::take(&mut waiter.lines));
     waiter.reply = reply.into_bytes();
     space.put_record(name, &waiter.encode(), now + KEPT_MS);
-    space.tables_mut().served.push((token_of(name), waiter.reply));
+    let token = token_of(name);
+    if space.has_long_values() && waiter.reply.len() > space.limits.inline_reply_max {
+        // No frame can bring it, so the client is to renew at once.
+        waiter.reply = Notice { token, pause_ms: 0 }.encode();
+    }
+    space.tables_mut().served.push((token, waiter.reply));
     true
 }
 

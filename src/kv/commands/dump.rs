@@ -6,7 +6,7 @@ use sunstar_rdb::{Error, REDIS_7_4, REDIS_8_8, Value, payload};
 use super::lifetimes::Until;
 use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, limit};
 use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::{ELEMENTS_BYTES_MAX, Reply, TOO_LONG};
+use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number, work};
 use crate::collection::Collection;
 use crate::long_string::LongString;
@@ -22,8 +22,8 @@ pub(super) fn dump(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         }
         return Ok(());
     };
-    if collection.size() > ELEMENTS_BYTES_MAX {
-        return Err(TOO_LONG);
+    if collection.size() > reply.room() {
+        return Err(reply.too_long());
     }
     work::check(collection.len())?;
     reply.element(&payload::of_collection(&collection.to_rdb()))

@@ -38,6 +38,7 @@ mod load;
 mod notifications;
 mod numbers;
 mod once;
+mod operations;
 mod pops;
 mod ranges;
 mod returns;
@@ -46,6 +47,8 @@ mod sets;
 mod slots;
 mod sort;
 mod sorted_sets;
+mod stage;
+mod staged_rights;
 mod streams;
 mod strings;
 mod transaction;
@@ -55,6 +58,7 @@ pub use dispatch::only_shrinks;
 pub(super) use scripts::registry::LIBRARIES;
 
 use sunstar_base::call::arguments_of;
+use sunstar_base::stage::{OPERATIONS, Owner, STAGE};
 use sunstar_base::{ClusterVersion, Slot};
 use sunstar_meter as meter;
 
@@ -73,7 +77,7 @@ use super::slot_tables::SlotTables;
 /// If it needs more memory than it has room for. It has then changed nothing.
 pub(super) fn execute(
     tables: &mut SlotTables,
-    slot: Slot,
+    (slot, owner): (Slot, Option<Owner>),
     call: &[u8],
     bounds: Bounds<'_>,
     buffer: &mut Vec<u8>,
@@ -82,13 +86,13 @@ pub(super) fn execute(
         return Ok(Status::WrongSlot);
     }
     let mut space = Keyspace::write(tables, slot, bounds);
-    let mut reply = Reply::reusing(std::mem::take(buffer));
+    let mut reply = begin_reply(&mut space, owner, std::mem::take(buffer));
     meter::begin_call(space.work_max());
     let outcome = match arguments_of(call) {
         None => Err(MALFORMED),
-        Some(args) if space.is_whole() => {
-            whole::run(&mut space, &mut reply, |space, reply| carry_out(space, &args, reply))
-        }
+        Some(args) if space.is_whole() => whole::run(&mut space, &mut reply, |space, reply| {
+            carry_out(space, &args, reply).and_then(|()| stage::keep_reply(space, reply))
+        }),
         Some(args) => carry_out(&mut space, &args, &mut reply),
     };
     if let Err(Failure::NoRoom(shortage)) = outcome {
@@ -103,13 +107,18 @@ pub(super) fn execute(
 /// The reply is empty unless the status is `Ok`.
 pub(super) fn read(
     tables: &SlotTables,
-    slot: Slot,
+    (slot, owner): (Slot, Option<Owner>),
     call: &[u8],
     bounds: (Origin, &Limits),
 ) -> (Status, Vec<u8>) {
-    let mut reply = Reply::reusing(Vec::with_capacity(64));
-    let Some(args) = arguments_of(call) else { return conclude(Err(MALFORMED), reply) };
     let mut space = Keyspace::read(tables, slot, bounds);
+    let mut reply = begin_reply(&mut space, owner, Vec::with_capacity(64));
+    let Some(args) = arguments_of(call) else { return conclude(Err(MALFORMED), reply) };
+    if args[0] == STAGE
+        && let Some(piece) = stage::fetch(&space, &args)
+    {
+        return (Status::Ok, piece);
+    }
     let call = dispatch::Call::resolve(&space, &args);
     if !dispatch::reads(call) {
         return (Status::UnknownCommand, Vec::new());
@@ -119,12 +128,24 @@ pub(super) fn read(
     if space.is_whole() {
         outcome = outcome.and_then(|()| whole::check_running(&space, reply.len()));
     }
+    if outcome.is_ok() {
+        stage::hold_reply(&space, &mut reply);
+    }
     conclude(outcome, reply)
 }
 
+/// The reply for a client that takes long ones if it names their `owner`, and the rules know them.
+#[inline]
+fn begin_reply(space: &mut Keyspace<'_>, owner: Option<Owner>, buffer: Vec<u8>) -> Reply {
+    space.owner = owner.filter(|_| space.has_long_values());
+    Reply::outer(buffer, space.owner.map(|_| space.tables().bytes()))
+}
+
 fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    // `BLOCK` has no row, so that no other call can contain it.
+    // These have no rows, so that no other call can contain them.
     let outcome = match args {
+        [STAGE, ..] if space.has_long_values() => stage::step(space, args, reply),
+        [OPERATIONS, ..] if space.has_long_values() => operations::run(space, args, reply),
         [b"BLOCK", _, _, _, ..] if space.tables().moment().rules >= ClusterVersion::THIRD => {
             let outcome = blocking::block(space, args, reply);
             // Blocking commands only move elements, and one that is given back must not be refused.

@@ -87,7 +87,8 @@ pub(super) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         reply.truncate(start);
         reply.error(failure.text());
     }
-    record.remember(sequence, reply.since(start));
+    let is_too_long = reply.len() - start > REPLIES_MAX;
+    record.remember(sequence, &if is_too_long { TOO_LONG.into() } else { reply.since(start) });
     space.put_record(token, &record.encode(), ends);
     Ok(())
 }
@@ -198,7 +199,6 @@ impl Record {
 
     /// Remembers one more, and drops the lowest as far as there is no room for them.
     fn remember(&mut self, sequence: u64, reply: &[u8]) {
-        let reply = if reply.len() > REPLIES_MAX { TOO_LONG } else { reply };
         let at = self.told.partition_point(|(told, _)| *told < sequence);
         self.told.insert(at, (sequence, reply.to_vec()));
         let bytes =
@@ -258,7 +258,5 @@ mod tests {
         assert_eq!(Record::decode(&record.encode()), Ok(record.clone()));
         record.remember(300, &vec![b'x'; REPLIES_MAX]);
         assert_eq!((record.told.len(), record.floor), (1, 200));
-        record.remember(301, &vec![b'x'; REPLIES_MAX + 1]);
-        assert_eq!(record.told[record.told.len() - 1].1, TOO_LONG);
     }
 }

@@ -94,7 +94,7 @@ fn withdraw(space: &mut Keyspace<'_>, args: Args<'_>, elements: &[&[u8]]) -> boo
     };
     let mut reply = Reply::default();
     let outcome = dispatch::run(space, &[b"LREM", args[2], count, elements[0]], &mut reply);
-    outcome.is_ok() && reply.since(0) == b":1\r\n"
+    outcome.is_ok() && *reply.since(0) == *b":1\r\n"
 }
 
 /// A member that was added again meanwhile keeps its newer score.

@@ -14,7 +14,7 @@ use sunstar_meter as meter;
 use self::host::Host;
 use crate::calls::failure::{SYNTAX, fixed_limit, limit};
 use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::{ELEMENTS_BYTES_MAX, Reply};
+use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number};
 use crate::content_hash;
 
@@ -55,7 +55,7 @@ pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
         keys,
         args,
         seed: seed as u64,
-        reply_max: ELEMENTS_BYTES_MAX.saturating_sub(reply.len()),
+        reply_max: reply.room(),
         work_max: work_max.unwrap_or(FIRST_WORK_MAX),
     };
     // As in Redis Cluster, a script may use keys that it did not declare if they are here.

@@ -169,13 +169,17 @@ fn getex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
 }
 
 fn mget(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let bytes: usize = args[1..].iter().map(|key| space.length(key).unwrap_or(0) + 16).sum();
-    if bytes > CALL_REPLY_MAX {
+    let bytes = args[1..].iter().map(|key| space.length(key).unwrap_or(0) + 16);
+    let is_long = space.owner.is_some();
+    if !is_long && bytes.sum::<usize>() > CALL_REPLY_MAX {
         return Err(fixed_limit("ERR the values together exceed what one reply may hold"));
     }
     reply.array(args.len() - 1);
     for key in &args[1..] {
         reply.maybe_text(space.look_up_value(key).unwrap_or(None));
+        if is_long {
+            reply.check()?;
+        }
     }
     Ok(())
 }

@@ -7,6 +7,7 @@ mod long_strings;
 mod recorded;
 mod scopes;
 mod scripts;
+mod stage;
 mod streams;
 mod whole;
 

@@ -61,7 +61,7 @@ pub(super) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
             }
         }
         if space.is_whole() {
-            whole::check_running(space, reply.len()).map_err(discarded)?;
+            whole::check_reply(space, reply).map_err(discarded)?;
         }
     }
     Ok(())

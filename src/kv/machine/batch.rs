@@ -1,6 +1,7 @@
 //! Applying one session's commands exactly once: execute and remember, or answer from the session.
 
 use sunstar_base::limits::{CALL_REPLY_MAX, FRAME_REPLIES_MAX, SESSION_REPLIES_MAX};
+use sunstar_base::stage::Owner;
 use sunstar_base::{ClusterVersion, GroupId, Index, Mistake, Sequence, SessionId, makes};
 
 use super::{Applied, Content, Machine, SUSPENDED};
@@ -40,6 +41,8 @@ pub struct Batch<'a> {
     replied: usize,
     /// A command had to be put off for want of room, so what follows it is not executed either.
     is_full: bool,
+    /// Whose its pieces are, if its client takes long replies.
+    owner: Option<Owner>,
     /// Storage that each call reuses for its reply.
     buffer: Vec<u8>,
 }
@@ -73,12 +76,18 @@ impl Machine {
             other_bytes,
             replied: 0,
             is_full: false,
+            owner: None,
             buffer: Vec::new(),
         })
     }
 }
 
 impl Batch<'_> {
+    /// Its client takes long replies, if it names their `owner`.
+    pub const fn set_owner(&mut self, owner: Option<Owner>) {
+        self.owner = owner;
+    }
+
     /// Executes commands, as [`apply`](Self::apply) does each, and gives every one's answer to `tell`. `first`: the
     /// place of the first.
     ///
@@ -160,7 +169,8 @@ impl Batch<'_> {
             _ if self.is_full => ((Status::WindowExceeded, 0), None),
             Operation::Call { slot, call } => {
                 let bounds = (Origin { group: self.group, place }, self.limits, self.room());
-                match commands::execute(self.tables, slot, call, bounds, &mut self.buffer) {
+                let whose = (slot, self.owner);
+                match commands::execute(self.tables, whose, call, bounds, &mut self.buffer) {
                     Ok(Status::Ok) => ((Status::Ok, 0), Some(ReplyBytes::from(&self.buffer[..]))),
                     Ok(status) => ((status, 0), None),
                     Err(shortage) => (self.without_room(shortage), None),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use sunstar::base::stage::Stage;
 use sunstar::base::{AlignedBuf, GroupId, Sequence};
 use sunstar::client::{Access, ClientError, Command, Rejection};
 use sunstar::io::ROUTES;
@@ -101,6 +102,25 @@ fn a_native_client_has_its_users_rights() {
     site.ctl("user set", "app +@all ~*");
     assert_eq!(client.append(b"app:1", b"x").unwrap().value, 3);
     assert_eq!(client.get(b"other").unwrap().value, None);
+}
+
+#[test]
+fn long_commands_need_the_same_rights_and_pieces_are_their_users() {
+    let site = Site::start(ONE, LOCKED);
+    let [mut app, mut other] = ["app", "other"].map(|name| {
+        site.ctl("user set", &format!("{name} on >pw +@string ~{name}:*"));
+        site.client(&site.access(name, "pw")).unwrap()
+    });
+    let (value, denied) = (vec![7; 4 << 20], Err(ClientError::Rejected(Rejection::Malformed)));
+    app.put(b"app:1", &value).unwrap();
+    assert!(app.get(b"app:1").unwrap().value == Some(value.clone()));
+    for length in [2 << 20, 4 << 20] {
+        assert_eq!(other.put(b"app:1", &value[..length]).map(drop), denied);
+        assert_eq!(other.append(b"app:1", &value[..length]).map(drop), denied);
+    }
+    let foreign = Stage::Drop(&[0; 24]).to_call();
+    let ticket = other.submit(Command::Call { key: b"other:1", call: &foreign, reads: false });
+    assert_eq!(other.wait(ticket.unwrap()).map(drop), denied);
 }
 
 #[test]

@@ -45,7 +45,7 @@ pub(super) struct Host<'h, 'k> {
 
 impl sunstar_lua::Host for Host<'_, '_> {
     fn call(&mut self, args: &[&[u8]], out: &mut Vec<u8>) -> u64 {
-        let (mut reply, mut work) = (Reply::reusing(mem::take(out)), COMMAND_COST);
+        let (mut reply, mut work) = (self.space.inner_reply(mem::take(out)), COMMAND_COST);
         let (held, is_whole) = (self.space.tables().nominal_bytes(), self.space.is_whole());
         let mut outcome = self.execute(args, &mut reply, &mut work);
         if is_whole && !outcome.as_ref().is_err_and(Failure::is_limit) {

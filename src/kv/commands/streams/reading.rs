@@ -48,11 +48,11 @@ pub(super) fn range(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
 /// `XREAD`. Its caller goes on from the last ID that it got, so a long reply is cut short rather than refused.
 pub(super) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let query = Query::read(&args[1..], space.now())?;
-    let (mut positions, mut found, mut streams) = (Vec::new(), Reply::default(), 0);
+    let (mut positions, mut found, mut streams) = (Vec::new(), space.inner_reply(Vec::new()), 0);
     for (at, key) in query.keys.iter().enumerate() {
         let (stream, position) = query.source(space, at)?;
         positions.push(position);
-        let (mut entries, mut count) = (Reply::default(), 0);
+        let (mut entries, mut count) = (space.inner_reply(Vec::new()), 0);
         let mut newer = stream.range(stream.rank_above(position)..stream.len()).take(query.count);
         while found.len() + entries.len() < READ_BYTES
             && let Some(entry) = newer.next()
@@ -63,7 +63,7 @@ pub(super) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         if count > 0 {
             found.bulk(key);
             found.array(count);
-            found.encoded(entries.since(0));
+            found.encoded(&entries.since(0));
             streams += 1;
         }
     }
@@ -76,7 +76,7 @@ pub(super) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         (0, ..) => reply.null_array(),
         _ => reply.nested_map(streams),
     }
-    reply.encoded(found.since(0));
+    reply.encoded(&found.since(0));
     reply.check()
 }
 

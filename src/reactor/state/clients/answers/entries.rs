@@ -3,6 +3,7 @@
 //! A frame that may take long is executed by a task, which can be suspended; the rest of the entry then waits in an
 //! [`EntryRest`]. Brief frames, which most are, are executed and answered in one pass.
 
+use sunstar_base::stage::{Owner, owner_of};
 use sunstar_base::{GroupId, WallTime};
 use sunstar_kv::{self as kv, Machine, Place, Progress, SessionError, Sliced, Suspended};
 use sunstar_raft as raft;
@@ -202,12 +203,17 @@ impl Answers {
             Some(task) => task.resume(machine),
             None if is_brief(batch) && !machine.is_slice_over() => {
                 let recipient = recipient(machine);
-                return Progress::Done(execute(machine, batch, first, |command, answer| {
-                    self.counters.deduplicated += u64::from(answer.repeated);
-                    if let Some(recipient) = &recipient {
-                        self.push_write(recipient, command, &answer);
-                    }
-                }));
+                return Progress::Done(execute(
+                    machine,
+                    (batch, None),
+                    first,
+                    |command, answer| {
+                        self.counters.deduplicated += u64::from(answer.repeated);
+                        if let Some(recipient) = &recipient {
+                            self.push_write(recipient, command, &answer);
+                        }
+                    },
+                ));
             }
             None => start(machine, (entry, at.offset), first, origin.is_some()),
         };
@@ -285,7 +291,9 @@ fn start(
         };
         let mut answers = Vec::with_capacity(if is_awaited { batch.len() } else { 0 });
         let mut repeated = 0;
-        let result = execute(machine, &batch, first, |_, answer| {
+        let call = batch.operations().find(|it| it.kind == OperationKind::Call);
+        let owner = call.and_then(|call| owner_of(call.expected));
+        let result = execute(machine, (&batch, owner), first, |_, answer| {
             repeated += u64::from(answer.repeated);
             if is_awaited {
                 answers.push(answer);
@@ -295,10 +303,11 @@ fn start(
     })
 }
 
-/// Executes a frame of writes whose first command stands at `first`, and gives each answer to `tell`.
+/// Executes a frame of writes whose first command stands at `first`, and gives each answer to `tell`. `owner`: what
+/// its first call names.
 fn execute<'b>(
     machine: &mut Machine,
-    batch: &WriteBatch<'b>,
+    (batch, owner): (&WriteBatch<'b>, Option<Owner>),
     first: Place,
     mut tell: impl FnMut(Option<kv::Command<'b>>, kv::Answer),
 ) -> Result<(), SessionError> {
@@ -306,6 +315,7 @@ fn execute<'b>(
         waits::suspend(machine, batch);
     }
     let mut session = machine.begin_batch(batch.session, batch.lowest_awaited)?;
+    session.set_owner(owner);
     let commands = batch.operations().map(|operation| convert::command_of(&operation));
     if batch.atomic {
         let commands: Vec<_> = commands.collect();

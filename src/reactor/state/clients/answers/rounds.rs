@@ -2,6 +2,7 @@
 //!
 //! Values are looked up at once. A frame with calls is read by a task, which can be suspended.
 
+use sunstar_base::stage::owner_of;
 use sunstar_base::{AlignedBuf, Index, Slot, WallTime};
 use sunstar_kv::{self as kv, Machine, Progress, Suspended};
 use sunstar_wire::client::{
@@ -140,7 +141,8 @@ fn read_each(machine: &Machine, batch: &ReadBatch<'_>, builder: &mut ReplyBuilde
 
 fn call(machine: &Machine, operation: &Operation<'_>, builder: &mut ReplyBuilder) {
     let (applied, ..) = machine.applied();
-    match operation.slot().map(|slot| machine.call(slot, operation.value)) {
+    let owner = owner_of(operation.expected);
+    match operation.slot().map(|slot| machine.call_for(owner, slot, operation.value)) {
         Some(Ok((status, reply))) => {
             let looked_up = machine.take_lookups().number();
             builder.push(answer(convert::status_of(status), looked_up, applied), Some(&reply));

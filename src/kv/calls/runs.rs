@@ -1,0 +1,149 @@
+//! The finished parts of a long reply. It is never one buffer, which would be copied whenever it grows, and it holds long
+//! strings by reference.
+
+use std::ops::Range;
+
+use sunstar_meter as meter;
+
+use crate::content_hash;
+use crate::long_string::LongString;
+use crate::text::Text;
+
+/// Runs of bytes, one behind the other.
+#[derive(Default)]
+pub(crate) struct Runs {
+    /// Each with the offset at which it begins. None is empty.
+    all: Vec<(usize, Run)>,
+    len: usize,
+    /// Bytes of those that are references.
+    shared: usize,
+}
+
+enum Run {
+    Own(Vec<u8>),
+    Shared(LongString, Range<usize>),
+}
+
+impl Run {
+    /// Where its bytes are.
+    fn text(&self) -> (Text<'_>, Range<usize>) {
+        match self {
+            Self::Own(bytes) => (Text::Short(bytes), 0..bytes.len()),
+            Self::Shared(string, range) => (Text::Long(string), range.clone()),
+        }
+    }
+}
+
+impl Runs {
+    pub(crate) const fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Bytes that take memory of their own.
+    pub(crate) const fn copied(&self) -> usize {
+        self.len - self.shared
+    }
+
+    pub(super) fn push(&mut self, bytes: Vec<u8>) {
+        self.add(Run::Own(bytes));
+    }
+
+    pub(super) fn share(&mut self, string: &LongString, range: Range<usize>) {
+        self.shared += range.len();
+        self.add(Run::Shared(string.clone(), range));
+    }
+
+    fn add(&mut self, run: Run) {
+        let length = run.text().1.len();
+        if length > 0 {
+            self.all.push((self.len, run));
+            self.len += length;
+        }
+    }
+
+    /// Forgets what comes after the first `length` bytes.
+    pub(super) fn truncate(&mut self, length: usize) {
+        while self.len > length
+            && let Some((start, run)) = self.all.pop()
+        {
+            let kept = length.saturating_sub(start);
+            self.len = start;
+            match run {
+                Run::Own(mut bytes) => {
+                    bytes.truncate(kept);
+                    self.push(bytes);
+                }
+                Run::Shared(string, range) => {
+                    self.shared -= range.len();
+                    self.share(&string, range.start..range.start + kept);
+                }
+            }
+        }
+    }
+
+    /// The bytes of a range, as far as they are here.
+    pub(crate) fn blocks(&self, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
+        let first = self.all.partition_point(|(start, _)| *start <= range.start).saturating_sub(1);
+        let runs = self.all[first..].iter().take_while(move |(start, _)| *start < range.end);
+        runs.flat_map(move |(start, run)| {
+            let (text, own) = run.text();
+            let place = |at: usize| own.start + at.saturating_sub(*start).min(own.len());
+            text.blocks(place(range.start)..place(range.end))
+        })
+    }
+
+    /// Equal hashes mean equal bytes.
+    pub(crate) fn hash(&self) -> [u64; 2] {
+        let mut hash = [0, self.len as u64];
+        for (_, run) in &self.all {
+            hash[0] = match run {
+                Run::Own(bytes) => {
+                    meter::pace(bytes.len() as u64 / 32);
+                    content_hash::of_bytes(hash[0], bytes)
+                }
+                Run::Shared(string, Range { start, end }) => {
+                    content_hash::of_words(hash[0], &[string.hash(), *start as u64, *end as u64])
+                }
+            };
+        }
+        hash
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn holds_what_a_vector_would() {
+        let mut rng = fastrand::Rng::with_seed(3);
+        let bytes: Vec<u8> = (0..40_000).map(|_| rng.u8(..)).collect();
+        let (string, mut runs, mut model) = (LongString::of(&bytes), Runs::default(), Vec::new());
+        let range_in = |rng: &mut fastrand::Rng, length: usize| {
+            let start = rng.usize(..=length);
+            start..rng.usize(start..=length)
+        };
+        for step in 0..500 {
+            let range = range_in(&mut rng, bytes.len());
+            match rng.u8(..5) {
+                0 => {
+                    model.truncate(rng.usize(..=model.len()));
+                    runs.truncate(model.len());
+                }
+                choice => {
+                    model.extend_from_slice(&bytes[range.clone()]);
+                    if choice < 3 {
+                        runs.push(bytes[range].to_vec());
+                    } else {
+                        runs.share(&string, range);
+                    }
+                }
+            }
+            let range = range_in(&mut rng, model.len());
+            assert_eq!(runs.len(), model.len(), "step {step}");
+            assert!(runs.blocks(range.clone()).collect::<Vec<_>>().concat() == model[range]);
+        }
+        runs.truncate(0);
+        assert_eq!((runs.len(), runs.copied()), (0, 0));
+    }
+}

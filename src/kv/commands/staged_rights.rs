@@ -1,0 +1,64 @@
+//! Checks a staged call of a restricted native client, which no node has seen whole, against the rights that it carries.
+
+use sunstar_base::call::arguments_of;
+use sunstar_base::stage::operations_of;
+use sunstar_commands::grants::Grants;
+use sunstar_commands::rights::command_of_operation;
+use sunstar_commands::{Command, Id};
+use sunstar_meter as meter;
+
+use crate::calls::failure::{Failure, fixed};
+use crate::calls::{Outcome, number, work};
+
+const DENIED: Failure =
+    fixed("NOPERM No permissions to run this command, or to access one of its keys");
+
+/// Commands on keys, alone, in a transaction or in `ONCE`, and native operations may be permitted. Nothing else is.
+pub(super) fn check(grants: &[u8], args: &[&[u8]]) -> Outcome {
+    let rights = Rights { grants: Grants::read(grants), bytes: grants.len() };
+    if let Some(operations) = operations_of(args) {
+        return operations.iter().try_for_each(|operation| {
+            let (command, args, count) =
+                command_of_operation(operation.kind, operation.key).ok_or(DENIED)?;
+            rights.permit(command, &args[..count])
+        });
+    }
+    match (Command::of_call(args[0]).ok_or(DENIED)?.id, args) {
+        (Id::CALL_EXEC, [_, count, rest @ ..]) => {
+            let count = number::natural(count).and_then(|it| usize::try_from(it).ok());
+            let parts = count.and_then(|count| rest.split_at_checked(count.checked_mul(2)?));
+            let (watched, calls) = parts.ok_or(DENIED)?;
+            rights.permit(Id::EXEC.command(), &args[..1])?;
+            for key in watched.iter().step_by(2) {
+                rights.permit(Id::WATCH.command(), &[b"WATCH", key])?;
+            }
+            calls
+                .iter()
+                .try_for_each(|call| rights.permit_keyed(&arguments_of(call).ok_or(DENIED)?))
+        }
+        (Id::CALL_ONCE, [_, _, _, _, inner @ ..]) if !inner.is_empty() => {
+            rights.permit(Id::ONCE.command(), args)?;
+            rights.permit_keyed(inner)
+        }
+        _ => rights.permit_keyed(args),
+    }
+}
+
+struct Rights<'a> {
+    grants: Grants<'a>,
+    bytes: usize,
+}
+
+impl Rights<'_> {
+    fn permit_keyed(&self, args: &[&[u8]]) -> Outcome {
+        let command = Command::of_call(args[0]).filter(|it| it.id.is_keyed());
+        self.permit(command.ok_or(DENIED)?, args)
+    }
+
+    fn permit(&self, command: &Command, args: &[&[u8]]) -> Outcome {
+        let needs: Vec<_> = command.needs(args).collect();
+        meter::charge_bytes(0, self.bytes * (1 + needs.len()));
+        work::check(0)?;
+        self.grants.check(command.name.as_bytes(), &needs).map_err(|_| DENIED)
+    }
+}

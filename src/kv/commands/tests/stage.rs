@@ -1,0 +1,259 @@
+//! Calls and replies in pieces.
+
+use sunstar_base::call::call_of;
+use sunstar_base::limits::{CALL_REPLY_MAX, LONG_CALL_MAX, VALUE_MAX};
+use sunstar_base::stage::{Envelope, GONE, Handle, Owner, RAW, Stage, Token};
+use sunstar_commands::grants::Grants;
+
+use super::*;
+use crate::Allowance;
+
+const OWNER: Owner = [5; 8];
+
+fn bytes(length: usize) -> Vec<u8> {
+    let mut random = fastrand::Rng::with_seed(length as u64);
+    let mut bytes = vec![0; length];
+    random.fill(&mut bytes);
+    bytes
+}
+
+fn bulk(value: &[u8]) -> Vec<u8> {
+    [format!("${}\r\n", value.len()).as_bytes(), value, b"\r\n"].concat()
+}
+
+impl Host {
+    /// A call of a client that takes long replies, in an entry that may give the state `bytes_max`.
+    fn owned_within(&mut self, bytes_max: u64, call: &[u8]) -> Result<Vec<u8>, Status> {
+        let index = self.machine.applied().0.next();
+        self.machine.begin_entry(index, Term(1), WallTime(self.now_ms * 1_000));
+        self.machine.allow(Allowance { bytes_max, is_final: true });
+        self.sequence += 1;
+        let (sequence, operation) =
+            (Sequence(self.sequence), Operation::Call { slot: slot(), call });
+        let mut batch = self.machine.begin_batch(self.session, sequence).unwrap();
+        batch.set_owner(Some(OWNER));
+        let answer =
+            batch.apply(Place { index, position: 0 }, Some(Command { sequence, operation }));
+        answer.reply.map(|reply| reply.to_vec()).ok_or(answer.status)
+    }
+
+    fn owned(&mut self, call: &[u8]) -> Vec<u8> {
+        self.owned_within(u64::MAX, call).unwrap()
+    }
+
+    fn owned_read(&self, call: &[u8]) -> Vec<u8> {
+        self.machine.call_for(Some(OWNER), slot(), call).unwrap().1
+    }
+
+    fn stage(&mut self, body: &[u8]) -> Token {
+        let opened = self.owned(&Stage::Open(body.len() as u64).to_call());
+        let token = Handle::read(&opened).unwrap().token;
+        for (number, piece) in body.chunks(300_000).enumerate() {
+            let put = Stage::Put(&token, number as u64 * 300_000, piece);
+            assert_eq!(self.owned(&put.to_call()), b"+OK\r\n");
+        }
+        token
+    }
+
+    fn run_staged(&mut self, call: &[u8], grants: &[u8]) -> Vec<u8> {
+        let token = self.stage(call);
+        self.owned(&Stage::Run(&token, Envelope { grants, ..Envelope::default() }).to_call())
+    }
+
+    fn fetch(&self, reply: &[u8]) -> Vec<u8> {
+        let (handle, mut all) = (Handle::read(reply).unwrap(), Vec::new());
+        while (all.len() as u64) < handle.length {
+            let piece =
+                self.owned_read(&Stage::Get(&handle.token, all.len() as u64, 700_000).to_call());
+            all.extend_from_slice(piece.strip_prefix(&[RAW]).unwrap());
+        }
+        all
+    }
+
+    fn restart(&mut self) {
+        let (mut snapshot, mut restore) = (self.machine.snapshot(), Restore::new(GroupId(7)));
+        while let Some(chunk) = snapshot.next_chunk(1 << 16) {
+            restore.chunk(&chunk).unwrap();
+        }
+        self.machine = restore.finish().unwrap();
+    }
+}
+
+#[test]
+fn a_staged_call_runs_once_also_after_a_restart() {
+    let (mut host, value) = (Host::new(), bytes(2 * VALUE_MAX));
+    let token = host.stage(&call_of([&b"APPEND"[..], b"{t}k", &value]));
+    assert_eq!((host.say("EXISTS {t}k"), host.machine.keys()), (":0".to_owned(), 0));
+    host.restart();
+    let run = Stage::Run(&token, Envelope::default()).to_call();
+    assert_eq!(host.owned(&run), format!(":{}\r\n", value.len()).into_bytes());
+    assert_eq!(host.owned(&run), GONE);
+    assert_eq!(host.owned(&Stage::Put(&token, 0, b"late").to_call()), GONE);
+    assert!(host.fetch(&host.owned_read(&call_of(["GET", "{t}k"]))) == bulk(&value));
+}
+
+#[test]
+fn a_staged_value_is_stored_as_its_command_would_store_it() {
+    let value = bytes(VALUE_MAX + 9);
+    for words in [
+        "SET {t}k V",
+        "SET {t}k V KEEPTTL",
+        "SET {t}k V NX",
+        "SET {t}k V EX 0",
+        "SETEX {t}k 9 V",
+        "GETSET {t}k V",
+        "SET {t}k V PXAT 1",
+        "SETNX {t}n V",
+    ] {
+        let mut hosts = [Host::new(), Host::new()];
+        let words: Vec<_> =
+            words.split(' ').map(|it| if it == "V" { &value[..] } else { it.as_bytes() }).collect();
+        let (call, at) = (call_of(&words), words.iter().position(|it| it.len() > 9).unwrap());
+        let end = call_of(&words[..=at]).len();
+        let results =
+            hosts.iter_mut().zip([end - value.len()..end, 0..call.len()]).map(|(host, body)| {
+                host.say("SET {t}k old EX 100");
+                let token = host.stage(&call[body.clone()]);
+                let envelope =
+                    Envelope { before: &call[..body.start], after: &call[body.end..], grants: b"" };
+                let reply = host.owned(&Stage::Run(&token, envelope).to_call());
+                host.say("SET {t}next small");
+                host.check();
+                let state =
+                    ["PTTL {t}k", "STRLEN {t}k", "STRLEN {t}n", "BITCOUNT {t}k", "GET {t}next"];
+                (reply, state.map(|words| host.say(words)))
+            });
+        let results: Vec<_> = results.collect();
+        assert_eq!(results[0], results[1], "{}", words[0].escape_ascii());
+    }
+}
+
+#[test]
+fn pieces_that_nobody_runs_expire_and_are_no_keys() {
+    let mut host = Host::new();
+    let before = host.machine.tables().bytes();
+    let token = host.stage(&bytes(2 * VALUE_MAX));
+    host.say("FLUSHSLOT");
+    assert!(host.machine.tables().bytes() > 2 * VALUE_MAX as u64);
+    assert_eq!((host.machine.keys(), host.machine.records()), (0, 0));
+    host.now_ms += 61_000;
+    assert_eq!(host.owned(&Stage::Run(&token, Envelope::default()).to_call()), GONE);
+    assert_eq!(host.machine.tables().bytes(), before);
+}
+
+#[test]
+fn what_has_no_room_is_refused_before_it_is_sent() {
+    let mut host = Host::new();
+    let open = |length: usize| Stage::Open(length as u64).to_call();
+    assert_eq!(host.owned_within(8 << 20, &open(9 << 20)), Err(Status::MemoryFull));
+    assert_eq!(host.owned_within(u64::MAX, &open(LONG_CALL_MAX + 1)), Err(Status::ValueTooLarge));
+    // The pieces may use the reserve, and the value that they bring may not.
+    let token = host.stage(&call_of([&b"SET"[..], b"{t}k", &bytes(100_000)]));
+    let run = Stage::Run(&token, Envelope::default()).to_call();
+    assert_eq!(host.owned_within(50_000, &run), Err(Status::MemoryFull));
+    assert_eq!(host.owned_within(200_000, &run).unwrap(), b"+OK\r\n");
+}
+
+#[test]
+fn the_long_reply_to_a_write_is_part_of_the_state() {
+    let (mut host, value) = (Host::new(), bytes(CALL_REPLY_MAX + 1));
+    host.run_staged(&call_of([&b"SET"[..], b"{t}k", &value]), b"");
+    let take = call_of(["GETDEL", "{t}k"]);
+    let refused = host.entry(Operation::Call { slot: slot(), call: &take }).reply.unwrap();
+    assert!(refused.starts_with(b"-ERR the reply would exceed"), "a client that takes none");
+    let reply = host.owned_within(host.machine.bytes(), &take).unwrap();
+    host.restart();
+    assert!(host.fetch(&reply) == bulk(&value));
+    host.owned(&Stage::Drop(&Handle::read(&reply).unwrap().token).to_call());
+    assert_eq!(host.machine.tables().keys(), 0);
+}
+
+#[test]
+fn the_long_reply_to_a_read_is_what_was_there_then() {
+    let (mut host, line) = (Host::new(), bytes(300));
+    for _ in 0..20 {
+        host.call(&[&[&b"RPUSH"[..], b"{t}log"], &[&line[..]; 500][..]].concat());
+    }
+    let range = call_of(["LRANGE", "{t}log", "0", "-1"]);
+    let (hash, replies) = (host.machine.state_hash(), [(); 3].map(|()| host.owned_read(&range)));
+    assert_eq!(host.machine.state_hash(), hash);
+    host.say("DEL {t}log");
+    let expected = [&b"*10000\r\n"[..], &bulk(&line).repeat(10_000)].concat();
+    assert!(host.fetch(&replies[0]) == expected && host.fetch(&replies[1]) == expected);
+    host.now_ms += 31_000;
+    host.say("DEL {t}log");
+    let get = Stage::Get(&Handle::read(&replies[2]).unwrap().token, 0, 1).to_call();
+    assert_eq!(host.owned_read(&get), GONE);
+}
+
+#[test]
+fn a_waiter_fetches_a_long_element_and_an_earlier_client_leaves_it() {
+    let (mut host, value) = (Host::new(), bytes(CALL_REPLY_MAX / 2));
+    let step =
+        |step| call_of(["BLOCK", step, "w", "BLMPOP", "0", "1", "{t}q", "LEFT", "COUNT", "3"]);
+    let push = call_of([&b"RPUSH"[..], b"{t}q", &value, &value, &value]);
+    assert!(host.owned(&step("START")).starts_with(b"+WAITING"));
+    host.owned(&push);
+    assert!(host.machine.take_served()[0].1.ends_with(b" 0\r\n"), "it is to renew at once");
+    let refused = host.entry(Operation::Call { slot: slot(), call: &step("RENEW") }).reply.unwrap();
+    assert!(refused.starts_with(b"-ERR the reply would exceed"));
+    assert_eq!(host.say("LLEN {t}q"), ":3");
+    let reply = host.owned(&step("START"));
+    assert!(host.fetch(&reply).ends_with(&bulk(&value).repeat(3)));
+}
+
+#[test]
+fn operations_happen_all_or_not_at_all() {
+    let mut host = Host::new();
+    let operations = |rows: &[(u8, &str, &str)]| {
+        let mut call = call_of(["OPERATIONS"]);
+        for &(kind, key, value) in rows {
+            call.extend(call_of([&[kind, 0][..], key.as_bytes(), value.as_bytes(), b"x"]));
+        }
+        call
+    };
+    let failing = operations(&[(1, "{t}a", "1"), (6, "{t}a", "")]);
+    assert_eq!(host.owned(&failing), b"-ABORTED 1 2\r\n");
+    assert!(
+        host.owned(&operations(&[(1, "{t}a", "1"), (1, "{u}", "")])).starts_with(b"-CROSSSLOT")
+    );
+    assert_eq!(host.machine.keys(), 0);
+    let done = host.owned(&operations(&[(1, "{t}a", "x"), (4, "{t}a", "y"), (2, "{t}a", "z")]));
+    assert_eq!((done.len(), done[20], host.say("STRLEN {t}a")), (28, 2, ":2".to_owned()));
+}
+
+#[test]
+fn a_staged_call_needs_the_rights_that_it_carries() {
+    let (mut host, mut grants) = (Host::new(), call_of(["alice"]));
+    let allowed = ["set", "exec"].map(str::to_owned);
+    Grants::push_selector(&mut grants, &allowed, &vec![String::new(); 3], &[b"~{t}own*".to_vec()]);
+    let set = |key| call_of(["SET", key, "v"]);
+    let exec =
+        |calls: [Vec<u8>; 2]| call_of([&[b"EXEC".to_vec(), b"0".to_vec()], &calls[..]].concat());
+    for call in [
+        set("{t}other"),
+        call_of(["DEL", "{t}own"]),
+        call_of(["IN", "1", "SET", "{t}own", "v"]),
+        call_of(["RUN", "", "", "", "return 1", "0"]),
+        call_of(["FLUSHSLOT"]),
+        call_of([&b"OPERATIONS"[..], &[1, 0], b"{t}other", b"v", b""]),
+        exec([set("{t}own"), set("{t}other")]),
+    ] {
+        assert!(host.run_staged(&call, &grants).starts_with(b"-NOPERM"), "{}", call.escape_ascii());
+    }
+    assert_eq!(host.machine.keys(), 0);
+    host.run_staged(&exec([set("{t}own"), set("{t}own2")]), &grants);
+    assert_eq!(host.machine.keys(), 2);
+}
+
+#[test]
+fn earlier_versions_know_none_of_it() {
+    let mut host = Host::of_version(ClusterVersion::THIRD);
+    for call in [Stage::Open(1).to_call(), call_of(["OPERATIONS"])] {
+        assert!(host.owned(&call).starts_with(b"-ERR unknown command"));
+    }
+    host.say("SETRANGE {t}k 1048575 x");
+    assert!(
+        host.owned(&call_of(["MGET", "{t}k", "{t}k"])).starts_with(b"-ERR the values together")
+    );
+}

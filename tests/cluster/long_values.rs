@@ -1,0 +1,88 @@
+//! Values, keys, calls and replies that no frame holds, through the Rust client.
+
+use sunstar::base::limits::{LONG_KEY_MAX, VALUE_MAX};
+use sunstar::client::{ClientError, Command, Multi, MultiAnswer, Rejection, Reply};
+use sunstar_testbed::Shape;
+
+use crate::support::{connect, testbed};
+
+fn bytes(length: usize) -> Vec<u8> {
+    let mut bytes = vec![0; length];
+    fastrand::Rng::with_seed(length as u64).fill(&mut bytes);
+    bytes
+}
+
+#[test]
+fn every_operation_takes_any_key_and_long_values() {
+    let cluster = testbed().start(Shape { nodes: 1, smp: 2 });
+    let mut client = connect(&cluster);
+    let (long, longer) = (bytes(VALUE_MAX + 1), bytes(5 * VALUE_MAX));
+    for key in [&b""[..], b"key", &bytes(LONG_KEY_MAX)] {
+        assert_eq!(client.get(key).unwrap().value, None);
+        assert_eq!(client.increment(key, 7).unwrap().value, 7);
+        client.put(key, &long).unwrap();
+        assert_eq!(client.increment(key, 1), Err(ClientError::Rejected(Rejection::NotANumber)));
+        assert!(!client.compare_and_set(key, Some(&longer), b"").unwrap().value);
+        assert!(client.compare_and_set(key, Some(&long), &longer).unwrap().value);
+        assert_eq!(client.append(key, &longer).unwrap().value, 10 << 20);
+        assert!(client.get(key).unwrap().value == Some(longer.repeat(2)));
+        client.put(key, &longer).unwrap();
+        assert!(client.call(key, &[b"GETDEL", key]).unwrap().value == Reply::Bulk(longer.clone()));
+        assert!(!client.delete(key).unwrap().value);
+    }
+}
+
+#[test]
+fn a_long_batch_happens_whole_or_not_at_all() {
+    let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let (mut client, value) = (connect(&cluster), bytes(200));
+    let keys: Vec<_> = (0..20_000).map(|number| format!("{{t}}{number}")).collect();
+    let puts = keys.iter().fold(Multi::new(), |batch, key| batch.put(key.as_bytes(), &value));
+    let failing = puts.clone().compare(b"{t}0", None);
+    assert_eq!(client.multi(&failing), Ok(MultiAnswer::CompareFailed(keys.len())));
+    assert_eq!(client.get(b"{t}0").unwrap().value, None);
+    let Ok(MultiAnswer::Done(answers)) = client.multi(&puts.append(b"{t}0", b"x")) else {
+        panic!()
+    };
+    assert_eq!((answers.len(), answers[keys.len()].number), (keys.len() + 1, 201));
+    let mget: Vec<&[u8]> =
+        [&b"MGET"[..]].into_iter().chain(keys.iter().map(String::as_bytes)).collect();
+    let Reply::Array(values) = client.query(b"{t}", &mget).unwrap().value else { panic!() };
+    assert!(values[1..] == vec![Reply::Bulk(value); keys.len() - 1]);
+}
+
+#[test]
+fn a_long_append_runs_once_although_its_leader_dies() {
+    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
+    let (mut client, value) = (connect(&cluster), bytes(6 * VALUE_MAX));
+    for round in 0..3 {
+        let ticket = client.submit(Command::Append { key: b"log", value: &value }).unwrap();
+        // Each of these lets the transfer take a step or two.
+        for _ in 0..=3 * round {
+            client.put(b"{log}other", b"").unwrap();
+        }
+        cluster.node(round).kill();
+        assert_eq!(
+            client.wait(ticket).unwrap().number,
+            (i64::try_from(round).unwrap() + 1) * (6 << 20)
+        );
+        cluster.node(round).start();
+        cluster.node(round).await_ready();
+    }
+    assert!(client.get(b"log").unwrap().value == Some(value.repeat(3)));
+    cluster.assert_replicas_agree();
+}
+
+#[test]
+fn a_value_beyond_the_memory_is_refused_before_it_is_sent() {
+    let cluster = testbed().start_with(Shape { nodes: 1, smp: 1 }, &["--memory=32MiB"]);
+    let mut client = connect(&cluster);
+    client.put(b"key", b"old").unwrap();
+    let frames = client.counters().frames_sent;
+    assert_eq!(
+        client.put(b"key", &vec![1; 40 << 20]),
+        Err(ClientError::Rejected(Rejection::MemoryFull))
+    );
+    assert!(client.counters().frames_sent - frames < 40, "it has eighty pieces");
+    assert_eq!(client.get(b"key").unwrap().value.unwrap(), b"old");
+}
