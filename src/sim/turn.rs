@@ -134,6 +134,15 @@ impl Process {
                 .out
                 .trace
                 .say(reach.out.now, || format!("{me} {core} goes by epoch {}", map.epoch));
+            // A node that restarted with an older map could undo what it did by this one.
+            if let Ok(kept) = reach.disk.kept_map() {
+                let kept = kept.map(|kept| kept.epoch);
+                assert!(
+                    kept >= Some(map.epoch),
+                    "{me} uses epoch {}, and has kept {kept:?}",
+                    map.epoch
+                );
+            }
             reach.out.adopted(map.clone());
             own.peering.adopt_map(now, map);
             self.pump_peering(core, reach);
