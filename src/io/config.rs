@@ -80,6 +80,10 @@ pub struct RespConfig {
     pub forward: bool,
     /// Whether work on keys of several groups is refused instead of done slot by slot.
     pub refuses_cross_group: bool,
+    /// Bytes of an argument, at most (`proto-max-bulk-len`).
+    pub argument_max: u64,
+    /// Bytes of a command, a transaction or a waiting pipeline, at most (`client-query-buffer-limit`).
+    pub command_max: u64,
 }
 
 /// An address for clients of Redis.

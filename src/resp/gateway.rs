@@ -19,7 +19,7 @@ use crate::tracking::Tracker;
 ///
 /// Call order:
 /// - **Events**: `connected`, `received`, `ended`, `unsent`, `written`, `closed` for clients; `core_*` for the connections that the
-///   gateway asked for; `heard` for the node's other cores; `tick`; `see` when the view of the cluster changed;
+///   gateway asked for; `heard` for the node's other cores; `tick`; `begin_turn`; `see` when the view of the cluster changed;
 ///   `changed` behind the replies of a turn of the reactor's, and `end_turn` behind that of every core.
 /// - **Outputs**, after any of these: `poll` until `None`. Then wait for events, until `deadline` at most.
 #[derive(Debug)]

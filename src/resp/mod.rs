@@ -35,9 +35,14 @@
 //! instead. Only a command that waits for an element waits on (`blocking`), and what was popped for a client that has left
 //! goes back.
 //!
-//! **Bounds.** A connection holds an incomplete command ([`QUERY_MAX`]), a burst, and what its client
-//! has not taken. With a burst in flight it is read no further than [`AHEAD_MAX`]; with more than
-//! [`REPLIES_MAX`] not taken, its next commands wait.
+//! **Bounds.** A connection holds an incomplete command, a burst, and what its client has not taken. With a burst in
+//! flight it is read no further than [`AHEAD_MAX`]; with more than [`REPLIES_MAX`] not taken, its next commands wait,
+//! and it is read on only if it takes nothing (`context/flow.rs`).
+//!
+//! **Long things** count against one budget (`protocol/budget.rs`), and no turn copies one whole. A long command is
+//! collected in the buffer that the client core then sends (`connection/long_command.rs`), calls and replies are made
+//! of shared buffers (`protocol/rope.rs`), and a long reply is converted as its client takes it
+//! (`connection/long_reply.rs`).
 //!
 //! Sources: the documentation of Redis 7.2; "Redis Cluster specification".
 
@@ -62,7 +67,7 @@ mod tracking;
 mod transport;
 
 pub use access::{NativeClient, Screened, catalogue};
-pub use connection::{AHEAD_MAX, QUERY_MAX, REPLIES_MAX};
+pub use connection::{AHEAD_MAX, REPLIES_MAX};
 pub use context::{Message, Output};
 pub use gateway::Gateway;
 pub use node::{NodeFigures, NodeView, Settings, View};

@@ -6,11 +6,13 @@ mod copies;
 mod cores;
 mod deadlines;
 mod extremes;
+mod flow;
 mod limits;
 mod patterns;
 mod pipelines;
 mod pubsub;
 mod server;
+mod sizes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

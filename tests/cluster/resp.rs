@@ -63,6 +63,18 @@ fn a_single_node_serves_every_slot() {
     );
 }
 
+/// Both the commands and the replies are more than the sockets' buffers hold.
+#[test]
+fn a_client_may_write_its_whole_pipeline_before_it_reads() {
+    const COUNT: usize = 12_000;
+    let (_cluster, doors) = start(Shape { nodes: 1, smp: 1 }, false);
+    let mut redis = Connection::connect(doors[0]);
+    let (key, value) = ("k".repeat(2_000), "v".repeat(2_000));
+    assert_eq!(redis.ask(&format!("SET {key} {value}")), "+OK");
+    redis.send_all(vec![["GET", &key]; COUNT]).expect("the node reads on");
+    assert!((0..COUNT).all(|_| redis.receive().expect("a reply").to_string() == value));
+}
+
 /// The cores of the node that it is connected to, and those of the nodes that lead, have it told.
 #[test]
 fn who_keeps_copies_is_told_when_they_change() {

@@ -5,6 +5,7 @@
 //! | clients: beginnings of frames | 4 MiB | a quarter of `--memory` by the number of cores, but 32 MiB at least | the client that holds most is closed |
 //! | clients: replies not taken | 16 MiB; not read past 1 MiB | the same, together | the same |
 //! | clients of Redis: commands under way or not carried out, replies not taken | a burst each; nothing more is carried out past 1 MiB | the same, together | the same |
+//! | clients of Redis: long commands and replies, pipelines that are read ahead | `client-query-buffer-limit` | counted by the gateway: half of `--memory` for all cores | the command is refused, or the pipeline's client is closed |
 //! | links to other nodes' cores: not taken | 64 MiB | 256 MiB | what is over a link's share is dropped: Raft sends it again |
 //! | links being made | 1 MiB, or one frame | | dropped |
 //! | links from other nodes' cores: beginnings of frames | 16 MiB | | |

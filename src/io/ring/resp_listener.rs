@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use sunstar_base::{GroupId, Micros, NodeId, Time};
+use sunstar_base::{ClusterVersion, GroupId, Micros, NodeId, Time};
 use sunstar_peering::Peering;
 use sunstar_placement::ShardMap;
 use sunstar_reactor::Reactor;
@@ -74,6 +74,7 @@ impl RespListener {
         };
         let mut transport = Transport::new(Gateway::new(settings, view));
         transport.gateway.follow_guard(&auth.guard);
+        transport.gateway.limit_sizes(resp.argument_max, resp.command_max);
         if resp.refuses_cross_group {
             transport.gateway.refuse_cross_group();
         }
@@ -107,6 +108,20 @@ impl RespListener {
                 tell_figures(&node.figures[self.core], &totals_of(reactor));
             }
             gateway.see(View { figures: node_figures(node), ..gateway.view().clone() });
+        }
+        let version = reactor.cluster_version();
+        let is_newest = version == ClusterVersion::NEWEST;
+        gateway.see_version(if is_newest {
+            version
+        } else {
+            version.max(reactor.version_at_hand(now))
+        });
+        let others = node.figures.iter().enumerate().filter(|&(core, _)| core != self.core);
+        let elsewhere = others.map(|(_, core)| core.long_bytes.load(Ordering::Relaxed)).sum();
+        let (own, bytes) = (&node.figures[self.core].long_bytes, gateway.share_budget(elsewhere));
+        // A store takes the cache line from the other cores.
+        if own.load(Ordering::Relaxed) != bytes {
+            own.store(bytes, Ordering::Relaxed);
         }
         gateway.tick(now);
     }

@@ -31,6 +31,8 @@ pub(crate) struct Node {
 pub(super) struct CoreFigures {
     /// Clients of Redis.
     pub(super) clients: AtomicUsize,
+    /// Bytes of their long commands and replies.
+    pub(super) long_bytes: AtomicUsize,
     /// Keys in the groups led here, and those of them that have an expiry.
     pub(super) keys: AtomicU64,
     pub(super) expiring_keys: AtomicU64,

@@ -31,6 +31,9 @@ impl Core {
         if self.gather.begins_round(self.now) {
             self.serve_held();
         }
+        if let Some(listener) = self.resp.as_mut().filter(|it| it.transport.gateway.wants_turn()) {
+            listener.transport.gateway.begin_turn(self.now);
+        }
         self.pump_gateway();
         let has_worked = self.finish_turn();
         if let Some(listener) = &mut self.resp {

@@ -16,8 +16,10 @@ impl Core {
 
         let until_tick = Wait { events: 1, at_most: self.ticks.next().since(self.now) };
         let wait = self.gather.wait(self.now).unwrap_or(until_tick);
-        let has_work =
-            self.stepped || self.sockets.has_unread() || self.reactor.deadline() <= self.now;
+        let has_work = self.stepped
+            || self.sockets.has_unread()
+            || self.reactor.deadline() <= self.now
+            || self.resp.as_ref().is_some_and(|it| it.transport.gateway.wants_turn());
         if has_work {
             self.ring.wait(Wait::NOT);
             return;

@@ -86,14 +86,13 @@ pub(super) fn check_call(user: &User, args: &[&[u8]]) -> Result<(), Refusal> {
     check(user, called.ok_or_else(|| Refusal::command(args[0]))?, args)
 }
 
-/// Checks calls that the gateway composed earlier. Restricted native clients cannot send their scope.
-pub(crate) fn check_again(
+/// Checks calls that the gateway composed earlier, given by their arguments. Restricted native clients cannot send their scope.
+pub(crate) fn check_again<'a>(
     user: &User,
-    calls: impl IntoIterator<Item: AsRef<[u8]>>,
+    calls: impl IntoIterator<Item = Vec<&'a [u8]>>,
 ) -> Result<(), Refusal> {
     let present = LazyCell::new(|| grants_of(user));
-    calls.into_iter().try_for_each(|call| {
-        let args = arguments_of(call.as_ref()).expect("the gateway wrote it");
+    calls.into_iter().try_for_each(|args| {
         let args = unscoped(&args);
         match Command::of_call(args[0]).map(|it| it.id) {
             Some(Id::CALL_RUN | Id::CALL_RUN_RO) if args[2] == *present => Ok(()),

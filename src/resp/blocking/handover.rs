@@ -7,9 +7,9 @@
 use sunstar_base::{ConnectionId, Micros};
 
 use super::state::Blocking;
-use crate::connection::{Connection, Pending, Popped};
+use crate::connection::{AT_ONCE_MAX, Connection, LongReply, Pending, Popped};
 use crate::context::{Context, Output};
-use crate::protocol::write_encoded;
+use crate::protocol::{Shared, write_encoded};
 
 /// How long a reset may take to arrive.
 const PROBE_TIME: Micros = Micros::from_millis(100);
@@ -65,13 +65,24 @@ fn deliver(
     (popped, pending): (Popped, Pending),
     sent: usize,
 ) {
-    let start = state.replies.out.len();
-    state.settle(pending.place, false, |writer| write_encoded(&popped.reply, writer));
-    state.replies.out.drain(start..start + sent);
+    if popped.reply.len() > AT_ONCE_MAX {
+        let mut reply = LongReply::stored(popped.reply.clone().into(), state.replies.protocol);
+        reply.sent_ahead = sent;
+        state.settle_long(pending.place, false, reply);
+    } else {
+        let start = state.replies.out.len();
+        state.settle(pending.place, false, |writer| write_encoded(&popped.reply, writer));
+        state.replies.out.drain(start..start + sent);
+    }
     let bytes = std::mem::take(&mut state.replies.out);
-    cx.stats.statistics.bytes_out += bytes.len() as u64;
-    cx.stats.statistics.sendings += 1;
-    cx.outbox.emit(Output::Deliver { connection: state.id, bytes });
+    if state.replies.withheld.is_empty() {
+        cx.stats.statistics.bytes_out += bytes.len() as u64;
+        cx.stats.statistics.sendings += 1;
+        cx.outbox.emit(Output::Deliver { connection: state.id, bytes });
+    } else {
+        state.replies.withheld.push_bytes(Shared::charged(bytes, &cx.budget));
+        state.replies.withheld.want_receipt();
+    }
     state.waiting.undelivered.push_back((popped, pending));
 }
 

@@ -11,11 +11,11 @@
 
 use sunstar_base::Micros;
 use sunstar_base::call::call_of;
-use sunstar_client as client;
 
 use super::state::{Blocking, Next, Return, Step};
 use crate::connection::{Pending, Popped, Progress};
 use crate::context::Context;
+use crate::protocol::Rope;
 
 /// How long the outcome of a step is waited for, and a return is tried.
 pub(crate) const PERSISTENCE: Micros = Micros::from_secs(600);
@@ -78,15 +78,16 @@ impl Blocking {
         let wait = &it.popped.wait;
         let (slot, call) = match (it.step, it.pushes.last()) {
             (Step::Push, Some((slot, push))) => {
-                (*slot, [&call_of(["BLOCK", "PUSH", &wait.id])[..], push].concat())
+                let mut call = Rope::from(call_of(["BLOCK", "PUSH", &wait.id]));
+                call.append(push);
+                (*slot, call)
             }
             (Step::PlainPush, Some(push)) => push.clone(),
-            (Step::Return, _) => (wait.slot, wait.call("RETURN")),
-            _ => (wait.slot, wait.call("CANCEL")),
+            (Step::Return, _) => (wait.slot, wait.call("RETURN").into()),
+            _ => (wait.slot, wait.call("CANCEL").into()),
         };
-        let native = client::Command::CallSlot { slot, call: &call, reads: false };
         // Only a wait whose keys all but fill a call can be refused here, and the group has refused that too.
-        let Ok(ticket) = cx.submit(native, Some(slot)) else { return };
+        let Ok(ticket) = cx.submit_call(slot, call, false) else { return };
         cx.put_in_flight(ticket, it.pending);
         self.returns.in_flight.insert(ticket, it);
     }

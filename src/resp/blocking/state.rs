@@ -6,6 +6,7 @@ use sunstar_base::{Mistake, Slot, Time, makes};
 use sunstar_client::Rejection;
 
 use crate::connection::{Pending, Popped, Progress};
+use crate::protocol::Rope;
 
 /// Popped elements that are on their way to a client, or back to their group.
 #[derive(Debug, Default)]
@@ -37,7 +38,7 @@ pub(crate) struct Return {
     pub(super) pending: Pending,
     pub(super) step: Step,
     /// The calls that push the elements, last first.
-    pub(super) pushes: Vec<(Slot, Vec<u8>)>,
+    pub(super) pushes: Vec<(Slot, Rope)>,
     pub(super) since: Time,
 }
 

@@ -18,11 +18,11 @@ use sunstar_commands::Command;
 use super::handover::release_record;
 use super::state::Blocking;
 use crate::connection::{
-    Blocked, Connection, Ending, OUTAGE_MAX, Pending, Popped, Progress, Shape, Wait,
+    Blocked, Connection, Ending, OUTAGE_MAX, Pending, Popped, Progress, SHORT_MAX, Shape, Wait,
 };
 use crate::context::Context;
 use crate::plan::Way;
-use crate::protocol::{Verdict, refusal, write_encoded};
+use crate::protocol::{Rope, Verdict, refusal, write_encoded};
 use crate::tracking::Tracker;
 
 /// The reply of a pop that has timed out.
@@ -40,14 +40,18 @@ pub(crate) fn block(
     state: &mut Connection,
     command: &'static Command,
     slot: Slot,
-    call: Vec<u8>,
+    call: &Rope,
 ) -> Verdict {
     if !state.takes(Way::Node) {
         return Verdict::Wait;
     }
+    // Its group would say the same.
+    if call.len() > SHORT_MAX {
+        return cx.reject(state, command, "ERR the keys to wait for exceed 64 KiB");
+    }
     let id = format!("{:.16}-{:x}-{:x}", cx.settings.run, state.client.id, cx.random.u64(..));
     let ending = cx.is_stopping.then_some(Ending::Stopping);
-    let wait = Wait { slot, id, command: call };
+    let wait = Wait { slot, id, command: call.with_flat(<[u8]>::to_vec) };
     let mut blocked = Blocked { wait, ticket: 0, has_waited: false, refusals: 0, ending };
     if let Err(error) = submit_step(cx, &mut blocked, state.input.has_ended) {
         return cx.reject(state, command, &format!("ERR {error}"));
@@ -125,7 +129,7 @@ impl Blocking {
         Blocked { wait, has_waited, ending, .. }: Blocked,
         progress: Progress,
     ) {
-        let mut popped = Popped { wait, reply: Vec::new(), is_kept: true };
+        let mut popped = Popped { wait, reply: Vec::new().into(), is_kept: true };
         let error = match (progress, ending) {
             (Progress::Replied { reply, is_kept }, _) => {
                 (popped.reply, popped.is_kept) = (reply, is_kept);
@@ -166,7 +170,7 @@ impl Blocking {
         if state.input.has_ended && popped.is_kept {
             return self.break_off_wait(cx, state, pending, popped);
         }
-        let is_nothing = popped.reply == NOTHING;
+        let is_nothing = *popped.reply == *NOTHING;
         // A pop on keys of several groups whose element was gone goes on looking.
         let looks_on = is_nothing && state.prefetch.is_some();
         if let Some(prefetch) = &mut state.prefetch {
@@ -227,7 +231,7 @@ impl Blocking {
         state.is_closing = true;
         cx.stats.settled(state, pending.place, pending.command, (at, Micros(0)));
         cx.outbox.touched.push(connection);
-        let popped = Popped { wait, reply: Vec::new(), is_kept: has_waited || is_withdrawn };
+        let popped = Popped { wait, reply: Vec::new().into(), is_kept: has_waited || is_withdrawn };
         if is_withdrawn {
             cx.calls.pending[ticket] = None;
             cx.calls.free_tickets.push(ticket);

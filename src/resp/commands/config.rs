@@ -2,14 +2,13 @@
 //! what it is.
 
 use sunstar_acl::{DEFAULT_USER, Edit};
-use sunstar_base::limits::VALUE_MAX;
 
-use self::Kind::{Events, Fixed, Limits, Number, Switch};
+use self::Kind::{Events, Fixed, Limits, Number, Size, Switch};
 use super::acl::edit_users;
-use crate::connection::{Connection, QUERY_MAX};
+use crate::connection::Connection;
 use crate::context::Question;
 use crate::gateway::Gateway;
-use crate::node::{Assignment, Class, Parameter, Stamp};
+use crate::node::{ARGUMENT_MAX, Assignment, Class, Parameter, QUERY_MAX, SIZE_MIN, Stamp};
 use crate::protocol::{Args, Verdict, patterns};
 use crate::pubsub::{NOTIFY, letters_of, text_of};
 
@@ -19,6 +18,8 @@ pub(crate) enum Kind {
     Fixed(fn(&Gateway) -> String),
     /// A number from the first to the second.
     Number(Parameter, i64, i64),
+    /// Bytes, perhaps with a unit, up to so many.
+    Size(Parameter, i64),
     /// `yes` or `no`.
     Switch(Parameter),
     /// Limits of clients of each class.
@@ -33,7 +34,7 @@ const SETTINGS: &[(&str, Kind)] = &[
     ("appendfsync", Fixed(|_| "always".to_owned())),
     ("appendonly", Fixed(|_| "yes".to_owned())),
     ("client-output-buffer-limit", Limits),
-    ("client-query-buffer-limit", Fixed(|_| QUERY_MAX.to_string())),
+    ("client-query-buffer-limit", Size(Parameter::QueryMax, QUERY_MAX)),
     ("cluster-enabled", Fixed(|gateway| yes_no(!gateway.cx.settings.forward))),
     ("databases", Fixed(|_| sunstar_base::limits::DATABASES.to_string())),
     ("dir", Fixed(|gateway| gateway.cx.settings.directory.clone())),
@@ -45,7 +46,7 @@ const SETTINGS: &[(&str, Kind)] = &[
     (NOTIFY, Events),
     ("port", Fixed(|gateway| gateway.cx.settings.port().to_string())),
     ("protected-mode", Fixed(|gateway| yes_no(gateway.access.guard().policy().protected_mode))),
-    ("proto-max-bulk-len", Fixed(|_| VALUE_MAX.to_string())),
+    ("proto-max-bulk-len", Size(Parameter::ArgumentMax, ARGUMENT_MAX)),
     ("requirepass", Fixed(|_| String::new())),
     ("save", Fixed(|_| String::new())),
     ("slowlog-log-slower-than", Number(Parameter::SlowMicros, -1, i64::MAX)),
@@ -64,7 +65,7 @@ impl Kind {
         let parameters = &gateway.cx.stats.parameters;
         match self {
             Fixed(read) => read(gateway),
-            Number(parameter, ..) => parameters.get(*parameter).to_string(),
+            Number(parameter, ..) | Size(parameter, _) => parameters.get(*parameter).to_string(),
             Switch(parameter) => yes_no(parameters.get(*parameter) != 0),
             Events => text_of(gateway.pubsub.notifications),
             Limits => {
@@ -86,6 +87,11 @@ impl Kind {
                 Ok(value) if (*min..=*max).contains(&value) => Ok(vec![(*parameter, value)]),
                 Ok(_) => Err(format!("argument must be between {min} and {max} inclusive")),
                 Err(_) => Err("argument couldn't be parsed into an integer".to_owned()),
+            },
+            Size(parameter, max) => match bytes(text) {
+                Some(value) if (SIZE_MIN..=*max).contains(&value) => Ok(vec![(*parameter, value)]),
+                Some(_) => Err(format!("argument must be between {SIZE_MIN} and {max} inclusive")),
+                None => Err("argument must be a memory value".to_owned()),
             },
             Switch(parameter) => match text.to_ascii_lowercase().as_str() {
                 "yes" => Ok(vec![(*parameter, 1)]),

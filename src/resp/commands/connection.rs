@@ -5,7 +5,7 @@ use sunstar_base::decimal::read as integer;
 use sunstar_wire::resp::Protocol;
 
 use super::client::{BAD_NAME, is_plain_name};
-use crate::connection::Connection;
+use crate::connection::{Connection, LongReply};
 use crate::gateway::Gateway;
 use crate::node::REDIS_VERSION;
 use crate::protocol::{Args, Verdict};
@@ -17,7 +17,7 @@ const HELLO_UNKNOWN: &str = "NOAUTH HELLO must be called with the client already
     <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at \
     the same time";
 
-pub(super) fn ping(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn ping(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     match args.len() {
         1 | 2 if state.only_listens() => state.reply(|writer| {
             writer.array(2);
@@ -25,13 +25,15 @@ pub(super) fn ping(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> V
             writer.bulk(args.get(1).unwrap_or_default());
         }),
         1 => state.reply(|writer| writer.simple("PONG")),
-        2 => state.reply(|writer| writer.bulk(args.at(1))),
+        2 => echo(gateway, state, args),
         _ => state.fail("ERR wrong number of arguments for 'ping' command"),
     }
 }
 
 pub(super) fn echo(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    state.reply(|writer| writer.bulk(args.at(1)))
+    let Some(text) = args.shared(1) else { return state.reply(|writer| writer.bulk(args.at(1))) };
+    state.replies.write_long(LongReply::bulk(text));
+    Verdict::Done
 }
 
 pub(super) fn quit(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {

@@ -11,12 +11,12 @@ use sunstar_base::Slot;
 use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::decimal::read as integer;
 use sunstar_base::scope::Scope;
-use sunstar_client as client;
 use sunstar_commands::{Command, Id};
 
 use super::function::function_by_name;
 use super::script::{script_by_sha, script_by_source};
-use crate::connection::{Connection, Shape};
+use crate::connection::Connection;
+use crate::context::rope_of;
 use crate::gateway::Gateway;
 use crate::plan::{Way, Work};
 use crate::protocol::{Args, NOT_AN_INTEGER, Unfit, Unresolved, Verdict, declared_keys, keys};
@@ -36,7 +36,8 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
         Ok(None) => gateway.cx.any_slot(),
         Err(Unfit::CrossSlot) if gateway.cx.settings.forward => {
             let slots = declared_keys(command, args).map(Slot::of_key).collect();
-            let work = Work::command(gateway.cx.calls.buffer.clone(), slots, way == Way::Read);
+            let call = rope_of(gateway.cx.calls.buffer.clone(), args.within(2));
+            let work = Work::command(call, slots, way == Way::Read);
             return gateway.router.spread(&mut gateway.cx, state, command, work);
         }
         Err(unfit) => return gateway.cx.reject(state, command, &unfit.text()),
@@ -45,14 +46,11 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     if !state.takes(way) {
         return Verdict::Wait;
     }
-    let call = std::mem::take(&mut gateway.cx.calls.buffer);
-    let native = client::Command::CallSlot { slot, call: &call, reads: way == Way::Read };
-    let verdict = gateway.cx.begin(state, command, (way, Shape::Reply), native);
-    gateway.cx.calls.buffer = call;
-    verdict
+    gateway.cx.begin_with(state, command, (way, slot), args.within(2))
 }
 
-/// Writes the call for one of the six commands into `self.call`, and says whether it may write.
+/// Writes the head of the call for one of the six commands into the submitter's buffer, and says whether it may write.
+/// The command's arguments follow it, from the number of keys on.
 pub(super) fn write_script_call(
     gateway: &mut Gateway,
     state: &mut Connection,
@@ -80,26 +78,26 @@ pub(super) fn write_script_call(
     for argument in head {
         push_argument(&mut gateway.cx.calls.buffer, argument);
     }
-    args.from(2).for_each(|argument| push_argument(&mut gateway.cx.calls.buffer, argument));
     Ok(if reads { Way::Read } else { Way::Write })
 }
 
-/// The same inside `MULTI`, where an error is to come with the reply to `EXEC`. `None`: the command has to wait.
-pub(crate) fn write_queued_script(
+/// The same inside `MULTI`, where an error is to come with the reply to `EXEC`. Also returns the arguments that follow
+/// the head. `None`: the command has to wait.
+pub(crate) fn write_queued_script<'a>(
     gateway: &mut Gateway,
     state: &mut Connection,
     database: u8,
     command: &Command,
-    args: Args<'_>,
-) -> Option<Way> {
+    args: Args<'a>,
+) -> Option<(Way, Args<'a>)> {
     match write_script_call(gateway, state, database, command, args) {
-        Ok(way) => Some(way),
+        Ok(way) => Some((way, args.within(2))),
         Err(Unresolved::Wait) => None,
         Err(Unresolved::Error(error)) => {
             let (grants, source) = (gateway.access.grants_for(state), b"return {err = ARGV[1]}");
             gateway.cx.calls.buffer =
                 call_of([b"RUN_RO", &b""[..], grants, b"", source, b"0", error.as_bytes()]);
-            Some(Way::Read)
+            Some((Way::Read, args.within(args.len())))
         }
     }
 }

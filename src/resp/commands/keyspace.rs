@@ -13,24 +13,25 @@ use sunstar_base::scope::Scope;
 use sunstar_base::{SLOT_COUNT, Slot};
 use sunstar_client::{self as client, Reply};
 use sunstar_commands::Id;
-use sunstar_wire::resp::Writer;
+use sunstar_wire::resp::{Reader, Token, Writer};
 
 use crate::connection::{Connection, Shape};
 use crate::context::Context;
 use crate::gateway::Gateway;
-use crate::plan::{Step, Steps, Way};
+use crate::plan::{ExecReply, Step, Steps, Way};
 use crate::protocol::{
-    Args, DISABLED, NOT_AN_INTEGER, UNREADABLE, Verdict, is_unknown_call, write_array, write_reply,
+    Args, DISABLED, NO_ROOM, NOT_AN_INTEGER, Rope, Shared, UNREADABLE, Verdict, is_unknown_call,
+    write_array, write_reply,
 };
-use crate::routing::MultiStep;
+use crate::routing::{self, MultiStep};
 
 /// Bits of a cursor that are the slot.
 const SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
 
 const _: () = assert!(SLOT_COUNT.is_power_of_two(), "slots fill their bits");
 
-/// Bytes of keys that `KEYS` answers with, at most.
-const KEYS_BYTES_MAX: usize = 64 << 20;
+/// Bytes of keys that `KEYS` collects although the budget is used up, at most.
+const CROWDED_KEYS_MAX: usize = 1 << 20;
 
 /// Calls that one `SCAN` makes where there are few keys, at most.
 const SCAN_CALLS_MAX: u32 = 16;
@@ -155,42 +156,60 @@ pub(super) fn keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
         return Verdict::Wait;
     }
     let words = [&b"COUNT"[..], b"10000", b"MATCH", args.at(1)].map(<[u8]>::to_vec);
-    let job = Matches { words: words.clone(), bytes: 0, found: Ok(Vec::new()) };
+    let job = Matches { words: words.clone(), count: 0, found: Ok(Rope::default()) };
     gateway.begin_steps(state, Way::Read, job, |steps| steps.scan_from((0, 0), &words))
 }
 
 #[derive(Debug)]
 struct Matches {
     words: [Vec<u8>; 4],
-    /// Of all keys.
-    bytes: usize,
-    found: Result<Vec<Reply>, String>,
+    count: usize,
+    /// The keys as the groups have encoded them.
+    found: Result<Rope, String>,
 }
 
-impl MultiStep for Matches {
-    fn take(&mut self, _: Step, outcome: Result<Reply, String>, steps: &mut Steps<'_>) {
-        match (outcome.and_then(scanned), &mut self.found) {
-            (Ok((slot, cursor, more)), Ok(keys)) => {
-                let length = |key: &Reply| if let Reply::Bulk(key) = key { key.len() } else { 0 };
-                self.bytes += more.iter().map(length).sum::<usize>();
-                keys.extend(more);
-                if self.bytes > KEYS_BYTES_MAX {
-                    let error = "ERR more keys match than one reply may hold: use SCAN";
-                    self.found = Err(error.to_owned());
-                } else {
-                    steps.scan_from((slot, cursor), &self.words);
-                }
-            }
-            (Err(error), _) => self.found = Err(error),
-            (_, Err(_)) => {}
+impl routing::EncodedMultiStep for Matches {
+    fn take(&mut self, _: Step, outcome: Result<Shared, String>, steps: &mut Steps<'_>) {
+        if let Err(error) = outcome.and_then(|reply| self.add(&reply, steps)) {
+            self.found = Err(error);
         }
     }
 
-    fn answer(&self, writer: &mut Writer<'_>) {
-        match &self.found {
-            Ok(keys) => write_array(keys, writer),
-            Err(error) => writer.error(error),
+    fn finish(&mut self, _: &mut Connection) {}
+
+    fn take_reply(&mut self) -> Option<ExecReply> {
+        let mut array = Rope::from(format!("*{}\r\n", self.count).into_bytes());
+        Some(match &self.found {
+            Ok(keys) => {
+                array.append(keys);
+                ExecReply::Reply(array)
+            }
+            Err(error) => ExecReply::Error(error.clone()),
+        })
+    }
+}
+
+impl Matches {
+    /// Takes a reply to `SCANSLOTS`, and asks for the next.
+    fn add(&mut self, reply: &Shared, steps: &mut Steps<'_>) -> Result<(), String> {
+        let mut reader = Reader::new(reply);
+        let [
+            Ok(Token::Array(3)),
+            Ok(Token::Integer(slot)),
+            Ok(Token::Integer(cursor)),
+            Ok(Token::Array(count)),
+        ] = [(); 4].map(|()| reader.token())
+        else {
+            return Err(UNREADABLE.to_owned());
+        };
+        let keys = self.found.as_mut().expect("no step follows an error");
+        if steps.is_crowded && keys.len() > CROWDED_KEYS_MAX {
+            return Err(NO_ROOM.to_owned());
         }
+        keys.push(reply.slice(reader.position()..reply.len()));
+        self.count += count;
+        steps.scan_from((u16::try_from(slot).unwrap_or(SLOT_COUNT), cursor), &self.words);
+        Ok(())
     }
 }
 

@@ -12,7 +12,7 @@ use sunstar_commands::{Command, Flags};
 use super::eval::write_script_call;
 use crate::blocking::block;
 use crate::connection::{Connection, Shape};
-use crate::context::write_call;
+use crate::context::{rope_of, write_head};
 use crate::gateway::Gateway;
 use crate::plan::Way;
 use crate::protocol::{Args, INNER, Verdict, keys, unknown, wrong_arity};
@@ -43,17 +43,18 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let mut call =
         Scope::of(state.modes.database).around(&call_of([b"ONCE", key, args.at(2), args.at(3)]));
     if !inner.runs_script() {
-        write_call(Scope::default(), inner, args.within(INNER), &mut gateway.cx.calls.buffer);
+        write_head(Scope::default(), inner, &mut gateway.cx.calls.buffer);
     } else if let Err(unresolved) = write_script_call(gateway, state, 0, inner, args.within(INNER))
     {
         return state.give_up(unresolved);
     }
     call.extend_from_slice(&gateway.cx.calls.buffer);
+    let rest = args.within(INNER + if inner.runs_script() { 2 } else { 1 });
     if inner.has(Flags::BLOCKING) {
-        return block(&mut gateway.cx, state, command, slot, call);
+        return block(&mut gateway.cx, state, command, slot, &rope_of(call, rest));
     }
-    let native = client::Command::Call { key, call: &call, reads: false };
-    gateway.cx.begin(state, command, (Way::Write, Shape::Reply), native)
+    gateway.cx.calls.buffer = call;
+    gateway.cx.begin_with(state, command, (Way::Write, slot), rest)
 }
 
 /// A token is good for every slot, wherever it was made: here, if this node leads any.

@@ -30,8 +30,10 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     };
     // It could overtake an earlier write that follows a moving slot.
     let crosses = transaction.work.slots.windows(2).any(|pair| pair[0] != pair[1]);
-    let is_alone =
-        (crosses || !state.multi.watched.is_empty()) && gateway.cx.view.map.groups.len() > 1;
+    let is_alone = (crosses || !state.multi.watched.is_empty())
+        && gateway.cx.view.map.groups.len() > 1
+        || transaction.work.needs_pacing()
+        || gateway.cx.is_staged(transaction.work.size() + state.multi.watched.bytes);
     if !state.takes(if is_alone { Way::Node } else { Way::Write }) {
         return Verdict::Wait;
     }
@@ -42,7 +44,7 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
         gateway.cx.unwatch(&watched);
         return state.fail(SPOILED);
     }
-    let work = Work { watched: watched.clone(), ..std::mem::take(&mut transaction.work) };
+    let work = Work { watched: watched.to_vec(), ..std::mem::take(&mut transaction.work) };
     let mut route = match gateway.router.route(&gateway.cx, state, work) {
         Ok(route) => route,
         Err(error) => {

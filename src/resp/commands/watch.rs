@@ -16,12 +16,12 @@ use sunstar_wire::resp::Writer;
 
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::plan::{Step, Steps, WATCHED_MAX, Watched, Way};
-use crate::protocol::{Args, UNREADABLE, Unfit, Verdict, keys};
+use crate::plan::{Step, Steps, WATCHED_MAX, Watched, Watchlist, Way};
+use crate::protocol::{Args, NO_ROOM, UNREADABLE, Unfit, Verdict, keys};
 use crate::routing::MultiStep;
 
-/// What a sign takes, and what is around it and its key.
-const SIGN_BYTES: usize = 48;
+/// Bytes of watched keys that do not count against the budget, at most.
+const UNCHARGED_MAX: usize = 192 << 10;
 
 /// The calls of a `WATCH`.
 const LOOK: u32 = 0;
@@ -42,7 +42,8 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         return Verdict::Wait;
     }
     let command = state.called().container();
-    let watched = state.multi.watched.iter().map(|watched| &watched.key[..]);
+    // Without forwarding they all share a slot.
+    let watched = state.multi.watched.first().into_iter().map(|watched| &watched.key[..]);
     let refusal = match keys::slot_of(watched.chain(args.from(1))) {
         Ok(found) => gateway.cx.moved(state, found.expect("there is one at least").1, Way::Write),
         Err(Unfit::CrossSlot) if gateway.cx.settings.forward => None,
@@ -52,14 +53,20 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         return gateway.cx.reject(state, command, &refusal);
     }
     // What is watched already is watched since then.
-    let mut known: BTreeSet<_> =
-        state.multi.watched.iter().map(|it| (it.database, &it.key[..])).collect();
-    let mut new = BTreeMap::<Slot, Signs>::new();
-    for key in args.from(1).filter(|key| known.insert((state.modes.database, key))) {
+    let (watched, database) = (&mut state.multi.watched, state.modes.database);
+    let (mut new, mut named, mut bytes) = (BTreeMap::<Slot, Signs>::new(), BTreeSet::new(), 0);
+    for key in args.from(1).filter(|key| !watched.has(database, key) && named.insert(*key)) {
+        bytes += Watchlist::size_of(key);
+        if watched.bytes + bytes > WATCHED_MAX {
+            return gateway.cx.reject(state, command, "ERR too many keys are watched");
+        }
         new.entry(Slot::of_key(key)).or_default().push((key.to_vec(), None));
     }
-    if known.iter().map(|(_, key)| key.len() + SIGN_BYTES).sum::<usize>() > WATCHED_MAX {
-        return gateway.cx.reject(state, command, "ERR too many keys are watched");
+    if watched.bytes + bytes > UNCHARGED_MAX {
+        if 2 * bytes > gateway.cx.budget.room() {
+            return gateway.cx.reject(state, command, NO_ROOM);
+        }
+        watched.charge(bytes, &gateway.cx.budget);
     }
     if new.is_empty() {
         state.ok();
@@ -116,9 +123,8 @@ impl MultiStep for Watching {
         if self.error.is_none() {
             let (told, database) =
                 (mem::take(&mut self.signs).into_values().flatten(), state.modes.database);
-            state.multi.watched.extend(
-                told.filter_map(|(key, sign)| Some(Watched { database, key, sign: sign? })),
-            );
+            told.filter_map(|(key, sign)| Some(Watched { database, key, sign: sign? }))
+                .for_each(|watched| state.multi.watched.add(watched));
         }
     }
 

@@ -6,7 +6,7 @@ use sunstar_base::{Micros, Slot};
 use sunstar_client::{Applied, Outcome, Rejection};
 use sunstar_commands::{Command, Id};
 
-use crate::protocol::INNER;
+use crate::protocol::{INNER, Shared};
 
 /// How long past its own timeout a command waits for a majority.
 pub(crate) const OUTAGE_MAX: Micros = Micros::from_secs(30);
@@ -50,7 +50,7 @@ pub(crate) enum Progress {
     Waiting,
     Cancelled,
     Replied {
-        reply: Vec<u8>,
+        reply: Shared,
         is_kept: bool,
     },
     /// The group has no record of the wait any more.
@@ -67,9 +67,10 @@ impl Progress {
             Outcome::Applied(it) if it.value.starts_with(b"-UNCERTAIN the wait ") => {
                 Self::Forgotten
             }
-            Outcome::Applied(it) => {
-                Self::Replied { reply: it.value.to_vec(), is_kept: it.number == Applied::SERVED }
-            }
+            Outcome::Applied(it) => Self::Replied {
+                reply: it.value.to_vec().into(),
+                is_kept: it.number == Applied::SERVED,
+            },
             Outcome::Rejected(rejection) => Self::Rejected(rejection),
             Outcome::Unknown(_) => Self::Unknown,
         }

@@ -8,6 +8,8 @@ mod client;
 mod input;
 mod listing;
 mod logged_reads;
+mod long_command;
+mod long_reply;
 mod notes;
 mod pending;
 mod popped;
@@ -18,13 +20,16 @@ mod replies;
 mod state;
 mod subscriber;
 mod tracking;
+mod withheld;
 
 pub(crate) use blocked::{Blocked, Ending, OUTAGE_MAX, Progress, Wait};
 pub(crate) use burst::BURST_MAX;
 pub(crate) use client::{Auth, Client};
 pub use input::AHEAD_MAX;
-pub use input::QUERY_MAX;
+pub(crate) use input::SHORT_MAX;
 pub(crate) use listing::Filter;
+pub(crate) use long_command::{Bounds, COMMAND_TOO_LARGE, LongCommand};
+pub(crate) use long_reply::{AT_ONCE_MAX, LongReply};
 pub(crate) use notes::{is_secret, told};
 pub(crate) use pending::{Awaited, Pending, Shape};
 pub(crate) use popped::Popped;
@@ -36,3 +41,4 @@ pub(crate) use subscriber::Subscriber;
 pub(crate) use tracking::{
     CarriedOut, Mode, Stale, Tracking, TrackingOptions, prefix_of, write_invalidation,
 };
+pub(crate) use withheld::PART_BYTES;

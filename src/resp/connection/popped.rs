@@ -5,11 +5,12 @@ use std::collections::VecDeque;
 use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::scope::Scope;
 use sunstar_base::{Slot, decimal};
-use sunstar_client::Reply;
 use sunstar_commands::{Command, Id};
+use sunstar_wire::resp::{Reader, Token};
 
 use super::blocked::{Blocked, Wait};
 use super::pending::Pending;
+use crate::protocol::{Rope, Shared};
 
 /// Bytes of elements in one push, about.
 const PUSH_BYTES: usize = 512 << 10;
@@ -30,7 +31,7 @@ pub(crate) struct Waiting {
 pub(crate) struct Popped {
     pub(crate) wait: Wait,
     /// Empty if the gateway has not seen it.
-    pub(crate) reply: Vec<u8>,
+    pub(crate) reply: Shared,
     /// Whether the group has a record of the wait, which holds the reply if there is one.
     pub(crate) is_kept: bool,
 }
@@ -38,7 +39,7 @@ pub(crate) struct Popped {
 impl Popped {
     /// The calls that undo a pop, last first. There are none under `ONCE`, which remembers the reply for a repeat, and
     /// none for a move, whose element is safe in its destination.
-    pub(crate) fn pushes(&self) -> Vec<(Slot, Vec<u8>)> {
+    pub(crate) fn pushes(&self) -> Vec<(Slot, Rope)> {
         let call = arguments_of(&self.wait.command).expect("the gateway wrote it");
         let (scope, args) = Scope::default().enter(&call);
         let is_right = || {
@@ -54,9 +55,8 @@ impl Popped {
             Some(Id::BZPOPMIN | Id::BZPOPMAX | Id::BZMPOP) => (b"ZADD", Some(b"NX")),
             _ => return Vec::new(),
         };
-        let mut texts = Vec::new();
-        flatten(Reply::read(&self.reply).unwrap_or(Reply::Null), &mut texts);
-        let Some((key, texts)) = texts.split_first() else { return Vec::new() };
+        let texts = texts_of(&self.reply);
+        let Some((&key, texts)) = texts.split_first() else { return Vec::new() };
         let mut bytes = 0;
         let elements: Vec<_> = texts.chunks(if option.is_some() { 2 } else { 1 }).collect();
         let parts = elements.chunk_by(|element, _| {
@@ -64,20 +64,26 @@ impl Popped {
             bytes = if bytes < PUSH_BYTES { bytes } else { 0 };
             bytes > 0
         });
-        let push = |part: &[&[Vec<u8>]]| {
+        let push = |part: &[&[&[u8]]]| {
+            let head = call_of([name, key].into_iter().chain(option));
+            let mut call = Rope::from(Scope::of(scope.database).around(&head));
             // Backwards, the last element that was popped comes first, and each score before its member.
-            let words = part.iter().flat_map(|it| it.iter()).rev().map(Vec::as_slice);
-            let call = call_of([name, key].into_iter().chain(option).chain(words));
-            (Slot::of_key(key), Scope::of(scope.database).around(&call))
+            for word in part.iter().flat_map(|it| it.iter()).rev() {
+                call.push_length(word.len());
+                call.push(self.reply.share(word));
+            }
+            (Slot::of_key(key), call)
         };
         parts.map(push).collect()
     }
 }
 
-fn flatten(reply: Reply, texts: &mut Vec<Vec<u8>>) {
-    match reply {
-        Reply::Bulk(text) => texts.push(text),
-        Reply::Array(replies) => replies.into_iter().for_each(|it| flatten(it, texts)),
-        _ => {}
-    }
+/// All strings and scores of a reply.
+fn texts_of(reply: &[u8]) -> Vec<&[u8]> {
+    let mut reader = Reader::new(reply);
+    let text = |token| match token {
+        Token::Bulk(text) | Token::Double(text) => Some(text),
+        _ => None,
+    };
+    std::iter::from_fn(|| reader.token().ok()).filter_map(text).collect()
 }

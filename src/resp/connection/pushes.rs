@@ -13,6 +13,11 @@ impl Connection {
         self.tracking.as_ref().is_some_and(|tracking| tracking.is_broadcast())
     }
 
+    /// Whether it is told what other clients do, which cannot be made to wait.
+    pub(crate) fn hears_others(&self) -> bool {
+        self.modes.monitors || self.is_listener() || self.subscriber.is_some()
+    }
+
     /// Tells the client to forget these keys, or all; again behind the replies to what it reads just now.
     pub(crate) fn tell_stale(&mut self, keys: Option<BTreeSet<Vec<u8>>>) {
         let Some(tracking) = &mut self.tracking else { return };
@@ -80,7 +85,7 @@ impl Connection {
     }
 
     pub(crate) const fn untaken(&self) -> u64 {
-        (self.replies.pushes.len() + self.replies.out.len() + self.replies.unsent) as u64
+        (self.replies.pushes.len() + self.replies.untaken()) as u64
     }
 
     /// The number of its subscriptions, by `Kind`.

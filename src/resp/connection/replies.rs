@@ -1,9 +1,12 @@
 //! Keeps replies in the order of their commands, whichever has its outcome first.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use sunstar_base::Time;
 use sunstar_wire::resp::{Protocol, Writer};
+
+use super::long_reply::LongReply;
+use super::withheld::Withheld;
 
 /// Bytes of replies that a client has not taken: past it its next commands wait, unless a limit that closes its
 /// connection is higher.
@@ -33,12 +36,18 @@ pub(crate) struct Replies {
     first: u64,
     /// Bytes in the queue.
     queued_bytes: usize,
-    /// What is to be sent.
+    /// Long replies by their places, for which the queue holds no bytes.
+    long: BTreeMap<u64, LongReply>,
+    /// What is to be sent first.
+    pub(crate) withheld: Withheld,
+    /// What is to be sent behind that.
     pub(crate) out: Vec<u8>,
     /// Messages that wait for the commands in flight.
     pub(super) pushes: Vec<u8>,
     /// Bytes that were sent and that the client has not taken.
     pub(crate) unsent: usize,
+    /// When the client last took any, or had none left to take.
+    pub(crate) taken_at: Time,
     /// Since when these are more than the soft limit.
     pub(crate) slow_since: Option<Time>,
     /// The next command waits until replies were sent.
@@ -56,6 +65,24 @@ impl Replies {
     /// Bytes of replies and messages that wait for their turn.
     pub(super) const fn held(&self) -> usize {
         self.queued_bytes + self.pushes.len()
+    }
+
+    /// Bytes that are due to the client and that it has not taken.
+    pub(crate) const fn untaken(&self) -> usize {
+        self.unsent + self.withheld.len() + self.out.len()
+    }
+
+    /// Whether there is something for the socket.
+    pub(crate) fn has_output(&self) -> bool {
+        !self.out.is_empty() || !self.withheld.is_empty()
+    }
+
+    /// Answers the next command with a long reply.
+    pub(crate) fn write_long(&mut self, reply: LongReply) {
+        if self.mode == ReplyMode::On {
+            let place = self.reserve();
+            self.fill_long(place, reply);
+        }
     }
 
     /// Answers the next command, behind those before it.
@@ -97,7 +124,7 @@ impl Replies {
         write: impl FnOnce(&mut Writer<'_>),
     ) -> usize {
         let at = usize::try_from(place - self.first).expect("places are in memory");
-        let (before, mut bytes) = (self.out.len(), Vec::new());
+        let (before, untaken, mut bytes) = (self.out.len(), self.untaken(), Vec::new());
         if !silent {
             let (out, start) = if at == 0 { (&mut self.out, before) } else { (&mut bytes, 0) };
             write(&mut Writer::new(out, self.protocol));
@@ -109,13 +136,36 @@ impl Replies {
             return 0;
         }
         self.queue.pop_front();
-        self.first += 1;
+        self.pass_first();
         while let Some(Some(bytes)) = self.queue.pop_front_if(|reply| reply.is_some()) {
-            self.first += 1;
             self.queued_bytes -= bytes.len();
             self.out.extend_from_slice(&bytes);
+            self.pass_first();
         }
-        self.out.len() - before
+        self.untaken() - untaken
+    }
+
+    /// The same with a long reply.
+    pub(super) fn fill_long(&mut self, place: u64, reply: LongReply) -> usize {
+        self.long.insert(place, reply);
+        self.fill(place, true, |_| {})
+    }
+
+    /// The first place has left the queue. If its reply is long, all that is written from now on goes behind it.
+    #[inline]
+    fn pass_first(&mut self) {
+        if !self.long.is_empty()
+            && let Some(reply) = self.long.remove(&self.first)
+        {
+            self.withheld.push_bytes(std::mem::take(&mut self.out).into());
+            self.withheld.push(reply);
+        }
+        self.first += 1;
+    }
+
+    /// The client is gone.
+    pub(super) fn discard(&mut self) {
+        (self.out, self.withheld, self.long, self.unsent) = Default::default();
     }
 
     /// Frees an empty queue that has grown beyond `capacity`, and returns whether it did.

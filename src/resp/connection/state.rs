@@ -7,8 +7,9 @@ use sunstar_wire::resp::{Protocol, Writer};
 
 use super::burst::Burst;
 use super::client::{Auth, Client, Modes};
-use super::input::Input;
+use super::input::{Input, SHORT_MAX};
 use super::logged_reads::Fallback;
+use super::long_reply::{AT_ONCE_MAX, LongReply};
 use super::pending::{Awaited, Pending, Shape};
 use super::popped::Waiting;
 use super::prefetch::Prefetch;
@@ -16,7 +17,7 @@ use super::replies::{Replies, ReplyMode};
 use super::subscriber::Subscriber;
 use super::tracking::Tracking;
 use crate::plan::{Calls, ExecReply, Multi, Reach, Way};
-use crate::protocol::{Args, Unresolved, Verdict};
+use crate::protocol::{Args, Rope, Unresolved, Verdict, write_encoded};
 use crate::scripts::KnownLibraries;
 
 /// Bytes held for a connection that are worth mentioning.
@@ -49,6 +50,8 @@ pub(crate) struct Connection {
     pub(crate) is_closing: bool,
     /// The client has left while commands were in flight.
     pub(crate) is_gone: bool,
+    /// Bytes of its backlog and its withheld output that were moved in this turn.
+    pub(crate) moved_bytes: usize,
     /// What the driver was last told of the bytes held here.
     told_held: usize,
 }
@@ -73,6 +76,7 @@ impl Connection {
             is_postponed: false,
             is_closing: false,
             is_gone: false,
+            moved_bytes: 0,
             told_held: 0,
         }
     }
@@ -102,12 +106,16 @@ impl Connection {
 
     /// Bytes that it holds, about.
     pub(crate) fn held(&self) -> usize {
-        self.replies.out.capacity() + self.replies.unsent + self.held_beside()
+        let queued = self.multi.queued.as_ref().map_or(0, |transaction| transaction.held());
+        let long = self.input.long.as_ref().map_or(0, |long| long.held());
+        let output =
+            self.replies.out.capacity() + self.replies.unsent + self.replies.withheld.len();
+        output + self.held_beside() + (queued + self.input.ahead()).saturating_sub(SHORT_MAX) + long
     }
 
-    /// Bytes of commands, and of replies that wait for their turn.
+    /// Bytes of commands, and of replies that wait for their turn, as far as the budget does not count them.
     fn held_beside(&self) -> usize {
-        let queued = self.multi.queued.as_ref().map_or(0, |transaction| transaction.held());
+        let queued = self.multi.queued.as_ref().map_or(0, |it| it.held().min(SHORT_MAX));
         let subscriptions = self.subscriber.as_ref().map_or(0, |own| own.bytes);
         let commands = self.input.query.capacity() + queued + self.burst.logged_reads.held();
         commands + self.replies.held() + subscriptions
@@ -127,7 +135,8 @@ impl Connection {
     pub(crate) fn leave(&mut self) {
         (self.is_gone, self.is_closing, self.tracking) = (true, true, None);
         self.multi.exec = None;
-        (self.input.query, self.replies.out, self.replies.unsent) = (Vec::new(), Vec::new(), 0);
+        self.input.clear();
+        self.replies.discard();
     }
 
     /// Executes nothing more, and closes the connection once the client has its replies.
@@ -138,7 +147,8 @@ impl Connection {
 
     /// No whole command is left. If none can come either, the connection is done.
     pub(crate) const fn run_dry(&mut self) {
-        self.is_closing |= self.input.has_ended && self.burst.in_flight == 0;
+        self.is_closing |=
+            self.input.has_ended && self.input.backlog.is_empty() && self.burst.in_flight == 0;
     }
 
     /// Whether its commands wait for anything.
@@ -154,6 +164,11 @@ impl Connection {
     /// Whether a command is in flight that is to be alone.
     pub(crate) const fn is_alone(&self) -> bool {
         self.burst.in_flight > 0 && self.burst.reached.is_alone()
+    }
+
+    /// Lets no command join the one that was just begun.
+    pub(crate) fn keep_alone(&mut self) {
+        self.burst.reached.add(Way::Node.into());
     }
 
     /// Whether every command has its reply.
@@ -176,6 +191,15 @@ impl Connection {
     /// Answers the current command.
     pub(crate) fn reply(&mut self, write: impl FnOnce(&mut Writer<'_>)) -> Verdict {
         self.replies.write(write);
+        Verdict::Done
+    }
+
+    /// The same with a reply in the stored form, of any length.
+    pub(crate) fn reply_stored(&mut self, reply: Rope) -> Verdict {
+        if reply.len() <= AT_ONCE_MAX {
+            return self.reply(|writer| reply.with_flat(|reply| write_encoded(reply, writer)));
+        }
+        self.replies.write_long(LongReply::stored(reply, self.replies.protocol));
         Verdict::Done
     }
 
@@ -232,6 +256,29 @@ impl Connection {
         self.burst.settle(&mut self.replies, |replies| replies.fill(place, silent, write));
     }
 
+    /// The same with a long reply.
+    pub(crate) fn settle_long(&mut self, place: u64, silent: bool, reply: LongReply) {
+        if silent || self.is_gone {
+            return self.settle(place, true, |_| {});
+        }
+        self.burst.settle(&mut self.replies, |replies| replies.fill_long(place, reply));
+    }
+
+    /// The same with a reply of any length.
+    pub(crate) fn tell(&mut self, place: u64, silent: bool, reply: ExecReply) {
+        match reply {
+            ExecReply::Reply(reply) if reply.len() > AT_ONCE_MAX => {
+                self.settle_long(place, silent, LongReply::stored(reply, self.replies.protocol));
+            }
+            reply => self.settle(place, silent, |writer| match reply {
+                ExecReply::Count(count) => writer.array(count),
+                ExecReply::Reply(reply) => reply.with_flat(|reply| write_encoded(reply, writer)),
+                ExecReply::Nothing => writer.null_array(),
+                ExecReply::Error(error) => writer.error(&error),
+            }),
+        }
+    }
+
     /// Keeps the bytes of the burst that has just begun, if it has logged reads.
     pub(crate) fn keep_for_fallback(&mut self, bytes: &[u8]) {
         if self.burst.in_flight > 0 && self.burst.reached.count(Way::LoggedRead) > 0 {
@@ -250,7 +297,7 @@ impl Connection {
     /// The call of a transaction has its outcome.
     pub(crate) fn learn_replies(
         &mut self,
-        outcome: Result<Option<Vec<Vec<u8>>>, String>,
+        outcome: Result<Option<Vec<Rope>>, String>,
     ) -> ExecReply {
         // A client that has left waits for nothing.
         let Some(script) = &mut self.multi.exec else { return ExecReply::Nothing };

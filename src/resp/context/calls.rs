@@ -4,8 +4,10 @@ use sunstar_base::Micros;
 use sunstar_client::Options;
 use sunstar_client::core::Core;
 
+use super::long_calls::LongCalls;
 use crate::connection::Pending;
 use crate::node::Settings;
+use crate::protocol::Budget;
 
 /// The client core, and whose outcome comes with each of its tickets.
 #[derive(Debug)]
@@ -14,12 +16,13 @@ pub(crate) struct Submitter {
     /// By ticket; `None` if the ticket is free.
     pub(crate) pending: Vec<Option<Pending>>,
     pub(crate) free_tickets: Vec<usize>,
-    /// Room for a call in the making: as much as the longest so far took.
+    pub(crate) long: LongCalls,
+    /// Room for the head of a call, which its command's arguments follow: as much as the longest so far took.
     pub(crate) buffer: Vec<u8>,
 }
 
 impl Submitter {
-    pub(super) fn new(settings: &Settings) -> Self {
+    pub(super) fn new(settings: &Settings, budget: &Budget) -> Self {
         let options = Options {
             operation_timeout: settings.patience,
             request_timeout: Micros(settings.patience.0 / 2),
@@ -30,7 +33,9 @@ impl Submitter {
         };
         let mut core = Core::new(std::slice::from_ref(&settings.client_address), options);
         core.outwait_long_calls();
-        Self { core, pending: Vec::new(), free_tickets: Vec::new(), buffer: Vec::new() }
+        core.limit_long_replies(budget.limit);
+        let (pending, free_tickets, long, buffer) = Default::default();
+        Self { core, pending, free_tickets, long, buffer }
     }
 
     /// Whether a call is in flight.

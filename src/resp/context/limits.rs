@@ -2,13 +2,13 @@
 //! has it in `maxclients`, `timeout` and `client-output-buffer-limit`.
 //!
 //! A client that asks faster than it takes answers is not cut off where no limit says so: its next commands wait
-//! ([`REPLIES_MAX`]). With a limit they are executed until it is passed, or it would mean nothing. One that is told what others do (`MONITOR`, `SUBSCRIBE`, `CLIENT TRACKING ON BCAST`) cannot be made to wait.
+//! (`flow`). With a limit they are executed until it is passed, or it would mean nothing. One that is told what others do (`MONITOR`, `SUBSCRIBE`, `CLIENT TRACKING ON BCAST`) cannot be made to wait.
 
 use sunstar_base::{ConnectionId, Micros, Time};
 
 use super::output::Output;
 use super::state::Context;
-use crate::connection::{Connection, REPLIES_MAX};
+use crate::connection::{Connection, PART_BYTES, REPLIES_MAX};
 use crate::node::{Class, Parameter};
 
 /// How often clients are looked at.
@@ -51,22 +51,38 @@ impl Context {
     /// Of what was sent to a client, so many bytes are not taken.
     pub(crate) fn note_unsent(&mut self, connection: ConnectionId, bytes: usize) {
         let Some(state) = self.connections.get(connection) else { return };
-        if bytes == 0 && state.replies.unsent == 0 && !state.replies.is_full {
+        let withheld = state.replies.withheld.len();
+        if bytes + withheld == 0 && state.replies.unsent == 0 && !state.replies.is_full {
             return;
         }
         let replies_max = self.replies_max(state);
-        let [hard, soft, _] = limits_of(state).map(|limit| self.stats.parameters.amount(limit));
         let Some(state) = self.connections.get_mut(connection) else { return };
+        if bytes < state.replies.unsent || state.replies.unsent == 0 {
+            (state.replies.taken_at, state.input.executed) = (self.now, 0);
+        }
         state.replies.unsent = bytes;
-        let bytes = bytes as u64;
+        if withheld > 0 && bytes < PART_BYTES {
+            self.outbox.touched.push(connection);
+        }
+        let goes_on = state.replies.is_full && bytes + withheld < replies_max;
+        if self.check_untaken(connection) && goes_on {
+            self.outbox.ready.push_back(connection);
+        }
+    }
+
+    /// Applies `client-output-buffer-limit` to a client, and returns whether it stays.
+    pub(crate) fn check_untaken(&mut self, connection: ConnectionId) -> bool {
+        let Some(state) = self.connections.get_mut(connection) else { return false };
+        let [hard, soft, _] = limits_of(state).map(|limit| self.stats.parameters.amount(limit));
+        let bytes = (state.replies.unsent + state.replies.withheld.len()) as u64;
         let is_above_soft = soft > 0 && bytes > soft;
         state.replies.slow_since =
             is_above_soft.then(|| state.replies.slow_since.unwrap_or(self.now));
-        if hard > 0 && bytes > hard {
+        let stays = hard == 0 || bytes <= hard;
+        if !stays {
             self.outbox.emit(Output::Cut { connection, reason: UNTAKEN });
-        } else if state.replies.is_full && state.replies.unsent < replies_max {
-            self.outbox.ready.push_back(connection);
         }
+        stays
     }
 
     /// When `check_clients` is due. With clients it always is: that also keeps the time fresh for `closed`.
@@ -88,7 +104,8 @@ impl Context {
                 .replies
                 .slow_since
                 .is_some_and(|since| self.now.since(since) >= Micros::from_secs(seconds));
-            let is_silent = idle.0 > 0 && self.now.since(state.client.heard) > idle;
+            let active_at = state.client.heard.max(state.replies.taken_at);
+            let is_silent = idle.0 > 0 && self.now.since(active_at) > idle;
             let is_idle = is_silent
                 && !state.is_waiting()
                 && !state.modes.monitors
@@ -106,9 +123,5 @@ impl Context {
 }
 
 fn limits_of(state: &Connection) -> [Parameter; 3] {
-    if state.modes.monitors || state.is_listener() || state.subscriber.is_some() {
-        Class::Listener.limits()
-    } else {
-        Class::Normal.limits()
-    }
+    if state.hears_others() { Class::Listener.limits() } else { Class::Normal.limits() }
 }

@@ -3,7 +3,9 @@
 //! A topic's functions take their own state and a [`Context`], and the state of lower topics where they need it.
 
 mod calls;
+mod flow;
 mod limits;
+mod long_calls;
 mod messages;
 mod output;
 mod pause;
@@ -11,9 +13,10 @@ mod progress;
 mod state;
 mod submit;
 
+pub(crate) use flow::NO_ROOM_FOR_CLIENT;
 pub(crate) use limits::UNTAKEN;
 pub use messages::Message;
 pub(crate) use messages::{Content, Part, Pause, Question, sum_of};
 pub use output::Output;
-pub(crate) use state::Context;
-pub(crate) use submit::write_call;
+pub(crate) use state::{Context, Flow};
+pub(crate) use submit::{rope_of, write_head};

@@ -38,7 +38,7 @@ pub enum Output {
     Send {
         /// Which.
         connection: ConnectionId,
-        /// Whole replies.
+        /// Replies, or a part of a long one.
         bytes: Vec<u8>,
     },
     /// The same, and `written` is to follow when the socket has taken the last byte. If `closed` comes first, what the

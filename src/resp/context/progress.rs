@@ -53,7 +53,7 @@ impl Context {
         }
         self.outbox.touched.push(connection);
         let has_more =
-            state.input.is_paused || !state.input.query.is_empty() || state.multi.exec.is_some();
+            state.input.is_paused || !state.input.is_empty() || state.multi.exec.is_some();
         if is_idle && (has_more || state.input.has_ended && !state.is_closing) {
             self.outbox.ready.push_back(connection);
         } else if is_idle && let Some(bytes) = state.take_held() {

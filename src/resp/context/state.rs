@@ -1,15 +1,17 @@
 //! The shared state, and how a command is rejected.
 
-use sunstar_base::{ConnectionId, Slot, Time, WallTime};
+use std::collections::BTreeSet;
+
+use sunstar_base::{ClusterVersion, ConnectionId, Slot, Time, WallTime};
 use sunstar_commands::{Command, Id};
 
 use super::calls::Submitter;
 use super::messages::{Content, Message, Pause};
 use super::output::{Outbox, Output};
-use crate::connection::{Connection, Connections};
+use crate::connection::{Connection, Connections, PART_BYTES};
 use crate::node::{Settings, View};
 use crate::plan::Steps;
-use crate::protocol::Verdict;
+use crate::protocol::{Budget, Verdict};
 use crate::stats::Stats;
 
 /// What all topics of a gateway share.
@@ -17,6 +19,8 @@ use crate::stats::Stats;
 pub(crate) struct Context {
     pub(crate) settings: Settings,
     pub(crate) view: View,
+    /// The newest that the node knows to be in force, or expects in a moment.
+    pub(crate) version: ClusterVersion,
     pub(crate) now: Time,
     pub(crate) random: fastrand::Rng,
     pub(crate) connections: Connections,
@@ -24,6 +28,8 @@ pub(crate) struct Context {
     pub(crate) stats: Stats,
     pub(crate) outbox: Outbox,
     pub(crate) postponed: Postponed,
+    pub(crate) flow: Flow,
+    pub(crate) budget: Budget,
     /// When clients were last checked for being silent or slow.
     pub(super) checked_at: Time,
     /// The node stops, and nobody can be named who is to be asked instead: nothing more is begun.
@@ -41,17 +47,45 @@ pub(crate) struct Postponed {
     pub(crate) retry_at: Option<Time>,
 }
 
+/// Connections that are to be looked at again without an event of their own.
+#[derive(Debug, Default)]
+pub(crate) struct Flow {
+    /// In the next turn, because they have moved bytes in this one.
+    pub(super) moving: Vec<ConnectionId>,
+    /// At `check_at`, because they are not read until they take replies or are stuck.
+    pub(super) full: BTreeSet<ConnectionId>,
+    pub(crate) check_at: Option<Time>,
+}
+
+impl Flow {
+    /// Whether a connection may move more bytes in this turn.
+    pub(crate) const fn may_move(state: &Connection) -> bool {
+        state.moved_bytes < PART_BYTES
+    }
+
+    pub(crate) fn note_moved(&mut self, state: &mut Connection, bytes: usize) {
+        if state.moved_bytes == 0 {
+            self.moving.push(state.id);
+        }
+        state.moved_bytes += bytes.max(1);
+    }
+}
+
 impl Context {
     pub(crate) fn new(settings: Settings, view: View) -> Self {
+        let budget = Budget::new(settings.memory);
         Self {
             view,
+            version: ClusterVersion::NEWEST,
             now: Time(0),
             random: fastrand::Rng::with_seed(settings.seed),
             connections: Connections::default(),
-            calls: Submitter::new(&settings),
+            calls: Submitter::new(&settings, &budget),
             stats: Stats::new(settings.core, settings.smp),
             outbox: Outbox::default(),
             postponed: Postponed::default(),
+            flow: Flow::default(),
+            budget,
             checked_at: Time(0),
             is_parting: false,
             is_stopping: false,
@@ -110,7 +144,9 @@ impl Context {
 
     /// Steps to be asked for.
     pub(crate) fn steps(&self, database: u8) -> Steps<'_> {
-        Steps::new(&self.view, self.settings.forward, database)
+        let mut steps = Steps::new(&self.view, self.settings.forward, database);
+        steps.is_crowded = self.budget.room() == 0;
+        steps
     }
 
     /// The other cores of this node.

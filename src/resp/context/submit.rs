@@ -1,7 +1,10 @@
 //! Gives commands to the client core: as the native command that does the same, or as a call of their arguments.
 
+use std::collections::BTreeMap;
+
 use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::decimal::read as integer;
+use sunstar_base::limits::{KEY_MAX, LONG_CALL_MAX};
 use sunstar_base::scope::Scope;
 use sunstar_base::{ConnectionId, Slot};
 use sunstar_client::core::Tail;
@@ -11,10 +14,13 @@ use sunstar_commands::{Command, Id};
 use super::state::Context;
 use crate::connection::{Connection, Pending, Shape};
 use crate::plan::{Reach, Watched, Way};
-use crate::protocol::{Args, NOT_AN_INTEGER, Verdict};
+use crate::protocol::{Args, NOT_AN_INTEGER, Rope, Verdict};
 
 /// In the sign of a key that is not there, and in no other.
 const MARKED: u8 = b'.';
+
+/// Bytes that a scope and an upper-case name add to a command's arguments, at most.
+const HEAD_MAX: usize = 32;
 
 /// A connection that no client ever has.
 const NOBODY: ConnectionId = ConnectionId(u64::MAX);
@@ -28,22 +34,70 @@ impl Context {
         key: &[u8],
         args: Args<'_>,
     ) -> Result<(usize, Shape), String> {
-        let may_be_native = database == 0 && reach.way != Way::LoggedRead;
+        let has_plain_key = (1..=KEY_MAX).contains(&key.len());
+        let may_be_native =
+            database == 0 && reach.way != Way::LoggedRead && has_plain_key && !args.is_long();
         let native = if may_be_native { native_command(command.id, key, args)? } else { None };
         let (ticket, shape) = if let Some((native, shape)) = native {
             (self.submit(native, reach.slot), shape)
         } else {
             let mut head = std::mem::take(&mut self.calls.buffer);
             write_head(self.scope_of(command, database), command, &mut head);
-            let call = client::Command::Call { key, call: &head, reads: reach.way == Way::Read };
-            // The arguments go from where they were received straight into the frame.
-            let length = args.from(1).map(|argument| size_of::<u32>() + argument.len()).sum();
-            let write = |out: &mut Vec<u8>| write_arguments(args, out);
-            let ticket = self.submit_with_tail(call, Some(&Tail::new(length, &write)), reach.slot);
+            let place =
+                (reach.slot.unwrap_or_else(|| Slot::of_key(key)), has_plain_key.then_some(key));
+            let ticket =
+                self.submit_arguments(place, &head, args.within(1), reach.way == Way::Read);
             self.calls.buffer = head;
             (ticket, Shape::Reply)
         };
         Ok((ticket.map_err(|error| format!("ERR {error}"))?, shape))
+    }
+
+    /// Gives the client core the call that is `head` and `args`, for a slot and perhaps a key of it.
+    fn submit_arguments(
+        &mut self,
+        (slot, key): (Slot, Option<&[u8]>),
+        head: &[u8],
+        args: Args<'_>,
+        reads: bool,
+    ) -> Result<usize, CommandError> {
+        if args.is_long() {
+            return self.submit_call(slot, rope_of(head.to_vec(), args), reads);
+        }
+        let call = match key {
+            Some(key) => client::Command::Call { key, call: head, reads },
+            None => client::Command::CallSlot { slot, call: head, reads },
+        };
+        // The arguments go from where they were received straight into the frame.
+        let write = |out: &mut Vec<u8>| args.from(0).for_each(|it| push_argument(out, it));
+        self.submit_with_tail(call, Some(&Tail::new(args.size(), &write)), Some(slot))
+    }
+
+    /// Gives the client core a call of any length.
+    pub(crate) fn submit_call(
+        &mut self,
+        slot: Slot,
+        call: Rope,
+        reads: bool,
+    ) -> Result<usize, CommandError> {
+        if call.len() > LONG_CALL_MAX {
+            return Err(CommandError::CallTooLong(call.len()));
+        }
+        if !self.calls.core.is_long(call.len()) {
+            return call.with_flat(|call| {
+                self.submit(client::Command::CallSlot { slot, call, reads }, Some(slot))
+            });
+        }
+        let ticket = self.calls.free_tickets.pop().unwrap_or(self.calls.pending.len());
+        self.calls.long.push(ticket, slot, call, reads);
+        Ok(ticket)
+    }
+
+    /// Whether a command of so many bytes may be staged. The client core keeps no order between such a one and others, so
+    /// it is alone in its burst.
+    #[inline]
+    pub(crate) const fn is_staged(&self, size: usize) -> bool {
+        self.calls.core.is_long(size + HEAD_MAX)
     }
 
     /// The scope of a command whose named keys share a slot. The patterns of `SORT` may name others.
@@ -79,11 +133,45 @@ impl Context {
         (reach, shape): (impl Into<Reach>, Shape),
         native: client::Command<'_>,
     ) -> Verdict {
-        let ticket = match self.submit(native, None) {
+        let ticket = self.submit(native, None);
+        self.begin_submitted(state, command, (reach.into(), shape), ticket)
+    }
+
+    /// The same for the call that is the submitter's buffer and `args`. If it is staged, it waits until it is alone.
+    pub(crate) fn begin_with(
+        &mut self,
+        state: &mut Connection,
+        command: &'static Command,
+        (way, slot): (Way, Slot),
+        args: Args<'_>,
+    ) -> Verdict {
+        let is_staged = self.is_staged(self.calls.buffer.len() + args.size());
+        if is_staged && !state.takes(Way::Node) {
+            return Verdict::Wait;
+        }
+        let head = std::mem::take(&mut self.calls.buffer);
+        let ticket = self.submit_arguments((slot, None), &head, args, way == Way::Read);
+        self.calls.buffer = head;
+        let verdict = self.begin_submitted(state, command, (way.into(), Shape::Reply), ticket);
+        if is_staged {
+            state.keep_alone();
+        }
+        verdict
+    }
+
+    /// Puts a command in flight under its ticket, or rejects it.
+    pub(crate) fn begin_submitted(
+        &mut self,
+        state: &mut Connection,
+        command: &'static Command,
+        (reach, shape): (Reach, Shape),
+        ticket: Result<usize, CommandError>,
+    ) -> Verdict {
+        let ticket = match ticket {
             Ok(ticket) => ticket,
             Err(error) => return self.reject(state, command, &format!("ERR {error}")),
         };
-        let pending = state.begin_call(command, (reach.into(), shape), self.now);
+        let pending = state.begin_call(command, (reach, shape), self.now);
         self.put_in_flight(ticket, pending);
         Verdict::Begun
     }
@@ -124,8 +212,14 @@ impl Context {
     /// Says where these keys are that no `EXEC` will come. Nobody waits for that, and should it not arrive, the marks
     /// go by themselves in time.
     pub(crate) fn unwatch(&mut self, watched: &[Watched]) {
+        let mut calls = BTreeMap::new();
         for Watched { key, sign, .. } in watched.iter().filter(|it| it.sign.contains(&MARKED)) {
-            self.send_unawaited(Slot::of_key(key), &call_of([&b"UNWATCH"[..], key, sign]));
+            let call = calls.entry(Slot::of_key(key)).or_insert_with(|| call_of(["UNWATCH"]));
+            push_argument(call, key);
+            push_argument(call, sign);
+        }
+        for (slot, call) in calls {
+            self.send_unawaited(slot, &call);
         }
     }
 
@@ -147,23 +241,20 @@ impl Context {
     }
 }
 
-/// A command as a call: its name in upper case, and its arguments as they are.
-pub(crate) fn write_call(scope: Scope, command: &Command, args: Args<'_>, call: &mut Vec<u8>) {
-    write_head(scope, command, call);
-    write_arguments(args, call);
+/// The call that is `head` and `args`.
+pub(crate) fn rope_of(head: Vec<u8>, args: Args<'_>) -> Rope {
+    let mut call = Rope::from(head);
+    args.append_to(&mut call);
+    call
 }
 
-/// Replaces `call` by what precedes a command's arguments.
-fn write_head(scope: Scope, command: &Command, call: &mut Vec<u8>) {
+/// Replaces `call` by what precedes a command's arguments: its scope, and its name in upper case.
+pub(crate) fn write_head(scope: Scope, command: &Command, call: &mut Vec<u8>) {
     call.clear();
     scope.write(call);
     push_argument(call, command.name.as_bytes());
     let name = call.len() - command.name.len();
     call[name..].make_ascii_uppercase();
-}
-
-fn write_arguments(args: Args<'_>, call: &mut Vec<u8>) {
-    args.from(1).for_each(|argument| push_argument(call, argument));
 }
 
 /// The command of the native protocol that does the same, if one does, and what becomes of its answer. It is shorter

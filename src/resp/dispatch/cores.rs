@@ -115,11 +115,8 @@ impl Gateway {
             postponed: clients().filter(|client| client.is_blocked()).count(),
             client_bytes: clients().map(Connection::held).sum(),
             longest: (
-                clients().map(|client| client.input.query.len()).max().unwrap_or(0),
-                clients()
-                    .map(|client| client.replies.out.len() + client.replies.unsent)
-                    .max()
-                    .unwrap_or(0),
+                clients().map(|client| client.input.ahead()).max().unwrap_or(0),
+                clients().map(|client| client.replies.untaken()).max().unwrap_or(0),
             ),
             watched: (watched().count(), watched().sum()),
             copies: self.tracker.counts(&self.cx),

@@ -1,13 +1,20 @@
 //! From the client core's outcomes to the bytes that clients are sent.
 
 use sunstar_base::ConnectionId;
-use sunstar_client::Outcome;
+use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
+use sunstar_client::{Applied, Outcome};
 
-use crate::connection::{Connection, Progress, Shape};
-use crate::context::Output;
+use crate::connection::{
+    CarriedOut, Connection, LongReply, PART_BYTES, Pending, Progress, REPLIES_MAX, Shape,
+};
+use crate::context::{Flow, NO_ROOM_FOR_CLIENT, Output};
 use crate::gateway::Gateway;
-use crate::protocol::{elements_in, reply_of};
+use crate::plan::{ExecReply, Way};
+use crate::protocol::{NO_ROOM, Shared, elements_in, reply_of};
 use crate::tracking::note_carried_out;
+
+/// Bytes that a socket is given at once, at most. More are given in parts.
+const SENT_MAX: usize = 2 << 20;
 
 /// Reply buffers kept for reuse, at most.
 const SPARES_MAX: usize = 256;
@@ -35,12 +42,23 @@ impl Gateway {
             let ticket = usize::try_from(completion.ticket).expect("tickets are positions");
             let pending = self.cx.calls.pending[ticket].take().expect("an outcome comes once");
             self.cx.calls.free_tickets.push(ticket);
-            if let Outcome::Applied(applied) = &completion.outcome {
-                self.cx.stats.statistics.looked_up(pending.shape, applied);
-            }
+            self.cx.calls.long.end(ticket);
             let carried_out = self.tracker.carried_out(&pending, &completion.outcome);
+            if let Outcome::Applied(applied) = completion.outcome {
+                self.cx.stats.statistics.looked_up(pending.shape, &applied);
+                if applied.value.len() > CLIENT_FRAME_BODY_MAX {
+                    current = None;
+                    if let Some(state) = self.cx.connections.get_mut(pending.connection) {
+                        state.burst.logged_reads.sets_aside(&pending, &completion);
+                    }
+                    let number = applied.number;
+                    self.settle_long((ticket, pending), number, carried_out);
+                    continue;
+                }
+            }
             if let Shape::Step { number, step } = pending.shape {
                 let outcome = reply_of(&completion.outcome);
+                let outcome = outcome.map(|it| Shared::charged(it.to_vec(), &self.cx.budget));
                 current = None;
                 note_carried_out(&mut self.cx, pending.connection, carried_out);
                 self.router.advance(&mut self.cx, (number, step), outcome, pending);
@@ -49,15 +67,7 @@ impl Gateway {
             if pending.is_blocking() {
                 let progress = Progress::of(&completion.outcome);
                 current = None;
-                match self.blocking.returns.take(ticket) {
-                    Some(it) => self.blocking.advance_return(&mut self.cx, ticket, it, progress),
-                    None => self.blocking.advance_blocked(
-                        &mut self.cx,
-                        &mut self.tracker,
-                        pending,
-                        progress,
-                    ),
-                }
+                self.advance_wait(ticket, pending, progress);
                 continue;
             }
             if current.as_ref().is_none_or(|state| state.id != pending.connection) {
@@ -74,13 +84,16 @@ impl Gateway {
             if state.replies.out.capacity() == 0 {
                 state.replies.out = self.cx.outbox.spare_buffers.pop().unwrap_or_default();
             }
-            let reply = (pending.shape == Shape::Queued).then(|| {
-                state.learn_replies(reply_of(&completion.outcome).map(|it| elements_in(&it)))
-            });
-            state.settle(pending.place, pending.silent, |writer| match reply {
-                Some(reply) => reply.tell(writer),
-                None => pending.answer(&completion.outcome, writer),
-            });
+            if pending.shape == Shape::Queued {
+                let replies =
+                    reply_of(&completion.outcome).map(|it| elements_in(&it.to_vec().into()));
+                let reply = state.learn_replies(replies);
+                state.tell(pending.place, pending.silent, reply);
+            } else {
+                state.settle(pending.place, pending.silent, |writer| {
+                    pending.answer(&completion.outcome, writer);
+                });
+            }
             let took = self.cx.now.since(pending.began);
             self.cx.stats.settled(state, pending.place, pending.command, (at, took));
         }
@@ -89,13 +102,71 @@ impl Gateway {
         }
     }
 
+    /// The same for the last outcome, whose reply was fetched in pieces. Its buffer is taken over.
+    #[cold]
+    fn settle_long(
+        &mut self,
+        (ticket, pending): (usize, Pending),
+        number: i64,
+        carried_out: Option<CarriedOut>,
+    ) {
+        let (buffer, range) = self.cx.calls.core.take_long_value().expect("no frame holds it");
+        // Only a read can be refused now that it has been executed.
+        let is_read = matches!(pending.reach.way, Way::Read | Way::LoggedRead);
+        let reply = if is_read && buffer.len() > self.cx.budget.room() {
+            Err(NO_ROOM.to_owned())
+        } else {
+            Ok(Shared::charged(buffer, &self.cx.budget).slice(range))
+        };
+        if pending.is_blocking() {
+            let (reply, is_kept) = (reply.expect("it is no read"), number == Applied::SERVED);
+            return self.advance_wait(ticket, pending, Progress::Replied { reply, is_kept });
+        }
+        note_carried_out(&mut self.cx, pending.connection, carried_out);
+        if let Shape::Step { number, step } = pending.shape {
+            return self.router.advance(&mut self.cx, (number, step), reply, pending);
+        }
+        let when = (self.cx.wall_time(), self.cx.now.since(pending.began));
+        let Some(state) = self.cx.connections.get_mut(pending.connection) else { return };
+        let Pending { place, silent, .. } = pending;
+        match (pending.shape, reply) {
+            (Shape::Value, Ok(value)) => state.settle_long(place, silent, LongReply::bulk(value)),
+            (Shape::Queued, reply) => {
+                let reply = state.learn_replies(reply.map(|it| elements_in(&it)));
+                state.tell(place, silent, reply);
+            }
+            (_, Ok(reply)) => state.tell(place, silent, ExecReply::Reply(reply.into())),
+            (_, Err(error)) => state.tell(place, silent, ExecReply::Error(error)),
+        }
+        self.cx.stats.settled(state, place, pending.command, when);
+        self.cx.outbox.answered.push(pending.connection);
+    }
+
+    /// A step of a blocking command, or of the return of its elements, has its outcome.
+    fn advance_wait(&mut self, ticket: usize, pending: Pending, progress: Progress) {
+        match self.blocking.returns.take(ticket) {
+            Some(it) => self.blocking.advance_return(&mut self.cx, ticket, it, progress),
+            None => {
+                self.blocking.advance_blocked(&mut self.cx, &mut self.tracker, pending, progress);
+            }
+        }
+    }
+
     /// The next thing to do for a connection that was touched: to send its replies, then perhaps to close it.
     pub(super) fn next_output(&mut self, connection: ConnectionId) -> Option<Output> {
-        let state = self.cx.connections.get_mut(connection)?;
+        let mut state = self.cx.connections.get_mut(connection)?;
         if let Some(redirection) = state.redirection_mut().filter(|it| !it.owed.is_empty()) {
             let (target, owed) = (redirection.target, std::mem::take(&mut redirection.owed));
             self.tracker.redirect(&mut self.cx, connection, target, owed);
             return self.next_output(connection);
+        }
+        let replies = &state.replies;
+        let is_much = replies.out.len() > SENT_MAX || replies.unsent >= REPLIES_MAX;
+        if is_much || !replies.withheld.is_empty() {
+            if self.withholds(connection) {
+                return self.next_part(connection);
+            }
+            state = self.cx.connections.get_mut(connection)?;
         }
         if state.is_closing && state.is_settled() && !state.is_gone {
             self.cx.outbox.emit(Output::Close { connection });
@@ -110,5 +181,52 @@ impl Gateway {
             self.cx.outbox.ready.push_back(connection);
         }
         Some(Output::Send { connection, bytes })
+    }
+
+    /// Whether a connection's output is given to its socket in parts, and counts against the budget until then.
+    #[cold]
+    fn withholds(&self, connection: ConnectionId) -> bool {
+        let state = self.cx.connections.get(connection).expect("the caller found it");
+        let bytes = state.replies.out.len();
+        let is_ahead = self.cx.is_stuck(state) && !state.hears_others();
+        !state.replies.withheld.is_empty()
+            || (bytes > SENT_MAX || is_ahead && bytes > 0) && bytes <= self.cx.budget.room()
+    }
+
+    /// Withholds a connection's new output, and gives its socket the next part if that has room.
+    #[cold]
+    fn next_part(&mut self, connection: ConnectionId) -> Option<Output> {
+        let state = self.cx.connections.get_mut(connection)?;
+        let mut bytes = std::mem::take(&mut state.replies.out);
+        // Other clients' commands wait instead.
+        let may_grow = bytes.len() > SENT_MAX || state.hears_others();
+        if may_grow && bytes.len() > self.cx.budget.room() {
+            return Some(Output::Cut { connection, reason: NO_ROOM_FOR_CLIENT });
+        }
+        bytes.shrink_to_fit();
+        state.replies.withheld.push_bytes(Shared::charged(bytes, &self.cx.budget));
+        if state.replies.unsent >= PART_BYTES {
+            self.cx.check_untaken(connection);
+            return None;
+        }
+        if !Flow::may_move(state) {
+            return None;
+        }
+        let Ok((bytes, wants_receipt)) = state.replies.withheld.take() else {
+            return Some(Output::Cut { connection, reason: "a long reply cannot be read" });
+        };
+        self.cx.flow.note_moved(state, bytes.len());
+        self.cx.stats.statistics.bytes_out += bytes.len() as u64;
+        self.cx.stats.statistics.sendings += 1;
+        self.cx.outbox.touched.push(connection);
+        if state.replies.withheld.is_empty() && state.replies.unsent == 0 {
+            // The driver says nothing of a socket that takes all at once.
+            state.replies.slow_since = None;
+        }
+        Some(if wants_receipt {
+            Output::Deliver { connection, bytes }
+        } else {
+            Output::Send { connection, bytes }
+        })
     }
 }

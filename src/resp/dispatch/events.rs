@@ -3,14 +3,14 @@
 use std::net::SocketAddr;
 
 use sunstar_acl::LoginError;
-use sunstar_base::{Change, ConnectionId, Micros, Mistake, Time, makes};
+use sunstar_base::{Change, ClusterVersion, ConnectionId, Micros, Mistake, Time, makes};
 use sunstar_wire::pubsub::{ToBroker, ToGateway};
 
 use crate::blocking::{release_record, unblock_clients};
 use crate::connection::{Client, Connection, Ending};
 use crate::context::Output;
 use crate::gateway::Gateway;
-use crate::node::{NodeFigures, View};
+use crate::node::{Assignment, NodeFigures, Parameter, Stamp, View};
 use crate::stats::Totals;
 
 impl Gateway {
@@ -20,6 +20,37 @@ impl Gateway {
         if std::mem::replace(&mut self.cx.view, view).map.epoch != self.cx.view.map.epoch {
             self.pubsub.release_shard_channels(&mut self.cx);
         }
+    }
+
+    /// The cluster version that is in force, or will be in a moment. Until this is said, it is the newest.
+    pub const fn see_version(&mut self, version: ClusterVersion) {
+        self.cx.version = version;
+    }
+
+    /// Sets what `proto-max-bulk-len` and `client-query-buffer-limit` begin with.
+    pub fn limit_sizes(&mut self, argument_max: u64, command_max: u64) {
+        let limits = [(Parameter::ArgumentMax, argument_max), (Parameter::QueryMax, command_max)];
+        for (parameter, bytes) in limits {
+            let (value, stamp) = (bytes.cast_signed(), Stamp(Time(0), 0));
+            self.cx.stats.parameters.change(Assignment { parameter, value, stamp });
+        }
+    }
+
+    /// Learns how many bytes of long commands and replies the node's other cores hold, and returns how many this one does.
+    pub fn share_budget(&mut self, elsewhere: usize) -> usize {
+        self.cx.budget.elsewhere = elsewhere;
+        self.cx.budget.used()
+    }
+
+    /// Whether [`begin_turn`](Self::begin_turn) has something to go on with.
+    pub fn wants_turn(&self) -> bool {
+        self.cx.has_next_turn()
+    }
+
+    /// Lets long commands and replies take their next step. Optional: every tick does the same.
+    pub fn begin_turn(&mut self, now: Time) {
+        self.cx.advance(now);
+        self.cx.begin_turn();
     }
 
     /// The cluster as it was last seen.
@@ -100,6 +131,8 @@ impl Gateway {
         self.cx.stats.statistics.tick(self.cx.now);
         self.cx.calls.core.handle_timeout(self.cx.now);
         self.cx.maybe_resume();
+        self.cx.begin_turn();
+        self.cx.check_full_clients();
         self.blocking.end_probes(&mut self.cx);
         self.blocking.resume_returns(&mut self.cx);
         if self.scripts.describing.resume() {
@@ -120,6 +153,8 @@ impl Gateway {
             pause,
             self.cx.postponed.retry_at,
             self.cx.next_check(),
+            self.cx.flow.check_at,
+            self.cx.has_next_turn().then_some(self.cx.now),
             self.blocking.deadline(),
             self.scripts.describing.is_busy().then_some(self.cx.now),
             self.cx.stats.statistics.next_sample(),
@@ -144,7 +179,7 @@ impl Gateway {
         let in_flight = self.cx.calls.is_busy() || self.pubsub.is_busy();
         let is_held =
             !self.cx.postponed.connections.is_empty() || self.blocking.deadline().is_some();
-        in_flight || self.inquiries.is_busy() || is_held
+        in_flight || self.inquiries.is_busy() || is_held || self.cx.has_next_turn()
     }
 
     /// The node stops, and leads nothing any more if that could be helped. Clients of a cluster are sent on by `MOVED`;
@@ -163,6 +198,7 @@ impl Gateway {
             && !self.inquiries.is_busy()
             && !self.pubsub.is_busy()
             && self.blocking.deadline().is_none()
+            && !self.cx.has_next_turn()
             && self.cx.outbox.ready.is_empty()
             && self.cx.outbox.outputs.is_empty()
     }
@@ -206,6 +242,9 @@ impl Gateway {
     pub fn poll_with(&mut self, figures: &dyn Fn() -> NodeFigures) -> Option<Output> {
         // Most polls find nothing, so each step begins with an inlined test for an empty queue.
         loop {
+            if self.cx.calls.long.has_new() {
+                self.cx.calls.long.hand_over(&mut self.cx.calls.core, &self.cx.budget, self.cx.now);
+            }
             if let Some(action) = self.cx.calls.core.poll_action() {
                 return Some(Output::Core(action));
             }

@@ -2,10 +2,12 @@
 
 use sunstar_commands::{Command, Flags, Id};
 
+use super::sizes::check_sizes;
 use crate::access::audit;
 use crate::commands::{Handler, Run, run_of};
 use crate::connection::{BURST_MAX, Connection, ReplyMode};
 use crate::gateway::Gateway;
+use crate::plan::Watchlist;
 use crate::protocol::{Args, TOLD_MAX, Verdict, told, unknown, wrong_arity};
 
 /// What requests of HTTP begin with that a web page may have a browser send, and what follows in any: their body
@@ -40,7 +42,7 @@ impl Gateway {
             let mut error = wrong_arity(command.name);
             if command.id == Id::EXEC {
                 // Whoever says `EXEC` has nothing to add to it.
-                (state.multi.queued, state.multi.watched) = (None, Vec::new());
+                (state.multi.queued, state.multi.watched) = (None, Watchlist::default());
                 error = error.replace("ERR", "EXECABORT Transaction discarded because of:");
             }
             let verdict = self.cx.reject(state, command, &error);
@@ -52,6 +54,12 @@ impl Gateway {
         }
         let found = if command.is_container() { subcommand_of(command, args) } else { Ok(command) };
         let called = found.as_ref().map_or(command, |called| *called);
+        if found.is_ok()
+            && let Err(error) = check_sizes(&self.cx, state, called, args)
+        {
+            let verdict = self.cx.reject(state, command, &error);
+            return self.answered(state, Some(called), args, verdict);
+        }
         // A user with all commands and keys may still lack channels.
         if (!self.access.waves_through(state) || matches!(command.id, Id::PubSub(_)))
             && found.is_ok()

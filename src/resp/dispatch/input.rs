@@ -2,21 +2,16 @@
 
 use sunstar_base::ConnectionId;
 use sunstar_base::limits::VALUE_MAX;
-use sunstar_commands::Id;
 use sunstar_wire::resp::{Limits, ProtocolError, RequestParser, Step};
 
-use crate::connection::{AHEAD_MAX, Connection, QUERY_MAX};
-use crate::context::Output;
+use crate::connection::{AHEAD_MAX, Bounds, COMMAND_TOO_LARGE, Connection, LongCommand, SHORT_MAX};
+use crate::context::{Flow, Output};
 use crate::gateway::Gateway;
+use crate::node::Parameter;
 use crate::protocol::{Args, LIMITS, Verdict};
 
-/// The same before the client has logged in.
+/// What a command may be made of before the client has logged in.
 const STRANGERS_LIMITS: Limits = Limits { argument_max: 16 << 10, arguments_max: 10 };
-
-const VALUE_TOO_LARGE: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
-
-const COMMAND_TOO_LARGE: &str =
-    "ERR command exceeds maximum allowed size (client-query-buffer-limit)";
 
 impl Gateway {
     /// Executes what was kept and `bytes`, and keeps the rest.
@@ -27,54 +22,121 @@ impl Gateway {
                 libraries.are_current = false;
             }
         }
-        let mut query = std::mem::take(&mut state.input.query);
-        if query.is_empty() {
+        if state.input.ahead() == 0 {
             // Straight from where it was received: mostly nothing is left of it.
             let taken = self.take_burst(state, bytes);
-            state.input.query.extend_from_slice(&bytes[taken..]);
+            state.input.push(&bytes[taken..], &self.cx.budget);
         } else {
-            query.extend_from_slice(bytes);
-            let taken = self.take_burst(state, &query);
-            query.drain(..taken);
-            state.input.query = query;
+            state.input.push(bytes, &self.cx.budget);
+            self.take_kept(state);
         }
         if state.is_closing {
-            state.input.query = Vec::new();
-        } else if state.input.query.is_empty() {
+            state.input.clear();
+        } else if state.input.ahead() == 0 {
             // An idle connection holds no buffer.
-            state.input.query = Vec::new();
-            state.input.moved.clear();
-            state.burst.logged_reads.end_pipeline();
-        } else if state.input.query.len() > QUERY_MAX && !state.is_waiting() {
-            let query = std::mem::take(&mut state.input.query);
-            let parser = std::mem::take(&mut state.input.parser);
-            match parser.pass_over() {
-                Some((taken, passing)) => {
-                    state.input.passing = Some((passing, COMMAND_TOO_LARGE));
-                    self.take_burst(state, &query[taken..]);
-                }
-                None => state.hang_up("its command does not end"),
+            (state.input.query, state.input.start) = (Vec::new(), 0);
+            if state.input.long.is_none() {
+                state.input.moved.clear();
+                state.burst.logged_reads.end_pipeline();
             }
         }
     }
 
-    /// Passes over what of `bytes` belongs to a command that is too large, which is answered at its end; how many
-    /// bytes these were.
-    fn pass_over(&mut self, state: &mut Connection, bytes: &[u8]) -> usize {
-        let Some((passing, error)) = &mut state.input.passing else { return 0 };
-        let error = *error;
-        match passing.step(bytes) {
-            Ok((taken, false)) => return taken,
-            Ok((taken, true)) => {
-                state.input.passing = None;
-                state.spoil();
-                state.replies.error(error);
-                self.cx.stats.take_failure(state);
-                return taken;
+    /// Executes what was kept, and as much of the backlog as one turn may.
+    fn take_kept(&mut self, state: &mut Connection) {
+        let mut is_dry = false;
+        while state.burst.in_flight == 0 && !state.is_closing {
+            let is_low = is_dry || state.input.query.len() - state.input.start < AHEAD_MAX;
+            if is_low && !state.input.backlog.is_empty() && Flow::may_move(state) {
+                let bytes = state.input.refill(&self.cx.budget);
+                self.cx.flow.note_moved(state, bytes);
+            } else if is_dry {
+                return;
             }
-            Err(error) => self.break_off(state, error),
+            let input = &mut state.input;
+            let (query, start) =
+                (std::mem::take(&mut input.query), std::mem::take(&mut input.start));
+            let taken = self.take_burst(state, &query[start..]);
+            (state.input.query, state.input.start) = (query, start + taken);
+            if state.is_waiting() {
+                return;
+            }
+            is_dry = true;
         }
-        bytes.len()
+    }
+
+    fn bounds(&self) -> Bounds<'_> {
+        let parameters = &self.cx.stats.parameters;
+        let has_long_values = self.cx.version.has_long_values();
+        Bounds {
+            argument_max: if has_long_values {
+                parameters.size(Parameter::ArgumentMax)
+            } else {
+                VALUE_MAX
+            },
+            command_max: parameters.size(Parameter::QueryMax),
+            budget: &self.cx.budget,
+        }
+    }
+
+    /// Gives the command that `parser` has begun in `bytes` a buffer of its own. Returns how many bytes it has taken.
+    #[cold]
+    fn begin_long(
+        &mut self,
+        state: &mut Connection,
+        parser: &RequestParser,
+        bytes: &[u8],
+    ) -> usize {
+        let (taken, passing) = parser.pass_over().expect("the caller has looked");
+        let (long, refusal) = LongCommand::begin(Args::new(parser, bytes), passing, self.bounds());
+        state.input.long = Some(Box::new(long));
+        if let Some(refusal) = refusal {
+            self.refuse(state, refusal);
+        }
+        taken
+    }
+
+    /// Gives a long command what belongs to it of `bytes`. Returns how many these were, and whether it has ended.
+    #[cold]
+    fn absorb(&mut self, state: &mut Connection, bytes: &[u8]) -> (usize, bool) {
+        let mut rest = bytes;
+        while let Some(long) = &mut state.input.long {
+            match long.absorb(&mut rest, self.bounds()) {
+                Ok(Some(refusal)) => self.refuse(state, refusal),
+                Ok(None) => break,
+                Err(error) => {
+                    self.break_off(state, error);
+                    return (bytes.len(), false);
+                }
+            }
+        }
+        let is_over = match state.input.long.as_deref() {
+            Some(LongCommand::Whole(..)) => true,
+            Some(LongCommand::Refused(passing)) if passing.is_over() => {
+                state.input.long = None;
+                true
+            }
+            _ => false,
+        };
+        (bytes.len() - rest.len(), is_over)
+    }
+
+    /// Executes a long command that is whole. Returns whether the commands behind it may go on.
+    #[cold]
+    fn execute_long(&mut self, state: &mut Connection) -> bool {
+        let long = state.input.long.take().expect("the caller has looked");
+        let LongCommand::Whole(places, buffer) = &*long else { unreachable!("it has ended") };
+        if self.execute(state, Args::long(places, buffer)) == Verdict::Wait {
+            state.input.long = Some(long);
+        }
+        state.input.long.is_none() && state.burst.in_flight == 0
+    }
+
+    /// Answers a command that is too large to be looked at.
+    fn refuse(&mut self, state: &mut Connection, error: &str) {
+        state.spoil();
+        state.replies.error(error);
+        self.cx.stats.take_failure(state);
     }
 
     /// What came is no command, and where the next one begins nobody can say.
@@ -98,16 +160,22 @@ impl Gateway {
         let mut parser = std::mem::take(&mut state.input.parser);
         state.replies.is_full = false;
         while !state.is_closing {
-            if state.input.passing.is_some() {
-                taken += self.pass_over(state, &bytes[taken..]);
-                if state.input.passing.is_some() {
+            if state.input.long.is_some() {
+                let (count, is_over) = self.absorb(state, &bytes[taken..]);
+                taken += count;
+                if !is_over {
                     state.run_dry();
                     break;
                 }
-                continue;
             }
-            if state.replies.out.len() + state.replies.unsent >= self.cx.replies_max(state) {
+            if self.cx.is_full(state) {
                 state.replies.is_full = true;
+                break;
+            }
+            if state.input.long.is_some() {
+                if self.execute_long(state) {
+                    continue;
+                }
                 break;
             }
             if state.multi.exec.is_some() {
@@ -120,37 +188,42 @@ impl Gateway {
                     _ => continue,
                 }
             }
-            let step = match state.auth.login {
-                Some(_) => parse(&mut parser, &bytes[taken..]),
-                None => parser.step(&bytes[taken..], &STRANGERS_LIMITS),
+            let (rest, is_known) = (&bytes[taken..], state.auth.login.is_some());
+            let step = parser.step(rest, if is_known { &LIMITS } else { &STRANGERS_LIMITS });
+            let is_long = match step {
+                Ok(Step::Command(_)) => false,
+                Ok(Step::Incomplete) => rest.len() > SHORT_MAX,
+                Err(error) => error == ProtocolError::Length,
             };
             match step {
+                _ if is_long && is_known && parser.pass_over().is_some() => {
+                    let begun = std::mem::take(&mut parser);
+                    // It is alone in its burst.
+                    if state.burst.in_flight > 0 {
+                        break;
+                    }
+                    taken += self.begin_long(state, &begun, rest);
+                }
                 Ok(Step::Incomplete) => {
                     state.run_dry();
                     break;
                 }
                 Ok(Step::Command(length)) => {
                     state.input.command_offset = taken;
-                    let args = Args::new(&parser, &bytes[taken..]);
-                    if !parser.is_empty() && self.execute(state, args) == Verdict::Wait {
+                    let args = Args::new(&parser, rest);
+                    if length > SHORT_MAX && args.size() > self.bounds().command_max {
+                        self.refuse(state, COMMAND_TOO_LARGE);
+                    } else if !parser.is_empty() && self.execute(state, args) == Verdict::Wait {
                         // Looked at again from its beginning.
                         parser = RequestParser::default();
                         break;
                     }
                     taken += length;
                 }
-                Err(error) => match parser.pass_over() {
-                    Some((passed, passing))
-                        if error == ProtocolError::Length && state.auth.login.is_some() =>
-                    {
-                        taken += passed;
-                        state.input.passing = Some((passing, VALUE_TOO_LARGE));
-                        parser = RequestParser::default();
-                    }
-                    _ => self.break_off(state, error),
-                },
+                Err(error) => self.break_off(state, error),
             }
         }
+        state.input.executed += taken;
         if taken == bytes.len() {
             parser.relax();
         }
@@ -163,35 +236,13 @@ impl Gateway {
     pub(super) fn serve(&mut self, connection: ConnectionId, bytes: &[u8]) {
         let Some(mut state) = self.cx.connections.take_out(connection) else { return };
         self.take_commands(&mut state, bytes);
-        // The end of a waiting client's input lies behind whatever else it has sent.
-        let ahead = state.input.query.len() >= AHEAD_MAX
-            && state.is_waiting()
-            && (state.input.query.len() >= QUERY_MAX / 2 || !state.awaits_element());
-        if ahead != state.input.is_paused {
-            state.input.is_paused = ahead;
-            self.cx.outbox.emit(if ahead {
-                Output::Pause { connection }
-            } else {
-                Output::Resume { connection }
-            });
-        }
+        self.cx.regulate_input(&mut state);
         if let Some(bytes) = state.take_held() {
             self.cx.outbox.emit(Output::Hold { connection, bytes });
         }
-        if !state.replies.out.is_empty() || state.is_closing {
+        if state.replies.has_output() || state.is_closing {
             self.cx.outbox.touched.push(connection);
         }
         self.cx.connections.put_back(state);
     }
-}
-
-/// Only `RESTORE` may have an argument that is longer than a value.
-#[inline]
-fn parse(parser: &mut RequestParser, bytes: &[u8]) -> Result<Step, ProtocolError> {
-    let step = parser.step(bytes, &Limits { argument_max: VALUE_MAX, ..LIMITS });
-    let is_payload = matches!(step, Err(ProtocolError::Length))
-        && parser.pass_over().is_some()
-        && parser.len() == 3
-        && Id::RESTORE.command().is_named(parser.argument(bytes, 0));
-    if is_payload { parser.step(bytes, &LIMITS) } else { step }
 }

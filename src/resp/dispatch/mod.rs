@@ -5,5 +5,6 @@ mod delivery;
 mod events;
 mod execute;
 mod input;
+mod sizes;
 mod transaction;
 mod users;

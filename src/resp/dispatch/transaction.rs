@@ -1,23 +1,22 @@
 //! Queues the commands of a transaction, and executes those that no group does.
 
 use sunstar_base::Slot;
-use sunstar_base::limits::CALL_MAX;
 use sunstar_base::scope::database_of;
 use sunstar_commands::{Command, Flags, Id};
 use sunstar_wire::resp::{Limits, RequestParser};
 
 use crate::commands::write_queued_script;
-use crate::connection::{Connection, Shape};
-use crate::context::write_call;
+use crate::connection::{Connection, SHORT_MAX, Shape};
+use crate::context::write_head;
 use crate::gateway::Gateway;
-use crate::plan::{Calls, Exec, WATCHED_MAX, Way};
-use crate::protocol::{Args, Verdict, declared_keys, keys, write_encoded};
+use crate::node::Parameter;
+use crate::plan::{Calls, Exec, Way};
+use crate::protocol::{Args, LIMITS, NO_ROOM, Verdict, declared_keys, keys};
+use crate::routing::Router;
 
 const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
+const TOO_LARGE: &str = "ERR the transaction is too large (client-query-buffer-limit)";
 const NOT_SENT: &str = "ERR not executed: the first command of the transaction says why";
-
-/// Room for the watched keys and the frame around what was queued.
-const QUEUED_MAX: usize = CALL_MAX - WATCHED_MAX - (64 << 10);
 
 /// What can be part of no transaction, although Redis has it there: what takes keys away slot by slot would do so
 /// before or behind all that is queued, and `ONCE` has its own order. Or answers would be as many as were announced
@@ -39,34 +38,35 @@ impl Gateway {
         args: Args<'_>,
     ) -> Verdict {
         let command = called.container();
-        let mut writes = called.has(Flags::WRITE);
+        let (mut writes, mut rest) = (called.has(Flags::WRITE), args.within(1));
         if command.runs_script() {
             let database =
                 state.multi.queued.as_ref().map_or(0, |transaction| transaction.database);
-            let Some(way) = write_queued_script(self, state, database, command, args) else {
+            let Some((way, script_args)) =
+                write_queued_script(self, state, database, command, args)
+            else {
                 return Verdict::Wait;
             };
-            writes = way == Way::Write;
+            (writes, rest) = (way == Way::Write, script_args);
         }
         let transaction = state.multi.queued.as_mut().expect("looked at by the caller");
         match called.id {
             _ if command.runs_script() => {
                 transaction.add_call(
                     command,
-                    &self.cx.calls.buffer,
+                    (&self.cx.calls.buffer, rest),
                     declared_keys(command, args).map(Slot::of_key),
                 );
             }
             id if !matches!(id, Id::Transaction(_)) && keys::of(called, args).next().is_some() => {
-                write_call(
+                write_head(
                     self.cx.scope_of(command, transaction.database),
                     command,
-                    args,
                     &mut self.cx.calls.buffer,
                 );
                 transaction.add_call(
                     command,
-                    &self.cx.calls.buffer,
+                    (&self.cx.calls.buffer, rest),
                     keys::of(called, args).map(Slot::of_key),
                 );
             }
@@ -86,8 +86,15 @@ impl Gateway {
         transaction.count += 1;
         transaction.publishes |= called.publishes();
         transaction.writes |= writes;
-        if transaction.held() > QUEUED_MAX {
-            return self.cx.reject(state, command, "ERR the transaction is too large");
+        if transaction.held() > self.cx.stats.parameters.size(Parameter::QueryMax) {
+            return self.cx.reject(state, command, TOO_LARGE);
+        }
+        let copied = transaction.held() - transaction.shared_bytes;
+        if copied > SHORT_MAX {
+            transaction.work.charge = self.cx.budget.charge(copied);
+            if self.cx.budget.room() == 0 {
+                return self.cx.reject(state, command, NO_ROOM);
+            }
         }
         state.reply(|writer| writer.simple("QUEUED"))
     }
@@ -110,7 +117,7 @@ impl Gateway {
             return Verdict::Wait;
         }
         if let Some((_, request)) = script.plain.pop_front_if(|(place, _)| *place == script.place) {
-            let limits = Limits { argument_max: CALL_MAX, arguments_max: CALL_MAX };
+            let limits = Limits { argument_max: request.len(), ..LIMITS };
             let mut parser = RequestParser::default();
             parser.step(&request, &limits).expect("of our own making");
             let verdict = self.execute(state, Args::new(&parser, &request));
@@ -125,10 +132,11 @@ impl Gateway {
             Calls::Awaited => return Verdict::Wait,
             Calls::Failed(error) => state.replies.error(error),
             Calls::Answered(replies) => {
-                let reply = replies.next().unwrap_or_default();
-                state.reply(|writer| write_encoded(&reply, writer));
+                state.reply_stored(replies.next().unwrap_or_default());
             }
-            Calls::Due(_, route) if !state.takes(route.way()) => return Verdict::Wait,
+            Calls::Due(_, route) if !state.takes(Router::way_of(&self.cx, route)) => {
+                return Verdict::Wait;
+            }
             due @ Calls::Due(..) => {
                 let Calls::Due(command, route) = std::mem::replace(due, Calls::Awaited) else {
                     unreachable!("matched above")

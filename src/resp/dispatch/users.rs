@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use sunstar_acl::Guard;
 use sunstar_base::ConnectionId;
+use sunstar_base::call::arguments_of;
 use sunstar_client::Credentials;
 
 use crate::access::check_again;
@@ -59,7 +60,7 @@ impl Gateway {
     fn review_wait(&mut self, id: ConnectionId) {
         if let Some(state) = self.cx.connections.get(id)
             && let (Some(login), Some(blocked)) = (&state.auth.login, &state.waiting.blocked)
-            && check_again(login.user(), [&blocked.wait.command]).is_err()
+            && check_again(login.user(), arguments_of(&blocked.wait.command)).is_err()
         {
             unblock(&mut self.cx, id, Ending::Denied);
         }

@@ -4,7 +4,9 @@ mod parameters;
 mod settings;
 mod view;
 
-pub(crate) use parameters::{Assignment, Class, Parameter, Parameters, Stamp};
+pub(crate) use parameters::{
+    ARGUMENT_MAX, Assignment, Class, Parameter, Parameters, QUERY_MAX, SIZE_MIN, Stamp,
+};
 pub(crate) use settings::REDIS_VERSION;
 pub use settings::Settings;
 pub use view::NodeFigures;

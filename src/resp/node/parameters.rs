@@ -2,6 +2,7 @@
 //! that cross on their way between cores, the later one holds everywhere.
 
 use sunstar_base::Time;
+use sunstar_base::limits::{LONG_CALL_MAX, LONG_VALUE_MAX};
 
 /// A setting that is a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +19,10 @@ pub(crate) enum Parameter {
     ClientsMax,
     /// Seconds after which a client that says nothing is closed (`timeout`); 0: never.
     IdleSeconds,
+    /// Bytes of an argument (`proto-max-bulk-len`).
+    ArgumentMax,
+    /// Bytes of a command, of a transaction, and of a pipeline that waits (`client-query-buffer-limit`).
+    QueryMax,
     /// Of [`Class::limits`].
     NormalHard,
     NormalSoft,
@@ -32,9 +37,31 @@ pub(crate) enum Parameter {
 
 const COUNT: usize = Parameter::ListenerSeconds as usize + 1;
 
+/// The highest values of the two limits of size, and the lowest of both, which is that of Redis.
+pub(crate) const ARGUMENT_MAX: i64 = (LONG_VALUE_MAX as u64).cast_signed();
+pub(crate) const QUERY_MAX: i64 = (LONG_CALL_MAX as u64).cast_signed();
+pub(crate) const SIZE_MIN: i64 = 1 << 20;
+
 /// What Redis begins with.
-const DEFAULTS: [i64; COUNT] =
-    [10_000, 128, 0, 1, 10_000, 0, 0, 0, 0, 256 << 20, 64 << 20, 60, 32 << 20, 8 << 20, 60];
+const DEFAULTS: [i64; COUNT] = [
+    10_000,
+    128,
+    0,
+    1,
+    10_000,
+    0,
+    ARGUMENT_MAX,
+    QUERY_MAX,
+    0,
+    0,
+    0,
+    256 << 20,
+    64 << 20,
+    60,
+    32 << 20,
+    8 << 20,
+    60,
+];
 
 /// What a client is to the limits of what it has not taken (`client-output-buffer-limit`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,6 +135,11 @@ impl Parameters {
     /// The same, of one that is never negative.
     pub(crate) const fn amount(&self, parameter: Parameter) -> u64 {
         self.get(parameter).unsigned_abs()
+    }
+
+    /// The same, of a number of bytes.
+    pub(crate) fn size(&self, parameter: Parameter) -> usize {
+        usize::try_from(self.amount(parameter)).unwrap_or(usize::MAX)
     }
 
     /// Takes a change, unless a later one was there first.

@@ -12,6 +12,9 @@ use crate::connection::{Connection, is_secret};
 use crate::context::{Content, Context};
 use crate::protocol::Args;
 
+/// Bytes of one command's arguments that are shown, at most. The line says how much more there is.
+const SHOWN_MAX: usize = (1 << 20) + (64 << 10);
+
 /// Who watches.
 #[derive(Debug, Default)]
 pub(crate) struct Monitors {
@@ -73,11 +76,21 @@ impl Monitors {
                 state.modes.database, state.client.address
             )
             .expect("fits");
+            let mut room = SHOWN_MAX;
             for (at, argument) in args.from(0).enumerate() {
+                if room == 0 {
+                    write!(lines, " \"... ({} more arguments)\"", args.len() - at).expect("fits");
+                    break;
+                }
                 let argument =
                     if is_secret(called.id, args, at) { b"(redacted)" } else { argument };
                 lines.push_str(" \"");
-                quote(argument, lines);
+                let (shown, more) = argument.split_at(argument.len().min(room));
+                quote(shown, lines);
+                if !more.is_empty() {
+                    write!(lines, "... ({} more bytes)", more.len()).expect("fits");
+                }
+                room = room.saturating_sub(shown.len() + 1);
                 lines.push('"');
             }
             lines.push_str("\r\n");

@@ -14,4 +14,4 @@ pub(crate) use split::{ABORTED, Split, Work};
 pub(crate) use spread::Spread;
 pub(crate) use steps::{Request, Step, Steps};
 pub(crate) use transaction::{Calls, Exec, Multi, Route, Transaction};
-pub(crate) use watch::{WATCHED_MAX, Watched, exec_call};
+pub(crate) use watch::{WATCHED_MAX, Watched, Watchlist, exec_call};

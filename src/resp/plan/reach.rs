@@ -124,7 +124,7 @@ pub(crate) enum Way {
     /// A read that travels with the writes, and so keeps its place among them (`logged_reads`).
     LoggedRead,
     Write,
-    /// They concern the node, with all its cores, or all its keys, and are alone.
+    /// They concern the node, with all its cores, or all its keys, or take many steps, and are alone.
     Node,
 }
 

@@ -3,10 +3,10 @@
 //! Each slot's part is atomic and linearizable, but others may see some parts done and others not yet. Watched keys must
 //! share a slot. Its part goes first, and the others follow only if it succeeded.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::mem;
+use std::ops::Range;
 
-use sunstar_base::call::{arguments_of, call_of, push_argument};
 use sunstar_base::scope::{Scope, unscoped};
 use sunstar_base::{Slot, decimal};
 use sunstar_commands::{Command, Id};
@@ -14,7 +14,13 @@ use sunstar_wire::resp::elements_of;
 
 use super::steps::{Step, Steps};
 use super::watch::{Watched, exec_call};
-use crate::protocol::{UNREADABLE, elements_in};
+use crate::protocol::{Charge, NO_ROOM, Rope, Shared, UNREADABLE};
+
+/// Bytes of parts that are in flight together if the work is paced, about. Each part has the usual time for its outcome.
+const WINDOW: usize = 2 << 20;
+
+/// Arguments of a call that may come before its command's first, at most: a scope and a name.
+const HEAD_MAX: usize = 4;
 
 /// The reply to a transaction whose watched keys have changed.
 pub(crate) const ABORTED: &[u8] = b"_\r\n";
@@ -23,7 +29,7 @@ pub(crate) const ABORTED: &[u8] = b"_\r\n";
 #[derive(Debug, Default)]
 pub(crate) struct Work {
     /// One call, or a transaction's calls as arguments.
-    pub(crate) calls: Vec<u8>,
+    pub(crate) calls: Rope,
     /// The slot of each call's each key, then those of the watched keys.
     pub(crate) slots: Vec<Slot>,
     /// How many keys each call has.
@@ -31,6 +37,8 @@ pub(crate) struct Work {
     pub(crate) watched: Vec<Watched>,
     pub(crate) is_transaction: bool,
     pub(crate) reads: bool,
+    /// For what a transaction has copied, once that is much.
+    pub(crate) charge: Charge,
 }
 
 /// Work that is done slot by slot.
@@ -39,6 +47,11 @@ pub(crate) struct Split {
     parts: BTreeMap<Slot, Part>,
     /// One for each command.
     sums: Vec<Sum>,
+    /// The parts that are not sent yet, and the bytes of those in flight.
+    unsent: VecDeque<Slot>,
+    in_flight: usize,
+    /// Bytes of the replies so far.
+    replied: usize,
     /// The slot of the watched keys, until its part has succeeded.
     guard: Option<Slot>,
     is_transaction: bool,
@@ -52,7 +65,9 @@ pub(crate) struct Split {
 #[derive(Debug, Default)]
 struct Part {
     /// Empty once it is sent.
-    call: Vec<u8>,
+    call: Rope,
+    /// Its length, once it is sent.
+    size: usize,
     /// For each command in it, that command's number and which of its keys are here.
     shares: Vec<(usize, Vec<usize>)>,
 }
@@ -61,22 +76,33 @@ struct Part {
 #[derive(Debug)]
 enum Sum {
     /// Any of them, or the first error.
-    One(Vec<u8>),
+    One(Option<Shared>),
     Number(i64),
     /// The values, each in the place of its key.
-    Values(Vec<Vec<u8>>),
+    Values(Vec<Option<Shared>>),
 }
 
 impl Work {
-    pub(crate) fn command(call: Vec<u8>, slots: Vec<Slot>, reads: bool) -> Self {
+    pub(crate) fn command(call: Rope, slots: Vec<Slot>, reads: bool) -> Self {
         Self { calls: call, key_counts: vec![slots.len()], slots, reads, ..Self::default() }
     }
 
+    /// Bytes of it as one call, or a few more.
+    pub(crate) fn size(&self) -> usize {
+        let watched = self.watched.iter().map(|it| it.key.len() + it.sign.len() + 8);
+        self.calls.len() + watched.sum::<usize>() + 32
+    }
+
+    /// Whether its parts are too much to be sent at once.
+    pub(crate) fn needs_pacing(&self) -> bool {
+        self.calls.len() > WINDOW
+    }
+
     /// All of it as one call.
-    pub(crate) fn whole(&self) -> Vec<u8> {
+    pub(crate) fn whole(&self) -> Rope {
         let head = if self.is_transaction { exec_call(&self.watched) } else { Vec::new() };
-        let mut call = Scope::ACROSS.around(&head);
-        call.extend_from_slice(&self.calls);
+        let mut call = Rope::from(Scope::ACROSS.around(&head));
+        call.append(&self.calls);
         call
     }
 }
@@ -84,64 +110,89 @@ impl Work {
 impl Split {
     /// `None` if that would change what a command or a `WATCH` means.
     pub(crate) fn of(work: &Work) -> Option<Self> {
-        let &Work { is_transaction, reads, .. } = work;
+        let &Work { is_transaction, reads, ref calls, .. } = work;
         let (mut slots, watched) = work.slots.split_at(work.slots.len() - work.watched.len());
         let mut split = Self { is_transaction, reads, ..Self::default() };
         if !watched.is_empty() {
-            let part = Part { call: exec_call(&work.watched), shares: Vec::new() };
+            let part = Part { call: exec_call(&work.watched).into(), ..Part::default() };
             split.parts.insert(*split.guard.insert(only_one(watched)?), part);
         }
-        let calls = if is_transaction { arguments_of(&work.calls)? } else { vec![&work.calls[..]] };
-        for (call, &count) in calls.into_iter().zip(&work.key_counts) {
-            let sum = split.add(call, slots.split_off(..count)?, work.slots[0])?;
+        let mut queued = calls.arguments(0..calls.len());
+        for &count in &work.key_counts {
+            let call = if is_transaction { queued.next()? } else { 0..calls.len() };
+            let sum = split.add((calls, call), slots.split_off(..count)?, work.slots[0])?;
             split.sums.push(sum);
         }
+        let others = split.parts.keys().copied().filter(|&slot| Some(slot) != split.guard);
+        split.unsent = split.guard.into_iter().chain(others).collect();
         Some(split)
     }
 
     /// Adds the next command, whose keys are in `slots`. One without keys runs in `anywhere`.
-    fn add(&mut self, call: &[u8], slots: &[Slot], anywhere: Slot) -> Option<Sum> {
+    fn add(
+        &mut self,
+        (calls, call): (&Rope, Range<usize>),
+        slots: &[Slot],
+        anywhere: Slot,
+    ) -> Option<Sum> {
         if let Some(slot) = only_one(slots).or(slots.is_empty().then_some(anywhere)) {
-            self.share(slot, call, Vec::new());
-            return Some(Sum::One(Vec::new()));
+            self.share(slot, calls, [call].into_iter(), Vec::new());
+            return Some(Sum::One(None));
         }
-        let args = arguments_of(call)?;
-        let (head, rest) = args.split_at(args.len() - unscoped(&args).len() + 1);
-        let (width, sum) = match Command::of_call(head.last()?)?.id {
+        let places: Vec<_> = calls.arguments(call.clone()).collect();
+        let first: Vec<_> =
+            places.iter().take(HEAD_MAX + 1).map(|it| calls.get(it.clone())).collect();
+        let name = first.len() - unscoped(&first).len();
+        let (head, rest) = (call.start..places[name].end, &places[name + 1..]);
+        let (width, sum) = match Command::of_call(first[name])?.id {
             // A value is missing. Without any arguments it gets the same error.
-            Id::MSET if rest.len() % 2 == 1 => return self.add(&call_of(head), &[], anywhere),
-            Id::MSET => (2, Sum::One(Vec::new())),
+            Id::MSET if rest.len() % 2 == 1 => return self.add((calls, head), &[], anywhere),
+            Id::MSET => (2, Sum::One(None)),
             Id::DEL | Id::EXISTS | Id::TOUCH | Id::UNLINK => (1, Sum::Number(0)),
-            Id::MGET => (1, Sum::Values(vec![Vec::new(); slots.len()])),
+            Id::MGET => (1, Sum::Values(vec![None; slots.len()])),
             _ => return None,
+        };
+        let words_of = |at: &usize| {
+            rest[at * width].start - size_of::<u32>()..rest[at * width + width - 1].end
         };
         let mut positions: Vec<usize> = (0..slots.len()).collect();
         positions.sort_by_key(|&at| slots[at]);
         for own in positions.chunk_by(|&one, &other| slots[one] == slots[other]) {
-            let words = own.iter().flat_map(|at| &rest[at * width..][..width]);
-            self.share(slots[own[0]], &call_of(head.iter().chain(words)), own.to_vec());
+            let ranges = [head.clone()].into_iter().chain(own.iter().map(words_of));
+            self.share(slots[own[0]], calls, ranges, own.to_vec());
         }
         Some(sum)
     }
 
-    fn share(&mut self, slot: Slot, call: &[u8], positions: Vec<usize>) {
+    /// Adds to a slot's part the call that consists of these `ranges` of `calls`.
+    fn share(
+        &mut self,
+        slot: Slot,
+        calls: &Rope,
+        ranges: impl Iterator<Item = Range<usize>> + Clone,
+        positions: Vec<usize>,
+    ) {
         let part = self.parts.entry(slot).or_default();
         part.shares.push((self.sums.len(), positions));
-        if !self.is_transaction {
-            return part.call = call.to_vec();
+        if self.is_transaction {
+            if part.call.is_empty() {
+                part.call = exec_call(&[]).into();
+            }
+            part.call.push_length(ranges.clone().map(|range| range.len()).sum());
         }
-        if part.call.is_empty() {
-            part.call = exec_call(&[]);
-        }
-        push_argument(&mut part.call, call);
+        ranges.for_each(|range| part.call.append_range(calls, range));
     }
 
-    /// Sends the part with the watched keys, or else all that are not sent yet.
-    pub(crate) fn send_next(&mut self, steps: &mut Steps<'_>) {
-        for (&slot, part) in &mut self.parts {
-            if self.guard.is_none_or(|guard| guard == slot) && !part.call.is_empty() {
-                steps.send(Step { slot, part: 0 }, mem::take(&mut part.call), self.reads);
-            }
+    /// Sends the part with the watched keys, or else as many as may be in flight.
+    pub(crate) fn send_next(&mut self, is_paced: bool, steps: &mut Steps<'_>) {
+        while (!is_paced || self.in_flight < WINDOW)
+            && let Some(slot) =
+                self.unsent.pop_front_if(|slot| self.guard.is_none_or(|it| it == *slot))
+        {
+            let part = self.parts.get_mut(&slot).expect("each slot has its part");
+            part.size = part.call.len();
+            self.in_flight += part.size;
+            steps.send(Step { slot, part: 0 }, mem::take(&mut part.call), self.reads);
         }
     }
 
@@ -149,80 +200,81 @@ impl Split {
     pub(crate) fn take(
         &mut self,
         step: Step,
-        outcome: Result<Vec<u8>, String>,
-        steps: &mut Steps<'_>,
-    ) -> Option<Result<Vec<u8>, String>> {
-        if self.guard.take().is_some() {
-            if !outcome.as_ref().is_ok_and(|reply| reply != ABORTED) {
-                return Some(outcome);
-            }
-            self.send_next(steps);
+        outcome: Result<Shared, String>,
+        steps: &Steps<'_>,
+    ) -> Option<Result<Shared, String>> {
+        if self.guard.take().is_some() && !outcome.as_ref().is_ok_and(|reply| **reply != *ABORTED) {
+            return Some(outcome);
         }
-        let replies = outcome.and_then(|reply| {
-            let replies = if self.is_transaction { elements_in(&reply) } else { Some(vec![reply]) };
-            replies.ok_or_else(|| UNREADABLE.to_owned())
-        });
-        match replies {
-            Ok(replies) => {
-                self.is_begun = true;
-                for ((command, positions), reply) in
-                    self.parts[&step.slot].shares.iter().zip(replies)
-                {
-                    self.sums[*command].add(positions, reply);
-                }
-            }
+        let part = self.parts.remove(&step.slot).expect("it was sent");
+        self.in_flight -= part.size;
+        match outcome.and_then(|reply| self.add_replies(&part, &reply, steps)) {
             // What may have happened outweighs what has not.
             Err(error) if self.error.is_none() || error.starts_with("UNCERTAIN") => {
                 self.error = Some(error);
+                // The reply is an error in any case, and each further window could take until its deadline.
+                self.unsent.clear();
             }
-            Err(_) => {}
+            _ => {}
         }
         None
     }
 
-    /// The reply, once every part has its outcome.
-    pub(crate) fn join(self) -> Result<Vec<u8>, String> {
-        let replies: Vec<Vec<u8>> = self.sums.into_iter().map(Sum::into_reply).collect();
+    fn add_replies(
+        &mut self,
+        part: &Part,
+        reply: &Shared,
+        steps: &Steps<'_>,
+    ) -> Result<(), String> {
+        self.replied += reply.len();
+        if self.reads && steps.is_crowded && self.replied > WINDOW {
+            return Err(NO_ROOM.to_owned());
+        }
+        let replies = if self.is_transaction { elements_of(reply) } else { Some(vec![&reply[..]]) };
+        for ((command, positions), own) in part.shares.iter().zip(replies.ok_or(UNREADABLE)?) {
+            self.sums[*command].add(positions, reply.share(own));
+        }
+        self.is_begun = true;
+        Ok(())
+    }
+
+    /// The reply to each command, once every part has its outcome.
+    pub(crate) fn join(self) -> Result<Vec<Rope>, String> {
         match self.error {
             Some(error) if self.is_begun && !self.reads => {
                 Err(format!("UNCERTAIN carried out for some of the keys only: {error}"))
             }
             Some(error) => Err(error),
-            None if self.is_transaction => Ok(array_of(&replies)),
-            None => Ok(replies.concat()),
+            None => Ok(self.sums.into_iter().map(Sum::into_reply).collect()),
         }
     }
 }
 
 impl Sum {
-    fn add(&mut self, positions: &[usize], reply: Vec<u8>) {
+    fn add(&mut self, positions: &[usize], reply: Shared) {
         match (&mut *self, reply.trim_ascii_end()) {
-            (Self::One(error), _) if error.starts_with(b"-") => {}
+            (Self::One(Some(error)), _) if error.starts_with(b"-") => {}
             (Self::Number(sum), [b':', digits @ ..]) => *sum += decimal::read(digits).unwrap_or(0),
             (Self::Values(all), _) if let Some(values) = elements_of(&reply) => {
                 for (&at, value) in positions.iter().zip(values) {
-                    all[at] = value.to_vec();
+                    all[at] = Some(reply.share(value));
                 }
             }
-            _ => *self = Self::One(reply),
+            _ => *self = Self::One(Some(reply)),
         }
     }
 
-    fn into_reply(self) -> Vec<u8> {
+    fn into_reply(self) -> Rope {
         match self {
-            Self::One(reply) => reply,
-            Self::Number(number) => format!(":{number}\r\n").into_bytes(),
-            Self::Values(values) => array_of(&values),
+            Self::One(reply) => reply.map(Rope::from).unwrap_or_default(),
+            Self::Number(number) => format!(":{number}\r\n").into_bytes().into(),
+            Self::Values(values) => {
+                let mut array = Rope::from(format!("*{}\r\n", values.len()).into_bytes());
+                values.into_iter().flatten().for_each(|value| array.push(value));
+                array
+            }
         }
     }
-}
-
-fn array_of(replies: &[Vec<u8>]) -> Vec<u8> {
-    let mut array = format!("*{}\r\n", replies.len()).into_bytes();
-    for reply in replies {
-        array.extend_from_slice(reply);
-    }
-    array
 }
 
 fn only_one(slots: &[Slot]) -> Option<Slot> {

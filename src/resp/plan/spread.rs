@@ -6,6 +6,7 @@ use std::rc::Rc;
 use super::reach::Way;
 use super::reply::ExecReply;
 use super::split::{Split, Work};
+use crate::protocol::Shared;
 
 /// Work on several slots.
 #[derive(Debug)]
@@ -19,9 +20,11 @@ pub(crate) struct Spread {
     pub(crate) is_proven: Rc<Cell<bool>>,
     /// The transaction has commands without keys too, and the connection answers them all in order.
     pub(crate) is_queued: bool,
+    /// It is long, and alone in its burst, so its parts need not all be sent at once.
+    pub(crate) is_paced: bool,
     pub(crate) split: Option<Split>,
     /// Of the whole, or of the part with the watched keys, if that ends it.
-    pub(crate) outcome: Option<Result<Vec<u8>, String>>,
-    /// The reply, once every step has its outcome.
+    pub(crate) outcome: Option<Result<Shared, String>>,
+    /// The reply, from when every step has its outcome until it is told.
     pub(crate) reply: Option<ExecReply>,
 }

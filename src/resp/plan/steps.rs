@@ -5,6 +5,7 @@ use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 
 use crate::node::View;
+use crate::protocol::Rope;
 
 /// Which call it was.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,19 +23,21 @@ pub(crate) struct Steps<'a> {
     forward: bool,
     /// That of `read` and `write`; at first the connection's.
     pub(crate) database: u8,
+    /// The budget is used up: no more long replies may be collected.
+    pub(crate) is_crowded: bool,
     requests: Vec<Request>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Request {
     pub(crate) step: Step,
-    pub(crate) call: Vec<u8>,
+    pub(crate) call: Rope,
     pub(crate) reads: bool,
 }
 
 impl<'a> Steps<'a> {
     pub(crate) const fn new(view: &'a View, forward: bool, database: u8) -> Self {
-        Self { view, forward, database, requests: Vec::new() }
+        Self { view, forward, database, is_crowded: false, requests: Vec::new() }
     }
 
     /// A call that changes nothing.
@@ -48,8 +51,8 @@ impl<'a> Steps<'a> {
     }
 
     /// A call that has its scope.
-    pub(crate) fn send(&mut self, step: Step, call: Vec<u8>, reads: bool) {
-        self.requests.push(Request { step, call, reads });
+    pub(crate) fn send(&mut self, step: Step, call: impl Into<Rope>, reads: bool) {
+        self.requests.push(Request { step, call: call.into(), reads });
     }
 
     pub(crate) fn into_requests(self) -> Vec<Request> {

@@ -20,18 +20,17 @@
 use std::collections::VecDeque;
 
 use sunstar_base::Slot;
-use sunstar_base::call::{arguments_of, push_argument};
 use sunstar_commands::Command;
 
-use super::reach::Way;
 use super::split::Work;
 use super::spread::Spread;
-use super::watch::Watched;
+use super::watch::Watchlist;
+use crate::protocol::{Args, Rope};
 
 /// What a connection has of transactions.
 #[derive(Debug, Default)]
 pub(crate) struct Multi {
-    pub(crate) watched: Vec<Watched>,
+    pub(crate) watched: Watchlist,
     /// What is queued since `MULTI`.
     pub(crate) queued: Option<Box<Transaction>>,
     /// What is left of one that is being executed piece by piece.
@@ -53,6 +52,8 @@ pub(crate) struct Transaction {
     pub(crate) plain: VecDeque<(usize, Vec<u8>)>,
     /// Bytes of those.
     pub(crate) plain_bytes: usize,
+    /// Bytes of its long commands, whose buffers are charged by themselves.
+    pub(crate) shared_bytes: usize,
     /// The first command that groups execute. It stands for all of them in statistics.
     pub(crate) first: Option<&'static Command>,
     /// One of them may change something.
@@ -69,13 +70,15 @@ impl Transaction {
         self.count
     }
 
-    /// The queued commands that have keys.
-    pub(crate) fn calls(&self) -> Vec<&[u8]> {
-        arguments_of(&self.work.calls).unwrap_or_default()
+    /// The arguments of each queued command that has keys.
+    pub(crate) fn calls(&self) -> impl Iterator<Item = Vec<&[u8]>> {
+        let calls = &self.work.calls;
+        let arguments = move |call| calls.arguments(call).map(|place| calls.get(place)).collect();
+        calls.arguments(0..calls.len()).map(arguments)
     }
 
     /// Bytes held for it.
-    pub(crate) const fn held(&self) -> usize {
+    pub(crate) fn held(&self) -> usize {
         self.work.calls.len() + self.plain_bytes
     }
 
@@ -84,22 +87,26 @@ impl Transaction {
         self.writes || self.publishes
     }
 
-    /// Nothing of it will be executed.
-    pub(crate) const fn spoil(&mut self) {
-        self.is_spoiled = true;
+    /// Nothing of it will be executed, so nothing need be kept.
+    pub(crate) fn spoil(&mut self) {
+        *self = Self { count: self.count, is_spoiled: true, ..Self::default() };
     }
 
+    /// Adds the call that is `head` and `args`.
     pub(crate) fn add_call(
         &mut self,
         command: &'static Command,
-        call: &[u8],
+        (head, args): (&[u8], Args<'_>),
         slots: impl Iterator<Item = Slot>,
     ) {
         self.first.get_or_insert(command);
         let before = self.work.slots.len();
         self.work.slots.extend(slots);
         self.work.key_counts.push(self.work.slots.len() - before);
-        push_argument(&mut self.work.calls, call);
+        self.work.calls.push_length(head.len() + args.size());
+        self.work.calls.end().extend_from_slice(head);
+        args.append_to(&mut self.work.calls);
+        self.shared_bytes += if args.is_long() { args.size() } else { 0 };
     }
 
     pub(crate) fn into_script(self, calls: Calls, is_in_doubt: bool) -> Exec {
@@ -129,7 +136,7 @@ pub(crate) enum Calls {
     /// It is in flight.
     Awaited,
     /// Replies that are not told yet.
-    Answered(std::vec::IntoIter<Vec<u8>>),
+    Answered(std::vec::IntoIter<Rope>),
     /// All of them are answered with this.
     Failed(String),
 }
@@ -137,12 +144,6 @@ pub(crate) enum Calls {
 /// How that call reaches its keys.
 #[derive(Debug)]
 pub(crate) enum Route {
-    Slot(Slot, Vec<u8>),
+    Slot(Slot, Rope),
     Spread(Box<Spread>),
-}
-
-impl Route {
-    pub(crate) const fn way(&self) -> Way {
-        if let Self::Spread(spread) = self { spread.way } else { Way::Write }
-    }
 }

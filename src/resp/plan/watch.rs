@@ -1,9 +1,17 @@
 //! Watched keys, as they travel with a transaction.
 
+use std::collections::BTreeSet;
+use std::ops::Deref;
+
 use sunstar_base::call::call_of;
 
+use crate::protocol::{Budget, Charge};
+
 /// Bytes of keys that one client watches, with their signs, at most.
-pub(crate) const WATCHED_MAX: usize = 192 << 10;
+pub(crate) const WATCHED_MAX: usize = 64 << 20;
+
+/// What a sign takes, and what is around it and its key.
+const SIGN_BYTES: usize = 48;
 
 /// The beginning of a transaction's call. Its commands follow, each as an argument.
 pub(crate) fn exec_call(watched: &[Watched]) -> Vec<u8> {
@@ -19,4 +27,49 @@ pub(crate) struct Watched {
     pub(crate) key: Vec<u8>,
     /// As of the `WATCH`.
     pub(crate) sign: Vec<u8>,
+}
+
+/// All keys that a client watches.
+#[derive(Debug, Default)]
+pub(crate) struct Watchlist {
+    keys: Vec<Watched>,
+    /// The same with their databases, so that a `WATCH` costs no more for those before it.
+    known: BTreeSet<(u8, Vec<u8>)>,
+    /// As [`WATCHED_MAX`] counts them.
+    pub(crate) bytes: usize,
+    charge: Charge,
+}
+
+impl Watchlist {
+    /// What a key adds to `bytes`.
+    pub(crate) const fn size_of(key: &[u8]) -> usize {
+        key.len() + SIGN_BYTES
+    }
+
+    pub(crate) fn has(&self, database: u8, key: &[u8]) -> bool {
+        self.known.contains(&(database, key.to_vec()))
+    }
+
+    pub(crate) fn add(&mut self, watched: Watched) {
+        self.bytes += Self::size_of(&watched.key);
+        self.known.insert((watched.database, watched.key.clone()));
+        self.keys.push(watched);
+    }
+
+    /// Counts the keys, which are held twice, with `more` bytes of keys that are about to be added.
+    pub(crate) fn charge(&mut self, more: usize, budget: &Budget) {
+        self.charge = budget.charge(2 * (self.bytes + more));
+    }
+
+    pub(crate) fn clear(&mut self) {
+        *self = Self::default();
+    }
+}
+
+impl Deref for Watchlist {
+    type Target = [Watched];
+
+    fn deref(&self) -> &[Watched] {
+        &self.keys
+    }
 }

@@ -1,10 +1,19 @@
 //! The arguments of a command, where they were received.
 
-use sunstar_base::limits::CALL_REPLY_MAX;
+use std::ops::Range;
+
+use sunstar_base::call::push_argument;
+use sunstar_base::limits::VALUE_MAX;
 use sunstar_wire::resp::{Limits, Protocol, RequestParser, Writer};
 
-/// What a command may be made of. The payload of `RESTORE` is as long as a reply to `DUMP`.
-pub(crate) const LIMITS: Limits = Limits { argument_max: CALL_REPLY_MAX, arguments_max: 1 << 20 };
+use super::rope::{Rope, Shared};
+
+/// What a command that is parsed in place may be made of. One with a longer argument gets a buffer of its own.
+pub(crate) const LIMITS: Limits =
+    Limits { argument_max: VALUE_MAX, arguments_max: i32::MAX as usize };
+
+/// Bytes of a long call that the client core takes beside its one buffer, at most.
+pub(crate) const ENVELOPE_MAX: usize = 512 << 10;
 
 /// Where the command begins within a `ONCE`.
 pub(crate) const INNER: usize = 4;
@@ -12,30 +21,51 @@ pub(crate) const INNER: usize = 4;
 /// The arguments of a command, its name being the first.
 #[derive(Clone, Copy)]
 pub(crate) struct Args<'a> {
-    parser: &'a RequestParser,
+    places: &'a [Range<usize>],
     bytes: &'a [u8],
-    /// Those before it are another command's.
-    start: usize,
+    /// The same bytes, if the command is long. Each argument then follows its length, as in a call.
+    buffer: Option<&'a Shared>,
 }
 
 impl<'a> Args<'a> {
     /// Those that `parser` found in `bytes`.
-    pub(crate) const fn new(parser: &'a RequestParser, bytes: &'a [u8]) -> Self {
-        Self { parser, bytes, start: 0 }
+    pub(crate) fn new(parser: &'a RequestParser, bytes: &'a [u8]) -> Self {
+        let (places, bytes) = parser.places(bytes);
+        Self { places, bytes, buffer: None }
     }
 
-    /// Of the command that begins with the argument at `position`.
-    pub(crate) const fn within(self, position: usize) -> Self {
-        Self { start: self.start + position, ..self }
+    /// Those of a long command.
+    pub(crate) fn long(places: &'a [Range<usize>], buffer: &'a Shared) -> Self {
+        Self { places, bytes: buffer, buffer: Some(buffer) }
     }
 
-    pub(crate) fn len(self) -> usize {
-        self.parser.len() - self.start
+    pub(crate) const fn is_long(self) -> bool {
+        self.buffer.is_some()
+    }
+
+    /// Those from `position` on: of a command within this one, or for a call.
+    pub(crate) fn within(self, position: usize) -> Self {
+        Self { places: &self.places[position..], ..self }
+    }
+
+    pub(crate) const fn len(self) -> usize {
+        self.places.len()
+    }
+
+    /// Bytes that they take in a call.
+    pub(crate) fn size(self) -> usize {
+        self.places.iter().map(|place| size_of::<u32>() + place.len()).sum()
     }
 
     /// The argument at `position`, the name being 0.
+    #[inline]
     pub(crate) fn at(self, position: usize) -> &'a [u8] {
-        self.parser.argument(self.bytes, self.start + position)
+        &self.bytes[self.places[position].clone()]
+    }
+
+    /// The same without a copy, if the command is long.
+    pub(crate) fn shared(self, position: usize) -> Option<Shared> {
+        Some(self.buffer?.slice(self.places[position].clone()))
     }
 
     pub(crate) fn get(self, position: usize) -> Option<&'a [u8]> {
@@ -49,7 +79,24 @@ impl<'a> Args<'a> {
 
     /// The arguments from `position` on.
     pub(crate) fn from(self, position: usize) -> impl Iterator<Item = &'a [u8]> + Clone {
-        self.parser.arguments(self.bytes).skip(self.start + position)
+        self.places.iter().skip(position).map(move |place| &self.bytes[place.clone()])
+    }
+
+    /// Appends all of them to a call. A long command's buffer is shared.
+    pub(crate) fn append_to(self, call: &mut Rope) {
+        let longest = (0..self.len()).max_by_key(|&at| self.places[at].len());
+        let (Some(buffer), Some(longest)) = (self.buffer, longest) else {
+            return self.from(0).for_each(|argument| push_argument(call.end(), argument));
+        };
+        let all = self.places[0].start - size_of::<u32>()..self.places[self.len() - 1].end;
+        let value = self.places[longest].clone();
+        if all.len() - value.len() > ENVELOPE_MAX / 2 {
+            return call.push(buffer.slice(all));
+        }
+        // Groups store a value without a copy if it is all that was staged.
+        call.end().extend_from_slice(&buffer[all.start..value.start]);
+        call.push(buffer.slice(value.clone()));
+        call.end().extend_from_slice(&buffer[value.end..all.end]);
     }
 
     /// The same command as a client would send it.

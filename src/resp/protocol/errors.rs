@@ -14,6 +14,13 @@ pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of r
 pub(crate) const NO_MAJORITY: &str =
     "LOADING this node reaches no majority: wait at another one, or later";
 
+pub(crate) const VALUE_TOO_LARGE: &str =
+    "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
+
+/// What is said when the [budget](super::Budget) is used up.
+pub(crate) const NO_ROOM: &str =
+    "OOM long commands and replies may take half of --memory together: try again, or raise it";
+
 pub(crate) const DISABLED: &str = "ERR This instance has cluster support disabled";
 
 /// What Redis says of a command it does not know.

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use sunstar_base::Slot;
-use sunstar_base::limits::KEY_MAX;
+use sunstar_base::limits::LONG_KEY_MAX;
 use sunstar_commands::Command;
 
 use super::args::Args;
@@ -22,8 +22,6 @@ pub(crate) fn of<'a>(command: &Command, args: Args<'a>) -> impl Iterator<Item = 
 pub(crate) enum Unfit {
     /// They have different slots.
     CrossSlot,
-    /// One is empty.
-    Empty,
     /// One has so many bytes.
     TooLong(usize),
 }
@@ -33,9 +31,8 @@ impl Unfit {
     pub(crate) fn text(self) -> Cow<'static, str> {
         match self {
             Self::CrossSlot => CROSS_SLOT.into(),
-            Self::Empty => "ERR empty keys are not supported".into(),
             Self::TooLong(length) => {
-                format!("ERR the key has {length} bytes: {KEY_MAX} at most").into()
+                format!("ERR the key has {length} bytes: {LONG_KEY_MAX} at most").into()
             }
         }
     }
@@ -50,10 +47,8 @@ pub(crate) fn slot_of<'a>(
 ) -> Result<Option<(&'a [u8], Slot)>, Unfit> {
     let (mut found, mut crosses): (Option<(&[u8], Slot)>, _) = (None, false);
     for key in keys {
-        match key.len() {
-            0 => return Err(Unfit::Empty),
-            length if length > KEY_MAX => return Err(Unfit::TooLong(length)),
-            _ => {}
+        if key.len() > LONG_KEY_MAX {
+            return Err(Unfit::TooLong(key.len()));
         }
         let slot = Slot::of_key(key);
         crosses |= found.get_or_insert((key, slot)).1 != slot;

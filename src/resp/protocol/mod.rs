@@ -1,19 +1,24 @@
-//! A command's arguments, and the texts of replies. No state.
+//! A command's arguments, the texts of replies, and the buffers of long ones. No connection is known here.
 
 mod args;
+mod budget;
 mod errors;
 pub(crate) mod keys;
 pub(crate) mod patterns;
 mod replies;
+mod rope;
 mod verdict;
 
-pub(crate) use args::{Args, INNER, LIMITS};
+pub(crate) use args::{Args, ENVELOPE_MAX, INNER, LIMITS};
+pub(crate) use budget::{Budget, Charge};
 pub(crate) use errors::{
-    DISABLED, NO_MAJORITY, NOT_AN_INTEGER, SYNTAX, TOLD_MAX, told, too_many, unknown, wrong_arity,
+    DISABLED, NO_MAJORITY, NO_ROOM, NOT_AN_INTEGER, SYNTAX, TOLD_MAX, VALUE_TOO_LARGE, told,
+    too_many, unknown, wrong_arity,
 };
 pub(crate) use keys::{CROSS_SLOT, Unfit, declared_keys};
 pub(crate) use replies::{
     UNCERTAIN, UNREADABLE, elements_in, is_unknown_call, refusal, reply_of, write_array,
     write_encoded, write_names, write_reply,
 };
+pub(crate) use rope::{Rope, Shared};
 pub(crate) use verdict::{Unresolved, Verdict};

@@ -5,7 +5,8 @@ use sunstar_client::{Outcome, Rejection, Reply};
 use sunstar_commands::Command;
 use sunstar_wire::resp::{Writer, elements_of};
 
-use super::errors::NOT_AN_INTEGER;
+use super::errors::{NOT_AN_INTEGER, VALUE_TOO_LARGE};
+use super::rope::{Rope, Shared};
 
 /// What is said of a command that may have happened. Clients do not send it again by themselves.
 pub(crate) const UNCERTAIN: &str = "UNCERTAIN outcome unknown";
@@ -15,11 +16,11 @@ pub(crate) const UNREADABLE: &str =
     "UNCERTAIN carried out, but the reply cannot be read: nodes differ in version";
 
 /// The reply to a call, still encoded, or the error that is told of it.
-pub(crate) fn reply_of(outcome: &Outcome<'_>) -> Result<Vec<u8>, String> {
+pub(crate) fn reply_of<'a>(outcome: &Outcome<'a>) -> Result<&'a [u8], String> {
     match outcome {
         Outcome::Applied(applied) => match applied.value {
             [b'-', text @ .., b'\r', b'\n'] => Err(String::from_utf8_lossy(text).into_owned()),
-            reply => Ok(reply.to_vec()),
+            reply => Ok(reply),
         },
         Outcome::Rejected(rejection) => Err(refusal(*rejection)),
         Outcome::Unknown(_) => Err(UNCERTAIN.to_owned()),
@@ -27,8 +28,8 @@ pub(crate) fn reply_of(outcome: &Outcome<'_>) -> Result<Vec<u8>, String> {
 }
 
 /// The replies to a transaction's commands; `None` if a watched key had changed.
-pub(crate) fn elements_in(reply: &[u8]) -> Option<Vec<Vec<u8>>> {
-    Some(elements_of(reply)?.into_iter().map(Vec::from).collect())
+pub(crate) fn elements_in(reply: &Shared) -> Option<Vec<Rope>> {
+    Some(elements_of(reply)?.into_iter().map(|element| reply.share(element).into()).collect())
 }
 
 /// Whether a group of an older cluster version did not know the call. Only for calls that take keys of any type.
@@ -104,9 +105,7 @@ pub(crate) fn refusal(rejection: Rejection) -> String {
         }
         Rejection::NotANumber => NOT_AN_INTEGER.to_owned(),
         Rejection::Overflow => "ERR increment or decrement would overflow".to_owned(),
-        Rejection::ValueTooLarge => {
-            "ERR string exceeds maximum allowed size (proto-max-bulk-len)".to_owned()
-        }
+        Rejection::ValueTooLarge => VALUE_TOO_LARGE.to_owned(),
         Rejection::MemoryFull => {
             "OOM command not allowed when used memory > 'maxmemory'.".to_owned()
         }

@@ -7,9 +7,9 @@ use sunstar_commands::{Command, Flags, Id};
 use super::state::Router;
 use crate::blocking::block;
 use crate::connection::Connection;
-use crate::context::{Context, write_call};
+use crate::context::{Context, rope_of, write_head};
 use crate::plan::{Reach, Way};
-use crate::protocol::{Args, Unfit, Verdict, keys};
+use crate::protocol::{Args, Rope, Unfit, Verdict, keys};
 
 impl Router {
     /// Puts a command on keys in flight, or says who has them.
@@ -37,13 +37,21 @@ impl Router {
             return cx.reject(state, command, &moved);
         }
         if command.has(Flags::BLOCKING) && may_wait(command, args) {
-            let mut call = Vec::new();
-            write_call(Scope::of(state.modes.database), command, args, &mut call);
-            return block(cx, state, command, slot, call);
+            return block(cx, state, command, slot, &call_for(state, command, args));
         }
-        let Some(reach) = admit(cx, state, command, way, slot) else { return Verdict::Wait };
+        // A long command is alone already, and no fallback could repeat it.
+        let reach =
+            if args.is_long() { Some(way.on(slot)) } else { admit(cx, state, command, way, slot) };
+        let Some(reach) = reach else { return Verdict::Wait };
         begin_keyed(cx, state, command, reach, key, args)
     }
+}
+
+/// A command as a call in the connection's database.
+pub(super) fn call_for(state: &Connection, command: &Command, args: Args<'_>) -> Rope {
+    let mut head = Vec::new();
+    write_head(Scope::of(state.modes.database), command, &mut head);
+    rope_of(head, args.within(1))
 }
 
 /// Puts a command in flight whose keys share the slot of `key`.
@@ -55,9 +63,16 @@ fn begin_keyed(
     key: &[u8],
     args: Args<'_>,
 ) -> Verdict {
+    let is_staged = cx.is_staged(args.size());
+    if is_staged && !state.takes(Way::Node) {
+        return Verdict::Wait;
+    }
     match cx.submit_keyed(command, (reach, state.modes.database), key, args) {
         Ok((ticket, shape)) => {
             cx.put_in_flight(ticket, state.begin_call(command, (reach, shape), cx.now));
+            if is_staged {
+                state.keep_alone();
+            }
             Verdict::Begun
         }
         Err(error) => cx.reject(state, command, &error),

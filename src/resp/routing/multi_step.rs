@@ -6,14 +6,13 @@
 //!
 //! A multi-step command goes on although its client has left: what was begun is executed.
 
-use sunstar_client as client;
 use sunstar_commands::Command;
 
 use super::state::{EncodedMultiStep, InFlight, Router};
 use crate::connection::{Connection, Pending, Shape};
 use crate::context::Context;
 use crate::plan::{Request, Step, Steps, Way};
-use crate::protocol::Verdict;
+use crate::protocol::{Shared, Verdict};
 
 impl Router {
     /// Begins a multi-step command, whose first steps `ask` asks for.
@@ -48,7 +47,7 @@ impl Router {
         if in_flight.awaited == 0 {
             in_flight.job.finish(state);
             cx.outbox.ready.extend(state.prefetch.is_some().then_some(state.id));
-            state.settle(pending.place, pending.silent, |writer| in_flight.job.answer(writer));
+            answer(&mut *in_flight.job, state, &pending);
             return Verdict::Done;
         }
         self.multi_steps.insert(number, in_flight);
@@ -60,7 +59,7 @@ impl Router {
         &mut self,
         cx: &mut Context,
         (number, step): (u64, Step),
-        outcome: Result<Vec<u8>, String>,
+        outcome: Result<Shared, String>,
         pending: Pending,
     ) {
         let mut in_flight = self.multi_steps.remove(&number).expect("a step is awaited");
@@ -76,12 +75,19 @@ impl Router {
         let (at, took) = (cx.wall_time(), cx.now.since(pending.began));
         let Some(mut state) = cx.connections.take_out(pending.connection) else { return };
         in_flight.job.finish(&mut state);
-        state.settle(pending.place, pending.silent, |writer| in_flight.job.answer(writer));
+        answer(&mut *in_flight.job, &mut state, &pending);
         if state.prefetch.is_none() {
             cx.stats.settled(&mut state, pending.place, pending.command, (at, took));
         }
         cx.connections.put_back(state);
         cx.proceed(pending.connection);
+    }
+}
+
+fn answer(job: &mut dyn EncodedMultiStep, state: &mut Connection, pending: &Pending) {
+    match job.take_reply() {
+        Some(reply) => state.tell(pending.place, pending.silent, reply),
+        None => state.settle(pending.place, pending.silent, |writer| job.answer(writer)),
     }
 }
 
@@ -94,8 +100,7 @@ fn take_steps(
     pending: Pending,
 ) {
     while let Some(Request { step, call, reads }) = requests.pop() {
-        let native = client::Command::CallSlot { slot: step.slot, call: &call, reads };
-        match cx.submit(native, Some(step.slot)) {
+        match cx.submit_call(step.slot, call, reads) {
             Ok(ticket) => {
                 let shape = Shape::Step { number, step };
                 let reach = if reads { Way::Read } else { Way::Write }.on(step.slot);

@@ -7,14 +7,13 @@ use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_base::{Micros, Slot};
 use sunstar_commands::{Command, Id};
-use sunstar_wire::resp::Writer;
 
 use super::state::{EncodedMultiStep, Router};
 use crate::blocking::{NOTHING, block};
 use crate::connection::{Connection, OUTAGE_MAX};
 use crate::context::Context;
 use crate::plan::{Step, Steps, Way};
-use crate::protocol::{Args, CROSS_SLOT, NO_MAJORITY, Verdict, write_encoded};
+use crate::protocol::{Args, CROSS_SLOT, NO_MAJORITY, Shared, Verdict, write_encoded};
 
 /// One look at all keys.
 #[derive(Debug, Default)]
@@ -98,7 +97,7 @@ fn pop_from(
         state,
         command,
         Slot::of_key(key),
-        Scope::of(state.modes.database).around(&call),
+        &Scope::of(state.modes.database).around(&call).into(),
     ) {
         Verdict::Begun => Verdict::Wait,
         verdict => verdict,
@@ -106,9 +105,9 @@ fn pop_from(
 }
 
 impl EncodedMultiStep for Poll {
-    fn take(&mut self, step: Step, outcome: Result<Vec<u8>, String>, _: &mut Steps<'_>) {
+    fn take(&mut self, step: Step, outcome: Result<Shared, String>, _: &mut Steps<'_>) {
         match outcome {
-            Ok(reply) if reply == b":0\r\n" => {}
+            Ok(reply) if *reply == *b":0\r\n" => {}
             Ok(_) => self.present = Some(self.present.map_or(step.part, |it| it.min(step.part))),
             Err(error) => self.error = Some(error),
         }
@@ -122,8 +121,6 @@ impl EncodedMultiStep for Poll {
                 (present, _) => Ok(present.into_iter().flat_map(u32::to_le_bytes).collect()),
             });
     }
-
-    fn answer(&self, _: &mut Writer<'_>) {}
 }
 
 fn is_outage(error: &str) -> bool {

@@ -9,7 +9,7 @@ use super::state::{EncodedMultiStep, Router};
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::plan::{Step, Steps, Way};
-use crate::protocol::{Unresolved, Verdict, is_unknown_call, write_encoded};
+use crate::protocol::{Shared, Unresolved, Verdict, is_unknown_call, write_encoded};
 
 pub(crate) const READ: &[u8] = b"REGISTRY_RO";
 pub(crate) const WRITE: &[u8] = b"REGISTRY";
@@ -71,7 +71,8 @@ impl Router {
 }
 
 impl EncodedMultiStep for Call {
-    fn take(&mut self, _: Step, outcome: Result<Vec<u8>, String>, _: &mut Steps<'_>) {
+    fn take(&mut self, _: Step, outcome: Result<Shared, String>, _: &mut Steps<'_>) {
+        let outcome = outcome.map(|reply| reply.to_vec());
         self.outcome =
             Some(outcome.map_err(|it| if is_unknown_call(&it) { TOO_OLD.to_owned() } else { it }));
     }

@@ -8,17 +8,18 @@
 //! ```
 
 use sunstar_base::Slot;
-use sunstar_base::scope::{SLOT_ELSEWHERE, Scope};
+use sunstar_base::scope::SLOT_ELSEWHERE;
 use sunstar_commands::{Command, Flags};
-use sunstar_wire::resp::Writer;
 
-use super::keyed::may_wait;
+use super::keyed::{call_for, may_wait};
 use super::state::{EncodedMultiStep, Router};
 use crate::blocking::block;
 use crate::connection::Connection;
-use crate::context::{Context, write_call};
+use crate::context::Context;
 use crate::plan::{ABORTED, ExecReply, Split, Spread, Step, Steps, Way, Work};
-use crate::protocol::{Args, CROSS_SLOT, Verdict, elements_in, is_unknown_call, keys};
+use crate::protocol::{
+    Args, CROSS_SLOT, Rope, Shared, Verdict, elements_in, is_unknown_call, keys,
+};
 
 impl Router {
     /// Puts a command in flight whose keys are in several slots.
@@ -29,13 +30,12 @@ impl Router {
         command: &'static Command,
         args: Args<'_>,
     ) -> Verdict {
-        let (slots, mut call) = (keys::of(command, args).map(Slot::of_key).collect(), Vec::new());
-        write_call(Scope::of(state.modes.database), command, args, &mut call);
-        let work = Work::command(call, slots, command.reads());
+        let slots = keys::of(command, args).map(Slot::of_key).collect();
+        let work = Work::command(call_for(state, command, args), slots, command.reads());
         if !(command.has(Flags::BLOCKING) && may_wait(command, args)) {
             self.spread(cx, state, command, work)
         } else if cx.view.is_one_group(&work.slots) {
-            block(cx, state, command, work.slots[0], work.whole())
+            block(cx, state, command, work.slots[0], &work.whole())
         } else {
             self.poll_keys(cx, state, command, args)
         }
@@ -71,13 +71,15 @@ impl Router {
             }
             (Some(split?), !work.watched.is_empty())
         };
-        let way = if is_alone { Way::Node } else { way };
+        let is_paced = work.needs_pacing() || cx.is_staged(work.size());
+        let way = if is_alone || is_paced { Way::Node } else { way };
         Some(Spread {
             work,
             way,
             falls_back: may_split && is_alone,
             is_proven: self.is_proven.clone(),
             is_queued: false,
+            is_paced,
             split,
             outcome: None,
             reply: None,
@@ -93,10 +95,14 @@ impl Router {
     ) -> Verdict {
         let mut steps = cx.steps(0);
         if let Some(split) = &mut spread.split {
-            split.send_next(&mut steps);
+            split.send_next(spread.is_paced, &mut steps);
         } else {
             let step = Step { slot: spread.work.slots[0], part: 0 };
             steps.send(step, spread.work.whole(), spread.work.reads);
+        }
+        if spread.split.is_some() || !spread.falls_back {
+            // The calls in flight are then the only holders of its buffers.
+            spread.work.calls = Rope::default();
         }
         let requests = steps.into_requests();
         self.send_requests(cx, state, (command, spread.way), spread, requests)
@@ -104,9 +110,12 @@ impl Router {
 }
 
 impl EncodedMultiStep for Spread {
-    fn take(&mut self, step: Step, outcome: Result<Vec<u8>, String>, steps: &mut Steps<'_>) {
+    fn take(&mut self, step: Step, outcome: Result<Shared, String>, steps: &mut Steps<'_>) {
         if let Some(split) = &mut self.split {
             self.outcome = split.take(step, outcome, steps);
+            if self.outcome.is_none() {
+                split.send_next(self.is_paced, steps);
+            }
             return;
         }
         if self.falls_back
@@ -115,7 +124,7 @@ impl EncodedMultiStep for Spread {
             self.split = Split::of(&self.work);
         }
         match &mut self.split {
-            Some(split) => split.send_next(steps),
+            Some(split) => split.send_next(self.is_paced, steps),
             None => self.outcome = Some(outcome),
         }
     }
@@ -124,19 +133,30 @@ impl EncodedMultiStep for Spread {
         if self.split.is_none() && matches!(self.outcome, Some(Ok(_))) {
             self.is_proven.set(true);
         }
-        let outcome = self.outcome.take().or_else(|| Some(self.split.take()?.join()));
-        let outcome = outcome.expect("it was sent whole, or split");
-        self.reply = Some(match outcome {
-            outcome if self.is_queued && state.multi.exec.is_some() => {
-                state.learn_replies(outcome.map(|reply| elements_in(&reply)))
-            }
-            Ok(reply) if self.work.is_transaction && reply == ABORTED => ExecReply::Nothing,
-            Ok(reply) => ExecReply::Reply(reply),
-            Err(error) => ExecReply::Error(error),
+        let (is_transaction, is_queued) =
+            (self.work.is_transaction, self.is_queued && state.multi.exec.is_some());
+        self.reply = Some(match self.outcome.take() {
+            Some(whole) if is_queued => state.learn_replies(whole.map(|reply| elements_in(&reply))),
+            Some(Ok(reply)) if is_transaction && *reply == *ABORTED => ExecReply::Nothing,
+            Some(whole) => whole.map_or_else(ExecReply::Error, |it| ExecReply::Reply(it.into())),
+            None => match self.split.take().expect("it was sent whole, or split").join() {
+                joined if is_queued => state.learn_replies(joined.map(Some)),
+                Ok(replies) if is_transaction => ExecReply::Reply(array_of(&replies)),
+                Ok(mut replies) => ExecReply::Reply(replies.pop().expect("it is one command")),
+                Err(error) => ExecReply::Error(error),
+            },
         });
     }
 
-    fn answer(&self, writer: &mut Writer<'_>) {
-        self.reply.as_ref().expect("`finish` comes first").tell(writer);
+    fn take_reply(&mut self) -> Option<ExecReply> {
+        self.reply.take()
     }
+}
+
+fn array_of(replies: &[Rope]) -> Rope {
+    let mut array = Rope::from(format!("*{}\r\n", replies.len()).into_bytes());
+    for reply in replies {
+        array.append(reply);
+    }
+    array
 }

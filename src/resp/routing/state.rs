@@ -9,8 +9,8 @@ use sunstar_client::Reply;
 use sunstar_wire::resp::Writer;
 
 use crate::connection::Connection;
-use crate::plan::{Step, Steps};
-use crate::protocol::UNREADABLE;
+use crate::plan::{ExecReply, Step, Steps};
+use crate::protocol::{Shared, UNREADABLE};
 
 /// Commands that take several calls, and what is done with keys of several slots.
 #[derive(Debug, Default)]
@@ -42,13 +42,18 @@ pub(crate) trait MultiStep: fmt::Debug {
 
 /// The same for a multi-step command that passes replies on. Decoding would lose their RESP3 types.
 pub(crate) trait EncodedMultiStep: fmt::Debug {
-    fn take(&mut self, step: Step, outcome: Result<Vec<u8>, String>, steps: &mut Steps<'_>);
+    fn take(&mut self, step: Step, outcome: Result<Shared, String>, steps: &mut Steps<'_>);
     fn finish(&mut self, state: &mut Connection);
-    fn answer(&self, writer: &mut Writer<'_>);
+    fn answer(&self, _: &mut Writer<'_>) {}
+
+    /// Gives up its reply, if that may be long. `answer` is then not called.
+    fn take_reply(&mut self) -> Option<ExecReply> {
+        None
+    }
 }
 
 impl<E: MultiStep> EncodedMultiStep for E {
-    fn take(&mut self, step: Step, outcome: Result<Vec<u8>, String>, steps: &mut Steps<'_>) {
+    fn take(&mut self, step: Step, outcome: Result<Shared, String>, steps: &mut Steps<'_>) {
         let outcome = outcome.and_then(|it| Reply::read(&it).ok_or_else(|| UNREADABLE.to_owned()));
         MultiStep::take(self, step, outcome, steps);
     }

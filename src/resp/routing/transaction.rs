@@ -1,14 +1,13 @@
 //! Sends the commands of a transaction that have keys.
 
 use sunstar_base::Slot;
-use sunstar_client as client;
 use sunstar_commands::Command;
 
 use super::state::Router;
 use crate::connection::{Connection, Shape};
 use crate::context::Context;
 use crate::plan::{Route, Way, Work, exec_call};
-use crate::protocol::{CROSS_SLOT, Verdict};
+use crate::protocol::{CROSS_SLOT, Rope, Verdict};
 
 impl Router {
     /// Decides where a transaction goes: nowhere if it needs no group.
@@ -26,7 +25,8 @@ impl Router {
         };
         if work.slots.iter().all(|&other| other == slot) {
             let moved = work.slots.first().and_then(|&slot| cx.moved(state, slot, Way::Write));
-            let call = [exec_call(&work.watched), work.calls].concat();
+            let mut call = Rope::from(exec_call(&work.watched));
+            call.append(&work.calls);
             return moved.map_or(Ok(Some(Route::Slot(slot, call))), Err);
         }
         if !cx.settings.forward {
@@ -34,6 +34,15 @@ impl Router {
         }
         let spread = self.plan(cx, Work { is_transaction: true, ..work }).ok_or(CROSS_SLOT)?;
         Ok(Some(Route::Spread(Box::new(spread))))
+    }
+
+    /// What a transaction that goes this way may share a burst with.
+    pub(crate) fn way_of(cx: &Context, route: &Route) -> Way {
+        match route {
+            Route::Slot(_, call) if cx.is_staged(call.len()) => Way::Node,
+            Route::Slot(..) => Way::Write,
+            Route::Spread(spread) => spread.way,
+        }
     }
 
     pub(crate) fn send_calls(
@@ -46,8 +55,14 @@ impl Router {
     ) -> Verdict {
         match route {
             Route::Slot(slot, call) => {
-                let native = client::Command::CallSlot { slot, call: &call, reads: false };
-                cx.begin(state, command, (Way::Write, shape), native)
+                let is_staged = cx.is_staged(call.len());
+                let ticket = cx.submit_call(slot, call, false);
+                let verdict =
+                    cx.begin_submitted(state, command, (Way::Write.into(), shape), ticket);
+                if is_staged {
+                    state.keep_alone();
+                }
+                verdict
             }
             Route::Spread(mut spread) => {
                 spread.is_queued = shape == Shape::Queued;

@@ -4,7 +4,7 @@ use sunstar_base::Micros;
 use sunstar_fake_cluster::cluster::Faults;
 
 use super::Door;
-use crate::{QUERY_MAX, REPLIES_MAX};
+use crate::REPLIES_MAX;
 
 #[test]
 fn a_client_too_many_is_told_so_and_closed() {
@@ -109,49 +109,10 @@ fn who_goes_on_asking_passes_the_limit_and_is_cut_off() {
     let set = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n{value}\r\n", value.len());
     assert_eq!(door.say(client, &set), "+OK\r\n");
     door.untaken.insert(client, 0);
-    let heard = door.say(client, &"GET k\r\n".repeat(100));
+    door.say(client, &"GET k\r\n".repeat(100));
     assert_eq!(door.closed, [client]);
-    assert!(heard.len() > 4 << 20, "{} bytes", heard.len());
-}
-
-/// What is too large is read to its end, however it comes, and the next command is found.
-#[test]
-fn a_value_above_the_limit_is_refused_and_the_connection_goes_on() {
-    const REFUSED: &str = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n";
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
-    let value = "x".repeat((1 << 20) + 1);
-    let set = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n{value}\r\n", value.len());
-    let heard = door.say(client, &format!("INCR n\r\n{set}INCR n\r\n"));
-    assert_eq!(heard, format!(":1\r\n{REFUSED}:2\r\n"));
-    let mut heard = String::new();
-    for piece in format!("{set}GET k\r\n").as_bytes().chunks(99_991) {
-        heard.push_str(&door.say(client, std::str::from_utf8(piece).expect("text")));
-    }
-    assert_eq!(heard, format!("{REFUSED}$-1\r\n"));
-    let heard = door.say(client, &format!("MULTI\r\n{set}EXEC\r\n"));
-    let aborted = "-EXECABORT Transaction discarded because of previous errors.\r\n";
-    assert_eq!(heard, format!("+OK\r\n{REFUSED}{aborted}"));
-    assert!(door.closed.is_empty());
-    let heard = door.say(client, "*2\r\n$3\r\nGET\r\n$536870913\r\n");
-    assert_eq!(heard, "-ERR Protocol error: invalid bulk length\r\n", "more than Redis takes");
-    assert_eq!(door.closed, [client]);
-}
-
-#[test]
-fn a_command_that_is_too_long_is_refused_at_its_end() {
-    let mut door = Door::new(Faults::default());
-    let client = door.connect(1);
-    let argument = format!("$1000000\r\n{}\r\n", "x".repeat(1_000_000));
-    assert_eq!(door.say(client, "*12\r\n"), "");
-    for _ in 0..11 {
-        assert_eq!(door.say(client, &argument), "");
-        let state = door.gateway.cx.connections.get(client).expect("nobody serves it");
-        assert!(state.input.query.len() <= QUERY_MAX, "{} bytes are kept", state.input.query.len());
-    }
-    let heard = door.say(client, &format!("{argument}PING\r\n"));
-    let refused = "-ERR command exceeds maximum allowed size (client-query-buffer-limit)\r\n";
-    assert_eq!(heard, format!("{refused}+PONG\r\n"));
+    let replied = door.gateway.totals().hits * value.len() as u64;
+    assert!(replied > 4 << 20, "{replied} bytes");
 }
 
 /// A browser sends what any page wants, and says so in lines that are no commands.

@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use super::types::{
-    ADDRESSES, ADMIN_ADDRESS, BACKEND, CPUS, Choice, Kind, LISTENER, LISTENER_OR_NONE, LISTENERS,
-    LOG_FILTER, MEMORY, Millis, NODE, NODES, Number, Optional, OrZero, PATH, PEER_AND_CLIENT,
-    PORTS, SEGMENT_SIZE, SWITCH, TEXT, Type, VERSION,
+    ADDRESSES, ADMIN_ADDRESS, ARGUMENT_SIZE, BACKEND, COMMAND_SIZE, CPUS, Choice, Kind, LISTENER,
+    LISTENER_OR_NONE, LISTENERS, LOG_FILTER, MEMORY, Millis, NODE, NODES, Number, Optional, OrZero,
+    PATH, PEER_AND_CLIENT, PORTS, SEGMENT_SIZE, SWITCH, TEXT, Type, VERSION,
 };
 use crate::base::SLOT_COUNT;
 use crate::base::limits::CORES_MAX;
@@ -197,6 +197,25 @@ pub static SETTINGS: &[Setting] = &[
         reloads: false,
         help: "For forwarded transactions and commands on keys of several groups: split runs them \
                slot by slot, refuse answers CROSSSLOT. Within one group they are atomic",
+    },
+    Setting {
+        name: "resp.proto_max_bulk_len",
+        flag: "proto-max-bulk-len",
+        placeholder: "SIZE",
+        value: &Field(ARGUMENT_SIZE, |it| &mut it.resp.argument_max),
+        default: "512MiB",
+        reloads: false,
+        help: "Longest argument of a Redis command, from 1MiB to 512MiB",
+    },
+    Setting {
+        name: "resp.client_query_buffer_limit",
+        flag: "client-query-buffer-limit",
+        placeholder: "SIZE",
+        value: &Field(COMMAND_SIZE, |it| &mut it.resp.command_max),
+        default: "1GiB",
+        reloads: false,
+        help: "Longest Redis command or transaction, and most of a pipeline that is kept for a \
+               client that does not read yet, from 1MiB to 1GiB",
     },
     Setting {
         name: "cluster.initial_nodes",

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use super::cluster::{self, check_address};
 use super::{cpu_list, log_filter};
+use crate::base::limits::{LONG_CALL_MAX, LONG_VALUE_MAX, VALUE_MAX};
 use crate::base::{ClusterVersion, Micros, NodeId};
 use crate::io::{Port, ReactorBackend};
 use crate::placement::NodeInfo;
@@ -262,6 +263,20 @@ pub(super) const MEMORY: Custom<u64> = Custom {
     },
     ..SIZE
 };
+
+pub(super) const ARGUMENT_SIZE: Custom<u64> =
+    Custom { parse: |text| request_size(text, LONG_VALUE_MAX), ..SIZE };
+
+pub(super) const COMMAND_SIZE: Custom<u64> =
+    Custom { parse: |text| request_size(text, LONG_CALL_MAX), ..SIZE };
+
+fn request_size(text: &str, max: usize) -> Result<u64, String> {
+    let [min, max] = [VALUE_MAX as u64, max as u64];
+    match SIZE.parse(text)? {
+        bytes if (min..=max).contains(&bytes) => Ok(bytes),
+        _ => Err(format!("from {} to {}", byte_size::format(min), byte_size::format(max))),
+    }
+}
 
 pub(super) const SEGMENT_SIZE: Custom<u64> = Custom {
     parse: |text| match SIZE.parse(text)? {

@@ -12,7 +12,7 @@ mod inline;
 mod passing;
 mod request;
 
-pub use passing::Passing;
+pub use passing::{Passed, Passing};
 pub use request::{Limits, ProtocolError, RequestParser, Step};
 pub use sunstar_base::resp::{
     Line, Protocol, ReadError, Reader, Token, Writer, convert, elements_of,

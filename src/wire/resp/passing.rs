@@ -1,5 +1,5 @@
-//! Commands that are too large to be carried out: their bytes are read and thrown away, so that whoever sent
-//! one gets an answer, and the next command is found.
+//! The rest of a long command, read as it passes by. Its bytes are collected elsewhere, or thrown away, so that
+//! whoever sent too much gets an answer, and the next command is found.
 
 use sunstar_base::decimal;
 
@@ -19,39 +19,77 @@ pub struct Passing {
     header: Vec<u8>,
 }
 
+/// The next part of such a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Passed<'a> {
+    /// An argument of so many bytes begins.
+    Length(usize),
+    /// Some of its bytes.
+    Bytes(&'a [u8]),
+}
+
 impl Passing {
     pub(super) const fn new(arguments: usize, left: usize) -> Self {
         Self { arguments, left, header: Vec::new() }
+    }
+
+    /// How many arguments have not begun.
+    pub const fn arguments_left(&self) -> usize {
+        self.arguments
+    }
+
+    /// Bytes that are still to come of the argument that has begun, if one has.
+    pub const fn bytes_left(&self) -> Option<usize> {
+        self.left.checked_sub(2)
+    }
+
+    /// Whether the command has ended.
+    pub const fn is_over(&self) -> bool {
+        self.arguments == 0 && self.left == 0
+    }
+
+    /// Takes the next part from the front of `bytes`; `None` at their end or the command's.
+    ///
+    /// # Errors
+    /// If they are no command. The connection cannot be read any further.
+    pub fn take<'a>(&mut self, bytes: &mut &'a [u8]) -> Result<Option<Passed<'a>>, ProtocolError> {
+        while !self.is_over()
+            && let Some((&byte, rest)) = bytes.split_first()
+        {
+            if let Some(left @ 1..) = self.bytes_left() {
+                let part;
+                (part, *bytes) = bytes.split_at(left.min(bytes.len()));
+                self.left -= part.len();
+                return Ok(Some(Passed::Bytes(part)));
+            }
+            *bytes = rest;
+            if self.left > 0 {
+                self.left -= 1;
+                continue;
+            }
+            self.header.push(byte);
+            if byte == b'\n' {
+                let length = self.length()?;
+                (self.left, self.arguments) = (length + 2, self.arguments - 1);
+                self.header.clear();
+                return Ok(Some(Passed::Length(length)));
+            }
+            if self.header.len() > HEADER_MAX {
+                return Err(ProtocolError::BigLength);
+            }
+        }
+        Ok(None)
     }
 
     /// Passes over what of `bytes` belongs to the command: how many bytes these were, and whether they were the
     /// last. If not, more are to be given.
     ///
     /// # Errors
-    /// If they are no command. The connection cannot be read any further.
+    /// As [`take`](Self::take).
     pub fn step(&mut self, bytes: &[u8]) -> Result<(usize, bool), ProtocolError> {
-        let mut taken = 0;
-        loop {
-            let some = self.left.min(bytes.len() - taken);
-            self.left -= some;
-            taken += some;
-            if self.left > 0 {
-                return Ok((taken, false));
-            }
-            if self.arguments == 0 {
-                return Ok((taken, true));
-            }
-            let Some(&byte) = bytes.get(taken) else { return Ok((taken, false)) };
-            taken += 1;
-            self.header.push(byte);
-            if byte == b'\n' {
-                self.left = self.length()? + 2;
-                self.arguments -= 1;
-                self.header.clear();
-            } else if self.header.len() > HEADER_MAX {
-                return Err(ProtocolError::BigLength);
-            }
-        }
+        let mut rest = bytes;
+        while self.take(&mut rest)?.is_some() {}
+        Ok((bytes.len() - rest.len(), self.is_over()))
     }
 
     fn length(&self) -> Result<usize, ProtocolError> {
@@ -87,6 +125,16 @@ mod tests {
         }
         let mut passing = Passing::new(0, 3);
         assert_eq!(passing.step(b"x\r\n*1\r\n"), Ok((3, true)), "what follows stays");
+    }
+
+    #[test]
+    fn arguments_are_told_without_their_line_ends() {
+        let (mut passing, mut bytes) = (Passing::new(2, 3), &b"x\r\n$0\r\n\r\n$2\r\n\r\n\r\n*"[..]);
+        let parts: Vec<_> =
+            std::iter::from_fn(|| passing.take(&mut bytes).expect("valid")).collect();
+        let expected =
+            [Passed::Bytes(b"x"), Passed::Length(0), Passed::Length(2), Passed::Bytes(b"\r\n")];
+        assert_eq!((&parts[..], bytes, passing.is_over()), (&expected[..], &b"*"[..], true));
     }
 
     #[test]

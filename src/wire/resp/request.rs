@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use sunstar_base::decimal;
+use sunstar_base::limits::LONG_CALL_MAX;
 
 use super::inline::split_line;
 use super::passing::Passing;
@@ -10,8 +11,8 @@ use super::passing::Passing;
 /// Bytes of a line, at most: a command of words, or a length.
 const LINE_MAX: usize = 64 << 10;
 
-/// Bytes of an argument that is passed over, at most: what Redis takes (`proto-max-bulk-len`).
-pub(super) const ARGUMENT_PASSED_MAX: usize = 512 << 20;
+/// Bytes of an argument that is passed over, at most. A length beyond that of any command is taken for garbage.
+pub(super) const ARGUMENT_PASSED_MAX: usize = LONG_CALL_MAX;
 
 /// Arguments whose places a parser keeps memory for between commands.
 const ARGUMENTS_KEPT: usize = 16;
@@ -138,6 +139,12 @@ impl RequestParser {
     pub fn argument<'a>(&'a self, bytes: &'a [u8], position: usize) -> &'a [u8] {
         let source = if self.is_line { &self.words } else { bytes };
         &source[self.arguments[position].clone()]
+    }
+
+    /// Where the arguments are that were found so far in `bytes`, and the bytes that those places refer to.
+    #[inline]
+    pub fn places<'a>(&'a self, bytes: &'a [u8]) -> (&'a [Range<usize>], &'a [u8]) {
+        (&self.arguments, if self.is_line { &self.words } else { bytes })
     }
 
     /// Gives back the memory that only long commands need. To be called between two commands.

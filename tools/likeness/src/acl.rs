@@ -142,7 +142,7 @@ impl Comparison<'_> {
         let before = lines.iter().map(|line| text_of(line)).collect::<Vec<_>>().join(" | ");
         lines.extend(["ACL LIST", "ACL GETUSER u"].map(words));
         for line in (0..30).map(|_| grammar.line()) {
-            // Redis' `*` does not match the empty key, which Sunstar refuses anyway.
+            // Redis' pattern `*` does not match the empty key, and Sunstar's does.
             if !self.has_empty_key(&line)? {
                 lines.push([words("ACL DRYRUN u"), line].concat());
             }

@@ -156,9 +156,8 @@ fn requests(lines: &[Line], ours: &[Outcome<'_>]) -> Vec<Request> {
         if line[0].eq_ignore_ascii_case(b"select") && outcome.reply() == b"+OK\r\n" {
             database.clone_from(&line[1]);
         }
-        match exceptions::probe(line, outcome.reply()) {
+        match exceptions::probe(line) {
             None => {}
-            Some(Probe::AnyTime(probe)) => probes.push((0, at, probe)),
             Some(Probe::JustBefore(probe)) => probes.push((at, at, probe)),
             Some(Probe::OutsideTransaction(probe)) => {
                 let script =

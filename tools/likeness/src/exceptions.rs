@@ -27,7 +27,7 @@ macro_rules! exceptions {
 }
 
 exceptions! {
-    EmptyKey, LargeValue, NotInTransaction, OutsideTransaction, Lifetime, LastDate, DueKeys, Order, ScanCursor,
+    NotInTransaction, OutsideTransaction, Lifetime, LastDate, DueKeys, Order, ScanCursor,
     ScanCount, RandomChoice, Decimal, NegativeZero, ScoreDigits, StoredDistance, CachedCardinality, BitcountUnit,
     Object, Hello, Help, CommandList, CommandInfo, CommandKeys,
 }
@@ -35,7 +35,7 @@ exceptions! {
 impl Exception {
     /// Whether the servers may hold different data from there on.
     pub(crate) const fn changes_data(self) -> bool {
-        matches!(self, Self::EmptyKey | Self::LargeValue | Self::NotInTransaction | Self::Decimal)
+        matches!(self, Self::NotInTransaction | Self::Decimal)
     }
 }
 
@@ -72,22 +72,17 @@ pub(crate) struct Case<'a> {
 
 /// A further question to Redis, and when to ask it.
 pub(crate) enum Probe {
-    AnyTime(Line),
     JustBefore(Line),
     /// Just before the command; or, if that is in a transaction, both before and after the transaction.
     OutsideTransaction(Line),
 }
 
-const EMPTY_KEY: &[u8] = b"-ERR empty keys are not supported\r\n";
-const LARGE_VALUE: &[u8] = b"-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n";
 const NOT_IN_TRANSACTION: &[u8] = b"-ERR Command not allowed inside a transaction\r\n";
-const VALUE_MAX: u64 = 1 << 20;
 
 /// What Redis must be asked in order to judge the node's reply.
-pub(crate) fn probe(line: &[Vec<u8>], ours: &[u8]) -> Option<Probe> {
+pub(crate) fn probe(line: &[Vec<u8>]) -> Option<Probe> {
     let of_key = |name: &str, key: &Vec<u8>| Probe::JustBefore(vec![name.into(), key.clone()]);
     Some(match (lower(line, 0).as_str(), &line[1..]) {
-        _ if ours == EMPTY_KEY => Probe::AnyTime([&words("COMMAND GETKEYS"), line].concat()),
         ("ttl" | "pttl", [key]) => of_key("PTTL", key),
         ("expiretime" | "pexpiretime", [key]) => of_key("PEXPIRETIME", key),
         ("incrbyfloat", [key, _]) | ("object", [_, key]) => of_key("GET", key),
@@ -112,11 +107,6 @@ fn exception(case: &Case<'_>) -> Option<Exception> {
     let Case { line, ours, theirs, .. } = *case;
     let (name, word) = (lower(line, 0), lower(line, 1));
     let (applies, exception) = match (name.as_str(), word.as_str()) {
-        _ if ours == EMPTY_KEY => {
-            let mut keys = case.probes.iter().flat_map(|keys| elements(keys));
-            (keys.any(|key| bulk(key) == Some(b"")), Exception::EmptyKey)
-        }
-        _ if ours == LARGE_VALUE => (is_too_large(&name, line), Exception::LargeValue),
         ("flushall" | "flushdb" | "swapdb", _) | ("client", "reply") => {
             let is_refused = ours == NOT_IN_TRANSACTION && lower(line, 2) != "on";
             (is_refused && theirs == b"+QUEUED\r\n", Exception::NotInTransaction)
@@ -137,20 +127,6 @@ fn exception(case: &Case<'_>) -> Option<Exception> {
 /// The word at `position` in lower case; empty if there is none.
 fn lower(line: &[Vec<u8>], position: usize) -> String {
     line.get(position).map(|word| String::from_utf8_lossy(word).to_lowercase()).unwrap_or_default()
-}
-
-fn is_too_large(name: &str, line: &[Vec<u8>]) -> bool {
-    let offset = line.get(2).and_then(|offset| number::<u64>(offset)).unwrap_or(0);
-    match (name, line) {
-        ("setbit", _) => offset / 8 >= VALUE_MAX,
-        ("setrange", [_, _, _, value]) => offset.saturating_add(value.len() as u64) > VALUE_MAX,
-        // Its offsets may count in widths of up to 64 bits; the grammar has none of those that is large.
-        ("bitfield", _) => line.windows(3).any(|field| {
-            matches!(lower(field, 0).as_str(), "set" | "incrby")
-                && number::<u64>(&field[2]).is_some_and(|offset| offset / 8 >= VALUE_MAX)
-        }),
-        _ => false,
-    }
 }
 
 /// `DBSIZE`, `KEYS` and `SCAN`, against the keys that Redis has and that are not due.

@@ -461,6 +461,12 @@ impl Grammar {
         words
     }
 
+    /// One of [`INTEGERS`]. The offset that would make a string of 256 MiB becomes the first that is refused.
+    fn odd_integer(&mut self, kind: &str) -> Vec<u8> {
+        let number = self.one_of(INTEGERS);
+        if kind == "offset" && number == b"2147483648" { b"4294967296".to_vec() } else { number }
+    }
+
     fn one_of(&mut self, texts: &[&str]) -> Vec<u8> {
         texts[self.rng.usize(..texts.len())].as_bytes().to_vec()
     }
@@ -487,7 +493,7 @@ impl Grammar {
             "restoring" => return self.words_of(RESTORING, words),
             _ if let Some((_, texts)) = KINDS.iter().find(|it| it.0 == kind) => self.one_of(texts),
             "number" => self.rng.i32(-20..20_000).to_string().into_bytes(),
-            "index" | "offset" if self.rng.u8(..20) == 0 => self.one_of(INTEGERS),
+            "index" | "offset" if self.rng.u8(..20) == 0 => self.odd_integer(kind),
             "index" => self.rng.i32(-80..80).to_string().into_bytes(),
             "offset" => self.rng.u32(..100).to_string().into_bytes(),
             "place" if self.rng.u8(..20) == 0 => self.one_of(&["-1", "x", "", "01"]),

@@ -15,7 +15,7 @@ fn verdict(lines: &str, ours: &str, theirs: &str, probe: &str) -> Verdict {
     let lines: Vec<_> = lines.split("; ").map(words).collect();
     let (line, earlier) = lines.split_last().unwrap();
     let [ours, theirs, probe] = [ours, theirs, probe].map(reply::of);
-    assert_eq!(super::probe(line, &ours).is_some(), !probe.is_empty(), "{lines:?}");
+    assert_eq!(super::probe(line).is_some(), !probe.is_empty(), "{lines:?}");
     judge(&Case {
         line,
         ours: &ours,
@@ -83,14 +83,7 @@ fn crossslot_is_never_excused() {
 
 #[test]
 fn a_refusal_needs_its_cause() {
-    let [empty, large, queued] = [EMPTY_KEY, LARGE_VALUE, NOT_IN_TRANSACTION].map(error);
-    excuses_only(Exception::EmptyKey, "SET  v", ["+OK", "*1 \"\""], &[&empty]);
-    fails("SET k ", ["+OK", "*1 k"], &empty);
-    excuses_only(Exception::LargeValue, "SETBIT k 8388608 1", [":0", ""], &[&large, ":1"]);
-    excuses_only(Exception::LargeValue, "SETRANGE k 1048575 ab", [":1048577", ""], &[&large]);
-    for line in ["SETBIT k 8388607 1", "SETRANGE k 1048575 a", "BITFIELD k GET u8 8388608"] {
-        fails(line, [":0", ""], &large);
-    }
+    let queued = error(NOT_IN_TRANSACTION);
     excuses_only(Exception::NotInTransaction, "FLUSHALL", ["+QUEUED", ""], &[&queued, "+OK"]);
     fails("FLUSHALL", ["+OK", ""], &queued);
     fails("GET k", ["+QUEUED", ""], &queued);

@@ -1,0 +1,113 @@
+//! When a client's socket is read, and when its commands are executed.
+//!
+//! A client that takes its replies is slowed down by them: its commands wait while [`REPLIES_MAX`] bytes are untaken, and
+//! then its socket is not read. A client that writes its whole pipeline first would wait for ever that way. So one that
+//! is *stuck*, which has taken nothing for a moment, is read ahead. Its commands are kept, or executed if their replies
+//! are the shorter thing to keep. At the limit it is no longer read, and it is closed if it stays stuck.
+
+use sunstar_base::Micros;
+
+use super::output::Output;
+use super::state::Context;
+use crate::connection::{AHEAD_MAX, Connection, REPLIES_MAX};
+use crate::node::Parameter;
+
+/// A client that has taken nothing for so long is stuck.
+const STUCK_AFTER: Micros = Micros::from_millis(100);
+
+/// How long a client may stay stuck when no more of its pipeline can be kept.
+const STUCK_MAX: Micros = Micros::from_secs(10);
+
+/// Bytes behind a command that waits for an element which are read, more or less.
+const BEHIND_WAIT_MAX: usize = 4 << 20;
+
+const PIPELINE_TOO_LONG: &str = "it takes no replies, and its pipeline exceeds client-query-buffer-limit: \
+    send shorter pipelines, or read while writing";
+pub(crate) const NO_ROOM_FOR_CLIENT: &str = "it takes no replies, and what is held for such clients has reached half of \
+    --memory: send shorter pipelines, read while writing, or raise --memory";
+
+impl Context {
+    pub(crate) fn is_stuck(&self, state: &Connection) -> bool {
+        state.replies.unsent > 0 && self.now.since(state.replies.taken_at) >= STUCK_AFTER
+    }
+
+    /// Whether a client's next command waits until it has taken replies.
+    #[inline]
+    pub(crate) fn is_full(&self, state: &Connection) -> bool {
+        let (untaken, replies_max) = (state.replies.untaken(), self.replies_max(state));
+        untaken >= replies_max.min(REPLIES_MAX) && self.has_enough(state, replies_max)
+    }
+
+    #[cold]
+    fn has_enough(&self, state: &Connection, replies_max: usize) -> bool {
+        if !state.replies.withheld.is_empty() && self.budget.room() == 0 {
+            return true;
+        }
+        // Replies may take the room that their commands have freed, and a little more, which finds out whether they do.
+        let is_ahead = self.is_stuck(state) && state.auth.login.is_some();
+        let earned = if is_ahead { state.input.executed + state.input.ahead() / 8 } else { 0 };
+        state.replies.untaken() >= replies_max.saturating_add(earned)
+    }
+
+    /// Has the client's socket read, or no longer.
+    #[inline]
+    pub(crate) fn regulate_input(&mut self, state: &mut Connection) {
+        let pauses = state.input.ahead() >= AHEAD_MAX && self.is_too_far_ahead(state);
+        if pauses != std::mem::replace(&mut state.input.is_paused, pauses) {
+            let connection = state.id;
+            self.outbox.emit(if pauses {
+                Output::Pause { connection }
+            } else {
+                Output::Resume { connection }
+            });
+        }
+    }
+
+    fn is_too_far_ahead(&mut self, state: &Connection) -> bool {
+        let ahead = state.input.ahead();
+        // The end of a waiting client's input lies behind whatever else it has sent.
+        if state.awaits_element() {
+            return ahead >= BEHIND_WAIT_MAX;
+        }
+        if !state.replies.is_full || state.auth.login.is_none() {
+            return state.is_waiting() || !state.input.backlog.is_empty();
+        }
+        let is_too_long = ahead >= self.stats.parameters.size(Parameter::QueryMax);
+        if self.is_stuck(state) && !is_too_long && self.budget.room() > 0 {
+            return false;
+        }
+        let is_overdue =
+            self.is_stuck(state) && self.now.since(state.replies.taken_at) >= STUCK_MAX;
+        let holds_budget = !state.input.backlog.is_empty() || !state.replies.withheld.is_empty();
+        if is_overdue && (is_too_long || holds_budget) {
+            let reason = if is_too_long { PIPELINE_TOO_LONG } else { NO_ROOM_FOR_CLIENT };
+            self.outbox.emit(Output::Cut { connection: state.id, reason });
+        }
+        self.flow.full.insert(state.id);
+        self.flow.check_at.get_or_insert(self.now + Micros(STUCK_AFTER.0 / 2));
+        true
+    }
+
+    /// Has the clients that are not read looked at again, if it is time.
+    pub(crate) fn check_full_clients(&mut self) {
+        if self.flow.check_at.take_if(|at| *at <= self.now).is_some() {
+            self.outbox.ready.extend(std::mem::take(&mut self.flow.full));
+        }
+    }
+
+    /// Whether something goes on in the next turn.
+    pub(crate) fn has_next_turn(&self) -> bool {
+        !self.flow.moving.is_empty() || self.calls.long.is_gathering()
+    }
+
+    /// Goes on with what is spread over many turns.
+    pub(crate) fn begin_turn(&mut self) {
+        for connection in self.flow.moving.drain(..) {
+            if let Some(state) = self.connections.get_mut(connection) {
+                state.moved_bytes = 0;
+                self.outbox.ready.push_back(connection);
+            }
+        }
+        self.calls.long.gather(&mut self.calls.core, &self.budget, self.now);
+    }
+}

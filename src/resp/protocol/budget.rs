@@ -1,0 +1,56 @@
+//! The memory for long commands, long replies and pipelines that wait. All cores of a node share it.
+//!
+//! Whatever holds such bytes owns a [`Charge`], so no path can forget to give them back.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+/// Bytes of the budget, at least.
+const BUDGET_MIN: u64 = 32 << 20;
+
+/// What this core holds of the budget, and what is left of it.
+#[derive(Debug)]
+pub(crate) struct Budget {
+    used: Rc<Cell<usize>>,
+    pub(crate) limit: usize,
+    /// What the other cores held when the driver last looked.
+    pub(crate) elsewhere: usize,
+}
+
+/// A part of what is used, until it is dropped.
+#[derive(Debug, Default)]
+pub(crate) struct Charge {
+    used: Option<Rc<Cell<usize>>>,
+    bytes: usize,
+}
+
+impl Budget {
+    /// That of a node with so many bytes of `--memory`.
+    pub(crate) fn new(memory: u64) -> Self {
+        let limit = usize::try_from((memory / 2).max(BUDGET_MIN)).unwrap_or(usize::MAX);
+        Self { used: Rc::default(), limit, elsewhere: 0 }
+    }
+
+    pub(crate) fn used(&self) -> usize {
+        self.used.get()
+    }
+
+    /// Bytes that are left.
+    pub(crate) fn room(&self) -> usize {
+        self.limit.saturating_sub(self.used() + self.elsewhere)
+    }
+
+    /// Counts bytes, whether or not there is room for them.
+    pub(crate) fn charge(&self, bytes: usize) -> Charge {
+        self.used.set(self.used() + bytes);
+        Charge { used: Some(self.used.clone()), bytes }
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        if let Some(used) = &self.used {
+            used.set(used.get() - self.bytes);
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! Calls and replies that may be too long to be copied in one turn. They are put together from the buffers that their
+//! parts arrived in.
+
+use std::ops::{Deref, Range};
+use std::rc::Rc;
+
+use super::budget::{Budget, Charge};
+
+/// Up to so many bytes cost less to copy than to share.
+const COPIED_MAX: usize = 64;
+
+/// A rope's own buffer is closed at this size, so that growing never moves more.
+const OPEN_MAX: usize = 1 << 20;
+
+/// A part of a buffer that several may hold.
+#[derive(Clone, Debug)]
+pub(crate) struct Shared {
+    buffer: Rc<(Vec<u8>, Charge)>,
+    range: Range<usize>,
+}
+
+/// Bytes in several buffers. No argument of a call and no token of a reply spans two of them, except that an argument
+/// may be apart from its length, and a call that is an argument may consist of any number.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Rope {
+    /// Each with the position of its end.
+    closed: Vec<(Shared, usize)>,
+    /// The bytes behind them.
+    open: Vec<u8>,
+}
+
+impl Shared {
+    /// Bytes that count against the budget for as long as any part of them is held.
+    pub(crate) fn charged(bytes: Vec<u8>, budget: &Budget) -> Self {
+        let charge = budget.charge(bytes.len());
+        Self { range: 0..bytes.len(), buffer: Rc::new((bytes, charge)) }
+    }
+
+    pub(crate) fn slice(&self, range: Range<usize>) -> Self {
+        assert!(range.end <= self.range.len(), "{range:?} of {} bytes", self.range.len());
+        let range = self.range.start + range.start..self.range.start + range.end;
+        Self { buffer: self.buffer.clone(), range }
+    }
+
+    /// The same for bytes that were borrowed from it.
+    pub(crate) fn share(&self, part: &[u8]) -> Self {
+        let start = part.as_ptr().addr() - self.as_ptr().addr();
+        self.slice(start..start + part.len())
+    }
+
+    /// Whether the rest of its buffer is held by nobody.
+    pub(crate) fn is_unique(&self) -> bool {
+        Rc::strong_count(&self.buffer) == 1
+    }
+
+    /// The whole buffer and its place in it, if it [is unique](Self::is_unique).
+    pub(crate) fn into_buffer(self) -> Option<(Vec<u8>, Range<usize>)> {
+        Rc::into_inner(self.buffer).map(|(bytes, _)| (bytes, self.range))
+    }
+}
+
+impl Deref for Shared {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.buffer.0[self.range.clone()]
+    }
+}
+
+impl From<Vec<u8>> for Shared {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self { range: 0..bytes.len(), buffer: Rc::new((bytes, Charge::default())) }
+    }
+}
+
+impl Rope {
+    pub(crate) fn len(&self) -> usize {
+        self.closed_len() + self.open.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The buffer for appending a few whole arguments or tokens.
+    pub(crate) fn end(&mut self) -> &mut Vec<u8> {
+        if self.open.len() >= OPEN_MAX {
+            self.close();
+        }
+        &mut self.open
+    }
+
+    /// Appends the length of an argument, whose bytes are to follow.
+    pub(crate) fn push_length(&mut self, length: usize) {
+        let length = u32::try_from(length).expect("calls are far below 4 GiB");
+        self.end().extend_from_slice(&length.to_le_bytes());
+    }
+
+    pub(crate) fn push(&mut self, piece: Shared) {
+        if piece.len() <= COPIED_MAX {
+            return self.end().extend_from_slice(&piece);
+        }
+        self.close();
+        let end = self.closed_len() + piece.len();
+        self.closed.push((piece, end));
+    }
+
+    pub(crate) fn append(&mut self, other: &Self) {
+        self.append_range(other, 0..other.len());
+    }
+
+    /// Appends a part of `other`. What is still open there is copied.
+    pub(crate) fn append_range(&mut self, other: &Self, mut range: Range<usize>) {
+        while !range.is_empty() {
+            let (piece, bytes) = other.stretch(range.clone());
+            match piece {
+                Some(piece) if bytes.len() > COPIED_MAX => self.push(piece.share(bytes)),
+                _ => self.end().extend_from_slice(bytes),
+            }
+            range.start += bytes.len();
+        }
+    }
+
+    /// Makes all its bytes shareable.
+    pub(crate) fn close(&mut self) {
+        if !self.open.is_empty() {
+            let end = self.len();
+            self.closed.push((std::mem::take(&mut self.open).into(), end));
+        }
+    }
+
+    /// All its bytes, in order.
+    pub(crate) fn chunks(&self) -> impl Iterator<Item = &[u8]> {
+        let open = (!self.open.is_empty()).then_some(&self.open[..]);
+        self.closed.iter().map(|(piece, _)| &piece[..]).chain(open)
+    }
+
+    pub(crate) fn into_pieces(mut self) -> Vec<Shared> {
+        self.close();
+        self.closed.into_iter().map(|(piece, _)| piece).collect()
+    }
+
+    /// Shows `look` its bytes in one piece. Only for a short rope, because they may be copied.
+    pub(crate) fn with_flat<R>(&self, look: impl FnOnce(&[u8]) -> R) -> R {
+        match &self.closed[..] {
+            [] => look(&self.open),
+            [(only, _)] if self.open.is_empty() => look(only),
+            _ => look(&self.chunks().collect::<Vec<_>>().concat()),
+        }
+    }
+
+    /// The bytes of one argument.
+    pub(crate) fn get(&self, range: Range<usize>) -> &[u8] {
+        let bytes = self.stretch(range.clone()).1;
+        assert_eq!(bytes.len(), range.len(), "an argument lies in one buffer");
+        bytes
+    }
+
+    /// The places of the arguments of the call at `range`.
+    pub(crate) fn arguments(&self, mut range: Range<usize>) -> impl Iterator<Item = Range<usize>> {
+        std::iter::from_fn(move || {
+            let length = self.stretch(range.clone()).1.first_chunk()?;
+            let start = range.start + length.len();
+            range.start = start + u32::from_le_bytes(*length) as usize;
+            Some(start..range.start)
+        })
+    }
+
+    fn closed_len(&self) -> usize {
+        self.closed.last().map_or(0, |&(_, end)| end)
+    }
+
+    /// The first bytes of `range`, as far as they lie in one buffer, and that buffer if it is closed.
+    fn stretch(&self, range: Range<usize>) -> (Option<&Shared>, &[u8]) {
+        let at = self.closed.partition_point(|&(_, end)| end <= range.start);
+        let (piece, bytes) = match self.closed.get(at) {
+            Some((piece, end)) => (Some(piece), &piece[piece.len() - (end - range.start)..]),
+            None => (None, &self.open[range.start - self.closed_len()..]),
+        };
+        (piece, &bytes[..bytes.len().min(range.len())])
+    }
+}
+
+impl From<Vec<u8>> for Rope {
+    fn from(open: Vec<u8>) -> Self {
+        Self { closed: Vec::new(), open }
+    }
+}
+
+impl From<Shared> for Rope {
+    fn from(piece: Shared) -> Self {
+        let end = piece.len();
+        Self { closed: vec![(piece, end)], open: Vec::new() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sunstar_base::call::{call_of, push_argument};
+
+    use super::*;
+
+    #[test]
+    fn arguments_are_found_wherever_they_lie() {
+        let mut random = fastrand::Rng::with_seed(1);
+        let words: Vec<Vec<u8>> =
+            (0..200).map(|byte| vec![byte; [0, 3, 70, 40_000][random.usize(..4)]]).collect();
+        let mut rope = Rope::default();
+        for word in &words {
+            if random.bool() {
+                push_argument(rope.end(), word);
+            } else {
+                rope.push_length(word.len());
+                rope.push(word.clone().into());
+            }
+        }
+        let mut copy = Rope::default();
+        for (place, word) in rope.arguments(0..rope.len()).zip(&words) {
+            assert_eq!(rope.get(place.clone()), word);
+            copy.append_range(&rope, place.start - 4..place.end);
+        }
+        assert!(copy.with_flat(|bytes| bytes == call_of(&words)));
+    }
+
+    #[test]
+    fn a_buffer_is_charged_until_its_last_part_is_dropped() {
+        let budget = Budget::new(0);
+        let whole = Shared::charged(vec![0; 1_000], &budget);
+        let part = whole.slice(10..20);
+        drop(whole);
+        assert_eq!((budget.used(), part.is_unique()), (1_000, true));
+        assert_eq!(part.into_buffer().map(|(_, range)| range), Some(10..20));
+        assert_eq!(budget.used(), 0);
+    }
+}

@@ -1,0 +1,188 @@
+//! Long commands and replies: the limits, the budget, and how much one turn moves.
+
+use sunstar_base::{ClusterVersion, ConnectionId};
+use sunstar_fake_cluster::cluster::Faults;
+
+use super::Door;
+use crate::protocol::NO_ROOM;
+
+const MIB: usize = 1 << 20;
+const VALUE_REFUSED: &str = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n";
+const ABORTED: &str = "-EXECABORT Transaction discarded because of previous errors.\r\n";
+
+pub(super) fn bulk(text: &str) -> String {
+    format!("${}\r\n{text}\r\n", text.len())
+}
+
+pub(super) fn command(words: &[&str]) -> String {
+    format!("*{}\r\n", words.len()) + &words.iter().map(|word| bulk(word)).collect::<String>()
+}
+
+fn start() -> (Door, ConnectionId) {
+    let mut door = Door::new(Faults::default());
+    let client = door.connect(1);
+    (door, client)
+}
+
+impl Door {
+    /// The same as `say`, as a socket would bring it.
+    fn say_in_pieces(&mut self, client: ConnectionId, text: &str) -> String {
+        let pieces = text.as_bytes().chunks(99_991);
+        pieces.map(|piece| self.say(client, str::from_utf8(piece).expect("text"))).collect()
+    }
+
+    /// Leaves this core so many bytes of the budget.
+    pub(super) fn leave_room(&mut self, bytes: usize) {
+        self.gateway.share_budget(self.gateway.cx.budget.limit - bytes);
+    }
+}
+
+/// What is too large is read to its end, however it comes, and the next command is found.
+#[test]
+fn a_value_above_the_limit_is_refused_and_the_connection_goes_on() {
+    let (mut door, client) = start();
+    assert_eq!(door.say(client, "CONFIG SET proto-max-bulk-len 1mb\r\n"), "+OK\r\n");
+    let set = command(&["SET", "k", &"x".repeat(MIB + 1)]);
+    let heard = door.say(client, &format!("INCR n\r\n{set}INCR n\r\n"));
+    assert_eq!(heard, format!(":1\r\n{VALUE_REFUSED}:2\r\n"));
+    let heard = door.say_in_pieces(client, &format!("{set}GET k\r\n"));
+    assert_eq!(heard, format!("{VALUE_REFUSED}$-1\r\n"));
+    let heard = door.say(client, &format!("MULTI\r\n{set}EXEC\r\n"));
+    assert_eq!(heard, format!("+OK\r\n{VALUE_REFUSED}{ABORTED}"));
+    assert!(door.closed.is_empty());
+    let heard = door.say(client, "*2\r\n$3\r\nGET\r\n$1073741825\r\n");
+    assert_eq!(heard, "-ERR Protocol error: invalid bulk length\r\n", "more than any command");
+    assert_eq!(door.closed, [client]);
+}
+
+#[test]
+fn a_length_is_refused_before_its_bytes_come() {
+    let (mut door, client) = start();
+    assert_eq!(door.say(client, "*2\r\n$4\r\nECHO\r\n$536870913\r\n"), VALUE_REFUSED);
+    let other = door.connect(2);
+    assert_eq!(door.say(other, "*2\r\n$4\r\nECHO\r\n$500000000\r\nabc"), "");
+    assert!(door.gateway.cx.budget.used() < 100, "only what has arrived counts");
+    door.leave_room(100 * MIB);
+    let third = door.connect(3);
+    assert_eq!(door.say(third, "*2\r\n$4\r\nECHO\r\n$200000000\r\n"), format!("-{NO_ROOM}\r\n"));
+    assert!(door.closed.is_empty());
+}
+
+#[test]
+fn a_command_or_transaction_above_the_limit_is_refused() {
+    let (mut door, client) = start();
+    assert_eq!(door.say(client, "CONFIG SET client-query-buffer-limit 2mb\r\n"), "+OK\r\n");
+    let value = "x".repeat(1_000_000);
+    let push = command(&["RPUSH", "k", &value, &value, &value]) + "PING\r\n";
+    let refused =
+        "-ERR command exceeds maximum allowed size (client-query-buffer-limit)\r\n+PONG\r\n";
+    assert_eq!(door.say(client, &push), refused);
+    assert_eq!(door.say_in_pieces(client, &push), refused);
+    let sets = command(&["SET", "k", &value]).repeat(3);
+    let heard = door.say_in_pieces(client, &format!("MULTI\r\n{sets}EXEC\r\n"));
+    let refused = "-ERR the transaction is too large (client-query-buffer-limit)\r\n";
+    assert_eq!(heard, format!("+OK\r\n+QUEUED\r\n+QUEUED\r\n{refused}{ABORTED}"));
+    assert_eq!(door.gateway.cx.budget.used(), 0);
+}
+
+#[test]
+fn of_two_commands_that_outgrow_the_budget_one_is_refused() {
+    let (mut door, one) = start();
+    let other = door.connect(2);
+    door.leave_room(5 * MIB);
+    let text = "x".repeat(3 * MIB);
+    let (echo, mut heard) = (command(&["ECHO", &text]), [String::new(), String::new()]);
+    for piece in echo.as_bytes().chunks(100_000) {
+        for (client, heard) in [one, other].into_iter().zip(&mut heard) {
+            *heard += &door.say(client, str::from_utf8(piece).expect("text"));
+        }
+    }
+    heard.sort();
+    assert!(heard == [bulk(&text), format!("-{NO_ROOM}\r\n")]);
+    assert_eq!(door.gateway.cx.budget.used(), 0);
+}
+
+#[test]
+fn the_limits_are_settings_with_the_range_and_words_of_redis() {
+    let (mut door, client) = start();
+    let heard = door.say(client, "CONFIG GET proto-max-bulk-len client-query-buffer-limit\r\n");
+    assert!(heard.contains("\n536870912\r") && heard.contains("\n1073741824\r"), "{heard}");
+    for (value, words) in
+        [("1k", "between 1048576 and"), ("513mb", "and 536870912"), ("x", "a memory value")]
+    {
+        let heard = door.say(client, &format!("CONFIG SET proto-max-bulk-len {value}\r\n"));
+        assert!(heard.contains(words), "{heard}");
+    }
+    door.gateway.limit_sizes(2 << 20, 4 << 20);
+    door.is_cut = true;
+    let bad_offset = "-ERR bit offset is not an integer or out of range\r\n";
+    for (number, (said, heard)) in (2..).zip([
+        ("SETRANGE k 2097151 ab", VALUE_REFUSED),
+        ("SETRANGE k 2097151 a", ""),
+        ("SETRANGE k 9999999 ''", ""),
+        ("SETBIT k 16777216 1", bad_offset),
+        ("SETBIT k 16777215 1", ""),
+        ("BITFIELD k GET u8 0 incrby u8 #2097152 1", bad_offset),
+        ("ONCE k 1 1 SETBIT k 16777216 1", bad_offset),
+    ]) {
+        let client = door.connect(number);
+        assert_eq!(door.say(client, &format!("{said}\r\n")), heard, "{said}");
+    }
+}
+
+#[test]
+fn before_the_upgrade_the_earlier_limits_hold() {
+    let (mut door, client) = start();
+    door.gateway.see_version(ClusterVersion::THIRD);
+    assert_eq!(door.say(client, &command(&["SET", "k", &"x".repeat(MIB + 1)])), VALUE_REFUSED);
+    let heard = door.say(client, "SET '' v\r\n");
+    assert!(heard.starts_with("-ERR empty keys are not supported before"), "{heard}");
+}
+
+#[test]
+fn commands_that_carry_no_data_take_no_long_arguments() {
+    let (mut door, client) = start();
+    let long = "x".repeat(MIB + 1);
+    for (words, error) in [
+        (["CLIENT", "SETNAME", &long], "-ERR the arguments are too long"),
+        (["EVAL", &long, "0"], "-ERR the script is too long"),
+        (["SET", &long, "v"], "-ERR the key has 1048577 bytes: 61440 at most"),
+    ] {
+        let heard = door.say(client, &command(&words));
+        assert!(heard.starts_with(error), "{heard:.99}");
+    }
+}
+
+#[test]
+fn a_long_reply_leaves_in_parts_as_the_client_takes_them() {
+    let (mut door, client) = start();
+    let text = "0123456789".repeat(MIB / 2);
+    door.gateway.received(
+        client,
+        (command(&["ECHO", &text]) + "PING\r\nQUIT\r\n").as_bytes(),
+        door.now,
+    );
+    door.pump();
+    let mut heard = door.heard(client);
+    assert!((1..=MIB).contains(&heard.len()), "{} bytes in one turn", heard.len());
+    door.untaken.insert(client, 0);
+    door.settle();
+    heard += &door.heard(client);
+    assert!(heard.len() <= 2 * MIB && door.closed.is_empty(), "{} bytes", heard.len());
+    door.untaken.remove(&client);
+    door.gateway.unsent(client, 0, door.now);
+    door.settle();
+    assert!(heard + &door.heard(client) == bulk(&text) + "+PONG\r\n+OK\r\n");
+    assert_eq!((door.closed.len(), door.gateway.cx.budget.used()), (1, 0));
+}
+
+#[test]
+fn monitors_and_the_slow_log_are_told_the_beginning_of_a_long_command() {
+    let (mut door, client) = start();
+    let monitor = door.connect(2);
+    door.say(monitor, "CONFIG SET slowlog-log-slower-than 0\r\nMONITOR\r\n");
+    door.say(client, &command(&["ECHO", &"x".repeat(3 * MIB)]));
+    let line = door.heard(monitor);
+    assert!(line.len() < 2 * MIB && line.ends_with("x... (2031621 more bytes)\"\r\n"));
+    assert!(door.say(client, "SLOWLOG GET 1\r\n").contains("x... (3145600 more bytes)"));
+}
