@@ -1,11 +1,15 @@
 //! A backup of real nodes, restored into a cluster of another shape. `tools/backup/run.py` goes further.
 
-use std::fs;
+use std::fs::{self, File};
+use std::process::{Child, Command, Stdio};
 
 use sunstar::client::{Reply, blocking::Client};
-use sunstar_testbed::{Cluster, Shape};
+use sunstar_testbed::{Cluster, Shape, wait_until};
 
+use self::bucket::Bucket;
 use crate::support::{connect, testbed};
+
+mod bucket;
 
 /// Executes a command whose first argument is its key.
 fn call(client: &mut Client, line: &str) -> Reply {
@@ -44,7 +48,11 @@ fn each_cut_is_restored_into_another_shape_and_damage_is_named() {
     assert_refused(&target, &["restore", location], "holds 4 keys");
     assert_refused(&target, &["backup", location], "holds a backup of cluster");
     let time = first["time"].as_str().expect("text");
-    target.ctl().done(&["restore", location, "--replace", "--at", time]);
+    let late =
+        target.ctl().done(&["restore", location, "--replace", "--at", "2999-01-01T00:00:00Z"]);
+    assert!(late["warning"].as_str().expect("text").contains("after the last cut"), "{late}");
+    let exact = target.ctl().done(&["restore", location, "--replace", "--at", time]);
+    assert!(exact["warning"].is_null(), "{exact}");
     assert_eq!(call(&mut client, "EXISTS later"), Reply::Integer(0));
     assert_eq!(call(&mut client, "EXPIRETIME lock"), Reply::Integer(9_000_000_000));
     assert_eq!(call(&mut client, &once), Reply::Integer(1));
@@ -55,4 +63,72 @@ fn each_cut_is_restored_into_another_shape_and_damage_is_named() {
     bytes[60] ^= 1;
     fs::write(part, bytes).expect("written");
     assert_refused(&target, &["restore", location, "--replace"], "0000000002.backup is damaged");
+}
+
+/// `backup --follow`, which is killed if a test fails.
+struct Follower {
+    child: Child,
+    log: std::path::PathBuf,
+}
+
+impl Follower {
+    fn start(mut command: Command, cluster: &Cluster, location: &str) -> Self {
+        let (log, admin) =
+            (cluster.directory().join("follow.log"), cluster.all()[0].config().admin);
+        command.args(["ctl", "backup", location, "--follow", "--admin-addr", &admin.to_string()]);
+        command.stdout(Stdio::null()).stderr(File::create(&log).expect("created"));
+        Self { child: command.spawn().expect("started"), log }
+    }
+
+    /// Waits until it prints `text` once more.
+    fn await_more(&mut self, text: &str) {
+        let log = || fs::read_to_string(&self.log).expect("read");
+        let before = log().matches(text).count();
+        wait_until(text, || {
+            assert!(self.child.try_wait().expect("a child").is_none(), "{}", log());
+            log().matches(text).count() > before
+        });
+    }
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        _ = self.child.kill().and_then(|()| self.child.wait());
+    }
+}
+
+#[test]
+fn following_outlasts_an_outage_of_the_bucket_and_ends_when_it_is_denied() {
+    let (cluster, bucket) = (testbed().start(Shape { nodes: 1, smp: 1 }), Bucket::start());
+    let mut follower = Follower::start(bucket.command(), &cluster, "s3://backups/live");
+    follower.await_more("KiB");
+    // The part arrives all the same, so the next attempt finds it.
+    bucket.answer_with(Some(503));
+    follower.await_more("retrying: cannot");
+    connect(&cluster).put(b"during", b"the outage").expect("written");
+    bucket.answer_with(None);
+    follower.await_more("KiB");
+    follower.await_more("KiB");
+    bucket.answer_with(Some(403));
+    wait_until("it gives up", || follower.child.try_wait().expect("a child").is_some());
+    bucket.answer_with(None);
+    let read = bucket.command().args(["inspect", "backup", "s3://backups/live"]).output();
+    let read = read.expect("started");
+    assert!(String::from_utf8_lossy(&read.stdout).contains(": 1 keys"), "{read:?}");
+}
+
+#[test]
+fn following_waits_for_a_directory_that_is_gone() {
+    let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let [there, away] = ["there", "away"].map(|name| cluster.directory().join(name));
+    let location = there.to_str().expect("UTF-8");
+    let mut follower = Follower::start(testbed().command(), &cluster, location);
+    follower.await_more("KiB");
+    fs::rename(&there, &away).expect("renamed");
+    follower.await_more("retrying: ");
+    fs::rename(&away, &there).expect("renamed");
+    follower.await_more("KiB");
+    drop(follower);
+    let read = testbed().command().args(["inspect", "backup", location]).output();
+    assert!(read.expect("started").status.success());
 }

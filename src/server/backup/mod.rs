@@ -7,8 +7,10 @@
 //! The crate `sunstar_backup` has the protocol and the format. Here are the sockets, files and clocks.
 
 mod arguments;
+mod directory;
 mod exporting;
 mod links;
+mod outage;
 mod progress;
 mod reading;
 mod restoring;

@@ -1,13 +1,14 @@
 //! Reading a backup: checks its parts, chooses a cut, and rebuilds the slots at that cut.
 
 use std::fmt::{self, Display};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use sunstar_backup::{Chain, Cut, Identity, Part};
 
-use super::progress::{Ticker, date, size};
+use super::progress::{Ticker, date, note, size};
 use super::spool::{BUCKETS, Spool};
-use super::store::Store;
+use super::store::{LATER, Store};
 use super::summary::describe;
 use crate::base::{SLOT_COUNT, WallTime};
 use crate::kv::SlotContent;
@@ -15,6 +16,9 @@ use crate::server::failure::Failure;
 
 /// Parts that are read at once.
 const READ_AHEAD: u8 = 8;
+
+/// Further back than a cut lies in a backup that follows without trouble.
+const GAP_MIN: Duration = Duration::from_secs(5);
 
 /// Which cut is wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +46,13 @@ fn read_parts(
     let batch = |first: u64| store.get_all(first..count.min(first + u64::from(READ_AHEAD)));
     for (bytes, number) in (0..count).step_by(READ_AHEAD.into()).flat_map(batch).zip(0..) {
         let refuse = |cause| Failure::failed(format!("{cause}; {remedy}"));
-        let bytes = bytes.map_err(refuse)?;
+        let bytes = bytes.map_err(|error| {
+            if error.is_transient {
+                Failure::failed(format!("{}; {LATER}", error.cause))
+            } else {
+                refuse(error.cause)
+            }
+        })?;
         let damaged = |damage| refuse(format!("{} is damaged: {damage}", store.name(number)));
         let part = chain.read(&bytes).map_err(damaged)?;
         if let Some(cut) = &part.cut {
@@ -65,6 +75,8 @@ pub(super) struct Unpacked {
     pub(super) times: Vec<WallTime>,
     /// Bytes read from the store.
     pub(super) bytes: u64,
+    /// Why the cut is not the state at the time that was asked for.
+    pub(super) warning: Option<String>,
     spool: Spool,
 }
 
@@ -88,7 +100,11 @@ impl Unpacked {
                 format!("has no cut {number}; its last is {}", describe(&cut))
             }
             (Some(cut), ..) => {
-                return Ok(Self { identity: chain.identity(), cut, times, bytes, spool });
+                let warning = shortfall(choice, &cut, too_late);
+                if let Some(warning) = &warning {
+                    note(&format!("warning: {warning}"));
+                }
+                return Ok(Self { identity: chain.identity(), cut, times, bytes, warning, spool });
             }
             (None, _, Some(time)) => format!("begins at {}; use an earlier backup", date(time)),
             _ if bytes == 0 => "holds no backup; check the location".to_owned(),
@@ -115,6 +131,19 @@ impl Unpacked {
         }
         Ok(totals)
     }
+}
+
+/// Says so if the backup has nothing of the time that was asked for. `next` is the time of the cut after `cut`.
+fn shortfall(choice: Choice, cut: &Cut, next: Option<WallTime>) -> Option<String> {
+    let Choice::At(asked) = choice else { return None };
+    let behind = Duration::from_micros(asked.0 - cut.time.0);
+    let place = match next {
+        None if !behind.is_zero() => "after the last cut of the backup".to_owned(),
+        Some(next) if behind > GAP_MIN => format!("in a gap of the backup, until {}", date(next)),
+        _ => return None,
+    };
+    let (asked, cut, seconds) = (date(asked), describe(cut), behind.as_secs_f64());
+    Some(format!("{asked} is {place}: using {cut}, which lacks the writes of {seconds:.1} s"))
 }
 
 /// What a cut holds.

@@ -52,7 +52,9 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     let totals = backup.for_each_slot("restoring", |content| target.load(content, &cut, &id))?;
     target.settle(0)?;
     target.client.delete(MARKER).map_err(unfinished)?;
-    Ok(Summary { text: format!("restored {}: {totals}", describe(&cut)), json: totals.json(&cut) })
+    let mut json = totals.json(&cut);
+    json["warning"] = backup.warning.into();
+    Ok(Summary { text: format!("restored {}: {totals}", describe(&cut)), json })
 }
 
 /// The cluster that is restored into.

@@ -14,7 +14,12 @@ use sunstar_backup::{PART_BYTES_MAX, part_name, part_number};
 use tokio::runtime::{Builder, Runtime};
 use url::Url;
 
+use super::directory;
+use super::outage::{Retries, StoreError, is_busy};
 use crate::server::failure::Failure;
+
+/// The remedy for an outage.
+pub(super) const LATER: &str = "run the command again when the store is back";
 
 type Located = (Box<dyn ObjectStore>, Path);
 
@@ -24,7 +29,12 @@ pub(super) struct Store {
     location: String,
     objects: Box<dyn ObjectStore>,
     prefix: Path,
+    /// If it is one.
+    directory: Option<PathBuf>,
     runtime: Runtime,
+    retries: Retries,
+    /// A cut has been written. From then on a directory that fails is waited for too: a share may come back.
+    pub(super) is_established: bool,
 }
 
 impl Store {
@@ -33,58 +43,105 @@ impl Store {
             locate(location).map_err(|cause| Failure::usage(format!("{location}: {cause}")))?;
         let runtime =
             Builder::new_current_thread().enable_all().build().map_err(Failure::failed)?;
-        Ok(Self { location: location.trim_end_matches('/').to_owned(), objects, prefix, runtime })
+        Ok(Self {
+            location: location.trim_end_matches('/').to_owned(),
+            objects,
+            prefix,
+            directory: directory_of(location),
+            runtime,
+            retries: Retries::default(),
+            is_established: false,
+        })
     }
 
-    /// Opens it, and makes a missing directory, which only its owner may read.
-    pub(super) fn create(location: &str) -> Result<Self, Failure> {
+    /// Opens it for writing, and makes a missing directory, which only its owner may read.
+    pub(super) fn create(location: &str, retries: Retries) -> Result<Self, Failure> {
         use std::os::unix::fs::DirBuilderExt;
         if let Some(directory) = directory_of(location) {
             let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory);
-            made.and_then(|()| std::fs::File::open(directory.join(".."))?.sync_all())
+            made.and_then(|()| directory::sync(&directory.join("..")))
                 .map_err(|error| Failure::failed(format!("cannot create {location}: {error}")))?;
         }
-        Self::open(location)
+        Ok(Self { retries, ..Self::open(location)? })
     }
 
     /// One more than the highest part number; 0 if there is no backup.
     pub(super) fn parts(&self) -> Result<u64, Failure> {
-        let listed = self.runtime.block_on(self.objects.list_with_delimiter(Some(&self.prefix)));
-        let listed = listed.map_err(|error| {
-            Failure::failed(format!(
-                "cannot list {self}: {error}; check the location and the credentials"
-            ))
+        let listed = self.retries.run(|| {
+            let listed =
+                self.runtime.block_on(self.objects.list_with_delimiter(Some(&self.prefix)));
+            // This is a command's first request: without an answer, a wrong address is likelier than an outage.
+            listed.map_err(|error| StoreError {
+                cause: format!("cannot list {self}: {error}"),
+                is_transient: is_busy(&error) == Some(true),
+            })
+        });
+        let listed = listed.map_err(|StoreError { cause, is_transient }| {
+            let remedy =
+                if is_transient { LATER } else { "check the location and the credentials" };
+            Failure::failed(format!("{cause}; {remedy}"))
         })?;
         let numbers = listed.objects.iter().filter_map(|it| part_number(it.location.filename()?));
         Ok(numbers.max().map_or(0, |last| last.saturating_add(1)))
     }
 
     /// Reads several parts at once, which hides an object store's latency.
-    pub(super) fn get_all(&self, numbers: Range<u64>) -> Vec<Result<Vec<u8>, String>> {
+    pub(super) fn get_all(&self, numbers: Range<u64>) -> Vec<Result<Vec<u8>, StoreError>> {
         thread::scope(|scope| {
-            let reads: Vec<_> =
-                numbers.map(|number| scope.spawn(move || self.get(number))).collect();
+            let reads: Vec<_> = numbers
+                .map(|number| scope.spawn(move || self.retries.run(|| self.get(number))))
+                .collect();
             reads.into_iter().map(|read| read.join().expect("reading does not panic")).collect()
         })
     }
 
     /// Writes a part that does not exist yet, and reads it back.
-    pub(super) fn put(&self, number: u64, bytes: Vec<u8>) -> Result<(), String> {
-        let (path, name, payload) = (self.path(number), self.name(number), PutPayload::from(bytes));
+    pub(super) fn put(&self, number: u64, bytes: Vec<u8>) -> Result<(), StoreError> {
+        let payload = PutPayload::from(bytes);
+        let stored =
+            self.retries.run(|| self.add(number, &payload).and_then(|()| self.get(number)));
+        let stored = stored.map_err(|error| StoreError {
+            cause: format!(
+                "{}; when the store works, run the command again to continue",
+                error.cause
+            ),
+            ..error
+        })?;
+        if payload.iter().eq([&stored]) {
+            return Ok(());
+        }
+        Err(StoreError::permanent(format!(
+            "{} does not hold what was written; is another backup writing there?",
+            self.name(number)
+        )))
+    }
+
+    /// A part that exists is no error: a retry finds its own first attempt. Reading back tells whose part it is.
+    fn add(&self, number: u64, payload: &PutPayload) -> Result<(), StoreError> {
+        let cause = |error: &dyn Display| format!("cannot write {}: {error}", self.name(number));
+        if let Some(directory) = &self.directory {
+            let bytes = payload.iter().next().expect("it is made of one piece");
+            let added = directory::add(directory, &part_name(number), bytes);
+            let is_transient = self.is_established;
+            return added.map_err(|error| StoreError { cause: cause(&error), is_transient });
+        }
+        let path = self.path(number);
         let put = self.objects.put_opts(&path, payload.clone(), PutMode::Create.into());
         match self.runtime.block_on(put) {
-            // A retry finds its own first attempt. Reading back tells whose part it is.
-            Ok(_) | Err(object_store::Error::AlreadyExists { .. }) => {}
+            Ok(_) | Err(object_store::Error::AlreadyExists { .. }) => Ok(()),
             Err(error) => {
-                return Err(format!(
-                    "cannot write {name}: {error}; run the command again to continue"
-                ));
+                Err(StoreError { cause: cause(&error), is_transient: self.is_transient(&error) })
             }
         }
-        if payload.iter().eq([&self.get(number)?]) {
-            Ok(())
-        } else {
-            Err(format!("{name} does not hold what was written; is another backup writing there?"))
+    }
+
+    fn is_transient(&self, error: &object_store::Error) -> bool {
+        match self.directory {
+            Some(_) => self.is_established,
+            None => {
+                matches!(error, object_store::Error::Generic { .. })
+                    && is_busy(error) != Some(false)
+            }
         }
     }
 
@@ -93,15 +150,19 @@ impl Store {
         format!("{self}/{}", part_name(number))
     }
 
-    fn get(&self, number: u64) -> Result<Vec<u8>, String> {
+    fn get(&self, number: u64) -> Result<Vec<u8>, StoreError> {
         let name = self.name(number);
-        let failed = |error| match error {
-            object_store::Error::NotFound { .. } => format!("{name} is missing"),
-            error => format!("cannot read {name}: {error}"),
+        let failed = |error| StoreError {
+            is_transient: self.is_transient(&error),
+            cause: match error {
+                object_store::Error::NotFound { .. } => format!("{name} is missing"),
+                error => format!("cannot read {name}: {error}"),
+            },
         };
         let object = self.runtime.block_on(self.objects.get(&self.path(number))).map_err(failed)?;
         if object.meta.size > PART_BYTES_MAX {
-            return Err(format!("{name} is damaged: it is larger than any part"));
+            let cause = format!("{name} is damaged: it is larger than any part");
+            return Err(StoreError::permanent(cause));
         }
         self.runtime.block_on(object.bytes()).map(Vec::from).map_err(failed)
     }
@@ -129,7 +190,7 @@ fn locate(location: &str) -> Result<Located, Box<dyn Error>> {
         if !std::fs::metadata(&directory)?.is_dir() {
             return Err("not a directory; name the directory that holds the backup's parts".into());
         }
-        let files = LocalFileSystem::new_with_prefix(directory)?.with_fsync(true);
+        let files = LocalFileSystem::new_with_prefix(directory)?;
         return Ok((Box::new(files), Path::default()));
     }
     let url = Url::parse(location)?;

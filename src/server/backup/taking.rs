@@ -13,6 +13,7 @@ use sunstar_backup::{
 };
 
 use super::links::Links;
+use super::outage::Retries;
 use super::progress::{Ticker, date, note, now, size, sleep_until, wall};
 use super::reading;
 use super::store::Store;
@@ -34,20 +35,21 @@ pub(super) fn take(
     follows: bool,
 ) -> Result<Summary, Failure> {
     let links = Links::new(matches)?;
+    let timeout = Duration::from_secs(*matches.get_one("timeout").expect("it has a default"));
+    let (timeout, is_stopped) = (if follows { Duration::MAX } else { timeout }, Arc::default());
     let mut run = Run {
-        store: Store::create(location)?,
+        store: Store::create(location, Retries { timeout, is_stopped: Arc::clone(&is_stopped) })?,
         links,
         rate: *matches.get_one("max-rate").expect("it has a default"),
         written: 0,
         progressed: now(),
         ticker: Ticker::new(),
-        is_stopped: Arc::default(),
+        is_stopped,
     };
     let mut backup = run.open()?;
     let cut = if follows {
         run.follow(&mut backup)?
     } else {
-        let timeout = Duration::from_secs(*matches.get_one("timeout").expect("it has a default"));
         let cut = run.add_cut(&mut backup, timeout)?;
         backup.finish(&mut run);
         cut
@@ -94,6 +96,7 @@ impl Run {
     fn follow(&mut self, backup: &mut Backup) -> Result<Cut, Failure> {
         let (mut begun, mut written) = (now(), 0);
         let mut cut = self.add_cut(backup, Duration::MAX)?;
+        self.store.is_established = true;
         for signal in [SIGINT, SIGTERM] {
             flag::register_conditional_default(signal, self.is_stopped.clone())
                 .and_then(|_| flag::register(signal, self.is_stopped.clone()))
@@ -154,7 +157,8 @@ impl Host for Run {
 
     fn store(&mut self, number: u64, bytes: Vec<u8>) -> Result<(), BackupError> {
         self.written += bytes.len() as u64;
-        self.store.put(number, bytes).map_err(BackupError::Fatal)
+        // The part is sealed, so no later attempt at a cut could make up for it.
+        self.store.put(number, bytes).map_err(|error| BackupError::Fatal(error.cause))
     }
 
     fn progress(&mut self, progress: Progress) -> Result<(), BackupError> {
