@@ -131,6 +131,12 @@ impl Guard {
         self.users.default_user().accepts(None)
     }
 
+    /// Whether the settings give a password that the default user does not ask for.
+    pub fn ignores_first_password(&self) -> bool {
+        let given = self.policy.first_password;
+        given.is_some() && (self.is_open() || !self.users.default_user().accepts(given))
+    }
+
     /// The name and password under which this node forwards commands.
     pub fn node_credentials(&self) -> (&'static [u8], &[u8]) {
         (NODE_USER, &self.users.node_key.0)

@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use sunstar_base::{ClusterId, ClusterVersion, Micros, NodeId};
 use sunstar_placement::{NodeInfo, ShardMap};
 
-use super::security::{Reloader, Security};
+use super::reloading::Reloader;
+use super::security::Security;
 
 /// What a node is started with. Command line and files are the `server` module's concern.
 #[derive(Clone, Debug)]

@@ -19,6 +19,7 @@ mod config;
 mod data_dir;
 mod disk;
 mod node;
+mod reloading;
 mod ring;
 mod security;
 mod system;
@@ -37,7 +38,8 @@ pub use node::{
     OfflineNode, PreflightError, RecoverQuorumError, RunError, on_hangup, preflight,
     reset_default_user, run,
 };
-pub use security::{Port, Reloader, Security, TlsMode};
+pub use reloading::{Reload, Reloader, Unchanged};
+pub use security::{Port, Security, TlsMode};
 
 // What is said on the administration port.
 pub use sunstar_reactor::{

@@ -1,8 +1,5 @@
 //! The settings that decide who may connect. All of them can change while the node runs.
 
-use std::fmt;
-use std::sync::Arc;
-
 use sunstar_acl::Policy;
 use sunstar_tls::{ClientTls, NodeTls};
 
@@ -45,14 +42,6 @@ pub enum Port {
     Admin,
 }
 
-/// Reads the settings again, on a thread that may block, and leaves them for core 0.
-#[derive(Clone)]
-pub struct Reloader {
-    read: Arc<dyn Fn() -> Result<Security, String> + Send + Sync>,
-    sender: flume::Sender<Security>,
-    receiver: flume::Receiver<Security>,
-}
-
 pub(super) const TLS_REQUIRED: &str = "DENIED this port requires TLS";
 
 impl Default for Security {
@@ -76,38 +65,5 @@ impl Security {
     /// Whether a port takes connections without TLS.
     pub fn accepts_plain(&self, port: Port) -> bool {
         self.tls.is_none() || self.tls_mode != TlsMode::Require || self.plain_ports.contains(&port)
-    }
-}
-
-impl Reloader {
-    /// `read` changes nothing if it fails.
-    pub fn new(read: impl Fn() -> Result<Security, String> + Send + Sync + 'static) -> Self {
-        let (sender, receiver) = flume::unbounded();
-        Self { read: Arc::new(read), sender, receiver }
-    }
-
-    /// Core 0 takes the result at its next tick, and before it answers another question.
-    ///
-    /// # Errors
-    /// Why the settings stay as they are.
-    pub fn reload(&self) -> Result<(), String> {
-        self.sender.send((self.read)()?).expect("this holds a receiver");
-        Ok(())
-    }
-
-    pub(super) fn poll(&self) -> Option<Security> {
-        self.receiver.try_iter().last()
-    }
-}
-
-impl Default for Reloader {
-    fn default() -> Self {
-        Self::new(|| Err("this node has no settings to read".to_owned()))
-    }
-}
-
-impl fmt::Debug for Reloader {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Reloader")
     }
 }

@@ -9,8 +9,10 @@ use rustls::pki_types::ServerName;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
+use crate::crypto::provider;
 use crate::error::{TlsError, refused};
-use crate::pem::{authorities, identity, provider};
+use crate::pem::{authorities, identity};
+use crate::trust::{Authorities, Party, Trust};
 use crate::tunnel::Tunnel;
 
 /// Whom a client trusts, and its own certificate if it has one. Cheap to clone.
@@ -20,36 +22,35 @@ pub struct ClientTls(Arc<ClientConfig>);
 impl ClientTls {
     /// Trusts the authorities in the PEM file `ca`. `own` names a certificate's file and its key's.
     ///
+    /// The file may also hold the server's own certificate. If that has no `subjectAltName`, it is good for any host.
+    ///
     /// # Errors
     /// If a file cannot be used.
     pub fn from_files(ca: &Path, own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
-        Self::trusting(authorities(&[ca])?, own)
+        Self::trusting(Trust::new(authorities(&[ca])?, Party::Any), own)
     }
 
-    /// The same, trusting the system's authorities.
+    /// The same, but a server that shows one of the certificates in `ca` is accepted whatever hosts that names.
+    ///
+    /// # Errors
+    /// If a file cannot be used.
+    pub fn pinning(ca: &Path, own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
+        Self::trusting(Trust::new(authorities(&[ca])?, Party::Pinned), own)
+    }
+
+    /// Trusts the system's authorities.
     ///
     /// # Errors
     /// If a file of `own` cannot be used.
     pub fn from_system(own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        Self::trusting(Arc::new(roots), own)
+        let authorities = Arc::new(Authorities { roots, listed: Vec::new() });
+        Self::trusting(Trust::new(authorities, Party::Any), own)
     }
 
-    fn trusting(roots: Arc<RootCertStore>, own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
-        Ok(Self::new(roots, own.map(|(chain, key)| identity(chain, key)).transpose()?))
-    }
-
-    pub(crate) fn new(roots: Arc<RootCertStore>, own: Option<Arc<CertifiedKey>>) -> Self {
-        let builder =
-            ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
-        let builder = builder.expect("ring has both versions").with_root_certificates(roots);
-        let mut config = match own {
-            Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
-            None => builder.with_no_client_auth(),
-        };
-        config.resumption = Resumption::disabled();
-        config.into()
+    fn trusting(trust: Arc<Trust>, own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
+        Ok(config(trust, own.map(|(chain, key)| identity(chain, key)).transpose()?).into())
     }
 
     /// Begins a session with the server at `address` (`host:port`), whose certificate must name that host.
@@ -73,6 +74,19 @@ impl fmt::Debug for ClientTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("ClientTls")
     }
+}
+
+pub(crate) fn config(trust: Arc<Trust>, own: Option<Arc<CertifiedKey>>) -> ClientConfig {
+    let builder =
+        ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+    let builder = builder.expect("ring has both versions");
+    let builder = builder.dangerous().with_custom_certificate_verifier(trust);
+    let mut config = match own {
+        Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
+        None => builder.with_no_client_auth(),
+    };
+    config.resumption = Resumption::disabled();
+    config
 }
 
 /// The host of `host:port` or of a host alone, without the brackets of IPv6.

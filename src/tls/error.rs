@@ -2,8 +2,10 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use rustls::{AlertDescription as Alert, CertificateError as Certificate, Error};
+use rustls::pki_types::ServerName;
+use rustls::{AlertDescription as Alert, CertificateError as Certificate, Error, OtherError};
 
 /// A file of certificates or keys cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -22,6 +24,71 @@ impl TlsError {
 
     pub(crate) fn at(path: &Path) -> impl Fn(Error) -> Self {
         move |error| Self::new(path, describe(&error))
+    }
+}
+
+/// What is wrong with a certificate, where rustls has no name for it. Each text ends before a command.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error(
+        "the node's certificate has no subjectAltName, and this node's has: set tls.lenient_peers, or make one with"
+    )]
+    NoAlternativeNames,
+    #[error(
+        "the node's certificate is for servers only, and this node's is not: set tls.lenient_peers, or make one with"
+    )]
+    NodeForServersOnly,
+    #[error(
+        "the client's certificate is for servers only (its extendedKeyUsage lacks clientAuth): make one with"
+    )]
+    ClientForServersOnly,
+    #[error(
+        "it is for servers only (its extendedKeyUsage lacks clientAuth), but tls.client_ca_file asks nodes for client \
+         certificates too: keep it for clients, and make one for tls.peer_cert_file with"
+    )]
+    CannotForward,
+    #[error(
+        "the key is not RSA of 2048 to 4096 bits, Ed25519, or on the named curve P-256, P-384 or P-521: make a new key \
+         and certificate with"
+    )]
+    Key,
+    #[error(
+        "the certificate is signed with an algorithm that is unsafe, as SHA-1 and MD5 are, or unknown: have it signed \
+         with SHA-256, SHA-384 or SHA-512 and an RSA, Ed25519 or NIST key, as by"
+    )]
+    Algorithm,
+    #[error(
+        "an intermediate certificate is not marked as an authority (X.509 v3 with basicConstraints=CA:TRUE): add it to \
+         the CA file, or have the authority itself sign, with"
+    )]
+    Intermediate,
+    #[error("the certificate is invalid ({0:?}): make a new one with")]
+    Other(webpki::Error),
+}
+
+impl From<Refusal> for Error {
+    fn from(refusal: Refusal) -> Self {
+        Certificate::Other(OtherError(Arc::new(refusal))).into()
+    }
+}
+
+/// rustls chooses its alert by the error, and keeps its own translation private.
+pub(crate) fn from_webpki(error: webpki::Error) -> Error {
+    use webpki::Error as Found;
+    match error {
+        Found::CertExpired { time, not_after } => {
+            Certificate::ExpiredContext { time, not_after }.into()
+        }
+        Found::CertNotValidYet { time, not_before } => {
+            Certificate::NotValidYetContext { time, not_before }.into()
+        }
+        Found::UnknownIssuer => Certificate::UnknownIssuer.into(),
+        Found::InvalidSignatureForPublicKey => Certificate::BadSignature.into(),
+        Found::RequiredEkuNotFoundContext(_) => Certificate::InvalidPurpose.into(),
+        Found::UnsupportedSignatureAlgorithmContext(_)
+        | Found::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => Refusal::Algorithm.into(),
+        Found::EndEntityUsedAsCa => Refusal::Intermediate.into(),
+        other => Refusal::Other(other).into(),
     }
 }
 
@@ -47,7 +114,7 @@ pub(crate) fn broken(error: &Error) -> io::Error {
 
 fn describe(error: &Error) -> String {
     match error {
-        Error::InvalidCertificate(cause) => format!("{cause}: {}", remedy(cause)),
+        Error::InvalidCertificate(cause) => with_remedy(cause),
         Error::InconsistentKeys(_) => "the private key does not match the certificate".to_owned(),
         Error::NoCertificatesPresented | Error::AlertReceived(Alert::CertificateRequired) => {
             "a client certificate is required, and none was given".to_owned()
@@ -58,21 +125,42 @@ fn describe(error: &Error) -> String {
     }
 }
 
-const fn remedy(cause: &Certificate) -> &'static str {
-    match cause {
-        Certificate::Expired | Certificate::ExpiredContext { .. } => "renew it",
-        Certificate::NotValidYet | Certificate::NotValidYetContext { .. } => "check the clocks",
-        Certificate::UnknownIssuer | Certificate::BadSignature => {
-            "no authority in the CA file has signed the certificate, or an intermediate one is missing"
+fn with_remedy(cause: &Certificate) -> String {
+    let any = command("DNS:HOST");
+    let remedy = match cause {
+        Certificate::Other(OtherError(other)) if other.is::<Refusal>() => {
+            return format!("{other} {any}");
         }
-        Certificate::NotValidForName | Certificate::NotValidForNameContext { .. } => {
-            "add the host to its subjectAltName"
+        Certificate::Expired | Certificate::ExpiredContext { .. } => "renew it".to_owned(),
+        Certificate::NotValidYet | Certificate::NotValidYetContext { .. } => {
+            "check the clocks".to_owned()
         }
-        Certificate::InvalidPurpose | Certificate::InvalidPurposeContext { .. } => {
-            "a node's extendedKeyUsage needs serverAuth and clientAuth"
+        Certificate::UnknownIssuer => {
+            "no authority in the CA file has signed the certificate, or an intermediate one is missing; \
+             a self-signed certificate belongs in the CA file itself"
+                .to_owned()
         }
-        _ => {
-            "the certificate must be X.509 v3, with a subjectAltName and basicConstraints=CA:FALSE"
+        Certificate::BadSignature => format!(
+            "no authority in the CA file has signed the certificate, or an RSA key has fewer than 2048 bits: \
+             make one with {any}"
+        ),
+        Certificate::NotValidForNameContext { expected, .. } => {
+            let kind = if matches!(expected, ServerName::IpAddress(_)) { "IP" } else { "DNS" };
+            let named = command(&format!("{kind}:{}", expected.to_str()));
+            format!("use a host that it names, or add the host to its subjectAltName with {named}")
         }
-    }
+        Certificate::InvalidPurpose | Certificate::InvalidPurposeContext { .. } => format!(
+            "its extendedKeyUsage needs serverAuth for a server and clientAuth for a client: make one for both with {any}"
+        ),
+        _ => format!("make a new certificate with {any}"),
+    };
+    format!("{cause}: {remedy}")
+}
+
+/// Makes a certificate that is good for a node, a server and a client.
+fn command(name: &str) -> String {
+    format!(
+        "`openssl req -x509 -newkey ec -pkeyopt group:P-256 -noenc -days 365 -subj /CN=node -CA ca.crt -CAkey ca.key \
+         -addext basicConstraints=CA:FALSE -addext subjectAltName={name} -keyout node.key -out node.crt`"
+    )
 }

@@ -5,15 +5,18 @@
 //! resumed session would skip the check against certificates that were reloaded since.
 
 mod client;
+mod crypto;
 mod error;
+mod leaf;
 mod node;
 mod pem;
 #[cfg(test)]
 mod tests;
+mod trust;
 mod tunnel;
 
 pub use client::{ClientTls, host_of};
+pub use crypto::provider;
 pub use error::{TlsError, explain};
-pub use node::{NodeFiles, NodeTls};
-pub use pem::provider;
+pub use node::{Audience, NodeFiles, NodeTls};
 pub use tunnel::{HANDSHAKE_BYTE, Stream, Tunnel};

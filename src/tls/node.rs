@@ -1,21 +1,30 @@
-//! A node's certificate, with which it both accepts and connects.
+//! A node's certificates: one for clients and one for other nodes, which may be the same.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::server::{
+    ClientHello, NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier,
+};
+use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, Error, RootCertStore, ServerConfig, ServerConnection};
+use webpki::KeyUsage;
 
-use crate::client::{ClientTls, name_of};
-use crate::error::TlsError;
-use crate::pem::{authorities, identity, provider};
+use crate::client::{self, ClientTls, name_of};
+use crate::crypto::provider;
+use crate::error::{Refusal, TlsError};
+use crate::leaf::Leaf;
+use crate::pem::{authorities, identity};
+use crate::trust::{Party, Trust, is_of_purpose};
 use crate::tunnel::Tunnel;
+
+/// Nodes call each other's client and administration ports too. They offer this protocol (ALPN) to be shown the
+/// certificate for nodes. It proves nothing, and is never agreed on.
+const NODE_PROTOCOL: &[u8] = b"sunstar-node";
 
 /// A node's PEM files.
 #[derive(Clone, Debug)]
@@ -24,45 +33,88 @@ pub struct NodeFiles {
     pub certificate: PathBuf,
     /// Its private key.
     pub key: PathBuf,
+    /// The certificate and key that other nodes are shown instead.
+    pub for_nodes: Option<(PathBuf, PathBuf)>,
     /// The authorities that sign nodes.
     pub ca: PathBuf,
     /// The authorities that sign clients, if clients need certificates.
     pub client_ca: Option<PathBuf>,
 }
 
-/// A node's checked certificate. Cheap to clone.
+/// Who reaches a node, and at which addresses.
+#[derive(Clone, Debug, Default)]
+pub struct Audience {
+    /// Where other nodes reach it.
+    pub node_addresses: Vec<String>,
+    /// Where clients reach it.
+    pub client_addresses: Vec<String>,
+    /// Its settings name no other node.
+    pub is_alone: bool,
+    /// Other nodes may have [unusual](NodeTls::is_unusual) certificates, even if this one has not.
+    pub is_lenient: bool,
+}
+
+/// A node's checked certificates. Cheap to clone.
 #[derive(Clone)]
 pub struct NodeTls {
     for_nodes: Arc<ServerConfig>,
     for_clients: Arc<ServerConfig>,
     /// For connections to other nodes.
     pub outgoing: ClientTls,
-    /// When the first certificate of the chain expires, in Unix seconds.
+    /// When the first of its certificates expires, in Unix seconds.
     pub expires_at: u64,
+    /// The certificate for nodes is for servers only, or has no `subjectAltName`. This node then accepts the like.
+    pub is_unusual: bool,
+    /// Why some clients will refuse the certificate.
+    pub warning: Option<Arc<TlsError>>,
+}
+
+impl NodeFiles {
+    /// All of them.
+    pub fn paths(&self) -> impl Iterator<Item = &PathBuf> {
+        let for_nodes = self.for_nodes.iter().flat_map(|(certificate, key)| [certificate, key]);
+        [&self.certificate, &self.key, &self.ca].into_iter().chain(for_nodes).chain(&self.client_ca)
+    }
 }
 
 impl NodeTls {
-    /// Reads the files, and checks the certificate as others will when they reach the node at `addresses`.
+    /// Reads the files, and checks the certificates as `audience` will.
     ///
     /// # Errors
-    /// If a file cannot be used, or others would refuse the certificate.
-    pub fn load(files: &NodeFiles, addresses: &[String]) -> Result<Self, TlsError> {
-        let own = identity(&files.certificate, &files.key)?;
-        let roots = authorities(&[&files.ca])?;
-        let of_nodes = verifier(roots.clone());
-        check(&own.cert, (&roots, &*of_nodes), addresses)
+    /// If a file cannot be used, or others would refuse a certificate.
+    pub fn load(files: &NodeFiles, audience: &Audience) -> Result<Self, TlsError> {
+        let public = identity(&files.certificate, &files.key)?;
+        let (own, own_path) = match &files.for_nodes {
+            Some((certificate, key)) => (identity(certificate, key)?, certificate),
+            None => (public.clone(), &files.certificate),
+        };
+        let of_nodes = authorities(&[&files.ca])?;
+        let form = Form::check(&own.cert, &of_nodes.roots).map_err(TlsError::at(own_path))?;
+        if form.is_for_servers_only && files.client_ca.is_some() && !audience.is_alone {
+            return Err(TlsError::at(own_path)(Refusal::CannotForward.into()));
+        }
+        let warning = check_names(files, audience, [&own, &public], form.is_unusual)?;
+        let public_until = Leaf::of_client(&public.cert[0])
+            .and_then(|leaf| leaf.verify_dates(UnixTime::now()))
             .map_err(TlsError::at(&files.certificate))?;
+
+        let is_lenient = audience.is_lenient || form.is_unusual;
+        let nodes = Trust::new(of_nodes, if is_lenient { Party::LenientNode } else { Party::Node });
         // Nodes are each other's clients when they forward commands.
-        let with_nodes = |path: &Path| authorities(&[path, &files.ca]).map(verifier);
-        let of_clients = files.client_ca.as_deref().map(with_nodes).transpose()?;
+        let clients: Arc<dyn ClientCertVerifier> = match &files.client_ca {
+            Some(path) => Trust::new(authorities(&[path, &files.ca])?, Party::Any),
+            None => WebPkiClientVerifier::no_client_auth(),
+        };
+        let mut outgoing = client::config(nodes.clone(), Some(own.clone()));
+        // A proxy before an administration port refuses a client with which it shares no protocol.
+        outgoing.alpn_protocols = vec![NODE_PROTOCOL.to_vec(), b"http/1.1".to_vec()];
         Ok(Self {
-            expires_at: expiry(&own.cert, &*of_nodes),
-            for_nodes: server(&own, of_nodes),
-            for_clients: server(
-                &own,
-                of_clients.unwrap_or_else(WebPkiClientVerifier::no_client_auth),
-            ),
-            outgoing: ClientTls::new(roots, Some(own)),
+            for_nodes: server(Choice { for_nodes: own.clone(), for_others: own.clone() }, nodes),
+            for_clients: server(Choice { for_nodes: own, for_others: public }, clients),
+            outgoing: outgoing.into(),
+            expires_at: form.expires_at.min(public_until).as_secs(),
+            is_unusual: form.is_unusual,
+            warning: warning.map(Arc::new),
         })
     }
 
@@ -83,48 +135,86 @@ impl fmt::Debug for NodeTls {
     }
 }
 
+/// What the check of the certificate for nodes has found.
+struct Form {
+    is_for_servers_only: bool,
+    is_unusual: bool,
+    expires_at: UnixTime,
+}
+
+impl Form {
+    fn check(chain: &[CertificateDer<'_>], roots: &RootCertStore) -> Result<Self, Error> {
+        let (leaf, now) = (Leaf::of_host(&chain[0])?, UnixTime::now());
+        let verify = |usage, at| leaf.verify((&chain[1..], roots), usage, at);
+        verify(KeyUsage::server_auth(), now)?;
+        let is_for_servers_only = match verify(KeyUsage::client_auth(), now) {
+            Err(error) if is_of_purpose(&error) => true,
+            verified => verified.map(|()| false)?,
+        };
+        // Only the verifier knows which certificates of the file are on the path. It names their dates in its errors.
+        let mut expires_at = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
+        while let Err(Error::InvalidCertificate(CertificateError::ExpiredContext {
+            not_after,
+            ..
+        })) = verify(KeyUsage::server_auth(), expires_at)
+        {
+            expires_at = not_after;
+        }
+        let is_unusual = is_for_servers_only || !leaf.has_alternative_names;
+        Ok(Self { is_for_servers_only, is_unusual, expires_at })
+    }
+}
+
+/// A missing name is an error in a certificate that was made for a node. In one that was made for Redis clients it is
+/// a warning: public authorities name no inner addresses, and many Redis clients check no name.
+fn check_names(
+    files: &NodeFiles,
+    audience: &Audience,
+    [own, public]: [&CertifiedKey; 2],
+    is_unusual: bool,
+) -> Result<Option<TlsError>, TlsError> {
+    let check = |identity: &CertifiedKey, path: &Path, addresses: &[String]| {
+        let leaf = Leaf::of_host(&identity.cert[0]).map_err(TlsError::at(path))?;
+        let named = addresses.iter().try_for_each(|it| leaf.verify_name(&name_of(it)?));
+        named.map_err(TlsError::at(path))
+    };
+    let own_path = files.for_nodes.as_ref().map_or(&files.certificate, |it| &it.0);
+    if !(audience.is_alone && is_unusual) {
+        check(own, own_path, &audience.node_addresses)?;
+    }
+    let for_clients = check(public, &files.certificate, &audience.client_addresses);
+    if files.for_nodes.is_some() || is_unusual {
+        return Ok(for_clients.err());
+    }
+    for_clients.map(|()| None)
+}
+
+/// The certificates of one port.
+#[derive(Debug)]
+struct Choice {
+    for_nodes: Arc<CertifiedKey>,
+    for_others: Arc<CertifiedKey>,
+}
+
+impl ResolvesServerCert for Choice {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let is_node = hello.alpn().into_iter().flatten().any(|it| it == NODE_PROTOCOL);
+        Some(if is_node { &self.for_nodes } else { &self.for_others }.clone())
+    }
+}
+
 fn accept(config: &Arc<ServerConfig>) -> Tunnel {
     Tunnel::new(
         ServerConnection::new(config.clone()).expect("the fragment size is the default").into(),
     )
 }
 
-fn verifier(roots: Arc<RootCertStore>) -> Arc<dyn ClientCertVerifier> {
-    WebPkiClientVerifier::builder_with_provider(roots, provider())
-        .build()
-        .expect("there is an authority")
-}
-
-fn server(own: &Arc<CertifiedKey>, clients: Arc<dyn ClientCertVerifier>) -> Arc<ServerConfig> {
+fn server(own: Choice, clients: Arc<dyn ClientCertVerifier>) -> Arc<ServerConfig> {
     let builder =
         ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let builder = builder.expect("ring has both versions").with_client_cert_verifier(clients);
-    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own.clone())));
+    let mut config = builder.with_cert_resolver(Arc::new(own));
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Arc::new(config)
-}
-
-fn check(
-    chain: &[CertificateDer<'_>],
-    (roots, of_nodes): (&RootCertStore, &dyn ClientCertVerifier),
-    addresses: &[String],
-) -> Result<(), Error> {
-    let (leaf, now) = (ParsedCertificate::try_from(&chain[0])?, UnixTime::now());
-    let algorithms = provider().signature_verification_algorithms.all;
-    verify_server_cert_signed_by_trust_anchor(&leaf, roots, &chain[1..], now, algorithms)?;
-    of_nodes.verify_client_cert(&chain[0], &chain[1..], now)?;
-    addresses.iter().try_for_each(|address| verify_server_name(&leaf, &name_of(address)?))
-}
-
-/// The verifier names an expiry date only in its error, so it is asked about the far future. That saves an X.509 parser.
-fn expiry(chain: &[CertificateDer<'_>], verifier: &dyn ClientCertVerifier) -> u64 {
-    let mut at = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
-    while let Err(Error::InvalidCertificate(CertificateError::ExpiredContext {
-        not_after, ..
-    })) = verifier.verify_client_cert(&chain[0], &chain[1..], at)
-    {
-        at = not_after;
-    }
-    at.as_secs()
 }

@@ -5,25 +5,19 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
-use rustls::RootCertStore;
-use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
+use rustls::{InconsistentKeys, RootCertStore};
 
-use crate::error::TlsError;
+use crate::crypto::provider;
+use crate::error::{Refusal, TlsError};
+use crate::leaf::Leaf;
+use crate::trust::Authorities;
 
 /// Twenty times a system's bundle of authorities.
 const FILE_MAX: u64 = 4 << 20;
-
-/// The cryptography behind all of Sunstar's TLS.
-#[expect(
-    deprecated,
-    reason = "for lack of post-quantum key exchange; the other provider is a large C build"
-)]
-pub fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
-}
 
 /// A chain, leaf first, with its key. Both may be in one file.
 pub(crate) fn identity(chain: &Path, key: &Path) -> Result<Arc<CertifiedKey>, TlsError> {
@@ -31,25 +25,31 @@ pub(crate) fn identity(chain: &Path, key: &Path) -> Result<Arc<CertifiedKey>, Tl
     let secret = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(|_| {
         TlsError::new(
             key,
-            "it holds no unencrypted private key in PEM: convert it with `openssl pkey`",
+            "it holds no unencrypted private key in PEM: convert it with \
+             `openssl pkey -in FILE -out key.pem`, or `openssl pkcs12 -in FILE -noenc -out key.pem`",
         )
     })?;
-    CertifiedKey::from_der(certificates, secret, &provider()).map(Arc::new).map_err(|error| {
-        let is_of_chain = matches!(error, rustls::Error::InvalidCertificate(_));
-        TlsError::at(if is_of_chain { chain } else { key })(error)
-    })
+    let signer = provider().key_provider.load_private_key(secret);
+    let signer = signer.map_err(|_| TlsError::at(key)(Refusal::Key.into()))?;
+    let public = Leaf::of_client(&certificates[0])
+        .and_then(|leaf| Ok(ParsedCertificate::try_from(&leaf.standard)?.subject_public_key_info()))
+        .map_err(TlsError::at(chain))?;
+    if signer.public_key() != Some(public) {
+        return Err(TlsError::at(key)(InconsistentKeys::KeyMismatch.into()));
+    }
+    Ok(Arc::new(CertifiedKey::new(certificates, signer)))
 }
 
 /// At least one authority.
-pub(crate) fn authorities(paths: &[&Path]) -> Result<Arc<RootCertStore>, TlsError> {
-    let mut store = RootCertStore::empty();
+pub(crate) fn authorities(paths: &[&Path]) -> Result<Arc<Authorities>, TlsError> {
+    let (mut roots, mut listed) = (RootCertStore::empty(), Vec::new());
     for path in paths {
-        certificates(path)?
-            .into_iter()
-            .try_for_each(|it| store.add(it))
-            .map_err(TlsError::at(path))?;
+        for certificate in certificates(path)? {
+            roots.add(certificate.clone()).map_err(TlsError::at(path))?;
+            listed.push(certificate);
+        }
     }
-    Ok(Arc::new(store))
+    Ok(Arc::new(Authorities { roots, listed }))
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
@@ -57,7 +57,8 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     found.ok().filter(|found| !found.is_empty()).ok_or_else(|| {
         TlsError::new(
             path,
-            "it holds no certificate in PEM, or a damaged one: check it with `openssl x509`",
+            "it holds no certificate in PEM, or a damaged one: check it with \
+             `openssl x509 -in FILE`, which also converts DER",
         )
     })
 }

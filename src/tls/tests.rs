@@ -15,14 +15,18 @@ use sunstar_test_authority::Authority;
 
 use super::*;
 
+mod forms;
+
 fn load(certificate: &Path, key: &Path, ca: &Authority) -> Result<NodeTls, TlsError> {
     let files = NodeFiles {
         certificate: certificate.into(),
         key: key.into(),
+        for_nodes: None,
         ca: ca.file.clone(),
         client_ca: None,
     };
-    NodeTls::load(&files, &["a.example:1".to_owned(), "[::1]:2".to_owned()])
+    let node_addresses = vec!["a.example:1".to_owned(), "[::1]:2".to_owned()];
+    NodeTls::load(&files, &Audience { node_addresses, ..Audience::default() })
 }
 
 const HOSTS: &[&str] = &["a.example", "::1"];
@@ -130,7 +134,7 @@ fn pair(version: &'static SupportedProtocolVersion) -> [Tunnel; 2] {
     let client = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[version])
         .unwrap()
-        .with_root_certificates(pem::authorities(&[&ca.file]).unwrap())
+        .with_root_certificates(pem::authorities(&[&ca.file]).unwrap().roots.clone())
         .with_no_client_auth();
     let server = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

@@ -5,12 +5,11 @@
 
 use std::io::{self, BufRead, Read, Write};
 
-use rustls::client::verify_server_name;
-use rustls::server::ParsedCertificate;
 use rustls::{Connection, Error, StreamOwned, SupportedCipherSuite};
 
 use crate::client::name_of;
 use crate::error::{broken, refused};
+use crate::leaf::Leaf;
 
 /// The first byte of every TLS connection. No plain one begins so: commands and HTTP are text, and the length of a
 /// greeting's frame is a multiple of four.
@@ -128,9 +127,7 @@ impl Tunnel {
             .peer_certificates()
             .and_then(<[_]>::first)
             .ok_or(Error::NoCertificatesPresented);
-        let checked = leaf.and_then(|leaf| {
-            verify_server_name(&ParsedCertificate::try_from(leaf)?, &name_of(address)?)
-        });
+        let checked = leaf.and_then(|leaf| Leaf::of_host(leaf)?.verify_name(&name_of(address)?));
         checked.map_err(|error| refused(&error))
     }
 

@@ -8,6 +8,27 @@ use rcgen::{
     date_time_ymd,
 };
 
+/// The [forms](form) that a node at 127.0.0.1 serves on every port.
+pub const SERVED_FORMS: [&str; 11] = [
+    "usual",
+    "servers-only",
+    "public-p384-sha512",
+    "self-signed",
+    "marked-as-authority",
+    "version-1",
+    "common-name",
+    "p256-sha512",
+    "p521",
+    "p521-sha384",
+    "p521-sha512",
+];
+
+/// Two files that `forms/make.sh` has made with OpenSSL: a certificate with its key, and its authority.
+pub fn form(name: &str) -> (PathBuf, PathBuf) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("forms").join(name);
+    (path.with_extension("pem"), path.with_extension("ca.pem"))
+}
+
 /// An authority with a new key.
 pub struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,

@@ -9,6 +9,7 @@ use sunstar_reactor::{GroupReason, GroupRefusal};
 use super::call::Call;
 use super::http::{Answer, SILENT, json, respond, text};
 use super::query::{Query, query};
+use crate::reloading::Unchanged;
 
 /// The body of `POST /users`.
 #[derive(Serialize, Deserialize)]
@@ -59,12 +60,17 @@ pub(super) async fn reload(&Call { inbox, .. }: &Call<'_>) -> Answer {
     let Some(reloader) = query(inbox, Query::Reloader).await else {
         return text(StatusCode::SERVICE_UNAVAILABLE, SILENT);
     };
-    if let Err(cause) = reloader.reload() {
-        return refuse(GroupReason::Invalid, &cause, "nothing was changed");
+    let mut unchanged = match reloader.reload() {
+        Ok(unchanged) => unchanged,
+        Err(cause) => return refuse(GroupReason::Invalid, &cause, "nothing was changed"),
+    };
+    if query(inbox, Query::IgnoresPassword).await == Some(true) {
+        unchanged.push(Unchanged::password());
     }
     // Each core answers this after it has taken the settings.
     let report = query(inbox, |asker| Query::Status { with_hash: false, asker }).await;
-    json(StatusCode::OK, report.map(|report| json!({ "node": report.node })).as_ref())
+    let answer = report.map(|report| json!({ "node": report.node, "unchanged": unchanged }));
+    json(StatusCode::OK, answer.as_ref())
 }
 
 fn refuse(reason: GroupReason, message: &str, remedy: &str) -> Answer {

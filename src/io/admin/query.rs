@@ -12,7 +12,7 @@ use sunstar_reactor::{AdminOutcome, GroupOperation, PlacementOperation};
 use super::rights::{Admission, Denied};
 use super::timeout::within;
 use crate::data_dir::KeptMap;
-use crate::security::Reloader;
+use crate::reloading::Reloader;
 use crate::system::Mailbox;
 
 /// How long the cores, or another node, may take to answer.
@@ -32,6 +32,8 @@ pub(crate) enum Query {
         asker: Asker<EditAnswer>,
     },
     Reloader(Asker<Reloader>),
+    /// Whether the settings give a password that the default user does not have.
+    IgnoresPassword(Asker<bool>),
     /// To be counted.
     HandshakeFailed,
     Status {

@@ -42,6 +42,9 @@ impl Core {
                 self.edit_users(EditAsker::Admin(asker), (author, edit));
             }
             Query::Reloader(asker) => asker.answer(self.node.config.reloader.clone()),
+            Query::IgnoresPassword(asker) => {
+                asker.answer(self.auth.guard.borrow().ignores_first_password());
+            }
             Query::HandshakeFailed => self.auth.handshakes.failed += 1,
             Query::Status { with_hash, asker } => {
                 let ticket = self.questions().reports.issue((asker, Vec::new()));

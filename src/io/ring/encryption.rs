@@ -18,6 +18,7 @@ use super::core::Core;
 use super::letter::Letter;
 use super::role::{CloseReason, Role};
 use super::sockets::Token;
+use crate::reloading::Unchanged;
 use crate::security::{Port, Security, TLS_REQUIRED};
 
 /// Handshakes that may read in one turn. Each can cost a signature, and the others wait for the next turn.
@@ -79,7 +80,12 @@ impl Core {
     pub(super) fn take_reload(&mut self) {
         if let Some(security) = self.node.config.reloader.poll().map(Arc::new) {
             self.mesh.broadcast(|| Letter::Security(security.clone()));
+            let before = self.auth.security.policy.first_password;
             self.adopt_security(security);
+            let is_ignored = self.auth.guard.borrow().ignores_first_password();
+            if is_ignored && self.auth.security.policy.first_password != before {
+                Unchanged::password().log();
+            }
         }
     }
 

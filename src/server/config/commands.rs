@@ -42,7 +42,10 @@ pub(crate) fn check(file: Option<PathBuf>, matches: &ArgMatches) -> Result<ExitC
     add_environment(&mut Layers::new());
     let path = path.display();
     let config = Config::read(&layers, &Machine::look())?;
-    config.load_security().map_err(Failure::usage)?;
+    let (security, _) = config.load_security().map_err(Failure::usage)?;
+    if let Some(warning) = security.tls.and_then(|tls| tls.warning) {
+        eprintln!("warning: clients that check names will refuse {warning}");
+    }
     let node = config.settings.node.node;
     match config.membership {
         Membership::First(first) => {

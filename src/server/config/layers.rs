@@ -54,6 +54,8 @@ pub(crate) struct Given {
 pub(crate) struct Layers {
     /// By position in `SETTINGS`; the strongest layer so far. Only `add_*` write here.
     given: Vec<Option<Given>>,
+    /// By the same position: what the file says, also where a stronger layer overrides it.
+    in_file: Vec<Option<String>>,
 }
 
 /// A configuration that cannot be used.
@@ -108,7 +110,7 @@ impl From<ConfigError> for Failure {
 impl Layers {
     /// Nobody has said anything.
     pub(crate) fn new() -> Self {
-        Self { given: vec![None; SETTINGS.len()] }
+        Self { given: vec![None; SETTINGS.len()], in_file: vec![None; SETTINGS.len()] }
     }
 
     /// The groups that the data directory at `path` was first started with: the default of their number
@@ -142,6 +144,7 @@ impl Layers {
                     cause: "write a text, a whole number, true or false, or a list of texts"
                         .to_owned(),
                 })?;
+                self.in_file[found] = Some(text.clone());
                 self.given[found] = Some(Given { text, origin: Origin::File(path.to_owned()) });
             }
         }
@@ -201,6 +204,15 @@ impl Layers {
     pub(crate) fn changes(&self, newer: &Self) -> impl Iterator<Item = &'static Setting> {
         SETTINGS.iter().filter(move |&&Setting { name, .. }| {
             (self.is_set(name) || newer.is_set(name)) && self.get(name).text != newer.get(name).text
+        })
+    }
+
+    /// The settings that were edited in the file of `newer` to no effect, each with the layer that overrides it.
+    pub(crate) fn overridden(&self, newer: &Self) -> impl Iterator<Item = (&'static str, Origin)> {
+        let files = self.in_file.iter().zip(&newer.in_file);
+        SETTINGS.iter().zip(files).filter_map(|(setting, (before, now))| {
+            let Given { text, origin } = newer.get(setting.name);
+            (before != now && *now.as_ref()? != text).then_some((setting.name, origin))
         })
     }
 }

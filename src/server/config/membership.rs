@@ -97,6 +97,11 @@ impl Membership {
         };
         own.map_or_else(Vec::new, |own| vec![own.client_address.clone(), own.peer_address.clone()])
     }
+
+    /// Whether the settings name no other node. Others may have joined since.
+    pub(crate) fn is_alone(&self) -> bool {
+        matches!(self, Self::First(first) if first.nodes.len() == 1)
+    }
 }
 
 /// `here`: this node, where it listens.

@@ -34,6 +34,7 @@ use crate::base::ClusterId;
 use crate::client::Access;
 use crate::io::{KeptMap, NodeConfig, RespConfig, RespDoor, Security};
 use crate::placement::ShardMap;
+use crate::tls::NodeTls;
 
 /// A node's settings, checked.
 #[derive(Clone, Debug)]
@@ -95,6 +96,11 @@ impl Config {
     /// before it runs.
     pub(crate) fn load_security(&self) -> Result<(Security, Access), String> {
         security::load(&self.settings, &self.membership)
+    }
+
+    /// Reads and checks the certificates alone.
+    pub(crate) fn load_tls(&self) -> Result<Option<NodeTls>, String> {
+        security::load_tls(&self.settings, &self.membership)
     }
 
     /// What `io` needs to know of the node. The data directory of a node that joined says to which cluster it belongs.

@@ -1,6 +1,7 @@
 //! The settings under `[tls]` and `[security]`: whether they fit together, and the files that they name.
 
 use std::net::IpAddr;
+use std::path::PathBuf;
 
 use super::layers::{ConfigError, Layers};
 use super::membership::Membership;
@@ -9,17 +10,21 @@ use crate::acl::Digest;
 use crate::client::Access;
 use crate::io::{Security, TlsMode};
 use crate::load::access::{USER_VARIABLE, access_as, read_password};
-use crate::tls::{NodeFiles, NodeTls, host_of};
+use crate::tls::{Audience, NodeFiles, NodeTls, host_of};
 
 pub(super) fn check(settings: &Settings, layers: &Layers) -> Result<(), ConfigError> {
     // Whoever sets one of these believes that connections are encrypted.
-    let others = ["tls.key_file", "tls.ca_file", "tls.client_ca_file", "tls.mode"];
+    let others =
+        ["tls.key_file", "tls.peer_cert_file", "tls.ca_file", "tls.client_ca_file", "tls.mode"];
     let given = others.into_iter().find(|name| !layers.get(name).text.is_empty());
     match (&settings.tls_cert_file, &settings.tls_ca_file, given) {
         (None, _, Some(name)) => Err(layers.error(name, "there is no TLS without tls.cert_file")),
         (Some(_), None, _) => {
             let cause = "also set tls.ca_file, to the authority that signs the nodes";
             Err(layers.error("tls.cert_file", cause))
+        }
+        _ if settings.tls_peer_key_file.is_some() && settings.tls_peer_cert_file.is_none() => {
+            Err(layers.error("tls.peer_key_file", "also set tls.peer_cert_file"))
         }
         _ => Ok(()),
     }
@@ -29,14 +34,8 @@ pub(super) fn load(
     settings: &Settings,
     membership: &Membership,
 ) -> Result<(Security, Access), String> {
-    // The certificate has to name every address at which others reach this node.
-    let mut addresses = membership.addresses_of(settings.node.node);
-    addresses.extend_from_slice(&settings.resp_advertised);
-    addresses
-        .retain(|address| !host_of(address).parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()));
-    let tls = settings.tls_files().map(|files| NodeTls::load(&files, &addresses)).transpose();
     let mut security = Security {
-        tls: tls.map_err(|error| error.to_string())?,
+        tls: load_tls(settings, membership)?,
         tls_mode: settings.tls_mode.unwrap_or(TlsMode::Require),
         ..settings.security.clone()
     };
@@ -47,16 +46,38 @@ pub(super) fn load(
     Ok((security, access))
 }
 
+pub(super) fn load_tls(
+    settings: &Settings,
+    membership: &Membership,
+) -> Result<Option<NodeTls>, String> {
+    let Some(files) = settings.tls_files() else { return Ok(None) };
+    let is_named =
+        |address: &String| !host_of(address).parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+    let own = membership.addresses_of(settings.node.node);
+    let for_clients = own.iter().take(1).chain(&settings.resp_advertised).cloned();
+    let audience = Audience {
+        client_addresses: for_clients.filter(is_named).collect(),
+        node_addresses: own.into_iter().filter(is_named).collect(),
+        is_alone: membership.is_alone(),
+        is_lenient: settings.tls_lenient_peers,
+    };
+    NodeTls::load(&files, &audience).map(Some).map_err(|error| error.to_string())
+}
+
 impl Settings {
     pub(crate) fn password(&self) -> Result<Option<Vec<u8>>, String> {
         read_password(self.password_file.as_deref())
     }
 
-    fn tls_files(&self) -> Option<NodeFiles> {
-        let certificate = self.tls_cert_file.clone()?;
+    pub(crate) fn tls_files(&self) -> Option<NodeFiles> {
+        let pair = |certificate: &Option<PathBuf>, key: &Option<PathBuf>| {
+            certificate.clone().zip(key.clone().or_else(|| certificate.clone()))
+        };
+        let (certificate, key) = pair(&self.tls_cert_file, &self.tls_key_file)?;
         Some(NodeFiles {
-            key: self.tls_key_file.clone().unwrap_or_else(|| certificate.clone()),
             certificate,
+            key,
+            for_nodes: pair(&self.tls_peer_cert_file, &self.tls_peer_key_file),
             ca: self.tls_ca_file.clone().expect("checked with the configuration"),
             client_ca: self.tls_client_ca_file.clone(),
         })

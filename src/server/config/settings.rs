@@ -35,6 +35,9 @@ pub(crate) struct Settings {
     pub(super) password_file: Option<PathBuf>,
     pub(super) tls_cert_file: Option<PathBuf>,
     pub(super) tls_key_file: Option<PathBuf>,
+    pub(super) tls_peer_cert_file: Option<PathBuf>,
+    pub(super) tls_peer_key_file: Option<PathBuf>,
+    pub(crate) tls_lenient_peers: bool,
     pub(super) tls_ca_file: Option<PathBuf>,
     pub(super) tls_client_ca_file: Option<PathBuf>,
     pub(super) tls_mode: Option<TlsMode>,
@@ -54,7 +57,7 @@ pub struct Setting {
     pub(super) value: &'static dyn Value,
     /// What holds when nobody says anything, as one would write it; empty: see the help.
     pub default: &'static str,
-    /// Whether a reload applies it. A reload warns of any other setting that has changed.
+    /// Whether a reload applies it. A reload names any other setting that has changed.
     pub(crate) reloads: bool,
     /// One or two sentences.
     pub(super) help: &'static str,
@@ -456,6 +459,34 @@ pub static SETTINGS: &[Setting] = &[
         default: "",
         reloads: true,
         help: "Its private key, unless that is in the same file",
+    },
+    Setting {
+        name: "tls.peer_cert_file",
+        flag: "tls-peer-cert-file",
+        placeholder: "FILE",
+        value: &Field(Optional(PATH), |it| &mut it.tls_peer_cert_file),
+        default: "",
+        reloads: true,
+        help: "The certificate that other nodes are shown, if it is not the one for clients",
+    },
+    Setting {
+        name: "tls.peer_key_file",
+        flag: "tls-peer-key-file",
+        placeholder: "FILE",
+        value: &Field(Optional(PATH), |it| &mut it.tls_peer_key_file),
+        default: "",
+        reloads: true,
+        help: "Its private key, unless that is in the same file",
+    },
+    Setting {
+        name: "tls.lenient_peers",
+        flag: "tls-lenient-peers",
+        placeholder: "BOOL",
+        value: &Field(SWITCH, |it| &mut it.tls_lenient_peers),
+        default: "false",
+        reloads: true,
+        help: "Accept nodes whose certificate is for servers only or has no subjectAltName, even \
+               if this node's is not of such a form",
     },
     Setting {
         name: "tls.ca_file",

@@ -57,7 +57,9 @@ fn rules(matches: &ArgMatches) -> Result<Vec<String>, Failure> {
 pub(super) fn reload(matches: &ArgMatches) -> ExitCode {
     let (mut code, mut nodes) = (0, Vec::new());
     for address in Master::read(matches).addresses {
-        let failure = ask::<Value>(&address, "/reload", "", RELOAD_TIME).err();
+        let answer = ask::<Value>(&address, "/reload", "", RELOAD_TIME);
+        let unchanged = answer.as_ref().ok().and_then(|it| it["unchanged"].as_array().cloned());
+        let (unchanged, failure) = (unchanged.unwrap_or_default(), answer.err());
         match &failure {
             Some(unanswered) => {
                 eprintln!("sunstar: {address} is not reloaded: {}", unanswered.text());
@@ -66,7 +68,12 @@ pub(super) fn reload(matches: &ArgMatches) -> ExitCode {
             None if is_json(matches) => {}
             None => println!("{address}: reloaded"),
         }
-        nodes.push(json!({ "address": address, "error": failure.map(|it| it.json()) }));
+        for kept in unchanged.iter().filter(|_| !is_json(matches)) {
+            let [setting, reason] = ["setting", "reason"].map(|it| kept[it].as_str().unwrap_or(""));
+            println!("{address}: {setting} is not changed: {reason}");
+        }
+        let error = failure.map(|it| it.json());
+        nodes.push(json!({ "address": address, "error": error, "unchanged": unchanged }));
     }
     if is_json(matches) {
         println!("{}", json!({ "nodes": nodes }));

@@ -57,7 +57,8 @@ pub(super) struct Options {
     /// Copy a running Redis and exit, without waiting for the switch
     #[arg(long)]
     pub(super) once: bool,
-    /// Authorities for the certificate of Redis, in PEM [default: those of the system]
+    /// Authorities for the certificate of Redis, in PEM; or that certificate itself, to pin it whatever hosts it
+    /// names [default: the system's authorities]
     #[arg(long, value_name = "FILE")]
     pub(super) source_cacert: Option<PathBuf>,
     /// Client certificate to present to Redis, in PEM

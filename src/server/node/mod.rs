@@ -6,4 +6,5 @@ mod joining;
 mod logging;
 pub(crate) mod recover_password;
 pub(crate) mod recover_quorum;
+mod reloading;
 pub(crate) mod start;

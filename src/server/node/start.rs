@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use clap::{Arg, ArgMatches, Command};
 use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 
+use super::reloading::Running;
 use super::{first_contact, joining, logging};
 use crate::io::{self, NodeConfig, Reloader};
 use crate::server::config::machine::Machine;
@@ -21,7 +22,8 @@ pub(crate) fn command() -> Command {
             "Run a node; the first start creates its data directory.\n\n\
              On SIGTERM or SIGINT the node transfers leadership of its groups to other nodes, \
              finishes requests in flight and exits with 0; a second signal ends it at once. \
-             SIGHUP reloads the log level, the certificates and the [security] settings.",
+             SIGHUP reloads the log level, the certificates and the [security] settings. \
+             Changed certificate files are read again without a signal.",
         )
         .args(sources::flags())
         .arg(
@@ -46,25 +48,14 @@ pub(crate) fn run(file: Option<PathBuf>, matches: &ArgMatches) -> Result<ExitCod
         follow(parent).map_err(Failure::failed)?;
     }
     let refilter = logging::start(&config.settings);
-    let (security, access) = config.load_security().map_err(Failure::usage)?;
+    let (running, security, access) =
+        Running::start((file, matches.clone(), machine), layers, config.clone(), refilter)
+            .map_err(Failure::usage)?;
     connection::use_access(access);
-    let matches = matches.clone();
-    let reloader = Reloader::new(move || {
-        let newer = sources::gather(file.as_deref(), &matches).map_err(|it| it.to_string())?;
-        let config = Config::read(&newer, &machine).map_err(|it| it.to_string())?;
-        let (security, _) = config.load_security()?;
-        refilter(&config.settings.log_level);
-        for setting in layers.changes(&newer).filter(|setting| !setting.reloads) {
-            tracing::warn!(
-                setting = setting.name,
-                "a changed setting takes effect at the next start"
-            );
-        }
-        Ok(security)
-    });
+    let reloader = Reloader::spawn(running).map_err(Failure::failed)?;
     let on_signal = reloader.clone();
     io::on_hangup(move || match on_signal.reload() {
-        Ok(()) => {
+        Ok(_) => {
             tracing::info!(
                 "SIGHUP: reloaded the log level, [security] and [tls], and nothing else"
             );

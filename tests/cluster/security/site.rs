@@ -29,6 +29,11 @@ pub(super) struct Site {
 
 impl Site {
     pub(super) fn start(shape: Shape, settings: &str) -> Self {
+        Self::start_with(shape, settings, |_| {})
+    }
+
+    /// `prepare` may change the files before the nodes start.
+    pub(super) fn start_with(shape: Shape, settings: &str, prepare: impl FnOnce(&Self)) -> Self {
         let mut cluster = testbed().prepare(shape);
         let authority = Authority::new(cluster.directory(), "ca");
         authority.issue("node", &["127.0.0.1"]);
@@ -36,6 +41,7 @@ impl Site {
         let mut site = Self { cluster, authority, resp, uses_tls: settings.contains("[tls]") };
         fs::write(site.file("password"), format!("{PASSWORD}\n")).unwrap();
         site.configure(settings);
+        prepare(&site);
         site.cluster.set("config", site.file("node.toml").display());
         site.cluster.set("resp-forward", true);
         site.cluster.nodes().iter_mut().for_each(Node::start);

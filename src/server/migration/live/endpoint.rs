@@ -67,7 +67,7 @@ fn credentials(url: &Url) -> Vec<Vec<u8>> {
 fn tls(options: &Options) -> Result<ClientTls, TlsError> {
     let own = options.source_cert.as_deref().zip(options.source_key.as_deref());
     match &options.source_cacert {
-        Some(authorities) => ClientTls::from_files(authorities, own),
+        Some(authorities) => ClientTls::pinning(authorities, own),
         None => ClientTls::from_system(own),
     }
 }

@@ -65,7 +65,8 @@ impl From<io::Error> for Trouble {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             ErrorKind::InvalidData => Self::Source(format!(
-                "TLS failed ({error}): check --source-cacert and --source-cert"
+                "TLS failed ({}): check --source-cert and --source-cacert; to pin the certificate of Redis, give it as --source-cacert",
+                sunstar_tls::explain(error).to_string().trim_start_matches("TLS: ")
             )),
             ErrorKind::UnexpectedEof => Self::Passing("the connection was closed".to_owned()),
             ErrorKind::WouldBlock => Self::Passing("no answer in time".to_owned()),

@@ -1,0 +1,116 @@
+//! Reads settings and certificates again. One thread does it, so it may block, and results reach core 0 in order.
+
+use std::time::Duration;
+use std::{fmt, io, thread};
+
+use flume::{Receiver, RecvTimeoutError, Sender};
+use serde::Serialize;
+
+use crate::security::Security;
+
+/// Between two looks at the certificates' files.
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
+
+type Outcome = Result<Vec<Unchanged>, String>;
+
+/// Where a node's settings come from.
+pub trait Reload: Send + 'static {
+    /// Reads everything again.
+    ///
+    /// # Errors
+    /// Why nothing has changed.
+    fn reload(&mut self) -> Result<(Security, Vec<Unchanged>), String>;
+
+    /// Called every few seconds. Returns new settings if the certificates' files have changed and can be used.
+    fn renew(&mut self) -> Option<Security>;
+}
+
+/// A setting that a reload did not apply.
+#[derive(Clone, Debug, Serialize)]
+pub struct Unchanged {
+    /// `section.key`.
+    pub setting: &'static str,
+    /// Cause and remedy.
+    pub reason: String,
+}
+
+/// A handle of the thread, which ends with the last one.
+#[derive(Clone)]
+pub struct Reloader {
+    requests: Sender<Sender<Outcome>>,
+    /// For core 0.
+    results: Receiver<Security>,
+}
+
+impl Unchanged {
+    /// The password of a running cluster is not a setting.
+    pub fn password() -> Self {
+        let reason = "it gives only the first password, and the cluster has stored its users: \
+                      change the password with `sunstar ctl user set`";
+        Self { setting: "security.password_file", reason: reason.to_owned() }
+    }
+
+    /// Warns of it in the log.
+    pub fn log(&self) {
+        tracing::warn!(setting = self.setting, "not changed by the reload: {}", self.reason);
+    }
+}
+
+impl Reloader {
+    /// Starts the thread.
+    ///
+    /// # Errors
+    /// If it cannot be started.
+    pub fn spawn(mut source: impl Reload) -> io::Result<Self> {
+        let ((requests, inbox), (publish, results)) =
+            (flume::unbounded::<Sender<Outcome>>(), flume::unbounded());
+        let serve = move || {
+            loop {
+                match inbox.recv_timeout(WATCH_INTERVAL) {
+                    Ok(asker) => {
+                        let outcome = source.reload().map(|(security, unchanged)| {
+                            _ = publish.send(security);
+                            unchanged
+                        });
+                        _ = asker.send(outcome);
+                    }
+                    Err(RecvTimeoutError::Timeout) => {
+                        if let Some(security) = source.renew() {
+                            _ = publish.send(security);
+                        }
+                    }
+                    Err(RecvTimeoutError::Disconnected) => return,
+                }
+            }
+        };
+        thread::Builder::new().name("reloads".to_owned()).spawn(serve)?;
+        Ok(Self { requests, results })
+    }
+
+    /// Returns what was not applied. Core 0 takes the rest at its next tick, and before it answers another question.
+    ///
+    /// # Errors
+    /// Why the settings stay as they are.
+    pub fn reload(&self) -> Outcome {
+        let (asker, answer) = flume::bounded(1);
+        _ = self.requests.send(asker);
+        answer.recv().unwrap_or_else(|_| Err("this node has no settings to read".to_owned()))
+    }
+
+    pub(super) fn poll(&self) -> Option<Security> {
+        self.results.try_iter().last()
+    }
+}
+
+/// Without a thread.
+impl Default for Reloader {
+    fn default() -> Self {
+        Self { requests: flume::unbounded().0, results: flume::unbounded().1 }
+    }
+}
+
+impl fmt::Debug for Reloader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Reloader")
+    }
+}
