@@ -2,11 +2,12 @@
 //!
 //! No part of the state: it is the same whether or not they are recorded.
 
+use sunstar_base::limits::{LONG_VALUE_MAX, VALUE_MAX};
 pub(crate) use sunstar_commands::Label;
 
 use super::machine::Machine;
 
-/// Bytes of events that may wait to be taken.
+/// Bytes of events that may wait to be taken. Long messages may have [`LONG_VALUE_MAX`] more.
 const BYTES_MAX: usize = 16 << 20;
 
 /// What an event costs besides its key or message, about.
@@ -59,6 +60,8 @@ pub(crate) struct Recorder {
     events: Vec<Event>,
     /// Their cost, including those that were lost.
     bytes: usize,
+    /// The long messages among them, which that cost leaves out.
+    long_bytes: usize,
 }
 
 /// How much was recorded at some moment.
@@ -66,17 +69,18 @@ pub(crate) struct Recorder {
 pub(crate) struct RecorderMark {
     events: usize,
     bytes: usize,
+    long_bytes: usize,
 }
 
 impl Recorder {
     pub(crate) const fn mark(&self) -> RecorderMark {
-        RecorderMark { events: self.events.len(), bytes: self.bytes }
+        RecorderMark { events: self.events.len(), bytes: self.bytes, long_bytes: self.long_bytes }
     }
 
     /// What was recorded since `mark` has not happened.
     pub(crate) fn truncate(&mut self, mark: RecorderMark) {
         self.events.truncate(mark.events);
-        self.bytes = mark.bytes;
+        (self.bytes, self.long_bytes) = (mark.bytes, mark.long_bytes);
     }
 
     /// Moves what was recorded to the end of `events`. It goes on counting until the host takes it.
@@ -96,7 +100,14 @@ impl Recorder {
     }
 
     pub(crate) fn add_message(&mut self, is_sharded: bool, channel: &[u8], message: &[u8]) {
-        if self.is_on && self.maybe_reserve(channel.len() + message.len()) {
+        if !self.is_on {
+            return;
+        }
+        let is_apart =
+            message.len() > VALUE_MAX && self.long_bytes + message.len() <= LONG_VALUE_MAX;
+        let apart = if is_apart { message.len() } else { 0 };
+        self.long_bytes += apart;
+        if self.maybe_reserve(channel.len() + message.len() - apart) {
             self.events.push(Event::Message {
                 is_sharded,
                 channel: channel.to_vec(),
@@ -129,7 +140,7 @@ impl Machine {
         let mut events = std::mem::take(&mut self.untold.events);
         if !self.is_suspended() {
             let recorder = &mut self.tables_mut().recorder;
-            recorder.bytes = 0;
+            (recorder.bytes, recorder.long_bytes) = (0, 0);
             events.extend(std::mem::take(&mut recorder.events));
         }
         events

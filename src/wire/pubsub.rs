@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use sunstar_base::call::push_argument as push_blob;
+use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::{GroupId, Micros};
 
 use super::WireError;
@@ -10,6 +11,9 @@ use super::backup::Fields;
 
 /// Bytes of channel names in one acknowledgement, at most.
 pub const NAMES_MAX: usize = 2 << 20;
+
+/// Bytes of a batch, at most, apart from a [long message](Batch::long_message): well within a frame between nodes.
+pub const BATCH_MAX: usize = 6 << 20;
 
 /// What a client subscribes to. Each kind has its own names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +62,10 @@ pub enum Request<'a> {
     Configure(Notifications),
     /// Requests were dropped, the last of which was made this long ago.
     Lost(Micros),
+    /// A message of so many bytes follows for this channel. Count its subscribers: without any, nothing follows.
+    Begin(BatchId, Kind, &'a [u8], u32),
+    /// Its bytes from this offset on. With the last ones, deliver it and count the receivers.
+    Piece(BatchId, u32, &'a [u8]),
 }
 
 /// Encoded requests, known to be well-formed.
@@ -78,8 +86,8 @@ pub struct Answer {
     pub is_partial: bool,
 }
 
-/// Identifies a batch among those that one core sends to another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Identifies a batch among those that one core sends to another, or a long message among all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BatchId {
     /// Differs for each start of the sender.
     pub run: u64,
@@ -161,6 +169,17 @@ impl Batch {
                 out.push(4);
                 out.extend(age.0.to_le_bytes());
             }
+            Request::Begin(id, kind, channel, length) => {
+                named(5, kind, &[channel]);
+                id.write(out);
+                out.extend(length.to_le_bytes());
+            }
+            Request::Piece(id, offset, bytes) => {
+                out.push(6);
+                id.write(out);
+                out.extend(offset.to_le_bytes());
+                push_blob(out, bytes);
+            }
         }
         self.count += 1;
     }
@@ -181,6 +200,19 @@ impl Batch {
         self.bytes.len()
     }
 
+    /// Kind, channel and message, if the batch is one message that must travel in pieces.
+    pub fn long_message(&self) -> Option<(Kind, &[u8], &[u8])> {
+        if self.count != 1 || self.size() <= VALUE_MAX {
+            return None;
+        }
+        match self.requests().next()? {
+            Request::Publish(kind, channel, message) if message.len() > VALUE_MAX => {
+                Some((kind, channel, message))
+            }
+            _ => None,
+        }
+    }
+
     /// The requests, in order.
     pub fn requests(&self) -> impl Iterator<Item = Request<'_>> {
         let mut fields = Fields(&self.bytes);
@@ -199,6 +231,16 @@ impl<'a> FromIterator<Request<'a>> for Batch {
 impl From<Request<'_>> for Batch {
     fn from(request: Request<'_>) -> Self {
         Self::from_iter([request])
+    }
+}
+
+impl BatchId {
+    fn write(self, out: &mut Vec<u8>) {
+        out.extend([self.run, self.number].into_iter().flat_map(u64::to_le_bytes));
+    }
+
+    fn read(fields: &mut Fields<'_>) -> Result<Self, WireError> {
+        Ok(Self { run: fields.u64()?, number: fields.u64()? })
     }
 }
 
@@ -234,7 +276,7 @@ impl Packet {
     pub fn encode(&self) -> Vec<u8> {
         let (Self::Batch(id, _) | Self::Ack(id, _)) = self;
         let mut out = vec![matches!(self, Self::Ack(..)).into()];
-        out.extend([id.run, id.number].into_iter().flat_map(u64::to_le_bytes));
+        id.write(&mut out);
         let mut room = NAMES_MAX;
         match self {
             Self::Batch(_, batch) => out.extend_from_slice(&batch.bytes),
@@ -249,7 +291,7 @@ impl Packet {
     /// If they are malformed.
     pub fn parse(bytes: &[u8]) -> Result<Self, WireError> {
         let mut fields = Fields(bytes);
-        let (tag, id) = (fields.u8()?, BatchId { run: fields.u64()?, number: fields.u64()? });
+        let (tag, id) = (fields.u8()?, BatchId::read(&mut fields)?);
         match tag {
             0 => Ok(Self::Batch(id, read_all(fields, read_request)?)),
             1 => Ok(Self::Ack(id, read_all(fields, Answer::read)?)),
@@ -277,6 +319,11 @@ fn read_request<'a>(fields: &mut Fields<'a>) -> Result<Request<'a>, WireError> {
             letters: u128::from(fields.u64()?) | u128::from(fields.u64()?) << 64,
         }),
         4 => Request::Lost(Micros(fields.u64()?)),
+        5 => {
+            let (kind, channel) = (kind(fields.u8()?)?, fields.blob()?);
+            Request::Begin(BatchId::read(fields)?, kind, channel, fields.u32()?)
+        }
+        6 => Request::Piece(BatchId::read(fields)?, fields.u32()?, fields.blob()?),
         tag => return Err(unknown("request", tag)),
     })
 }
@@ -303,6 +350,8 @@ mod tests {
                 spread: true,
             }),
             Request::Lost(Micros(4)),
+            Request::Begin(ID, Kind::Channel, b"news", 5 << 20),
+            Request::Piece(ID, 1 << 20, b"bytes"),
         ] {
             assert!(Batch::from(request).requests().eq([request]));
             let packet = Packet::Batch(ID, request.into());

@@ -1,11 +1,13 @@
 //! Derives keyspace events from a command's row and the keys that it has changed. Also `PUBLISH`, for scripts.
 
+use sunstar_base::limits::VALUE_MAX;
 use sunstar_commands::Event::{
     self, Always, Append, Both, ByOptions, Edit, Rename, Replace, Silent, Store, StoreEach,
     Transfer,
 };
 use sunstar_commands::Id;
 
+use crate::calls::failure::fixed_limit;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
@@ -13,6 +15,10 @@ use crate::events::{DEL, NEW, Recorder, Touch};
 
 /// `PUBLISH` and `SPUBLISH`. The reply is part of the state, so it cannot count subscribers.
 pub(super) fn publish(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    // Only the message can travel in pieces.
+    if args[1].len() > VALUE_MAX {
+        return Err(fixed_limit("ERR the name of the channel exceeds 1 MiB"));
+    }
     space.tables_mut().recorder.add_message(args.id() == Id::CALL_SPUBLISH, args[1], args[2]);
     reply.integer(0);
     Ok(())

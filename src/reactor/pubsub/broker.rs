@@ -66,7 +66,7 @@ pub(crate) struct Broker {
 }
 
 impl Broker {
-    /// `run` must differ from that of the core's last start.
+    /// `run` must differ from that of the core's last start, and from those of all other cores.
     pub(crate) fn new(core: CoreId, smp: u16, run: u64) -> Self {
         Self {
             core,
@@ -195,8 +195,9 @@ impl Broker {
         }
         self.numbered += 1;
         let (batch, job, mut awaited) = (Rc::new(batch), asker.map(|_| self.numbered), 0);
+        let id = BatchId { run: self.run, number: self.numbered };
         for party in parties {
-            let parcel = Parcel { batch: batch.clone(), at: now, job };
+            let parcel = Parcel { id, batch: batch.clone(), at: now, job };
             awaited += usize::from(self.streams.entry(party).or_default().push(parcel));
         }
         if let Some(asker) = asker {
@@ -208,7 +209,8 @@ impl Broker {
     }
 
     fn acknowledged(&mut self, party: Party, number: u64, answers: Vec<Answer>) {
-        let ended = self.streams.get_mut(&party).and_then(|stream| stream.acknowledge(number));
+        let ended =
+            self.streams.get_mut(&party).and_then(|stream| stream.acknowledge(number, &answers));
         let Some((parcels, skipped)) = ended else { return };
         let mut answers = answers.into_iter().skip(skipped);
         for parcel in parcels {

@@ -3,6 +3,7 @@
 //! All replicas apply an entry, and again after a restart. Only the process that led the entry's term publishes its events,
 //! even if it has stepped down since. The entries of further lanes go with the last entry of the group's own log.
 
+use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::{Micros, Term, Time};
 use sunstar_kv::{Event, Machine};
 use sunstar_wire::pubsub::{Audience, Batch, Kind, Notifications, Request};
@@ -52,13 +53,17 @@ impl Broker {
         let mut batch = Batch::default();
         for (at, event) in events.iter().enumerate() {
             push_event(event, &setting, &mut batch);
-            if batch.size() >= BATCH_BYTES
-                || events.get(at + 1).map(audience) != Some(audience(event))
-            {
+            let next = events.get(at + 1).filter(|next| !is_long(next));
+            if batch.size() >= BATCH_BYTES || next.map(audience) != Some(audience(event)) {
                 self.submit_to(nodes, now, None, audience(event), std::mem::take(&mut batch));
             }
         }
     }
+}
+
+/// Whether it travels in pieces, and so needs a batch of its own.
+const fn is_long(event: &Event) -> bool {
+    matches!(event, Event::Message { message, .. } if message.len() > VALUE_MAX)
 }
 
 fn push_event(event: &Event, setting: &Notifications, batch: &mut Batch) {

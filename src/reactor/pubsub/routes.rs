@@ -24,10 +24,7 @@ impl Broker {
             ToBroker::Served(id, answers) => {
                 self.receive(now, Party::Gateway, Packet::Ack(id, answers));
             }
-            ToBroker::Submit(ticket, _, batch)
-                if nodes.is_upgrade_pending(now)
-                    && matches!(batch.requests().next(), Some(Request::Publish(..))) =>
-            {
+            ToBroker::Submit(ticket, _, batch) if nodes.are_too_old_for(&batch, now) => {
                 self.refuse(now, ticket);
             }
             ToBroker::Submit(ticket, audience, batch) => {
@@ -110,6 +107,14 @@ impl Broker {
 }
 
 impl Nodes<'_> {
+    fn are_too_old_for(self, batch: &Batch, now: Time) -> bool {
+        if batch.long_message().is_some() {
+            return !self.peers.versions.in_force.has_long_values();
+        }
+        self.is_upgrade_pending(now)
+            && matches!(batch.requests().next(), Some(Request::Publish(..)))
+    }
+
     /// Whether the cluster stays at a version without Pub/Sub. A new cluster has one too, but only for a moment.
     fn is_upgrade_pending(self, now: Time) -> bool {
         let last_came = || self.map.nodes.iter().filter_map(|it| self.peers.up_since(it.id)).max();

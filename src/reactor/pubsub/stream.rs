@@ -1,14 +1,20 @@
 //! The requests that one core has for one destination. One batch is in flight at a time, which keeps them in order and
 //! leaves the rest of a link to Raft.
+//!
+//! A long message is announced, and then cut into one piece for each batch. Only gateways put the pieces together, so
+//! a core without subscribers holds none of it, and a destination without any is not sent it.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use sunstar_base::limits::LONG_VALUE_MAX;
 use sunstar_base::{Micros, Time};
-use sunstar_wire::pubsub::{Batch, Notifications, Request};
+use sunstar_wire::pubsub::{Answer, Batch, BatchId, Notifications, Request};
 
 /// Bytes that may be queued. Beyond that, the oldest requests that no publisher waits for are dropped.
 pub(super) const QUEUED_MAX: usize = 32 << 20;
+/// The same for long messages, which are counted apart.
+const LONG_QUEUED_MAX: usize = LONG_VALUE_MAX + QUEUED_MAX;
 /// What a queued parcel costs besides its bytes, about.
 const PARCEL_OVERHEAD: usize = 128;
 
@@ -21,6 +27,7 @@ pub(super) const RETENTION: Micros = Micros::from_secs(10);
 
 /// Requests that were submitted together. All destinations share their bytes.
 pub(super) struct Parcel {
+    pub(super) id: BatchId,
     pub(super) batch: Rc<Batch>,
     pub(super) at: Time,
     /// The job that waits for this destination's answers.
@@ -31,8 +38,12 @@ pub(super) struct Parcel {
 pub(super) struct Stream {
     /// Not acknowledged yet. Those in flight come first.
     parcels: VecDeque<Parcel>,
-    /// Their cost.
+    /// Their cost, apart from long messages.
     bytes: usize,
+    /// That of long messages.
+    long_bytes: usize,
+    /// If the first parcel is a long message that has subscribers: how many of its bytes are acknowledged.
+    sent: Option<usize>,
     flight: Option<Flight>,
     /// When the newest dropped parcel was submitted, until the destination has acknowledged the loss.
     lost: Option<Time>,
@@ -45,6 +56,8 @@ struct Flight {
     batch: Batch,
     /// How many of the stream's parcels end the batch.
     parcels: usize,
+    /// If the batch leaves a long message unfinished: how many of its bytes have then been sent.
+    sent: Option<usize>,
     /// The loss that the batch reports.
     lost: Option<Time>,
     began: Time,
@@ -55,6 +68,23 @@ impl Parcel {
     fn cost(&self) -> usize {
         self.batch.size() + PARCEL_OVERHEAD
     }
+
+    /// Adds what follows the `sent` bytes of its long message to `batch`. Returns how many are then sent, unless all are.
+    fn push_piece(&self, sent: Option<usize>, size: usize, batch: &mut Batch) -> Option<usize> {
+        let (kind, channel, message) = self.batch.long_message().expect("the caller has looked");
+        let narrow = |bytes| u32::try_from(bytes).expect("the length of a blob");
+        let Some(start) = sent else {
+            batch.push(Request::Begin(self.id, kind, channel, narrow(message.len())));
+            return Some(0);
+        };
+        let end = message.len().min(start + size);
+        batch.push(Request::Piece(self.id, narrow(start), &message[start..end]));
+        (end < message.len()).then_some(end)
+    }
+
+    fn is_long(&self) -> bool {
+        self.batch.long_message().is_some()
+    }
 }
 
 impl Stream {
@@ -62,9 +92,11 @@ impl Stream {
     pub(super) fn push(&mut self, mut parcel: Parcel) -> bool {
         parcel.job.take_if(|_| self.is_stalled);
         let is_awaited = parcel.job.is_some();
-        self.bytes += parcel.cost();
+        *self.account_of(&parcel) += parcel.cost();
         self.parcels.push_back(parcel);
-        while self.bytes > QUEUED_MAX && self.drop_oldest(|_| true) {}
+        while (self.bytes > QUEUED_MAX || self.long_bytes > LONG_QUEUED_MAX)
+            && self.drop_oldest(|_| true)
+        {}
         is_awaited
     }
 
@@ -81,14 +113,20 @@ impl Stream {
         // The setting may have been among what was lost.
         let report = |at| [Request::Lost(now.since(at)), Request::Configure(setting)];
         let mut batch: Batch = self.lost.into_iter().flat_map(report).collect();
-        let mut parcels = 0;
-        while let Some(parcel) = self.parcels.get(parcels).filter(|_| batch.size() < size) {
-            batch.append(&parcel.batch);
-            parcels += 1;
+        let (mut parcels, mut sent) = (0, None);
+        if let Some(parcel) = self.parcels.front().filter(|it| it.is_long()) {
+            (parcels, sent) = (1, parcel.push_piece(self.sent, size, &mut batch));
+        } else {
+            while let Some(parcel) =
+                self.parcels.get(parcels).filter(|it| batch.size() < size && !it.is_long())
+            {
+                batch.append(&parcel.batch);
+                parcels += 1;
+            }
         }
-        let (lost, resend_at) = (self.lost, now + RESEND_AFTER);
+        let (lost, began, resend_at) = (self.lost, now, now + RESEND_AFTER);
         self.flight =
-            Some(Flight { number, batch: batch.clone(), parcels, lost, began: now, resend_at });
+            Some(Flight { number, batch: batch.clone(), parcels, sent, lost, began, resend_at });
         Some((number, batch))
     }
 
@@ -99,13 +137,23 @@ impl Stream {
         Some((flight.number, flight.batch.clone()))
     }
 
-    /// Ends the flight of batch `number`. Returns its parcels, and how many of its requests precede theirs.
-    pub(super) fn acknowledge(&mut self, number: u64) -> Option<(Vec<Parcel>, usize)> {
+    /// Ends the flight of batch `number`. Returns the parcels that are done, and how many of its `answers` precede theirs.
+    pub(super) fn acknowledge(
+        &mut self,
+        number: u64,
+        answers: &[Answer],
+    ) -> Option<(Vec<Parcel>, usize)> {
         let flight = self.flight.take_if(|flight| flight.number == number)?;
         self.lost.take_if(|at| flight.lost == Some(*at));
         self.is_stalled = false;
-        let parcels: Vec<_> = self.parcels.drain(..flight.parcels).collect();
-        self.bytes -= parcels.iter().map(Parcel::cost).sum::<usize>();
+        let has_subscribers =
+            answers.len() == flight.batch.count() && answers.last().is_some_and(|it| it.count > 0);
+        self.sent = flight.sent.filter(|&sent| flight.parcels > 0 && (sent > 0 || has_subscribers));
+        let done = if self.sent.is_some() { 0 } else { flight.parcels };
+        let parcels: Vec<_> = self.parcels.drain(..done).collect();
+        for parcel in &parcels {
+            *self.account_of(parcel) -= parcel.cost();
+        }
         let own: usize = parcels.iter().map(|parcel| parcel.batch.count()).sum();
         Some((parcels, flight.batch.count() - own))
     }
@@ -146,13 +194,17 @@ impl Stream {
         self.parcels.is_empty() && self.lost.is_none()
     }
 
+    fn account_of(&mut self, parcel: &Parcel) -> &mut usize {
+        if parcel.is_long() { &mut self.long_bytes } else { &mut self.bytes }
+    }
+
     /// A parcel in flight may still arrive, but counts as lost. It is never sent under another number.
     fn drop_oldest(&mut self, may: impl Fn(&Parcel) -> bool) -> bool {
         let Some(parcel) = self.parcels.pop_front_if(|it| it.job.is_none() && may(it)) else {
             return false;
         };
-        self.bytes -= parcel.cost();
-        self.lost = Some(parcel.at);
+        *self.account_of(&parcel) -= parcel.cost();
+        (self.lost, self.sent) = (Some(parcel.at), None);
         if let Some(flight) = &mut self.flight {
             flight.parcels = flight.parcels.saturating_sub(1);
         }

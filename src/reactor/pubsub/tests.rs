@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::{CoreId, Micros, NodeId, PeerCore, Time};
 use sunstar_wire::pubsub::{Answer, Kind, Notifications, Packet, Request};
 
@@ -19,6 +20,8 @@ struct Network {
     packets: Vec<(Time, PeerCore, Party, Packet)>,
     /// The channels of the messages that each gateway got, and `lost` for each loss.
     heard: BTreeMap<PeerCore, Vec<String>>,
+    /// The pieces that each gateway got, one after another.
+    pieces: BTreeMap<PeerCore, Vec<u8>>,
     counts: Vec<u32>,
     /// Nothing reaches node 3, and this is what the failure detector says of it.
     cut: Option<Contact>,
@@ -87,18 +90,22 @@ impl Network {
             Party::Gateway => {
                 let Packet::Batch(id, batch) = packet else { panic!("{packet:?}") };
                 let heard = self.heard.entry(from).or_default();
+                let pieces = self.pieces.entry(from).or_default();
                 let answers = batch.requests().map(|request| {
                     match request {
-                        Request::Publish(_, channel, _) => {
+                        Request::Publish(_, channel, _) | Request::Begin(_, _, channel, _) => {
                             heard.push(channel.escape_ascii().to_string());
                         }
+                        Request::Piece(_, _, bytes) => pieces.extend_from_slice(bytes),
                         Request::Lost(_) => heard.push("lost".to_owned()),
                         _ => {}
                     }
-                    Answer {
-                        count: matches!(request, Request::Publish(..)).into(),
-                        ..Answer::default()
-                    }
+                    let counts = match request {
+                        // Node 2 has no subscriber of long messages.
+                        Request::Begin(..) | Request::Piece(..) => from.node.0 != 2,
+                        _ => matches!(request, Request::Publish(..)),
+                    };
+                    Answer { count: counts.into(), ..Answer::default() }
                 });
                 self.packets.push((self.now, from, to, Packet::Ack(id, answers.collect())));
             }
@@ -214,4 +221,57 @@ fn a_restarted_node_learns_the_setting_and_is_heard_again() {
     network.pass(MOMENT);
     assert_eq!(network.counts, [6]);
     assert!(network.brokers.values().all(|broker| broker.setting == setting));
+}
+
+fn long_message() -> Vec<u8> {
+    (0..=250).cycle().take(2 * VALUE_MAX + 1).collect()
+}
+
+#[test]
+fn a_long_message_keeps_its_place_and_goes_only_where_it_has_subscribers() {
+    for seed in 0..3 {
+        let faults = (seed > 0).then(|| fastrand::Rng::with_seed(seed));
+        let mut network = Network { faults, ..Network::new() };
+        let message = long_message();
+        network.publish(at(1, 0), "before");
+        network.submit(at(1, 0), Some(0), Request::Publish(Kind::Channel, b"long", &message));
+        network.publish(at(1, 0), "after");
+        network.pass(RETENTION);
+        // Publishers may stop waiting for a node behind a bad link.
+        assert!(seed > 0 || network.counts == [6, 4, 6], "{:?}", network.counts);
+        assert!(network.is_idle() && network.heard.len() == 6, "seed {seed}");
+        for (core, heard) in &network.heard {
+            assert_eq!(heard, &["before", "long", "after"], "seed {seed}");
+            let expected = if core.node.0 == 2 { &[][..] } else { &message };
+            assert!(network.pieces[core] == expected, "seed {seed}: {core}");
+        }
+    }
+}
+
+#[test]
+fn a_long_message_goes_on_after_a_short_outage_and_is_reported_lost_after_a_long_one() {
+    for (outage, is_lost) in [(PATIENCE, false), (RETENTION, true)] {
+        let (mut network, message) = (Network::new(), long_message());
+        network.submit(at(1, 0), Some(0), Request::Publish(Kind::Channel, b"long", &message));
+        network.pass(MOMENT);
+        let begun = network.pieces[&at(3, 1)].len();
+        assert!((1..message.len() / 2).contains(&begun), "{begun}");
+        network.cut = Some(Contact::Down);
+        network.pass(outage);
+        network.reach(3);
+        network.submit(at(1, 0), Some(0), Request::Publish(Kind::Channel, b"next", &message));
+        network.pass(RETENTION);
+        let (heard, pieces) = (network.heard[&at(3, 1)].join(" "), &network.pieces[&at(3, 1)]);
+        assert_eq!(heard, if is_lost { "long lost next" } else { "long next" });
+        assert!(pieces.ends_with(&message) && is_lost != (*pieces == message.repeat(2)));
+        assert_eq!(network.counts, [1, 4]);
+    }
+}
+
+#[test]
+fn a_long_message_that_nobody_waits_for_is_not_dropped_for_its_size() {
+    let (mut network, message) = (Network::new(), vec![0; QUEUED_MAX + 1]);
+    network.submit(at(1, 0), None, Request::Publish(Kind::Channel, b"long", &message));
+    network.pass(MOMENT);
+    assert!(network.heard.values().all(|heard| heard == &["long"]));
 }

@@ -21,6 +21,10 @@ pub(super) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<
             Err(verdict) => return verdict,
         }
     };
+    // Before the message is copied, which may be long.
+    if gateway.pubsub.is_crowded() {
+        return gateway.cx.postpone(state);
+    }
     let request = Request::Publish(kind, args.at(1), args.at(2));
     gateway.pubsub.submit_command(
         &mut gateway.cx,

@@ -140,6 +140,7 @@ impl Gateway {
         }
         if self.cx.check_clients() {
             self.blocking.abandon_overdue_waits(&mut self.cx);
+            self.pubsub.expire_arrivals(&mut self.cx);
         }
     }
 

@@ -3,6 +3,7 @@
 //! Subscriptions exist only in their core's gateway (`subscriptions`). A command that concerns others is submitted to
 //! the reactor's broker (`requests`), which has every gateway serve it (`serving`), this one included.
 
+mod arrivals;
 mod notifications;
 mod requests;
 mod serving;

@@ -1,6 +1,6 @@
 //! `PUBLISH`, `SPUBLISH` and `PUBSUB`: commands that the broker takes to other gateways.
 
-use sunstar_wire::pubsub::{Answer, Audience, Batch, ToBroker};
+use sunstar_wire::pubsub::{Answer, Audience, BATCH_MAX, Batch, ToBroker};
 
 use super::state::PubSub;
 use super::waiter::{Shape, Waiter};
@@ -16,6 +16,9 @@ const SUBMITTED_MAX: usize = 8 << 20;
 const COMMAND_OVERHEAD: usize = 512;
 
 const TOO_OLD: &str = "ERR Pub/Sub needs cluster version 3: finish the upgrade of all nodes";
+const TOO_OLD_FOR_LONG: &str =
+    "ERR a message above 1 MiB needs cluster version 4: finish the upgrade of all nodes";
+const NAMES_TOO_LONG: &str = "ERR the names of the channels exceed 6 MiB: use shorter or fewer";
 
 impl PubSub {
     pub(super) fn submit_to_broker(
@@ -30,6 +33,11 @@ impl PubSub {
         self.submitted.insert(self.tickets, (waiter, size));
         self.submitted_bytes += size;
         cx.outbox.emit(Output::PubSub(ToBroker::Submit(self.tickets, audience, batch)));
+    }
+
+    /// Whether further commands have to wait.
+    pub(crate) const fn is_crowded(&self) -> bool {
+        self.submitted_bytes > SUBMITTED_MAX
     }
 
     /// Clients of Redis Cluster ask every node and add up.
@@ -52,9 +60,14 @@ impl PubSub {
         batch: Batch,
         shape: Shape,
     ) -> Verdict {
-        if self.submitted_bytes > SUBMITTED_MAX {
+        let long_bytes = batch.long_message().map_or(0, |(.., message)| message.len());
+        if batch.size() - long_bytes > BATCH_MAX {
+            return state.fail(NAMES_TOO_LONG);
+        }
+        if self.is_crowded() {
             return cx.postpone(state);
         }
+        let shape = if long_bytes > 0 { Shape::ReceiversOfLong } else { shape };
         let waiter = Waiter::Command(state.begin_alone(cx.now), shape);
         self.submit_to_broker(cx, audience, batch, waiter);
         Verdict::Begun
@@ -68,13 +81,14 @@ impl PubSub {
         answers: Option<&[Answer]>,
     ) {
         let (waiter, size) = self.submitted.remove(&ticket).expect("an outcome comes once");
-        if self.submitted_bytes > SUBMITTED_MAX {
+        if self.is_crowded() {
             cx.release_postponed();
         }
         self.submitted_bytes -= size;
         match waiter {
             Waiter::Command(awaited, shape) => cx.conclude(&awaited, |_, writer| match answers {
                 Some(answers) => shape.write(answers, writer),
+                None if matches!(shape, Shape::ReceiversOfLong) => writer.error(TOO_OLD_FOR_LONG),
                 None => writer.error(TOO_OLD),
             }),
             Waiter::Inquiry(inquiry) => inquiries.asked.push_back(*inquiry),

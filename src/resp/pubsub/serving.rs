@@ -14,16 +14,16 @@ use crate::node::Parameter;
 const COPIES_MIN: u64 = 32 << 20;
 
 /// What any one comparison may cost, even when others have spent the budget of their batch.
-const STEPS_FREE: u64 = 4_096;
+pub(super) const STEPS_FREE: u64 = 4_096;
 
 const UNDECIDED: &str = "its pattern takes too long to compare with a channel: use a simpler one";
-const LOST: &str = "it may have missed Pub/Sub messages";
-const NO_ROOM: &str = "the messages for this core's subscribers exceed a quarter of its memory";
+pub(super) const LOST: &str = "it may have missed Pub/Sub messages";
+pub(super) const NO_ROOM: &str =
+    "the messages for this core's subscribers exceed a quarter of its memory";
 
 impl PubSub {
     pub(crate) fn serve_batch(&mut self, cx: &mut Context, batch: &Batch) -> Vec<Answer> {
-        // The sockets have the same bound, but notice only when every subscriber has its copy.
-        let mut room = (cx.settings.memory / u64::from(cx.settings.smp) / 4).max(COPIES_MIN);
+        let mut room = copies_max(cx);
         let mut budget = Budget::default();
         batch
             .requests()
@@ -41,7 +41,14 @@ impl PubSub {
         let mut answer = Answer::default();
         match request {
             Request::Publish(kind, channel, message) => {
-                answer.count = self.publish(cx, kind, [channel, message], room, budget);
+                answer.count = self.publish(cx, (kind, channel), Ok(message), room, budget);
+            }
+            Request::Begin(id, kind, channel, length) => {
+                let message = (kind, channel, length as usize);
+                answer.count = self.begin_message(cx, id, message, budget).into();
+            }
+            Request::Piece(id, offset, bytes) => {
+                answer.count = self.take_piece(cx, (id, offset as usize, bytes), room, budget);
             }
             Request::Count(kind, channel) => {
                 let count = self.subscribers[kind as usize].get(channel).map_or(0, BTreeSet::len);
@@ -63,12 +70,12 @@ impl PubSub {
         answer
     }
 
-    /// Returns the number of receivers.
-    fn publish(
+    /// Returns the number of receivers. In place of a `message` there may be a reason to disconnect them.
+    pub(super) fn publish(
         &mut self,
         cx: &mut Context,
-        kind: Kind,
-        [channel, message]: [&[u8]; 2],
+        (kind, channel): (Kind, &[u8]),
+        message: Result<&[u8], &'static str>,
         room: &mut u64,
         budget: &mut Budget,
     ) -> u32 {
@@ -82,18 +89,21 @@ impl PubSub {
                 if state.replies.out.is_empty() {
                     cx.outbox.touched.push(connection);
                 }
-                if *room > 0 {
+                let taken = message.and_then(|it| if *room > 0 { Ok(it) } else { Err(NO_ROOM) });
+                let taken = taken.and_then(|message| {
                     state.push(|writer| {
-                        writer.push(parts.len());
+                        writer.push(parts.len() + 1);
                         for part in parts {
                             writer.bulk(part);
                         }
+                        writer.bulk(message);
                     });
-                    count += 1;
-                }
-                if *room == 0 || (1..state.untaken()).contains(&limit) {
+                    if (1..state.untaken()).contains(&limit) { Err(UNTAKEN) } else { Ok(()) }
+                });
+                // Redis counts those whom the message takes over their limit.
+                count += u32::from(matches!(taken, Ok(()) | Err(UNTAKEN)));
+                if let Err(reason) = taken {
                     state.is_closing = true;
-                    let reason = if *room == 0 { NO_ROOM } else { UNTAKEN };
                     cx.outbox.emit(Output::Cut { connection, reason });
                 }
                 *room = room.saturating_sub(state.untaken() - before);
@@ -102,7 +112,7 @@ impl PubSub {
         if let Some(connections) = subscribers[kind as usize].get(channel) {
             send(
                 connections,
-                &[if kind == Kind::Shard { b"smessage" } else { b"message" }, channel, message],
+                &[if kind == Kind::Shard { b"smessage" } else { b"message" }, channel],
             );
         }
         let mut undecided = Vec::new();
@@ -111,7 +121,7 @@ impl PubSub {
         {
             budget.top_up(STEPS_FREE);
             match budget.matches(pattern, channel) {
-                Some(true) => send(connections, &[b"pmessage", pattern, channel, message]),
+                Some(true) => send(connections, &[b"pmessage", pattern, channel]),
                 Some(false) => {}
                 None => undecided.extend(connections),
             }
@@ -136,4 +146,9 @@ impl PubSub {
             }
         }
     }
+}
+
+/// What the copies of messages may take. The sockets have the same bound, but notice only when every subscriber has its copy.
+pub(super) fn copies_max(cx: &Context) -> u64 {
+    (cx.settings.memory / u64::from(cx.settings.smp) / 4).max(COPIES_MIN)
 }

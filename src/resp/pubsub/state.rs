@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::ConnectionId;
-use sunstar_wire::pubsub::Notifications;
+use sunstar_wire::pubsub::{BatchId, Notifications};
 
+use super::arrivals::Arrival;
 use super::waiter::Waiter;
 use crate::stats::PubSubCounts;
 
@@ -16,6 +17,8 @@ pub(crate) struct PubSub {
     pub(super) submitted: BTreeMap<u64, (Waiter, usize)>,
     /// The sum of those sizes.
     pub(super) submitted_bytes: usize,
+    /// The long messages of which pieces are still to come.
+    pub(super) arrivals: BTreeMap<BatchId, Arrival>,
     /// Tickets given so far.
     pub(super) tickets: u64,
     pub(crate) notifications: Notifications,

@@ -20,6 +20,7 @@ pub(crate) enum Waiter {
 #[derive(Debug)]
 pub(crate) enum Shape {
     Receivers,
+    ReceiversOfLong,
     Names,
     NumberOfNames,
     SubscribersOf(Vec<Vec<u8>>),
@@ -35,7 +36,7 @@ impl Shape {
                     writer.integer(answer.count.into());
                 }
             }
-            Self::Receivers => writer.integer(answers[0].count.into()),
+            Self::Receivers | Self::ReceiversOfLong => writer.integer(answers[0].count.into()),
             _ if answers[0].is_partial => writer.error(TOO_MANY),
             Self::NumberOfNames => writer.amount(answers[0].names.len()),
             Self::Names => {

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use sunstar_base::{Change, ConnectionId, GroupId, Micros, NodeId};
 use sunstar_fake_cluster::cluster::Faults;
-use sunstar_wire::pubsub::{BatchId, Request, ToBroker, ToGateway};
+use sunstar_wire::pubsub::{BatchId, Kind, Request, ToBroker, ToGateway};
 
 use super::cores::Node;
 use super::{Door, view};
@@ -22,12 +22,22 @@ impl Door {
         self.gateway.brokered(answer, self.now);
     }
 
+    /// Serves a request from elsewhere.
+    fn serve(&mut self, request: Request<'_>) {
+        self.gateway.brokered(ToGateway::Serve(message(0), request.into()), self.now);
+        self.pump();
+    }
+
     /// Sends commands that `;` separates, and checks all that the client was sent since it last looked.
     #[track_caller]
     fn check(&mut self, client: ConnectionId, commands: &str, expected: &str) {
         let heard = self.say(client, &format!("{commands};").replace(';', "\r\n"));
         assert_eq!(brief(&heard), expected);
     }
+}
+
+const fn message(number: u64) -> BatchId {
+    BatchId { run: 0, number }
 }
 
 /// Without the lengths of strings.
@@ -101,10 +111,40 @@ fn a_loss_closes_those_who_had_subscribed_by_then() {
         door.say(client, "SUBSCRIBE a\r\n");
         door.now = door.now + Micros(10);
     }
-    let lost = ToGateway::Serve(BatchId { run: 0, number: 0 }, Request::Lost(Micros(15)).into());
-    door.gateway.brokered(lost, door.now);
-    door.pump();
+    door.serve(Request::Lost(Micros(15)));
     assert_eq!(door.closed, [early]);
+}
+
+#[test]
+fn pieces_of_several_messages_are_put_together() {
+    let (mut door, client, _) = open();
+    door.say(client, "SUBSCRIBE a\r\nPSUBSCRIBE b*\r\n");
+    for (number, channel) in [(1, b"a"), (2, b"b"), (3, b"c")] {
+        door.serve(Request::Begin(message(number), Kind::Channel, channel, 4));
+        door.serve(Request::Piece(message(number), 0, &channel.repeat(3)));
+    }
+    door.check(client, "", "");
+    for number in [3, 2, 1, 1] {
+        door.serve(Request::Piece(message(number), 3, b"!"));
+    }
+    door.check(client, "", "*4 pmessage b* b bbb! *3 message a aaa!");
+}
+
+#[test]
+fn a_long_message_that_cannot_be_delivered_closes_its_subscribers() {
+    for (length, offset, wait) in [(101, 99, 0), (100, 98, 0), (100, 99, 30)] {
+        let (mut door, client, other) = open();
+        door.check(other, "CONFIG SET client-output-buffer-limit 'pubsub 100 0 0'", "+OK");
+        door.say(other, "SUBSCRIBE b\r\n");
+        door.say(client, "SUBSCRIBE a\r\n");
+        door.serve(Request::Begin(message(1), Kind::Channel, b"a", length));
+        door.serve(Request::Piece(message(1), 0, &[0; 99]));
+        door.gateway.tick(door.now + Micros::from_secs(wait));
+        door.pump();
+        assert_eq!(door.closed.len(), usize::from(wait > 0));
+        door.serve(Request::Piece(message(1), offset, b"!!"));
+        assert_eq!(door.closed, [client]);
+    }
 }
 
 #[test]

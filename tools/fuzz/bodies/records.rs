@@ -53,6 +53,8 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     batch.push(Request::List(Kind::Pattern, b"*"));
     batch.push(Request::Configure(Notifications::default()));
     batch.push(Request::Lost(Micros(5)));
+    batch.push(Request::Begin(BatchId { run: 3, number: 4 }, Kind::Channel, b"news", 2 << 20));
+    batch.push(Request::Piece(BatchId { run: 3, number: 4 }, 0, b"bytes"));
     let answer = Answer { count: 2, names: [b"news".to_vec()].into(), is_partial: false };
     let served = Slot::all().step_by(5_000).zip(-1..).collect();
     let mut configuration = Configuration::new((1..=3).map(NodeId));
