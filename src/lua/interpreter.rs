@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use mlua::{Function, Lua, LuaOptions, LuaString, StdLib, Table, Value, Variadic};
 use sunstar_base::collections::Map;
 
+use crate::collection::Collection;
 use crate::environment::Environment;
 use crate::libraries::{self, Run};
 use crate::native::{Arguments, Fault, Meter, Result, ending, until_nul};
@@ -18,10 +19,22 @@ pub(crate) struct Limits {
     pub(crate) work: usize,
     pub(crate) compile_work: usize,
     pub(crate) memory: usize,
+    /// Then `memory` is what a run may hold after a collection. Between two it may have twice as much.
+    pub(crate) collects_garbage: bool,
 }
 
-pub(crate) const LIMITS: Limits =
-    Limits { work: 50_000_000, compile_work: 25_000_000, memory: 64 << 20 };
+pub(crate) const LIMITS: Limits = Limits {
+    work: 50_000_000,
+    compile_work: 25_000_000,
+    memory: 64 << 20,
+    collects_garbage: false,
+};
+
+/// If garbage is collected, a run may also hold its keys and arguments so many times over.
+const ARGUMENT_COPIES: usize = 3;
+
+/// What one of them takes besides its bytes.
+const ARGUMENT_OVERHEAD: usize = 64;
 
 /// The cache is emptied when its sources, each counted with the overhead, exceed this size.
 const CACHE_BYTES_MAX: usize = 4 << 20;
@@ -58,6 +71,7 @@ pub(crate) struct Interpreter {
     environment: Environment,
     sandbox: Table,
     suspension: Suspension,
+    collection: Option<Collection>,
     eval: Function,
     load: Function,
     invoke: Function,
@@ -82,6 +96,7 @@ impl Interpreter {
             reading: (0, 0),
             environment: Environment::new(&lua, &sandbox)?,
             suspension: Suspension::new(&lua)?,
+            collection: limits.collects_garbage.then(|| Collection::enable(&lua)).transpose()?,
             live_bytes: lua.used_memory(),
             eval: sandbox.get("eval")?,
             load: sandbox.get("load")?,
@@ -114,7 +129,7 @@ impl Interpreter {
         let name = shebang::library_name(source)?;
         let result = self.chunk(source, Kind::Library).and_then(|chunk| {
             self.with_run(None, 0, |run, dispatcher| {
-                self.load_library(&chunk, dispatcher, self.limits.work)?;
+                self.load_library(&chunk, dispatcher, (self.limits.work, self.limits.memory))?;
                 Ok(run.borrow_mut().registry.close().map(|(function, _)| function).collect())
             })
         });
@@ -131,10 +146,10 @@ impl Interpreter {
         let (keys, args) = (self.strings(invocation.keys)?, self.strings(invocation.args)?);
         self.with_run(Some(host), invocation.seed, |run, dispatcher| {
             let (work, memory, globals) =
-                (invocation.work_max, self.limits.memory, &self.environment);
+                (invocation.work_max, self.memory_max(invocation), &self.environment);
             let mut name = None;
             let outcome: Outcome = if let Some(wanted) = invocation.function {
-                self.load_library(&chunk, dispatcher, work)?;
+                self.load_library(&chunk, dispatcher, (work, memory))?;
                 let (function, callback) = run.borrow_mut().registry.close_and_take(wanted)?;
                 name = Some(function.name);
                 self.invoke.call((&globals.function, callback, keys, args))?
@@ -157,6 +172,12 @@ impl Interpreter {
         })
     }
 
+    fn memory_max(&self, invocation: &Invocation) -> usize {
+        let all = invocation.keys.iter().chain(invocation.args);
+        let bytes: usize = all.map(|it| it.len() + ARGUMENT_OVERHEAD).sum();
+        self.limits.memory + if self.limits.collects_garbage { ARGUMENT_COPIES * bytes } else { 0 }
+    }
+
     /// Calls `body` with fresh state for the natives and the function that dispatches to them.
     fn with_run<'a, T>(
         &'a self,
@@ -164,7 +185,12 @@ impl Interpreter {
         seed: u64,
         body: impl FnOnce(&RefCell<Run>, &Function) -> Result<T>,
     ) -> Result<T> {
-        let run = RefCell::new(Run::new(&self.sandbox, &self.suspension, host, seed));
+        let run = RefCell::new(Run::new(
+            &self.sandbox,
+            (&self.suspension, self.collection.as_ref()),
+            host,
+            seed,
+        ));
         self.lua.scope(|scope| {
             let dispatcher =
                 scope.create_function(|_, (native, values): (usize, Variadic<Value>)| {
@@ -180,8 +206,12 @@ impl Interpreter {
         })?
     }
 
-    fn load_library(&self, chunk: &Function, dispatcher: &Function, work: usize) -> Result<()> {
-        let memory = self.limits.memory;
+    fn load_library(
+        &self,
+        chunk: &Function,
+        dispatcher: &Function,
+        (work, memory): (usize, usize),
+    ) -> Result<()> {
         let Environment { proxy, loading, .. } = &self.environment;
         match self.load.call::<Outcome>((work, memory, dispatcher, chunk, proxy, loading))? {
             (ending::RETURNED, ..) => Ok(()),
@@ -230,6 +260,7 @@ impl Interpreter {
         let table = self.lua.create_table_with_capacity(strings.len(), 0)?;
         for (string, index) in strings.iter().zip(1..) {
             table.raw_seti(index, self.lua.create_string(string)?)?;
+            sunstar_meter::pace(string.len() as u64 / 16);
         }
         Ok(table)
     }
@@ -256,7 +287,7 @@ impl Interpreter {
     }
 
     const fn meter(&self) -> Meter<'_> {
-        Meter::new(&self.lua, &self.spend)
+        Meter::new(&self.lua, &self.spend, self.limits.collects_garbage)
     }
 
     /// Ends a use of the state that was no run.
@@ -275,6 +306,8 @@ impl Interpreter {
         }
         let garbage = self.lua.used_memory().saturating_sub(self.live_bytes);
         if garbage > GARBAGE_MAX {
+            // Closing a state cannot be done in slices.
+            self.collection.iter().for_each(Collection::free);
             *self = Self::new(self.limits);
         } else if garbage > GARBAGE_MIN.max(self.live_bytes / 2) {
             self.lua.gc_collect().expect("scripts cannot set finalizers");
@@ -292,7 +325,7 @@ impl Interpreter {
             Fault::Thrown(_) => Ok("ERR unknown error".into()),
             Fault::Exhausted(ending::OUT_OF_MEMORY) => Err(Exceeded::Memory(exceeded(format!(
                 "{} MiB of memory",
-                self.limits.memory >> 20
+                self.collection.as_ref().map_or(self.limits.memory, Collection::limit) >> 20
             )))),
             Fault::Exhausted(_) => {
                 Err(Exceeded::Work(exceeded(format!("{work_max} instructions"))))

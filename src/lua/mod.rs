@@ -10,11 +10,12 @@
 //!
 //! - `vm/lua.patch` has each change to Lua with its reason.
 //! - Everything that outlives a run is read-only. The libraries keep their state in a `Run`.
-//! - Garbage is collected only between runs.
+//! - Garbage is collected between runs and, from cluster version 4 on, at points that follow from the run (`collection`).
 //! - A run is charged to the meter of its call, and can be suspended (`suspension`). It keeps its interpreter meanwhile.
 //!
 //! Any change that a script can observe, even to the price of an operation, needs a new cluster version.
 
+mod collection;
 mod environment;
 mod interpreter;
 mod libraries;
@@ -26,7 +27,7 @@ mod suspension;
 
 use std::cell::Cell;
 
-use interpreter::{Interpreter, LIMITS};
+use interpreter::{Interpreter, LIMITS, Limits};
 pub use shebang::{Flags, flags_of};
 
 /// The server, as a script sees it. Its methods must not call [`run`], [`check`] or [`describe`].
@@ -41,6 +42,20 @@ pub trait Host {
     /// # Errors
     /// If it is not a valid command. The text begins with its code.
     fn permits(&mut self, args: &[&[u8]]) -> Result<bool, String>;
+
+    /// Asked after each command, if garbage is collected: by how much the script's limits are to grow.
+    fn take_credit(&mut self) -> Option<Credit> {
+        None
+    }
+}
+
+/// What a script may take beyond its limits, because of the data that it has handled.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Credit {
+    /// Instructions.
+    pub work: u64,
+    /// Bytes that it may hold.
+    pub memory: u64,
 }
 
 /// One call of a script or function.
@@ -60,6 +75,8 @@ pub struct Invocation<'a> {
     pub reply_max: usize,
     /// Instructions of about 5 ns, at most. The meter of the call may end the script sooner.
     pub work_max: usize,
+    /// Whether the limit of memory applies to what the script holds, and not to all that it allocates.
+    pub collects_garbage: bool,
 }
 
 /// A limit that a script has reached, and the error that says so. The script's commands have had their effects.
@@ -102,14 +119,17 @@ pub struct Function {
 }
 
 thread_local! {
-    /// Absent while it is in use. A script that starts while another is suspended opens one of its own.
-    static SPARE: Cell<Option<Box<Interpreter>>> = const { Cell::new(None) };
+    /// One that does not collect garbage, and one that does. Absent while it is in use: a script that starts while
+    /// another is suspended opens one of its own.
+    static SPARE: [Cell<Option<Box<Interpreter>>>; 2] = const { [const { Cell::new(None) }; 2] };
 }
 
-fn with_interpreter<T>(work: impl FnOnce(&mut Interpreter) -> T) -> T {
-    let mut interpreter = SPARE.take().unwrap_or_else(|| Box::new(Interpreter::new(LIMITS)));
+fn with_interpreter<T>(collects_garbage: bool, work: impl FnOnce(&mut Interpreter) -> T) -> T {
+    let (which, limits) = (usize::from(collects_garbage), Limits { collects_garbage, ..LIMITS });
+    let spare = SPARE.with(|spare| spare[which].take());
+    let mut interpreter = spare.unwrap_or_else(|| Box::new(Interpreter::new(limits)));
     let result = work(&mut interpreter);
-    SPARE.set(Some(interpreter));
+    SPARE.with(|spare| spare[which].set(Some(interpreter)));
     result
 }
 
@@ -118,7 +138,7 @@ fn with_interpreter<T>(work: impl FnOnce(&mut Interpreter) -> T) -> T {
 /// # Errors
 /// If it reaches a limit.
 pub fn run(invocation: &Invocation, host: &mut dyn Host) -> Result<Vec<u8>, Exceeded> {
-    with_interpreter(|interpreter| interpreter.run(invocation, host))
+    with_interpreter(invocation.collects_garbage, |interpreter| interpreter.run(invocation, host))
 }
 
 /// Compiles a script, for `SCRIPT LOAD`.
@@ -126,7 +146,7 @@ pub fn run(invocation: &Invocation, host: &mut dyn Host) -> Result<Vec<u8>, Exce
 /// # Errors
 /// If its shebang or syntax is wrong.
 pub fn check(source: &[u8]) -> Result<(), String> {
-    with_interpreter(|interpreter| interpreter.check(source))
+    with_interpreter(true, |interpreter| interpreter.check(source))
 }
 
 /// Runs a library's top level, for `FUNCTION LOAD`.
@@ -135,7 +155,7 @@ pub fn check(source: &[u8]) -> Result<(), String> {
 /// If it does not compile, fails, or registers nothing.
 pub fn describe(source: &[u8]) -> Result<Library, String> {
     sunstar_meter::begin_call(u64::MAX);
-    with_interpreter(|interpreter| interpreter.describe(source))
+    with_interpreter(true, |interpreter| interpreter.describe(source))
 }
 
 /// The name of a script: its SHA-1 digest in lower case.

@@ -15,6 +15,12 @@ pub(crate) const RESULTS_MAX: usize = 8000;
 /// Charges are passed to the interpreter once they add up to this much work.
 const PENDING_WORK_MAX: usize = 600;
 
+/// Far beyond any limit, and far from overflowing.
+const AMOUNT_MAX: usize = 1 << 40;
+
+/// Where garbage is collected, a longer string costs less for each byte, as in `vm/meter.h`.
+const SHORT_STRING_MAX: usize = 256;
+
 /// How a metered call ended, as `vm/sandbox.c` numbers it.
 pub(crate) mod ending {
     pub(crate) const RETURNED: u8 = 0;
@@ -67,18 +73,35 @@ pub(crate) struct Meter<'a> {
     spend: &'a Function,
     /// Work and memory that the interpreter has not been told of.
     pending: Cell<(usize, usize)>,
+    collects_garbage: bool,
 }
 
 impl<'a> Meter<'a> {
-    pub(crate) const fn new(lua: &'a Lua, spend: &'a Function) -> Self {
-        Self { lua, spend, pending: Cell::new((0, 0)) }
+    pub(crate) const fn new(lua: &'a Lua, spend: &'a Function, collects_garbage: bool) -> Self {
+        Self { lua, spend, pending: Cell::new((0, 0)), collects_garbage }
     }
 
     pub(crate) fn charge(&self, work: usize, memory: usize) -> Result<()> {
-        // Far beyond any limit, and far from overflowing.
-        let (work, memory) = (work.min(1 << 40), memory.min(1 << 40));
+        self.add(work.min(AMOUNT_MAX) + memory.min(AMOUNT_MAX) / 8, memory)
+    }
+
+    /// Charges a copy of so many bytes, which costs `work` more unless it is long.
+    pub(crate) fn charge_copy(&self, work: usize, bytes: usize) -> Result<()> {
+        if self.collects_garbage && bytes > SHORT_STRING_MAX {
+            self.add(60 + bytes.min(AMOUNT_MAX) / 32, bytes)
+        } else {
+            self.charge(work, bytes)
+        }
+    }
+
+    /// Charges a text in the script's reply. Where garbage is not collected, no reply is long enough to matter.
+    pub(crate) fn charge_reply(&self, bytes: usize) -> Result<()> {
+        if self.collects_garbage { self.charge_copy(0, bytes) } else { Ok(()) }
+    }
+
+    fn add(&self, work: usize, memory: usize) -> Result<()> {
         let pending = self.pending.take();
-        let pending = (pending.0 + work + memory / 8, pending.1 + memory);
+        let pending = (pending.0 + work, pending.1 + memory.min(AMOUNT_MAX));
         if pending.0 < PENDING_WORK_MAX {
             self.pending.set(pending);
             return Ok(());
@@ -91,7 +114,7 @@ impl<'a> Meter<'a> {
 
     /// Appends to a buffer whose size the script decides.
     pub(crate) fn append(&self, buffer: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
-        self.charge(2, bytes.len())?;
+        self.charge_copy(2, bytes.len())?;
         buffer.extend_from_slice(bytes);
         Ok(())
     }
@@ -186,7 +209,11 @@ impl<'a> Meter<'a> {
     }
 
     fn intern(&self, bytes: &[u8]) -> Result<LuaString> {
-        self.charge(25 + bytes.len() / 4, 48 + bytes.len())?;
+        if self.collects_garbage && bytes.len() > SHORT_STRING_MAX {
+            self.charge_copy(0, 48 + bytes.len())?;
+        } else {
+            self.charge(25 + bytes.len() / 4, 48 + bytes.len())?;
+        }
         Ok(self.lua.create_string(bytes)?)
     }
 }

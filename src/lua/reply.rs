@@ -125,6 +125,7 @@ impl Encoder<'_> {
         if self.out.len() + more > self.size_max {
             return Err(Fault::ReplyTooLong(self.size_max));
         }
+        self.meter.charge_reply(more)?;
         Ok(self)
     }
 }

@@ -77,6 +77,11 @@ pub fn is_limited() -> bool {
     METER.with(|meter| meter.work_max.get() < u64::MAX)
 }
 
+/// The current call may take so much more.
+pub fn extend_call(work: u64) {
+    METER.with(|meter| meter.work_max.set(meter.work_max.get().saturating_add(work)));
+}
+
 /// The work of the current call so far.
 #[inline]
 pub fn used() -> u64 {

@@ -3,6 +3,7 @@
 //! The call carries the source and the user's rights, so a replica needs nothing else, in whichever group the slot is.
 
 pub(super) mod builtins;
+mod credit;
 mod host;
 pub(super) mod registry;
 
@@ -11,6 +12,7 @@ use sunstar_commands::grants::Grants;
 use sunstar_lua::{Exceeded, Invocation};
 use sunstar_meter as meter;
 
+use self::credit::Account;
 use self::host::Host;
 use crate::calls::failure::{SYNTAX, fixed_limit, limit};
 use crate::calls::keyspace::Keyspace;
@@ -49,6 +51,7 @@ pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     meter::charge(RUN_WORK + 30 * rest.len() as u64);
     let (is_whole, brought_data) = (space.is_whole(), space.brings_data);
     let work_max = usize::try_from(space.work_max()).ok().filter(|_| is_whole);
+    let collects_garbage = space.tables().moment().rules.collects_garbage();
     let invocation = Invocation {
         source,
         function: (!function.is_empty()).then_some(function),
@@ -57,12 +60,14 @@ pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
         seed: seed as u64,
         reply_max: reply.room(),
         work_max: work_max.unwrap_or(FIRST_WORK_MAX),
+        collects_garbage,
     };
     // As in Redis Cluster, a script may use keys that it did not declare if they are here.
     space.scope.is_across = true;
     let (grants_bytes, grants) = (grants.len(), (!grants.is_empty()).then(|| Grants::read(grants)));
     space.is_scripted = true;
-    let mut host = Host { space, grants, grants_bytes, may_write, limit: None };
+    let account = collects_garbage.then(|| Account::new(space));
+    let mut host = Host { space, grants, grants_bytes, may_write, limit: None, account };
     let result = sunstar_lua::run(&invocation, &mut host);
     let command_limit = host.limit.filter(|_| !meter::is_exhausted());
     space.is_scripted = false;

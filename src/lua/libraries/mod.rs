@@ -15,6 +15,7 @@ mod structs;
 use mlua::{Function, Table, Value};
 
 use crate::Host;
+use crate::collection::Collection;
 use crate::native::{Arguments, Result};
 use crate::suspension::Suspension;
 
@@ -50,6 +51,8 @@ const GROUPS: [Natives; 9] = [
 pub(crate) struct Run<'a> {
     sandbox: &'a Table,
     suspension: &'a Suspension,
+    /// If garbage is collected.
+    collection: Option<&'a Collection>,
     /// Absent while a library is only described.
     host: Option<&'a mut dyn Host>,
     /// Reused for the host's replies.
@@ -67,13 +70,14 @@ pub(crate) struct Run<'a> {
 impl<'a> Run<'a> {
     pub(crate) fn new(
         sandbox: &'a Table,
-        suspension: &'a Suspension,
+        (suspension, collection): (&'a Suspension, Option<&'a Collection>),
         host: Option<&'a mut dyn Host>,
         seed: u64,
     ) -> Self {
         Self {
             sandbox,
             suspension,
+            collection,
             host,
             reply: Vec::new(),
             is_resp3: false,

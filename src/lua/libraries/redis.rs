@@ -25,6 +25,9 @@ pub(super) const EVAL_NATIVES: Natives = &[
     ("replicate_commands", |_, _| Ok(vec![Value::Boolean(true)])),
 ];
 
+/// Bytes of storage for replies that are kept between commands.
+const REPLY_KEPT_MAX: usize = 1 << 20;
+
 const LOG_MESSAGE_MAX: usize = 1024;
 const NO_HOST: &str = "commands cannot be called while a library loads";
 const WRONG_ARGUMENTS: &[u8] = b"ERR wrong number or type of arguments";
@@ -40,8 +43,16 @@ fn call(run: &mut Run, args: Arguments, raises: bool) -> Result {
     let work =
         with_command(args, |command| run.suspension.allow(|| host.call(command, &mut run.reply)))?;
     args.meter.charge(work.try_into().unwrap_or(usize::MAX), 0)?;
+    if let Some(collection) = run.collection
+        && let Some(credit) = host.take_credit()
+    {
+        collection.extend(credit);
+    }
     let value = reply::decode(args.meter, &run.reply, run.is_resp3)?;
-    if raises && run.reply.starts_with(b"-") { Err(Fault::Thrown(value)) } else { Ok(vec![value]) }
+    let has_failed = run.reply.starts_with(b"-");
+    run.reply.clear();
+    run.reply.shrink_to(REPLY_KEPT_MAX);
+    if raises && has_failed { Err(Fault::Thrown(value)) } else { Ok(vec![value]) }
 }
 
 fn pcall(run: &mut Run, args: Arguments) -> Result {

@@ -2,7 +2,7 @@
 
 use sunstar_base::resp::elements_of;
 
-use super::{Case, Fixture, Interpreter, SMALL, eval, invocation, show};
+use super::{Case, Fixture, Interpreter, Limits, SMALL, eval, invocation, show};
 
 #[test]
 fn a_command_takes_all_that_unpack_gives() {
@@ -49,7 +49,13 @@ pub(super) const GREEDY: &[&str] = &[
 
 #[test]
 fn limits_cannot_be_caught() {
-    let mut interpreter = Interpreter::new(SMALL);
+    for collects_garbage in [false, true] {
+        try_to_catch(Limits { collects_garbage, ..SMALL });
+    }
+}
+
+fn try_to_catch(limits: Limits) {
+    let mut interpreter = Interpreter::new(limits);
     for catcher in [
         "pcall(f)",
         "xpcall(f, after)",

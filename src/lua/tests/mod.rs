@@ -1,5 +1,6 @@
 //! Agreement with Redis, agreement between replicas, and limits.
 
+mod garbage;
 mod limits;
 mod replicas;
 
@@ -9,7 +10,10 @@ use crate::interpreter::{Interpreter, LIMITS, Limits};
 use crate::{Exceeded, Host, Invocation};
 
 /// Small enough to reach quickly without optimisation.
-const SMALL: Limits = Limits { work: 500_000, compile_work: 500_000, memory: 2 << 20 };
+const SMALL: Limits = Limits { work: 500_000, compile_work: 500_000, memory: 2 << 20, ..LIMITS };
+
+/// The same from cluster version 4 on, with work enough for some collections.
+const COLLECTED: Limits = Limits { work: 4_000_000, collects_garbage: true, ..SMALL };
 
 /// Answers as Redis does with the data of `tools/lua/record.py`.
 #[derive(Default)]
@@ -59,6 +63,7 @@ fn invocation(source: &str) -> Invocation<'_> {
         seed: 7,
         reply_max: 1 << 16,
         work_max: LIMITS.work,
+        collects_garbage: true,
     }
 }
 
@@ -121,7 +126,13 @@ impl Case {
 
 #[test]
 fn replies_are_those_of_redis() {
-    let (cases, mut interpreter) = (Case::recorded(), Interpreter::new(LIMITS));
+    for collects_garbage in [false, true] {
+        compare_with_redis(Limits { collects_garbage, ..LIMITS });
+    }
+}
+
+fn compare_with_redis(limits: Limits) {
+    let (cases, mut interpreter) = (Case::recorded(), Interpreter::new(limits));
     assert!(cases.len() > 100);
     let mut differences = Vec::new();
     for case in cases {

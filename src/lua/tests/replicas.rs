@@ -3,8 +3,11 @@
 use expect_test::expect;
 use sunstar_meter::{Progress, Task, begin_slice};
 
+use super::garbage::WASTEFUL;
 use super::limits::GREEDY;
-use super::{Case, Fixture, Interpreter, Invocation, Limits, SMALL, eval, invocation, show};
+use super::{
+    COLLECTED, Case, Fixture, Interpreter, Invocation, Limits, SMALL, eval, invocation, show,
+};
 
 /// With stock Lua, each of these shows an address, the collector's phase or an earlier run.
 const CURIOUS: &[&str] = &[
@@ -60,14 +63,28 @@ fn the_past_does_not_show() {
     expect!["d1ac44f1f1dca311afa467e9294441b859adec47"].assert_eq(&compare(&cases, SMALL));
 }
 
+/// The same where garbage is collected. The digest covers the points of the collections, and what each one counted.
+#[test]
+fn the_past_does_not_show_in_collections() {
+    let mut cases = Case::recorded();
+    cases.extend(CURIOUS.iter().chain(WASTEFUL).copied().map(Case::script));
+    expect!["c333e8f1dac3c061c153980ed708551cf4ee7385"]
+        .assert_eq(&compare(&cases, Limits { memory: 256 << 10, ..COLLECTED }));
+}
+
 /// Another script runs in each pause, and leaves the thread's counts and identities as it likes.
 #[test]
 fn a_suspension_does_not_show() {
     let mut cases = Case::recorded();
     cases.extend(CURIOUS.iter().chain(GREEDY).copied().map(Case::script));
-    let (mut used, mut pauses) = (Interpreter::new(SMALL), 0);
+    suspend_each(cases, SMALL, 500);
+    suspend_each(WASTEFUL.iter().copied().map(Case::script).collect(), COLLECTED, 100);
+}
+
+fn suspend_each(cases: Vec<Case>, limits: Limits, pauses_min: usize) {
+    let (mut used, mut pauses) = (Interpreter::new(limits), 0);
     for case in cases {
-        let (alone, source) = (observe(&case, &mut Interpreter::new(SMALL)), case.source.clone());
+        let (alone, source) = (observe(&case, &mut Interpreter::new(limits)), case.source.clone());
         begin_slice(1);
         let mut progress = Task::start(move || (observe(&case, &mut used), used));
         let sliced;
@@ -85,7 +102,7 @@ fn a_suspension_does_not_show() {
         };
         assert_eq!(sliced, alone, "{source}");
     }
-    assert!(pauses > 500, "{pauses} pauses");
+    assert!(pauses > pauses_min, "{pauses} pauses");
 }
 
 #[test]

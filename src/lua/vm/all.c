@@ -63,6 +63,7 @@ static void open_sandbox(lua_State *L);
 #include "ltablib.c"
 
 #include "sandbox.c"
+#include "garbage.c"
 
 /* mlua links to these but is never asked to open them. */
 int luaopen_debug(lua_State *L) { return 0; }

@@ -7,12 +7,26 @@
 /* So much work is reported to the host's meter at a time: about 20 microseconds. */
 #define REPORT_WORK 4096
 
+/* In a state that `is_collected`, a longer string is hashed by words, and costs less for each byte. Known to native.rs. */
+#define SHORT_STRING_MAX 256
+
+/* Of a longer string, only so many bytes at each end decide where it stands in a table. */
+#define HASHED_END (8 << 10)
+
+/* The bit of an object's `marked` that Lua leaves free. A census sets it. */
+#define COUNTED_BIT 7
+
+#define NEVER INT64_MAX
+
 static _Thread_local struct Meter {
   int64_t work;         /* Left. Once negative it stays so, which is why catching the error does not help. */
   int64_t reported;     /* What `work` was when the host's meter was last told. */
   int64_t report_below; /* It is told again when `work` falls below this. Never negative. */
-  int64_t memory;       /* Bytes requested so far. */
+  int64_t memory;       /* Bytes that the last collection left, and all that were requested since. */
   int64_t memory_max;
+  int64_t live;         /* The former alone. */
+  int64_t live_max;
+  int64_t collect_at;   /* The next collection is due when `memory` reaches this, which may be NEVER. */
   int has_script;       /* A script is running, or a native that it called. */
   int is_on;            /* Off while Rust runs: it must not be unwound, and what mlua allocates depends on its past. */
   lua_State *running;   /* The coroutine with the innermost protected call. */
@@ -23,6 +37,8 @@ static _Thread_local struct Meter {
 LUAI_FUNC void luaD_throw(lua_State *L, int errcode);
 
 static void report(void);
+static void collect(lua_State *L);
+static void collect_if_worthwhile(lua_State *L);
 
 /* LUA_ERRMEM is the one error that runs no handler. */
 static __attribute__((noinline, cold)) void report_or_stop(void) {
@@ -82,7 +98,8 @@ static inline unsigned serial_of(uint64_t *identity) {
 }
 
 /* What collectgarbage() gets instead of lua_gc. */
-static int pretend_gc(int option) {
+static int pretend_gc(lua_State *L, int option) {
+  if (option == LUA_GCCOLLECT || option == LUA_GCSTEP) collect_if_worthwhile(L);
   switch (option) {
     case LUA_GCCOUNT: return meter.memory / 1024;
     case LUA_GCCOUNTB: return meter.memory % 1024;
@@ -103,4 +120,49 @@ static int compare_bytes(const char *left, size_t left_size, const char *right, 
 /* One step of the hash that spreads interned strings. */
 static inline uint64_t mix(uint64_t hash, unsigned char byte) {
   return __builtin_bswap64((hash ^ byte) * 0x9e3779b97f4a7c15u);
+}
+
+static inline uint64_t word_at(const char *bytes) {
+  uint64_t word;
+  memcpy(&word, bytes, sizeof word);
+  return __BYTE_ORDER__ == __ORDER_BIG_ENDIAN__ ? __builtin_bswap64(word) : word;
+}
+
+static inline uint64_t fold(uint64_t left, uint64_t right) {
+  unsigned __int128 product = (unsigned __int128)left * right;
+  return (uint64_t)product ^ (uint64_t)(product >> 64);
+}
+
+/* `size` is at least 64. The four lanes do not wait for each other. */
+static uint64_t hash_words(const char *bytes, size_t size, uint64_t seed) {
+  uint64_t key = mix(seed, 1), a = mix(key, 2), b = mix(a, 3), c = mix(b, 4), d = mix(c, 5);
+  for (const char *last = bytes + size - 64;; bytes += 64) {
+    const char *block = bytes < last ? bytes : last;
+    a = fold(word_at(block) ^ key, word_at(block + 8) ^ a);
+    b = fold(word_at(block + 16) ^ key, word_at(block + 24) ^ b);
+    c = fold(word_at(block + 32) ^ key, word_at(block + 40) ^ c);
+    d = fold(word_at(block + 48) ^ key, word_at(block + 56) ^ d);
+    if (block == last) return fold(a ^ size, b) ^ fold(c, d);
+  }
+}
+
+/* Charges a new string, and hashes it for tables and for interning. `bucket` comes with its seed. */
+static inline unsigned hash_string(const char *bytes, size_t size, int is_collected, uint64_t *bucket) {
+  if (is_collected && size > SHORT_STRING_MAX) {
+    if (meter.is_on) add_memory(size + 48);
+    spend(60 + size / 32);
+    *bucket = hash_words(bytes, size, *bucket);
+    if (size <= 2 * HASHED_END) return hash_words(bytes, size, 0);
+    return hash_words(bytes + size - HASHED_END, HASHED_END, hash_words(bytes, HASHED_END, size));
+  }
+  request(size + 48);
+  spend(size / 4);
+  unsigned hash = size;
+  uint64_t spread = *bucket;
+  for (size_t left = size; left > 0; left--) {
+    hash ^= (hash << 5) + (hash >> 2) + (unsigned char)bytes[left - 1];
+    spread = mix(spread, bytes[left - 1]);
+  }
+  *bucket = spread;
+  return hash;
 }

@@ -10,19 +10,28 @@ enum { RETURNED, FAILED, OUT_OF_WORK, OUT_OF_MEMORY };
 /* How a native ended; a positive number names a bad argument. Known to native.rs. */
 enum { NATIVE_RETURNED = 0, NATIVE_MESSAGE = -1, NATIVE_THROWN = -2 };
 
-/* The collector does not run during a script, so these references need no anchor. */
+/* Rust or the globals hold these objects too, or they are read before anything is collected again. */
 static _Thread_local struct Run {
   TValue dispatcher;  /* The Rust function behind all natives. */
   TValue panic;       /* What it panicked with, or nil. */
   int has_overflowed; /* The handler of a stack overflow is running. */
   const char *error_source;
   int error_line;
+  Table *keys, *args; /* With the main stack from `base` on, where a census begins. */
+  ptrdiff_t base;
 } run;
+
+static void begin_collecting(lua_State *L, const TValue *keys_and_args);
+static void clear_dead_registers(lua_State *L);
+static void open_collection(lua_State *L);
 
 /* ---- Suspension. Other scripts may run on this thread meanwhile, each in a Lua state of its own ---- */
 
 /* Charges the host's meter, which may suspend the script. Returns whether the script is to stop. */
 static _Thread_local int (*charge_host)(int64_t work);
+
+/* The same for work that counts towards no limit. */
+static _Thread_local void (*pace_host)(int64_t work);
 
 /* No object of any state on this thread has a higher identity, except for those of the running script. */
 static _Thread_local uint64_t serial_max;
@@ -116,6 +125,7 @@ static int call_native(lua_State *L) {
   int arguments = lua_gettop(L);
   if (arguments > VALUES_MAX + MAXSTACK) return luaL_error(L, "stack overflow (too many arguments)");
   spend(50 + 10 * arguments);
+  luaC_checkGC(L);
   luaA_pushobject(L, &run.dispatcher);
   lua_insert(L, 1);
   lua_pushvalue(L, lua_upvalueindex(1));
@@ -134,6 +144,7 @@ static int call_native(lua_State *L) {
     stop_if_exhausted();
   }
 
+  if (G(L)->is_collected) clear_dead_registers(L);
   settle(L);
   request_stack(&L->slots_charged, L->top - L->stack, 0);
   stop_if_exhausted();
@@ -151,8 +162,9 @@ static int call_native(lua_State *L) {
 /* Takes the limits from the first two arguments. */
 static void begin(lua_State *L) {
   meter.work = lua_tointeger(L, 1);
-  meter.memory_max = lua_tointeger(L, 2);
+  meter.memory_max = meter.live_max = lua_tointeger(L, 2);
   meter.memory = 0;
+  meter.collect_at = NEVER;
   note_serial();
   meter.serial_base = meter.serial = serial_max;
   await_report();
@@ -220,7 +232,6 @@ static int sandbox_compile(lua_State *L) {
 
 /* Runs the chunk among the arguments (work, memory, dispatcher, chunk, globals). */
 static int run_chunk(lua_State *L) {
-  begin(L);
   run.dispatcher = L->base[2];
   lua_settop(L, 5);
   lua_pushvalue(L, 5);
@@ -233,18 +244,22 @@ static int run_chunk(lua_State *L) {
 static int sandbox_eval(lua_State *L) {
   overwrite(L, hvalue(L->base + 4), "KEYS", L->base + 5);
   overwrite(L, hvalue(L->base + 4), "ARGV", L->base + 6);
+  begin(L);
+  begin_collecting(L, L->base + 5);
   return run_chunk(L);
 }
 
 /* load(work, memory, dispatcher, chunk, proxy, globals): a library sees its globals through an empty proxy. */
 static int sandbox_load(lua_State *L) {
   overwrite(L, hvalue(L->base + 4)->metatable, "__index", L->base + 5);
+  begin(L);
   return run_chunk(L);
 }
 
 /* invoke(globals, function, keys, args): continues the run that load began. */
 static int sandbox_invoke(lua_State *L) {
   overwrite(L, hvalue(gt(L))->metatable, "__index", L->base);
+  begin_collecting(L, L->base + 2);
   return call_metered(L, 2);
 }
 
@@ -334,6 +349,7 @@ static void open_sandbox(lua_State *L) {
   lua_newtable(L);
   luaI_openlib(L, NULL, suspension, 0);
   lua_setfield(L, LUA_REGISTRYINDEX, "suspension");
+  open_collection(L);
   lua_pushcfunction(L, note_position);
   luaI_openlib(L, "sandbox", functions, 1);
   lua_pop(L, 1);

@@ -5,12 +5,14 @@
 
 use std::mem;
 
-use sunstar_base::limits::{CALL_MAX, VALUE_MAX};
+use sunstar_base::limits::{CALL_MAX, LONG_CALL_MAX, VALUE_MAX};
 use sunstar_commands::grants::Grants;
 use sunstar_commands::rights::{Denial, Need};
 use sunstar_commands::{Command, Flags, Id, InScripts};
+use sunstar_lua::Credit;
 
 use super::builtins::{self, ELEMENT_COST};
+use super::credit::Account;
 use crate::calls::failure::{Failure, fixed, fixed_limit, worded};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -41,6 +43,8 @@ pub(super) struct Host<'h, 'k> {
     pub(super) may_write: bool,
     /// The limit that a command has met, which has ended the script.
     pub(super) limit: Option<Failure>,
+    /// From cluster version 4 on.
+    pub(super) account: Option<Account>,
 }
 
 impl sunstar_lua::Host for Host<'_, '_> {
@@ -63,8 +67,15 @@ impl sunstar_lua::Host for Host<'_, '_> {
             reply.error(if is_non_local { NON_LOCAL } else { failure.text() });
         }
         *out = reply.into_bytes();
+        if let Some(account) = &mut self.account {
+            account.note_command(self.space, out.len());
+        }
         let grown = u64::try_from(self.space.tables().nominal_bytes() - held).unwrap_or(0);
         if is_whole { 0 } else { work + (grown + out.len() as u64) / BYTES_PER_INSTRUCTION }
+    }
+
+    fn take_credit(&mut self) -> Option<Credit> {
+        self.account.as_mut()?.take()
     }
 
     fn permits(&mut self, args: &[&[u8]]) -> Result<bool, String> {
@@ -90,13 +101,13 @@ impl Host<'_, '_> {
             return Err(fixed("ERR Write commands are not allowed from read-only scripts."));
         }
         let bytes: usize = args.iter().map(|argument| argument.len()).sum();
-        if bytes > CALL_MAX
-            || args.id() != Id::RESTORE && args.iter().any(|it| it.len() > VALUE_MAX)
-        {
-            return Err(Failure::TooLarge);
-        }
-        if args.keys().any(<[u8]>::is_empty) && args.command.has(Flags::DENYOOM) {
-            return Err(fixed_limit("ERR empty keys are not supported"));
+        if self.space.tables().moment().rules.has_long_values() {
+            args.iter().try_for_each(|argument| self.space.check_length(argument.len()))?;
+            if bytes > LONG_CALL_MAX {
+                return Err(Failure::TooLarge);
+            }
+        } else {
+            check_first_sizes(args, bytes)?;
         }
         if !self.space.is_whole() {
             *work += bytes as u64 / BYTES_PER_INSTRUCTION + self.work_of(args);
@@ -198,4 +209,15 @@ impl Host<'_, '_> {
         });
         cost.sum()
     }
+}
+
+/// The limits before cluster version 4, of a command whose arguments have so many `bytes`.
+fn check_first_sizes(args: Args<'_>, bytes: usize) -> Outcome {
+    if bytes > CALL_MAX || args.id() != Id::RESTORE && args.iter().any(|it| it.len() > VALUE_MAX) {
+        return Err(Failure::TooLarge);
+    }
+    if args.keys().any(<[u8]>::is_empty) && args.command.has(Flags::DENYOOM) {
+        return Err(fixed_limit("ERR empty keys are not supported"));
+    }
+    Ok(())
 }

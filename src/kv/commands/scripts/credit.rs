@@ -1,0 +1,69 @@
+//! A script's limits grow with the data that it handles, from cluster version 4 on.
+//!
+//! The limits exist to end a script that never would. One that reads much data needs room for it, and one that keeps
+//! removing data is not in an endless loop. Both amounts are bounded by what the group held when the script began.
+
+use sunstar_lua::Credit;
+use sunstar_meter as meter;
+
+use crate::calls::keyspace::Keyspace;
+
+/// Bytes that Lua takes for one byte of a reply, if its elements are short.
+const BYTES_PER_REPLY_BYTE: u64 = 10;
+
+/// The replies earn so many times the group's size at most, and so many bytes.
+const STATE_COPIES_MAX: u64 = 4;
+const MEMORY_MAX: u64 = 2 << 30;
+
+/// A removal earns this share of a call's work: 8,000 instructions, or about twenty simple commands.
+const REMOVALS_PER_CALL: u64 = 50_000;
+
+/// Less is not worth telling the interpreter.
+const MEMORY_STEP: u64 = 1 << 20;
+const REMOVALS_PER_STEP: u64 = 64;
+
+/// What one script has earned.
+pub(super) struct Account {
+    /// Not taken yet.
+    due: Credit,
+    memory_left: u64,
+    /// What a removal earns, and all that removals have earned. The latter never exceeds the work done, so a script that
+    /// stops removing ends as soon as any other.
+    removal_work: u64,
+    work_earned: u64,
+    /// The smallest that the state has been during the script.
+    lowest_bytes: i64,
+}
+
+impl Account {
+    pub(super) fn new(space: &Keyspace<'_>) -> Self {
+        let tables = space.tables();
+        Self {
+            due: Credit::default(),
+            memory_left: (STATE_COPIES_MAX * tables.bytes()).min(MEMORY_MAX),
+            removal_work: space.limits.work_max / REMOVALS_PER_CALL,
+            work_earned: 0,
+            lowest_bytes: tables.nominal_bytes(),
+        }
+    }
+
+    /// A command has given a reply of so many bytes.
+    pub(super) fn note_command(&mut self, space: &Keyspace<'_>, reply_bytes: usize) {
+        let memory = (BYTES_PER_REPLY_BYTE * reply_bytes as u64).min(self.memory_left);
+        self.memory_left -= memory;
+        self.due.memory += memory;
+        let bytes = space.tables().nominal_bytes();
+        if bytes < self.lowest_bytes {
+            let work = self.removal_work.min(meter::used().saturating_sub(self.work_earned));
+            meter::extend_call(work);
+            self.due.work += work;
+            (self.lowest_bytes, self.work_earned) = (bytes, self.work_earned + work);
+        }
+    }
+
+    pub(super) fn take(&mut self) -> Option<Credit> {
+        let is_worthwhile =
+            self.due.memory >= MEMORY_STEP || self.due.work > REMOVALS_PER_STEP * self.removal_work;
+        is_worthwhile.then(|| std::mem::take(&mut self.due))
+    }
+}

@@ -1,0 +1,229 @@
+/*
+ * Collects a running script's garbage, and credits it. Only in a state that `is_collected`: cluster version 4 on.
+ *
+ * A state also holds what earlier runs have left, so Lua's own collector cannot say what this run holds. A census does: it
+ * walks from the run's stacks and arguments, stops at the read-only tables that all runs share, and adds up the prices
+ * of `request`. Its result replaces the meter's count, and sets the count at which the next one is due. Lua's collector
+ * then frees the memory, in a way that no script can see: it clears no weak table, kills no key and runs no finalizer.
+ */
+
+/* Less is not worth a collection, which also walks the cached chunks. */
+#define GAP_MIN (8 << 20)
+#define COLLECTION_WORK 20000
+
+/* The same for one that the script asks for. */
+#define ASKED_GAP_MIN (1 << 20)
+#define ASKED_WORK 200000
+
+/* Of the census, and of Lua's own walk, for each object that is alive. */
+#define OBJECT_WORK 10
+
+struct Census {
+  GCObject *unvisited; /* Linked by `gclist`, which the collector needs only while it runs. */
+  int64_t bytes;
+  int64_t work;
+};
+
+/* Lets the core go on if the slice is over. Such work counts towards no limit. */
+static void pace(int64_t work) {
+  struct Suspended script;
+  put_aside(&script);
+  pace_host(work);
+  take_back(&script);
+}
+
+static GCObject **link_of(GCObject *object) {
+  switch (object->gch.tt) {
+    case LUA_TTABLE: return &object->h.gclist;
+    case LUA_TFUNCTION: return &object->cl.c.gclist;
+    case LUA_TTHREAD: return &object->th.gclist;
+    default: return &object->p.gclist;
+  }
+}
+
+static void count_values(struct Census *census, const TValue *values, ptrdiff_t count);
+
+/* A chunk that is being compiled has null pointers. Userdata is mlua's. */
+static void count_object(struct Census *census, void *pointer) {
+  GCObject *object = pointer;
+  if (!object || testbit(object->gch.marked, COUNTED_BIT) || object->gch.tt == LUA_TUSERDATA) return;
+  if (object->gch.tt == LUA_TTABLE && object->h.is_readonly) return;
+  l_setbit(object->gch.marked, COUNTED_BIT);
+  census->work += OBJECT_WORK;
+  if (object->gch.tt == LUA_TSTRING) {
+    census->bytes += 48 + object->ts.tsv.len;
+  } else if (object->gch.tt == LUA_TUPVAL) {
+    census->bytes += 48;
+    count_values(census, object->uv.v, 1);
+  } else {
+    *link_of(object) = census->unvisited;
+    census->unvisited = object;
+  }
+}
+
+static void count_values(struct Census *census, const TValue *values, ptrdiff_t count) {
+  census->work += count;
+  for (ptrdiff_t i = 0; i < count; i++) {
+    if (iscollectable(values + i)) count_object(census, gcvalue(values + i));
+    if (i % REPORT_WORK == REPORT_WORK - 1) pace(OBJECT_WORK * REPORT_WORK);
+  }
+}
+
+static void count_stack(struct Census *census, lua_State *thread, ptrdiff_t first) {
+  census->bytes += 64 * (thread->slots_charged - first);
+  count_values(census, thread->stack + first, thread->top - thread->stack - first);
+}
+
+static void visit_table(struct Census *census, Table *table) {
+  int nodes = table->node == dummynode ? 0 : sizenode(table);
+  census->bytes += 80 + 16L * table->sizearray + 40L * nodes;
+  count_object(census, table->metatable);
+  count_values(census, table->array, table->sizearray);
+  for (int i = 0; i < nodes; i++) {
+    count_values(census, key2tval(gnode(table, i)), 1);
+    count_values(census, gval(gnode(table, i)), 1);
+    if (i % REPORT_WORK == REPORT_WORK - 1) pace(OBJECT_WORK * REPORT_WORK);
+  }
+}
+
+/* Environments are shared by all runs. */
+static void visit_function(struct Census *census, Closure *function) {
+  census->bytes += 48 + (function->c.isC ? 16 : 8) * function->c.nupvalues;
+  if (function->c.isC) return count_values(census, function->c.upvalue, function->c.nupvalues);
+  count_object(census, function->l.p);
+  for (int i = 0; i < function->l.nupvalues; i++) count_object(census, function->l.upvals[i]);
+}
+
+static void visit_prototype(struct Census *census, Proto *code) {
+  census->bytes += 128 + 16L * (code->sizecode + code->sizek + code->sizep + code->sizeupvalues + code->sizelocvars);
+  count_object(census, code->source);
+  count_values(census, code->k, code->sizek);
+  for (int i = 0; i < code->sizep; i++) count_object(census, code->p[i]);
+  for (int i = 0; i < code->sizeupvalues; i++) count_object(census, code->upvalues[i]);
+  for (int i = 0; i < code->sizelocvars; i++) count_object(census, code->locvars[i].varname);
+}
+
+/* Marks what it counts. A sweep must follow, which removes the marks. */
+static struct Census take_census(lua_State *L) {
+  struct Census census = {0};
+  count_stack(&census, G(L)->mainthread, run.base);
+  count_object(&census, run.keys);
+  count_object(&census, run.args);
+  for (int visits = 1; census.unvisited; visits++) {
+    GCObject *object = census.unvisited;
+    census.unvisited = *link_of(object);
+    switch (object->gch.tt) {
+      case LUA_TTABLE: visit_table(&census, &object->h); break;
+      case LUA_TFUNCTION: visit_function(&census, &object->cl); break;
+      case LUA_TPROTO: visit_prototype(&census, &object->p); break;
+      default: census.bytes += 1400; count_stack(&census, &object->th, 0);
+    }
+    if (visits % REPORT_WORK == 0) pace(OBJECT_WORK * REPORT_WORK);
+  }
+  return census;
+}
+
+/* One cycle of Lua's collector, in slices. mlua's finalizers stay queued for the next collection between runs. */
+static void free_garbage(lua_State *L) {
+  struct Meter before = meter;
+  meter.is_on = 0;
+  int64_t work = 0;
+  do {
+    work += singlestep(L);
+    if (work > 16 * REPORT_WORK) pace(work / 2), work = 0;
+  } while (G(L)->gcstate != GCSfinalize);
+  G(L)->gcstate = GCSpause;
+  /* The collector's lookups are charged like any, and depend on earlier runs. */
+  meter = before;
+}
+
+static void await_collection(void) {
+  int64_t gap = meter.live + GAP_MIN;
+  meter.collect_at = meter.live + (gap < meter.live_max / 2 ? gap : meter.live_max / 2);
+}
+
+static __attribute__((noinline, cold)) void collect(lua_State *L) {
+  stop_if_exhausted();
+  struct Census census = take_census(L);
+  free_garbage(L);
+  meter.memory = meter.live = census.bytes;
+  await_collection();
+  if (meter.live > meter.live_max) {
+    meter.memory_max = meter.live_max;
+    meter.work = -1;
+  }
+  spend(COLLECTION_WORK + census.work);
+}
+
+/* For collectgarbage(). */
+static void collect_if_worthwhile(lua_State *L) {
+  if (meter.collect_at == NEVER || meter.memory - meter.live < ASKED_GAP_MIN) return;
+  spend(ASKED_WORK);
+  collect(L);
+}
+
+/* Not for a library's top level: Rust holds the functions that it registers, where no census finds them. */
+static void begin_collecting(lua_State *L, const TValue *keys_and_args) {
+  if (!G(L)->is_collected) return;
+  run.keys = hvalue(keys_and_args);
+  run.args = hvalue(keys_and_args + 1);
+  run.base = L->base - L->stack;
+  meter.live = 0;
+  meter.memory_max = 2 * meter.live_max;
+  await_collection();
+}
+
+/* After a native. What mlua leaves above the top depends on its past, and a census counts all registers of a frame. */
+static void clear_dead_registers(lua_State *L) {
+  StkId end = L->top;
+  for (CallInfo *frame = L->ci - 1; frame > L->base_ci && frame->base + MAXSTACK > L->top; frame--) {
+    if (frame->top > end) end = frame->top;
+  }
+  for (StkId slot = L->top; slot < end; slot++) setnilvalue(slot);
+}
+
+/* ---- Calls from Rust ---- */
+
+/* enable(pace): before the state has any long string, whose hash this changes. */
+static int collection_enable(lua_State *L) {
+  pace_host = lua_touserdata(L, 1);
+  G(L)->is_collected = 1;
+  return 0;
+}
+
+/* extend(work, memory) raises the limits of the running script. */
+static int collection_extend(lua_State *L) {
+  if (meter.work < 0) return 0;
+  int64_t work = lua_tointeger(L, 1), memory = lua_tointeger(L, 2);
+  meter.work += work;
+  meter.reported += work;
+  meter.report_below += work;
+  meter.live_max += memory;
+  meter.memory_max += 2 * memory;
+  return 0;
+}
+
+/* limit() -> the memory that the last run was allowed to hold */
+static int collection_limit(lua_State *L) {
+  lua_pushinteger(L, meter.live_max);
+  return 1;
+}
+
+/* free(): between runs. */
+static int collection_free(lua_State *L) {
+  free_garbage(L);
+  return 0;
+}
+
+static void open_collection(lua_State *L) {
+  static const luaL_Reg functions[] = {
+      {"enable", collection_enable},
+      {"extend", collection_extend},
+      {"free", collection_free},
+      {"limit", collection_limit},
+      {NULL, NULL},
+  };
+  lua_newtable(L);
+  luaI_openlib(L, NULL, functions, 0);
+  lua_setfield(L, LUA_REGISTRYINDEX, "collection");
+}
