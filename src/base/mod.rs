@@ -35,6 +35,8 @@ pub mod slot;
 pub mod slot_runs;
 pub mod slot_set;
 #[cfg_attr(not(clippy), doc(hidden))]
+pub mod sources;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod stage;
 pub mod time;
 mod unreachable;

@@ -353,6 +353,15 @@ impl Stray {
         self.commands[0].kind
     }
 
+    /// Its bytes, if it is a call.
+    pub(super) fn call(&self) -> Option<&[u8]> {
+        (self.kind() == OperationKind::Call).then(|| &self.commands[0].value[..])
+    }
+
+    pub(super) fn set_call(&mut self, call: Vec<u8>) {
+        self.commands[0].value = call;
+    }
+
     /// One for each command.
     pub(super) fn callers(&self) -> impl Iterator<Item = Caller> {
         self.caller.and_following().take(self.commands.len())

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use map::MapFetch;
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_base::{ConnectionId, GroupId, Micros, PeerCore, Slot, Time};
-use sunstar_wire::client::{Outcome as Fate, ReplyView, parse_reply};
+use sunstar_wire::client::{OperationKind, Outcome as Fate, ReplyView, parse_reply};
 use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scan, scan};
 use sunstar_wire::handshake::{ClientHelloReply, is_lasting_refusal};
 use sunstar_wire::map::parse_map_reply;
@@ -146,6 +146,7 @@ impl Core {
 
     /// [`submit`](Self::submit) for a command whose value may continue with a `Tail`. `slot`, if given, is the command's,
     /// and saves hashing its key. A [long](Self::is_long) one keeps no order with others, whatever the options say.
+    /// The sources of a call's scripts are sent only if its group lacks them.
     ///
     /// # Errors
     /// As `submit`.
@@ -167,6 +168,10 @@ impl Core {
             return Ok(());
         }
         if fields.fits_frame(self.transfers.call_max) {
+            let is_call = fields.kind == OperationKind::Call;
+            let named =
+                is_call.then(|| self.shared.sources.withhold(ticket, fields.value)).flatten();
+            let fields = Fields { value: named.as_deref().unwrap_or(fields.value), ..fields };
             let caller = self.caller(ticket);
             self.route(slot.unwrap_or_else(|| fields.slot()), &[fields], caller);
         } else {
@@ -367,7 +372,9 @@ impl Core {
     /// The next outcome, if any; its value is to be read before the next call.
     #[inline]
     pub fn poll_completion(&mut self) -> Option<Completion<'_>> {
-        self.shared.completions.take()
+        let completion = self.shared.completions.take()?;
+        self.shared.sources.release(completion.ticket);
+        Some(completion)
     }
 
     /// Whether outcomes are waiting to be taken.

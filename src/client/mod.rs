@@ -64,6 +64,7 @@ mod reply;
 mod routing;
 mod seed;
 mod shared;
+mod sources;
 #[cfg(feature = "tokio")]
 pub mod tokio;
 mod transport;

@@ -18,6 +18,7 @@ use super::link::{LINGER, Link, Phase, Purpose};
 use super::options::Options;
 use super::outcome::{Evidence, Outcome};
 use super::routing::Routing;
+use super::sources::Sources;
 
 /// What the channels of one client share.
 #[derive(Debug)]
@@ -43,6 +44,7 @@ pub(super) struct Shared {
     pub(super) silent: Vec<ConnectionId>,
     pub(super) actions: VecDeque<Action>,
     pub(super) completions: Completions,
+    pub(super) sources: Sources,
     /// Commands that find their channels at the next poll.
     pub(super) strays: Vec<Stray>,
     /// Commands of slots that the channel asked does not serve, for the core to send on: taken at once.
@@ -106,6 +108,7 @@ impl Shared {
             silent: Vec::new(),
             actions: VecDeque::new(),
             completions: Completions::default(),
+            sources: Sources::default(),
             strays: Vec::new(),
             misplaced: Vec::new(),
             next_request: 1,

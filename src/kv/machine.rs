@@ -513,7 +513,7 @@ impl Machine {
         }
         let (Content { tables, sessions }, annex) = (self.content(), &self.annex);
         let (content, slots) = (tables.content_hash(), tables.ownership().hash());
-        let slots = slots.wrapping_add(tables.offsets().hash());
+        let slots = slots.wrapping_add(tables.offsets().hash()).wrapping_add(tables.sources.hash());
         self.hash_of([content, sessions.content_hash(), slots, annex.hash()])
     }
 
@@ -527,11 +527,12 @@ impl Machine {
         let (content, slots) =
             (tables.recomputed_content_hash(), tables.ownership().recomputed_hash());
         let slots = slots.wrapping_add(tables.offsets().recomputed_hash());
+        let slots = slots.wrapping_add(tables.sources.recomputed_hash());
         let (sessions, annex) = (sessions.recomputed_content_hash(), annex.recomputed_hash());
         self.hash_of([content, sessions, slots, annex])
     }
 
-    /// `parts`: of keys and values, sessions, slots and the annex.
+    /// `parts`: of keys and values, sessions, slots with the sources of scripts, and the annex.
     fn hash_of(&self, parts: [u64; 4]) -> u64 {
         let Applied { index, term, timestamp, clock, version, date_ahead } = self.applied;
         let place = [u64::from(self.group.0), index.0, term.0, timestamp.0, clock.0];
@@ -554,6 +555,7 @@ impl Machine {
         let hashes = (self.state_hash(), parts.fold(0, u64::wrapping_add));
         let contents = (annex, ownership, offsets, sessions, pages);
         Snapshot::new(self.group, self.applied, self.tables().keys(), contents, hashes)
+            .with_sources(&self.tables().sources)
     }
 }
 

@@ -94,6 +94,7 @@ mod session;
 mod slot_content;
 mod slot_tables;
 mod snapshot;
+mod sources;
 mod table;
 mod text;
 mod waiters;

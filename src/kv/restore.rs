@@ -14,6 +14,7 @@ use super::reader::{CutShort, Reader};
 use super::session::{Recall, Remembered, Session, Sessions};
 use super::slot_tables::SlotTables;
 use super::snapshot::{FIRST_FORMAT, FORMAT, flag, kind};
+use super::sources::name_of;
 use super::table::{Meta, Name, VERSION_END};
 
 /// Why a snapshot cannot be restored.
@@ -192,6 +193,7 @@ impl Restore {
             kind::RESULT => begun && self.slot.is_none() && self.sessions.len() > 0,
             kind::REPLY => begun && self.slot.is_none() && self.result.is_some(),
             kind::SLOT | kind::END => begun,
+            kind::SOURCE => begun && self.applied.is_some_and(|it| it.version.keeps_scripts()),
             kind::ENTRY => begun && self.slot.is_some(),
             _ => return Err(RestoreError::UnknownRecord(kind)),
         };
@@ -210,6 +212,7 @@ impl Restore {
             kind::REPLY => self.reply(reader),
             kind::SLOT => self.slot(reader),
             kind::ENTRY => self.entry(reader),
+            kind::SOURCE => self.source(reader),
             _ => self.end(reader),
         }
     }
@@ -240,6 +243,14 @@ impl Restore {
     fn annex(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let length = u32::from_le_bytes(reader.array()?);
         self.annex.push(reader.take(length as usize)?)
+    }
+
+    /// One that cannot be kept is left out, and the state's hash shows that.
+    fn source(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+        let length = u32::from_le_bytes(reader.array()?);
+        let source = reader.take(length as usize)?;
+        self.tables.sources.insert(name_of(source), source.into());
+        Ok(())
     }
 
     fn served(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {

@@ -27,6 +27,7 @@ use super::held_replies::HeldReplies;
 use super::lookups::Lookups;
 use super::offsets::Offsets;
 use super::ownership::Ownership;
+use super::sources::Sources;
 use super::table::{Entry, Name, Sums, Table};
 
 pub(super) use cursor::KeyCursor;
@@ -157,6 +158,10 @@ pub(super) struct SlotTables {
     pub(super) expired: u64,
     /// The token and reply of each waiter that the current entry has served. No part of the state.
     pub(super) served: Vec<(u64, Vec<u8>)>,
+    /// Of the scripts that entries have brought.
+    pub(super) sources: Sources,
+    /// Of those that reads have brought to this replica. No part of the state.
+    pub(super) read_sources: RefCell<Sources>,
     /// Hashes of the scripts that have exceeded a limit in the current entry. No part of the state.
     pub(super) overruns: Vec<u64>,
     /// Random numbers drawn by reads, so that two at the same entry differ. No part of the state.
@@ -188,6 +193,8 @@ impl SlotTables {
             lookups: Cell::default(),
             expired: 0,
             served: Vec::new(),
+            sources: Sources::default(),
+            read_sources: RefCell::default(),
             overruns: Vec::new(),
             draws: Cell::default(),
             held_replies: RefCell::default(),

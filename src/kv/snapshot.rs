@@ -2,9 +2,11 @@
 //!
 //! The bytes are laid out in `schema/state.md`. They are the same on every replica.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
 
+use sunstar_base::call::push_argument;
 use sunstar_base::limits::KEY_MAX;
 use sunstar_base::{
     ClusterVersion, GroupId, Index, Mistake, Sequence, Slot, Term, WallTime, makes,
@@ -18,6 +20,7 @@ use super::overwritten::Overwritten;
 use super::ownership::{Arrival, Ownership, SlotState, hash_of};
 use super::session::{Remembered, SessionList};
 use super::slot_tables::{PAGE_SLOTS, PAGES, Page, Pages};
+use super::sources::{self, Sources};
 use super::table::{Entry, Meta};
 
 /// Version of the format, while the group goes by the cluster's first version: those that know only that read it.
@@ -43,6 +46,7 @@ pub(super) mod kind {
     pub(crate) const ANNEX: u8 = 10;
     pub(crate) const REPLY: u8 = 11;
     pub(crate) const OFFSET: u8 = 12;
+    pub(crate) const SOURCE: u8 = 13;
 }
 
 /// Flags of an arriving slot, and of an entry.
@@ -70,6 +74,8 @@ pub struct Snapshot {
     overwritten: Overwritten,
     /// The sessions, let go together once written.
     sessions: SessionList,
+    /// The sources of scripts that are not written yet.
+    sources: VecDeque<Rc<[u8]>>,
     /// How many sessions there were, for the end record.
     session_count: u64,
     /// The hash of the state, for the end record.
@@ -102,6 +108,8 @@ enum Next {
     Results(usize, usize),
     /// The slot of this number, from this entry of its table on.
     Slot(usize, usize),
+    /// The oldest source that is left.
+    Source,
     End,
     Nothing,
 }
@@ -131,12 +139,18 @@ impl Snapshot {
             overwritten: Overwritten::default(),
             session_count: sessions.len() as u64,
             sessions,
+            sources: VecDeque::new(),
             state_hash,
             content,
             written: 0,
             next: Next::Header,
             progress: Progress::default(),
         }
+    }
+
+    pub(super) fn with_sources(self, sources: &Sources) -> Self {
+        let content = self.content.wrapping_add(sources.hash());
+        Self { sources: sources.share(), content, ..self }
     }
 
     /// What it still holds of the state, to be freed.
@@ -185,6 +199,7 @@ impl Snapshot {
             Next::Session(at) => self.write_session(out, at),
             Next::Results(at, from) => self.write_result(out, at, from),
             Next::Slot(slot, from) => self.write_slot(out, slot, from),
+            Next::Source => self.write_source(out),
             Next::End => self.write_end(out),
             Next::Nothing => Next::Nothing,
         }
@@ -287,7 +302,7 @@ impl Snapshot {
 
     fn write_slot(&mut self, out: &mut Vec<u8>, slot: usize, from: usize) -> Next {
         let (number, place) = (slot / PAGE_SLOTS, slot % PAGE_SLOTS);
-        let Some(page) = self.pages.get_mut(number) else { return Next::End };
+        let Some(page) = self.pages.get_mut(number) else { return Next::Source };
         match page.as_deref().and_then(|page| page.entry(place, from)) {
             Some(entry) => {
                 if from == 0 && self.progress == Progress::default() {
@@ -310,6 +325,14 @@ impl Snapshot {
             }
             None => Next::Slot(slot + 1, 0),
         }
+    }
+
+    fn write_source(&mut self, out: &mut Vec<u8>) -> Next {
+        let Some(source) = self.sources.pop_front() else { return Next::End };
+        self.written = self.written.wrapping_add(sources::hash_of(&source));
+        out.push(kind::SOURCE);
+        push_argument(out, &source);
+        Next::Source
     }
 
     fn write_end(&self, out: &mut Vec<u8>) -> Next {

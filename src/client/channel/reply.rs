@@ -1,8 +1,9 @@
 //! What a channel makes of replies, refusals and lost connections.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
-use sunstar_base::{ConnectionId, Mistake, NodeId, makes};
+use sunstar_base::{ConnectionId, Mistake, NodeId, makes, sources};
 use sunstar_wire::client::{Answer, Outcome as Fate, ReplyView, Status};
 
 use super::super::batch::{Batch, BatchState, strays_of};
@@ -210,11 +211,20 @@ impl Channel {
         let mut strays = Vec::new();
         strays_of(&batch.frame, &batch.callers, &mut strays);
         let mut rows = reply.answers();
-        for stray in strays {
+        // Once one call has missed a source, those behind it bring theirs too, which saves each a round trip.
+        let mut brought = None;
+        for mut stray in strays {
             // Those of an atomic batch are alike.
             let (row, _) = rows.nth(stray.len() - 1).expect("one for each command");
-            if let Verdict::Again(no_effect) = Verdict::of(row, batch) {
+            let Verdict::Again(no_effect) = Verdict::of(row, batch) else { continue };
+            if row.status != Status::WrongSlot && row.number == sources::MISSING {
+                brought = Some(BTreeSet::new());
+            }
+            if brought.as_mut().is_none_or(|brought| shared.sources.supply(&mut stray, brought)) {
                 no_effect.submit_anew(stray, self.position, shared);
+            } else {
+                let outcome = Outcome::Rejected(Rejection::Malformed);
+                shared.completions.failed(stray.caller.ticket, outcome, Evidence::default());
             }
         }
     }

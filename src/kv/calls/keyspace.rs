@@ -1,11 +1,12 @@
 //! The keys as commands see them: nothing that is due, nothing outside the scope of the call.
 
 use std::cell::Cell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
 
 use sunstar_base::scope::Scope;
 use sunstar_base::stage::Owner;
-use sunstar_base::{ClusterVersion, GroupId, SLOT_COUNT, Slot};
+use sunstar_base::{ClusterVersion, GroupId, SLOT_COUNT, Slot, sources};
 use sunstar_commands::Command;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
@@ -41,6 +42,8 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) brings_data: bool,
     /// Whether a script runs the current command.
     pub(crate) is_scripted: bool,
+    /// The sources that the call's scripts name.
+    pub(crate) sources: BTreeMap<sources::Name, Rc<[u8]>>,
     /// Whether a blocking command may wait.
     pub(crate) attempt: Attempt,
     /// Those of the waiter whose command runs again; otherwise empty.
@@ -100,6 +103,7 @@ impl<'a> Keyspace<'a> {
             room,
             brings_data: false,
             is_scripted: false,
+            sources: BTreeMap::new(),
             attempt: Attempt::Only,
             positions: Vec::new(),
             created: VecDeque::new(),

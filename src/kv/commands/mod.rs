@@ -62,6 +62,7 @@ use sunstar_base::stage::{OPERATIONS, Owner, STAGE};
 use sunstar_base::{ClusterVersion, Slot};
 use sunstar_meter as meter;
 
+use self::scripts::named;
 use super::allowance::Shortage;
 use super::calls::failure::{Failure, MALFORMED};
 use super::calls::keyspace::{Bounds, Keyspace, Origin};
@@ -71,7 +72,8 @@ use super::command::Status;
 use super::limits::Limits;
 use super::slot_tables::SlotTables;
 
-/// Carries out a call of the slot `slot`, within an entry. `buffer` takes the reply, if the status is `Ok`.
+/// Carries out a call of the slot `slot`, within an entry. `buffer` takes the reply, if the status is `Ok`. The
+/// status `WindowExceeded` says that the call names a source which the group lacks.
 ///
 /// # Errors
 /// If it needs more memory than it has room for. It has then changed nothing.
@@ -86,6 +88,9 @@ pub(super) fn execute(
         return Ok(Status::WrongSlot);
     }
     let mut space = Keyspace::write(tables, slot, bounds);
+    if named::is_missing(&space, call) {
+        return Ok(Status::WindowExceeded);
+    }
     let mut reply = begin_reply(&mut space, owner, std::mem::take(buffer));
     meter::begin_call(space.work_max());
     let outcome = match arguments_of(call) {
@@ -119,7 +124,13 @@ pub(super) fn read(
     {
         return (Status::Ok, piece);
     }
-    let call = dispatch::Call::resolve(&space, &args);
+    if named::is_missing(&space, call) {
+        return (Status::WindowExceeded, Vec::new());
+    }
+    let call = match named::enter(&mut space, &args) {
+        Ok(args) => dispatch::Call::resolve(&space, args),
+        Err(failure) => return conclude(Err(failure), reply),
+    };
     if !dispatch::reads(call) {
         return (Status::UnknownCommand, Vec::new());
     }
@@ -142,6 +153,7 @@ fn begin_reply(space: &mut Keyspace<'_>, owner: Option<Owner>, buffer: Vec<u8>) 
 }
 
 fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let args = named::enter(space, args)?;
     // These have no rows, so that no other call can contain them.
     let outcome = match args {
         [STAGE, ..] if space.has_long_values() => stage::step(space, args, reply),

@@ -1,10 +1,11 @@
 //! Runs a script where its entry is applied. Calls and records: `schema/scripts.md`.
 //!
-//! The call carries the source and the user's rights, so a replica needs nothing else, in whichever group the slot is.
+//! The call carries the user's rights, and the source or its name (`named`).
 
 pub(super) mod builtins;
 mod credit;
 mod host;
+pub(super) mod named;
 pub(super) mod registry;
 
 use sunstar_base::{Mistake, makes};
@@ -36,6 +37,8 @@ pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     let &[_, flags, grants, function, source, count, ref rest @ ..] = args.all else {
         return Err(SYNTAX);
     };
+    let named = space.sources.get(source).cloned();
+    let source = named.as_deref().unwrap_or(source);
     let count = number::natural(count).and_then(|count| usize::try_from(count).ok());
     let (keys, args) = count.and_then(|count| rest.split_at_checked(count)).ok_or(SYNTAX)?;
     let identity = || content_hash::of_bytes(content_hash::of_bytes(0, function), source);

@@ -2,7 +2,7 @@
 
 use sunstar_base::limits::{CALL_REPLY_MAX, FRAME_REPLIES_MAX, SESSION_REPLIES_MAX};
 use sunstar_base::stage::Owner;
-use sunstar_base::{ClusterVersion, GroupId, Index, Mistake, Sequence, SessionId, makes};
+use sunstar_base::{ClusterVersion, GroupId, Index, Mistake, Sequence, SessionId, makes, sources};
 
 use super::{Applied, Content, Machine, SUSPENDED};
 use crate::ahead::{AHEAD, Located, fetch};
@@ -39,7 +39,7 @@ pub struct Batch<'a> {
     safe_bytes: u64,
     /// Bytes of replies that its calls were given: one frame is to hold them.
     replied: usize,
-    /// A command had to be put off for want of room, so what follows it is not executed either.
+    /// A command had to be put off for want of room or of a source, so what follows it is not executed either.
     is_full: bool,
     /// Whose its pieces are, if its client takes long replies.
     owner: Option<Owner>,
@@ -172,6 +172,10 @@ impl Batch<'_> {
                 let whose = (slot, self.owner);
                 match commands::execute(self.tables, whose, call, bounds, &mut self.buffer) {
                     Ok(Status::Ok) => ((Status::Ok, 0), Some(ReplyBytes::from(&self.buffer[..]))),
+                    Ok(Status::WindowExceeded) => {
+                        self.is_full = true;
+                        ((Status::WindowExceeded, sources::MISSING), None)
+                    }
                     Ok(status) => ((status, 0), None),
                     Err(shortage) => (self.without_room(shortage), None),
                 }

@@ -3,7 +3,7 @@
 
 use sunstar_base::call::call_of;
 use sunstar_base::{
-    AlignedBuf, ConnectionId, CoreId, GroupId, Mistake, NodeId, Sequence, Time, makes,
+    AlignedBuf, ConnectionId, CoreId, GroupId, Mistake, NodeId, Sequence, Time, makes, sources,
 };
 use sunstar_placement::{META, ShardMap};
 use sunstar_wire::backup::BackupRequest;
@@ -21,6 +21,7 @@ use crate::host::Host;
 use crate::merging::turn::{admit, lane_for};
 use crate::messages::requests::{Origin, Waiting};
 use crate::messages::whereabouts::Whereabouts;
+use crate::replica::Replica;
 use crate::state::clients::Outbox;
 use crate::state::clients::answers::Context;
 use crate::state::clients::queue::payload_of;
@@ -146,12 +147,28 @@ fn admit_write(
         replica.refuse_and_send_on(&mut host.core, (waiting, frame), Outcome::MemoryFull);
     } else if replica.lacks_room_elsewhere(&host.core, (frame, lane), now) {
         replica.refuse_and_send_on(&mut host.core, (waiting, frame), Outcome::DiskFull);
-    } else if crowded || replica.requests.queue.is_full(length) {
+    } else if crowded || replica.requests.queue.is_full(length) || is_early(replica, frame) {
         replica.refuse_all(&mut host.core, &[waiting], Outcome::Overloaded);
     } else {
         return Some(i);
     }
     None
+}
+
+/// Whether a frame names scripts by hash before the group knows how. Its gateway has heard that the cluster version is in
+/// force, so the group takes it up in a moment. Until then the frame's client sends it again, as when there is no room.
+#[inline]
+fn is_early(replica: &Replica, frame: &Frame<'_>) -> bool {
+    if replica.machine.version().keeps_scripts() {
+        return false;
+    }
+    let names =
+        |it: Operation<'_>| it.kind == OperationKind::Call && sources::split(it.value).is_some();
+    match parse_request(frame) {
+        Ok(Request::Write(batch)) => batch.operations().any(names),
+        Ok(Request::Read(batch)) => batch.operations().any(names),
+        _ => false,
+    }
 }
 
 /// Reads are served by any replica that can reach its leader.
@@ -167,7 +184,10 @@ fn route_read(host: &mut Host, waiting: Waiting, group: GroupId, frame: &Frame<'
     let stands = behind && !replica.is_leader() && !replica.awaits_leader();
     let refusal = if stands || wrong || replica.is_stalled() {
         Some(Outcome::NotLeader)
-    } else if crowded || replica.requests.reads.is_full(frame.bytes.len()) {
+    } else if crowded
+        || replica.requests.reads.is_full(frame.bytes.len())
+        || is_early(replica, frame)
+    {
         Some(Outcome::Overloaded)
     } else {
         None

@@ -1,9 +1,12 @@
 //! What scripts can do to a machine.
 
+use sunstar_base::sources;
 use sunstar_commands::grants::Grants;
 use sunstar_commands::{Command as Row, InScripts};
 
 use super::*;
+use crate::sources::name_of;
+use crate::{Allowance, Limits};
 
 fn run(host: &mut Host, grants: &[u8], source: &str) -> String {
     host.call(&[&b"RUN"[..], b"", grants, b"", source.as_bytes(), b"0"])
@@ -108,4 +111,100 @@ fn a_script_can_call_what_the_rows_say() {
         let said = (row.in_scripts == InScripts::Unknown, row.in_scripts == InScripts::NotAllowed);
         assert_eq!(found, said, "{row:?}: {reply}");
     }
+}
+
+/// A call of `run` that names its script, and `brings` so much of it.
+fn named(run: &str, source: &str, brings: &str) -> Vec<u8> {
+    let (name, mut call) = (name_of(source.as_bytes()), Vec::new());
+    sources::write([(&name, brings.as_bytes())], &mut call);
+    [call, call_of([run.as_bytes(), b"", b"", b"", &name, b"0"])].concat()
+}
+
+/// The reply to it, or nothing if the source is missing.
+fn run_named(host: &mut Host, source: &str, brings: &str) -> Option<String> {
+    let answer = host.entry(Operation::Call { slot: slot(), call: &named("RUN", source, brings) });
+    let is_missing = (answer.status, answer.number) == (Status::WindowExceeded, sources::MISSING);
+    assert_eq!(is_missing, answer.reply.is_none());
+    answer.reply.map(|reply| text(&reply))
+}
+
+#[test]
+fn a_group_keeps_the_newest_sources_also_in_its_snapshots() {
+    let mut host = Host::new();
+    let sources: Vec<_> = (0..9).map(|n| format!("return {n} --{}", " ".repeat(500_000))).collect();
+    assert_eq!(run_named(&mut host, &sources[0], ""), None);
+    assert!(run_named(&mut host, &sources[0], "return 1").unwrap().starts_with("-ERR"));
+    for source in &sources[..8] {
+        run_named(&mut host, source, source).unwrap();
+    }
+    let mut twin = host.restored();
+    for host in [&mut host, &mut twin] {
+        assert_eq!(run_named(host, &sources[0], "").unwrap(), ":0");
+        assert_eq!(run_named(host, &sources[8], &sources[8]).unwrap(), ":8");
+        assert_eq!(run_named(host, &sources[0], ""), None);
+        assert_eq!(run_named(host, &sources[1], "").unwrap(), ":1");
+        host.check();
+    }
+    assert_eq!(host.machine.state_hash(), twin.machine.state_hash());
+}
+
+#[test]
+fn a_call_that_misses_its_source_is_put_off_for_good_with_those_behind_it() {
+    let (mut host, source) = (Host::new(), "return redis.call('del', '{t}n')");
+    host.say("SET {t}n 1");
+    let calls = [named("RUN", source, ""), call_of(["DEL", "{t}n"]), named("RUN", source, source)];
+    // The second time it is a late copy of the frame. There is never any memory.
+    for (first, calls, status) in [
+        (10, &calls[..], Status::WindowExceeded),
+        (20, &calls[2..], Status::Ok),
+        (10, &calls[..], Status::WindowExceeded),
+        (30, &calls[..], Status::Ok),
+    ] {
+        let index = host.machine.applied().0.next();
+        host.machine.begin_entry(index, Term(1), WallTime(0));
+        host.machine.allow(Allowance { bytes_max: 0, is_final: true });
+        let mut batch = host.machine.begin_batch(host.session, Sequence(1)).unwrap();
+        for (sequence, call) in (first..).map(Sequence).zip(calls) {
+            let command = Command { sequence, operation: Operation::Call { slot: slot(), call } };
+            assert_eq!(batch.apply(Place { index, position: 0 }, Some(command)).status, status);
+        }
+        assert!(first > 10 || index.0 > 3 || host.machine.get(b"{t}n").unwrap().is_some());
+    }
+}
+
+#[test]
+fn a_source_that_a_read_has_brought_serves_only_reads() {
+    let (mut host, source) = (Host::new(), "return 7");
+    let read = |host: &Host, brings| host.machine.call(slot(), &named("RUN_RO", source, brings));
+    let (hash, seven) = (host.machine.state_hash(), Ok((Status::Ok, b":7\r\n".to_vec())));
+    assert_eq!(read(&host, ""), Ok((Status::WindowExceeded, Vec::new())));
+    assert_eq!([read(&host, source), read(&host, "")], [seven.clone(), seven]);
+    assert_eq!(host.machine.state_hash(), hash);
+    assert_eq!(run_named(&mut host, source, ""), None);
+}
+
+#[test]
+fn version_3_knows_no_names_and_collects_no_garbage() {
+    let join = "local s = '' for n = 1, 4000 do s = s .. 'member:' .. n .. ',' end return #s";
+    assert_eq!(run(&mut Host::new(), b"", join), ":46893");
+    let mut host = Host::of_version(ClusterVersion::THIRD);
+    assert!(run(&mut host, b"", join).contains("64 MiB of memory"));
+    for brings in ["", "return 1"] {
+        assert!(run_named(&mut host, "return 1", brings).unwrap().starts_with("-ERR unknown"));
+    }
+}
+
+#[test]
+fn a_script_may_go_on_while_it_removes_data_and_no_longer() {
+    let mut host = Host::new();
+    run(&mut host, b"", "for i = 1, 30000 do redis.call('rpush', 'ids', i) end");
+    // Each pop earns 8,000 instructions of the standard 400 million, and here 160.
+    host.machine.set_limits(Limits { work_max: 8_000_000, ..Limits::STANDARD });
+    let each = |command| format!("for i = 1, 30000 do redis.call({command}) end");
+    let (look, drain) = (each("'lindex', 'ids', 0"), each("'lpop', 'ids'"));
+    let churn = "while true do redis.call('rpush', 'ids', redis.call('lpop', 'ids')) end";
+    for source in [&look, churn, &format!("{drain} while true do end")] {
+        assert!(run(&mut host, b"", source).starts_with("-ERR"), "{source}");
+    }
+    assert_eq!(run(&mut host, b"", &format!("{drain} return redis.call('dbsize')")), ":0");
 }

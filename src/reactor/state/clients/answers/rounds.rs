@@ -3,7 +3,7 @@
 //! Values are looked up at once. A frame with calls is read by a task, which can be suspended.
 
 use sunstar_base::stage::owner_of;
-use sunstar_base::{AlignedBuf, Index, Slot, WallTime};
+use sunstar_base::{AlignedBuf, Index, Slot, WallTime, sources};
 use sunstar_kv::{self as kv, Machine, Progress, Suspended};
 use sunstar_wire::client::{
     Answer, Operation, OperationKind, Outcome, ReadBatch, ReplyBuilder, Request, Status,
@@ -125,7 +125,7 @@ fn batch_of<'a>(frame: &Frame<'a>) -> ReadBatch<'a> {
     batch
 }
 
-/// Once a reply has not fitted, what follows is not read: the client asks for it again, in order.
+/// Once a reply has not fitted or a source is missing, what follows is not read: the client asks for it again, in order.
 fn read_each(machine: &Machine, batch: &ReadBatch<'_>, builder: &mut ReplyBuilder) {
     let (applied, ..) = machine.applied();
     for operation in batch.operations() {
@@ -143,6 +143,9 @@ fn call(machine: &Machine, operation: &Operation<'_>, builder: &mut ReplyBuilder
     let (applied, ..) = machine.applied();
     let owner = owner_of(operation.expected);
     match operation.slot().map(|slot| machine.call_for(owner, slot, operation.value)) {
+        Some(Ok((kv::Status::WindowExceeded, _))) => {
+            builder.push(answer(Status::ReplyFull, sources::MISSING, applied), None);
+        }
         Some(Ok((status, reply))) => {
             let looked_up = machine.take_lookups().number();
             builder.push(answer(convert::status_of(status), looked_up, applied), Some(&reply));

@@ -1,0 +1,74 @@
+//! `SOURCES list call…`: finds the sources that a call names, and keeps those that it brings.
+
+use std::rc::Rc;
+
+use sunstar_base::sources::{self, Name, SOURCES};
+use sunstar_base::stage::STAGE;
+
+use crate::calls::failure::{Failure, MALFORMED, fixed};
+use crate::calls::keyspace::Keyspace;
+use crate::sources::name_of;
+
+/// For a call that is not checked by [`is_missing`] first, because it was staged.
+const NOT_KEPT: Failure =
+    fixed("NOSCRIPT the group does not have the source: send it with the call");
+
+/// Whether the call names a source that it does not bring and that is not here.
+#[inline]
+pub(in crate::commands) fn is_missing(space: &Keyspace<'_>, call: &[u8]) -> bool {
+    sources::split(call).is_some_and(|(list, _)| {
+        space.tables().moment().rules.keeps_scripts()
+            && sources::read(list).any(|(name, it)| it.is_empty() && find(space, name).is_none())
+    })
+}
+
+/// Gives `space` the sources of a call that has a list, and returns the arguments behind that.
+#[inline]
+pub(in crate::commands) fn enter<'a, 'b>(
+    space: &mut Keyspace<'_>,
+    args: &'a [&'b [u8]],
+) -> Result<&'a [&'b [u8]], Failure> {
+    match args {
+        // A staged call may have a list, so the reverse would let calls nest without end.
+        [SOURCES, list, call @ ..]
+            if call.first().is_some_and(|name| *name != STAGE)
+                && space.tables().moment().rules.keeps_scripts() =>
+        {
+            take(space, list).map(|()| call)
+        }
+        _ => Ok(args),
+    }
+}
+
+fn take(space: &mut Keyspace<'_>, list: &[u8]) -> Result<(), Failure> {
+    let mut new = Vec::new();
+    for (name, brought) in sources::read(list) {
+        sunstar_meter::charge_bytes(20, brought.len());
+        let source = match find(space, name) {
+            Some(kept) if brought.is_empty() || *kept == *brought => kept,
+            None if brought.is_empty() => return Err(NOT_KEPT),
+            _ if name_of(brought) != *name => return Err(MALFORMED),
+            _ => {
+                new.push(*name);
+                brought.into()
+            }
+        };
+        space.sources.insert(*name, source);
+    }
+    // Only now, because they may displace those that the call names.
+    for name in new {
+        let source = space.sources[&name].clone();
+        if space.is_in_entry() {
+            space.tables_mut().sources.insert(name, source);
+        } else {
+            space.tables().read_sources.borrow_mut().insert(name, source);
+        }
+    }
+    Ok(())
+}
+
+fn find(space: &Keyspace<'_>, name: &Name) -> Option<Rc<[u8]>> {
+    let tables = space.tables();
+    let of_reads = || tables.read_sources.borrow().get(name).filter(|_| !space.is_in_entry());
+    tables.sources.get(name).or_else(of_reads)
+}
