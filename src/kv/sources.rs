@@ -69,7 +69,7 @@ impl Sources {
 
 pub(super) fn name_of(source: &[u8]) -> Name {
     sunstar_meter::pace(source.len() as u64 / 4);
-    sunstar_lua::sha1_hex(source).as_bytes().try_into().expect("forty digits")
+    sunstar_lua::name_of(source)
 }
 
 pub(super) fn hash_of(source: &[u8]) -> u64 {

@@ -29,6 +29,7 @@ use std::cell::Cell;
 
 use interpreter::{Interpreter, LIMITS, Limits};
 pub use shebang::{Flags, flags_of};
+use sunstar_base::sources::Name;
 
 /// The server, as a script sees it. Its methods must not call [`run`], [`check`] or [`describe`].
 pub trait Host {
@@ -161,6 +162,13 @@ pub fn describe(source: &[u8]) -> Result<Library, String> {
 /// The name of a script: its SHA-1 digest in lower case.
 pub fn sha1_hex(source: &[u8]) -> String {
     sha1_smol::Sha1::from(source).digest().to_string()
+}
+
+/// The same as calls have it.
+pub fn name_of(source: &[u8]) -> Name {
+    let mut name = [0; _];
+    name.copy_from_slice(sha1_hex(source).as_bytes());
+    name
 }
 
 #[cfg(test)]

@@ -54,3 +54,23 @@ fn messages_reach_all_subscribers_once_and_in_order() {
     });
     broadcast(doors[2], &mut subscribers);
 }
+
+#[test]
+fn a_message_longer_than_any_frame_reaches_all_cores_in_its_place() {
+    let (_cluster, doors) = start(Shape { nodes: 3, smp: 2 }, true);
+    let mut subscribers: Vec<_> =
+        doors.iter().flat_map(|&door| [door; 2]).map(subscriber).collect();
+    let mut publisher = Connection::connect(doors[0]);
+    wait_until("all subscribers are counted", || publisher.ask("PUBSUB NUMSUB news") == "news :6");
+    let long = "0123456789".repeat(1_700_000);
+    for message in ["before", &long, "after"] {
+        let reply = publisher.call(&["PUBLISH", "news", message]).expect("a reply").to_string();
+        assert!(reply.starts_with(':'), "{reply}");
+    }
+    for subscriber in &mut subscribers {
+        for message in ["before", &long, "after"] {
+            let heard = subscriber.receive_raw().expect("a message");
+            assert!(heard.ends_with(format!("${}\r\n{message}\r\n", message.len()).as_bytes()));
+        }
+    }
+}

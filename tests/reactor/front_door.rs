@@ -28,6 +28,8 @@ pub(crate) struct Door {
     nodes: BTreeMap<ConnectionId, NodeId>,
     /// What clients were sent and have not looked at.
     sent: BTreeMap<ConnectionId, Vec<u8>>,
+    /// All that the gateway has sent to reactors.
+    pub(crate) frames: Vec<u8>,
     /// Clients whose sockets take nothing, and those that the gateway has closed.
     pub(crate) stuck: Vec<ConnectionId>,
     pub(crate) closed: Vec<ConnectionId>,
@@ -67,10 +69,11 @@ impl Door {
             keepalive_seconds: 300,
             unguessable: |bytes| bytes.fill(0),
         };
-        let gateway = Gateway::new(settings.clone(), view(&cluster));
+        let mut gateway = Gateway::new(settings.clone(), view(&cluster));
+        gateway.see_version(newest);
         cluster.gateway = Some((gateway.view().node, Vec::new()));
-        let (nodes, sent, stuck, closed) = Default::default();
-        Self { cluster, gateway, settings, nodes, sent, stuck, closed }
+        let (nodes, sent, frames, stuck, closed) = Default::default();
+        Self { cluster, gateway, settings, nodes, sent, frames, stuck, closed }
     }
 
     /// Client number `client` connects.
@@ -126,6 +129,15 @@ impl Door {
         self.heard(client)
     }
 
+    /// A client sends one command with arguments of any length, and nobody waits for the answer.
+    pub(crate) fn ask_with(&mut self, client: ConnectionId, args: &[&str]) {
+        let mut request = format!("*{}\r\n", args.len()).into_bytes();
+        for argument in args {
+            request.extend(format!("${}\r\n{argument}\r\n", argument.len()).as_bytes());
+        }
+        self.gateway.received(client, &request, self.cluster.now);
+    }
+
     /// So many milliseconds pass.
     pub(crate) fn pass(&mut self, rounds: usize) {
         for _ in 0..rounds {
@@ -152,6 +164,7 @@ impl Door {
             }
         }
         self.gateway = Gateway::new(self.settings.clone(), view(&self.cluster));
+        self.gateway.see_version(self.cluster.reactor(NodeId(1)).cluster_version());
         self.pass(20);
         self.cluster.replies.clear();
     }
@@ -221,6 +234,7 @@ impl Door {
         let node = self.nodes[&connection];
         let frames = AlignedBuf::copy_of(self.gateway.core_unsent(connection));
         self.gateway.core_sent(connection, frames.len());
+        self.frames.extend_from_slice(&frames);
         for frame in trusted_frames(&frames) {
             if frame.kind != FrameKind::ClientHello {
                 let connection = ConnectionId(connection.0 + NATIVE);

@@ -1,6 +1,6 @@
 //! Keyspace events, and messages of transactions and scripts, with real replicas. The events are those of Redis 7.2.
 
-use sunstar::base::{ConnectionId, NodeId};
+use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
 
 use super::front_door::Door;
 
@@ -77,4 +77,36 @@ fn a_transaction_publishes_after_its_writes_or_not_at_all() {
     assert_eq!(events(&mut door, "WATCH k;SET k 2;MULTI;PING;PUBLISH done k"), "set k");
     assert_eq!(door.say(WRITER, "EXEC"), "*-1");
     assert_eq!(door.hear(SUBSCRIBER), "");
+}
+
+#[test]
+fn long_messages_of_clients_and_scripts_keep_their_place() {
+    let (mut door, long) = (open(3, "E$"), "x".repeat(3 << 20));
+    door.ask_with(WRITER, &["PUBLISH", "a", &long]);
+    assert_eq!(door.say(WRITER, "PUBLISH b 1"), ":1 :1");
+    let script = "redis.call('publish', 'c', 1) redis.call('publish', 'd', ('x'):rep(3 * 2^20)) redis.call('set', KEYS[1], 1)";
+    let mut expected = "a long b 1".to_owned();
+    for key in ["a", "b", "c"] {
+        door.say(WRITER, &format!("EVAL \"{script}\" 1 {key}"));
+        door.pass(300);
+        expected = format!("{expected} c 1 d long set {key}");
+    }
+    assert_eq!(events(&mut door, "PING").replace(&long, "long"), expected);
+}
+
+#[test]
+fn a_long_message_needs_version_4_and_long_names_are_refused() {
+    let long = "x".repeat(7 << 20);
+    for (version, command, error) in [
+        (ClusterVersion::THIRD, ["PUBLISH", "a", &long], "needs cluster version 4"),
+        (ClusterVersion::FOURTH, ["PUBLISH", &long, "a"], "the names of the channels exceed"),
+    ] {
+        let mut door = Door::of_version(3, true, version);
+        // As just after a start, when it goes by what the nodes' programs know.
+        door.gateway.see_version(ClusterVersion::FOURTH);
+        door.connect(WRITER.0);
+        door.ask_with(WRITER, &command);
+        let reply = door.say(WRITER, "PUBLISH a b");
+        assert!(reply.contains(error) && reply.ends_with(" :0"), "{reply}");
+    }
 }

@@ -3,7 +3,8 @@
 use std::rc::Rc;
 
 use sunstar::acl::{Edit, Guard, Policy};
-use sunstar::base::{Freshness, UserTable};
+use sunstar::base::{ClusterVersion, Freshness, GroupId, NodeId, Slot, UserTable};
+use sunstar::reactor::{Input, PlacementOperation};
 use sunstar::resp::catalogue;
 
 use super::front_door::Door;
@@ -103,4 +104,141 @@ fn a_script_is_bound_by_the_rights_of_its_user() {
          2 {eval} $a del $a $b => :1"
     );
     play(&mut door, &lines);
+}
+
+/// Stands once in each long source.
+const MARK: &str = "the shared helpers of a library";
+
+/// A script of 20 kB.
+fn long(body: &str) -> String {
+    format!("{body} --{MARK}{}", ".".repeat(20_000))
+}
+
+/// Loads it, and returns its SHA-1.
+fn load(door: &mut Door, body: &str) -> String {
+    let client = door.connect(9);
+    let sha = door.say(client, &format!("SCRIPT LOAD \"{}\"", long(body)))[4..].to_owned();
+    door.gateway.closed(client);
+    sha
+}
+
+/// How many long sources the gateway has sent since this was last asked.
+fn sources_sent(door: &mut Door) -> usize {
+    let sent = std::mem::take(&mut door.frames);
+    sent.windows(MARK.len()).filter(|it| *it == MARK.as_bytes()).count()
+}
+
+const PUSH: &str = "return redis.call('rpush', KEYS[1], ARGV[1])";
+const LENGTH: &str = "return redis.call('llen', KEYS[1])";
+
+#[test]
+fn a_source_goes_to_each_group_once_and_pipelines_keep_their_order() {
+    for (version, expected) in [(ClusterVersion::FOURTH, [3, 0]), (ClusterVersion::THIRD, [6, 6])] {
+        let mut door = Door::of_version(3, true, version);
+        let (push, length) = (load(&mut door, PUSH), load(&mut door, LENGTH));
+        sources_sent(&mut door);
+        let lines = format!(
+            "1 RPUSH $a 0; EVALSHA {push} 1 $a 1; RPUSH $a 2; EVALSHA {push} 1 $b 1; EVALSHA {push} 1 $a 3 => :1 :2 :3 :1 :4
+             2 LLEN $b; EVALSHA_RO {length} 1 $a; LLEN $a; EVALSHA_RO {length} 1 $b => :1 :4 :4 :1
+             1 EVALSHA {push} 1 $z 1; LPOP $a 9; DEL $b; DEL $z => :1 *4 $1 0 $1 1 $1 2 $1 3 :1 :1"
+        );
+        for expected in expected {
+            play(&mut door, &lines);
+            assert_eq!(sources_sent(&mut door), expected, "version {version}");
+        }
+        door.cluster.assert_replicas_agree();
+    }
+}
+
+#[test]
+fn a_transaction_has_each_source_once_at_most() {
+    let mut door = Door::new(3, true);
+    let (push, length) = (load(&mut door, PUSH), load(&mut door, LENGTH));
+    sources_sent(&mut door);
+    let calls = format!("EVALSHA {push} 1 $a 1; EVALSHA_RO {length} 1 $a; ").repeat(300);
+    let lines =
+        format!("1 MULTI; {calls}EXEC => +OK *600 :1 :1 :2 :2…\n1 LLEN $a; DEL $a => :300 :1");
+    for expected in [2, 0] {
+        play(&mut door, &lines);
+        assert_eq!(sources_sent(&mut door), expected);
+    }
+    // Across the slots of a group, and split over two groups, of which the second needs only one source.
+    let lines = format!(
+        "1 EVALSHA {push} 2 $a $b 1; MULTI; EVALSHA {push} 1 $b 1; EVALSHA {length} 1 $a; EXEC => :1 +OK *2 :1 :1
+         1 MULTI; EVALSHA {length} 1 $a; INCR n; EVALSHA {push} 1 $z 1; EVALSHA {push} 1 $z 2; EXEC => +OK *4 :1 :1 :1 :2"
+    );
+    play(&mut door, &lines.replace("INCR n", "INCR {$z}n"));
+    assert_eq!(sources_sent(&mut door), 1);
+}
+
+#[test]
+fn functions_and_once_name_their_sources_too() {
+    let mut door = Door::new(3, true);
+    let library = long(
+        r"#!lua name=a\nredis.register_function('f', function(k) return redis.call('incr', k[1]) end)",
+    );
+    play(&mut door, &format!("1 FUNCTION LOAD \"{library}\" => $1 a"));
+    let client = door.connect(3);
+    let opened = door.say(client, "SESSION OPEN");
+    let (_, session) = opened.split_once(' ').expect("a string");
+    sources_sent(&mut door);
+    let once = format!("ONCE $a {session} 1 FCALL f 1 $a");
+    play(
+        &mut door,
+        &format!("1 SELECT 2; {once}; {once}; FCALL f 1 $a; GET $a => +OK :1 :1 :2 $1 2"),
+    );
+    assert_eq!(sources_sent(&mut door), 1);
+}
+
+#[test]
+fn a_source_outlives_a_leader_and_follows_a_slot() {
+    let mut door = Door::new(3, true);
+    let push = load(&mut door, PUSH);
+    let pipeline = |first: usize| {
+        let replies = format!(":{first} :{} :{}", first + 1, first + 2);
+        format!("1 EVALSHA {push} 1 $z 1; RPUSH $z 2; EVALSHA {push} 1 $z 3 => {replies}")
+    };
+    let (lines, slot) =
+        ([1, 4, 7].map(|first| with_keys(&door, &pipeline(first))), with_keys(&door, "$z"));
+    play(&mut door, &lines[0]);
+    sources_sent(&mut door);
+    let leader = door.cluster.leader(GroupId(2)).expect("it has answered");
+    door.crash(leader);
+    door.pass(2_000);
+    play(&mut door, &lines[1]);
+    assert_eq!(sources_sent(&mut door), 0);
+    door.cluster.start(leader);
+    door.pass(1_000);
+    let slots = vec![[Slot::of_key(slot.as_bytes()).number(); 2].into()];
+    door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots, to: GroupId(3) });
+    door.pass(1_000);
+    play(&mut door, &lines[2]);
+    assert_eq!(sources_sent(&mut door), 1);
+    door.cluster.assert_replicas_agree();
+}
+
+#[test]
+fn a_call_by_name_waits_until_its_group_knows_names() {
+    let mut door = Door::of_version(3, true, ClusterVersion::THIRD);
+    let push = load(&mut door, PUSH);
+    door.gateway.see_version(ClusterVersion::FOURTH);
+    let client = door.connect(1);
+    door.ask(client, &format!("EVALSHA {push} 1 k 1\r\nRPUSH k 2"));
+    assert_eq!(door.hear(client), "");
+    for node in door.cluster.ids() {
+        door.cluster.step(node, Input::HoldVersion { newest: ClusterVersion::FOURTH });
+    }
+    door.settle();
+    assert_eq!(door.heard(client), ":1 :2");
+}
+
+#[test]
+fn long_arguments_replies_and_results_pass_through_a_script() {
+    let mut door = Door::new(1, true);
+    let (client, value) = (door.connect(1), "x".repeat(5 << 20));
+    let source =
+        long("redis.call('set', KEYS[1], ARGV[1] .. '!') return redis.call('get', KEYS[1])");
+    door.ask_with(client, &["EVAL", &source, "1", "", &value]);
+    door.settle();
+    assert!(door.heard(client) == format!("${} {value}!", value.len() + 1));
 }

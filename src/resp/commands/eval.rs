@@ -1,7 +1,7 @@
-//! `EVAL`, `EVALSHA`, `FCALL` and their read-only forms: finds the source, and sends it to the keys' group.
+//! `EVAL`, `EVALSHA`, `FCALL` and their read-only forms: finds the source, and has the keys' group run it.
 //!
 //! ```text
-//! EVALSHA ─▶ this core's cache ──┬──────────────────────────────────────────▶ RUN source keys args
+//! EVALSHA ─▶ this core's cache ──┬──────────────────────────────────────────▶ RUN name keys args
 //!                                └─ a miss ─▶ the registry in slot 0 ─▶ looked at again
 //! ```
 //!
@@ -18,16 +18,38 @@ use super::script::{script_by_sha, script_by_source};
 use crate::connection::Connection;
 use crate::context::rope_of;
 use crate::gateway::Gateway;
-use crate::plan::{Way, Work};
+use crate::plan::{Source, Way, Work};
 use crate::protocol::{Args, NOT_AN_INTEGER, Unfit, Unresolved, Verdict, declared_keys, keys};
 use crate::scripts::Program;
 
+/// A source up to this length is hardly longer than its name, and stands in its place.
+const INLINE_MAX: usize = 64;
+
+/// What is known of a script's call besides its bytes.
+pub(crate) struct Script {
+    /// Whether it may write.
+    pub(crate) way: Way,
+    /// If the call only names it.
+    pub(crate) source: Option<Source>,
+}
+
+impl Script {
+    /// Puts the source before a call that has this script and no other.
+    pub(super) fn precede(&self, call: &mut Vec<u8>) {
+        if let Some(source) = &self.source {
+            let rest = std::mem::replace(call, source.head());
+            call.extend_from_slice(&rest);
+        }
+    }
+}
+
 pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let command = state.called().container();
-    let way = match write_script_call(gateway, state, state.modes.database, command, args) {
-        Ok(way) => way,
+    let script = match write_script_call(gateway, state, state.modes.database, command, args) {
+        Ok(script) => script,
         Err(unresolved) => return state.give_up(unresolved),
     };
+    let way = script.way;
     let slot = match keys::slot_of(declared_keys(command, args)) {
         Ok(Some((_, slot))) => match gateway.cx.moved(state, slot, way) {
             Some(moved) => return gateway.cx.reject(state, command, &moved),
@@ -37,7 +59,10 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
         Err(Unfit::CrossSlot) if gateway.cx.settings.forward => {
             let slots = declared_keys(command, args).map(Slot::of_key).collect();
             let call = rope_of(gateway.cx.calls.buffer.clone(), args.within(2));
-            let work = Work::command(call, slots, way == Way::Read);
+            let mut work = Work::command(call, slots, way == Way::Read);
+            if let Some(source) = script.source {
+                work.sources.add(0, source);
+            }
             return gateway.router.spread(&mut gateway.cx, state, command, work);
         }
         Err(unfit) => return gateway.cx.reject(state, command, &unfit.text()),
@@ -46,10 +71,11 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     if !state.takes(way) {
         return Verdict::Wait;
     }
+    script.precede(&mut gateway.cx.calls.buffer);
     gateway.cx.begin_with(state, command, (way, slot), args.within(2))
 }
 
-/// Writes the head of the call for one of the six commands into the submitter's buffer, and says whether it may write.
+/// Writes the head of the call for one of the six commands into the submitter's buffer.
 /// The command's arguments follow it, from the number of keys on.
 pub(super) fn write_script_call(
     gateway: &mut Gateway,
@@ -57,8 +83,8 @@ pub(super) fn write_script_call(
     database: u8,
     command: &Command,
     args: Args<'_>,
-) -> Result<Way, Unresolved> {
-    let Program { source, function, flags } = program_of(gateway, state, command, args)?;
+) -> Result<Script, Unresolved> {
+    let Program { source, name, function, flags } = program_of(gateway, state, command, args)?;
     if flags.no_cluster && !gateway.cx.settings.forward {
         return Err("ERR Can not run script on cluster, 'no-cluster' flag is set.".into());
     }
@@ -66,19 +92,21 @@ pub(super) fn write_script_call(
         return Err("ERR Can not execute a script with write flag using *_ro command.".into());
     }
     let reads = command.reads() || flags.no_writes;
+    let is_named = source.len() > INLINE_MAX && gateway.cx.version.keeps_scripts();
     let head: [&[u8]; _] = [
         if reads { b"RUN_RO" } else { b"RUN" },
         if flags.allow_oom { b"allow-oom" } else { b"" },
         gateway.access.grants_for(state),
         function.as_deref().unwrap_or_default().as_bytes(),
-        &source,
+        if is_named { &name } else { &source },
     ];
     gateway.cx.calls.buffer.clear();
     Scope::of(database).write(&mut gateway.cx.calls.buffer);
     for argument in head {
         push_argument(&mut gateway.cx.calls.buffer, argument);
     }
-    Ok(if reads { Way::Read } else { Way::Write })
+    let way = if reads { Way::Read } else { Way::Write };
+    Ok(Script { way, source: is_named.then_some(Source { name, text: source }) })
 }
 
 /// The same inside `MULTI`, where an error is to come with the reply to `EXEC`. Also returns the arguments that follow
@@ -89,15 +117,15 @@ pub(crate) fn write_queued_script<'a>(
     database: u8,
     command: &Command,
     args: Args<'a>,
-) -> Option<(Way, Args<'a>)> {
+) -> Option<(Script, Args<'a>)> {
     match write_script_call(gateway, state, database, command, args) {
-        Ok(way) => Some((way, args.within(2))),
+        Ok(script) => Some((script, args.within(2))),
         Err(Unresolved::Wait) => None,
         Err(Unresolved::Error(error)) => {
             let (grants, source) = (gateway.access.grants_for(state), b"return {err = ARGV[1]}");
             gateway.cx.calls.buffer =
                 call_of([b"RUN_RO", &b""[..], grants, b"", source, b"0", error.as_bytes()]);
-            Some((Way::Read, args.within(args.len())))
+            Some((Script { way: Way::Read, source: None }, args.within(args.len())))
         }
     }
 }

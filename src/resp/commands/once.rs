@@ -42,11 +42,13 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     }
     let mut call =
         Scope::of(state.modes.database).around(&call_of([b"ONCE", key, args.at(2), args.at(3)]));
-    if !inner.runs_script() {
+    if inner.runs_script() {
+        match write_script_call(gateway, state, 0, inner, args.within(INNER)) {
+            Ok(script) => script.precede(&mut call),
+            Err(unresolved) => return state.give_up(unresolved),
+        }
+    } else {
         write_head(Scope::default(), inner, &mut gateway.cx.calls.buffer);
-    } else if let Err(unresolved) = write_script_call(gateway, state, 0, inner, args.within(INNER))
-    {
-        return state.give_up(unresolved);
     }
     call.extend_from_slice(&gateway.cx.calls.buffer);
     let rest = args.within(INNER + if inner.runs_script() { 2 } else { 1 });

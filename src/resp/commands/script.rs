@@ -1,11 +1,13 @@
 //! `SCRIPT`, and finding a script by its source or its SHA-1.
 
+use sunstar_base::sources::Name;
+
 use crate::connection::Connection;
 use crate::context::Question;
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Unresolved, Verdict};
 use crate::routing::{READ, TOO_OLD, WRITE};
-use crate::scripts::{Program, Sha};
+use crate::scripts::Program;
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
@@ -14,7 +16,7 @@ pub(super) fn script_by_sha(
     state: &mut Connection,
     sha: &[u8],
 ) -> Result<Program, Unresolved> {
-    let mut sha = Sha::try_from(sha).map_err(|_| NO_SCRIPT)?;
+    let mut sha = Name::try_from(sha).map_err(|_| NO_SCRIPT)?;
     sha.make_ascii_lowercase();
     if let Some(program) = gateway.scripts.cache.by_sha.get(&sha) {
         return Ok(program.clone());

@@ -42,12 +42,15 @@ impl Gateway {
         if command.runs_script() {
             let database =
                 state.multi.queued.as_ref().map_or(0, |transaction| transaction.database);
-            let Some((way, script_args)) =
+            let Some((script, script_args)) =
                 write_queued_script(self, state, database, command, args)
             else {
                 return Verdict::Wait;
             };
-            (writes, rest) = (way == Way::Write, script_args);
+            (writes, rest) = (script.way == Way::Write, script_args);
+            if let Some((transaction, source)) = state.multi.queued.as_mut().zip(script.source) {
+                transaction.add_source(source);
+            }
         }
         let transaction = state.multi.queued.as_mut().expect("looked at by the caller");
         match called.id {

@@ -2,6 +2,7 @@
 
 mod reach;
 mod reply;
+mod sources;
 mod split;
 mod spread;
 mod steps;
@@ -10,6 +11,7 @@ mod watch;
 
 pub(crate) use reach::{Reach, Reached, Way};
 pub(crate) use reply::ExecReply;
+pub(crate) use sources::Source;
 pub(crate) use split::{ABORTED, Split, Work};
 pub(crate) use spread::Spread;
 pub(crate) use steps::{Request, Step, Steps};

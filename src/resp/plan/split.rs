@@ -12,6 +12,7 @@ use sunstar_base::{Slot, decimal};
 use sunstar_commands::{Command, Id};
 use sunstar_wire::resp::elements_of;
 
+use super::sources::Sources;
 use super::steps::{Step, Steps};
 use super::watch::{Watched, exec_call};
 use crate::protocol::{Charge, NO_ROOM, Rope, Shared, UNREADABLE};
@@ -30,6 +31,7 @@ pub(crate) const ABORTED: &[u8] = b"_\r\n";
 pub(crate) struct Work {
     /// One call, or a transaction's calls as arguments.
     pub(crate) calls: Rope,
+    pub(crate) sources: Sources,
     /// The slot of each call's each key, then those of the watched keys.
     pub(crate) slots: Vec<Slot>,
     /// How many keys each call has.
@@ -47,6 +49,7 @@ pub(crate) struct Split {
     parts: BTreeMap<Slot, Part>,
     /// One for each command.
     sums: Vec<Sum>,
+    sources: Sources,
     /// The parts that are not sent yet, and the bytes of those in flight.
     unsent: VecDeque<Slot>,
     in_flight: usize,
@@ -90,18 +93,18 @@ impl Work {
     /// Bytes of it as one call, or a few more.
     pub(crate) fn size(&self) -> usize {
         let watched = self.watched.iter().map(|it| it.key.len() + it.sign.len() + 8);
-        self.calls.len() + watched.sum::<usize>() + 32
+        self.calls.len() + self.sources.bytes() + watched.sum::<usize>() + 32
     }
 
     /// Whether its parts are too much to be sent at once.
     pub(crate) fn needs_pacing(&self) -> bool {
-        self.calls.len() > WINDOW
+        self.calls.len() + self.sources.repeated_bytes() > WINDOW
     }
 
     /// All of it as one call.
     pub(crate) fn whole(&self) -> Rope {
         let head = if self.is_transaction { exec_call(&self.watched) } else { Vec::new() };
-        let mut call = Rope::from(Scope::ACROSS.around(&head));
+        let mut call = Rope::from([self.sources.head(), Scope::ACROSS.around(&head)].concat());
         call.append(&self.calls);
         call
     }
@@ -112,7 +115,8 @@ impl Split {
     pub(crate) fn of(work: &Work) -> Option<Self> {
         let &Work { is_transaction, reads, ref calls, .. } = work;
         let (mut slots, watched) = work.slots.split_at(work.slots.len() - work.watched.len());
-        let mut split = Self { is_transaction, reads, ..Self::default() };
+        let mut split =
+            Self { is_transaction, reads, sources: work.sources.clone(), ..Self::default() };
         if !watched.is_empty() {
             let part = Part { call: exec_call(&work.watched).into(), ..Part::default() };
             split.parts.insert(*split.guard.insert(only_one(watched)?), part);
@@ -190,6 +194,11 @@ impl Split {
                 self.unsent.pop_front_if(|slot| self.guard.is_none_or(|it| it == *slot))
         {
             let part = self.parts.get_mut(&slot).expect("each slot has its part");
+            let head = self.sources.head_for(part.shares.iter().map(|&(command, _)| command));
+            if !head.is_empty() {
+                let call = mem::replace(&mut part.call, head.into());
+                part.call.append(&call);
+            }
             part.size = part.call.len();
             self.in_flight += part.size;
             steps.send(Step { slot, part: 0 }, mem::take(&mut part.call), self.reads);

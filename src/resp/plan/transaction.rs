@@ -22,6 +22,7 @@ use std::collections::VecDeque;
 use sunstar_base::Slot;
 use sunstar_commands::Command;
 
+use super::sources::Source;
 use super::split::Work;
 use super::spread::Spread;
 use super::watch::Watchlist;
@@ -79,7 +80,7 @@ impl Transaction {
 
     /// Bytes held for it.
     pub(crate) fn held(&self) -> usize {
-        self.work.calls.len() + self.plain_bytes
+        self.work.calls.len() + self.work.sources.bytes() + self.plain_bytes
     }
 
     /// Whether it may change something.
@@ -90,6 +91,11 @@ impl Transaction {
     /// Nothing of it will be executed, so nothing need be kept.
     pub(crate) fn spoil(&mut self) {
         *self = Self { count: self.count, is_spoiled: true, ..Self::default() };
+    }
+
+    /// The call that is added next names this source.
+    pub(crate) fn add_source(&mut self, source: Source) {
+        self.work.sources.add(self.work.key_counts.len(), source);
     }
 
     /// Adds the call that is `head` and `args`.

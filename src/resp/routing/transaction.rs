@@ -25,7 +25,7 @@ impl Router {
         };
         if work.slots.iter().all(|&other| other == slot) {
             let moved = work.slots.first().and_then(|&slot| cx.moved(state, slot, Way::Write));
-            let mut call = Rope::from(exec_call(&work.watched));
+            let mut call = Rope::from([work.sources.head(), exec_call(&work.watched)].concat());
             call.append(&work.calls);
             return moved.map_or(Ok(Some(Route::Slot(slot, call))), Err);
         }

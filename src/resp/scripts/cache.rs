@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use sunstar_base::collections::Map;
+use sunstar_base::sources::Name;
 
 use super::program::Program;
 
@@ -11,11 +12,9 @@ const BYTES_MAX: usize = 16 << 20;
 
 const SCRIPT_OVERHEAD: usize = 256;
 
-pub(crate) type Sha = [u8; 40];
-
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
-    pub(crate) by_sha: Map<Sha, Program>,
+    pub(crate) by_sha: Map<Name, Program>,
     /// Saves `EVAL` the SHA-1.
     pub(crate) by_source: Map<Rc<[u8]>, Program>,
     bytes: usize,
@@ -41,12 +40,12 @@ impl Cache {
         }
         let program = Program {
             source: source.into(),
+            name: sunstar_lua::name_of(source),
             function: None,
             flags: sunstar_lua::flags_of(source)?,
         };
-        let sha = sunstar_lua::sha1_hex(source).as_bytes().try_into().expect("forty digits");
         self.bytes += source.len() + SCRIPT_OVERHEAD;
-        self.by_sha.insert(sha, program.clone());
+        self.by_sha.insert(program.name, program.clone());
         self.by_source.insert(program.source.clone(), program.clone());
         Ok(program)
     }

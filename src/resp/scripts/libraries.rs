@@ -37,9 +37,11 @@ impl Libraries {
     pub(crate) fn new(tag: &[u8], all: Vec<Described>) -> Self {
         let mut libraries = Self { tag: tag.to_vec(), ..Self::default() };
         for (library, source) in all {
+            let name = sunstar_lua::name_of(&source);
             for it in &library.functions {
                 let program = Program {
                     source: source.clone(),
+                    name,
                     function: Some(it.name[..].into()),
                     flags: it.flags,
                 };

@@ -6,7 +6,6 @@ mod libraries;
 mod program;
 mod state;
 
-pub(crate) use cache::Sha;
 pub(crate) use describing::Described;
 pub(crate) use libraries::{KnownLibraries, Libraries};
 pub(crate) use program::Program;

@@ -1,0 +1,73 @@
+//! The sources of the scripts that a call names by hash. They precede it, each once (`schema/scripts.md`), and the client
+//! core sends them only to a group that lacks them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use sunstar_base::sources::{self, Name};
+
+/// Bytes that a source takes in a call besides its own, at most.
+const OVERHEAD: usize = 64;
+
+/// A script or a library.
+#[derive(Clone, Debug)]
+pub(crate) struct Source {
+    pub(crate) name: Name,
+    pub(crate) text: Rc<[u8]>,
+}
+
+/// Those of a command, or of the commands of a transaction.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Sources {
+    /// By the number of the command that names it.
+    by_command: BTreeMap<usize, Source>,
+    names: BTreeSet<Name>,
+    /// Of each source once, and of each as often as it is named.
+    bytes: usize,
+    repeated_bytes: usize,
+}
+
+impl Source {
+    /// What precedes a call that names only this one.
+    pub(crate) fn head(&self) -> Vec<u8> {
+        head_of([self])
+    }
+}
+
+impl Sources {
+    pub(crate) fn add(&mut self, command: usize, source: Source) {
+        let size = source.text.len() + OVERHEAD;
+        self.bytes += if self.names.insert(source.name) { size } else { 0 };
+        self.repeated_bytes += size;
+        self.by_command.insert(command, source);
+    }
+
+    /// Bytes of [`Self::head`], or a few more.
+    pub(crate) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The same of all heads together, if each command is a call of its own.
+    pub(crate) const fn repeated_bytes(&self) -> usize {
+        self.repeated_bytes
+    }
+
+    /// What precedes a call of all the commands.
+    pub(crate) fn head(&self) -> Vec<u8> {
+        head_of(self.by_command.values())
+    }
+
+    /// The same of some of them.
+    pub(crate) fn head_for(&self, commands: impl Iterator<Item = usize>) -> Vec<u8> {
+        head_of(commands.filter_map(|command| self.by_command.get(&command)))
+    }
+}
+
+fn head_of<'a>(named: impl IntoIterator<Item = &'a Source>) -> Vec<u8> {
+    let distinct: BTreeMap<_, _> = named.into_iter().map(|it| (&it.name, &it.text[..])).collect();
+    let mut head = Vec::new();
+    if !distinct.is_empty() {
+        sources::write(distinct, &mut head);
+    }
+    head
+}
