@@ -10,6 +10,7 @@ mod error;
 #[cfg(feature = "server")]
 mod floor;
 mod groups;
+mod large;
 #[cfg(feature = "server")]
 mod log;
 mod merged;
@@ -54,6 +55,8 @@ enum Command {
     Recovery(recovery::Options),
     /// What writes feel of a snapshot that is made beside them.
     Snapshot(snapshot::Options),
+    /// Time and memory of large values, and what the small commands of their group feel.
+    Large(large::Options),
     /// Throughput by how many groups there are, all busy or most at rest.
     Groups(groups::Options),
     /// What a write costs the reactors alone, by how many groups share the work: CPU time in one thread.
@@ -87,6 +90,7 @@ fn main() -> ExitCode {
         Command::Log(options) => log::run(&options),
         Command::Recovery(options) => recovery::run(&options),
         Command::Snapshot(options) => snapshot::run(&options),
+        Command::Large(options) => large::run(&options),
         Command::Groups(options) => groups::run(&options),
         Command::Turns(options) => turns::run(&options),
         Command::Movement(options) => movement::run(&options),
