@@ -33,6 +33,17 @@ fn every_operation_takes_any_key_and_long_values() {
 }
 
 #[test]
+fn reads_behind_that_of_a_long_string_see_no_earlier_state() {
+    let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let mut client = connect(&cluster);
+    client.put(b"{t}long", &bytes(2 * VALUE_MAX)).unwrap();
+    let reads = [b"{t}long", b"{t}none"].map(|key| client.submit(Command::Get { key }).unwrap());
+    let _write = client.submit(Command::Put { key: b"{t}other", value: b"" }).unwrap();
+    let [long, none] = reads.map(|ticket| client.wait(ticket).unwrap().place.index);
+    assert!(long <= none, "{long} before {none}");
+}
+
+#[test]
 fn a_long_batch_happens_whole_or_not_at_all() {
     let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
     let (mut client, value) = (connect(&cluster), bytes(200));

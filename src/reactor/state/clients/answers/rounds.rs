@@ -129,7 +129,7 @@ fn batch_of<'a>(frame: &Frame<'a>) -> ReadBatch<'a> {
 fn read_each(machine: &Machine, batch: &ReadBatch<'_>, builder: &mut ReplyBuilder) {
     let (applied, ..) = machine.applied();
     for operation in batch.operations() {
-        if builder.last_status() == Some(Status::ReplyFull) {
+        if matches!(builder.last_status(), Some(Status::ReplyFull | Status::ValueTooLarge)) {
             builder.push(answer(Status::ReplyFull, 0, applied), None);
         } else if operation.kind == OperationKind::Call {
             call(machine, &operation, builder);
@@ -161,12 +161,18 @@ fn get_all<'a>(
     builder: &mut ReplyBuilder,
 ) {
     let (applied, ..) = machine.applied();
+    // A long string is asked for again by a call. What follows it must not see an earlier state.
+    let mut is_cut = false;
     machine.get_all(operations.clone().map(|operation| operation.key), |value| {
         let operation = operations.next().expect("a value for each of them");
         match value {
+            _ if is_cut => builder.push(answer(Status::ReplyFull, 0, applied), None),
             Ok(value) => builder.push(answer(Status::Ok, 0, applied), Some(value)),
             Err(kv::Status::WrongSlot) => builder.push(wrong_slot(&operation, applied), None),
-            Err(status) => builder.push(answer(convert::status_of(status), 0, applied), None),
+            Err(status) => {
+                is_cut = status == kv::Status::ValueTooLarge;
+                builder.push(answer(convert::status_of(status), 0, applied), None);
+            }
         }
     });
 }
