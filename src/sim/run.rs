@@ -437,6 +437,7 @@ mod tests {
             "reply limit",
             "script",
             "trial ran",
+            "long string written",
             "woken",
         ];
         let found = (0..30).filter(|&seed| Plan::of(seed).gateways.is_some()).any(|seed| {

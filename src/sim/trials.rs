@@ -145,7 +145,8 @@ impl Trials {
                 {
                     self.laid_out.push(number);
                 }
-                return Ok("trial ran");
+                let is_long = matches!(trial.load, Load::Long { .. });
+                return Ok(if is_long { "long string written" } else { "trial ran" });
             }
         };
         if limit.is_some_and(|limit| !trial.load.may_meet(limit, &shape.limits)) {
@@ -188,7 +189,11 @@ impl Trial {
             commands.push(format!("APPEND {} x", marks[1]));
             let is_script = matches!(load, Load::Spin { .. }) || random.bool();
             let form = if is_script { Form::Script } else { Form::Transaction };
-            (form, marks.map(|mark| (mark, [0, 1])).into())
+            let mut evidence = Vec::from(marks.map(|mark| (mark, [0, 1])));
+            if let Load::Long { length } = load {
+                evidence.push((key.clone(), [0, length]));
+            }
+            (form, evidence)
         };
         Self { key, load, form, once: Vec::new(), commands, evidence, open: 0, has_run: false }
     }

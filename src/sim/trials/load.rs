@@ -16,6 +16,9 @@ const CHURN_WORK: u64 = 16 << 10;
 /// More such work takes a call too large for small segments.
 const CHURN_WORK_MAX: u64 = 4_000_000;
 
+/// Bytes of a long string's blocks. Only their first bytes are written, so that they are cheap to send.
+const BLOCK_BYTES: usize = 16 << 10;
+
 /// Turns that a replica may spend on one call. More would take most of a run's time.
 pub(crate) const SLICES_MAX: u64 = 2_000;
 
@@ -45,6 +48,8 @@ pub(crate) enum Load {
     Take { length: usize },
     /// Makes a value and deletes it.
     Value { length: usize },
+    /// Leaves a long string behind, and writes into one that all such trials of its slot share.
+    Long { length: usize },
     /// Names a key.
     Key { length: usize },
     /// Makes and deletes values.
@@ -103,6 +108,9 @@ impl Load {
             }
             5 | 6 if is_cheap => Self::Spin { rounds: work },
             7 | 8 => Self::LayOut { length: bulk },
+            9..=12 if values == 0 => {
+                Self::Long { length: VALUE_MAX + random.usize(..200) * BLOCK_BYTES + 2 + step }
+            }
             _ => Self::Reply { length: bulk - array_overhead(bulk) },
         }
     }
@@ -116,6 +124,17 @@ impl Load {
             Self::LayOut { length } => vec![make(key, length)],
             Self::Take { .. } => vec![take],
             Self::Value { length } => vec![make(key, length), delete],
+            Self::Long { length } => {
+                let shared = format!("{}}}long", key.split('}').next().unwrap_or_default());
+                let append = |key| format!("APPEND {key} x");
+                vec![
+                    make(key, 1),
+                    make(key, length - 1),
+                    append(key),
+                    make(&shared, length),
+                    append(&shared),
+                ]
+            }
             Self::Key { length } => vec![format!("DEL {key}{}", "k".repeat(length - key.len()))],
             Self::Churn { rounds } => {
                 (0..rounds).flat_map(|_| [make(key, CHURN_BYTES), delete.clone()]).collect()
@@ -139,7 +158,9 @@ impl Load {
             Self::Value { length } => length > LONG_VALUE_MAX,
             Self::Key { length } => length > LONG_KEY_MAX,
             Self::Spin { rounds } => rounds > limits.work_max,
-            Self::LayOut { .. } | Self::Churn { .. } | Self::Ballast { .. } => false,
+            Self::LayOut { .. } | Self::Long { .. } | Self::Churn { .. } | Self::Ballast { .. } => {
+                false
+            }
         }
     }
 

@@ -184,3 +184,15 @@ fn a_group_of_version_3_loads_no_long_string() {
         "-ERR bad piece: it has format 4; this version reads formats 2 and 3"
     );
 }
+
+#[test]
+fn scripts_store_long_strings_and_empty_keys_from_version_4_on() {
+    let long = "return redis.call('append', '{t}a', string.rep('x', 2^22))";
+    let empty = "redis.call('set', '', 'v') return redis.call('get', '')";
+    let run = |host: &mut Host, source| host.call(&["ACROSS", "RUN", "", "", "", source, "0"]);
+    let (mut old, mut new) = (Host::of_version(ClusterVersion::THIRD), Host::new());
+    assert!(run(&mut old, long).starts_with("-ERR string exceeds"));
+    assert!(run(&mut old, empty).starts_with("-ERR empty keys"));
+    assert_eq!([run(&mut new, long), run(&mut new, empty)], [":4194304", "$1 v"]);
+    assert_eq!(new.restored().call(&["ACROSS", "GET", ""]), "$1 v");
+}
