@@ -97,6 +97,16 @@ impl Door {
         self.gateway.received(client, lines.as_bytes(), self.cluster.now);
     }
 
+    /// A client sends bytes in pieces, as a socket would bring them; what it is answered.
+    pub(crate) fn exchange(&mut self, client: ConnectionId, bytes: &[u8]) -> Vec<u8> {
+        for piece in bytes.chunks(256 << 10) {
+            self.gateway.received(client, piece, self.cluster.now);
+            self.pump();
+        }
+        self.settle();
+        self.sent.remove(&client).unwrap_or_default()
+    }
+
     /// What a client was sent and has not looked at.
     pub(crate) fn heard(&mut self, client: ConnectionId) -> String {
         let bytes = self.sent.remove(&client).unwrap_or_default();

@@ -2,6 +2,7 @@
 
 mod collections;
 mod leaving;
+mod sizes;
 
 use super::front_door::Door;
 

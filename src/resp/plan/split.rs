@@ -20,6 +20,9 @@ use crate::protocol::{Charge, NO_ROOM, Rope, Shared, UNREADABLE};
 /// Bytes of parts that are in flight together if the work is paced, about. Each part has the usual time for its outcome.
 const WINDOW: usize = 2 << 20;
 
+/// What a part counts in the window beside its bytes: handling it costs as much.
+const PART_OVERHEAD: usize = 1 << 10;
+
 /// Arguments of a call that may come before its command's first, at most: a scope and a name.
 const HEAD_MAX: usize = 4;
 
@@ -69,7 +72,7 @@ pub(crate) struct Split {
 struct Part {
     /// Empty once it is sent.
     call: Rope,
-    /// Its length, once it is sent.
+    /// What it counts in the window, once it is sent.
     size: usize,
     /// For each command in it, that command's number and which of its keys are here.
     shares: Vec<(usize, Vec<usize>)>,
@@ -98,7 +101,7 @@ impl Work {
 
     /// Whether its parts are too much to be sent at once.
     pub(crate) fn needs_pacing(&self) -> bool {
-        self.calls.len() + self.sources.repeated_bytes() > WINDOW
+        self.calls.len() + self.sources.repeated_bytes() + self.slots.len() * PART_OVERHEAD > WINDOW
     }
 
     /// All of it as one call.
@@ -199,7 +202,7 @@ impl Split {
                 let call = mem::replace(&mut part.call, head.into());
                 part.call.append(&call);
             }
-            part.size = part.call.len();
+            part.size = part.call.len() + PART_OVERHEAD;
             self.in_flight += part.size;
             steps.send(Step { slot, part: 0 }, mem::take(&mut part.call), self.reads);
         }

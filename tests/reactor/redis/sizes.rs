@@ -1,0 +1,161 @@
+//! Commands, transactions and replies that are longer than a frame, and keys of every length.
+
+use sunstar::base::limits::LONG_KEY_MAX;
+use sunstar::base::{ClusterVersion, ConnectionId};
+
+use crate::front_door::Door;
+
+const MIB: usize = 1 << 20;
+
+fn bulk(text: &str) -> String {
+    format!("${}\r\n{text}\r\n", text.len())
+}
+
+/// A command, or a reply that lists strings.
+fn array<S: AsRef<str>>(words: impl IntoIterator<Item = S>) -> String {
+    let words: Vec<String> = words.into_iter().map(|word| bulk(word.as_ref())).collect();
+    format!("*{}\r\n{}", words.len(), words.concat())
+}
+
+/// So many bytes, of which no run could stand for another.
+fn text(seed: usize, length: usize) -> String {
+    let mut text: String = (0..=length / 1_000).map(|at| format!("{seed:>8}{at:<992}")).collect();
+    text.truncate(length);
+    text
+}
+
+fn start() -> (Door, ConnectionId) {
+    let mut door = Door::new(1, true);
+    let client = door.connect(1);
+    (door, client)
+}
+
+impl Door {
+    /// Sends commands, and checks the replies and that nothing of either is held afterwards.
+    #[track_caller]
+    fn check(&mut self, client: ConnectionId, commands: &[&str], replies: &[&str]) {
+        let heard = String::from_utf8(self.exchange(client, commands.concat().as_bytes()));
+        let heard = heard.expect("text");
+        assert!(heard == replies.concat(), "{} bytes: {heard:.200}", heard.len());
+        assert_eq!(self.gateway.share_budget(0), 0);
+    }
+}
+
+#[test]
+fn a_long_value_keeps_its_place_in_a_pipeline() {
+    let (mut door, client) = start();
+    for length in [2_000_000, 5 * MIB] {
+        let value = text(1, length);
+        let (set, get) = (array(["SET", "k", &value, "EX", "100"]), "GET k\r\n");
+        let replies = ["+OK\r\n+OK\r\n", &bulk(&value), "+PONG\r\n$-1\r\n+OK\r\n$1\r\nb\r\n"];
+        door.check(
+            client,
+            &["SET k a\r\n", &set, get, "PING\r\nGET none\r\nSET k b\r\n", get],
+            &replies,
+        );
+    }
+}
+
+#[test]
+fn long_values_pass_through_transactions_scripts_and_once() {
+    let (mut door, client) = start();
+    let (one, two) = (text(1, 5 * MIB), text(2, 2 * MIB));
+    let sets = array(["SET", "{t}a", &one]) + &array(["SET", "{t}b", &two]);
+    let replies =
+        ["+OK\r\n", &"+QUEUED\r\n".repeat(4), "*4\r\n+OK\r\n+OK\r\n+PONG\r\n", &bulk(&one)];
+    door.check(client, &["MULTI\r\n", &sets, "PING\r\nGETDEL {t}a\r\nEXEC\r\n"], &replies);
+    let script = array(["EVAL", "return #ARGV[1]", "1", "{t}a", &one]);
+    door.check(client, &[&script], &[&format!(":{}\r\n", one.len())]);
+    let session = door.say(client, "SESSION OPEN");
+    let session = session.rsplit([' ', ':', '+']).next().expect("a token");
+    let append = array(["ONCE", "{t}b", session, "1", "APPEND", "{t}b", &two]);
+    let length = format!(":{}\r\n", 2 * two.len());
+    door.check(client, &[&append, &append], &[&length, &length]);
+}
+
+#[test]
+fn many_keys_are_written_listed_read_and_removed_in_one_slot_or_in_all() {
+    for tag in ["{t}", ""] {
+        let (mut door, client) = start();
+        let keys: Vec<String> = (0..1_100).map(|at| format!("{tag}{at:04000}")).collect();
+        let values: Vec<String> = (0..keys.len()).map(|at| text(at, 4_000)).collect();
+        let with_keys = |name| array([name].into_iter().chain(keys.iter().map(String::as_str)));
+        let pairs = keys.iter().zip(&values).flat_map(|(key, value)| [&key[..], value]);
+        let set = array(["MSET"].into_iter().chain(pairs));
+        door.check(client, &[&set, &with_keys("MGET")], &["+OK\r\n", &array(&values)]);
+
+        let listed = String::from_utf8(door.exchange(client, b"KEYS *\r\n")).expect("text");
+        let mut listed: Vec<&str> = listed.lines().skip(2).step_by(2).collect();
+        listed.sort_unstable();
+        assert!(listed == keys, "{} keys", listed.len());
+
+        let gets: String = keys.iter().map(|key| array(["GET", key])).collect();
+        let queued = "+QUEUED\r\n".repeat(keys.len());
+        door.check(
+            client,
+            &["MULTI\r\n", &gets, "EXEC\r\n"],
+            &["+OK\r\n", &queued, &array(&values)],
+        );
+        door.check(client, &[&with_keys("DEL"), "DBSIZE\r\n"], &[":1100\r\n:0\r\n"]);
+    }
+}
+
+#[test]
+fn any_of_many_watched_keys_fails_the_transaction() {
+    let (mut door, client) = start();
+    let keys: Vec<String> = (0..5_000).map(|at| format!("{{t}}{at:0800}")).collect();
+    let watch = array(["WATCH"].into_iter().chain(keys.iter().map(String::as_str)));
+    let transaction = "MULTI\r\nINCR {t}n\r\nEXEC\r\n";
+    door.check(client, &[&watch, transaction], &["+OK\r\n+OK\r\n+QUEUED\r\n*1\r\n:1\r\n"]);
+    let change = array(["SET", &keys[4_321], "v"]);
+    door.check(
+        client,
+        &[&watch, &change, transaction],
+        &["+OK\r\n+OK\r\n+OK\r\n+QUEUED\r\n*-1\r\n"],
+    );
+}
+
+#[test]
+fn a_long_element_is_delivered_or_goes_back() {
+    let (mut door, client) = start();
+    let element = text(1, 5 * MIB);
+    door.check(client, &[&array(["RPUSH", "q", &element, "next"])], &[":2\r\n"]);
+    let leaving = door.connect(2);
+    door.stuck.push(leaving);
+    assert!(door.exchange(leaving, b"BLPOP q 0\r\n").len() < array(["q", &element]).len());
+    door.gateway.closed(leaving);
+    door.settle();
+    door.check(client, &["BLPOP q 0\r\nLLEN q\r\n"], &[&array(["q", &element]), ":1\r\n"]);
+}
+
+#[test]
+fn keys_are_empty_or_long() {
+    let (mut door, client) = start();
+    for key in [String::new(), "k".repeat(LONG_KEY_MAX)] {
+        let commands = [
+            array(["SET", &key, "1"]),
+            array(["INCR", &key]),
+            array(["MGET", &key, "other"]),
+            array(["EVAL", "return #KEYS", "2", "", "other"]),
+            "KEYS *\r\n".to_owned(),
+            array(["DEL", &key]),
+        ];
+        let replies = ["+OK\r\n:2\r\n*2\r\n$1\r\n2\r\n$-1\r\n:2\r\n", &array([&key]), ":1\r\n"];
+        door.check(client, &[&commands.concat()], &replies);
+    }
+    let get = array(["GET", &"k".repeat(LONG_KEY_MAX + 1)]);
+    door.check(client, &[&get], &["-ERR the key has 61441 bytes: 61440 at most\r\n"]);
+}
+
+/// A gateway may hear of a version before a group has taken it up.
+#[test]
+fn groups_of_an_earlier_version_refuse_the_new_sizes() {
+    let mut door = Door::of_version(1, true, ClusterVersion::THIRD);
+    let client = door.connect(1);
+    for length in [2 * MIB, 4 * MIB] {
+        let refusal = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n:0\r\n";
+        door.check(client, &[&array(["SET", "k", &text(1, length)]), "DBSIZE\r\n"], &[refusal]);
+    }
+    let set = array(["SET", &"k".repeat(20_000), "v"]);
+    door.check(client, &[&set], &["-ERR the key has 20000 bytes: 16384 at most\r\n"]);
+}
