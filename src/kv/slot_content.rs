@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use sunstar_base::call::arguments_of;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::{Slot, WallTime};
 
@@ -115,9 +116,11 @@ impl SlotContent {
         (0..DATABASES).filter(move |&database| stored >> order.stored(database) & 1 == 1)
     }
 
-    /// Whether it holds the cluster's function libraries, and there are any.
-    pub fn has_libraries(&self) -> bool {
-        self.table.named(Name::of_record(LIBRARIES)).is_some()
+    /// The code of each function library, if it is the slot that holds those of the cluster.
+    pub fn libraries(&self) -> Vec<&[u8]> {
+        let record = self.table.named(Name::of_record(LIBRARIES));
+        let parts = record.and_then(|it| arguments_of(it.value())).unwrap_or_default();
+        parts.into_iter().skip(1).filter_map(|it| arguments_of(it)?.get(1).copied()).collect()
     }
 
     /// The keys of a database that hold collections, each with a copy of it and its expiry in the slot's time, or 0.

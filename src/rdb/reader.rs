@@ -2,6 +2,7 @@
 
 use std::io::Read;
 
+use sunstar_base::decimal;
 use sunstar_base::limits::VALUE_MAX;
 
 use crate::input::Input;
@@ -16,6 +17,7 @@ pub struct Reader<R> {
     /// The database of the keys that follow.
     database: u64,
     is_aof_base: bool,
+    stream_database: u64,
 }
 
 /// Something that a snapshot holds. Size hints, eviction statistics and properties of the server are passed over.
@@ -23,7 +25,9 @@ pub struct Reader<R> {
 pub enum Item {
     /// A key.
     Key(Record),
-    /// A library of functions, named by its first line.
+    /// The code of a library of functions.
+    Library(Vec<u8>),
+    /// A library that is not decoded, by its name if that is known.
     Functions(Vec<u8>),
     /// A module's data outside of keys.
     ModuleData(Kind),
@@ -59,7 +63,7 @@ impl<R: Read> Reader<R> {
         let version = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
         match version.ok_or(Error::NotRdb)? {
             version if known.contains(&version) => {
-                Ok(Self { input, version, database: 0, is_aof_base: false })
+                Ok(Self { input, version, database: 0, is_aof_base: false, stream_database: 0 })
             }
             version => Err(Error::Version(version)),
         }
@@ -74,6 +78,11 @@ impl<R: Read> Reader<R> {
     /// so before the first item.
     pub const fn is_aof_base(&self) -> bool {
         self.is_aof_base
+    }
+
+    /// The database in which the stream of writes after this snapshot begins. Only a replica's may begin without `SELECT`.
+    pub const fn stream_database(&self) -> u64 {
+        self.stream_database
     }
 
     /// The next item, or `None` at the end. Only then has the checksum been verified.
@@ -92,15 +101,21 @@ impl<R: Read> Reader<R> {
                 }
                 code::TABLE_SIZES => skip(input, &[Lengths(2)])?,
                 code::PROPERTY => {
-                    let (name, value) = (input.string_within(16)?, input.string_within(1)?);
-                    self.is_aof_base |= name.is_some_and(|it| it == b"aof-base")
-                        && value.is_some_and(|it| it != b"0");
+                    let (name, value) = (input.string_within(16)?, input.string_within(20)?);
+                    let number = value.and_then(|it| u64::try_from(decimal::read(&it)?).ok());
+                    match (name.as_deref(), number) {
+                        (Some(b"aof-base"), Some(1..)) => self.is_aof_base = true,
+                        (Some(b"repl-stream-db"), Some(number)) => self.stream_database = number,
+                        _ => {}
+                    }
                 }
                 code::FREQUENCY => skip(input, &[Bytes(1)])?,
                 code::IDLE_TIME => skip(input, &[Lengths(1)])?,
                 code::SLOT_INFO => skip(input, &[Lengths(3)])?,
                 code::MODULE_DATA => break Item::ModuleData(skip_module(input)?),
-                code::FUNCTIONS => break Item::Functions(first_line(input)?),
+                code::FUNCTIONS => {
+                    break input.string()?.map_or(Item::Functions(Vec::new()), Item::Library);
+                }
                 code::FUNCTIONS_PRERELEASE => {
                     let name = first_line(input)?;
                     // The engine, an optional description and the code.

@@ -102,7 +102,8 @@ fn real_snapshots_give_their_values_and_name_all_else() {
         assert!(expected.iter().all(|item| found.contains(item)), "{found:?}");
         found.retain(|item| !expected.contains(item));
         assert!(matches!(found.pop(), Some(Item::Key(last)) if last.database == database));
-        assert_eq!(found, vec![Item::Functions(b"#!lua name=library".into()); libraries]);
+        let code = b"#!lua name=library\nredis.register_function('one', function() return 1 end)";
+        assert_eq!(found, vec![Item::Library(code.into()); libraries]);
     }
 }
 

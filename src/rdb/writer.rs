@@ -24,6 +24,19 @@ impl<W: Write> Writer<W> {
         Self { sink, digest: CRC.digest(), buffer, database: 0 }
     }
 
+    /// Begins a snapshot with these libraries of functions. If there are any, it has version 10, which takes Redis 7.
+    pub fn with_libraries<'a>(sink: W, codes: impl IntoIterator<Item = &'a [u8]>) -> Self {
+        let (mut writer, mut start) = (Self::new(sink), Vec::new());
+        for code in codes {
+            start.push(code::FUNCTIONS);
+            push_string(&mut start, code);
+        }
+        if !start.is_empty() {
+            writer.buffer = [&b"REDIS0010"[..], &start, &[code::DATABASE, 0]].concat();
+        }
+        writer
+    }
+
     /// Puts the keys that follow into this database. Redis accepts any order.
     pub fn select(&mut self, database: u8) {
         if std::mem::replace(&mut self.database, database) != database {

@@ -10,7 +10,7 @@ use super::config::control_group::Allowance;
 use super::config::layers::Layers;
 use super::config::machine::Machine;
 use super::config::{Config, cluster, cpu_list};
-pub use super::migration::{cluster_nodes, manifest_parts, redis_replies, redis_url};
+pub use super::migration::{cluster_nodes, log_commands, manifest_parts, redis_replies, redis_url};
 use super::remote::http;
 
 /// A configuration file, on a machine with four CPUs and 8 GiB.

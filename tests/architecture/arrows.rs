@@ -14,6 +14,7 @@ const ARROWS: &[(&str, &[&str])] = &[(
         "backup",
         "metrics",
         "rdb",
+        "lua",
         "base",
         "wal",
         "wire",

@@ -1,16 +1,42 @@
 //! `sunstar import` and `sunstar export` with files and a mock of Redis. `tools/migration` tests them against real ones.
 
 mod live;
+mod logs;
+mod scanning;
 
 use std::fs;
 
 use serde_json::{Value, json};
 use sunstar::client::Reply;
+use sunstar::rdb::{Collection, Type, Writer};
+use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Shape};
 
 use crate::support::{connect, testbed};
 
 const FIXTURE: &[u8] = include_bytes!("../../src/rdb/fixtures/valkey-9.rdb");
+
+const LIBRARY: &str = "#!lua name=library\nredis.register_function('one', function() return 1 end)";
+
+/// One node that looks like a single Redis, and a connection to it.
+fn start_for_redis() -> (Cluster, Connection) {
+    let mut cluster = testbed().prepare(Shape { nodes: 1, smp: 1 });
+    let address = cluster.serve_resp()[0];
+    cluster.pass(&["--resp-forward"]);
+    cluster.start_all();
+    cluster.await_leaders();
+    (cluster, Connection::connect(address))
+}
+
+/// Commands as an append-only file has them. Their words are separated by `|`.
+fn commands(lines: &[&str]) -> Vec<u8> {
+    let encode = |line: &&str| {
+        let words: Vec<_> =
+            line.split('|').map(|it| format!("${}\r\n{it}\r\n", it.len())).collect();
+        format!("*{}\r\n{}", words.len(), words.concat()).into_bytes()
+    };
+    lines.iter().flat_map(encode).collect()
+}
 
 /// The report of an import of these bytes.
 fn import(cluster: &Cluster, bytes: &[u8], flags: &[&str]) -> Value {
@@ -31,14 +57,16 @@ fn import_from(cluster: &Cluster, source: &str, flags: &[&str]) -> Value {
     report
 }
 
-fn export(cluster: &Cluster) -> Vec<u8> {
+fn export(cluster: &Cluster, flags: &[&str]) -> Vec<u8> {
     let (path, admin) = (cluster.directory().join("out.rdb"), cluster.all()[0].config().admin);
     let mut command = testbed().command();
-    command.args(["export", "--admin-addr", &admin.to_string()]).arg(&path);
+    command.args(["export", "--admin-addr", &admin.to_string()]).arg(&path).args(flags);
     let output = command.output().expect("it runs");
     assert!(output.status.success(), "{output:?}");
     assert_eq!(command.output().expect("it runs").status.code(), Some(1), "the file exists");
-    fs::read(path).expect("it was written")
+    let bytes = fs::read(&path).expect("it was written");
+    fs::remove_file(path).expect("it is ours");
+    bytes
 }
 
 #[test]
@@ -50,7 +78,7 @@ fn only_sound_files_are_imported_and_an_export_comes_back() {
         (FIXTURE, "--skip-unsupported", "already has keys"),
         (FIXTURE, "--flush", "add --skip-unsupported"),
         (&FIXTURE[..FIXTURE.len() - 1], "--flush", "truncated"),
-        (&[FIXTURE, b"*1\r\n"].concat(), "--flush", "append-only"),
+        (&[FIXTURE, b"*1\r\nx"].concat(), "--flush", "append-only"),
         (b"\x1f\x8b", "--flush", "gzip -dc"),
     ];
     for (bytes, flag, error) in refused {
@@ -64,10 +92,10 @@ fn only_sound_files_are_imported_and_an_export_comes_back() {
     let reason = "type stream with consumer groups";
     let streams = json!({"reason": reason, "count": 1, "changes": 0, "examples": ["\"stream:a\""]});
     assert_eq!((&report["keys"], &report["skipped"][1]), (&json!(15), &streams));
-    assert_eq!(fs::read_to_string(cluster.directory().join("list")).unwrap().lines().count(), 4);
+    assert_eq!(fs::read_to_string(cluster.directory().join("list")).unwrap().lines().count(), 3);
     assert_eq!(client.get(b"earlier").unwrap().value.unwrap(), b"1");
 
-    let exported = export(&cluster);
+    let exported = export(&cluster, &[]);
     client.put(b"later", b"1").unwrap();
     assert_eq!(import(&cluster, &exported, &["--flush"])["keys"], 16);
     assert_eq!(client.get(b"later").unwrap().value, None);
@@ -84,40 +112,65 @@ fn only_sound_files_are_imported_and_an_export_comes_back() {
 /// A snapshot of one string, without a checksum. `properties` go before it.
 fn snapshot(properties: &[u8], key: &str) -> Vec<u8> {
     let length = u8::try_from(key.len()).expect("short");
-    [b"REDIS0011", properties, &[0xFE, 0, 0, length], key.as_bytes(), b"\x011\xff", &[0; 8]]
-        .concat()
+    [b"REDIS0011\xfe\0", properties, &[0, length], key.as_bytes(), b"\x011\xff", &[0; 8]].concat()
 }
 
 #[test]
-fn the_base_of_an_append_only_log_is_imported_only_if_it_is_all() {
-    let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
-    let mut client = connect(&cluster);
-    client.put(b"earlier", b"1").unwrap();
-    let [unmarked, marked] =
-        [0, 1].map(|it| snapshot(&[b"\xfa\x08aof-base\xc0", &[it][..]].concat(), "k"));
-    fs::create_dir(cluster.directory().join("log")).unwrap();
-    let write = |name, bytes: &[u8]| fs::write(cluster.directory().join(name), bytes).unwrap();
-    let is_refused = |source| {
-        import_from(&cluster, source, &["--flush"])["error"].to_string().contains("append-only")
+fn function_libraries_are_imported_and_exported() {
+    let (cluster, mut redis) = start_for_redis();
+    let with = |code: &str| {
+        let length = u8::try_from(code.len()).expect("short");
+        snapshot(&[&[0xF5, 0x40, length], code.as_bytes()].concat(), "k")
     };
-    write("renamed.rdb", &marked);
-    write("a.2.base.rdb", &unmarked);
-    write("log/adopted", &unmarked);
-    write(
-        "log/a.manifest",
-        b"file adopted seq 2 type b\nfile a.1 seq 1 type i\nfile a.2 seq 2 type i\n",
-    );
-    write("log/a.1", b"");
-    assert!(is_refused("log/adopted"), "an increment is missing");
-    write("log/a.2", b"*2\r\n$3\r\nDEL\r\n$1\r\nk\r\n");
-    for source in ["renamed.rdb", "a.2.base.rdb", "log/adopted", "log", "log/a.manifest", "log/a.2"]
-    {
-        assert!(is_refused(source), "{source}");
-    }
-    assert!(client.get(b"earlier").unwrap().value.is_some());
+    assert_eq!(import(&cluster, &with(LIBRARY), &[])["libraries"], 1);
+    assert_eq!(redis.ask("FCALL one 0"), ":1");
+    let (exported, bare) = (export(&cluster, &[]), export(&cluster, &["--without-functions"]));
+    assert!(exported.starts_with(b"REDIS0010") && bare.starts_with(b"REDIS0009"));
 
-    write("log/adopted", &marked);
-    write("log/a.2", b"");
-    assert_eq!(import_from(&cluster, "log/adopted", &["--flush"])["keys"], 1);
-    assert_eq!(import(&cluster, &unmarked, &["--flush"])["keys"], 1);
+    redis.ask("FLUSHALL");
+    let changed = with(&LIBRARY.replace("return 1", "return 2"));
+    assert!(import(&cluster, &changed, &[])["skipped"].to_string().contains("already exists"));
+    let report = import(&cluster, &with("#!js name=other\n"), &["--flush"]);
+    assert_eq!(report["skipped"][0]["examples"][0], "\"other\"", "{report}");
+    fs::write(cluster.directory().join("other.rdb"), &exported).unwrap();
+    assert!(import(&cluster, &changed, &["other.rdb"])["skipped"].to_string().contains("differ"));
+    assert_eq!(redis.ask_all(&["DBSIZE", "FCALL one 0"]).unwrap(), [":0", ":1"]);
+
+    for (file, result) in [(&changed, ":2"), (&bare, ":2"), (&exported, ":1")] {
+        assert_eq!(import(&cluster, file, &["--flush"])["keys"], 1);
+        assert_eq!(redis.ask("FCALL one 0"), result);
+    }
+}
+
+#[test]
+fn long_keys_and_values_are_imported_and_exported_if_the_cluster_version_has_them() {
+    let (key, value) = (vec![b'k'; 60 << 10], b"0123456".repeat(600_000));
+    let (mut file, mut list) = (Writer::new(Vec::new()), Collection::new(Type::List));
+    list.push(b"", &value);
+    file.collection(b"list", &list, None).unwrap();
+    file.string(b"string", &value, Some(4_102_444_800_000)).unwrap();
+    for name in [&b""[..], &key, &[&key[..], b"k"].concat()] {
+        file.string(name, b"1", None).unwrap();
+    }
+    let file = file.finish().unwrap();
+    let skipped = |report: Value| -> Vec<_> {
+        let rows = report["skipped"].as_array().unwrap().iter();
+        rows.map(|row| format!("{} {}", row["count"], row["reason"].as_str().unwrap())).collect()
+    };
+
+    let shape = Shape { nodes: 1, smp: 1 };
+    let old = testbed().start_with(shape, &["--cluster-version-max=3"]);
+    let reasons = ["1 empty key", "2 key above 16 KiB", "2 value above 1 MiB"];
+    assert_eq!(skipped(import(&old, &file, &[])), reasons);
+
+    let cluster = testbed().start(shape);
+    assert_eq!(skipped(import(&cluster, &file, &["--skip-unsupported"])), ["1 key above 60 KiB"]);
+    assert_eq!(import(&cluster, &export(&cluster, &[]), &["--flush"])["keys"], 4);
+    let mut client = connect(&cluster);
+    for (key, value) in [(&b"string"[..], &value[..]), (b"", b"1"), (&key, b"1")] {
+        assert!(client.get(key).unwrap().value.unwrap() == value, "key of {} bytes", key.len());
+    }
+    assert!(
+        client.query(b"list", &[b"LINDEX", b"list", b"0"]).unwrap().value == Reply::Bulk(value)
+    );
 }

@@ -220,10 +220,10 @@ def interruptions(lab, _):
 
 
 def unsupported(lab, _):
-    redis, sunstar = lab.redis("--databases", 17), lab.sunstar()
+    redis, sunstar = lab.redis("--databases", 17), lab.sunstar(cluster_version_max=3)
     redis.script(f"MSET kept 1 grows 1 sorted 1 moved 1; XGROUP CREATE log g 0 MKSTREAM; SETRANGE large {MIB} x")
     redis.pipeline([["RPUSH", "list", "x" * (MIB + 1)], ["MSET", "", 1, "k" * 20_000, 1]])
-    check(Import(lab, redis.url, sunstar, "--dry-run").end("--skip-unsupported")["keys"] == 4, "wrong count")
+    check(Import(lab, redis.url, sunstar, "--dry-run").end("--skip-unsupported")["keys"] == 8, "wrong count")
     job = Import(lab, redis.url, sunstar, "--skip-unsupported").caught_up()
     redis.script(f"SETRANGE grows {MIB} x; SORT list ALPHA STORE sorted; MOVE moved 16")
     redis.script("XGROUP CREATE stream g 0 MKSTREAM")
@@ -281,7 +281,7 @@ def secured(lab, _):
 
 def payloads(lab, _):
     """Beyond tools/likeness: compressed payloads, and the largest values."""
-    redis, sunstar = lab.redis(), lab.sunstar()
+    redis, sunstar = lab.redis("--proto-max-bulk-len", "1gb"), lab.sunstar()
     for value in [b"", b"-32769", b"abc" * 9_000, bytes(MIB), random.Random(1).randbytes(MIB)]:
         for giver, taker in (redis, sunstar), (sunstar, redis):
             giver("SET", "given", value)
@@ -294,7 +294,7 @@ def payloads(lab, _):
             sunstar("RESTORE", key, 0, redis("DUMP", key))
             redis("RESTORE", "taken", 0, sunstar("DUMP", key), "REPLACE")
             check(collection(redis, key) == collection(sunstar, key) == collection(redis, "taken"), f"{key} changed")
-    redis.script(f"XGROUP CREATE log g 0 MKSTREAM; SETRANGE large {MIB} x")
+    redis.script(f"XGROUP CREATE log g 0 MKSTREAM; SETRANGE large {512 * MIB} x")
     errors = sunstar.pipeline([["RESTORE", key, 0, redis("DUMP", key)] for key in ("log", "large")])
     check("type stream" in str(errors[0]) and "exceeds" in str(errors[1]), errors)
 

@@ -51,9 +51,10 @@ class Lab(Scope):
         wait_for("the cluster forms", lambda: all(b"state:ok" in node("CLUSTER", "INFO") for node in nodes))
         return nodes
 
-    def sunstar(self, count=1):
+    def sunstar(self, count=1, **flags):
         """A cluster, and a client of its first node."""
-        cluster = Cluster(self.sunstar_program, count, groups=3, memory="3GiB", log_segment_bytes=None, resp_forward=True)
+        cluster = Cluster(self.sunstar_program, count, groups=3, memory="3GiB", log_segment_bytes=None, resp_forward=True,
+                          **flags)
         client = Client(self.enter_context(cluster).serve()[1].host)
         client.nodes = cluster.nodes
         return client

@@ -17,10 +17,6 @@ use super::{arguments, taking};
 use crate::server::failure::Failure;
 use crate::server::remote::master::governing;
 
-/// Redis 5 and 6 would refuse a file with them.
-const FUNCTIONS_STAY: &str =
-    "function libraries are not exported: copy them with FUNCTION DUMP and FUNCTION RESTORE";
-
 pub(crate) fn export_command() -> Command {
     let file = Arg::new("file")
         .value_name("FILE")
@@ -35,8 +31,12 @@ pub(crate) fn export_command() -> Command {
         .long("backup")
         .value_name("DIR|URL")
         .help("Convert this backup instead of reading the cluster");
+    let without_functions = Arg::new("without-functions")
+        .long("without-functions")
+        .action(ArgAction::SetTrue)
+        .help("Leave out function libraries, with which Redis 5 and 6 refuse the file");
     governing("export", "Write one moment of the cluster to an RDB file that Redis loads")
-        .args([file, force, backup])
+        .args([file, force, backup, without_functions])
         .args(arguments::choice_arguments().map(|choice| choice.requires("backup")))
         .args(arguments::copy_arguments())
         .after_help("The cluster keeps serving. TMPDIR needs room for twice the size of a backup.")
@@ -58,15 +58,18 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
     }
     let unwritable = |error: io::Error| Failure::failed(format!("cannot write {name}: {error}"));
     let directory = path.with_file_name(".");
-    let mut writer = Writer::new(NamedTempFile::new_in(&directory).map_err(unwritable)?);
+    let file = NamedTempFile::new_in(&directory).map_err(unwritable)?;
+    let (mut writer, has_functions) = (None, !matches.get_flag("without-functions"));
     let mut backup = unpack(matches)?;
     let cut = backup.cut.clone();
     let totals = backup.for_each_slot("exporting", |content| {
         let ahead = cut.dates.of(content.slot());
         let date = |expiry| (expiry != 0).then(|| ahead.saturating_add_unsigned(expiry));
-        if content.has_libraries() {
-            eprintln!("warning: {FUNCTIONS_STAY}");
-        }
+        // The first slot has the libraries, which decide the version in the header.
+        let writer = writer.get_or_insert_with(|| {
+            let libraries = content.libraries().into_iter().filter(|_| has_functions);
+            Writer::with_libraries(file.as_file(), libraries)
+        });
         for database in content.databases() {
             writer.select(database);
             for (key, value, expiry) in content.strings(database) {
@@ -78,7 +81,8 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
         }
         Ok(())
     })?;
-    writer.finish().and_then(|file| publish(file, path, &directory)).map_err(unwritable)?;
+    writer.unwrap_or_else(|| Writer::new(file.as_file())).finish().map_err(unwritable)?;
+    publish(file, path, &directory).map_err(unwritable)?;
     let text = format!("{name} holds the cluster as of {}: {totals}", date(cut.time));
     Ok(Summary { text, json: totals.json(&cut) })
 }

@@ -9,7 +9,7 @@ use crate::base::call::{call_of, push_argument};
 /// A call ends after so many bytes, so that no log entry holds the target's core up.
 const CALL_BYTES: usize = 256 << 10;
 
-type Calls<'a> = Box<dyn Iterator<Item = Vec<u8>> + 'a>;
+pub(super) type Calls<'a> = Box<dyn Iterator<Item = Vec<u8>> + 'a>;
 
 /// The calls that replace a key, to be made one after another. A small collection takes one.
 pub(super) fn calls<'a>(key: &'a [u8], value: &'a Collection, expiry_ms: Option<i64>) -> Calls<'a> {

@@ -1,15 +1,15 @@
 //! `sunstar import`: data from Redis. The manual is `docs/migration.md`.
 //!
 //! ```text
-//! files ──┐              ┌─▶ target    what Sunstar can hold, through the native client
-//!         ├─▶ selection ─┤
-//! live ───┘              └─▶ skipped   everything else, counted and named
+//! files ──┐              ┌─▶ target      the keys that Sunstar can hold, through the native client
+//!         ├─▶ selection ─┼─▶ libraries   of functions, for the target's registry
+//! live ───┘              └─▶ skipped     everything else, counted and named
 //! ```
 
-mod append_only;
 mod collections;
 mod files;
 mod import;
+mod libraries;
 mod live;
 mod options;
 mod report;
@@ -17,7 +17,7 @@ mod selection;
 mod skipped;
 mod target;
 
-pub use append_only::manifest_parts;
+pub use files::{log_commands, manifest_parts};
 pub(super) use import::import;
 pub use live::parsers::{cluster_nodes, redis_replies, redis_url};
 pub(super) use options::import_command;

@@ -57,6 +57,13 @@ pub(super) struct Options {
     /// Copy a running Redis and exit, without waiting for the switch
     #[arg(long)]
     pub(super) once: bool,
+    /// Follow Redis by SCAN and keyspace events even if it allows PSYNC
+    #[arg(long)]
+    pub(super) scan: bool,
+    /// With SCAN: rely on keyspace events although Redis does not show that they are complete, and do not copy all
+    /// keys again at the switch
+    #[arg(long)]
+    pub(super) trust_events: bool,
     /// Authorities for the certificate of Redis, in PEM; or that certificate itself, to pin it whatever hosts it
     /// names [default: the system's authorities]
     #[arg(long, value_name = "FILE")]
@@ -74,7 +81,7 @@ pub(super) struct Options {
 
 pub(crate) fn import_command() -> Command {
     Options::augment_args(Command::new("import"))
-        .about("Import from RDB files, or from a running Redis or Redis Cluster until the switch")
+        .about("Import from RDB files or an append-only log, or from a running Redis or Redis Cluster until the switch")
         .after_help(EXAMPLES)
 }
 
@@ -84,7 +91,7 @@ pub(super) fn database(text: &str) -> Result<u8, &'static str> {
     ))
 }
 
-const SOURCE_HELP: &str = "RDB files (- is standard input), or one URL: \
+const SOURCE_HELP: &str = "RDB files (- is standard input), append-only logs, or one URL: \
     redis://[USER[:PASSWORD]@]HOST[:PORT][/DATABASE], or rediss:// for TLS. The password may also \
     be in REDISCLI_AUTH";
 
@@ -92,6 +99,7 @@ const EXAMPLES: &str = "\
 Examples:
   sunstar import dump.rdb --dry-run
   sunstar import dump.rdb --target 10.0.0.1:7400
+  sunstar import /var/lib/redis/appendonlydir --target 10.0.0.1:7400
   sunstar import redis://10.0.0.9:6379 --target 10.0.0.1:7400
 
 A running Redis keeps serving. Once the import has caught up, switch:

@@ -13,7 +13,9 @@ pub(super) struct Report {
     pub(super) keys: u64,
     /// Keys of files that were left out because they had expired.
     pub(super) expired: u64,
-    /// Commands of the replication stream that changed keys.
+    /// Libraries of functions that were stored.
+    pub(super) libraries: usize,
+    /// Commands of the replication stream that changed keys, or keys that were read again after an event.
     pub(super) changes: u64,
     /// For a running source: whether it refused writes when the import ended.
     pub(super) fenced: Option<bool>,
@@ -27,6 +29,7 @@ impl Report {
         Ok(Self {
             keys: 0,
             expired: 0,
+            libraries: 0,
             changes: 0,
             fenced: None,
             skipped,
@@ -35,12 +38,13 @@ impl Report {
     }
 
     pub(super) fn print(&self, options: &Options, failure: Option<&Failure>) {
-        let Self { keys, expired, changes, fenced, skipped, progress } = self;
+        let Self { keys, expired, libraries, changes, fenced, skipped, progress } = self;
         let seconds = progress.seconds();
         if options.output == "json" {
             let report = json!({
                 "keys": keys,
                 "expired": expired,
+                "libraries": libraries,
                 "changes": changes,
                 "fenced": fenced,
                 "skipped": skipped.to_json(),
@@ -52,6 +56,9 @@ impl Report {
         print!("{skipped}");
         if *expired > 0 {
             println!("already expired: {expired}");
+        }
+        if *libraries > 0 {
+            println!("function libraries: {libraries}");
         }
         match fenced {
             _ if options.dry_run && (failure.is_none() || *keys > 0) => {

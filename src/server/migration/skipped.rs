@@ -9,7 +9,6 @@ use std::path::Path;
 use serde_json::{Value, json};
 use sunstar_rdb::Kind;
 
-use crate::base::limits::{KEY_MAX, VALUE_MAX};
 use crate::server::failure::Failure;
 
 /// Something that is not imported.
@@ -19,16 +18,22 @@ pub(super) struct Skip {
     pub(super) name: Vec<u8>,
 }
 
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Reason {
     Type(Kind),
     Database(u64),
     EmptyKey,
-    KeyTooLong,
-    ValueTooLarge,
+    /// These two have the limit, in bytes.
+    KeyTooLong(usize),
+    ValueTooLarge(usize),
     /// A node of a Redis Cluster holds the key but not its slot, so no client sees it.
     ForeignSlot,
+    /// The command of an append-only log that cannot be run, and its error if Sunstar knows it.
+    Command(String),
+    /// A library of functions that cannot be read.
     Functions,
+    /// One that can, and why it is not loaded.
+    Library(String),
     ModuleData,
 }
 
@@ -39,6 +44,8 @@ pub(super) enum Origin {
     Snapshot(usize),
     /// In a later write. A key can be counted many times here.
     Stream,
+    /// Among the libraries of all sources.
+    Libraries,
 }
 
 pub(super) struct Skipped {
@@ -50,6 +57,7 @@ pub(super) struct Skipped {
 #[derive(Default)]
 struct Row {
     by_snapshot: BTreeMap<usize, u64>,
+    libraries: u64,
     changes: u64,
     examples: Vec<String>,
 }
@@ -71,6 +79,7 @@ impl Skipped {
         let row = self.rows.entry(reason).or_default();
         match origin {
             Origin::Snapshot(number) => *row.by_snapshot.entry(number).or_default() += 1,
+            Origin::Libraries => row.libraries += 1,
             Origin::Stream => row.changes += 1,
         }
         if row.examples.len() < EXAMPLES_MAX {
@@ -120,7 +129,7 @@ impl Skipped {
 
 impl Row {
     fn count(&self) -> u64 {
-        self.by_snapshot.values().sum()
+        self.by_snapshot.values().sum::<u64>() + self.libraries
     }
 }
 
@@ -143,10 +152,12 @@ impl fmt::Display for Reason {
             Self::Type(kind) => write!(f, "type {kind}"),
             Self::Database(number) => write!(f, "database {number}"),
             Self::EmptyKey => f.write_str("empty key"),
-            Self::KeyTooLong => write!(f, "key above {} KiB", KEY_MAX >> 10),
-            Self::ValueTooLarge => write!(f, "value above {} MiB", VALUE_MAX >> 20),
+            Self::KeyTooLong(limit) => write!(f, "key above {} KiB", limit >> 10),
+            Self::ValueTooLarge(limit) => write!(f, "value above {} MiB", limit >> 20),
             Self::ForeignSlot => f.write_str("slot of another node"),
             Self::Functions => f.write_str("function library"),
+            Self::Library(cause) => write!(f, "function library ({cause})"),
+            Self::Command(name) => write!(f, "command {name}"),
             Self::ModuleData => f.write_str("module data"),
         }
     }

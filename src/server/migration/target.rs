@@ -1,18 +1,20 @@
 //! Writes to the cluster in batches, through the native client, which retries them exactly once.
 
 use std::fmt::Display;
+use std::iter;
 
 use sunstar_rdb::Collection;
 
-use super::collections;
+use super::collections::{self, Calls};
 use super::options::{Databases, Options};
 use super::skipped::quoted;
 use crate::base::call::call_of;
 use crate::base::decimal::Decimal;
+use crate::base::limits::{KEY_MAX, LONG_KEY_MAX, LONG_VALUE_MAX, VALUE_MAX};
 use crate::base::scope::Scope;
 use crate::base::{SLOT_COUNT, Slot, SlotSet};
 use crate::client::blocking::{Client, Ticket};
-use crate::client::{self, Answer, Command, Reply};
+use crate::client::{self, Answer, ClientError, Command, Rejection, Reply};
 use crate::server::failure::Failure;
 use crate::server::remote::connection;
 
@@ -29,6 +31,21 @@ pub(super) enum Content {
     None,
     String(Vec<u8>),
     Collection(Collection),
+}
+
+/// The keys, strings and elements that a cluster's version allows.
+#[derive(Clone, Copy)]
+pub(super) struct Sizes {
+    pub(super) has_empty_key: bool,
+    pub(super) key_max: usize,
+    pub(super) value_max: usize,
+}
+
+impl Sizes {
+    pub(super) const LONG: Self =
+        Self { has_empty_key: true, key_max: LONG_KEY_MAX, value_max: LONG_VALUE_MAX };
+    /// Before cluster version 4.
+    const SHORT: Self = Self { has_empty_key: false, key_max: KEY_MAX, value_max: VALUE_MAX };
 }
 
 /// The writes of a batch have no order, so call [`Target::flush`] before writing a key again.
@@ -50,6 +67,19 @@ impl Target {
         };
         let client = (!options.dry_run).then(connect).transpose().map_err(Failure::unreachable)?;
         Ok(Self { client, batch: Vec::new(), batch_bytes: 0 })
+    }
+
+    /// Finds out by asking for a long key. If the user may not, a write that is too long fails later.
+    pub(super) fn sizes(&mut self) -> Result<Sizes, Failure> {
+        let Some(client) = &mut self.client else { return Ok(Sizes::LONG) };
+        let key = &vec![b'k'; KEY_MAX + 1][..];
+        let (slot, call) = (Slot::of_key(key), &call_of([b"EXISTS", key]));
+        let ticket = client.submit(Command::CallSlot { slot, call, reads: true });
+        match client.wait(ticket.map_err(Failure::failed)?).and_then(Answer::into_reply) {
+            Ok(reply) if matches!(reply.value, Reply::Error(_)) => Ok(Sizes::SHORT),
+            Ok(_) | Err(ClientError::Rejected(Rejection::Malformed)) => Ok(Sizes::LONG),
+            Err(error) => Err(slot_failed(slot, error)),
+        }
     }
 
     /// Refuses a cluster that has keys in these databases, unless the options say what to do with them.
@@ -110,6 +140,27 @@ impl Target {
         Ok(())
     }
 
+    /// Calls the registry of function libraries. The inner error is the target's refusal.
+    pub(super) fn change_libraries(
+        &mut self,
+        arguments: &[&[u8]],
+    ) -> Result<Result<(), String>, Failure> {
+        let Some(client) = &mut self.client else { return Ok(Ok(())) };
+        let call = &call_of([&b"REGISTRY"[..]].iter().chain(arguments));
+        let ticket = client.submit(Command::CallSlot { slot: Slot::default(), call, reads: false });
+        let answer = ticket.map_err(ClientError::from).and_then(|ticket| client.wait(ticket));
+        match answer.and_then(Answer::into_reply).map(|reply| reply.value) {
+            Ok(Reply::Error(error)) => Ok(Err(error)),
+            Ok(_) => Ok(Ok(())),
+            Err(
+                error @ (ClientError::Command(_) | ClientError::Rejected(Rejection::Malformed)),
+            ) => Ok(Err(error.to_string())),
+            Err(error) => Err(Failure::failed(format!(
+                "the import is incomplete; cannot store a function library: {error}"
+            ))),
+        }
+    }
+
     /// The slots that have keys in a database.
     fn occupied(&mut self, database: u8) -> Result<Vec<Slot>, Failure> {
         let Some(client) = &mut self.client else { return Ok(Vec::new()) };
@@ -153,7 +204,7 @@ fn reply_to(client: &mut Client, slot: Slot, ticket: Ticket) -> Result<Reply, Fa
     Ok(reply.map_err(|error| slot_failed(slot, error))?.value)
 }
 
-fn slot_in(reply: &Reply) -> Option<Slot> {
+pub(super) fn slot_in(reply: &Reply) -> Option<Slot> {
     let Reply::Integer(number) = *reply else { return None };
     Slot::new(number.try_into().ok()?)
 }
@@ -163,6 +214,20 @@ fn slot_failed(slot: Slot, cause: impl Display) -> Failure {
 }
 
 impl Write {
+    /// The calls that make it, one after another, in its database.
+    pub(super) fn calls(&self) -> Calls<'_> {
+        let key = &self.key[..];
+        Box::new(iter::once(match (&self.content, self.expiry_ms) {
+            (Content::Collection(value), date) => return collections::calls(key, value, date),
+            (Content::None, _) => call_of([b"DEL", key]),
+            (Content::String(value), None) => call_of([b"SET", key, value]),
+            (Content::String(value), Some(date)) => {
+                // `SET` refuses dates below 1, which is just as much in the past.
+                call_of([b"SET", key, value, b"PXAT", Decimal::new(date.max(1)).as_slice()])
+            }
+        }))
+    }
+
     fn settle(&self, client: &mut Client, ticket: Ticket) -> Result<(), Failure> {
         let reply = client.wait(ticket).map_err(|error| self.failed(error))?.value;
         if reply.starts_with(b"-") {
@@ -180,30 +245,18 @@ impl Write {
     /// Returns the ticket of its last command. Any before that one are complete.
     fn submit(&self, client: &mut Client) -> Result<Ticket, Failure> {
         let Self { database, ref key, expiry_ms, .. } = *self;
-        let call = |client: &mut Client, call: Vec<u8>| {
-            let call = &Scope::of(database).around(&call);
-            client.submit(Command::Call { key, call, reads: false })
-        };
-        let ticket = match (&self.content, expiry_ms) {
-            (Content::Collection(value), _) => {
-                let mut last = None;
-                for next in collections::calls(key, value, expiry_ms) {
-                    last.map_or(Ok(()), |ticket| self.settle(client, ticket))?;
-                    last = Some(call(client, next).map_err(|error| self.failed(error))?);
-                }
-                Ok(last.expect("there is at least one call"))
+        if let (Content::String(value), 0, None) = (&self.content, database, expiry_ms) {
+            return client.submit(Command::Put { key, value }).map_err(|error| self.failed(error));
+        }
+        let mut last = None;
+        for mut call in self.calls() {
+            last.map_or(Ok(()), |ticket| self.settle(client, ticket))?;
+            if database != 0 {
+                call = Scope::of(database).around(&call);
             }
-            (Content::None, _) => call(client, call_of([&b"DEL"[..], key])),
-            (Content::String(value), None) if database == 0 => {
-                client.submit(Command::Put { key, value })
-            }
-            (Content::String(value), None) => call(client, call_of([&b"SET"[..], key, value])),
-            (Content::String(value), Some(date)) => {
-                // `SET` refuses dates below 1, which is just as much in the past.
-                let date = Decimal::new(date.max(1));
-                call(client, call_of([&b"SET"[..], key, value, b"PXAT", date.as_slice()]))
-            }
-        };
-        ticket.map_err(|error| self.failed(error))
+            let ticket = client.submit(Command::Call { key, call: &call, reads: false });
+            last = Some(ticket.map_err(|error| self.failed(error))?);
+        }
+        Ok(last.expect("there is at least one call"))
     }
 }

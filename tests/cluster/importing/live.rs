@@ -47,7 +47,8 @@ fn import(cluster: &Cluster, odd: &Answer, flags: &[&str]) -> Value {
     let nodes = format!(
         "a {first}@1 master - 0 0 1 connected 0-8191\nb {second}@1 master - 0 0 2 connected 8192-16383\n"
     );
-    let info = "cluster_enabled:1\r\nrole:master\r\nmaster_replid:a\r\nmaster_repl_offset:0\r\n";
+    let info = "cluster_enabled:1\r\nrole:master\r\nmaster_replid:a\r\nmaster_repl_offset:0\r\n\
+                # Keyspace\r\ndb0:keys=1\r\n";
     for ((listener, key), odd) in listeners.into_iter().zip(KEYS).zip([None, Some(odd.clone())]) {
         let usual =
             [("INFO", bulk(info)), ("CLUSTER", bulk(&nodes)), full_sync(&snapshot(b"", key))];
@@ -77,7 +78,8 @@ fn the_target_is_flushed_only_when_every_primary_is_accepted() {
     let unsupported = full_sync(&snapshot(b"\xf5\x03lib", "foo"));
     for (odd, cause) in [
         (error("AUTH", "WRONGPASS"), "user or password"),
-        (error("PSYNC", "NOPERM"), "refuses PSYNC"),
+        // The import then tries `SCAN`, to which the mock has no proper reply.
+        (error("PSYNC", "NOPERM"), "reply to SCAN"),
         (error("DUMP", "NOPERM"), "refuses DUMP"),
         (("PSYNC", b"+FULLRESYNC a 0\r\n-ERR no fork\r\n".to_vec()), "cannot take a snapshot"),
         (full_sync(b"REDIS0099\xff\0\0\0\0\0\0\0\0"), "version 99"),

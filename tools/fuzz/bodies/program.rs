@@ -98,7 +98,7 @@ pub(super) fn control_group_seeds() -> Vec<Vec<u8>> {
     ])
 }
 
-/// What a Redis says, and the manifest of its append-only log.
+/// What a Redis says, and its append-only log.
 pub(super) fn redis(input: &[u8]) {
     const ARGUMENTS: usize = 5;
     for (_, offset, keys) in parsers::redis_replies(input, ARGUMENTS) {
@@ -113,6 +113,11 @@ pub(super) fn redis(input: &[u8]) {
         }
         assert_eq!(all.len(), u32::from(SLOT_COUNT), "an import would leave slots out");
     }
+    if let Some((commands, whole)) = parsers::log_commands(input) {
+        let kept = &input[..usize::try_from(whole).expect("within the input")];
+        let (again, end) = parsers::log_commands(kept).expect("it was read before");
+        assert!(end == whole && commands.starts_with(&again));
+    }
     assert!(parsers::manifest_parts(&text).len() <= text.lines().count());
     assert!(cluster_slots(input).iter().flatten().all(|run| run.0.max(run.1) < SLOT_COUNT));
     assert!(moved(input).is_none_or(|(_, address)| address.contains(':')));
@@ -125,6 +130,7 @@ pub(super) fn redis_seeds() -> Vec<Vec<u8>> {
         "*1\r\n*4\r\n:0\r\n:16383\r\n*3\r\n$3\r\n::1\r\n:7000\r\n$2\r\nid\r\n*2\r\n$0\r\n\r\n:7001\r\n",
         "a :1@11 myself,master - 0 0 1 connected 0-4 6-16382\nb ::1:2@12,b master - 0 0 2 connected 5 16383\n",
         "# log\nfile a.1.base.rdb seq 1 type b\nfile a.1.incr.aof seq 1 type i\n",
+        "#TS:1\r\n*1\r\n$5\r\nMULTI\r\n*2\r\n$3\r\ndel\r\n$1\r\nk\r\n*1\r\n$4\r\nEXEC\r\n*1\r\n$4",
         "MOVED 3999 ::1:6381",
     ])
 }

@@ -126,7 +126,13 @@ fn types(context: &Context) -> Result<()> {
 fn migration(context: &Context) -> Result<()> {
     programs::debian(context, &[("openssl", "openssl")])?;
     let (server, redis) = (server_for_scripts(context)?, programs::REDIS.get(context)?);
-    Ok(cmd!(context.shell, "python3 tools/migration/run.py {server} {redis}").run()?)
+    cmd!(context.shell, "python3 tools/migration/run.py {server} {redis}").run()?;
+    // Later steps must not find these servers first on `PATH`.
+    let _path = context.shell.push_env("PATH", context.shell.var("PATH")?);
+    let newer = programs::NEWER_SOURCES.iter().map(|program| program.get(context));
+    let newer = newer.collect::<Result<Vec<_>>>()?;
+    let script = "tools/migration/versions_check.py";
+    Ok(cmd!(context.shell, "python3 {script} {server} {redis} {newer...}").run()?)
 }
 
 fn disks(context: &Context) -> Result<()> {

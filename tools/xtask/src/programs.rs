@@ -50,6 +50,27 @@ pub(crate) const REDIS: Conda = Conda {
     is_suitable: |text| version(text) == (7, 2),
     remedy: "install Redis 7.2",
 };
+/// Later servers to import from.
+pub(crate) const NEWER_SOURCES: [Conda; 3] = [
+    Conda {
+        package: "redis-server=7.4",
+        is_suitable: |text| version(text) == (7, 4),
+        remedy: "install Redis 7.4",
+        ..REDIS
+    },
+    Conda {
+        package: "redis-server=8.8",
+        is_suitable: |text| version(text) == (8, 8),
+        remedy: "install Redis 8.8",
+        ..REDIS
+    },
+    Conda {
+        name: "valkey-server",
+        package: "valkey-server=9.0",
+        is_suitable: |text| version(text).0 == 9,
+        remedy: "install Valkey 9",
+    },
+];
 pub(crate) const SHELLCHECK: Conda = Conda {
     name: "shellcheck",
     package: "shellcheck=0.11.0",

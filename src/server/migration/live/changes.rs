@@ -23,7 +23,7 @@ pub(super) enum State {
 pub(super) struct Changes {
     imported: Databases,
     /// The database that the stream has selected.
-    selected: u64,
+    pub(super) selected: u64,
     /// Databases that were emptied before the keys below changed.
     pub(super) flushed: BTreeSet<u8>,
     /// By database and name. `None`: the state has to be read from the source.
@@ -102,12 +102,8 @@ impl Changes {
             (Some(Id::SWAPDB), &[one, other])
                 if [database(one)?, database(other)?].map(|it| self.imported.find(it))
                     == [None; 2] => {}
-            (Some(Id::FUNCTION), &[action, ..]) => {
-                self.skips.push(Skip {
-                    reason: Reason::Functions,
-                    name: [b"FUNCTION ", action].concat(),
-                });
-            }
+            // The follower keeps track of libraries.
+            (Some(Id::FUNCTION), _) => {}
             // A script that is replicated verbatim may write keys that it does not declare.
             (Some(Id::SWAPDB | Id::EVAL | Id::EVALSHA), _) => return Err(unfollowable()),
             _ => match &keys()?[..] {
@@ -116,6 +112,14 @@ impl Changes {
             },
         }
         Ok(true)
+    }
+
+    /// Adds a keyspace event. Even a key that was removed is read again, since the event of its return may be lost.
+    pub(super) fn touch(&mut self, database: u64, key: &[u8], is_removal: bool) {
+        self.bytes += key.len();
+        if !is_removal || self.imported.find(database).is_some() {
+            self.note(database, key, None);
+        }
     }
 
     fn flush(&mut self, database: u8) {

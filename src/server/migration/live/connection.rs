@@ -1,5 +1,6 @@
 //! A blocking RESP2 connection to Redis.
 
+use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
@@ -8,8 +9,8 @@ use sunstar_tls::Stream;
 
 use super::endpoint::Endpoint;
 use super::replies::Replies;
-use super::trouble::Trouble;
-use crate::base::limits::VALUE_MAX;
+use super::trouble::{Trouble, is_refusal};
+use crate::base::limits::LONG_VALUE_MAX;
 use crate::client::Reply;
 use crate::wire::resp::{Protocol, Writer};
 
@@ -64,6 +65,24 @@ impl Connection {
         }
     }
 
+    /// A section of `INFO`; nothing if that is forbidden.
+    pub(super) fn info(&mut self, section: &str) -> Result<String, Trouble> {
+        match self.try_call(&["INFO", section])? {
+            Reply::Bulk(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+            reply if is_refusal(&reply) => Ok(String::new()),
+            reply => Err(Trouble::reply("INFO", &reply)),
+        }
+    }
+
+    /// The settings whose names match; none if `CONFIG GET` is forbidden.
+    pub(super) fn settings(
+        &mut self,
+        pattern: &str,
+    ) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Trouble> {
+        let words = strings(self.try_call(&["CONFIG", "GET", pattern])?).unwrap_or_default();
+        Ok(words.as_chunks().0.iter().cloned().map(|[name, value]| (name, value)).collect())
+    }
+
     pub(super) fn try_call(&mut self, command: &[impl AsRef<[u8]>]) -> Result<Reply, Trouble> {
         self.queue(command);
         self.send()?;
@@ -84,9 +103,9 @@ impl Connection {
         Ok(self.replies.input.get_mut().flush()?)
     }
 
-    /// Reads a value. A string above [`VALUE_MAX`] is cut to one byte more than that, so it is still too large.
+    /// Reads a value. A string above [`LONG_VALUE_MAX`] is cut to one byte more than that, so it is still too large.
     pub(super) fn receive(&mut self) -> Result<Reply, Trouble> {
-        self.replies.value(DEPTH_MAX, VALUE_MAX)
+        self.replies.value(DEPTH_MAX, LONG_VALUE_MAX)
     }
 
     /// Reads a reply to `DUMP`, which is cut only at [`PAYLOAD_MAX`].
@@ -123,6 +142,13 @@ impl Connection {
     pub(super) const fn consumed(&self) -> u64 {
         self.replies.consumed
     }
+}
+
+/// The elements of an array of strings.
+pub(super) fn strings(reply: Reply) -> Option<Vec<Vec<u8>>> {
+    let Reply::Array(elements) = reply else { return None };
+    let string = |element| if let Reply::Bulk(bytes) = element { Some(bytes) } else { None };
+    elements.into_iter().map(string).collect()
 }
 
 fn connect(endpoint: &Endpoint) -> io::Result<TcpStream> {

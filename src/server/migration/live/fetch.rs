@@ -7,8 +7,8 @@ use sunstar_rdb::{Kind, Value, payload};
 
 use super::changes::State;
 use super::connection::{Connection, PAYLOAD_MAX};
-use super::trouble::Trouble;
-use crate::base::limits::VALUE_MAX;
+use super::trouble::{Trouble, is_refusal};
+use crate::base::limits::LONG_VALUE_MAX;
 use crate::client::Reply;
 use crate::server::migration::report::date_ms;
 use crate::server::migration::target::BATCH_BYTES_MAX;
@@ -17,7 +17,7 @@ pub(super) struct Fetcher {
     pub(super) source: Connection,
     /// Whether the source has `PEXPIRETIME`, as Redis 7 does.
     has_dates: bool,
-    selected: u8,
+    selected: u64,
 }
 
 /// What `STRLEN` and `TYPE` reveal. They are asked first, so that the source never has to buffer much more than a batch.
@@ -29,20 +29,21 @@ enum Probe {
     OtherType,
 }
 
+const ANY_KEY: &str = "sunstar:import";
+
 /// The size that is assumed of a collection.
 const COLLECTION_BYTES: usize = 16 << 10;
 
 impl Fetcher {
     pub(super) fn new(mut source: Connection) -> Result<Self, Trouble> {
-        let has_dates =
-            source.call(&["COMMAND", "INFO", "PEXPIRETIME"])? != Reply::Array(vec![Reply::Null]);
+        let has_dates = !is_refusal(&source.try_call(&["PEXPIRETIME", ANY_KEY])?);
         Ok(Self { source, has_dates, selected: 0 })
     }
 
     /// Fails if the source forbids what [`fetch`](Self::fetch) will ask. Other errors, such as `MOVED`, say that it does not.
     pub(super) fn check_rights(&mut self, selects: bool) -> Result<(), Trouble> {
-        let on_key = ["STRLEN", "TYPE", "GET", "DUMP", self.expiry_command()]
-            .map(|it| [it, "sunstar:import"]);
+        let on_key =
+            ["STRLEN", "TYPE", "GET", "DUMP", self.expiry_command()].map(|it| [it, ANY_KEY]);
         for command in on_key.into_iter().chain(selects.then_some(["SELECT", "0"])) {
             let reply = self.source.try_call(&command)?;
             if matches!(&reply, Reply::Error(it) if it.starts_with("NOPERM") || it.starts_with("ERR unknown command"))
@@ -53,15 +54,21 @@ impl Fetcher {
         Ok(())
     }
 
+    pub(super) fn select(&mut self, database: u64) -> Result<(), Trouble> {
+        if self.selected != database {
+            self.source.call(&["SELECT", &database.to_string()])?;
+            self.selected = database;
+        }
+        Ok(())
+    }
+
     pub(super) fn fetch(
         &mut self,
         database: u8,
         keys: &[&[u8]],
         mut take: impl FnMut(&[u8], State) -> Result<(), Trouble>,
     ) -> Result<(), Trouble> {
-        if std::mem::replace(&mut self.selected, database) != database {
-            self.source.call(&["SELECT", &database.to_string()])?;
-        }
+        self.select(database.into())?;
         let probes = self.probe(keys)?;
         let (mut first, mut bytes) = (0, 0);
         for last in 0..keys.len() {
@@ -85,7 +92,7 @@ impl Fetcher {
         self.source.send()?;
         let probe = |_| match self.source.receive()? {
             Reply::Integer(length) => match usize::try_from(length) {
-                Ok(length @ ..=VALUE_MAX) => Ok(Probe::String(length)),
+                Ok(length @ ..=LONG_VALUE_MAX) => Ok(Probe::String(length)),
                 _ => Ok(Probe::TooLarge),
             },
             reply if is_wrong_type(&reply) => Ok(Probe::OtherType),

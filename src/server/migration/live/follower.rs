@@ -1,5 +1,7 @@
 //! Copies one primary's keys to the target and keeps them current, across broken connections.
 
+mod scanning;
+
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Seek};
@@ -14,20 +16,18 @@ use super::changes::{Changes, State};
 use super::connection::{Connection, PATIENCE};
 use super::fetch::Fetcher;
 use super::key_positions::KeyPositions;
-use super::replication::{Link, Position, no_room, read_items, strings};
-use super::topology::{Shard, Topology, field};
+use super::replication::{Link, Position, no_room, read_items};
+use super::switch::{Goal, Switch};
+use super::topology::{Role, Shard, Topology, field};
 use super::trouble::Trouble;
-use crate::base::{Slot, Time, decimal};
+use crate::base::{Slot, Time};
 use crate::client::blocking::Clock;
 use crate::server::failure::Failure;
-use crate::server::migration::options::{Databases, Options};
-use crate::server::migration::selection::{Selected, key_fault, select, select_item};
+use crate::server::migration::libraries::Libraries;
+use crate::server::migration::options::Options;
+use crate::server::migration::selection::{Selected, Selection};
 use crate::server::migration::skipped::{Origin, Reason, Skip};
 use crate::server::migration::target::{Content, Target, Write};
-
-/// A primary is *fenced* when `min-replicas-to-write` is at least this: it serves reads and refuses writes.
-/// No real setup has so many replicas, so an outage is never mistaken for the switch.
-pub(super) const FENCE: i64 = 999;
 
 /// How long changes are gathered before they are applied.
 const GATHERING: Duration = Duration::from_millis(50);
@@ -45,7 +45,7 @@ const SNAPSHOTS_MAX: u32 = 3;
 /// What all followers share.
 pub(super) struct Job {
     pub(super) options: Options,
-    pub(super) databases: Databases,
+    pub(super) selection: Selection,
     pub(super) topology: Topology,
     /// Set by the user: finish without a fence.
     pub(super) finish: Arc<AtomicBool>,
@@ -60,6 +60,8 @@ pub(super) enum Event {
     /// A snapshot begins, and replaces any earlier one.
     Snapshot,
     Skipped(Skip, Origin),
+    /// All that the primary has now.
+    Libraries(Libraries),
     Status(Status),
     Failed(Failure),
 }
@@ -90,6 +92,16 @@ pub(super) enum Phase {
     Fenced,
 }
 
+impl From<Goal> for Phase {
+    fn from(goal: Goal) -> Self {
+        match goal {
+            Goal::Following => Self::Following,
+            Goal::Finished => Self::Finished,
+            Goal::Fenced => Self::Fenced,
+        }
+    }
+}
+
 /// Why a snapshot is read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pass {
@@ -106,7 +118,14 @@ pub(super) struct Follower<'a> {
     events: &'a SyncSender<(usize, Event)>,
     target: Target,
     status: Status,
-    /// The replication ID of the first snapshot.
+    libraries: Libraries,
+    /// Whether it has reported that it may not read the libraries.
+    lacks_libraries: bool,
+    /// Whether it uses `SCAN` instead of replication.
+    scans: bool,
+    /// Why a fence cannot be seen, as last told to the user.
+    obstacle: Option<&'static str>,
+    /// The replication ID of the first snapshot or, if it scans, the ID of the server's process.
     history: Option<String>,
     /// Everything before this offset is in the target or among the pending changes. `None` until a snapshot is loaded.
     offset: Option<u64>,
@@ -133,6 +152,10 @@ impl Follower<'_> {
                 events,
                 target,
                 status: Status::default(),
+                libraries: Libraries::default(),
+                lacks_libraries: false,
+                scans: job.options.scan || job.topology.role == Role::Unknown,
+                obstacle: None,
                 history: None,
                 offset: None,
                 snapshots: 0,
@@ -150,7 +173,8 @@ impl Follower<'_> {
 
     #[expect(clippy::disallowed_methods, reason = "a pause between attempts to connect")]
     fn persist(&mut self) -> Result<(), Trouble> {
-        let (mut changes, mut last_cause) = (Changes::new(self.job.databases), String::new());
+        let (mut changes, mut last_cause) =
+            (Changes::new(self.job.selection.databases), String::new());
         loop {
             let cause = match self.replicate(&mut changes) {
                 Err(Trouble::Passing(cause)) if !self.is_silent_for(2 * PATIENCE) => cause,
@@ -168,13 +192,21 @@ impl Follower<'_> {
     }
 
     fn replicate(&mut self, changes: &mut Changes) -> Result<(), Trouble> {
-        self.survey()?;
+        let mut switch = self.survey()?;
+        if self.scans {
+            return self.scan(&mut switch);
+        }
         let resume = self
             .history
             .clone()
             .zip(self.offset)
             .map(|(history, offset)| Position { history, offset });
-        let mut link = Link::open(&self.shard.primary, resume.as_ref())?;
+        let Some(mut link) = Link::open(&self.shard.primary, resume.as_ref())? else {
+            let primary = &self.shard.primary;
+            eprintln!("Redis at {primary} refuses PSYNC: using SCAN and keyspace events");
+            (self.scans, self.history) = (true, None);
+            return self.scan(&mut switch);
+        };
         // Even if a successor could continue the stream: values read from its predecessor may have been lost.
         if *self.history.get_or_insert_with(|| link.position.history.clone())
             != link.position.history
@@ -182,59 +214,69 @@ impl Follower<'_> {
             return Err(replaced());
         }
         if link.has_snapshot {
-            *changes = Changes::new(self.job.databases);
+            *changes = Changes::new(self.job.selection.databases);
             self.copy(&mut link)?;
+            changes.selected = link.first_database;
         }
         if self.job.options.dry_run {
             self.enter(Phase::Finished);
             return Ok(());
         }
-        self.follow(&mut link, changes)
+        self.follow(&mut link, changes, &mut switch)
     }
 
     /// Checks the primary before it is asked for a snapshot, and estimates its keys.
-    fn survey(&mut self) -> Result<(), Trouble> {
+    fn survey(&mut self) -> Result<Switch, Trouble> {
         let mut fetcher = self.open_fetcher()?;
         let source = &mut fetcher.source;
-        self.primary_offset(source)?;
-        if is_fenced(source)?.is_none() && self.history.is_none() {
+        self.verify(source)?;
+        let mut switch = Switch::open(source, &self.shard.primary, self.job.topology.role)?;
+        let obstacle = switch.obstacle(source)?;
+        if std::mem::replace(&mut self.obstacle, obstacle) != obstacle
+            && let Some(obstacle) = obstacle
+        {
             let (primary, process) = (&self.shard.primary, std::process::id());
             eprintln!(
-                "warning: Redis at {primary} refuses CONFIG GET, so a fence cannot be seen. To \
-                 switch, stop all writers and run `kill -USR1 {process}`"
+                "warning: Redis at {primary} {obstacle}, so a fence cannot be seen. To switch, \
+                 stop all writers and run `kill -USR1 {process}`"
             );
         }
-        let info = source.text(&["INFO", "keyspace"])?;
+        let info = source.info("keyspace")?;
         let keys_in = |database| {
             let sizes = field(&info, &format!("db{database}"))?.strip_prefix("keys=")?;
             sizes.split(',').next()?.parse::<u64>().ok()
         };
         self.status.keys_expected =
-            self.job.databases.all().filter_map(keys_in).fold(0, u64::saturating_add);
+            self.job.selection.databases.all().filter_map(keys_in).fold(0, u64::saturating_add);
         if !self.job.may_write.load(Ordering::Relaxed) {
             fetcher.check_rights(
-                self.job.databases.all().any(|it| it != 0 && keys_in(it).is_some()),
+                self.job.selection.databases.all().any(|it| it != 0 && keys_in(it).is_some()),
             )?;
         }
-        Ok(())
+        Ok(switch)
+    }
+
+    /// Counts a copy of all keys. `complaint`: why there are too many.
+    fn begin_copy(&mut self, complaint: &str) -> Result<(), Trouble> {
+        self.snapshots += 1;
+        if self.snapshots > SNAPSHOTS_MAX { Err(Trouble::source(complaint)) } else { Ok(()) }
     }
 
     fn copy(&mut self, link: &mut Link) -> Result<(), Trouble> {
-        if self.snapshots == SNAPSHOTS_MAX {
-            return Err(Trouble::source(
-                "it keeps dropping the import before it has caught up: raise its \
-                 client-output-buffer-limit for replicas, and import again with --flush",
-            ));
-        }
+        self.begin_copy(
+            "it keeps dropping the import before it has caught up: raise its \
+             client-output-buffer-limit for replicas, and import again with --flush",
+        )?;
         eprintln!("Redis at {}: reading a snapshot", self.shard.primary);
-        (self.offset, self.status.keys, self.snapshots) = (None, 0, self.snapshots + 1);
+        (self.offset, self.status.keys, self.libraries) = (None, 0, Libraries::default());
         self.tell(Event::Snapshot);
         if self.job.may_write.load(Ordering::Relaxed) {
-            self.target.clear(&self.shard.slots, self.job.databases.all())?;
+            self.target.clear(&self.shard.slots, self.job.selection.databases.all())?;
             link.read_snapshot(io::sink(), |item| self.take(item, Pass::Only))?;
+            self.tell(Event::Libraries(self.libraries.clone()));
         } else {
             let snapshot = self.check(link)?;
-            self.target.clear(&self.shard.slots, self.job.databases.all())?;
+            self.target.clear(&self.shard.slots, self.job.selection.databases.all())?;
             self.status.keys = 0;
             read_items(snapshot, |item| {
                 self.hold(link);
@@ -247,21 +289,26 @@ impl Follower<'_> {
     }
 
     /// Reads the snapshot into a temporary file, and returns that once the snapshots of all primaries are accepted.
-    #[expect(clippy::disallowed_methods, reason = "the other followers may take minutes")]
     fn check(&mut self, link: &mut Link) -> Result<BufReader<File>, Trouble> {
         let mut file = tempfile::tempfile().map_err(no_room)?;
         let copy = BufWriter::with_capacity(SPOOL_BUFFER, &file);
         link.read_snapshot(copy, |item| self.take(item, Pass::Checking))?;
         file.rewind().map_err(no_room)?;
         let mut fetcher = self.open_fetcher()?;
-        self.primary_offset(&mut fetcher.source)?;
+        self.verify(&mut fetcher.source)?;
+        self.tell(Event::Libraries(self.libraries.clone()));
+        self.await_acceptance(|follower| follower.hold(link));
+        Ok(BufReader::with_capacity(SPOOL_BUFFER, file))
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "the other followers may take minutes")]
+    fn await_acceptance(&mut self, mut meanwhile: impl FnMut(&mut Self)) {
         self.enter(Phase::Checked);
         while !self.job.may_write.load(Ordering::Relaxed) {
-            self.hold(link);
+            meanwhile(self);
             std::thread::sleep(GATHERING);
         }
         self.heard_at = self.clock.now();
-        Ok(BufReader::with_capacity(SPOOL_BUFFER, file))
     }
 
     /// Keeps Redis from dropping a link that is not being read. If it is dropped anyway, following it resumes it.
@@ -278,7 +325,7 @@ impl Follower<'_> {
             self.reported_at = self.heard_at;
             self.enter(if pass == Pass::Checking { Phase::Checking } else { Phase::Copying });
         }
-        let skip = match select_item(item, self.job.databases)? {
+        let skip = match self.job.selection.item(item)? {
             Selected::Write(write) if self.owns(&write.key) => {
                 self.status.keys += 1;
                 return if pass == Pass::Checking {
@@ -288,6 +335,10 @@ impl Follower<'_> {
                 };
             }
             Selected::Write(write) => Skip { reason: Reason::ForeignSlot, name: write.key },
+            Selected::Library(code) => {
+                self.libraries.add(code);
+                return Ok(());
+            }
             Selected::Skip(skip) => skip,
         };
         if pass != Pass::Writing {
@@ -298,15 +349,16 @@ impl Follower<'_> {
 
     /// Each round first looks at the fence and then at the primary's offset. A round that reaches that offset has
     /// therefore applied every write from before the fence.
-    fn follow(&mut self, link: &mut Link, changes: &mut Changes) -> Result<(), Trouble> {
+    fn follow(
+        &mut self,
+        link: &mut Link,
+        changes: &mut Changes,
+        switch: &mut Switch,
+    ) -> Result<(), Trouble> {
         let (mut fetcher, mut positions) = (self.open_fetcher()?, KeyPositions::default());
         while !self.job.stop.load(Ordering::Relaxed) {
-            let goal = match is_fenced(&mut fetcher.source)? {
-                Some(true) => Phase::Fenced,
-                _ if self.job.finish.load(Ordering::Relaxed) => Phase::Finished,
-                _ => Phase::Following,
-            };
-            let (end, started) = (self.primary_offset(&mut fetcher.source)?, self.clock.now());
+            let goal = switch.goal(&mut fetcher.source, self.job.finish.load(Ordering::Relaxed))?;
+            let (end, started) = (self.stream_end(&mut fetcher.source)?, self.clock.now());
             loop {
                 link.keep_alive()?;
                 self.gather(link, changes, |command| positions.keys(&mut fetcher.source, command))?;
@@ -320,17 +372,22 @@ impl Follower<'_> {
                     return Err(Trouble::Passing("its stream of writes has stalled".to_owned()));
                 }
                 // Expiring keys move the offset even behind a fence, and do not undo a goal that was reached.
-                self.enter(self.status.phase.clamp(Phase::CatchingUp, goal));
+                self.enter(self.status.phase.clamp(Phase::CatchingUp, goal.into()));
             }
-            self.heard_at = self.clock.now();
-            if goal > Phase::Following || self.heard_at.since(started) < CAUGHT_UP.into() {
-                self.snapshots = 0;
-                self.enter(goal);
-            } else {
-                self.enter(Phase::CatchingUp);
-            }
+            self.end_round(goal, started);
         }
         Ok(())
+    }
+
+    /// Everything that the source held at `started` is applied.
+    fn end_round(&mut self, goal: Goal, started: Time) {
+        self.heard_at = self.clock.now();
+        if goal > Goal::Following || self.heard_at.since(started) < CAUGHT_UP.into() {
+            self.snapshots = 0;
+            self.enter(goal.into());
+        } else {
+            self.enter(Phase::CatchingUp);
+        }
     }
 
     fn gather(
@@ -344,6 +401,10 @@ impl Follower<'_> {
             && let Some(command) = link.next_command(GATHERING)?
         {
             self.status.changes += u64::from(changes.add(&command, || keys_of(&command))?);
+            if command[0] == b"FUNCTION" {
+                changes.skips.extend(self.libraries.follow(&command).err());
+                self.tell(Event::Libraries(self.libraries.clone()));
+            }
             (self.offset, self.heard_at) = (Some(link.position.offset), self.clock.now());
             if self.heard_at.since(started) > GATHERING.into() {
                 break;
@@ -363,7 +424,7 @@ impl Follower<'_> {
         }
         let mut unknown = BTreeMap::<_, Vec<_>>::new();
         for (&(database, ref key), state) in &changes.keys {
-            match (key_fault(key), state) {
+            match (self.job.selection.key_fault(key), state) {
                 (Some(_), Some(State::Absent)) => {}
                 (Some(reason), _) => changes.skips.push(Skip { reason, name: key.clone() }),
                 _ if !self.owns(key) => return Err(Trouble::resharded()),
@@ -385,9 +446,9 @@ impl Follower<'_> {
     /// A key that can no longer be imported is deleted, or the target would keep its old value.
     fn write(&mut self, database: u8, key: &[u8], state: State) -> Result<(), Trouble> {
         if let State::Present { value, expiry_ms } = state {
-            match select(database, key.to_vec(), value, expiry_ms) {
-                Selected::Write(write) => return Ok(self.target.push(write)?),
-                Selected::Skip(skip) => self.tell(Event::Skipped(skip, Origin::Stream)),
+            match self.job.selection.key(database, key.to_vec(), value, expiry_ms) {
+                Ok(write) => return Ok(self.target.push(write)?),
+                Err(skip) => self.tell(Event::Skipped(skip, Origin::Stream)),
             }
         }
         let deletion =
@@ -395,14 +456,28 @@ impl Follower<'_> {
         Ok(self.target.push(deletion)?)
     }
 
-    /// The end of the primary's stream. Fails if it is no longer the same primary of the same slots.
-    fn primary_offset(&self, source: &mut Connection) -> Result<u64, Trouble> {
-        let info = source.text(&["INFO", "replication"])?;
+    fn stream_end(&mut self, source: &mut Connection) -> Result<u64, Trouble> {
+        field(&self.verify(source)?, "master_repl_offset")
+            .and_then(|offset| offset.parse().ok())
+            .ok_or_else(replaced)
+    }
+
+    /// Fails if it is no longer the same server, in the same role, with the same slots. Returns `INFO replication`.
+    fn verify(&mut self, source: &mut Connection) -> Result<String, Trouble> {
+        let info = source.info("replication")?;
         self.job.topology.verify(source)?;
-        let is_same =
-            self.history.as_deref().is_none_or(|id| field(&info, "master_replid") == Some(id));
-        let offset = field(&info, "master_repl_offset").and_then(|offset| offset.parse().ok());
-        offset.filter(|_| is_same && field(&info, "role") == Some("master")).ok_or_else(replaced)
+        let is_same = if self.scans {
+            // Without replicas, the replication ID changes when one connects.
+            let process = field(&source.info("server")?, "run_id").unwrap_or_default().to_owned();
+            *self.history.get_or_insert_with(|| process.clone()) == process
+        } else {
+            self.history.as_deref().is_none_or(|id| field(&info, "master_replid") == Some(id))
+        };
+        if is_same && Role::of(&info) == self.job.topology.role {
+            Ok(info)
+        } else {
+            Err(replaced())
+        }
     }
 
     fn open_fetcher(&self) -> Result<Fetcher, Trouble> {
@@ -426,18 +501,6 @@ impl Follower<'_> {
         // Without a supervisor, the process is about to exit.
         let _ = self.events.send((self.number, event));
     }
-}
-
-/// `None` if the source does not say. A `min-replicas-max-lag` of 0 turns the fence off.
-fn is_fenced(source: &mut Connection) -> Result<Option<bool>, Trouble> {
-    let settings =
-        strings(source.try_call(&["CONFIG", "GET", "min-replicas-*"])?).unwrap_or_default();
-    let setting = |name: &[u8]| {
-        let [_, value] = settings.as_chunks().0.iter().find(|[own, _]| own == name)?;
-        decimal::read(value)
-    };
-    let both = setting(b"min-replicas-to-write").zip(setting(b"min-replicas-max-lag"));
-    Ok(both.map(|(replicas, lag)| replicas >= FENCE && lag > 0))
 }
 
 fn replaced() -> Trouble {

@@ -1,7 +1,6 @@
 //! Which arguments of a command are keys. The source is asked, so commands of modules and newer versions work too.
 
-use super::connection::Connection;
-use super::replication::strings;
+use super::connection::{Connection, strings};
 use super::trouble::Trouble;
 use crate::base::collections::Map;
 use crate::client::Reply;

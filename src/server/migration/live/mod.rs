@@ -9,6 +9,9 @@
 //! either gave its state, or was followed by a read. So once the primary refuses writes and its offset is reached,
 //! all keys are equal. Before that, the target is not a snapshot of any one moment.
 //!
+//! A source that forbids replication is scanned instead, and its keyspace events say which keys changed
+//! (`follower/scanning.rs`).
+//!
 //! With `--flush` the target has something to lose. So every follower first reads its snapshot into a temporary file,
 //! and none touches the target before all snapshots are accepted.
 //!
@@ -20,9 +23,11 @@ mod endpoint;
 mod fetch;
 mod follower;
 mod key_positions;
+mod notifications;
 pub(super) mod parsers;
 mod replication;
 mod replies;
+mod switch;
 mod topology;
 mod trouble;
 
@@ -33,12 +38,15 @@ use std::thread;
 
 use signal_hook::consts::SIGUSR1;
 
+use super::libraries::Registry;
 use super::options::Options;
 use super::report::Report;
+use super::selection::Selection;
 use super::target::Target;
 use crate::server::failure::Failure;
 use endpoint::Endpoint;
-use follower::{Event, FENCE, Follower, Job, Phase, Status};
+use follower::{Event, Follower, Job, Phase, Status};
+use switch::FENCE;
 use topology::Topology;
 
 /// Events that may wait for the supervisor, at most.
@@ -52,12 +60,14 @@ pub(super) fn import(url: &str, options: &Options, report: &mut Report) -> Resul
     }
     let (seed, databases) = Endpoint::parse(url, options)?;
     let topology = Topology::discover(&seed).map_err(|trouble| trouble.at(&seed))?;
-    Target::connect(options)?.check_empty(options, databases)?;
+    let mut target = Target::connect(options)?;
+    target.check_empty(options, databases)?;
+    let selection = Selection { databases, sizes: target.sizes()? };
     let finish = Arc::new(AtomicBool::new(options.once));
     signal_hook::flag::register(SIGUSR1, Arc::clone(&finish)).map_err(Failure::failed)?;
     let (may_write, stop) = ((options.dry_run || !options.flush).into(), false.into());
     let job =
-        Arc::new(Job { options: options.clone(), databases, topology, finish, may_write, stop });
+        Arc::new(Job { options: options.clone(), selection, topology, finish, may_write, stop });
     let (sender, events) = sync_channel(EVENTS_MAX);
     for number in 0..job.topology.shards.len() {
         let (job, sender) = (Arc::clone(&job), sender.clone());
@@ -65,15 +75,17 @@ pub(super) fn import(url: &str, options: &Options, report: &mut Report) -> Resul
         thread::Builder::new().spawn(follow).map_err(Failure::failed)?;
     }
     drop(sender);
-    supervise(&job, events, report)
+    supervise(&job, events, &mut target, report)
 }
 
 /// Succeeds only after all followers have ended, so that no write of theirs can overwrite a client's.
 fn supervise(
     job: &Job,
     events: Receiver<(usize, Event)>,
+    target: &mut Target,
     report: &mut Report,
 ) -> Result<(), Failure> {
+    let mut registry = Registry::new(&job.options);
     let mut statuses = vec![Status::default(); job.topology.shards.len()];
     let mut has_invited = job.options.once || job.options.dry_run;
     for (number, event) in events {
@@ -81,6 +93,7 @@ fn supervise(
             Event::Failed(failure) => return Err(failure),
             Event::Skipped(skip, origin) => report.skipped.add(skip, origin)?,
             Event::Snapshot => report.skipped.forget(number),
+            Event::Libraries(all) => registry.set(number, all, &mut report.skipped)?,
             Event::Status(status) => statuses[number] = status,
         }
         report.keys = statuses.iter().map(|status| status.keys).sum();
@@ -88,6 +101,9 @@ fn supervise(
         report.progress.show(|| describe(&statuses));
         let phase = slowest(&statuses);
         if phase == Phase::Checked || phase >= Phase::CatchingUp {
+            report.skipped.check()?;
+            registry.store(target, &mut report.skipped)?;
+            report.libraries = registry.count();
             report.skipped.check()?;
         }
         if phase == Phase::Checked {
@@ -109,6 +125,8 @@ fn supervise(
             "the source changed during the switch: import again with --flush",
         ));
     }
+    registry.report_differences(&mut report.skipped)?;
+    report.skipped.check()?;
     report.fenced = Some(slowest(&statuses) == Phase::Fenced);
     Ok(())
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use sunstar_rdb::{Item, Reader};
 
-use super::connection::Connection;
+use super::connection::{Connection, strings};
 use super::endpoint::Endpoint;
-use super::trouble::Trouble;
+use super::trouble::{Trouble, is_refusal};
 use crate::client::Reply;
 use crate::server::failure::Failure;
 
@@ -26,23 +26,35 @@ pub(super) struct Link {
     pub(super) position: Position,
     /// Whether a snapshot comes before the stream.
     pub(super) has_snapshot: bool,
+    /// The database in which the stream after the snapshot begins.
+    pub(super) first_database: u64,
 }
 
 impl Link {
-    /// Asks for the stream from `resume` on. The primary decides whether to start over instead.
-    pub(super) fn open(primary: &Endpoint, resume: Option<&Position>) -> Result<Self, Trouble> {
+    /// Asks for the stream from `resume` on. The primary decides whether to start over instead. `None` if it forbids
+    /// replication.
+    pub(super) fn open(
+        primary: &Endpoint,
+        resume: Option<&Position>,
+    ) -> Result<Option<Self>, Trouble> {
         let mut connection = Connection::open(primary)?;
-        connection.call(&["REPLCONF", "capa", "eof", "capa", "psync2"])?;
+        match connection.try_call(&["REPLCONF", "capa", "eof", "capa", "psync2"])? {
+            reply if is_refusal(&reply) => return Ok(None),
+            reply @ Reply::Error(_) => return Err(Trouble::reply("REPLCONF", &reply)),
+            _ => {}
+        }
         // Valkey sends hashes with expiring fields only to replicas that can read them. Redis refuses the option.
         connection.try_call(&["REPLCONF", "version", "9.0.0"])?;
         let reply = match resume {
-            Some(at) => connection.call(&[
-                "PSYNC",
-                &at.history,
-                &at.offset.saturating_add(1).to_string(),
-            ])?,
-            None => connection.call(&["PSYNC", "?", "-1"])?,
+            Some(at) => {
+                let next = at.offset.saturating_add(1).to_string();
+                connection.try_call(&["PSYNC", &at.history, &next])?
+            }
+            None => connection.try_call(&["PSYNC", "?", "-1"])?,
         };
+        if is_refusal(&reply) {
+            return Ok(None);
+        }
         let unexpected = || Trouble::reply("PSYNC", &reply);
         let Reply::Simple(line) = &reply else { return Err(unexpected()) };
         let (history, offset, has_snapshot) =
@@ -53,11 +65,8 @@ impl Link {
                 (&["CONTINUE", history], Some(at)) => (history, at.offset, false),
                 _ => return Err(unexpected()),
             };
-        Ok(Self {
-            connection,
-            position: Position { history: history.to_owned(), offset },
-            has_snapshot,
-        })
+        let position = Position { history: history.to_owned(), offset };
+        Ok(Some(Self { connection, position, has_snapshot, first_database: 0 }))
     }
 
     /// Reads the snapshot, which either follows its length or stands between two copies of a marker. `copy` gets its bytes.
@@ -72,9 +81,10 @@ impl Link {
         }
         let mut input = self.connection.raw();
         let mut tee = Tee { input: &mut input, copy, failure: None };
-        let length = read_items(&mut tee, take);
+        let ending = read_items(&mut tee, take);
         tee.failure.map_or_else(|| tee.copy.flush(), Err).map_err(no_room)?;
-        let length = length?;
+        let length;
+        (length, self.first_database) = ending?;
         let is_whole = if let Some(marker) = header.strip_prefix("$EOF:") {
             let mut end = vec![0; marker.len()];
             input.read_exact(&mut end)?;
@@ -115,16 +125,16 @@ impl Link {
     }
 }
 
-/// Hands over all items of a snapshot, and returns its length.
+/// Hands over all items of a snapshot, and returns its length and the database in which the stream after it begins.
 pub(super) fn read_items(
     input: impl Read,
     mut take: impl FnMut(Item) -> Result<(), Trouble>,
-) -> Result<u64, Trouble> {
+) -> Result<(u64, u64), Trouble> {
     let mut reader = Reader::new(input)?;
     while let Some(item) = reader.next_item()? {
         take(item)?;
     }
-    Ok(reader.position())
+    Ok((reader.position(), reader.stream_database()))
 }
 
 /// Copies what is read.
@@ -149,11 +159,4 @@ pub(super) fn no_room(error: io::Error) -> Failure {
         "cannot keep the snapshot in {} while it is checked: {error}; set TMPDIR to a directory with room for it",
         std::env::temp_dir().display()
     ))
-}
-
-/// The elements of an array of strings.
-pub(super) fn strings(reply: Reply) -> Option<Vec<Vec<u8>>> {
-    let Reply::Array(elements) = reply else { return None };
-    let string = |element| if let Reply::Bulk(bytes) = element { Some(bytes) } else { None };
-    elements.into_iter().map(string).collect()
 }

@@ -6,15 +6,37 @@ use super::connection::Connection;
 use super::endpoint::Endpoint;
 use super::trouble::Trouble;
 use crate::base::{Slot, SlotSet};
+use crate::client::Reply;
 
 pub(super) struct Topology {
     /// Together they have every slot.
     pub(super) shards: Vec<Shard>,
+    /// Of the shards' servers.
+    pub(super) role: Role,
     /// `None` for a single server.
     owners: Option<Owners>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Primary,
+    Replica,
+    /// It forbids `INFO`.
+    Unknown,
+}
+
+impl Role {
+    pub(super) fn of(info: &str) -> Self {
+        match field(info, "role") {
+            Some("master") => Self::Primary,
+            Some(_) => Self::Replica,
+            None => Self::Unknown,
+        }
+    }
+}
+
 pub(super) struct Shard {
+    /// A single server may also be a replica.
     pub(super) primary: Endpoint,
     pub(super) slots: SlotSet,
 }
@@ -25,17 +47,23 @@ type Owners = BTreeMap<String, String>;
 impl Topology {
     pub(super) fn discover(seed: &Endpoint) -> Result<Self, Trouble> {
         let mut connection = Connection::open(seed)?;
-        let info = connection.text(&["INFO"])?;
-        if field(&info, "cluster_enabled") == Some("1") {
-            return Self::of_cluster(&connection.text(&["CLUSTER", "NODES"])?, seed);
+        let info = connection.info("default")?;
+        let role = Role::of(&info);
+        if role == Role::Unknown && !info.is_empty() {
+            return Err(Trouble::source("it is a sentinel: import from the primary or a replica"));
         }
-        if field(&info, "role") != Some("master") {
-            return Err(Trouble::source("it is a replica or a sentinel: import from the primary"));
+        let is_cluster = match role {
+            // Unless it says that it is none, it may hold only some of the slots.
+            Role::Unknown => !matches!(connection.try_call(&["CLUSTER", "NODES"])?,
+                Reply::Error(error) if error.contains("cluster support disabled")),
+            _ => field(&info, "cluster_enabled") == Some("1"),
+        };
+        if is_cluster {
+            let cluster = Self::of_cluster(&connection.text(&["CLUSTER", "NODES"])?, seed)?;
+            return Ok(if role == Role::Unknown { Self { role, ..cluster } } else { cluster });
         }
-        Ok(Self {
-            shards: vec![Shard { primary: seed.clone(), slots: SlotSet::full() }],
-            owners: None,
-        })
+        let shards = vec![Shard { primary: seed.clone(), slots: SlotSet::full() }];
+        Ok(Self { shards, role, owners: None })
     }
 
     /// Fails if the node at the other end sees other primaries or slots, or is migrating one.
@@ -57,7 +85,7 @@ impl Topology {
                 "slots are moving or unassigned: see `redis-cli --cluster check`",
             ));
         }
-        Ok(Self { shards, owners: Some(owners(nodes)) })
+        Ok(Self { shards, role: Role::Primary, owners: Some(owners(nodes)) })
     }
 }
 

@@ -40,7 +40,9 @@ impl Trouble {
             return Self::Source(format!("its reply to {command} is not what Redis sends"));
         };
         match error.split(' ').next().unwrap_or_default() {
-            "LOADING" | "BUSY" | "CLUSTERDOWN" => Self::Passing(error.clone()),
+            "LOADING" | "BUSY" | "CLUSTERDOWN" | "MASTERDOWN" | "NOMASTERLINK" => {
+                Self::Passing(error.clone())
+            }
             "MOVED" | "ASK" | "TRYAGAIN" => Self::resharded(),
             "NOAUTH" => Self::source("it needs a password: put it in REDISCLI_AUTH or in the URL"),
             _ => Self::Source(format!(
@@ -59,6 +61,11 @@ impl Trouble {
             Self::Other(failure) => failure,
         }
     }
+}
+
+/// Whether a reply says that the command is denied, renamed or switched off.
+pub(super) fn is_refusal(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(error) if error.starts_with("NOPERM") || error.starts_with("ERR"))
 }
 
 impl From<io::Error> for Trouble {

@@ -1,0 +1,168 @@
+//! Turns a logged command into commands that Sunstar has, and finds their keys.
+//!
+//! Redis logs a command only if it has changed something, so a condition in the log is known to have held.
+
+use super::commands::Words;
+use crate::base::decimal;
+use crate::commands::{Access, Command};
+
+/// A key that a command names.
+#[derive(Clone, Copy)]
+pub(super) struct Key<'a> {
+    pub(super) name: &'a [u8],
+    pub(super) is_written: bool,
+    /// Whether the command's effect depends on what the key holds.
+    pub(super) is_input: bool,
+}
+
+/// Commands of the same effect on a state machine whose clock stands at 0.
+pub(super) fn translate(mut words: Words, now_ms: i64) -> Vec<Words> {
+    match &words[0][..] {
+        // What `XADD … IDMP` remembers of producers is not imported from snapshots either.
+        b"PING" | b"PUBLISH" | b"SPUBLISH" | b"SCRIPT" | b"XCFGSET" | b"XIDMPRECORD" => {
+            return Vec::new();
+        }
+        // One by one, so that a key that cannot be held takes no other with it.
+        b"DEL" | b"UNLINK" => {
+            return words.drain(1..).map(|key| vec![b"DEL".into(), key]).collect();
+        }
+        b"MSET" if words.len() % 2 == 1 => return sets(words.split_off(1), &[], now_ms),
+        b"MSETEX" if let Some(end) = end_of_pairs(&words) => {
+            let mut options = words.split_off(end);
+            options.retain(|word| !is(word, &["NX", "XX"]));
+            return sets(words.split_off(2), &options, now_ms);
+        }
+        b"SET" if let Some(at) = position(&words, 3, &["IFEQ", "IFNE", "IFDEQ", "IFDNE"]) => {
+            words.drain(at..words.len().min(at + 2));
+        }
+        b"RESTORE-ASKING" => words[0] = b"RESTORE".into(),
+        // Without consumer groups, its policies do not differ.
+        b"XDELEX" if let Some(at) = position(&words, 2, &["IDS"]) => {
+            words.drain(2..words.len().min(at + 2));
+            words[0] = b"XDEL".into();
+        }
+        b"XADD" | b"XTRIM" => drop_stream_options(&mut words),
+        _ => {}
+    }
+    count_lifetime_from(now_ms, &mut words);
+    vec![words]
+}
+
+/// The row of a command that groups execute.
+pub(super) fn row(words: &Words) -> Option<&'static Command> {
+    Command::of_call(&words[0]).filter(|command| command.id.is_keyed())
+}
+
+/// Of a command that Sunstar does not know, the first argument is taken for its key.
+pub(super) fn keys(words: &Words) -> Vec<Key<'_>> {
+    let Some(command) = Command::named(&words[0]) else {
+        let name = words.get(if words[0] == b"XGROUP" { 2 } else { 1 });
+        return name
+            .map(|name| Key { name, is_written: true, is_input: true })
+            .into_iter()
+            .collect();
+    };
+    let runs = command.keys.iter().flat_map(|keys| {
+        keys.find(words.len(), |at| &words[at]).map(|at| Key {
+            name: &words[at],
+            is_written: !keys.access.contains(Access::RO),
+            is_input: !keys.access.contains(Access::OW | Access::UPDATE),
+        })
+    });
+    runs.collect()
+}
+
+/// Whether it reads keys that it does not name, as `SORT … BY` does.
+pub(super) fn has_patterns(words: &Words) -> bool {
+    words[0] == b"SORT" && words.iter().skip(2).any(|word| word.contains(&b'*'))
+}
+
+/// Whether Sunstar lacks it, but it is known to change nothing but the hash or stream that it names.
+pub(super) fn is_confined(words: &Words) -> bool {
+    const NAMES: &str = "HEXPIRE HEXPIREAT HGETEX HPERSIST HPEXPIRE HPEXPIREAT HSETEX XACK XACKDEL XAUTOCLAIM \
+                         XCLAIM XGROUP XNACK";
+    NAMES.split(' ').any(|name| name.as_bytes() == words[0])
+}
+
+/// The other database that `MOVE` or `COPY` writes to, and the key there.
+pub(super) fn destination(words: &Words) -> Option<(i64, &[u8])> {
+    let (database, key) = match &words[0][..] {
+        b"MOVE" => (words.get(2)?, &words[1]),
+        b"COPY" => (words.get(position(words, 3, &["DB"])? + 1)?, &words[2]),
+        _ => return None,
+    };
+    Some((decimal::read(database)?, key))
+}
+
+fn sets(pairs: Words, options: &[Vec<u8>], now_ms: i64) -> Vec<Words> {
+    let mut words = pairs.into_iter();
+    let next = || {
+        let mut set = vec![b"SET".into(), words.next()?, words.next()?];
+        set.extend_from_slice(options);
+        count_lifetime_from(now_ms, &mut set);
+        Some(set)
+    };
+    std::iter::from_fn(next).collect()
+}
+
+/// Of `MSETEX count key value … option …`.
+fn end_of_pairs(words: &Words) -> Option<usize> {
+    let count = usize::try_from(decimal::read(words.get(1)?)?).ok()?;
+    (count < words.len() / 2).then(|| 2 + 2 * count)
+}
+
+/// Redis logs an approximate trim as an exact one, but leaves its `LIMIT`. The other options are newer than Redis 7.2,
+/// and concern consumer groups and producers.
+fn drop_stream_options(words: &mut Words) {
+    let (mut at, mut is_approximate) = (2, false);
+    while let Some(word) = words.get(at) {
+        let (length, is_kept) = match &word.to_ascii_uppercase()[..] {
+            b"MAXLEN" | b"MINID" => {
+                let sign = words.get(at + 1).filter(|it| is(it, &["=", "~"]));
+                is_approximate = sign.is_some_and(|it| it == b"~");
+                (2 + usize::from(sign.is_some()), true)
+            }
+            b"NOMKSTREAM" => (1, true),
+            b"LIMIT" => (2, is_approximate),
+            b"KEEPREF" | b"DELREF" | b"ACKED" => (1, false),
+            b"IDMPAUTO" => (2, false),
+            b"IDMP" => (3, false),
+            _ => return,
+        };
+        if is_kept {
+            at += length;
+        } else {
+            words.drain(at..words.len().min(at + length));
+        }
+    }
+}
+
+/// Redis 7 logs dates only. A lifetime in an older log counts from the moment of loading.
+fn count_lifetime_from(now_ms: i64, words: &mut Words) {
+    let option = |first| {
+        let at = position(words, first, &["EX", "PX"])?;
+        Some((at + 1, if is(&words[at], &["EX"]) { 1_000 } else { 1 }))
+    };
+    let place = match &words[0][..] {
+        b"EXPIRE" | b"SETEX" => Some((2, 1_000)),
+        b"PEXPIRE" | b"PSETEX" => Some((2, 1)),
+        b"RESTORE" if position(words, 4, &["ABSTTL"]).is_none() => Some((2, 1)),
+        b"SET" => option(3),
+        b"GETEX" => option(2),
+        _ => None,
+    };
+    if let Some((at, unit_ms)) = place
+        && let Some(word) = words.get_mut(at)
+        && let Some(lifetime @ 1..) = decimal::read(word)
+    {
+        *word = lifetime.saturating_add((now_ms + unit_ms / 2) / unit_ms).to_string().into_bytes();
+    }
+}
+
+fn position(words: &Words, first: usize, options: &[&str]) -> Option<usize> {
+    (first..words.len()).find(|&at| is(&words[at], options))
+}
+
+fn is(word: &[u8], options: &[&str]) -> bool {
+    options.iter().any(|option| option.as_bytes().eq_ignore_ascii_case(word))
+}

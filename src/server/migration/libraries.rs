@@ -1,0 +1,194 @@
+//! Function libraries: those of one source, and their way into the target's registry.
+//!
+//! Every primary of a Redis Cluster has libraries of its own, while Sunstar has one set. It gets their union.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sunstar_rdb::payload;
+
+use super::options::Options;
+use super::skipped::{Origin, Reason, Skip, Skipped};
+use super::target::Target;
+use crate::base::call::call_of;
+use crate::server::failure::Failure;
+
+/// The libraries of one file or server: their code, by name.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Libraries(BTreeMap<Vec<u8>, Vec<u8>>);
+
+impl Libraries {
+    pub(super) fn add(&mut self, code: Vec<u8>) {
+        self.0.insert(name_in(&code).to_vec(), code);
+    }
+
+    /// Follows a `FUNCTION` command that Redis has executed.
+    ///
+    /// # Errors
+    /// If it is unknown or its payload cannot be read.
+    pub(super) fn follow(&mut self, command: &[Vec<u8>]) -> Result<(), Skip> {
+        let action = command.get(1).map(|it| it.to_ascii_uppercase()).unwrap_or_default();
+        match (&action[..], command) {
+            (b"LOAD", [_, _, .., code]) => self.add(code.clone()),
+            (b"DELETE", [_, _, name]) => _ = self.0.remove(name),
+            (b"FLUSH", _) => self.0.clear(),
+            (b"RESTORE", [_, _, dump, policy @ ..])
+                if let Ok(all) = payload::read_functions(dump) =>
+            {
+                if policy.iter().any(|it| it.eq_ignore_ascii_case(b"FLUSH")) {
+                    self.0.clear();
+                }
+                for code in all {
+                    self.add(code);
+                }
+            }
+            _ => {
+                let name = [&b"FUNCTION "[..], &action].concat();
+                return Err(Skip { reason: Reason::Functions, name });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The name in a first line such as `#!lua name=library`, or else that line.
+fn name_in(code: &[u8]) -> &[u8] {
+    let line = code.split(|&byte| byte == b'\n').next().unwrap_or_default();
+    let mut words = line.split(u8::is_ascii_whitespace).filter_map(|word| word.split_at_checked(5));
+    match words.find(|(label, _)| label.eq_ignore_ascii_case(b"name=")) {
+        Some((_, [b'"', name @ .., b'"'] | [b'\'', name @ .., b'\''] | name)) => name,
+        None => line,
+    }
+}
+
+/// Keeps the target's libraries equal to those of all sources. Other libraries of the target stay.
+pub(super) struct Registry {
+    /// For a library that the target had before: `REPLACE` it, or `ENSURE` that it is the same.
+    policy: &'static str,
+    /// By the number of the file or primary.
+    sources: BTreeMap<usize, Libraries>,
+    /// By code, a library as the target takes it. `None` once it is reported as skipped.
+    encoded: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    stored: Libraries,
+    /// Whether `stored` follows from `sources`.
+    is_current: bool,
+}
+
+impl Registry {
+    pub(super) fn new(options: &Options) -> Self {
+        Self {
+            policy: if options.flush || options.merge { "REPLACE" } else { "ENSURE" },
+            sources: BTreeMap::new(),
+            encoded: BTreeMap::new(),
+            stored: Libraries::default(),
+            is_current: true,
+        }
+    }
+
+    /// Takes the libraries that a source has now, and reports those that Sunstar's Lua cannot load.
+    pub(super) fn set(
+        &mut self,
+        source: usize,
+        libraries: Libraries,
+        skipped: &mut Skipped,
+    ) -> Result<(), Failure> {
+        for (name, code) in &libraries.0 {
+            if !self.encoded.contains_key(code) {
+                let encoded = encode(code);
+                if let Err(cause) = &encoded {
+                    skip(name, cause, skipped)?;
+                }
+                self.encoded.insert(code.clone(), encoded.ok());
+            }
+        }
+        self.sources.insert(source, libraries);
+        self.is_current = false;
+        Ok(())
+    }
+
+    /// Reports libraries that differ between the sources. While they are followed, that is normal for a moment.
+    pub(super) fn report_differences(&self, skipped: &mut Skipped) -> Result<(), Failure> {
+        let wanted = self.wanted();
+        let all = self.sources.values().flat_map(|libraries| &libraries.0);
+        let names: BTreeSet<_> =
+            all.filter(|&(name, code)| wanted.0[name] != *code).map(|(name, _)| name).collect();
+        names.into_iter().try_for_each(|name| skip(name, "the sources differ in it", skipped))
+    }
+
+    /// Deletes before it loads, because a function may have moved from one library to another.
+    pub(super) fn store(
+        &mut self,
+        target: &mut Target,
+        skipped: &mut Skipped,
+    ) -> Result<(), Failure> {
+        if std::mem::replace(&mut self.is_current, true) {
+            return Ok(());
+        }
+        let wanted = self.wanted();
+        for (name, _) in self.stored.0.extract_if(.., |name, code| wanted.0.get(name) != Some(code))
+        {
+            target.change_libraries(&[b"DISCARD", &name])?.map_err(Failure::failed)?;
+        }
+        for (name, code) in wanted.0 {
+            let encoded = self.encoded.get_mut(&code).expect("`set` has seen it");
+            let Some(library) = encoded.as_deref() else { continue };
+            if self.stored.0.contains_key(&name) {
+                continue;
+            }
+            match target.change_libraries(&[b"RESTORE", self.policy.as_bytes(), library])? {
+                Ok(()) => _ = self.stored.0.insert(name, code),
+                Err(refusal) => {
+                    *encoded = None;
+                    skip(&name, &format!("the target says {refusal}"), skipped)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// How many libraries were stored.
+    pub(super) fn count(&self) -> usize {
+        self.stored.0.len()
+    }
+
+    /// Of several with one name, that of the first source.
+    fn wanted(&self) -> Libraries {
+        Libraries(self.sources.values().rev().flat_map(|libraries| libraries.0.clone()).collect())
+    }
+}
+
+/// The name, the code and the names of the functions, as in `schema/values.md`.
+fn encode(code: &[u8]) -> Result<Vec<u8>, String> {
+    let library = sunstar_lua::describe(code)?;
+    let functions = library.functions.iter().map(|function| function.name.as_bytes());
+    Ok(call_of([library.name.as_bytes(), code].into_iter().chain(functions)))
+}
+
+fn skip(name: &[u8], cause: &str, skipped: &mut Skipped) -> Result<(), Failure> {
+    let reason = Reason::Library(cause.replace(char::is_control, " "));
+    skipped.add(Skip { reason, name: name.to_vec() }, Origin::Libraries)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn libraries_follow_the_commands_that_changed_them() {
+        let mut libraries = Libraries::default();
+        let mut after = |words: &[&[u8]]| {
+            let command: Vec<_> = [&[&b"FUNCTION"[..]], words].concat();
+            let command: Vec<_> = command.into_iter().map(<[u8]>::to_vec).collect();
+            libraries.follow(&command).ok()?;
+            Some(libraries.0.keys().flatten().copied().map(char::from).collect::<String>())
+        };
+        let dump = payload::of_functions([&b"#!lua name=c\n"[..]].into_iter());
+        assert_eq!(after(&[b"load", b"#!lua name=a\r\n1"]).unwrap(), "a");
+        assert_eq!(after(&[b"LOAD", b"REPLACE", b"#!lua NAME=\"a\"\n2"]).unwrap(), "a");
+        assert_eq!(after(&[b"LOAD", b"#!lua name=b\n"]).unwrap(), "ab");
+        assert_eq!(after(&[b"RESTORE", &dump]).unwrap(), "abc");
+        assert_eq!(after(&[b"DELETE", b"a"]).unwrap(), "bc");
+        assert_eq!(after(&[b"RESTORE", &dump, b"flush"]).unwrap(), "c");
+        assert_eq!(after(&[b"RESTORE", b"damaged"]), None);
+        assert_eq!(after(&[b"FLUSH", b"ASYNC"]).unwrap(), "");
+    }
+}

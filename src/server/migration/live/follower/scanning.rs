@@ -1,0 +1,267 @@
+//! Follows a source that does not replicate to the import: `SCAN` finds its keys, and keyspace events the changes.
+//!
+//! The subscription comes before the scan, and a key is read after each of its events. So a key is equal on both sides
+//! unless an event of it is still under way. Whenever events may have been lost, everything is copied again: after a broken
+//! connection, and when the [`Coverage`] changes. If they are not known to be complete, it is copied again at the switch.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use sunstar_rdb::{Item, Record, Value};
+
+use super::{Event, Follower, GATHERING, Pass, Phase};
+use crate::client::Reply;
+use crate::server::migration::libraries::Libraries;
+use crate::server::migration::live::changes::{Changes, State};
+use crate::server::migration::live::connection::{Connection, PATIENCE, strings};
+use crate::server::migration::live::fetch::Fetcher;
+use crate::server::migration::live::notifications::{Coverage, Notice, Subscription};
+use crate::server::migration::live::switch::{Goal, Switch};
+use crate::server::migration::live::topology::{Role, field};
+use crate::server::migration::live::trouble::{Trouble, is_refusal};
+use crate::server::migration::skipped::{Origin, Reason, Skip};
+
+/// How long to wait for events between two steps of a scan. A socket cannot be told not to wait at all.
+const GLANCE: Duration = Duration::from_micros(1);
+/// Libraries cause no events, so they are read every so many rounds, and at the switch.
+const LIBRARY_ROUNDS: u64 = 40;
+/// Databases that are tried if the source does not list them.
+const DATABASES_MAX: u64 = 1 << 10;
+
+/// The connections of one attempt.
+struct Scan {
+    fetcher: Fetcher,
+    subscription: Option<Subscription>,
+    changes: Changes,
+}
+
+impl Follower<'_> {
+    #[expect(clippy::disallowed_methods, reason = "a pause between rounds")]
+    pub(super) fn scan(&mut self, switch: &mut Switch) -> Result<(), Trouble> {
+        let (fetcher, changes) = (self.open_fetcher()?, Changes::new(self.job.selection.databases));
+        let mut scan = Scan { fetcher, subscription: None, changes };
+        if self.job.options.dry_run {
+            self.read_all(&mut scan, Pass::Checking)?;
+            self.enter(Phase::Finished);
+            return Ok(());
+        }
+        if !self.job.may_write.load(Ordering::Relaxed) {
+            self.read_all(&mut scan, Pass::Checking)?;
+            self.await_acceptance(|_| {});
+        }
+        scan.subscription = Subscription::open(&self.shard.primary)?;
+        // The goal and the coverage when the last copy began.
+        let mut copied: Option<(Goal, Coverage)> = None;
+        for round in (0..).take_while(|_| !self.job.stop.load(Ordering::Relaxed)) {
+            let source = &mut scan.fetcher.source;
+            let goal = switch.goal(source, self.job.finish.load(Ordering::Relaxed))?;
+            self.verify(source)?;
+            let coverage = Coverage::of(source)?;
+            let gap = self.gap(&scan, &coverage);
+            let reached = match &mut copied {
+                Some((_, earlier)) if *earlier != coverage => None,
+                Some(_) if gap.is_none() => Some(goal),
+                Some((Goal::Following, _)) if goal > Goal::Following => None,
+                Some((earlier, _)) => {
+                    *earlier = goal.min(*earlier);
+                    Some(*earlier)
+                }
+                None => None,
+            };
+            let Some(reached) = reached else {
+                self.copy_by_scan(&mut scan, gap.filter(|_| goal == Goal::Following))?;
+                copied = Some((goal, coverage));
+                continue;
+            };
+            if reached > Goal::Following || round % LIBRARY_ROUNDS == 0 {
+                self.read_libraries(&mut scan.fetcher.source, Origin::Stream)?;
+            }
+            self.catch_up(&mut scan, reached)?;
+            std::thread::sleep(GATHERING);
+        }
+        Ok(())
+    }
+
+    /// Why events may miss a write.
+    fn gap(&self, scan: &Scan, coverage: &Coverage) -> Option<&'static str> {
+        let is_trusted = self.job.options.trust_events;
+        match self.job.topology.role {
+            _ if scan.subscription.is_none() => Some("refuses PSUBSCRIBE"),
+            Role::Replica if !is_trusted => {
+                Some("is a replica, which causes no events when it loads a snapshot")
+            }
+            _ => coverage.gap(is_trusted),
+        }
+    }
+
+    fn copy_by_scan(&mut self, scan: &mut Scan, gap: Option<&str>) -> Result<(), Trouble> {
+        self.begin_copy(
+            "it is flushed, or drops the import's subscription, before each copy is complete: raise its \
+             client-output-buffer-limit for pubsub, and import again with --flush",
+        )?;
+        let source = &self.shard.primary;
+        if let Some(gap) = gap {
+            eprintln!(
+                "warning: Redis at {source} {gap}, so changes may be missed until the switch, which copies all keys again"
+            );
+        }
+        eprintln!("Redis at {source}: copying all keys with SCAN");
+        self.target.clear(&self.shard.slots, self.job.selection.databases.all())?;
+        self.read_all(scan, Pass::Only)
+    }
+
+    /// Applies the events of all writes so far.
+    fn catch_up(&mut self, scan: &mut Scan, goal: Goal) -> Result<(), Trouble> {
+        let started = self.clock.now();
+        self.heard_at = started;
+        if let Some(subscription) = &mut scan.subscription {
+            subscription.send_barrier()?;
+            while !self.apply_events(scan, GATHERING)? {
+                if self.is_silent_for(PATIENCE) {
+                    return Err(Trouble::Passing("its keyspace events have stalled".to_owned()));
+                }
+                self.enter(self.status.phase.clamp(Phase::CatchingUp, goal.into()));
+            }
+        }
+        self.end_round(goal, started);
+        Ok(())
+    }
+
+    /// Applies one batch of events, and returns whether the barrier ended it.
+    fn apply_events(&mut self, scan: &mut Scan, timeout: Duration) -> Result<bool, Trouble> {
+        let Scan { fetcher, subscription: Some(subscription), changes } = scan else {
+            return Ok(true);
+        };
+        let (started, mut has_barrier) = (self.clock.now(), false);
+        while !has_barrier
+            && !changes.is_full()
+            && self.clock.now().since(started) < GATHERING.into()
+            && let Some(notice) = subscription.next(timeout)?
+        {
+            self.heard_at = self.clock.now();
+            has_barrier = notice == Notice::Barrier;
+            if let Notice::Changed { database, key, is_removal } = notice {
+                changes.touch(database, &key, is_removal);
+            }
+        }
+        self.status.changes += changes.keys.len() as u64;
+        self.apply(changes, fetcher)?;
+        Ok(has_barrier)
+    }
+
+    /// Events are applied between the steps, or they would pile up in the source.
+    fn read_all(&mut self, scan: &mut Scan, pass: Pass) -> Result<(), Trouble> {
+        self.status.keys = 0;
+        self.tell(Event::Snapshot);
+        self.enter(if pass == Pass::Checking { Phase::Checking } else { Phase::Copying });
+        for database in databases(&mut scan.fetcher)? {
+            let mut cursor = b"0".to_vec();
+            loop {
+                scan.fetcher.select(database)?;
+                let keys;
+                (cursor, keys) = step(&mut scan.fetcher.source, &cursor)?;
+                self.read_keys(&mut scan.fetcher, database, &keys, pass)?;
+                self.target.flush()?;
+                self.heard_at = self.clock.now();
+                self.apply_events(scan, GLANCE)?;
+                if cursor == b"0" {
+                    break;
+                }
+            }
+        }
+        self.read_libraries(&mut scan.fetcher.source, Origin::Snapshot(self.number))
+    }
+
+    fn read_keys(
+        &mut self,
+        fetcher: &mut Fetcher,
+        database: u64,
+        keys: &[Vec<u8>],
+        pass: Pass,
+    ) -> Result<(), Trouble> {
+        let item = |key: &[u8], value, expiry_ms| {
+            Item::Key(Record { database, key: Some(key.to_vec()), value, expiry_ms })
+        };
+        let imported = self.job.selection.databases.find(database);
+        let (wanted, others): (Vec<_>, Vec<_>) =
+            (keys.iter().map(Vec::as_slice)).partition(|key| {
+                imported.is_some() && self.job.selection.key_fault(key).is_none() && self.owns(key)
+            });
+        // These are skipped whatever they hold.
+        for key in others {
+            self.take(item(key, Value::String(Vec::new()), None), pass)?;
+        }
+        let Some(imported) = imported else { return Ok(()) };
+        fetcher.fetch(imported, &wanted, |key, state| match state {
+            State::Present { value, expiry_ms } => self.take(item(key, value, expiry_ms), pass),
+            State::Absent => Ok(()),
+        })
+    }
+
+    fn read_libraries(&mut self, source: &mut Connection, origin: Origin) -> Result<(), Trouble> {
+        let mut libraries = Libraries::default();
+        match source.try_call(&["FUNCTION", "LIST", "WITHCODE"])? {
+            Reply::Array(all) => {
+                all.into_iter().filter_map(code_in).for_each(|it| libraries.add(it));
+            }
+            Reply::Error(error) if is_refusal(&Reply::Error(error.clone())) => {
+                let has_any = match field(&source.info("memory")?, "number_of_libraries") {
+                    Some(count) => count != "0",
+                    None => error.starts_with("NOPERM"),
+                };
+                if has_any && !std::mem::replace(&mut self.lacks_libraries, true) {
+                    let reason = Reason::Library("the source refuses FUNCTION LIST".to_owned());
+                    self.tell(Event::Skipped(Skip { reason, name: b"*".into() }, origin));
+                }
+            }
+            reply => return Err(Trouble::reply("FUNCTION", &reply)),
+        }
+        if libraries != self.libraries {
+            self.libraries = libraries;
+            self.tell(Event::Libraries(self.libraries.clone()));
+        }
+        Ok(())
+    }
+}
+
+/// Those with keys or, if the source does not say, all that can be selected.
+fn databases(fetcher: &mut Fetcher) -> Result<Vec<u64>, Trouble> {
+    let info = fetcher.source.info("keyspace")?;
+    if info.contains("# Keyspace") {
+        let number = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse().ok();
+        return Ok(info.lines().filter_map(number).collect());
+    }
+    let mut all = vec![0];
+    for database in 1..DATABASES_MAX {
+        match fetcher.select(database) {
+            Ok(()) => all.push(database),
+            Err(Trouble::Source(_)) => break,
+            Err(trouble) => return Err(trouble),
+        }
+    }
+    Ok(all)
+}
+
+/// The next cursor, and keys without repeats.
+fn step(source: &mut Connection, cursor: &[u8]) -> Result<(Vec<u8>, Vec<Vec<u8>>), Trouble> {
+    let reply = source.try_call(&[b"SCAN", cursor, b"COUNT", b"1000"])?;
+    let Reply::Array(parts) = reply else { return Err(Trouble::reply("SCAN", &reply)) };
+    if let Ok([Reply::Bulk(cursor), keys]) = <[Reply; 2]>::try_from(parts)
+        && let Some(mut keys) = strings(keys)
+    {
+        keys.sort_unstable();
+        keys.dedup();
+        return Ok((cursor, keys));
+    }
+    Err(Trouble::reply("SCAN", &Reply::Null))
+}
+
+/// Of a library as `FUNCTION LIST` describes it.
+fn code_in(library: Reply) -> Option<Vec<u8>> {
+    let Reply::Array(fields) = library else { return None };
+    let label = Reply::Bulk(b"library_code".into());
+    match fields.into_iter().skip_while(|it| *it != label).last()? {
+        Reply::Bulk(code) => Some(code),
+        _ => None,
+    }
+}

@@ -1,0 +1,58 @@
+//! Imports by `SCAN` and keyspace events. The source is another Sunstar, which has no `PSYNC`.
+
+use std::fs;
+
+use sunstar_testbed::{Process, Signal, wait_until};
+
+use super::{LIBRARY, start_for_redis};
+use crate::support::testbed;
+
+#[test]
+fn a_source_without_psync_is_followed_and_no_change_is_missed_at_the_switch() {
+    let ((source_cluster, mut source), (cluster, mut target)) =
+        (start_for_redis(), start_for_redis());
+    let mut write = |lines: &str| {
+        for line in lines.split("; ") {
+            let reply = source.call(&line.split('|').collect::<Vec<_>>()).unwrap();
+            assert!(!format!("{reply:?}").starts_with("Error"), "{line}: {reply:?}");
+        }
+    };
+    write(
+        "CONFIG|SET|notify-keyspace-events|EA; SELECT|2; SET|flushed|1; SELECT|0; MSET|a|1|b|1|c|1",
+    );
+    target.ask("SET earlier 1");
+    let (address, log) =
+        (source_cluster.all()[0].config().resp.unwrap(), cluster.directory().join("import.log"));
+    let mut command = testbed().command();
+    command.args(["import", &format!("redis://{address}"), "--flush", "--target"]);
+    let mut import = Process::spawn_logged(command.arg(&cluster.targets()[0]), &log).unwrap();
+    let said = || fs::read_to_string(&log).unwrap();
+    wait_until("it catches up", || {
+        assert_eq!(import.exit_status(), None, "{}", said());
+        said().contains("caught up")
+    });
+    assert_eq!(target.ask_all(&["DBSIZE", "GET a"]).unwrap(), [":3", "1"]);
+
+    write(&format!("INCR|a; DEL|b; RPUSH|list|x|y; FUNCTION|LOAD|{LIBRARY}"));
+    wait_until("the changes arrive", || {
+        let replies = target.ask_all(&["GET a", "GET b", "LLEN list", "FCALL one 0"]).unwrap();
+        replies == ["2", "nil", ":2", ":1"]
+    });
+    assert_eq!(said().matches("copying all keys").count(), 1, "events told of them: {}", said());
+
+    write("SELECT|2; FLUSHDB; SELECT|0");
+    wait_until("the flush arrives", || {
+        let lines = ["SELECT 2", "DBSIZE", "SELECT 0", "DBSIZE"];
+        target.ask_all(&lines).unwrap() == ["+OK", ":0", "+OK", ":3"]
+    });
+
+    write("CONFIG|SET|notify-keyspace-events|; SET|mark|1");
+    wait_until("it notices", || {
+        said().contains("does not publish") && target.ask("DBSIZE") == ":4"
+    });
+    write("INCR|a; DEL|c; FUNCTION|FLUSH");
+    import.signal(Signal::USR1);
+    assert!(import.await_exit().success(), "{}", said());
+    assert_eq!(target.ask_all(&["GET a", "GET c", "DBSIZE"]).unwrap(), ["3", "nil", ":3"]);
+    assert!(target.ask("FCALL one 0").contains("not found"));
+}
