@@ -21,6 +21,7 @@ const INTERNAL: &[&str] = &[
     "kv/commands/blocking.rs ID_MAX",
     "kv/commands/elements.rs SCAN_BYTES_MAX",
     "kv/calls/failure.rs SHOWN_MAX",
+    "kv/calls/reply.rs BULK_OVERHEAD_MAX",
     "kv/commands/hyperloglog/sketch.rs SPARSE_BYTES_MAX",
     "kv/commands/hyperloglog/sketch.rs SPARSE_VALUE_MAX",
     "kv/commands/generic.rs EMBEDDED_MAX",
@@ -28,6 +29,7 @@ const INTERNAL: &[&str] = &[
     "kv/commands/returns.rs HASHED_MAX",
     "kv/commands/slots.rs FLUSHED_MAX",
     "kv/commands/slots.rs SCANNED_MAX",
+    "kv/commands/stage.rs PIECE_MAX",
     "kv/commands/transaction.rs REPLIES_MAX",
 ];
 
