@@ -2,30 +2,17 @@
 //!
 //! Only a core that has subscribers does so. It keeps no bytes of a message that will disconnect them anyway.
 
+use sunstar_base::Micros;
 use sunstar_base::glob::Budget;
-use sunstar_base::{Micros, Time};
 use sunstar_wire::pubsub::{BatchId, Kind};
 
 use super::serving::{LOST, NO_ROOM, STEPS_FREE, copies_max};
-use super::state::PubSub;
+use super::state::{Arrival, PubSub};
 use crate::context::{Context, UNTAKEN};
 use crate::node::Parameter;
 
 /// A sender gives up long before so much time has passed between two pieces, so it has stopped.
 const SILENCE_MAX: Micros = Micros::from_secs(30);
-
-/// A long message of which a part has arrived.
-#[derive(Debug)]
-pub(super) struct Arrival {
-    kind: Kind,
-    channel: Vec<u8>,
-    length: usize,
-    received: usize,
-    /// What was received, or why its subscribers will be disconnected instead.
-    bytes: Result<Vec<u8>, &'static str>,
-    /// When the last piece came.
-    heard_at: Time,
-}
 
 impl PubSub {
     /// Returns whether the message may have a receiver here, and so is awaited.

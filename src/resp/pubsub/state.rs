@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sunstar_base::ConnectionId;
-use sunstar_wire::pubsub::{BatchId, Notifications};
+use sunstar_base::{ConnectionId, Time};
+use sunstar_wire::pubsub::{BatchId, Kind, Notifications};
 
-use super::arrivals::Arrival;
 use super::waiter::Waiter;
 use crate::stats::PubSubCounts;
 
@@ -22,6 +21,19 @@ pub(crate) struct PubSub {
     /// Tickets given so far.
     pub(super) tickets: u64,
     pub(crate) notifications: Notifications,
+}
+
+/// A long message of which a part has arrived.
+#[derive(Debug)]
+pub(super) struct Arrival {
+    pub(super) kind: Kind,
+    pub(super) channel: Vec<u8>,
+    pub(super) length: usize,
+    pub(super) received: usize,
+    /// What was received, or why its subscribers will be disconnected instead.
+    pub(super) bytes: Result<Vec<u8>, &'static str>,
+    /// When the last piece came.
+    pub(super) heard_at: Time,
 }
 
 impl PubSub {

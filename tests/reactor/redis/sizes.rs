@@ -19,7 +19,8 @@ fn array<S: AsRef<str>>(words: impl IntoIterator<Item = S>) -> String {
 
 /// So many bytes, of which no run could stand for another.
 fn text(seed: usize, length: usize) -> String {
-    let mut text: String = (0..=length / 1_000).map(|at| format!("{seed:>8}{at:<992}")).collect();
+    let runs: Vec<_> = (0..=length / 1_000).map(|at| format!("{seed:>8}{at:<992}")).collect();
+    let mut text = runs.concat();
     text.truncate(length);
     text
 }
