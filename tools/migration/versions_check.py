@@ -130,7 +130,8 @@ def payloads(lab, _):
     for key in redis("KEYS", "*"):
         (reply,) = lab.target.pipeline([["RESTORE", key, 0, redis("DUMP", key), "REPLACE"]])
         if isinstance(reply, RedisError):
-            check(key.startswith(b"lacking:") and any(it in str(reply) for it in ("the type", "the key")), f"{key}: {reply}")
+            is_named = any(it in str(reply) for it in ("the type", "the key"))
+            check(key.startswith(b"lacking:") and is_named, f"{key}: {reply}")
         else:
             redis("RESTORE", "back", 0, lab.target("DUMP", key), "REPLACE")
             check(content(redis, key) == content(lab.target, key) == content(redis, "back"), f"{key} differs")
