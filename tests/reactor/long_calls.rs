@@ -121,9 +121,9 @@ fn a_leader_that_dies_in_a_call_leaves_it_to_the_others() {
 }
 
 #[test]
-fn a_transaction_whose_reply_does_not_fit_runs_at_most_once() {
-    for (version, start, visits) in
-        [(ClusterVersion::THIRD, "-UNCERTAIN", "$1 1"), (ClusterVersion::FOURTH, "-EXECABORT", "_")]
+fn a_transaction_whose_reply_fits_no_frame_runs_once() {
+    for (version, start) in
+        [(ClusterVersion::THIRD, "-UNCERTAIN"), (ClusterVersion::FOURTH, "*3 :1")]
     {
         let mut door = Door::of_version(1, true, version);
         let client = door.connect(1);
@@ -135,6 +135,6 @@ fn a_transaction_whose_reply_does_not_fit_runs_at_most_once() {
         let replies = door.say(client, commands);
         let (_, exec) = replies.rsplit_once("+QUEUED ").expect("all were queued");
         assert!(exec.starts_with(start), "{exec:.100}");
-        assert_eq!(door.say(client, "GET {u}visits").replace("$-1", "_"), visits);
+        assert_eq!(door.say(client, "GET {u}visits"), "$1 1");
     }
 }

@@ -58,13 +58,13 @@ fn hgetdel_returns_fields_and_removes_them() {
 }
 
 #[test]
-fn hgetdel_removes_nothing_if_its_reply_is_too_long() {
+fn hgetdel_returns_all_that_it_removes_although_no_frame_holds_it() {
     let mut door = Door::new(1, false);
     let client = door.connect(1);
     let fill = "EVAL \"for i = 1, 3 do redis.call('hset', KEYS[1], i, ('x'):rep(9e5)) end\" 1 h";
     assert_eq!(door.say(client, fill), "$-1");
-    assert!(door.say(client, "HGETDEL h FIELDS 3 1 2 3").starts_with("-ERR"));
-    assert_eq!(door.say(client, "HLEN h"), ":3");
+    assert_eq!(door.say(client, "HGETDEL h FIELDS 3 1 2 3").matches('x').count(), 2_700_000);
+    assert_eq!(door.say(client, "HLEN h"), ":0");
 }
 
 /// Inside a transaction or script, the reply is the group's own: that of a node which has never heard of the command.
