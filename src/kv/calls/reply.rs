@@ -181,7 +181,7 @@ impl Reply {
     }
 
     fn long_text(&mut self, string: &LongString, range: Range<usize>) {
-        meter::charge(40);
+        meter::charge(4);
         self.begin_bulk(range.len());
         if self.is_outer && range.len() >= SHARED_MIN {
             self.end_run();
