@@ -92,6 +92,9 @@ pub struct Problem {
     pub for_s: u64,
     /// The nodes that report it.
     pub nodes: Vec<NodeId>,
+    /// The rule under which [`fold`](crate::causes::fold) has summed it up; empty until then.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub cause: String,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -11,6 +11,7 @@
 //! Only [`Requests`] and [`Histogram`] run on a core's thread. Tests generate `docs/metrics.md` and the alert rules
 //! from the tables in `families` and `rules`.
 
+pub mod causes;
 mod commands;
 mod digest;
 mod exposition;

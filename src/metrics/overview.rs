@@ -8,6 +8,7 @@ use serde::Serialize;
 use sunstar_base::{ClusterId, GroupId, NodeId, WallTime};
 use sunstar_placement::{GroupInfo, NodeInfo, ShardMap, SlotRange};
 
+use crate::causes;
 use crate::digest::{ADDITIVE_RATES, Digest, Event, Leadership, Load, Problem, Rates};
 use crate::monitor::{NAMED_MAX, POINTS_MAX, SAMPLE_INTERVAL};
 use crate::report::PeerReport;
@@ -45,6 +46,8 @@ pub struct Overview {
     verdict: &'static str,
     /// The most urgent first.
     problems: Vec<Problem>,
+    /// The same, one for each cause.
+    causes: Vec<Problem>,
     /// The rules that have more problems than are listed.
     abridged: Vec<String>,
     nodes: Vec<NodeRow>,
@@ -89,7 +92,7 @@ impl Survey {
     /// Decodes and merges the digests.
     pub fn overview(&self) -> Overview {
         let (parts, at_ms) = (self.parts(), self.wall.0 / 1_000);
-        let (problems, abridged) = self.problems(&parts);
+        let (mut problems, abridged) = self.problems(&parts);
         Overview {
             node: self.node,
             cluster: format!("{:016x}", self.cluster.0),
@@ -100,6 +103,7 @@ impl Survey {
                 Some(Severity::Warning) => "warning",
                 Some(Severity::Notice) | None => "healthy",
             },
+            causes: causes::fold(&mut problems),
             problems,
             abridged,
             nodes: self.map.nodes.iter().map(|it| self.node_row(it, parts.get(&it.id))).collect(),

@@ -49,6 +49,9 @@ pub struct NodeReport {
     /// The shard map that the node follows.
     #[serde(skip)]
     pub map: Arc<ShardMap>,
+    /// It sends Redis clients to the leaders, and so needs their addresses.
+    #[serde(skip)]
+    pub redirects_redis: bool,
     /// Passwords and certificates.
     pub security: SecurityReport,
     /// All cores, in order.
@@ -129,6 +132,9 @@ pub struct PeerReport {
     /// How often it went down.
     #[serde(skip)]
     pub losses: u64,
+    /// Whether it had an address for Redis clients when it was last reached.
+    #[serde(skip)]
+    pub serves_redis: bool,
 }
 
 /// A node that is not let in, since another incarnation of it is known.

@@ -248,6 +248,11 @@ impl<S: Copy + Ord> Peering<S> {
         }
     }
 
+    /// Whether `socket` was accepted, and its caller has not said who it is.
+    pub fn awaits_greeting(&self, socket: S) -> bool {
+        self.roles.get(&socket) == Some(&Role::Greeting)
+    }
+
     /// Whether `socket` is a call of this core that was answered.
     pub fn is_answered(&self, socket: S) -> bool {
         matches!(self.roles.get(&socket), Some(Role::Answered(_)))

@@ -49,6 +49,8 @@ pub struct Effects {
     pub snapshot_writes: Vec<SnapshotWrite>,
     /// Answers to administrators.
     pub admin_answers: Vec<AdminAnswer>,
+    /// Tickets of changes whose leader was lost: they get no answer, and may have begun.
+    pub admin_unanswered: Vec<u64>,
     /// The shard map to keep, in the place of the one kept before; of several not written yet only the
     /// last matters. From core 0 only.
     pub map_write: Option<MapWrite>,
@@ -85,6 +87,7 @@ impl Effects {
             && self.closes.is_empty()
             && self.snapshot_writes.is_empty()
             && self.admin_answers.is_empty()
+            && self.admin_unanswered.is_empty()
             && self.map_write.is_none()
             && self.map_adopted.is_none()
             && self.users.is_none()

@@ -93,6 +93,7 @@ pub use messages::users::UsersWord;
 pub use messages::whereabouts::Whereabouts;
 pub use recovery::Recovered;
 pub use recovery::lost_quorum::{Forcing, Offline, Survivor};
+pub use state::catching_up::Replay;
 pub use state::snapshots::stream::{LoadedSnapshot, SnapshotLoader};
 pub use status::{CoreStatus, DifferenceStatus, GroupStatus, MemoryView, ReplicaView};
 pub use turn::Reactor;

@@ -68,7 +68,7 @@ mod transport;
 
 pub use access::{NativeClient, Screened, catalogue};
 pub use connection::{AHEAD_MAX, REPLIES_MAX};
-pub use context::{Message, Output};
+pub use context::{Loading, Message, Output};
 pub use gateway::Gateway;
 pub use node::{NodeFigures, NodeView, Settings, View};
 pub use stats::{CommandTotals, Totals};

@@ -12,6 +12,7 @@ mod patterns;
 mod pipelines;
 mod pubsub;
 mod server;
+mod service;
 mod sizes;
 
 use std::collections::{BTreeMap, BTreeSet};

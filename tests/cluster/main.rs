@@ -24,6 +24,7 @@ mod memory;
 mod merged;
 mod metrics;
 mod nodes;
+mod operators;
 mod parting;
 mod pubsub;
 mod quorum;

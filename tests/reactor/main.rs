@@ -7,6 +7,7 @@ mod atomic;
 mod backup;
 mod birth;
 mod bit_rot;
+mod catching_up;
 mod client;
 mod clocks;
 mod cluster;

@@ -76,6 +76,14 @@ groups:
         annotations:
           summary: "A node's clock is over 500 ms from the median"
           description: "Check its time synchronisation. The status page of {{ $labels.instance }} has the details."
+      - alert: SunstarRedisAddressMissing
+        expr: sunstar_health_problems{rule="redis_address_missing"} > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Another node has no Redis address, so others stand in for it with cluster clients"
+          description: "Restart it with `--resp-addr`. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarCoreUnresponsive
         expr: sunstar_health_problems{rule="core_unresponsive"} > 0
         for: 30s
@@ -204,6 +212,14 @@ groups:
         annotations:
           summary: "A replica knows no leader"
           description: "Make sure that most members run and reach each other. The status page of {{ $labels.instance }} has the details."
+      - alert: SunstarCatchingUp
+        expr: sunstar_health_problems{rule="catching_up"} > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "After its start, the node applies its log and what it has missed"
+          description: "Wait, and restart no other node meanwhile. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarVersionChanging
         expr: sunstar_health_problems{rule="version_changing"} > 0
         for: 5m

@@ -90,6 +90,7 @@ def check_made_up(tab, look, overview):
         "slots": [[4 * it, 4 * it + 3, it + 1] for it in range(4096)],
         "events": [overview["events"][0] | {"text": f"`{MARKUP}`"}],
         "problems": [problem],
+        "causes": [problem],
     }
     tab.route("**/overview", lambda route: route.fulfill(json=overview))
     for selector in ("#identity", "#nodes", "#events", "#problems"):

@@ -17,6 +17,9 @@
 //!
 //! A refusal is a JSON object with `reason`, `message` and `remedy`; its code says whether asking
 //! again may help (503), or not (400, 404, 409).
+//!
+//! A change follows a question to the same leader. If that leader is dead and not yet known to be, it is the question
+//! that gets lost: the change is then refused as not done, and can be sent again, instead of having an unknown outcome.
 
 use hyper::{Method, StatusCode};
 use serde::de::DeserializeOwned;
@@ -47,9 +50,15 @@ pub(super) async fn group(call: &Call<'_>) -> Answer {
         Ok(operation) => operation,
         Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
     };
-    let author = (operation != GroupOperation::Members {}).then(|| call.author.clone());
-    let answered = query(call.inbox, move |asker| Query::Group { group, operation, author, asker });
-    match answered.await {
+    let ask = |operation, author| {
+        query(call.inbox, move |asker| Query::Group { group, operation, author, asker })
+    };
+    let mut answer = ask(GroupOperation::Members {}, None).await;
+    let is_change = operation != GroupOperation::Members {};
+    if is_change && matches!(answer, Some(AdminOutcome::Group(Ok(_)))) {
+        answer = ask(operation, Some(call.author.clone())).await;
+    }
+    match answer {
         Some(AdminOutcome::Group(answer)) => respond(&answer),
         _ => text(StatusCode::GATEWAY_TIMEOUT, "the group's leader does not answer\n"),
     }
@@ -61,12 +70,17 @@ pub(super) async fn placement(call: &Call<'_>) -> Answer {
         Ok(operation) => operation,
         Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
     };
-    let answered = query(call.inbox, move |asker| Query::Master {
-        operation,
-        author: call.author.clone(),
-        asker,
-    });
-    match answered.await {
+    let ask = |operation| {
+        let author = call.author.clone();
+        query(call.inbox, move |asker| Query::Master { operation, author, asker })
+    };
+    let is_change = !operation.is_question();
+    let question = PlacementOperation::Query { epoch: None };
+    let mut answer = ask(if is_change { question } else { operation.clone() }).await;
+    if is_change && matches!(answer, Some(AdminOutcome::Placement(Ok(_)))) {
+        answer = ask(operation).await;
+    }
+    match answer {
         Some(AdminOutcome::Placement(answer)) => respond(&answer),
         _ => text(StatusCode::GATEWAY_TIMEOUT, "the shard master does not answer\n"),
     }

@@ -219,7 +219,7 @@ async fn advance_in(
     }
 }
 
-fn belongs(members: &GroupMembers, node: NodeId) -> bool {
+pub(super) fn belongs(members: &GroupMembers, node: NodeId) -> bool {
     [&members.voters, &members.outgoing, &members.learners].iter().any(|list| list.contains(&node))
 }
 

@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use flume::{Receiver, RecvTimeoutError, Sender};
 use rustix::process::{Resource, getrlimit};
-use sunstar_base::{Micros, WallTime};
+use sunstar_base::{Micros, NodeId, WallTime};
 use sunstar_metrics::{Host, Monitor, NodeReport, SAMPLE_INTERVAL, Sample, Volume};
 
 use super::query::{Inbox, Observation, Query, post};
+use super::readmission;
 use crate::config::NodeConfig;
 use crate::data_dir::Progress;
 use crate::system::{Clock, process};
@@ -33,6 +34,8 @@ struct Sampling {
     data_dir: PathBuf,
     clock: Clock,
     inbox: Inbox,
+    /// Takes the nodes that are refused.
+    readmission: Sender<Vec<NodeId>>,
 }
 
 impl Sampler {
@@ -49,12 +52,13 @@ impl Sampler {
             host: Host { started, segment_bytes: config.segment_bytes, ..Host::default() },
             data_dir: config.data_dir.clone(),
             clock,
+            readmission: readmission::start(inbox.clone())?,
             inbox,
         };
         let (running, stopped) = flume::bounded(0);
         thread::Builder::new().name("sampler".to_owned()).spawn(move || {
             let sleep = |span| stopped.recv_timeout(span) == Err(RecvTimeoutError::Timeout);
-            while !recovery.is_done() && sleep(RECOVERY_INTERVAL) {}
+            while !recovery.is_loaded() && sleep(RECOVERY_INTERVAL) {}
             loop {
                 sampling.sample(&stopped);
                 if !sleep(INTERVAL) {
@@ -80,6 +84,10 @@ impl Sampling {
     }
 
     fn publish(&mut self, report: Option<NodeReport>) {
+        if let Some(report) = report.as_ref().filter(|report| !report.refused.is_empty()) {
+            // If it is busy, the next sample names them again.
+            _ = self.readmission.try_send(report.refused.iter().map(|it| it.node).collect());
+        }
         let now = self.clock.now();
         let wall = self.clock.wall(now);
         let host = with_usage(Host { volume: volume_of(&self.data_dir), ..self.host });

@@ -4,6 +4,7 @@
 
 use std::cell::Cell;
 use std::convert::Infallible;
+use std::error::Error as _;
 use std::future::poll_fn;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -16,9 +17,10 @@ use std::time::Duration;
 
 use futures_lite::{AsyncRead, AsyncWrite};
 use glommio::{LocalExecutorBuilder, Placement};
-use hyper::StatusCode;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
+use hyper::{Request, StatusCode};
 use rustix::event::{PollFd, PollFlags, poll};
 use sunstar_base::Micros;
 
@@ -26,6 +28,7 @@ use super::admission::admit;
 use super::http::text;
 use super::pages::Names;
 use super::query::{Inbox, Query};
+use super::routes::Target;
 use super::timeout::within;
 use super::transport::Transport;
 use crate::security::{Port, Security, TLS_REQUIRED};
@@ -143,20 +146,39 @@ async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Visit) {
         _ => return,
     };
     let lacks_tls = transport.is_plain() && !security.accepts_plain(Port::Admin);
-    let service = service_fn(|request| async move {
-        Ok::<_, Infallible>(if lacks_tls {
-            text(
+    let service = service_fn(|request: Request<Incoming>| async move {
+        let is_probe = Target::new(request.method(), request.uri().path()).right(&[]).is_none();
+        Ok::<_, Infallible>(match (lacks_tls, is_probe) {
+            (false, _) => admit(request, *address, inbox, names).await,
+            // A kubelet has no client certificate. It learns the status and no reasons.
+            (true, true) => {
+                let status = admit(request, *address, inbox, names).await.status();
+                text(status, if status.is_success() { "ok\n" } else { "not ready\n" })
+            }
+            (true, false) => text(
                 StatusCode::BAD_REQUEST,
                 format!("{TLS_REQUIRED}: use https, or give `sunstar` --cacert\n"),
-            )
-        } else {
-            admit(request, *address, inbox, names).await
+            ),
         })
     });
     let served = http1::Builder::new().serve_connection(transport, service);
-    if let Some(Err(error)) = within(CONNECTION_TIME, served).await {
-        tracing::warn!(%address, reason = %error, "administration connection closed");
+    match within(CONNECTION_TIME, served).await {
+        Some(Err(error)) if is_hang_up(&error) => {
+            tracing::debug!(%address, reason = %error, "administration connection closed");
+        }
+        Some(Err(error)) => {
+            tracing::warn!(%address, reason = %error, "administration connection closed");
+        }
+        _ => {}
     }
+}
+
+/// Whether the client has left, as health checks do with a reset, or before their answer.
+fn is_hang_up(error: &hyper::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, NotConnected};
+    let cause = error.source().and_then(|source| source.downcast_ref::<io::Error>());
+    error.is_incomplete_message()
+        || cause.is_some_and(|it| matches!(it.kind(), BrokenPipe | ConnectionReset | NotConnected))
 }
 
 /// A non-blocking socket that notes what its thread has to wait for.

@@ -3,29 +3,45 @@
 //!
 //! Cores block while they recover, so a plain thread does it. Orchestrators take a port that accepts and
 //! says nothing for a hung process: `/livez` is answered with 200 from the start, everything else with
-//! 503 and how far it is. Once all cores have recovered, core 0 takes the port over.
+//! 503 and how far it is. Redis clients get `LOADING`. Once the cores are loaded they take the ports over, and
+//! the thread goes on telling how much of the log is applied.
 
 use std::io::{self, Read};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::thread;
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use sunstar_base::{Micros, NodeId, Time};
 use sunstar_tls::{HANDSHAKE_BYTE, NodeTls, Stream};
 
+use super::loading;
 use crate::data_dir::Progress;
+use crate::security::{Port, Security};
 use crate::system::{Clock, service_manager};
 
 /// How often the port is looked at.
 const INTERVAL: Duration = Duration::from_millis(50);
 /// How often the log is told.
 const LINE_INTERVAL: Micros = Micros::from_secs(1);
+/// And while nothing is applied, for want of a majority or of memory.
+const STILL_LINE_INTERVAL: Micros = Micros::from_secs(10);
+/// After a start that is shorter, Redis clients have only waited.
+const LOADING_AFTER: Micros = Micros::from_secs(1);
+/// Redis clients that are answered at once, at most. The others wait.
+const CLIENTS_MAX: usize = 128;
 /// How long somebody may take to say what he wants to know.
 const REQUEST_TIME: Duration = Duration::from_millis(200);
 /// Bytes of a request, at most.
 const REQUEST_MAX: usize = 4096;
+
+/// Copies of the listeners that are answered until the cores are loaded.
+pub(crate) struct Ports {
+    pub(crate) admin: Option<TcpListener>,
+    pub(crate) resp: Vec<TcpListener>,
+    pub(crate) security: Security,
+}
 
 /// Tells how far a start is until all cores have recovered, or this is dropped.
 pub(crate) struct Starting {
@@ -38,25 +54,26 @@ pub(crate) struct Starting {
 }
 
 impl Starting {
-    /// Begins to tell; at `admin` too, if it is given.
+    /// Begins to tell. `is_alone`: the node is the whole cluster.
     ///
     /// # Errors
     /// If the system refuses a thread.
     pub(crate) fn begin(
-        node: NodeId,
+        (node, is_alone): (NodeId, bool),
         cores: usize,
         clock: Clock,
-        admin: Option<(TcpListener, Option<NodeTls>)>,
+        ports: Ports,
     ) -> io::Result<Self> {
         let progress = Arc::new(Progress::new(cores));
         let (sender, ended) = channel();
         let began = clock.now();
-        let teller = Teller { node, progress: progress.clone(), began, clock, admin };
-        thread::Builder::new().name("starting".to_owned()).spawn(move || teller.tell(&ended))?;
+        let teller = Teller { node, is_alone, progress: progress.clone(), began, clock };
+        let tell = move || teller.tell(ports, &ended);
+        thread::Builder::new().name("starting".to_owned()).spawn(tell)?;
         Ok(Self { progress, began, clock, _ends: sender })
     }
 
-    /// A core has recovered. The last one says what all of it came to.
+    /// A core has applied its log. The last one says what all of it came to.
     pub(crate) fn core_recovered(&self, node: NodeId) {
         if self.progress.core_recovered() {
             let since = self.clock.now().since(self.began);
@@ -75,42 +92,109 @@ impl Starting {
 /// What the thread has.
 struct Teller {
     node: NodeId,
+    is_alone: bool,
     progress: Arc<Progress>,
     began: Time,
     clock: Clock,
-    admin: Option<(TcpListener, Option<NodeTls>)>,
 }
 
 impl Teller {
-    fn tell(self, ended: &Receiver<()>) {
-        let mut next_line = self.began + LINE_INTERVAL;
+    fn tell(self, ports: Ports, ended: &Receiver<()>) {
+        let goes_on = || ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout);
+        let (mut told_at, mut clients) = (self.began, Vec::new());
         service_manager::recovering(&self.standing());
-        while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout)
-            && !self.progress.is_done()
-        {
-            let now = self.clock.now();
-            if now >= next_line {
-                next_line = now + LINE_INTERVAL;
+        while goes_on() && !self.progress.is_loaded() {
+            if self.is_due(&mut told_at, LINE_INTERVAL) {
                 tracing::info!(node = %self.node, "{}", self.standing());
                 service_manager::recovering(&self.standing());
             }
-            self.answer_all();
+            self.answer_administrators(&ports);
+            self.answer_clients(&ports, &mut clients);
         }
-        if self.progress.is_done() {
-            service_manager::ready();
+        drop(ports);
+        if self.progress.is_loaded() {
+            self.tell_replay(told_at, goes_on);
         }
+    }
+
+    /// Only a node that needs no other lets systemd wait for its log to be applied, and only while that goes on.
+    fn tell_replay(&self, mut told_at: Time, goes_on: impl Fn() -> bool) {
+        let (mut told_left, mut is_awaited) = (u64::MAX, self.is_alone);
+        if !is_awaited {
+            service_manager::ready(&self.standing());
+        }
+        while !self.progress.is_recovered() {
+            let left = self.progress.entries_left();
+            let is_still = left == told_left;
+            if self.is_due(&mut told_at, if is_still { STILL_LINE_INTERVAL } else { LINE_INTERVAL })
+            {
+                let why = if is_still { "; waiting for a leader or for memory" } else { "" };
+                let line = format!("{}{why}", self.standing());
+                tracing::info!(node = %self.node, "{line}");
+                (told_left, is_awaited) = (left, is_awaited && !is_still);
+                if is_awaited {
+                    service_manager::recovering(&line);
+                } else {
+                    service_manager::ready(&line);
+                }
+            }
+            if !goes_on() {
+                return;
+            }
+        }
+        service_manager::ready("running");
+    }
+
+    fn is_due(&self, told_at: &mut Time, interval: Micros) -> bool {
+        let now = self.clock.now();
+        let is_due = now.since(*told_at) >= interval;
+        if is_due {
+            *told_at = now;
+        }
+        is_due
     }
 
     fn standing(&self) -> String {
         self.progress.at(self.clock.now().since(self.began)).to_string()
     }
 
-    fn answer_all(&self) {
-        while let Some((admin, tls)) = &self.admin
+    fn answer_administrators(&self, ports: &Ports) {
+        while let Some(admin) = &ports.admin
             && let Ok((stream, address)) = admin.accept()
         {
-            if let Err(error) = open(stream, tls.as_ref()).and_then(|stream| self.answer(stream)) {
+            // Plain connections are answered in any mode: they learn no more than a probe does.
+            let opened = open(stream, ports.security.tls.as_ref(), true);
+            if let Err(error) = opened.and_then(|stream| self.answer(stream)) {
                 tracing::debug!(%address, %error, "administration connection closed");
+            }
+        }
+    }
+
+    /// Gives each new Redis client a thread, until a core accepts them itself.
+    fn answer_clients(&self, ports: &Ports, clients: &mut Vec<JoinHandle<io::Result<()>>>) {
+        if self.clock.now().since(self.began) < LOADING_AFTER || self.progress.is_first_start() {
+            return;
+        }
+        clients.retain(|client| !client.is_finished());
+        for listener in &ports.resp {
+            while clients.len() < CLIENTS_MAX
+                && self.progress.nobody_serves()
+                && let Ok((stream, _)) = listener.accept()
+            {
+                let (security, progress) = (ports.security.clone(), self.progress.clone());
+                let answer = move || {
+                    let accepts_plain = security.accepts_plain(Port::Resp);
+                    loop {
+                        match open(stream.try_clone()?, security.tls.as_ref(), accepts_plain) {
+                            // A client may connect long before its first command.
+                            Err(error)
+                                if error.kind() == io::ErrorKind::WouldBlock
+                                    && progress.nobody_serves() => {}
+                            opened => return loading::answer(opened?, &progress),
+                        }
+                    }
+                };
+                clients.extend(thread::Builder::new().name("loading".to_owned()).spawn(answer));
             }
         }
     }
@@ -132,8 +216,12 @@ impl Teller {
     }
 }
 
-/// Plain connections are answered in any mode: they learn no more than a probe does.
-fn open(stream: TcpStream, tls: Option<&NodeTls>) -> io::Result<Box<dyn Stream>> {
+/// Waits for the first byte, which says whether the connection uses TLS.
+fn open(
+    stream: TcpStream,
+    tls: Option<&NodeTls>,
+    accepts_plain: bool,
+) -> io::Result<Box<dyn Stream>> {
     stream.set_nonblocking(false)?;
     stream.set_read_timeout(Some(REQUEST_TIME))?;
     stream.set_write_timeout(Some(REQUEST_TIME))?;
@@ -141,7 +229,8 @@ fn open(stream: TcpStream, tls: Option<&NodeTls>) -> io::Result<Box<dyn Stream>>
     stream.peek(&mut first)?;
     Ok(match tls {
         Some(tls) if first == [HANDSHAKE_BYTE] => tls.accept_client().over(stream),
-        _ => Box::new(stream),
+        _ if accepts_plain => Box::new(stream),
+        _ => return Err(io::ErrorKind::PermissionDenied.into()),
     })
 }
 
@@ -176,11 +265,13 @@ mod tests {
     fn a_node_that_recovers_is_alive_and_not_ready() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         listener.set_nonblocking(true).expect("possible");
-        let admin = Some((listener.try_clone().expect("descriptors are left"), None));
-        let starting = Starting::begin(NodeId(1), 2, Clock::start(), admin).expect("a thread");
+        let admin = Some(listener.try_clone().expect("descriptors are left"));
+        let ports = Ports { admin, resp: Vec::new(), security: Security::default() };
+        let starting =
+            Starting::begin((NodeId(1), false), 2, Clock::start(), ports).expect("a thread");
         starting.progress.expect(3_000_000);
         starting.progress.advance(1_000_000);
-        starting.core_recovered(NodeId(1));
+        starting.progress.core_loaded();
         let request =
             |path: &str| ask(&listener, &format!("GET {path} HTTP/1.1\r\nhost: n\r\n\r\n"));
         assert!(request("/livez").starts_with("HTTP/1.1 200 OK\r\n"));
@@ -190,5 +281,30 @@ mod tests {
         let head = ask(&listener, "HEAD /livez HTTP/1.1\r\nhost: n\r\n\r\n");
         assert!(head.starts_with("HTTP/1.1 200 OK\r\n") && head.ends_with("\r\n\r\n"), "{head}");
         assert!(ask(&listener, "\r\n\r\n").starts_with("HTTP/1.1 503 "));
+    }
+
+    #[test]
+    fn redis_clients_hear_of_the_loading_until_a_core_serves() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        listener.set_nonblocking(true).expect("possible");
+        let mut client = TcpStream::connect(listener.local_addr().expect("bound")).expect("taken");
+        let ports = Ports { admin: None, resp: vec![listener], security: Security::default() };
+        let starting =
+            Starting::begin((NodeId(1), true), 1, Clock::start(), ports).expect("a thread");
+        starting.progress.expect(1_000);
+        starting.progress.advance(500);
+        let error = "-LOADING Redis is loading the dataset in memory (10% done)\r\n";
+        let info = "$50\r\n# Persistence\r\nloading:1\r\nloading_loaded_perc:10\r\n\r\n";
+        for (request, expected) in [
+            ("PING\r\n*2\r\n$3\r\nGET\r\n$1\r\nk\r\n*1\r\n$4\r\nIN", error.repeat(2)),
+            ("FO\r\n", info.to_owned()),
+        ] {
+            client.write_all(request.as_bytes()).expect("taken");
+            let mut answer = vec![0; expected.len()];
+            client.read_exact(&mut answer).expect("answered");
+            assert_eq!(String::from_utf8_lossy(&answer), expected);
+        }
+        starting.progress.core_loaded();
+        assert_eq!(client.read(&mut [0]).expect("closed in order"), 0);
     }
 }

@@ -1,18 +1,25 @@
 //! How far a node's recovery is: counted by its cores (and before them by a change of layout), read by
 //! whoever wants to know.
+//!
+//! A core is *loaded* when it has read its snapshots and its log and runs its loop. It has *recovered* when it has also
+//! applied that log, which takes longer and needs each group's leader.
 
 use std::fmt;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
-use sunstar_base::Micros;
+use sunstar_base::{CoreId, Micros};
+use sunstar_reactor::Replay;
 
-/// How far a node's recovery is. Its counters only grow.
+/// How far a node's recovery is.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     /// Cores of the node.
     cores: usize,
-    /// Of them those that have recovered.
+    /// Of them those that are loaded, and those that have recovered.
+    loaded: AtomicUsize,
     recovered: AtomicUsize,
+    /// Each core's replay, as it said last.
+    replays: Vec<CoreReplay>,
     /// Those that make the first segment of their log: nothing was to be recovered.
     beginning: AtomicUsize,
     /// Bytes that there are to read (or to write, when logs are written anew), as far as is known.
@@ -21,9 +28,20 @@ pub(crate) struct Progress {
     done: AtomicU64,
 }
 
+#[derive(Debug, Default)]
+struct CoreReplay {
+    entries: AtomicU64,
+    left: AtomicU64,
+    holds_commands: AtomicBool,
+}
+
+/// Reading counts for so many percent of a recovery, and applying for the rest.
+const READING_PERCENT: u64 = 20;
+
 impl Progress {
     pub(crate) fn new(cores: usize) -> Self {
-        Self { cores, ..Self::default() }
+        let replays = (0..cores).map(|_| CoreReplay::default()).collect();
+        Self { cores, replays, ..Self::default() }
     }
 
     /// There are so many bytes more.
@@ -46,26 +64,78 @@ impl Progress {
         self.beginning.fetch_sub(1, Ordering::Relaxed);
     }
 
+    /// A core has read its disk, and has said what it has to apply.
+    pub(crate) fn core_loaded(&self) {
+        self.loaded.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// How far a core is in applying its log.
+    pub(crate) fn replayed(&self, core: CoreId, replay: Replay) {
+        let known = &self.replays[usize::from(core.0)];
+        known.entries.store(replay.entries, Ordering::SeqCst);
+        known.left.store(replay.left, Ordering::SeqCst);
+        known.holds_commands.store(replay.holds_commands, Ordering::SeqCst);
+    }
+
+    /// Entries that the loaded cores have not applied.
+    pub(crate) fn entries_left(&self) -> u64 {
+        self.replays.iter().map(|core| core.left.load(Ordering::SeqCst)).sum()
+    }
+
+    fn entries(&self) -> u64 {
+        self.replays.iter().map(|core| core.entries.load(Ordering::SeqCst)).sum()
+    }
+
+    /// Whether some of those are of a group that this node leads.
+    pub(crate) fn holds_commands(&self) -> bool {
+        self.replays.iter().any(|core| core.holds_commands.load(Ordering::SeqCst))
+    }
+
+    /// Whether the cores make the first segments of their logs, so that there is nothing to recover.
+    pub(crate) fn is_first_start(&self) -> bool {
+        self.beginning.load(Ordering::Relaxed) > 0
+    }
+
+    /// A rough figure for Redis clients.
+    pub(crate) fn percent(&self) -> u8 {
+        let share = |percent: u64, done: u64, all: u64| percent * done.min(all) / all.max(1);
+        let percent = if self.is_loaded() {
+            let rest = 100 - READING_PERCENT;
+            100 - share(rest, self.entries_left(), self.entries())
+        } else {
+            let [done, all] = [&self.done, &self.expected].map(|it| it.load(Ordering::Relaxed));
+            share(READING_PERCENT, done, all)
+        };
+        u8::try_from(percent).expect("at most 100")
+    }
+
     /// A core has recovered; true for the last one.
     pub(crate) fn core_recovered(&self) -> bool {
         self.recovered.fetch_add(1, Ordering::SeqCst) + 1 == self.cores
     }
 
     /// Whether all cores have recovered.
-    pub(crate) fn is_done(&self) -> bool {
+    pub(crate) fn is_recovered(&self) -> bool {
         self.recovered.load(Ordering::SeqCst) == self.cores
+    }
+
+    /// Whether all cores have read their disks.
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.loaded.load(Ordering::SeqCst) == self.cores
     }
 
     /// Whether no core has got as far as to serve.
     pub(crate) fn nobody_serves(&self) -> bool {
-        self.recovered.load(Ordering::SeqCst) == 0
+        self.loaded.load(Ordering::SeqCst) == 0
     }
 
     /// How far it is, `since` it began.
     pub(crate) fn at(&self, since: Micros) -> Standing {
         Standing {
             cores: self.cores,
-            recovered: self.recovered.load(Ordering::Relaxed),
+            loaded: self.loaded.load(Ordering::Relaxed),
+            entries: self.entries(),
+            entries_left: self.entries_left(),
             beginning: self.beginning.load(Ordering::Relaxed),
             expected: self.expected.load(Ordering::Relaxed),
             done: self.done.load(Ordering::Relaxed),
@@ -78,7 +148,9 @@ impl Progress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Standing {
     cores: usize,
-    recovered: usize,
+    loaded: usize,
+    entries: u64,
+    entries_left: u64,
     beginning: usize,
     expected: u64,
     done: u64,
@@ -103,7 +175,7 @@ impl Standing {
     }
 }
 
-/// `recovering: 1 of 4 cores, 512 of 2048 MB, 256 MB/s, 6 s left`.
+/// `recovering: 1 of 4 cores, 512 of 2048 MB, 256 MB/s, 6 s left`, then `recovering: applied 10 of 80 log entries`.
 impl fmt::Display for Standing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("recovering: ")?;
@@ -114,8 +186,12 @@ impl fmt::Display for Standing {
                 "the disk makes the first segment of the log of {beginning} of {cores} cores"
             );
         }
+        if self.loaded == self.cores && self.entries_left > 0 {
+            let (applied, entries) = (self.entries.saturating_sub(self.entries_left), self.entries);
+            return write!(f, "applied {applied} of {entries} log entries");
+        }
         let (done, expected) = (self.done / MB, self.expected / MB);
-        write!(f, "{} of {} cores", self.recovered, self.cores)?;
+        write!(f, "{} of {} cores", self.loaded, self.cores)?;
         write!(f, ", {done} of {expected} MB, {} MB/s", self.rate())?;
         match self.left_seconds() {
             Some(seconds) => write!(f, ", {seconds} s left"),
@@ -150,11 +226,22 @@ mod tests {
         assert_eq!(text(0), "recovering: 0 of 4 cores, 0 of 0 MB, 0 MB/s");
         progress.expect(2_048 * MB);
         progress.advance(512 * MB);
+        progress.core_loaded();
         assert!(!progress.core_recovered());
+        assert_eq!(progress.percent(), 5);
         assert_eq!(text(2), "recovering: 1 of 4 cores, 512 of 2048 MB, 256 MB/s, 6 s left");
         progress.advance(1_536 * MB);
-        assert!(!progress.core_recovered() && !progress.core_recovered() && !progress.is_done());
-        assert!(progress.core_recovered() && progress.is_done());
+        let mut replay = Replay::default();
+        (replay.entries, replay.left) = (80, 60);
+        progress.replayed(CoreId(3), replay);
+        (0..3).for_each(|_| progress.core_loaded());
+        assert_eq!(text(7), "recovering: applied 20 of 80 log entries");
+        assert!(progress.is_loaded() && progress.percent() == 40);
+        assert!(!progress.core_recovered() && !progress.core_recovered());
+        assert!(!progress.is_recovered());
+        replay.left = 0;
+        progress.replayed(CoreId(3), replay);
+        assert!(progress.core_recovered() && progress.is_recovered());
         assert_eq!(text(8), "recovering: 4 of 4 cores, 2048 of 2048 MB, 256 MB/s, 0 s left");
     }
 }

@@ -119,7 +119,8 @@ impl Start {
             ..reactor_config(&node.config, &node.superblock, &node.clock, core)
         };
         let writes_in_flight = config.log_writes_in_flight_max;
-        let recovered = found.restore(core, progress)?;
+        let mut recovered = found.restore(core, progress)?;
+        recovered.has_joined = node.superblock.groups == 0;
         let (batches, torn_bytes) = (recovered.log.batches, recovered.log.torn_bytes);
         let snapshots = recovered.snapshots.len();
         let mut reactor = Reactor::new(node.clock.now(), config, recovered).map_err(|source| {
@@ -130,6 +131,8 @@ impl Start {
         reactor.step(node.clock.now(), Input::HoldVersion { newest });
         reactor.step(node.clock.now(), Input::LimitMesh { nodes: FIRST_NODES_MAX });
         reactor.step(node.clock.now(), Input::UsersFound { table: &self.users });
+        let replay = reactor.replay();
+        let state = if replay.left == 0 { "recovered" } else { "loaded: the log is applied next" };
         tracing::info!(
             %core,
             segments = found.segments.len(),
@@ -142,9 +145,14 @@ impl Start {
             snapshots_ms = found.spent.snapshots.0 / 1_000,
             took_ms = node.clock.now().since(began).0 / 1_000,
             writes_in_flight,
-            "recovered"
+            entries = replay.entries,
+            "{state}"
         );
-        node.starting.core_recovered(node.config.node);
+        progress.replayed(core, replay);
+        if replay.left == 0 {
+            node.starting.core_recovered(node.config.node);
+        }
+        progress.core_loaded();
         Ok(reactor)
     }
 

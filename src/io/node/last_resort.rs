@@ -47,7 +47,7 @@ fn end_if_overdue(node: &Node, since: Time) {
     if waited < patience(node.config.election_timeout) {
         return;
     }
-    if !progress.is_done() {
+    if !progress.is_loaded() {
         tracing::info!("stopped while cores recovered");
         process::exit(0);
     }

@@ -25,7 +25,7 @@ use self::preflight::{bind, check_disk, check_settings, check_system};
 pub use self::signals::on_hangup;
 use sunstar_base::CoreId;
 
-use super::admin::Starting;
+use super::admin::{Ports, Starting};
 use super::config::NodeConfig;
 use super::data_dir::{
     DataDir, DataDirError, KeptMap, PeersFile, create_directory, kept_map, newer, read_users,
@@ -62,9 +62,13 @@ fn serve<F: FnOnce()>(
     let users = read_users(&config.data_dir, config.cluster)?;
     let mut listeners = bind(&config)?;
     let clock = Clock::start();
-    let admin = listeners.admin.as_ref().map(TcpListener::try_clone).transpose()?;
-    let admin = admin.map(|listener| (listener, config.security.tls.clone()));
-    let starting = Starting::begin(config.node, config.smp, clock, admin)?;
+    let ports = Ports {
+        admin: listeners.admin.as_ref().map(TcpListener::try_clone).transpose()?,
+        resp: listeners.resp.iter().map(TcpListener::try_clone).collect::<io::Result<_>>()?,
+        security: config.security.clone(),
+    };
+    let is_alone = config.shard_map.nodes.len() == 1;
+    let starting = Starting::begin((config.node, is_alone), config.smp, clock, ports)?;
     let data_dir = rehome(&config, data_dir, &starting.progress)?;
     let sleepers =
         (0..config.smp).map(|_| Sleeper::new()).collect::<io::Result<Arc<[Sleeper]>>>()?;

@@ -53,7 +53,7 @@ impl Served {
             panic!("it does not start: {:?}", thread.join());
         };
         // Before that its port says no more than how far it is.
-        while !node.starting.progress.is_done() {
+        while !node.starting.progress.is_loaded() {
             thread::yield_now();
         }
         Self { config, node, thread, directory: None }

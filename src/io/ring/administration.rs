@@ -103,6 +103,15 @@ impl Core {
         }
     }
 
+    /// Ends the wait for an answer that will not come.
+    pub(super) fn give_up_question(&mut self, ticket: u64) {
+        if self.id != CoreId(0) {
+            self.mesh.send(CoreId(0), Letter::AdminUnanswered(ticket));
+        } else if let Some(questions) = &mut self.questions {
+            questions.operations.pending.remove(&ticket);
+        }
+    }
+
     /// Takes a core's report, and answers once all are there.
     pub(super) fn take_report(&mut self, ticket: u64, report: CoreReport) {
         let cores = self.mesh.cores();
@@ -154,6 +163,7 @@ impl Core {
             stall_max_ms: cores.iter().map(|core| core.stall_max_ms).max().unwrap_or(0),
             peers: self.peer_reports().collect(),
             refused: self.peering.incarnations().refused(self.now).map(refused).collect(),
+            redirects_redis: config.resp.as_ref().is_some_and(|resp| !resp.forward),
             security: self.security_report(&cores),
             map,
             cores,
@@ -183,6 +193,7 @@ impl Core {
             clock: peer.clock,
             round_trip: peer.round_trip,
             losses: peer.losses,
+            serves_redis: peer.resp_address.is_some(),
         })
     }
 

@@ -27,7 +27,7 @@ impl Core {
     /// Accepts whoever waits at any port.
     pub(super) fn accept(&mut self) {
         // Until every core can be asked, `admin::Starting` answers there.
-        let not_yet = (!self.node.starting.progress.is_done()).then_some(Port::Admin);
+        let not_yet = (!self.node.starting.progress.is_loaded()).then_some(Port::Admin);
         let keep = |port, mut stream: &TcpStream| {
             let refusal = match port {
                 Port::Client if is_one_too_many(stream) => {

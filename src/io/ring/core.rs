@@ -19,6 +19,7 @@ use super::mesh::Mesh;
 use super::meters::Meters;
 use super::parting::Parting;
 use super::questions::Questions;
+use super::replaying::Replaying;
 use super::resp_listener::RespListener;
 use super::role::Role;
 use super::shared::Node;
@@ -49,6 +50,8 @@ pub(crate) struct Core {
     /// For Redis clients, if the node serves them.
     pub(super) resp: Option<Box<RespListener>>,
     pub(super) gather: Gather<(Token, Role)>,
+    /// Until all cores have applied their logs.
+    pub(super) replaying: Option<Replaying>,
     pub(super) parting: Parting,
     pub(super) auth: Authentication,
 
@@ -112,6 +115,7 @@ impl Core {
             wall_offset: node.clock.wall_offset(),
             ticks: Ticks::default(),
             meters: Meters::default(),
+            replaying: Some(Replaying::new(node.clock.now(), reactor.replay().left == 0)),
             reactor,
             stepped: true,
             resp: RespListener::new(&node, id.0, map.clone(), &auth).map(Box::new),

@@ -39,6 +39,8 @@ pub(super) enum Letter {
     Administer { ticket: u64, group: GroupId, operation: GroupOperation },
     /// The answer.
     AdminAnswer(Box<AdminAnswer>),
+    /// The question with this ticket gets none.
+    AdminUnanswered(u64),
 }
 
 impl Letter {

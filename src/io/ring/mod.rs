@@ -30,6 +30,7 @@ mod parting;
 mod peers;
 mod questions;
 mod receiving;
+mod replaying;
 mod resp;
 mod resp_listener;
 mod role;

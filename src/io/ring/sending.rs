@@ -147,7 +147,10 @@ impl Core {
         self.auth.handshakes.end(token);
         self.auth.clients.remove(&token);
         self.meters.closed(token, role, reason);
-        if reason.is_ordinary(role) {
+        // Health checks connect and hang up at any port.
+        let is_stranger = matches!(role, Role::Arriving(_)) || self.peering.awaits_greeting(token);
+        let is_check = is_stranger && matches!(reason, CloseReason::Io(it) if is_hang_up(it));
+        if is_check || reason.is_ordinary(role) {
             tracing::debug!(%core, %address, ?role, %reason, "connection closed");
         } else {
             tracing::warn!(%core, %address, ?role, %reason, "connection closed");

@@ -23,7 +23,9 @@ impl Core {
         self.now = began;
         self.auth.handshakes.steps = 0;
         self.part();
-        if began >= self.ticks.next() {
+        let is_tick = began >= self.ticks.next();
+        self.follow_replay(is_tick);
+        if is_tick {
             self.on_tick();
         }
         self.take_letters();
@@ -205,6 +207,9 @@ impl Core {
         for answer in effects.admin_answers.drain(..) {
             self.answer_administrator(answer);
         }
+        for ticket in effects.admin_unanswered.drain(..) {
+            self.give_up_question(ticket);
+        }
     }
 
     /// Sends to another core of this node, unless too much waits there already.
@@ -288,6 +293,7 @@ impl Core {
                 self.step(Input::Administer { ticket, group, operation });
             }
             Letter::AdminAnswer(answer) => self.answer_administrator(*answer),
+            Letter::AdminUnanswered(ticket) => self.give_up_question(ticket),
         }
     }
 

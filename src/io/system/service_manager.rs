@@ -17,10 +17,10 @@ pub(crate) fn recovering(progress: &str) {
     notify(&format!("STATUS={progress}\nEXTEND_TIMEOUT_USEC={}", EXTENSION.as_micros()));
 }
 
-/// Reports that the node has recovered. It does not wait for a quorum: `systemctl start` on the first host
+/// Reports that the node has done what it can alone. It does not wait for a quorum: `systemctl start` on the first host
 /// would block until the operator had started the others.
-pub(crate) fn ready() {
-    notify("READY=1\nSTATUS=running");
+pub(crate) fn ready(status: &str) {
+    notify(&format!("READY=1\nSTATUS={status}"));
 }
 
 pub(crate) fn stopping() {

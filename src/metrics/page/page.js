@@ -17,6 +17,8 @@ const CHARTS = [
 
 const byId = (id) => document.getElementById(id);
 let overview = null;
+// The causes whose details are open, which a refresh must not close.
+const unfolded = new Set();
 let isPaused = false;
 
 async function refresh() {
@@ -41,7 +43,7 @@ function show(answer) {
   const up = nodes.filter((it) => it.up).length;
   const led = groups.filter((it) => it.led).length;
   showVerdict(verdict, TITLES[verdict], `${up} of ${nodes.length} nodes up, ${led} of ${groups.length} groups report a leader.`);
-  fill("problems", [...grouped(overview.problems, (it) => it.rule).values()].map(problemItem));
+  fill("problems", overview.causes.map(causeItem));
   fill("charts", CHARTS.map(chart));
   fill("nodes", [...nodes].sort((a, b) => a.up - b.up).map(nodeRow));
   fill("events", events.map(eventRow));
@@ -63,18 +65,32 @@ function showVerdict(colour, title, summary) {
   fill("summary", [new Text(summary)]);
 }
 
-// All problems of one rule.
-function problemItem(problems) {
-  const { rule, severity, remedy } = problems[0];
-  const line = ({ message, for_s, nodes }) => {
-    const reporters = abridged(nodes.map((node) => `n${node}`), 4);
-    const age = for_s ? ` for ${duration(for_s)}` : "";
-    return html("p", {}, ...withCode(message), html("span", { class: "muted" }, ` · seen by ${reporters}${age}`));
-  };
-  const more = overview.abridged.includes(rule) ? html("p", {}, "and more") : "";
+// One line for a cause. Its problems are listed on request.
+function causeItem(cause) {
+  const { rule, severity, remedy } = cause;
+  const problems = overview.problems.filter((it) => it.cause === rule);
   const advice = html("p", { class: "muted" }, html("code", {}, rule), ": ", ...withCode(remedy));
   const label = html("b", { class: severity }, TITLES[severity]);
-  return html("li", { "data-rule": rule }, label, html("div", {}, ...problems.map(line), more, advice));
+  const list = problems.length > 1 ? problemList(rule, problems) : "";
+  return html("li", { "data-rule": rule }, label, html("div", {}, problemLine(cause), advice, list));
+}
+
+function problemList(cause, problems) {
+  const ofRule = ([rule, all]) => {
+    const more = overview.abridged.includes(rule) ? html("p", {}, "and more") : "";
+    return html("div", { "data-rule": rule }, ...all.map(problemLine), more);
+  };
+  const lists = [...grouped(problems, (it) => it.rule)].map(ofRule);
+  const details = html("details", {}, html("summary", { class: "muted" }, "Details"), ...lists);
+  details.open = unfolded.has(cause);
+  details.addEventListener("toggle", () => (details.open ? unfolded.add(cause) : unfolded.delete(cause)));
+  return details;
+}
+
+function problemLine({ message, for_s, nodes }) {
+  const reporters = abridged(nodes.map((node) => `n${node}`), 4);
+  const age = for_s ? ` for ${duration(for_s)}` : "";
+  return html("p", {}, ...withCode(message), html("span", { class: "muted" }, ` · seen by ${reporters}${age}`));
 }
 
 function chart({ title, format, top, lines }) {

@@ -1,6 +1,6 @@
 //! Rules about groups, their replicas and their slots.
 
-use sunstar_base::NodeId;
+use sunstar_base::{Incarnation, NodeId};
 use sunstar_placement::{FIRST_EPOCH, GroupInfo, REPLICAS};
 use sunstar_reactor::{GroupMembers, GroupStatus, MemberProgress};
 
@@ -8,10 +8,14 @@ use super::Severity::{Critical, Notice, Warning};
 use super::{Check, Facts, Found, LedGroup, Rule, about, named};
 use crate::report::NodeReport;
 
+/// For so many seconds after its start, a node takes those that it has not met yet to be starting too.
+const STARTING_S: u64 = 300;
+
 pub(super) const RULES: &[Rule] = &[
     MAJORITY_DOWN,
     AWAITING_MEMBERS,
     NO_LEADER,
+    CATCHING_UP,
     Rule {
         name: "version_changing",
         severity: Notice,
@@ -191,7 +195,18 @@ pub const NO_LEADER: Rule = Rule {
     alert_after: Some("30s"),
     condition: "A replica knows no leader",
     remedy: "Make sure that most members run and reach each other.",
-    check: Check::Readiness(|report| leaderless(report, false)),
+    check: Check::Readiness(without_leaders),
+};
+
+/// `ctl health` also checks this by itself.
+pub const CATCHING_UP: Rule = Rule {
+    name: "catching_up",
+    severity: Warning,
+    grace_s: 2,
+    alert_after: Some("15m"),
+    condition: "After its start, the node applies its log and what it has missed",
+    remedy: "Wait, and restart no other node meanwhile.",
+    check: Check::Readiness(catching_up),
 };
 
 /// `ctl health` also checks this by itself.
@@ -206,20 +221,54 @@ pub const SLOTS_MOVING: Rule = Rule {
 };
 
 /// Every node checks every group, because a group whose members are all down has nobody to speak for it.
-fn lost_majorities(facts: &Facts<'_>) -> Found {
-    let is_down = |node: &NodeId| facts.report.peer(*node).is_some_and(|peer| !peer.up);
+///
+/// A cluster that is starting has lost nothing, and must not be advised to force a quorum. The rules that make this
+/// node unready say what it waits for.
+fn lost_majorities(Facts { report, .. }: &Facts<'_>) -> Found {
+    if report.replicas().any(awaits_members) {
+        return Vec::new();
+    }
+    let is_starting =
+        report.uptime_s < STARTING_S && report.replicas().any(|it| it.leader.is_none());
+    let is_down = |node: &NodeId| report.peer(*node).is_some_and(|peer| !peer.up);
+    let is_expected = |node: &NodeId| {
+        is_starting && report.peer(*node).is_some_and(|peer| peer.incarnation == Incarnation(0))
+    };
     let check = |GroupInfo { id, members, .. }: &GroupInfo| {
         let down: Vec<_> = members.iter().copied().filter(is_down).collect();
-        let message = || format!("{id} has no majority without {}", named(&down));
-        about(id, (2 * down.len() >= members.len()).then(message))
+        let is_lost = 2 * down.len() >= members.len() && !down.iter().all(is_expected);
+        about(id, is_lost.then(|| format!("{id} has no majority without {}", named(&down))))
     };
-    facts.report.map.all_groups().filter(|it| it.id.lane() == 0).filter_map(check).collect()
+    report.map.all_groups().filter(|it| it.id.lane() == 0).filter_map(check).collect()
+}
+
+fn awaits_members(replica: &GroupStatus) -> bool {
+    replica.leader.is_none() && replica.doubt == Some("everything") && !replica.awaits.is_empty()
 }
 
 fn leaderless(report: &NodeReport, is_empty: bool) -> Found {
-    let waits = |it: &GroupStatus| it.doubt == Some("everything") && !it.awaits.is_empty();
-    let replicas = report.replicas().filter(|it| waits(it) == is_empty);
+    let replicas = report.replicas().filter(|it| awaits_members(it) == is_empty);
     replicas.filter_map(|it| about(it.group, it.trouble())).collect()
+}
+
+/// A node without replicas has no leader to miss, so it is asked whether it reaches anybody.
+fn without_leaders(report: &NodeReport) -> Found {
+    let is_cut_off = !report.peers.is_empty() && report.peers.iter().all(|peer| !peer.up);
+    if is_cut_off && report.replicas().next().is_none() {
+        return vec![(report.node.to_string(), format!("{} reaches no other node", report.node))];
+    }
+    leaderless(report, false)
+}
+
+/// A replica that knows no leader cannot catch up, which other rules say.
+fn catching_up(report: &NodeReport) -> Found {
+    let behind = report.replicas().filter(|it| it.catching_up > 0 && it.trouble().is_none());
+    let (groups, entries): (Vec<_>, Vec<_>) = behind.map(|it| (it.group, it.catching_up)).unzip();
+    let (node, entries) = (report.node, entries.iter().sum::<u64>());
+    let message = || {
+        format!("{node} is recovering: {entries} log entries left to apply in {}", named(&groups))
+    };
+    Vec::from_iter(about(node, (entries > 0).then(message)))
 }
 
 /// Only in a new cluster: an upgrade must not take all nodes out of service at once.

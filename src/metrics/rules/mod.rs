@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use sunstar_base::{GroupId, NodeId, WallTime};
 use sunstar_reactor::{GroupMembers, GroupStatus};
 
-pub use self::groups::{AWAITING_MEMBERS, MAJORITY_DOWN, NO_LEADER, SLOTS_MOVING};
+pub use self::groups::{AWAITING_MEMBERS, CATCHING_UP, MAJORITY_DOWN, NO_LEADER, SLOTS_MOVING};
 pub(crate) use self::nodes::{CORE_UNRESPONSIVE, not_reporting, unresponsive};
 pub use self::nodes::{NODE_DOWN, NODE_REFUSED};
 use crate::digest::Problem;
@@ -157,6 +157,17 @@ pub fn check_replica(node: NodeId, replica: &Replica<'_>) -> Vec<Finding> {
     all().flat_map(apply).collect()
 }
 
+/// Whether [`check_group`] applies the rule with this name.
+pub fn is_about_members(name: &str) -> bool {
+    all().any(|rule| rule.name == name && matches!(rule.check, Check::Members(_)))
+}
+
+/// Whether the rule with this name follows from a node's `/readyz` and the replicas in its `/status`.
+pub fn shows_in_status(name: &str) -> bool {
+    let shows = |rule: &Rule| matches!(rule.check, Check::Readiness(_) | Check::Replica(_));
+    all().any(|rule| rule.name == name && shows(rule))
+}
+
 pub(crate) fn decides_readiness(name: &str) -> bool {
     all().any(|rule| rule.name == name && matches!(rule.check, Check::Readiness(_)))
 }
@@ -174,8 +185,8 @@ impl NodeReport {
 
 impl Rule {
     /// A finding that the caller has made by itself.
-    pub fn finding(&self, message: String) -> Finding {
-        Finding { rule: self.name, subject: String::new(), message }
+    pub fn finding(&self, subject: impl Display, message: String) -> Finding {
+        Finding { rule: self.name, subject: subject.to_string(), message }
     }
 
     pub(crate) fn problem(&self, reporter: NodeId, subject: &str, message: &str) -> Problem {
@@ -187,6 +198,7 @@ impl Rule {
             remedy: self.remedy.to_owned(),
             for_s: 0,
             nodes: vec![reporter],
+            cause: String::new(),
         }
     }
 
@@ -224,6 +236,21 @@ impl Rule {
             .into_iter()
             .map(|(subject, message)| Finding { rule: self.name, subject, message })
             .collect()
+    }
+}
+
+impl Finding {
+    /// The same as a problem that no node has reported.
+    pub fn to_problem(&self) -> Problem {
+        let rule = all().find(|rule| rule.name == self.rule);
+        Problem {
+            rule: self.rule.to_owned(),
+            severity: rule.map_or(Severity::Notice, |rule| rule.severity),
+            subject: self.subject.clone(),
+            message: self.message.clone(),
+            remedy: rule.map_or("", |rule| rule.remedy).to_owned(),
+            ..Problem::default()
+        }
     }
 }
 

@@ -57,6 +57,20 @@ pub(super) const RULES: &[Rule] = &[
         remedy: "Check its time synchronisation.",
         check: Check::Cluster(skewed_clocks),
     },
+    Rule {
+        name: "redis_address_missing",
+        severity: Warning,
+        grace_s: 0,
+        alert_after: Some("15m"),
+        condition: "Another node has no Redis address, so others stand in for it with cluster clients",
+        remedy: "Restart it with `--resp-addr`.",
+        check: Check::Peer(|facts, peer| {
+            let lacks = facts.report.redirects_redis && peer.up && !peer.serves_redis;
+            lacks.then(|| {
+                format!("{} serves no Redis clients: other nodes forward to it", peer.node)
+            })
+        }),
+    },
     CORE_UNRESPONSIVE,
     Rule {
         name: "node_draining",

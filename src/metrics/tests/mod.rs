@@ -70,6 +70,7 @@ fn healthy() -> NodeReport {
         refused: Vec::new(),
         version_at_hand: ClusterVersion::NEWEST,
         map: map(3, 1),
+        redirects_redis: false,
         security: SecurityReport::default(),
         cores: vec![core],
     }

@@ -19,7 +19,20 @@ fn rules_apply_from_their_thresholds_on() {
     type Change = fn(&mut Sample, u64, u64);
     let expires: Change =
         |it, _, seconds| it.report.security.certificate_expires_at = Some(START_S + seconds);
-    let cases: [(&str, u64, u64, Change); 15] = [
+    let cases: [(&str, u64, u64, Change); 19] = [
+        ("catching_up", 0, 1, |it, _, entries| replica(it).catching_up = entries),
+        ("redis_address_missing", 0, 1, |it, _, flag| it.report.redirects_redis = flag == 1),
+        ("majority_down", 299, 300, |it, _, uptime_s| {
+            it.report.peers.iter_mut().for_each(|peer| peer.up = false);
+            (it.report.uptime_s, replica(it).leader) = (uptime_s, None);
+        }),
+        ("majority_down", 0, 1, |it, _, met| {
+            it.report
+                .peers
+                .iter_mut()
+                .for_each(|peer| (peer.up, peer.incarnation.0) = (false, met));
+            replica(it).leader = None;
+        }),
         ("memory_full", 0, 1, |it, _, flag| it.report.cores[0].status.memory_full = flag == 1),
         ("replica_stalled", 0, 1, |it, _, flag| replica(it).stalled = flag == 1),
         ("memory_high", 899, 900, |it, _, bytes| it.report.cores[0].status.state_bytes = bytes),

@@ -57,6 +57,8 @@ pub(crate) struct Administration {
     numbered: u64,
     /// To be handed out at the end of the turn.
     answers: Vec<AdminAnswer>,
+    /// The same for tickets that are given up.
+    unanswered: Vec<u64>,
 }
 
 impl Administration {
@@ -69,5 +71,6 @@ impl Administration {
     /// Hands the turn's answers out.
     pub(crate) fn take(&mut self, effects: &mut Effects) {
         effects.admin_answers.append(&mut self.answers);
+        effects.admin_unanswered.append(&mut self.unanswered);
     }
 }

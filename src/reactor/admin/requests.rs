@@ -27,14 +27,13 @@ impl Administration {
         }
     }
 
-    /// Refuses the reads that a lost node was to answer. Its changes may have begun, so they run out of time.
+    /// Refuses the reads that a lost node was to answer. Its changes may have begun, so they are given up.
     pub(crate) fn contact_lost(&mut self, core: &mut Core, node: NodeId) {
-        let waiting = &mut self.waiting;
-        let lost: Vec<_> =
-            waiting.extract_if(.., |_, (to, it)| *to == node && it.only_reads).collect();
-        for (_, (_, Question { ticket, group, asked, .. })) in lost {
+        let lost: Vec<_> = self.waiting.extract_if(.., |_, (to, _)| *to == node).collect();
+        for (_, (_, Question { ticket, group, asked, only_reads })) in lost {
             let refusal = out_of_reach(node, group);
             match asked {
+                _ if !only_reads => self.unanswered.push(ticket),
                 Asked::Group => self.answer_group(core, Asker::Here(ticket), group, Err(refusal)),
                 Asked::Placement => self.placement_answered(core, ticket, Err(refusal)),
             }

@@ -15,9 +15,7 @@ use crate::convert::map::{decode_command, encode_command_by, encode_map};
 use crate::core::Core;
 use crate::host::Host;
 use crate::messages::admin::{GroupReason, GroupRefusal, refusal};
-use crate::messages::master::{
-    GroupProgress, MasterRequest, PlacementOperation, PlacementView, refused_by_master,
-};
+use crate::messages::master::{GroupProgress, MasterRequest, PlacementView, refused_by_master};
 use crate::movement::Movement;
 use crate::movement::ways::{By, Origin};
 use crate::state::clients::proposed::Awaited;
@@ -37,10 +35,8 @@ impl Placement {
     ) {
         let leader = host.position(META).filter(|&i| host.replicas[i].governs());
         let is_older = host.core.cluster_version() < ClusterVersion::THIRD;
-        let only_reads = matches!(
-            request,
-            MasterRequest::Govern { operation: PlacementOperation::Query { .. }, .. }
-        );
+        let only_reads =
+            matches!(&request, MasterRequest::Govern { operation, .. } if operation.is_question());
         let question =
             |ticket| Question { ticket, group: META, asked: Asked::Placement, only_reads };
         let begun = match (leader, asker, request) {

@@ -23,6 +23,7 @@ use crate::convert;
 use crate::convert::map::first_configuration;
 use crate::core::Core;
 use crate::replica::Replica;
+use crate::state::catching_up::CatchingUp;
 use crate::state::snapshots::stream::{Loaded, LoadedSnapshot};
 use crate::state::storage::persistence::Persistence;
 
@@ -47,7 +48,7 @@ pub(crate) fn recover(
     config: ReactorConfig,
     recovered: Recovered,
 ) -> Result<(Core, Vec<Replica>), RecoverError> {
-    let Recovered { log, snapshots, snapshots_lost } = recovered;
+    let Recovered { log, snapshots, snapshots_lost, has_joined } = recovered;
     let wal::Recovered { groups: mut logs, state, lost_any, .. } = log;
     let log = wal::Log::resume(config.log_config(), state);
     let mut newest = newest_snapshots(snapshots);
@@ -63,6 +64,11 @@ pub(crate) fn recover(
     for info in groups_of(&config, &newest, &logs, lost_any) {
         let snapshot = newest.remove(&info.id);
         let mut log = logs.remove(&info.id).unwrap_or_else(|| {
+            if has_joined && snapshot.is_none() && !lost_any && has_other_founder(&config, info) {
+                retired.push(info.id);
+                let doubt = wal::DoubtRecord::of_retired(None);
+                return RecoveredGroup { retired: true, doubt, ..RecoveredGroup::default() };
+            }
             let here = snapshot.is_some() || info.founders.contains(&config.node);
             let unrecorded = lost_any.then(|| RecoveredGroup::unrecorded(here));
             retired.extend(unrecorded.iter().filter(|_| !here).map(|_| info.id));
@@ -85,7 +91,8 @@ pub(crate) fn recover(
         }
         let reset = snapshot.as_ref().and_then(|loaded| missed_reset(&loaded.meta, &log));
         let doubt = losses.doubt();
-        let replica = replica(now, &config, info, (snapshot, reset.is_some()), (log, doubt))?;
+        let mut replica = replica(now, &config, info, (snapshot, reset.is_some()), (log, doubt))?;
+        replica.catching_up = CatchingUp::at_start(&replica.raft);
         found.extend(losses.record(replica.raft.last_index()).map(|record| (info.id, record)));
         replicas.push(replica);
         resets.extend(reset.map(|mark| (info.id, mark)));
@@ -160,6 +167,16 @@ fn is_blank(
     log: &RecoveredGroup,
 ) -> bool {
     is_founded_with_others(config, info) && snapshot.is_none() && *log == RecoveredGroup::default()
+}
+
+/// Whether the founder with this node's ID was another disk, as seen by one that joined later.
+///
+/// Such a disk must not begin the group: as its only founder, or with other new disks under the other founders' IDs,
+/// it would form a second group of that name. It starts like one that has left, and a leader may take it in.
+fn has_other_founder(config: &ReactorConfig, info: &GroupInfo) -> bool {
+    // Until its members change, the group may still be waiting for its first start.
+    let has_changed = info.members_epoch > info.born || info.members != info.founders;
+    has_changed && info.incarnation_of(config.node) != Some(config.incarnation)
 }
 
 /// Whether others can tell what the replica here has said.
@@ -340,6 +357,8 @@ pub struct Recovered {
     pub snapshots: Vec<LoadedSnapshot>,
     /// Groups whose newest snapshot is damaged: see [`Self::lose_snapshot`].
     pub snapshots_lost: Vec<GroupId>,
+    /// The disk was formatted to join a running cluster, and not for a cluster's first start.
+    pub has_joined: bool,
 }
 
 impl Recovered {

@@ -20,6 +20,7 @@ use sunstar_wire::peer::PeerBody;
 use crate::core::Core;
 use crate::pubsub::events::Publisher;
 use crate::state::agreement::Agreement;
+use crate::state::catching_up::CatchingUp;
 use crate::state::clients::Requests;
 use crate::state::clients::queue::Queue;
 use crate::state::leadership::Leadership;
@@ -61,6 +62,7 @@ pub(crate) struct Replica {
     pub requests: Requests,
     pub room: Room,
     pub durable: Durable,
+    pub catching_up: CatchingUp,
     pub reception: Reception,
     pub leadership: Leadership,
     pub membership: Membership,
@@ -101,6 +103,7 @@ impl Replica {
             time: GroupTime::default(),
             leadership: Leadership::default(),
             durable,
+            catching_up: CatchingUp::default(),
             agreement: Agreement::default(),
             membership: Membership::default(),
             shard_master,
@@ -119,6 +122,7 @@ impl Replica {
     pub(crate) fn step(&mut self, now: Time, input: raft::Input) {
         self.raft.step(now, input, &mut self.output);
         self.leadership.observe(now, self.is_leader(), &self.raft);
+        self.catching_up.follow(&self.raft);
     }
 
     /// The group is new, and this replica has said nothing in it.

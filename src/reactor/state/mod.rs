@@ -4,6 +4,7 @@
 //! `mod.rs` explains the topic.
 
 pub(crate) mod agreement;
+pub(crate) mod catching_up;
 pub(crate) mod clients;
 pub(crate) mod directory;
 pub(crate) mod leadership;

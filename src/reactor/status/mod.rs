@@ -105,6 +105,8 @@ pub struct GroupStatus {
     pub snapshot_index: Index,
     /// Entries in the log that are not applied; of a group with several lanes, in any of their logs.
     pub unapplied: u64,
+    /// After a start: entries to apply until it has its own log and what its leader had committed then.
+    pub catching_up: u64,
     /// Of a group with several lanes: how long committed entries waited for other lanes of late, µs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub merge_wait_us: Option<u64>,

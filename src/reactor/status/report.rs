@@ -25,6 +25,7 @@ impl Replica {
             last_index: self.raft.last_index(),
             snapshot_index: self.durable.snapshot_index(),
             unapplied: self.unapplied(),
+            catching_up: self.catching_up.behind(&self.raft),
             merge_wait_us: self.lanes.wait_us(),
             lanes: self.lanes.statuses(),
             slots: self.machine.slots(),

@@ -101,13 +101,16 @@ impl Reactor {
                     self.host.replicas[i].step(now, raft::Input::Message(message));
                     return self.host.touch_if_wanted(i);
                 }
+                if let raft::MessageBody::Append { commit_index, .. } = message.body {
+                    self.host.replicas[i].catching_up.told(commit_index);
+                }
                 self.host.step_raft(now, i, raft::Input::Message(message));
                 if leads {
                     claimed(&mut self.host, now, i, from.node);
                 }
             }
             (Some(Incoming::SnapshotChunk(chunk)), Some(i)) => {
-                self.host.touch(i);
+                self.host.touch(i).catching_up.told(chunk.index);
                 self.host.replicas[i].snapshot_chunk(
                     &mut self.host.core,
                     from.node,

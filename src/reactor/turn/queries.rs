@@ -10,6 +10,7 @@ use crate::master::versions::version_at_hand;
 use crate::members::operations::describe_members;
 use crate::messages::admin::GroupMembers;
 use crate::replica::Replica;
+use crate::state::catching_up::Replay;
 use crate::state::movement::state::runs_of;
 use crate::status::{CoreStatus, GroupStatus, MemoryView, ReplicaView};
 use crate::time::stamps::{restart_log_time, wall_clock_lag};
@@ -60,6 +61,15 @@ impl Reactor {
             makes_snapshot: self.host.core.snapshots.is_making(),
             divergences: self.host.core.divergences.count(),
         }
+    }
+
+    /// How far it is in applying the entries that it found in its log.
+    pub fn replay(&self) -> Replay {
+        let mut replay = Replay::default();
+        for replica in self.host.replicas.iter().filter(|replica| replica.is_here()) {
+            replica.catching_up.add_to(&mut replay, &replica.raft, replica.is_leader());
+        }
+        replay
     }
 
     /// What it holds in memory; cheap.

@@ -43,6 +43,10 @@ impl Access {
         self.guard.borrow()
     }
 
+    pub(crate) const fn freshness(&self) -> Freshness {
+        self.freshness
+    }
+
     /// Goes by this guard from now on.
     pub(crate) fn follow(&mut self, guard: &Rc<RefCell<Guard>>) {
         (self.guard, self.freshness) = (guard.clone(), guard.borrow().freshness());

@@ -181,7 +181,10 @@ fn human(bytes: u64) -> String {
 
 /// What is acknowledged is in the log of most replicas, durably.
 fn persistence(cx: &Context, report: &Report, text: &mut String) {
-    line(text, format_args!("loading:0"));
+    line(text, format_args!("loading:{}", u8::from(cx.service.loading.is_some())));
+    if let Some(loading) = cx.service.loading {
+        line(text, format_args!("loading_loaded_perc:{}", loading.percent));
+    }
     line(text, format_args!("async_loading:0"));
     line(text, format_args!("rdb_changes_since_last_save:0"));
     line(text, format_args!("rdb_bgsave_in_progress:0"));
@@ -258,7 +261,9 @@ fn stats(_: &Context, report: &Report, text: &mut String) {
 
 /// Groups replicate, not nodes: see the section on Raft.
 fn replication(cx: &Context, _: &Report, text: &mut String) {
-    line(text, format_args!("role:master"));
+    // Not `slave`: libraries that have seen that refuse writes until they look again.
+    let role = if cx.outage().is_some() { "unavailable" } else { "master" };
+    line(text, format_args!("role:{role}"));
     line(text, format_args!("connected_slaves:0"));
     line(text, format_args!("master_failover_state:no-failover"));
     line(text, format_args!("master_replid:{}", cx.settings.run));

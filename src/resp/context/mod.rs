@@ -5,16 +5,19 @@
 mod calls;
 mod flow;
 mod limits;
+mod loading;
 mod long_calls;
 mod messages;
 mod output;
 mod pause;
 mod progress;
+mod service;
 mod state;
 mod submit;
 
 pub(crate) use flow::NO_ROOM_FOR_CLIENT;
 pub(crate) use limits::UNTAKEN;
+pub use loading::Loading;
 pub use messages::Message;
 pub(crate) use messages::{Content, Part, Pause, Question, sum_of};
 pub use output::Output;

@@ -6,6 +6,7 @@ use sunstar_base::{ClusterVersion, ConnectionId, Slot, Time, WallTime};
 use sunstar_commands::{Command, Id};
 
 use super::calls::Submitter;
+use super::loading::Service;
 use super::messages::{Content, Message, Pause};
 use super::output::{Outbox, Output};
 use crate::connection::{Connection, Connections, PART_BYTES};
@@ -30,6 +31,7 @@ pub(crate) struct Context {
     pub(crate) postponed: Postponed,
     pub(crate) flow: Flow,
     pub(crate) budget: Budget,
+    pub(crate) service: Service,
     /// When clients were last checked for being silent or slow.
     pub(super) checked_at: Time,
     /// The node stops, and nobody can be named who is to be asked instead: nothing more is begun.
@@ -86,6 +88,7 @@ impl Context {
             postponed: Postponed::default(),
             flow: Flow::default(),
             budget,
+            service: Service::default(),
             checked_at: Time(0),
             is_parting: false,
             is_stopping: false,

@@ -8,7 +8,7 @@ use sunstar_wire::pubsub::{ToBroker, ToGateway};
 
 use crate::blocking::{release_record, unblock_clients};
 use crate::connection::{Client, Connection, Ending};
-use crate::context::Output;
+use crate::context::{Loading, Output};
 use crate::gateway::Gateway;
 use crate::node::{Assignment, NodeFigures, Parameter, Stamp, View};
 use crate::stats::Totals;
@@ -51,6 +51,13 @@ impl Gateway {
     pub fn begin_turn(&mut self, now: Time) {
         self.cx.advance(now);
         self.cx.begin_turn();
+    }
+
+    /// How far the node is in applying its log after a start; nothing once it serves.
+    pub fn set_loading(&mut self, loading: Option<Loading>, now: Time) {
+        self.cx.advance(now);
+        self.cx.service.loading = loading;
+        self.cx.review_service(self.access.freshness());
     }
 
     /// The cluster as it was last seen.
@@ -128,6 +135,7 @@ impl Gateway {
     /// Time passed.
     pub fn tick(&mut self, now: Time) {
         self.cx.advance(now);
+        self.cx.review_service(self.access.freshness());
         self.cx.stats.statistics.tick(self.cx.now);
         self.cx.calls.core.handle_timeout(self.cx.now);
         self.cx.maybe_resume();

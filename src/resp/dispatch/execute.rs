@@ -67,6 +67,12 @@ impl Gateway {
         {
             return self.answered(state, Some(called), args, verdict);
         }
+        if matches!(called.id, Id::PING | Id::ROLE | Id::INFO) || self.cx.service.holds_commands() {
+            self.cx.review_service(self.access.freshness());
+            if let Err(verdict) = self.cx.check_service(state, called) {
+                return self.answered(state, Some(called), args, verdict);
+            }
+        }
         if self
             .cx
             .postponed

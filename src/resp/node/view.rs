@@ -109,9 +109,26 @@ impl View {
     }
 
     /// Who answers for `group`: its leader, else who leads by preference.
+    ///
+    /// A node without a Redis address has a stand-in, which forwards: the first member with one, else the first node.
     pub(crate) fn primary(&self, group: GroupId) -> Option<NodeId> {
-        let preferred = || self.map.group(group).map(|group| group.preferred_leader);
-        self.leader(group).or_else(preferred)
+        let info = self.map.group(group);
+        let primary = self.leader(group).or(info.map(|info| info.preferred_leader))?;
+        let is_up_with = |node: &NodeId, address: bool| {
+            self.nodes.get(node).is_some_and(|it| it.is_up && it.resp_address.is_some() == address)
+        };
+        if !is_up_with(&primary, false) {
+            return Some(primary);
+        }
+        let mut others = info.into_iter().flat_map(|info| &info.members).chain(self.nodes.keys());
+        Some(others.find(|node| is_up_with(node, true)).copied().unwrap_or(primary))
+    }
+
+    /// Whether this node reaches no majority of the nodes, and lacks a leader for some slots.
+    pub(crate) fn is_in_minority(&self) -> bool {
+        let down = self.nodes.values().filter(|node| !node.is_up).count();
+        let is_unled = |(_, _, group)| self.leader(group).is_none();
+        2 * down >= self.map.nodes.len() && self.map.ranges().into_iter().any(is_unled)
     }
 
     /// Host and port of a node, for clients of Redis that came by the address of this number; the first one

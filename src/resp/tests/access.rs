@@ -22,7 +22,7 @@ impl Door {
         Ok(deleted)
     }
 
-    fn trust(&mut self, table: &UserTable, freshness: Freshness) {
+    pub(super) fn trust(&mut self, table: &UserTable, freshness: Freshness) {
         let guard = self.gateway.access.guard.clone();
         guard.borrow_mut().update(table, freshness);
         self.gateway.follow_guard(&guard);

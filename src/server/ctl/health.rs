@@ -2,28 +2,33 @@
 //!
 //! Scripts wait for this command, so it applies the rules about groups and replicas to fresh answers, without their
 //! grace periods. That also works with older servers. All other problems come from the nodes' own evaluation.
+//! People get one line for each cause; the JSON also lists every finding.
 
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::ArgMatches;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use sunstar_metrics::Problem;
+use sunstar_metrics::causes::{self, SYMPTOM};
 use sunstar_metrics::rules::{self, Finding, LedGroup, Replica, Severity};
 
 use super::views::{Movement, all_groups};
 use super::watching::{Shown, interval, show};
-use crate::base::NodeId;
+use crate::base::{GroupId, NodeId};
 use crate::io::{GroupMembers, GroupPlacement, GroupRefusal, PlacementView};
 use crate::server::cli::is_json;
-use crate::server::remote::asking::Unanswered;
+use crate::server::remote::asking::{Pauses, Unanswered};
 use crate::server::remote::http;
 use crate::server::remote::master::Master;
 use crate::server::remote::status::{self, NodeStatus};
 
 /// How long a node may take to collect the other nodes' problems.
 const OVERVIEW_TIME: Duration = Duration::from_secs(4);
+
+/// After so long, what other nodes report was seen by them after this command began.
+const DIGEST_AGE: Duration = Duration::from_secs(5);
 
 /// What was typed.
 #[derive(Debug)]
@@ -41,8 +46,12 @@ struct Findings {
     nodes: usize,
     /// What is not as it should be, one sentence each.
     troubles: Vec<Finding>,
-    /// What does not affect the exit code.
-    warnings: Vec<String>,
+    /// What the nodes report besides.
+    problems: Vec<Problem>,
+    /// What the nodes that were named say of themselves.
+    statuses: Vec<NodeStatus>,
+    /// Whether the shard master has answered, so that every group's leader was asked.
+    has_master: bool,
 }
 
 impl HealthCommand {
@@ -55,7 +64,7 @@ impl HealthCommand {
     /// Looks at everything. Exit code 0: healthy; 1: not; 3: nobody can say.
     pub(crate) fn run(&self) -> ExitCode {
         show(self.every, || match self.look() {
-            Ok(findings) => findings.with(self.problems()).shown(self.as_json),
+            Ok(findings) => self.completed(findings).shown(self.as_json),
             Err(why) => Shown::unanswered(&self.explained(why), self.as_json),
         })
     }
@@ -71,7 +80,8 @@ impl HealthCommand {
             groups: view.groups.len(),
             nodes: view.nodes.len(),
             troubles: troubles_of_nodes(&view, &self.master.liveness()?),
-            warnings: Vec::new(),
+            has_master: true,
+            ..Findings::default()
         };
         for group in all_groups(&view) {
             let members = self.master.members(group.group);
@@ -79,10 +89,21 @@ impl HealthCommand {
         }
         let movement = Movement::of(&view);
         if !movement.is_done() {
-            findings.troubles.push(rules::SLOTS_MOVING.finding(movement.text()));
+            findings.troubles.push(rules::SLOTS_MOVING.finding("", movement.text()));
         }
-        findings.troubles.extend(self.troubles_at_nodes());
-        Ok(findings)
+        Ok(self.with_nodes(findings))
+    }
+
+    /// Adds the nodes' own problems. If only such keep all from being well that may be over, it waits for newer ones.
+    fn completed(&self, mut findings: Findings) -> Findings {
+        let mut pauses = Pauses::within(DIGEST_AGE);
+        loop {
+            findings = findings.with(self.problems());
+            let is_in_doubt = findings.is_healthy() && findings.problems.iter().any(may_be_over);
+            if !is_in_doubt || !pauses.take_one() {
+                return findings;
+            }
+        }
     }
 
     /// The shard master is silent while its disks hang, but the nodes can still say so.
@@ -98,13 +119,12 @@ impl HealthCommand {
     /// What can be said while the shard master takes no questions.
     fn without_master(&self, refusal: &GroupRefusal) -> Findings {
         let GroupRefusal { message, remedy, .. } = refusal;
-        let mut troubles =
-            vec![other(format!("the shard master does not answer: {message}; {remedy}"))];
+        let message = format!("the shard master does not answer: {message}; {remedy}");
+        let mut troubles = vec![symptom("g0", message)];
         for (node, _) in self.master.liveness().unwrap_or_default().iter().filter(|(_, up)| !up) {
             troubles.push(node_down(*node));
         }
-        troubles.extend(self.troubles_at_nodes());
-        Findings { troubles, ..Findings::default() }
+        self.with_nodes(Findings { troubles, ..Findings::default() })
     }
 
     /// The problems of the whole cluster, from the first node that serves them.
@@ -120,37 +140,88 @@ impl HealthCommand {
         self.master.candidates().into_iter().find_map(ask).map(|it| it.problems).unwrap_or_default()
     }
 
-    fn troubles_at_nodes(&self) -> Vec<Finding> {
-        let addresses = self.master.addresses.iter();
-        addresses.flat_map(|address| troubles_at(address, &status::ask(address, false))).collect()
+    /// Adds what each node that was named says of itself.
+    fn with_nodes(&self, mut findings: Findings) -> Findings {
+        for address in &self.master.addresses {
+            let answer = status::ask(address, false);
+            findings.troubles.extend(troubles_at(address, &answer));
+            findings.statuses.extend(answer);
+        }
+        findings
     }
 }
 
 impl Findings {
-    /// Adds the problems of those rules that the fresh answers did not trigger.
+    /// Takes those problems that the fresh answers have neither found nor refuted.
     fn with(mut self, mut problems: Vec<Problem>) -> Self {
         problems.retain(|problem| self.troubles.iter().all(|found| found.rule != problem.rule));
-        // These are a few seconds old, whereas every leader was asked just now.
-        let was_asked = [rules::NO_LEADER, rules::AWAITING_MEMBERS, rules::MAJORITY_DOWN];
-        for problem in problems {
-            let may_be_over = was_asked.iter().any(|rule| rule.name == problem.rule);
-            if problem.severity == Severity::Critical && !may_be_over {
-                self.troubles.push(other(problem.to_string()));
-            } else {
-                self.warnings.push(problem.to_string());
-            }
-        }
+        problems.retain(|problem| !self.refutes(problem));
+        self.problems = problems;
         self
     }
 
+    /// Whether the fresh answers would have shown a problem if it still held. Reported ones are a few seconds old.
+    fn refutes(&self, problem: &Problem) -> bool {
+        let rule = problem.rule.as_str();
+        if rules::is_about_members(rule) || rule == rules::SLOTS_MOVING.name {
+            return self.has_master;
+        }
+        if rule == rules::MAJORITY_DOWN.name {
+            return self.has_master && self.troubles.is_empty();
+        }
+        let is_refuted_by = |status: &NodeStatus| {
+            let is_back = |peer: &Value| {
+                peer["up"] == true && format!("n{}", peer["node"]) == problem.subject
+            };
+            match rule {
+                _ if rule == rules::NODE_DOWN.name => status.peers().any(is_back),
+                _ if rule == rules::NODE_REFUSED.name => true,
+                _ => rules::shows_in_status(rule) && status.is_ready,
+            }
+        };
+        let has_recanted = |node: &NodeId| {
+            self.statuses.iter().any(|it| it.json["node"] == node.0 && is_refuted_by(it))
+        };
+        !problem.nodes.is_empty() && problem.nodes.iter().all(has_recanted)
+    }
+
+    fn is_healthy(&self) -> bool {
+        self.troubles.is_empty() && !self.problems.iter().any(fails)
+    }
+
+    /// One line for each cause: those that decide the exit code, and the others.
+    fn lines(&self) -> (Vec<String>, Vec<String>) {
+        let found = self.troubles.iter().map(Finding::to_problem);
+        let mut all: Vec<Problem> = found.chain(self.problems.iter().cloned()).collect();
+        let summaries = causes::fold(&mut all);
+        let (found, reported) = all.split_at(self.troubles.len());
+        let (mut failures, mut warnings) = (Vec::new(), Vec::new());
+        for summary in summaries {
+            let mut failing = found.iter().chain(reported.iter().filter(|it| fails(it)));
+            let is_failure = failing.any(|it| it.cause == summary.rule);
+            let lines = if is_failure { &mut failures } else { &mut warnings };
+            if summary.rule == SYMPTOM {
+                // Nothing explains them, and they have nothing in common.
+                lines.extend(found.iter().filter(|it| it.cause == SYMPTOM).map(line));
+            } else {
+                lines.push(line(&summary));
+            }
+        }
+        (failures, warnings)
+    }
+
     fn shown(&self, as_json: bool) -> Shown {
-        let Self { epoch, groups, nodes, troubles, warnings } = self;
-        let troubles = messages(troubles);
-        let is_healthy = troubles.is_empty();
+        let Self { epoch, groups, nodes, .. } = self;
+        let (is_healthy, (causes, warnings)) = (self.is_healthy(), self.lines());
         let mut text = if as_json {
+            let reported = |fail| {
+                self.problems.iter().filter(move |it| fails(it) == fail).map(Problem::to_string)
+            };
+            let reasons: Vec<_> =
+                messages(&self.troubles).into_iter().chain(reported(true)).collect();
             let all = json!({
                 "healthy": is_healthy, "epoch": epoch, "groups": groups, "nodes": nodes,
-                "reasons": troubles, "warnings": warnings,
+                "causes": causes, "reasons": reasons, "warnings": reported(false).collect::<Vec<_>>(),
             });
             format!("{all}\n")
         } else if is_healthy {
@@ -159,12 +230,35 @@ impl Findings {
                  moves\n"
             )
         } else {
-            format!("not healthy:\n  {}\n", troubles.join("\n  "))
+            format!("not healthy:\n  {}\n", causes.join("\n  "))
         };
         if !as_json && !warnings.is_empty() {
             text = format!("{text}warnings:\n  {}\n", warnings.join("\n  "));
         }
         Shown { text, trouble: None, code: u8::from(!is_healthy) }
+    }
+}
+
+/// Whether a reported problem decides the exit code. Those of leaders do not: every leader was asked just now.
+fn fails(problem: &Problem) -> bool {
+    let was_asked = [rules::NO_LEADER, rules::AWAITING_MEMBERS, rules::MAJORITY_DOWN];
+    let is_critical = problem.severity == Severity::Critical;
+    // A rolling restart waits for this command.
+    problem.rule == rules::CATCHING_UP.name
+        || is_critical && was_asked.iter().all(|it| it.name != problem.rule)
+}
+
+/// Whether a problem is one of those that end when nodes have started.
+fn may_be_over(problem: &Problem) -> bool {
+    let of_nodes = [rules::NODE_DOWN, rules::NODE_REFUSED];
+    rules::shows_in_status(&problem.rule) || of_nodes.iter().any(|it| it.name == problem.rule)
+}
+
+fn line(problem: &Problem) -> String {
+    match (problem.nodes.is_empty(), problem.remedy.is_empty()) {
+        (false, _) => problem.to_string(),
+        (true, false) => format!("{}. {}", problem.message, problem.remedy),
+        (true, true) => problem.message.clone(),
     }
 }
 
@@ -178,7 +272,8 @@ fn troubles_of_nodes(view: &PlacementView, liveness: &[(u64, bool)]) -> Vec<Find
 }
 
 fn node_down(node: u64) -> Finding {
-    rules::NODE_DOWN.finding(format!("n{node} is down, or not seen by the node that was asked"))
+    let message = format!("n{node} is down, or not seen by the node that was asked");
+    rules::NODE_DOWN.finding(NodeId(node), message)
 }
 
 fn troubles_of_group(
@@ -191,7 +286,7 @@ fn troubles_of_group(
         Ok(members) => rules::check_group(&LedGroup { members, intended: &placed.members, hosts }),
         Err(why) => {
             let message = format!("{} has no leader that answers: {}", placed.group, why.text());
-            vec![rules::NO_LEADER.finding(message)]
+            vec![rules::NO_LEADER.finding(placed.group, message)]
         }
     }
 }
@@ -200,38 +295,53 @@ fn troubles_of_group(
 fn troubles_at(address: &str, answer: &Result<NodeStatus, String>) -> Vec<Finding> {
     let status = match answer {
         Ok(status) => status,
-        Err(cause) => return vec![other(format!("no answer: {cause}"))],
+        // Until its cores are loaded, a node answers everything with its progress.
+        Err(cause) if cause.contains("recovering: ") => {
+            return vec![rules::CATCHING_UP.finding(address, cause.clone())];
+        }
+        Err(cause) => return vec![symptom(address, format!("no answer: {cause}"))],
     };
     let node = NodeId(status.json["node"].as_u64().unwrap_or_default());
     let mut troubles = Vec::new();
-    if !status.is_ready {
-        troubles.push(other(format!("{node} is not ready: see http://{address}/readyz")));
+    if status.reason.contains(" is recovering: ") {
+        troubles.push(rules::CATCHING_UP.finding(node, status.reason.clone()));
+    } else if !status.is_ready {
+        troubles.push(symptom(address, format!("{node} is not ready: {}", status.reason)));
     }
     for group in status.groups() {
         let Ok(replica) = Replica::deserialize(group) else { continue };
         if group["leader"].is_null() {
             let message = format!("{node}: its replica of {} knows no leader", replica.group);
-            troubles.push(rules::NO_LEADER.finding(message));
+            troubles.push(rules::NO_LEADER.finding(replica.group, message));
+            troubles.extend(awaited(replica.group, group));
         }
         troubles.extend(rules::check_replica(node, &replica));
     }
     for refused in status.refused() {
         let (other, remedy) = (&refused["node"], refused["remedy"].as_str().unwrap_or_default());
-        troubles.push(rules::NODE_REFUSED.finding(format!("{node} refuses n{other}; {remedy}")));
+        let message = format!("{node} refuses n{other}; {remedy}");
+        troubles.push(rules::NODE_REFUSED.finding(format!("n{other}"), message));
     }
     troubles
 }
 
-/// A symptom whose cause a node may report under one of its rules.
-fn other(message: String) -> Finding {
-    Finding { message, ..Finding::default() }
+/// Whom an empty replica waits for, if anybody.
+fn awaited(group: GroupId, status: &Value) -> Option<Finding> {
+    let nodes = status["awaits"].as_array().filter(|_| status["doubt"] == "everything")?;
+    let names: Vec<String> = nodes.iter().map(|node| format!("n{node}")).collect();
+    let message = format!("{group} waits for {} at its first start", names.join(","));
+    Some(rules::AWAITING_MEMBERS.finding(group, message))
+}
+
+/// Something whose cause a node may report under one of its rules.
+fn symptom(subject: &str, message: String) -> Finding {
+    Finding { rule: SYMPTOM, subject: subject.to_owned(), message }
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::views::tests::sample;
     use super::*;
-    use crate::base::GroupId;
     use crate::io::MemberProgress;
 
     const NEAR: u64 = 1_000;
@@ -292,8 +402,28 @@ mod tests {
             shown.code
         };
         assert_eq!(code("memory_full", Severity::Critical), 1);
+        assert_eq!(code("catching_up", Severity::Warning), 1);
         assert_eq!(code("no_password", Severity::Warning), 0);
         assert_eq!(code("no_leader", Severity::Critical), 0);
+    }
+
+    #[test]
+    fn what_its_reporters_no_longer_see_is_no_warning() {
+        let mut status = status::tests::sample(true);
+        status.json["peers"] = json!([{"node": 2, "up": true}, {"node": 3, "up": false}]);
+        let is_kept = |rule: &str, subject: &str, reporter| {
+            let (rule, subject) = (rule.to_owned(), subject.to_owned());
+            let problem =
+                Problem { rule, subject, nodes: vec![NodeId(reporter)], ..Problem::default() };
+            let statuses = vec![status.clone()];
+            let findings = Findings { statuses, has_master: true, ..Findings::default() };
+            !findings.with(vec![problem]).problems.is_empty()
+        };
+        assert!(!is_kept("node_down", "n2", 1) && is_kept("node_down", "n3", 1));
+        assert!(!is_kept("awaiting_members", "g1", 1) && !is_kept("replica_in_doubt", "g1/n1", 1));
+        assert!(!is_kept("majority_down", "g1", 2) && !is_kept("replica_down", "g1/n3", 2));
+        assert!(is_kept("node_down", "n2", 3) && is_kept("no_leader", "g1", 2), "not asked");
+        assert!(is_kept("no_password", "n1", 1));
     }
 
     #[test]

@@ -84,6 +84,7 @@ fn table(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
         match answer {
             Ok(status) => {
                 nodes.push(node_row(status));
+                refused.extend(unreadiness(status));
                 groups.extend(status.groups().map(|group| group_row(status, group)));
                 let merged = status.groups().filter_map(|group| group["lanes"].as_array());
                 lanes.extend(merged.flatten().map(|lane| lane_row(status, lane)));
@@ -126,6 +127,12 @@ fn node_row(status: &NodeStatus) -> Row {
         status.total("state_bytes").to_string(),
         status.total("stalls").to_string(),
     ]
+}
+
+/// Why a node is not ready, with its progress if it recovers.
+fn unreadiness(status: &NodeStatus) -> Option<String> {
+    (!status.is_ready)
+        .then(|| format!("n{} is not ready: {}\n", status.json["node"], status.reason))
 }
 
 /// A node that is there, and not let in.

@@ -11,14 +11,14 @@
 //! What was done up to any point is done again at the next start, to the same end. A node whose directory
 //! holds the map has joined, and just starts: it asks for a newer map if the other one is there, lest it
 //! know only nodes that are no more, and does without if not. One that the cluster has removed is not
-//! added again by being restarted.
+//! added again by being restarted, not even once an empty directory has joined under its ID.
 
 use std::io::ErrorKind;
 use std::time::Duration;
 
 use crate::base::{ClusterId, NodeId};
 use crate::io::{self, GroupReason, KeptMap, NodeConfig, PlacementOperation, PlacementView};
-use crate::placement::{NodeInfo, ShardMap};
+use crate::placement::{NodeInfo, Reason, ShardMap};
 use crate::server::config::membership::Joining;
 use crate::server::config::{Config, Home};
 use crate::server::failure::Failure;
@@ -42,7 +42,7 @@ const PAUSES_BETWEEN_LINES: u128 = 50;
 pub(crate) fn join(config: &Config, joining: &Joining) -> Result<NodeConfig, Failure> {
     let kept = KeptMap::read(&config.settings.node.data_dir).map_err(Failure::failed)?;
     let home = |KeptMap { cluster, map }| Home { cluster, groups: 0, shard_map: map };
-    let told = match kept.map(|kept| newest(kept, joining)) {
+    let told = match kept.map(|kept| newest(kept, joining)).transpose()? {
         Some(kept) if is_settled(&kept.map, &joining.node) => kept,
         kept => {
             let cluster = kept.as_ref().map(|kept| kept.cluster);
@@ -57,11 +57,32 @@ pub(crate) fn join(config: &Config, joining: &Joining) -> Result<NodeConfig, Fai
 }
 
 /// What is kept, or something newer that the other node knows at once.
-fn newest(kept: KeptMap, joining: &Joining) -> KeptMap {
-    match map_of(&joining.through, NEWS_TIME) {
+///
+/// # Errors
+/// If the newer map has this node's ID only because another directory joined under it.
+fn newest(kept: KeptMap, joining: &Joining) -> Result<KeptMap, Failure> {
+    let me = joining.node.id;
+    let told = match map_of(&joining.through, NEWS_TIME) {
         Ok(Ok(told)) if told.cluster == kept.cluster && told.map.epoch > kept.map.epoch => told,
-        _ => kept,
+        _ => return Ok(kept),
+    };
+    let was_removed = || kept.map.node(me).is_none() || is_removed_after(kept.map.epoch, joining);
+    if told.map.node(me).is_some() && was_removed() {
+        return Err(Failure::failed(format!(
+            "this data directory is that of an earlier {me}, which was removed from the cluster: \
+             start {me} on its present directory, or check --data-dir and --node-id"
+        )));
     }
+    Ok(told)
+}
+
+/// Whether the shard master says at once that a later epoch has removed this node's ID.
+fn is_removed_after(epoch: u64, joining: &Joining) -> bool {
+    let operation = PlacementOperation::History { last: usize::MAX };
+    let body = serde_json::to_string(&operation).expect("an operation is plain data");
+    let removal = Reason::RemoveNode(joining.node.id).to_string();
+    ask::<PlacementView>(&joining.through, "/placement", &body, NEWS_TIME)
+        .is_ok_and(|view| view.history.iter().any(|it| it.epoch > epoch && it.what == removal))
 }
 
 /// Whether there is nothing to ask the cluster for: the map has this node where it is, or no more.

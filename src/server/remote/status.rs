@@ -13,6 +13,8 @@ pub(crate) struct NodeStatus {
     pub(crate) json: Value,
     /// Whether the node serves: `/readyz`.
     pub(crate) is_ready: bool,
+    /// The first reason why it does not.
+    pub(crate) reason: String,
 }
 
 /// Asks the node at `address`; `with_hash`: have every replica hash its state.
@@ -29,7 +31,8 @@ pub(crate) fn ask(address: &str, with_hash: bool) -> Result<NodeStatus, String> 
     }
     let json = serde_json::from_slice(&status.body)
         .map_err(|error| fail(format!("answered what is not JSON: {error}")))?;
-    Ok(NodeStatus { json, is_ready: ready.code == 200 })
+    let reason = String::from_utf8_lossy(&ready.body).lines().next().unwrap_or_default().to_owned();
+    Ok(NodeStatus { json, is_ready: ready.code == 200, reason })
 }
 
 /// An administration port answers at once or not at all; hashing a large state takes a while.
@@ -89,7 +92,7 @@ pub(crate) mod tests {
                 ],
             }],
         });
-        NodeStatus { json, is_ready: led }
+        NodeStatus { json, is_ready: led, reason: "group g2 has no leader".to_owned() }
     }
 
     #[test]
@@ -98,6 +101,6 @@ pub(crate) mod tests {
         assert_eq!((status.leads(), status.total("commands"), status.groups().count()), (1, 7, 2));
         assert!(status.knows_all_leaders());
         assert!(!sample(false).knows_all_leaders());
-        assert!(!NodeStatus { json: Value::Null, is_ready: true }.knows_all_leaders());
+        assert!(!NodeStatus { json: Value::Null, ..sample(true) }.knows_all_leaders());
     }
 }

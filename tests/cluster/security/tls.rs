@@ -13,6 +13,7 @@ use sunstar_test_authority::Authority;
 use sunstar_testbed::{Node, Shape, wait_until};
 
 use super::site::{LOCKED, PASSWORD, Site, TLS, exchange};
+use crate::operators::{await_quiet_end, check_and_reset};
 
 /// Does `change` while native and Redis clients work as `app`, and demands that none of them sees an error.
 fn under_load(site: &Site, change: impl FnOnce()) {
@@ -89,6 +90,22 @@ fn passwords_tls_and_certificates_change_under_load() {
         site.client(&site.access("app", "pw")).unwrap_err().to_string().contains("requires TLS")
     );
     assert!(site.try_ctl("nodes", "").1.contains("requires TLS"));
+}
+
+#[test]
+fn probes_need_no_tls_and_checks_log_no_warning() {
+    let mut site = Site::start(Shape { nodes: 1, smp: 1 }, TLS);
+    let config = site.cluster.all()[0].config().clone();
+    for port in [config.client, config.peer, config.admin, site.resp[0]] {
+        check_and_reset(port, b"", false);
+        // The beginning of a handshake.
+        check_and_reset(port, &[22, 3, 1], false);
+    }
+    site.uses_tls = false;
+    let codes = ["/livez", "/readyz", "/status"]
+        .map(|path| site.http(config.admin, "", &format!("GET {path}"), ""));
+    assert_eq!(codes, [200, 200, 400].map(Some));
+    await_quiet_end(site.cluster);
 }
 
 #[test]

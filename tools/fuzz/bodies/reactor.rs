@@ -77,7 +77,7 @@ impl Host {
             piece_bytes: 256 << 10,
         };
         let log = Recovery::new(config.log_config()).finish().expect("a blank disk");
-        let recovered = Recovered { log, snapshots: Vec::new(), snapshots_lost: Vec::new() };
+        let recovered = Recovered { log, ..Recovered::default() };
         let now = Time(1_000_000);
         let reactor = Reactor::new(now, config, recovered).expect("a blank disk");
         let mut host = Self { reactor, now, segments: BTreeMap::new() };

@@ -59,7 +59,7 @@ spec:
   replicas: 3
   # No pod is ready without the others, so an ordered start would never get past the first.
   podManagementPolicy: Parallel
-  # Gives a restarted node time to catch up before the next one stops.
+  # A restarted node is ready once it has caught up. This gives it time to take its leaderships back.
   minReadySeconds: 30
   selector:
     matchLabels: {app.kubernetes.io/name: sunstar}
@@ -119,6 +119,7 @@ spec:
           resources:
             limits: {cpu: "2", memory: 4Gi}
           # /livez answers during recovery and without peers. Only a joining node opens its port late.
+          # The probes stay plain HTTP with TLS, also with client certificates.
           startupProbe:
             httpGet: {path: /livez, port: admin}
             periodSeconds: 2
@@ -138,6 +139,10 @@ spec:
             seccompProfile: {type: Localhost, localhostProfile: sunstar/seccomp.json}
           volumeMounts:
             - {name: data, mountPath: /var/lib/sunstar}
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        # Backups and exports spool there, and the root file system is read-only.
+        - {name: tmp, emptyDir: {}}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -1,0 +1,59 @@
+//! The Redis port while the cores read their disks: every command is answered with `LOADING`, as by Redis.
+//!
+//! Each connection gets a thread, and is closed once the cores can take it. Nobody is authenticated, because the
+//! answers say no more than a probe learns.
+
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+
+use sunstar_resp::Loading;
+use sunstar_tls::Stream;
+use sunstar_wire::resp::{Limits, RequestParser, Step};
+
+use crate::data_dir::Progress;
+
+/// A longer command is answered before it is complete, and ends its connection.
+const REQUEST_MAX: usize = 1 << 20;
+const LIMITS: Limits = Limits { argument_max: REQUEST_MAX, arguments_max: REQUEST_MAX };
+
+/// Answers until the client leaves or a core serves. Reads of `stream` must time out.
+pub(super) fn answer(mut stream: impl Stream, progress: &Arc<Progress>) -> io::Result<()> {
+    let (mut parser, mut input) = (RequestParser::default(), Vec::new());
+    let mut bytes = [0; 4_096];
+    while progress.nobody_serves() {
+        match stream.read(&mut bytes) {
+            Ok(0) => break,
+            Ok(count) => input.extend_from_slice(&bytes[..count]),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => continue,
+            Err(error) => return Err(error),
+        }
+        let (loading, mut replies) = (Loading::new(progress.percent(), true), String::new());
+        let step = loop {
+            let step = parser.step(&input, &LIMITS);
+            let Ok(Step::Command(length)) = step else { break step };
+            if !parser.is_empty() {
+                replies += &reply(parser.argument(&input, 0), loading);
+            }
+            input.drain(..length);
+        };
+        let gives_up = step.is_err() || input.len() > REQUEST_MAX;
+        if gives_up {
+            replies += &reply(b"", loading);
+        }
+        stream.write_all(replies.as_bytes())?;
+        stream.flush()?;
+        if gives_up {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Some libraries wait for `loading:0` in `INFO` before they send anything else.
+fn reply(name: &[u8], loading: Loading) -> String {
+    if !name.eq_ignore_ascii_case(b"info") {
+        return format!("-{}\r\n", loading.error());
+    }
+    let text = format!("# Persistence\r\nloading:1\r\nloading_loaded_perc:{}\r\n", loading.percent);
+    format!("${}\r\n{text}\r\n", text.len())
+}

@@ -1,0 +1,124 @@
+//! Lets in a node that joins under the ID of one that was removed.
+//!
+//! The registry still holds the removed node's incarnation, so the new one is refused like any unknown disk. A node
+//! that refuses it takes the last step of `member replace` by itself, if the earlier steps are done already:
+//!
+//! - the shard master's history shows that the ID was removed after the known incarnation was accepted, so an
+//!   unmounted volume or a twin is never let in, and neither is the removed disk once the new one is;
+//! - every group's leader says that no other incarnation is a member, and that this is committed.
+//!
+//! The other nodes learn of it from the failure detector, as of any replacement.
+
+use std::io;
+use std::thread;
+use std::time::Duration;
+
+use flume::Sender;
+use sunstar_base::{GroupId, Incarnation, NodeId};
+use sunstar_placement::Reason;
+use sunstar_reactor::{AdminOutcome, EpochView, GroupMembers, GroupOperation, PlacementOperation};
+
+use super::query::{Asker, Inbox, MemberIdentity, Query, post};
+use super::replacement::belongs;
+
+/// How long one answer may take. What fails is tried again while the node is refused.
+const ANSWER_TIME: Duration = Duration::from_secs(4);
+
+/// Starts a thread that looks into each list of refused nodes. It ends with the sender.
+pub(super) fn start(inbox: Inbox) -> io::Result<Sender<Vec<NodeId>>> {
+    let (sender, refused) = flume::bounded::<Vec<NodeId>>(1);
+    let run = move || {
+        for node in refused.iter().flatten() {
+            if let Some(incarnation) = readmit(node, &inbox) {
+                tracing::info!(%node, %incarnation, "a new node has the ID of a removed one");
+            }
+        }
+    };
+    thread::Builder::new().name("readmission".to_owned()).spawn(run)?;
+    Ok(sender)
+}
+
+/// Returns the incarnation that was let in, if any.
+fn readmit(node: NodeId, inbox: &Inbox) -> Option<Incarnation> {
+    let look_up = |accept| ask(inbox, |asker| Query::Member { node, accept, asker })??.ok();
+    let (identity, groups) = look_up(None)?;
+    let &[incarnation] = &identity.refused[..] else { return None };
+    let is_free = |&group: &GroupId| {
+        let operation = GroupOperation::Members {};
+        let asked = ask(inbox, |asker| Query::Group { group, operation, author: None, asker });
+        matches!(asked, Some(AdminOutcome::Group(Ok(it))) if has_room(&it, node, incarnation))
+    };
+    // First the groups: a lost disk ends the matter there, and the shard master logs every question.
+    groups.iter().all(is_free).then_some(())?;
+    let operation = PlacementOperation::History { last: usize::MAX };
+    let asked = ask(inbox, |asker| Query::Master { operation, author: String::new(), asker })?;
+    let AdminOutcome::Placement(Ok(view)) = asked else { return None };
+    // Another node may have let somebody in meanwhile.
+    (was_removed(&identity, &view.history) && look_up(None)?.0 == identity).then_some(())?;
+    look_up(Some(incarnation)).map(|_| incarnation)
+}
+
+/// Whether the incarnation that counts has been removed from the cluster, and its ID added again.
+fn was_removed(identity: &MemberIdentity, history: &[EpochView]) -> bool {
+    let removal = Reason::RemoveNode(identity.node).to_string();
+    let removed = history.iter().rfind(|epoch| epoch.what == removal);
+    !identity.up && removed.is_some_and(|epoch| identity.generation <= epoch.at_ms / 1_000)
+}
+
+/// Whether the group counts on no other incarnation of `node`.
+fn has_room(members: &GroupMembers, node: NodeId, incarnation: Incarnation) -> bool {
+    let is_named = members.incarnations.get(&node) == Some(&incarnation);
+    members.committed && (is_named || !belongs(members, node))
+}
+
+fn ask<T>(inbox: &Inbox, question: impl FnOnce(Asker<T>) -> Query) -> Option<T> {
+    post(inbox, question).recv_timeout(ANSWER_TIME).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const N4: NodeId = NodeId(4);
+
+    #[test]
+    fn only_an_incarnation_from_before_the_removal_gives_way() {
+        let epoch = |second: u64, reason: Reason| EpochView {
+            at_ms: second * 1_000,
+            what: reason.to_string(),
+            ..EpochView::default()
+        };
+        let history = [
+            epoch(10, Reason::RemoveNode(NodeId(44))),
+            epoch(20, Reason::RemoveNode(N4)),
+            epoch(30, Reason::AddNode(N4)),
+        ];
+        let known = |generation, up| MemberIdentity {
+            node: N4,
+            up,
+            incarnation: Some(Incarnation(1)),
+            generation,
+            refused: vec![Incarnation(2)],
+        };
+        assert!(
+            was_removed(&known(0, false), &history) && was_removed(&known(15, false), &history)
+        );
+        assert!(!was_removed(&known(31, false), &history), "its successor has lost its disk");
+        assert!(!was_removed(&known(0, true), &history), "it runs");
+        assert!(!was_removed(&known(0, false), &history[..1]), "it was never removed");
+    }
+
+    #[test]
+    fn a_group_that_counts_on_another_incarnation_has_no_room() {
+        let (old, new) = (Incarnation(1), Incarnation(2));
+        let without = GroupMembers { committed: true, ..GroupMembers::default() };
+        let with = |named: Option<Incarnation>| GroupMembers {
+            voters: vec![N4],
+            incarnations: named.map(|it| (N4, it)).into_iter().collect(),
+            ..without.clone()
+        };
+        assert!(has_room(&without, N4, new) && has_room(&with(Some(new)), N4, new));
+        assert!(!has_room(&with(Some(old)), N4, new) && !has_room(&with(None), N4, new));
+        assert!(!has_room(&GroupMembers::default(), N4, new), "its leaving is not committed");
+    }
+}

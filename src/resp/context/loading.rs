@@ -1,0 +1,44 @@
+//! What a gateway knows of its node's start, and of outages.
+
+use sunstar_base::Time;
+
+/// A node that has started and has not applied its log yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Loading {
+    /// How much is done.
+    pub percent: u8,
+    /// Commands would wait for it. Otherwise other nodes lead the groups concerned, and serve them.
+    pub holds_commands: bool,
+}
+
+impl Loading {
+    /// See the fields.
+    pub const fn new(percent: u8, holds_commands: bool) -> Self {
+        Self { percent, holds_commands }
+    }
+
+    /// The error for clients. Some libraries compare its beginning with that of Redis.
+    pub fn error(self) -> String {
+        format!("LOADING Redis is loading the dataset in memory ({}% done)", self.percent)
+    }
+}
+
+/// Why the node is of no use, if so.
+#[derive(Debug, Default)]
+pub(crate) struct Service {
+    /// As the driver said last.
+    pub(crate) loading: Option<Loading>,
+    /// Since when the node loads or is cut off without a break.
+    pub(super) out_since: Option<Time>,
+    /// Since when loading holds commands.
+    pub(super) held_since: Option<Time>,
+}
+
+impl Service {
+    /// Whether commands other than `PING` may be refused.
+    #[inline]
+    pub(crate) const fn holds_commands(&self) -> bool {
+        self.held_since.is_some()
+    }
+}

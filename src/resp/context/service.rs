@@ -1,0 +1,57 @@
+//! Whether the node is of use to clients, as load balancers and start scripts ask with `PING` and `INFO`.
+
+use sunstar_base::{Freshness, Micros, Time};
+use sunstar_commands::{Command, Flags, Id};
+
+use super::loading::Loading;
+use super::state::Context;
+use crate::connection::Connection;
+use crate::protocol::{NO_MAJORITY, Verdict};
+
+/// An outage that is shorter fails no health check: elections and quick restarts pass unnoticed.
+const GRACE: Micros = Micros::from_secs(1);
+
+impl Context {
+    /// Notes when an outage began, or that it is over.
+    pub(crate) fn review_service(&mut self, freshness: Freshness) {
+        let loading = self.service.loading;
+        // With forwarding every slot is this node's to serve, so a majority in a few groups is not enough.
+        let is_cut_off = freshness == Freshness::Unconfirmed
+            || self.settings.forward && self.view.is_in_minority();
+        let since = |known: Option<Time>, holds: bool| known.or(Some(self.now)).filter(|_| holds);
+        self.service.out_since = since(self.service.out_since, is_cut_off || loading.is_some());
+        self.service.held_since =
+            since(self.service.held_since, loading.is_some_and(|it| it.holds_commands));
+    }
+
+    /// The error for a health check, once the outage has lasted.
+    pub(crate) fn outage(&self) -> Option<String> {
+        self.has_lasted(self.service.out_since)
+            .then(|| self.service.loading.map_or_else(|| NO_MAJORITY.to_owned(), Loading::error))
+    }
+
+    /// Lets a command pass, unless it is a health check during an outage or would wait for the loading.
+    pub(crate) fn check_service(
+        &mut self,
+        state: &mut Connection,
+        called: &'static Command,
+    ) -> Result<(), Verdict> {
+        // A subscriber pings to keep its connection, which outlasts the outage.
+        let is_check = matches!(called.id, Id::PING | Id::ROLE)
+            && state.multi.queued.is_none()
+            && !state.only_listens();
+        let is_held = (called.id == Id::EXEC || !called.has(Flags::LOADING))
+            && !called.is_container()
+            && self.has_lasted(self.service.held_since);
+        match self.outage() {
+            Some(error) if is_check || is_held => Err(self.reject_or_abort(state, called, &error)),
+            // Whoever waits for the first `PONG` must not get it too early.
+            None if is_check && self.service.loading.is_some() => Err(self.try_later(state)),
+            _ => Ok(()),
+        }
+    }
+
+    fn has_lasted(&self, since: Option<Time>) -> bool {
+        since.is_some_and(|since| self.now.since(since) >= GRACE)
+    }
+}

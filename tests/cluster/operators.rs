@@ -1,0 +1,206 @@
+//! What operators and their machinery do: health checks, growing and shrinking, and waiting for a start.
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
+use rustix::net::sockopt::set_socket_linger;
+use serde_json::Value;
+use sunstar_testbed::resp::Connection;
+use sunstar_testbed::{Cluster, Node, NodeConfig, Shape, http, wait_for, wait_until};
+
+use crate::support::testbed;
+
+/// A cluster that serves Redis clients, and where.
+fn serving(nodes: usize, arguments: &[&str]) -> (Cluster, Vec<SocketAddr>) {
+    let mut cluster = testbed().prepare(Shape { nodes, smp: 1 });
+    let resp = cluster.serve_resp();
+    cluster.pass(arguments);
+    cluster.start_all();
+    (cluster, resp)
+}
+
+fn health(cluster: &Cluster) -> (bool, String) {
+    let output = cluster.ctl().command(&["health"]).output().expect("the program runs");
+    (output.status.success(), String::from_utf8(output.stdout).expect("text"))
+}
+
+fn overview(node: &Node) -> Option<Value> {
+    serde_json::from_str(&http::get(node.config().admin, "/overview").ok()?.1).ok()
+}
+
+/// Connects, sends `request`, reads the first byte of an answer if `waits`, and ends with a reset.
+pub(crate) fn check_and_reset(address: SocketAddr, request: &[u8], waits: bool) {
+    let mut stream = TcpStream::connect(address).expect("it listens");
+    stream.write_all(request).expect("taken");
+    if waits {
+        stream.read_exact(&mut [0]).expect("answered");
+    }
+    set_socket_linger(&stream, Some(Duration::ZERO)).expect("possible");
+}
+
+#[test]
+fn a_load_balancer_drops_a_node_while_it_has_no_majority() {
+    let (mut cluster, resp) = serving(3, &["--resp-forward"]);
+    let mut client = Connection::connect(resp[0]);
+    let mut check =
+        || (client.ask("PING").contains("PONG"), client.ask("INFO").contains("role:master"));
+    wait_until("it passes", || check() == (true, true));
+    cluster.node(1).kill();
+    cluster.node(2).kill();
+    wait_until("it fails", || check() == (false, false));
+    cluster.node(2).start();
+    wait_until("it passes again", || check() == (true, true));
+}
+
+#[test]
+fn checks_that_end_in_a_reset_log_no_warning() {
+    let (cluster, resp) = serving(1, &[]);
+    let node = &cluster.all()[0];
+    let NodeConfig { client, peer, admin, .. } = *node.config();
+    for waits in [false, true] {
+        check_and_reset(resp[0], b"PING\r\n", waits);
+        check_and_reset(admin, b"GET /readyz HTTP/1.1\r\nhost: n\r\n\r\n", waits);
+    }
+    for port in [client, peer, admin, resp[0]] {
+        check_and_reset(port, b"", false);
+    }
+    await_quiet_end(cluster);
+}
+
+/// Demands that the only node has logged no warning about a connection once it has closed them all.
+pub(crate) fn await_quiet_end(mut cluster: Cluster) {
+    assert!(cluster.node(0).terminate().success());
+    let log = cluster.node(0).log();
+    assert!(!log.lines().any(|it| it.contains("WARN") && it.contains("connection")), "{log}");
+}
+
+#[test]
+fn a_node_without_a_redis_address_has_a_stand_in_and_is_warned_of() {
+    let (mut cluster, resp) = serving(2, &["--groups=3"]);
+    let config = NodeConfig { resp: None, ..cluster.config_to_join(3) };
+    cluster.add(config).start();
+    wait_until("n3 leads", || cluster.all()[2].status().is_some_and(|it| !it.led().is_empty()));
+    wait_until("health warns", || {
+        let (is_healthy, text) = health(&cluster);
+        is_healthy && text.contains("n3 serves no Redis clients") && text.contains("--resp-addr")
+    });
+    let mut clients: Vec<_> = resp.iter().map(|&address| Connection::connect(address)).collect();
+    let slots = clients[0].call(&["CLUSTER", "SLOTS"]).expect("answered");
+    assert_eq!(slots.elements().len(), 3, "{slots}");
+    assert!(slots.elements().iter().all(|range| range.elements().len() > 2), "{slots}");
+    for key in 0..20 {
+        let line = format!("SET k{key} v");
+        assert!(clients.iter_mut().any(|it| it.ask(&line).contains("OK")), "{line}");
+    }
+    let count = |client: &mut Connection| client.call(&["KEYS", "*"]).expect("answered");
+    assert_eq!(clients.iter_mut().map(|it| count(it).elements().len()).sum::<usize>(), 20);
+}
+
+#[test]
+fn a_removed_id_joins_again_and_its_old_disk_stays_out() {
+    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
+    cluster.join(4, 1);
+    cluster.ctl().await_health();
+    // It is stopped first, so its disk never learns of the removal.
+    let mut old = cluster.remove(3);
+    assert!(old.terminate().success());
+    cluster.ctl().done(&["decommission", "n4"]);
+    // n3 misses the return.
+    cluster.node(2).kill();
+    let mut config = old.config().clone();
+    config.join_through(cluster.all()[0].config().admin);
+    *old.config_mut() = config.clone();
+    cluster.add(NodeConfig { data_dir: cluster.directory().join("new"), ..config }).start();
+    wait_until("n4 holds replicas", || {
+        cluster.all()[3].status().is_some_and(|it| !it.groups().is_empty())
+    });
+    cluster.node(2).start();
+    cluster.ctl().await_health();
+    cluster.assert_replicas_agree();
+
+    cluster.node(3).kill();
+    old.start();
+    assert_eq!(old.await_exit().code(), Some(1));
+    assert!(old.log_since_start().contains("an earlier n4"), "{}", old.log_since_start());
+}
+
+/// Were it to found the first groups once more, it would be their only voter, and serve them empty.
+#[test]
+fn the_only_founder_joins_again_without_founding_anything() {
+    let (mut cluster, resp) = serving(1, &["--resp-forward"]);
+    assert!(Connection::connect(resp[0]).ask("SET k kept").contains("OK"));
+    (2..=4).for_each(|id| cluster.join(id, 1));
+    cluster.ctl().await_health();
+    cluster.ctl().done(&["decommission", "n1"]);
+    assert!(cluster.remove(0).terminate().success());
+    std::fs::remove_dir_all(cluster.directory().join("n1")).expect("it was there");
+    cluster.join(1, 1);
+    let resp = cluster.all()[3].config().resp.expect("like the others");
+    let read = wait_for("n1 serves", || {
+        Some(Connection::connect(resp).ask("GET k")).filter(|it| !it.contains("CLUSTERDOWN"))
+    });
+    assert!(read.contains("kept"), "{read}");
+    cluster.ctl().await_health();
+    cluster.assert_replicas_agree();
+}
+
+#[test]
+fn a_first_start_is_one_cause_and_leaves_no_warnings() {
+    let mut cluster = testbed().prepare(Shape { nodes: 3, smp: 1 });
+    cluster.node(0).start();
+    let waiting = wait_for("n1 waits", || {
+        overview(&cluster.all()[0]).filter(|it| it["verdict"] == "critical")
+    });
+    // The machine may have troubles of its own, such as a disk that is nearly full.
+    let causes = waiting["causes"].as_array().expect("a list").iter();
+    let mut messages = causes.skip(1).filter_map(|it| it["message"].as_str());
+    assert!(!messages.any(|it| it.contains("n2") || it.contains("g1")), "{waiting}");
+    assert_eq!(waiting["causes"][0]["rule"], "awaiting_members");
+    assert!(!waiting.to_string().contains("recover-quorum"), "{waiting}");
+    let (_, text) = health(&cluster);
+    assert!(text.contains("g0 waits for n2,n3") && !text.contains("recover-quorum"), "{text}");
+    assert_eq!(
+        text.lines().filter(|it| it.contains("n2") || it.contains("g1")).count(),
+        1,
+        "{text}"
+    );
+
+    cluster.node(1).start();
+    cluster.node(2).start();
+    let (_, text) = wait_for("it is healthy", || Some(health(&cluster)).filter(|it| it.0));
+    for rule in ["awaiting_members", "no_leader", "node_down", "replica_in_doubt"] {
+        assert!(!text.contains(rule), "{text}");
+    }
+}
+
+#[test]
+fn a_change_is_not_sent_to_a_shard_master_that_stands_still() {
+    let cluster = testbed().start(Shape { nodes: 3, smp: 1 });
+    cluster.ctl().await_health();
+    let leader = cluster.ctl().done(&["group", "members", "g0"])["leader"].as_u64();
+    let (master, others): (Vec<&Node>, Vec<&Node>) =
+        cluster.all().iter().partition(|node| Some(node.config().id) == leader);
+    master[0].pause();
+    others[0].ctl().done(&["move", "5", "--to", "g2"]);
+}
+
+#[test]
+fn a_node_has_recovered_only_when_it_has_applied_its_log() {
+    let (mut cluster, resp) = serving(3, &["--resp-forward"]);
+    assert!(Connection::connect(resp[0]).ask("SET k v").contains("OK"));
+    cluster.kill_all();
+    let node = cluster.node(0);
+    node.start();
+    // Alone, it cannot know what is committed.
+    wait_until("it shows its progress", || node.log_since_start().contains("applied 0 of"));
+    assert!(!node.log_since_start().contains("recovered") && !node.is_ready());
+    assert!(Connection::connect(resp[0]).ask("PING").contains("LOADING"));
+    let waiting = wait_for("n1 waits", || overview(node).filter(|it| it["verdict"] == "critical"));
+    assert!(!waiting.to_string().contains("recover-quorum"), "{waiting}");
+    cluster.node(1).start();
+    let node = cluster.node(0);
+    node.await_ready();
+    assert!(node.log_since_start().contains("all cores have recovered"));
+    assert!(Connection::connect(resp[0]).ask("GET k").contains('v'));
+}
