@@ -12,16 +12,17 @@
 //! spreads its neighbours out, as in order-maintenance structures.
 
 use std::ops::{Deref, Range};
+use std::rc::Rc;
 
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 
 use super::garbage::Chute;
-use super::leaf::{Item, Key};
+use super::leaf::{Item, Key, Leaf};
 use super::long_item::{Unfinished, hash_of_name};
 use super::trail::{Trail, Trailing};
-use super::tree::Tree;
+use super::tree::{New, Node, Tree};
 use super::{Element, Kind, LOOKUP_WORK, score};
 use crate::content_hash;
 use crate::footprint::STEP_MAX;
@@ -157,13 +158,26 @@ impl Large {
 
     /// Adds or replaces an item.
     pub(super) fn put(&mut self, item: Item<'_>) {
+        self.put_hashed(&New { item, leaf: None }, hash_of(item));
+    }
+
+    /// The same of the only item of a leaf, whose hash is known. Its value is neither read nor copied.
+    pub(super) fn put_leaf(&mut self, leaf: Leaf, hash: u64) {
+        let node = Rc::new(Node::Leaf(leaf));
+        let Node::Leaf(leaf) = &*node else { unreachable!("it was just made") };
+        self.put_hashed(&New { item: leaf.item(0), leaf: Some(&node) }, hash);
+    }
+
+    #[inline]
+    fn put_hashed(&mut self, new: &New<'_>, hash: u64) {
+        let item = new.item;
         self.charge_change(item.size());
         let (before, Self { kind, items, by_score, totals, trailing, .. }) = (self.len(), self);
-        items.put(item, &mut |old| forget(old, totals, by_score, trailing));
+        items.put_new(new, &mut |old| forget(old, totals, by_score, trailing));
         if let Some(trail) = trailing.0.as_mut().filter(|_| items.len() > before) {
             trail.added(item);
         }
-        totals.hash = totals.hash.wrapping_add(hash_of(item));
+        totals.hash = totals.hash.wrapping_add(hash);
         totals.size += item.size();
         if *kind == Kind::SortedSet {
             by_score.put(scored(item), &mut |_| {});

@@ -58,8 +58,12 @@ impl<'a> Item<'a> {
 
 impl Leaf {
     pub(super) fn of(item: Item<'_>) -> Self {
-        let cell = Cell { order: item.order, start: 0, name_size: narrow(item.name.len()) };
-        Self { cells: vec![cell], bytes: item.joined() }
+        Self::holding(item.order, item.name.len(), item.joined())
+    }
+
+    /// The leaf of one item, whose name is the first `name_size` of its `bytes`.
+    pub(super) fn holding(order: u64, name_size: usize, bytes: Vec<u8>) -> Self {
+        Self { cells: vec![Cell { order, start: 0, name_size: narrow(name_size) }], bytes }
     }
 
     pub(super) const fn is_solitary(&self) -> bool {

@@ -3,6 +3,7 @@
 //! The hash of such an item is the sum of those of its chunks. So the hashes of parts still add up, and a collection that
 //! has only some chunks of an item has a hash like any other: its slot may be written to a snapshot in between.
 
+use std::collections::VecDeque;
 use std::rc::Rc;
 
 use sunstar_base::limits::{LONG_VALUE_MAX, VALUE_MAX};
@@ -14,6 +15,9 @@ use crate::reader::Reader;
 
 /// Bytes of a chunk, but for the last of a name and the last of a value. It belongs to the format.
 const CHUNK_BYTES: usize = 64 << 10;
+
+/// Loose chunks that are joined when one comes, at most.
+const JOINED_AT_ONCE: usize = 16;
 
 /// What each chunk says of its item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,10 +38,16 @@ pub(super) struct Chunk<'a> {
 }
 
 /// The first chunks of an item. No command sees them.
+///
+/// They gather in the storage that the item will have, so the last one costs no more than the others.
 #[derive(Clone)]
 pub(super) struct Unfinished {
     outline: Outline,
-    chunks: Vec<Rc<[u8]>>,
+    /// The bytes of the first `joined` chunks, with room for all.
+    run: Rc<Vec<u8>>,
+    joined: usize,
+    /// Those behind them. They came while a clone held the run, which writing to it would have copied.
+    loose: VecDeque<Rc<[u8]>>,
     hash: u64,
 }
 
@@ -69,6 +79,14 @@ impl<'a> Item<'a> {
 impl Outline {
     fn chunks(self) -> usize {
         self.sizes.iter().map(|size| size.div_ceil(CHUNK_BYTES)).sum()
+    }
+
+    /// Where in name and value together a chunk begins.
+    fn start_of(self, number: usize) -> usize {
+        match number.checked_sub(self.sizes[0].div_ceil(CHUNK_BYTES)) {
+            None => number * CHUNK_BYTES,
+            Some(number) => self.sizes[0] + number * CHUNK_BYTES,
+        }
     }
 
     fn size_of(self, number: usize) -> usize {
@@ -115,29 +133,50 @@ impl Unfinished {
     pub(super) fn with(held: Option<Self>, chunk: Chunk<'_>) -> Option<Self> {
         let Chunk { outline, number, bytes } = chunk;
         let mut all = match number {
-            0 => Self { outline, chunks: Vec::new(), hash: 0 },
-            _ => held.filter(|it| (it.outline, it.chunks.len()) == (outline, number))?,
+            0 => {
+                let run = Rc::new(Vec::with_capacity(outline.sizes.iter().sum()));
+                Self { outline, run, joined: 0, loose: VecDeque::new(), hash: 0 }
+            }
+            _ => held.filter(|it| (it.outline, it.len()) == (outline, number))?,
         };
-        all.chunks.push(bytes.into());
+        all.loose.push_back(bytes.into());
+        if let Some(run) = Rc::get_mut(&mut all.run) {
+            let count = all.loose.len().min(JOINED_AT_ONCE);
+            all.loose.drain(..count).for_each(|chunk| run.extend_from_slice(&chunk));
+            all.joined += count;
+        }
         all.hash = all.hash.wrapping_add(chunk.hash());
         Some(all)
     }
 
+    fn len(&self) -> usize {
+        self.joined + self.loose.len()
+    }
+
     pub(super) fn is_whole(&self) -> bool {
-        self.chunks.len() == self.outline.chunks()
+        self.len() == self.outline.chunks()
     }
 
     /// The name and the value in one run.
     pub(super) fn finish(self) -> (Outline, Vec<u8>) {
-        let mut bytes = Vec::with_capacity(self.outline.sizes.iter().sum());
-        for chunk in self.chunks {
+        let mut bytes = Rc::try_unwrap(self.run).unwrap_or_else(|held| {
+            let mut copy = Vec::with_capacity(held.capacity());
+            meter::extend(&mut copy, &held);
+            copy
+        });
+        for chunk in self.loose {
             meter::extend(&mut bytes, &chunk);
         }
         (self.outline, bytes)
     }
 
     pub(super) fn chunk(&self, number: usize) -> Option<Chunk<'_>> {
-        Some(Chunk { outline: self.outline, number, bytes: self.chunks.get(number)? })
+        let outline = self.outline;
+        let bytes = match number.checked_sub(self.joined) {
+            None => &self.run[outline.start_of(number)..][..outline.size_of(number)],
+            Some(at) => self.loose.get(at)?,
+        };
+        Some(Chunk { outline, number, bytes })
     }
 
     pub(super) const fn hash(&self) -> u64 {
@@ -149,8 +188,8 @@ impl Unfinished {
     }
 
     /// Bytes of memory, about.
-    pub(super) const fn cost(&self) -> u64 {
-        (self.chunks.len() * CHUNK_BYTES) as u64
+    pub(super) fn cost(&self) -> u64 {
+        (self.len() * CHUNK_BYTES) as u64
     }
 }
 
@@ -158,4 +197,31 @@ impl Unfinished {
 #[cold]
 pub(super) fn hash_of_name(seed: u64, name: &[u8]) -> u64 {
     Item { order: seed, name, value: &[] }.long_hash()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chunks_gather_in_place_whoever_holds_a_clone_meanwhile() {
+        let mut bytes = vec![0; 70_000 + 2 * VALUE_MAX + 5];
+        fastrand::Rng::with_seed(1).fill(&mut bytes);
+        let (name, value) = bytes.split_at(70_000);
+        let item = Item { order: 7, name, value };
+        for held_until in [0, 5, 30, usize::MAX] {
+            let (mut all, mut image) = (None, None);
+            for chunk in (0..).map_while(|number| item.chunk(true, number)) {
+                all = Unfinished::with(all, chunk);
+                let it = all.as_ref().expect("they come in order");
+                assert_eq!(it.recomputed_hash(), it.hash());
+                image = image.or_else(|| all.clone()).filter(|_| chunk.number < held_until);
+            }
+            let all = all.filter(Unfinished::is_whole).expect("all have come");
+            let (place, hash) = (all.run.as_ptr(), all.hash());
+            let (_, run) = all.finish();
+            assert!(run == bytes && hash == item.long_hash());
+            assert_eq!(run.as_ptr() == place, image.is_none(), "held until {held_until}");
+        }
+    }
 }

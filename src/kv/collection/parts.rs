@@ -7,7 +7,7 @@ use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::{Mistake, makes};
 
 use super::large::{Large, hash_of, named};
-use super::leaf::Item;
+use super::leaf::{Item, Leaf};
 use super::long_item::{Chunk, Outline, Unfinished};
 use super::packed::{self, Run};
 use super::{Element, Kind, score, stream};
@@ -189,13 +189,13 @@ impl Large {
         let all = Unfinished::with(self.unfinished.take().map(|held| *held), chunk);
         self.unfinished = all.map(Box::new);
         let Some(whole) = self.unfinished.take_if(|it| it.is_whole()) else { return };
-        let (Outline { is_put, order, sizes }, bytes) = whole.finish();
+        let (hash, (Outline { is_put, order, sizes }, bytes)) = (whole.hash(), whole.finish());
         let (name, value) = bytes.split_at(sizes[0]);
         let item = item_of(self.kind, order, Element { name, value });
         if !is_put {
             self.remove(item.key());
-        } else if is_valid(self.kind, item) {
-            self.put(item);
+        } else if item.order == order && is_valid(self.kind, item) {
+            self.put_leaf(Leaf::holding(order, sizes[0], bytes), hash);
         }
     }
 

@@ -41,6 +41,13 @@ struct Bound {
     name: Option<Rc<[u8]>>,
 }
 
+/// An item to be put.
+pub(super) struct New<'a> {
+    pub(super) item: Item<'a>,
+    /// A leaf that holds it alone, which saves copying it if it is solitary.
+    pub(super) leaf: Option<&'a Rc<Node>>,
+}
+
 /// What became of an item that was to be put.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Put {
@@ -117,11 +124,16 @@ impl Tree {
 
     /// Adds an item. One of the same key is replaced, and shown to `replaced` first.
     pub(super) fn put(&mut self, item: Item<'_>, replaced: &mut dyn FnMut(Item<'_>)) {
+        self.put_new(&New { item, leaf: None }, replaced);
+    }
+
+    /// The same of an item that may bring its leaf.
+    pub(super) fn put_new(&mut self, new: &New<'_>, replaced: &mut dyn FnMut(Item<'_>)) {
         let Some(root) = &mut self.root else {
-            *self = Self { root: Some(Rc::new(Node::Leaf(Leaf::of(item)))), len: 1 };
+            *self = Self { root: Some(new.own_leaf()), len: 1 };
             return;
         };
-        let (put, right) = Node::put(root, item, replaced);
+        let (put, right) = Node::put(root, new, replaced);
         self.len += usize::from(put == Put::Added);
         if let Some(right) = right {
             let count = self.len - right.count;
@@ -129,7 +141,7 @@ impl Tree {
             *root = Rc::new(Node::Branch(vec![left, right]));
         }
         if put == Put::Again {
-            self.put(item, replaced);
+            self.put_new(new, replaced);
         }
     }
 
@@ -174,11 +186,12 @@ impl Node {
     /// Also returns the right part if the node was split.
     fn put(
         node: &mut Rc<Self>,
-        item: Item<'_>,
+        new: &New<'_>,
         replaced: &mut dyn FnMut(Item<'_>),
     ) -> (Put, Option<Child>) {
+        let item = new.item;
         if matches!(&**node, Self::Leaf(leaf) if leaf.is_solitary() || item.is_solitary()) {
-            return Self::put_apart(node, item, replaced);
+            return Self::put_apart(node, new, replaced);
         }
         match Rc::make_mut(node) {
             Self::Leaf(leaf) => {
@@ -194,7 +207,7 @@ impl Node {
             }
             Self::Branch(children) => {
                 let at = child_for(children, item.key());
-                let (put, right) = Self::put(&mut children[at].node, item, replaced);
+                let (put, right) = Self::put(&mut children[at].node, new, replaced);
                 children[at].count += usize::from(put == Put::Added);
                 if let Some(right) = right {
                     children[at].count -= right.count;
@@ -209,11 +222,11 @@ impl Node {
     #[cold]
     fn put_apart(
         node: &mut Rc<Self>,
-        item: Item<'_>,
+        new: &New<'_>,
         replaced: &mut dyn FnMut(Item<'_>),
     ) -> (Put, Option<Child>) {
         let Self::Leaf(leaf) = &**node else { unreachable!("the caller has looked") };
-        let own = || Rc::new(Self::Leaf(Leaf::of(item)));
+        let (item, own) = (new.item, || new.own_leaf());
         match leaf.search(item.key()) {
             Ok(at) if leaf.len() == 1 => {
                 replaced(leaf.item(at));
@@ -224,7 +237,10 @@ impl Node {
                 let (bound, count) = (Bound::between(item, leaf.item(0)), leaf.len());
                 (Put::Added, Some(Child { bound, count, node: mem::replace(node, own()) }))
             }
-            Err(at) if at == leaf.len() => (Put::Added, Some(Child::after(leaf, Leaf::of(item)))),
+            Err(at) if at == leaf.len() => {
+                let bound = Bound::between(leaf.item(at - 1), item);
+                (Put::Added, Some(Child { bound, count: 1, node: own() }))
+            }
             Ok(at) | Err(at) => {
                 let Self::Leaf(leaf) = Rc::make_mut(node) else { unreachable!("as above") };
                 let right = leaf.split_off(at.max(1));
@@ -268,6 +284,12 @@ impl Node {
             Self::Leaf(leaf) => leaf.is_sparse(),
             Self::Branch(children) => children.len() <= FANOUT / 2,
         }
+    }
+}
+
+impl New<'_> {
+    fn own_leaf(&self) -> Rc<Node> {
+        self.leaf.cloned().unwrap_or_else(|| Rc::new(Node::Leaf(Leaf::of(self.item))))
     }
 }
 
