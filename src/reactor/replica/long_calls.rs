@@ -83,7 +83,7 @@ impl Replica {
     }
 
     fn resume(&mut self, core: &mut Core, now: Time) {
-        if self.requests.suspension.notices.note_busy(now) {
+        if self.requests.suspension.notices.note_busy(now, core.long_calls.turn) {
             core.long_calls.notices_due.push(self.group.base());
         }
         let heavy = HEAVY_SLICES.saturating_mul(core.outbox.answers.limits.slice_work);
