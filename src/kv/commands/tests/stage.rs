@@ -246,6 +246,19 @@ fn a_staged_call_needs_the_rights_that_it_carries() {
     assert_eq!(host.machine.keys(), 2);
 }
 
+/// Or a client could nest them until every replica's stack overflows.
+#[test]
+fn a_staged_call_cannot_run_another() {
+    for head in [&[][..], &["SOURCES", ""], &["SOURCES", "", "SOURCES", ""], &["ACROSS"]] {
+        let mut host = Host::new();
+        let token = host.stage(&call_of(["SET", "{t}k", "v"]));
+        let inner = Stage::Run(&token, Envelope::default()).to_call();
+        let reply = host.run_staged(&[call_of(head), inner].concat(), &[]);
+        assert!(reply.starts_with(b"-ERR"), "{head:?}: {}", reply.escape_ascii());
+        assert_eq!(host.say("EXISTS {t}k"), ":0");
+    }
+}
+
 #[test]
 fn earlier_versions_know_none_of_it() {
     let mut host = Host::of_version(ClusterVersion::THIRD);
