@@ -25,6 +25,10 @@ use super::turn::Reach;
 pub(super) const ADDRESS: SocketAddr =
     SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), Port::Redis as u16);
 
+/// Where pieces are shrunk: what a gateway stages is longer than any wait, as transactions and scripts often are.
+const CALL_MAX: usize = 200;
+const PIECE_MIN: usize = 64;
+
 /// How all nodes of a run serve Redis clients.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Gateways {
@@ -141,6 +145,9 @@ impl Process {
         }
         if is_leaving && own.reactor.has_handed_over() {
             gateway.part();
+        }
+        if reach.out.shrinks_pieces {
+            gateway.shrink_pieces(CALL_MAX, PIECE_MIN);
         }
         gateway.wall_clock_set(reach.wall_offset);
         gateway.tick(reach.now);

@@ -338,6 +338,7 @@ impl<'a, 'b> Run<'a, 'b> {
             && self.undoes_calls()
         {
             client.shrink_pieces();
+            self.world.out.shrinks_pieces = true;
         }
         self.clients.insert(number, client);
         number

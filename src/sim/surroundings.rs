@@ -31,6 +31,8 @@ pub(super) struct Surroundings {
     pub(super) version_max: ClusterVersion,
     /// How nodes serve Redis clients, if they do.
     pub(super) gateways: Option<Gateways>,
+    /// From now on they stage their longer calls.
+    pub(super) shrinks_pieces: bool,
     /// The next bytes of a native client are damaged on their way.
     pub(super) flips_bit: bool,
     /// Processes started so far.
@@ -54,6 +56,7 @@ impl Surroundings {
             random,
             version_max: ClusterVersion::NEWEST,
             gateways: None,
+            shrinks_pieces: false,
             flips_bit: false,
             lives: 0,
         }

@@ -36,6 +36,12 @@ impl Gateway {
         }
     }
 
+    /// Has calls of more than `call_max` bytes staged, in pieces of as little as `piece_min`: for tests. A blocking
+    /// command must fit.
+    pub fn shrink_pieces(&mut self, call_max: usize, piece_min: usize) {
+        self.cx.calls.core.shrink_pieces(call_max, piece_min);
+    }
+
     /// Learns how many bytes of long commands and replies the node's other cores hold, and returns how many this one does.
     pub fn share_budget(&mut self, elsewhere: usize) -> usize {
         self.cx.budget.elsewhere = elsewhere;
