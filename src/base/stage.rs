@@ -46,6 +46,13 @@ pub fn owner_of(expected: &[u8]) -> Option<Owner> {
     (!expected.is_empty()).then(|| expected.try_into().unwrap_or_default())
 }
 
+/// The length beyond which a call may not extend a string, if its expected value names one in the place of
+/// [`ANY_OWNER`]. So a node's setting has the same effect on every replica.
+#[inline]
+pub fn string_max_of(expected: &[u8]) -> Option<usize> {
+    expected.try_into().ok().map(|bytes| u32::from_le_bytes(bytes) as usize)
+}
+
 /// One of the calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]

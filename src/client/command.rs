@@ -216,7 +216,16 @@ impl<'a> Command<'a> {
     }
 }
 
-impl Fields<'_> {
+impl<'a> Fields<'a> {
+    /// Has a call name the length of the longest string, if there is one.
+    #[inline]
+    pub(super) fn limited(self, string_max: Option<&'a [u8; 4]>) -> Self {
+        match string_max {
+            Some(expected) if self.kind == OperationKind::Call => Self { expected, ..self },
+            _ => self,
+        }
+    }
+
     /// Refuses what exceeds the limits of key and value.
     #[inline]
     pub(super) fn check(&self) -> Result<(), CommandError> {

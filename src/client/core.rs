@@ -158,8 +158,8 @@ impl Core {
         (command, tail): (Command<'_>, Option<&Tail<'_>>),
         slot: Option<Slot>,
     ) -> Result<(), CommandError> {
-        let mut delta = [0; 8];
-        let fields = Fields { tail, ..command.fields(&mut delta) };
+        let (mut delta, string_max) = ([0; 8], self.transfers.string_max);
+        let fields = Fields { tail, ..command.fields(&mut delta) }.limited(string_max.as_ref());
         fields.check()?;
         self.shared.advance(now);
         if self.closing {

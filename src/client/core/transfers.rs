@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use sunstar_base::limits::{CALL_MAX, LONG_CALL_MAX};
+use sunstar_base::limits::{CALL_MAX, LONG_CALL_MAX, LONG_VALUE_MAX};
 use sunstar_base::stage::{CROWDED, Envelope, GONE, Handle, RAW, Stage, Token};
 use sunstar_base::{Micros, Slot, Time};
 use sunstar_wire::client::RequestBuilder;
@@ -45,6 +45,8 @@ pub(super) struct Transfers {
     /// Bytes of the replies that are being fetched, and how many they may be unless it is only one.
     fetching: usize,
     fetching_max: usize,
+    /// What calls name as the length of the longest string, if that is lowered.
+    pub(super) string_max: Option<[u8; 4]>,
     /// With `Options::in_order`, the staged write that was submitted last since the last poll.
     pub(super) newest: Option<u64>,
 }
@@ -95,6 +97,7 @@ impl Default for Transfers {
             piece_min: PIECE_BYTES,
             fetching: 0,
             fetching_max: usize::MAX,
+            string_max: None,
             newest: None,
         }
     }
@@ -156,6 +159,18 @@ impl Core {
     /// rejected for want of memory.
     pub const fn limit_long_replies(&mut self, bytes: usize) {
         self.transfers.fetching_max = bytes;
+    }
+
+    /// Calls that are submitted with a tail, or are long, may extend no string beyond `bytes`.
+    pub fn limit_strings(&mut self, bytes: usize) {
+        let lowered = u32::try_from(bytes).ok().filter(|_| bytes < LONG_VALUE_MAX);
+        self.transfers.string_max = lowered.map(u32::to_le_bytes);
+    }
+
+    /// Whether that limit is lowered. Other commands than calls do not meet it.
+    #[inline]
+    pub const fn limits_strings(&self) -> bool {
+        self.transfers.string_max.is_some()
     }
 
     /// Stages what is longer than `call_max`, and moves as little as `piece_min` in a step: for tests.
@@ -240,7 +255,9 @@ impl Core {
             return self.shared.completions.failed(ticket, outcome, Evidence::default());
         }
         let (caller, mut number) = (self.caller(ticket), [0; 8]);
-        self.route(slot, &[Command::CallSlot { slot, call, reads }.fields(&mut number)], caller);
+        let (command, string_max) =
+            (Command::CallSlot { slot, call, reads }, self.transfers.string_max);
+        self.route(slot, &[command.fields(&mut number).limited(string_max.as_ref())], caller);
     }
 
     /// Goes on with the transfers whose steps have their outcomes.

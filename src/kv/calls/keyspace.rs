@@ -52,6 +52,8 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) created: VecDeque<(Kind, u8, Vec<u8>)>,
     /// Whose its pieces are, if its client takes long replies and the rules know them.
     pub(crate) owner: Option<Owner>,
+    /// The `proto-max-bulk-len` of its gateway, if that is lowered.
+    pub(crate) string_max: usize,
     /// The value of a staged `SET`, which the next [`Self::put`] or [`Self::put_keeping`] stores instead of its own.
     pub(crate) staged_value: Option<LongString>,
     /// Random numbers drawn by this call.
@@ -108,6 +110,7 @@ impl<'a> Keyspace<'a> {
             positions: Vec::new(),
             created: VecDeque::new(),
             owner: None,
+            string_max: usize::MAX,
             staged_value: None,
             draws: Cell::new(0),
         }
@@ -164,6 +167,12 @@ impl<'a> Keyspace<'a> {
     #[inline]
     pub(crate) fn check_length(&self, length: usize) -> Outcome {
         if length > self.tables().moment().value_max() { Err(Failure::TooLarge) } else { Ok(()) }
+    }
+
+    /// Refuses to extend a string to so many bytes, if that is too long.
+    #[inline]
+    pub(crate) fn check_extension(&self, length: usize) -> Outcome {
+        if length > self.string_max { Err(Failure::TooLarge) } else { self.check_length(length) }
     }
 
     /// Refuses to build a result of so many bytes beside all that is held, if there is no room for it.

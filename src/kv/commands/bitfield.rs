@@ -2,6 +2,7 @@
 
 use sunstar_commands::Id;
 
+use super::bitmaps::BAD_OFFSET;
 use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -115,7 +116,7 @@ fn offset_of(text: &[u8], width: Width) -> Result<usize, Failure> {
     let end = offset.and_then(|offset| offset.checked_add(u64::from(width.bits)));
     let offset = offset.filter(|_| end.is_some_and(|end| end <= BITS_END));
     let offset = offset.and_then(|offset| usize::try_from(offset).ok());
-    offset.ok_or(fixed("ERR bit offset is not an integer or out of range"))
+    offset.ok_or(BAD_OFFSET)
 }
 
 fn operations_of(words: &[&[u8]]) -> Result<Vec<Operation>, Failure> {
@@ -170,6 +171,9 @@ pub(super) fn bitfield(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
     if let Some(end) = end {
         // As long as the furthest write needs it, be that one carried out or not.
         let bytes = end.div_ceil(8);
+        if bytes > space.string_max {
+            return Err(BAD_OFFSET);
+        }
         space.check_length(bytes)?;
         let held = space.length(args[1])?;
         if bytes > held {

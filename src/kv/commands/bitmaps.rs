@@ -34,11 +34,13 @@ const OPERANDS_MAX: usize = 64 << 20;
 /// `BITOP` computes so many bytes at a time.
 const STRETCH_BYTES: usize = 64 << 10;
 
+pub(super) const BAD_OFFSET: Failure = fixed("ERR bit offset is not an integer or out of range");
+
 /// A bit's number.
 fn offset_of(text: &[u8]) -> Result<usize, Failure> {
     let offset = number::natural(text).filter(|&offset| offset < BITS_END);
     let offset = offset.and_then(|offset| usize::try_from(offset).ok());
-    offset.ok_or(fixed("ERR bit offset is not an integer or out of range"))
+    offset.ok_or(BAD_OFFSET)
 }
 
 const fn bit_of(byte: u8, offset: usize) -> u8 {
@@ -59,6 +61,9 @@ fn setbit(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
         b"1" => 1,
         _ => return Err(fixed("ERR bit is not an integer or out of range")),
     };
+    if offset / 8 >= space.string_max {
+        return Err(BAD_OFFSET);
+    }
     space.check_length(offset / 8 + 1)?;
     let byte = space.value(args[1])?.unwrap_or_default().byte(offset / 8);
     let old = bit_of(byte, offset);

@@ -79,7 +79,7 @@ use super::slot_tables::SlotTables;
 /// If it needs more memory than it has room for. It has then changed nothing.
 pub(super) fn execute(
     tables: &mut SlotTables,
-    (slot, owner): (Slot, Option<Owner>),
+    (slot, owner, string_max): (Slot, Option<Owner>, usize),
     call: &[u8],
     bounds: Bounds<'_>,
     buffer: &mut Vec<u8>,
@@ -88,6 +88,7 @@ pub(super) fn execute(
         return Ok(Status::WrongSlot);
     }
     let mut space = Keyspace::write(tables, slot, bounds);
+    space.string_max = string_max;
     if named::is_missing(&space, call) {
         return Ok(Status::WindowExceeded);
     }

@@ -208,7 +208,7 @@ fn mset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
 
 fn append(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let length = space.length(args[1])? + args[2].len();
-    space.check_length(length)?;
+    space.check_extension(length)?;
     space.append(args[1], args[2]);
     reply.count(length);
     Ok(())
@@ -248,7 +248,7 @@ fn setrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
     let offset = usize::try_from(offset).map_err(|_| fixed("ERR offset is out of range"))?;
     space.value(args[1])?;
     if !args[3].is_empty() {
-        space.check_length(offset.saturating_add(args[3].len()))?;
+        space.check_extension(offset.saturating_add(args[3].len()))?;
         space.write_at(args[1], offset, args[3]);
     }
     reply.count(space.length(args[1])?);

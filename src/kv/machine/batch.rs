@@ -43,6 +43,8 @@ pub struct Batch<'a> {
     is_full: bool,
     /// Whose its pieces are, if its client takes long replies.
     owner: Option<Owner>,
+    /// Its calls extend no string beyond so many bytes.
+    string_max: usize,
     /// Storage that each call reuses for its reply.
     buffer: Vec<u8>,
 }
@@ -77,6 +79,7 @@ impl Machine {
             replied: 0,
             is_full: false,
             owner: None,
+            string_max: usize::MAX,
             buffer: Vec::new(),
         })
     }
@@ -86,6 +89,13 @@ impl Batch<'_> {
     /// Its client takes long replies, if it names their `owner`.
     pub const fn set_owner(&mut self, owner: Option<Owner>) {
         self.owner = owner;
+    }
+
+    /// Its calls may extend no string beyond so many bytes, from cluster version 4 on.
+    pub fn limit_strings(&mut self, bytes: usize) {
+        if self.version.has_long_values() {
+            self.string_max = bytes;
+        }
     }
 
     /// Executes commands, as [`apply`](Self::apply) does each, and gives every one's answer to `tell`. `first`: the
@@ -169,7 +179,7 @@ impl Batch<'_> {
             _ if self.is_full => ((Status::WindowExceeded, 0), None),
             Operation::Call { slot, call } => {
                 let bounds = (Origin { group: self.group, place }, self.limits, self.room());
-                let whose = (slot, self.owner);
+                let whose = (slot, self.owner, self.string_max);
                 match commands::execute(self.tables, whose, call, bounds, &mut self.buffer) {
                     Ok(Status::Ok) => ((Status::Ok, 0), Some(ReplyBytes::from(&self.buffer[..]))),
                     Ok(Status::WindowExceeded) => {

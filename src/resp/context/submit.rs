@@ -13,6 +13,7 @@ use sunstar_commands::{Command, Id};
 
 use super::state::Context;
 use crate::connection::{Connection, Pending, Shape};
+use crate::node::{Assignment, Parameter};
 use crate::plan::{Reach, Watched, Way};
 use crate::protocol::{Args, NOT_AN_INTEGER, Rope, Verdict};
 
@@ -26,6 +27,12 @@ const HEAD_MAX: usize = 32;
 const NOBODY: ConnectionId = ConnectionId(u64::MAX);
 
 impl Context {
+    /// Changes a setting. Groups do not know a node's settings, so its calls name a lowered `proto-max-bulk-len`.
+    pub(crate) fn change_parameter(&mut self, change: Assignment) {
+        self.stats.parameters.change(change);
+        self.calls.core.limit_strings(self.stats.parameters.size(Parameter::ArgumentMax));
+    }
+
     /// Gives such a command to the client core. Returns its ticket and the shape of its reply, or the error to reply with.
     pub(crate) fn submit_keyed(
         &mut self,
@@ -35,8 +42,10 @@ impl Context {
         args: Args<'_>,
     ) -> Result<(usize, Shape), String> {
         let has_plain_key = (1..=KEY_MAX).contains(&key.len());
-        let may_be_native =
-            database == 0 && reach.way != Way::LoggedRead && has_plain_key && !args.is_long();
+        let needs_call = args.is_long()
+            || reach.way == Way::LoggedRead
+            || self.calls.core.limits_strings() && command.id == Id::APPEND;
+        let may_be_native = database == 0 && has_plain_key && !needs_call;
         let native = if may_be_native { native_command(command.id, key, args)? } else { None };
         let (ticket, shape) = if let Some((native, shape)) = native {
             (self.submit(native, reach.slot), shape)

@@ -89,7 +89,7 @@ impl Gateway {
             Question::Pause(pause) => cx.set_pause(*pause),
             Question::Change(changes) => {
                 for &change in changes {
-                    cx.stats.parameters.change(change);
+                    cx.change_parameter(change);
                 }
             }
             Question::ForgetStatistics => cx.stats.statistics.forget(figures().expired_keys),

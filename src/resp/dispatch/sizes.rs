@@ -1,15 +1,13 @@
-//! Limits of size that depend on the command. Short commands on a node with default settings meet none.
+//! Limits of size that depend on the command. Short commands meet none.
 
 use std::borrow::Cow;
 
-use sunstar_base::decimal;
-use sunstar_base::limits::{LONG_KEY_MAX, LONG_VALUE_MAX, VALUE_MAX};
+use sunstar_base::limits::{LONG_KEY_MAX, VALUE_MAX};
 use sunstar_commands::{Command, Id};
 
 use crate::connection::Connection;
 use crate::context::Context;
-use crate::node::Parameter;
-use crate::protocol::{Args, INNER, Unfit, VALUE_TOO_LARGE, keys};
+use crate::protocol::{Args, INNER, Unfit, keys};
 
 /// Bytes of a command that carries no data, at most. Its handler may copy and keep its arguments.
 const CONTROL_MAX: usize = 8 << 20;
@@ -19,7 +17,6 @@ const CONTROL_TOO_LARGE: &str =
 const SCRIPT_TOO_LARGE: &str = "ERR the script is too long: 1 MiB at most";
 const EMPTY_KEY: &str =
     "ERR empty keys are not supported before cluster version 4: finish the upgrade of all nodes";
-const BAD_OFFSET: &str = "ERR bit offset is not an integer or out of range";
 
 /// Checks a command that has as many arguments as it needs.
 #[inline]
@@ -29,8 +26,7 @@ pub(super) fn check_sizes(
     called: &'static Command,
     args: Args<'_>,
 ) -> Result<(), Cow<'static, str>> {
-    let is_lowered = cx.stats.parameters.size(Parameter::ArgumentMax) < LONG_VALUE_MAX;
-    if args.is_long() || is_lowered || !cx.version.has_long_values() {
+    if args.is_long() || !cx.version.has_long_values() {
         check(cx, state, called, args)
     } else {
         Ok(())
@@ -57,7 +53,6 @@ fn check(
         }
     }
     let is_short = || args.size() <= CONTROL_MAX && args.from(0).all(|it| it.len() <= VALUE_MAX);
-    let value_max = cx.stats.parameters.size(Parameter::ArgumentMax);
     match called.id {
         Id::ONCE => match Command::named(args.at(INNER)) {
             Some(inner) if inner.id != Id::ONCE && inner.accepts(args.len() - INNER) => {
@@ -65,37 +60,9 @@ fn check(
             }
             _ => Ok(()),
         },
-        Id::SETRANGE | Id::SETBIT | Id::BITFIELD if value_max < LONG_VALUE_MAX => {
-            check_offsets(called.id, args, value_max as u64).map_err(Cow::from)
-        }
         Id::ECHO | Id::PING | Id::WATCH => Ok(()),
         _ if called.runs_script() && args.at(1).len() > VALUE_MAX => Err(SCRIPT_TOO_LARGE.into()),
         id if id.is_keyed() || called.runs_script() || called.publishes() || is_short() => Ok(()),
         _ => Err(CONTROL_TOO_LARGE.into()),
     }
-}
-
-/// Groups do not know a node's setting, so the gateway looks at where a command would write.
-fn check_offsets(id: Id, args: Args<'_>, value_max: u64) -> Result<(), &'static str> {
-    let number = |text: &[u8]| u64::try_from(decimal::read(text)?).ok();
-    if id == Id::SETRANGE {
-        let length = args.at(3).len() as u64;
-        let is_beyond =
-            number(args.at(2)).is_some_and(|offset| length > 0 && offset + length > value_max);
-        return if is_beyond { Err(VALUE_TOO_LARGE) } else { Ok(()) };
-    }
-    let field_at = |at: usize| {
-        let (kind, offset) = (args.get(at + 1)?, args.get(at + 2)?);
-        match offset.strip_prefix(b"#") {
-            Some(index) => Some(number(index)?.saturating_mul(number(kind.get(1..)?)?)),
-            None => number(offset),
-        }
-    };
-    let highest = if id == Id::SETBIT {
-        number(args.at(2))
-    } else {
-        let writes = (2..args.len()).filter(|&at| args.is(at, "SET") || args.is(at, "INCRBY"));
-        writes.filter_map(field_at).max()
-    };
-    if highest.is_some_and(|bit| bit / 8 >= value_max) { Err(BAD_OFFSET) } else { Ok(()) }
 }

@@ -113,21 +113,6 @@ fn the_limits_are_settings_with_the_range_and_words_of_redis() {
         let heard = door.say(client, &format!("CONFIG SET proto-max-bulk-len {value}\r\n"));
         assert!(heard.contains(words), "{heard}");
     }
-    door.gateway.limit_sizes(2 << 20, 4 << 20);
-    door.is_cut = true;
-    let bad_offset = "-ERR bit offset is not an integer or out of range\r\n";
-    for (number, (said, heard)) in (2..).zip([
-        ("SETRANGE k 2097151 ab", VALUE_REFUSED),
-        ("SETRANGE k 2097151 a", ""),
-        ("SETRANGE k 9999999 ''", ""),
-        ("SETBIT k 16777216 1", bad_offset),
-        ("SETBIT k 16777215 1", ""),
-        ("BITFIELD k GET u8 0 incrby u8 #2097152 1", bad_offset),
-        ("ONCE k 1 1 SETBIT k 16777216 1", bad_offset),
-    ]) {
-        let client = door.connect(number);
-        assert_eq!(door.say(client, &format!("{said}\r\n")), heard, "{said}");
-    }
 }
 
 #[test]

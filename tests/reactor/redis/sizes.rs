@@ -160,3 +160,31 @@ fn groups_of_an_earlier_version_refuse_the_new_sizes() {
     let set = array(["SET", &"k".repeat(20_000), "v"]);
     door.check(client, &[&set], &["-ERR the key has 20000 bytes: 16384 at most\r\n"]);
 }
+
+#[test]
+fn a_lowered_limit_holds_for_every_way_to_extend_a_string() {
+    const TOO_LONG: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
+    const BAD_OFFSET: &str = "ERR bit offset is not an integer or out of range";
+    let (mut door, client) = start();
+    for (said, heard) in [
+        ("CONFIG SET proto-max-bulk-len 2mb", "+OK"),
+        ("SETRANGE k 2097151 ab", TOO_LONG),
+        ("SETRANGE k 2097150 a", ":2097151"),
+        ("SETRANGE k 9999999 ''", ":2097151"),
+        ("APPEND k b", ":2097152"),
+        ("APPEND k c", TOO_LONG),
+        ("EVAL \"return redis.call('append', 'k', 'c')\" 1 k", TOO_LONG),
+        ("MULTI\r\nAPPEND k c\r\nEXEC", TOO_LONG.trim_start_matches("ERR")),
+        ("SETBIT k 16777216 1", BAD_OFFSET),
+        ("SETBIT k 16777215 1", ":0"),
+        ("BITFIELD k GET u8 0 incrby u8 #2097152 1", BAD_OFFSET),
+        ("ONCE k 1 1 SETBIT k 16777216 1", BAD_OFFSET),
+        ("STRLEN k", ":2097152"),
+        ("CONFIG SET proto-max-bulk-len 512mb", "+OK"),
+        ("APPEND k c", ":2097153"),
+    ] {
+        let reply = door.exchange(client, format!("{said}\r\n").as_bytes());
+        let reply = String::from_utf8_lossy(&reply);
+        assert!(reply.contains(heard), "{said}: {reply}");
+    }
+}

@@ -3,7 +3,7 @@
 //! A frame that may take long is executed by a task, which can be suspended; the rest of the entry then waits in an
 //! [`EntryRest`]. Brief frames, which most are, are executed and answered in one pass.
 
-use sunstar_base::stage::{Owner, owner_of};
+use sunstar_base::stage::{owner_of, string_max_of};
 use sunstar_base::{GroupId, WallTime};
 use sunstar_kv::{self as kv, Machine, Place, Progress, SessionError, Sliced, Suspended};
 use sunstar_raft as raft;
@@ -203,17 +203,12 @@ impl Answers {
             Some(task) => task.resume(machine),
             None if is_brief(batch) && !machine.is_slice_over() => {
                 let recipient = recipient(machine);
-                return Progress::Done(execute(
-                    machine,
-                    (batch, None),
-                    first,
-                    |command, answer| {
-                        self.counters.deduplicated += u64::from(answer.repeated);
-                        if let Some(recipient) = &recipient {
-                            self.push_write(recipient, command, &answer);
-                        }
-                    },
-                ));
+                return Progress::Done(execute(machine, (batch, &[]), first, |command, answer| {
+                    self.counters.deduplicated += u64::from(answer.repeated);
+                    if let Some(recipient) = &recipient {
+                        self.push_write(recipient, command, &answer);
+                    }
+                }));
             }
             None => start(machine, (entry, at.offset), first, origin.is_some()),
         };
@@ -292,8 +287,8 @@ fn start(
         let mut answers = Vec::with_capacity(if is_awaited { batch.len() } else { 0 });
         let mut repeated = 0;
         let call = batch.operations().find(|it| it.kind == OperationKind::Call);
-        let owner = call.and_then(|call| owner_of(call.expected));
-        let result = execute(machine, (&batch, owner), first, |_, answer| {
+        let terms = call.map(|call| call.expected).unwrap_or_default();
+        let result = execute(machine, (&batch, terms), first, |_, answer| {
             repeated += u64::from(answer.repeated);
             if is_awaited {
                 answers.push(answer);
@@ -303,11 +298,11 @@ fn start(
     })
 }
 
-/// Executes a frame of writes whose first command stands at `first`, and gives each answer to `tell`. `owner`: what
-/// its first call names.
+/// Executes a frame of writes whose first command stands at `first`, and gives each answer to `tell`. `terms`: the
+/// expected value of its first call.
 fn execute<'b>(
     machine: &mut Machine,
-    (batch, owner): (&WriteBatch<'b>, Option<Owner>),
+    (batch, terms): (&WriteBatch<'b>, &[u8]),
     first: Place,
     mut tell: impl FnMut(Option<kv::Command<'b>>, kv::Answer),
 ) -> Result<(), SessionError> {
@@ -315,7 +310,10 @@ fn execute<'b>(
         waits::suspend(machine, batch);
     }
     let mut session = machine.begin_batch(batch.session, batch.lowest_awaited)?;
-    session.set_owner(owner);
+    session.set_owner(owner_of(terms));
+    if let Some(bytes) = string_max_of(terms) {
+        session.limit_strings(bytes);
+    }
     let commands = batch.operations().map(|operation| convert::command_of(&operation));
     if batch.atomic {
         let commands: Vec<_> = commands.collect();
