@@ -54,8 +54,12 @@ impl Raft {
         output: &mut Output,
     ) -> Result<(), ForceError> {
         let node = self.config.node;
-        let configuration =
+        let mut configuration =
             Configuration::new(voters.iter().copied()).with_incarnations_of(self.configuration());
+        // Its log may end where an earlier disk of this node was the member.
+        if let Some(named) = configuration.incarnations.iter_mut().find(|named| named.0 == node) {
+            named.1 = self.config.incarnation.unwrap_or(named.1);
+        }
         configuration.check()?;
         if !configuration.is_voter(node) {
             return Err(ForceError::NotAVoter(node));

@@ -149,19 +149,45 @@ impl Raft {
         if self.is_provisional() {
             return false;
         }
-        let own = self.config.node;
         let forgets = self.config.has(Bug::RemovedVoterMayNotStand);
         let may_count = !self.is_configuration_committed() && !forgets;
         let before = self.membership.previous().filter(|_| may_count);
-        self.membership.current().is_voter(own) || before.is_some_and(|c| c.is_voter(own))
+        self.votes_in(self.membership.current()) || before.is_some_and(|c| self.votes_in(c))
+    }
+
+    /// A disk that is sent the log from its beginning passes through configurations in which an earlier disk of its node
+    /// voted. By those it could win an election without what that one had acknowledged.
+    fn votes_in(&self, configuration: &Configuration) -> bool {
+        let (own, incarnation) = (self.config.node, self.config.incarnation);
+        let named = configuration.incarnation_of(own).zip(incarnation);
+        configuration.is_voter(own) && named.is_none_or(|(named, this)| named == this)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use sunstar_base::{NodeId, Term, WallTime};
+    use sunstar_base::{GroupId, Incarnation, NodeId, Term, Time, WallTime};
 
     use super::*;
+    use crate::{Output, RaftConfig, Stored};
+
+    #[test]
+    fn a_new_disk_does_not_stand_as_the_one_before_it_unless_it_is_forced_to() {
+        let own = NodeId(1);
+        let start = |incarnation| {
+            let mut stored = Stored::default();
+            let incarnations = vec![(own, Incarnation(7))];
+            stored.snapshot.configuration =
+                Configuration { incarnations, ..Configuration::new([own, NodeId(2)]) };
+            let config = RaftConfig { incarnation, ..RaftConfig::new(GroupId(1), own) };
+            Raft::new(Time(0), config, stored)
+        };
+        assert!(start(Some(Incarnation(7))).is_electable() && start(None).is_electable());
+        let mut new = start(Some(Incarnation(8)));
+        assert!(!new.is_electable());
+        new.force_configuration(&[own], &mut Output::default()).expect("it is a member");
+        assert!(new.is_electable());
+    }
 
     fn configuration(voter: u64) -> Configuration {
         Configuration::new([NodeId(voter)])

@@ -25,7 +25,9 @@
 //! committed by ⌊(n−1)/2⌋+1 of the n−1 others; together n, so one of them is asked, and refuses: its
 //! log has R. So the host lets an incarnation in that it did not know when R is committed, and not
 //! before. And where a host starts what is blank in doubt, it neither stands nor votes until R tells it
-//! by its name that it is another (`doubt`): then no host needs to remember whom it has met.
+//! by its name that it is another (`doubt`): then no host needs to remember whom it has met. A member that was
+//! removed in the ordinary way may have helped to commit its own R. So no replica stands by a configuration that names
+//! another incarnation of its node, and a host starts in doubt what the first configuration names without one.
 //!
 //! Where R finds no quorum, nothing is left to replace a member with; see `lost_quorum`.
 //!
