@@ -93,7 +93,10 @@ pub(super) const RULES: &[Rule] = &[
         check: Check::Node(|facts| {
             let (node, used) = (facts.node, facts.report.cluster_version()?);
             let known = ClusterVersion::NEWEST.0;
-            (used < known)
+            // A replica that has not applied its log does not know its version.
+            let is_known =
+                facts.report.replicas().all(|it| it.leader.is_some() && it.catching_up == 0);
+            (is_known && used < known)
                 .then(|| format!("{node} uses cluster version {used} and supports {known}"))
         }),
     },
