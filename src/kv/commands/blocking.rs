@@ -34,7 +34,10 @@ const LEASE_MS: u64 = 3_000;
 pub(super) const KEPT_MS: u64 = 60_000;
 
 const ID_MAX: usize = 128;
-const COMMAND_MAX: usize = 64 << 10;
+
+/// Bytes of a command that waits, at most, and the same before cluster version 4.
+const COMMAND_MAX: usize = 256 << 10;
+const FIRST_COMMAND_MAX: usize = 64 << 10;
 
 /// Waiters for one key, at most: one entry may serve them all.
 const LINE_MAX: usize = 65_536;
@@ -90,8 +93,11 @@ fn start(space: &mut Keyspace<'_>, name: &[u8], command: &[&[u8]], reply: &mut R
         return Ok(());
     };
     let call = call_of(command);
-    if call.len() > COMMAND_MAX {
+    if call.len() > FIRST_COMMAND_MAX && !space.has_long_values() {
         return Err(fixed("ERR the keys to wait for exceed 64 KiB"));
+    }
+    if call.len() > COMMAND_MAX {
+        return Err(fixed("ERR the keys to wait for exceed 256 KiB"));
     }
     for &line in &lines {
         // Waiters whose clients died must not pile up at a key that nobody pushes to.

@@ -47,7 +47,7 @@ pub(crate) fn block(
     }
     // Its group would say the same.
     if call.len() > SHORT_MAX {
-        return cx.reject(state, command, "ERR the keys to wait for exceed 64 KiB");
+        return cx.reject(state, command, "ERR the keys to wait for exceed 256 KiB");
     }
     let id = format!("{:.16}-{:x}-{:x}", cx.settings.run, state.client.id, cx.random.u64(..));
     let ending = cx.is_stopping.then_some(Ending::Stopping);
