@@ -10,7 +10,7 @@
 //! under its own ticket. Only the step that runs the call can have an effect. So a failure before it is a rejection, and
 //! one behind it leaves the outcome unknown, unless the call only reads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use sunstar_base::limits::{CALL_MAX, LONG_CALL_MAX, LONG_VALUE_MAX};
@@ -42,9 +42,14 @@ pub(super) struct Transfers {
     /// A longer call is staged.
     pub(super) call_max: usize,
     piece_min: usize,
-    /// Bytes of the replies that are being fetched, and how many they may be unless it is only one.
+    /// The serial and the ticket of those whose reply waits for room.
+    queued: BTreeSet<(u64, u64)>,
+    /// Bytes of the replies that are being fetched, how many they may be now, and how many at most.
     fetching: usize,
+    room: usize,
     fetching_max: usize,
+    /// Until then reads wait for room. Every reply that has been fetched moves it.
+    patient_until: Time,
     /// What calls name as the length of the longest string, if that is lowered.
     pub(super) string_max: Option<[u8; 4]>,
     /// With `Options::in_order`, the staged write that was submitted last since the last poll.
@@ -55,13 +60,14 @@ pub(super) struct Transfers {
 struct Transfer {
     /// Of its first caller.
     ticket: u64,
+    serial: u64,
     shape: Shape,
     /// A write lets go of its bytes once they are sent.
     call: LongCall,
     /// Whether it runs in an entry, so that a long reply is kept in the group's state.
     is_logged: bool,
     phase: Phase,
-    /// Until then a read is tried again. Every piece that arrives moves it.
+    /// Until then a read is tried again, and a reply waits for room. Every piece that arrives moves it.
     deadline: Time,
     /// Writes that must come after it.
     followers: Vec<Stray>,
@@ -95,7 +101,10 @@ impl Default for Transfers {
             last_ticket: FIRST_STEP,
             call_max: CALL_MAX,
             piece_min: PIECE_BYTES,
+            queued: BTreeSet::new(),
             fetching: 0,
+            room: usize::MAX,
+            patient_until: Time(0),
             fetching_max: usize::MAX,
             string_max: None,
             newest: None,
@@ -107,6 +116,21 @@ impl Transfers {
     /// Bytes that one step moves of so many.
     fn piece_of(&self, bytes: usize) -> usize {
         (bytes / 4).clamp(self.piece_min, PIECE_BYTES)
+    }
+
+    /// The transfer whose reply is fetched next, and its length. That of a write expires, so it is not held up for long.
+    fn next_queued(&self, now: Time) -> Option<(u64, usize)> {
+        let mut queued = self.queued.iter().map(|&(_, id)| (id, &self.all[&id]));
+        let overdue = queued.clone().find(|(_, it)| !it.call.reads && now >= it.deadline);
+        let (id, transfer) = overdue.or_else(|| queued.next())?;
+        let Phase::Queued(handle, _) = transfer.phase else { unreachable!("it is queued") };
+        Some((id, length_of(handle)))
+    }
+
+    fn take_queued(&mut self, id: u64) -> Transfer {
+        let transfer = self.all.remove(&id).expect("it is queued");
+        self.queued.remove(&(transfer.serial, id));
+        transfer
     }
 }
 
@@ -155,10 +179,36 @@ impl Core {
         self.shared.completions.take_long()
     }
 
-    /// Replies wait while those that are being fetched would exceed `bytes` with them. A read whose reply alone does is
-    /// rejected for want of memory.
+    /// The most [room](Self::offer_room) that there will be. A read whose reply is longer is rejected for want of memory.
     pub const fn limit_long_replies(&mut self, bytes: usize) {
-        self.transfers.fetching_max = bytes;
+        (self.transfers.fetching_max, self.transfers.room) = (bytes, bytes);
+    }
+
+    /// The replies that are being fetched may take so many bytes. Others wait for as long as an
+    /// operation may take. A read is then rejected for want of memory, and a write's reply is fetched all the same.
+    pub fn offer_room(&mut self, bytes: usize) {
+        self.transfers.room = bytes;
+        if self.awaits_room() {
+            self.fetch_queued();
+            self.advance_transfers();
+        }
+    }
+
+    /// Bytes of the replies that are being fetched.
+    #[inline]
+    pub const fn fetching(&self) -> usize {
+        self.transfers.fetching
+    }
+
+    /// Whether a reply waits to be fetched.
+    #[inline]
+    pub fn awaits_room(&self) -> bool {
+        !self.transfers.queued.is_empty()
+    }
+
+    /// Whether it does so because the room is taken by something else than replies that are being fetched.
+    pub fn lacks_room(&self) -> bool {
+        self.awaits_room() && self.transfers.fetching == 0
     }
 
     /// Calls that are submitted with a tail, or are long, may extend no string beyond `bytes`.
@@ -221,16 +271,22 @@ impl Core {
     }
 
     fn begin_transfer(&mut self, ticket: u64, call: (LongCall, Shape)) {
-        let (id, mut transfer) = self.new_transfer(ticket, call);
+        let caller = self.caller(ticket);
+        let (id, mut transfer) = self.new_transfer(caller, call);
         self.start(id, &mut transfer);
         self.transfers.all.insert(id, transfer);
     }
 
-    fn new_transfer(&mut self, ticket: u64, (call, shape): (LongCall, Shape)) -> (u64, Transfer) {
+    fn new_transfer(
+        &mut self,
+        Caller { ticket, serial, .. }: Caller,
+        (call, shape): (LongCall, Shape),
+    ) -> (u64, Transfer) {
         self.transfers.last_ticket += 1;
         let (is_logged, phase, followers) = (!call.reads, Phase::Running(None), Vec::new());
         let deadline = self.shared.now + self.shared.options.operation_timeout;
-        let transfer = Transfer { ticket, shape, call, is_logged, phase, deadline, followers };
+        let transfer =
+            Transfer { ticket, serial, shape, call, is_logged, phase, deadline, followers };
         (self.transfers.last_ticket, transfer)
     }
 
@@ -272,7 +328,8 @@ impl Core {
     fn take_step(&mut self, mut step: Step) {
         let (id, mut transfer) = if let Some(command) = step.command.take() {
             let call = LongCall::of(&command.fields(), self.transfers.call_max);
-            let (id, mut transfer) = self.new_transfer(step.ticket, call);
+            let (id, mut transfer) =
+                self.new_transfer(Caller { ticket: step.ticket, ..command.caller }, call);
             if transfer.shape == Shape::Get {
                 self.start(id, &mut transfer);
                 self.transfers.all.insert(id, transfer);
@@ -312,7 +369,7 @@ impl Core {
                 if let Some(token) = token.filter(|_| has_failed) {
                     self.send_stage(UNAWAITED, slot, Stage::Drop(&token));
                 }
-                return self.take_reply(transfer, step);
+                return self.take_reply(id, transfer, step);
             }
             Phase::Fetching(handle, result, bytes) => {
                 return self.take_piece(id, transfer, (handle, result, bytes), &step);
@@ -342,7 +399,7 @@ impl Core {
         }
     }
 
-    fn take_reply(&mut self, transfer: &mut Transfer, step: Step) -> Option<End> {
+    fn take_reply(&mut self, id: u64, transfer: &mut Transfer, step: Step) -> Option<End> {
         let Step { outcome, evidence, value: bytes, .. } = step;
         let number = match outcome {
             Outcome::Applied(applied) => applied.number,
@@ -365,28 +422,40 @@ impl Core {
             return Some(End::rejected(Rejection::MemoryFull));
         }
         transfer.phase = Phase::Queued(handle, (number, evidence));
+        transfer.deadline = self.shared.now + self.shared.options.operation_timeout;
+        self.transfers.queued.insert((transfer.serial, id));
         None
     }
 
-    /// Begins to fetch the replies for which there is room, oldest first.
+    /// Begins to fetch the replies for which there is room, in the order of their commands: a caller that passes them on
+    /// in that order can free no room while an earlier one is missing.
     fn fetch_queued(&mut self) {
-        let queued = |(&id, transfer): (&u64, &Transfer)| match transfer.phase {
-            Phase::Queued(handle, result) => Some((id, handle, result)),
-            _ => None,
-        };
-        while let Some((id, handle, result)) = self.transfers.all.iter().find_map(queued) {
-            let Transfers { fetching, fetching_max, .. } = self.transfers;
-            let (length, mut bytes) = (length_of(handle), Vec::new());
-            if fetching > 0 && fetching.saturating_add(length) > fetching_max {
+        let now = self.shared.now;
+        while let Some((id, length)) = self.transfers.next_queued(now) {
+            let Transfers { fetching, fetching_max, room, ref all, .. } = self.transfers;
+            let (total, is_write) = (fetching.saturating_add(length), !all[&id].call.reads);
+            // Were all room given away at once, none would be left for an earlier reply of a slower group.
+            if fetching > 0 && total > room.min(fetching_max / 4) {
                 return;
             }
-            let mut transfer = self.transfers.all.remove(&id).expect("found above");
-            if bytes.try_reserve_exact(length).is_err() {
+            let is_overdue =
+                now >= all[&id].deadline && (is_write || now >= self.transfers.patient_until);
+            if total > room && length <= fetching_max && !is_overdue {
+                return self.shared.wake_before(now + PAUSE);
+            }
+            let mut transfer = self.transfers.take_queued(id);
+            let Phase::Queued(handle, result) = transfer.phase else {
+                unreachable!("it is queued")
+            };
+            let mut bytes = Vec::new();
+            // A write has been executed, so its reply is owed with or without room.
+            if total > room && !is_write || bytes.try_reserve_exact(length).is_err() {
                 self.release(&transfer, handle);
                 let end = lost(&transfer, Rejection::MemoryFull, result);
                 self.finish(transfer, end);
                 continue;
             }
+            transfer.deadline = now + self.shared.options.operation_timeout;
             self.transfers.fetching += length;
             self.get_next(id, &mut transfer, (handle, result, bytes));
             self.transfers.all.insert(id, transfer);
@@ -424,6 +493,11 @@ impl Core {
             self.release(transfer, handle);
         }
         if bytes.len() == length {
+            // Its caller holds it from now on.
+            if self.transfers.room < usize::MAX {
+                self.transfers.room = self.transfers.room.saturating_sub(length);
+            }
+            self.transfers.patient_until = transfer.deadline;
             let (number, evidence) = result;
             Some(End::Replied(Replied { bytes, number, evidence, is_long: true }))
         } else if transfer.call.reads && step.value == GONE {
@@ -477,14 +551,20 @@ impl Core {
                 self.transfers.all.insert(id, transfer);
             }
         }
+        self.fetch_queued();
         self.advance_transfers();
     }
 
     /// The client is closing, and no step is in flight any more.
     pub(super) fn end_transfers(&mut self) {
         self.advance_transfers();
+        self.transfers.queued.clear();
         while let Some((_, transfer)) = self.transfers.all.pop_first() {
-            self.finish(transfer, End::rejected(Rejection::Closed));
+            let end = match transfer.phase {
+                Phase::Queued(_, result) => lost(&transfer, Rejection::Closed, result),
+                _ => End::rejected(Rejection::Closed),
+            };
+            self.finish(transfer, end);
         }
     }
 }

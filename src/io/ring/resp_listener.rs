@@ -117,11 +117,18 @@ impl RespListener {
             version.max(reactor.version_at_hand(now))
         });
         let others = node.figures.iter().enumerate().filter(|&(core, _)| core != self.core);
-        let elsewhere = others.map(|(_, core)| core.long_bytes.load(Ordering::Relaxed)).sum();
+        let elsewhere =
+            others.clone().map(|(_, core)| core.long_bytes.load(Ordering::Relaxed)).sum();
         let (own, bytes) = (&node.figures[self.core].long_bytes, gateway.share_budget(elsewhere));
         // A store takes the cache line from the other cores.
         if own.load(Ordering::Relaxed) != bytes {
             own.store(bytes, Ordering::Relaxed);
+        }
+        let is_wanted = others.clone().any(|(_, core)| core.lacks_room.load(Ordering::Relaxed));
+        let (own, lacks_room) =
+            (&node.figures[self.core].lacks_room, gateway.share_want(is_wanted));
+        if own.load(Ordering::Relaxed) != lacks_room {
+            own.store(lacks_room, Ordering::Relaxed);
         }
         gateway.tick(now);
     }

@@ -33,6 +33,8 @@ pub(super) struct CoreFigures {
     pub(super) clients: AtomicUsize,
     /// Bytes of their long commands and replies.
     pub(super) long_bytes: AtomicUsize,
+    /// It has lately lacked room for more.
+    pub(super) lacks_room: AtomicBool,
     /// Keys in the groups led here, and those of them that have an expiry.
     pub(super) keys: AtomicU64,
     pub(super) expiring_keys: AtomicU64,

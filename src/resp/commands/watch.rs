@@ -63,7 +63,7 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         new.entry(Slot::of_key(key)).or_default().push((key.to_vec(), None));
     }
     if watched.bytes + bytes > UNCHARGED_MAX {
-        if 2 * bytes > gateway.cx.budget.room() {
+        if !gateway.cx.budget.admits(2 * bytes) {
             return gateway.cx.reject(state, command, NO_ROOM);
         }
         watched.charge(bytes, &gateway.cx.budget);

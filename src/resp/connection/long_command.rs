@@ -123,7 +123,7 @@ impl Collected {
         if end > bounds.command_max {
             return Err(COMMAND_TOO_LARGE);
         }
-        if end - self.buffer.len() > bounds.budget.room() {
+        if !bounds.budget.admits(end - self.buffer.len()) {
             return Err(NO_ROOM);
         }
         let length = self.buffer.len() + bytes.len();

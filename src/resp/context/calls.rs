@@ -7,7 +7,7 @@ use sunstar_client::core::Core;
 use super::long_calls::LongCalls;
 use crate::connection::Pending;
 use crate::node::Settings;
-use crate::protocol::Budget;
+use crate::protocol::{Budget, Charge};
 
 /// The client core, and whose outcome comes with each of its tickets.
 #[derive(Debug)]
@@ -17,6 +17,8 @@ pub(crate) struct Submitter {
     pub(crate) pending: Vec<Option<Pending>>,
     pub(crate) free_tickets: Vec<usize>,
     pub(crate) long: LongCalls,
+    /// For the long replies that the core was fetching when it was last looked at.
+    pub(crate) fetched: Charge,
     /// Room for the head of a call, which its command's arguments follow: as much as the longest so far took.
     pub(crate) buffer: Vec<u8>,
 }
@@ -34,8 +36,8 @@ impl Submitter {
         let mut core = Core::new(std::slice::from_ref(&settings.client_address), options);
         core.outwait_long_calls();
         core.limit_long_replies(budget.limit);
-        let (pending, free_tickets, long, buffer) = Default::default();
-        Self { core, pending, free_tickets, long, buffer }
+        let (pending, free_tickets, long, fetched, buffer) = Default::default();
+        Self { core, pending, free_tickets, long, fetched, buffer }
     }
 
     /// Whether a call is in flight.

@@ -4,19 +4,26 @@
 //! then its socket is not read. A client that writes its whole pipeline first would wait for ever that way. So one that
 //! is *stuck*, which has taken nothing for a moment, is read ahead. Its commands are kept, or executed if their replies
 //! are the shorter thing to keep. At the limit it is no longer read, and it is closed if it stays stuck.
+//!
+//! Whoever holds some of the budget and has done nothing for as long is closed when others lack room.
 
 use sunstar_base::Micros;
 
 use super::output::Output;
 use super::state::Context;
-use crate::connection::{AHEAD_MAX, Connection, REPLIES_MAX};
+use crate::connection::{AHEAD_MAX, Connection, LongCommand, REPLIES_MAX, SHORT_MAX};
 use crate::node::Parameter;
+use crate::plan::Transaction;
+use crate::protocol::Charge;
 
 /// A client that has taken nothing for so long is stuck.
 const STUCK_AFTER: Micros = Micros::from_millis(100);
 
 /// How long a client may stay stuck when no more of its pipeline can be kept.
 const STUCK_MAX: Micros = Micros::from_secs(10);
+
+/// How long a want of room counts: every core looks at its clients in that time.
+const WANT_LASTS: Micros = Micros::from_secs(2);
 
 /// Bytes behind a command that waits for an element which are read, more or less.
 const BEHIND_WAIT_MAX: usize = 4 << 20;
@@ -25,8 +32,42 @@ const PIPELINE_TOO_LONG: &str = "it takes no replies, and its pipeline exceeds c
     send shorter pipelines, or read while writing";
 pub(crate) const NO_ROOM_FOR_CLIENT: &str = "it takes no replies, and what is held for such clients has reached half of \
     --memory: send shorter pipelines, read while writing, or raise --memory";
+pub(super) const HOLDS_ROOM: &str = "it has left a long command unfinished or long replies untaken for 10 seconds, \
+    and other clients need the memory";
 
 impl Context {
+    /// Lets the client core fetch long replies into the room that is left, and notes whether any is wanted.
+    #[inline]
+    pub(crate) fn share_room(&mut self) {
+        let calls = &mut self.calls;
+        calls.fetched = Charge::default();
+        calls.core.offer_room(self.budget.room());
+        if calls.core.fetching() > 0 {
+            calls.fetched = self.budget.charge(calls.core.fetching());
+        }
+        if self.budget.has_refused.take() || calls.core.lacks_room() {
+            self.flow.lacks_room_until = self.now + WANT_LASTS;
+        }
+    }
+
+    pub(crate) fn lacks_room(&self) -> bool {
+        self.now < self.flow.lacks_room_until
+    }
+
+    /// Whether a client keeps room from others, and does nothing to give it back.
+    pub(super) fn hoards(&self, state: &Connection) -> bool {
+        let Connection { input, replies, multi, .. } = state;
+        let is_unread =
+            replies.unsent > 0 && !(replies.withheld.is_empty() && input.backlog.is_empty());
+        let is_long = |transaction: &Transaction| transaction.held() > SHORT_MAX;
+        let is_unfinished = input.ahead() == 0
+            && (matches!(input.long.as_deref(), Some(LongCommand::Arriving(..)))
+                || multi.queued.as_deref().is_some_and(is_long));
+        (self.lacks_room() || self.flow.is_wanted_elsewhere)
+            && (is_unread || is_unfinished)
+            && self.now.since(state.client.heard.max(replies.taken_at)) >= STUCK_MAX
+    }
+
     pub(crate) fn is_stuck(&self, state: &Connection) -> bool {
         state.replies.unsent > 0 && self.now.since(state.replies.taken_at) >= STUCK_AFTER
     }

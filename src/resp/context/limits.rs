@@ -6,6 +6,7 @@
 
 use sunstar_base::{ConnectionId, Micros, Time};
 
+use super::flow::HOLDS_ROOM;
 use super::output::Output;
 use super::state::Context;
 use crate::connection::{Connection, PART_BYTES, REPLIES_MAX};
@@ -113,7 +114,12 @@ impl Context {
             let is_late = state.auth.login.is_none()
                 && state.burst.in_flight == 0
                 && self.now.since(state.auth.reset_at) > LOGIN_TIME;
-            let reasons = [(is_slow, UNTAKEN), (is_idle, SILENT), (is_late, NO_LOGIN)];
+            let reasons = [
+                (is_slow, UNTAKEN),
+                (is_idle, SILENT),
+                (is_late, NO_LOGIN),
+                (self.hoards(state), HOLDS_ROOM),
+            ];
             if let Some(&(_, reason)) = reasons.iter().find(|(holds, _)| *holds) {
                 self.outbox.emit(Output::Cut { connection: state.id, reason });
             }

@@ -57,6 +57,10 @@ pub(crate) struct Flow {
     /// At `check_at`, because they are not read until they take replies or are stuck.
     pub(super) full: BTreeSet<ConnectionId>,
     pub(crate) check_at: Option<Time>,
+    /// Until then this core says that it lacks room in the budget.
+    pub(crate) lacks_room_until: Time,
+    /// Another core says so.
+    pub(crate) is_wanted_elsewhere: bool,
 }
 
 impl Flow {

@@ -2,7 +2,7 @@
 
 use sunstar_base::ConnectionId;
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
-use sunstar_client::{Applied, Outcome};
+use sunstar_client::{Applied, Outcome, Rejection};
 
 use crate::connection::{
     CarriedOut, Connection, LongReply, PART_BYTES, Pending, Progress, REPLIES_MAX, Shape,
@@ -55,6 +55,15 @@ impl Gateway {
                     self.settle_long((ticket, pending), number, carried_out);
                     continue;
                 }
+            }
+            // A read needs no memory of its group.
+            if completion.outcome == Outcome::Rejected(Rejection::MemoryFull)
+                && pending.reach.way == Way::Read
+                && !pending.is_blocking()
+            {
+                current = None;
+                self.tell_long(pending, Err(NO_ROOM.to_owned()));
+                continue;
             }
             if let Shape::Step { number, step } = pending.shape {
                 let outcome = reply_of(&completion.outcome);
@@ -113,7 +122,9 @@ impl Gateway {
         let (buffer, range) = self.cx.calls.core.take_long_value().expect("no frame holds it");
         // Only a read can be refused now that it has been executed.
         let is_read = matches!(pending.reach.way, Way::Read | Way::LoggedRead);
-        let reply = if is_read && buffer.len() > self.cx.budget.room() {
+        let fetching = self.cx.calls.core.fetching();
+        self.cx.calls.fetched = self.cx.budget.charge(fetching);
+        let reply = if is_read && !self.cx.budget.admits(buffer.len()) {
             Err(NO_ROOM.to_owned())
         } else {
             Ok(Shared::charged(buffer, &self.cx.budget).slice(range))
@@ -123,6 +134,11 @@ impl Gateway {
             return self.advance_wait(ticket, pending, Progress::Replied { reply, is_kept });
         }
         note_carried_out(&mut self.cx, pending.connection, carried_out);
+        self.tell_long(pending, reply);
+    }
+
+    #[cold]
+    fn tell_long(&mut self, pending: Pending, reply: Result<Shared, String>) {
         if let Shape::Step { number, step } = pending.shape {
             return self.router.advance(&mut self.cx, (number, step), reply, pending);
         }
@@ -200,7 +216,7 @@ impl Gateway {
         let mut bytes = std::mem::take(&mut state.replies.out);
         // Other clients' commands wait instead.
         let may_grow = bytes.len() > SENT_MAX || state.hears_others();
-        if may_grow && bytes.len() > self.cx.budget.room() {
+        if may_grow && !self.cx.budget.admits(bytes.len()) {
             return Some(Output::Cut { connection, reason: NO_ROOM_FOR_CLIENT });
         }
         bytes.shrink_to_fit();

@@ -48,6 +48,12 @@ impl Gateway {
         self.cx.budget.used()
     }
 
+    /// Learns whether another core lacks room in that budget, and returns whether this one does.
+    pub fn share_want(&mut self, elsewhere: bool) -> bool {
+        self.cx.flow.is_wanted_elsewhere = elsewhere;
+        self.cx.lacks_room()
+    }
+
     /// Whether [`begin_turn`](Self::begin_turn) has something to go on with.
     pub fn wants_turn(&self) -> bool {
         self.cx.has_next_turn()
@@ -143,6 +149,7 @@ impl Gateway {
         self.cx.advance(now);
         self.cx.review_service(self.access.freshness());
         self.cx.stats.statistics.tick(self.cx.now);
+        self.cx.share_room();
         self.cx.calls.core.handle_timeout(self.cx.now);
         self.cx.maybe_resume();
         self.cx.begin_turn();
@@ -285,7 +292,17 @@ impl Gateway {
             if self.monitors.tell_monitors(&mut self.cx) {
                 continue;
             }
-            let connection = self.cx.outbox.touched.pop()?;
+            let Some(connection) = self.cx.outbox.touched.pop() else {
+                // What was sent just now may have made room.
+                if !self.cx.calls.core.lacks_room() {
+                    return None;
+                }
+                self.cx.share_room();
+                if self.cx.calls.core.lacks_room() && !self.cx.calls.core.has_completions() {
+                    return None;
+                }
+                continue;
+            };
             if let Some(output) = self.next_output(connection) {
                 return Some(output);
             }

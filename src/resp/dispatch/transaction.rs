@@ -95,7 +95,7 @@ impl Gateway {
         let copied = transaction.held() - transaction.shared_bytes;
         if copied > SHORT_MAX {
             transaction.work.charge = self.cx.budget.charge(copied);
-            if self.cx.budget.room() == 0 {
+            if !self.cx.budget.admits(1) {
                 return self.cx.reject(state, command, NO_ROOM);
             }
         }

@@ -15,6 +15,8 @@ pub(crate) struct Budget {
     pub(crate) limit: usize,
     /// What the other cores held when the driver last looked.
     pub(crate) elsewhere: usize,
+    /// Something did not fit since this was last taken.
+    pub(crate) has_refused: Cell<bool>,
 }
 
 /// A part of what is used, until it is dropped.
@@ -28,7 +30,7 @@ impl Budget {
     /// That of a node with so many bytes of `--memory`.
     pub(crate) fn new(memory: u64) -> Self {
         let limit = usize::try_from((memory / 2).max(BUDGET_MIN)).unwrap_or(usize::MAX);
-        Self { used: Rc::default(), limit, elsewhere: 0 }
+        Self { used: Rc::default(), limit, elsewhere: 0, has_refused: Cell::new(false) }
     }
 
     pub(crate) fn used(&self) -> usize {
@@ -38,6 +40,13 @@ impl Budget {
     /// Bytes that are left.
     pub(crate) fn room(&self) -> usize {
         self.limit.saturating_sub(self.used() + self.elsewhere)
+    }
+
+    /// Whether so many more fit. If not, clients that hold some and do nothing are closed soon.
+    pub(crate) fn admits(&self, bytes: usize) -> bool {
+        let fits = bytes <= self.room();
+        self.has_refused.set(self.has_refused.get() || !fits);
+        fits
     }
 
     /// Counts bytes, whether or not there is room for them.

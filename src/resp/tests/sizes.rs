@@ -1,6 +1,6 @@
 //! Long commands and replies: the limits, the budget, and how much one turn moves.
 
-use sunstar_base::{ClusterVersion, ConnectionId};
+use sunstar_base::{ClusterVersion, ConnectionId, Micros};
 use sunstar_fake_cluster::cluster::Faults;
 
 use super::Door;
@@ -100,6 +100,32 @@ fn of_two_commands_that_outgrow_the_budget_one_is_refused() {
     heard.sort();
     assert!(heard == [bulk(&text), format!("-{NO_ROOM}\r\n")]);
     assert_eq!(door.gateway.cx.budget.used(), 0);
+}
+
+#[test]
+fn a_client_that_stops_within_a_long_command_is_closed_once_another_needs_the_room() {
+    for is_wanted_elsewhere in [false, true] {
+        let (mut door, stalled) = start();
+        let other = door.connect(2);
+        let pass = |door: &mut Door, seconds| {
+            door.now = door.now + Micros::from_secs(seconds);
+            door.gateway.tick(door.now);
+            door.settle();
+        };
+        door.leave_room(5 * MIB);
+        let echo = command(&["ECHO", &"x".repeat(4 * MIB)]);
+        door.say_in_pieces(stalled, &echo[..3 * MIB]);
+        pass(&mut door, 60);
+        assert!(door.closed.is_empty(), "it is in nobody's way");
+        if is_wanted_elsewhere {
+            door.gateway.share_want(true);
+        } else {
+            assert_eq!(door.say_in_pieces(other, &echo), format!("-{NO_ROOM}\r\n"));
+        }
+        pass(&mut door, 1);
+        assert_eq!(door.closed, [stalled]);
+        assert!(door.say_in_pieces(other, &echo).starts_with('$'));
+    }
 }
 
 #[test]

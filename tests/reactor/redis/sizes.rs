@@ -188,3 +188,36 @@ fn a_lowered_limit_holds_for_every_way_to_extend_a_string() {
         assert!(reply.contains(heard), "{said}: {reply}");
     }
 }
+
+#[test]
+fn long_replies_wait_for_room_and_are_refused_only_if_none_comes() {
+    const BUDGET: usize = 512 * MIB;
+    let (mut door, client) = start();
+    let value = text(1, 5 * MIB);
+    door.check(client, &[&array(["SET", "k", &value])], &["+OK\r\n"]);
+    door.gateway.share_budget(BUDGET - 4 * MIB);
+    door.ask(client, "GET k");
+    assert_eq!(door.hear(client), "");
+    door.gateway.share_budget(BUDGET - 6 * MIB);
+    assert!(door.exchange(client, b"") == bulk(&value).as_bytes());
+    door.check(client, &[&"GET k\r\n".repeat(6)], &[&bulk(&value).repeat(6)]);
+    door.gateway.share_budget(BUDGET - 4 * MIB);
+    door.ask(client, "GET k");
+    door.pass(4_500);
+    let heard = door.heard(client);
+    assert!(heard.starts_with("-OOM long commands and replies"), "{heard:.100}");
+    door.ask(client, "GETDEL k");
+    door.pass(4_500);
+    assert!(door.exchange(client, b"") == bulk(&value).as_bytes(), "a write's reply is owed");
+}
+
+#[test]
+fn a_command_waits_for_two_of_the_longest_keys() {
+    let (mut door, waiter) = start();
+    let [from, to] = ["f", "t"].map(|it| format!("{{k}}{}", it.repeat(LONG_KEY_MAX - 3)));
+    door.ask_with(waiter, &["BLMOVE", &from, &to, "LEFT", "LEFT", "0"]);
+    assert_eq!(door.hear(waiter), "");
+    let pusher = door.connect(2);
+    door.ask_with(pusher, &["LPUSH", &from, "job"]);
+    assert_eq!(door.hear(waiter), "$3 job");
+}
