@@ -42,6 +42,7 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
             "turn",
         ],
     ),
+    ("src/serial", &[]),
     (
         "src/server",
         &["cli", "config", "remote", "node", "backup", "migration", "inspect", "ctl", "dev"],

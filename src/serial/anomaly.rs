@@ -1,0 +1,210 @@
+//! What is wrong with a history, for people.
+
+use std::fmt;
+
+use crate::history::{Action, History, Step};
+
+/// Transactions that no strictly serializable database can have answered so.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Anomaly {
+    /// Its name in the literature.
+    pub kind: Kind,
+    /// Why it cannot be, in one or more lines. `T1` is the first of `transactions`.
+    pub text: String,
+    /// The transactions that the text names.
+    pub transactions: Vec<Cited>,
+}
+
+/// A transaction that a report names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Cited {
+    /// How many transactions were pushed before it.
+    pub index: usize,
+    /// Its client, times, outcome and operations, shortened if they are many.
+    pub description: String,
+}
+
+/// The kinds of anomaly.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Kind {
+    /// G0: the writes of transactions are in no one order.
+    WriteCycle,
+    /// G1a: a read shows the write of a failed transaction.
+    AbortedRead,
+    /// G1b: a read shows a state from the middle of another transaction.
+    IntermediateRead,
+    /// G1c: transactions read from each other.
+    CircularFlow,
+    /// G-single: a cycle with one read that missed a write.
+    ReadSkew,
+    /// G2-item: a cycle with several reads that missed a write.
+    WriteSkew,
+    /// A transaction changed a key without seeing the change before its own.
+    LostUpdate,
+    /// A read missed a write that real time puts before it.
+    StaleRead,
+    /// A write took effect before its transaction began, or after it ended.
+    RealTime,
+    /// An append took effect twice.
+    Duplicate,
+    /// Only some of a transaction's writes are visible.
+    PartlyApplied,
+    /// A transaction's results contradict each other.
+    Internal,
+    /// A read shows a value that nobody wrote.
+    UnwrittenValue,
+    /// Two reads of a list disagree on its beginning.
+    DivergentList,
+    /// A counter has a value that the increments so far cannot give.
+    WrongCount,
+    /// Counters between which transactions transfer have the wrong sum.
+    WrongTotal,
+    /// The search tried every order, and none explains all results.
+    NoOrder,
+}
+
+impl Kind {
+    /// Its name for programs, and a few words for people.
+    const fn names(self) -> (&'static str, &'static str) {
+        match self {
+            Self::WriteCycle => ("G0", "write cycle"),
+            Self::AbortedRead => ("G1a", "aborted read"),
+            Self::IntermediateRead => ("G1b", "intermediate read"),
+            Self::CircularFlow => ("G1c", "circular information flow"),
+            Self::ReadSkew => ("G-single", "read skew"),
+            Self::WriteSkew => ("G2-item", "write skew"),
+            Self::LostUpdate => ("lost-update", "a change ignores the one before it"),
+            Self::StaleRead => ("stale-read", "a read misses an earlier write"),
+            Self::RealTime => ("real-time", "a write took effect too early or too late"),
+            Self::Duplicate => ("duplicate", "a write was applied twice"),
+            Self::PartlyApplied => ("partly-applied", "only part of a transaction is visible"),
+            Self::Internal => ("internal", "a transaction contradicts itself"),
+            Self::UnwrittenValue => ("unwritten-value", "nobody wrote what was read"),
+            Self::DivergentList => ("divergent-list", "reads disagree on a list's order"),
+            Self::WrongCount => ("wrong-count", "an increment is missing or extra"),
+            Self::WrongTotal => ("wrong-total", "transfers changed the total"),
+            Self::NoOrder => ("no-order", "no order explains all results"),
+        }
+    }
+
+    /// Its name in the manual and in JSON, such as `G2-item`.
+    pub const fn name(self) -> &'static str {
+        self.names().0
+    }
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (name, meaning) = self.names();
+        write!(f, "{name} ({meaning})")
+    }
+}
+
+impl fmt::Display for Anomaly {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.kind)?;
+        self.text.lines().try_for_each(|line| write!(f, "\n  {line}"))?;
+        let mut cited = (1..).zip(&self.transactions);
+        cited.try_for_each(|(number, it)| write!(f, "\n    T{number}: {}", it.description))
+    }
+}
+
+/// The anomalies found so far. One bug can cause millions, so only a few of each kind are put in words.
+pub(crate) struct Findings<'a> {
+    history: &'a History,
+    pub(crate) anomalies: Vec<Anomaly>,
+    /// Includes those that were left out of `anomalies`.
+    pub(crate) count: usize,
+}
+
+impl<'a> Findings<'a> {
+    pub(crate) const fn new(history: &'a History) -> Self {
+        Self { history, anomalies: Vec::new(), count: 0 }
+    }
+
+    pub(crate) fn add(&mut self, kind: Kind, text: impl FnOnce(&mut Names<'_>) -> String) {
+        self.count += 1;
+        if self.anomalies.iter().filter(|it| it.kind == kind).count() < EXAMPLES_MAX {
+            let mut names = Names::new(self.history);
+            let text = text(&mut names);
+            self.anomalies.push(Anomaly { kind, text, transactions: names.cited() });
+        }
+    }
+}
+
+/// Gives names for one anomaly's text, and remembers what it has named.
+pub(crate) struct Names<'a> {
+    history: &'a History,
+    transactions: Vec<usize>,
+    keys: Vec<usize>,
+}
+
+impl<'a> Names<'a> {
+    pub(crate) const fn new(history: &'a History) -> Self {
+        Self { history, transactions: Vec::new(), keys: Vec::new() }
+    }
+
+    pub(crate) fn transaction(&mut self, index: usize) -> String {
+        let position = self.transactions.iter().position(|&it| it == index).unwrap_or_else(|| {
+            self.transactions.push(index);
+            self.transactions.len() - 1
+        });
+        format!("T{}", position + 1)
+    }
+
+    pub(crate) fn key(&mut self, key: usize) -> String {
+        self.keys.push(key);
+        self.history.keys[key].name.to_string()
+    }
+
+    pub(crate) fn item(&self, item: usize) -> String {
+        self.history.items[item].value.as_ref().map_or_else(|| "null".into(), ToString::to_string)
+    }
+
+    pub(crate) fn cited(&self) -> Vec<Cited> {
+        self.transactions.iter().map(|&index| self.cite(index)).collect()
+    }
+
+    pub(crate) fn cite(&self, index: usize) -> Cited {
+        let (record, steps) = (&self.history.records[index], self.history.steps_of(index));
+        let is_named = |step: &Step| self.keys.contains(&step.key);
+        let shows_all = steps.len() <= STEPS_SHOWN_MAX || !steps.iter().any(is_named);
+        let shown = steps.iter().filter(|step| shows_all || is_named(step)).take(STEPS_SHOWN_MAX);
+        let mut parts: Vec<String> = shown.map(|step| self.step(step)).collect();
+        if parts.len() < steps.len() {
+            parts.push(format!("and {} more", steps.len() - parts.len()));
+        }
+        let (client, start, end) = (&record.client, record.start, record.end);
+        let (outcome, parts) = (record.outcome.name(), parts.join(", "));
+        Cited { index, description: format!("client {client} [{start}..{end}] {outcome}: {parts}") }
+    }
+
+    fn step(&self, step: &Step) -> String {
+        let key = &self.history.keys[step.key].name;
+        match &step.action {
+            Action::Append(item) => format!("append {key} {}", self.item(*item)),
+            Action::Write(item) => format!("write {key} {}", self.item(*item)),
+            Action::Increment { by, result: None } => format!("increment {key} {by}"),
+            Action::Increment { by, result: Some(sum) } => format!("increment {key} {by} -> {sum}"),
+            Action::Read(item) => format!("read {key} -> {}", self.item(*item)),
+            Action::ReadList(elements) => {
+                let list = self.history.list(elements);
+                let hidden = list.len().saturating_sub(ELEMENTS_SHOWN_MAX);
+                let head = (hidden > 0).then(|| format!("({hidden} more)"));
+                let tail = list[hidden..].iter().map(|&item| self.item(item as usize));
+                let shown: Vec<String> = head.into_iter().chain(tail).collect();
+                format!("read {key} -> [{}]", shown.join(" "))
+            }
+        }
+    }
+}
+
+/// Anomalies of one kind that are put in words, at most.
+const EXAMPLES_MAX: usize = 2;
+
+const STEPS_SHOWN_MAX: usize = 12;
+
+const ELEMENTS_SHOWN_MAX: usize = 6;

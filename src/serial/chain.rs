@@ -1,0 +1,54 @@
+//! Keys whose states never return, such as a list's length. The states order the writers and the readers.
+
+use crate::accesses::Accesses;
+use crate::anomaly::{Findings, Kind};
+use crate::graph::{Builder, Dependency};
+
+/// The writers of one key whose place is known: the state before each, and its transaction. Sorted.
+pub(crate) type Chain = Vec<(i64, usize)>;
+
+/// The writers of `key` whose results tell that they changed a unique state.
+pub(crate) fn of_results(accesses: &Accesses<'_>, key: usize) -> Chain {
+    let writers = accesses.of_key(key).filter(|access| access.effect.is_some());
+    let placed = writers.filter_map(|access| Some((access.found?, access.transaction)));
+    let mut chain: Chain = placed.filter(|&(state, _)| accesses.is_unique(key, state)).collect();
+    chain.sort_unstable();
+    chain
+}
+
+/// Reports pairs of transactions that both changed the same state of `key`.
+pub(crate) fn check_updates(accesses: &Accesses<'_>, key: usize, findings: &mut Findings<'_>) {
+    for pair in of_results(accesses, key).windows(2).filter(|pair| pair[0].0 == pair[1].0) {
+        findings.add(Kind::LostUpdate, |names| {
+            let (one, other) = (names.transaction(pair[0].1), names.transaction(pair[1].1));
+            let key = names.key(key);
+            format!("{one} and {other} both changed {key} from the same state, so neither saw the other.")
+        });
+    }
+}
+
+/// Orders the writers of `chain`, and puts each reader of `key` between two of them. The junction `beyond`
+/// follows them all.
+pub(crate) fn link(
+    accesses: &Accesses<'_>,
+    key: usize,
+    chain: &[(i64, usize)],
+    beyond: Option<usize>,
+    graph: &mut Builder,
+) {
+    let writers = || chain.iter().map(|&(_, writer)| writer);
+    for ends in writers().zip(writers().skip(1).chain(beyond)) {
+        graph.add(ends, Dependency::WriteWrite, key);
+    }
+    for access in accesses.of_key(key) {
+        let (reader, Some(found)) = (access.transaction, access.found) else { continue };
+        let seen = chain.partition_point(|&(before, _)| before < found);
+        if let Some(&(_, writer)) = chain[..seen].last() {
+            graph.add((writer, reader), Dependency::WriteRead, key);
+        }
+        let missed = chain.get(seen).map(|&(_, writer)| writer).or(beyond);
+        if let Some(missed) = missed.filter(|&missed| missed != reader) {
+            graph.add((reader, missed), Dependency::ReadWrite, key);
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! A cycle's name, and its steps in words.
+
+use crate::anomaly::{Findings, Kind, Names};
+use crate::graph::{Dependency, Edge, Evidence, Graph};
+
+/// One transaction precedes another: an edge, or a path through junctions.
+struct Link {
+    from: usize,
+    to: usize,
+    dependency: Dependency,
+    key: usize,
+    evidence: Option<Evidence>,
+}
+
+/// Reports `cycle`, which begins at a transaction.
+pub(crate) fn report(graph: &Graph, cycle: &[Edge], findings: &mut Findings<'_>) {
+    let paths = cycle.chunk_by(|_, next| graph.is_junction(next.from()));
+    let link = |path: &[Edge]| {
+        let (first, last) = (&path[0], &path[path.len() - 1]);
+        let (dependency, evidence) = (first.dependency, graph.evidence(last));
+        Link { from: first.from(), to: last.to(), dependency, key: first.key(), evidence }
+    };
+    let links: Vec<Link> = paths.map(link).collect();
+    findings.add(kind(&links), |names| {
+        let shown = &links[..links.len().min(LINKS_SHOWN_MAX)];
+        // The cycle's own transactions get the first numbers.
+        for link in shown {
+            names.transaction(link.from);
+        }
+        let mut text: Vec<String> = shown.iter().map(|link| sentence(link, names)).collect();
+        if shown.len() < links.len() {
+            text.push(format!("{} more steps lead back to T1.", links.len() - shown.len()));
+        }
+        text.join("\n")
+    });
+}
+
+fn kind(links: &[Link]) -> Kind {
+    let count = |dependency| links.iter().filter(|link| link.dependency == dependency).count();
+    let (missed, seen) = (count(Dependency::ReadWrite), count(Dependency::WriteRead));
+    let is_timed = count(Dependency::RealTime) > 0;
+    if let [one, other] = links {
+        let is_torn = |link: &Link| matches!(link.evidence, Some(Evidence::Snapshot { .. }));
+        if is_torn(one) || is_torn(other) || (missed, seen) == (1, 1) && one.key != other.key {
+            return Kind::PartlyApplied;
+        }
+        if (missed, count(Dependency::WriteWrite)) == (1, 1) && one.key == other.key {
+            return Kind::LostUpdate;
+        }
+    }
+    match missed {
+        0 if is_timed => Kind::RealTime,
+        _ if is_timed => Kind::StaleRead,
+        0 if seen == 0 => Kind::WriteCycle,
+        0 => Kind::CircularFlow,
+        1 => Kind::ReadSkew,
+        _ => Kind::WriteSkew,
+    }
+}
+
+fn sentence(link: &Link, names: &mut Names<'_>) -> String {
+    let (from, to) = (names.transaction(link.from), names.transaction(link.to));
+    let reason = match link.dependency {
+        Dependency::WriteWrite => format!("{to} wrote {} after {from} did", names.key(link.key)),
+        Dependency::WriteRead => format!("{to} saw {from}'s write to {}", names.key(link.key)),
+        Dependency::ReadWrite => format!("{from} missed {to}'s write to {}", names.key(link.key)),
+        Dependency::RealTime => format!("{from} ended before {to} began"),
+        Dependency::Onward => unreachable!("a link begins at a transaction"),
+    };
+    let evidence = link.evidence.map(|evidence| {
+        format!("\n  {to}'s value is the newer one: {}.", justification(evidence, link, names))
+    });
+    format!("{from} precedes {to}, because {reason}.{}", evidence.unwrap_or_default())
+}
+
+fn justification(evidence: Evidence, link: &Link, names: &mut Names<'_>) -> String {
+    match evidence {
+        Evidence::Time { ended, began } => {
+            let deed = if began == link.to { "wrote" } else { "read" };
+            let (ended, began) = (names.transaction(ended), names.transaction(began));
+            format!("{began} {deed} it after the end of {ended}, which wrote or read the older one")
+        }
+        Evidence::Snapshot { reader } => {
+            let reader = names.transaction(reader);
+            format!("{reader} read it, and read another key from the writer of the older one")
+        }
+    }
+}
+
+const LINKS_SHOWN_MAX: usize = 20;

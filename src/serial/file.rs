@@ -1,0 +1,218 @@
+//! The lines of a history's file, which `schema/transactions.md` describes.
+//!
+//! People write this format by hand in their own clients, so each mistake gets a message of its own.
+
+use serde_json::{Map, Value as Json, json};
+
+use crate::history::InputError;
+use crate::transaction::{Operation, Outcome, Transaction, Value};
+
+/// The first line of a file.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Header {
+    /// The name of the clock. Only files with the same one can be checked together.
+    pub clock: Option<String>,
+}
+
+impl Header {
+    /// Whether a file that begins with `line` is meant to hold transactions, even if it lacks its header.
+    pub fn is_meant(line: &str) -> bool {
+        !line.contains("\"sunstar_history\"") && (line.contains(MARK) || line.contains("\"ops\""))
+    }
+
+    /// Reads a first line.
+    ///
+    /// # Errors
+    /// If it is no header, or one of another version.
+    pub fn from_json(line: &str) -> Result<Self, InputError> {
+        const REMEDY: &str = r#"begin the file with the line {"sunstar_transactions":1}"#;
+        let mut fields = object(line)?;
+        match fields.remove(MARK) {
+            None => return Err(InputError::new("the header is missing", REMEDY)),
+            Some(version) if version == VERSION => {}
+            Some(version) => {
+                let cause = format!("the format has version {}", shown(&version));
+                return Err(InputError::new(cause, "this checker reads only version 1"));
+            }
+        }
+        let clock = match fields.remove("clock") {
+            None => None,
+            Some(Json::String(clock)) => Some(clock),
+            Some(other) => return Err(wrong("`clock`", &other, "give a string, or leave it out")),
+        };
+        refuse_others(&fields, "a header has only `sunstar_transactions` and `clock`")?;
+        Ok(Self { clock })
+    }
+
+    /// Its line, without the line break.
+    pub fn to_json(&self) -> String {
+        let clock = self.clock.as_ref().map(|clock| format!(",\"clock\":{}", json!(clock)));
+        format!("{{\"{MARK}\":{VERSION}{}}}", clock.unwrap_or_default())
+    }
+}
+
+impl Transaction {
+    /// Reads any line but the first.
+    ///
+    /// # Errors
+    /// If it is not a transaction.
+    pub fn from_json(line: &str) -> Result<Self, InputError> {
+        const FIELDS: &str = "a transaction has `client`, `start`, `end`, `outcome` and `ops`";
+        let mut fields = object(line)?;
+        if fields.contains_key(MARK) {
+            let remedy = "write it only once, and name several files one by one";
+            return Err(InputError::new("this is a second header", remedy));
+        }
+        let [client, start, end, outcome, operations] =
+            ["client", "start", "end", "outcome", "ops"].map(|name| {
+                let missing = || InputError::new(format!("`{name}` is missing"), FIELDS);
+                fields.remove(name).ok_or_else(missing)
+            });
+        refuse_others(&fields, FIELDS)?;
+        let outcome = outcome?;
+        let outcome = [Outcome::Ok, Outcome::Failed, Outcome::Unknown]
+            .into_iter()
+            .find(|it| outcome == it.name())
+            .ok_or_else(|| wrong("`outcome`", &outcome, r#"give "ok", "failed" or "unknown""#))?;
+        let start = time("`start`", &start?)?;
+        let end = match end {
+            Err(_) | Ok(Json::Null) if outcome != Outcome::Ok => start,
+            end => time("`end`", &end?)?,
+        };
+        let operations = match operations? {
+            Json::Array(operations) => operations,
+            other => return Err(wrong("`ops`", &other, "give an array of operations")),
+        };
+        let operations = (1..).zip(&operations).filter_map(|(number, it)| {
+            let located = |error: InputError| {
+                InputError::new(format!("in operation {number}, {}", error.cause), error.remedy)
+            };
+            operation(it, outcome).map_err(located).transpose()
+        });
+        let operations = operations.collect::<Result<_, _>>()?;
+        Ok(Self { client: value("`client`", &client?)?, start, end, outcome, operations })
+    }
+
+    /// Its line, without the line break.
+    pub fn to_json(&self) -> String {
+        let operations = self.operations.iter().map(|operation| {
+            let key = to_json(operation.key());
+            match operation {
+                Operation::Append { value, .. } => json!(["append", key, to_json(value)]),
+                Operation::Write { value, .. } => {
+                    json!(["write", key, value.as_ref().map(to_json)])
+                }
+                Operation::Increment { by, result: None, .. } => json!(["increment", key, by]),
+                Operation::Increment { by, result, .. } => json!(["increment", key, by, result]),
+                Operation::Read { value, .. } => json!(["read", key, value.as_ref().map(to_json)]),
+                Operation::ReadList { values, .. } => {
+                    json!(["read", key, values.iter().map(to_json).collect::<Json>()])
+                }
+            }
+        });
+        let (client, operations) = (to_json(&self.client), operations.collect::<Json>());
+        let (start, end, outcome) = (self.start, self.end, self.outcome.name());
+        format!(
+            r#"{{"client":{client},"start":{start},"end":{end},"outcome":"{outcome}","ops":{operations}}}"#
+        )
+    }
+}
+
+/// Returns nothing for a read whose result does not count.
+fn operation(json: &Json, outcome: Outcome) -> Result<Option<Operation>, InputError> {
+    const FORMS: &str = r#"give ["append",KEY,VALUE], ["write",KEY,VALUE], ["read",KEY,RESULT], ["increment",KEY,BY] or ["increment",KEY,BY,RESULT]"#;
+    let malformed = || InputError::new(format!("{} is no operation", shown(json)), FORMS);
+    let Some([Json::String(name), key, rest @ ..]) = json.as_array().map(Vec::as_slice) else {
+        return Err(malformed());
+    };
+    let key = value("the key", key)?;
+    let optional = |what, json: &Json| (!json.is_null()).then(|| value(what, json)).transpose();
+    Ok(Some(match (name.as_str(), rest) {
+        ("append", [element]) => Operation::Append { key, value: value("the value", element)? },
+        ("write", [json]) => Operation::Write { key, value: optional("the value", json)? },
+        ("increment", [by] | [by, Json::Null]) => {
+            Operation::Increment { key, by: integer("the increment", by)?, result: None }
+        }
+        ("increment", [by, result]) => {
+            let result = Some(integer("the result", result)?);
+            Operation::Increment { key, by: integer("the increment", by)?, result }
+        }
+        ("read", [] | [_]) if outcome != Outcome::Ok => return Ok(None),
+        ("read", []) => {
+            let remedy = "give what was read, or null for an absent key";
+            return Err(InputError::new("the read has no result", remedy));
+        }
+        ("read", [Json::Array(elements)]) => {
+            let values = elements.iter().map(|element| value("an element", element));
+            Operation::ReadList { key, values: values.collect::<Result<_, _>>()? }
+        }
+        ("read", [json]) => Operation::Read { key, value: optional("the result", json)? },
+        _ => return Err(malformed()),
+    }))
+}
+
+fn object(line: &str) -> Result<Map<String, Json>, InputError> {
+    const REMEDY: &str = "write one JSON object on each line, and only one thread at a time";
+    match serde_json::from_str(line) {
+        Ok(Json::Object(fields)) => Ok(fields),
+        Ok(other) => Err(wrong("the line", &other, REMEDY)),
+        Err(error) if error.is_eof() => Err(InputError::new(
+            "the line is cut short",
+            "write each transaction on one line, and flush the file before the client exits",
+        )),
+        Err(error) => Err(InputError::new(
+            format!("the JSON is invalid at column {}", error.column()),
+            REMEDY,
+        )),
+    }
+}
+
+fn refuse_others(fields: &Map<String, Json>, remedy: &'static str) -> Result<(), InputError> {
+    let unknown = |name| InputError::new(format!("the field `{name}` is unknown"), remedy);
+    fields.keys().next().map_or(Ok(()), |name| Err(unknown(name)))
+}
+
+fn time(what: &str, json: &Json) -> Result<u64, InputError> {
+    let remedy =
+        "give a whole number that is not negative, such as a monotonic clock's nanoseconds";
+    json.as_u64().ok_or_else(|| wrong(what, json, remedy))
+}
+
+fn integer(what: &str, json: &Json) -> Result<i64, InputError> {
+    match value(what, json).map(Value::canonical) {
+        Ok(Value::Integer(number)) => Ok(number),
+        _ => Err(wrong(what, json, "give a signed 64-bit integer")),
+    }
+}
+
+fn value(what: &str, json: &Json) -> Result<Value, InputError> {
+    let value = json.as_str().map(Value::from).or_else(|| json.as_i64().map(Value::from));
+    value.ok_or_else(|| wrong(what, json, "give a string or a signed 64-bit integer"))
+}
+
+fn to_json(value: &Value) -> Json {
+    match value {
+        Value::Integer(number) => json!(number),
+        Value::Text(text) => json!(text),
+    }
+}
+
+fn wrong(what: &str, json: &Json, remedy: &'static str) -> InputError {
+    InputError::new(format!("{what} is {}", shown(json)), remedy)
+}
+
+fn shown(json: &Json) -> String {
+    let text = json.to_string();
+    match text.char_indices().nth(CHARACTERS_SHOWN_MAX) {
+        None => text,
+        Some((cut, _)) => format!("{}…", &text[..cut]),
+    }
+}
+
+/// The field of the header that holds the version.
+const MARK: &str = "sunstar_transactions";
+
+const VERSION: u64 = 1;
+
+const CHARACTERS_SHOWN_MAX: usize = 60;

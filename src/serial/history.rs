@@ -1,0 +1,281 @@
+//! Transactions in the form that the checks use: flat arrays, with numbers for keys and values.
+//!
+//! An *item* is one value of one key. Each key has an item for its absence.
+
+use std::ops::Range;
+
+use sunstar_base::collections::{Map, Set};
+
+use crate::transaction::{Operation, Outcome, Transaction, Value};
+
+/// The transactions of all clients, in any order. Reports number them from 0, as they were pushed.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct History {
+    pub(crate) records: Vec<Record>,
+    pub(crate) keys: Vec<Key>,
+    pub(crate) items: Vec<Item>,
+    steps: Vec<Step>,
+    /// The items of all lists that were read, one list after another. They are most of a history.
+    elements: Vec<u32>,
+    key_numbers: Map<Value, usize>,
+    item_numbers: Map<(usize, Value), usize>,
+    /// The sum of the sizes of all increments. It is bounded, so that no sum of them overflows.
+    increments_size: u64,
+}
+
+/// How much a history holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Summary {
+    /// Transactions of any outcome.
+    pub transactions: usize,
+    /// Those that took effect.
+    pub ok: usize,
+    /// Those that did not.
+    pub failed: usize,
+    /// Those that may have.
+    pub unknown: usize,
+    /// Different clients.
+    pub clients: usize,
+    /// Different keys.
+    pub keys: usize,
+}
+
+/// Input that cannot be judged. This says nothing about the database.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{cause}: {remedy}")]
+#[non_exhaustive]
+pub struct InputError {
+    /// What is wrong.
+    pub cause: String,
+    /// What to do about it.
+    pub remedy: &'static str,
+}
+
+impl InputError {
+    pub(crate) fn new(cause: impl Into<String>, remedy: &'static str) -> Self {
+        Self { cause: cause.into(), remedy }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Record {
+    pub(crate) client: Value,
+    pub(crate) start: u64,
+    pub(crate) end: u64,
+    pub(crate) outcome: Outcome,
+    steps: Range<usize>,
+}
+
+impl Record {
+    /// The time by which it had taken effect, if it ever did.
+    pub(crate) fn deadline(&self) -> u64 {
+        if self.outcome == Outcome::Ok { self.end } else { u64::MAX }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Key {
+    pub(crate) name: Value,
+    pub(crate) usage: Usage,
+    /// The item that stands for no value.
+    pub(crate) absent: usize,
+}
+
+/// What the operations so far show a key to be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Usage {
+    /// It was only found absent.
+    Any,
+    /// It was only read, and is no list.
+    Single,
+    List,
+    Register,
+    Counter,
+}
+
+#[derive(Debug)]
+pub(crate) struct Item {
+    pub(crate) value: Option<Value>,
+    /// Whether a transaction that did not fail appends it.
+    is_appended: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Step {
+    pub(crate) key: usize,
+    pub(crate) action: Action,
+}
+
+/// An [`Operation`] with items for values. Only transactions that are ok keep their results.
+#[derive(Debug)]
+pub(crate) enum Action {
+    Append(usize),
+    Write(usize),
+    Increment { by: i64, result: Option<i64> },
+    Read(usize),
+    ReadList(Range<usize>),
+}
+
+impl History {
+    /// Adds a transaction.
+    ///
+    /// # Errors
+    /// If it ends before it starts, uses a key as another type than earlier operations did, or appends a
+    /// value again. The history then lacks a transaction, and must not be checked.
+    pub fn push(&mut self, transaction: Transaction) -> Result<(), InputError> {
+        let Transaction { client, start, end, outcome, operations } = transaction;
+        if end < start {
+            let cause = format!("the transaction ends at {end}, before its start at {start}");
+            return Err(InputError::new(cause, "take both times from one monotonic clock"));
+        }
+        let first = self.steps.len();
+        for operation in operations {
+            let is_read = matches!(operation, Operation::Read { .. } | Operation::ReadList { .. });
+            if outcome == Outcome::Ok || !is_read {
+                let step = self.step(operation, outcome)?;
+                self.steps.push(step);
+            }
+        }
+        self.records.push(Record { client, start, end, outcome, steps: first..self.steps.len() });
+        Ok(())
+    }
+
+    /// Counts what it holds.
+    pub fn summary(&self) -> Summary {
+        let count = |outcome| self.records.iter().filter(|it| it.outcome == outcome).count();
+        Summary {
+            transactions: self.records.len(),
+            ok: count(Outcome::Ok),
+            failed: count(Outcome::Failed),
+            unknown: count(Outcome::Unknown),
+            clients: self.records.iter().map(|it| &it.client).collect::<Set<_>>().len(),
+            keys: self.keys.len(),
+        }
+    }
+
+    pub(crate) fn steps_of(&self, transaction: usize) -> &[Step] {
+        &self.steps[self.records[transaction].steps.clone()]
+    }
+
+    pub(crate) fn list(&self, elements: &Range<usize>) -> &[u32] {
+        &self.elements[elements.clone()]
+    }
+
+    /// The value of a counter that was read as `item`, unless that is no number.
+    pub(crate) fn number(&self, item: usize) -> Option<i64> {
+        match self.items[item].value {
+            None => Some(0),
+            Some(Value::Integer(number)) => Some(number),
+            Some(Value::Text(_)) => None,
+        }
+    }
+
+    fn step(&mut self, operation: Operation, outcome: Outcome) -> Result<Step, InputError> {
+        let key = self.key(operation.key().clone());
+        let (usage, action) = match operation {
+            Operation::Append { value, .. } => {
+                let item = self.item(key, Some(value));
+                if outcome != Outcome::Failed {
+                    self.note_append(key, item)?;
+                }
+                (Usage::List, Action::Append(item))
+            }
+            Operation::Write { value, .. } => {
+                (Usage::Register, Action::Write(self.item(key, value)))
+            }
+            Operation::Increment { by, result, .. } => {
+                self.note_increment(by)?;
+                let result = result.filter(|_| outcome == Outcome::Ok);
+                (Usage::Counter, Action::Increment { by, result })
+            }
+            Operation::Read { value, .. } => {
+                let usage = if value.is_some() { Usage::Single } else { Usage::Any };
+                (usage, Action::Read(self.item(key, value)))
+            }
+            Operation::ReadList { values, .. } => {
+                let first = self.elements.len();
+                for value in values {
+                    let item = self.item(key, Some(value));
+                    self.elements.push(narrow(item));
+                }
+                (Usage::List, Action::ReadList(first..self.elements.len()))
+            }
+        };
+        self.note_usage(key, usage)?;
+        Ok(Step { key, action })
+    }
+
+    fn key(&mut self, name: Value) -> usize {
+        *self.key_numbers.entry(name.canonical()).or_insert_with_key(|name| {
+            self.keys.push(Key { name: name.clone(), usage: Usage::Any, absent: self.items.len() });
+            self.items.push(Item { value: None, is_appended: false });
+            self.keys.len() - 1
+        })
+    }
+
+    fn item(&mut self, key: usize, value: Option<Value>) -> usize {
+        let Some(value) = value else { return self.keys[key].absent };
+        *self.item_numbers.entry((key, value.canonical())).or_insert_with_key(|(_, value)| {
+            self.items.push(Item { value: Some(value.clone()), is_appended: false });
+            self.items.len() - 1
+        })
+    }
+
+    fn note_append(&mut self, key: usize, item: usize) -> Result<(), InputError> {
+        let Item { value, is_appended } = &mut self.items[item];
+        if std::mem::replace(is_appended, true) {
+            let value = value.as_ref().expect("an element is a value");
+            return Err(InputError::new(
+                format!("{value} is appended to {} a second time", self.keys[key].name),
+                "append a new value each time, also when retrying after an unknown outcome",
+            ));
+        }
+        Ok(())
+    }
+
+    fn note_increment(&mut self, by: i64) -> Result<(), InputError> {
+        self.increments_size = self.increments_size.saturating_add(by.unsigned_abs());
+        if self.increments_size > INCREMENTS_SIZE_MAX {
+            let cause = "the sizes of all increments add up to more than 2^61";
+            return Err(InputError::new(cause, "use smaller increments"));
+        }
+        Ok(())
+    }
+
+    fn note_usage(&mut self, key: usize, new: Usage) -> Result<(), InputError> {
+        let Key { name, usage, .. } = &mut self.keys[key];
+        match (*usage, new) {
+            (Usage::Any, _) | (Usage::Single, Usage::Register | Usage::Counter) => *usage = new,
+            (_, Usage::Any) | (Usage::Register | Usage::Counter, Usage::Single) => {}
+            (old, _) if old == new => {}
+            (old, _) => {
+                return Err(InputError::new(
+                    format!("key {name} is {} here, but was {} before", new.name(), old.name()),
+                    "change each key only by `append`, only by `write` or only by `increment`, \
+                     and give an array as the result of a read only for a list",
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Usage {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Any | Self::Single => "a single value",
+            Self::List => "a list",
+            Self::Register => "a register",
+            Self::Counter => "a counter",
+        }
+    }
+}
+
+/// An index in half the space, for the largest arrays.
+pub(crate) fn narrow(index: usize) -> u32 {
+    u32::try_from(index).expect("a history in memory has fewer than 2^32 parts")
+}
+
+const INCREMENTS_SIZE_MAX: u64 = 1 << 61;

@@ -1,0 +1,199 @@
+//! Lists that only grow. The longest read of a list gives the order of its appends, and every other read
+//! must be a prefix of it.
+
+use crate::accesses::{Accesses, Effect, Origin, item_of, state_of};
+use crate::anomaly::{Findings, Kind};
+use crate::chain::{self, Chain};
+use crate::graph::{Builder, Dependency};
+use crate::history::{Action, History, Usage};
+
+#[derive(Clone, Copy, Default)]
+struct Read<'a> {
+    reader: usize,
+    key: usize,
+    elements: &'a [u32],
+}
+
+/// One element of a list, as part of its transaction's appends to that list.
+#[derive(Clone, Copy)]
+struct Element {
+    writer: usize,
+    ordinal: usize,
+    count: usize,
+}
+
+/// The longest read of each list.
+pub(crate) struct Lists<'a> {
+    /// By key. It has no elements for keys of other types.
+    longest: Vec<Read<'a>>,
+}
+
+impl<'a> Lists<'a> {
+    /// Reports reads that no sequence of whole transactions explains, and notes that the writers of all
+    /// elements that were read have committed.
+    pub(crate) fn check(accesses: &mut Accesses<'a>, findings: &mut Findings<'_>) -> Self {
+        let history = accesses.history;
+        let mut longest = vec![Read::default(); history.keys.len()];
+        for read in reads(history) {
+            if read.elements.len() > longest[read.key].elements.len() {
+                longest[read.key] = read;
+            }
+        }
+        let mut is_sound = vec![false; longest.len()];
+        for (key, read) in longest.iter().enumerate() {
+            is_sound[key] = check_elements(accesses, read, findings);
+        }
+        for read in reads(history) {
+            let other = &longest[read.key];
+            if is_sound[read.key] && !other.elements.starts_with(read.elements) {
+                is_sound[read.key] = false;
+                if check_elements(accesses, &read, findings) {
+                    report_divergence(&read, other, findings);
+                }
+            }
+        }
+        for (key, read) in longest.iter().enumerate() {
+            if is_sound[key] && history.keys[key].usage == Usage::List {
+                check_ends(accesses, key, read.elements, findings);
+                for &item in read.elements {
+                    let writer = element(accesses, item).writer;
+                    accesses.is_committed[writer] = true;
+                }
+            }
+        }
+        Self { longest }
+    }
+
+    /// Adds the dependencies through the list `key`. They order every pair of accesses but the appends that
+    /// nobody read, whose order does not matter.
+    pub(crate) fn link(&self, accesses: &Accesses<'_>, key: usize, graph: &mut Builder) {
+        let elements = self.longest[key].elements;
+        let placed = (0..).zip(elements.iter().map(|&item| element(accesses, item)));
+        let mut chain: Chain =
+            placed.filter(|(_, it)| it.ordinal == 0).map(|(at, it)| (at, it.writer)).collect();
+        let mut seen: Vec<usize> = chain.iter().map(|&(_, writer)| writer).collect();
+        seen.sort_unstable();
+        let mut beyond = None;
+        for access in accesses.of_key(key).filter(|access| access.effect.is_some()) {
+            let writer = access.transaction;
+            if !accesses.is_committed[writer] || seen.binary_search(&writer).is_ok() {
+                continue;
+            }
+            let end = state_of(elements.len());
+            if access.found == Some(end) {
+                chain.push((end, writer));
+            } else {
+                let junction = *beyond.get_or_insert_with(|| graph.junction());
+                graph.add((junction, writer), Dependency::Onward, key);
+            }
+        }
+        chain::link(accesses, key, &chain, beyond, graph);
+    }
+}
+
+fn reads(history: &History) -> impl Iterator<Item = Read<'_>> {
+    (0..history.records.len()).flat_map(move |reader| {
+        history.steps_of(reader).iter().filter_map(move |step| match &step.action {
+            Action::ReadList(range) => {
+                Some(Read { reader, key: step.key, elements: history.list(range) })
+            }
+            _ => None,
+        })
+    })
+}
+
+fn element(accesses: &Accesses<'_>, item: u32) -> Element {
+    let Origin::Only { access, ordinal } = accesses.origins[item as usize] else {
+        unreachable!("the origin of element {item} was checked");
+    };
+    let access = &accesses.all[access];
+    let Some(Effect::Append { count }) = access.effect else { unreachable!("{access:?}") };
+    Element { writer: access.transaction, ordinal, count }
+}
+
+/// Checks that each element was appended, appears once, and stands with the rest of its transaction.
+/// Returns whether all is well.
+fn check_elements(accesses: &Accesses<'_>, read: &Read<'_>, findings: &mut Findings<'_>) -> bool {
+    let &Read { reader, key, elements } = read;
+    if elements.iter().any(|&item| accesses.report_origin(reader, key, item as usize, findings)) {
+        return false;
+    }
+    let mut sorted = elements.to_vec();
+    sorted.sort_unstable();
+    if let Some(pair) = sorted.windows(2).find(|pair| pair[0] == pair[1]) {
+        findings.add(Kind::Duplicate, |names| {
+            let (reader, key) = (names.transaction(reader), names.key(key));
+            let writer = names.transaction(element(accesses, pair[0]).writer);
+            let item = names.item(pair[0] as usize);
+            format!("{reader} read {item} twice in {key}, but {writer} appended it once.")
+        });
+        return false;
+    }
+    let Some(torn) = first_torn(accesses, elements) else { return true };
+    let present =
+        elements.iter().filter(|&&it| element(accesses, it).writer == torn.writer).count();
+    let (kind, flaw) = if present == torn.count {
+        (Kind::WriteCycle, "are not side by side in their order")
+    } else {
+        (Kind::PartlyApplied, "are there only in part")
+    };
+    findings.add(kind, |names| {
+        let (reader, key) = (names.transaction(reader), names.key(key));
+        format!(
+            "{reader} read {key}, and the appends of {} {flaw}.",
+            names.transaction(torn.writer)
+        )
+    });
+    false
+}
+
+/// An element of the first transaction whose appends do not follow each other. The last may be cut short.
+fn first_torn(accesses: &Accesses<'_>, elements: &[u32]) -> Option<Element> {
+    let mut unfinished: Option<Element> = None;
+    for &item in elements {
+        let next = element(accesses, item);
+        match unfinished {
+            Some(last) if (next.writer, next.ordinal) != (last.writer, last.ordinal + 1) => {
+                return Some(last);
+            }
+            None if next.ordinal != 0 => return Some(next),
+            _ => unfinished = (next.ordinal + 1 < next.count).then_some(next),
+        }
+    }
+    None
+}
+
+/// Checks that each reader found the list as another transaction left it.
+fn check_ends(accesses: &Accesses<'_>, key: usize, elements: &[u32], findings: &mut Findings<'_>) {
+    for access in accesses.of_key(key) {
+        let Some(&item) = access.found.and_then(|it| elements[..item_of(it)].last()) else {
+            continue;
+        };
+        let last = element(accesses, item);
+        if last.writer == access.transaction {
+            access.report_own_future(findings);
+        } else if last.ordinal + 1 < last.count {
+            findings.add(Kind::IntermediateRead, |names| {
+                let (reader, key) = (names.transaction(access.transaction), names.key(key));
+                let (writer, item) = (names.transaction(last.writer), names.item(item as usize));
+                format!(
+                    "{reader} read {key} up to {item}, but {writer} appended that and more at once."
+                )
+            });
+        }
+    }
+}
+
+fn report_divergence(read: &Read<'_>, longer: &Read<'_>, findings: &mut Findings<'_>) {
+    findings.add(Kind::DivergentList, |names| {
+        let same = read.elements.iter().zip(longer.elements).take_while(|(a, b)| a == b).count();
+        let [one, other] = [read, longer].map(|it| {
+            format!(
+                "{} read {}",
+                names.transaction(it.reader),
+                names.item(it.elements[same] as usize)
+            )
+        });
+        format!("At index {same} of {}, {one} and {other}.", names.key(read.key))
+    });
+}

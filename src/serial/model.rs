@@ -1,0 +1,292 @@
+//! A small database with concurrent clients, to test and measure the check with. It is strictly
+//! serializable unless it is given a flaw.
+
+use std::collections::BTreeMap;
+
+use fastrand::Rng;
+
+use crate::transaction::{Operation, Outcome, Transaction, Value};
+
+/// What to generate.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Shape {
+    /// What the clients do.
+    pub workload: Workload,
+    /// How many transactions they run.
+    pub transactions: usize,
+    /// At least 1.
+    pub clients: usize,
+    /// Keys in use at one time, at least 1. Lists are replaced before they grow long.
+    pub keys: u32,
+    /// How many of a thousand transactions have an unknown outcome. Half of those take effect, later.
+    pub unknown_per_mille: u32,
+    /// How many of a thousand fail.
+    pub failed_per_mille: u32,
+    /// What the database does wrong.
+    pub flaw: Option<Flaw>,
+    /// Equal shapes with equal seeds give equal histories.
+    pub seed: u64,
+}
+
+impl Shape {
+    /// A correct database with a few clients and keys, which answers every transaction.
+    pub const fn new(workload: Workload, transactions: usize, seed: u64) -> Self {
+        let (unknown_per_mille, failed_per_mille, flaw) = (0, 0, None);
+        Self {
+            workload,
+            transactions,
+            clients: 4,
+            keys: 4,
+            unknown_per_mille,
+            failed_per_mille,
+            flaw,
+            seed,
+        }
+    }
+}
+
+/// What the clients do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Workload {
+    /// Append to lists and read them.
+    Lists,
+    /// Write unique values to registers and read them.
+    Registers,
+    /// Add 1 to counters and read them.
+    Counters,
+    /// Transfer between counters, and read all of them.
+    Transfers,
+    /// Use all three types, with deletions, repeated values and increments without results.
+    Mixed,
+}
+
+/// What the database does wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Flaw {
+    /// It executes a transaction key by key, with others in between.
+    SplitByKey,
+    /// It executes a transaction operation by operation, with others in between.
+    SplitByOperation,
+    /// It reads from a snapshot, and fails a transaction whose written keys have changed since.
+    SnapshotIsolation,
+    /// It reads from a snapshot, and always commits.
+    UncheckedSnapshot,
+    /// It answers transactions that only read from a copy that lags.
+    StaleReplica,
+    /// It sometimes executes a transaction twice.
+    Repeats,
+    /// It sometimes loses the last operation of a transaction.
+    LosesPart,
+    /// It executes transactions that it reports as failed.
+    NoRollback,
+}
+
+/// The transactions of one run, in the order of their ends.
+pub fn generate(shape: &Shape) -> impl Iterator<Item = Transaction> + use<> {
+    let mut model = Model {
+        shape: shape.clone(),
+        random: Rng::with_seed(shape.seed),
+        now: 0,
+        begun: 0,
+        last_value: 0,
+        store: Store::new(),
+        replica: Store::new(),
+        running: (0..shape.clients).map(|_| None).collect(),
+        late: Vec::new(),
+    };
+    std::iter::repeat_with(move || model.tick()).flatten().take(shape.transactions)
+}
+
+type Store = BTreeMap<Value, Held>;
+
+/// A list, or a register's or a counter's only value.
+type Held = Vec<Value>;
+
+struct Model {
+    shape: Shape,
+    random: Rng,
+    now: u64,
+    begun: usize,
+    last_value: i64,
+    store: Store,
+    replica: Store,
+    /// By client.
+    running: Vec<Option<Running>>,
+    /// Transactions whose clients have given up, and which will still be executed.
+    late: Vec<Vec<Operation>>,
+}
+
+struct Running {
+    transaction: Transaction,
+    /// The positions of the operations that are still to be executed, in atomic pieces, the last first.
+    pieces: Vec<Vec<usize>>,
+    snapshot: Option<Store>,
+}
+
+impl Model {
+    /// Lets one client take one step, and returns its transaction if that has ended.
+    fn tick(&mut self) -> Option<Transaction> {
+        // Time sometimes stands still, as a coarse clock does.
+        self.now += self.random.u64(..3);
+        if !self.late.is_empty() && self.random.usize(..4 * self.shape.clients) == 0 {
+            let mut operations = self.late.swap_remove(self.random.usize(..self.late.len()));
+            execute_all(&mut self.store, &mut operations);
+        }
+        if self.shape.flaw == Some(Flaw::StaleReplica) && self.random.u8(..20) == 0 {
+            self.replica = self.store.clone();
+        }
+        let client = self.random.usize(..self.running.len());
+        let Some(mut running) = self.running[client].take() else {
+            self.running[client] =
+                (self.begun < self.shape.transactions).then(|| self.begin(client));
+            return None;
+        };
+        let Some(piece) = running.pieces.pop() else {
+            return Some(Transaction { end: self.now, ..running.transaction });
+        };
+        self.execute_piece(&mut running, &piece);
+        self.running[client] = Some(running);
+        None
+    }
+
+    fn begin(&mut self, client: usize) -> Running {
+        self.begun += 1;
+        let operations = self.operations();
+        let Shape { unknown_per_mille, failed_per_mille, flaw, .. } = self.shape;
+        let outcome = match self.random.u32(..1_000) {
+            draw if draw < unknown_per_mille => Outcome::Unknown,
+            draw if draw - unknown_per_mille < failed_per_mille => Outcome::Failed,
+            _ => Outcome::Ok,
+        };
+        let mut pieces: BTreeMap<(Option<&Value>, usize), Vec<usize>> = BTreeMap::new();
+        for (at, operation) in operations.iter().enumerate() {
+            let piece = match flaw {
+                Some(Flaw::SplitByKey) => (Some(operation.key()), 0),
+                Some(Flaw::SplitByOperation) => (None, at),
+                _ => (None, 0),
+            };
+            pieces.entry(piece).or_default().push(at);
+        }
+        let mut pieces: Vec<Vec<usize>> = pieces.into_values().rev().collect();
+        if outcome == Outcome::Unknown && self.random.bool() {
+            self.late.push(operations.clone());
+        }
+        if outcome == Outcome::Unknown
+            || outcome == Outcome::Failed && flaw != Some(Flaw::NoRollback)
+        {
+            pieces.clear();
+        }
+        let has_snapshot = matches!(flaw, Some(Flaw::SnapshotIsolation | Flaw::UncheckedSnapshot));
+        let client = i64::try_from(client).expect("an index into memory");
+        let transaction = Transaction::new(client, self.now..=self.now, outcome, operations);
+        Running { transaction, pieces, snapshot: has_snapshot.then(|| self.store.clone()) }
+    }
+
+    fn execute_piece(&mut self, running: &mut Running, piece: &[usize]) {
+        let Transaction { operations, outcome, .. } = &mut running.transaction;
+        let (flaw, strikes) = (self.shape.flaw, self.random.u8(..8) == 0);
+        if let Some(snapshot) = &mut running.snapshot {
+            let mut written = operations.iter().filter(|it| !is_read(it)).map(Operation::key);
+            let conflicts = written.any(|key| snapshot.get(key) != self.store.get(key));
+            if conflicts && flaw == Some(Flaw::SnapshotIsolation) {
+                *outcome = Outcome::Failed;
+            } else {
+                execute_all(&mut self.store, operations);
+                execute_all(snapshot, operations);
+            }
+        } else if flaw == Some(Flaw::StaleReplica) && operations.iter().all(is_read) {
+            execute_all(&mut self.replica, operations);
+        } else if flaw == Some(Flaw::LosesPart) && strikes {
+            let mut kept = operations[..operations.len() - 1].to_vec();
+            execute_all(&mut self.store.clone(), operations);
+            execute_all(&mut self.store, &mut kept);
+        } else {
+            for &at in piece {
+                execute(&mut self.store, &mut operations[at]);
+            }
+            if flaw == Some(Flaw::Repeats) && strikes {
+                execute_all(&mut self.store, &mut operations.clone());
+            }
+        }
+    }
+
+    fn operations(&mut self) -> Vec<Operation> {
+        let keys = i64::from(self.shape.keys);
+        if self.shape.workload != Workload::Transfers {
+            return (0..self.random.u8(1..=4)).map(|_| self.operation()).collect();
+        }
+        // The more accounts an audit reads, the rarer it is.
+        if self.random.i64(0..=keys) == 0 {
+            return (0..keys).map(|key| Operation::Read { key: key.into(), value: None }).collect();
+        }
+        let amount = self.random.i64(1..1_000);
+        let increment =
+            |by| Operation::Increment { key: self.random.i64(0..keys).into(), by, result: Some(0) };
+        [-amount, amount].map(increment).into()
+    }
+
+    fn operation(&mut self) -> Operation {
+        let (keys, is_mixed) = (i64::from(self.shape.keys), self.shape.workload == Workload::Mixed);
+        let (slot, reads) = (self.random.i64(0..keys), self.random.bool());
+        let workload = match slot % 3 {
+            _ if !is_mixed => self.shape.workload,
+            0 => Workload::Registers,
+            1 => Workload::Counters,
+            _ => Workload::Lists,
+        };
+        self.last_value += 1;
+        let (key, unique) = (Value::from(slot), Value::from(self.last_value));
+        match workload {
+            Workload::Lists => {
+                let key = (slot + self.last_value / (keys * OPERATIONS_PER_LIST) * keys).into();
+                if reads {
+                    Operation::ReadList { key, values: Vec::new() }
+                } else {
+                    Operation::Append { key, value: unique }
+                }
+            }
+            _ if reads => Operation::Read { key, value: None },
+            Workload::Registers if is_mixed && self.random.bool() => {
+                Operation::Write { key, value: self.random.bool().then(|| 0.into()) }
+            }
+            Workload::Registers => Operation::Write { key, value: Some(unique) },
+            _ if is_mixed => {
+                let (by, result) = (self.random.i64(-1..4), self.random.bool().then_some(0));
+                Operation::Increment { key, by, result }
+            }
+            _ => Operation::Increment { key, by: 1, result: Some(0) },
+        }
+    }
+}
+
+fn is_read(operation: &Operation) -> bool {
+    matches!(operation, Operation::Read { .. } | Operation::ReadList { .. })
+}
+
+fn execute_all(store: &mut Store, operations: &mut [Operation]) {
+    for operation in operations {
+        execute(store, operation);
+    }
+}
+
+/// Also fills in the result.
+fn execute(store: &mut Store, operation: &mut Operation) {
+    let held = store.entry(operation.key().clone()).or_default();
+    match operation {
+        Operation::Append { value, .. } => held.push(value.clone()),
+        Operation::Write { value, .. } => *held = value.iter().cloned().collect(),
+        Operation::Increment { by, result, .. } => {
+            let sum = *by + if let [Value::Integer(old)] = held[..] { old } else { 0 };
+            *held = vec![sum.into()];
+            *result = result.map(|_| sum);
+        }
+        Operation::Read { value, .. } => *value = held.first().cloned(),
+        Operation::ReadList { values, .. } => values.clone_from(held),
+    }
+}
+
+/// Every read returns the whole list, so long lists would make a history quadratic.
+const OPERATIONS_PER_LIST: i64 = 32;

@@ -1,0 +1,58 @@
+//! Executes an order, operation by operation. It shares nothing with the graph and the search, so a mistake
+//! in those cannot pass a history.
+
+use crate::history::{Action, History, Usage, narrow};
+use crate::transaction::Outcome;
+
+/// What a key holds. Its type decides which field is used.
+#[derive(Clone, Default)]
+struct Held {
+    list: Vec<u32>,
+    register: Option<usize>,
+    counter: i64,
+}
+
+/// Whether `order` shows that `history` is strictly serializable.
+pub(crate) fn explains(history: &History, order: &[usize]) -> bool {
+    let mut keys = vec![Held::default(); history.keys.len()];
+    let (mut has_run, mut now) = (vec![false; history.records.len()], 0);
+    for &transaction in order {
+        let record = &history.records[transaction];
+        now = record.start.max(now);
+        if std::mem::replace(&mut has_run[transaction], true) || record.deadline() < now {
+            return false;
+        }
+        for step in history.steps_of(transaction) {
+            if !execute(history, step.key, &step.action, &mut keys[step.key]) {
+                return false;
+            }
+        }
+    }
+    history.records.iter().zip(has_run).all(|(record, has_run)| match record.outcome {
+        Outcome::Ok => has_run,
+        Outcome::Failed => !has_run,
+        Outcome::Unknown => true,
+    })
+}
+
+/// Returns whether the result is the recorded one.
+fn execute(history: &History, key: usize, action: &Action, held: &mut Held) -> bool {
+    let key = &history.keys[key];
+    match action {
+        Action::Append(item) => held.list.push(narrow(*item)),
+        Action::Write(item) => held.register = Some(*item),
+        Action::Increment { by, result } => {
+            held.counter += by;
+            return result.is_none_or(|result| result == held.counter);
+        }
+        Action::ReadList(elements) => return held.list == history.list(elements),
+        Action::Read(item) => {
+            return match key.usage {
+                Usage::List => held.list.is_empty(),
+                Usage::Counter => history.number(*item) == Some(held.counter),
+                _ => held.register.unwrap_or(key.absent) == *item,
+            };
+        }
+    }
+    true
+}

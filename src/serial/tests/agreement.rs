@@ -1,0 +1,143 @@
+//! On small random histories, right and wrong, the verdict is that of trying every order.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fastrand::Rng;
+
+use super::{history, is_serializable, kinds};
+use crate::{
+    Flaw, Kind, Operation, Outcome, Shape, Transaction, Value, Verdict, Workload, check,
+    check_with_effort, generate,
+};
+
+const SEEDS: u64 = 30_000;
+
+#[test]
+fn the_verdict_is_that_of_trying_every_order() {
+    let (mut passed, mut found) = (0, BTreeSet::new());
+    for seed in 0..SEEDS {
+        let (workload, transactions) = random_history(seed);
+        let listing = || transactions.iter().map(|it| it.to_json() + "\n").collect::<String>();
+        let history = history(transactions.clone());
+        // Lists must be decided without a single choice.
+        let verdict = if workload == Workload::Lists {
+            check_with_effort(&history, 0)
+        } else {
+            check(&history)
+        };
+        let expected = has_order(&transactions.iter().collect::<Vec<_>>(), &State::new());
+        assert!(!matches!(verdict, Verdict::Undecided { .. }), "seed {seed}\n{}", listing());
+        assert_eq!(is_serializable(&verdict), expected, "seed {seed}: {verdict:?}\n{}", listing());
+        passed += u64::from(expected);
+        found.extend(kinds(&verdict));
+    }
+    assert!((SEEDS / 4..SEEDS * 3 / 4).contains(&passed), "{passed} were serializable");
+    assert_eq!(found.len(), Kind::NoOrder as usize + 1, "only {found:?} came up");
+}
+
+fn random_history(seed: u64) -> (Workload, Vec<Transaction>) {
+    use Flaw::*;
+    use Workload::*;
+    let mut random = Rng::with_seed(!seed);
+    let workload = random.choice([Lists, Registers, Counters, Transfers, Mixed, Mixed]).unwrap();
+    let flaws = [
+        SplitByKey,
+        SplitByOperation,
+        SnapshotIsolation,
+        UncheckedSnapshot,
+        StaleReplica,
+        Repeats,
+        LosesPart,
+        NoRollback,
+    ];
+    let shape = Shape {
+        clients: random.usize(1..6),
+        keys: random.u32(1..5),
+        unknown_per_mille: random.choice([0, 100, 400]).unwrap(),
+        failed_per_mille: random.choice([0, 150]).unwrap(),
+        flaw: random.choice(flaws).filter(|_| random.bool()),
+        ..Shape::new(workload, random.usize(2..10), seed)
+    };
+    let mut transactions: Vec<Transaction> = generate(&shape).collect();
+    for _ in 0..random.u8(..3) {
+        let at = random.usize(..transactions.len());
+        distort(&mut transactions[at], &mut random);
+    }
+    random.shuffle(&mut transactions);
+    (workload, transactions)
+}
+
+/// Changes a transaction's times, outcome or a result. The history may stay right.
+fn distort(transaction: &mut Transaction, random: &mut Rng) {
+    let at = random.usize(..transaction.operations.len());
+    match (random.u8(..6), &mut transaction.operations[at]) {
+        (0, _) => {
+            transaction.start = random.u64(..30);
+            transaction.end = transaction.start + random.u64(..10);
+        }
+        (1, _) => transaction.outcome = random.choice([Outcome::Failed, Outcome::Unknown]).unwrap(),
+        (_, Operation::Read { value, .. }) => {
+            *value = Some(random.i64(-1..12)).filter(|&it| it >= 0).map(Value::from);
+        }
+        (_, Operation::Increment { result, .. }) => {
+            *result = result.map(|it| it + random.i64(-1..2)).filter(|_| random.bool());
+        }
+        (2, Operation::ReadList { values, .. }) => random.shuffle(values),
+        (3, Operation::ReadList { values, .. }) => values.push(random.i64(1..12).into()),
+        (_, Operation::ReadList { values, .. }) => values.truncate(random.usize(..=values.len())),
+        _ => transaction.start = 0,
+    }
+}
+
+#[derive(Clone, Default)]
+struct Held {
+    list: Vec<Value>,
+    register: Option<Value>,
+    counter: Option<i64>,
+}
+
+type State = BTreeMap<Value, Held>;
+
+/// The definition of strict serializability, without any shortcut.
+fn has_order(remaining: &[&Transaction], state: &State) -> bool {
+    let counters: BTreeSet<&Value> = remaining
+        .iter()
+        .flat_map(|it| &it.operations)
+        .filter(|it| matches!(it, Operation::Increment { .. }))
+        .map(Operation::key)
+        .collect();
+    let mut state = state.clone();
+    for key in counters {
+        state.entry(key.clone()).or_default().counter.get_or_insert(0);
+    }
+    let answered = || remaining.iter().filter(|it| it.outcome == Outcome::Ok);
+    answered().next().is_none()
+        || remaining.iter().enumerate().any(|(at, next)| {
+            if next.outcome == Outcome::Failed || answered().any(|it| it.end < next.start) {
+                return false;
+            }
+            let mut state = state.clone();
+            let wrong = next.operations.iter().filter(|it| !execute(&mut state, it)).count();
+            (wrong == 0 || next.outcome == Outcome::Unknown)
+                && has_order(&[&remaining[..at], &remaining[at + 1..]].concat(), &state)
+        })
+}
+
+/// Returns whether the result is the recorded one.
+fn execute(state: &mut State, operation: &Operation) -> bool {
+    let held = state.entry(operation.key().clone()).or_default();
+    match (operation, &mut held.counter) {
+        (Operation::Append { value, .. }, _) => held.list.push(value.clone()),
+        (Operation::Write { value, .. }, _) => held.register.clone_from(value),
+        (Operation::Increment { by, result, .. }, counter) => {
+            *counter = Some(counter.unwrap() + by);
+            return result.is_none() || result == counter;
+        }
+        (Operation::Read { value, .. }, Some(counter)) => {
+            return value.clone().unwrap_or(0.into()) == (*counter).into();
+        }
+        (Operation::Read { value, .. }, None) => return *value == held.register,
+        (Operation::ReadList { values, .. }, _) => return *values == held.list,
+    }
+    true
+}

@@ -1,0 +1,142 @@
+//! Histories that are small enough to judge by eye.
+
+use super::{history, is_serializable, kinds};
+use crate::{History, Kind, Transaction, Verdict, check, check_with_effort};
+
+/// Each line is `START END OUTCOME OPERATIONS`, with `'` for `"`.
+fn parse(lines: &[&str]) -> History {
+    history(lines.iter().enumerate().map(|(client, line)| {
+        let line = line.replace('\'', "\"");
+        let [start, end, outcome, operations] = line.splitn(4, ' ').collect::<Vec<_>>()[..] else {
+            panic!("{line}");
+        };
+        let line = format!(
+            r#"{{"client":{client},"start":{start},"end":{end},"outcome":"{outcome}","ops":[{operations}]}}"#
+        );
+        Transaction::from_json(&line).expect(&line)
+    }))
+}
+
+fn report(lines: &[&str]) -> String {
+    let Verdict::Violated { anomalies, .. } = check(&parse(lines)) else {
+        panic!("{lines:?} passed")
+    };
+    anomalies.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
+}
+
+#[test]
+fn write_skew_is_explained() {
+    let lines =
+        ["0 9 ok ['read','x',null],['write','y',1]", "1 8 ok ['read','y',null],['write','x',2]"];
+    let expected = r#"G2-item (write skew)
+  T1 precedes T2, because T1 missed T2's write to "x".
+  T2 precedes T1, because T2 missed T1's write to "y".
+    T1: client 0 [0..9] ok: read "x" -> null, write "y" 1
+    T2: client 1 [1..8] ok: read "y" -> null, write "x" 2"#;
+    assert_eq!(report(&lines), expected);
+}
+
+#[test]
+fn a_stale_read_is_explained_with_the_order_of_the_writes() {
+    let lines = ["0 1 ok ['write','x',1]", "2 3 ok ['write','x',2]", "4 5 ok ['read','x',1]"];
+    let expected = r#"stale-read (a read misses an earlier write)
+  T1 precedes T2, because T1 ended before T2 began.
+  T2 precedes T1, because T2 missed T1's write to "x".
+    T1's value is the newer one: T1 wrote it after the end of T3, which wrote or read the older one.
+    T1: client 1 [2..3] ok: write "x" 2
+    T2: client 2 [4..5] ok: read "x" -> 1
+    T3: client 0 [0..1] ok: write "x" 1"#;
+    assert_eq!(report(&lines), expected);
+}
+
+#[test]
+fn half_a_transfer_is_explained_by_the_total() {
+    let lines = [
+        "0 1 ok ['increment','a',100],['increment','b',100]",
+        "2 9 ok ['increment','a',-30],['increment','b',30]",
+        "3 4 ok ['read','a','70'],['read','b','100']",
+    ];
+    let expected = r#"wrong-total (transfers changed the total)
+  Transfers connect 2 counters, "a" among them. T1 found a total of 170 in them, but it must be 200.
+    T1: client 2 [3..4] ok: read "a" -> 70, read "b" -> 100"#;
+    assert_eq!(report(&lines), expected);
+}
+
+#[test]
+fn anomalies_get_their_names() {
+    let (x1_y1, x2_y2) =
+        ("0 9 ok ['write','x',1],['write','y',1]", "0 9 ok ['write','x',2],['write','y',2]");
+    let examples: [(Kind, &[&str]); 8] = [
+        (
+            Kind::WriteCycle,
+            &[
+                "0 9 ok ['append','x',1],['append','y',1]",
+                "0 9 ok ['append','x',2],['append','y',2]",
+                "0 9 ok ['read','x',[1,2]],['read','y',[2,1]]",
+            ],
+        ),
+        (Kind::PartlyApplied, &[x1_y1, x2_y2, "0 9 ok ['read','x',1],['read','y',2]"]),
+        (Kind::AbortedRead, &["0 1 failed ['write','x',1]", "2 3 ok ['read','x',1]"]),
+        (Kind::RealTime, &["0 1 ok ['read','x',1]", "2 3 unknown ['write','x',1]"]),
+        (Kind::UnwrittenValue, &["0 1 ok ['increment','x',1]", "2 3 ok ['read','x','one']"]),
+        (Kind::WrongCount, &["0 1 ok ['increment','x',5,-9223372036854775808]"]),
+        (Kind::NoOrder, &["0 9 ok ['increment','x',2]", "0 9 ok ['read','x',1]"]),
+        (
+            Kind::StaleRead,
+            &[
+                "0 1 unknown ['append','x',1]",
+                "2 3 ok ['read','x',[1]]",
+                "4 5 ok ['read','x',null]",
+            ],
+        ),
+    ];
+    for (kind, lines) in examples {
+        assert_eq!(kinds(&check(&parse(lines))), [kind], "{lines:?}");
+    }
+}
+
+#[test]
+fn what_only_looks_wrong_passes() {
+    let examples: [&[&str]; 7] = [
+        &[],
+        // An unknown outcome takes effect long after its client gave up, or never.
+        &["0 1 unknown ['append','x',1]", "2 3 ok ['read','x',[]]", "8 9 ok ['read','x',[1]]"],
+        &["0 1 unknown ['increment','x',1],['read','y',7]", "2 3 ok ['read','x',null]"],
+        // Equal times are concurrent.
+        &["0 1 ok ['write','x',1]", "1 2 ok ['read','x',null]"],
+        // A failed transaction is retried with the same value.
+        &["0 1 failed ['append','x',1]", "2 3 ok ['append','x',1]", "4 5 ok ['read','x',['1']]"],
+        // A key is absent again, and a value returns.
+        &["0 1 ok ['write','x',1]", "2 3 ok ['write','x',null]", "4 5 ok ['read','x',null]"],
+        &[
+            "0 1 ok ['write','x',1]",
+            "2 3 ok ['write','x',2]",
+            "4 5 ok ['write','x',1]",
+            "6 7 ok ['read','x',1]",
+        ],
+    ];
+    for lines in examples {
+        assert!(is_serializable(&check(&parse(lines))), "{lines:?}");
+    }
+}
+
+#[test]
+fn a_search_that_stops_says_so() {
+    let history = parse(&["0 9 ok ['increment','x',2]", "0 8 ok ['read','x',1]"]);
+    let Verdict::Undecided { furthest } = check_with_effort(&history, 0) else { panic!("decided") };
+    assert_eq!(furthest.index, 1);
+}
+
+#[test]
+fn the_replay_refuses_wrong_orders() {
+    let history = parse(&[
+        "0 1 ok ['write','x',1]",
+        "0 3 ok ['read','x',1]",
+        "4 5 ok ['write','y',1]",
+        "0 9 failed ['write','z',1]",
+    ]);
+    assert!(crate::replay::explains(&history, &[0, 1, 2]));
+    for order in [&[1, 0, 2][..], &[0, 2, 1], &[0, 1], &[0, 0, 1, 2], &[0, 1, 2, 3]] {
+        assert!(!crate::replay::explains(&history, order), "{order:?}");
+    }
+}

@@ -1,0 +1,68 @@
+//! The model database passes while it is correct, and each of its flaws is found and given its name.
+
+use std::collections::BTreeSet;
+
+use super::{history, is_serializable, kinds};
+use crate::Workload::{Counters, Lists, Mixed, Registers, Transfers};
+use crate::{Flaw, Kind, Shape, Workload, check, generate};
+
+#[test]
+fn a_correct_database_passes() {
+    for workload in [Lists, Registers, Counters, Transfers, Mixed] {
+        for seed in 0..20 {
+            let shape = Shape {
+                clients: if workload == Mixed { 4 } else { 8 },
+                keys: 6,
+                unknown_per_mille: if matches!(workload, Lists | Registers) { 200 } else { 10 },
+                failed_per_mille: 50,
+                ..Shape::new(workload, 300, seed)
+            };
+            let verdict = check(&history(generate(&shape)));
+            assert!(is_serializable(&verdict), "{shape:?}: {verdict:?}");
+        }
+    }
+}
+
+#[test]
+fn each_flaw_is_found_and_named() {
+    use Kind::*;
+    let planted: [(Flaw, Workload, &[Kind]); 17] = [
+        (Flaw::SplitByKey, Lists, &[PartlyApplied, ReadSkew]),
+        (Flaw::SplitByKey, Registers, &[PartlyApplied]),
+        (Flaw::SplitByKey, Transfers, &[WrongTotal]),
+        (Flaw::SplitByOperation, Lists, &[WriteCycle, IntermediateRead, CircularFlow, Internal]),
+        (Flaw::SplitByOperation, Registers, &[IntermediateRead, CircularFlow]),
+        (Flaw::SnapshotIsolation, Lists, &[WriteSkew]),
+        (Flaw::SnapshotIsolation, Registers, &[WriteSkew]),
+        (Flaw::UncheckedSnapshot, Lists, &[LostUpdate, DivergentList]),
+        (Flaw::UncheckedSnapshot, Registers, &[LostUpdate]),
+        (Flaw::UncheckedSnapshot, Counters, &[LostUpdate]),
+        (Flaw::StaleReplica, Lists, &[StaleRead]),
+        (Flaw::StaleReplica, Registers, &[StaleRead]),
+        (Flaw::Repeats, Lists, &[Duplicate]),
+        (Flaw::Repeats, Counters, &[WrongCount]),
+        (Flaw::LosesPart, Lists, &[PartlyApplied]),
+        (Flaw::LosesPart, Transfers, &[WrongTotal]),
+        (Flaw::NoRollback, Lists, &[AbortedRead]),
+    ];
+    for (flaw, workload, expected) in planted {
+        let found = kinds_of(flaw, workload);
+        let missing: Vec<_> = expected.iter().filter(|kind| !found.contains(kind)).collect();
+        assert!(missing.is_empty(), "{flaw:?} with {workload:?}: no {missing:?} in {found:?}");
+    }
+}
+
+/// A name must not blame the database for more than it did.
+#[test]
+fn weaker_isolation_gets_only_its_own_names() {
+    assert_eq!(kinds_of(Flaw::StaleReplica, Lists), BTreeSet::from([Kind::StaleRead]));
+    let found = kinds_of(Flaw::SnapshotIsolation, Lists);
+    assert!(found.is_subset(&BTreeSet::from([Kind::WriteSkew, Kind::StaleRead])), "{found:?}");
+}
+
+/// What is found in many short runs. In a long one, the first stage that finds anything hides the others.
+fn kinds_of(flaw: Flaw, workload: Workload) -> BTreeSet<Kind> {
+    let shape =
+        |seed| Shape { flaw: Some(flaw), failed_per_mille: 50, ..Shape::new(workload, 20, seed) };
+    (0..300).flat_map(|seed| kinds(&check(&history(generate(&shape(seed)))))).collect()
+}

@@ -1,0 +1,28 @@
+//! The check against a search of all orders, against a database with planted flaws, and on examples.
+
+mod agreement;
+mod examples;
+mod flaws;
+mod input;
+mod scale;
+
+use crate::{History, Kind, Transaction, Verdict};
+
+fn history(transactions: impl IntoIterator<Item = Transaction>) -> History {
+    let mut history = History::default();
+    for transaction in transactions {
+        history.push(transaction).expect("valid input");
+    }
+    history
+}
+
+fn kinds(verdict: &Verdict) -> Vec<Kind> {
+    match verdict {
+        Verdict::Violated { anomalies, .. } => anomalies.iter().map(|it| it.kind).collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn is_serializable(verdict: &Verdict) -> bool {
+    matches!(verdict, Verdict::Serializable { .. })
+}

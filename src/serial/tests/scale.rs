@@ -1,0 +1,62 @@
+//! Shapes that would overflow the stack, need quadratically many edges, or lead the search astray.
+
+use super::{history, is_serializable, kinds};
+use crate::{Kind, Operation, Outcome, Transaction, Verdict, check};
+
+const COUNT: i64 = 30_000;
+
+fn read(key: i64, value: Option<i64>) -> Operation {
+    Operation::Read { key: key.into(), value: value.map(Into::into) }
+}
+
+fn write(key: i64, value: i64) -> Operation {
+    Operation::Write { key: key.into(), value: Some(value.into()) }
+}
+
+fn at(time: i64, operations: Vec<Operation>) -> Transaction {
+    Transaction::new(0, time.unsigned_abs()..=time.unsigned_abs(), Outcome::Ok, operations)
+}
+
+#[test]
+fn a_cycle_through_all_transactions_is_found_and_shortened_for_the_reader() {
+    let ring = (0..COUNT).map(|key| at(0, vec![read(key, None), write((key + 1) % COUNT, 1)]));
+    let Verdict::Violated { anomalies, count: 1 } = check(&history(ring)) else {
+        panic!("one cycle")
+    };
+    assert_eq!(anomalies[0].kind, Kind::WriteSkew);
+    assert!(anomalies[0].text.ends_with("29980 more steps lead back to T1."), "{}", anomalies[0]);
+}
+
+#[test]
+fn a_stale_read_after_a_long_time_has_a_cycle_of_two() {
+    let writes = (0..COUNT).map(|time| at(time, vec![write(0, time)]));
+    let verdict = check(&history(writes.chain([at(COUNT, vec![read(0, Some(0))])])));
+    assert_eq!(kinds(&verdict), [Kind::StaleRead]);
+    let Verdict::Violated { anomalies, .. } = verdict else { unreachable!() };
+    assert_eq!(anomalies[0].text.matches("precedes").count(), 2, "{}", anomalies[0]);
+}
+
+#[test]
+fn many_readers_before_many_writers_pass() {
+    let readers = (0..COUNT).map(|_| at(0, vec![read(0, None)]));
+    let append = |value: i64| Operation::Append { key: 0.into(), value: value.into() };
+    let writers = (0..COUNT).map(|value| at(1, vec![append(value)]));
+    assert!(is_serializable(&check(&history(readers.chain(writers)))));
+}
+
+#[test]
+fn one_transaction_over_many_keys_passes() {
+    let writer = at(0, (0..COUNT).map(|key| write(key, 1)).collect());
+    let readers = (0..COUNT).map(|key| at(1, vec![read(key, Some(1))]));
+    assert!(is_serializable(&check(&history(readers.chain([writer])))));
+}
+
+/// The first increment is due first, but must come last. Forty unrelated choices lie between it and the read.
+#[test]
+fn a_wrong_choice_is_found_behind_unrelated_ones() {
+    let until = |end, operation| Transaction::new(0, 0..=end, Outcome::Ok, vec![operation]);
+    let add = |by| Operation::Increment { key: 0.into(), by, result: None };
+    let counter = [until(1, add(1)), until(3, read(0, Some(2))), until(4, add(2))];
+    let unrelated = (2..82).map(|value| until(2, write(value / 2, value)));
+    assert!(is_serializable(&check(&history(unrelated.chain(counter)))));
+}

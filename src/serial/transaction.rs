@@ -1,0 +1,158 @@
+//! What a client asked for in one transaction, and what it was told.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+
+/// One transaction, as its client saw it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Transaction {
+    /// Who sent it. Only reports use this: the order of a client's transactions follows from their times.
+    pub client: Value,
+    /// A time before its first command was sent. All transactions use one clock, in any unit.
+    pub start: u64,
+    /// A time after its last reply arrived. It constrains nothing unless the outcome is [`Outcome::Ok`].
+    pub end: u64,
+    /// Whether it took effect.
+    pub outcome: Outcome,
+    /// In the order of execution. Their results count only if the outcome is [`Outcome::Ok`].
+    pub operations: Vec<Operation>,
+}
+
+impl Transaction {
+    /// A transaction that ran during `time`.
+    pub fn new(
+        client: impl Into<Value>,
+        time: RangeInclusive<u64>,
+        outcome: Outcome,
+        operations: Vec<Operation>,
+    ) -> Self {
+        let (start, end) = time.into_inner();
+        Self { client: client.into(), start, end, outcome, operations }
+    }
+}
+
+/// Whether a transaction took effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Outcome {
+    /// It did, between its start and its end.
+    Ok,
+    /// It did not and will not.
+    Failed,
+    /// It may take effect once, at any time after its start, or never.
+    Unknown,
+}
+
+impl Outcome {
+    /// Its name in files and reports.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Failed => "failed",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+/// One step of a transaction. A key is a list, a register or a counter for the whole history.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Operation {
+    /// Adds an element to the end of a list.
+    Append {
+        /// The list.
+        key: Value,
+        /// Among the transactions that did not fail, it is appended to this list only once.
+        value: Value,
+    },
+    /// Sets or deletes a register.
+    Write {
+        /// The register.
+        key: Value,
+        /// `None` deletes. Values may repeat, but unique ones make the check faster and more exact.
+        value: Option<Value>,
+    },
+    /// Adds to a counter.
+    Increment {
+        /// The counter.
+        key: Value,
+        /// May be negative.
+        by: i64,
+        /// The new value, if the client was told.
+        result: Option<i64>,
+    },
+    /// Reads a register or a counter, or finds any key absent.
+    Read {
+        /// The key.
+        key: Value,
+        /// `None` if it was absent, which equals an empty list and a counter of 0.
+        value: Option<Value>,
+    },
+    /// Reads a whole list.
+    ReadList {
+        /// The list.
+        key: Value,
+        /// Its elements, oldest first.
+        values: Vec<Value>,
+    },
+}
+
+impl Operation {
+    /// The key that it reads or changes.
+    pub const fn key(&self) -> &Value {
+        match self {
+            Self::Append { key, .. }
+            | Self::Write { key, .. }
+            | Self::Increment { key, .. }
+            | Self::Read { key, .. }
+            | Self::ReadList { key, .. } => key,
+        }
+    }
+}
+
+/// A key, a value or a client's name. A history takes `5` and `"5"` for the same, as Redis does.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum Value {
+    /// A number.
+    Integer(i64),
+    /// Anything else.
+    Text(Box<str>),
+}
+
+impl Value {
+    /// Turns text that is an integer's usual spelling into that integer.
+    pub(crate) fn canonical(self) -> Self {
+        let Self::Text(text) = &self else { return self };
+        let number = text.parse::<i64>().ok().filter(|number| number.to_string() == **text);
+        number.map_or(self, Self::Integer)
+    }
+}
+
+impl From<i64> for Value {
+    fn from(number: i64) -> Self {
+        Self::Integer(number)
+    }
+}
+
+impl From<&str> for Value {
+    fn from(text: &str) -> Self {
+        Self::Text(text.into())
+    }
+}
+
+impl fmt::Display for Value {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Integer(number) => write!(f, "{number}"),
+            Self::Text(text) => match text.char_indices().nth(CHARACTERS_SHOWN_MAX) {
+                None => write!(f, "{text:?}"),
+                Some((cut, _)) => write!(f, "{:?}…", &text[..cut]),
+            },
+        }
+    }
+}
+
+/// Characters of one value in a report, at most.
+const CHARACTERS_SHOWN_MAX: usize = 60;
