@@ -3,22 +3,28 @@
 //! Exits with 0 if nothing contradicts, 1 if something does or a check did not come to its end, 2 if a
 //! history cannot be read.
 
-use std::fs::File;
-use std::io::{BufReader, BufWriter, Write as _};
-use std::path::{Path, PathBuf};
+mod input;
+mod transactions;
+mod watch;
+
+use std::io::{BufWriter, Write as _};
+use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Instant;
 
 use clap::{Parser, ValueEnum};
 use serde::Serialize;
-use sunstar::history::{CHECKS, Finding, History, Keys, Record, Shape, Writer, generate};
+use sunstar_history::{CHECKS, Finding, History, Keys, Record, Shape, Writer, generate};
+
+use crate::input::Input;
+use crate::watch::Watch;
 
 /// Checks histories written by sunstar-load --history and others: is there one order of all commands that
-/// explains every answer, and did each happen at most once?
+/// explains every answer, and did each happen at most once? A history of transactions is checked for
+/// strict serializability.
 #[derive(Debug, Parser)]
 #[command(name = "sunstar-check", version)]
 struct Arguments {
-    /// Histories; several are joined. Format: schema/history.md.
+    /// Histories; several are joined. Formats: schema/history.md and schema/transactions.md.
     #[arg(required_unless_present = "generate")]
     histories: Vec<PathBuf>,
 
@@ -26,10 +32,18 @@ struct Arguments {
     #[arg(long, value_enum, default_value_t = Output::Text)]
     output: Output,
 
+    /// For transactions: lets the search for an order take so many times as long before it gives up.
+    #[arg(long, default_value_t = 1, conflicts_with = "generate")]
+    effort: u32,
+
     /// Checks nothing: writes a random, linearizable history of so many commands to standard output, to
     /// measure the checks with.
     #[arg(long, value_name = "COMMANDS", conflicts_with = "histories")]
     generate: Option<usize>,
+
+    /// With --generate: writes transactions of this kind instead of single commands.
+    #[arg(long, value_enum, requires = "generate")]
+    workload: Option<Workload>,
 
     /// With --generate: how many keys.
     #[arg(long, default_value_t = 1_000, requires = "generate")]
@@ -56,14 +70,28 @@ enum Output {
     Json,
 }
 
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Workload {
+    /// Appends to lists, and reads.
+    Lists,
+    /// Writes of unique values, and reads.
+    Registers,
+    /// Increments by 1, and reads.
+    Counters,
+    /// Transfers between counters, and reads of all of them.
+    Transfers,
+    /// All types, with deletions, repeated values and increments without results.
+    Mixed,
+}
+
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let result = match arguments.generate {
-        Some(operations) => write_random(&arguments, operations).map(|()| true),
-        None => check(&arguments.histories).map(|verdict| {
-            verdict.print(arguments.output);
-            verdict.is_clean()
-        }),
+    let result = match (arguments.generate, arguments.workload) {
+        (Some(count), Some(workload)) => {
+            write_transactions(&arguments, workload, count).map(|()| true)
+        }
+        (Some(operations), None) => write_random(&arguments, operations).map(|()| true),
+        (None, _) => judge(&arguments),
     };
     match result {
         Ok(true) => ExitCode::SUCCESS,
@@ -73,6 +101,49 @@ fn main() -> ExitCode {
             ExitCode::from(2)
         }
     }
+}
+
+/// Prints the verdict, and returns whether the histories passed.
+fn judge(arguments: &Arguments) -> Result<bool, String> {
+    let mut inputs = arguments.histories.iter().map(|path| Input::open(path)).peekable();
+    if matches!(inputs.peek(), Some(Ok(first)) if first.has_transactions) {
+        let judgement = transactions::check(inputs, arguments.effort)?;
+        match arguments.output {
+            Output::Text => println!("{judgement}"),
+            Output::Json => println!("{}", judgement.to_json()),
+        }
+        return Ok(judgement.is_clean());
+    }
+    let verdict = check(inputs)?;
+    verdict.print(arguments.output);
+    Ok(verdict.is_clean())
+}
+
+fn write_transactions(
+    arguments: &Arguments,
+    workload: Workload,
+    count: usize,
+) -> Result<(), String> {
+    let workload = match workload {
+        Workload::Lists => sunstar_serial::Workload::Lists,
+        Workload::Registers => sunstar_serial::Workload::Registers,
+        Workload::Counters => sunstar_serial::Workload::Counters,
+        Workload::Transfers => sunstar_serial::Workload::Transfers,
+        Workload::Mixed => sunstar_serial::Workload::Mixed,
+    };
+    let mut shape = sunstar_serial::Shape::new(workload, count, arguments.seed);
+    shape.keys = arguments.keys.max(1).try_into().unwrap_or(u32::MAX);
+    shape.clients = arguments.clients.try_into().unwrap_or(count).min(count).max(1);
+    (shape.unknown_per_mille, shape.failed_per_mille) = (arguments.unknown, 1);
+    let write = || -> std::io::Result<()> {
+        let mut out = BufWriter::new(std::io::stdout().lock());
+        writeln!(out, "{}", sunstar_serial::Header::default().to_json())?;
+        for transaction in sunstar_serial::generate(&shape) {
+            writeln!(out, "{}", transaction.to_json())?;
+        }
+        out.flush()
+    };
+    write().map_err(|error| format!("cannot write the history: {error}"))
 }
 
 fn write_random(arguments: &Arguments, operations: usize) -> Result<(), String> {
@@ -96,10 +167,10 @@ fn write_random(arguments: &Arguments, operations: usize) -> Result<(), String> 
     write().map_err(|error| format!("cannot write the history: {error}"))
 }
 
-/// Reads and checks.
-fn check(paths: &[PathBuf]) -> Result<Verdict, String> {
+/// Reads and checks histories of single commands.
+fn check(inputs: impl Iterator<Item = Result<Input, String>>) -> Result<Verdict, String> {
     let mut watch = Watch::new();
-    let records = read(paths)?;
+    let records = read(inputs)?;
     let read_s = watch.lap();
     let keys = Keys::of(&records);
     let findings: Vec<(Finding, f64)> =
@@ -119,25 +190,22 @@ fn check(paths: &[PathBuf]) -> Result<Verdict, String> {
     })
 }
 
-fn read(paths: &[PathBuf]) -> Result<Vec<Record>, String> {
+fn read(inputs: impl Iterator<Item = Result<Input, String>>) -> Result<Vec<Record>, String> {
     let mut joined: Option<History> = None;
-    for path in paths {
-        let history = read_one(path)?;
+    for input in inputs {
+        let Input { name, reader, .. } = input?.expect_transactions(false)?;
+        let history =
+            History::read(reader).map_err(|error| format!("cannot read {name}: {error}"))?;
         match &mut joined {
             None => joined = Some(history),
-            Some(joined) => joined
-                .join(history)
-                .map_err(|error| format!("{} cannot be joined: {error}", path.display()))?,
+            Some(joined) => {
+                joined
+                    .join(history)
+                    .map_err(|error| format!("{name} cannot be joined: {error}"))?;
+            }
         }
     }
     Ok(joined.unwrap_or_default().records)
-}
-
-fn read_one(path: &Path) -> Result<History, String> {
-    let name = path.display();
-    let file = File::open(path).map_err(|error| format!("cannot open {name}: {error}"))?;
-    History::read(BufReader::with_capacity(1 << 20, file))
-        .map_err(|error| format!("cannot read {name}: {error}"))
 }
 
 /// What was read and what was found.
@@ -234,31 +302,6 @@ impl Verdict {
     }
 }
 
-/// How long things take.
-struct Watch {
-    start: Instant,
-    last: Instant,
-}
-
-impl Watch {
-    #[expect(clippy::disallowed_methods, reason = "a command line tool tells how long it took")]
-    fn new() -> Self {
-        let now = Instant::now();
-        Self { start: now, last: now }
-    }
-
-    /// Seconds since the last lap.
-    fn lap(&mut self) -> f64 {
-        let lap = self.last.elapsed();
-        self.last += lap;
-        lap.as_secs_f64()
-    }
-
-    fn total(&self) -> f64 {
-        self.start.elapsed().as_secs_f64()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -275,7 +318,7 @@ mod tests {
             std::fs::write(&path, text).expect("written");
             paths.push(path);
         }
-        check(&paths)
+        check(paths.iter().map(|path| Input::open(path)))
     }
 
     #[test]
@@ -296,7 +339,7 @@ mod tests {
         let other = HEADER.replace("virtual", "other");
         let error = checked(&[HEADER, &other]).err().expect("refused");
         assert!(error.contains("different clocks"), "{error}");
-        assert!(check(&[PathBuf::from("/nowhere")]).is_err());
+        assert!(Input::open("/nowhere".as_ref()).is_err());
     }
 
     #[test]
