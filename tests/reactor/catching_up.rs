@@ -1,10 +1,12 @@
 //! What a restarted replica says of its progress.
 
-use sunstar::base::GroupId;
-use sunstar::wire::client::OperationKind;
+use sunstar::base::{GroupId, Micros};
+use sunstar::kv::Limits;
+use sunstar::wire::client::{OperationKind, Outcome};
 
 use super::client::{Client, key_of};
 use super::cluster::Cluster;
+use super::front_door::Door;
 
 #[test]
 fn a_restarted_replica_is_behind_until_it_has_its_log_and_what_it_missed() {
@@ -30,4 +32,25 @@ fn a_restarted_replica_is_behind_until_it_has_its_log_and_what_it_missed() {
     cluster.run_until(4_000, |cluster| replica(cluster, node).catching_up == 0);
     assert!(replica(&cluster, node).applied_index >= goal);
     assert_eq!(cluster.reactor(node).replay().left, 0);
+}
+
+#[test]
+fn a_replica_that_applies_its_log_is_given_neither_the_leadership_nor_reads() {
+    let (mut door, group) = (Door::new(3, true), GroupId(3));
+    door.cluster.set_limits(Limits { slice_work: 2_000, ..Limits::STANDARD });
+    let node = door.cluster.map().group(group).expect("there are three").preferred_leader;
+    let (client, key) = (door.connect(1), key_of(&door.cluster, group, "k"));
+    let script =
+        format!("EVAL \"for i = 1, 2e4 do end return redis.call('set', KEYS[1], 1)\" 1 {key}");
+    for _ in 0..150 {
+        assert_eq!(door.say(client, &script), "+OK");
+    }
+    door.crash(node);
+    let cluster = &mut door.cluster;
+    cluster.run_until(4_000, |cluster| cluster.leader(group).is_some());
+    cluster.start(node);
+    assert_eq!(Client::reader(9, group).read(cluster, node, &key).outcome, Outcome::NotLeader);
+    let (began, steady) = (cluster.now, Micros::from_secs(1));
+    cluster.run_until(8_000, |cluster| cluster.leader(group) == Some(node));
+    assert!(cluster.reactor(node).replay().left == 0 && cluster.now.since(began) > steady);
 }

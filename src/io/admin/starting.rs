@@ -236,15 +236,23 @@ fn open(
 
 /// What is asked, as far as it is told.
 fn request(stream: &mut impl Read) -> io::Result<String> {
-    let mut request = Vec::new();
-    while !request.ends_with(b"\r\n\r\n") && request.len() < REQUEST_MAX {
+    let mut request = String::new();
+    while !is_whole(&request) && request.len() < REQUEST_MAX {
         let mut bytes = [0; 512];
         match stream.read(&mut bytes)? {
             0 => break,
-            count => request.extend_from_slice(&bytes[..count]),
+            count => request.push_str(&String::from_utf8_lossy(&bytes[..count])),
         }
     }
-    Ok(String::from_utf8_lossy(&request).into_owned())
+    Ok(request)
+}
+
+/// The body counts, because closing with unread bytes would reset the connection before the answer is read.
+fn is_whole(request: &str) -> bool {
+    let Some((head, body)) = request.split_once("\r\n\r\n") else { return false };
+    let mut fields = head.lines().filter_map(|line| line.split_once(':'));
+    let length = fields.find(|(name, _)| name.eq_ignore_ascii_case("content-length"));
+    body.len() >= length.and_then(|(_, value)| value.trim().parse().ok()).unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -281,6 +289,8 @@ mod tests {
         let head = ask(&listener, "HEAD /livez HTTP/1.1\r\nhost: n\r\n\r\n");
         assert!(head.starts_with("HTTP/1.1 200 OK\r\n") && head.ends_with("\r\n\r\n"), "{head}");
         assert!(ask(&listener, "\r\n\r\n").starts_with("HTTP/1.1 503 "));
+        let post = ask(&listener, "POST /placement HTTP/1.1\r\nContent-Length: 2\r\n\r\n{}");
+        assert!(post.contains("recovering: 1 of 2 cores"), "{post}");
     }
 
     #[test]

@@ -28,6 +28,9 @@ pub(super) const EVAL_NATIVES: Natives = &[
 /// Bytes of storage for replies that are kept between commands.
 const REPLY_KEPT_MAX: usize = 1 << 20;
 
+/// A longer argument of a command is lent, because a copy would hold the core.
+const COPIED_MAX: usize = 64 << 10;
+
 const LOG_MESSAGE_MAX: usize = 1024;
 const NO_HOST: &str = "commands cannot be called while a library loads";
 const WRONG_ARGUMENTS: &[u8] = b"ERR wrong number or type of arguments";
@@ -73,11 +76,18 @@ fn acl_check(run: &mut Run, args: Arguments) -> Result {
 fn with_command<T>(args: Arguments, host: impl FnOnce(&[&[u8]]) -> T) -> Result<T> {
     let mut bytes = Vec::with_capacity(256);
     let mut ranges = Vec::with_capacity(args.values.len());
+    let mut lent = Vec::new();
     args.meter.charge(20 + 5 * args.values.len(), 0)?;
     for value in args.values {
         let start = bytes.len();
         if let Value::String(text) = value {
-            args.meter.append(&mut bytes, &text.as_bytes())?;
+            let text = text.as_bytes();
+            if text.len() <= COPIED_MAX || ranges.is_empty() {
+                args.meter.append(&mut bytes, &text)?;
+            } else {
+                args.meter.charge_copy(2, text.len())?;
+                lent.push((ranges.len(), text));
+            }
         } else if let Some(number) = number::of(value) {
             args.meter.charge(number::print_work(number), 0)?;
             // Adding zero turns -0 into 0.
@@ -91,7 +101,11 @@ fn with_command<T>(args: Arguments, host: impl FnOnce(&[&[u8]]) -> T) -> Result<
         return Err(refuse("Please specify at least one argument for this redis lib call"));
     };
     bytes[..name.end].make_ascii_uppercase();
-    Ok(host(&ranges.into_iter().map(|range| &bytes[range]).collect::<Vec<_>>()))
+    let mut command: Vec<_> = ranges.into_iter().map(|range| &bytes[range]).collect();
+    for (at, text) in &lent {
+        command[*at] = text;
+    }
+    Ok(host(&command))
 }
 
 fn error_reply(_: &mut Run, args: Arguments) -> Result {

@@ -182,7 +182,8 @@ fn route_read(host: &mut Host, waiting: Waiting, group: GroupId, frame: &Frame<'
     let wrong = replica.is_quarantined() && !makes(Mistake::QuarantinedServes);
     // Its log stands still: what the leader has committed by now it may never see.
     let stands = behind && !replica.is_leader() && !replica.awaits_leader();
-    let refusal = if stands || wrong || replica.is_stalled() {
+    let replays = replica.catching_up.is_far_behind(&replica.raft) && !replica.is_leader();
+    let refusal = if stands || replays || wrong || replica.is_stalled() {
         Some(Outcome::NotLeader)
     } else if crowded
         || replica.requests.reads.is_full(frame.bytes.len())

@@ -4,8 +4,12 @@
 //! through the third member, so Raft sees nothing wrong, but neither leader can answer a client. So a member that misses
 //! another says so to the rest, and hands its lanes to one that misses nobody. When a node is really down all the others
 //! miss it, and leaders stay where they are.
+//!
+//! A replica of any group says the same while it applies its log after a start. Its leader sees only that its log is
+//! complete, and would hand over to one that cannot answer for a long time.
 
 use sunstar_base::{ClusterVersion, Mistake, NodeId, Time, makes};
+use sunstar_placement::META;
 use sunstar_wire::movement::Message;
 
 use crate::core::Core;
@@ -13,6 +17,11 @@ use crate::host::Host;
 use crate::replica::Replica;
 
 impl Replica {
+    /// Whether it follows, and has yet to apply what was committed before its start. The shard master's log is short.
+    pub(crate) fn is_catching_up(&self) -> bool {
+        self.catching_up.behind(&self.raft) > 0 && !self.is_leader() && self.group != META
+    }
+
     /// A voter that misses nobody, if this replica has missed one for so long that the others would have said so too.
     pub(super) fn better_connected(&self, core: &Core, now: Time) -> Option<NodeId> {
         self.leadership
@@ -27,25 +36,26 @@ impl Replica {
     }
 }
 
-/// Tells the other members of each lane if one of them is missed here. Returns whether any is.
+/// Tells the other members of each group if this replica is unfit to lead it. Returns whether any is.
 pub(super) fn tell_broken_links(host: &mut Host, now: Time) -> bool {
     // Programs that know only the first version say nothing, and would pass for well connected.
     let all_tell = host.core.cluster_version() > ClusterVersion::FIRST;
-    if host.core.map.lanes.is_empty() || !all_tell || makes(Mistake::LanesStayApart) {
-        return false;
-    }
+    let watches_lanes =
+        !host.core.map.lanes.is_empty() && all_tell && !makes(Mistake::LanesStayApart);
     let (core, mut any) = (&mut host.core, false);
     let node = core.config.node;
     for replica in host.replicas.iter_mut().filter(|replica| replica.is_here()) {
         let mut voters = replica.raft.configuration().voters.iter();
-        let misses = core.map.has_lanes(replica.group)
+        let misses = watches_lanes
+            && core.map.has_lanes(replica.group)
             && voters.any(|&voter| voter != node && !core.peers.is_up(voter));
         let since = &mut replica.leadership.broken_links.since;
         *since = misses.then(|| since.unwrap_or(now));
-        if misses {
+        let is_unfit = misses || replica.is_catching_up();
+        if is_unfit && all_tell {
             replica.tell_voters(core, replica.group, &Message::LinkBroken { node });
         }
-        any |= misses;
+        any |= is_unfit;
     }
     any
 }

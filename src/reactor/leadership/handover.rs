@@ -128,7 +128,10 @@ impl Replica {
         let is_near = |node: &NodeId| {
             !self.is_quarantined() || self.raft.lag(*node).is_some_and(|lag| lag <= LAG_MAX)
         };
-        if let Some(successor) = self.raft.successor(may).filter(is_near) {
+        let timeout = core.config.election_timeout;
+        let is_fit = |node| may(node) && !self.leadership.broken_links.concern(node, timeout, now);
+        let successor = self.raft.successor(is_fit).or_else(|| self.raft.successor(may));
+        if let Some(successor) = successor.filter(is_near) {
             self.leadership.leaving_attempts += u32::from(!self.is_quarantined());
             self.transfer(successor, now);
         }

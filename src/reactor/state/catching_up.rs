@@ -1,10 +1,14 @@
 //! How far a replica that was found on the disk is from serving as before.
 //!
 //! Raft does not store which entries are committed, so a replica replays its log only once it has a leader. It
-//! then still lacks what its group committed while it was down. Nothing in the protocol depends on this module.
+//! then still lacks what its group committed while it was down. Only who leads and who reads depends on this
+//! module, never safety.
 
 use sunstar_base::Index;
 use sunstar_raft::Raft;
+
+/// Entries that a replica applies in about the time of a redirect.
+const FEW: u64 = 64;
 
 /// What a replica has to apply after a start. The default has nothing to.
 #[derive(Clone, Copy, Debug, Default)]
@@ -52,6 +56,11 @@ impl CatchingUp {
     /// Entries that are still to be applied, from the own log or from the leader.
     pub(crate) fn behind(&self, raft: &Raft) -> u64 {
         self.logged.max(self.goal).0.saturating_sub(raft.applied_index().0)
+    }
+
+    /// Whether a read had better go to another replica than wait for this one.
+    pub(crate) fn is_far_behind(&self, raft: &Raft) -> bool {
+        self.behind(raft) > FEW
     }
 
     /// Adds this replica's share to its core's.

@@ -117,7 +117,7 @@ impl BrokenLinks {
         self.told.push((node, now));
     }
 
-    /// Whether `node` misses a member.
+    /// Whether `node` misses a member, or catches up after its start.
     pub(crate) fn concern(&self, node: NodeId, timeout: Micros, now: Time) -> bool {
         self.told.iter().any(|&(other, at)| other == node && now < at + timeout)
     }

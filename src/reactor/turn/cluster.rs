@@ -49,7 +49,9 @@ impl Reactor {
             self.host.core.peers.review_strangers_soon();
         }
         self.host.core.snapshots.link_reset(node);
-        if !self.host.core.map.lanes.is_empty() {
+        if !self.host.core.map.lanes.is_empty()
+            || self.host.replicas.iter().any(|it| it.is_here() && it.is_catching_up())
+        {
             self.handovers.review_soon(&self.host.core, now);
         }
         let input = self.host.core.peers.liveness(node);

@@ -262,7 +262,11 @@ fn stats(_: &Context, report: &Report, text: &mut String) {
 /// Groups replicate, not nodes: see the section on Raft.
 fn replication(cx: &Context, _: &Report, text: &mut String) {
     // Not `slave`: libraries that have seen that refuse writes until they look again.
-    let role = if cx.outage().is_some() { "unavailable" } else { "master" };
+    let role = if cx.outage().is_some() || cx.service.loading.is_some() {
+        "unavailable"
+    } else {
+        "master"
+    };
     line(text, format_args!("role:{role}"));
     line(text, format_args!("connected_slaves:0"));
     line(text, format_args!("master_failover_state:no-failover"));

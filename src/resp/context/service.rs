@@ -40,13 +40,16 @@ impl Context {
         let is_check = matches!(called.id, Id::PING | Id::ROLE)
             && state.multi.queued.is_none()
             && !state.only_listens();
-        let is_held = (called.id == Id::EXEC || !called.has(Flags::LOADING))
+        let would_wait = (called.id == Id::EXEC || !called.has(Flags::LOADING))
             && !called.is_container()
-            && self.has_lasted(self.service.held_since);
+            && self.service.holds_commands();
+        let is_held = would_wait && self.has_lasted(self.service.held_since);
         match self.outage() {
             Some(error) if is_check || is_held => Err(self.reject_or_abort(state, called, &error)),
             // Whoever waits for the first `PONG` must not get it too early.
             None if is_check && self.service.loading.is_some() => Err(self.try_later(state)),
+            // Sent to its group now, it could outlast its deadline there.
+            _ if would_wait => Err(self.try_later(state)),
             _ => Ok(()),
         }
     }

@@ -58,11 +58,13 @@ fn a_short_loading_delays_the_first_pong_and_a_long_one_refuses_what_would_wait(
     let mut door = Door::new(Faults::default());
     let client = door.connect(1);
     door.gateway.set_loading(Some(Loading::new(40, false)), door.now);
-    assert!(door.say(client, "INFO\r\n").contains("loading:1\r\nloading_loaded_perc:40\r\n"));
+    let info = door.say(client, "INFO\r\n");
+    assert!(
+        info.contains("loading:1\r\nloading_loaded_perc:40\r\n") && !info.contains("role:master")
+    );
     assert_eq!(door.say(client, "PING\r\n"), ERROR);
     assert_eq!(door.say(client, "SET k 1\r\n"), "+OK\r\n", "other nodes lead");
     door.gateway.set_loading(Some(Loading::new(40, true)), door.now);
-    door.wait_a_second();
     assert_eq!(door.say(client, "INCR k\r\nCLIENT SETNAME a\r\n"), format!("{ERROR}+OK\r\n"));
     assert!(door.say(client, "MULTI\r\nINCR k\r\nEXEC\r\n").contains("-EXECABORT"));
     door.gateway.set_loading(None, door.now);

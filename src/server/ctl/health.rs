@@ -30,6 +30,9 @@ const OVERVIEW_TIME: Duration = Duration::from_secs(4);
 /// After so long, what other nodes report was seen by them after this command began.
 const DIGEST_AGE: Duration = Duration::from_secs(5);
 
+/// Until its cores are loaded, a node answers everything with this and its progress.
+const RECOVERING: &str = "recovering: ";
+
 /// What was typed.
 #[derive(Debug)]
 pub(crate) struct HealthCommand {
@@ -73,6 +76,9 @@ impl HealthCommand {
         let view = match self.master.view() {
             Ok(view) => view,
             Err(Unanswered::Refused(refusal)) => return Ok(self.without_master(&refusal)),
+            Err(Unanswered::Silent(cause)) if cause.contains(RECOVERING) => {
+                return Ok(self.while_loading(cause));
+            }
             Err(silent) => return Err(silent),
         };
         let mut findings = Findings {
@@ -125,6 +131,16 @@ impl HealthCommand {
             troubles.push(node_down(*node));
         }
         self.with_nodes(Findings { troubles, ..Findings::default() })
+    }
+
+    /// What can be said while the nodes that were named read their disks.
+    fn while_loading(&self, cause: String) -> Findings {
+        let mut findings = self.with_nodes(Findings::default());
+        // The loading may have ended since, and nobody has looked at the groups.
+        if findings.troubles.is_empty() {
+            findings.troubles.push(rules::CATCHING_UP.finding("", cause));
+        }
+        findings
     }
 
     /// The problems of the whole cluster, from the first node that serves them.
@@ -295,8 +311,7 @@ fn troubles_of_group(
 fn troubles_at(address: &str, answer: &Result<NodeStatus, String>) -> Vec<Finding> {
     let status = match answer {
         Ok(status) => status,
-        // Until its cores are loaded, a node answers everything with its progress.
-        Err(cause) if cause.contains("recovering: ") => {
+        Err(cause) if cause.contains(RECOVERING) => {
             return vec![rules::CATCHING_UP.finding(address, cause.clone())];
         }
         Err(cause) => return vec![symptom(address, format!("no answer: {cause}"))],

@@ -43,6 +43,12 @@ pub(crate) fn join(config: &Config, joining: &Joining) -> Result<NodeConfig, Fai
     let kept = KeptMap::read(&config.settings.node.data_dir).map_err(Failure::failed)?;
     let home = |KeptMap { cluster, map }| Home { cluster, groups: 0, shard_map: map };
     let told = match kept.map(|kept| newest(kept, joining)).transpose()? {
+        Some(kept) if kept.map.node(joining.node.id).is_none() => {
+            return Err(Failure::failed(format!(
+                "{} was removed from the cluster: to add it again, empty its data directory",
+                joining.node.id
+            )));
+        }
         Some(kept) if is_settled(&kept.map, &joining.node) => kept,
         kept => {
             let cluster = kept.as_ref().map(|kept| kept.cluster);
@@ -85,9 +91,9 @@ fn is_removed_after(epoch: u64, joining: &Joining) -> bool {
         .is_ok_and(|view| view.history.iter().any(|it| it.epoch > epoch && it.what == removal))
 }
 
-/// Whether there is nothing to ask the cluster for: the map has this node where it is, or no more.
+/// Whether there is nothing to ask the cluster for: the map has this node where it is.
 fn is_settled(map: &ShardMap, me: &NodeInfo) -> bool {
-    map.node(me.id).is_none_or(|listed| is_same(listed, me))
+    map.node(me.id).is_some_and(|listed| is_same(listed, me))
 }
 
 fn is_same(one: &NodeInfo, other: &NodeInfo) -> bool {
