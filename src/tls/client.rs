@@ -7,7 +7,7 @@ use std::{fmt, io};
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, ClientConnection, RootCertStore};
+use rustls::{ClientConfig, ClientConnection};
 
 use crate::crypto::provider;
 use crate::error::{TlsError, refused};
@@ -43,10 +43,12 @@ impl ClientTls {
     /// # Errors
     /// If a file of `own` cannot be used.
     pub fn from_system(own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        let authorities = Arc::new(Authorities { roots, listed: Vec::new() });
-        Self::trusting(Trust::new(authorities, Party::Any), own)
+        let mut authorities = Authorities::new();
+        for certificate in rustls_native_certs::load_native_certs().certs {
+            // Systems have ancient certificates, which must not keep the others from working.
+            _ = authorities.trust(certificate);
+        }
+        Self::trusting(Trust::new(authorities.into(), Party::Any), own)
     }
 
     fn trusting(trust: Arc<Trust>, own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {

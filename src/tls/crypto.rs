@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use p521::ecdsa::signature::Signer as _;
 use p521::ecdsa::signature::hazmat::PrehashVerifier;
 use p521::elliptic_curve::sec1::ToSec1Point;
-use p521::pkcs8::DecodePrivateKey;
+use p521::pkcs8::{DecodePrivateKey, EncodePrivateKey};
 use rustls::crypto::{
     ActiveKeyExchange, CryptoProvider, KeyProvider, SharedSecret, SupportedKxGroup,
     WebPkiSupportedAlgorithms, ring,
@@ -156,12 +156,26 @@ struct Keys;
 
 impl KeyProvider for Keys {
     fn load_private_key(&self, der: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, Error> {
-        RING.key_provider.load_private_key(der.clone_key()).or_else(|error| {
-            let secret = match &der {
-                PrivateKeyDer::Sec1(_) => p521::SecretKey::from_sec1_der(der.secret_der()).ok(),
-                _ => p521::SecretKey::from_pkcs8_der(der.secret_der()).ok(),
+        macro_rules! secret {
+            ($curve:ident) => {
+                match &der {
+                    PrivateKeyDer::Sec1(_) => {
+                        $curve::SecretKey::from_sec1_der(der.secret_der()).ok()
+                    }
+                    _ => $curve::SecretKey::from_pkcs8_der(der.secret_der()).ok(),
+                }
             };
-            Ok(Arc::new(P521Key(secret.ok_or(error)?.into())) as _)
+        }
+        RING.key_provider.load_private_key(der.clone_key()).or_else(|error| {
+            // `ring` demands the optional public point, which Java leaves out. Encoding the key again adds it.
+            let whole = (secret!(p256).and_then(|it| it.to_pkcs8_der().ok()))
+                .or_else(|| secret!(p384)?.to_pkcs8_der().ok());
+            match whole {
+                Some(whole) => RING
+                    .key_provider
+                    .load_private_key(PrivateKeyDer::Pkcs8(whole.as_bytes().to_vec().into())),
+                None => Ok(Arc::new(P521Key(secret!(p521).ok_or(error)?.into()))),
+            }
         })
     }
 }

@@ -48,20 +48,30 @@ pub(crate) enum Refusal {
     )]
     CannotForward,
     #[error(
-        "the key is not RSA of 2048 to 4096 bits, Ed25519, or on the named curve P-256, P-384 or P-521: make a new key \
-         and certificate with"
+        "the key must be plain RSA (not RSA-PSS) of 2048, 3072 or 4096 bits with an exponent of at least 65537, Ed25519, \
+         or an uncompressed point on the named curve P-256, P-384 or P-521: make a new key and certificate with"
     )]
     Key,
     #[error(
         "the certificate is signed with an algorithm that is unsafe, as SHA-1 and MD5 are, or unknown: have it signed \
-         with SHA-256, SHA-384 or SHA-512 and an RSA, Ed25519 or NIST key, as by"
+         with SHA-256, SHA-384 or SHA-512 and an RSA, Ed25519 or NIST key (RSA-PSS needs \
+         `-sigopt rsa_pss_saltlen:digest`), as by"
     )]
     Algorithm,
     #[error(
-        "an intermediate certificate is not marked as an authority (X.509 v3 with basicConstraints=CA:TRUE): add it to \
-         the CA file, or have the authority itself sign, with"
+        "an intermediate certificate is not marked as an authority (X.509 v3 with basicConstraints=CA:TRUE, and \
+         keyCertSign in any keyUsage): have the authority itself sign, with"
     )]
     Intermediate,
+    #[error(
+        "the certificate is not for servers or clients: its keyUsage lacks digitalSignature, or it is an authority with \
+         nameConstraints. Make one with"
+    )]
+    NotForHandshakes,
+    #[error(
+        "a certificate has an unknown extension that is marked critical: make one without it with"
+    )]
+    CriticalExtension,
     #[error("the certificate is invalid ({0:?}): make a new one with")]
     Other(webpki::Error),
 }
@@ -88,6 +98,7 @@ pub(crate) fn from_webpki(error: webpki::Error) -> Error {
         Found::UnsupportedSignatureAlgorithmContext(_)
         | Found::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => Refusal::Algorithm.into(),
         Found::EndEntityUsedAsCa => Refusal::Intermediate.into(),
+        Found::UnsupportedCriticalExtension => Refusal::CriticalExtension.into(),
         other => Refusal::Other(other).into(),
     }
 }
@@ -131,13 +142,17 @@ fn with_remedy(cause: &Certificate) -> String {
         Certificate::Other(OtherError(other)) if other.is::<Refusal>() => {
             return format!("{other} {any}");
         }
+        // From parsing by rustls.
+        Certificate::Other(OtherError(other)) if let Some(found) = other.downcast_ref::<webpki::Error>() => {
+            return describe(&from_webpki(found.clone()));
+        }
         Certificate::Expired | Certificate::ExpiredContext { .. } => "renew it".to_owned(),
         Certificate::NotValidYet | Certificate::NotValidYetContext { .. } => {
             "check the clocks".to_owned()
         }
         Certificate::UnknownIssuer => {
             "no authority in the CA file has signed the certificate, or an intermediate one is missing; \
-             a self-signed certificate belongs in the CA file itself"
+             a self-signed certificate belongs in the CA file itself, and signs others only with CA:TRUE"
                 .to_owned()
         }
         Certificate::BadSignature => format!(

@@ -1,5 +1,5 @@
 //! The first certificate of a chain, also in the forms that OpenSSL accepts and `webpki` does not: X.509 v1, marked as
-//! an authority, or with its name only in CN.
+//! an authority, with critical policies, or with its name only in CN.
 //!
 //! Such a certificate is rewritten to the v3 certificate that says the same. `webpki` judges that one by all its rules,
 //! name constraints included, while the issuer's signature is checked against the original bytes.
@@ -9,19 +9,24 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
-use der::{Decode, Encode, Length, Reader, SliceReader};
+use der::Decode;
+use der::asn1::{GeneralizedTime, UtcTime};
 use rustls::client::verify_server_name;
 use rustls::pki_types::{
     AlgorithmIdentifier, CertificateDer, DnsName, InvalidSignature, ServerName,
-    SignatureVerificationAlgorithm, UnixTime,
+    SignatureVerificationAlgorithm, TrustAnchor, UnixTime,
 };
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, Error, RootCertStore};
-use webpki::{EndEntityCert, KeyUsage};
+use rustls::{CertificateError, Error};
+use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 
 use crate::crypto::algorithms;
-use crate::error::from_webpki;
+use crate::elements::{
+    COMMON_NAME, DNS_NAME, EXTENSIONS, IP_ADDRESS, OCTET_STRING, POLICIES, SEQUENCE,
+    SUBJECT_ALT_NAME, TEXTS, TRUE, VERSION_3, content, element, items, value_of,
+};
+use crate::error::{Refusal, from_webpki};
+use crate::powers::{Powers, marks_authority};
 
 /// A certificate that has been parsed, but not verified.
 pub(crate) struct Leaf<'a> {
@@ -29,6 +34,7 @@ pub(crate) struct Leaf<'a> {
     pub(crate) standard: CertificateDer<'a>,
     /// Whether the original has a `subjectAltName`.
     pub(crate) has_alternative_names: bool,
+    pub(crate) powers: Powers,
     /// The signed part of `standard`, and of the original.
     signed: (Vec<u8>, &'a [u8]),
     validity: &'a [u8],
@@ -62,11 +68,12 @@ impl<'a> Leaf<'a> {
         let has_alternative_names =
             extensions.iter().any(|it| value_of(it, SUBJECT_ALT_NAME).is_some());
         let mut kept: Vec<_> =
-            extensions.iter().copied().filter(|it| !marks_authority(it)).collect();
+            extensions.iter().copied().filter(|it| !is_dispensable(it)).collect();
         let names = (names_host && !has_alternative_names).then(|| common_names(subject)).flatten();
         let mut leaf = Self {
             standard: original.into(),
             has_alternative_names,
+            powers: Powers::of(original),
             signed: (signed.to_vec(), signed),
             validity,
         };
@@ -83,7 +90,7 @@ impl<'a> Leaf<'a> {
     /// Checks that a path leads to one of `roots`, and that it is good for `usage` at `now`.
     pub(crate) fn verify(
         &self,
-        (intermediates, roots): (&[CertificateDer<'_>], &RootCertStore),
+        (intermediates, roots): (&[CertificateDer<'_>], &[TrustAnchor<'_>]),
         usage: KeyUsage,
         now: UnixTime,
     ) -> Result<(), Error> {
@@ -92,9 +99,14 @@ impl<'a> Leaf<'a> {
         let redirected: Vec<_> = algorithms().all.iter().map(redirect).collect();
         let algorithms: Vec<_> = redirected.iter().map(|it| it as _).collect();
         let leaf = EndEntityCert::try_from(&self.standard).map_err(from_webpki)?;
-        leaf.verify_for_usage(&algorithms, &roots.roots, intermediates, now, usage, None, None)
-            .map(drop)
-            .map_err(from_webpki)
+        let signers = |path: &VerifiedPath<'_>| {
+            let may_sign =
+                path.intermediate_certificates().all(|it| Powers::of(&it.der()).is_authority);
+            may_sign.then_some(()).ok_or(webpki::Error::EndEntityUsedAsCa)
+        };
+        leaf.verify_for_usage(&algorithms, roots, intermediates, now, usage, None, Some(&signers))
+            .map_err(from_webpki)?;
+        if self.powers.is_for_handshakes { Ok(()) } else { Err(Refusal::NotForHandshakes.into()) }
     }
 
     pub(crate) fn verify_name(&self, name: &ServerName<'_>) -> Result<(), Error> {
@@ -145,17 +157,19 @@ impl SignatureVerificationAlgorithm for OnOriginal<'_> {
     }
 }
 
-/// Whoever holds such a certificate can issue others, so taking it as a leaf gives away nothing.
-fn marks_authority(extension: &[u8]) -> bool {
-    let constraints = value_of(extension, BASIC_CONSTRAINTS).and_then(content).and_then(content);
-    constraints.is_some_and(|it| it.starts_with(TRUE))
+/// Whether `webpki` refuses an extension that restricts nothing. An authority that is [good for
+/// handshakes](Powers::is_for_handshakes) could issue its own name to a leaf, and no policy is ever asked for.
+fn is_dispensable(extension: &[u8]) -> bool {
+    marks_authority(extension) || matches!(items(extension).as_deref(), Some([POLICIES, TRUE, _]))
 }
 
 /// A `subjectAltName` extension with those CNs of `subject` that are host names or addresses.
 fn common_names(subject: &[u8]) -> Option<Vec<u8>> {
     let attributes = items(subject)?.into_iter().filter_map(items).flatten();
-    let texts =
-        attributes.filter_map(|it| str::from_utf8(content(value_of(it, COMMON_NAME)?)?).ok());
+    let values = attributes.filter_map(|it| value_of(it, COMMON_NAME));
+    let texts = values
+        .filter(|it| TEXTS.contains(&it[0]))
+        .filter_map(|it| str::from_utf8(content(it)?).ok());
     let name = |text: &str| match text.parse() {
         Ok(IpAddr::V4(address)) => Some(element(IP_ADDRESS, &[&address.octets()])),
         Ok(IpAddr::V6(address)) => Some(element(IP_ADDRESS, &[&address.octets()])),
@@ -175,44 +189,3 @@ fn date(element: &[u8]) -> Option<UnixTime> {
         .ok()?;
     Some(UnixTime::since_unix_epoch(since))
 }
-
-/// The value of an extension or attribute, if it has this identifier.
-fn value_of<'a>(element: &'a [u8], identifier: &[u8]) -> Option<&'a [u8]> {
-    match items(element)?[..] {
-        [found, .., value] if found == identifier => Some(value),
-        _ => None,
-    }
-}
-
-/// The elements within an element.
-fn items(element: &[u8]) -> Option<Vec<&[u8]>> {
-    let (mut reader, mut items) = (SliceReader::new(content(element)?).ok()?, Vec::new());
-    while !reader.is_finished() {
-        items.push(reader.tlv_bytes().ok()?);
-    }
-    Some(items)
-}
-
-fn content(element: &[u8]) -> Option<&[u8]> {
-    AnyRef::from_der(element).ok().map(AnyRef::value)
-}
-
-fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
-    let content = parts.concat();
-    let length = Length::try_from(content.len()).and_then(|length| length.to_der());
-    [&[tag][..], &length.expect("a certificate has at most a few megabytes"), &content].concat()
-}
-
-// Tags.
-const OCTET_STRING: u8 = 0x04;
-const SEQUENCE: u8 = 0x30;
-const DNS_NAME: u8 = 0x82;
-const IP_ADDRESS: u8 = 0x87;
-const EXTENSIONS: u8 = 0xa3;
-
-// Whole elements.
-const TRUE: &[u8] = &[0x01, 1, 0xff];
-const VERSION_3: &[u8] = &[0xa0, 3, 0x02, 1, 2];
-const COMMON_NAME: &[u8] = &[0x06, 3, 0x55, 4, 3];
-const SUBJECT_ALT_NAME: &[u8] = &[0x06, 3, 0x55, 29, 17];
-const BASIC_CONSTRAINTS: &[u8] = &[0x06, 3, 0x55, 29, 19];

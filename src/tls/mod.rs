@@ -6,10 +6,12 @@
 
 mod client;
 mod crypto;
+mod elements;
 mod error;
 mod leaf;
 mod node;
 mod pem;
+mod powers;
 #[cfg(test)]
 mod tests;
 mod trust;

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{
     ClientHello, NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier,
 };
 use rustls::sign::CertifiedKey;
-use rustls::{CertificateError, Error, RootCertStore, ServerConfig, ServerConnection};
+use rustls::{CertificateError, Error, ServerConfig, ServerConnection};
 use webpki::KeyUsage;
 
 use crate::client::{self, ClientTls, name_of};
@@ -65,6 +65,8 @@ pub struct NodeTls {
     pub expires_at: u64,
     /// The certificate for nodes is for servers only, or has no `subjectAltName`. This node then accepts the like.
     pub is_unusual: bool,
+    /// The certificate for nodes names this node's addresses. Only that of a single node may not.
+    pub names_node: bool,
     /// Why some clients will refuse the certificate.
     pub warning: Option<Arc<TlsError>>,
 }
@@ -89,11 +91,12 @@ impl NodeTls {
             None => (public.clone(), &files.certificate),
         };
         let of_nodes = authorities(&[&files.ca])?;
-        let form = Form::check(&own.cert, &of_nodes.roots).map_err(TlsError::at(own_path))?;
+        let form = Form::check(&own.cert, &of_nodes.roots_for(&own.cert[0]))
+            .map_err(TlsError::at(own_path))?;
         if form.is_for_servers_only && files.client_ca.is_some() && !audience.is_alone {
             return Err(TlsError::at(own_path)(Refusal::CannotForward.into()));
         }
-        let warning = check_names(files, audience, [&own, &public], form.is_unusual)?;
+        let (names_node, warning) = check_names(files, audience, [&own, &public], form.is_unusual)?;
         let public_until = Leaf::of_client(&public.cert[0])
             .and_then(|leaf| leaf.verify_dates(UnixTime::now()))
             .map_err(TlsError::at(&files.certificate))?;
@@ -114,6 +117,7 @@ impl NodeTls {
             outgoing: outgoing.into(),
             expires_at: form.expires_at.min(public_until).as_secs(),
             is_unusual: form.is_unusual,
+            names_node,
             warning: warning.map(Arc::new),
         })
     }
@@ -143,7 +147,7 @@ struct Form {
 }
 
 impl Form {
-    fn check(chain: &[CertificateDer<'_>], roots: &RootCertStore) -> Result<Self, Error> {
+    fn check(chain: &[CertificateDer<'_>], roots: &[TrustAnchor<'_>]) -> Result<Self, Error> {
         let (leaf, now) = (Leaf::of_host(&chain[0])?, UnixTime::now());
         let verify = |usage, at| leaf.verify((&chain[1..], roots), usage, at);
         verify(KeyUsage::server_auth(), now)?;
@@ -166,27 +170,30 @@ impl Form {
 }
 
 /// A missing name is an error in a certificate that was made for a node. In one that was made for Redis clients it is
-/// a warning: public authorities name no inner addresses, and many Redis clients check no name.
+/// a warning: public authorities name no inner addresses, and many Redis clients check no name. The only
+/// certificate of a single node counts as such. Also returns whether the node's own addresses are named.
 fn check_names(
     files: &NodeFiles,
     audience: &Audience,
     [own, public]: [&CertifiedKey; 2],
     is_unusual: bool,
-) -> Result<Option<TlsError>, TlsError> {
+) -> Result<(bool, Option<TlsError>), TlsError> {
     let check = |identity: &CertifiedKey, path: &Path, addresses: &[String]| {
         let leaf = Leaf::of_host(&identity.cert[0]).map_err(TlsError::at(path))?;
         let named = addresses.iter().try_for_each(|it| leaf.verify_name(&name_of(it)?));
         named.map_err(TlsError::at(path))
     };
     let own_path = files.for_nodes.as_ref().map_or(&files.certificate, |it| &it.0);
-    if !(audience.is_alone && is_unusual) {
-        check(own, own_path, &audience.node_addresses)?;
-    }
+    let for_nodes = check(own, own_path, &audience.node_addresses);
     let for_clients = check(public, &files.certificate, &audience.client_addresses);
-    if files.for_nodes.is_some() || is_unusual {
-        return Ok(for_clients.err());
+    if audience.is_alone && (is_unusual || files.for_nodes.is_none()) {
+        return Ok((for_nodes.is_ok(), for_clients.and(for_nodes).err()));
     }
-    for_clients.map(|()| None)
+    for_nodes?;
+    if files.for_nodes.is_some() || is_unusual {
+        return Ok((true, for_clients.err()));
+    }
+    for_clients.map(|()| (true, None))
 }
 
 /// The certificates of one port.

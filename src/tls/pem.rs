@@ -5,13 +5,14 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
+use rustls::InconsistentKeys;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
-use rustls::{InconsistentKeys, RootCertStore};
 
 use crate::crypto::provider;
+use crate::elements::{content, items};
 use crate::error::{Refusal, TlsError};
 use crate::leaf::Leaf;
 use crate::trust::Authorities;
@@ -34,6 +35,9 @@ pub(crate) fn identity(chain: &Path, key: &Path) -> Result<Arc<CertifiedKey>, Tl
     let public = Leaf::of_client(&certificates[0])
         .and_then(|leaf| Ok(ParsedCertificate::try_from(&leaf.standard)?.subject_public_key_info()))
         .map_err(TlsError::at(chain))?;
+    if is_compressed(&public) {
+        return Err(TlsError::at(chain)(Refusal::Key.into()));
+    }
     if signer.public_key() != Some(public) {
         return Err(TlsError::at(key)(InconsistentKeys::KeyMismatch.into()));
     }
@@ -42,14 +46,21 @@ pub(crate) fn identity(chain: &Path, key: &Path) -> Result<Arc<CertifiedKey>, Tl
 
 /// At least one authority.
 pub(crate) fn authorities(paths: &[&Path]) -> Result<Arc<Authorities>, TlsError> {
-    let (mut roots, mut listed) = (RootCertStore::empty(), Vec::new());
+    let mut authorities = Authorities::new();
     for path in paths {
         for certificate in certificates(path)? {
-            roots.add(certificate.clone()).map_err(TlsError::at(path))?;
-            listed.push(certificate);
+            authorities.trust(certificate.clone()).map_err(TlsError::at(path))?;
+            authorities.listed.push(certificate);
         }
     }
-    Ok(Arc::new(Authorities { roots, listed }))
+    Ok(Arc::new(authorities))
+}
+
+/// Whether a public key is a point without its second coordinate, which TLS 1.3 does not allow.
+fn is_compressed(public: &[u8]) -> bool {
+    let key = items(public).and_then(|parts| content(parts.get(1)?));
+    // A key of Ed25519 is shorter, and begins with any byte.
+    matches!(key, Some([0, 2 | 3, x @ ..]) if x.len() >= 32)
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {

@@ -9,7 +9,7 @@ use rcgen::{
 };
 
 /// The [forms](form) that a node at 127.0.0.1 serves on every port.
-pub const SERVED_FORMS: [&str; 11] = [
+pub const SERVED_FORMS: [&str; 16] = [
     "usual",
     "servers-only",
     "public-p384-sha512",
@@ -21,6 +21,11 @@ pub const SERVED_FORMS: [&str; 11] = [
     "p521",
     "p521-sha384",
     "p521-sha512",
+    "self-signed-leaf",
+    "version-1-authority",
+    "critical-policies",
+    "p256-bare",
+    "p384-bare",
 ];
 
 /// Two files that `forms/make.sh` has made with OpenSSL: a certificate with its key, and its authority.

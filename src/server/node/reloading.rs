@@ -57,6 +57,16 @@ impl Running {
                         so nodes would refuse each other: set tls.lenient_peers on all nodes first"
                 .to_owned());
         }
+        // Others may have joined a node whose settings name none.
+        if let Some((old, new)) = forms
+            && old.names_node
+            && !(new.names_node || new.is_unusual)
+            && let Some(warning) = &new.warning
+        {
+            return Err(format!(
+                "{warning}. If no other node has joined this one, a restart accepts it"
+            ));
+        }
         Ok(())
     }
 

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::UnixTime;
+use rustls::server::danger::ClientCertVerifier;
 use sunstar_test_authority::{SERVED_FORMS, form};
 
 use super::*;
@@ -98,9 +99,61 @@ fn a_refused_form_is_named_with_the_command_for_a_good_one() {
         ("common-name-overruled", "subjectAltName=IP:127.0.0.1"),
         ("self-signed-nameless", "subjectAltName=IP:127.0.0.1"),
         ("beyond-constraints", "NameConstraintViolation"),
+        ("rsa-2560", "2048, 3072 or 4096"),
+        ("compressed", "uncompressed"),
+        ("critical-unknown", "unknown extension"),
+        ("for-documents", "keyUsage"),
+        ("constrained-authority", "nameConstraints"),
+        ("signed-against-usage", "keyCertSign"),
     ] {
         assert_refused(NodeTls::load(&files(name), &here()), &[cause, "`openssl req -x509"]);
     }
+}
+
+#[test]
+fn a_listed_certificate_that_is_no_authority_vouches_for_no_other() {
+    for name in ["signed-by-leaf", "signed-by-unmarked", "signed-by-version-1"] {
+        assert_eq!(accepted_as(&form(name).1, name), [false; 2], "{name}");
+        assert_refused(NodeTls::load(&files(name), &here()), &["no authority", "CA:TRUE"]);
+    }
+    for name in ["self-signed-leaf", "version-1-authority"] {
+        assert_eq!(accepted_as(&form(name).1, name), [true; 2], "{name}");
+    }
+}
+
+#[test]
+fn an_authority_does_not_escape_its_constraints_by_showing_its_own_certificate() {
+    let (own, issuer) = form("constrained-authority");
+    for ca in [own, issuer] {
+        assert_eq!(accepted_as(&ca, "constrained-authority"), [false; 2]);
+    }
+}
+
+/// Whether a form passes as a server, and as a client.
+fn accepted_as(ca: &Path, name: &str) -> [bool; 2] {
+    let (file, trust) = (form(name).0, Trust::new(pem::authorities(&[ca]).unwrap(), Party::Any));
+    let (chain, now) = (&pem::identity(&file, &file).unwrap().cert, UnixTime::now());
+    let server =
+        trust.verify_server_cert(&chain[0], &chain[1..], &name_of(HERE).unwrap(), &[], now);
+    [server.is_ok(), trust.verify_client_cert(&chain[0], &chain[1..], now).is_ok()]
+}
+
+#[test]
+fn a_single_node_only_warns_of_a_name_that_it_lacks() {
+    for name in ["common-name-overruled", "common-name-wildcard"] {
+        let warning = NodeTls::load(&files(name), &alone()).expect(name).warning.expect(name);
+        assert!(warning.cause.contains("subjectAltName=IP:127.0.0.1"), "{warning}");
+    }
+    let own = form("common-name-overruled").0;
+    let for_nodes = NodeFiles { for_nodes: Some((own.clone(), own)), ..files("usual") };
+    assert_refused(NodeTls::load(&for_nodes, &alone()), &["not valid for"]);
+}
+
+#[test]
+fn a_common_name_in_utf_16_is_not_read_as_ascii() {
+    let (node, host) = (files("common-name-utf-16"), "db.example.com:1");
+    let server = NodeTls::load(&node, &Audience::default()).unwrap().accept_client();
+    assert_refused(call(&client("common-name-utf-16", None), host, server), &["not valid for"]);
 }
 
 #[test]

@@ -50,6 +50,22 @@ leaf node P-256 /CN=node -addext $host -sha1 && keep sha1
 leaf node rsa:1024 /CN=node -addext $host && keep rsa-1024
 leaf node secp256k1 /CN=node -addext $host && keep secp256k1
 
+leaf node P-256 /CN=node -addext $host -addext certificatePolicies=critical,1.2.3.4 && keep critical-policies
+leaf node P-256 /CN=node -addext $host -addext 1.2.3.4=critical,ASN1:NULL && keep critical-unknown
+leaf node P-256 /CN=node -addext $host -addext keyUsage=nonRepudiation && keep for-documents
+signed node P-256 /CN=node -addext $host -addext 'nameConstraints=permitted;DNS:example.com' && keep constrained-authority
+leaf node rsa:2560 /CN=node -addext $host && keep rsa-2560
+# As Java's keytool writes keys: without the public point.
+leaf node P-256 /CN=node -addext $host
+ssl ec -in node.key -no_public -out bare.key && ssl pkcs8 -topk8 -nocrypt -in bare.key -out node.key && keep p256-bare
+leaf node P-384 /CN=node -addext $host
+ssl ec -in node.key -no_public -out bare.key && mv bare.key node.key && keep p384-bare
+ssl ec -in node.key -conv_form compressed -out short.key && mv short.key node.key
+ssl req -x509 -key node.key -subj /CN=node -addext $host -days 29000 -out node.crt && keep compressed node.crt
+# Seven Chinese characters, whose bytes in UTF-16 spell a host.
+printf '[req]\ndistinguished_name=name\nstring_mask=MASK:0x800\n[name]\n' > utf-16
+leaf node P-256 "/CN=$(printf db.example.com | iconv -f UTF-16BE -t UTF-8)" -utf8 -config utf-16 && keep common-name-utf-16
+
 # As public authorities issue them: through an intermediate one.
 cp ca.crt root.crt
 signed middle P-384 /CN=middle -addext extendedKeyUsage=serverAuth
@@ -66,3 +82,22 @@ ssl ec -in node.key -out sec1.key && mv sec1.key node.key && keep p521-sha512
 self_signed ca P-256 /CN=ca -addext 'nameConstraints=permitted;DNS:example.com'
 version_1 P-256 /CN=db.example.com && keep within-constraints
 version_1 P-256 /CN=db.example.org && keep beyond-constraints
+
+# Signed by certificates that may not sign. `-config /dev/null` leaves out CA:TRUE.
+self_signed ca P-256 /CN=ca -addext basicConstraints=CA:FALSE
+leaf node P-256 /CN=node -addext $host && keep signed-by-leaf
+self_signed ca P-256 /CN=ca -config /dev/null -addext subjectAltName=DNS:other.example
+leaf node P-256 /CN=node -addext $host && keep signed-by-unmarked
+self_signed ca P-256 /CN=ca
+version_1 P-256 /CN=middle && mv node.crt ca.crt && mv node.key ca.key
+version_1 P-256 /CN=127.0.0.1 && keep signed-by-version-1
+self_signed ca P-256 /CN=ca && cp ca.crt root.crt
+signed middle P-256 /CN=middle -addext keyUsage=digitalSignature
+mv middle.crt ca.crt && mv middle.key ca.key
+leaf node P-256 /CN=node -addext $host
+cat ca.crt >> node.crt && keep signed-against-usage root.crt
+
+self_signed node P-256 /CN=node -addext $host -addext basicConstraints=CA:FALSE && keep self-signed-leaf node.crt
+request ca P-256 /CN=ca && mv ca.crt request
+ssl x509 -req -in request -signkey ca.key -days 29000 -out ca.crt
+version_1 P-256 /CN=127.0.0.1 && keep version-1-authority

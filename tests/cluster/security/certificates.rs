@@ -99,6 +99,13 @@ fn nodes_change_the_form_of_their_certificates_only_together() {
 }
 
 #[test]
+fn a_first_node_does_not_reload_to_a_certificate_that_those_who_joined_would_refuse() {
+    let site = Site::start_with(Shape { nodes: 1, smp: 1 }, TLS, |it| install(it, "usual"));
+    install(&site, "common-name-overruled");
+    assert!(matches!(site.try_ctl("reload", ""), (false, said) if said.contains("127.0.0.1")));
+}
+
+#[test]
 fn a_reload_says_what_it_did_not_change() {
     let site = Site::start(Shape { nodes: 1, smp: 1 }, LOCKED);
     site.ctl("user set", "app on");

@@ -1,0 +1,50 @@
+//! The elements of a certificate in DER, each with its tag and length.
+
+use der::asn1::AnyRef;
+use der::{Decode, Encode, Length, Reader, SliceReader};
+
+/// The value of an extension or attribute, if it has this identifier.
+pub(crate) fn value_of<'a>(element: &'a [u8], identifier: &[u8]) -> Option<&'a [u8]> {
+    match items(element)?[..] {
+        [found, .., value] if found == identifier => Some(value),
+        _ => None,
+    }
+}
+
+/// The elements within an element.
+pub(crate) fn items(element: &[u8]) -> Option<Vec<&[u8]>> {
+    let (mut reader, mut items) = (SliceReader::new(content(element)?).ok()?, Vec::new());
+    while !reader.is_finished() {
+        items.push(reader.tlv_bytes().ok()?);
+    }
+    Some(items)
+}
+
+pub(crate) fn content(element: &[u8]) -> Option<&[u8]> {
+    AnyRef::from_der(element).ok().map(AnyRef::value)
+}
+
+pub(crate) fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+    let content = parts.concat();
+    let length = Length::try_from(content.len()).and_then(|length| length.to_der());
+    [&[tag][..], &length.expect("a certificate has at most a few megabytes"), &content].concat()
+}
+
+// Tags.
+/// UTF-8, printable, Teletex and IA5: the strings in which ASCII stands for itself.
+pub(crate) const TEXTS: [u8; 4] = [0x0c, 0x13, 0x14, 0x16];
+pub(crate) const OCTET_STRING: u8 = 0x04;
+pub(crate) const SEQUENCE: u8 = 0x30;
+pub(crate) const DNS_NAME: u8 = 0x82;
+pub(crate) const IP_ADDRESS: u8 = 0x87;
+pub(crate) const EXTENSIONS: u8 = 0xa3;
+
+// Whole elements.
+pub(crate) const TRUE: &[u8] = &[0x01, 1, 0xff];
+pub(crate) const VERSION_3: &[u8] = &[0xa0, 3, 0x02, 1, 2];
+pub(crate) const COMMON_NAME: &[u8] = &[0x06, 3, 0x55, 4, 3];
+pub(crate) const KEY_USAGE: &[u8] = &[0x06, 3, 0x55, 29, 15];
+pub(crate) const SUBJECT_ALT_NAME: &[u8] = &[0x06, 3, 0x55, 29, 17];
+pub(crate) const BASIC_CONSTRAINTS: &[u8] = &[0x06, 3, 0x55, 29, 19];
+pub(crate) const NAME_CONSTRAINTS: &[u8] = &[0x06, 3, 0x55, 29, 30];
+pub(crate) const POLICIES: &[u8] = &[0x06, 3, 0x55, 29, 32];
