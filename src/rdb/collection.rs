@@ -72,14 +72,19 @@ impl Collection {
         value.try_into().map_or(f64::NAN, f64::from_le_bytes)
     }
 
+    /// Whether Redis 8.8 and other versions need different encodings of it. Neither reads the other's.
+    pub fn is_disputed(&self) -> bool {
+        self.kind == Type::Stream && stream::is_disputed(self)
+    }
+
     pub(crate) fn first_value_mut(&mut self) -> &mut [u8] {
         let [name, value] = self.sizes[0];
         &mut self.bytes[name..name + value]
     }
 
-    pub(crate) fn write(&self, out: &mut Vec<u8>) {
+    pub(crate) fn write(&self, out: &mut Vec<u8>, is_for_redis_8_8: bool) {
         if self.kind == Type::Stream {
-            return stream::write(self, out);
+            return stream::write(self, out, is_for_redis_8_8);
         }
         push_length(out, self.sizes.len());
         for [name, value] in self.elements() {
@@ -118,8 +123,8 @@ pub(crate) fn read(
             9 => packed::zipmap,
             10 | 12..=14 => packed::ziplist,
             11 => packed::intset,
-            16 | 17 | 20 => packed::listpack,
-            18 if input.length()? == 2 => packed::listpack,
+            16 | 17 | 20 => input.listpack,
+            18 if input.length()? == 2 => input.listpack,
             _ => packed::plain,
         };
         builder.read(input, unpack)?;
@@ -152,11 +157,7 @@ struct Builder {
 }
 
 impl Builder {
-    fn read(
-        &mut self,
-        input: &mut Input<impl Read>,
-        unpack: fn(&[u8], packed::Take<'_>) -> Option<()>,
-    ) -> Result<(), Error> {
+    fn read(&mut self, input: &mut Input<impl Read>, unpack: packed::Unpack) -> Result<(), Error> {
         if self.collection.is_none() {
             return input.skip_string();
         }

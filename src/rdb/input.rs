@@ -6,6 +6,7 @@ use sunstar_base::decimal::Decimal;
 use sunstar_base::limits::{LONG_VALUE_MAX, VALUE_MAX};
 use sunstar_meter::{self as meter, STEP_BYTES};
 
+use crate::packed::{self, Unpack};
 use crate::{CRC, Digest, Error};
 
 /// A source of bytes, with the count and checksum of those read. It never reads ahead.
@@ -15,6 +16,8 @@ pub(crate) struct Input<R> {
     pub(crate) position: u64,
     /// Bytes of a string or an element, at most.
     pub(crate) text_max: usize,
+    /// How its listpacks are read.
+    pub(crate) listpack: Unpack,
 }
 
 /// LZF turns three bytes into 264 at best.
@@ -29,7 +32,13 @@ enum Encoding {
 
 impl<R: Read> Input<R> {
     pub(crate) fn new(source: R) -> Self {
-        Self { source, digest: CRC.digest(), position: 0, text_max: LONG_VALUE_MAX }
+        Self {
+            source,
+            digest: CRC.digest(),
+            position: 0,
+            text_max: LONG_VALUE_MAX,
+            listpack: packed::listpack,
+        }
     }
 
     pub(crate) fn checksum(&self) -> u64 {

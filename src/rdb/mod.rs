@@ -9,7 +9,7 @@
 //! total length, so `value.rs` walks their structure to skip them. To support such a type, give [`Value`] a variant and
 //! decode it there; the compiler then points at `RESTORE` and the importer.
 //!
-//! Newer versions than those known are tried: they have only ever added types and opcodes.
+//! Newer versions than those known are tried: they have added types and opcodes, and a changed listpack is noticed.
 //!
 //! Source: `rdb.h` of Redis 7.4 and Valkey 9, and the files in `fixtures`, which those servers and Redis 8 wrote.
 

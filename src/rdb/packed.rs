@@ -3,6 +3,7 @@
 use sunstar_base::decimal::Decimal;
 
 pub(crate) type Take<'a> = &'a mut dyn FnMut(&[u8]) -> Option<()>;
+pub(crate) type Unpack = fn(&[u8], Take<'_>) -> Option<()>;
 
 const END: &[u8] = &[0xFF];
 
@@ -25,6 +26,23 @@ pub(crate) fn intset(mut bytes: &[u8], take: Take<'_>) -> Option<()> {
 
 /// A size, a count, and entries that each end with their own size.
 pub(crate) fn listpack(bytes: &[u8], take: Take<'_>) -> Option<()> {
+    entries(bytes, take, |size, rest| {
+        let width = width_of(size, rest.first() == Some(&0x7F));
+        rest.split_off(..width)?.iter().copied().eq(repeated(size, width)).then_some(())
+    })
+}
+
+/// The same as `RESTORE` reads it before cluster version 4: the repeated sizes are skipped unread.
+pub(crate) fn unchecked_listpack(bytes: &[u8], take: Take<'_>) -> Option<()> {
+    entries(bytes, take, |size, rest| rest.split_off(..width_of(size, false)).map(drop))
+}
+
+/// `end_entry` takes the repeated size of an entry from the bytes after it.
+fn entries(
+    bytes: &[u8],
+    take: Take<'_>,
+    end_entry: impl Fn(usize, &mut &[u8]) -> Option<()>,
+) -> Option<()> {
     let bytes = &mut after_header(bytes, 6)?;
     while *bytes != END {
         let before = bytes.len();
@@ -41,25 +59,44 @@ pub(crate) fn listpack(bytes: &[u8], take: Take<'_>) -> Option<()> {
             0xF0 => string(word(bytes)?, bytes, take)?,
             first => integer(bytes, *[2, 3, 4, 8].get(usize::from(first - 0xF1))?, take)?,
         }
-        bytes.split_off(..width_of(before - bytes.len()))?;
+        end_entry(before - bytes.len(), bytes)?;
     }
     Some(())
 }
 
-/// Bytes in which a listpack's entry repeats its size.
-fn width_of(size: usize) -> usize {
-    [0, 128, 16_383, 2_097_151, 268_435_455].partition_point(|&least| least <= size)
+/// Sizes that fill their bytes exactly. Redis 8.8 repeats them in those; other versions put a zero in front.
+const BOUNDARIES: [usize; 3] = [16_383, 2_097_151, 268_435_455];
+
+/// Whether Redis 8.8 and other versions differ on the listpack entry of this string.
+pub(crate) fn is_disputed(string: &[u8]) -> bool {
+    BOUNDARIES.contains(&(5 + string.len()))
+}
+
+/// Bytes in which a listpack's entry repeats its size. `is_narrow`: as Redis 8.8 does.
+fn width_of(size: usize, is_narrow: bool) -> usize {
+    let passed = BOUNDARIES.partition_point(|&it| it + usize::from(is_narrow) <= size);
+    1 + usize::from(size >= 128) + passed
+}
+
+/// Seven bits a byte, to be read backwards: all bytes but the first say that more come.
+fn repeated(size: usize, width: usize) -> impl Iterator<Item = u8> {
+    let more = move |at| if at + 1 == width { 0 } else { 0x80 };
+    (0..width).rev().map(move |at: usize| (size >> (7 * at)).to_le_bytes()[0] | more(at))
 }
 
 /// A listpack that is being written.
-#[derive(Default)]
 pub(crate) struct Listpack {
     entries: Vec<u8>,
     /// The highest count stands for any higher one.
     count: u16,
+    is_for_redis_8_8: bool,
 }
 
 impl Listpack {
+    pub(crate) const fn new(is_for_redis_8_8: bool) -> Self {
+        Self { entries: Vec::new(), count: 0, is_for_redis_8_8 }
+    }
+
     pub(crate) fn numbers(&mut self, numbers: &[u64]) {
         for number in numbers {
             let bytes = number.to_le_bytes();
@@ -91,12 +128,8 @@ impl Listpack {
         self.entries.push(tag);
         self.entries.extend_from_slice(number);
         self.entries.extend_from_slice(string);
-        // Seven bits a byte, to be read backwards: all bytes but the first say that more come.
-        let (size, mut more) = (1 + number.len() + string.len(), 0);
-        for at in (0..width_of(size)).rev() {
-            self.entries.push((size >> (7 * at)).to_le_bytes()[0] | more);
-            more = 0x80;
-        }
+        let size = 1 + number.len() + string.len();
+        self.entries.extend(repeated(size, width_of(size, self.is_for_redis_8_8)));
     }
 }
 

@@ -9,7 +9,8 @@ use sunstar_meter::{self as meter, STEP_BYTES};
 use crate::input::Input;
 use crate::writer::{push_length, push_string};
 use crate::{
-    CRC, Collection, Digest, Error, REDIS_7_4, REDIS_8_8, VALKEY_VERSION, Value, code, value,
+    CRC, Collection, Digest, Error, REDIS_7_4, REDIS_8_8, VALKEY_VERSION, Value, code, packed,
+    value,
 };
 
 /// Bytes by which a payload is longer than its string, at most: type, length, version and checksum.
@@ -47,7 +48,7 @@ pub fn write_long_string<'a>(
 /// The payload of a collection.
 pub fn of_collection(collection: &Collection) -> Vec<u8> {
     let mut payload = vec![collection.kind() as u8];
-    collection.write(&mut payload);
+    collection.write(&mut payload, false);
     seal(payload)
 }
 
@@ -110,6 +111,9 @@ fn decode(
     let (body, version) = unseal(payload, version_max)?;
     let mut input = Input::new(body);
     input.text_max = text_max;
+    if version_max <= REDIS_7_4 {
+        input.listpack = packed::unchecked_listpack;
+    }
     let code = input.byte()?;
     value::read(&mut input, code, version, size_max)
 }

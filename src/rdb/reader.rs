@@ -8,7 +8,7 @@ use sunstar_base::limits::VALUE_MAX;
 use crate::input::Input;
 use crate::value::Field::{Bytes, Lengths, Repeated, Text};
 use crate::value::{self, Kind, Value, skip, skip_module, with_metadata};
-use crate::{Error, VALKEY_VERSION, code, is_redis_8};
+use crate::{Error, REDIS_8_8, VALKEY_VERSION, code, is_redis_8};
 
 /// Reads a snapshot in small steps, so give it a buffered source. It consumes nothing after the checksum.
 pub struct Reader<R> {
@@ -18,6 +18,8 @@ pub struct Reader<R> {
     database: u64,
     is_aof_base: bool,
     stream_database: u64,
+    /// The key whose value could not be read.
+    failed_key: Option<Vec<u8>>,
 }
 
 /// Something that a snapshot holds. Size hints, eviction statistics and properties of the server are passed over.
@@ -62,9 +64,14 @@ impl<R: Read> Reader<R> {
         };
         let version = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
         match version.ok_or(Error::NotRdb)? {
-            version if known.contains(&version) => {
-                Ok(Self { input, version, database: 0, is_aof_base: false, stream_database: 0 })
-            }
+            version if known.contains(&version) => Ok(Self {
+                input,
+                version,
+                database: 0,
+                is_aof_base: false,
+                stream_database: 0,
+                failed_key: None,
+            }),
             version => Err(Error::Version(version)),
         }
     }
@@ -83,6 +90,16 @@ impl<R: Read> Reader<R> {
     /// The database in which the stream of writes after this snapshot begins. Only a replica's may begin without `SELECT`.
     pub const fn stream_database(&self) -> u64 {
         self.stream_database
+    }
+
+    /// The version of the format, if it is newer than those that are known.
+    pub fn newer_version(&self) -> Option<u16> {
+        (self.version > REDIS_8_8 && self.version != VALKEY_VERSION).then_some(self.version)
+    }
+
+    /// After an error: the key at which it arose, if that is known.
+    pub fn failed_key(&self) -> Option<&[u8]> {
+        self.failed_key.as_deref()
     }
 
     /// The next item, or `None` at the end. Only then has the checksum been verified.
@@ -129,10 +146,16 @@ impl<R: Read> Reader<R> {
                 code::KEY_METADATA if is_redis_8(self.version) => {
                     metadata = Some(with_metadata(input)?);
                 }
-                code if code > code::ARRAY => return Err(Error::UnknownType(code)),
+                // Opcodes count down from 255, and have no key.
+                code @ 0x80.. => return Err(Error::UnknownType(code)),
+                code if code > code::ARRAY => {
+                    self.failed_key = input.string_within(VALUE_MAX).ok().flatten();
+                    return Err(Error::UnknownType(code));
+                }
                 code => {
                     let key = input.string_within(VALUE_MAX)?;
-                    let value = value::read(input, code, self.version, usize::MAX)?;
+                    let value = value::read(input, code, self.version, usize::MAX);
+                    let value = value.inspect_err(|_| self.failed_key.clone_from(&key))?;
                     let value = metadata.unwrap_or(value);
                     break Item::Key(Record { database: self.database, key, value, expiry_ms });
                 }

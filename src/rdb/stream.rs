@@ -91,7 +91,9 @@ pub(crate) fn read(
         let base = input.string_within(16)?.filter(|id| id.len() == 16).ok_or(INVALID)?;
         let limit = if decoder.is_too_large { 0 } else { input.packed_max(NODE_BYTES_MAX) };
         match input.string_within(limit)? {
-            Some(node) => decoder.node(StreamId::from_bytes(&base), &node).ok_or(INVALID)?,
+            Some(node) => {
+                decoder.node(StreamId::from_bytes(&base), &node, input.listpack).ok_or(INVALID)?;
+            }
             None => decoder.is_too_large = true,
         }
     }
@@ -136,9 +138,9 @@ struct Decoder {
 }
 
 impl Decoder {
-    fn node(&mut self, base: StreamId, node: &[u8]) -> Option<()> {
+    fn node(&mut self, base: StreamId, node: &[u8], listpack: packed::Unpack) -> Option<()> {
         let mut flat = Vec::new();
-        packed::listpack(node, &mut |text| {
+        listpack(node, &mut |text| {
             push_argument(&mut flat, text);
             Some(())
         })?;
@@ -184,7 +186,12 @@ fn counted<'a>(texts: &mut &'a [&'a [u8]], each: usize) -> Option<&'a [&'a [u8]]
     texts.split_off(..count)
 }
 
-pub(crate) fn write(stream: &Collection, out: &mut Vec<u8>) {
+pub(crate) fn is_disputed(stream: &Collection) -> bool {
+    let entries = stream.elements().skip(1).filter_map(|[_, fields]| arguments_of(fields));
+    entries.flatten().any(packed::is_disputed)
+}
+
+pub(crate) fn write(stream: &Collection, out: &mut Vec<u8>, is_for_redis_8_8: bool) {
     let mut entries = stream.elements();
     let last = entries.next().map_or(StreamId::ZERO, |[_, last]| StreamId::from_bytes(last));
     let (length, mut nodes, mut count) = (entries.len(), Vec::new(), 0);
@@ -197,7 +204,7 @@ pub(crate) fn write(stream: &Collection, out: &mut Vec<u8>) {
             node.push((StreamId::from_bytes(id), arguments_of(fields).unwrap_or_default()));
         }
         push_string(&mut nodes, &node[0].0.to_bytes());
-        push_string(&mut nodes, &node_of(&node));
+        push_string(&mut nodes, &node_of(&node, Listpack::new(is_for_redis_8_8)));
         count += 1;
     }
     push_length(out, count);
@@ -208,9 +215,8 @@ pub(crate) fn write(stream: &Collection, out: &mut Vec<u8>) {
     }
 }
 
-fn node_of(entries: &[(StreamId, Vec<&[u8]>)]) -> Vec<u8> {
+fn node_of(entries: &[(StreamId, Vec<&[u8]>)], mut node: Listpack) -> Vec<u8> {
     let ([base_ms, base_sequence], names) = (entries[0].0.parts(), entries[0].1.iter().step_by(2));
-    let mut node = Listpack::default();
     node.numbers(&[entries.len() as u64, 0, names.len() as u64]);
     node.strings(names.clone());
     node.numbers(&[0]);

@@ -164,6 +164,37 @@ fn what_redis_8_has_added_is_read_or_named() {
     }
 }
 
+/// A list of `a`, so many `x` and `b`, in one listpack. `repeated`: the size after the second element.
+fn packed_list(length: u32, repeated: &[u8]) -> Vec<u8> {
+    let long = [&[0xF0][..], &length.to_le_bytes(), &vec![b'x'; length as usize]].concat();
+    let entries = [b"\x03\0\x81a\x02", &long[..], repeated, b"\x81b\x02\xff"].concat();
+    let size = u32::try_from(4 + entries.len()).unwrap();
+    [&b"\x01\x02\x80"[..], &size.to_be_bytes(), &size.to_le_bytes(), &entries].concat()
+}
+
+#[test]
+fn both_ways_to_repeat_an_entrys_size_are_read_and_no_third() {
+    for (length, wide) in [(16_378, &b"\0\xff\xff"[..]), (2_097_146, b"\0\xff\xff\xff")] {
+        let read =
+            |size| items(&snapshot(&[b"\x12\x01k", &packed_list(length, size)[..]].concat()));
+        let list = [holding("k", Type::List, &format!("=a ={} =b", "x".repeat(length as usize)))];
+        let (narrow, wrong) = ([b"\x7f", &wide[2..]].concat(), [b"\x01", &wide[1..]].concat());
+        assert!(read(wide).unwrap() == list && read(&narrow).unwrap() == list, "{length}");
+        assert!(matches!(read(&wrong), Err(Error::Invalid(_))));
+    }
+}
+
+#[test]
+fn restore_before_cluster_version_4_skips_repeated_sizes_unread() {
+    let mut payload = [b"\x12", &packed_list(16_378, b"\x7f\xff")[..], b"\x0c\0"].concat();
+    payload.extend(CRC.checksum(&payload).to_le_bytes());
+    let last = |version_max| match payload::read_up_to(&payload, usize::MAX, version_max) {
+        Ok(Value::Collection(list)) => list.elements().last().unwrap()[1].to_vec(),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!((last(REDIS_7_4), last(REDIS_8_8)), (b"98".into(), b"b".into()));
+}
+
 #[test]
 fn a_newer_version_is_read_up_to_the_first_unknown_type() {
     for header in [b"REDIS0015", b"VALKEY081"] {

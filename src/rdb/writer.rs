@@ -13,6 +13,7 @@ pub struct Writer<W> {
     digest: Digest,
     buffer: Vec<u8>,
     database: u8,
+    is_for_redis_8_8: bool,
 }
 
 const BUFFER_BYTES: usize = 256 << 10;
@@ -21,7 +22,7 @@ impl<W: Write> Writer<W> {
     /// Begins a snapshot, in database 0.
     pub fn new(sink: W) -> Self {
         let buffer = [&b"REDIS0009"[..], &[code::DATABASE, 0]].concat();
-        Self { sink, digest: CRC.digest(), buffer, database: 0 }
+        Self { sink, digest: CRC.digest(), buffer, database: 0, is_for_redis_8_8: false }
     }
 
     /// Begins a snapshot with these libraries of functions. If there are any, it has version 10, which takes Redis 7.
@@ -35,6 +36,12 @@ impl<W: Write> Writer<W> {
             writer.buffer = [&b"REDIS0010"[..], &start, &[code::DATABASE, 0]].concat();
         }
         writer
+    }
+
+    /// Chooses who can read [disputed](Collection::is_disputed) streams: Redis 8.8 or, by default, all others.
+    #[must_use]
+    pub fn for_redis_8_8(self, is_for_redis_8_8: bool) -> Self {
+        Self { is_for_redis_8_8, ..self }
     }
 
     /// Puts the keys that follow into this database. Redis accepts any order.
@@ -63,7 +70,8 @@ impl<W: Write> Writer<W> {
         value: &Collection,
         expiry_ms: Option<i64>,
     ) -> io::Result<()> {
-        self.record((value.kind() as u8, key), expiry_ms, |out| value.write(out))
+        let is_for_redis_8_8 = self.is_for_redis_8_8;
+        self.record((value.kind() as u8, key), expiry_ms, |out| value.write(out, is_for_redis_8_8))
     }
 
     fn record(

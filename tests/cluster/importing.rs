@@ -109,6 +109,17 @@ fn only_sound_files_are_imported_and_an_export_comes_back() {
     assert!(matches!(expiry.value, Reply::Integer(date) if date.abs_diff(4_102_444_800) < 60));
 }
 
+#[test]
+fn a_stream_is_exported_as_either_kind_of_redis_reads_it() {
+    let (cluster, mut redis) = start_for_redis();
+    redis.call(&["XADD", "s", "1-1", "f", &"x".repeat(16_378)]).unwrap();
+    for (flags, end) in [(&[][..], &b"x\0\xff\xff"[..]), (&["--for-redis-8.8"], b"x\x7f\xff")] {
+        let exported = export(&cluster, flags);
+        assert!(exported.windows(end.len()).any(|it| it == end), "{flags:?}");
+        assert_eq!(import(&cluster, &exported, &["--flush"])["keys"], 1);
+    }
+}
+
 /// A snapshot of one string, without a checksum. `properties` go before it.
 fn snapshot(properties: &[u8], key: &str) -> Vec<u8> {
     let length = u8::try_from(key.len()).expect("short");

@@ -9,7 +9,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use sunstar_rdb::Writer;
 use tempfile::NamedTempFile;
 
-use super::progress::date;
+use super::progress::{date, note};
 use super::reading::Unpacked;
 use super::store::Store;
 use super::summary::{Summary, report};
@@ -35,8 +35,12 @@ pub(crate) fn export_command() -> Command {
         .long("without-functions")
         .action(ArgAction::SetTrue)
         .help("Leave out function libraries, with which Redis 5 and 6 refuse the file");
+    let for_redis_8_8 = Arg::new("for-redis-8.8")
+        .long("for-redis-8.8")
+        .action(ArgAction::SetTrue)
+        .help("Encode streams as Redis 8.8 does, which differs for values of three lengths");
     governing("export", "Write one moment of the cluster to an RDB file that Redis loads")
-        .args([file, force, backup, without_functions])
+        .args([file, force, backup, without_functions, for_redis_8_8])
         .args(arguments::choice_arguments().map(|choice| choice.requires("backup")))
         .args(arguments::copy_arguments())
         .after_help("The cluster keeps serving. TMPDIR needs room for twice the size of a backup.")
@@ -60,6 +64,7 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
     let directory = path.with_file_name(".");
     let file = NamedTempFile::new_in(&directory).map_err(unwritable)?;
     let (mut writer, has_functions) = (None, !matches.get_flag("without-functions"));
+    let (is_for_redis_8_8, mut is_warned) = (matches.get_flag("for-redis-8.8"), false);
     let mut backup = unpack(matches)?;
     let cut = backup.cut.clone();
     let totals = backup.for_each_slot("exporting", |content| {
@@ -68,7 +73,7 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
         // The first slot has the libraries, which decide the version in the header.
         let writer = writer.get_or_insert_with(|| {
             let libraries = content.libraries().into_iter().filter(|_| has_functions);
-            Writer::with_libraries(file.as_file(), libraries)
+            Writer::with_libraries(file.as_file(), libraries).for_redis_8_8(is_for_redis_8_8)
         });
         for database in content.databases() {
             writer.select(database);
@@ -76,6 +81,13 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
                 writer.string(key, &value, date(expiry)).map_err(unwritable)?;
             }
             for (key, value, expiry) in content.collections(database) {
+                if !is_for_redis_8_8 && !is_warned && value.is_disputed() {
+                    is_warned = true;
+                    note(&format!(
+                        "warning: Redis 8.8 cannot load this file, because of the stream \"{}\": for that version, add --for-redis-8.8",
+                        key.escape_ascii()
+                    ));
+                }
                 writer.collection(key, &value, date(expiry)).map_err(unwritable)?;
             }
         }
