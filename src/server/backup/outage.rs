@@ -63,6 +63,8 @@ impl Retries {
 /// Whether the status of an HTTP answer asks to come again; `None` if there was no answer. `object_store` has the
 /// status only in its text.
 pub(super) fn is_busy(error: &object_store::Error) -> Option<bool> {
-    let status: u16 = error.to_string().split_once("status code: ")?.1.get(..3)?.parse().ok()?;
-    Some(matches!(status, 408 | 429 | 500 | 502..))
+    let text = error.to_string();
+    let status: u16 = text.split_once("status code: ")?.1.get(..3)?.parse().ok()?;
+    // S3 answers a stalled upload with 400.
+    Some(matches!(status, 408 | 429 | 500 | 502..) || text.contains("<Code>RequestTimeout</Code>"))
 }

@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::fmt::{self, Display};
+use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -89,7 +90,7 @@ impl Store {
     pub(super) fn get_all(&self, numbers: Range<u64>) -> Vec<Result<Vec<u8>, StoreError>> {
         thread::scope(|scope| {
             let reads: Vec<_> = numbers
-                .map(|number| scope.spawn(move || self.retries.run(|| self.get(number))))
+                .map(|number| scope.spawn(move || self.retries.run(|| self.get(number, false))))
                 .collect();
             reads.into_iter().map(|read| read.join().expect("reading does not panic")).collect()
         })
@@ -99,7 +100,7 @@ impl Store {
     pub(super) fn put(&self, number: u64, bytes: Vec<u8>) -> Result<(), StoreError> {
         let payload = PutPayload::from(bytes);
         let stored =
-            self.retries.run(|| self.add(number, &payload).and_then(|()| self.get(number)));
+            self.retries.run(|| self.add(number, &payload).and_then(|()| self.get(number, true)));
         let stored = stored.map_err(|error| StoreError {
             cause: format!(
                 "{}; when the store works, run the command again to continue",
@@ -121,7 +122,10 @@ impl Store {
         let cause = |error: &dyn Display| format!("cannot write {}: {error}", self.name(number));
         if let Some(directory) = &self.directory {
             let bytes = payload.iter().next().expect("it is made of one piece");
-            let added = directory::add(directory, &part_name(number), bytes);
+            // A share may also go away between the first look and the write.
+            let added = check_continues(directory, number)
+                .and_then(|()| directory::add(directory, &part_name(number), bytes))
+                .and_then(|()| check_continues(directory, number));
             let is_transient = self.is_established;
             return added.map_err(|error| StoreError { cause: cause(&error), is_transient });
         }
@@ -150,10 +154,14 @@ impl Store {
         format!("{self}/{}", part_name(number))
     }
 
-    fn get(&self, number: u64) -> Result<Vec<u8>, StoreError> {
+    /// `is_added`: it was just added. If it is missing then, S3 has refused it because an earlier attempt was under way.
+    fn get(&self, number: u64, is_added: bool) -> Result<Vec<u8>, StoreError> {
         let name = self.name(number);
         let failed = |error| StoreError {
-            is_transient: self.is_transient(&error),
+            is_transient: self.is_transient(&error)
+                || is_added
+                    && self.directory.is_none()
+                    && matches!(error, object_store::Error::NotFound { .. }),
             cause: match error {
                 object_store::Error::NotFound { .. } => format!("{name} is missing"),
                 error => format!("cannot read {name}: {error}"),
@@ -176,6 +184,19 @@ impl Display for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.location)
     }
+}
+
+/// Fails unless the first part and the one before `number` are there. A share that is unmounted leaves an empty directory,
+/// in which further parts would restore nothing.
+fn check_continues(directory: &std::path::Path, number: u64) -> io::Result<()> {
+    for name in number.checked_sub(1).into_iter().flat_map(|last| [last, 0]).map(part_name) {
+        if !directory.join(&name).try_exists()? {
+            return Err(io::Error::other(format!(
+                "{name} is gone: mount the directory again or, if it was emptied, start a new backup"
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn directory_of(location: &str) -> Option<PathBuf> {
@@ -206,4 +227,43 @@ fn locate(location: &str) -> Result<Located, Box<dyn Error>> {
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .filter(|(name, _)| name.starts_with(prefix));
     Ok(object_store::parse_url_opts(&url, variables)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn an_upload_that_stalled_or_met_itself_is_repeated() {
+        let opened = Store::open(".").map_err(|failure| failure.text).unwrap();
+        let objects = Box::new(object_store::memory::InMemory::new());
+        let store = Store { objects, directory: None, ..opened };
+        assert_eq!(
+            [true, false].map(|it| store.get(0, it).unwrap_err().is_transient),
+            [true, false]
+        );
+        let answer = |code| {
+            let source = format!("status code: 400 Bad Request: <Error><Code>{code}</Code>").into();
+            store.is_transient(&object_store::Error::Generic { store: "S3", source })
+        };
+        assert!(answer("RequestTimeout") && !answer("InvalidArgument"));
+    }
+
+    #[test]
+    fn a_mount_point_without_its_share_is_an_outage() {
+        let directory = tempfile::tempdir().unwrap();
+        let [mounted, away] = ["mounted", "away"].map(|name| directory.path().join(name));
+        let created = Store::create(mounted.to_str().unwrap(), Retries::default());
+        let mut store = created.map_err(|failure| failure.text).unwrap();
+        store.put(0, b"first".into()).unwrap();
+        store.is_established = true;
+        fs::rename(&mounted, &away).unwrap();
+        fs::create_dir(&mounted).unwrap();
+        assert!(store.put(1, b"second".into()).unwrap_err().is_transient);
+        fs::remove_dir(&mounted).expect("nothing was written there");
+        fs::rename(&away, &mounted).unwrap();
+        store.put(1, b"second".into()).unwrap();
+    }
 }
