@@ -134,7 +134,9 @@ impl Reload for Running {
 
 fn warn_of_names(security: &Security) {
     if let Some(warning) = security.tls.as_ref().and_then(|tls| tls.warning.as_ref()) {
-        tracing::warn!("clients that check names will refuse {warning}");
+        tracing::warn!(
+            "backups, imports, the Rust client and other clients that check names will refuse {warning}"
+        );
     }
 }
 
