@@ -33,7 +33,7 @@ ZADD zset:small 1 a; ZADD zset:large 1.5 a inf {LONG}; HSET hash:small a 1; HSET
 XADD stream:plain 1-1 a 1; XADD stream:plain 2-1 b 2; XADD stream:plain 3-1 a 3; XDEL stream:plain 2-1;
 XADD stream:empty MAXLEN 0 5-5 a 1; XADD stream:trimmed 1-1 a 1; XADD stream:trimmed MAXLEN ~ 0 LIMIT 9 2-1 a 1;
 XADD lacking:groups 1-1 a 1; XGROUP CREATE lacking:groups g 0; XREADGROUP GROUP g reader STREAMS lacking:groups >;
-SORT list:large ALPHA LIMIT 0 2 STORE list:sorted; SET string:moved 1; MOVE string:moved 3
+SORT list:large ALPHA LIMIT 0 2 STORE list:sorted; SET string:moved 1; MOVE string:moved 3; HINCRBYFLOAT hash:small b 0.5
 """
 
 # A server runs those that it knows. Only keys named `lacking:…` may be skipped.
@@ -43,7 +43,8 @@ HPEXPIREAT lacking:renewed {DATE_MS} FIELDS 1 a; ARSET lacking:array 5 a;
 MSETEX 2 string:one 1 string:two 2 EX 9000; SET string:if 1; SET string:if 2 IFEQ 1;
 SET string:gone 1; DELEX string:gone IFEQ 1; DELIFEQ string:gone 1; HSET hash:taken a 1 b 2;
 HGETDEL hash:taken FIELDS 1 a; INCREX string:counted EX 9000; XADD stream:new KEEPREF 1-1 a 1; XADD stream:new 2-1 a 1;
-XDELEX stream:new ACKED IDS 1 2-1; XADD stream:once IDMP producer 1 * a 1; XCFGSET stream:once IDMP-MAXSIZE 9
+XDELEX stream:new ACKED IDS 1 2-1; XADD stream:once IDMP producer 1 * a 1; XADD stream:once IDMP producer 1 * a 1;
+XCFGSET stream:once IDMP-MAXSIZE 9; HSETEX hash:set FIELDS 1 a 1
 """
 
 
@@ -139,6 +140,18 @@ def payloads(lab, _):
     check(libraries(lab.target) == libraries(redis), "the function libraries differ")
 
 
+def boundary(lab, _):
+    """Redis 8.8 encodes listpack entries of these sizes differently from other versions."""
+    redis = lab.redis("--hash-max-listpack-value", 1 << 22)
+    for size in (16_378, 2_097_146):
+        redis("HSET", f"hash:{size}", "a", "x" * size, "b", 1)
+        redis.pipeline([["XADD", f"stream:{size}", "*", "a", value] for value in ("x" * size, "y")])
+    redis("SELECT", 3)
+    redis("SET", "elsewhere", 1)
+    redis("SAVE")
+    Attempt(lab, lab.folder / f"{redis.port}.rdb").ends_equal_to(redis)
+
+
 def logs(lab, _):
     """Without a base, and with one of each kind."""
     settings = ["--appendonly", "yes", "--aof-timestamp-enabled", "yes", "--appendfilename", "my log"]
@@ -189,6 +202,14 @@ def replica(lab, _):
         check(job.ends_equal_to(primary)["fenced"], "the fence was not seen")
         primary("CONFIG", "SET", "min-replicas-to-write", 0)
 
+    job = Attempt(lab, redis.url).caught_up()
+    primary("INCR", "string:late")
+    wait_for("the replica has it", lambda: redis("SELECT", 0) and redis("GET", "string:late") == primary("GET", "string:late"))
+    primary.process.kill()
+    job.await_that("it notices", lambda: "out of reach" in job.process.log.read_text())
+    job.process.send_signal(signal.SIGUSR1)
+    job.ends_equal_to(redis)
+
 
 def hosted(lab, _):
     redis = fill(lab.redis("--rename-command", "PSYNC", "", "--notify-keyspace-events", "EAm"))
@@ -199,6 +220,12 @@ def hosted(lab, _):
     job = Attempt(lab, redis.url).caught_up()
     switch_under_writes(job, redis)
     check(job.copies() == 1, "the events were not relied on")
+
+    # Vector sets, where the server has them, cause no events.
+    job = Attempt(lab, url).caught_up()
+    redis.pipeline([["VADD", "lacking:vectors", "VALUES", 2, 1, 2, "e"]])
+    job.process.send_signal(signal.SIGUSR1)
+    job.ends_equal_to(redis)
 
     job = Attempt(lab, url).caught_up()
     job.process.send_signal(signal.SIGSTOP)
@@ -230,7 +257,7 @@ def hosted_cluster(lab, _):
 
 
 def main():
-    ways = {way.__name__: way for way in (file, payloads, logs, live, replica, hosted, hosted_cluster)}
+    ways = {way.__name__: way for way in (file, payloads, boundary, logs, live, replica, hosted, hosted_cluster)}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("sunstar", help="the sunstar program")
     parser.add_argument("redis", nargs="+", help="redis-server or valkey-server programs")

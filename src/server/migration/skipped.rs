@@ -7,7 +7,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
 use serde_json::{Value, json};
-use sunstar_rdb::Kind;
+use sunstar_rdb::{Error, Kind, Reader};
 
 use crate::server::failure::Failure;
 
@@ -104,10 +104,16 @@ impl Skipped {
         if self.is_allowed || self.rows.is_empty() {
             return Ok(());
         }
-        Err(Failure::failed(
+        let has_commands = self.rows.keys().any(|reason| matches!(reason, Reason::Command(_)));
+        let advice = if has_commands {
+            ". Keys that are skipped for a command may arrive after BGREWRITEAOF, or from the running Redis"
+        } else {
+            ""
+        };
+        Err(Failure::failed(format!(
             "the source holds data that cannot be imported: add --skip-unsupported to go on \
-             without it, and --skipped-file FILE to list all of it",
-        ))
+             without it, and --skipped-file FILE to list all of it{advice}"
+        )))
     }
 
     pub(super) fn flush(&mut self) -> Result<(), Failure> {
@@ -168,6 +174,24 @@ pub(super) fn quoted(name: &[u8]) -> String {
     format!("\"{}\"", name.escape_ascii())
 }
 
+/// Where and why reading a snapshot has failed, and the remedy if that is known.
+pub(super) fn unreadable_item(
+    reader: &Reader<impl io::Read>,
+    error: &Error,
+) -> (String, Option<String>) {
+    let key = reader.failed_key().map(|it| quoted(&it[..it.len().min(EXAMPLE_BYTES_MAX)]));
+    let cause = key.map_or_else(|| error.to_string(), |key| format!("at the key {key}, {error}"));
+    let version = reader
+        .newer_version()
+        .filter(|_| matches!(error, Error::UnknownType(_) | Error::Invalid(_)));
+    let remedy = |version| {
+        format!("it has RDB version {version}, so import from the running Redis with --scan")
+    };
+    (cause, version.map(remedy))
+}
+
 fn unwritable(error: &io::Error) -> Failure {
-    Failure::failed(format!("cannot write --skipped-file: {error}"))
+    let exists = error.kind() == io::ErrorKind::AlreadyExists;
+    let remedy = if exists { "; remove it, or name a new file" } else { "" };
+    Failure::failed(format!("cannot write --skipped-file: {error}{remedy}"))
 }

@@ -47,6 +47,27 @@ fn a_log_is_imported_whole_by_any_of_its_names() {
 }
 
 #[test]
+fn a_log_may_have_any_name_that_redis_allows() {
+    let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    for (number, (name, listed)) in
+        [("d\u{e9} \"a\"", r#""d\xc3\xa9 \"a\".1.incr.aof""#), ("temp-a", "temp-a.1.incr.aof")]
+            .into_iter()
+            .enumerate()
+    {
+        let directory = cluster.directory().join(format!("log{number}"));
+        fs::create_dir(&directory).unwrap();
+        // With the manifest that Redis is about to rename, and what macOS adds to archives.
+        for prefix in ["", "temp-", "._"] {
+            let manifest = format!("file {listed} seq 1 type i\n");
+            fs::write(directory.join(format!("{prefix}{name}.manifest")), manifest).unwrap();
+        }
+        fs::write(directory.join(format!("{name}.1.incr.aof")), commands(&["SET|k|1"])).unwrap();
+        let report = import_from(&cluster, &format!("log{number}"), &["--flush"]);
+        assert!(report["keys"] == 1 && report["error"].is_null(), "{report}");
+    }
+}
+
+#[test]
 fn a_log_with_something_missing_leaves_the_target_alone() {
     let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
     let mut client = connect(&cluster);
@@ -58,10 +79,12 @@ fn a_log_with_something_missing_leaves_the_target_alone() {
         assert!(report.to_string().contains(cause) && !report["error"].is_null(), "{report}");
     };
     let set = commands(&["SET|k|1"]);
-    let lone: [(_, &[u8]); 3] = [
+    let lone: [(_, &[u8]); 5] = [
         ("renamed.rdb", &snapshot(BASE, "k")),
         ("a.2.base.rdb", &snapshot(b"", "k")),
         ("a.2.incr.aof", &set),
+        ("a.2.incr.aof.bak", &set),
+        ("a.2.incr (1).aof", &set),
     ];
     for (name, bytes) in lone {
         write(name, bytes);
@@ -76,6 +99,18 @@ fn a_log_with_something_missing_leaves_the_target_alone() {
     refused("log", "redis-check-aof");
     write("log/a.1", &commands(&["XGROUP|CREATE|jobs|workers|0|MKSTREAM"]));
     refused("log", "command XGROUP");
+    refused("log", "BGREWRITEAOF");
+    fs::create_dir(cluster.directory().join("cut")).unwrap();
+    write("cut/a.manifest", b"file a.2.base.rdb seq 2 type b\n");
+    write("cut/a.2.base.rdb", &snapshot(b"", "k"));
+    write("cut/a.2.incr.aof", &set);
+    refused("cut", "does not list a.2.incr.aof");
+    write("cut/a.manifest", b"file a.2.base.rdb seq 2 type b\nfile a.2.incr.aof seq 2 type i\n");
+    write("cut/a.2.base.rdb", b"");
+    refused("cut", "a.2.base.rdb: it is empty");
+    write("newer.rdb", b"REDIS0015\x2a\x03odd");
+    refused("newer.rdb", "odd");
+    refused("newer.rdb", "version 15");
     assert!(client.get(b"earlier").unwrap().value.is_some());
 
     let report = import_from(&cluster, "log", &["--flush", "--skip-unsupported"]);

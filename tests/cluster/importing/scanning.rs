@@ -4,7 +4,7 @@ use std::fs;
 
 use sunstar_testbed::{Process, Signal, wait_until};
 
-use super::{LIBRARY, start_for_redis};
+use super::{LIBRARY, import_from, start_for_redis};
 use crate::support::testbed;
 
 #[test]
@@ -55,4 +55,15 @@ fn a_source_without_psync_is_followed_and_no_change_is_missed_at_the_switch() {
     assert!(import.await_exit().success(), "{}", said());
     assert_eq!(target.ask_all(&["GET a", "GET c", "DBSIZE"]).unwrap(), ["3", "nil", ":3"]);
     assert!(target.ask("FCALL one 0").contains("not found"));
+}
+
+#[test]
+fn a_user_that_may_only_read_is_enough() {
+    let ((source_cluster, mut source), (cluster, mut target)) =
+        (start_for_redis(), start_for_redis());
+    let lines = ["SET a 1", "ACL SETUSER reader on >pw ~* +@read +@connection +function|list"];
+    assert_eq!(source.ask_all(&lines).unwrap(), ["+OK"; 2]);
+    let url = format!("redis://reader:pw@{}", source_cluster.all()[0].config().resp.unwrap());
+    let report = import_from(&cluster, &url, &["--once"]);
+    assert_eq!(target.ask("GET a"), "1", "{report}");
 }

@@ -1,6 +1,9 @@
 //! Turns a logged command into commands that Sunstar has, and finds their keys.
 //!
-//! Redis logs a command only if it has changed something, so a condition in the log is known to have held.
+//! Redis logs a command only if it has changed something, so a condition in the log is known to have held. The
+//! exception is a repeated `XADD … IDMP`.
+
+use std::ops::Range;
 
 use super::commands::Words;
 use crate::base::decimal;
@@ -37,11 +40,19 @@ pub(super) fn translate(mut words: Words, now_ms: i64) -> Vec<Words> {
         }
         b"RESTORE-ASKING" => words[0] = b"RESTORE".into(),
         // Without consumer groups, its policies do not differ.
-        b"XDELEX" if let Some(at) = position(&words, 2, &["IDS"]) => {
-            words.drain(2..words.len().min(at + 2));
-            words[0] = b"XDEL".into();
+        b"XDELEX" if let Some(ids) = counted(&words, "IDS", 1) => {
+            return vec![plain(b"XDEL", words, ids)];
         }
-        b"XADD" | b"XTRIM" => drop_stream_options(&mut words),
+        // Redis 8 logs `HINCRBYFLOAT` so. A hash that has lifetimes to keep is lost already.
+        b"HSETEX" if let Some(pairs) = pairs_without_lifetime(&words) => {
+            return vec![plain(b"HSET", words, pairs)];
+        }
+        b"XADD" | b"XTRIM" => {
+            let is_repeat = drop_stream_options(&mut words);
+            if is_repeat {
+                return Vec::new();
+            }
+        }
         _ => {}
     }
     count_lifetime_from(now_ms, &mut words);
@@ -84,6 +95,11 @@ pub(super) fn is_confined(words: &Words) -> bool {
     NAMES.split(' ').any(|name| name.as_bytes() == words[0])
 }
 
+/// Whether it is a `SET` that keeps the key's expiry.
+pub(super) fn keeps_expiry(words: &Words) -> bool {
+    words[0] == b"SET" && position(words, 3, &["KEEPTTL"]).is_some()
+}
+
 /// The other database that `MOVE` or `COPY` writes to, and the key there.
 pub(super) fn destination(words: &Words) -> Option<(i64, &[u8])> {
     let (database, key) = match &words[0][..] {
@@ -111,11 +127,36 @@ fn end_of_pairs(words: &Words) -> Option<usize> {
     (count < words.len() / 2).then(|| 2 + 2 * count)
 }
 
+/// Where the items of `label count item …` are, each of `width` words. Options may come before and after them.
+fn counted(words: &Words, label: &str, width: usize) -> Option<Range<usize>> {
+    let start = position(words, 2, &[label])? + 2;
+    let count = usize::try_from(decimal::read(words.get(start - 1)?)?).ok()?;
+    (count <= (words.len() - start) / width).then(|| start..start + count * width)
+}
+
+/// Of `HSETEX`.
+fn pairs_without_lifetime(words: &Words) -> Option<Range<usize>> {
+    let pairs = counted(words, "FIELDS", 2)?;
+    let mut options = words[2..pairs.start - 2].iter().chain(&words[pairs.end..]);
+    options.all(|it| is(it, &["KEEPTTL", "FNX", "FXX", "NX", "XX"])).then_some(pairs)
+}
+
+/// The command `name`, with the key of `words` and these items.
+fn plain(name: &[u8], mut words: Words, items: Range<usize>) -> Words {
+    words.truncate(items.end);
+    words.drain(2..items.start);
+    words[0] = name.into();
+    words
+}
+
 /// Redis logs an approximate trim as an exact one, but leaves its `LIMIT`. The other options are newer than Redis 7.2,
 /// and concern consumer groups and producers.
-fn drop_stream_options(words: &mut Words) {
-    let (mut at, mut is_approximate) = (2, false);
+///
+/// Returns whether it is a producer's repeat, which has no effect. Redis logs that as it came, with `*` for an ID.
+fn drop_stream_options(words: &mut Words) -> bool {
+    let (mut at, mut is_approximate, mut has_producer) = (2, false, false);
     while let Some(word) = words.get(at) {
+        has_producer |= is(word, &["IDMP", "IDMPAUTO"]);
         let (length, is_kept) = match &word.to_ascii_uppercase()[..] {
             b"MAXLEN" | b"MINID" => {
                 let sign = words.get(at + 1).filter(|it| is(it, &["=", "~"]));
@@ -127,7 +168,7 @@ fn drop_stream_options(words: &mut Words) {
             b"KEEPREF" | b"DELREF" | b"ACKED" => (1, false),
             b"IDMPAUTO" => (2, false),
             b"IDMP" => (3, false),
-            _ => return,
+            id => return has_producer && id == b"*",
         };
         if is_kept {
             at += length;
@@ -135,6 +176,7 @@ fn drop_stream_options(words: &mut Words) {
             words.drain(at..words.len().min(at + length));
         }
     }
+    false
 }
 
 /// Redis 7 logs dates only. A lifetime in an older log counts from the moment of loading.

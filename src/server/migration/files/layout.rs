@@ -27,8 +27,13 @@ impl Layout {
     /// the mark in the file.
     pub(super) fn of_file(path: &Path) -> Result<Self, Failure> {
         let (part, name) = (Part::open(path)?, path.to_string_lossy());
-        if [".base.rdb", ".base.aof", ".incr.aof"].iter().any(|end| name.ends_with(end)) {
+        if [".base.rdb", ".base.aof", ".incr.aof"].iter().any(|end| name.ends_with(end))
+            || manifest::is_named_as_part(path)
+        {
             return Err(part.failed(INCOMPLETE));
+        }
+        if let Some(log) = manifest::newer_log_beside(path) {
+            eprintln!("warning: {} is newer than {part}, and is not imported", log.display());
         }
         Ok(Self { parts: vec![part], has_manifest: false })
     }
@@ -45,6 +50,13 @@ impl Layout {
         };
         let files = manifest::files(path).map_err(|cause| unreadable(path, cause))?;
         let parts = files.iter().map(|file| open(file)).collect::<Result<_, _>>()?;
+        if let Some(name) = manifest::unlisted_increment(path, &files) {
+            return Err(Failure::failed(format!(
+                "{} does not list {name}, which has later writes: copy the directory again or, if that file is not \
+                 part of the log, move it away",
+                path.display()
+            )));
+        }
         Ok(Self { parts, has_manifest: true })
     }
 
@@ -87,7 +99,9 @@ impl Layout {
 
     fn snapshot(&self) -> Option<&Part> {
         let first = &self.parts[0];
-        let is_commands = first.begins_with_commands() || self.has_manifest && first.size == 0;
+        // Commands may be none, but even a snapshot without keys has a header.
+        let is_commands = first.begins_with_commands()
+            || self.has_manifest && first.size == 0 && !first.is_named_rdb();
         (!is_commands).then_some(first)
     }
 

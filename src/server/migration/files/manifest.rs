@@ -1,6 +1,8 @@
 //! The manifest of an append-only log: lines such as `file appendonly.aof.2.base.rdb seq 2 type b`.
 
+use std::ffi::OsString;
 use std::fs;
+use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
 use super::part::unreadable;
@@ -18,7 +20,9 @@ pub(super) fn manifest_of(path: &Path) -> Result<Option<PathBuf>, Failure> {
     let inner = real.join("appendonlydir");
     let mut all: Vec<_> = manifests(&real).chain(manifests(&inner)).collect();
     let cause = match all.len() {
-        0 => "it is a directory without the manifest of an append-only log: name the files in it",
+        0 => {
+            "it is a directory without the manifest of an append-only log: name the directory that has the manifest, or the files"
+        }
         // Only Redis' configuration tells which of them is current.
         1 if inner.is_dir() && real.join("dump.rdb").exists() => {
             "it holds both dump.rdb and an append-only log: name the one that Redis loads"
@@ -44,15 +48,74 @@ pub(super) fn files(manifest: &Path) -> Result<Vec<PathBuf>, String> {
     if bases.len() > 1 || bases.len() + increments.len() == 0 {
         return Err("this manifest lists no file, or several bases: copy it again".to_owned());
     }
-    Ok(bases.into_iter().chain(increments).map(|name| manifest.with_file_name(name)).collect())
+    let path = |name| unescaped(name).map(|name| manifest.with_file_name(name));
+    let paths: Option<_> = bases.into_iter().chain(increments).map(path).collect();
+    paths.ok_or_else(|| "a name in this manifest is malformed: copy it again".to_owned())
 }
 
-/// Without the one that Redis is about to rename.
+/// An increment with commands that comes after all `listed` ones. Redis lists an increment before it writes to it.
+pub(super) fn unlisted_increment(manifest: &Path, listed: &[PathBuf]) -> Option<String> {
+    let log = manifest.file_stem()?.to_str()?;
+    let number = |path: &PathBuf| {
+        let rest = path.file_name()?.to_str()?.strip_prefix(log)?.strip_prefix('.')?;
+        rest.strip_suffix(".incr.aof")?.parse::<u64>().ok()
+    };
+    let last = listed.iter().filter_map(number).max();
+    let is_later =
+        |path: &PathBuf| number(path) > last && path.metadata().is_ok_and(|it| it.len() > 0);
+    Some(entries(manifest.parent()?).find(is_later)?.file_name()?.to_str()?.to_owned())
+}
+
+/// Whether a name has `.2.base` or `.2.incr` in it, as that of a part still has after most kinds of copying.
+pub(super) fn is_named_as_part(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let words: Vec<_> = name.split(['.', ' ']).skip(1).collect();
+    words
+        .windows(2)
+        .any(|pair| pair[0].parse::<u64>().is_ok() && matches!(pair[1], "base" | "incr"))
+}
+
+/// The directory of a log beside `file` that was written to later.
+pub(super) fn newer_log_beside(file: &Path) -> Option<PathBuf> {
+    let modified = |path: &Path| path.metadata().and_then(|it| it.modified()).ok();
+    let (directory, saved) = (file.with_file_name("appendonlydir"), modified(file)?);
+    let mut parts = manifests(&directory).filter_map(|it| files(&it).ok()).flatten();
+    parts.any(|part| modified(&part) > Some(saved)).then_some(directory)
+}
+
+/// Without the one that Redis is about to rename, and the attributes that macOS puts beside a file.
 fn manifests(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    let lasting = entries.filter(|it| !it.file_name().as_encoded_bytes().starts_with(b"temp-"));
-    let paths = lasting.map(|entry| entry.path());
-    paths.filter(|path| path.extension().is_some_and(|it| it == "manifest") && path.is_file())
+    entries(directory).filter(|path| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let is_temporary =
+            name.strip_prefix("temp-").is_some_and(|it| path.with_file_name(it).exists());
+        let is_manifest = path.extension().is_some_and(|it| it == "manifest") && path.is_file();
+        is_manifest && !is_temporary && !name.starts_with("._")
+    })
+}
+
+fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+/// Undoes the escapes of Redis, such as `\xc3` and `\"`.
+fn unescaped(name: &str) -> Option<OsString> {
+    let (mut rest, mut bytes) = (name.as_bytes(), Vec::new());
+    while let Some(&byte) = rest.split_off_first() {
+        bytes.push(match (byte == b'\\').then(|| rest.split_off_first()).flatten() {
+            None => byte,
+            Some(b'x') => {
+                u8::from_str_radix(str::from_utf8(rest.split_off(..2)?).ok()?, 16).ok()?
+            }
+            Some(b'a') => 7,
+            Some(b'b') => 8,
+            Some(b't') => b'\t',
+            Some(b'n') => b'\n',
+            Some(b'r') => b'\r',
+            Some(&other) => other,
+        });
+    }
+    (!bytes.contains(&b'/')).then(|| OsString::from_vec(bytes))
 }
 
 /// The name and type of each file in a manifest; `None` for a line that is malformed.
@@ -62,8 +125,13 @@ pub fn manifest_parts(manifest: &str) -> Vec<Option<(&str, &str)>> {
 
 /// A name with spaces is in quotes. No name may lead out of the directory.
 fn part(line: &str) -> Option<(&str, &str)> {
-    let mut words = Vec::new();
-    for (number, stretch) in line.split('"').enumerate() {
+    let (mut words, mut is_escaped) = (Vec::new(), false);
+    let is_quote = |sign| {
+        let is_plain = !is_escaped;
+        is_escaped = is_plain && sign == '\\';
+        is_plain && sign == '"'
+    };
+    for (number, stretch) in line.split(is_quote).enumerate() {
         match number % 2 {
             0 => words.extend(stretch.split_ascii_whitespace()),
             _ => words.push(stretch),

@@ -10,6 +10,7 @@ use sunstar_rdb::{Item, Reader};
 
 use crate::server::failure::Failure;
 use crate::server::migration::report::Progress;
+use crate::server::migration::skipped::unreadable_item;
 
 /// Stays open between the passes, since Redis may rename a newer file over it.
 pub(super) struct Part {
@@ -42,6 +43,10 @@ impl Part {
         open().map_err(|error| unreadable(path, error))
     }
 
+    pub(super) fn is_named_rdb(&self) -> bool {
+        self.path.extension().is_some_and(|it| it == "rdb")
+    }
+
     pub(super) fn begins_with_commands(&self) -> bool {
         matches!(self.start[..], [b'*' | b'#', ..])
     }
@@ -72,9 +77,9 @@ impl Part {
                 Ok(Some(item)) => take(item)?,
                 Ok(None) => break,
                 Err(error) => {
-                    return Err(
-                        self.failed(format!("after byte {at}, {error}; copy or save it again"))
-                    );
+                    let (cause, remedy) = unreadable_item(&reader, &error);
+                    let remedy = remedy.as_deref().unwrap_or("copy or save it again");
+                    return Err(self.failed(format!("after byte {at}, {cause}; {remedy}")));
                 }
             }
         }

@@ -212,7 +212,8 @@ impl Replay {
         if may_meet_placeholder && dialect::has_patterns(words) {
             return Err(Reason::Command(name()));
         }
-        if may_meet_placeholder && !ignores_value(command.id) {
+        // A placeholder may lack the expiry of its key.
+        if may_meet_placeholder && (!ignores_value(command.id) || dialect::keeps_expiry(words)) {
             for key in keys.iter().filter(|key| key.is_input) {
                 self.reason_of_key(database, key.name).map_or(Ok(()), Err)?;
             }

@@ -119,6 +119,19 @@ fn a_key_that_cannot_be_followed_is_named_wherever_it_ends_up() {
 }
 
 #[test]
+fn a_repeated_xadd_adds_and_trims_nothing() {
+    let log = "XADD s IDMP p 1 1-1 a 1; XADD s IDMP p 1 * a 1; XADD s IDMPAUTO p 2-1 a 1; \
+               XADD s IDMPAUTO p MAXLEN 0 * a 1";
+    assert_eq!(after(&[], log), "0/s=2 entries");
+}
+
+#[test]
+fn a_lost_expiry_is_not_kept_as_none() {
+    let log = "XADD s 1-1 a 1; PEXPIREAT s 2000000; XGROUP CREATE s g 0; SET s v KEEPTTL";
+    assert_eq!(after(&[], log), "s lost: command XGROUP");
+}
+
+#[test]
 fn a_command_of_unknown_reach_is_always_reported() {
     assert_eq!(
         after(&[], "JSON.SET j $ 1; DEL j; EVAL code 0"),
@@ -139,6 +152,10 @@ fn newer_spellings_become_commands_that_sunstar_has() {
         ("XADD s ACKED IDMP p i MAXLEN = 5 LIMIT 9 1-1 LIMIT 1", "XADD s MAXLEN = 5 1-1 LIMIT 1"),
         ("XTRIM s MINID = 3-0 LIMIT 9 DELREF", "XTRIM s MINID = 3-0"),
         ("XDELEX s KEEPREF IDS 2 1-1 2-1", "XDEL s 1-1 2-1"),
+        ("XDELEX s IDS 1 2-1 DELREF", "XDEL s 2-1"),
+        ("HSETEX h KEEPTTL FIELDS 1 f 0.5", "HSET h f 0.5"),
+        ("HSETEX h fields 2 EX 1 b 2 FNX", "HSET h EX 1 b 2"),
+        ("HSETEX h FIELDS 1 a 1 PXAT 7", "HSETEX h FIELDS 1 a 1 PXAT 7"),
     ] {
         let expected: Vec<_> = plain.split("; ").map(words).collect();
         assert_eq!(translate(words(logged), NOW_MS), expected, "{logged}");

@@ -17,7 +17,7 @@ use super::connection::{Connection, PATIENCE};
 use super::fetch::Fetcher;
 use super::key_positions::KeyPositions;
 use super::replication::{Link, Position, no_room, read_items};
-use super::switch::{Goal, Switch};
+use super::switch::{Goal, Switch, without_fence};
 use super::topology::{Role, Shard, Topology, field};
 use super::trouble::Trouble;
 use crate::base::{Slot, Time};
@@ -73,6 +73,7 @@ pub(super) struct Status {
     pub(super) keys_expected: u64,
     pub(super) changes: u64,
     pub(super) lag_bytes: u64,
+    pub(super) is_fence_hidden: bool,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -231,16 +232,7 @@ impl Follower<'_> {
         let source = &mut fetcher.source;
         self.verify(source)?;
         let mut switch = Switch::open(source, &self.shard.primary, self.job.topology.role)?;
-        let obstacle = switch.obstacle(source)?;
-        if std::mem::replace(&mut self.obstacle, obstacle) != obstacle
-            && let Some(obstacle) = obstacle
-        {
-            let (primary, process) = (&self.shard.primary, std::process::id());
-            eprintln!(
-                "warning: Redis at {primary} {obstacle}, so a fence cannot be seen. To switch, \
-                 stop all writers and run `kill -USR1 {process}`"
-            );
-        }
+        self.note_obstacle(&mut switch, source)?;
         let info = source.info("keyspace")?;
         let keys_in = |database| {
             let sizes = field(&info, &format!("db{database}"))?.strip_prefix("keys=")?;
@@ -254,6 +246,34 @@ impl Follower<'_> {
             )?;
         }
         Ok(switch)
+    }
+
+    fn note_obstacle(
+        &mut self,
+        switch: &mut Switch,
+        source: &mut Connection,
+    ) -> Result<(), Trouble> {
+        let obstacle = switch.obstacle(source)?;
+        self.status.is_fence_hidden = obstacle.is_some();
+        if std::mem::replace(&mut self.obstacle, obstacle) != obstacle
+            && let Some(obstacle) = obstacle
+        {
+            let primary = &self.shard.primary;
+            eprintln!(
+                "warning: Redis at {primary} {obstacle}, so a fence cannot be seen. To switch, {}",
+                without_fence()
+            );
+        }
+        Ok(())
+    }
+
+    fn goal(&mut self, switch: &mut Switch, source: &mut Connection) -> Result<Goal, Trouble> {
+        let had_lost_primary = switch.has_lost_primary;
+        let goal = switch.goal(source, self.job.finish.load(Ordering::Relaxed))?;
+        if switch.has_lost_primary != had_lost_primary {
+            self.note_obstacle(switch, source)?;
+        }
+        Ok(goal)
     }
 
     /// Counts a copy of all keys. `complaint`: why there are too many.
@@ -357,7 +377,7 @@ impl Follower<'_> {
     ) -> Result<(), Trouble> {
         let (mut fetcher, mut positions) = (self.open_fetcher()?, KeyPositions::default());
         while !self.job.stop.load(Ordering::Relaxed) {
-            let goal = switch.goal(&mut fetcher.source, self.job.finish.load(Ordering::Relaxed))?;
+            let goal = self.goal(switch, &mut fetcher.source)?;
             let (end, started) = (self.stream_end(&mut fetcher.source)?, self.clock.now());
             loop {
                 link.keep_alive()?;

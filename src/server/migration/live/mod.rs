@@ -46,7 +46,7 @@ use super::target::Target;
 use crate::server::failure::Failure;
 use endpoint::Endpoint;
 use follower::{Event, Follower, Job, Phase, Status};
-use switch::FENCE;
+use switch::{FENCE, without_fence};
 use topology::Topology;
 
 /// Events that may wait for the supervisor, at most.
@@ -114,10 +114,12 @@ fn supervise(
             job.stop.store(true, Ordering::Relaxed);
         } else if phase == Phase::Following && !std::mem::replace(&mut has_invited, true) {
             report.skipped.flush()?;
-            eprintln!(
-                "{}caught up. To switch, run this on every Redis node: CONFIG SET min-replicas-to-write {FENCE}",
-                report.skipped
-            );
+            let step = if statuses.iter().any(|status| status.is_fence_hidden) {
+                without_fence()
+            } else {
+                format!("run this on every Redis node: CONFIG SET min-replicas-to-write {FENCE}")
+            };
+            eprintln!("{}caught up. To switch, {step}", report.skipped);
         }
     }
     if slowest(&statuses) < Phase::Finished {

@@ -2,14 +2,15 @@
 //!
 //! Source: "Redis keyspace notifications" in Redis' documentation.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::connection::Connection;
 use super::endpoint::Endpoint;
-use super::topology::field;
 use super::trouble::{Trouble, is_refusal};
 use crate::base::decimal;
 use crate::client::Reply;
+use crate::commands::Command;
 
 /// Both kinds of channel, since the source may publish on either.
 const SUBSCRIBE: [&str; 2] = ["PSUBSCRIBE", "__key*__:*"];
@@ -78,26 +79,63 @@ fn change(channel: &[u8], message: &[u8]) -> Option<Notice> {
     (event != b"keymiss").then(|| Notice::Changed { database, key: key.to_vec(), is_removal })
 }
 
+/// Commands that change keys and cause no events.
+const SILENT: [&str; 4] = ["flushall", "flushdb", "swapdb", "sflush"];
+
+/// Commands that Sunstar lacks, but which are known to change no key without an event.
+const HARMLESS: &str = "bgrewriteaof bgsave hexpire hexpireat hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat \
+                        hpexpiretime hpttl hsetex httl module psync replconf save sync waitaof xack xautoclaim xclaim \
+                        xgroup xinfo xpending xreadgroup";
+
 /// What must stay the same for events to tell of every write.
-#[derive(PartialEq, Eq)]
 pub(super) struct Coverage {
     /// `notify-keyspace-events`, if the source shows it.
     classes: Option<Vec<u8>>,
-    /// How often each command that causes no events has run, if the source shows it.
-    silent_calls: Option<Vec<String>>,
+    /// How often each command has run; nothing if the source does not show it.
+    calls: BTreeMap<String, u64>,
 }
 
 impl Coverage {
     pub(super) fn of(source: &mut Connection) -> Result<Self, Trouble> {
         const SETTING: &str = "notify-keyspace-events";
         let classes = source.settings(SETTING)?.remove(SETTING.as_bytes());
-        let counts = source.info("commandstats")?;
-        let calls = |name| {
-            let numbers = field(&counts, &format!("cmdstat_{name}")).unwrap_or("calls=0");
-            numbers.split(',').next().unwrap_or_default().to_owned()
+        Ok(Self::new(classes, &source.info("commandstats")?))
+    }
+
+    fn new(classes: Option<Vec<u8>>, statistics: &str) -> Self {
+        let calls = |line: &str| {
+            let (name, numbers) = line.strip_prefix("cmdstat_")?.split_once(":calls=")?;
+            Some((name.to_owned(), numbers.split(',').next()?.parse().ok()?))
         };
-        let silent_calls = ["flushall", "flushdb", "swapdb", "sflush"].map(calls).to_vec();
-        Ok(Self { classes, silent_calls: counts.contains("cmdstat_").then_some(silent_calls) })
+        Self { classes, calls: statistics.lines().filter_map(calls).collect() }
+    }
+
+    /// Whether events are known to have missed something since `earlier`.
+    pub(super) fn is_broken_since(&self, earlier: &Self) -> bool {
+        self.classes != earlier.classes
+            || self.calls.is_empty() != earlier.calls.is_empty()
+            || SILENT.iter().any(|name| self.count(name) != earlier.count(name))
+    }
+
+    /// Why they may have. A module's commands need not cause events, and those of vector sets do not.
+    pub(super) fn doubt_since(&self, earlier: &Self) -> Option<String> {
+        if earlier.calls.iter().any(|(name, &count)| self.count(name) < count) {
+            return Some("has reset its statistics, which may hide a flush".to_owned());
+        }
+        let is_known = |name: &str| {
+            let command = name.split('|').next().unwrap_or_default();
+            Command::named(command.as_bytes()).is_some()
+                || HARMLESS.split(' ').any(|it| it == command)
+        };
+        let (name, _) = self
+            .calls
+            .iter()
+            .find(|&(name, &count)| count > earlier.count(name) && !is_known(name))?;
+        Some(format!("has run {}, which may cause no events", name.escape_debug()))
+    }
+
+    fn count(&self, command: &str) -> u64 {
+        self.calls.get(command).copied().unwrap_or(0)
     }
 
     /// Why events may miss a write. `is_trusted`: the user vouches for what the source does not show.
@@ -111,7 +149,7 @@ impl Coverage {
             }
             _ if is_trusted => None,
             None => Some("does not show notify-keyspace-events (if it is EA, add --trust-events)"),
-            _ if self.silent_calls.is_none() => {
+            _ if self.calls.is_empty() => {
                 Some("does not show whether it is flushed (if it is not, add --trust-events)")
             }
             _ => None,
@@ -135,10 +173,30 @@ mod tests {
     }
 
     #[test]
+    fn unknown_commands_and_reset_statistics_cast_doubt_on_events() {
+        let at =
+            |more| Coverage::new(None, &format!("cmdstat_VSIM:calls=1,usec=5\r\ncmdstat_{more}"));
+        let earlier = at("info:calls=9,usec=1");
+        let after = |more: &str| {
+            Coverage::new(
+                None,
+                &format!("cmdstat_VSIM:calls=1\ncmdstat_info:calls=12\ncmdstat_{more}"),
+            )
+        };
+        for harmless in ["set:calls=3", "xgroup|create:calls=1", "VADD:calls=0,rejected_calls=1"] {
+            assert_eq!(after(harmless).doubt_since(&earlier), None, "{harmless}");
+            assert!(!after(harmless).is_broken_since(&earlier));
+        }
+        assert!(after("VADD:calls=1").doubt_since(&earlier).unwrap().contains("VADD"));
+        assert!(at("info:calls=2").doubt_since(&earlier).unwrap().contains("reset"));
+        assert!(after("flushdb:calls=1").is_broken_since(&earlier));
+    }
+
+    #[test]
     fn trust_does_not_outweigh_what_the_source_shows() {
         let has_gap = |classes: Option<&str>, shows_calls: bool, is_trusted| {
-            let (classes, silent_calls) = (classes.map(Into::into), shows_calls.then(Vec::new));
-            Coverage { classes, silent_calls }.gap(is_trusted).is_some()
+            let statistics = if shows_calls { "cmdstat_get:calls=1" } else { "" };
+            Coverage::new(classes.map(Into::into), statistics).gap(is_trusted).is_some()
         };
         assert!(!has_gap(Some("AE"), true, false) && !has_gap(Some("g$lshzxetK"), true, false));
         assert!(has_gap(Some("A"), true, true) && has_gap(Some("g$E"), true, true));

@@ -3,13 +3,14 @@
 use std::io::{self, Read, Write};
 use std::time::Duration;
 
-use sunstar_rdb::{Item, Reader};
+use sunstar_rdb::{Error, Item, Reader};
 
 use super::connection::{Connection, strings};
 use super::endpoint::Endpoint;
 use super::trouble::{Trouble, is_refusal};
 use crate::client::Reply;
 use crate::server::failure::Failure;
+use crate::server::migration::skipped::unreadable_item;
 
 /// A place in a primary's stream of writes.
 #[derive(Clone)]
@@ -131,10 +132,20 @@ pub(super) fn read_items(
     mut take: impl FnMut(Item) -> Result<(), Trouble>,
 ) -> Result<(u64, u64), Trouble> {
     let mut reader = Reader::new(input)?;
-    while let Some(item) = reader.next_item()? {
-        take(item)?;
+    loop {
+        match reader.next_item() {
+            Ok(Some(item)) => take(item)?,
+            Ok(None) => return Ok((reader.position(), reader.stream_database())),
+            Err(error @ (Error::UnknownType(_) | Error::Invalid(_))) => {
+                let (cause, remedy) = unreadable_item(&reader, &error);
+                let remedy = remedy.map_or_else(String::new, |it| format!("; {it}"));
+                return Err(Trouble::Source(format!(
+                    "its snapshot cannot be read: {cause}{remedy}"
+                )));
+            }
+            Err(error) => return Err(error.into()),
+        }
     }
-    Ok((reader.position(), reader.stream_database()))
 }
 
 /// Copies what is read.

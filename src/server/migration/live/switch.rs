@@ -26,6 +26,10 @@ pub(super) struct Switch {
     role: Role,
     /// Of a replica, if it can be reached with the same credentials.
     primary: Option<Connection>,
+    /// Whether that connection has broken. The link to the replica is then kept: without its primary, it would accept
+    /// no new one.
+    pub(super) has_lost_primary: bool,
+    endpoint: Endpoint,
     /// The primary's goal, and its offset when that was first seen. Pings and expiring keys move the offset on.
     awaited: Option<(Goal, u64)>,
 }
@@ -37,7 +41,13 @@ impl Switch {
         role: Role,
     ) -> Result<Self, Trouble> {
         let info = if role == Role::Replica { source.info("replication")? } else { String::new() };
-        Ok(Self { role, primary: primary_of(&info, endpoint), awaited: None })
+        Ok(Self {
+            role,
+            primary: primary_of(&info, endpoint),
+            has_lost_primary: false,
+            endpoint: endpoint.clone(),
+            awaited: None,
+        })
     }
 
     /// Why a fence cannot be seen, if it cannot.
@@ -59,11 +69,22 @@ impl Switch {
         let goal_of = |primary: &mut Connection| {
             is_fenced(primary).map(|it| if it == Some(true) { Goal::Fenced } else { unfenced })
         };
+        if self.has_lost_primary {
+            self.primary = primary_of(&source.info("replication")?, &self.endpoint);
+            self.has_lost_primary = self.primary.is_none();
+        }
         let Some(primary) = &mut self.primary else {
             return if self.role == Role::Primary { goal_of(source) } else { Ok(unfenced) };
         };
-        let goal = goal_of(primary)?;
-        let (theirs, ours) = (primary.info("replication")?, source.info("replication")?);
+        let (goal, theirs) =
+            match goal_of(primary).and_then(|goal| Ok((goal, primary.info("replication")?))) {
+                Err(Trouble::Passing(_)) => {
+                    (self.primary, self.has_lost_primary, self.awaited) = (None, true, None);
+                    return Ok(Goal::Following);
+                }
+                answers => answers?,
+            };
+        let ours = source.info("replication")?;
         let Some((written, received)) = offsets(&theirs, &ours) else {
             return Err(Trouble::Passing("it no longer follows the same primary".to_owned()));
         };
@@ -71,6 +92,11 @@ impl Switch {
         let (_, end) = *self.awaited.get_or_insert((goal, written));
         Ok(if received >= end { goal } else { Goal::Following })
     }
+}
+
+/// How to switch if no fence can be seen.
+pub(super) fn without_fence() -> String {
+    format!("stop all writers and run `kill -USR1 {}`", std::process::id())
 }
 
 fn primary_of(replica: &str, endpoint: &Endpoint) -> Option<Connection> {

@@ -54,6 +54,7 @@ impl Topology {
         }
         let is_cluster = match role {
             // Unless it says that it is none, it may hold only some of the slots.
+            Role::Unknown if is_standalone(&mut connection)? => false,
             Role::Unknown => !matches!(connection.try_call(&["CLUSTER", "NODES"])?,
                 Reply::Error(error) if error.contains("cluster support disabled")),
             _ => field(&info, "cluster_enabled") == Some("1"),
@@ -87,6 +88,13 @@ impl Topology {
         }
         Ok(Self { shards, role: Role::Primary, owners: Some(owners(nodes)) })
     }
+}
+
+/// `HELLO` needs no right.
+fn is_standalone(connection: &mut Connection) -> Result<bool, Trouble> {
+    let Reply::Array(fields) = connection.try_call(&["HELLO", "2"])? else { return Ok(false) };
+    let mode = ["mode", "standalone"].map(|word| Reply::Bulk(word.into()));
+    Ok(fields.as_chunks().0.contains(&mode))
 }
 
 /// A field of the reply to `INFO`.

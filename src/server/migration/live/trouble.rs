@@ -40,9 +40,10 @@ impl Trouble {
             return Self::Source(format!("its reply to {command} is not what Redis sends"));
         };
         match error.split(' ').next().unwrap_or_default() {
-            "LOADING" | "BUSY" | "CLUSTERDOWN" | "MASTERDOWN" | "NOMASTERLINK" => {
-                Self::Passing(error.clone())
-            }
+            "LOADING" | "BUSY" | "CLUSTERDOWN" | "MASTERDOWN" => Self::Passing(error.clone()),
+            "NOMASTERLINK" => Self::Passing(format!(
+                "{error} (if its primary is gone for good, import what it holds with --scan --once --flush)"
+            )),
             "MOVED" | "ASK" | "TRYAGAIN" => Self::resharded(),
             "NOAUTH" => Self::source("it needs a password: put it in REDISCLI_AUTH or in the URL"),
             _ => Self::Source(format!(

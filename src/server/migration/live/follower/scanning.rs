@@ -35,6 +35,16 @@ struct Scan {
     changes: Changes,
 }
 
+/// What has been seen since the last copy began.
+struct Copied {
+    /// The lowest.
+    goal: Goal,
+    /// The latest.
+    coverage: Coverage,
+    /// Whether a write may have caused no event.
+    is_in_doubt: bool,
+}
+
 impl Follower<'_> {
     #[expect(clippy::disallowed_methods, reason = "a pause between rounds")]
     pub(super) fn scan(&mut self, switch: &mut Switch) -> Result<(), Trouble> {
@@ -50,29 +60,35 @@ impl Follower<'_> {
             self.await_acceptance(|_| {});
         }
         scan.subscription = Subscription::open(&self.shard.primary)?;
-        // The goal and the coverage when the last copy began.
-        let mut copied: Option<(Goal, Coverage)> = None;
+        let mut copied: Option<Copied> = None;
         for round in (0..).take_while(|_| !self.job.stop.load(Ordering::Relaxed)) {
-            let source = &mut scan.fetcher.source;
-            let goal = switch.goal(source, self.job.finish.load(Ordering::Relaxed))?;
-            self.verify(source)?;
-            let coverage = Coverage::of(source)?;
+            let goal = self.goal(switch, &mut scan.fetcher.source)?;
+            self.verify(&mut scan.fetcher.source)?;
+            let coverage = Coverage::of(&mut scan.fetcher.source)?;
             let gap = self.gap(&scan, &coverage);
-            let reached = match &mut copied {
-                Some((_, earlier)) if *earlier != coverage => None,
-                Some(_) if gap.is_none() => Some(goal),
-                Some((Goal::Following, _)) if goal > Goal::Following => None,
-                Some((earlier, _)) => {
-                    *earlier = goal.min(*earlier);
-                    Some(*earlier)
+            copied.take_if(|copied| coverage.is_broken_since(&copied.coverage));
+            let reached = copied.as_mut().and_then(|copied| {
+                if !copied.is_in_doubt
+                    && gap.is_none()
+                    && !self.job.options.trust_events
+                    && let Some(doubt) = coverage.doubt_since(&copied.coverage)
+                {
+                    copied.is_in_doubt = true;
+                    self.warn_of(Some(doubt.as_str()).filter(|_| goal == Goal::Following));
                 }
-                None => None,
-            };
-            let Some(reached) = reached else {
+                copied.goal = goal.min(copied.goal);
+                match copied.goal {
+                    _ if gap.is_none() && !copied.is_in_doubt => Some(goal),
+                    Goal::Following if goal > Goal::Following => None,
+                    lowest => Some(lowest),
+                }
+            });
+            let Some((reached, latest)) = reached.zip(copied.as_mut()) else {
                 self.copy_by_scan(&mut scan, gap.filter(|_| goal == Goal::Following))?;
-                copied = Some((goal, coverage));
+                copied = Some(Copied { goal, coverage, is_in_doubt: false });
                 continue;
             };
+            latest.coverage = coverage;
             if reached > Goal::Following || round % LIBRARY_ROUNDS == 0 {
                 self.read_libraries(&mut scan.fetcher.source, Origin::Stream)?;
             }
@@ -94,18 +110,22 @@ impl Follower<'_> {
         }
     }
 
+    fn warn_of(&self, gap: Option<&str>) {
+        if let Some(gap) = gap {
+            eprintln!(
+                "warning: Redis at {} {gap}, so changes may be missed until the switch, which copies all keys again",
+                self.shard.primary
+            );
+        }
+    }
+
     fn copy_by_scan(&mut self, scan: &mut Scan, gap: Option<&str>) -> Result<(), Trouble> {
         self.begin_copy(
             "it is flushed, or drops the import's subscription, before each copy is complete: raise its \
              client-output-buffer-limit for pubsub, and import again with --flush",
         )?;
-        let source = &self.shard.primary;
-        if let Some(gap) = gap {
-            eprintln!(
-                "warning: Redis at {source} {gap}, so changes may be missed until the switch, which copies all keys again"
-            );
-        }
-        eprintln!("Redis at {source}: copying all keys with SCAN");
+        self.warn_of(gap);
+        eprintln!("Redis at {}: copying all keys with SCAN", self.shard.primary);
         self.target.clear(&self.shard.slots, self.job.selection.databases.all())?;
         self.read_all(scan, Pass::Only)
     }
