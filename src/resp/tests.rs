@@ -389,6 +389,9 @@ fn a_part_of_the_slots_is_not_told() {
     let client = door.connect(1);
     let mut view = view(|group| Some(u64::from(group)));
     view.nodes.get_mut(&NodeId(2)).expect("one of three").resp_address = None;
+    door.gateway.see(view.clone());
+    assert!(door.say(client, "CLUSTER SLOTS\r\n").starts_with("*3\r\n"), "another stands in");
+    view.nodes.get_mut(&NodeId(2)).expect("one of three").is_up = false;
     door.gateway.see(view);
     for said in ["CLUSTER SLOTS\r\n", "CLUSTER SHARDS\r\n"] {
         assert!(door.say(client, said).starts_with("-CLUSTERDOWN "), "{said}");

@@ -24,7 +24,8 @@
 //! that let it in, which proves the same. What a node answers in a group whose members do not
 //! name its incarnation is not given to the replica, in whatever order things arrive (`reactor`). Nor
 //! does a node with an empty disk vote before its groups name it, even for one that has lost `<data>/peers`
-//! and takes it for the node it always was (`raft::Doubt::Blank`).
+//! and takes it for the node it always was (`raft::Doubt::Blank`). With `--join` it waits only until a leader has
+//! repaired it (`reactor::recovery`).
 
 use hyper::{Method, StatusCode};
 use serde::{Deserialize, Serialize};

@@ -146,7 +146,9 @@ async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Visit) {
         _ => return,
     };
     let lacks_tls = transport.is_plain() && !security.accepts_plain(Port::Admin);
+    let has_asked = &Cell::new(false);
     let service = service_fn(|request: Request<Incoming>| async move {
+        has_asked.set(true);
         let is_probe = Target::new(request.method(), request.uri().path()).right(&[]).is_none();
         Ok::<_, Infallible>(match (lacks_tls, is_probe) {
             (false, _) => admit(request, *address, inbox, names).await,
@@ -163,7 +165,7 @@ async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Visit) {
     });
     let served = http1::Builder::new().serve_connection(transport, service);
     match within(CONNECTION_TIME, served).await {
-        Some(Err(error)) if is_hang_up(&error) => {
+        Some(Err(error)) if is_hang_up(&error, has_asked.get()) => {
             tracing::debug!(%address, reason = %error, "administration connection closed");
         }
         Some(Err(error)) => {
@@ -174,10 +176,10 @@ async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Visit) {
 }
 
 /// Whether the client has left, as health checks do with a reset, or before their answer.
-fn is_hang_up(error: &hyper::Error) -> bool {
+fn is_hang_up(error: &hyper::Error, has_asked: bool) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, NotConnected};
     let cause = error.source().and_then(|source| source.downcast_ref::<io::Error>());
-    error.is_incomplete_message()
+    has_asked && error.is_incomplete_message()
         || cause.is_some_and(|it| matches!(it.kind(), BrokenPipe | ConnectionReset | NotConnected))
 }
 

@@ -166,6 +166,8 @@ fn a_lowered_limit_holds_for_every_way_to_extend_a_string() {
     const TOO_LONG: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
     const BAD_OFFSET: &str = "ERR bit offset is not an integer or out of range";
     let (mut door, client) = start();
+    let session = door.say(client, "SESSION OPEN");
+    let session = session.rsplit([' ', ':', '+']).next().expect("a token");
     for (said, heard) in [
         ("CONFIG SET proto-max-bulk-len 2mb", "+OK"),
         ("SETRANGE k 2097151 ab", TOO_LONG),
@@ -178,7 +180,7 @@ fn a_lowered_limit_holds_for_every_way_to_extend_a_string() {
         ("SETBIT k 16777216 1", BAD_OFFSET),
         ("SETBIT k 16777215 1", ":0"),
         ("BITFIELD k GET u8 0 incrby u8 #2097152 1", BAD_OFFSET),
-        ("ONCE k 1 1 SETBIT k 16777216 1", BAD_OFFSET),
+        (&format!("ONCE k {session} 1 SETBIT k 16777216 1"), BAD_OFFSET),
         ("STRLEN k", ":2097152"),
         ("CONFIG SET proto-max-bulk-len 512mb", "+OK"),
         ("APPEND k c", ":2097153"),
@@ -203,11 +205,11 @@ fn long_replies_wait_for_room_and_are_refused_only_if_none_comes() {
     door.check(client, &[&"GET k\r\n".repeat(6)], &[&bulk(&value).repeat(6)]);
     door.gateway.share_budget(BUDGET - 4 * MIB);
     door.ask(client, "GET k");
-    door.pass(4_500);
+    door.pass(5_500);
     let heard = door.heard(client);
     assert!(heard.starts_with("-OOM long commands and replies"), "{heard:.100}");
     door.ask(client, "GETDEL k");
-    door.pass(4_500);
+    door.pass(5_500);
     assert!(door.exchange(client, b"") == bulk(&value).as_bytes(), "a write's reply is owed");
 }
 
