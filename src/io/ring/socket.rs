@@ -20,6 +20,10 @@ use crate::system::{Interest, Ring, calls};
 const SMALL_BYTES: usize = 32 << 10;
 /// A socket with more unsent bytes than this is not read until it has less.
 pub(super) const PAUSE_BYTES: usize = 1 << 20;
+/// A Redis client that has brought so many bytes at once *floods*: the ring would give it all receive buffers in every turn.
+pub(super) const FLOOD_BYTES: usize = 1 << 20;
+/// What a turn reads of such a client, until it has less to give.
+pub(super) const FLOOD_READ_BYTES: usize = 256 << 10;
 /// Unanswered probes after which a silent connection is given up.
 const KEEPALIVE_QUESTIONS: u32 = 3;
 /// Reads that discard a client's last bytes when the node stops, at most.
@@ -63,6 +67,7 @@ pub(super) struct Socket {
     /// Frames of a native client that have no reply yet.
     pub(super) unanswered: usize,
     reading: Reading,
+    floods: bool,
     /// Its consumer takes no input for now.
     pub(super) is_paused: bool,
 
@@ -126,6 +131,7 @@ impl Socket {
             exhausted: None,
             unanswered: 0,
             reading: Reading::Unwatched,
+            floods: false,
             is_paused: false,
             output: VecDeque::new(),
             sent: 0,
@@ -157,12 +163,12 @@ impl Socket {
         match (self.reading, self.takes_input() && !self.has_ended()) {
             (Reading::Unwatched, true) => {
                 // Bytes that this ring has received could not follow the socket to another core.
-                let streams = ring.features().multishot && !self.role.may_move();
+                let streams = ring.features().multishot && !self.role.may_move() && !self.floods;
                 let interest = if streams { Interest::Bytes } else { Interest::Readable };
                 ring.watch(tag, &self.stream, interest);
                 self.reading = Reading::Watched(interest);
             }
-            (Reading::Watched(Interest::Bytes), false) => {
+            (Reading::Watched(Interest::Bytes), wants) if !wants || self.floods => {
                 ring.cancel(tag, Interest::Bytes);
                 self.reading = Reading::Cancelled;
             }
@@ -230,9 +236,14 @@ impl Socket {
         self.reading = Reading::Unwatched;
         if self.takes_input() && !self.has_ended() {
             calls::count();
-            match self.stream.read(buffer) {
+            let flooded = std::mem::take(&mut self.floods);
+            let wanted = if flooded { FLOOD_READ_BYTES.min(buffer.len()) } else { buffer.len() };
+            match self.stream.read(&mut buffer[..wanted]) {
                 Ok(0) => self.end(CloseReason::Ended),
-                Ok(count) => return &buffer[..count],
+                Ok(count) => {
+                    self.floods = count == wanted && self.role == Role::Resp;
+                    return &buffer[..count];
+                }
                 Err(error) if passes(&error) => {}
                 Err(error) => self.end(error.into()),
             }
@@ -269,6 +280,7 @@ impl Socket {
 
     pub(super) fn append_input(&mut self, bytes: &[u8]) {
         self.input.extend_from_slice(bytes);
+        self.floods |= self.input.len() >= FLOOD_BYTES && self.role == Role::Resp;
         self.count();
     }
 

@@ -4,7 +4,7 @@ use std::net::{TcpListener, TcpStream};
 use sunstar_base::Micros;
 
 use super::super::role::CloseReason;
-use super::super::socket::PAUSE_BYTES;
+use super::super::socket::{FLOOD_BYTES, FLOOD_READ_BYTES, PAUSE_BYTES};
 use super::*;
 use crate::system::{Completion, Features, calls};
 
@@ -124,6 +124,32 @@ fn a_stream_that_is_paused_and_resumed_arrives_whole_before_its_end() {
             }
         });
         assert!(received == sent);
+    });
+}
+
+#[test]
+fn a_redis_client_that_floods_is_read_a_part_in_each_turn() {
+    on_every_kernel(|mut table| {
+        let (token, mut other) = table.accept(Role::Resp);
+        table.turn();
+        table.socket(token).append_input(&vec![0; FLOOD_BYTES]);
+        assert_eq!(table.input(token).unwrap().len(), FLOOD_BYTES);
+        other.set_nonblocking(true).unwrap();
+        let mut left = other.write(&vec![1; 4 * FLOOD_READ_BYTES]).unwrap();
+        // The ring's last receive may take whatever has come until it is cancelled.
+        table.turn();
+        left -= table.socket(token).take_input().unwrap().len();
+        for _ in 0..100 {
+            left += other.write(&vec![1; 4 * FLOOD_READ_BYTES]).unwrap_or(0);
+            let read = table.input(token).unwrap().len();
+            assert!(read <= FLOOD_READ_BYTES, "{read} bytes in one turn");
+            left -= read;
+        }
+        while left > 0 {
+            left -= table.input(token).unwrap().len();
+        }
+        other.write_all(b"PING").unwrap();
+        assert_eq!(table.input(token).unwrap(), b"PING");
     });
 }
 
