@@ -135,6 +135,17 @@ mod tests {
     }
 
     #[test]
+    fn a_long_member_costs_an_image_nothing_until_it_goes() {
+        let (mut writer, long) = (Writer::new(), vec![7; 900_000]);
+        writer.call(&[b"SADD", b"set", &long, b"short"]);
+        let mut image = writer.0.image();
+        writer.call(&[b"SADD", b"set", b"another"]);
+        assert!(writer.percent(&mut image) <= 50);
+        writer.call(&[b"SREM", b"set", &long]);
+        assert!(writer.percent(&mut image) > 100);
+    }
+
+    #[test]
     fn an_image_costs_what_was_written_over() {
         type Write = fn(&mut Writer, u32);
         let shapes: [Write; 3] = [

@@ -33,7 +33,8 @@ ZADD zset:small 1 a; ZADD zset:large 1.5 a inf {LONG}; HSET hash:small a 1; HSET
 XADD stream:plain 1-1 a 1; XADD stream:plain 2-1 b 2; XADD stream:plain 3-1 a 3; XDEL stream:plain 2-1;
 XADD stream:empty MAXLEN 0 5-5 a 1; XADD stream:trimmed 1-1 a 1; XADD stream:trimmed MAXLEN ~ 0 LIMIT 9 2-1 a 1;
 XADD lacking:groups 1-1 a 1; XGROUP CREATE lacking:groups g 0; XREADGROUP GROUP g reader STREAMS lacking:groups >;
-SORT list:large ALPHA LIMIT 0 2 STORE list:sorted; SET string:moved 1; MOVE string:moved 3; HINCRBYFLOAT hash:small b 0.5
+SORT list:large ALPHA LIMIT 0 2 STORE list:sorted; SET string:moved 1; MOVE string:moved 3;
+HINCRBYFLOAT hash:small b 0.5
 """
 
 # A server runs those that it knows. Only keys named `lacking:…` may be skipped.
@@ -204,7 +205,8 @@ def replica(lab, _):
 
     job = Attempt(lab, redis.url).caught_up()
     primary("INCR", "string:late")
-    wait_for("the replica has it", lambda: redis("SELECT", 0) and redis("GET", "string:late") == primary("GET", "string:late"))
+    written = primary("GET", "string:late")
+    wait_for("the replica has it", lambda: redis("SELECT", 0) and redis("GET", "string:late") == written)
     primary.process.kill()
     job.await_that("it notices", lambda: "out of reach" in job.process.log.read_text())
     job.process.send_signal(signal.SIGUSR1)

@@ -167,6 +167,7 @@ fn only_a_node_with_the_right_certificate_gets_in() {
         let mut node = join(settings);
         assert!(!node.await_exit().success() && node.log_since_start().contains(cause), "{cause}");
     }
+    site.configure(&format!("{}[cluster]\njoin = [\"127.0.0.1:1\"]\n", TLS.replace("node", "app")));
     assert!(
         matches!(site.run("config check $/node.toml"), (false, said) if said.contains("subjectAltName"))
     );
