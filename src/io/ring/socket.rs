@@ -22,8 +22,9 @@ const SMALL_BYTES: usize = 32 << 10;
 pub(super) const PAUSE_BYTES: usize = 1 << 20;
 /// A Redis client that has brought so many bytes at once *floods*: the ring would give it all receive buffers in every turn.
 pub(super) const FLOOD_BYTES: usize = 1 << 20;
-/// What a turn reads of such a client, until it has less to give.
+/// What a turn reads of such a client, until it has had less to give so many times in a row.
 pub(super) const FLOOD_READ_BYTES: usize = 256 << 10;
+const FLOOD_READS: u8 = 8;
 /// Unanswered probes after which a silent connection is given up.
 const KEEPALIVE_QUESTIONS: u32 = 3;
 /// Reads that discard a client's last bytes when the node stops, at most.
@@ -67,7 +68,8 @@ pub(super) struct Socket {
     /// Frames of a native client that have no reply yet.
     pub(super) unanswered: usize,
     reading: Reading,
-    floods: bool,
+    /// It floods until so many reads in a row have found less.
+    floods: u8,
     /// Its consumer takes no input for now.
     pub(super) is_paused: bool,
 
@@ -131,7 +133,7 @@ impl Socket {
             exhausted: None,
             unanswered: 0,
             reading: Reading::Unwatched,
-            floods: false,
+            floods: 0,
             is_paused: false,
             output: VecDeque::new(),
             sent: 0,
@@ -163,12 +165,13 @@ impl Socket {
         match (self.reading, self.takes_input() && !self.has_ended()) {
             (Reading::Unwatched, true) => {
                 // Bytes that this ring has received could not follow the socket to another core.
-                let streams = ring.features().multishot && !self.role.may_move() && !self.floods;
+                let streams =
+                    ring.features().multishot && !self.role.may_move() && self.floods == 0;
                 let interest = if streams { Interest::Bytes } else { Interest::Readable };
                 ring.watch(tag, &self.stream, interest);
                 self.reading = Reading::Watched(interest);
             }
-            (Reading::Watched(Interest::Bytes), wants) if !wants || self.floods => {
+            (Reading::Watched(Interest::Bytes), wants) if !wants || self.floods > 0 => {
                 ring.cancel(tag, Interest::Bytes);
                 self.reading = Reading::Cancelled;
             }
@@ -236,12 +239,13 @@ impl Socket {
         self.reading = Reading::Unwatched;
         if self.takes_input() && !self.has_ended() {
             calls::count();
-            let flooded = std::mem::take(&mut self.floods);
-            let wanted = if flooded { FLOOD_READ_BYTES.min(buffer.len()) } else { buffer.len() };
+            let wanted =
+                if self.floods > 0 { FLOOD_READ_BYTES } else { usize::MAX }.min(buffer.len());
+            self.floods = self.floods.saturating_sub(1);
             match self.stream.read(&mut buffer[..wanted]) {
                 Ok(0) => self.end(CloseReason::Ended),
                 Ok(count) => {
-                    self.floods = count == wanted && self.role == Role::Resp;
+                    self.note_flood(count == wanted);
                     return &buffer[..count];
                 }
                 Err(error) if passes(&error) => {}
@@ -280,8 +284,14 @@ impl Socket {
 
     pub(super) fn append_input(&mut self, bytes: &[u8]) {
         self.input.extend_from_slice(bytes);
-        self.floods |= self.input.len() >= FLOOD_BYTES && self.role == Role::Resp;
+        self.note_flood(self.input.len() >= FLOOD_BYTES);
         self.count();
+    }
+
+    fn note_flood(&mut self, floods: bool) {
+        if floods && self.role == Role::Resp {
+            self.floods = FLOOD_READS;
+        }
     }
 
     /// Keeps the beginning of a frame that needs `needed` bytes.
