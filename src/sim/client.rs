@@ -117,6 +117,11 @@ impl Client {
         self.core.shrink_pieces(8 << self.random.u32(..5), 4 << self.random.u32(..5));
     }
 
+    /// The reverse.
+    pub(super) fn restore_pieces(&mut self) {
+        self.core.shrink_pieces(usize::MAX, usize::MAX);
+    }
+
     /// Commands without an outcome, the oldest first.
     pub(super) fn outstanding(&self) -> impl ExactSizeIterator<Item = &Begun> {
         self.begun.values()

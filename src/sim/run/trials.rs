@@ -133,6 +133,8 @@ impl Run<'_, '_> {
             ..Options::default()
         };
         let (client, now) = (self.add_client(options, NEVER), self.world.now());
+        // Pieces need memory, so a staged `DEL` may be refused.
+        self.client(client).restore_pieces();
         for (number, (key, call)) in calls.iter().enumerate() {
             self.client(client).begin_trial(number, (key, call, reads), now);
         }
