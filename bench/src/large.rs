@@ -33,8 +33,11 @@ pub(crate) struct Options {
     sunstar: Option<PathBuf>,
 }
 
-/// The neighbour begins a command so often. One that is late counts from when it was due.
+/// A neighbour begins a command so often. One that is late counts from when it was due.
 const INTERVAL: Duration = Duration::from_millis(10);
+
+/// So many take turns. One alone would be busy nearly all the time, and so mostly wait for its own earlier commands.
+const NEIGHBOURS: u32 = 10;
 
 /// Commands of each kind that change a little.
 const CHANGES: u32 = 300;
@@ -73,10 +76,14 @@ fn measure(
     call(&mut client, &[b"SET", b"short", b"x"])?;
     let (idle, is_over) = (peaks_mib(&nodes), AtomicBool::new(false));
     let (times, latencies) = std::thread::scope(|scope| {
-        let neighbour = scope.spawn(|| neighbour(address, &is_over));
+        let (began, is_over) = (Instant::now(), &is_over);
+        let start =
+            |turn| scope.spawn(move || neighbour(address, began + turn * INTERVAL, is_over));
+        let neighbours: Vec<_> = (0..NEIGHBOURS).map(start).collect();
         let times: Result<Vec<_>, _> = (0..rounds).map(|_| round(&mut client, &value)).collect();
         is_over.store(true, Ordering::Relaxed);
-        (times, neighbour.join().expect("it does not panic"))
+        let latencies = neighbours.into_iter().map(|it| it.join().expect("it does not panic"));
+        (times, latencies.sum::<Result<Histogram<u64>, _>>())
     });
     let (times, latencies, peaks) = (times?, latencies?, peaks_mib(&nodes));
     let median = |which: usize| {
@@ -113,15 +120,19 @@ fn round(client: &mut Connection, value: &[u8]) -> Result<[Duration; 2], BenchEr
 }
 
 /// Writes and reads a small key of the same group through the same node, and returns the latencies in microseconds.
-fn neighbour(address: SocketAddr, is_over: &AtomicBool) -> Result<Histogram<u64>, BenchError> {
-    let (mut client, mut due) = (Connection::connect(address), Instant::now());
+fn neighbour(
+    address: SocketAddr,
+    mut due: Instant,
+    is_over: &AtomicBool,
+) -> Result<Histogram<u64>, BenchError> {
+    let mut client = Connection::connect(address);
     let mut latencies = Histogram::new(3).expect("a valid precision");
     for name in [&b"INCR"[..], b"GET"].into_iter().cycle() {
         std::thread::sleep(due.saturating_duration_since(Instant::now()));
         call(&mut client, &[name, b"counter"])?;
         let micros = due.elapsed().as_micros().try_into().unwrap_or(u64::MAX);
         latencies.record(micros).expect("it grows as needed");
-        due += INTERVAL;
+        due += NEIGHBOURS * INTERVAL;
         if is_over.load(Ordering::Relaxed) {
             break;
         }
