@@ -35,6 +35,12 @@ impl ClusterVersion {
         self.0 >= Self::FOURTH.0
     }
 
+    /// Whether slots can be held for a transaction across groups.
+    #[doc(hidden)]
+    pub const fn has_holds(self) -> bool {
+        self.0 >= Self::FOURTH.0
+    }
+
     /// Whether a group keeps the sources of scripts, so that a call may name one by its hash.
     pub const fn keeps_scripts(self) -> bool {
         self.0 >= Self::FOURTH.0

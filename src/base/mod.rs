@@ -11,6 +11,8 @@ mod cluster_version;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod collections;
 #[cfg_attr(not(clippy), doc(hidden))]
+pub mod cross;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod decimal;
 #[doc(hidden)]
 pub mod float;

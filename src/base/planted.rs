@@ -242,6 +242,18 @@ pub enum Mistake {
     PoppedForNobody,
     /// A client that closes its sending half is cut off at once.
     HalfCloseDropsCommands,
+
+    // --- transactions across groups ---
+    /// A transaction commits although somebody was told that it never would.
+    FenceIgnored,
+    /// A held slot's requests run at another time, and with other random numbers, than their replies had.
+    HeldRunsLater,
+    /// A gateway that does not know whether its transaction has committed releases the slots.
+    DoubtDropsHolds,
+    /// The decision goes although a slot has not run.
+    DecisionForgottenEarly,
+    /// A read of several groups does not look whether its keys have changed meanwhile.
+    ReadsNotCompared,
 }
 
 #[cfg(feature = "planted-bugs")]
@@ -353,6 +365,11 @@ impl Mistake {
         Self::ChangesStayOnCore,
         Self::PoppedForNobody,
         Self::HalfCloseDropsCommands,
+        Self::FenceIgnored,
+        Self::HeldRunsLater,
+        Self::DoubtDropsHolds,
+        Self::DecisionForgottenEarly,
+        Self::ReadsNotCompared,
     ];
 }
 

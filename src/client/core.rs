@@ -173,7 +173,7 @@ impl Core {
                 is_call.then(|| self.shared.sources.withhold(ticket, fields.value)).flatten();
             let fields = Fields { value: named.as_deref().unwrap_or(fields.value), ..fields };
             let caller = self.caller(ticket);
-            self.route(slot.unwrap_or_else(|| fields.slot()), &[fields], caller);
+            self.route_new(slot.unwrap_or_else(|| fields.slot()), fields, caller);
         } else {
             self.transfer(ticket, &[fields]);
         }

@@ -13,6 +13,8 @@
 //! lasts is left now and then for the group that the map names, and the map is fetched again: it names a former
 //! owner while the new one has no leader.
 //!
+//! A group that names itself has the slot, and a transaction holds it.
+//!
 //! An answer from a group that is not asked for the slot any more turns nobody: of many commands
 //! that come back together, the first turns the slot and the others follow.
 
@@ -38,6 +40,8 @@ struct Detour {
     channel: usize,
     /// The channel of the group that named it.
     named_by: usize,
+    /// The map names it too, as when a transaction holds the slot.
+    is_mapped: bool,
     /// When it was named.
     named_at: Time,
     /// How often the slot was turned in a row, each less than `CALM` after the last.
@@ -104,6 +108,7 @@ impl Detours {
         let detour = self.by_slot.entry(slot.number()).or_insert_with(|| Detour {
             channel: asked,
             named_by: asked,
+            is_mapped: false,
             named_at: now,
             turns: 0,
             pauses: 0,
@@ -123,6 +128,7 @@ impl Detours {
             named = mapped.filter(|_| lasts).unwrap_or(named);
         }
         (detour.channel, detour.named_by, detour.named_at) = (named, asked, now);
+        detour.is_mapped = mapped == Some(named);
         lasts
     }
 
@@ -147,6 +153,10 @@ impl Detours {
     pub(super) fn release(&mut self, now: Time, strays: &mut Vec<Stray>) -> Option<Time> {
         if self.release_at.is_some_and(|at| at <= now) {
             self.release_at = None;
+            // Any slot may be held now and then, and no new map follows.
+            self.by_slot.retain(|_, it| {
+                !(it.is_mapped && it.waiting.is_empty() && it.named_at + CALM <= now)
+            });
             for detour in self.by_slot.values_mut().filter(|detour| !detour.waiting.is_empty()) {
                 if detour.resume_at <= now {
                     strays.append(&mut detour.waiting);

@@ -82,8 +82,10 @@ pub enum Rejection {
     /// The group had no leader in time.
     #[error("the group had no leader in time: is a majority of its nodes up?")]
     NoLeader,
-    /// The key's slot was on its way from one group to another all the time.
-    #[error("the key's slot was on its way from one group to another all the time")]
+    /// The key's slot was on its way from one group to another all the time, or held by a transaction.
+    #[error(
+        "the key's slot was on its way from one group to another all the time, or held by a transaction"
+    )]
     SlotMoving,
     /// A read, or a write that was certainly not taken, had no answer in time.
     #[error("no answer in time")]

@@ -59,7 +59,7 @@ impl Batch<'_> {
         let slots = commands.iter().map(|command| command.operation.slot());
         let Some(slot) = one_of(slots) else { return Vec::new() };
         if !self.tables.serves(slot) {
-            return vec![(Status::WrongSlot, 0); commands.len()];
+            return vec![(Status::WrongSlot, self.tables.owns(slot).into()); commands.len()];
         }
         let (room, mut outcomes) = (self.room(), Vec::with_capacity(commands.len()));
         self.tables.begin_journal();

@@ -56,7 +56,7 @@ pub(super) fn execute_at(
     at: Located,
 ) -> Outcome {
     if !tables.serves(at.slot) {
-        return (Status::WrongSlot, 0);
+        return (Status::WrongSlot, tables.owns(at.slot).into());
     }
     let (has_events, value_max) = (tables.recorder.wants_keys(), tables.moment().value_max());
     let mut cursor = tables.cursor_at(at, Name::of_key(operation.key()));

@@ -3,6 +3,7 @@
 mod batch;
 mod slices;
 
+use sunstar_base::cross::Unfinished;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::stage::Owner;
 use sunstar_base::{
@@ -135,6 +136,7 @@ impl Machine {
         (sessions, mut tables, annex): (Sessions, SlotTables, Annex),
     ) -> Self {
         tables.set_moment(applied.moment(group));
+        tables.note_upheaval();
         let content = Some(Box::new(Content { sessions, tables }));
         let (last_whole, outline, untold, limits, grant) = Default::default();
         Self { group, applied, last_whole, content, outline, untold, limits, annex, grant }
@@ -356,16 +358,19 @@ impl Machine {
         slot: Slot,
         call: &[u8],
     ) -> Result<(Status, Vec<u8>), WrongSlot> {
-        if !self.tables().serves(slot) {
+        if !self.tables().owns(slot) {
             return Err(WrongSlot);
         }
         let place = Place { index: self.applied.index, position: 0 };
-        Ok(commands::read(
-            self.tables(),
-            (slot, owner),
-            call,
-            (Origin { group: self.group, place }, &self.limits),
-        ))
+        let bounds = (Origin { group: self.group, place }, &self.limits);
+        let answer = commands::read(self.tables(), (slot, owner), call, bounds);
+        if answer.0 == Status::WrongSlot { Err(WrongSlot) } else { Ok(answer) }
+    }
+
+    /// The holds and decisions of transactions across groups; none while it is suspended.
+    #[doc(hidden)]
+    pub fn unfinished(&self) -> impl Iterator<Item = Unfinished> {
+        self.tables_if_here().into_iter().flat_map(SlotTables::unfinished)
     }
 
     /// What calls looked up since this was last asked.

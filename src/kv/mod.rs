@@ -39,6 +39,8 @@
 //!
 //! **Calls and replies beyond a frame** travel in pieces, which wait in records: `commands/stage`.
 //!
+//! **Transactions across groups** hold slots, which are then served to nobody else: `commands/cross`.
+//!
 //! **Keys that expire** are gone as soon as an entry's time says so, on every replica at the same entry:
 //! nothing that is due is seen by a command or a read, and entries remove it little by little
 //! (`expiries`). No clock but the log's decides.
@@ -68,6 +70,7 @@ mod command;
 mod commands;
 mod compact;
 mod content_hash;
+mod decisions;
 mod discarded;
 mod events;
 mod execute;
@@ -102,6 +105,8 @@ mod waiters;
 pub use allowance::Allowance;
 pub use command::{Answer, Command, Operation, Place, SessionError, Status, WrongSlot};
 pub use commands::only_shrinks;
+#[doc(hidden)]
+pub use decisions::Decisions;
 pub use events::Event;
 pub use export::{SlotExport, SlotPieces};
 pub use image::Image;

@@ -287,7 +287,7 @@ impl Restore {
             SlotState::Arriving(Arrival { since, next, target, is_final, is_whole })
         };
         let applied = self.applied.map_or(Index(0), |applied| applied.index);
-        if Some(slot) <= self.moving || self.tables.serves(slot) || since > applied {
+        if Some(slot) <= self.moving || self.tables.owns(slot) || since > applied {
             return Err(bad);
         }
         self.moving = Some(slot);

@@ -54,7 +54,7 @@ impl PieceSummary {
 pub struct SlotContent {
     slot: Slot,
     /// Of its sums, only the content hash is kept up to date.
-    table: Table,
+    pub(super) table: Table,
 }
 
 impl SlotContent {

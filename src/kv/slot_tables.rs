@@ -8,6 +8,7 @@
 
 mod cursor;
 mod databases;
+mod holds;
 mod journal;
 
 use std::cell::{Cell, RefCell};
@@ -32,6 +33,8 @@ use super::table::{Entry, Name, Sums, Table};
 
 pub(super) use cursor::KeyCursor;
 pub(super) use databases::{ORDER, Order};
+pub(super) use holds::{DECISION, FENCE, HOLD, decision_name, transaction_of};
+pub(super) use journal::Savepoint;
 
 /// Slots of one page.
 pub(super) const PAGE_SLOTS: usize = 64;
@@ -49,10 +52,12 @@ pub(super) type Pages = Vec<Option<Rc<Page>>>;
 #[derive(Clone)]
 pub(super) struct Page {
     tables: [Option<Table>; PAGE_SLOTS],
+    /// The version of the last entry that has removed one of their keys. No part of the state.
+    last_removal: u64,
 }
 
 impl Page {
-    const EMPTY: Self = Self { tables: [const { None }; PAGE_SLOTS] };
+    const EMPTY: Self = Self { tables: [const { None }; PAGE_SLOTS], last_removal: 0 };
 
     /// The entry at `position` of the slot at `place` in this page.
     pub(super) fn entry(&self, place: usize, position: usize) -> Option<&Entry> {
@@ -141,6 +146,9 @@ pub(super) struct SlotTables {
     /// What is to go when: follows from the entries.
     expiries: Expiries,
     databases: databases::Databases,
+    holds: holds::Holds,
+    /// The version of the last entry at which keys may have gone without a trace in their page. No part of the state.
+    upheaval: u64,
     /// When it is, in the log.
     moment: Moment,
     /// What a read goes by meanwhile. No part of the state.
@@ -184,6 +192,8 @@ impl SlotTables {
             marks: 0,
             expiries: Expiries::default(),
             databases: databases::Databases::default(),
+            holds: holds::Holds::default(),
+            upheaval: 0,
             moment: Moment::default(),
             reading: Reading::default(),
             discarded: Discarded::default(),
@@ -315,7 +325,36 @@ impl SlotTables {
     /// Whether commands for `slot` are executed here.
     #[inline]
     pub(super) fn serves(&self, slot: Slot) -> bool {
+        self.owns(slot) && !self.is_held(slot)
+    }
+
+    /// The same if no transaction held it.
+    #[inline]
+    pub(super) fn owns(&self, slot: Slot) -> bool {
         self.ownership.serves(slot)
+    }
+
+    /// With [`Self::upheaval`], it stays the same for as long as no key of the slot goes.
+    pub(super) fn last_removal(&self, slot: Slot) -> u64 {
+        self.page(slot.position() / PAGE_SLOTS).map_or(0, |page| page.last_removal)
+    }
+
+    pub(super) const fn upheaval(&self) -> u64 {
+        self.upheaval
+    }
+
+    /// Keys may go now, or may have gone, of which their pages know nothing.
+    pub(super) const fn note_upheaval(&mut self) {
+        self.upheaval = self.moment.version;
+    }
+
+    /// An entry had the first expiry and now has the second. `None`: it is not there.
+    #[inline]
+    fn reindex(&mut self, slot: Slot, name: Name<'_>, expiries: [Option<u64>; 2]) {
+        self.databases.replace(slot, name, expiries);
+        if name.is_record {
+            self.holds.note(slot, name, expiries[1].is_some());
+        }
     }
 
     /// The states of all slots.
@@ -330,6 +369,7 @@ impl SlotTables {
 
     /// The states of all slots, to change them.
     pub(super) fn ownership_mut(&mut self) -> &mut Ownership {
+        self.note_upheaval();
         Rc::make_mut(&mut self.ownership)
     }
 
@@ -349,9 +389,10 @@ impl SlotTables {
     }
 
     /// Keys that are to go by themselves, about.
-    pub(super) const fn expiring_keys(&self) -> u64 {
+    pub(super) fn expiring_keys(&self) -> u64 {
         // Most records are to go, too.
-        (self.expiries.count() as u64 + self.databases.orders).saturating_sub(self.records)
+        let lasting = self.databases.orders + self.holds.len() as u64;
+        (self.expiries.count() as u64 + lasting).saturating_sub(self.records)
     }
 
     /// How long keys that expire have on average, in milliseconds, going by some of them: the same number of
@@ -440,7 +481,9 @@ impl SlotTables {
         if self.table(slot).is_none() {
             return;
         }
-        if self.serves(slot)
+        self.note_upheaval();
+        self.holds.clear(slot);
+        if self.owns(slot)
             && let Some(changes) = &mut self.changes
         {
             changes.add_any();
@@ -521,9 +564,13 @@ impl SlotTables {
     /// The slot's place for a table in a page that no snapshot holds.
     #[inline]
     fn table_place(&mut self, slot: Slot) -> &mut Option<Table> {
+        &mut self.page_mut(slot).tables[slot.position() % PAGE_SLOTS]
+    }
+
+    #[inline]
+    fn page_mut(&mut self, slot: Slot) -> &mut Page {
         let page = &mut self.pages[slot.position() / PAGE_SLOTS];
-        let page = page.get_or_insert_with(|| Rc::new(Page::EMPTY));
-        &mut Rc::make_mut(page).tables[slot.position() % PAGE_SLOTS]
+        Rc::make_mut(page.get_or_insert_with(|| Rc::new(Page::EMPTY)))
     }
 
     /// In the place of content of the hash `old` is now one of the hash `new`.

@@ -81,7 +81,7 @@ impl Machine {
     /// Ends the lease of the waiter `id`, whose client may be gone. To be called within an entry.
     pub fn suspend_waiter(&mut self, slot: Slot, id: &[u8]) {
         let (tables, name) = (self.tables_mut(), [&[WAITER], id].concat());
-        if let Some(waiter) = tables.waiter(slot, &name).filter(|_| tables.serves(slot)) {
+        if let Some(waiter) = tables.waiter(slot, &name).filter(|_| tables.owns(slot)) {
             let record = Waiter { lease: 0, ..waiter }.encode();
             tables.live_cursor(slot, Name::of_record(&name)).put_keeping(&record);
         }

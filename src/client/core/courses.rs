@@ -8,7 +8,9 @@
 //!               └── strays, at the next poll ◀── a channel certainly did not execute it
 //! ```
 
+use sunstar_base::cross::Step;
 use sunstar_base::{GroupId, Micros, Slot};
+use sunstar_wire::client::OperationKind;
 
 use super::super::command::{Caller, Fields, Stray};
 use super::super::detours::{Turn, take_late};
@@ -37,6 +39,20 @@ impl Core {
         } else {
             self.await_map(Stray::new(commands, caller));
         }
+    }
+
+    /// The same for a new command. The steps of a transaction end holds, so they do not wait like those that met one.
+    #[inline]
+    pub(super) fn route_new(&mut self, slot: Slot, command: Fields<'_>, caller: Caller) {
+        if self.detours.has_waiting()
+            && command.kind == OperationKind::Call
+            && Step::passes_holds(command.value)
+            && let Some(position) = self.channel_of(slot)
+        {
+            self.channels[position].stage(&[command], caller, &mut self.shared);
+            return self.queue(position);
+        }
+        self.route(slot, &[command], caller);
     }
 
     /// Routes what came back from a channel, and what waited for the end of a pause.

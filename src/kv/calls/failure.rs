@@ -21,6 +21,8 @@ pub(crate) enum Failure {
     TooLarge,
     /// A key is in a slot that the group does not serve.
     Elsewhere,
+    /// A key is in a slot that a transaction holds. The call is undone, and its client sends it again.
+    Held,
     /// A blocking command found nothing. Only `BLOCK` lets this happen, and no client is told.
     WouldBlock(Box<Wait>),
 }
@@ -65,12 +67,12 @@ impl From<Shortage> for Failure {
 impl Failure {
     /// Whether Redis would not have failed. From cluster version 4 on, such a failure undoes its whole call.
     pub(crate) const fn is_limit(&self) -> bool {
-        matches!(self, Self::Limit(_) | Self::TooLarge | Self::NoRoom(_))
+        matches!(self, Self::Limit(_) | Self::TooLarge | Self::NoRoom(_) | Self::Held)
     }
 
-    /// A limit in other words. Want of memory has none here: clients learn it by a status.
+    /// A limit in other words. Want of memory and a hold have none here: clients learn them by a status.
     pub(crate) fn reworded(self, words: impl FnOnce(&str) -> String) -> Self {
-        if matches!(self, Self::NoRoom(_)) { self } else { limit(words(self.text())) }
+        if matches!(self, Self::NoRoom(_) | Self::Held) { self } else { limit(words(self.text())) }
     }
 
     /// The words for it.
@@ -79,7 +81,7 @@ impl Failure {
             Self::Error(text) | Self::Limit(text) => text,
             Self::NoRoom(_) => "OOM command not allowed when used memory > 'maxmemory'.",
             Self::TooLarge => TOO_LARGE_TEXT,
-            Self::Elsewhere => sunstar_base::scope::SLOT_ELSEWHERE,
+            Self::Elsewhere | Self::Held => sunstar_base::scope::SLOT_ELSEWHERE,
             Self::WouldBlock(_) => "ERR the command would block",
         }
     }

@@ -12,6 +12,7 @@ use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 
 use super::failure::{CROSS_SLOT, Failure, Outcome, WRONG_TYPE, limit};
+use super::remote::Remote;
 use super::reply::Reply;
 use super::wait::Attempt;
 use super::work;
@@ -22,7 +23,7 @@ use crate::content_hash;
 use crate::limits::Limits;
 use crate::long_string::LongString;
 use crate::marks::Mark;
-use crate::slot_tables::{KeyCursor, SlotTables};
+use crate::slot_tables::{KeyCursor, Savepoint, SlotTables};
 use crate::table::{Entry, Name};
 use crate::text::Text;
 
@@ -30,6 +31,7 @@ use crate::text::Text;
 const LOOKUP_WORK: u64 = 20;
 
 /// The keys of one database, in one slot or in all that are served.
+#[expect(clippy::struct_excessive_bools, reason = "each says something else of the call")]
 pub(crate) struct Keyspace<'a> {
     tables: Tables<'a>,
     /// The call's slot. In a call across slots, that of the current command's first key. Times are this slot's.
@@ -56,6 +58,14 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) string_max: usize,
     /// The value of a staged `SET`, which the next [`Self::put`] or [`Self::put_keeping`] stores instead of its own.
     pub(crate) staged_value: Option<LongString>,
+    /// The call is to be undone at a key that is not at hand, because its client can have it run across groups.
+    pub(crate) diverts: bool,
+    /// While it does so: what it asks of other slots than its own.
+    pub(crate) remote: Option<Box<Remote>>,
+    /// Bytes that such a transaction puts before the call's reply.
+    pub(crate) reply_head: usize,
+    /// A blocking command has met a slot that is held.
+    pub(crate) has_met_hold: bool,
     /// Random numbers drawn by this call.
     draws: Cell<u64>,
 }
@@ -112,6 +122,10 @@ impl<'a> Keyspace<'a> {
             owner: None,
             string_max: usize::MAX,
             staged_value: None,
+            diverts: false,
+            remote: None,
+            reply_head: 0,
+            has_met_hold: false,
             draws: Cell::new(0),
         }
     }
@@ -151,16 +165,43 @@ impl<'a> Keyspace<'a> {
 
     /// Refuses a key that cannot be, or is out of scope.
     pub(crate) fn check_key(&self, key: &[u8]) -> Outcome {
+        self.check_key_length(key)?;
+        match Slot::of_key(key) {
+            slot if slot == self.slot => Ok(()),
+            _ if !self.scope.is_across || self.remote.is_some() => Err(CROSS_SLOT),
+            slot => self.check_served(slot),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn check_key_length(&self, key: &[u8]) -> Outcome {
         let (length, key_max) = (key.len(), self.tables().moment().key_max());
         if length > key_max {
             return Err(limit(format!("ERR the key has {length} bytes: {key_max} at most")));
         }
-        match Slot::of_key(key) {
-            slot if slot == self.slot => Ok(()),
-            _ if !self.scope.is_across => Err(CROSS_SLOT),
-            slot if self.tables().serves(slot) => Ok(()),
+        Ok(())
+    }
+
+    pub(crate) fn check_served(&self, slot: Slot) -> Outcome {
+        match self.tables() {
+            tables if tables.serves(slot) => Ok(()),
+            tables if tables.owns(slot) => Err(Failure::Held),
             _ => Err(Failure::Elsewhere),
         }
+    }
+
+    /// Goes to the slot of a key.
+    pub(crate) fn at_key(&mut self, key: &[u8]) -> &mut Self {
+        self.slot = Slot::of_key(key);
+        self
+    }
+
+    /// Undoes what the call has done since `savepoint`, and the work that it has taken.
+    pub(crate) fn roll_back(&mut self, savepoint: Savepoint) {
+        self.tables_mut().roll_back(savepoint);
+        self.created.clear();
+        self.brings_data = false;
+        meter::begin_call(self.work_max());
     }
 
     /// Refuses a string or an element of so many bytes, if it is too long.
@@ -204,7 +245,9 @@ impl<'a> Keyspace<'a> {
 
     /// Whether every key of the database is in scope.
     pub(crate) fn sees_all_slots(&self) -> bool {
-        self.scope.is_across && self.tables().ownership().served_count() == u32::from(SLOT_COUNT)
+        let tables = self.tables();
+        let has_all = tables.ownership().served_count() == u32::from(SLOT_COUNT);
+        self.scope.is_across && has_all && !tables.has_holds() && self.remote.is_none()
     }
 
     /// The number under which the database is stored in a slot.
@@ -232,6 +275,11 @@ impl<'a> Keyspace<'a> {
         let words = [index.0, position.into(), draws.replace(draws.get() + 1)];
         usize::try_from(content_hash::of_words(self.now_ms(), &words) % end as u64)
             .expect("below `end`")
+    }
+
+    /// The next random number is the one of this ordinal.
+    pub(crate) fn draw_from(&self, ordinal: u64) {
+        self.draws.set(ordinal);
     }
 
     /// The slot's time, in milliseconds since the Unix epoch.
@@ -477,6 +525,11 @@ impl<'a> Keyspace<'a> {
     pub(crate) fn inner_reply(&self, buffer: Vec<u8>) -> Reply {
         let state_bytes = self.has_long_values().then(|| self.tables().bytes());
         Reply::inner(buffer, state_bytes)
+    }
+
+    /// An empty reply that is to become part of the call's.
+    pub(crate) fn outer_reply(&self) -> Reply {
+        Reply::outer(Vec::new(), self.owner.map(|_| self.tables().bytes()))
     }
 
     /// The instructions that the call may take.

@@ -8,6 +8,7 @@ pub(crate) mod failure;
 pub(crate) mod float;
 pub(crate) mod keyspace;
 pub(crate) mod number;
+pub(crate) mod remote;
 pub(crate) mod reply;
 pub(crate) mod runs;
 pub(crate) mod wait;

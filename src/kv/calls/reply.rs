@@ -115,6 +115,15 @@ impl Reply {
         self.copy_long(value);
     }
 
+    /// Takes all of another outer reply.
+    pub(crate) fn append(&mut self, other: Self) {
+        if other.runs.len() > 0 {
+            self.end_run();
+            self.runs.append(other.runs);
+        }
+        self.encoded(&other.tail);
+    }
+
     /// Neither one copy nor the growth of a buffer takes long.
     #[cold]
     fn copy_long(&mut self, bytes: &[u8]) {

@@ -53,6 +53,11 @@ impl Runs {
         self.add(Run::Shared(string.clone(), range));
     }
 
+    pub(super) fn append(&mut self, other: Self) {
+        self.shared += other.shared;
+        other.all.into_iter().for_each(|(_, run)| self.add(run));
+    }
+
     fn add(&mut self, run: Run) {
         let length = run.text().1.len();
         if length > 0 {

@@ -60,7 +60,13 @@ pub(crate) fn check_work_and_reply(
     if meter::is_exhausted() {
         return Err(work::exhausted());
     }
-    if reply_bytes > space.reply_max() { Err(reply_too_long(space)) } else { Ok(()) }
+    // Without an owner, a longer reply would fit no frame.
+    let head = if space.owner.is_some() { space.reply_head } else { 0 };
+    if reply_bytes.saturating_sub(head) > space.reply_max() {
+        Err(reply_too_long(space))
+    } else {
+        Ok(())
+    }
 }
 
 #[cold]

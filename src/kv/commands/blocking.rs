@@ -181,7 +181,13 @@ fn serve_key(space: &mut Keyspace<'_>, kind: Kind, key: &[u8], serial: &mut u32)
 fn maybe_serve(space: &mut Keyspace<'_>, name: &[u8], mut waiter: Waiter) -> bool {
     let (now, mut reply) = (space.now_ms(), space.inner_reply(Vec::new()));
     let has_lease = now < waiter.lease && waiter.leadership == space.tables().moment().leadership;
-    if !has_lease || !retry(space, &waiter, Attempt::Again, &mut reply) {
+    let is_held = space.tables().is_held(space.slot);
+    if !has_lease || is_held || !retry(space, &waiter, Attempt::Again, &mut reply) {
+        if has_lease && (is_held || std::mem::take(&mut space.has_met_hold)) {
+            // Its renewal waits for the transaction, and then tries again.
+            let token = token_of(name);
+            space.tables_mut().served.push((token, Notice { token, pause_ms: 0 }.encode()));
+        }
         return false;
     }
     if makes(Mistake::WaiterServedTwice) {
@@ -215,10 +221,15 @@ fn run(
     space.attempt = attempt;
     let failure = dispatch::run(space, command, reply).err()?;
     reply.truncate(0);
-    if let Failure::WouldBlock(wait) = failure {
-        return Some(*wait);
+    match failure {
+        Failure::WouldBlock(wait) => return Some(*wait),
+        // A step is undone and sent again. A waiter that was to be served is told to renew.
+        Failure::Held => {
+            space.has_met_hold = true;
+            return Some(Wait::new(0, Kind::List, &[], 0));
+        }
+        _ => reply.error(failure.text()),
     }
-    reply.error(failure.text());
     None
 }
 
@@ -247,7 +258,7 @@ fn waiter_at(
     let (slot, name) = members.range(rank..rank + 1).next()?.name.split_first_chunk()?;
     let (slot, tables) = (Slot::new(u16::from_le_bytes(*slot))?, space.tables());
     let waiter =
-        tables.waiter(slot, name).filter(|it| tables.serves(slot) && it.lines.contains(&line));
+        tables.waiter(slot, name).filter(|it| tables.owns(slot) && it.lines.contains(&line));
     Some((slot, name.to_vec(), waiter))
 }
 

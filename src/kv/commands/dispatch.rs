@@ -8,10 +8,10 @@ use sunstar_meter as meter;
 
 use super::scripts::{self, builtins, registry};
 use super::{
-    bitmaps, generic, geo, hashes, hyperloglog, lists, load, notifications, once, sets, slots,
-    sorted_sets, streams, strings, transaction, watch,
+    bitmaps, cross, generic, geo, hashes, hyperloglog, lists, load, notifications, once, sets,
+    slots, sorted_sets, streams, strings, transaction, watch,
 };
-use crate::calls::failure::{Failure, unknown_command, wrong_arity};
+use crate::calls::failure::{unknown_command, wrong_arity};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Handler, Outcome};
@@ -53,8 +53,7 @@ impl<'a> Call<'a> {
     pub(super) fn check_served(self, space: &Keyspace<'_>) -> Outcome {
         let mut keys =
             self.command.into_iter().flat_map(|command| Args { command, all: self.args }.keys());
-        let are_served = keys.all(|key| space.tables().serves(Slot::of_key(key)));
-        if are_served { Ok(()) } else { Err(Failure::Elsewhere) }
+        keys.try_for_each(|key| space.check_served(Slot::of_key(key)))
     }
 }
 
@@ -73,7 +72,16 @@ pub(super) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
         return Err(wrong_arity(args[0]));
     }
     space.brings_data |= command.has(Flags::DENYOOM) && !command.has(Flags::NO_NEW_DATA);
-    args.keys().try_for_each(|key| space.check_key(key))?;
+    if let Err(failure) = args.keys().try_for_each(|key| space.check_key(key)) {
+        return match args.id() {
+            _ if space.remote.is_none() => Err(failure),
+            Id::CALL_RUN | Id::CALL_RUN_RO => handler(space, args, reply),
+            id if id.is_keyed() || matches!(id, Id::CALL_MEMORY | Id::CALL_OBJECT) => {
+                cross::elsewhere::run(space, args, reply)
+            }
+            _ => Err(failure),
+        };
+    }
     if command.has(Flags::ELEMENTS) {
         args.iter().try_for_each(|argument| space.check_length(argument.len()))?;
     }

@@ -24,6 +24,7 @@ mod algebra;
 mod bitfield;
 mod bitmaps;
 mod blocking;
+mod cross;
 mod dispatch;
 mod dump;
 mod elements;
@@ -54,10 +55,12 @@ mod strings;
 mod transaction;
 mod watch;
 
+pub(super) use cross::run_held;
 pub use dispatch::only_shrinks;
 pub(super) use scripts::registry::LIBRARIES;
 
 use sunstar_base::call::arguments_of;
+use sunstar_base::cross::{CROSS, Step};
 use sunstar_base::stage::{OPERATIONS, Owner, STAGE};
 use sunstar_base::{ClusterVersion, Slot};
 use sunstar_meter as meter;
@@ -84,7 +87,7 @@ pub(super) fn execute(
     bounds: Bounds<'_>,
     buffer: &mut Vec<u8>,
 ) -> Result<Status, Shortage> {
-    if !tables.serves(slot) {
+    if !tables.owns(slot) {
         return Ok(Status::WrongSlot);
     }
     let mut space = Keyspace::write(tables, slot, bounds);
@@ -128,15 +131,22 @@ pub(super) fn read(
     if named::is_missing(&space, call) {
         return (Status::WindowExceeded, Vec::new());
     }
-    let call = match named::enter(&mut space, &args) {
-        Ok(args) => dispatch::Call::resolve(&space, args),
+    let (step, args) = match named::enter(&mut space, &args).and_then(|args| step_of(&space, args))
+    {
+        _ if tables.is_held(slot) => return (Status::WrongSlot, Vec::new()),
+        Ok(found) => found,
         Err(failure) => return conclude(Err(failure), reply),
     };
+    let call = dispatch::Call::resolve(&space, args);
     if !dispatch::reads(call) {
         return (Status::UnknownCommand, Vec::new());
     }
     meter::begin_call(space.work_max());
-    let mut outcome = call.run(&mut space, &mut reply);
+    let mut outcome = match step {
+        None => call.run(&mut space, &mut reply),
+        Some(Step::Local) => cross::divert(&mut space, call, &mut reply).map(drop),
+        Some(step) => cross::peek(&mut space, call, step == Step::Peek, &mut reply),
+    };
     if space.is_whole() {
         outcome = outcome.and_then(|()| whole::check_running(&space, reply.len()));
     }
@@ -144,6 +154,22 @@ pub(super) fn read(
         stage::hold_reply(&space, &mut reply);
     }
     conclude(outcome, reply)
+}
+
+/// The step of a transaction across groups that a read is, if any, and its command.
+#[inline]
+fn step_of<'a, 'b>(
+    space: &Keyspace<'_>,
+    args: &'a [&'b [u8]],
+) -> Result<(Option<Step>, &'a [&'b [u8]]), Failure> {
+    match args {
+        [CROSS, rest @ ..] if space.tables().moment().rules.has_holds() => match cross::read(rest)?
+        {
+            (step @ (Step::Local | Step::Peek | Step::Stamp), call) => Ok((Some(step), call)),
+            _ => Err(MALFORMED),
+        },
+        _ => Ok((None, args)),
+    }
 }
 
 /// The reply for a client that takes long ones if it names their `owner`, and the rules know them.
@@ -158,12 +184,16 @@ fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Out
     // These have no rows, so that no other call can contain them.
     let outcome = match args {
         [STAGE, ..] if space.has_long_values() => stage::step(space, args, reply),
+        [CROSS, rest @ ..] if space.tables().moment().rules.has_holds() => {
+            cross::step(space, rest, reply)
+        }
+        _ if space.tables().is_held(space.slot) => Err(Failure::Held),
         [OPERATIONS, ..] if space.has_long_values() => operations::run(space, args, reply),
         [b"BLOCK", _, _, _, ..] if space.tables().moment().rules >= ClusterVersion::THIRD => {
             let outcome = blocking::block(space, args, reply);
             // Blocking commands only move elements, and one that is given back must not be refused.
             space.brings_data = false;
-            outcome
+            if space.has_met_hold { Err(Failure::Held) } else { outcome }
         }
         _ => dispatch::run(space, args, reply),
     };
@@ -176,10 +206,11 @@ fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Out
 fn conclude(outcome: Outcome, mut reply: Reply) -> (Status, Vec<u8>) {
     if let Err(failure) = outcome {
         reply.truncate(0);
-        if matches!(failure, Failure::TooLarge) {
-            return (Status::ValueTooLarge, reply.into_bytes());
+        match failure {
+            Failure::TooLarge => return (Status::ValueTooLarge, reply.into_bytes()),
+            Failure::Held => return (Status::WrongSlot, reply.into_bytes()),
+            _ => reply.error(failure.text()),
         }
-        reply.error(failure.text());
     }
     (Status::Ok, reply.into_bytes())
 }

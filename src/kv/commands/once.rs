@@ -81,7 +81,11 @@ pub(super) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     check_room(space, token)?;
     let start = reply.len();
     if let Err(failure) = call.run(space, reply) {
-        if matches!(failure, Failure::WouldBlock(_)) || failure.is_limit() && space.is_whole() {
+        let is_diverted = space.diverts && matches!(failure, Failure::Elsewhere);
+        if is_diverted
+            || matches!(failure, Failure::WouldBlock(_))
+            || failure.is_limit() && space.is_whole()
+        {
             return Err(failure);
         }
         reply.truncate(start);

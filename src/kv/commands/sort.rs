@@ -1,10 +1,12 @@
 //! `SORT` and `SORT_RO`. `ALPHA` compares bytes, since replicas may have different locales.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use sunstar_base::Slot;
 use sunstar_commands::Id;
 
+use super::cross::elsewhere;
 use crate::calls::arguments::{integer, is, magnitude};
 use crate::calls::failure::{Failure, SYNTAX, WRONG_TYPE, fixed, worded};
 use crate::calls::keyspace::Keyspace;
@@ -27,14 +29,15 @@ struct Options<'a> {
 }
 
 pub(super) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    if space.remote.is_some() && has_patterns(args) {
+        // The commands that take its place have events of their own.
+        let touches = space.tables_mut().recorder.touches.take();
+        let outcome = elsewhere::run(space, args, reply);
+        space.tables_mut().recorder.touches = touches;
+        return outcome;
+    }
     let mut options = Options::read(space, args)?;
-    let source = match space.look_up(args[1]) {
-        Some(entry) => entry
-            .collection()
-            .filter(|it| !matches!(it.kind(), Kind::Hash | Kind::Stream))
-            .ok_or(WRONG_TYPE)?,
-        None => Collection::new(Kind::List),
-    };
+    let source = source_of(space, args[1])?;
     if options.is_unsorted
         && source.kind() == Kind::Set
         && (options.store.is_some() || space.is_scripted)
@@ -62,6 +65,34 @@ pub(super) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     space.store(destination, list);
     reply.count(count);
     Ok(())
+}
+
+/// Whether it reads keys that it does not name.
+pub(super) fn has_patterns(args: Args<'_>) -> bool {
+    args.command.keys.iter().any(|keys| keys.pattern(args.all).is_some())
+}
+
+/// All keys that its patterns name for the elements of its source.
+pub(super) fn keys_of_patterns(
+    space: &Keyspace<'_>,
+    args: Args<'_>,
+) -> Result<BTreeSet<Vec<u8>>, Failure> {
+    let (options, source) = (Options::read(space, args)?, source_of(space, args[1])?);
+    let patterns: Vec<_> = options.by.into_iter().chain(options.gets).collect();
+    work::check(source.len() * patterns.len())?;
+    let texts =
+        source.iter().map(|it| if source.kind() == Kind::List { it.value } else { it.name });
+    let named =
+        texts.flat_map(|text| patterns.iter().filter_map(move |it| named_by(space, it, text)));
+    Ok(named.map(|(key, _)| key).filter(|key| space.check_key_length(key).is_ok()).collect())
+}
+
+fn source_of<'a>(space: &'a Keyspace<'_>, key: &[u8]) -> Result<Collection<'a>, Failure> {
+    let Some(entry) = space.look_up(key) else { return Ok(Collection::new(Kind::List)) };
+    entry
+        .collection()
+        .filter(|it| !matches!(it.kind(), Kind::Hash | Kind::Stream))
+        .ok_or(WRONG_TYPE)
 }
 
 impl<'a> Options<'a> {
@@ -158,6 +189,9 @@ fn confined<'a>(
     {
         return Ok(pattern);
     }
+    if space.diverts && !is_confined {
+        return Err(Failure::Held);
+    }
     Err(worded(format!("ERR {option} option of SORT denied in Cluster mode.")))
 }
 
@@ -167,15 +201,25 @@ fn fetch(space: &Keyspace<'_>, pattern: &[u8], element: &[u8]) -> Option<Vec<u8>
     if pattern == b"#" {
         return Some(element.to_vec());
     }
+    match named_by(space, pattern, element)? {
+        (key, Some(field)) => {
+            space.look_up_collection(&key, Kind::Hash).ok()?.get(field).map(Vec::from)
+        }
+        (key, None) => space.look_up_value(&key).ok()?.map(Text::to_vec),
+    }
+}
+
+/// The key, and perhaps the field, that a pattern with a `*` names for an element.
+fn named_by<'a>(
+    space: &Keyspace<'_>,
+    pattern: &'a [u8],
+    element: &[u8],
+) -> Option<(Vec<u8>, Option<&'a [u8]>)> {
     let (prefix, rest) =
         split(pattern, b"*").filter(|_| element.len() <= space.tables().moment().key_max())?;
-    let key = |suffix| [prefix, element, suffix].concat();
-    match split(rest, b"->").filter(|(_, field)| !field.is_empty()) {
-        Some((suffix, field)) => {
-            space.look_up_collection(&key(suffix), Kind::Hash).ok()?.get(field).map(Vec::from)
-        }
-        None => space.look_up_value(&key(rest)).ok()?.map(Text::to_vec),
-    }
+    let with_field = split(rest, b"->").filter(|(_, field)| !field.is_empty());
+    let (suffix, field) = with_field.map_or((rest, None), |(suffix, field)| (suffix, Some(field)));
+    Some(([prefix, element, suffix].concat(), field))
 }
 
 fn split<'a>(text: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {

@@ -2,6 +2,7 @@
 
 mod blocking;
 mod collections;
+mod cross;
 mod long_elements;
 mod long_strings;
 mod recorded;

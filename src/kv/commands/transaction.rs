@@ -13,6 +13,7 @@ use sunstar_base::limits::{CALL_REPLY_MAX, VALUE_MAX};
 use sunstar_base::{Mistake, makes};
 use sunstar_commands::Id;
 
+use super::cross::elsewhere;
 use super::dispatch::Call;
 use super::watch::{forget, is_unchanged};
 use crate::calls::failure::{Failure, MALFORMED, NOT_AN_INTEGER, fixed, wrong_arity};
@@ -30,17 +31,23 @@ pub(super) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let split = watched.checked_mul(2).and_then(|words| args[2..].split_at_checked(words));
     let (watched, queued) = split.ok_or_else(|| wrong_arity(args[0]))?;
     let (watched, _) = watched.as_chunks::<2>();
-    if space.scope.is_across {
+    if space.scope.is_across && space.remote.is_none() {
         let mut calls = queued.iter().filter_map(|call| arguments_of(call));
         calls.try_for_each(|args| Call::resolve(space, &args).check_served(space))?;
     }
-    let mut unchanged = true;
-    for [key, sign] in watched {
+    let (mut unchanged, mut here) = (true, Vec::new());
+    for pair @ [key, sign] in watched {
         sunstar_meter::charge_bytes(100, key.len());
-        space.check_key(key)?;
-        unchanged &= is_unchanged(space, key, sign)?;
+        unchanged &= match space.check_key(key) {
+            Err(failure) if space.remote.is_none() || failure.is_limit() => return Err(failure),
+            Err(_) => elsewhere::is_unchanged(space, key, sign)?,
+            Ok(()) => {
+                here.push(pair);
+                is_unchanged(space, key, sign)?
+            }
+        };
     }
-    for [key, sign] in watched {
+    for [key, sign] in here {
         forget(space, key, sign);
     }
     if !unchanged && !makes(Mistake::WatchIgnored) {

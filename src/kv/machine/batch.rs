@@ -186,6 +186,9 @@ impl Batch<'_> {
                         self.is_full = true;
                         ((Status::WindowExceeded, sources::MISSING), None)
                     }
+                    Ok(Status::WrongSlot) => {
+                        ((Status::WrongSlot, self.tables.owns(slot).into()), None)
+                    }
                     Ok(status) => ((status, 0), None),
                     Err(shortage) => (self.without_room(shortage), None),
                 }

@@ -371,6 +371,9 @@ impl KeyCursor<'_> {
             self.tables.journal.add_removal((self.slot, position), last, before, removed);
         }
         self.note_change(false);
+        if !self.name.is_record {
+            self.tables.page_mut(self.slot).last_removal = self.tables.moment.version;
+        }
         self.tables.keys -= 1;
         self.tables.records -= records;
         self.tables.marks -= marks;
@@ -378,7 +381,7 @@ impl KeyCursor<'_> {
         self.tables.nominal_bytes -= nominal;
         self.tables.replace_hash(hash, 0);
         self.tables.expiries.replace(self.slot, self.hash, (expiry, 0));
-        self.tables.databases.replace(self.slot, self.name, [Some(expiry), None]);
+        self.tables.reindex(self.slot, self.name, [Some(expiry), None]);
     }
 
     /// Tells who wants to know it that the key changes. What is on its way in or out is read by nobody.
@@ -434,7 +437,7 @@ impl KeyCursor<'_> {
         self.tables.nominal_bytes += cost.nominal - old_cost.nominal;
         self.tables.replace_hash(old_hash, hash);
         self.tables.expiries.replace(self.slot, self.hash, (old, new));
-        self.tables.databases.replace(self.slot, self.name, [Some(old), Some(new)]);
+        self.tables.reindex(self.slot, self.name, [Some(old), Some(new)]);
     }
 
     fn insert(&mut self, value: &[u8], meta: Meta) {
@@ -465,7 +468,7 @@ impl KeyCursor<'_> {
         self.tables.nominal_bytes += nominal;
         self.tables.replace_hash(0, hash);
         self.tables.expiries.replace(self.slot, self.hash, (0, meta.expiry));
-        self.tables.databases.replace(self.slot, self.name, [None, Some(meta.expiry)]);
+        self.tables.reindex(self.slot, self.name, [None, Some(meta.expiry)]);
     }
 }
 

@@ -130,6 +130,7 @@ impl SlotTables {
         if one == other || self.keys_in(slot, one) + self.keys_in(slot, other) == 0 {
             return;
         }
+        self.note_upheaval();
         let mut order = self.order(slot);
         order.0.swap(one.into(), other.into());
         let mut record = self.raw_cursor(slot, ORDER);

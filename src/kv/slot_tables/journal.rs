@@ -53,6 +53,14 @@ struct Start {
     served: usize,
 }
 
+/// A state within a call, to which it can go back.
+pub(crate) struct Savepoint {
+    start: Start,
+    records: usize,
+    bytes: u64,
+    overruns: usize,
+}
+
 struct Record {
     slot: Slot,
     position: usize,
@@ -153,13 +161,35 @@ impl Journal {
 impl SlotTables {
     /// What changes from now on can be undone.
     pub(crate) fn begin_journal(&mut self) {
-        let start = Start {
+        let start = self.start();
+        assert!(self.journal.start.replace(start).is_none(), "calls do not nest");
+    }
+
+    #[inline]
+    fn start(&self) -> Start {
+        Start {
             totals: [self.keys, self.bytes, self.content, self.records, self.marks, self.expired],
             changes: self.changes.as_ref().map_or(0, |changes| changes.len()),
             events: self.recorder.mark(),
             served: self.served.len(),
-        };
-        assert!(self.journal.start.replace(start).is_none(), "calls do not nest");
+        }
+    }
+
+    /// What changes from now on can be undone by itself.
+    pub(crate) fn savepoint(&mut self) -> Savepoint {
+        // An earlier record would not bring an entry back to this point.
+        self.journal.covered.clear();
+        let (records, bytes) = (self.journal.records.len(), self.journal.bytes);
+        Savepoint { start: self.start(), records, bytes, overruns: self.overruns.len() }
+    }
+
+    /// Everything is as it was at `savepoint`, and the call goes on.
+    pub(crate) fn roll_back(&mut self, Savepoint { start, records, bytes, overruns }: Savepoint) {
+        let mut later = self.journal.records.split_off(records);
+        self.undo_records(&mut later, &start);
+        self.journal.covered.clear();
+        self.journal.bytes = bytes;
+        self.overruns.truncate(overruns);
     }
 
     /// The memory that the journal holds, about.
@@ -192,11 +222,15 @@ impl SlotTables {
             return self.commit();
         }
         let (start, mut records) = self.journal.close();
+        self.undo_records(&mut records, &start);
+        self.journal.keep_storage(records);
+    }
+
+    fn undo_records(&mut self, records: &mut Vec<Record>, start: &Start) {
         for record in records.drain(..).rev() {
             meter::pace(80);
             self.undo_record(record);
         }
-        self.journal.keep_storage(records);
         [self.keys, self.bytes, self.content, self.records, self.marks, self.expired] =
             start.totals;
         if let Some(changes) = &mut self.changes {
@@ -213,6 +247,7 @@ impl SlotTables {
                 let Cleared { table, expiries, sizes } = *cleared;
                 self.expiries.put_back(slot, expiries);
                 self.databases.put_back(slot, &table, sizes);
+                self.holds.put_back(slot, &table);
                 *self.table_place(slot) = Some(table);
             }
             Step::Inserted => {
@@ -241,7 +276,7 @@ impl SlotTables {
     /// An entry had the first expiry and now has the second. `None`: it is not there.
     fn refile(&mut self, slot: Slot, entry: &Entry, expiries: [Option<u64>; 2]) {
         self.expiries.replace(slot, entry.hash(), expiries.map(Option::unwrap_or_default).into());
-        self.databases.replace(slot, entry.name(), expiries);
+        self.reindex(slot, entry.name(), expiries);
     }
 }
 

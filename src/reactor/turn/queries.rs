@@ -1,5 +1,6 @@
 //! What the reactor's driver may ask between turns, and what it may set before the first.
 
+use sunstar_base::cross::Unfinished;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::{ClusterVersion, GroupId, Micros, NodeId, SlotSet, Time};
 use sunstar_kv::Limits;
@@ -23,6 +24,13 @@ impl Reactor {
             replica.machine.add_database_sizes(&mut totals);
         }
         totals
+    }
+
+    /// The holds and decisions of transactions across groups, each with whether its replica leads.
+    #[doc(hidden)]
+    pub fn unfinished(&self) -> Vec<(Unfinished, bool)> {
+        let here = self.host.replicas.iter().filter(|replica| replica.is_here());
+        here.flat_map(|it| it.machine.unfinished().map(|left| (left, it.is_leader()))).collect()
     }
 
     /// A summary for the administration port; `with_hash` computes state hashes, O(state).

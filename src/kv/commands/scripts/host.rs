@@ -56,6 +56,8 @@ impl sunstar_lua::Host for Host<'_, '_> {
             outcome = whole::check_running(self.space, reply.len()).and(outcome);
         }
         if let Err(failure) = outcome {
+            let is_non_local = matches!(failure, Failure::Elsewhere);
+            let failure = if is_non_local && self.space.diverts { Failure::Held } else { failure };
             if is_whole && failure.is_limit() {
                 self.limit = Some(failure);
                 return u64::MAX;
@@ -63,7 +65,6 @@ impl sunstar_lua::Host for Host<'_, '_> {
             work += reply.len() as u64;
             reply.truncate(0);
             // The script may have written already, so no client must be invited to send it again.
-            let is_non_local = matches!(failure, Failure::Elsewhere);
             reply.error(if is_non_local { NON_LOCAL } else { failure.text() });
         }
         *out = reply.into_bytes();

@@ -238,6 +238,8 @@ impl Answers {
         let &Recipient { origin, group, signpost, time } = recipient;
         let (mut row, reply) = (convert::row_of(answer), answer.reply.as_deref());
         match answer.status {
+            // The slot is here, and a transaction holds it.
+            kv::Status::WrongSlot if answer.number == 1 => row.number = group.0.into(),
             kv::Status::WrongSlot => {
                 row.number = whom_to_ask(signpost, group, command.map(|it| it.operation.slot()));
             }

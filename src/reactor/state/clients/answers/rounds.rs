@@ -75,7 +75,13 @@ impl Answers {
             }
             self.counters.reads += self.builder.len() as u64;
             self.builder.renumber(Status::WrongSlot, |slot| {
-                whom_to_ask(signpost, context.group, u16::try_from(slot).ok().and_then(Slot::new))
+                match u16::try_from(slot).ok().and_then(Slot::new) {
+                    // A transaction holds it, or another slot that the call needs.
+                    Some(slot) if machine.slot_state(slot) == kv::SlotState::Served => {
+                        context.group.0.into()
+                    }
+                    slot => whom_to_ask(signpost, context.group, slot),
+                }
             });
             let head = context.head(waiting.request, Outcome::Ok);
             replies.send_values(waiting.origin, &head, &mut self.builder);

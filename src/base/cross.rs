@@ -1,0 +1,278 @@
+//! The calls and answers of a transaction across groups (`schema/across.md`).
+//!
+//! ```text
+//! gateway ──TRY call, receipts──▶ home slot ──▶ Needs: these requests must be answered by other slots
+//!         ──HOLD requests───────▶ each other slot ──▶ a receipt with the replies; the slot serves nobody else
+//!         ──TRY call, receipts──▶ home slot ──▶ Committed: executed there, and decided for all
+//!         ──RUN─────────────────▶ each other slot;  then FORGET at home
+//! ```
+
+use super::call::{arguments_of, push_argument};
+use super::slot::Slot;
+use super::sources;
+
+/// The first argument of every step.
+pub const CROSS: &[u8] = b"CROSS";
+
+/// The fence of a transaction that has not heard from its home yet.
+pub const NO_FENCE: u64 = u64::MAX;
+
+/// What a step begins with.
+const HEAD: &[u8] = b"\x05\0\0\0CROSS";
+
+/// One attempt at a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Transaction {
+    /// When its first attempt began, in microseconds. The older of two waits for the younger, which gives way.
+    pub since: u64,
+    /// No other attempt has it.
+    pub nonce: u64,
+    /// The slot whose log decides it.
+    pub home: Slot,
+    /// It can commit only while its home has this number.
+    pub fence: u64,
+    /// How long others leave it alone before they end it.
+    pub lease_ms: u32,
+}
+
+/// What a gateway asks of a slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Executes the call if this group has all its keys, and none is held.
+    Local,
+    /// Reads, and tells a stamp of the keys.
+    Peek,
+    /// Tells that stamp alone.
+    Stamp,
+    /// Executes the call at its home, if the receipts answer all that it asks of other slots.
+    Try,
+    /// The same, and holds the home if they do not.
+    TryHolding,
+    /// Holds a slot, and tells what some requests would be answered there.
+    Hold,
+    /// Executes those requests, and releases the slot.
+    Run,
+    /// Releases the slot.
+    Drop,
+    /// Tells the decision, and aborts the transaction if there is none.
+    Resolve,
+    /// Removes the decision.
+    Forget,
+}
+
+const NAMES: [(Step, &[u8]); 10] = [
+    (Step::Local, b"LOCAL"),
+    (Step::Peek, b"PEEK"),
+    (Step::Stamp, b"STAMP"),
+    (Step::Try, b"TRY"),
+    (Step::TryHolding, b"TRYHOLD"),
+    (Step::Hold, b"HOLD"),
+    (Step::Run, b"RUN"),
+    (Step::Drop, b"DROP"),
+    (Step::Resolve, b"RESOLVE"),
+    (Step::Forget, b"FORGET"),
+];
+
+/// What a step is answered. No reply of RESP begins like one of these, so no script can feign one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Answer<'a> {
+    /// Nothing was executed, because a key is in another group or held.
+    Foreign,
+    /// The stamp, and the reply unless only that was asked for.
+    Stamped(u64, &'a [u8]),
+    /// Nothing was executed. The home's fence, and the requests of each slot whose receipt does not fit.
+    Needs(u64, Vec<(Slot, &'a [u8])>),
+    /// The slot is held.
+    Receipt(&'a [u8]),
+    /// Another transaction holds the slot; whether that is the older one.
+    Busy(bool),
+    /// The slots that are to run, and the call's reply.
+    Committed(Vec<Slot>, &'a [u8]),
+    /// It has not committed, and never will.
+    Aborted,
+    /// Its gateway is still at work on it.
+    Alive,
+}
+
+/// A hold or a decision that is in a state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Unfinished {
+    /// Whose it is.
+    pub transaction: Transaction,
+    /// The slot that is held; `None` of a decision.
+    pub held: Option<Slot>,
+}
+
+impl Transaction {
+    /// Bytes of its encoding.
+    pub const BYTES: usize = 30;
+
+    /// Whether it goes before `other` where both want a slot.
+    pub fn is_older_than(&self, other: &Self) -> bool {
+        (self.since, self.nonce) < (other.since, other.nonce)
+    }
+
+    /// Its encoding.
+    pub fn to_bytes(&self) -> [u8; Self::BYTES] {
+        let mut bytes = [0; Self::BYTES];
+        bytes[..8].copy_from_slice(&self.since.to_le_bytes());
+        bytes[8..16].copy_from_slice(&self.nonce.to_le_bytes());
+        bytes[16..24].copy_from_slice(&self.fence.to_le_bytes());
+        bytes[24..28].copy_from_slice(&self.lease_ms.to_le_bytes());
+        bytes[28..].copy_from_slice(&self.home.number().to_le_bytes());
+        bytes
+    }
+
+    /// Takes one from the front of `bytes`.
+    pub fn take(bytes: &mut &[u8]) -> Option<Self> {
+        let (since, nonce, fence) = (take_word(bytes)?, take_word(bytes)?, take_word(bytes)?);
+        let lease_ms = u32::from_le_bytes(take(bytes)?);
+        Some(Self { since, nonce, fence, lease_ms, home: take_slot(bytes)? })
+    }
+}
+
+impl Step {
+    /// The step of this name.
+    pub fn named(name: &[u8]) -> Option<Self> {
+        NAMES.iter().find(|(_, own)| *own == name).map(|&(step, _)| step)
+    }
+
+    /// What its call begins with.
+    pub fn head(self) -> Vec<u8> {
+        let mut call = HEAD.to_vec();
+        push_argument(&mut call, NAMES[self as usize].1);
+        call
+    }
+
+    /// The same with the transaction that it is a step of.
+    pub fn of(self, transaction: &Transaction) -> Vec<u8> {
+        let mut call = self.head();
+        push_argument(&mut call, &transaction.to_bytes());
+        call
+    }
+
+    /// Whether a call is one of the steps that a hold does not keep away.
+    pub fn passes_holds(call: &[u8]) -> bool {
+        let call = sources::split(call).map_or(call, |(_, rest)| rest);
+        let waits = [Self::Local, Self::Peek, Self::Stamp];
+        call.starts_with(HEAD) && !waits.iter().any(|step| call.starts_with(&step.head()))
+    }
+}
+
+impl<'a> Answer<'a> {
+    /// Its encoding. The last bytes of `Stamped`, `Receipt` and `Committed` may as well be written behind it.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        match self {
+            Self::Foreign => vec![1],
+            Self::Stamped(stamp, reply) => [&[2][..], &stamp.to_le_bytes(), reply].concat(),
+            Self::Needs(fence, needs) => {
+                let mut bytes = [&[3][..], &fence.to_le_bytes()].concat();
+                for (slot, requests) in needs {
+                    push_argument(&mut bytes, &slot.number().to_le_bytes());
+                    push_argument(&mut bytes, requests);
+                }
+                bytes
+            }
+            Self::Receipt(receipt) => [&[4][..], receipt].concat(),
+            Self::Busy(is_older) => vec![5, u8::from(*is_older)],
+            Self::Committed(slots, reply) => {
+                let mut bytes = vec![6];
+                push_argument(&mut bytes, &bytes_of(slots));
+                bytes.extend_from_slice(reply);
+                bytes
+            }
+            Self::Aborted => vec![7],
+            Self::Alive => vec![8],
+        }
+    }
+
+    /// `None` if the bytes are something else, such as a reply.
+    pub fn read(bytes: &'a [u8]) -> Option<Self> {
+        let (sign, mut rest) = bytes.split_first()?;
+        Some(match sign {
+            1 => Self::Foreign,
+            2 => Self::Stamped(take_word(&mut rest)?, rest),
+            3 => {
+                let (fence, parts) = (take_word(&mut rest)?, arguments_of(rest)?);
+                let need =
+                    |&[mut slot, requests]: &[&'a [u8]; 2]| Some((take_slot(&mut slot)?, requests));
+                Self::Needs(fence, parts.as_chunks().0.iter().map(need).collect::<Option<_>>()?)
+            }
+            4 => Self::Receipt(rest),
+            5 => Self::Busy(rest == [1]),
+            6 => Self::Committed(slots_of(take_argument(&mut rest)?)?, rest),
+            7 => Self::Aborted,
+            8 => Self::Alive,
+            _ => return None,
+        })
+    }
+}
+
+/// Slots, two bytes each.
+pub fn bytes_of(slots: &[Slot]) -> Vec<u8> {
+    slots.iter().flat_map(|slot| slot.number().to_le_bytes()).collect()
+}
+
+/// The reverse of [`bytes_of`].
+pub fn slots_of(bytes: &[u8]) -> Option<Vec<Slot>> {
+    bytes.chunks(2).map(|mut bytes| take_slot(&mut bytes)).collect()
+}
+
+/// Takes so many bytes from the front.
+pub fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+    bytes.split_off(..N)?.try_into().ok()
+}
+
+/// Takes a number of eight bytes from the front.
+pub fn take_word(bytes: &mut &[u8]) -> Option<u64> {
+    take(bytes).map(u64::from_le_bytes)
+}
+
+/// Takes a slot from the front.
+pub fn take_slot(bytes: &mut &[u8]) -> Option<Slot> {
+    Slot::new(u16::from_le_bytes(take(bytes)?))
+}
+
+/// Takes an argument of a call from the front.
+pub fn take_argument<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = usize::try_from(u32::from_le_bytes(take(bytes)?)).ok()?;
+    bytes.split_off(..length)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SLOT: Slot = Slot::new(0x1234).expect("below the count");
+
+    #[test]
+    fn answers_come_back_and_no_reply_is_one() {
+        for answer in [
+            Answer::Foreign,
+            Answer::Stamped(7, b"+OK\r\n"),
+            Answer::Needs(3, vec![(SLOT, b"some"), (Slot::default(), b"")]),
+            Answer::Receipt(b"bytes"),
+            Answer::Busy(true),
+            Answer::Busy(false),
+            Answer::Committed(vec![SLOT, Slot::default()], b"-ERR\r\n"),
+            Answer::Aborted,
+            Answer::Alive,
+        ] {
+            assert_eq!(Answer::read(&answer.to_bytes()), Some(answer));
+        }
+        assert!((b' '..=u8::MAX).all(|sign| Answer::read(&[sign; 40]).is_none()));
+    }
+
+    #[test]
+    fn steps_come_back() {
+        let transaction = Transaction { since: 1, nonce: 2, home: SLOT, fence: 3, lease_ms: 4 };
+        for (step, _) in NAMES {
+            let call = step.of(&transaction);
+            let [_, name, mut bytes] = arguments_of(&call).unwrap()[..] else { panic!() };
+            assert_eq!(Step::named(name), Some(step));
+            assert_eq!(Transaction::take(&mut bytes), Some(transaction));
+            let waits = matches!(step, Step::Local | Step::Peek | Step::Stamp);
+            assert_eq!(Step::passes_holds(&call), !waits);
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! What a call asks of other slots than its home, and what their receipts answer.
+//!
+//! ```text
+//! receipt: slot (digest length reply)…        one for each request, in the order of the requests
+//! ```
+//!
+//! A reply depends on the slot's earlier requests, so it counts only if those were the same too. A request without a
+//! reply is noted, and the call goes on with a guess, to find further ones. All that it does is then undone.
+
+use std::collections::BTreeMap;
+
+use sunstar_base::Slot;
+use sunstar_base::call::{arguments_of, push_argument};
+use sunstar_base::cross::{take_argument, take_slot, take_word};
+
+use super::failure::{Failure, fixed_limit, limit, worded};
+use crate::content_hash;
+
+/// What stands in a receipt for a limit that the request has met. Its words follow.
+pub(crate) const LIMIT: u8 = 0;
+
+/// A script may guess so often, and twice more for each true reply. One that loops until a reply changes would never end.
+const GUESSES_MIN: usize = 256;
+
+/// The requests of one call so far.
+#[derive(Default)]
+pub(crate) struct Remote {
+    /// All receipts.
+    bytes: Vec<u8>,
+    slots: BTreeMap<Slot, Asked>,
+    answered: usize,
+    guessed: usize,
+}
+
+#[derive(Default)]
+struct Asked {
+    /// Each as an argument.
+    requests: Vec<u8>,
+    /// What is left of the slot's receipt.
+    receipt: std::ops::Range<usize>,
+    has_guessed: bool,
+}
+
+pub(crate) fn digest_of(request: &[u8]) -> u64 {
+    content_hash::of_bytes(0, request)
+}
+
+impl Remote {
+    /// `receipts`: each as an argument.
+    pub(crate) fn new(receipts: &[u8]) -> Option<Self> {
+        let mut remote = Self { bytes: receipts.to_vec(), ..Self::default() };
+        let mut end = 0;
+        for mut receipt in if receipts.is_empty() { Vec::new() } else { arguments_of(receipts)? } {
+            end += size_of::<u32>() + receipt.len();
+            let slot = take_slot(&mut receipt)?;
+            let asked = Asked { receipt: end - receipt.len()..end, ..Asked::default() };
+            remote.slots.insert(slot, asked);
+        }
+        Some(remote)
+    }
+
+    /// The reply to a request; `None` if it has to be guessed.
+    pub(crate) fn ask(&mut self, slot: Slot, request: &[u8]) -> Result<Option<&[u8]>, Failure> {
+        sunstar_meter::charge_bytes(30, request.len());
+        let asked = self.slots.entry(slot).or_default();
+        push_argument(&mut asked.requests, request);
+        let mut rest = &self.bytes[asked.receipt.clone()];
+        let is_same = !asked.has_guessed && take_word(&mut rest) == Some(digest_of(request));
+        let Some(reply) = take_argument(&mut rest).filter(|_| is_same) else {
+            asked.has_guessed = true;
+            self.guessed += 1;
+            return Ok(None);
+        };
+        asked.receipt.start = asked.receipt.end - rest.len();
+        self.answered += 1;
+        match reply {
+            [LIMIT, text @ ..] => Err(limit(String::from_utf8_lossy(text).into_owned())),
+            [b'-', text @ .., b'\r', b'\n'] => {
+                Err(worded(String::from_utf8_lossy(text).into_owned()))
+            }
+            reply => Ok(Some(reply)),
+        }
+    }
+
+    /// Ends a script that has guessed enough.
+    pub(crate) const fn check_guesses(&self) -> Result<(), Failure> {
+        if self.guessed > GUESSES_MIN + 2 * self.answered {
+            return Err(fixed_limit("ERR no client is told this"));
+        }
+        Ok(())
+    }
+
+    pub(crate) const fn has_guessed(&self) -> bool {
+        self.guessed > 0
+    }
+
+    /// The slots that hold other requests than the call has made, each with those that it has made.
+    pub(crate) fn needs(&self) -> Vec<(Slot, &[u8])> {
+        let differs = |asked: &Asked| asked.has_guessed || !asked.receipt.is_empty();
+        self.asked()
+            .filter(|(_, it)| differs(it))
+            .map(|(slot, it)| (slot, &it.requests[..]))
+            .collect()
+    }
+
+    /// The slots of which the call has asked anything.
+    pub(crate) fn slots(&self) -> Vec<Slot> {
+        self.asked().map(|(slot, _)| slot).collect()
+    }
+
+    fn asked(&self) -> impl Iterator<Item = (Slot, &Asked)> {
+        self.slots.iter().filter(|(_, it)| !it.requests.is_empty()).map(|(&slot, it)| (slot, it))
+    }
+}

@@ -1,0 +1,113 @@
+//! Transactions across groups: the steps of `base::cross`, and their records (`schema/across.md`).
+//!
+//! A transaction runs in one slot, its *home*, as any call does. A command on a key of another slot becomes a *request*
+//! (`elsewhere`), which that slot answers when it is held (`holding`). The entry in which the call ends with nothing but
+//! true replies commits it (`home`).
+//!
+//! **Invariant:** a held slot changes only by the requests that it holds, at the time and with the random numbers that
+//! their replies had. So running them does what the replies said, and needs no memory beyond the hold's own.
+
+pub(super) mod elsewhere;
+mod guests;
+mod hold;
+mod holding;
+mod home;
+mod peeking;
+
+use sunstar_base::Slot;
+use sunstar_base::cross::{Answer, Step, Transaction};
+
+pub(crate) use self::holding::run_held;
+pub(super) use self::peeking::peek;
+use super::dispatch::Call;
+use crate::calls::Outcome;
+use crate::calls::failure::{Failure, MALFORMED};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+
+/// A call of `CROSS` within an entry. `args`: those behind that word.
+pub(super) fn step(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let (step, args) = read(args)?;
+    if step == Step::Local {
+        return local(space, args, reply);
+    }
+    let (mut named, args) =
+        args.split_first().map(|(named, rest)| (*named, rest)).ok_or(MALFORMED)?;
+    let transaction = Transaction::take(&mut named).ok_or(MALFORMED)?;
+    let is_home = transaction.home == space.slot;
+    match (step, args) {
+        (Step::Try | Step::TryHolding, [receipts, call @ ..]) if is_home && !call.is_empty() => {
+            home::attempt(space, (transaction, step == Step::TryHolding), (receipts, call), reply)
+        }
+        (Step::Hold, [requests]) if !is_home => holding::hold(space, transaction, requests, reply),
+        (Step::Run | Step::Drop, []) => {
+            holding::release(space, &transaction, step == Step::Run);
+            reply.ok();
+            Ok(())
+        }
+        (Step::Resolve, []) if is_home => tell(reply, &home::resolve(space, &transaction)),
+        (Step::Forget, []) if is_home => {
+            home::forget(space, &transaction);
+            reply.ok();
+            Ok(())
+        }
+        _ => Err(MALFORMED),
+    }
+}
+
+/// The step, and its arguments.
+pub(super) fn read<'a, 'b>(args: &'a [&'b [u8]]) -> Result<(Step, &'a [&'b [u8]]), Failure> {
+    match args {
+        [name, rest @ ..] if !rest.is_empty() => Ok((Step::named(name).ok_or(MALFORMED)?, rest)),
+        _ => Err(MALFORMED),
+    }
+}
+
+/// Executes a call, unless it meets a key that is not at hand.
+fn local(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome {
+    if space.tables().is_held(space.slot) {
+        return Err(Failure::Held);
+    }
+    let savepoint = space.tables_mut().savepoint();
+    if divert(space, Call::resolve(space, call), reply)? {
+        space.roll_back(savepoint);
+    }
+    Ok(())
+}
+
+/// The same of a read, or of a write that its caller undoes. Returns whether it has met such a key.
+pub(super) fn divert(
+    space: &mut Keyspace<'_>,
+    call: Call<'_>,
+    reply: &mut Reply,
+) -> Result<bool, Failure> {
+    let start = begin_committed(space, Vec::new(), reply);
+    space.diverts = true;
+    let outcome = call.run(space, reply);
+    space.diverts = false;
+    match outcome {
+        Ok(()) => {}
+        Err(Failure::Elsewhere | Failure::Held) => {
+            reply.truncate(0);
+            return tell(reply, &Answer::Foreign).map(|()| true);
+        }
+        Err(failure) if failure.is_limit() => return Err(failure),
+        Err(failure) => {
+            reply.truncate(start);
+            reply.error(failure.text());
+        }
+    }
+    Ok(false)
+}
+
+/// Writes what precedes the call's own reply, and returns its length. It does not count towards that reply's limit.
+fn begin_committed(space: &mut Keyspace<'_>, slots: Vec<Slot>, reply: &mut Reply) -> usize {
+    reply.encoded(&Answer::Committed(slots, &[]).to_bytes());
+    space.reply_head = reply.len();
+    reply.len()
+}
+
+pub(super) fn tell(reply: &mut Reply, answer: &Answer<'_>) -> Outcome {
+    reply.encoded(&answer.to_bytes());
+    Ok(())
+}

@@ -1,0 +1,280 @@
+//! A command of a transaction that has a key outside its home: it becomes requests, each for the keys of one slot.
+//!
+//! Commands go to the data where they can: `LMOVE` is a pop and a push, whatever the length of its lists. Those that
+//! combine whole values have them brought (`guests`).
+//!
+//! Where a reply has to be guessed, nothing that follows will stand. It serves only to find the next requests.
+
+use sunstar_base::call::call_of;
+use sunstar_base::scope::{Scope, database_of};
+use sunstar_base::{Slot, decimal};
+use sunstar_commands::Id;
+
+use super::guests;
+use crate::calls::arguments::is;
+use crate::calls::failure::{Failure, WRONG_TYPE, fixed, wrong_arity};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome};
+use crate::commands::{dispatch, sort};
+
+/// The reply to a request, unless it has to be guessed.
+pub(super) type Told = Option<Vec<u8>>;
+
+/// Executes a command of which at least one key is elsewhere.
+#[cold]
+pub(in crate::commands) fn run(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
+    let keys: Vec<_> = args.keys().collect();
+    for key in &keys {
+        space.check_key_length(key)?;
+    }
+    let start = reply.len();
+    match args.id() {
+        Id::SORT | Id::SORT_RO if sort::has_patterns(args) => guests::run(space, args, reply),
+        _ if keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(keys[0])) => {
+            pass_on(space, (args, keys[0]), &args[1..], reply)
+        }
+        Id::DEL | Id::UNLINK | Id::EXISTS | Id::TOUCH => add_up(space, args, reply),
+        Id::MGET => get_all(space, &keys, reply),
+        Id::MSET | Id::MSETNX => set_all(space, args, reply),
+        Id::RENAME | Id::RENAMENX | Id::COPY => copy(space, args, reply),
+        Id::LMOVE | Id::BLMOVE | Id::RPOPLPUSH | Id::BRPOPLPUSH => move_element(space, args, reply),
+        Id::SMOVE => move_member(space, args, reply),
+        Id::BLPOP | Id::BRPOP | Id::BZPOPMIN | Id::BZPOPMAX => pop_first(space, args, 1, reply),
+        Id::LMPOP | Id::ZMPOP => pop_first(space, args, 2, reply),
+        Id::BLMPOP | Id::BZMPOP => pop_first(space, args, 3, reply),
+        Id::XREAD => read_streams(space, args, keys.len(), reply),
+        _ => guests::run(space, args, reply),
+    }?;
+    if reply.len() == start {
+        reply.null();
+    }
+    Ok(())
+}
+
+/// Whether a watched key of another slot has the sign that its client was told.
+pub(in crate::commands) fn is_unchanged(
+    space: &mut Keyspace<'_>,
+    key: &[u8],
+    sign: &[u8],
+) -> Result<bool, Failure> {
+    let told = space.in_database(0, |space| ask_at(space, key, &[b"EXEC", b"1", key, sign]))?;
+    Ok(told.is_none_or(|told| told.starts_with(b"*")))
+}
+
+/// Has a command executed whose first argument is its only key.
+pub(super) fn ask(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Result<Told, Failure> {
+    ask_at(space, words[1], words)
+}
+
+fn ask_at(space: &mut Keyspace<'_>, key: &[u8], words: &[&[u8]]) -> Result<Told, Failure> {
+    let slot = Slot::of_key(key);
+    if slot == space.slot {
+        let mut reply = space.inner_reply(Vec::new());
+        dispatch::run(space, words, &mut reply)?;
+        return Ok(Some(reply.into_bytes()));
+    }
+    let mut request = Vec::new();
+    Scope::of(space.scope.database).write(&mut request);
+    request.extend(call_of(words));
+    let remote = space.remote.as_mut().expect("only a transaction across groups comes here");
+    if space.is_scripted {
+        remote.check_guesses()?;
+    }
+    Ok(remote.ask(slot, &request)?.map(<[u8]>::to_vec))
+}
+
+pub(super) fn number_in(told: &[u8]) -> i64 {
+    decimal::read(told[1..].trim_ascii_end()).unwrap_or(0)
+}
+
+/// The bytes of a bulk string; `None` of null.
+pub(super) fn bulk_in(told: &[u8]) -> Option<&[u8]> {
+    told.starts_with(b"$").then(|| &body_of(told)[..body_of(told).len() - 2])
+}
+
+/// What follows a reply's first line.
+fn body_of(told: &[u8]) -> &[u8] {
+    told.iter().position(|&byte| byte == b'\n').map_or(&[], |end| &told[end + 1..])
+}
+
+fn name_of(args: Args<'_>) -> Vec<u8> {
+    args[0].to_ascii_uppercase()
+}
+
+/// The same command with these arguments, for the slot of `key`.
+fn pass_on(
+    space: &mut Keyspace<'_>,
+    (args, key): (Args<'_>, &[u8]),
+    rest: &[&[u8]],
+    reply: &mut Reply,
+) -> Outcome {
+    let told = ask_at(space, key, &[&[&name_of(args)[..]], rest].concat())?;
+    reply.encoded(&told.unwrap_or_default());
+    Ok(())
+}
+
+fn add_up(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (name, mut sum) = (name_of(args), 0);
+    for key in &args[1..] {
+        sum += ask(space, &[&name, key])?.as_deref().map_or(0, number_in);
+    }
+    reply.integer(sum);
+    Ok(())
+}
+
+fn get_all(space: &mut Keyspace<'_>, keys: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.array(keys.len());
+    for key in keys {
+        match ask(space, &[b"MGET", key])? {
+            Some(told) => reply.encoded(body_of(&told)),
+            None => reply.null(),
+        }
+    }
+    reply.check()
+}
+
+fn set_all(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (pairs, rest) = args[1..].as_chunks::<2>();
+    if !rest.is_empty() {
+        return Err(wrong_arity(args[0]));
+    }
+    let (only_absent, mut found) = (args.id() == Id::MSETNX, 0);
+    for [key, _] in pairs.iter().filter(|_| only_absent) {
+        found += ask(space, &[b"EXISTS", key])?.as_deref().map_or(0, number_in);
+    }
+    for [key, value] in pairs.iter().filter(|_| found == 0) {
+        ask(space, &[b"SET", key, value])?;
+    }
+    if only_absent {
+        reply.integer((found == 0).into());
+    } else {
+        reply.ok();
+    }
+    Ok(())
+}
+
+/// `RENAME`, `RENAMENX` and `COPY`.
+fn copy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (from, to, moves) = (args[1], args[2], args.id() != Id::COPY);
+    let (mut replaces, mut database) = (args.id() == Id::RENAME, space.scope.database);
+    if !moves {
+        guests::check_syntax(space, args)?;
+        let mut options = args[3..].iter();
+        while let Some(option) = options.next() {
+            match options.clone().next().filter(|_| is(option, "DB")) {
+                Some(number) => database = database_of(number).map_err(fixed)?,
+                None => replaces |= is(option, "REPLACE"),
+            }
+        }
+    }
+    let is_taken = !replaces
+        && space
+            .in_database(database, |space| ask(space, &[b"EXISTS", to]))?
+            .is_some_and(|it| number_in(&it) > 0);
+    let Some(value) = guests::fetch(space, from)? else { return Ok(()) };
+    let copies = value.is_some() && !is_taken;
+    match value {
+        None if moves => return Err(fixed("ERR no such key")),
+        Some(value) if copies => {
+            space.in_database(database, |space| guests::store(space, to, Some(&value)))?;
+            if moves {
+                ask(space, &[b"DEL", from])?;
+            }
+        }
+        _ => {}
+    }
+    if args.id() == Id::RENAME {
+        reply.ok();
+    } else {
+        reply.integer(copies.into());
+    }
+    Ok(())
+}
+
+/// Whether a key holds this type; `None` if it is not there, or that has to be guessed.
+fn has_type(space: &mut Keyspace<'_>, key: &[u8], name: &str) -> Result<Option<bool>, Failure> {
+    let told = ask(space, &[b"TYPE", key])?.filter(|told| told != b"+none\r\n");
+    Ok(told.map(|told| told[1..].trim_ascii_end() == name.as_bytes()))
+}
+
+fn move_element(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    guests::check_syntax(space, args)?;
+    let (from_left, to_left) = match args[3..] {
+        [from, to, ..] => (is(from, "LEFT"), is(to, "LEFT")),
+        _ => (false, true),
+    };
+    if has_type(space, args[2], "list")? == Some(false) {
+        let length = ask(space, &[b"LLEN", args[1]])?.as_deref().map_or(0, number_in);
+        return if length > 0 { Err(WRONG_TYPE) } else { Ok(()) };
+    }
+    let popped = ask(space, &[if from_left { b"LPOP" } else { b"RPOP" }, args[1]])?;
+    if let Some(element) = popped.as_deref().and_then(bulk_in) {
+        ask(space, &[if to_left { b"LPUSH" } else { b"RPUSH" }, args[2], element])?;
+        reply.bulk(element);
+    }
+    Ok(())
+}
+
+fn move_member(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (from, to, member) = (args[1], args[2], args[3]);
+    if has_type(space, to, "set")? == Some(false) && has_type(space, from, "set")?.is_some() {
+        return Err(WRONG_TYPE);
+    }
+    let is_member = ask(space, &[b"SREM", from, member])?.is_none_or(|told| number_in(&told) > 0);
+    if is_member {
+        ask(space, &[b"SADD", to, member])?;
+    }
+    reply.integer(is_member.into());
+    Ok(())
+}
+
+/// A pop from the first of several keys that is there. They begin at the argument `first`, behind their number if they
+/// have one.
+fn pop_first(space: &mut Keyspace<'_>, args: Args<'_>, first: usize, reply: &mut Reply) -> Outcome {
+    guests::check_syntax(space, args)?;
+    let keys: Vec<_> = args.keys().collect();
+    let mut chosen = None;
+    for &key in &keys {
+        if ask(space, &[b"EXISTS", key])?.is_some_and(|told| number_in(&told) > 0) {
+            chosen = Some(key);
+            break;
+        }
+    }
+    let Some(key) = chosen else {
+        reply.null_array();
+        return Ok(());
+    };
+    let mut rest = [&args[1..first], &[key], &args[first + keys.len()..]].concat();
+    if first > 1 {
+        rest[first - 2] = b"1";
+    }
+    pass_on(space, (args, key), &rest, reply)
+}
+
+fn read_streams(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    count: usize,
+    reply: &mut Reply,
+) -> Outcome {
+    let (options, streams) = args[1..].split_at(args.len() - 1 - 2 * count);
+    let mut found = Vec::new();
+    for (&key, &id) in streams.iter().zip(&streams[count..]) {
+        let told = ask_at(space, key, &[&[&b"XREAD"[..]], options, &[key, id]].concat())?;
+        found.extend(told.filter(|told| !body_of(told).is_empty()));
+    }
+    if found.is_empty() {
+        reply.null_array();
+    } else {
+        reply.nested_map(found.len());
+    }
+    for told in &found {
+        reply.encoded(body_of(told));
+    }
+    reply.check()
+}

@@ -1,0 +1,125 @@
+//! Commands that combine whole values of several slots, such as `ZUNIONSTORE`, `BITOP` and `SORT`. Copies of the values are
+//! brought into tables of their own, the usual handler runs there, and what it has stored is sent back.
+
+use std::collections::BTreeSet;
+
+use sunstar_base::decimal::Decimal;
+use sunstar_base::scope::Scope;
+use sunstar_base::{Slot, SlotSet};
+use sunstar_commands::{Access, Id};
+
+use super::elsewhere::{ask, bulk_in, number_in};
+use crate::calls::failure::Failure;
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome};
+use crate::commands::{dispatch, sort};
+use crate::ownership::Ownership;
+use crate::slot_tables::SlotTables;
+
+/// A later date might overflow in the time of another slot, and so lie in the past.
+const LAST_DATE: i64 = i64::MAX - (1 << 48);
+
+/// A value on its way: the payload of `DUMP`, and the date at which it expires, or 0.
+pub(super) struct Value(Vec<u8>, i64);
+
+pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (mut sources, mut targets) = (BTreeSet::new(), BTreeSet::new());
+    for keys in args.command.keys {
+        for key in keys.find(args.len(), |at| args[at]).map(|at| args[at]) {
+            sources.extend((!keys.access.contains(Access::OW)).then(|| key.to_vec()));
+            let is_target =
+                keys.access.intersects(Access::OW | Access::RW) && !args.command.reads();
+            targets.extend(is_target.then_some(key));
+        }
+    }
+    if targets.len() > 1 {
+        // `GEORADIUS` stores in only one of them.
+        sources.extend(targets.iter().map(|key| key.to_vec()));
+    }
+    let mut tables = empty_tables(space);
+    if !bring(space, &mut tables, &sources)? {
+        return Ok(());
+    }
+    if matches!(args.id(), Id::SORT | Id::SORT_RO) {
+        let named = among(space, &mut tables, |guests| sort::keys_of_patterns(guests, args))?;
+        if !bring(space, &mut tables, &(&named - &sources))? {
+            return Ok(());
+        }
+    }
+    among(space, &mut tables, |guests| dispatch::run_command(guests, args, reply))?;
+    for key in targets {
+        let value = among(space, &mut tables, |guests| fetch(guests.at_key(key), key))?;
+        store(space, key, value.flatten().as_ref())?;
+    }
+    Ok(())
+}
+
+/// Fails as the command would if none of its keys were there.
+pub(super) fn check_syntax(space: &Keyspace<'_>, args: Args<'_>) -> Outcome {
+    among(space, &mut empty_tables(space), |guests| {
+        dispatch::run_command(guests, args, &mut Reply::default())
+    })
+}
+
+/// What a key holds, unless that has to be guessed.
+#[expect(clippy::option_option, reason = "a guess, a key that is not there, or a value")]
+pub(super) fn fetch(
+    space: &mut Keyspace<'_>,
+    key: &[u8],
+) -> Result<Option<Option<Value>>, Failure> {
+    let told = ask(space, &[b"DUMP", key])?.zip(ask(space, &[b"PEXPIRETIME", key])?);
+    Ok(told.map(|(dumped, date)| {
+        Some(Value(bulk_in(&dumped)?.to_vec(), number_in(&date).clamp(0, LAST_DATE)))
+    }))
+}
+
+/// Sets a key to a value, or removes it.
+pub(super) fn store(space: &mut Keyspace<'_>, key: &[u8], value: Option<&Value>) -> Outcome {
+    match value {
+        Some(Value(payload, date)) => ask(
+            space,
+            &[b"RESTORE", key, Decimal::new(*date).as_slice(), payload, b"REPLACE", b"ABSTTL"],
+        ),
+        None => ask(space, &[b"DEL", key]),
+    }
+    .map(drop)
+}
+
+/// Copies keys into `tables`. Returns whether none had to be guessed.
+fn bring(
+    space: &mut Keyspace<'_>,
+    tables: &mut SlotTables,
+    keys: &BTreeSet<Vec<u8>>,
+) -> Result<bool, Failure> {
+    let mut has_all = true;
+    for key in keys {
+        match fetch(space, key)? {
+            Some(Some(value)) if has_all => {
+                among(space, tables, |guests| store(guests.at_key(key), key, Some(&value)))?;
+                space.check_room(usize::try_from(tables.bytes()).unwrap_or(usize::MAX))?;
+            }
+            value => has_all &= value.is_some(),
+        }
+    }
+    Ok(has_all)
+}
+
+fn empty_tables(space: &Keyspace<'_>) -> SlotTables {
+    let mut tables = SlotTables::new(Ownership::new(&SlotSet::full()));
+    tables.set_moment(space.tables().moment());
+    tables
+}
+
+/// Runs `work` on these tables, as on a group that has all slots.
+fn among<T>(
+    space: &Keyspace<'_>,
+    tables: &mut SlotTables,
+    work: impl FnOnce(&mut Keyspace<'_>) -> T,
+) -> T {
+    let mut guests =
+        Keyspace::write(tables, Slot::default(), (space.origin, space.limits, space.room));
+    guests.scope = Scope { is_across: true, ..space.scope };
+    (guests.owner, guests.is_scripted) = (space.owner, space.is_scripted);
+    work(&mut guests)
+}

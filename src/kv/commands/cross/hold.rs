@@ -1,0 +1,110 @@
+//! The record of a hold, and the circumstances in which its commands run.
+
+use sunstar_base::Index;
+use sunstar_base::cross::{Answer, Transaction, take, take_argument, take_word};
+
+use crate::calls::keyspace::Keyspace;
+use crate::command::Place;
+use crate::slot_tables::{HOLD, Moment, transaction_of};
+
+/// All that a command's effect depends on, besides its keys. It stays the same for as long as a slot is held.
+#[derive(Clone, Copy)]
+pub(super) struct Circumstances {
+    /// The slot's time, and what is added to it for a date.
+    now_ms: u64,
+    date_ahead_ms: i64,
+    /// Random numbers follow from it.
+    place: Place,
+    string_max: u64,
+}
+
+pub(super) struct Hold {
+    pub(super) transaction: Transaction,
+    /// Until then, in the slot's time, its gateway is taken to be at work.
+    pub(super) until_ms: u64,
+    pub(super) circumstances: Circumstances,
+    /// The requests that may change something, each as an argument.
+    pub(super) writes: Vec<u8>,
+}
+
+impl Circumstances {
+    pub(super) fn of(space: &Keyspace<'_>) -> Self {
+        let (place, string_max) = (space.origin.place, space.string_max as u64);
+        Self { now_ms: space.now_ms(), date_ahead_ms: space.date_ahead(), place, string_max }
+    }
+
+    /// Runs `work` under them.
+    pub(super) fn apply<T>(
+        self,
+        space: &mut Keyspace<'_>,
+        work: impl FnOnce(&mut Keyspace<'_>) -> T,
+    ) -> T {
+        let before = (space.tables().moment(), space.origin, space.string_max);
+        let offset = space.tables().offsets().of(space.slot);
+        let now_ms = self.now_ms.saturating_add_signed(-offset);
+        let date_ahead_ms = self.date_ahead_ms.saturating_add(offset);
+        space.tables_mut().set_moment(Moment { now_ms, date_ahead_ms, ..before.0 });
+        space.string_max = usize::try_from(self.string_max).unwrap_or(usize::MAX);
+        space.origin.place = self.place;
+        space.draw_from(0);
+        let result = work(space);
+        space.tables_mut().set_moment(before.0);
+        (space.origin, space.string_max) = (before.1, before.2);
+        result
+    }
+}
+
+impl Hold {
+    /// A hold without requests that begins, or goes on, now.
+    pub(super) fn new(space: &Keyspace<'_>, transaction: Transaction, own: Option<&Self>) -> Self {
+        let until_ms = space.now_ms() + u64::from(transaction.lease_ms);
+        let circumstances = own.map_or_else(|| Circumstances::of(space), |it| it.circumstances);
+        Self { transaction, until_ms, circumstances, writes: Vec::new() }
+    }
+
+    /// The slot's hold if it is that of `transaction`. Fails with what to answer if it is another's.
+    pub(super) fn of(
+        space: &Keyspace<'_>,
+        transaction: &Transaction,
+    ) -> Result<Option<Self>, Answer<'static>> {
+        let Some(record) = space.record(&[HOLD]) else { return Ok(None) };
+        match transaction_of(record) {
+            Some(holder) if holder.nonce != transaction.nonce => {
+                Err(Answer::Busy(holder.is_older_than(transaction)))
+            }
+            _ => Ok(record.text().and_then(|text| Self::decode(&text.bytes()))),
+        }
+    }
+
+    /// Takes the slot's hold away, whose ever it is.
+    pub(super) fn remove(space: &mut Keyspace<'_>) {
+        space.record_cursor(&[HOLD]).remove();
+    }
+
+    /// Makes it the slot's hold, with as much memory as its writes will add.
+    pub(super) fn store(&self, space: &mut Keyspace<'_>, growth: u64) {
+        let Circumstances { now_ms, date_ahead_ms, place, string_max } = self.circumstances;
+        let words =
+            [self.until_ms, now_ms, date_ahead_ms.cast_unsigned(), place.index.0, string_max];
+        let mut bytes = self.transaction.to_bytes().to_vec();
+        bytes.extend(words.into_iter().flat_map(u64::to_le_bytes));
+        bytes.extend(place.position.to_le_bytes());
+        sunstar_base::call::push_argument(&mut bytes, &self.writes);
+        let mut cursor = space.record_cursor(&[HOLD]);
+        cursor.put_until(&bytes, 0);
+        let growth = usize::try_from(growth).unwrap_or(usize::MAX);
+        if growth > bytes.len() {
+            cursor.lengthen(growth);
+        }
+    }
+
+    fn decode(mut bytes: &[u8]) -> Option<Self> {
+        let bytes = &mut bytes;
+        let (transaction, until_ms) = (Transaction::take(bytes)?, take_word(bytes)?);
+        let (now_ms, date_ahead_ms) = (take_word(bytes)?, take_word(bytes)?.cast_signed());
+        let (index, string_max) = (Index(take_word(bytes)?), take_word(bytes)?);
+        let place = Place { index, position: u32::from_le_bytes(take(bytes)?) };
+        let circumstances = Circumstances { now_ms, date_ahead_ms, place, string_max };
+        Some(Self { transaction, until_ms, circumstances, writes: take_argument(bytes)?.to_vec() })
+    }
+}

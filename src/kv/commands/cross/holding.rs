@@ -1,0 +1,137 @@
+//! A slot that takes part in another's transaction: it tries the requests out, and later runs them.
+
+use sunstar_base::call::{arguments_of, push_argument};
+use sunstar_base::cross::{Answer, Transaction, take_argument};
+use sunstar_base::{Mistake, makes};
+use sunstar_commands::Id;
+use sunstar_meter as meter;
+
+use super::hold::{Circumstances, Hold};
+use super::tell;
+use crate::allowance::Room;
+use crate::calls::failure::{Failure, MALFORMED};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::remote::{LIMIT, digest_of};
+use crate::calls::reply::Reply;
+use crate::calls::{Outcome, whole};
+use crate::commands::dispatch::{self, Call};
+
+/// Random numbers that one request may draw before they are those of the next.
+const DRAWS_APART: u32 = 40;
+
+/// `HOLD`: these requests take the place of those that the transaction had here.
+pub(super) fn hold(
+    space: &mut Keyspace<'_>,
+    transaction: Transaction,
+    requests: &[u8],
+    reply: &mut Reply,
+) -> Outcome {
+    let requests = arguments_of(requests).ok_or(MALFORMED)?;
+    let mut hold = match Hold::of(space, &transaction) {
+        Ok(own) => Hold::new(space, transaction, own.as_ref()),
+        Err(busy) => return tell(reply, &busy),
+    };
+    Hold::remove(space);
+    reply.encoded(&Answer::Receipt(&space.slot.number().to_le_bytes()).to_bytes());
+    let (savepoint, before) = (space.tables_mut().savepoint(), space.tables().bytes());
+    let tried = hold.circumstances.apply(space, |space| try_out(space, &requests, reply));
+    let growth = space.tables().bytes().saturating_sub(before);
+    // The hold is larger than what its writes remove, and must not be refused where they would free memory.
+    let brings_data = space.brings_data && growth > 0;
+    space.roll_back(savepoint);
+    space.brings_data = brings_data;
+    hold.writes = tried?;
+    space.room.check(before + growth, brings_data)?;
+    hold.store(space, growth);
+    Ok(())
+}
+
+/// Executes requests and writes their receipt, up to the first that meets a limit. Returns those that may write.
+fn try_out(
+    space: &mut Keyspace<'_>,
+    requests: &[&[u8]],
+    receipt: &mut Reply,
+) -> Result<Vec<u8>, Failure> {
+    let (mut writes, mut written, mut buffer) = (Vec::new(), 0, Vec::new());
+    for (request, number) in requests.iter().zip(0..) {
+        let args = arguments_of(request).ok_or(MALFORMED)?;
+        let call = Call::resolve(space, &args);
+        if !is_request(call) {
+            return Err(MALFORMED);
+        }
+        // Only writes run again, so they are numbered by themselves.
+        let reads = dispatch::reads(call);
+        space.draw_from(if reads { !number } else { written } << DRAWS_APART);
+        if !reads {
+            push_argument(&mut writes, request);
+            written += 1;
+        }
+        let mut reply = space.inner_reply(buffer);
+        let outcome = call.run(space, &mut reply);
+        let outcome = whole::check_running(space, reply.len()).and(outcome);
+        if let Err(failure @ Failure::NoRoom(_)) = outcome {
+            return Err(failure);
+        }
+        if let Err(failure) = &outcome {
+            reply.truncate(0);
+            if failure.is_limit() {
+                reply.encoded(&[&[LIMIT], failure.text().as_bytes()].concat());
+            } else {
+                reply.error(failure.text());
+            }
+        }
+        buffer = reply.into_bytes();
+        let length = u32::try_from(buffer.len()).map_err(|_| Failure::TooLarge)?;
+        receipt.encoded(&digest_of(request).to_le_bytes());
+        receipt.encoded(&length.to_le_bytes());
+        receipt.encoded(&buffer);
+        if outcome.is_err_and(|failure| failure.is_limit()) {
+            break;
+        }
+        receipt.check()?;
+    }
+    Ok(writes)
+}
+
+/// Whether a call can touch nothing but keys of its own slot.
+fn is_request(call: Call<'_>) -> bool {
+    !call.scope.is_across
+        && call.id().is_some_and(|id| match (id, call.args) {
+            // It checks one watched key.
+            (Id::CALL_EXEC, [_, b"1", _, _]) | (Id::CALL_MEMORY | Id::CALL_OBJECT, _) => true,
+            _ => id.is_keyed(),
+        })
+}
+
+/// `RUN` or `DROP`. Either may come twice, or after the other.
+pub(super) fn release(space: &mut Keyspace<'_>, transaction: &Transaction, runs: bool) {
+    if runs {
+        run_held(space, transaction);
+    } else if matches!(Hold::of(space, transaction), Ok(Some(_))) {
+        Hold::remove(space);
+    }
+}
+
+/// If the slot is held by this transaction: does what it has promised, which nothing can refuse.
+pub(crate) fn run_held(space: &mut Keyspace<'_>, transaction: &Transaction) {
+    let Ok(Some(mut hold)) = Hold::of(space, transaction) else { return };
+    Hold::remove(space);
+    if makes(Mistake::HeldRunsLater) {
+        hold.circumstances = Circumstances::of(space);
+    }
+    space.room = Room::UNLIMITED;
+    hold.circumstances.apply(space, |space| {
+        let (mut writes, mut written, mut buffer) = (&hold.writes[..], 0, Vec::new());
+        while let Some(args) = take_argument(&mut writes).and_then(arguments_of) {
+            // All of them together have kept within the limit of one call.
+            meter::begin_call(space.work_max());
+            space.draw_from(written << DRAWS_APART);
+            written += 1;
+            let mut reply = space.inner_reply(buffer);
+            // Its client has been told the error, if there is one.
+            _ = dispatch::run(space, &args, &mut reply);
+            buffer = reply.into_bytes();
+        }
+    });
+    meter::begin_call(space.work_max());
+}

@@ -1,0 +1,95 @@
+//! The slot in which a transaction runs, and whose log decides it.
+//!
+//! Whoever finds a hold that nobody ends asks here. Without a decision the *fence* goes up, and a transaction commits only
+//! under the fence that it began with. So an abort needs no record of its own, and no clock.
+
+use sunstar_base::cross::{Answer, NO_FENCE, Transaction, bytes_of, slots_of, take_word};
+use sunstar_base::{Mistake, makes};
+
+use super::hold::Hold;
+use super::{begin_committed, tell};
+use crate::calls::Outcome;
+use crate::calls::failure::{Failure, MALFORMED};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::remote::Remote;
+use crate::calls::reply::Reply;
+use crate::commands::dispatch;
+use crate::slot_tables::{FENCE, decision_name};
+
+/// `TRY` and `TRYHOLD`.
+pub(super) fn attempt(
+    space: &mut Keyspace<'_>,
+    (mut transaction, keeps_hold): (Transaction, bool),
+    (receipts, call): (&[u8], &[&[u8]]),
+    reply: &mut Reply,
+) -> Outcome {
+    let (fence, remote) = (fence_of(space), Remote::new(receipts).ok_or(MALFORMED)?);
+    let is_first = transaction.fence == NO_FENCE && receipts.is_empty();
+    if !is_first && transaction.fence != fence && !makes(Mistake::FenceIgnored) {
+        return tell(reply, &Answer::Aborted);
+    }
+    transaction.fence = fence;
+    let hold = match Hold::of(space, &transaction) {
+        Ok(own) => Hold::new(space, transaction, own.as_ref()),
+        Err(busy) => return tell(reply, &busy),
+    };
+    Hold::remove(space);
+    let (savepoint, mut told) = (space.tables_mut().savepoint(), space.outer_reply());
+    space.remote = Some(Box::new(remote));
+    let outcome = hold.circumstances.apply(space, |space| dispatch::run(space, call, &mut told));
+    let remote = space.remote.take().expect("it was put there");
+    let is_limit = outcome.as_ref().is_err_and(Failure::is_limit);
+    if is_limit && !remote.has_guessed() {
+        return outcome;
+    }
+    let needs = remote.needs();
+    if !needs.is_empty() {
+        space.roll_back(savepoint);
+        if keeps_hold {
+            hold.store(space, 0);
+        }
+        return tell(reply, &Answer::Needs(fence, needs));
+    }
+    let slots = remote.slots();
+    if !slots.is_empty() {
+        // The decision may use the reserve, also where the call's own data may not.
+        space.room.check(space.tables().bytes(), std::mem::take(&mut space.brings_data))?;
+        let decision = [&transaction.to_bytes()[..], &bytes_of(&slots)].concat();
+        space.put_record(&decision_name(transaction.nonce), &decision, 0);
+    }
+    begin_committed(space, slots, reply);
+    match outcome {
+        Ok(()) => reply.append(told),
+        Err(failure) => reply.error(failure.text()),
+    }
+    Ok(())
+}
+
+/// `RESOLVE`.
+pub(super) fn resolve(space: &mut Keyspace<'_>, transaction: &Transaction) -> Answer<'static> {
+    if let Some(decision) = space.record(&decision_name(transaction.nonce)) {
+        let slots = decision.value().get(Transaction::BYTES..).and_then(slots_of);
+        return Answer::Committed(slots.unwrap_or_default(), &[]);
+    }
+    if let Ok(Some(hold)) = Hold::of(space, transaction) {
+        // Its own gateway asks without a lease.
+        if space.now_ms() < hold.until_ms && transaction.lease_ms > 0 {
+            return Answer::Alive;
+        }
+        Hold::remove(space);
+    }
+    let fence = fence_of(space);
+    if transaction.fence == fence {
+        space.put_record(&[FENCE], &(fence + 1).to_le_bytes(), 0);
+    }
+    Answer::Aborted
+}
+
+/// `FORGET`: every slot has run.
+pub(super) fn forget(space: &mut Keyspace<'_>, transaction: &Transaction) {
+    space.record_cursor(&decision_name(transaction.nonce)).remove();
+}
+
+fn fence_of(space: &Keyspace<'_>) -> u64 {
+    space.record(&[FENCE]).and_then(|record| take_word(&mut record.value())).unwrap_or(0)
+}

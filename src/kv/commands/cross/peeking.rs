@@ -1,0 +1,44 @@
+//! Reads of several groups without a hold. If no key's stamp has changed between two rounds of reads, there was a moment
+//! between them at which all replies were true together.
+
+use sunstar_base::Slot;
+use sunstar_base::cross::Answer;
+
+use super::tell;
+use crate::calls::failure::Failure;
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome};
+use crate::commands::dispatch::Call;
+use crate::content_hash;
+
+/// `PEEK`, or `STAMP` if not `wants_reply`.
+pub(in crate::commands) fn peek(
+    space: &mut Keyspace<'_>,
+    mut call: Call<'_>,
+    wants_reply: bool,
+    reply: &mut Reply,
+) -> Outcome {
+    call.scope.is_across = true;
+    let stamp = space.within(space.slot, call.scope, |space| {
+        let mut keys =
+            call.command.into_iter().flat_map(|it| Args { command: it, all: call.args }.keys());
+        let first =
+            content_hash::of_words(space.origin.group.0.into(), &[space.tables().upheaval()]);
+        keys.try_fold(first, |stamp, key| {
+            space.check_key(key)?;
+            sunstar_meter::charge_bytes(20, key.len());
+            // A key that is not there has no version, and may have come and gone.
+            let sign = match space.entry(key) {
+                Some(entry) => [1, entry.meta().version],
+                None => [0, space.tables().last_removal(Slot::of_key(key))],
+            };
+            Ok::<_, Failure>(content_hash::of_words(stamp, &sign))
+        })
+    });
+    if matches!(stamp, Err(Failure::Elsewhere)) {
+        return tell(reply, &Answer::Foreign);
+    }
+    tell(reply, &Answer::Stamped(stamp?, &[]))?;
+    if wants_reply { call.run(space, reply) } else { Ok(()) }
+}

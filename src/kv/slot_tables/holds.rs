@@ -1,0 +1,128 @@
+//! Finds the records of transactions across groups (`commands/cross`): holds, decisions and fences.
+//!
+//! A slot with a hold is not served, like one that is frozen. So whatever honours a moving slot honours a hold.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use sunstar_base::Slot;
+use sunstar_base::cross::{Transaction, Unfinished};
+
+use super::SlotTables;
+use crate::table::{Entry, Name, Table};
+
+/// The name of a slot's hold.
+pub(crate) const HOLD: u8 = b'#';
+
+/// What the name of a decision begins with. Its transaction's nonce follows.
+pub(crate) const DECISION: u8 = b'^';
+
+/// The name of a slot's fence.
+pub(crate) const FENCE: u8 = b'|';
+
+/// The first byte of a record's name, its slot, and the nonce if it is a decision.
+type Place = (u8, Slot, u64);
+
+/// Follows from the content of the tables, so it is in no snapshot.
+#[derive(Default)]
+pub(super) struct Holds {
+    records: BTreeSet<Place>,
+    /// How many of them are holds.
+    count: usize,
+}
+
+pub(crate) fn decision_name(nonce: u64) -> [u8; 9] {
+    let mut name = [DECISION; 9];
+    name[1..].copy_from_slice(&nonce.to_le_bytes());
+    name
+}
+
+/// The transaction with which a hold or a decision begins.
+pub(crate) fn transaction_of(record: &Entry) -> Option<Transaction> {
+    let text = record.text()?;
+    Transaction::take(&mut text.blocks(0..text.len().min(Transaction::BYTES)).next()?)
+}
+
+fn place_of(slot: Slot, name: Name<'_>) -> Option<Place> {
+    match *name.key {
+        _ if !name.is_record => None,
+        [sign @ (HOLD | FENCE)] => Some((sign, slot, 0)),
+        [DECISION, ref nonce @ ..] => {
+            Some((DECISION, slot, u64::from_le_bytes(nonce.try_into().ok()?)))
+        }
+        _ => None,
+    }
+}
+
+fn all_of(sign: u8, slot: Slot) -> RangeInclusive<Place> {
+    (sign, slot, 0)..=(sign, slot, u64::MAX)
+}
+
+impl Holds {
+    /// A record has come or gone.
+    pub(super) fn note(&mut self, slot: Slot, name: Name<'_>, is_there: bool) {
+        let Some(place) = place_of(slot, name) else { return };
+        let is_hold = place.0 == HOLD;
+        if is_there {
+            self.count += usize::from(self.records.insert(place) && is_hold);
+        } else {
+            self.count -= usize::from(self.records.remove(&place) && is_hold);
+        }
+    }
+
+    pub(super) fn clear(&mut self, slot: Slot) {
+        self.count -= usize::from(self.has(slot));
+        for sign in [HOLD, DECISION, FENCE] {
+            self.records.extract_if(all_of(sign, slot), |_| true).for_each(drop);
+        }
+    }
+
+    /// The reverse of [`Self::clear`].
+    pub(super) fn put_back(&mut self, slot: Slot, table: &Table) {
+        if table.sums().marks > 0 {
+            table.entries().for_each(|entry| self.note(slot, entry.name(), true));
+        }
+    }
+
+    #[inline]
+    pub(super) fn has(&self, slot: Slot) -> bool {
+        self.count > 0 && self.look_up(slot)
+    }
+
+    #[inline(never)]
+    fn look_up(&self, slot: Slot) -> bool {
+        self.records.contains(&(HOLD, slot, 0))
+    }
+
+    pub(super) const fn has_any(&self) -> bool {
+        self.count > 0
+    }
+
+    /// How many records there are. None of them expires.
+    pub(super) fn len(&self) -> usize {
+        self.records.len()
+    }
+}
+
+impl SlotTables {
+    /// Whether a transaction holds the slot.
+    #[inline]
+    pub(crate) fn is_held(&self, slot: Slot) -> bool {
+        self.holds.has(slot)
+    }
+
+    pub(crate) const fn has_holds(&self) -> bool {
+        self.holds.has_any()
+    }
+
+    /// The holds and decisions in the slots of this group.
+    pub(crate) fn unfinished(&self) -> impl Iterator<Item = Unfinished> {
+        let places = self.holds.records.iter().take_while(|(sign, ..)| *sign != FENCE);
+        places.filter(|(_, slot, _)| self.owns(*slot)).filter_map(|&(sign, slot, nonce)| {
+            let decision = decision_name(nonce);
+            let name = if sign == HOLD { &[HOLD] } else { &decision[..] };
+            let transaction = transaction_of(self.live(slot, Name::of_record(name))?)?;
+            Some(Unfinished { transaction, held: (sign == HOLD).then_some(slot) })
+        })
+    }
+}
