@@ -79,12 +79,25 @@ pub struct RespConfig {
     pub doors: Vec<RespDoor>,
     /// Whether this node serves every slot, whoever leads its group.
     pub forward: bool,
-    /// Whether work on keys of several groups is refused instead of done slot by slot.
-    pub refuses_cross_group: bool,
+    /// What becomes of work on keys of several groups.
+    pub cross_group: CrossGroup,
     /// Bytes of an argument, at most (`proto-max-bulk-len`).
     pub argument_max: u64,
     /// Bytes of a command, a transaction or a waiting pipeline, at most (`client-query-buffer-limit`).
     pub command_max: u64,
+}
+
+/// What a node that forwards does with work on keys of several groups.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CrossGroup {
+    /// It happens at one moment. That needs cluster version 4.
+    Atomic,
+    /// It is done slot by slot, if that leaves its commands their meaning.
+    #[default]
+    Split,
+    /// It is refused.
+    Refuse,
 }
 
 /// An address for clients of Redis.

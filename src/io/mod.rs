@@ -28,7 +28,7 @@ pub use admin::{
     GroupReplacement, MemberIdentity, ROUTES, Replacement, ReplacementStep, Route, UserOperation,
     parsers,
 };
-pub use config::{NodeConfig, ReactorBackend, RespConfig, RespDoor};
+pub use config::{CrossGroup, NodeConfig, ReactorBackend, RespConfig, RespDoor};
 pub use data_dir::{
     DataDirError, KeptMap, KeptMapError, RecoverFilesError, core_root, identity_of,
 };

@@ -135,6 +135,36 @@ const COMMANDS: &[Family] = &[
         Sum(|it| it.meters.redis.misses),
     ),
     counter(
+        "sunstar_cross_group_transactions",
+        "Transactions across groups that this node has led to their end",
+        Sum(|it| it.meters.cross.committed),
+    ),
+    counter(
+        "sunstar_cross_group_reads",
+        "Reads of several groups that needed no hold",
+        Sum(|it| it.meters.cross.reads),
+    ),
+    counter(
+        "sunstar_cross_group_conflicts",
+        "Times that such a transaction found a slot held, or was taken for abandoned",
+        Sum(|it| it.meters.cross.conflicts),
+    ),
+    counter(
+        "sunstar_cross_group_resolved",
+        "Times that this node has finished one that was abandoned or in doubt",
+        Sum(|it| it.meters.cross.resolved),
+    ),
+    gauge(
+        "sunstar_cross_group_held_slots",
+        "Slots that transactions hold in the groups that this node leads",
+        Sum(|it| it.meters.cross.held_slots),
+    ),
+    gauge(
+        "sunstar_cross_group_oldest_hold_seconds",
+        "How long the oldest of these holds has been seen, in steps of half a second",
+        Node(oldest_hold),
+    ),
+    counter(
         "sunstar_deduplicated_commands",
         "Retries answered from a session instead of executed again; every replica counts them",
         Sum(|it| it.status.deduplicated),
@@ -431,6 +461,11 @@ fn durations(sample: &Sample) -> Vec<Series> {
         (vec![(*protocol).to_owned(), command.clone()], durations.into())
     });
     series.collect()
+}
+
+fn oldest_hold(sample: &Sample) -> Value {
+    let oldest_ms = sample.report.cores.iter().map(|core| core.meters.cross.oldest_hold_ms).max();
+    Value::Micros((oldest_ms.unwrap_or(0) * 1_000).cast_signed())
 }
 
 fn redis_errors(sample: &Sample) -> Vec<Series> {

@@ -104,6 +104,8 @@ pub struct CoreMeters {
     pub native: NativeCounts,
     /// Commands of Redis clients.
     pub redis: sunstar_resp::Totals,
+    /// Its gateway's work across groups.
+    pub cross: sunstar_resp::CrossTotals,
     /// Connected Redis clients.
     pub redis_clients: usize,
     /// The groups that it leads.

@@ -41,6 +41,7 @@ impl Gateway {
         let mut cx = Context::new(settings, view);
         cx.calls.core.linger_for(PERSISTENCE);
         Self {
+            router: Router::new(&cx),
             cx,
             access: Access::default(),
             scripts: Scripts::default(),
@@ -48,7 +49,6 @@ impl Gateway {
             monitors: Monitors::default(),
             tracker: Tracker::default(),
             blocking: Blocking::default(),
-            router: Router::default(),
             pubsub: PubSub::default(),
         }
     }

@@ -71,5 +71,5 @@ pub use connection::{AHEAD_MAX, REPLIES_MAX};
 pub use context::{Loading, Message, Output};
 pub use gateway::Gateway;
 pub use node::{NodeFigures, NodeView, Settings, View};
-pub use stats::{CommandTotals, Totals};
+pub use stats::{CommandTotals, CrossTotals, Totals};
 pub use transport::{Transport, TransportOutput};

@@ -5,6 +5,7 @@
 //! for a small machine with a slow disk, only ends what has failed. A failed test prints the ends of
 //! its nodes' logs.
 
+mod across;
 mod backup;
 mod cores;
 mod exactly_once;

@@ -33,6 +33,14 @@ pub(crate) struct Door {
     /// Clients whose sockets take nothing, and those that the gateway has closed.
     pub(crate) stuck: Vec<ConnectionId>,
     pub(crate) closed: Vec<ConnectionId>,
+    /// Whether work across groups is atomic, and whether the gateway is shown what is unfinished.
+    is_atomic: bool,
+    pub(crate) resolves: bool,
+    /// Frames that contain these bytes do not arrive.
+    pub(crate) lost: Option<&'static [u8]>,
+    /// No reply arrives once a frame has contained these.
+    pub(crate) deaf_after: Option<&'static [u8]>,
+    is_deaf: bool,
 }
 
 impl Door {
@@ -72,8 +80,36 @@ impl Door {
         let mut gateway = Gateway::new(settings.clone(), view(&cluster));
         gateway.see_version(newest);
         cluster.gateway = Some((gateway.view().node, Vec::new()));
-        let (nodes, sent, frames, stuck, closed) = Default::default();
-        Self { cluster, gateway, settings, nodes, sent, frames, stuck, closed }
+        let (nodes, sent, frames, stuck, closed, is_atomic, resolves, lost, deaf_after, is_deaf) =
+            Default::default();
+        Self {
+            cluster,
+            gateway,
+            settings,
+            nodes,
+            sent,
+            frames,
+            stuck,
+            closed,
+            is_atomic,
+            resolves,
+            lost,
+            deaf_after,
+            is_deaf,
+        }
+    }
+
+    /// One that forwards, and commits across groups.
+    pub(crate) fn atomic(nodes: u64) -> Self {
+        let mut door = Self { is_atomic: true, resolves: true, ..Self::new(nodes, true) };
+        door.gateway.commit_cross_group();
+        door
+    }
+
+    /// As [`say`](Self::say), for a tenth of a second.
+    pub(crate) fn say_briefly(&mut self, client: ConnectionId, commands: &str) -> String {
+        self.ask(client, commands);
+        self.hear(client)
     }
 
     /// Client number `client` connects.
@@ -175,6 +211,9 @@ impl Door {
         }
         self.gateway = Gateway::new(self.settings.clone(), view(&self.cluster));
         self.gateway.see_version(self.cluster.reactor(NodeId(1)).cluster_version());
+        if self.is_atomic {
+            self.gateway.commit_cross_group();
+        }
         self.pass(20);
         self.cluster.replies.clear();
     }
@@ -183,9 +222,14 @@ impl Door {
     fn round(&mut self) {
         self.cluster.round();
         self.gateway.tick(self.cluster.now);
+        if self.resolves {
+            let unfinished = self.cluster.reactor(self.gateway.view().node).unfinished();
+            self.gateway.resolve(&unfinished, self.cluster.now);
+        }
+        self.is_deaf &= self.deaf_after.is_some();
         for connection in self.nodes.keys().copied().collect::<Vec<_>>() {
             let replies = self.cluster.replies.remove(&ConnectionId(connection.0 + NATIVE));
-            if let Some(bytes) = replies {
+            if let Some(bytes) = replies.filter(|_| !self.is_deaf) {
                 self.gateway.core_received(connection, &bytes, self.cluster.now);
             }
         }
@@ -245,7 +289,8 @@ impl Door {
         let frames = AlignedBuf::copy_of(self.gateway.core_unsent(connection));
         self.gateway.core_sent(connection, frames.len());
         self.frames.extend_from_slice(&frames);
-        for frame in trusted_frames(&frames) {
+        self.is_deaf |= contains(&frames, self.deaf_after);
+        for frame in trusted_frames(&frames).filter(|frame| !contains(frame.bytes, self.lost)) {
             if frame.kind != FrameKind::ClientHello {
                 let connection = ConnectionId(connection.0 + NATIVE);
                 self.cluster.send(node, connection, frame.bytes.to_vec());
@@ -258,6 +303,10 @@ impl Door {
             self.gateway.core_received(connection, &reply, self.cluster.now);
         }
     }
+}
+
+fn contains(bytes: &[u8], part: Option<&[u8]>) -> bool {
+    part.is_some_and(|part| bytes.windows(part.len()).any(|window| window == part))
 }
 
 fn view(cluster: &Cluster) -> View {

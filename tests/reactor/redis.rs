@@ -1,5 +1,6 @@
 //! Redis' commands as its clients send them, each with what Redis answers.
 
+mod across;
 mod collections;
 mod leaving;
 mod sizes;

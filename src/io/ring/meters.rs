@@ -61,6 +61,7 @@ impl Core {
             refusals: self.refusals(),
             native: self.meters.requests.counts().clone(),
             redis: gateway.map(Gateway::totals).unwrap_or_default(),
+            cross: gateway.map(Gateway::cross_totals).unwrap_or_default(),
             redis_clients: gateway.map_or(0, Gateway::clients),
             led: self.reactor.groups_led().collect(),
             in_transit: self.reactor.slots_in_transit().collect(),

@@ -13,7 +13,7 @@ use sunstar_resp::{Gateway, NodeFigures, NodeView, Settings, Transport, View};
 use super::authentication::Authentication;
 use super::shared::{CoreFigures, Node};
 use super::sockets::Token;
-use crate::config::RespConfig;
+use crate::config::{CrossGroup, RespConfig};
 use crate::system::process;
 
 /// How long a command may take before its outcome is called unknown: shorter than most clients wait
@@ -23,7 +23,7 @@ const PATIENCE: Micros = Micros::from_secs(4);
 /// After how many seconds of silence it is asked whether a client is still there: what Redis does.
 pub(super) const KEEPALIVE_SECONDS: u32 = 300;
 
-/// How often the figures of `INFO` are taken.
+/// How often the figures of `INFO` are taken, and abandoned transactions are looked for.
 const FIGURES_INTERVAL: Micros = Micros::from_millis(500);
 
 pub(super) struct RespListener {
@@ -75,8 +75,10 @@ impl RespListener {
         let mut transport = Transport::new(Gateway::new(settings, view));
         transport.gateway.follow_guard(&auth.guard);
         transport.gateway.limit_sizes(resp.argument_max, resp.command_max);
-        if resp.refuses_cross_group {
-            transport.gateway.refuse_cross_group();
+        match resp.cross_group {
+            CrossGroup::Atomic => transport.gateway.commit_cross_group(),
+            CrossGroup::Split => {}
+            CrossGroup::Refuse => transport.gateway.refuse_cross_group(),
         }
         Some(Self {
             transport,
@@ -104,6 +106,7 @@ impl RespListener {
         }
         if now.since(self.figures_at) >= FIGURES_INTERVAL {
             self.figures_at = now;
+            gateway.resolve(&reactor.unfinished(), now);
             if std::mem::take(&mut self.are_figures_stale) {
                 tell_figures(&node.figures[self.core], &totals_of(reactor));
             }

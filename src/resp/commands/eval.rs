@@ -11,6 +11,7 @@ use sunstar_base::Slot;
 use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::decimal::read as integer;
 use sunstar_base::scope::Scope;
+use sunstar_base::sources::Name;
 use sunstar_commands::{Command, Id};
 
 use super::function::function_by_name;
@@ -19,7 +20,9 @@ use crate::connection::Connection;
 use crate::context::rope_of;
 use crate::gateway::Gateway;
 use crate::plan::{Source, Way, Work};
-use crate::protocol::{Args, NOT_AN_INTEGER, Unfit, Unresolved, Verdict, declared_keys, keys};
+use crate::protocol::{
+    Args, NOT_AN_INTEGER, Rope, Unfit, Unresolved, Verdict, declared_keys, keys,
+};
 use crate::scripts::Program;
 
 /// A source up to this length is hardly longer than its name, and stands in its place.
@@ -31,9 +34,18 @@ pub(crate) struct Script {
     pub(crate) way: Way,
     /// If the call only names it.
     pub(crate) source: Option<Source>,
+    name: Option<Name>,
 }
 
 impl Script {
+    /// The work that is this script's call, on the keys of these slots and perhaps on others.
+    pub(super) fn into_work(self, call: Rope, slots: Vec<Slot>) -> Work {
+        let mut work = Work::command(call, slots, self.way == Way::Read);
+        (work.may_divert, work.script) = (true, self.name);
+        self.source.into_iter().for_each(|source| work.sources.add(0, source));
+        work
+    }
+
     /// Puts the source before a call that has this script and no other.
     pub(super) fn precede(&self, call: &mut Vec<u8>) {
         if let Some(source) = &self.source {
@@ -51,6 +63,13 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     };
     let way = script.way;
     let slot = match keys::slot_of(declared_keys(command, args)) {
+        _ if gateway.router.follows_keys(&gateway.cx) => {
+            let mut slots: Vec<_> = declared_keys(command, args).map(Slot::of_key).collect();
+            slots.extend(slots.is_empty().then(|| gateway.cx.any_slot()));
+            let work =
+                script.into_work(rope_of(gateway.cx.calls.buffer.clone(), args.within(2)), slots);
+            return gateway.router.spread(&mut gateway.cx, state, command, work);
+        }
         Ok(Some((_, slot))) => match gateway.cx.moved(state, slot, way) {
             Some(moved) => return gateway.cx.reject(state, command, &moved),
             None => slot,
@@ -58,11 +77,8 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
         Ok(None) => gateway.cx.any_slot(),
         Err(Unfit::CrossSlot) if gateway.cx.settings.forward => {
             let slots = declared_keys(command, args).map(Slot::of_key).collect();
-            let call = rope_of(gateway.cx.calls.buffer.clone(), args.within(2));
-            let mut work = Work::command(call, slots, way == Way::Read);
-            if let Some(source) = script.source {
-                work.sources.add(0, source);
-            }
+            let work =
+                script.into_work(rope_of(gateway.cx.calls.buffer.clone(), args.within(2)), slots);
             return gateway.router.spread(&mut gateway.cx, state, command, work);
         }
         Err(unfit) => return gateway.cx.reject(state, command, &unfit.text()),
@@ -106,7 +122,7 @@ pub(super) fn write_script_call(
         push_argument(&mut gateway.cx.calls.buffer, argument);
     }
     let way = if reads { Way::Read } else { Way::Write };
-    Ok(Script { way, source: is_named.then_some(Source { name, text: source }) })
+    Ok(Script { way, source: is_named.then_some(Source { name, text: source }), name: Some(name) })
 }
 
 /// The same inside `MULTI`, where an error is to come with the reply to `EXEC`. Also returns the arguments that follow
@@ -125,7 +141,7 @@ pub(crate) fn write_queued_script<'a>(
             let (grants, source) = (gateway.access.grants_for(state), b"return {err = ARGV[1]}");
             gateway.cx.calls.buffer =
                 call_of([b"RUN_RO", &b""[..], grants, b"", source, b"0", error.as_bytes()]);
-            Some((Script { way: Way::Read, source: None }, args.within(args.len())))
+            Some((Script { way: Way::Read, source: None, name: None }, args.within(args.len())))
         }
     }
 }

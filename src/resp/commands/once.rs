@@ -4,6 +4,7 @@
 //! The token is inside the command, so a copy of it is known as one wherever it arrives, and answered with the
 //! first result. What is remembered where is the business of the groups: `schema/values.md`.
 
+use sunstar_base::Slot;
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_client as client;
@@ -14,8 +15,9 @@ use crate::blocking::block;
 use crate::connection::{Connection, Shape};
 use crate::context::{rope_of, write_head};
 use crate::gateway::Gateway;
-use crate::plan::Way;
-use crate::protocol::{Args, INNER, Verdict, keys, unknown, wrong_arity};
+use crate::plan::{Way, Work};
+use crate::protocol::{Args, INNER, Unfit, Verdict, keys, unknown, wrong_arity};
+use crate::routing::has_patterns;
 
 pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if !state.takes(Way::Write) {
@@ -33,7 +35,15 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     }
     let keys =
         keys::of(inner, args.within(INNER)).filter(|key| !key.is_empty() || !inner.runs_script());
-    let (key, slot) = match keys::slot_of(std::iter::once(args.at(1)).chain(keys)) {
+    let keys: Vec<_> = std::iter::once(args.at(1)).chain(keys).collect();
+    let slots: Vec<_> = keys.iter().map(|key| Slot::of_key(key)).collect();
+    let may_divert = inner.runs_script() || has_patterns(inner, args.within(INNER));
+    let may_cross = gateway.router.is_atomic(&gateway.cx)
+        && !inner.has(Flags::BLOCKING)
+        && (may_divert && gateway.router.follows_keys(&gateway.cx)
+            || slots.iter().any(|&slot| slot != slots[0]));
+    let (key, slot) = match keys::slot_of(keys.into_iter()) {
+        Err(Unfit::CrossSlot) if may_cross => (args.at(1), slots[0]),
         Ok(found) => found.expect("there is one at least"),
         Err(unfit) => return gateway.cx.reject(state, command, &unfit.text()),
     };
@@ -42,16 +52,28 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     }
     let mut call =
         Scope::of(state.modes.database).around(&call_of([b"ONCE", key, args.at(2), args.at(3)]));
-    if inner.runs_script() {
+    let script = if inner.runs_script() {
         match write_script_call(gateway, state, 0, inner, args.within(INNER)) {
-            Ok(script) => script.precede(&mut call),
+            Ok(script) => Some(script),
             Err(unresolved) => return state.give_up(unresolved),
         }
     } else {
         write_head(Scope::default(), inner, &mut gateway.cx.calls.buffer);
-    }
+        None
+    };
     call.extend_from_slice(&gateway.cx.calls.buffer);
     let rest = args.within(INNER + if inner.runs_script() { 2 } else { 1 });
+    if may_cross {
+        let work = match script {
+            Some(script) => script.into_work(rope_of(call, rest), slots),
+            None => Work::command(rope_of(call, rest), slots, false),
+        };
+        let work = Work { reads: false, may_divert, home: Some(slot), ..work };
+        return gateway.router.spread(&mut gateway.cx, state, command, work);
+    }
+    if let Some(script) = script {
+        script.precede(&mut call);
+    }
     if inner.has(Flags::BLOCKING) {
         return block(&mut gateway.cx, state, command, slot, &rope_of(call, rest));
     }

@@ -151,7 +151,8 @@ impl Context {
 
     /// Steps to be asked for.
     pub(crate) fn steps(&self, database: u8) -> Steps<'_> {
-        let mut steps = Steps::new(&self.view, self.settings.forward, database);
+        let mut steps =
+            Steps::new(&self.view, self.settings.forward, database, (self.now, self.wall_time()));
         steps.is_crowded = self.budget.room() == 0;
         steps
     }

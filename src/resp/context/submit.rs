@@ -236,17 +236,21 @@ impl Context {
     pub(crate) fn send_unawaited(&mut self, slot: Slot, call: &[u8]) {
         let native = client::Command::CallSlot { slot, call, reads: false };
         let Ok(ticket) = self.submit(native, Some(slot)) else { return };
-        let pending = Pending {
+        self.put_in_flight(ticket, self.unawaited(Way::Write.on(slot)));
+    }
+
+    /// Stands for a call of no client's.
+    pub(crate) fn unawaited(&self, reach: Reach) -> Pending {
+        Pending {
             connection: NOBODY,
             place: 0,
             silent: true,
             shape: Shape::Ok,
             command: Id::UNWATCH.command(),
-            reach: Way::Write.on(slot),
+            reach,
             offset: 0,
             began: self.now,
-        };
-        self.put_in_flight(ticket, pending);
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use sunstar_acl::LoginError;
+use sunstar_base::cross::Unfinished;
 use sunstar_base::{Change, ClusterVersion, ConnectionId, Micros, Mistake, Time, makes};
 use sunstar_wire::pubsub::{ToBroker, ToGateway};
 
@@ -11,7 +12,7 @@ use crate::connection::{Client, Connection, Ending};
 use crate::context::{Loading, Output};
 use crate::gateway::Gateway;
 use crate::node::{Assignment, NodeFigures, Parameter, Stamp, View};
-use crate::stats::Totals;
+use crate::stats::{CrossTotals, Totals};
 
 impl Gateway {
     /// The cluster has changed.
@@ -151,6 +152,7 @@ impl Gateway {
         self.cx.stats.statistics.tick(self.cx.now);
         self.cx.share_room();
         self.cx.calls.core.handle_timeout(self.cx.now);
+        self.router.send_delayed(&mut self.cx);
         self.cx.maybe_resume();
         self.cx.begin_turn();
         self.cx.check_full_clients();
@@ -178,6 +180,7 @@ impl Gateway {
             self.cx.flow.check_at,
             self.cx.has_next_turn().then_some(self.cx.now),
             self.blocking.deadline(),
+            self.router.deadline(),
             self.scripts.describing.is_busy().then_some(self.cx.now),
             self.cx.stats.statistics.next_sample(),
         ]
@@ -198,7 +201,8 @@ impl Gateway {
 
     /// Whether commands are in flight, or held back.
     pub fn is_busy(&self) -> bool {
-        let in_flight = self.cx.calls.is_busy() || self.pubsub.is_busy();
+        let in_flight =
+            self.cx.calls.is_busy() || self.router.deadline().is_some() || self.pubsub.is_busy();
         let is_held =
             !self.cx.postponed.connections.is_empty() || self.blocking.deadline().is_some();
         in_flight || self.inquiries.is_busy() || is_held || self.cx.has_next_turn()
@@ -220,6 +224,7 @@ impl Gateway {
             && !self.inquiries.is_busy()
             && !self.pubsub.is_busy()
             && self.blocking.deadline().is_none()
+            && self.router.deadline().is_none()
             && !self.cx.has_next_turn()
             && self.cx.outbox.ready.is_empty()
             && self.cx.outbox.outputs.is_empty()
@@ -325,6 +330,25 @@ impl Gateway {
         if let Some((popped, _)) = state.and_then(|it| it.waiting.undelivered.pop_front()) {
             release_record(&mut self.cx, &popped);
         }
+    }
+
+    /// From now on work on keys of several groups is atomic. That needs cluster version 4. Its driver is to call
+    /// [`resolve`](Self::resolve).
+    pub const fn commit_cross_group(&mut self) {
+        self.router.wants_atomic = true;
+    }
+
+    /// Finishes the transactions that have been abandoned, of those that this core's reactor names. To be called a few
+    /// times a second, by every gateway of a cluster in which one [commits](Self::commit_cross_group) across groups.
+    #[doc(hidden)]
+    pub fn resolve(&mut self, unfinished: &[(Unfinished, bool)], now: Time) {
+        self.cx.advance(now);
+        self.router.resolve(&mut self.cx, unfinished);
+    }
+
+    /// Its work across groups.
+    pub fn cross_totals(&self) -> CrossTotals {
+        self.router.coordination.totals()
     }
 
     /// From now on refuses what cannot be atomic because its keys are in several groups.

@@ -12,7 +12,7 @@ use crate::gateway::Gateway;
 use crate::node::Parameter;
 use crate::plan::{Calls, Exec, Way};
 use crate::protocol::{Args, LIMITS, NO_ROOM, Verdict, declared_keys, keys};
-use crate::routing::Router;
+use crate::routing::{Router, has_patterns};
 
 const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
 const TOO_LARGE: &str = "ERR the transaction is too large (client-query-buffer-limit)";
@@ -87,6 +87,7 @@ impl Gateway {
             }
         }
         transaction.count += 1;
+        transaction.work.may_divert |= command.runs_script() || has_patterns(command, args);
         transaction.publishes |= called.publishes();
         transaction.writes |= writes;
         if transaction.held() > self.cx.stats.parameters.size(Parameter::QueryMax) {

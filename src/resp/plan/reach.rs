@@ -72,6 +72,11 @@ impl Reached {
         }
     }
 
+    /// How many there are, except one that is alone.
+    pub(crate) const fn len(&self) -> usize {
+        self.reads() + self.written.count
+    }
+
     /// How many of them read, in the log or not.
     pub(crate) const fn reads(&self) -> usize {
         self.read.count + self.logged.count

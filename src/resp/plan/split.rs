@@ -8,6 +8,7 @@ use std::mem;
 use std::ops::Range;
 
 use sunstar_base::scope::{Scope, unscoped};
+use sunstar_base::sources::Name;
 use sunstar_base::{Slot, decimal};
 use sunstar_commands::{Command, Id};
 use sunstar_wire::resp::elements_of;
@@ -31,6 +32,7 @@ pub(crate) const ABORTED: &[u8] = b"_\r\n";
 
 /// A command, or the commands of a transaction.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Work {
     /// One call, or a transaction's calls as arguments.
     pub(crate) calls: Rope,
@@ -42,6 +44,14 @@ pub(crate) struct Work {
     pub(crate) watched: Vec<Watched>,
     pub(crate) is_transaction: bool,
     pub(crate) reads: bool,
+    /// It may use keys that it does not name: it has a script, or a `SORT` with patterns.
+    pub(crate) may_divert: bool,
+    /// It is one try of a blocking command, which goes on waiting if this finds nothing.
+    pub(crate) is_polled: bool,
+    /// The name of the script, if that is all it is.
+    pub(crate) script: Option<Name>,
+    /// The slot in which it keeps a record, as `ONCE` does.
+    pub(crate) home: Option<Slot>,
     /// For what a transaction has copied, once that is much.
     pub(crate) charge: Charge,
 }
@@ -104,11 +114,18 @@ impl Work {
         self.calls.len() + self.sources.repeated_bytes() + self.slots.len() * PART_OVERHEAD > WINDOW
     }
 
-    /// All of it as one call.
-    pub(crate) fn whole(&self) -> Rope {
-        let head = if self.is_transaction { exec_call(&self.watched) } else { Vec::new() };
-        let mut call = Rope::from([self.sources.head(), Scope::ACROSS.around(&head)].concat());
+    /// All of it as one call, without its sources and a scope.
+    pub(crate) fn bare(&self) -> Rope {
+        let mut call =
+            Rope::from(if self.is_transaction { exec_call(&self.watched) } else { Vec::new() });
         call.append(&self.calls);
+        call
+    }
+
+    /// The same for a group that has all its keys.
+    pub(crate) fn whole(&self) -> Rope {
+        let mut call = Rope::from([self.sources.head(), Scope::ACROSS.around(&[])].concat());
+        call.append(&self.bare());
         call
     }
 }
@@ -188,6 +205,12 @@ impl Split {
             part.call.push_length(ranges.clone().map(|range| range.len()).sum());
         }
         ranges.for_each(|range| part.call.append_range(calls, range));
+    }
+
+    /// Gives up the calls of all parts, to a caller that sends them itself.
+    pub(crate) fn take_calls(&mut self) -> impl Iterator<Item = (Slot, Rope)> {
+        self.unsent.clear();
+        self.parts.iter_mut().map(|(&slot, part)| (slot, mem::take(&mut part.call)))
     }
 
     /// Sends the part with the watched keys, or else as many as may be in flight.

@@ -10,10 +10,13 @@ use crate::protocol::Shared;
 
 /// Work on several slots.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Spread {
     pub(crate) work: Work,
     /// What it may share a burst with.
     pub(crate) way: Way,
+    /// It happens at one moment, whichever groups have its keys.
+    pub(crate) is_atomic: bool,
     /// Whether it is split if the group turns out not to have all keys.
     pub(crate) falls_back: bool,
     /// The router's: set when a call across slots is answered.

@@ -1,8 +1,8 @@
 //! The calls that a multi-step command asks for.
 
-use sunstar_base::Slot;
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
+use sunstar_base::{Micros, Slot, Time, WallTime};
 
 use crate::node::View;
 use crate::protocol::Rope;
@@ -17,14 +17,21 @@ pub(crate) struct Step {
 
 /// The steps to come, and what there is to know for choosing them.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Steps<'a> {
-    view: &'a View,
+    pub(crate) view: &'a View,
+    pub(crate) now: Time,
+    pub(crate) wall: WallTime,
     /// Whether slots that are led elsewhere are served here too.
     forward: bool,
     /// That of `read` and `write`; at first the connection's.
     pub(crate) database: u8,
     /// The budget is used up: no more long replies may be collected.
     pub(crate) is_crowded: bool,
+    /// A later command of its connection has begun.
+    pub(crate) is_followed: bool,
+    /// None is to begin before it ends.
+    pub(crate) is_kept_alone: bool,
     requests: Vec<Request>,
 }
 
@@ -33,11 +40,35 @@ pub(crate) struct Request {
     pub(crate) step: Step,
     pub(crate) call: Rope,
     pub(crate) reads: bool,
+    /// It is sent after so long.
+    pub(crate) pause: Micros,
 }
 
 impl<'a> Steps<'a> {
-    pub(crate) const fn new(view: &'a View, forward: bool, database: u8) -> Self {
-        Self { view, forward, database, is_crowded: false, requests: Vec::new() }
+    pub(crate) const fn new(
+        view: &'a View,
+        forward: bool,
+        database: u8,
+        (now, wall): (Time, WallTime),
+    ) -> Self {
+        let (is_crowded, is_followed, is_kept_alone) = (false, false, false);
+        Self {
+            view,
+            now,
+            wall,
+            forward,
+            database,
+            is_crowded,
+            is_followed,
+            is_kept_alone,
+            requests: Vec::new(),
+        }
+    }
+
+    /// Lets no later command of the connection begin. Returns false if that is too late.
+    pub(crate) const fn keep_alone(&mut self) -> bool {
+        self.is_kept_alone = !self.is_followed;
+        self.is_kept_alone
     }
 
     /// A call that changes nothing.
@@ -52,7 +83,12 @@ impl<'a> Steps<'a> {
 
     /// A call that has its scope.
     pub(crate) fn send(&mut self, step: Step, call: impl Into<Rope>, reads: bool) {
-        self.requests.push(Request { step, call: call.into(), reads });
+        self.requests.push(Request { step, call: call.into(), reads, pause: Micros(0) });
+    }
+
+    /// The same of a write that is to wait first.
+    pub(crate) fn send_after(&mut self, pause: Micros, step: Step, call: Rope) {
+        self.requests.push(Request { step, call, reads: false, pause });
     }
 
     pub(crate) fn into_requests(self) -> Vec<Request> {

@@ -22,6 +22,9 @@ impl Router {
     ) -> Verdict {
         let way = if command.reads() { Way::Read } else { Way::Write };
         let (key, slot) = match keys::slot_of(keys::of(command, args)) {
+            Ok(Some(_)) if has_patterns(command, args) && self.follows_keys(cx) => {
+                return self.spread_command(cx, state, command, args);
+            }
             Ok(Some(found)) => found,
             _ if !state.takes(way) => return Verdict::Wait,
             // Its count of keys is wrong. Any group can say how.
@@ -45,6 +48,12 @@ impl Router {
         let Some(reach) = reach else { return Verdict::Wait };
         begin_keyed(cx, state, command, reach, key, args)
     }
+}
+
+/// Whether it is a `SORT` that may read keys which it does not name.
+#[inline]
+pub(crate) fn has_patterns(command: &Command, args: Args<'_>) -> bool {
+    matches!(command.id, Id::SORT | Id::SORT_RO) && args.from(2).any(|word| word.contains(&b'*'))
 }
 
 /// A command as a call in the connection's database.

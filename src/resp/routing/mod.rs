@@ -1,13 +1,17 @@
 //! Takes a command or a transaction to the groups of its keys, in one call or in several. It owns the multi-step commands.
 
+mod atomic;
+mod coordination;
+mod crossing;
 mod keyed;
 mod multi_step;
 mod pops;
 mod registry;
+mod resolver;
 mod spread;
 mod state;
 mod transaction;
 
-pub(crate) use keyed::call_subcommand;
+pub(crate) use keyed::{call_subcommand, has_patterns};
 pub(crate) use registry::{READ, TOO_OLD, WRITE};
 pub(crate) use state::{EncodedMultiStep, MultiStep, Router};

@@ -6,6 +6,7 @@
 //!
 //! A multi-step command goes on although its client has left: what was begun is executed.
 
+use sunstar_base::{Micros, Time};
 use sunstar_commands::Command;
 
 use super::state::{EncodedMultiStep, InFlight, Router};
@@ -41,9 +42,10 @@ impl Router {
         let pending = state.begin_call(command, (way.into(), Shape::Ok), cx.now);
         let number = self.begun;
         self.begun += 1;
+        let (database, in_burst) = (state.modes.database, state.burst.reached.len());
         let mut in_flight =
-            InFlight { job: Box::new(job), database: state.modes.database, awaited: 0 };
-        take_steps(cx, &mut in_flight, number, requests, pending);
+            InFlight { job: Box::new(job), database, awaited: 0, is_answered: false, in_burst };
+        self.take_steps(cx, &mut in_flight, number, requests, pending);
         if in_flight.awaited == 0 {
             in_flight.job.finish(state);
             cx.outbox.ready.extend(state.prefetch.is_some().then_some(state.id));
@@ -54,7 +56,27 @@ impl Router {
         Verdict::Begun
     }
 
-    /// A step has its outcome. After the last one the multi-step command is answered.
+    /// Begins steps that no client has asked for.
+    pub(super) fn send_unawaited(
+        &mut self,
+        cx: &mut Context,
+        job: impl EncodedMultiStep + 'static,
+        requests: Vec<Request>,
+    ) {
+        let (number, pending) = (self.begun, cx.unawaited(Way::Write.into()));
+        self.begun += 1;
+        let mut in_flight = InFlight {
+            job: Box::new(job),
+            database: 0,
+            awaited: 0,
+            is_answered: true,
+            in_burst: 0,
+        };
+        self.take_steps(cx, &mut in_flight, number, requests, pending);
+        self.multi_steps.extend((in_flight.awaited > 0).then_some((number, in_flight)));
+    }
+
+    /// A step has its outcome. After the last one the multi-step command is answered, unless it was before.
     pub(crate) fn advance(
         &mut self,
         cx: &mut Context,
@@ -65,53 +87,85 @@ impl Router {
         let mut in_flight = self.multi_steps.remove(&number).expect("a step is awaited");
         in_flight.awaited -= 1;
         let mut steps = cx.steps(in_flight.database);
+        let burst = cx.connections.get(pending.connection).map(|state| &state.burst.reached);
+        steps.is_followed = burst.is_some_and(|burst| burst.len() > in_flight.in_burst);
         in_flight.job.take(step, outcome, &mut steps);
-        let requests = steps.into_requests();
-        take_steps(cx, &mut in_flight, number, requests, pending);
-        if in_flight.awaited > 0 {
-            self.multi_steps.insert(number, in_flight);
-            return;
+        let (is_kept_alone, requests) = (steps.is_kept_alone, steps.into_requests());
+        if let Some(state) = cx.connections.get_mut(pending.connection).filter(|_| is_kept_alone) {
+            state.keep_alone();
         }
-        let (at, took) = (cx.wall_time(), cx.now.since(pending.began));
-        let Some(mut state) = cx.connections.take_out(pending.connection) else { return };
-        in_flight.job.finish(&mut state);
-        answer(&mut *in_flight.job, &mut state, &pending);
-        if state.prefetch.is_none() {
-            cx.stats.settled(&mut state, pending.place, pending.command, (at, took));
+        self.take_steps(cx, &mut in_flight, number, requests, pending);
+        if !in_flight.is_answered && (in_flight.awaited == 0 || in_flight.job.has_reply()) {
+            in_flight.is_answered = true;
+            conclude(cx, &mut *in_flight.job, &pending);
         }
-        cx.connections.put_back(state);
-        cx.proceed(pending.connection);
+        self.multi_steps.extend((in_flight.awaited > 0).then_some((number, in_flight)));
     }
+
+    /// When the next step is due that waits for its time.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.delayed.iter().map(|(at, ..)| *at).min()
+    }
+
+    /// Sends the steps whose time has come.
+    pub(crate) fn send_delayed(&mut self, cx: &mut Context) {
+        let due: Vec<_> = self.delayed.extract_if(.., |(at, ..)| *at <= cx.now).collect();
+        for (_, number, request, pending) in due {
+            let step = request.step;
+            if let Err(error) = submit(cx, number, request, pending) {
+                self.advance(cx, (number, step), Err(error), pending);
+            }
+        }
+    }
+
+    /// Puts calls in flight, and those that follow from one that cannot be.
+    fn take_steps(
+        &mut self,
+        cx: &mut Context,
+        in_flight: &mut InFlight,
+        number: u64,
+        mut requests: Vec<Request>,
+        pending: Pending,
+    ) {
+        while let Some(request) = requests.pop() {
+            let step = request.step;
+            if request.pause > Micros(0) {
+                self.delayed.push((cx.now + request.pause, number, request, pending));
+            } else if let Err(error) = submit(cx, number, request, pending) {
+                let mut steps = cx.steps(in_flight.database);
+                in_flight.job.take(step, Err(error), &mut steps);
+                requests.extend(steps.into_requests());
+                continue;
+            }
+            in_flight.awaited += 1;
+        }
+    }
+}
+
+fn submit(cx: &mut Context, number: u64, request: Request, pending: Pending) -> Result<(), String> {
+    let Request { step, call, reads, .. } = request;
+    let ticket = cx.submit_call(step.slot, call, reads).map_err(|error| format!("ERR {error}"))?;
+    let reach = if reads { Way::Read } else { Way::Write }.on(step.slot);
+    cx.put_in_flight(ticket, Pending { shape: Shape::Step { number, step }, reach, ..pending });
+    Ok(())
+}
+
+/// Answers a command that was in flight, and lets its connection go on.
+fn conclude(cx: &mut Context, job: &mut dyn EncodedMultiStep, pending: &Pending) {
+    let (at, took) = (cx.wall_time(), cx.now.since(pending.began));
+    let Some(mut state) = cx.connections.take_out(pending.connection) else { return };
+    job.finish(&mut state);
+    answer(job, &mut state, pending);
+    if state.prefetch.is_none() {
+        cx.stats.settled(&mut state, pending.place, pending.command, (at, took));
+    }
+    cx.connections.put_back(state);
+    cx.proceed(pending.connection);
 }
 
 fn answer(job: &mut dyn EncodedMultiStep, state: &mut Connection, pending: &Pending) {
     match job.take_reply() {
         Some(reply) => state.tell(pending.place, pending.silent, reply),
         None => state.settle(pending.place, pending.silent, |writer| job.answer(writer)),
-    }
-}
-
-/// Puts calls in flight, and those that follow from one that cannot be.
-fn take_steps(
-    cx: &mut Context,
-    in_flight: &mut InFlight,
-    number: u64,
-    mut requests: Vec<Request>,
-    pending: Pending,
-) {
-    while let Some(Request { step, call, reads }) = requests.pop() {
-        match cx.submit_call(step.slot, call, reads) {
-            Ok(ticket) => {
-                let shape = Shape::Step { number, step };
-                let reach = if reads { Way::Read } else { Way::Write }.on(step.slot);
-                cx.put_in_flight(ticket, Pending { shape, reach, ..pending });
-                in_flight.awaited += 1;
-            }
-            Err(error) => {
-                let mut steps = cx.steps(in_flight.database);
-                in_flight.job.take(step, Err(format!("ERR {error}")), &mut steps);
-                requests.extend(steps.into_requests());
-            }
-        }
     }
 }

@@ -1,19 +1,27 @@
-//! `BLPOP`, `BRPOP`, `BZPOPMIN` and `BZPOPMAX` on keys of several groups, which is how workers listen to their queues.
+//! Blocking pops on keys of several groups, which is how workers listen to their queues.
 //!
 //! A client that waited in several groups could be served by each. So the gateway asks which keys exist, pops from the
 //! first, and otherwise looks again a little later. Each element is still popped once, but there is no line.
+//! A pop that also pushes is a transaction across groups.
 
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_base::{Micros, Slot};
 use sunstar_commands::{Command, Id};
 
+use super::keyed::call_for;
 use super::state::{EncodedMultiStep, Router};
 use crate::blocking::{NOTHING, block};
 use crate::connection::{Connection, OUTAGE_MAX};
 use crate::context::Context;
-use crate::plan::{Step, Steps, Way};
-use crate::protocol::{Args, CROSS_SLOT, NO_MAJORITY, Shared, Verdict, write_encoded};
+use crate::plan::{Step, Steps, Way, Work};
+use crate::protocol::{Args, CROSS_SLOT, NO_MAJORITY, Shared, Verdict, keys, write_encoded};
+
+/// A timeout, in seconds.
+const SHORTEST: &[u8] = b"0.001";
+
+/// So many seconds from now overflow a date in milliseconds.
+const ENDLESS: f64 = 9.223_37e15;
 
 /// One look at all keys.
 #[derive(Debug, Default)]
@@ -32,17 +40,21 @@ impl Router {
         command: &'static Command,
         args: Args<'_>,
     ) -> Verdict {
-        if self.is_strict
-            || !matches!(command.id, Id::BLPOP | Id::BRPOP | Id::BZPOPMIN | Id::BZPOPMAX)
-        {
+        let is_plain = matches!(command.id, Id::BLPOP | Id::BRPOP | Id::BZPOPMIN | Id::BZPOPMAX);
+        if self.is_strict || command.id == Id::XREAD || !is_plain && !self.is_atomic(cx) {
             return cx.reject(state, command, CROSS_SLOT);
         }
-        let timeout = match timeout_of(&args.text(args.len() - 1)) {
+        let moves = matches!(command.id, Id::BLMOVE | Id::BRPOPLPUSH);
+        let is_counted = !is_plain && !moves;
+        let timeout = match timeout_of(&args.text(if is_counted { 1 } else { args.len() - 1 })) {
             _ if !state.takes(Way::Node) => return Verdict::Wait,
             Ok(timeout) => timeout,
+            // Its first try says what is wrong, in the order in which Redis looks.
+            Err(_) if !is_plain => Micros(1),
             Err(error) => return state.fail(error),
         };
         let prefetch = state.prefetch.get_or_insert_default();
+        let is_first = prefetch.began.is_none();
         let waited = cx.now.since(*prefetch.began.get_or_insert(cx.now));
         let outcome = prefetch.outcome.take();
         prefetch.has_waited |=
@@ -55,13 +67,26 @@ impl Router {
             |grace: Micros| timeout == Micros(0) || waited.0 < timeout.0.saturating_add(grace.0);
         state.client.heard = cx.now;
         match outcome.as_ref().map(Result::as_deref) {
-            None => self.look_at_keys(cx, state, args),
+            // It may be malformed, which only running it shows.
+            None if is_first && !is_plain => self.try_whole(cx, state, command, args),
+            None => {
+                let sources = keys::of(command, args).take(if moves { 1 } else { usize::MAX });
+                self.look_at_keys(cx, state, sources)
+            }
             Some(Ok([])) if is_within(Micros(0)) => cx.try_later(state),
             Some(Ok([])) => state.reply(|writer| write_encoded(NOTHING, writer)),
+            Some(Ok(_)) if moves => self.try_whole(cx, state, command, args),
             Some(Ok(position)) => {
                 let position =
                     u32::from_le_bytes(position.try_into().expect("as `finish` wrote it"));
-                pop_from(cx, state, command, args.at(1 + position as usize))
+                let key = keys::of(command, args).nth(position as usize).expect("it was looked at");
+                let words = if is_counted {
+                    let options = args.from(3 + keys::of(command, args).count());
+                    [SHORTEST, b"1", key].into_iter().chain(options).collect()
+                } else {
+                    vec![key, SHORTEST]
+                };
+                pop_from(cx, state, command, (key, &words))
             }
             Some(Err(error)) if !is_outage(error) => state.fail(error),
             Some(Err(_)) if is_within(OUTAGE_MAX) => cx.try_later(state),
@@ -69,14 +94,31 @@ impl Router {
         }
     }
 
-    fn look_at_keys(
+    /// Runs the command without waiting. If it finds nothing, it is looked at again.
+    fn try_whole(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
+        command: &'static Command,
         args: Args<'_>,
     ) -> Verdict {
+        let slots = keys::of(command, args).map(Slot::of_key).collect();
+        let work =
+            Work { is_polled: true, ..Work::command(call_for(state, command, args), slots, false) };
+        match self.spread(cx, state, command, work) {
+            Verdict::Begun => Verdict::Wait,
+            verdict => verdict,
+        }
+    }
+
+    fn look_at_keys<'a>(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        keys: impl Iterator<Item = &'a [u8]>,
+    ) -> Verdict {
         self.begin_steps(cx, state, Way::Node, Poll::default(), |steps| {
-            for (key, part) in args.from(1).take(args.len() - 2).zip(0..) {
+            for (key, part) in keys.zip(0..) {
                 steps.read(Step { slot: Slot::of_key(key), part }, [b"EXISTS", key]);
             }
         });
@@ -89,9 +131,9 @@ fn pop_from(
     cx: &mut Context,
     state: &mut Connection,
     command: &'static Command,
-    key: &[u8],
+    (key, words): (&[u8], &[&[u8]]),
 ) -> Verdict {
-    let call = call_of([command.name.to_ascii_uppercase().as_bytes(), key, b"0.001"]);
+    let call = [call_of([command.name.to_ascii_uppercase()]), call_of(words)].concat();
     match block(
         cx,
         state,
@@ -123,13 +165,16 @@ impl EncodedMultiStep for Poll {
     }
 }
 
-fn is_outage(error: &str) -> bool {
+pub(super) fn is_outage(error: &str) -> bool {
     error.starts_with("CLUSTERDOWN") || error.starts_with("TRYAGAIN")
 }
 
 fn timeout_of(seconds: &str) -> Result<Micros, &'static str> {
     match seconds.parse::<f64>() {
         Ok(seconds) if seconds < 0.0 => Err("ERR timeout is negative"),
+        Ok(seconds) if seconds.is_finite() && seconds >= ENDLESS => {
+            Err("ERR timeout is out of range")
+        }
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it saturates")]
         Ok(seconds) if seconds.is_finite() => Ok(Micros((seconds * 1e6).ceil() as u64)),
         _ => Err("ERR timeout is not a float or out of range"),

@@ -1,6 +1,7 @@
 //! Commands and transactions on keys of several slots, for clients that know of none.
 //!
 //! ```text
+//! the administrator wants it atomic ──▶ `atomic`. Otherwise:
 //! one group has all keys ──▶ one call ACROSS its slots: atomic
 //!         │ no                     │ a slot has just left, or the group is of an older version
 //!         ▼                        ▼
@@ -11,7 +12,8 @@ use sunstar_base::Slot;
 use sunstar_base::scope::SLOT_ELSEWHERE;
 use sunstar_commands::{Command, Flags};
 
-use super::keyed::{call_for, may_wait};
+use super::atomic::Atomic;
+use super::keyed::{call_for, has_patterns, may_wait};
 use super::state::{EncodedMultiStep, Router};
 use crate::blocking::block;
 use crate::connection::Connection;
@@ -31,7 +33,8 @@ impl Router {
         args: Args<'_>,
     ) -> Verdict {
         let slots = keys::of(command, args).map(Slot::of_key).collect();
-        let work = Work::command(call_for(state, command, args), slots, command.reads());
+        let mut work = Work::command(call_for(state, command, args), slots, command.reads());
+        work.may_divert = has_patterns(command, args);
         if !(command.has(Flags::BLOCKING) && may_wait(command, args)) {
             self.spread(cx, state, command, work)
         } else if cx.view.is_one_group(&work.slots) {
@@ -58,8 +61,14 @@ impl Router {
     /// How work is to be done; `None` if it is rejected.
     pub(super) fn plan(&self, cx: &Context, work: Work) -> Option<Spread> {
         let (way, may_split) = (if work.reads { Way::Read } else { Way::Write }, !self.is_strict);
+        let is_atomic = self.is_atomic(cx);
         // What takes a second round is alone, or the commands behind it would overtake it.
-        let (split, is_alone) = if cx.view.is_one_group(&work.slots) {
+        let (split, is_alone) = if is_atomic {
+            let stays = |name| self.coordination.habit_of(&name).is_local();
+            let has_one_slot = work.slots.iter().all(|&slot| slot == work.slots[0]);
+            let is_simple = work.reads || has_one_slot && work.script.is_some_and(stays);
+            (None, !is_simple && self.follows_keys(cx))
+        } else if cx.view.is_one_group(&work.slots) {
             (None, !self.is_proven.get() || cx.view.map.groups.len() > 1)
         } else {
             let split = may_split.then(|| Split::of(&work)).flatten();
@@ -76,6 +85,7 @@ impl Router {
         Some(Spread {
             work,
             way,
+            is_atomic,
             falls_back: may_split && is_alone,
             is_proven: self.is_proven.clone(),
             is_queued: false,
@@ -94,6 +104,12 @@ impl Router {
         mut spread: Spread,
     ) -> Verdict {
         let mut steps = cx.steps(0);
+        if spread.is_atomic {
+            let way = spread.way;
+            let job = Atomic::begin(self.coordination.clone(), spread, &mut steps);
+            let requests = steps.into_requests();
+            return self.send_requests(cx, state, (command, way), job, requests);
+        }
         if let Some(split) = &mut spread.split {
             split.send_next(spread.is_paced, &mut steps);
         } else {

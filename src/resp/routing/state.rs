@@ -5,26 +5,73 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;
 
+use sunstar_base::{Slot, Time};
 use sunstar_client::Reply;
 use sunstar_wire::resp::Writer;
 
-use crate::connection::Connection;
-use crate::plan::{ExecReply, Step, Steps};
+use super::coordination::Coordination;
+use crate::connection::{Connection, Pending};
+use crate::context::Context;
+use crate::plan::{ExecReply, Request, Step, Steps};
 use crate::protocol::{Shared, UNREADABLE};
 
 /// Commands that take several calls, and what is done with keys of several slots.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Router {
     /// By number.
     pub(super) multi_steps: BTreeMap<u64, InFlight>,
     /// Multi-step commands so far.
     pub(super) begun: u64,
+    /// Steps that wait for their time, each with the number of its command.
+    pub(super) delayed: Vec<(Time, u64, Request, Pending)>,
+    pub(crate) coordination: Rc<Coordination>,
+    /// Of holds and decisions, by nonce and held slot.
+    pub(super) sightings: BTreeMap<(u64, Option<Slot>), Sighting>,
+    /// Work on several groups is atomic, or fails.
+    pub(crate) wants_atomic: bool,
     /// Nothing is split.
     pub(crate) is_strict: bool,
     /// A call across slots has been answered, so the cluster's version knows them.
     pub(super) is_proven: Rc<Cell<bool>>,
     /// The log has said what to do about `CROSSSLOT`. Libraries hide the reply, and expect its words.
     pub(super) has_warned: Cell<bool>,
+}
+
+/// When something unfinished was seen, and when it was last taken up.
+#[derive(Debug)]
+pub(super) struct Sighting {
+    pub(super) first: Time,
+    pub(super) last: Time,
+    pub(super) tried: Option<Time>,
+}
+
+impl Router {
+    pub(crate) fn new(cx: &Context) -> Self {
+        Self {
+            multi_steps: BTreeMap::new(),
+            begun: 0,
+            delayed: Vec::new(),
+            coordination: Rc::new(Coordination::new(&cx.settings, &cx.view)),
+            sightings: BTreeMap::new(),
+            wants_atomic: false,
+            is_strict: false,
+            is_proven: Rc::default(),
+            has_warned: Cell::new(false),
+        }
+    }
+
+    /// Whether work on several groups is atomic. That does not depend on the version, which a node that has just started
+    /// takes for an earlier one.
+    #[inline]
+    pub(crate) const fn is_atomic(&self, cx: &Context) -> bool {
+        self.wants_atomic && cx.settings.forward
+    }
+
+    /// Whether a script or a `SORT` is to follow its keys into other groups.
+    #[inline]
+    pub(crate) fn follows_keys(&self, cx: &Context) -> bool {
+        self.is_atomic(cx) && cx.view.map.groups.len() > 1
+    }
 }
 
 /// What is executed in steps.
@@ -45,6 +92,11 @@ pub(crate) trait EncodedMultiStep: fmt::Debug {
     fn take(&mut self, step: Step, outcome: Result<Shared, String>, steps: &mut Steps<'_>);
     fn finish(&mut self, state: &mut Connection);
     fn answer(&self, _: &mut Writer<'_>) {}
+
+    /// Whether it can be finished and answered although steps are in flight.
+    fn has_reply(&self) -> bool {
+        false
+    }
 
     /// Gives up its reply, if that may be long. `answer` is then not called.
     fn take_reply(&mut self) -> Option<ExecReply> {
@@ -73,4 +125,8 @@ pub(crate) struct InFlight {
     pub(super) job: Box<dyn EncodedMultiStep>,
     pub(super) database: u8,
     pub(super) awaited: usize,
+    /// Its client has its reply, or there is no client.
+    pub(super) is_answered: bool,
+    /// How many commands its burst had with it.
+    pub(super) in_burst: usize,
 }

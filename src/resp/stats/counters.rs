@@ -78,6 +78,24 @@ pub struct Totals {
     pub misses: u64,
 }
 
+/// A gateway's work across groups, since its start.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct CrossTotals {
+    /// Transactions that have reached their end.
+    pub committed: u64,
+    /// Reads that needed no hold.
+    pub reads: u64,
+    /// Times that one found a slot held, or was taken for abandoned.
+    pub conflicts: u64,
+    /// Transactions that it has ended by asking their homes.
+    pub resolved: u64,
+    /// Slots that are held now in the groups that its core leads, and since when the first of them is known to be.
+    pub held_slots: u64,
+    /// In milliseconds.
+    pub oldest_hold_ms: u64,
+}
+
 /// The counters of one command.
 #[derive(Debug)]
 pub struct CommandTotals {

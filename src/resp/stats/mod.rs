@@ -7,7 +7,7 @@ mod report;
 mod slow_log;
 
 pub use counters::CommandTotals;
-pub use counters::Totals;
+pub use counters::{CrossTotals, Totals};
 pub(crate) use counters::{Figures, Sample};
 pub(crate) use latency::{Event, Latencies};
 pub(crate) use recorder::Stats;

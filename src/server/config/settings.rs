@@ -12,7 +12,7 @@ use super::types::{
 use crate::base::SLOT_COUNT;
 use crate::base::limits::CORES_MAX;
 use crate::io::TlsMode::{self, Allow, Prefer, Require};
-use crate::io::{NodeConfig, RespConfig, Security};
+use crate::io::{CrossGroup, NodeConfig, RespConfig, Security};
 use crate::placement::NodeInfo;
 
 /// The values of all settings. A row writes straight into the struct that its user is given, where there is one.
@@ -193,13 +193,18 @@ pub static SETTINGS: &[Setting] = &[
         name: "resp.cross_group",
         flag: "resp-cross-group",
         placeholder: "POLICY",
-        value: &Field(Choice(&[("split", false), ("refuse", true)]), |it| {
-            &mut it.resp.refuses_cross_group
-        }),
+        value: &Field(
+            Choice(&[
+                ("atomic", CrossGroup::Atomic),
+                ("split", CrossGroup::Split),
+                ("refuse", CrossGroup::Refuse),
+            ]),
+            |it| &mut it.resp.cross_group,
+        ),
         default: "split",
         reloads: false,
-        help: "For forwarded transactions and commands on keys of several groups: split runs them \
-               slot by slot, refuse answers CROSSSLOT. Within one group they are atomic",
+        help: "For forwarded transactions and commands on keys of several groups: atomic runs them \
+               as Redis does, split slot by slot, refuse answers CROSSSLOT. Within one group they are atomic",
     },
     Setting {
         name: "resp.proto_max_bulk_len",

@@ -1,0 +1,223 @@
+//! Work on any keys that happens at one moment, by the cheapest way that is open to it.
+//!
+//! ```text
+//! one group seems to have all keys ──▶ one call there ── a key is elsewhere, or held ──┐
+//! MGET, EXISTS or TOUCH ──▶ two rounds of reads ── the keys change every time ─────────┤
+//! anything else ───────────────────────────────────────────────────────────────────────┴─▶ `crossing`
+//! ```
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use sunstar_base::cross::{Answer, Step as Kind};
+use sunstar_base::scope::Scope;
+use sunstar_base::{Mistake, Slot, makes};
+
+use super::coordination::{Coordination, Habit};
+use super::crossing::{Crossing, Told};
+use super::pops::is_outage;
+use super::state::EncodedMultiStep;
+use crate::blocking::NOTHING;
+use crate::connection::Connection;
+use crate::plan::{ABORTED, ExecReply, Split, Spread, Step, Steps, Way, Work};
+use crate::protocol::{Rope, Shared, UNREADABLE, is_unknown_call};
+
+/// Reads are repeated so often before their slots are held.
+const PEEKS_MAX: u32 = 3;
+
+const OVERTAKEN: &str = "TRYAGAIN it needs keys of other groups unexpectedly, and later commands of its pipeline have \
+                         begun. Nothing was executed";
+
+/// A command or a transaction in flight.
+#[derive(Debug)]
+pub(super) struct Atomic {
+    shared: Rc<Coordination>,
+    /// It has the work, and makes the reply of its outcome.
+    spread: Spread,
+    /// Of a script that is sent by itself.
+    habit: Option<Habit>,
+    phase: Phase,
+    has_reply: bool,
+}
+
+#[derive(Debug)]
+enum Phase {
+    Local,
+    Peeking(Peek),
+    Crossing(Box<Crossing>),
+}
+
+/// Two rounds of reads, each with one call for each group.
+#[derive(Debug, Default)]
+struct Peek {
+    /// The call and the stamp of each group, by one of its slots.
+    parts: BTreeMap<Slot, (Rope, u64)>,
+    awaited: usize,
+    is_second_round: bool,
+    has_changed: bool,
+    /// A group lacks one of its slots.
+    is_foreign: bool,
+    error: Option<String>,
+    tries: u32,
+}
+
+impl Atomic {
+    pub(super) fn begin(shared: Rc<Coordination>, spread: Spread, steps: &mut Steps<'_>) -> Self {
+        let habit = spread.work.script.map(|name| shared.habit_of(&name));
+        let mut atomic = Self { shared, spread, habit, phase: Phase::Local, has_reply: false };
+        let work = &atomic.spread.work;
+        if steps.view.is_one_group(&work.slots) {
+            let mut call = Rope::from([work.sources.head(), Kind::Local.head()].concat());
+            let is_across = work.slots.iter().any(|&slot| slot != work.slots[0]);
+            Scope { is_across, ..Scope::default() }.write(call.end());
+            call.append(&work.bare());
+            steps.send(Step { slot: work.slots[0], part: 0 }, call, work.reads);
+        } else if !atomic.peek(0, steps) {
+            atomic.cross(steps);
+        }
+        atomic
+    }
+
+    fn cross(&mut self, steps: &mut Steps<'_>) {
+        let work = &mut self.spread.work;
+        let call = (work.sources.head(), work.bare());
+        work.calls = Rope::default();
+        let crossing = Crossing::begin(self.shared.clone(), call, (&work.slots, work.home), steps);
+        (self.spread.split, self.phase) = (None, Phase::Crossing(Box::new(crossing)));
+    }
+
+    /// Begins the first round of reads. Returns whether the work is such a read.
+    fn peek(&mut self, tries: u32, steps: &mut Steps<'_>) -> bool {
+        let work = &self.spread.work;
+        if !work.reads || work.may_divert || tries == PEEKS_MAX {
+            return false;
+        }
+        let mut firsts = BTreeMap::new();
+        let first_of = |&slot| *firsts.entry(steps.view.group_of(slot)).or_insert(slot);
+        let by_group =
+            Work::command(work.calls.clone(), work.slots.iter().map(first_of).collect(), true);
+        let Some(mut split) = Split::of(&by_group) else { return false };
+        let parts = split.take_calls().map(|(slot, call)| (slot, (call, 0))).collect();
+        let mut peek = Peek { parts, tries, ..Peek::default() };
+        peek.send(Kind::Peek, steps);
+        (self.spread.split, self.phase) = (Some(split), Phase::Peeking(peek));
+        true
+    }
+
+    fn take_local(&mut self, outcome: Told, steps: &mut Steps<'_>) -> Option<Told> {
+        match outcome.as_ref().map(|bytes| (bytes, Answer::read(bytes))) {
+            Ok((bytes, Some(Answer::Committed(_, reply)))) => {
+                self.habit.iter().for_each(|habit| habit.note(true));
+                return Some(Ok(bytes.share(reply)));
+            }
+            Ok((_, Some(Answer::Foreign))) => self.habit.iter().for_each(|habit| habit.note(false)),
+            Ok(_) => return Some(Err(UNREADABLE.to_owned())),
+            // The group is about to take up the cluster's version, for which a transaction waits.
+            Err(error) if is_unknown_call(error) => {}
+            Err(_) => return Some(outcome),
+        }
+        // No write shares a burst with a read of unnamed slots.
+        if self.spread.way == Way::Write && !steps.keep_alone() {
+            return Some(Err(OVERTAKEN.to_owned()));
+        }
+        self.cross(steps);
+        None
+    }
+
+    fn take_peeked(&mut self, step: Step, outcome: Told, steps: &mut Steps<'_>) {
+        let (Phase::Peeking(peek), Some(split)) = (&mut self.phase, &mut self.spread.split) else {
+            unreachable!("the caller has looked")
+        };
+        if let Some(reply) = peek.take(step.slot, outcome) {
+            split.take(step, Ok(reply), steps);
+        }
+        if peek.awaited > 0 {
+            return;
+        }
+        if let Some(error) = peek.error.take() {
+            (self.spread.outcome, self.has_reply) = (Some(Err(error)), true);
+        } else if peek.is_foreign || peek.has_changed {
+            let tries = if peek.is_foreign { PEEKS_MAX } else { peek.tries + 1 };
+            if !self.peek(tries, steps) {
+                self.cross(steps);
+            }
+        } else if peek.is_second_round {
+            self.shared.count(|it| it.reads += 1);
+            self.has_reply = true;
+        } else {
+            peek.is_second_round = true;
+            peek.send(Kind::Stamp, steps);
+        }
+    }
+}
+
+impl Peek {
+    fn send(&mut self, kind: Kind, steps: &mut Steps<'_>) {
+        self.awaited = self.parts.len();
+        for (&slot, (part, _)) in &self.parts {
+            let mut call = Rope::from(kind.head());
+            call.append(part);
+            steps.send(Step { slot, part: 0 }, call, true);
+        }
+    }
+
+    /// Returns the reply in an outcome of the first round.
+    fn take(&mut self, slot: Slot, outcome: Told) -> Option<Shared> {
+        self.awaited -= 1;
+        let fail = |error: String| {
+            self.is_foreign |= is_unknown_call(&error);
+            self.error = self.error.take().or(Some(error).filter(|it| !is_unknown_call(it)));
+        };
+        let bytes = outcome.map_err(fail).ok()?;
+        let (_, known) = self.parts.get_mut(&slot).expect("it was sent");
+        match Answer::read(&bytes) {
+            Some(Answer::Stamped(stamp, _)) if self.is_second_round => {
+                self.has_changed |= stamp != *known && !makes(Mistake::ReadsNotCompared);
+            }
+            Some(Answer::Stamped(stamp, reply)) => {
+                *known = stamp;
+                return Some(bytes.share(reply));
+            }
+            Some(Answer::Foreign) => self.is_foreign = true,
+            _ => self.error = Some(UNREADABLE.to_owned()),
+        }
+        None
+    }
+}
+
+impl EncodedMultiStep for Atomic {
+    fn take(&mut self, step: Step, outcome: Told, steps: &mut Steps<'_>) {
+        let told = match &mut self.phase {
+            Phase::Local => self.take_local(outcome, steps),
+            Phase::Peeking(_) => return self.take_peeked(step, outcome, steps),
+            Phase::Crossing(crossing) => crossing.take(step.slot, outcome, steps),
+        };
+        if told.is_some() {
+            (self.spread.outcome, self.has_reply) = (told, true);
+        }
+    }
+
+    fn has_reply(&self) -> bool {
+        self.has_reply
+    }
+
+    fn finish(&mut self, state: &mut Connection) {
+        if self.spread.work.is_polled {
+            let prefetch = state.prefetch.get_or_insert_default();
+            prefetch.outcome = match &self.spread.outcome {
+                Some(Ok(reply)) if [NOTHING, ABORTED].contains(&&reply[..]) => Some(Ok(Vec::new())),
+                Some(Err(error)) if is_outage(error) => Some(Err(error.clone())),
+                _ => None,
+            };
+            prefetch.is_answered = prefetch.outcome.is_none();
+            if !prefetch.is_answered {
+                return;
+            }
+        }
+        self.spread.finish(state);
+    }
+
+    fn take_reply(&mut self) -> Option<ExecReply> {
+        self.spread.take_reply()
+    }
+}

@@ -1,0 +1,96 @@
+//! What the transactions across groups of one core have in common.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use sunstar_base::sources::Name;
+use sunstar_base::{Micros, Slot, WallTime};
+
+use crate::node::{Settings, View};
+use crate::stats::CrossTotals;
+
+/// A script that has stayed within its group so often, and has never left it, shares its burst with other commands.
+const LOCAL_RUNS: u8 = 16;
+
+/// Beyond so many scripts, what is known of them is forgotten.
+const SCRIPTS_MAX: usize = 4_096;
+
+#[derive(Debug)]
+pub(crate) struct Coordination {
+    /// How long a transaction waits for a slot.
+    pub(super) patience: Micros,
+    random: RefCell<fastrand::Rng>,
+    /// How often each slot was found held. A home is mostly not held, so the most contested slot makes the best one.
+    conflicts: RefCell<BTreeMap<Slot, u64>>,
+    habits: RefCell<BTreeMap<Name, Habit>>,
+    totals: Cell<CrossTotals>,
+}
+
+/// Whether a script keeps to the keys of one group.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Habit(Rc<Cell<u8>>);
+
+impl Coordination {
+    pub(crate) fn new(settings: &Settings, view: &View) -> Self {
+        let random = fastrand::Rng::with_seed(settings.seed ^ view.node.0.rotate_left(48)).into();
+        let (conflicts, habits, totals) = Default::default();
+        Self { patience: settings.patience, random, conflicts, habits, totals }
+    }
+
+    pub(super) fn nonce(&self, now: WallTime) -> u64 {
+        self.random.borrow_mut().u64(..) ^ now.0
+    }
+
+    /// Of those that were found held about as often as any, the lowest: transactions with different homes would hold each
+    /// other's. Without any conflict, the first.
+    pub(super) fn most_contested(&self, slots: &[Slot]) -> Slot {
+        let conflicts = self.conflicts.borrow();
+        let counts = slots.iter().filter_map(|slot| Some((*slot, *conflicts.get(slot)?)));
+        let most = counts.clone().map(|(_, count)| count).max().unwrap_or(0);
+        let contested = counts.filter(|&(_, count)| count > most / 4).map(|(slot, _)| slot);
+        contested.min().or(slots.first().copied()).unwrap_or_default()
+    }
+
+    /// A pause of up to `longest`, so that those who have met do not meet again.
+    pub(super) fn pause(&self, longest: Micros) -> Micros {
+        Micros(self.random.borrow_mut().u64(..=longest.0))
+    }
+
+    pub(super) fn note_conflict(&self, slot: Slot) {
+        *self.conflicts.borrow_mut().entry(slot).or_default() += 1;
+        self.count(|it| it.conflicts += 1);
+    }
+
+    pub(crate) const fn totals(&self) -> CrossTotals {
+        self.totals.get()
+    }
+
+    pub(super) fn count(&self, change: impl FnOnce(&mut CrossTotals)) {
+        let mut totals = self.totals.get();
+        change(&mut totals);
+        self.totals.set(totals);
+    }
+
+    pub(crate) fn habit_of(&self, script: &Name) -> Habit {
+        let mut habits = self.habits.borrow_mut();
+        if habits.len() > SCRIPTS_MAX {
+            habits.clear();
+        }
+        habits.entry(*script).or_default().clone()
+    }
+}
+
+impl Habit {
+    pub(super) fn is_local(&self) -> bool {
+        self.0.get() == LOCAL_RUNS
+    }
+
+    pub(super) fn note(&self, has_stayed: bool) {
+        self.0.set(if has_stayed {
+            self.0.get() + u8::from(self.0.get() < LOCAL_RUNS)
+        } else {
+            u8::MAX
+        });
+    }
+}

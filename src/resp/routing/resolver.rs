@@ -1,0 +1,61 @@
+//! Finishes the transactions that their gateways have left: holds and decisions that outlast their leases in the replicas of
+//! this core.
+//!
+//! Time only chooses when to ask. Whoever asks, and however often, the transaction's home gives the same answer.
+
+use sunstar_base::Micros;
+use sunstar_base::cross::Unfinished;
+
+use super::crossing::{Crossing, Told};
+use super::state::{EncodedMultiStep, Router, Sighting};
+use crate::connection::Connection;
+use crate::context::Context;
+use crate::plan::{Step, Steps};
+
+/// A replica that does not lead waits so much longer. It steps in where the leader's node has no Redis port.
+const FOLLOWERS_DELAY: Micros = Micros::from_secs(1);
+
+/// What was not finished is taken up again after so long.
+const REPEAT_AFTER: Micros = Micros::from_secs(2);
+
+/// A replica shows nothing while it is in the middle of a long call, so what is not seen may still be there.
+const REMEMBERED: Micros = Micros::from_secs(30);
+
+#[derive(Debug)]
+struct Resolution(Crossing);
+
+impl Router {
+    /// `seen`: all that is unfinished in this core's replicas, each with whether its replica leads.
+    pub(crate) fn resolve(&mut self, cx: &mut Context, seen: &[(Unfinished, bool)]) {
+        let mut oldest = Micros(0);
+        for &(left, leads) in seen {
+            let new = Sighting { first: cx.now, last: cx.now, tried: None };
+            let sighting = self.sightings.entry((left.transaction.nonce, left.held)).or_insert(new);
+            sighting.last = cx.now;
+            let (age, delay) =
+                (cx.now.since(sighting.first), if leads { 0 } else { FOLLOWERS_DELAY.0 });
+            oldest = if leads && left.held.is_some() { oldest.max(age) } else { oldest };
+            if age.0 >= u64::from(left.transaction.lease_ms) * 1_000 + delay
+                && sighting.tried.is_none_or(|at| cx.now.since(at) >= REPEAT_AFTER)
+            {
+                sighting.tried = Some(cx.now);
+                let mut steps = cx.steps(0);
+                let job =
+                    Resolution(Crossing::take_over(self.coordination.clone(), left, &mut steps));
+                let requests = steps.into_requests();
+                self.send_unawaited(cx, job, requests);
+            }
+        }
+        self.sightings.retain(|_, sighting| cx.now.since(sighting.last) < REMEMBERED);
+        let held = seen.iter().filter(|(left, leads)| *leads && left.held.is_some()).count() as u64;
+        self.coordination.count(|it| (it.held_slots, it.oldest_hold_ms) = (held, oldest.0 / 1_000));
+    }
+}
+
+impl EncodedMultiStep for Resolution {
+    fn take(&mut self, step: Step, outcome: Told, steps: &mut Steps<'_>) {
+        self.0.take(step.slot, outcome, steps);
+    }
+
+    fn finish(&mut self, _: &mut Connection) {}
+}

@@ -1,0 +1,258 @@
+//! Commands, transactions and scripts on keys of several groups. `a`, `b` and `c` lie in three.
+
+use sunstar::base::{ClusterVersion, GroupId, Micros, NodeId, Slot};
+use sunstar::reactor::PlacementOperation;
+
+use crate::front_door::Door;
+
+const TRANSFER: &str = "MULTI\r\nDECR a\r\nINCR b\r\nRPUSH c x\r\nEXEC";
+const WHOLE: &str = "*3 $2 -1 $1 1 $-1 :1";
+const ABSENT: &str = "*3 $-1 $-1 $-1 :0";
+
+/// What there is of a transfer, once nothing is left of it in any replica.
+fn outcome(door: &mut Door) -> String {
+    door.pass(8_000);
+    for node in door.cluster.ids() {
+        assert_eq!(door.cluster.reactor(node).unfinished(), []);
+    }
+    let client = door.connect(9);
+    door.say(client, "MGET a b c\r\nLLEN c")
+}
+
+#[test]
+fn commands_mean_what_they_mean_on_one_server() {
+    let mut door = Door::atomic(1);
+    let groups = [b"a", b"b", b"c"].map(|key| door.cluster.map().group_of(Slot::of_key(key)));
+    assert!(groups[0] != groups[1] && groups[1] != groups[2] && groups[0] != groups[2]);
+    let client = door.connect(1);
+    door.script(
+        client,
+        "MSETNX a 1 b 2 => :1
+         MSETNX c 3 b 4 => :0
+         MGET a b c a => *4 $1 1 $1 2 $-1 $1 1
+         EXISTS a b c a => :3
+         PEXPIREAT a 9223372036854775807 => :1
+         RENAMENX a b => :0
+         RENAME a c => +OK
+         RENAME a b => -ERR no such key
+         PERSIST c => :1
+         COPY c b => :0
+         COPY c b DB 2 => :1
+         BITOP OR a b c => :1
+         GET a => $1 3
+         DEL a b c d => :3
+         RPUSH a 3 1 2 => :3
+         LMOVE a b LEFT RIGHT => $1 3
+         LMOVE c b LEFT RIGHT => $-1
+         LMOVE a b UP DOWN => -ERR syntax error
+         SADD c 1 => :1
+         RPOPLPUSH a c => -WRONGTYPE Operation against a key holding the wrong kind of value
+         LMPOP 3 d b a LEFT COUNT 5 => *2 $1 b *1 $1 3
+         MSET w1 9 w2 8 => +OK
+         SORT a BY w* GET w* GET # => *4 $1 8 $1 2 $1 9 $1 1
+         SMOVE c b 1 => :1
+         ZADD c 5 1 6 2 => :2
+         ZUNIONSTORE a 2 b c => :2
+         ZSCORE a 1 => $1 6
+         SINTERSTORE a b d => :0
+         EXISTS a => :0
+         XADD a 1-1 f v => $3 1-1
+         XREAD STREAMS d a 0 0 => *1 *2 $1 a *1 *2 $3 1-1 *2 $1 f $1 v
+         SELECT 2 => +OK
+         MGET a b => *2 $-1 $1 1",
+    );
+}
+
+#[test]
+fn a_watched_key_of_any_group_fails_the_transaction() {
+    let mut door = Door::atomic(1);
+    let (client, other) = (door.connect(1), door.connect(2));
+    for key in ["a", "b", "c"] {
+        door.say(client, "WATCH a b c");
+        door.say(other, &format!("SET {key} 1\r\nDEL {key}"));
+        assert!(door.say(client, TRANSFER).ends_with("*-1"), "{key}");
+    }
+    door.say(client, "WATCH a b c");
+    assert!(door.say(client, TRANSFER).ends_with("*3 :-1 :1 :1"));
+    assert_eq!(outcome(&mut door), WHOLE);
+}
+
+#[test]
+fn a_script_follows_its_keys_and_runs_once() {
+    let mut door = Door::atomic(1);
+    let client = door.connect(1);
+    door.say(client, "SET b c\r\nSET c 10");
+    let chase = "EVAL \"redis.call('incr', KEYS[1]) return redis.call('incr', redis.call('get', 'b'))\" 1 a";
+    assert_eq!(door.say(client, &format!("{chase}\r\n{chase}\r\nGET a")), ":11 :12 $1 2");
+    let session = door.say(client, "SESSION OPEN");
+    let once = format!("ONCE a {} 1 {chase}", session.rsplit(' ').next().expect("a token"));
+    assert_eq!(
+        door.say(client, &format!("{once}\r\n{once}\r\nMULTI\r\n{chase}\r\nEXEC")),
+        ":13 :13 +OK +QUEUED *1 :14"
+    );
+    let failed = door.say(
+        client,
+        "EVAL \"redis.call('del', 'a', 'b') redis.call('lpop', 'c')\" 0\r\nEXISTS a b",
+    );
+    assert!(
+        failed.starts_with("-WRONGTYPE") && failed.ends_with(":0"),
+        "as in Redis, its writes stay: {failed}"
+    );
+    let endless =
+        "EVAL \"while redis.call('exists', 'c') ~= 1 do end return redis.call('get', 'c')\" 1 a";
+    assert_eq!(door.say(client, endless), "$2 14", "only a guess makes it loop");
+}
+
+#[test]
+fn a_script_that_loops_across_groups_ends_and_changes_nothing() {
+    let mut door = Door::atomic(1);
+    let client = door.connect(1);
+    door.ask(client, "EVAL \"while redis.call('incr', 'b') do end\" 1 a");
+    door.pass(30);
+    // Slow rounds reach the limit of time long before that of their number.
+    let heard = (0..1_000).find_map(|_| {
+        door.cluster.now = door.cluster.now + Micros::from_millis(100);
+        door.pass(1);
+        Some(door.heard(client)).filter(|heard| !heard.is_empty())
+    });
+    assert!(heard.as_ref().is_some_and(|it| it.starts_with("-ERR too many steps")), "{heard:?}");
+    assert_eq!(outcome(&mut door), ABSENT);
+}
+
+#[test]
+fn a_script_that_surprises_its_pipeline_is_refused_rather_than_overtaken() {
+    let mut door = Door::atomic(1);
+    let client = door.connect(1);
+    let script = |key: &str| format!("EVAL \"return redis.call('incr', ARGV[1])\" 1 a {key}\r\n");
+    door.say(client, &script("a").repeat(20));
+    let pipeline = format!("{}SET b 10", script("b"));
+    assert!(door.say(client, &pipeline).starts_with("-TRYAGAIN"));
+    assert_eq!(door.say(client, &format!("{pipeline}\r\nGET b")), ":11 +OK $2 10");
+}
+
+#[test]
+fn opposed_transactions_and_local_writes_all_get_through() {
+    let mut door = Door::atomic(3);
+    let clients: Vec<_> = (1..=12).map(|client| door.connect(client)).collect();
+    for (at, &client) in clients.iter().enumerate() {
+        let [one, two, three] =
+            [0, 1, 2].map(|step| ["a", "b", "c"][(at + step * (1 + at % 2)) % 3]);
+        let script = format!(
+            "EVAL \"return redis.call('incrby', '{two}', redis.call('incr', '{three}') * 0 + 1)\" 1 {one}"
+        );
+        door.ask(client, &format!("MULTI\r\nINCR {one}\r\nINCR {two}\r\nEXEC\r\nINCR {one}\r\n{script}\r\nINCR {three}"));
+    }
+    door.settle();
+    assert!(clients.iter().all(|&client| !door.heard(client).contains('-')));
+    assert_eq!(door.say(clients[0], "MGET a b c"), "*3 $2 24 $2 24 $2 24");
+}
+
+#[test]
+fn a_gateway_that_dies_at_any_step_leaves_all_or_nothing() {
+    let outcomes = (0..24).step_by(2).map(|rounds| {
+        let mut door = Door::atomic(3);
+        let client = door.connect(1);
+        door.say(client, "DEL a b c\r\nDEL b a c");
+        door.ask(client, TRANSFER);
+        door.pass(rounds);
+        door.restart(rounds % 4 == 0);
+        outcome(&mut door)
+    });
+    let mut outcomes: Vec<_> = outcomes.collect();
+    outcomes.dedup();
+    assert_eq!(outcomes, [ABSENT, WHOLE]);
+}
+
+#[test]
+fn a_gateway_that_hears_nothing_of_the_commit_releases_nothing() {
+    let mut door = Door::atomic(1);
+    let client = door.connect(1);
+    door.say(client, "DEL a b c\r\nDEL b a c");
+    (door.deaf_after, door.resolves) = (Some(&b"TRYHOLD"[..]), false);
+    door.ask(client, TRANSFER);
+    door.pass(5_500);
+    assert!(door.heard(client).ends_with("-UNCERTAIN outcome unknown"));
+    (door.deaf_after, door.resolves) = (None, true);
+    assert_eq!(outcome(&mut door), WHOLE);
+}
+
+#[test]
+fn a_decision_stays_until_every_slot_has_run_wherever_it_has_moved() {
+    let mut door = Door::atomic(1);
+    let client = door.connect(1);
+    door.lost = Some(b"\x03\0\0\0RUN");
+    door.ask(client, TRANSFER);
+    door.pass(100);
+    assert!(door.heard(client).ends_with("*3 :-1 :1 :1"));
+    assert!(door.say_briefly(client, "INCR {a}free").ends_with(":1"), "only the held slots wait");
+    for key in [b"a", b"b"] {
+        let slot = Slot::of_key(key);
+        let to = GroupId(door.cluster.map().group_of(slot).0 % 3 + 1);
+        let slots = vec![(slot.number(), slot.number())];
+        door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots, to });
+    }
+    door.pass(12_000);
+    door.lost = None;
+    assert_eq!(outcome(&mut door), WHOLE);
+}
+
+#[test]
+fn a_read_of_several_groups_sees_one_moment() {
+    let mut door = Door::atomic(1);
+    let (reader, writer) = (door.connect(1), door.connect(2));
+    door.say(writer, "MSET a 0 b 0");
+    door.lost = Some(b"MGET\x01\0\0\0b");
+    door.ask(reader, "MGET a b");
+    door.pass(50);
+    door.lost = None;
+    door.say(writer, "MSET a 1 b 1");
+    door.settle();
+    assert_eq!(door.heard(reader), "*2 $1 1 $1 1");
+}
+
+#[test]
+fn a_waiter_of_one_group_is_served_as_soon_as_its_other_slot_is_free() {
+    for wait in ["BLPOP f b 0", "BLMOVE b f LEFT LEFT 0"] {
+        let mut door = Door::atomic(1);
+        let group_of = |key: &[u8]| door.cluster.map().group_of(Slot::of_key(key));
+        assert_eq!(group_of(b"f"), group_of(b"b"));
+        let (waiter, other) = (door.connect(1), door.connect(2));
+        assert_eq!(door.say_briefly(waiter, wait), "");
+        door.say_briefly(other, "MULTI\r\nSET a 1\r\nGET {f}x\r\nRPUSH b e\r\nEXEC");
+        assert!(door.hear(waiter).ends_with("$1 e"), "{wait}");
+    }
+}
+
+#[test]
+fn nothing_is_split_whatever_version_a_gateway_believes_in() {
+    let mut door = Door::atomic(1);
+    let client = door.connect(1);
+    door.gateway.see_version(ClusterVersion::FIRST);
+    assert_eq!(door.say(client, "MSETNX a 1 b 2"), ":1");
+    let mut door = Door::of_version(1, true, ClusterVersion::THIRD);
+    door.gateway.commit_cross_group();
+    let client = door.connect(1);
+    door.ask(client, "MSET a 1 b 2");
+    door.pass(5_500);
+    assert!(
+        door.heard(client).starts_with("-ERR --resp-cross-group atomic needs cluster version 4")
+    );
+    assert_eq!(door.say(client, "DBSIZE"), ":0");
+}
+
+#[test]
+fn blocking_commands_wait_for_keys_of_several_groups() {
+    let mut door = Door::atomic(1);
+    let (waiter, other) = (door.connect(1), door.connect(2));
+    assert_eq!(
+        door.say(waiter, "BLMOVE a b UP LEFT 0\r\nBLMOVE a b LEFT LEFT 0.2"),
+        "-ERR syntax error *-1"
+    );
+    assert_eq!(door.say(waiter, "BLPOP a b 1e30"), "-ERR timeout is out of range");
+    for (wait, reply) in [("BRPOPLPUSH a b 0", "$1 x"), ("BLMPOP 0 2 c a LEFT", "*2 $1 a *1 $1 x")]
+    {
+        assert_eq!(door.say_briefly(waiter, wait), "");
+        door.say(other, "RPUSH a x");
+        assert_eq!(door.say(waiter, "LLEN b"), format!("{reply} :1"));
+    }
+}
