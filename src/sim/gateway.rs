@@ -82,6 +82,11 @@ impl Process {
     /// Performs the gateway's outputs.
     pub(super) fn pump_gateway(&mut self, core: CoreId, reach: &mut Reach<'_>) {
         let now = reach.now;
+        if let Core { transport: Some(transport), reactor, .. } = self.core(core)
+            && reactor.cluster_version().has_holds()
+        {
+            transport.gateway.commit_cross_group();
+        }
         while let Some(transport) = &mut self.core(core).transport
             && let Some(output) = transport.poll(now, &NodeFigures::default)
         {
@@ -150,8 +155,10 @@ impl Process {
             gateway.shrink_pieces(CALL_MAX, PIECE_MIN);
         }
         gateway.wall_clock_set(reach.wall_offset);
+        let unfinished = own.reactor.unfinished();
+        gateway.resolve(&unfinished, reach.now);
         gateway.tick(reach.now);
-        if gateway.is_busy() {
+        if gateway.is_busy() || !unfinished.is_empty() {
             self.keep_busy();
         }
     }

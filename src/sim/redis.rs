@@ -7,12 +7,14 @@
 //! | `ONCE` makes any retry safe | the same, across broken connections and `UNCERTAIN` |
 //! | `EXEC` is atomic, and aborts if a watched key changed | a batch or a compare-and-set of the history |
 //! | pipelined commands on one slot run in order | `order` |
+//! | work across groups is atomic | `bank` |
 //! | a cached value is invalidated | `cache` |
 //! | every command gets a reply | clients have no timeout, and the run waits for them |
 //! | a client that leaves loses no job, and one that only stops sending no reply | `leavers` |
 //!
 //! They use keys of their own, because RESP replies lack the log positions that the replay of a key needs.
 
+mod bank;
 mod cache;
 mod caller;
 mod client;
@@ -24,6 +26,7 @@ mod order;
 mod request;
 mod scripts;
 
+pub(super) use bank::Bank;
 pub(super) use client::RedisClient;
 pub(super) use collections::Collections;
 pub(super) use leavers::Leavers;

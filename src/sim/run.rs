@@ -29,7 +29,7 @@ use self::trials::{TAGS, Tester};
 use super::client::{Client, Records, owner};
 use super::faults::Tally;
 use super::plan::Plan;
-use super::redis::{Collections, Leavers, Ledger, RedisClient, Scripts};
+use super::redis::{Bank, Collections, Leavers, Ledger, RedisClient, Scripts};
 use super::siege::{Besieger, Siege};
 use super::verdict::{Commands, Failure, Limits, Report};
 use super::workload::OPEN_WRITES_MAX;
@@ -80,6 +80,7 @@ struct Run<'a, 'b> {
     collections: Collections,
     leavers: Leavers,
     scripts: Option<Scripts>,
+    bank: Bank,
     tester: Tester,
     ledger: Ledger,
     /// Of the next client; zero is the run itself.
@@ -136,6 +137,7 @@ impl<'a, 'b> Run<'a, 'b> {
             collections: Collections::default(),
             leavers: Leavers::default(),
             scripts: None,
+            bank: Bank::default(),
             tester: Tester::new(TESTER, fastrand::Rng::with_seed(seed ^ 0x7472_6961_6c73)),
             ledger: Ledger::default(),
             next_client: TESTER + 1,

@@ -4,7 +4,7 @@ use sunstar_base::Micros;
 use sunstar_history::Operation;
 
 use super::Run;
-use crate::redis::{Collections, RedisClient, Scripts};
+use crate::redis::{Bank, Collections, RedisClient, Scripts};
 use crate::siege::Siege;
 use crate::verdict::Failure;
 use crate::workload::REDIS_LIST;
@@ -35,6 +35,8 @@ impl Run<'_, '_> {
             client.handle(happened, world, ledger)
         } else if let Some(scripts) = self.scripts.as_mut().filter(|it| it.number() == number) {
             scripts.handle(happened, world, ledger)
+        } else if self.bank.has(number) {
+            self.bank.handle((number, happened), world, ledger)
         } else {
             self.collections.handle(number, happened, world, ledger)
         };
@@ -77,13 +79,16 @@ impl Run<'_, '_> {
         }
     }
 
-    /// Those of collections and scripts. They never give up, so there are none where a group is lost for good.
+    /// Those of collections, scripts and the bank. They never give up, so there are none where a group is lost for good.
     pub(super) fn add_patient_clients(&mut self) {
         if self.plan.gateways.is_some() && self.limits.siege != Some(Siege::Loss) {
             self.collections =
                 Collections::new(&mut self.next_client, &mut self.random, &mut self.world);
             self.scripts = Some(Scripts::new(self.next_client, &mut self.random, &mut self.world));
             self.next_client += 1;
+            if self.plan.gateways.is_some_and(|gateways| gateways.forward) {
+                self.bank = Bank::new(&mut self.next_client, &mut self.random, &mut self.world);
+            }
         }
     }
 
@@ -98,6 +103,7 @@ impl Run<'_, '_> {
 
     pub(super) fn audit_patient_clients(&mut self) -> Result<(), Failure> {
         self.collections.audit();
+        self.bank.audit(self.world.now());
         if let Some(scripts) = &mut self.scripts {
             scripts.audit(self.world.now());
         }
@@ -106,7 +112,8 @@ impl Run<'_, '_> {
     }
 
     fn patient_command(&self) -> Option<&String> {
-        self.collections.outstanding().or_else(|| self.scripts.as_ref()?.outstanding())
+        let of_scripts = || self.scripts.as_ref()?.outstanding();
+        self.collections.outstanding().or_else(of_scripts).or_else(|| self.bank.outstanding())
     }
 
     fn serve_redis_clients(&mut self) {
@@ -115,6 +122,7 @@ impl Run<'_, '_> {
         if let Some(scripts) = &mut self.scripts {
             scripts.serve(habits.map(|it| it.pause_us), &mut self.world);
         }
+        self.bank.serve(habits.map(|it| it.pause_us), &mut self.world);
         for client in self.redis_clients.values_mut() {
             client.serve(habits, &mut self.world, &self.ledger);
             self.records.append(&mut client.records);
