@@ -3,6 +3,7 @@
 
 #![cfg_attr(not(feature = "server"), expect(dead_code, reason = "parts that only `floor` uses"))]
 
+mod across;
 mod child;
 mod compare;
 mod cpu;
@@ -57,6 +58,8 @@ enum Command {
     Snapshot(snapshot::Options),
     /// Time and memory of large values, and what the small commands of their group feel.
     Large(large::Options),
+    /// Transactions and reads across three groups, beside one group.
+    Across(across::Options),
     /// Throughput by how many groups there are, all busy or most at rest.
     Groups(groups::Options),
     /// What a write costs the reactors alone, by how many groups share the work: CPU time in one thread.
@@ -91,6 +94,7 @@ fn main() -> ExitCode {
         Command::Recovery(options) => recovery::run(&options),
         Command::Snapshot(options) => snapshot::run(&options),
         Command::Large(options) => large::run(&options),
+        Command::Across(options) => across::run(&options),
         Command::Groups(options) => groups::run(&options),
         Command::Turns(options) => turns::run(&options),
         Command::Movement(options) => movement::run(&options),

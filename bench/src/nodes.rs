@@ -212,6 +212,8 @@ pub(crate) struct Shape {
     pub(crate) memory: u64,
     /// Whether they serve clients of Redis.
     pub(crate) redis: bool,
+    /// Whether each of them then serves every slot, and commits across groups.
+    pub(crate) forward: bool,
     /// Whether they use TLS, with the files of `make_certificates`.
     pub(crate) tls: bool,
     /// How long what one node says to another is on its way, besides what the kernel takes.
@@ -228,6 +230,7 @@ impl Default for Shape {
             groups: None,
             memory: 1 << 30,
             redis: false,
+            forward: false,
             tls: false,
             distance,
             skew,
@@ -316,6 +319,10 @@ fn prepare(program: &Path, directory: &Path, shape: Shape) -> Result<Cluster, Be
     let mut cluster = Cluster::new(program, directory, layout);
     if shape.redis {
         cluster.serve_resp();
+    }
+    if shape.forward {
+        cluster.set("resp-forward", true);
+        cluster.set("resp-cross-group", "atomic");
     }
     for (position, node) in cluster.nodes().iter_mut().enumerate() {
         let config = node.config_mut();

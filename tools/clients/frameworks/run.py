@@ -34,11 +34,11 @@ FAILING_ROUNDS = 2
 MISSING_RESULT = {"celery_check.py": "TimeoutError", "rq_check.py": "None"}
 
 
-def promises(groups):
+def promises(groups, atomic):
     """What the table says of each program with so many groups."""
     section = MANUAL.read_text().split("\n## Frameworks\n")[1].split("\n## ")[0]
     head, _, *rows = [line.strip("| ").split(" | ") for line in section.splitlines() if line.startswith("|")]
-    column = head.index({1: "One group", 3: "Three groups"}[groups])
+    column = head.index({1: "One group", 3: "Three groups"}[groups] + (", atomic" if atomic else ""))
     cells = {f"{row[0].split()[0]} {row[1]}": row[column] for row in rows}
     found = {name: cells.pop(title) for name in PROGRAMS for title in list(cells) if title.startswith(ROWS[name])}
     check(len(found) == len(rows) == len(PROGRAMS), f"each row needs one program: {cells}, {set(PROGRAMS) - set(found)}")
@@ -130,9 +130,11 @@ def refusals(sunstar, groups, errors, python):
                   f"in {count} rounds", flush=True)
 
 
-def trial(sunstar, groups, names, python):
-    with Cluster(sunstar, groups=groups, resp_forward=True).serve() as cluster:
-        frameworks = [Framework(cluster, name, database, python, groups) for database, name in enumerate(names, 1)]
+def trial(sunstar, groups, names, python, atomic):
+    policy = {"resp_cross_group": "atomic"} if atomic else {}
+    with Cluster(sunstar, groups=groups, resp_forward=True, **policy).serve() as cluster:
+        frameworks = [Framework(cluster, name, database, python, 1 if atomic else groups)
+                      for database, name in enumerate(names, 1)]
 
         def all_work():
             for framework in frameworks:
@@ -162,16 +164,17 @@ def main():
     parser.add_argument("sunstar", type=program, help="the server program")
     parser.add_argument("--only", nargs="+", choices=PROGRAMS, default=PROGRAMS)
     parser.add_argument("--groups", nargs="+", type=int, choices=[1, 3], default=[1, 3], help="one trial for each number")
+    parser.add_argument("--atomic", action="store_true", help="three groups with --resp-cross-group atomic")
     parser.add_argument("--libraries", type=Path, default=HERE.parents[2] / "target/frameworks",
                         help="where to install them")
     options = parser.parse_args()
     python = install(options.libraries.resolve())
-    for groups in options.groups:
-        promised = {name: promise for name, promise in promises(groups).items() if name in options.only}
+    for groups in [3] if options.atomic else options.groups:
+        promised = {name: promise for name, promise in promises(groups, options.atomic).items() if name in options.only}
         if errors := {name: error for name, promise in promised.items() if (error := expected_error(promise))}:
             refusals(options.sunstar, groups, errors, python)
         if names := [name for name, promise in promised.items() if promise.startswith(("Works", "Needs"))]:
-            trial(options.sunstar, groups, names, python)
+            trial(options.sunstar, groups, names, python, options.atomic)
 
 
 if __name__ == "__main__":

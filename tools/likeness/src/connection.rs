@@ -13,17 +13,28 @@ pub(crate) type Line = Vec<Vec<u8>>;
 
 /// A client's connection.
 #[derive(Debug)]
-pub(crate) struct Connection(resp::Connection);
+pub(crate) struct Connection {
+    inner: resp::Connection,
+    /// Keys lose their tag on the way to the server, so that they lie in several slots, and get it back in replies.
+    is_untagged: bool,
+}
+
+/// The tag of all keys, and what stands in its place.
+const TAGS: [&[u8]; 2] = [b"{t}", b"(t)"];
 
 impl Connection {
-    pub(crate) fn open(address: SocketAddr) -> io::Result<Self> {
-        resp::Connection::try_connect(address).map(Self)
+    pub(crate) fn open(address: SocketAddr, is_untagged: bool) -> io::Result<Self> {
+        resp::Connection::try_connect(address).map(|inner| Self { inner, is_untagged })
     }
 
     /// Sends commands at once, and returns the bytes of the reply to each.
     pub(crate) fn ask(&mut self, lines: &[Line]) -> io::Result<Vec<Vec<u8>>> {
-        self.0.send_all(lines)?;
-        lines.iter().map(|_| self.0.receive_raw()).collect()
+        let [tag, other] = TAGS;
+        let sent = if self.is_untagged { other } else { tag };
+        let untagged =
+            |line: &Line| line.iter().map(|word| replaced(word.clone(), tag, sent)).collect();
+        self.inner.send_all(lines.iter().map(untagged).collect::<Vec<Line>>())?;
+        lines.iter().map(|_| Ok(replaced(self.inner.receive_raw()?, sent, tag))).collect()
     }
 
     /// The commands that the server says it has, subcommands included.
@@ -32,6 +43,15 @@ impl Connection {
         let names = elements(&reply).into_iter().filter_map(bulk);
         Ok(names.map(|name| String::from_utf8_lossy(name).into_owned()).collect())
     }
+}
+
+fn replaced(mut bytes: Vec<u8>, old: &[u8], new: &[u8]) -> Vec<u8> {
+    for at in 0..bytes.len() {
+        if bytes[at..].starts_with(old) {
+            bytes[at..at + old.len()].copy_from_slice(new);
+        }
+    }
+    bytes
 }
 
 /// The words of a command that has no spaces or empty words.

@@ -49,6 +49,9 @@ struct Arguments {
     /// How many users of random rules.
     #[arg(long, default_value_t = 300, value_name = "COUNT")]
     users: usize,
+    /// How many groups the node has. With several, the keys have no common tag.
+    #[arg(long, default_value_t = 1, value_name = "COUNT")]
+    groups: u32,
     /// Only commands whose names begin so, separated by commas.
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     only: Vec<String>,
@@ -77,7 +80,7 @@ fn main() -> ExitCode {
 }
 
 fn perform(arguments: &Arguments) -> Result<Report, Trouble> {
-    let servers = Servers::start(arguments.server.as_deref(), &arguments.redis)?;
+    let servers = Servers::start(arguments.server.as_deref(), &arguments.redis, arguments.groups)?;
     let mut pair = Pair::connect(&servers)?;
     let is_covered = |name: &&String| grammar::covers(name) || collections::covers(name);
     if let Some(name) = pair.catalogue.ours.iter().find(|name| !is_covered(name)) {

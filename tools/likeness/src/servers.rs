@@ -32,6 +32,7 @@ const VERSION: &str = "7.2";
 pub(crate) struct Servers {
     node_address: SocketAddr,
     redis_address: SocketAddr,
+    is_untagged: bool,
     _redis: Process,
     _cluster: Cluster,
 }
@@ -41,7 +42,11 @@ impl Servers {
     ///
     /// # Errors
     /// If one is missing, or another version.
-    pub(crate) fn start(server: Option<&Path>, program: &Path) -> Result<Self, Trouble> {
+    pub(crate) fn start(
+        server: Option<&Path>,
+        program: &Path,
+        groups: u32,
+    ) -> Result<Self, Trouble> {
         let testbed = Testbed::locate(server).map_err(Trouble::NoServer)?;
         let name = program.display().to_string();
         let missing = |source| Trouble::NoRedis { program: name.clone(), source };
@@ -62,14 +67,23 @@ impl Servers {
         let node_address = cluster.serve_resp()[0];
         // As a single Redis: any keys can be used together, so `CROSSSLOT` is never right.
         cluster.set("resp-forward", true);
-        cluster.set("groups", 1);
+        cluster.set("groups", groups);
+        if groups > 1 {
+            cluster.set("resp-cross-group", "atomic");
+        }
         cluster.start_all();
-        let servers = Self { node_address, redis_address, _redis: redis, _cluster: cluster };
+        let servers = Self {
+            node_address,
+            redis_address,
+            is_untagged: groups > 1,
+            _redis: redis,
+            _cluster: cluster,
+        };
         wait_until("the redis-server listens", || servers.redis().is_ok());
         // Some answers depend on it: see `schema/README.md`.
         wait_until("the node goes by the newest version of the cluster", || {
-            let told =
-                Connection::open(node_address).and_then(|mut it| it.ask(&[words("DUMP none")]));
+            let told = Connection::open(node_address, false)
+                .and_then(|mut it| it.ask(&[words("DUMP none")]));
             told.is_ok_and(|told| told[0] == b"$-1\r\n")
         });
         Ok(servers)
@@ -77,11 +91,11 @@ impl Servers {
 
     /// A connection to the node.
     pub(crate) fn node(&self) -> Result<Connection, Trouble> {
-        Ok(Connection::open(self.node_address)?)
+        Ok(Connection::open(self.node_address, self.is_untagged)?)
     }
 
     /// A connection to the redis-server.
     pub(crate) fn redis(&self) -> Result<Connection, Trouble> {
-        Ok(Connection::open(self.redis_address)?)
+        Ok(Connection::open(self.redis_address, self.is_untagged)?)
     }
 }

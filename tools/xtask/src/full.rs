@@ -19,7 +19,9 @@ pub(crate) const STEPS: &[Step] = &[
     Step::new("million", "A history of a million commands is checked", million),
     Step::new("clients", "Client libraries for Redis", clients),
     Step::new("frameworks", "Frameworks under kills, with one group and with three", frameworks),
-    Step::new("likeness", "Random commands beside Redis", |context| likeness(context, &[])),
+    Step::new("likeness", "Random commands beside Redis, on 1, 3 and 12 groups", |context| {
+        ["1", "3", "12"].into_iter().try_for_each(|groups| likeness(context, &["--groups", groups]))
+    }),
     Step::new("types", "Streams beside Redis; queues, job workers and a lock under faults", types),
     Step::new("migration", "Import from Redis, and export", migration),
     Step::new("disks", "Full and failing disks; needs root", disks),
@@ -99,8 +101,12 @@ fn clients(context: &Context) -> Result<()> {
 fn frameworks(context: &Context) -> Result<()> {
     programs::NODE.get(context)?;
     let (server, libraries) = (server_for_scripts(context)?, context.path("frameworks"));
-    for groups in ["1", "3"] {
-        cmd!(context.shell, "python3 tools/clients/frameworks/run.py {server} --groups {groups} --libraries {libraries}").run()?;
+    for shape in ["--groups=1", "--groups=3", "--atomic"] {
+        cmd!(
+            context.shell,
+            "python3 tools/clients/frameworks/run.py {server} {shape} --libraries {libraries}"
+        )
+        .run()?;
     }
     Ok(())
 }
