@@ -134,6 +134,12 @@ fn with_interpreter<T>(collects_garbage: bool, work: impl FnOnce(&mut Interprete
     result
 }
 
+/// Closes this thread's interpreters. What they have cached changes no result, but collecting garbage walks over it, so it
+/// moves the ends of slices: a simulated run starts without.
+pub fn close_interpreters() {
+    SPARE.with(|spare| spare.iter().for_each(|interpreter| interpreter.set(None)));
+}
+
 /// Runs a script or function as part of the meter's current call, and returns its reply or error in stored RESP3.
 ///
 /// # Errors

@@ -57,6 +57,7 @@ pub struct Watch<'a> {
 /// # Panics
 /// If what is simulated panics: its own asserts are part of what is checked. Whoever calls this catches it.
 pub fn run(seed: u64, limits: &Limits, watch: &mut Watch<'_>) -> Report {
+    sunstar_lua::close_interpreters();
     let limits = &Limits { siege: limits.siege.map(|kind| kind.of(seed)), ..limits.clone() };
     let mut plan = limits.siege.map_or_else(|| Plan::of(seed), |kind| Plan::of_siege(seed, kind));
     if let Some(changes) = limits.map_changes {
