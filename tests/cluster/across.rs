@@ -42,7 +42,7 @@ fn nobody_sees_half_a_transaction_and_nothing_stays_held() {
                 scope.spawn(move || {
                     wait_until("the round is over", || {
                         write_and_read(address, shared).is_ok() || shared.1.load(Ordering::Relaxed)
-                    })
+                    });
                 });
             }
             let go_on = || {
