@@ -14,6 +14,9 @@ use super::sources;
 /// The first argument of every step.
 pub const CROSS: &[u8] = b"CROSS";
 
+/// What precedes a call that may use the whole keyspace. The first slots of its runs follow, as one argument.
+pub const RUNS: &[u8] = b"RUNS";
+
 /// The fence of a transaction that has not heard from its home yet.
 pub const NO_FENCE: u64 = u64::MAX;
 
@@ -92,6 +95,12 @@ pub enum Answer<'a> {
     Aborted,
     /// Its gateway is still at work on it.
     Alive,
+    /// Nothing was executed. The call uses the whole keyspace, so it is to hold runs of slots instead of single ones.
+    NeedsRuns,
+    /// The run takes no new holds, but still has some.
+    Draining,
+    /// The run is not held, because the group lacks this slot of it.
+    Lacks(Slot),
 }
 
 /// A hold or a decision that is in a state.
@@ -183,6 +192,9 @@ impl<'a> Answer<'a> {
             }
             Self::Aborted => vec![7],
             Self::Alive => vec![8],
+            Self::NeedsRuns => vec![9],
+            Self::Draining => vec![10],
+            Self::Lacks(slot) => [&[11][..], &slot.number().to_le_bytes()].concat(),
         }
     }
 
@@ -203,6 +215,9 @@ impl<'a> Answer<'a> {
             6 => Self::Committed(slots_of(take_argument(&mut rest)?)?, rest),
             7 => Self::Aborted,
             8 => Self::Alive,
+            9 => Self::NeedsRuns,
+            10 => Self::Draining,
+            11 => Self::Lacks(take_slot(&mut rest)?),
             _ => return None,
         })
     }
@@ -257,6 +272,9 @@ mod tests {
             Answer::Committed(vec![SLOT, Slot::default()], b"-ERR\r\n"),
             Answer::Aborted,
             Answer::Alive,
+            Answer::NeedsRuns,
+            Answer::Draining,
+            Answer::Lacks(SLOT),
         ] {
             assert_eq!(Answer::read(&answer.to_bytes()), Some(answer));
         }

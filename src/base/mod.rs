@@ -19,6 +19,8 @@ pub mod float;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod glob;
 #[cfg_attr(not(clippy), doc(hidden))]
+pub mod held_runs;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod hex_dump;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod histogram;

@@ -13,7 +13,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
-use sunstar_base::cross::{Answer, NO_FENCE, Step as Kind, Transaction, Unfinished};
+use sunstar_base::call::call_of;
+use sunstar_base::cross::{Answer, NO_FENCE, RUNS, Step as Kind, Transaction, Unfinished};
+use sunstar_base::held_runs::Runs;
 use sunstar_base::{Micros, Mistake, Slot, Time, makes};
 use sunstar_client::Rejection;
 
@@ -62,6 +64,8 @@ pub(super) struct Crossing {
     call: Rope,
     /// Its home may not change, because the call keeps a record there.
     is_bound: bool,
+    /// If the call uses the whole keyspace: what it holds instead of slots. Each is known by its first slot.
+    runs: Option<Runs>,
     transaction: Transaction,
     began: Time,
     lease: Micros,
@@ -136,6 +140,7 @@ impl Crossing {
             sources,
             call,
             is_bound: false,
+            runs: None,
             transaction,
             began: now,
             lease: LEASE,
@@ -204,6 +209,9 @@ impl Crossing {
             call.push_length(receipt.len());
             call.push(receipt.clone());
         }
+        if let Some(runs) = &self.runs {
+            call.end().extend(call_of([RUNS, &runs.to_bytes()]));
+        }
         call.append(&self.call);
         self.phase = Phase::Trying;
         self.in_flight += 1;
@@ -248,6 +256,12 @@ impl Crossing {
                     needs.into_iter().map(|(slot, it)| (slot, bytes.share(it))).collect();
                 self.phase = Phase::Holding;
                 self.send_requests(steps);
+            }
+            Some(Answer::NeedsRuns) if self.runs.is_none() => {
+                // It waits for all who hold slots of its runs, so none of them may wait for it.
+                (self.is_bound, self.transaction.since) = (true, 0);
+                self.runs = Some(Runs::new([], home));
+                self.phase = Phase::Failing(None, home);
             }
             Some(Answer::Busy(is_older)) => {
                 if let Some(pause) =
@@ -298,6 +312,9 @@ impl Crossing {
             (Rope::from(Kind::Hold.of(&self.transaction)), &self.requests[&slot]);
         call.push_length(requests.len());
         call.push(requests.clone());
+        if let Some(runs) = &self.runs {
+            call.end().extend(call_of([runs.last_of(slot).number().to_le_bytes()]));
+        }
         self.touched.insert(slot);
         self.in_flight += 1;
         steps.send_after(pause, Step { slot, part: 0 }, call);
@@ -309,6 +326,18 @@ impl Crossing {
                 self.window -= self.requests.remove(&slot).map_or(0, |it| it.len());
                 self.receipts.insert(slot, bytes.share(receipt));
                 return self.send_requests(steps);
+            }
+            // The home names the requests of the shorter runs in the next round.
+            Ok((_, Some(Answer::Lacks(lacked)))) => {
+                self.window -= self.requests.remove(&slot).map_or(0, |it| it.len());
+                self.runs.iter_mut().for_each(|runs| runs.cut(lacked));
+                return self.send_requests(steps);
+            }
+            Ok((_, Some(Answer::Draining))) => {
+                if let Some(pause) = self.meet_hold(slot, false, steps) {
+                    self.send_hold(slot, pause, steps);
+                }
+                return;
             }
             Ok((_, Some(Answer::Busy(is_older)))) => {
                 self.touched.remove(&slot);
@@ -353,6 +382,10 @@ impl Crossing {
         self.transaction = Transaction { nonce, home, fence: NO_FENCE, ..self.transaction };
         (self.rounds, self.window) = (0, 0);
         self.receipts.clear();
+        if let Some(runs) = &mut self.runs {
+            let ranges = steps.view.map.ranges();
+            *runs = Runs::new(ranges.into_iter().filter_map(|(first, ..)| Slot::new(first)), home);
+        }
         let longest = (PAUSE.0 << self.attempts.min(DOUBLINGS_MAX)) - PAUSE.0;
         self.attempts += 1;
         self.attempt(self.shared.pause(Micros(longest)), steps);
