@@ -91,10 +91,10 @@ pub struct RespConfig {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CrossGroup {
-    /// It happens at one moment. That needs cluster version 4.
+    /// It happens at one moment. Before cluster version 4 it is split.
+    #[default]
     Atomic,
     /// It is done slot by slot, if that leaves its commands their meaning.
-    #[default]
     Split,
     /// It is refused.
     Refuse,

@@ -373,6 +373,13 @@ impl Machine {
         self.tables_if_here().into_iter().flat_map(SlotTables::unfinished)
     }
 
+    /// Whether a transaction on the whole keyspace holds slots here.
+    #[doc(hidden)]
+    pub fn has_held_run(&self) -> bool {
+        let all = Slot::default()..=Slot::all().last().unwrap_or_default();
+        self.tables_if_here().is_some_and(|tables| tables.held_run(all).is_some())
+    }
+
     /// What calls looked up since this was last asked.
     pub fn take_lookups(&self) -> Lookups {
         self.tables().lookups.take()

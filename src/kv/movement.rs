@@ -232,6 +232,10 @@ impl Machine {
     /// [`SlotError::WrongState`] if it is not here, or not yet.
     pub fn freeze_slot(&mut self, slot: Slot) -> Result<Index, SlotError> {
         match self.slot_state(slot) {
+            // The hold of a run is a record of another slot, and would stay behind.
+            state @ SlotState::Served if self.tables().held_run(slot..=slot).is_some() => {
+                Err(SlotError::WrongState { slot, state })
+            }
             SlotState::Served => {
                 let since = self.applied().0;
                 // What happens to it from now on happens elsewhere.

@@ -33,7 +33,7 @@ use super::table::{Entry, Name, Sums, Table};
 
 pub(super) use cursor::KeyCursor;
 pub(super) use databases::{ORDER, Order};
-pub(super) use holds::{DECISION, FENCE, HOLD, decision_name, transaction_of};
+pub(super) use holds::{DECISION, FENCE, HOLD, decision_name, hold_name, transaction_of};
 pub(super) use journal::Savepoint;
 
 /// Slots of one page.

@@ -29,6 +29,8 @@ const FIGURES_INTERVAL: Micros = Micros::from_millis(500);
 pub(super) struct RespListener {
     pub(super) transport: Transport<Token>,
     core: usize,
+    /// Work across groups is to be atomic, if the cluster's version allows it.
+    wants_atomic: bool,
     /// When the node's figures were last added up.
     figures_at: Time,
     /// The reactor has worked since the view, or this core's figures, were made. Both take time for every group.
@@ -83,6 +85,7 @@ impl RespListener {
         Some(Self {
             transport,
             core: core.into(),
+            wants_atomic: resp.cross_group == CrossGroup::Atomic,
             figures_at: Time(0),
             is_view_stale: true,
             are_figures_stale: true,
@@ -114,11 +117,14 @@ impl RespListener {
         }
         let version = reactor.cluster_version();
         let is_newest = version == ClusterVersion::NEWEST;
-        gateway.see_version(if is_newest {
-            version
-        } else {
-            version.max(reactor.version_at_hand(now))
-        });
+        let version = if is_newest { version } else { version.max(reactor.version_at_hand(now)) };
+        gateway.see_version(version);
+        // In doubt nothing is split: work that waits for the version fails with an error, and splitting would be silent.
+        if self.wants_atomic && version.has_holds() {
+            gateway.commit_cross_group();
+        } else if self.wants_atomic && reactor.knows_version() {
+            gateway.split_cross_group();
+        }
         let others = node.figures.iter().enumerate().filter(|&(core, _)| core != self.core);
         let elsewhere =
             others.clone().map(|(_, core)| core.long_bytes.load(Ordering::Relaxed)).sum();

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 
 use sunstar_base::scope::Scope;
@@ -62,6 +63,8 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) diverts: bool,
     /// While it does so: what it asks of other slots than its own.
     pub(crate) remote: Option<Box<Remote>>,
+    /// The slots that stand for the whole keyspace, while a transaction works on one of its runs.
+    pub(crate) run: Option<RangeInclusive<Slot>>,
     /// Bytes that such a transaction puts before the call's reply.
     pub(crate) reply_head: usize,
     /// A blocking command has met a slot that is held.
@@ -124,6 +127,7 @@ impl<'a> Keyspace<'a> {
             staged_value: None,
             diverts: false,
             remote: None,
+            run: None,
             reply_head: 0,
             has_met_hold: false,
             draws: Cell::new(0),
@@ -184,6 +188,9 @@ impl<'a> Keyspace<'a> {
 
     pub(crate) fn check_served(&self, slot: Slot) -> Outcome {
         match self.tables() {
+            _ if self.run.as_ref().is_some_and(|run| !run.contains(&slot)) => {
+                Err(Failure::Elsewhere)
+            }
             tables if tables.serves(slot) => Ok(()),
             tables if tables.owns(slot) => Err(Failure::Held),
             _ => Err(Failure::Elsewhere),
@@ -243,11 +250,14 @@ impl<'a> Keyspace<'a> {
         if self.scope.is_across { Slot::of_key(key) } else { self.slot }
     }
 
-    /// Whether every key of the database is in scope.
-    pub(crate) fn sees_all_slots(&self) -> bool {
+    /// Fails unless every key of the database is in scope.
+    pub(crate) fn check_all_slots(&self) -> Outcome {
         let tables = self.tables();
         let has_all = tables.ownership().served_count() == u32::from(SLOT_COUNT);
-        self.scope.is_across && has_all && !tables.has_holds() && self.remote.is_none()
+        if !(self.scope.is_across && has_all) || self.remote.is_some() {
+            return Err(Failure::Elsewhere);
+        }
+        if tables.has_holds() { Err(Failure::Held) } else { Ok(()) }
     }
 
     /// The number under which the database is stored in a slot.

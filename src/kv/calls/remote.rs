@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, push_argument};
 use sunstar_base::cross::{take_argument, take_slot, take_word};
+use sunstar_base::held_runs::Runs;
 
 use super::failure::{Failure, fixed_limit, limit, worded};
 use crate::content_hash;
@@ -30,6 +31,10 @@ pub(crate) struct Remote {
     slots: BTreeMap<Slot, Asked>,
     answered: usize,
     guessed: usize,
+    /// If these are held instead of slots. Each is known by its first slot.
+    pub(crate) runs: Option<Runs>,
+    /// The call has met a command on the whole keyspace, and has no runs.
+    pub(crate) needs_runs: bool,
 }
 
 #[derive(Default)]
@@ -62,6 +67,7 @@ impl Remote {
     /// The reply to a request; `None` if it has to be guessed.
     pub(crate) fn ask(&mut self, slot: Slot, request: &[u8]) -> Result<Option<&[u8]>, Failure> {
         sunstar_meter::charge_bytes(30, request.len());
+        let slot = self.runs.as_ref().map_or(slot, |runs| runs.first_of(slot));
         let asked = self.slots.entry(slot).or_default();
         push_argument(&mut asked.requests, request);
         let mut rest = &self.bytes[asked.receipt.clone()];

@@ -8,6 +8,7 @@
 //! their replies had. So running them does what the replies said, and needs no memory beyond the hold's own.
 
 pub(super) mod elsewhere;
+pub(super) mod everywhere;
 mod guests;
 mod hold;
 mod holding;
@@ -15,7 +16,7 @@ mod home;
 mod peeking;
 
 use sunstar_base::Slot;
-use sunstar_base::cross::{Answer, Step, Transaction};
+use sunstar_base::cross::{Answer, Step, Transaction, take_slot};
 
 pub(crate) use self::holding::run_held;
 pub(super) use self::peeking::peek;
@@ -40,6 +41,11 @@ pub(super) fn step(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) 
             home::attempt(space, (transaction, step == Step::TryHolding), (receipts, call), reply)
         }
         (Step::Hold, [requests]) if !is_home => holding::hold(space, transaction, requests, reply),
+        (Step::Hold, &[requests, mut last]) => {
+            let is_apart = |last: &Slot| !(space.slot..=*last).contains(&transaction.home);
+            let last = take_slot(&mut last).filter(|&last| last >= space.slot).filter(is_apart);
+            holding::hold_run(space, transaction, (requests, last.ok_or(MALFORMED)?), reply)
+        }
         (Step::Run | Step::Drop, []) => {
             holding::release(space, &transaction, step == Step::Run);
             reply.ok();

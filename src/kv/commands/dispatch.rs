@@ -8,8 +8,8 @@ use sunstar_meter as meter;
 
 use super::scripts::{self, builtins, registry};
 use super::{
-    bitmaps, cross, generic, geo, hashes, hyperloglog, lists, load, notifications, once, sets,
-    slots, sorted_sets, streams, strings, transaction, watch,
+    bitmaps, cross, generic, geo, hashes, hyperloglog, keyspace, lists, load, notifications, once,
+    sets, slots, sorted_sets, streams, strings, transaction, watch,
 };
 use crate::calls::failure::{unknown_command, wrong_arity};
 use crate::calls::keyspace::Keyspace;
@@ -126,6 +126,7 @@ const fn call_handler(id: CallCommand) -> Handler {
         CallCommand::CALL_COUNTSLOTS => slots::count_on,
         CallCommand::CALL_EXEC => transaction::exec,
         CallCommand::CALL_FLUSHSLOT => slots::flush,
+        CallCommand::CALL_KEYSPACE => keyspace::call,
         CallCommand::CALL_KEYSSLOT => slots::keys,
         CallCommand::CALL_LOADSLOT => load::load,
         CallCommand::CALL_MEMORY => generic::memory,
@@ -179,6 +180,7 @@ pub(super) fn reads(call: Call<'_>) -> bool {
     let args = if call.command.is_some() { call.args } else { unscoped(call.args) };
     call.command.or_else(|| Command::of_call(args[0])).is_some_and(|it| match (it.id, args) {
         (Id::CALL_SESSION, [_, sub, ..]) => sub.eq_ignore_ascii_case(b"INFO"),
+        (Id::CALL_KEYSPACE, [_, name, ..]) => Command::named(name).is_some_and(Command::reads),
         _ => it.reads(),
     })
 }

@@ -32,6 +32,7 @@ mod generic;
 mod geo;
 mod hashes;
 mod hyperloglog;
+mod keyspace;
 mod lcs;
 mod lifetimes;
 mod lists;

@@ -16,7 +16,7 @@ use crate::table::Entry;
 const FLUSHED_MAX: usize = 1_024;
 
 /// Keys that one `SCANSLOT` looks at, at most, about.
-const SCANNED_MAX: u64 = 10_000;
+pub(super) const SCANNED_MAX: u64 = 10_000;
 
 /// What a scan looks for.
 pub(super) struct Search<'a> {
@@ -204,8 +204,8 @@ pub(super) fn live_keys<'a>(
 /// the next slot.
 pub(super) fn swap_on(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (one, other) = (database_of(args[1]).map_err(fixed)?, database_of(args[2]).map_err(fixed)?);
-    if space.scope.is_across && !space.sees_all_slots() {
-        return Err(Failure::Elsewhere);
+    if space.scope.is_across {
+        space.check_all_slots()?;
     }
     let run: Vec<Slot> = served_from(space.tables(), space.slot).collect();
     for &slot in &run {

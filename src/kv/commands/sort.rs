@@ -185,7 +185,8 @@ fn confined<'a>(
         let tag = split(prefix, b"{").and_then(|(_, rest)| split(rest, b"}"));
         tag.is_some_and(|(tag, _)| !tag.is_empty()) && Slot::of_key(prefix) == space.slot
     });
-    if (is_confined || space.sees_all_slots()) && pattern.len() <= space.tables().moment().key_max()
+    if (is_confined || space.check_all_slots().is_ok())
+        && pattern.len() <= space.tables().moment().key_max()
     {
         return Ok(pattern);
     }

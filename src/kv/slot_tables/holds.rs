@@ -2,16 +2,16 @@
 //!
 //! A slot with a hold is not served, like one that is frozen. So whatever honours a moving slot honours a hold.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use sunstar_base::Slot;
-use sunstar_base::cross::{Transaction, Unfinished};
+use sunstar_base::cross::{Transaction, Unfinished, take_slot};
 
 use super::SlotTables;
 use crate::table::{Entry, Name, Table};
 
-/// The name of a slot's hold.
+/// The name of a slot's hold. That of a run is in its first slot, and the last slot follows in its name.
 pub(crate) const HOLD: u8 = b'#';
 
 /// What the name of a decision begins with. Its transaction's nonce follows.
@@ -20,7 +20,8 @@ pub(crate) const DECISION: u8 = b'^';
 /// The name of a slot's fence.
 pub(crate) const FENCE: u8 = b'|';
 
-/// The first byte of a record's name, its slot, and the nonce if it is a decision.
+/// The first byte of a record's name, its slot, and the nonce if it is a decision. Of the hold of a run, the number of the
+/// slot behind it.
 type Place = (u8, Slot, u64);
 
 /// Follows from the content of the tables, so it is in no snapshot.
@@ -29,12 +30,19 @@ pub(super) struct Holds {
     records: BTreeSet<Place>,
     /// How many of them are holds.
     count: usize,
+    /// The first and the last slot of each run that is held. They do not overlap.
+    runs: BTreeMap<Slot, Slot>,
 }
 
 pub(crate) fn decision_name(nonce: u64) -> [u8; 9] {
     let mut name = [DECISION; 9];
     name[1..].copy_from_slice(&nonce.to_le_bytes());
     name
+}
+
+/// The name of the hold of a slot, or of a run that ends at `last`.
+pub(crate) fn hold_name(last: Option<Slot>) -> Vec<u8> {
+    [HOLD].into_iter().chain(last.into_iter().flat_map(|it| it.number().to_le_bytes())).collect()
 }
 
 /// The transaction with which a hold or a decision begins.
@@ -47,11 +55,17 @@ fn place_of(slot: Slot, name: Name<'_>) -> Option<Place> {
     match *name.key {
         _ if !name.is_record => None,
         [sign @ (HOLD | FENCE)] => Some((sign, slot, 0)),
+        [HOLD, _, _] => Some((HOLD, slot, u64::from(take_slot(&mut &name.key[1..])?.number()) + 1)),
         [DECISION, ref nonce @ ..] => {
             Some((DECISION, slot, u64::from_le_bytes(nonce.try_into().ok()?)))
         }
         _ => None,
     }
+}
+
+/// The last slot, if it is the hold of a run.
+fn last_of((sign, _, behind): Place) -> Option<Slot> {
+    Slot::new(u16::try_from(behind.checked_sub(1)?).ok()?).filter(|_| sign == HOLD)
 }
 
 fn all_of(sign: u8, slot: Slot) -> RangeInclusive<Place> {
@@ -63,6 +77,11 @@ impl Holds {
     pub(super) fn note(&mut self, slot: Slot, name: Name<'_>, is_there: bool) {
         let Some(place) = place_of(slot, name) else { return };
         let is_hold = place.0 == HOLD;
+        match last_of(place) {
+            Some(last) if is_there => _ = self.runs.insert(slot, last),
+            Some(_) => _ = self.runs.remove(&slot),
+            None => {}
+        }
         if is_there {
             self.count += usize::from(self.records.insert(place) && is_hold);
         } else {
@@ -71,7 +90,8 @@ impl Holds {
     }
 
     pub(super) fn clear(&mut self, slot: Slot) {
-        self.count -= usize::from(self.has(slot));
+        self.count -= self.records.range(all_of(HOLD, slot)).count();
+        self.runs.remove(&slot);
         for sign in [HOLD, DECISION, FENCE] {
             self.records.extract_if(all_of(sign, slot), |_| true).for_each(drop);
         }
@@ -91,7 +111,12 @@ impl Holds {
 
     #[inline(never)]
     fn look_up(&self, slot: Slot) -> bool {
-        self.records.contains(&(HOLD, slot, 0))
+        self.records.contains(&(HOLD, slot, 0)) || self.run_among(slot..=slot).is_some()
+    }
+
+    fn run_among(&self, slots: RangeInclusive<Slot>) -> Option<RangeInclusive<Slot>> {
+        let (&first, &last) = self.runs.range(..=*slots.end()).next_back()?;
+        (last >= *slots.start()).then_some(first..=last)
     }
 
     pub(super) const fn has_any(&self) -> bool {
@@ -115,13 +140,25 @@ impl SlotTables {
         self.holds.has_any()
     }
 
+    /// A run that is held and has some of these slots.
+    pub(crate) fn held_run(&self, slots: RangeInclusive<Slot>) -> Option<RangeInclusive<Slot>> {
+        self.holds.run_among(slots)
+    }
+
+    /// Whether one of these slots is held by itself.
+    pub(crate) fn has_held_slot(&self, slots: &RangeInclusive<Slot>) -> bool {
+        let mut places = self.holds.records.range((HOLD, *slots.start(), 0)..);
+        let single = places.find(|&&place| last_of(place).is_none());
+        single.is_some_and(|(sign, slot, _)| *sign == HOLD && slots.contains(slot))
+    }
+
     /// The holds and decisions in the slots of this group.
     pub(crate) fn unfinished(&self) -> impl Iterator<Item = Unfinished> {
         let places = self.holds.records.iter().take_while(|(sign, ..)| *sign != FENCE);
-        places.filter(|(_, slot, _)| self.owns(*slot)).filter_map(|&(sign, slot, nonce)| {
-            let decision = decision_name(nonce);
-            let name = if sign == HOLD { &[HOLD] } else { &decision[..] };
-            let transaction = transaction_of(self.live(slot, Name::of_record(name))?)?;
+        places.filter(|(_, slot, _)| self.owns(*slot)).filter_map(|&place @ (sign, slot, nonce)| {
+            let name =
+                if sign == HOLD { hold_name(last_of(place)) } else { decision_name(nonce).into() };
+            let transaction = transaction_of(self.live(slot, Name::of_record(&name))?)?;
             Some(Unfinished { transaction, held: (sign == HOLD).then_some(slot) })
         })
     }

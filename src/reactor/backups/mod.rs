@@ -169,6 +169,7 @@ impl Backups {
             if session.ends <= now {
                 session.images.decide(None, &mut core.remains);
                 session.images.keep(0, &mut core.remains);
+                pins.remove(key);
             }
             !session.images.is_empty() || pins.contains_key(key)
         });
@@ -189,7 +190,9 @@ impl Backups {
             let replica = &host.replicas[i];
             let session = self.sessions.get_mut(&key).expect("kept while a request waits");
             let is_paused = session.paused_until.is_some();
-            if is_paused && replica.is_draining() || replica.machine.is_suspended() {
+            // Whoever reads a backup finishes the holds of single slots, but not those of runs.
+            let is_unfit = replica.machine.is_suspended() || replica.machine.has_held_run();
+            if is_paused && replica.is_draining() || is_unfit {
                 self.pins.insert(key, waiting);
                 continue;
             }

@@ -178,6 +178,19 @@ impl Reactor {
         self.host.core.cluster_version()
     }
 
+    /// Whether [`Self::cluster_version`] can be trusted. After a start it is too low until a leader has been heard, and the
+    /// log has been applied.
+    pub fn knows_version(&self) -> bool {
+        let is_current = |replica: &Replica| {
+            replica.raft.leader().is_some() && replica.log_applied().1 == replica.raft.term()
+        };
+        let mut here = self.host.replicas.iter().filter(|replica| replica.is_here()).peekable();
+        if here.peek().is_some() {
+            return here.any(is_current);
+        }
+        self.host.core.map.groups.iter().any(|group| self.leader_of(group.id).is_some())
+    }
+
     /// The version that groups take up in a moment if they have not yet. A new cluster begins with the first one, which
     /// its first clients are not to meet.
     pub fn version_at_hand(&self, now: Time) -> ClusterVersion {

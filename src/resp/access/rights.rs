@@ -97,6 +97,10 @@ pub(crate) fn check_again<'a>(
         match Command::of_call(args[0]).map(|it| it.id) {
             Some(Id::CALL_RUN | Id::CALL_RUN_RO) if args[2] == *present => Ok(()),
             Some(Id::CALL_RUN | Id::CALL_RUN_RO) => Err(Refusal::command(b"eval")),
+            Some(Id::CALL_KEYSPACE) => {
+                let called = Command::named(args[1]).ok_or_else(|| Refusal::command(args[1]))?;
+                check(user, called, &args[1..])
+            }
             _ => check_call(user, args),
         }
     })

@@ -21,13 +21,16 @@ pub(super) fn select(_: &mut Gateway, state: &mut Connection, args: Args<'_>) ->
     state.ok()
 }
 
-/// Swaps in the whole cluster, also without `forward`: one run of a group's slots after another.
+/// Swaps in the whole cluster, also without `forward`. Unless that is atomic, one run of a group's slots after another.
 pub(super) fn swap(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let command = state.called().container();
     for (at, which) in [(1, "first"), (2, "second")] {
         if integer(args.at(at)).is_none_or(|number| i32::try_from(number).is_err()) {
             return state.fail(&format!("ERR invalid {which} DB index"));
         }
+    }
+    if gateway.router.is_atomic(&gateway.cx) {
+        return gateway.router.spread_everywhere(&mut gateway.cx, state, args);
     }
     let mut words = vec!["SWAPSLOTS".to_owned(), args.text(1), args.text(2)];
     if gateway.router.is_strict {

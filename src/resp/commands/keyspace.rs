@@ -315,6 +315,9 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     if !is_plain {
         return state.fail("ERR syntax error");
     }
+    if gateway.router.is_atomic(&gateway.cx) {
+        return gateway.router.spread_everywhere(&mut gateway.cx, state, args);
+    }
     let job = Flush { is_begun: false, error: None };
     gateway.begin_steps(state, Way::Node, job, |steps| {
         let own = steps.database;

@@ -338,6 +338,11 @@ impl Gateway {
         self.router.wants_atomic = true;
     }
 
+    /// From now on such work is split again: the cluster turns out to have an earlier version.
+    pub const fn split_cross_group(&mut self) {
+        self.router.wants_atomic = false;
+    }
+
     /// Finishes the transactions that have been abandoned, of those that this core's reactor names. To be called a few
     /// times a second, by every gateway of a cluster in which one [commits](Self::commit_cross_group) across groups.
     #[doc(hidden)]

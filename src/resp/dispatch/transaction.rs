@@ -12,7 +12,7 @@ use crate::gateway::Gateway;
 use crate::node::Parameter;
 use crate::plan::{Calls, Exec, Way};
 use crate::protocol::{Args, LIMITS, NO_ROOM, Verdict, declared_keys, keys};
-use crate::routing::{Router, has_patterns};
+use crate::routing::{Router, has_patterns, keyspace_head};
 
 const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
 const TOO_LARGE: &str = "ERR the transaction is too large (client-query-buffer-limit)";
@@ -72,6 +72,13 @@ impl Gateway {
                     (&self.cx.calls.buffer, rest),
                     keys::of(called, args).map(Slot::of_key),
                 );
+            }
+            Id::DBSIZE | Id::FLUSHALL | Id::FLUSHDB | Id::KEYS | Id::RANDOMKEY | Id::SWAPDB
+                if self.router.is_atomic(&self.cx) =>
+            {
+                let head = keyspace_head(transaction.database);
+                transaction.add_call(command, (&head, args), std::iter::empty());
+                transaction.work.is_wide = true;
             }
             _ if is_apart(called, args) => return self.cx.reject(state, command, NOT_ALLOWED),
             id => {

@@ -46,6 +46,8 @@ pub(crate) struct Work {
     pub(crate) reads: bool,
     /// It may use keys that it does not name: it has a script, or a `SORT` with patterns.
     pub(crate) may_divert: bool,
+    /// It has a command on the whole keyspace.
+    pub(crate) is_wide: bool,
     /// It is one try of a blocking command, which goes on waiting if this finds nothing.
     pub(crate) is_polled: bool,
     /// The name of the script, if that is all it is.

@@ -66,9 +66,11 @@ impl Atomic {
         let habit = spread.work.script.map(|name| shared.habit_of(&name));
         let mut atomic = Self { shared, spread, habit, phase: Phase::Local, has_reply: false };
         let work = &atomic.spread.work;
-        if steps.view.is_one_group(&work.slots) {
+        // Only a transaction across groups flushes any number of keys.
+        let is_whole = work.is_wide && (steps.view.map.groups.len() > 1 || !work.is_transaction);
+        if !is_whole && steps.view.is_one_group(&work.slots) {
             let mut call = Rope::from([work.sources.head(), Kind::Local.head()].concat());
-            let is_across = work.slots.iter().any(|&slot| slot != work.slots[0]);
+            let is_across = work.is_wide || work.slots.iter().any(|&slot| slot != work.slots[0]);
             Scope { is_across, ..Scope::default() }.write(call.end());
             call.append(&work.bare());
             steps.send(Step { slot: work.slots[0], part: 0 }, call, work.reads);

@@ -14,4 +14,5 @@ mod transaction;
 
 pub(crate) use keyed::{call_subcommand, has_patterns};
 pub(crate) use registry::{READ, TOO_OLD, WRITE};
+pub(crate) use spread::keyspace_head;
 pub(crate) use state::{EncodedMultiStep, MultiStep, Router};

@@ -9,7 +9,8 @@
 //! ```
 
 use sunstar_base::Slot;
-use sunstar_base::scope::SLOT_ELSEWHERE;
+use sunstar_base::call::call_of;
+use sunstar_base::scope::{SLOT_ELSEWHERE, Scope};
 use sunstar_commands::{Command, Flags};
 
 use super::atomic::Atomic;
@@ -17,7 +18,7 @@ use super::keyed::{call_for, has_patterns, may_wait};
 use super::state::{EncodedMultiStep, Router};
 use crate::blocking::block;
 use crate::connection::Connection;
-use crate::context::Context;
+use crate::context::{Context, rope_of};
 use crate::plan::{ABORTED, ExecReply, Split, Spread, Step, Steps, Way, Work};
 use crate::protocol::{
     Args, CROSS_SLOT, Rope, Shared, Verdict, elements_in, is_unknown_call, keys,
@@ -44,6 +45,19 @@ impl Router {
         }
     }
 
+    /// Puts a command on the whole keyspace in flight, to happen at one moment.
+    pub(crate) fn spread_everywhere(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        args: Args<'_>,
+    ) -> Verdict {
+        let call = rope_of(keyspace_head(state.modes.database), args);
+        // With one home for all of them, they do not hold each other's.
+        let work = Work { is_wide: true, ..Work::command(call, vec![Slot::default()], false) };
+        self.spread(cx, state, state.called().container(), work)
+    }
+
     pub(crate) fn spread(
         &mut self,
         cx: &mut Context,
@@ -67,7 +81,7 @@ impl Router {
             let stays = |name| self.coordination.habit_of(&name).is_local();
             let has_one_slot = work.slots.iter().all(|&slot| slot == work.slots[0]);
             let is_simple = work.reads || has_one_slot && work.script.is_some_and(stays);
-            (None, !is_simple && self.follows_keys(cx))
+            (None, work.is_wide || !is_simple && self.follows_keys(cx))
         } else if cx.view.is_one_group(&work.slots) {
             (None, !self.is_proven.get() || cx.view.map.groups.len() > 1)
         } else {
@@ -167,6 +181,11 @@ impl EncodedMultiStep for Spread {
     fn take_reply(&mut self) -> Option<ExecReply> {
         self.reply.take()
     }
+}
+
+/// What precedes a command on the whole keyspace in its call.
+pub(crate) fn keyspace_head(database: u8) -> Vec<u8> {
+    Scope::of(database).around(&call_of(["KEYSPACE"]))
 }
 
 fn array_of(replies: &[Rope]) -> Rope {

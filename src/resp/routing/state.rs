@@ -60,8 +60,8 @@ impl Router {
         }
     }
 
-    /// Whether work on several groups is atomic. That does not depend on the version, which a node that has just started
-    /// takes for an earlier one.
+    /// Whether work on several groups is atomic. The driver says so, because a node that has just started takes the
+    /// cluster's version for an earlier one.
     #[inline]
     pub(crate) const fn is_atomic(&self, cx: &Context) -> bool {
         self.wants_atomic && cx.settings.forward

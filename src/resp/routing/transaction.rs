@@ -23,7 +23,7 @@ impl Router {
             None if work.calls.is_empty() => return Ok(None),
             None => cx.any_slot(),
         };
-        if work.may_divert && self.follows_keys(cx) {
+        if work.is_wide || work.may_divert && self.follows_keys(cx) {
             work.slots.extend(work.slots.is_empty().then_some(slot));
         } else if work.slots.iter().all(|&other| other == slot) {
             let moved = work.slots.first().and_then(|&slot| cx.moved(state, slot, Way::Write));

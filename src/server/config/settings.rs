@@ -201,10 +201,10 @@ pub static SETTINGS: &[Setting] = &[
             ]),
             |it| &mut it.resp.cross_group,
         ),
-        default: "split",
+        default: "atomic",
         reloads: false,
         help: "For forwarded transactions and commands on keys of several groups: atomic runs them \
-               as Redis does, split slot by slot, refuse answers CROSSSLOT. Within one group they are atomic",
+               as Redis does (from cluster version 4 on), split slot by slot, refuse answers CROSSSLOT. Within one group they are atomic",
     },
     Setting {
         name: "resp.proto_max_bulk_len",

@@ -6,6 +6,7 @@
 //! | it runs once under `ONCE`, and a later read sees it | each teller counts its transfers in a key of its own |
 //! | a held slot runs what it has answered | members that are popped at random are neither lost nor doubled |
 //! | other work on a held slot waits, and runs once | a second count, in the slot of an account |
+//! | commands on the whole keyspace see one moment | `KEYS` finds balanced accounts; marks are flushed all or none |
 //! | nothing stays held | the last audit gets its reply |
 
 use fastrand::Rng;
@@ -36,6 +37,14 @@ const BLIND_TRANSFER: &str = "redis.call('decrby', KEYS[2], 5) redis.call('incrb
 
 const MOVE_MEMBER: &str = "local member = redis.call('spop', KEYS[2])
     if member then redis.call('sadd', KEYS[3], member) end return redis.call('incr', KEYS[1])";
+
+/// Uses the whole keyspace. Its marks are in a database of their own, and one in each slot of an account.
+const RENEW_MARKS: &str = "local sum = 0
+    for _, key in ipairs(redis.call('keys', '{*}money') or {}) do sum = sum + (redis.call('get', key) or 0) end
+    redis.call('select', 15) local marks = redis.call('dbsize') redis.call('flushdb')
+    for n = 2, #KEYS do redis.call('set', KEYS[n] .. math.random(99), 1) end redis.call('select', 0)
+    if sum ~= 0 or marks % (#KEYS - 1) ~= 0 or marks >= #KEYS then return {sum, marks} end
+    return redis.call('incr', KEYS[1])";
 
 #[derive(Debug, Default)]
 pub(crate) struct Bank {
@@ -102,7 +111,7 @@ impl Bank {
                 && teller.rests_until <= now
             {
                 teller.rests_until = now + Micros(teller.random.u64(1..=2 * pause_us));
-                let choice = teller.random.u8(..12);
+                let choice = teller.random.u8(..12 * 4 + 1);
                 self.begin(at, choice, now);
             }
             let teller = &mut self.tellers[at];
@@ -175,7 +184,7 @@ impl Bank {
                 format!("EVAL {} 3 {} {from}{kind} {to}{kind}", word(script), count_key(at));
             (command, Expected::Count(0))
         };
-        let (command, expected) = match choice {
+        let (command, expected) = match choice % 12 {
             _ if !self.is_open && at > 0 => return,
             _ if !self.is_open => {
                 let fill = format!(
@@ -185,6 +194,12 @@ impl Bank {
                     format!("EVAL {} 2 {}list {}set", word(&fill), PLACES[0], PLACES[1]),
                     Expected::Opened,
                 )
+            }
+            // It stops all other work for a moment, so it is rare.
+            _ if choice == 12 * 4 => {
+                let (script, marks) = (word(RENEW_MARKS), PLACES.join(" "));
+                let keys = PLACES.len() + 1;
+                (format!("EVAL {script} {keys} {} {marks}", count_key(at)), Expected::Count(0))
             }
             0 => {
                 let sums = "local sums, sets = {0, 0, 0}, {}

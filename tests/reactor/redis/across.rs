@@ -5,12 +5,12 @@ use sunstar::reactor::PlacementOperation;
 
 use crate::front_door::Door;
 
-const TRANSFER: &str = "MULTI\r\nDECR a\r\nINCR b\r\nRPUSH c x\r\nEXEC";
-const WHOLE: &str = "*3 $2 -1 $1 1 $-1 :1";
+pub(super) const TRANSFER: &str = "MULTI\r\nDECR a\r\nINCR b\r\nRPUSH c x\r\nEXEC";
+pub(super) const WHOLE: &str = "*3 $2 -1 $1 1 $-1 :1";
 const ABSENT: &str = "*3 $-1 $-1 $-1 :0";
 
 /// What there is of a transfer, once nothing is left of it in any replica.
-fn outcome(door: &mut Door) -> String {
+pub(super) fn outcome(door: &mut Door) -> String {
     door.pass(8_000);
     for node in door.cluster.ids() {
         assert_eq!(door.cluster.reactor(node).unfinished(), []);

@@ -78,6 +78,15 @@ fn ask_at(space: &mut Keyspace<'_>, key: &[u8], words: &[&[u8]]) -> Result<Told,
         dispatch::run(space, words, &mut reply)?;
         return Ok(Some(reply.into_bytes()));
     }
+    request(space, slot, words)
+}
+
+/// Asks another slot than the home.
+pub(super) fn request(
+    space: &mut Keyspace<'_>,
+    slot: Slot,
+    words: &[&[u8]],
+) -> Result<Told, Failure> {
     let mut request = Vec::new();
     Scope::of(space.scope.database).write(&mut request);
     request.extend(call_of(words));
@@ -98,7 +107,7 @@ pub(super) fn bulk_in(told: &[u8]) -> Option<&[u8]> {
 }
 
 /// What follows a reply's first line.
-fn body_of(told: &[u8]) -> &[u8] {
+pub(super) fn body_of(told: &[u8]) -> &[u8] {
     told.iter().position(|&byte| byte == b'\n').map_or(&[], |end| &told[end + 1..])
 }
 

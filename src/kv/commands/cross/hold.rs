@@ -1,11 +1,12 @@
 //! The record of a hold, and the circumstances in which its commands run.
 
-use sunstar_base::Index;
 use sunstar_base::cross::{Answer, Transaction, take, take_argument, take_word};
+use sunstar_base::scope::Scope;
+use sunstar_base::{Index, Slot};
 
 use crate::calls::keyspace::Keyspace;
 use crate::command::Place;
-use crate::slot_tables::{HOLD, Moment, transaction_of};
+use crate::slot_tables::{Moment, hold_name, transaction_of};
 
 /// All that a command's effect depends on, besides its keys. It stays the same for as long as a slot is held.
 #[derive(Clone, Copy)]
@@ -23,6 +24,8 @@ pub(super) struct Hold {
     /// Until then, in the slot's time, its gateway is taken to be at work.
     pub(super) until_ms: u64,
     pub(super) circumstances: Circumstances,
+    /// If it holds a run that begins at its slot: where that ends.
+    pub(super) last: Option<Slot>,
     /// The requests that may change something, each as an argument.
     pub(super) writes: Vec<u8>,
 }
@@ -58,27 +61,75 @@ impl Hold {
     /// A hold without requests that begins, or goes on, now.
     pub(super) fn new(space: &Keyspace<'_>, transaction: Transaction, own: Option<&Self>) -> Self {
         let until_ms = space.now_ms() + u64::from(transaction.lease_ms);
-        let circumstances = own.map_or_else(|| Circumstances::of(space), |it| it.circumstances);
-        Self { transaction, until_ms, circumstances, writes: Vec::new() }
+        let kept = own.map(|it| it.circumstances).filter(|it| it.place.index != Index::ZERO);
+        let circumstances = kept.unwrap_or_else(|| Circumstances::of(space));
+        let last = own.and_then(|it| it.last);
+        Self { transaction, until_ms, circumstances, last, writes: Vec::new() }
     }
 
-    /// The slot's hold if it is that of `transaction`. Fails with what to answer if it is another's.
+    /// Others may still write in its run, so its circumstances are those of a later step.
+    pub(super) const fn drain(&mut self) {
+        self.circumstances.place.index = Index::ZERO;
+    }
+
+    /// The hold of `transaction` on the slot, or on a run that begins there. Fails with what to answer if only others
+    /// hold the slot.
     pub(super) fn of(
         space: &Keyspace<'_>,
         transaction: &Transaction,
     ) -> Result<Option<Self>, Answer<'static>> {
-        let Some(record) = space.record(&[HOLD]) else { return Ok(None) };
+        let single = Self::named(space, transaction, None);
+        match (single, Self::of_run(space, transaction, space.slot)) {
+            (Ok(Some(own)), _) | (_, Ok(Some(own))) => Ok(Some(own)),
+            (_, Err(busy)) | (Err(busy), _) => Err(busy),
+            _ => Ok(None),
+        }
+    }
+
+    /// The same of runs alone, among the slots from this one to `last`. The holder of a run waits for all who hold slots
+    /// of it, so it counts as older than anybody.
+    pub(super) fn of_run(
+        space: &Keyspace<'_>,
+        transaction: &Transaction,
+        last: Slot,
+    ) -> Result<Option<Self>, Answer<'static>> {
+        let Some(run) = space.tables().held_run(space.slot..=last) else { return Ok(None) };
+        match Self::named(space, transaction, Some(*run.end())) {
+            Ok(Some(own)) => Ok(Some(own)),
+            _ => Err(Answer::Busy(true)),
+        }
+    }
+
+    fn named(
+        space: &Keyspace<'_>,
+        transaction: &Transaction,
+        last: Option<Slot>,
+    ) -> Result<Option<Self>, Answer<'static>> {
+        let Some(record) = space.record(&hold_name(last)) else { return Ok(None) };
         match transaction_of(record) {
             Some(holder) if holder.nonce != transaction.nonce => {
                 Err(Answer::Busy(holder.is_older_than(transaction)))
             }
-            _ => Ok(record.text().and_then(|text| Self::decode(&text.bytes()))),
+            _ => Ok(record.text().and_then(|text| Self::decode(&text.bytes(), last))),
         }
     }
 
-    /// Takes the slot's hold away, whose ever it is.
-    pub(super) fn remove(space: &mut Keyspace<'_>) {
-        space.record_cursor(&[HOLD]).remove();
+    /// Takes its record away, if it has one.
+    pub(super) fn remove(&self, space: &mut Keyspace<'_>) {
+        space.record_cursor(&hold_name(self.last)).remove();
+    }
+
+    /// Runs `work` under its circumstances, on the keys that it holds.
+    pub(super) fn apply<T>(
+        &self,
+        space: &mut Keyspace<'_>,
+        work: impl FnOnce(&mut Keyspace<'_>) -> T,
+    ) -> T {
+        space.run = self.last.map(|last| space.slot..=last);
+        let scope = Scope { is_across: self.last.is_some(), ..space.scope };
+        let result = space.within(space.slot, scope, |space| self.circumstances.apply(space, work));
+        space.run = None;
+        result
     }
 
     /// Makes it the slot's hold, with as much memory as its writes will add.
@@ -90,7 +141,8 @@ impl Hold {
         bytes.extend(words.into_iter().flat_map(u64::to_le_bytes));
         bytes.extend(place.position.to_le_bytes());
         sunstar_base::call::push_argument(&mut bytes, &self.writes);
-        let mut cursor = space.record_cursor(&[HOLD]);
+        let name = hold_name(self.last);
+        let mut cursor = space.record_cursor(&name);
         cursor.put_until(&bytes, 0);
         let growth = usize::try_from(growth).unwrap_or(usize::MAX);
         if growth > bytes.len() {
@@ -98,13 +150,14 @@ impl Hold {
         }
     }
 
-    fn decode(mut bytes: &[u8]) -> Option<Self> {
+    fn decode(mut bytes: &[u8], last: Option<Slot>) -> Option<Self> {
         let bytes = &mut bytes;
         let (transaction, until_ms) = (Transaction::take(bytes)?, take_word(bytes)?);
         let (now_ms, date_ahead_ms) = (take_word(bytes)?, take_word(bytes)?.cast_signed());
         let (index, string_max) = (Index(take_word(bytes)?), take_word(bytes)?);
         let place = Place { index, position: u32::from_le_bytes(take(bytes)?) };
         let circumstances = Circumstances { now_ms, date_ahead_ms, place, string_max };
-        Some(Self { transaction, until_ms, circumstances, writes: take_argument(bytes)?.to_vec() })
+        let writes = take_argument(bytes)?.to_vec();
+        Some(Self { transaction, until_ms, circumstances, last, writes })
     }
 }

@@ -2,7 +2,7 @@
 
 use sunstar_base::call::{arguments_of, push_argument};
 use sunstar_base::cross::{Answer, Transaction, take_argument};
-use sunstar_base::{Mistake, makes};
+use sunstar_base::{Mistake, Slot, makes};
 use sunstar_commands::Id;
 use sunstar_meter as meter;
 
@@ -15,6 +15,7 @@ use crate::calls::remote::{LIMIT, digest_of};
 use crate::calls::reply::Reply;
 use crate::calls::{Outcome, whole};
 use crate::commands::dispatch::{self, Call};
+use crate::commands::keyspace;
 
 /// Random numbers that one request may draw before they are those of the next.
 const DRAWS_APART: u32 = 40;
@@ -26,15 +27,43 @@ pub(super) fn hold(
     requests: &[u8],
     reply: &mut Reply,
 ) -> Outcome {
-    let requests = arguments_of(requests).ok_or(MALFORMED)?;
-    let mut hold = match Hold::of(space, &transaction) {
-        Ok(own) => Hold::new(space, transaction, own.as_ref()),
+    match Hold::of(space, &transaction) {
+        Ok(own) => grant(space, Hold::new(space, transaction, own.as_ref()), requests, reply),
+        Err(busy) => tell(reply, &busy),
+    }
+}
+
+/// The same of the slots from this one to `last`. It keeps new holds away while it waits for those that are there, or a
+/// steady stream of them would never let it in.
+pub(super) fn hold_run(
+    space: &mut Keyspace<'_>,
+    transaction: Transaction,
+    (requests, last): (&[u8], Slot),
+    reply: &mut Reply,
+) -> Outcome {
+    let mut hold = match Hold::of_run(space, &transaction, last) {
+        Ok(Some(own)) if own.last != Some(last) => return Err(MALFORMED),
+        Ok(own) => Hold { last: Some(last), ..Hold::new(space, transaction, own.as_ref()) },
         Err(busy) => return tell(reply, &busy),
     };
-    Hold::remove(space);
+    let mut slots = (space.slot.number()..=last.number()).filter_map(Slot::new);
+    if let Some(lacked) = slots.find(|&slot| !space.tables().owns(slot)) {
+        return tell(reply, &Answer::Lacks(lacked));
+    }
+    if space.tables().has_held_slot(&(space.slot..=last)) {
+        hold.drain();
+        hold.store(space, 0);
+        return tell(reply, &Answer::Draining);
+    }
+    grant(space, hold, requests, reply)
+}
+
+fn grant(space: &mut Keyspace<'_>, mut hold: Hold, requests: &[u8], reply: &mut Reply) -> Outcome {
+    let requests = arguments_of(requests).ok_or(MALFORMED)?;
+    hold.remove(space);
     reply.encoded(&Answer::Receipt(&space.slot.number().to_le_bytes()).to_bytes());
     let (savepoint, before) = (space.tables_mut().savepoint(), space.tables().bytes());
-    let tried = hold.circumstances.apply(space, |space| try_out(space, &requests, reply));
+    let tried = hold.apply(space, |space| try_out(space, &requests, reply));
     let growth = space.tables().bytes().saturating_sub(before);
     // The hold is larger than what its writes remove, and must not be refused where they would free memory.
     let brings_data = space.brings_data && growth > 0;
@@ -56,7 +85,7 @@ fn try_out(
     for (request, number) in requests.iter().zip(0..) {
         let args = arguments_of(request).ok_or(MALFORMED)?;
         let call = Call::resolve(space, &args);
-        if !is_request(call) {
+        if !is_request(call, space.run.is_some()) {
             return Err(MALFORMED);
         }
         // Only writes run again, so they are numbered by themselves.
@@ -67,7 +96,13 @@ fn try_out(
             written += 1;
         }
         let mut reply = space.inner_reply(buffer);
-        let outcome = call.run(space, &mut reply);
+        // Nothing depends on a flush at the end. Left untried, it may be of any size.
+        let outcome = if number + 1 == requests.len() as u64 && keyspace::is_flush(call) {
+            reply.ok();
+            Ok(())
+        } else {
+            call.run(space, &mut reply)
+        };
         let outcome = whole::check_running(space, reply.len()).and(outcome);
         if let Err(failure @ Failure::NoRoom(_)) = outcome {
             return Err(failure);
@@ -93,12 +128,13 @@ fn try_out(
     Ok(writes)
 }
 
-/// Whether a call can touch nothing but keys of its own slot.
-fn is_request(call: Call<'_>) -> bool {
-    !call.scope.is_across
+/// Whether a call can touch nothing but keys of its own slot, or of its run.
+fn is_request(call: Call<'_>, has_run: bool) -> bool {
+    call.scope.is_across == has_run
         && call.id().is_some_and(|id| match (id, call.args) {
             // It checks one watched key.
             (Id::CALL_EXEC, [_, b"1", _, _]) | (Id::CALL_MEMORY | Id::CALL_OBJECT, _) => true,
+            (Id::CALL_KEYSPACE, _) => has_run,
             _ => id.is_keyed(),
         })
 }
@@ -107,24 +143,24 @@ fn is_request(call: Call<'_>) -> bool {
 pub(super) fn release(space: &mut Keyspace<'_>, transaction: &Transaction, runs: bool) {
     if runs {
         run_held(space, transaction);
-    } else if matches!(Hold::of(space, transaction), Ok(Some(_))) {
-        Hold::remove(space);
+    } else if let Ok(Some(hold)) = Hold::of(space, transaction) {
+        hold.remove(space);
     }
 }
 
 /// If the slot is held by this transaction: does what it has promised, which nothing can refuse.
 pub(crate) fn run_held(space: &mut Keyspace<'_>, transaction: &Transaction) {
     let Ok(Some(mut hold)) = Hold::of(space, transaction) else { return };
-    Hold::remove(space);
+    hold.remove(space);
     if makes(Mistake::HeldRunsLater) {
         hold.circumstances = Circumstances::of(space);
     }
     space.room = Room::UNLIMITED;
-    hold.circumstances.apply(space, |space| {
+    hold.apply(space, |space| {
         let (mut writes, mut written, mut buffer) = (&hold.writes[..], 0, Vec::new());
         while let Some(args) = take_argument(&mut writes).and_then(arguments_of) {
-            // All of them together have kept within the limit of one call.
-            meter::begin_call(space.work_max());
+            // All of them together have kept within the limit of one call, except a flush.
+            meter::begin_call(if space.run.is_some() { u64::MAX } else { space.work_max() });
             space.draw_from(written << DRAWS_APART);
             written += 1;
             let mut reply = space.inner_reply(buffer);

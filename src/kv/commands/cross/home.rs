@@ -3,7 +3,8 @@
 //! Whoever finds a hold that nobody ends asks here. Without a decision the *fence* goes up, and a transaction commits only
 //! under the fence that it began with. So an abort needs no record of its own, and no clock.
 
-use sunstar_base::cross::{Answer, NO_FENCE, Transaction, bytes_of, slots_of, take_word};
+use sunstar_base::cross::{Answer, NO_FENCE, RUNS, Transaction, bytes_of, slots_of, take_word};
+use sunstar_base::held_runs::Runs;
 use sunstar_base::{Mistake, makes};
 
 use super::hold::Hold;
@@ -23,7 +24,14 @@ pub(super) fn attempt(
     (receipts, call): (&[u8], &[&[u8]]),
     reply: &mut Reply,
 ) -> Outcome {
-    let (fence, remote) = (fence_of(space), Remote::new(receipts).ok_or(MALFORMED)?);
+    let (fence, mut remote) = (fence_of(space), Remote::new(receipts).ok_or(MALFORMED)?);
+    let call = match call {
+        [RUNS, firsts, call @ ..] if !call.is_empty() => {
+            remote.runs = Some(Runs::read(firsts, space.slot).ok_or(MALFORMED)?);
+            call
+        }
+        _ => call,
+    };
     let is_first = transaction.fence == NO_FENCE && receipts.is_empty();
     if !is_first && transaction.fence != fence && !makes(Mistake::FenceIgnored) {
         return tell(reply, &Answer::Aborted);
@@ -33,11 +41,15 @@ pub(super) fn attempt(
         Ok(own) => Hold::new(space, transaction, own.as_ref()),
         Err(busy) => return tell(reply, &busy),
     };
-    Hold::remove(space);
+    hold.remove(space);
     let (savepoint, mut told) = (space.tables_mut().savepoint(), space.outer_reply());
     space.remote = Some(Box::new(remote));
     let outcome = hold.circumstances.apply(space, |space| dispatch::run(space, call, &mut told));
     let remote = space.remote.take().expect("it was put there");
+    if remote.needs_runs {
+        space.roll_back(savepoint);
+        return tell(reply, &Answer::NeedsRuns);
+    }
     let is_limit = outcome.as_ref().is_err_and(Failure::is_limit);
     if is_limit && !remote.has_guessed() {
         return outcome;
@@ -76,7 +88,7 @@ pub(super) fn resolve(space: &mut Keyspace<'_>, transaction: &Transaction) -> An
         if space.now_ms() < hold.until_ms && transaction.lease_ms > 0 {
             return Answer::Alive;
         }
-        Hold::remove(space);
+        hold.remove(space);
     }
     let fence = fence_of(space);
     if transaction.fence == fence {

@@ -1,16 +1,15 @@
 //! Commands that a gateway answers for a client, and that a script must have answered where it runs.
 
+use sunstar_base::SLOT_COUNT;
 use sunstar_base::limits::DATABASES;
-use sunstar_base::scope::{Scope, database_of};
-use sunstar_base::{SLOT_COUNT, Slot};
+use sunstar_base::scope::database_of;
 use sunstar_commands::Id;
 
-use crate::calls::failure::{Failure, fixed, fixed_limit, wrong_arity};
+use crate::calls::failure::{fixed, wrong_arity};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, work};
-use crate::commands::slots::{self, Search, keys_of, live_keys};
-use crate::table::Entry;
+use crate::calls::{Args, Outcome};
+use crate::commands::keyspace::{self, scanned};
 
 /// Instructions that take about as long as work on one element.
 pub(super) const ELEMENT_COST: u64 = 30;
@@ -22,15 +21,10 @@ pub(in crate::commands) fn run(
     reply: &mut Reply,
 ) -> Outcome {
     let handler = match args.id() {
-        Id::DBSIZE => size,
         Id::ECHO | Id::PING => echo,
-        Id::FLUSHALL | Id::FLUSHDB => flush,
-        Id::KEYS => keys,
-        Id::RANDOMKEY => random,
-        Id::SCAN => scan,
         Id::SELECT => select,
         Id::TIME => time,
-        id => unreachable!("scripts cannot run {id:?}"),
+        _ => keyspace::run,
     };
     handler(space, args, reply)
 }
@@ -68,86 +62,4 @@ fn time(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.bulk((millis / 1_000).to_string().as_bytes());
     reply.bulk((millis % 1_000 * 1_000).to_string().as_bytes());
     Ok(())
-}
-
-fn size(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.count(all_slots(space)?.map(|slot| keys_of(space, slot)).sum());
-    Ok(())
-}
-
-fn random(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
-    let mut slots = all_slots(space)?.skip(space.draw(SLOT_COUNT.into())).chain(Slot::all());
-    reply.maybe_bulk(slots.find_map(|slot| live_keys(space, slot, 0).next()).map(Entry::key));
-    Ok(())
-}
-
-fn keys(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    check_entries(space.tables().keys())?;
-    write_keys(space, all_slots(space)?, &Search::read(&[b"MATCH", args[1]])?, reply)
-}
-
-/// Takes whole slots, because the order of a slot's index differs between replicas. The cursor is the next slot.
-fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (slots, entries) = scanned(space, args)?;
-    check_entries(entries)?;
-    reply.array(2);
-    reply.bulk(
-        slots.last().map_or(0, |last| (last.number() + 1) % SLOT_COUNT).to_string().as_bytes(),
-    );
-    write_keys(space, slots.into_iter(), &Search::read(&args[2..])?, reply)
-}
-
-/// The slots that a `SCAN` takes, and how many entries they have.
-fn scanned(space: &Keyspace<'_>, args: Args<'_>) -> Result<(Vec<Slot>, u64), Failure> {
-    let (cursor, search) = (slots::cursor_of(args[1])?, Search::read(&args[2..])?);
-    let (mut slots, mut entries) = (Vec::new(), 0);
-    for slot in all_slots(space)?.skip(cursor as usize) {
-        slots.push(slot);
-        entries += space.tables().slot_sums(slot).1 as u64;
-        if entries >= search.count {
-            break;
-        }
-    }
-    Ok((slots, entries))
-}
-
-fn write_keys(
-    space: &Keyspace<'_>,
-    slots: impl Iterator<Item = Slot>,
-    search: &Search<'_>,
-    reply: &mut Reply,
-) -> Outcome {
-    let found: Vec<_> =
-        slots.flat_map(|slot| live_keys(space, slot, 0)).filter(|it| search.matches(it)).collect();
-    work::check(0)?;
-    reply.array(found.len());
-    found.iter().try_for_each(|entry| reply.element(entry.key()))
-}
-
-fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    check_entries(space.tables().keys())?;
-    let own = space.scope;
-    for database in (0..DATABASES).filter(|&it| it == own.database || args.id() == Id::FLUSHALL) {
-        for slot in all_slots(space)? {
-            while space.tables().keys_in(slot, database) > 0 {
-                work::check(0)?;
-                space.within(slot, Scope::of(database), |it| {
-                    slots::flush(it, args, &mut Reply::default())
-                })?;
-            }
-        }
-    }
-    reply.ok();
-    Ok(())
-}
-
-/// Part of the keyspace would pass for all of it, and a script that deletes by pattern would miss keys.
-fn all_slots(space: &Keyspace<'_>) -> Result<impl Iterator<Item = Slot> + use<>, Failure> {
-    let error = "ERR a script can use the whole keyspace only if one group has all slots";
-    let all = || Slot::all().inspect(|_| sunstar_meter::charge(2));
-    space.sees_all_slots().then(all).ok_or(fixed_limit(error))
-}
-
-fn check_entries(entries: u64) -> Outcome {
-    work::check(usize::try_from(entries).unwrap_or(usize::MAX))
 }

@@ -1,0 +1,69 @@
+//! A command on the whole keyspace within a transaction across groups: each run of slots is asked, and one reply is made
+//! of theirs.
+
+use sunstar_base::Slot;
+use sunstar_commands::Id;
+
+use super::elsewhere::{Told, body_of, bulk_in, number_in, request};
+use crate::calls::failure::{Failure, fixed_limit};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome};
+use crate::commands::{keyspace, slots};
+
+#[cold]
+pub(in crate::commands) fn run(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
+    let remote = space.remote.as_mut().expect("only a transaction across groups comes here");
+    let Some(runs) = remote.runs.clone() else {
+        remote.needs_runs = true;
+        return Err(fixed_limit("ERR no client is told this"));
+    };
+    if args.id() == Id::SCAN {
+        let cursor = u16::try_from(slots::cursor_of(args[1])?).ok().and_then(Slot::new);
+        let told = ask(space, cursor.map_or(space.slot, |slot| runs.first_of(slot)), args)?;
+        reply.encoded(told.as_deref().unwrap_or(b"*2\r\n$1\r\n0\r\n*0\r\n"));
+        return reply.check();
+    }
+    // The home comes first: if the command is malformed, nobody else is asked.
+    let (home, mut replies) = (space.slot, Vec::new());
+    for first in [home].into_iter().chain(runs.firsts().filter(|&first| first != home)) {
+        replies.extend(ask(space, first, args)?);
+    }
+    let sum = || replies.iter().map(|told| count_in(told)).sum();
+    match args.id() {
+        Id::DBSIZE => reply.count(sum()),
+        Id::KEYS => {
+            reply.array(sum());
+            for told in &replies {
+                reply.encoded(body_of(told));
+            }
+        }
+        Id::RANDOMKEY => {
+            let keys: Vec<_> = replies.iter().filter_map(|told| bulk_in(told)).collect();
+            reply.maybe_bulk(keys.get(space.draw(keys.len().max(1))).copied());
+        }
+        _ => reply.ok(),
+    }
+    reply.check()
+}
+
+/// Has the command executed on the run that begins at `first`.
+fn ask(space: &mut Keyspace<'_>, first: Slot, args: Args<'_>) -> Result<Told, Failure> {
+    if first != space.slot {
+        return request(space, first, &[&[&b"KEYSPACE"[..]], args.all].concat());
+    }
+    let mut reply = space.inner_reply(Vec::new());
+    space.run = Some(first..=first);
+    let outcome = keyspace::run(space, args, &mut reply);
+    space.run = None;
+    outcome.map(|()| Some(reply.into_bytes()))
+}
+
+/// An integer, or the length of an array.
+fn count_in(told: &[u8]) -> usize {
+    usize::try_from(number_in(&told[..told.len() - body_of(told).len()])).unwrap_or(0)
+}

@@ -1,0 +1,109 @@
+//! Commands on the whole keyspace, at one moment. `a`, `b` and `c` lie in three groups.
+
+use sunstar::base::{GroupId, NodeId, Slot};
+use sunstar::reactor::PlacementOperation;
+
+use super::across::{TRANSFER, WHOLE, outcome};
+use crate::front_door::Door;
+
+const REPLACE: &str = "MULTI\r\nFLUSHDB\r\nDECR a\r\nINCR b\r\nRPUSH c x\r\nEXEC";
+
+#[test]
+fn they_take_their_places_in_transactions_and_scripts() {
+    let mut door = Door::atomic(1);
+    let client = door.connect(1);
+    // The empty key lies in slot 0, where such work has its home.
+    door.say(client, "MSET a 1 b 2 c 3 \"\" 4");
+    let reply = door.say(
+        client,
+        "MULTI\r\nDBSIZE\r\nSWAPDB 0 1\r\nDBSIZE\r\nSET b 5\r\nKEYS *\r\nRANDOMKEY\r\nFLUSHDB\r\nGET b\r\n\
+         SELECT 1\r\nMGET a b\r\nFLUSHDB NOW\r\nSWAPDB 0 16\r\nEXEC",
+    );
+    let expected = "*12 :4 +OK :0 +OK *1 $1 b $1 b +OK $-1 +OK *2 $1 1 $1 2 -ERR syntax error \
+                    -ERR DB index is out of range";
+    assert!(reply.ends_with(expected), "{reply}");
+    let scan = "local at, count = '0', 0 repeat local step = redis.call('scan', at) \
+                at, count = step[1], count + #step[2] until at == '0' return count";
+    assert_eq!(door.say(client, &format!("EVAL_RO \"{scan}\" 0")), ":4");
+    let purge = "local keys = redis.call('keys', '[ab]') \
+                 for _, key in ipairs(keys) do redis.call('del', key) end return redis.call('dbsize')";
+    assert_eq!(door.say(client, &format!("EVAL \"{purge}\" 0")), ":2");
+    door.script(
+        client,
+        "SWAPDB 1 2 => +OK
+         DBSIZE => :0
+         SET a 1 => +OK
+         SELECT 2 => +OK
+         FLUSHDB => +OK
+         DBSIZE => :0
+         SELECT 1 => +OK
+         GET a => $1 1
+         FLUSHALL ASYNC => +OK
+         GET a => $-1",
+    );
+}
+
+#[test]
+fn a_watched_key_stops_a_flush_and_a_flush_stops_a_watcher() {
+    let mut door = Door::atomic(1);
+    let (one, other) = (door.connect(1), door.connect(2));
+    door.say(one, "MSET a 1 b 1\r\nWATCH b");
+    door.say(other, "INCR b");
+    assert!(door.say(one, "MULTI\r\nFLUSHALL\r\nEXEC\r\nGET a").ends_with("*-1 $1 1"));
+    door.say(one, "WATCH b");
+    door.say(other, "FLUSHALL");
+    assert!(door.say(one, "MULTI\r\nSET a 1\r\nEXEC").ends_with("*-1"));
+}
+
+#[test]
+fn a_gateway_that_dies_at_any_step_leaves_all_flushed_or_nothing() {
+    let outcomes = (0..36).step_by(4).map(|rounds| {
+        let mut door = Door::atomic(3);
+        let client = door.connect(1);
+        door.say(client, &format!("{TRANSFER}\r\n{TRANSFER}"));
+        door.ask(client, REPLACE);
+        door.pass(rounds);
+        door.restart(rounds % 8 == 0);
+        outcome(&mut door)
+    });
+    let mut outcomes: Vec<_> = outcomes.collect();
+    outcomes.dedup();
+    assert_eq!(outcomes, ["*3 $2 -2 $1 2 $-1 :2", WHOLE]);
+}
+
+#[test]
+fn a_held_run_waits_for_held_slots_and_lets_no_slot_leave() {
+    let mut door = Door::atomic(1);
+    let (first, second) = (door.connect(1), door.connect(2));
+    door.lost = Some(b"\x03\0\0\0RUN");
+    door.say_briefly(first, &format!("SET {{b}}old 1\r\n{TRANSFER}"));
+    assert!(door.say_briefly(second, REPLACE).ends_with("+QUEUED"));
+    door.lost = None;
+    door.settle();
+    assert_eq!(door.heard(second), "*4 +OK :-1 :1 :1");
+
+    door.say(first, "SET {b}old 1");
+    door.lost = Some(b"\x03\0\0\0RUN");
+    assert!(door.say_briefly(second, REPLACE).ends_with("*4 +OK :-1 :1 :1"));
+    let slot = Slot::of_key(b"b");
+    let to = GroupId(door.cluster.map().group_of(slot).0 % 3 + 1);
+    let slots = vec![(slot.number(), slot.number())];
+    door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots, to });
+    door.pass(3_000);
+    door.lost = None;
+    assert_eq!(outcome(&mut door), WHOLE);
+    assert_eq!(door.say(first, "DBSIZE"), ":3");
+    assert!(door.cluster.reactor(NodeId(1)).served_slots(to).unwrap().contains(slot));
+}
+
+#[test]
+fn a_flush_finds_the_slots_that_are_on_their_way() {
+    let mut door = Door::atomic(1);
+    let client = door.connect(1);
+    let keys: Vec<_> = (0..300).map(|number| format!("k{number} 1")).collect();
+    door.say(client, &format!("MSET {}", keys.join(" ")));
+    let to = door.cluster.map().group_of(Slot::of_key(b"a"));
+    door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots: vec![(0, 2_000)], to });
+    assert!(door.say(client, "MULTI\r\nDBSIZE\r\nFLUSHALL\r\nEXEC").ends_with("*2 :300 +OK"));
+    assert_eq!(door.say(client, "DBSIZE"), ":0");
+}
