@@ -17,6 +17,9 @@ pub const CROSS: &[u8] = b"CROSS";
 /// What precedes a call that may use the whole keyspace. The first slots of its runs follow, as one argument.
 pub const RUNS: &[u8] = b"RUNS";
 
+/// What precedes several calls that share one transaction, each as an argument. Their replies are an array.
+pub const EACH: &[u8] = b"EACH";
+
 /// The fence of a transaction that has not heard from its home yet.
 pub const NO_FENCE: u64 = u64::MAX;
 

@@ -294,6 +294,10 @@ impl Gateway {
                 self.serve(connection, &[]);
                 continue;
             }
+            if self.router.merger.is_due() {
+                self.router.send_merged(&mut self.cx);
+                continue;
+            }
             if self.monitors.tell_monitors(&mut self.cx) {
                 continue;
             }

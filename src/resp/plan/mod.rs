@@ -11,7 +11,7 @@ mod watch;
 
 pub(crate) use reach::{Reach, Reached, Way};
 pub(crate) use reply::ExecReply;
-pub(crate) use sources::Source;
+pub(crate) use sources::{Source, Sources};
 pub(crate) use split::{ABORTED, Split, Work};
 pub(crate) use spread::Spread;
 pub(crate) use steps::{Request, Step, Steps};

@@ -42,6 +42,14 @@ impl Sources {
         self.by_command.insert(command, source);
     }
 
+    /// Adds those of other commands, which follow its own.
+    pub(crate) fn extend(&mut self, other: &Self) {
+        for source in other.by_command.values() {
+            let next = self.by_command.last_key_value().map_or(0, |(last, _)| last + 1);
+            self.add(next, source.clone());
+        }
+    }
+
     /// Bytes of [`Self::head`], or a few more.
     pub(crate) const fn bytes(&self) -> usize {
         self.bytes

@@ -17,6 +17,8 @@ pub(crate) struct Spread {
     pub(crate) way: Way,
     /// It happens at one moment, whichever groups have its keys.
     pub(crate) is_atomic: bool,
+    /// It may share a transaction across groups with other clients' work.
+    pub(crate) may_merge: bool,
     /// Whether it is split if the group turns out not to have all keys.
     pub(crate) falls_back: bool,
     /// The router's: set when a call across slots is answered.

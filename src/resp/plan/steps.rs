@@ -4,6 +4,7 @@ use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_base::{Micros, Slot, Time, WallTime};
 
+use super::split::Work;
 use crate::node::View;
 use crate::protocol::Rope;
 
@@ -42,6 +43,8 @@ pub(crate) struct Request {
     pub(crate) reads: bool,
     /// It is sent after so long.
     pub(crate) pause: Micros,
+    /// If it is no call of one slot, but a transaction across groups that may be merged with others: its keys and scripts.
+    pub(crate) merged: Option<Box<Work>>,
 }
 
 impl<'a> Steps<'a> {
@@ -83,12 +86,33 @@ impl<'a> Steps<'a> {
 
     /// A call that has its scope.
     pub(crate) fn send(&mut self, step: Step, call: impl Into<Rope>, reads: bool) {
-        self.requests.push(Request { step, call: call.into(), reads, pause: Micros(0) });
+        self.requests.push(Request {
+            step,
+            call: call.into(),
+            reads,
+            pause: Micros(0),
+            merged: None,
+        });
     }
 
     /// The same of a write that is to wait first.
     pub(crate) fn send_after(&mut self, pause: Micros, step: Step, call: Rope) {
-        self.requests.push(Request { step, call, reads: false, pause });
+        self.requests.push(Request { step, call, reads: false, pause, merged: None });
+    }
+
+    /// A whole transaction across groups, which may share its rounds with others on the same slots.
+    pub(crate) fn merge(&mut self, work: &Work) {
+        let (slots, sources) = (work.slots.clone(), work.sources.clone());
+        let Work { may_divert, home, .. } = *work;
+        let merged = Work { slots, sources, may_divert, home, ..Work::default() };
+        let (step, merged) = (Step { slot: work.slots[0], part: 0 }, Some(Box::new(merged)));
+        self.requests.push(Request {
+            step,
+            call: work.bare(),
+            reads: false,
+            pause: Micros(0),
+            merged,
+        });
     }
 
     pub(crate) fn into_requests(self) -> Vec<Request> {

@@ -3,7 +3,7 @@
 //! ```text
 //! one group seems to have all keys ──▶ one call there ── a key is elsewhere, or held ──┐
 //! MGET, EXISTS or TOUCH ──▶ two rounds of reads ── the keys change every time ─────────┤
-//! anything else ───────────────────────────────────────────────────────────────────────┴─▶ `crossing`
+//! anything else ───────────────────────────────────────────────────────────────────────┴─▶ `merging` ─▶ `crossing`
 //! ```
 
 use std::collections::BTreeMap;
@@ -15,6 +15,7 @@ use sunstar_base::{Mistake, Slot, makes};
 
 use super::coordination::{Coordination, Habit};
 use super::crossing::{Crossing, Told};
+use super::merging::APART;
 use super::pops::is_outage;
 use super::state::EncodedMultiStep;
 use crate::blocking::NOTHING;
@@ -44,6 +45,7 @@ pub(super) struct Atomic {
 enum Phase {
     Local,
     Peeking(Peek),
+    Merged,
     Crossing(Box<Crossing>),
 }
 
@@ -63,12 +65,14 @@ struct Peek {
 
 impl Atomic {
     pub(super) fn begin(shared: Rc<Coordination>, spread: Spread, steps: &mut Steps<'_>) -> Self {
+        let is_alone = spread.way == Way::Node;
         let habit = spread.work.script.map(|name| shared.habit_of(&name));
         let mut atomic = Self { shared, spread, habit, phase: Phase::Local, has_reply: false };
         let work = &atomic.spread.work;
         // Only a transaction across groups flushes any number of keys.
         let is_whole = work.is_wide && (steps.view.map.groups.len() > 1 || !work.is_transaction);
-        if !is_whole && steps.view.is_one_group(&work.slots) {
+        let leaves = is_alone && atomic.habit.as_ref().is_some_and(Habit::expects_to_leave);
+        if !is_whole && !leaves && steps.view.is_one_group(&work.slots) {
             let mut call = Rope::from([work.sources.head(), Kind::Local.head()].concat());
             let is_across = work.is_wide || work.slots.iter().any(|&slot| slot != work.slots[0]);
             Scope { is_across, ..Scope::default() }.write(call.end());
@@ -81,6 +85,11 @@ impl Atomic {
     }
 
     fn cross(&mut self, steps: &mut Steps<'_>) {
+        if std::mem::take(&mut self.spread.may_merge) {
+            steps.merge(&self.spread.work);
+            (self.spread.split, self.phase) = (None, Phase::Merged);
+            return;
+        }
         let work = &mut self.spread.work;
         let call = (work.sources.head(), work.bare());
         work.calls = Rope::default();
@@ -192,6 +201,10 @@ impl EncodedMultiStep for Atomic {
         let told = match &mut self.phase {
             Phase::Local => self.take_local(outcome, steps),
             Phase::Peeking(_) => return self.take_peeked(step, outcome, steps),
+            Phase::Merged if outcome.as_ref().is_err_and(|it| it == APART) => {
+                return self.cross(steps);
+            }
+            Phase::Merged => Some(outcome),
             Phase::Crossing(crossing) => crossing.take(step.slot, outcome, steps),
         };
         if told.is_some() {

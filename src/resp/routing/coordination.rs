@@ -13,6 +13,9 @@ use crate::stats::CrossTotals;
 /// A script that has stayed within its group so often, and has never left it, shares its burst with other commands.
 const LOCAL_RUNS: u8 = 16;
 
+/// One that has left its group is not tried within it for so many runs.
+const CROSSING_RUNS: u8 = 15;
+
 /// Beyond so many scripts, what is known of them is forgotten.
 const SCRIPTS_MAX: usize = 4_096;
 
@@ -84,6 +87,13 @@ impl Coordination {
 impl Habit {
     pub(super) fn is_local(&self) -> bool {
         self.0.get() == LOCAL_RUNS
+    }
+
+    /// Whether this run is to save the round in which it would find out that it has to leave.
+    pub(super) fn expects_to_leave(&self) -> bool {
+        let leaves = self.0.get() > u8::MAX - CROSSING_RUNS;
+        self.0.set(self.0.get() - u8::from(leaves));
+        leaves
     }
 
     pub(super) fn note(&self, has_stayed: bool) {

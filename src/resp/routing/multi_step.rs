@@ -129,7 +129,9 @@ impl Router {
     ) {
         while let Some(request) = requests.pop() {
             let step = request.step;
-            if request.pause > Micros(0) {
+            if request.merged.is_some() {
+                self.merger.add(cx.now, number, request, pending);
+            } else if request.pause > Micros(0) {
                 self.delayed.push((cx.now + request.pause, number, request, pending));
             } else if let Err(error) = submit(cx, number, request, pending) {
                 let mut steps = cx.steps(in_flight.database);

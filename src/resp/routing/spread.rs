@@ -15,6 +15,7 @@ use sunstar_commands::{Command, Flags};
 
 use super::atomic::Atomic;
 use super::keyed::{call_for, has_patterns, may_wait};
+use super::merging::may_merge;
 use super::state::{EncodedMultiStep, Router};
 use crate::blocking::block;
 use crate::connection::Connection;
@@ -97,6 +98,7 @@ impl Router {
         let is_paced = work.needs_pacing() || cx.is_staged(work.size());
         let way = if is_alone || is_paced { Way::Node } else { way };
         Some(Spread {
+            may_merge: may_merge(&work),
             work,
             way,
             is_atomic,
@@ -120,6 +122,8 @@ impl Router {
         let mut steps = cx.steps(0);
         if spread.is_atomic {
             let way = spread.way;
+            // Its invalidations are ordered by the outcomes of its own calls.
+            spread.may_merge &= state.tracking.is_none();
             let job = Atomic::begin(self.coordination.clone(), spread, &mut steps);
             let requests = steps.into_requests();
             return self.send_requests(cx, state, (command, way), job, requests);

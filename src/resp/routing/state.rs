@@ -10,6 +10,7 @@ use sunstar_client::Reply;
 use sunstar_wire::resp::Writer;
 
 use super::coordination::Coordination;
+use super::merging::Merger;
 use crate::connection::{Connection, Pending};
 use crate::context::Context;
 use crate::plan::{ExecReply, Request, Step, Steps};
@@ -25,6 +26,7 @@ pub(crate) struct Router {
     /// Steps that wait for their time, each with the number of its command.
     pub(super) delayed: Vec<(Time, u64, Request, Pending)>,
     pub(crate) coordination: Rc<Coordination>,
+    pub(crate) merger: Merger,
     /// Of holds and decisions, by nonce and held slot.
     pub(super) sightings: BTreeMap<(u64, Option<Slot>), Sighting>,
     /// Work on several groups is atomic, or fails.
@@ -52,6 +54,7 @@ impl Router {
             begun: 0,
             delayed: Vec::new(),
             coordination: Rc::new(Coordination::new(&cx.settings, &cx.view)),
+            merger: Merger::default(),
             sightings: BTreeMap::new(),
             wants_atomic: false,
             is_strict: false,

@@ -38,6 +38,9 @@ const BLIND_TRANSFER: &str = "redis.call('decrby', KEYS[2], 5) redis.call('incrb
 const MOVE_MEMBER: &str = "local member = redis.call('spop', KEYS[2])
     if member then redis.call('sadd', KEYS[3], member) end return redis.call('incr', KEYS[1])";
 
+/// The choice of [`RENEW_MARKS`]. Those below it repeat the twelve others.
+const RENEWAL: u8 = 24;
+
 /// Uses the whole keyspace. Its marks are in a database of their own, and one in each slot of an account.
 const RENEW_MARKS: &str = "local sum = 0
     for _, key in ipairs(redis.call('keys', '{*}money') or {}) do sum = sum + (redis.call('get', key) or 0) end
@@ -111,7 +114,10 @@ impl Bank {
                 && teller.rests_until <= now
             {
                 teller.rests_until = now + Micros(teller.random.u64(1..=2 * pause_us));
-                let choice = teller.random.u8(..12 * 4 + 1);
+                // A look at all slots takes much work, and too long if that is cut into tiny slices.
+                let limits = world.shape.limits;
+                let may_renew = limits.work_max > 1_000_000 && limits.slice_work >= 1 << 12;
+                let choice = teller.random.u8(..RENEWAL + u8::from(may_renew));
                 self.begin(at, choice, now);
             }
             let teller = &mut self.tellers[at];
@@ -140,9 +146,14 @@ impl Bank {
         let event = match (&teller.expected, &reply) {
             // The gateway has not heard of the cluster's version yet.
             (_, Reply::Error(error))
-                if ["CROSSSLOT", "ERR unknown command", "ERR scripts need"]
-                    .iter()
-                    .any(|it| error.starts_with(it)) =>
+                if [
+                    "CROSSSLOT",
+                    "ERR unknown command",
+                    "ERR scripts need",
+                    "ERR a script can use",
+                ]
+                .iter()
+                .any(|it| error.starts_with(it)) =>
             {
                 return Ok(());
             }
@@ -196,7 +207,7 @@ impl Bank {
                 )
             }
             // It stops all other work for a moment, so it is rare.
-            _ if choice == 12 * 4 => {
+            _ if choice == RENEWAL => {
                 let (script, marks) = (word(RENEW_MARKS), PLACES.join(" "));
                 let keys = PLACES.len() + 1;
                 (format!("EVAL {script} {keys} {} {marks}", count_key(at)), Expected::Count(0))

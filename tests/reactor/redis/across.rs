@@ -256,3 +256,31 @@ fn blocking_commands_wait_for_keys_of_several_groups() {
         assert_eq!(door.say(waiter, "LLEN b"), format!("{reply} :1"));
     }
 }
+
+#[test]
+fn transactions_on_the_same_slots_share_their_rounds_but_not_their_failures() {
+    let mut door = Door::atomic(1);
+    let clients: Vec<_> = (1..=40).map(|client| door.connect(client)).collect();
+    for &client in &clients {
+        door.ask(client, TRANSFER);
+    }
+    door.settle();
+    for (client, count) in clients.iter().zip(1..) {
+        assert!(door.heard(*client).ends_with(&format!("*3 :-{count} :{count} :{count}")));
+    }
+    let totals = door.gateway.cross_totals();
+    assert_eq!((totals.committed, totals.conflicts), (40, 0));
+
+    let too_long = "MULTI\r\nINCR b\r\nSETRANGE a 536870912 x\r\nEXEC";
+    let commands =
+        ["MSET a 0 b 0", "RENAME {a}none b", too_long, "MULTI\r\nINCR a\r\nINCR b\r\nEXEC"];
+    for (&client, command) in clients.iter().zip(commands) {
+        door.ask(client, command);
+    }
+    door.settle();
+    let heard: Vec<_> = clients[..4].iter().map(|&client| door.heard(client)).collect();
+    assert_eq!(heard[..2], ["+OK", "-ERR no such key"]);
+    assert!(heard[2].contains("-EXECABORT") && heard[3].contains("*2 :"), "{heard:?}");
+    let values = door.say(clients[0], "MGET a b");
+    assert!(["*2 $1 0 $1 0", "*2 $1 1 $1 1"].contains(&&values[..]), "{values}");
+}

@@ -3,17 +3,20 @@
 //! Whoever finds a hold that nobody ends asks here. Without a decision the *fence* goes up, and a transaction commits only
 //! under the fence that it began with. So an abort needs no record of its own, and no clock.
 
-use sunstar_base::cross::{Answer, NO_FENCE, RUNS, Transaction, bytes_of, slots_of, take_word};
+use sunstar_base::call::arguments_of;
+use sunstar_base::cross::{
+    Answer, EACH, NO_FENCE, RUNS, Transaction, bytes_of, slots_of, take_word,
+};
 use sunstar_base::held_runs::Runs;
 use sunstar_base::{Mistake, makes};
 
 use super::hold::Hold;
 use super::{begin_committed, tell};
-use crate::calls::Outcome;
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::remote::Remote;
 use crate::calls::reply::Reply;
+use crate::calls::{Outcome, whole};
 use crate::commands::dispatch;
 use crate::slot_tables::{FENCE, decision_name};
 
@@ -44,7 +47,10 @@ pub(super) fn attempt(
     hold.remove(space);
     let (savepoint, mut told) = (space.tables_mut().savepoint(), space.outer_reply());
     space.remote = Some(Box::new(remote));
-    let outcome = hold.circumstances.apply(space, |space| dispatch::run(space, call, &mut told));
+    let outcome = hold.circumstances.apply(space, |space| match call {
+        [EACH, calls @ ..] => run_each(space, calls, &mut told),
+        _ => dispatch::run(space, call, &mut told),
+    });
     let remote = space.remote.take().expect("it was put there");
     if remote.needs_runs {
         space.roll_back(savepoint);
@@ -73,6 +79,24 @@ pub(super) fn attempt(
     match outcome {
         Ok(()) => reply.append(told),
         Err(failure) => reply.error(failure.text()),
+    }
+    Ok(())
+}
+
+/// Runs the calls of several clients, one after another. A limit undoes all of them.
+fn run_each(space: &mut Keyspace<'_>, calls: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.array(calls.len());
+    for call in calls {
+        let start = reply.len();
+        match dispatch::run(space, &arguments_of(call).ok_or(MALFORMED)?, reply) {
+            Ok(()) => {}
+            Err(failure) if failure.is_limit() => return Err(failure),
+            Err(failure) => {
+                reply.truncate(start);
+                reply.error(failure.text());
+            }
+        }
+        whole::check_reply(space, reply)?;
     }
     Ok(())
 }
