@@ -31,7 +31,7 @@ fn write_and_read(
 fn nobody_sees_half_a_transaction_and_nothing_stays_held() {
     let mut cluster = testbed().prepare(Shape { nodes: 3, smp: 1 });
     let resp = cluster.serve_resp();
-    cluster.pass(&["--resp-forward", "--resp-cross-group=atomic"]);
+    cluster.pass(&["--resp-forward"]);
     cluster.set("groups", 3);
     cluster.start_all();
     for victims in [0..1, 0..3, 2..3] {

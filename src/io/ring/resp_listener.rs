@@ -82,6 +82,9 @@ impl RespListener {
             CrossGroup::Split => {}
             CrossGroup::Refuse => transport.gateway.refuse_cross_group(),
         }
+        if resp.ordered_pipelines {
+            transport.gateway.order_pipelines();
+        }
         Some(Self {
             transport,
             core: core.into(),

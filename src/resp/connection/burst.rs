@@ -1,5 +1,7 @@
 //! The commands that are in flight together, and how many they may be.
 
+use sunstar_base::Slot;
+
 use super::logged_reads::LoggedReads;
 use super::notes::Notes;
 use super::replies::Replies;
@@ -33,6 +35,10 @@ pub(crate) struct Burst {
     pub(crate) logged_reads: LoggedReads,
     /// What they are, for the slow log.
     pub(crate) notes: Notes,
+    /// Commands share a burst only if they share a slot, so all take effect in the order sent.
+    pub(crate) is_ordered: bool,
+    /// That of the first command, if it has only one.
+    slot: Option<Slot>,
     /// Bytes of replies so far.
     replied: usize,
     /// Bytes of replies to the burst before, as far as they are reserved for this one.
@@ -49,6 +55,8 @@ impl Default for Burst {
             reached: Reached::default(),
             logged_reads: LoggedReads::default(),
             notes: Notes::default(),
+            is_ordered: false,
+            slot: None,
             replied: 0,
             expected: 0,
             reads_max: READS_FIRST,
@@ -64,12 +72,13 @@ impl Burst {
             Way::Read | Way::LoggedRead => self.reached.reads() < self.reads_max,
             Way::Write | Way::Node => self.reached.count(Way::Write) < self.writes_max,
         };
-        self.in_flight == 0 || has_room && self.reached.takes(reach)
+        let keeps_order = !self.is_ordered || self.slot.is_some() && self.slot == reach.slot;
+        self.in_flight == 0 || has_room && keeps_order && self.reached.takes(reach)
     }
 
     pub(super) fn add(&mut self, reach: Reach) {
         if self.in_flight == 0 {
-            self.replied = 0;
+            (self.slot, self.replied) = (reach.slot, 0);
             self.notes.clear();
             self.reached.clear();
         }

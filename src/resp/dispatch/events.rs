@@ -102,7 +102,9 @@ impl Gateway {
         self.cx.connections.accepted += 1;
         let client = Client::new(client, (from, to), self.cx.settings.listener_of(to), self.cx.now);
         let login = self.access.guard().anonymous();
-        self.cx.connections.insert(Connection::new(connection, client, login));
+        let mut state = Connection::new(connection, client, login);
+        state.burst.is_ordered = self.router.orders_pipelines;
+        self.cx.connections.insert(state);
     }
 
     /// A client sent bytes.
@@ -363,6 +365,11 @@ impl Gateway {
     /// From now on refuses what cannot be atomic because its keys are in several groups.
     pub const fn refuse_cross_group(&mut self) {
         self.router.is_strict = true;
+    }
+
+    /// The commands of each client that connects from now on take effect in the order sent, whatever their slots.
+    pub const fn order_pipelines(&mut self) {
+        self.router.orders_pipelines = true;
     }
 
     /// This core's reactor says what has changed. To be told once the answers of the same turn are.

@@ -33,6 +33,8 @@ pub(crate) struct Router {
     pub(crate) wants_atomic: bool,
     /// Nothing is split.
     pub(crate) is_strict: bool,
+    /// Pipelined commands on different slots are not in flight together.
+    pub(crate) orders_pipelines: bool,
     /// A call across slots has been answered, so the cluster's version knows them.
     pub(super) is_proven: Rc<Cell<bool>>,
     /// The log has said what to do about `CROSSSLOT`. Libraries hide the reply, and expect its words.
@@ -58,6 +60,7 @@ impl Router {
             sightings: BTreeMap::new(),
             wants_atomic: false,
             is_strict: false,
+            orders_pipelines: false,
             is_proven: Rc::default(),
             has_warned: Cell::new(false),
         }

@@ -207,6 +207,16 @@ pub static SETTINGS: &[Setting] = &[
                as Redis does (from cluster version 4 on), split slot by slot, refuse answers CROSSSLOT. Within one group they are atomic",
     },
     Setting {
+        name: "resp.ordered_pipelines",
+        flag: "resp-ordered-pipelines",
+        placeholder: "BOOL",
+        value: &Field(SWITCH, |it| &mut it.resp.ordered_pipelines),
+        default: "false",
+        reloads: false,
+        help: "Let pipelined Redis commands take effect in the order sent also if their slots differ. \
+               Each change of slot then costs a round",
+    },
+    Setting {
         name: "resp.proto_max_bulk_len",
         flag: "proto-max-bulk-len",
         placeholder: "SIZE",
