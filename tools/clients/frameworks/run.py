@@ -38,7 +38,7 @@ def promises(groups, atomic):
     """What the table says of each program with so many groups."""
     section = MANUAL.read_text().split("\n## Frameworks\n")[1].split("\n## ")[0]
     head, _, *rows = [line.strip("| ").split(" | ") for line in section.splitlines() if line.startswith("|")]
-    column = head.index({1: "One group", 3: "Three groups"}[groups] + (", atomic" if atomic else ""))
+    column = head.index({1: "One group", 3: "Three groups" if atomic else "Three groups, `split`"}[groups])
     cells = {f"{row[0].split()[0]} {row[1]}": row[column] for row in rows}
     found = {name: cells.pop(title) for name in PROGRAMS for title in list(cells) if title.startswith(ROWS[name])}
     check(len(found) == len(rows) == len(PROGRAMS), f"each row needs one program: {cells}, {set(PROGRAMS) - set(found)}")
@@ -123,7 +123,7 @@ class Framework:
 
 def refusals(sunstar, groups, errors, python):
     """No node is killed here, so that a round has no other reason to fail."""
-    with Cluster(sunstar, groups=groups, resp_forward=True).serve() as cluster:
+    with Cluster(sunstar, groups=groups, resp_forward=True, resp_cross_group="split").serve() as cluster:
         for framework in [Framework(cluster, name, database, python, 1) for database, name in enumerate(errors, 1)]:
             count = framework.await_failures(errors[framework.name])
             print(f"groups {groups}, {framework.name} without special settings: {errors[framework.name]} "
@@ -131,7 +131,7 @@ def refusals(sunstar, groups, errors, python):
 
 
 def trial(sunstar, groups, names, python, atomic):
-    policy = {"resp_cross_group": "atomic"} if atomic else {}
+    policy = {} if atomic or groups == 1 else {"resp_cross_group": "split"}
     with Cluster(sunstar, groups=groups, resp_forward=True, **policy).serve() as cluster:
         frameworks = [Framework(cluster, name, database, python, 1 if atomic else groups)
                       for database, name in enumerate(names, 1)]
@@ -164,7 +164,7 @@ def main():
     parser.add_argument("sunstar", type=program, help="the server program")
     parser.add_argument("--only", nargs="+", choices=PROGRAMS, default=PROGRAMS)
     parser.add_argument("--groups", nargs="+", type=int, choices=[1, 3], default=[1, 3], help="one trial for each number")
-    parser.add_argument("--atomic", action="store_true", help="three groups with --resp-cross-group atomic")
+    parser.add_argument("--atomic", action="store_true", help="three groups with the default --resp-cross-group, not split")
     parser.add_argument("--libraries", type=Path, default=HERE.parents[2] / "target/frameworks",
                         help="where to install them")
     options = parser.parse_args()

@@ -107,7 +107,7 @@ fn exception(case: &Case<'_>) -> Option<Exception> {
     let Case { line, ours, theirs, .. } = *case;
     let (name, word) = (lower(line, 0), lower(line, 1));
     let (applies, exception) = match (name.as_str(), word.as_str()) {
-        ("flushall" | "flushdb" | "swapdb", _) | ("client", "reply") => {
+        ("client", "reply") => {
             let is_refused = ours == NOT_IN_TRANSACTION && lower(line, 2) != "on";
             (is_refused && theirs == b"+QUEUED\r\n", Exception::NotInTransaction)
         }
@@ -156,7 +156,7 @@ fn of_all_keys(name: &str, case: &Case<'_>) -> Option<Exception> {
         return None;
     }
     match name {
-        _ if case.is_queued => Some(Exception::OutsideTransaction),
+        "scan" if case.is_queued => Some(Exception::OutsideTransaction),
         "dbsize" => (integer(ours) < integer(theirs)).then_some(Exception::DueKeys),
         "keys" => Some(Exception::Order),
         _ => Some(Exception::ScanCursor),

@@ -68,9 +68,6 @@ impl Servers {
         // As a single Redis: any keys can be used together, so `CROSSSLOT` is never right.
         cluster.set("resp-forward", true);
         cluster.set("groups", groups);
-        if groups > 1 {
-            cluster.set("resp-cross-group", "atomic");
-        }
         cluster.start_all();
         let servers = Self {
             node_address,

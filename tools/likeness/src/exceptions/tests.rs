@@ -84,8 +84,10 @@ fn crossslot_is_never_excused() {
 #[test]
 fn a_refusal_needs_its_cause() {
     let queued = error(NOT_IN_TRANSACTION);
-    excuses_only(Exception::NotInTransaction, "FLUSHALL", ["+QUEUED", ""], &[&queued, "+OK"]);
-    fails("FLUSHALL", ["+OK", ""], &queued);
+    let line = "CLIENT REPLY OFF";
+    excuses_only(Exception::NotInTransaction, line, ["+QUEUED", ""], &[&queued, "+OK"]);
+    fails(line, ["+OK", ""], &queued);
+    fails("FLUSHALL", ["+QUEUED", ""], &queued);
     fails("GET k", ["+QUEUED", ""], &queued);
     fails("CLIENT REPLY ON", ["+QUEUED", ""], &queued);
     let syntax = "-ERR·syntax·error";
