@@ -36,7 +36,14 @@ const EXPLANATIONS: &[Explanation] = &[
     Explanation {
         cause: "majority_down",
         on_its_nodes: &["node_down", "replica_down"],
-        anywhere: &["no_leader", "commit_stalled", "lane_lagging", "move_stalled", SYMPTOM],
+        anywhere: &[
+            "no_leader",
+            "commit_stalled",
+            "lane_lagging",
+            "move_stalled",
+            "slot_held",
+            SYMPTOM,
+        ],
     },
     Explanation {
         cause: "node_down",

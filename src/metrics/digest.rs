@@ -12,7 +12,7 @@ use sunstar_reactor::{GroupMembers, GroupStatus};
 
 use crate::report::CoreReport;
 use crate::rules::{self, Severity};
-use crate::sample::{Span, Volume};
+use crate::sample::{Sample, Span, Volume};
 
 /// A node's state, problems and recent history. Times are Unix milliseconds by its own clock.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -40,6 +40,22 @@ pub(crate) struct Load {
     pub uptime_s: u64,
     pub volume: Option<Volume>,
     pub cores: Vec<CoreLoad>,
+    /// Absent until the node has had a part in any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cross_group: Option<CrossLoad>,
+}
+
+/// Transactions across groups: those that the node's gateway runs, and their holds in the groups that it leads.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct CrossLoad {
+    /// Since the node started.
+    pub transactions: u64,
+    pub conflicts: u64,
+    pub transactions_per_s: u64,
+    pub conflicts_per_s: u64,
+    pub held_slots: u64,
+    pub oldest_hold_ms: u64,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -136,6 +152,7 @@ impl Digest {
                 uptime_s: report.uptime_s,
                 volume: span.to.host.volume,
                 cores: report.cores.iter().map(core).collect(),
+                cross_group: CrossLoad::of(span),
             },
             groups: report.led().map(Leadership::of).collect(),
             in_transit: in_transit.map(|run| (run.first, run.last, run.group)).collect(),
@@ -151,6 +168,23 @@ impl Digest {
             *at_ms = at_ms.saturating_add_signed(by_ms);
         }
         self
+    }
+}
+
+impl CrossLoad {
+    fn of(span: &Span<'_>) -> Option<Self> {
+        let transactions = |it: &Sample| it.report.sum(|core| core.meters.cross.committed);
+        let conflicts = |it: &Sample| it.report.sum(|core| core.meters.cross.conflicts);
+        let ages = span.to.report.cores.iter().map(|core| core.meters.cross.oldest_hold_ms);
+        let load = Self {
+            transactions: transactions(span.to),
+            conflicts: conflicts(span.to),
+            transactions_per_s: span.per_second(span.growth(transactions)),
+            conflicts_per_s: span.per_second(span.growth(conflicts)),
+            held_slots: span.to.report.sum(|core| core.meters.cross.held_slots),
+            oldest_hold_ms: ages.max().unwrap_or(0),
+        };
+        (load != Self::default()).then_some(load)
     }
 }
 

@@ -332,6 +332,14 @@ groups:
         annotations:
           summary: "A group has slots in transit"
           description: "Follow the progress with `sunstar ctl shards`. The status page of {{ $labels.instance }} has the details."
+      - alert: SunstarSlotHeld
+        expr: sunstar_health_problems{rule="slot_held"} > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A transaction across groups has held a slot for over 30 s, so commands on its keys fail"
+          description: "The transaction is very large, or another of its groups is down. Bring that group back, and the slot is freed. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarOverloaded
         expr: sunstar_health_problems{rule="overloaded"} > 0
         for: 5m

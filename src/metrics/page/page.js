@@ -47,6 +47,7 @@ function show(answer) {
   fill("charts", CHARTS.map(chart));
   fill("nodes", [...nodes].sort((a, b) => a.up - b.up).map(nodeRow));
   fill("events", events.map(eventRow));
+  showCrossGroup();
   showSlots();
   showGroups();
 }
@@ -151,6 +152,19 @@ function loadCells({ load: { cores, volume, uptime_s, version }, rates }) {
     numberCell(duration(uptime_s)),
     html("td", {}, version),
   ];
+}
+
+function showCrossGroup() {
+  const nodes = overview.nodes.filter((it) => it.load?.cross_group);
+  byId("cross-section").hidden = nodes.length === 0;
+  fill("cross", nodes.map(crossGroupRow));
+}
+
+function crossGroupRow({ node, load: { cross_group: work } }) {
+  const counts = ["transactions_per_s", "conflicts_per_s", "transactions", "conflicts", "held_slots"];
+  // A hold's age is known in steps of half a second.
+  const longest = work.oldest_hold_ms ? micros(work.oldest_hold_ms * 1000) : "under 500 ms";
+  return row(`n${node}`, ...counts.map((field) => numberCell(count(work[field]))), numberCell(work.held_slots ? longest : "–"));
 }
 
 function showSlots() {

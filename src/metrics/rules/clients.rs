@@ -7,6 +7,19 @@ use super::{Check, Facts, Rule};
 
 pub(super) const RULES: &[Rule] = &[
     Rule {
+        name: "slot_held",
+        severity: Warning,
+        grace_s: 0,
+        alert_after: Some("2m"),
+        condition: "A transaction across groups has held a slot for over 30 s, so commands on its keys fail",
+        remedy: "The transaction is very large, or another of its groups is down. Bring that group back, and the slot is freed.",
+        check: Check::Core(|_, core| {
+            let millis = core.meters.cross.oldest_hold_ms;
+            (millis > 30_000)
+                .then(|| format!("has a slot that a transaction has held for {} s", millis / 1_000))
+        }),
+    },
+    Rule {
         name: "overloaded",
         severity: Warning,
         grace_s: 0,

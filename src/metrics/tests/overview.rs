@@ -67,6 +67,24 @@ fn a_move_that_both_ends_report_is_shown_once() {
 }
 
 #[test]
+fn work_across_groups_is_shown_of_the_nodes_that_have_any() {
+    let mut digests = observe(3, |it, n| {
+        let cross = &mut it.report.cores[0].meters.cross;
+        (cross.committed, cross.conflicts) = (100 * n, 6 * n);
+        (cross.held_slots, cross.oldest_hold_ms) = (4, 1_500);
+    });
+    let overview = overview(busy(3), vec![(peer(2), digests.pop().unwrap().encode())]);
+    assert_eq!(overview["nodes"][0]["load"].get("cross_group"), None);
+    assert_eq!(
+        overview["nodes"][1]["load"]["cross_group"],
+        json!({
+            "transactions": 200, "conflicts": 12, "transactions_per_s": 50, "conflicts_per_s": 3,
+            "held_slots": 4, "oldest_hold_ms": 1_500,
+        })
+    );
+}
+
+#[test]
 fn older_nodes_are_named_and_newer_ones_understood() {
     let newer = br#"{"novelty":1,"problems":[{"rule":"new","severity":"critical"}]}"#.to_vec();
     let overview = overview(busy(1), vec![(peer(2), Vec::new()), (peer(3), newer)]);

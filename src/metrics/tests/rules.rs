@@ -19,7 +19,7 @@ fn rules_apply_from_their_thresholds_on() {
     type Change = fn(&mut Sample, u64, u64);
     let expires: Change =
         |it, _, seconds| it.report.security.certificate_expires_at = Some(START_S + seconds);
-    let cases: [(&str, u64, u64, Change); 19] = [
+    let cases: [(&str, u64, u64, Change); 20] = [
         ("catching_up", 0, 1, |it, _, entries| replica(it).catching_up = entries),
         ("redis_address_missing", 0, 1, |it, _, flag| it.report.redirects_redis = flag == 1),
         ("majority_down", 299, 300, |it, _, uptime_s| {
@@ -54,6 +54,9 @@ fn rules_apply_from_their_thresholds_on() {
         }),
         ("move_stalled", 1, 0, |it, n, pace| {
             replica(it).arriving = (100 - n * pace).try_into().unwrap();
+        }),
+        ("slot_held", 30_000, 30_500, |it, _, millis| {
+            it.report.cores[0].meters.cross.oldest_hold_ms = millis;
         }),
         ("logins_failing", 9, 10, |it, n, count| it.report.security.failed_logins = n.min(count)),
         ("certificate_expiring", 15 * 86_400, 14 * 86_400, expires),
