@@ -1,6 +1,7 @@
 //! Redis' commands as its clients send them, each with what Redis answers.
 
 mod across;
+mod across_blocking;
 mod across_keyspace;
 mod collections;
 mod leaving;

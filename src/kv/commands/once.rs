@@ -17,10 +17,13 @@
 //!
 //! A command that meets a limit of Sunstar's own is undone, and is not remembered either.
 //!
+//! Across slots a blocking command cannot wait here, so its gateway tries it again and again, with `?` behind the sequence
+//! until the timeout. Such a try that finds nothing replies null and is not remembered. The last one remembers the null array.
+//!
 //! A record holds the newest 128 sequences and 64 KiB; what is dropped raises the floor. It goes when its token
 //! has ended, and from then on the token itself says so: `-SESSION_EXPIRED`, and nothing is executed.
 
-use sunstar_commands::Id;
+use sunstar_commands::{Flags, Id};
 
 use super::dispatch::Call;
 use crate::calls::failure::{
@@ -47,6 +50,9 @@ const REPLIES_MAX: usize = 64 << 10;
 /// Records of one slot.
 const RECORDS_MAX: u64 = 16_384;
 
+/// What blocking commands reply if they find nothing and cannot wait, the longer one first.
+const NOTHING: [&[u8]; 2] = [b"*-1\r\n", b"_\r\n"];
+
 const EXPIRED: Failure = fixed("SESSION_EXPIRED the session has ended; open another one");
 const CLOSED: Failure = fixed("SESSION_EXPIRED the session was closed; open another one");
 const BAD_TOKEN: Failure = fixed("ERR invalid session: ask for one with SESSION OPEN");
@@ -61,8 +67,11 @@ pub(super) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let &[_, _, token, sequence, ref call @ ..] = args.all else {
         return Err(wrong_arity(args[0]));
     };
-    let sequence = number::natural(sequence).ok_or(NOT_AN_INTEGER)?;
     let call = Call::resolve(space, call);
+    let is_polled = (space.diverts || space.remote.is_some())
+        && call.command.is_some_and(|it| it.has(Flags::BLOCKING));
+    let early = sequence.strip_suffix(b"?").filter(|_| is_polled);
+    let sequence = number::natural(early.unwrap_or(sequence)).ok_or(NOT_AN_INTEGER)?;
     if matches!(call.id(), Some(Id::CALL_ONCE | Id::CALL_SESSION)) {
         return Err(fixed("ERR Command not allowed inside ONCE"));
     }
@@ -90,6 +99,17 @@ pub(super) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         }
         reply.truncate(start);
         reply.error(failure.text());
+    }
+    if is_polled
+        && reply.len() - start <= NOTHING[0].len()
+        && NOTHING.contains(&&reply.since(start)[..])
+    {
+        reply.truncate(start);
+        if early.is_some() {
+            reply.null();
+            return Ok(());
+        }
+        reply.null_array();
     }
     let is_too_long = reply.len() - start > REPLIES_MAX;
     record.remember(sequence, &if is_too_long { TOO_LONG.into() } else { reply.since(start) });

@@ -16,8 +16,8 @@ use crate::connection::{Connection, Shape};
 use crate::context::{rope_of, write_head};
 use crate::gateway::Gateway;
 use crate::plan::{Way, Work};
-use crate::protocol::{Args, INNER, Unfit, Verdict, keys, unknown, wrong_arity};
-use crate::routing::has_patterns;
+use crate::protocol::{Args, INNER, NOT_AN_INTEGER, Unfit, Verdict, keys, unknown, wrong_arity};
+use crate::routing::{Polled, has_patterns};
 
 pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if !state.takes(Way::Write) {
@@ -39,7 +39,6 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let slots: Vec<_> = keys.iter().map(|key| Slot::of_key(key)).collect();
     let may_divert = inner.runs_script() || has_patterns(inner, args.within(INNER));
     let may_cross = gateway.router.is_atomic(&gateway.cx)
-        && !inner.has(Flags::BLOCKING)
         && (may_divert && gateway.router.follows_keys(&gateway.cx)
             || slots.iter().any(|&slot| slot != slots[0]));
     let (key, slot) = match keys::slot_of(keys.into_iter()) {
@@ -49,6 +48,13 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     };
     if let Some(moved) = gateway.cx.moved(state, slot, Way::Write) {
         return gateway.cx.reject(state, command, &moved);
+    }
+    if may_cross && let Some(polled) = Polled::once(state, inner, args) {
+        return gateway.router.poll(&mut gateway.cx, state, polled);
+    }
+    // Groups would take it for the mark of a try that is polled.
+    if may_cross && args.at(3).ends_with(b"?") {
+        return gateway.cx.reject(state, command, NOT_AN_INTEGER);
     }
     let mut call =
         Scope::of(state.modes.database).around(&call_of([b"ONCE", key, args.at(2), args.at(3)]));

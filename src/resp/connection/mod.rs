@@ -33,6 +33,7 @@ pub(crate) use long_reply::{AT_ONCE_MAX, LongReply};
 pub(crate) use notes::{is_secret, told};
 pub(crate) use pending::{Awaited, Pending, Shape};
 pub(crate) use popped::Popped;
+pub(crate) use prefetch::{Asked, Next, Poller, Prefetch};
 pub(crate) use registry::Connections;
 pub use replies::REPLIES_MAX;
 pub(crate) use replies::ReplyMode;

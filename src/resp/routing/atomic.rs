@@ -16,11 +16,10 @@ use sunstar_base::{Mistake, Slot, makes};
 use super::coordination::{Coordination, Habit};
 use super::crossing::{Crossing, Told};
 use super::merging::APART;
-use super::pops::is_outage;
+use super::poller::ends_wait;
 use super::state::EncodedMultiStep;
-use crate::blocking::NOTHING;
 use crate::connection::Connection;
-use crate::plan::{ABORTED, ExecReply, Split, Spread, Step, Steps, Way, Work};
+use crate::plan::{ExecReply, Split, Spread, Step, Steps, Way, Work};
 use crate::protocol::{Rope, Shared, UNREADABLE, is_unknown_call};
 
 /// Reads are repeated so often before their slots are held.
@@ -217,17 +216,10 @@ impl EncodedMultiStep for Atomic {
     }
 
     fn finish(&mut self, state: &mut Connection) {
-        if self.spread.work.is_polled {
-            let prefetch = state.prefetch.get_or_insert_default();
-            prefetch.outcome = match &self.spread.outcome {
-                Some(Ok(reply)) if [NOTHING, ABORTED].contains(&&reply[..]) => Some(Ok(Vec::new())),
-                Some(Err(error)) if is_outage(error) => Some(Err(error.clone())),
-                _ => None,
-            };
-            prefetch.is_answered = prefetch.outcome.is_none();
-            if !prefetch.is_answered {
-                return;
-            }
+        if self.spread.work.is_polled
+            && !ends_wait(state.prefetch.get_or_insert_default(), self.spread.outcome.as_ref())
+        {
+            return;
         }
         self.spread.finish(state);
     }

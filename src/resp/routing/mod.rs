@@ -6,14 +6,17 @@ mod crossing;
 mod keyed;
 mod merging;
 mod multi_step;
+mod poller;
 mod pops;
 mod registry;
 mod resolver;
 mod spread;
 mod state;
+mod streams;
 mod transaction;
 
 pub(crate) use keyed::{call_subcommand, has_patterns};
+pub(crate) use poller::Polled;
 pub(crate) use registry::{READ, TOO_OLD, WRITE};
 pub(crate) use spread::keyspace_head;
 pub(crate) use state::{EncodedMultiStep, MultiStep, Router};

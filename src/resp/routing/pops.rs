@@ -41,12 +41,15 @@ impl Router {
         args: Args<'_>,
     ) -> Verdict {
         let is_plain = matches!(command.id, Id::BLPOP | Id::BRPOP | Id::BZPOPMIN | Id::BZPOPMAX);
-        if self.is_strict || command.id == Id::XREAD || !is_plain && !self.is_atomic(cx) {
+        if self.is_strict || !is_plain && !self.is_atomic(cx) {
             return cx.reject(state, command, CROSS_SLOT);
+        }
+        if command.id == Id::XREAD {
+            return self.read_streams(cx, state, command, args);
         }
         let moves = matches!(command.id, Id::BLMOVE | Id::BRPOPLPUSH);
         let is_counted = !is_plain && !moves;
-        let timeout = match timeout_of(&args.text(if is_counted { 1 } else { args.len() - 1 })) {
+        let timeout = match timeout_in(command, args) {
             _ if !state.takes(Way::Node) => return Verdict::Wait,
             Ok(timeout) => timeout,
             // Its first try says what is wrong, in the order in which Redis looks.
@@ -69,10 +72,7 @@ impl Router {
         match outcome.as_ref().map(Result::as_deref) {
             // It may be malformed, which only running it shows.
             None if is_first && !is_plain => self.try_whole(cx, state, command, args),
-            None => {
-                let sources = keys::of(command, args).take(if moves { 1 } else { usize::MAX });
-                self.look_at_keys(cx, state, sources)
-            }
+            None => self.look_at_keys(cx, state, sources_of(command, args)),
             Some(Ok([])) if is_within(Micros(0)) => cx.try_later(state),
             Some(Ok([])) => state.reply(|writer| write_encoded(NOTHING, writer)),
             Some(Ok(_)) if moves => self.try_whole(cx, state, command, args),
@@ -169,8 +169,15 @@ pub(super) fn is_outage(error: &str) -> bool {
     error.starts_with("CLUSTERDOWN") || error.starts_with("TRYAGAIN")
 }
 
-fn timeout_of(seconds: &str) -> Result<Micros, &'static str> {
-    match seconds.parse::<f64>() {
+/// The keys that a command pops from.
+pub(super) fn sources_of<'a>(command: &Command, args: Args<'a>) -> impl Iterator<Item = &'a [u8]> {
+    let moves = matches!(command.id, Id::BLMOVE | Id::BRPOPLPUSH);
+    keys::of(command, args).take(if moves { 1 } else { usize::MAX })
+}
+
+pub(super) fn timeout_in(command: &Command, args: Args<'_>) -> Result<Micros, &'static str> {
+    let is_counted = matches!(command.id, Id::BLMPOP | Id::BZMPOP);
+    match args.text(if is_counted { 1 } else { args.len() - 1 }).parse::<f64>() {
         Ok(seconds) if seconds < 0.0 => Err("ERR timeout is negative"),
         Ok(seconds) if seconds.is_finite() && seconds >= ENDLESS => {
             Err("ERR timeout is out of range")

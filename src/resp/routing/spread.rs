@@ -39,7 +39,8 @@ impl Router {
         work.may_divert = has_patterns(command, args);
         if !(command.has(Flags::BLOCKING) && may_wait(command, args)) {
             self.spread(cx, state, command, work)
-        } else if cx.view.is_one_group(&work.slots) {
+        } else if state.prefetch.is_none() && cx.view.is_one_group(&work.slots) {
+            // One that is polled stays so when its slots move: to begin again would move its timeout and its `$`.
             block(cx, state, command, work.slots[0], &work.whole())
         } else {
             self.poll_keys(cx, state, command, args)

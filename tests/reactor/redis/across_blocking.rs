@@ -1,0 +1,199 @@
+//! `XREAD BLOCK`, and blocking commands in `ONCE`, on keys of several groups. `a`, `b` and `c` lie in three, `f` in that of `b`.
+
+use sunstar::base::{ConnectionId, NodeId, Slot};
+use sunstar::reactor::PlacementOperation;
+use sunstar::resp::View;
+
+use crate::front_door::Door;
+
+const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
+
+/// A cluster and two clients.
+fn door() -> (Door, ConnectionId, ConnectionId) {
+    let mut door = Door::atomic(1);
+    let (one, other) = (door.connect(1), door.connect(2));
+    (door, one, other)
+}
+
+/// A stream with one entry, in a reply.
+fn entry(key: &str, id: &str) -> String {
+    format!("*2 $1 {key} *1 *2 $3 {id} *2 $1 f $1 v")
+}
+
+fn session(door: &mut Door, client: ConnectionId) -> String {
+    door.say(client, "SESSION OPEN").rsplit(' ').next().expect("a token").to_owned()
+}
+
+fn has_sent(door: &Door, part: &[u8]) -> bool {
+    door.frames.windows(part.len()).any(|window| window == part)
+}
+
+#[test]
+fn a_reader_of_streams_gets_what_is_added_and_writes_nothing_meanwhile() {
+    let (mut door, reader, writer) = door();
+    door.say(reader, "SELECT 3");
+    door.say(
+        writer,
+        "SELECT 3\r\nXADD a 1-1 f v\r\nXADD b 2-1 f v\r\nXADD b 3-1 f v\r\nXDEL b 3-1",
+    );
+    door.frames.clear();
+    door.ask(reader, "XREAD BLOCK 0 STREAMS a b c $ $ $\r\nXLEN c");
+    door.pass(2_000);
+    assert_eq!(door.heard(reader), "");
+    assert!(has_sent(&door, b"XREAD") && !has_sent(&door, b"CROSS"));
+    door.say_briefly(writer, "MULTI\r\nXADD c 1-1 f v\r\nXADD b 4-1 f v\r\nEXEC");
+    assert_eq!(door.hear(reader), format!("*2 {} {} :1", entry("b", "4-1"), entry("c", "1-1")));
+    assert_eq!(
+        door.say(reader, "XREAD COUNT 1 BLOCK 0 STREAMS a b $ 0"),
+        format!("*1 {}", entry("b", "2-1"))
+    );
+}
+
+#[test]
+fn a_reader_of_streams_times_out_and_fails_as_on_one_server() {
+    let (mut door, client, _) = door();
+    door.ask(client, "XREAD BLOCK 300 STREAMS a b $ 0");
+    door.pass(290);
+    assert_eq!((door.heard(client), door.hear(client)), (String::new(), "*-1".to_owned()));
+    door.script(
+        client,
+        &format!(
+            "XREAD BLOCK -1 STREAMS a b $ $ => -ERR timeout is negative
+             XREAD BLOCK 0.5 STREAMS a b $ $ => -ERR timeout is not an integer or out of range
+             XREAD BLOCK 0 SOON 1 STREAMS a b 0 0 => -ERR syntax error
+             XREAD STREAMS a b block 0 0 0 => *-1
+             SET b text => +OK
+             XREAD BLOCK 0 STREAMS a b $ $ => {WRONG_TYPE}
+             XREAD BLOCK 0 STREAMS b a $ x => {WRONG_TYPE}
+             XREAD BLOCK 0 STREAMS a b x $ => -ERR Invalid stream ID specified as stream command argument"
+        ),
+    );
+}
+
+#[test]
+fn a_reader_that_waits_is_not_disturbed_by_another_type_or_by_a_move() {
+    let (mut door, reader, writer) = door();
+    assert_eq!(door.say_briefly(reader, "XREAD BLOCK 0 STREAMS a b $ $"), "");
+    door.say_briefly(writer, "SET a text");
+    assert_eq!(door.hear(reader), "");
+    let (slot, to) = (Slot::of_key(b"a").number(), door.cluster.map().group_of(Slot::of_key(b"b")));
+    door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots: vec![(slot, slot)], to });
+    door.pass(2_000);
+    let map = door.cluster.map_of(NodeId(1));
+    assert_eq!(map.group_of(Slot::of_key(b"a")), to);
+    door.gateway.see(View { map: map.into(), ..door.gateway.view().clone() });
+    assert_eq!(door.hear(reader), "");
+    door.say_briefly(writer, "XADD b 1-1 f v");
+    assert_eq!(door.hear(reader), format!("*1 {}", entry("b", "1-1")));
+}
+
+#[test]
+fn a_transaction_at_the_start_of_a_wait_is_read_whole_or_not_at_all() {
+    let (mut door, reader, writer) = door();
+    door.lost = Some(b"XREVRANGE\x01\0\0\0b");
+    door.ask(reader, "XREAD BLOCK 0 STREAMS a b $ $");
+    door.pass(50);
+    door.lost = None;
+    door.say_briefly(writer, "MULTI\r\nXADD a 1-1 f v\r\nXADD b 1-1 f v\r\nEXEC");
+    door.frames.clear();
+    door.pass(4_000);
+    assert_eq!(door.heard(reader), "");
+    assert!(has_sent(&door, b"HOLD"), "the two rounds of reads differ");
+    door.say_briefly(writer, "XADD b 2-1 f v");
+    assert_eq!(door.hear(reader), format!("*1 {}", entry("b", "2-1")));
+}
+
+#[test]
+fn a_wait_in_once_pops_once_and_a_copy_gets_its_reply() {
+    let (list, set) = ("RPUSH b x y", "ZADD b 1 x 2 y");
+    for (key, wait, push, reply) in [
+        ("a", "BLPOP c b 0", list, "*2 $1 b $1 x"),
+        ("a", "BRPOP b 0", list, "*2 $1 b $1 y"),
+        ("f", "BLPOP b 0", list, "*2 $1 b $1 x"),
+        ("b", "BLMOVE b c LEFT LEFT 0", list, "$1 x"),
+        ("f", "BRPOPLPUSH b f 0", list, "$1 y"),
+        ("c", "BLMPOP 0 2 a b LEFT", list, "*2 $1 b *1 $1 x"),
+        ("a", "BZPOPMIN a b 0", set, "*3 $1 b $1 x $1 1"),
+        (
+            "c",
+            "XREAD BLOCK 0 STREAMS a b $ $",
+            "XADD b 1-1 f v",
+            &format!("*1 {}", entry("b", "1-1")),
+        ),
+    ] {
+        let (mut door, waiter, other) = door();
+        let (copy, token) = (door.connect(3), session(&mut door, other));
+        let once = format!("ONCE {key} {token} 1 {wait}");
+        assert_eq!([waiter, copy].map(|it| door.say_briefly(it, &once)), ["", ""], "{wait}");
+        door.frames.clear();
+        door.pass(200);
+        assert!(!has_sent(&door, b"CROSS"), "{wait}");
+        door.say_briefly(other, push);
+        assert_eq!([waiter, copy].map(|it| door.hear(it)), [reply, reply], "{wait}");
+        assert_eq!(door.say(other, "DEL b"), ":1", "{wait} leaves the second element");
+        assert_eq!(door.say_briefly(other, &once), reply, "{wait}");
+    }
+}
+
+#[test]
+fn a_wait_in_once_ends_when_its_copy_has_taken_the_only_element() {
+    let (mut door, waiter, other) = door();
+    let once = format!("ONCE a {} 1 BLPOP b c 0", session(&mut door, other));
+    assert_eq!(door.say_briefly(waiter, &once), "");
+    assert_eq!(door.say_briefly(other, &format!("RPUSH c x\r\n{once}")), ":1 *2 $1 c $1 x");
+    assert_eq!(door.hear(waiter), "*2 $1 c $1 x");
+}
+
+#[test]
+fn only_the_timeout_of_a_wait_in_once_is_remembered_as_nothing() {
+    for wait in ["BLPOP b c 0.3", "BLMOVE b c LEFT LEFT 0.3", "BLPOP {a}b 0.3"] {
+        let (mut door, waiter, other) = door();
+        let token = session(&mut door, other);
+        let (once, info) = (format!("ONCE a {token} 1 {wait}"), format!("SESSION INFO a {token}"));
+        assert_eq!(door.say_briefly(waiter, &once), "");
+        assert!(door.say_briefly(other, &info).ends_with("sequences *0"), "{wait}");
+        door.pass(200);
+        assert_eq!(door.heard(waiter), "*-1", "{wait}");
+        door.say(other, "RPUSH b x\r\nRPUSH {a}b x");
+        assert_eq!(
+            door.say_briefly(other, &format!("{once}\r\nEXISTS b {{a}}b")),
+            "*-1 :2",
+            "{wait}"
+        );
+    }
+}
+
+#[test]
+fn a_wait_in_once_fails_as_in_one_slot() {
+    let (mut door, client, other) = door();
+    let token = session(&mut door, client);
+    door.script(
+        client,
+        &format!(
+            "ONCE a {token} 1 BLPOP b c -1 => -ERR timeout is negative
+             ONCE a {token} 2? BLPOP b c 0 => -ERR value is not an integer or out of range
+             ONCE a {token} 2? XREAD STREAMS b 0 => -ERR value is not an integer or out of range
+             ONCE a {token} 2 XREAD STREAMS b c 0 0 => *-1
+             ONCE a none 3 BLPOP b c 0 => -ERR invalid session: ask for one with SESSION OPEN"
+        ),
+    );
+    assert_eq!(door.say_briefly(client, &format!("ONCE a {token} 3 BLPOP b c 0")), "");
+    door.say_briefly(other, &format!("SESSION CLOSE a {token}"));
+    assert!(door.hear(client).starts_with("-SESSION_EXPIRED"));
+}
+
+#[test]
+fn a_pop_in_once_whose_gateway_dies_at_any_step_is_repeated_without_loss() {
+    for rounds in (0..24).step_by(3) {
+        let mut door = Door::atomic(3);
+        let client = door.connect(1);
+        let once = format!("ONCE a {} 1 BLPOP c b 0", session(&mut door, client));
+        door.say(client, "DEL a b c\r\nRPUSH b x y");
+        door.ask(client, &once);
+        door.pass(rounds);
+        door.restart(true);
+        door.pass(4_000);
+        let client = door.connect(2);
+        assert_eq!(door.say(client, &format!("{once}\r\nLLEN b")), "*2 $1 b $1 x :1", "{rounds}");
+    }
+}
