@@ -14,6 +14,6 @@ pub(crate) use reply::ExecReply;
 pub(crate) use sources::{Source, Sources};
 pub(crate) use split::{ABORTED, Split, Work};
 pub(crate) use spread::Spread;
-pub(crate) use steps::{Request, Step, Steps};
+pub(crate) use steps::{Merged, Request, Step, Steps};
 pub(crate) use transaction::{Calls, Exec, Multi, Route, Transaction};
 pub(crate) use watch::{WATCHED_MAX, Watched, Watchlist, exec_call};

@@ -4,7 +4,7 @@ use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_base::{Micros, Slot, Time, WallTime};
 
-use super::split::Work;
+use super::sources::Sources;
 use crate::node::View;
 use crate::protocol::Rope;
 
@@ -43,8 +43,17 @@ pub(crate) struct Request {
     pub(crate) reads: bool,
     /// It is sent after so long.
     pub(crate) pause: Micros,
-    /// If it is no call of one slot, but a transaction across groups that may be merged with others: its keys and scripts.
-    pub(crate) merged: Option<Box<Work>>,
+    /// If it is no call of one slot, but a transaction across groups that may be merged with others.
+    pub(crate) merged: Option<Box<Merged>>,
+}
+
+/// What is known of such a transaction besides its call, as in `Work`.
+#[derive(Debug)]
+pub(crate) struct Merged {
+    pub(crate) slots: Vec<Slot>,
+    pub(crate) sources: Sources,
+    pub(crate) may_divert: bool,
+    pub(crate) home: Option<Slot>,
 }
 
 impl<'a> Steps<'a> {
@@ -101,18 +110,9 @@ impl<'a> Steps<'a> {
     }
 
     /// A whole transaction across groups, which may share its rounds with others on the same slots.
-    pub(crate) fn merge(&mut self, work: &Work) {
-        let (slots, sources) = (work.slots.clone(), work.sources.clone());
-        let Work { may_divert, home, .. } = *work;
-        let merged = Work { slots, sources, may_divert, home, ..Work::default() };
-        let (step, merged) = (Step { slot: work.slots[0], part: 0 }, Some(Box::new(merged)));
-        self.requests.push(Request {
-            step,
-            call: work.bare(),
-            reads: false,
-            pause: Micros(0),
-            merged,
-        });
+    pub(crate) fn merge(&mut self, call: Rope, merged: Merged) {
+        let (step, merged) = (Step { slot: merged.slots[0], part: 0 }, Some(Box::new(merged)));
+        self.requests.push(Request { step, call, reads: false, pause: Micros(0), merged });
     }
 
     pub(crate) fn into_requests(self) -> Vec<Request> {

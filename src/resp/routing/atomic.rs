@@ -15,11 +15,11 @@ use sunstar_base::{Mistake, Slot, makes};
 
 use super::coordination::{Coordination, Habit};
 use super::crossing::{Crossing, Told};
-use super::merging::APART;
+use super::merger::APART;
 use super::poller::ends_wait;
 use super::state::EncodedMultiStep;
 use crate::connection::Connection;
-use crate::plan::{ExecReply, Split, Spread, Step, Steps, Way, Work};
+use crate::plan::{ExecReply, Merged, Split, Spread, Step, Steps, Way, Work};
 use crate::protocol::{Rope, Shared, UNREADABLE, is_unknown_call};
 
 /// Reads are repeated so often before their slots are held.
@@ -85,7 +85,9 @@ impl Atomic {
 
     fn cross(&mut self, steps: &mut Steps<'_>) {
         if std::mem::take(&mut self.spread.may_merge) {
-            steps.merge(&self.spread.work);
+            let work @ &Work { may_divert, home, .. } = &self.spread.work;
+            let (slots, sources) = (work.slots.clone(), work.sources.clone());
+            steps.merge(work.bare(), Merged { slots, sources, may_divert, home });
             (self.spread.split, self.phase) = (None, Phase::Merged);
             return;
         }

@@ -4,6 +4,7 @@ mod atomic;
 mod coordination;
 mod crossing;
 mod keyed;
+mod merger;
 mod merging;
 mod multi_step;
 mod poller;

@@ -15,7 +15,7 @@ use sunstar_commands::{Command, Flags};
 
 use super::atomic::Atomic;
 use super::keyed::{call_for, has_patterns, may_wait};
-use super::merging::may_merge;
+use super::merger::may_merge;
 use super::state::{EncodedMultiStep, Router};
 use crate::blocking::block;
 use crate::connection::Connection;

@@ -10,7 +10,7 @@ use sunstar_client::Reply;
 use sunstar_wire::resp::Writer;
 
 use super::coordination::Coordination;
-use super::merging::Merger;
+use super::merger::Merger;
 use crate::connection::{Connection, Pending};
 use crate::context::Context;
 use crate::plan::{ExecReply, Request, Step, Steps};

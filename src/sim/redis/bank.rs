@@ -117,7 +117,7 @@ impl Bank {
                 // A look at all slots takes much work, and too long if that is cut into tiny slices.
                 let limits = world.shape.limits;
                 let may_renew = limits.work_max > 1_000_000 && limits.slice_work >= 1 << 12;
-                let choice = teller.random.u8(..RENEWAL + u8::from(may_renew));
+                let choice = teller.random.u8(..if may_renew { RENEWAL + 1 } else { RENEWAL });
                 self.begin(at, choice, now);
             }
             let teller = &mut self.tellers[at];
