@@ -52,6 +52,8 @@ pub mod collections;
 mod command;
 mod completions;
 pub mod core;
+#[doc(hidden)]
+pub mod crossing;
 mod detours;
 mod link;
 mod long;

@@ -1,0 +1,426 @@
+//! Leads one transaction across groups through its steps (`base::cross`). It knows nothing of commands: the home says what
+//! it needs of other slots, and they answer with receipts.
+//!
+//! ```text
+//!          ┌──────── receipts ────────┐
+//! begin ─▶ Trying ─── Needs ─▶ Holding┘── an older one has the slot ─▶ Yielding ─▶ begin again
+//!            └─ Committed ─▶ the reply; Ending: RUN, then FORGET
+//! ```
+//!
+//! One that holds a slot waits only for a younger transaction. So nothing deadlocks, and the oldest gets through
+//! (wait-die: Rosenkrantz, Stearns and Lewis, 1978). Whatever is left undone here, the resolver of some node finishes.
+//!
+//! Gateways and clients share it, each as a `Host`. It is no part of the client's interface.
+
+mod host;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use sunstar_base::call::call_of;
+use sunstar_base::cross::{Answer, NO_FENCE, RUNS, Step as Kind, Transaction, Unfinished};
+use sunstar_base::held_runs::Runs;
+use sunstar_base::{Micros, Mistake, Slot, Time, WallTime, makes};
+
+pub use host::{Buffer, Event, Failure, Host};
+
+/// So long others leave a new transaction alone, and a microsecond more for each so many bytes.
+const LEASE: Micros = Micros::from_secs(2);
+const LEASE_BYTES_PER_MICRO: u64 = 2;
+
+/// One that needs a longer lease is given up.
+const LEASE_MAX: Micros = Micros::from_secs(3_600);
+
+/// A slot that is held is asked again at once so often, and then after pauses.
+const EAGER_TRIES: u32 = 16;
+const PAUSE: Micros = Micros::from_millis(5);
+
+/// The pause before a new attempt doubles so often.
+const DOUBLINGS_MAX: u32 = 6;
+
+/// Bytes of requests that are in flight together, about. Each step has the usual time for its outcome.
+const WINDOW: usize = 4 << 20;
+
+/// An attempt may wait for other slots so often. After so long, only the first few times.
+const ROUNDS_MAX: u32 = 1_000;
+const TIME_MAX: Micros = Micros::from_secs(10);
+const ROUNDS_MIN: u32 = 16;
+
+/// The answer to a step, or the reply to the transaction.
+pub type Told<B, E> = Result<<B as Buffer>::Piece, Failure<E>>;
+
+/// A transaction, from its first attempt until its last slot is released.
+#[derive(Debug)]
+pub struct Crossing<B: Buffer, E> {
+    /// What precedes the step that brings the call, and the call.
+    sources: Vec<u8>,
+    call: B,
+    /// Its home may not change, because the call keeps a record there.
+    is_bound: bool,
+    /// If the call uses the whole keyspace: what it holds instead of slots. Each is known by its first slot.
+    runs: Option<Runs>,
+    transaction: Transaction,
+    began: Time,
+    lease: Micros,
+    phase: Phase<E>,
+    /// How often it has begun again.
+    attempts: u32,
+    /// Of this attempt: how often the home has needed something, and the slots that may be held.
+    rounds: u32,
+    touched: BTreeSet<Slot>,
+    receipts: BTreeMap<Slot, B::Piece>,
+    /// Requests that have no receipt yet, those of them that are not sent, and the bytes of the others.
+    requests: BTreeMap<Slot, B::Piece>,
+    unsent: VecDeque<Slot>,
+    window: usize,
+    in_flight: usize,
+    /// Since when it has got no further, and how often it has met a hold since then.
+    blocked: Option<(Time, u32)>,
+}
+
+#[derive(Debug)]
+enum Phase<E> {
+    Trying,
+    Holding,
+    /// This attempt is over once the steps in flight are. With an error, so is the transaction.
+    Failing(Option<Failure<E>>, Slot),
+    /// The slots are being released for another attempt, at this home.
+    Yielding(Slot),
+    /// Whether it has committed is asked.
+    Resolving,
+    /// The slots are being released for good. Whether the decision can go then.
+    Ending(bool),
+}
+
+impl<B: Buffer, E> Crossing<B, E> {
+    /// `slots`: those that it is known to need. `home`: the one that it is bound to.
+    pub fn begin(
+        (sources, call): (Vec<u8>, B),
+        (slots, home): (&[Slot], Option<Slot>),
+        wall: WallTime,
+        host: &mut impl Host<B>,
+    ) -> Self {
+        let transaction = Transaction {
+            since: wall.0,
+            nonce: host.nonce(),
+            home: home.unwrap_or_else(|| host.choose_home(slots)),
+            fence: NO_FENCE,
+            lease_ms: 0,
+        };
+        let lease = Micros(LEASE.0 + call.size() as u64 / LEASE_BYTES_PER_MICRO);
+        let idle = Self::idle(transaction, host.now());
+        let mut crossing = Self { sources, call, is_bound: home.is_some(), lease, ..idle };
+        crossing.attempt(Micros(0), host);
+        crossing
+    }
+
+    /// Finishes the transaction of a host that may be gone.
+    pub fn take_over(left: Unfinished, host: &mut impl Host<B>) -> Self {
+        let mut crossing = Self::idle(left.transaction, host.now());
+        crossing.touched.extend(left.held);
+        crossing.resolve(host);
+        crossing
+    }
+
+    fn idle(transaction: Transaction, now: Time) -> Self {
+        let (sources, call, touched, receipts, requests, unsent) = Default::default();
+        Self {
+            sources,
+            call,
+            is_bound: false,
+            runs: None,
+            transaction,
+            began: now,
+            lease: LEASE,
+            phase: Phase::Trying,
+            attempts: 0,
+            rounds: 0,
+            touched,
+            receipts,
+            requests,
+            unsent,
+            window: 0,
+            in_flight: 0,
+            blocked: None,
+        }
+    }
+
+    /// A step has its outcome. Returns the reply, once.
+    pub fn take(
+        &mut self,
+        slot: Slot,
+        outcome: Told<B, E>,
+        host: &mut impl Host<B>,
+    ) -> Option<Told<B, E>> {
+        self.in_flight -= 1;
+        match &mut self.phase {
+            Phase::Trying => return self.tried(outcome, host),
+            Phase::Resolving => self.resolved(outcome, host),
+            Phase::Holding => self.held(slot, outcome, host),
+            Phase::Ending(is_done) => {
+                *is_done &= outcome.is_ok() || makes(Mistake::DecisionForgottenEarly);
+            }
+            Phase::Failing(..) | Phase::Yielding(_) => {}
+        }
+        self.go_on(host)
+    }
+
+    /// Begins the next phase if this one has no step in flight.
+    fn go_on(&mut self, host: &mut impl Host<B>) -> Option<Told<B, E>> {
+        while self.in_flight == 0 {
+            match std::mem::replace(&mut self.phase, Phase::Ending(false)) {
+                Phase::Holding => self.attempt(Micros(0), host),
+                Phase::Failing(Some(error), _) => {
+                    self.end(&[], host);
+                    return Some(Err(error));
+                }
+                Phase::Failing(None, home) => {
+                    self.drop_all(host);
+                    self.phase = Phase::Yielding(home);
+                }
+                Phase::Yielding(home) => self.begin_again(home, host),
+                Phase::Ending(true) => self.send(self.transaction.home, Kind::Forget, host),
+                Phase::Ending(false) => break,
+                Phase::Trying | Phase::Resolving => unreachable!("their one step is in flight"),
+            }
+        }
+        None
+    }
+
+    fn attempt(&mut self, pause: Micros, host: &mut impl Host<B>) {
+        // Most calls need the same of other slots whatever happens at home meanwhile, and leave it free. This one has not.
+        let kind = if self.rounds > 0 { Kind::TryHolding } else { Kind::Try };
+        self.renew(host.now());
+        let mut call = B::from([self.sources.clone(), kind.of(&self.transaction)].concat());
+        add_length(&mut call, self.receipts.values().map(|it| size_of::<u32>() + it.len()).sum());
+        for receipt in self.receipts.values() {
+            add_length(&mut call, receipt.len());
+            call.add_piece(receipt);
+        }
+        if let Some(runs) = &self.runs {
+            call.add_bytes(&call_of([RUNS, &runs.to_bytes()]));
+        }
+        call.add_all(&self.call);
+        self.phase = Phase::Trying;
+        self.in_flight += 1;
+        host.send(pause, self.transaction.home, call);
+    }
+
+    /// The longer it has taken, the longer it may take.
+    fn renew(&mut self, now: Time) {
+        let lease = self.lease.0 + now.since(self.began).0;
+        self.transaction.lease_ms = u32::try_from(lease / 1_000).unwrap_or(u32::MAX);
+    }
+
+    fn tried(&mut self, outcome: Told<B, E>, host: &mut impl Host<B>) -> Option<Told<B, E>> {
+        let home = self.transaction.home;
+        let bytes = match outcome {
+            Ok(bytes) => bytes,
+            Err(error @ Failure::Uncertain(_)) => return Some(self.doubt(error, host)),
+            Err(error) => {
+                self.fail(error, home, host);
+                return self.go_on(host);
+            }
+        };
+        match Answer::read(&bytes) {
+            Some(Answer::Committed(slots, reply)) => {
+                host.note(Event::Committed);
+                self.touched.remove(&home);
+                self.end(&slots, host);
+                return Some(Ok(B::share(&bytes, reply)));
+            }
+            // Each round is within the limits of a call, and nothing else would end a loop.
+            Some(Answer::Needs(..)) if self.is_endless(host.now()) => {
+                self.touched.insert(home);
+                self.phase = Phase::Failing(Some(Failure::Endless), home);
+            }
+            Some(Answer::Needs(fence, needs)) => {
+                self.touched.extend((self.rounds > 0).then_some(home));
+                // Other slots were held for it, so it has got further.
+                self.blocked.take_if(|_| self.rounds > 0);
+                (self.transaction.fence, self.rounds) = (fence, self.rounds + 1);
+                self.unsent = needs.iter().map(|&(slot, _)| slot).collect();
+                self.requests =
+                    needs.into_iter().map(|(slot, it)| (slot, B::share(&bytes, it))).collect();
+                self.phase = Phase::Holding;
+                self.send_requests(host);
+            }
+            Some(Answer::NeedsRuns) if self.runs.is_none() => {
+                // It waits for all who hold slots of its runs, so none of them may wait for it.
+                (self.is_bound, self.transaction.since) = (true, 0);
+                self.runs = Some(Runs::new([], home));
+                self.phase = Phase::Failing(None, home);
+            }
+            Some(Answer::Busy(is_older)) => {
+                if let Some(pause) =
+                    self.meet_hold(home, is_older && !self.touched.is_empty(), host)
+                {
+                    self.attempt(pause, host);
+                }
+            }
+            Some(Answer::Aborted) => {
+                host.note(Event::Aborted);
+                self.lease = Micros(2 * self.lease.0);
+                let error = (self.lease > LEASE_MAX).then_some(Failure::TimedOut);
+                self.phase = Phase::Failing(error, home);
+            }
+            _ => return Some(self.doubt(Failure::Unreadable, host)),
+        }
+        self.go_on(host)
+    }
+
+    fn is_endless(&self, now: Time) -> bool {
+        self.rounds >= ROUNDS_MAX || self.rounds >= ROUNDS_MIN && now.since(self.began) >= TIME_MAX
+    }
+
+    /// It may have committed. Its client need not wait until that is known.
+    fn doubt(&mut self, error: Failure<E>, host: &mut impl Host<B>) -> Told<B, E> {
+        self.phase = Phase::Ending(false);
+        if makes(Mistake::DoubtDropsHolds) {
+            self.drop_all(host);
+        } else if !self.touched.is_empty() {
+            self.transaction.lease_ms = 0;
+            self.resolve(host);
+        }
+        Err(error)
+    }
+
+    fn send_requests(&mut self, host: &mut impl Host<B>) {
+        while self.window < WINDOW
+            && let Some(slot) = self.unsent.pop_front()
+        {
+            self.window += self.requests[&slot].len();
+            self.send_hold(slot, Micros(0), host);
+        }
+    }
+
+    fn send_hold(&mut self, slot: Slot, pause: Micros, host: &mut impl Host<B>) {
+        self.renew(host.now());
+        let (mut call, requests) =
+            (B::from(Kind::Hold.of(&self.transaction)), &self.requests[&slot]);
+        add_length(&mut call, requests.len());
+        call.add_piece(requests);
+        if let Some(runs) = &self.runs {
+            call.add_bytes(&call_of([runs.last_of(slot).number().to_le_bytes()]));
+        }
+        self.touched.insert(slot);
+        self.in_flight += 1;
+        host.send(pause, slot, call);
+    }
+
+    fn held(&mut self, slot: Slot, outcome: Told<B, E>, host: &mut impl Host<B>) {
+        let bytes = match outcome {
+            Ok(bytes) => bytes,
+            // Whether the slot is held or not, nothing has been executed.
+            Err(Failure::Uncertain(_)) => return self.fail(Failure::TimedOut, slot, host),
+            Err(error) => return self.fail(error, slot, host),
+        };
+        match Answer::read(&bytes) {
+            Some(Answer::Receipt(receipt)) => {
+                self.window -= self.requests.remove(&slot).map_or(0, |it| it.len());
+                self.receipts.insert(slot, B::share(&bytes, receipt));
+                self.send_requests(host);
+            }
+            // The home names the requests of the shorter runs in the next round.
+            Some(Answer::Lacks(lacked)) => {
+                self.window -= self.requests.remove(&slot).map_or(0, |it| it.len());
+                self.runs.iter_mut().for_each(|runs| runs.cut(lacked));
+                self.send_requests(host);
+            }
+            Some(Answer::Draining) => {
+                if let Some(pause) = self.meet_hold(slot, false, host) {
+                    self.send_hold(slot, pause, host);
+                }
+            }
+            Some(Answer::Busy(is_older)) => {
+                self.touched.remove(&slot);
+                if let Some(pause) = self.meet_hold(slot, is_older, host) {
+                    self.send_hold(slot, pause, host);
+                }
+            }
+            _ => self.fail(Failure::TimedOut, slot, host),
+        }
+    }
+
+    /// A step has had no effect. A group takes up a cluster version a moment after a gateway hears of it.
+    fn fail(&mut self, error: Failure<E>, slot: Slot, host: &impl Host<B>) {
+        let is_early =
+            matches!(error, Failure::TooOld) && host.now().since(self.began) < host.patience();
+        self.phase = Phase::Failing((!is_early).then_some(error), slot);
+    }
+
+    /// Another transaction holds `slot`. Returns the pause before it is asked again, unless this attempt ends.
+    fn meet_hold(
+        &mut self,
+        slot: Slot,
+        must_yield: bool,
+        host: &mut impl Host<B>,
+    ) -> Option<Micros> {
+        let (since, times) = self.blocked.get_or_insert((host.now(), 0));
+        *times += 1;
+        let is_late = host.now().since(*since) >= host.patience();
+        host.note(Event::Met(slot));
+        if is_late || must_yield {
+            // As its home, the slot would cost the next attempt no hold.
+            self.phase = Phase::Failing(is_late.then_some(Failure::Held), slot);
+            return None;
+        }
+        Some(if *times > EAGER_TRIES { PAUSE } else { Micros(0) })
+    }
+
+    fn begin_again(&mut self, home: Slot, host: &mut impl Host<B>) {
+        let own = self.transaction.home;
+        let home = if self.is_bound { own } else { host.choose_home(&[home, own]) };
+        let nonce = host.nonce();
+        self.transaction = Transaction { nonce, home, fence: NO_FENCE, ..self.transaction };
+        (self.rounds, self.window) = (0, 0);
+        self.receipts.clear();
+        if let Some(runs) = &mut self.runs {
+            *runs = Runs::new(host.range_starts(), home);
+        }
+        let longest = (PAUSE.0 << self.attempts.min(DOUBLINGS_MAX)) - PAUSE.0;
+        self.attempts += 1;
+        self.attempt(host.pause(Micros(longest)), host);
+    }
+
+    fn resolve(&mut self, host: &mut impl Host<B>) {
+        self.phase = Phase::Resolving;
+        self.send(self.transaction.home, Kind::Resolve, host);
+    }
+
+    fn resolved(&mut self, outcome: Told<B, E>, host: &mut impl Host<B>) {
+        self.phase = Phase::Ending(false);
+        match outcome.ok().as_deref().and_then(Answer::read) {
+            Some(Answer::Committed(slots, _)) => self.end(&slots, host),
+            Some(Answer::Aborted) => self.end(&[], host),
+            _ => return,
+        }
+        host.note(Event::Resolved);
+    }
+
+    /// Has these slots run, and releases all others.
+    fn end(&mut self, slots: &[Slot], host: &mut impl Host<B>) {
+        self.phase = Phase::Ending(!slots.is_empty());
+        (self.call, self.receipts, self.requests) = Default::default();
+        for slot in slots {
+            self.touched.remove(slot);
+            self.send(*slot, Kind::Run, host);
+        }
+        self.drop_all(host);
+    }
+
+    fn drop_all(&mut self, host: &mut impl Host<B>) {
+        for slot in std::mem::take(&mut self.touched) {
+            self.send(slot, Kind::Drop, host);
+        }
+    }
+
+    fn send(&mut self, slot: Slot, kind: Kind, host: &mut impl Host<B>) {
+        self.in_flight += 1;
+        host.send(Micros(0), slot, kind.of(&self.transaction).into());
+    }
+}
+
+/// Appends the length of an argument, whose bytes are to follow.
+fn add_length(call: &mut impl Buffer, length: usize) {
+    call.add_bytes(&u32::try_from(length).expect("calls are far below 4 GiB").to_le_bytes());
+}
