@@ -15,6 +15,7 @@ use super::dialling::Dialler;
 use super::gather::Gather;
 use super::keeper::Keeper;
 use super::listeners::{Listeners, Listening};
+use super::lookout::Lookout;
 use super::mesh::Mesh;
 use super::meters::Meters;
 use super::parting::Parting;
@@ -47,8 +48,9 @@ pub(crate) struct Core {
     /// The reactor was given something since its last turn ended.
     pub(super) stepped: bool,
     pub(super) peering: Peering<Token>,
-    /// For Redis clients, if the node serves them.
+    /// For Redis clients, if the node serves them. Otherwise from when `lookout` asks for it.
     pub(super) resp: Option<Box<RespListener>>,
+    pub(super) lookout: Lookout,
     pub(super) gather: Gather<(Token, Role)>,
     /// Until all cores have applied their logs.
     pub(super) replaying: Option<Replaying>,
@@ -118,7 +120,11 @@ impl Core {
             replaying: Some(Replaying::new(node.clock.now(), reactor.replay().left == 0)),
             reactor,
             stepped: true,
-            resp: RespListener::new(&node, id.0, map.clone(), &auth).map(Box::new),
+            resp: config
+                .resp
+                .as_ref()
+                .map(|resp| Box::new(RespListener::new(&node, resp, id.0, map.clone(), &auth))),
+            lookout: Lookout::default(),
             peering: Peering::new(settings, map, incarnations),
             gather: Gather::new(),
             parting: Parting::default(),

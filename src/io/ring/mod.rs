@@ -24,6 +24,7 @@ mod gather;
 mod keeper;
 mod letter;
 mod listeners;
+mod lookout;
 mod mesh;
 mod meters;
 mod parting;

@@ -41,12 +41,12 @@ pub(super) struct RespListener {
 impl RespListener {
     pub(super) fn new(
         node: &Node,
+        resp: &RespConfig,
         core: u16,
         map: Rc<ShardMap>,
         auth: &Authentication,
-    ) -> Option<Self> {
+    ) -> Self {
         let config = &node.config;
-        let resp = config.resp.as_ref()?;
         let client_address =
             config.shard_map.node(config.node).map(|node| node.client_address.clone());
         let settings = Settings {
@@ -85,14 +85,14 @@ impl RespListener {
         if resp.ordered_pipelines {
             transport.gateway.order_pipelines();
         }
-        Some(Self {
+        Self {
             transport,
             core: core.into(),
             wants_atomic: resp.cross_group == CrossGroup::Atomic,
             figures_at: Time(0),
             is_view_stale: true,
             are_figures_stale: true,
-        })
+        }
     }
 
     pub(super) const fn reactor_worked(&mut self) {

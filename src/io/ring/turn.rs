@@ -9,6 +9,7 @@ use super::core::Core;
 use super::letter::Letter;
 use super::listeners::EPOLL;
 use super::questions::Questions;
+use super::resp_listener::RespListener;
 use super::socket::Socket;
 use super::sockets::Token;
 use crate::system::Completion;
@@ -241,6 +242,11 @@ impl Core {
             if listener.transport.gateway.is_busy() {
                 self.ticks.keep_busy();
             }
+        } else if let Some(resp) = self.lookout.look(self.now, &self.reactor) {
+            tracing::info!(core = %self.id, "a gateway without a port starts, to finish abandoned transactions");
+            let map = self.peering.map().clone();
+            self.resp =
+                Some(Box::new(RespListener::new(&self.node, &resp, self.id.0, map, &self.auth)));
         }
     }
 
@@ -281,7 +287,10 @@ impl Core {
                 self.pump_peering();
             }
             Letter::Resp(message) => {
-                let listener = self.resp.as_mut().expect("all cores have one, or none");
+                let listener = self
+                    .resp
+                    .as_mut()
+                    .expect("only gateways with ports write, and all cores have one");
                 listener.transport.gateway.heard(from.0, *message, self.now);
             }
             Letter::StatusRequest { ticket, with_hash } => {

@@ -1,4 +1,4 @@
-//! Finishes the transactions that their gateways have left: holds and decisions that outlast their leases in the replicas of
+//! Finishes the transactions that their gateways or clients have left: holds and decisions that outlast their leases in the replicas of
 //! this core.
 //!
 //! Time only chooses when to ask. Whoever asks, and however often, the transaction's home gives the same answer.
@@ -12,7 +12,7 @@ use crate::connection::Connection;
 use crate::context::Context;
 use crate::plan::{Step, Steps};
 
-/// A replica that does not lead waits so much longer. It steps in where the leader's node has no Redis port.
+/// A replica that does not lead waits so much longer. It steps in where the leader's node does not.
 const FOLLOWERS_DELAY: Micros = Micros::from_secs(1);
 
 /// What was not finished is taken up again after so long.
