@@ -10,6 +10,8 @@
 pub(super) mod operations;
 #[cfg(test)]
 mod tests;
+mod transaction;
+pub(super) mod transactions;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -33,6 +35,8 @@ use super::multi::{Multi, MultiAnswer};
 use super::options::Options;
 use super::reply::Reply;
 use super::seed::seeded;
+
+pub use transaction::Transaction;
 
 /// A future of this thread.
 pub type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;

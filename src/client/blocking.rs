@@ -17,6 +17,7 @@ mod clock;
 mod sockets;
 #[cfg(test)]
 mod tests;
+mod transaction;
 
 use std::io;
 
@@ -36,7 +37,9 @@ use super::seed::seeded;
 
 pub use super::machine::Machine;
 pub use clock::Clock;
+pub(super) use clock::wall_time;
 pub use sockets::{Readiness, Sockets};
+pub use transaction::Transaction;
 
 /// A client whose calls wait for their outcomes.
 #[derive(Debug)]

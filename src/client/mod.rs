@@ -69,6 +69,7 @@ mod shared;
 mod sources;
 #[cfg(feature = "tokio")]
 pub mod tokio;
+mod transaction;
 mod transport;
 
 pub use access::{Access, Credentials};
@@ -82,3 +83,4 @@ pub use reply::Reply;
 #[cfg(feature = "tls")]
 #[doc(inline)]
 pub use sunstar_tls::{ClientTls, TlsError};
+pub use transaction::{Committed, TransactionError};

@@ -23,6 +23,7 @@
 
 mod connection;
 mod driver;
+mod transaction;
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -30,6 +31,7 @@ use std::task::{Context, Poll};
 use driver::{Driver, Request, Status, Waiter};
 use sunstar_base::call::call_of;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 
 use super::access::Access;
 use super::answer::{Answer, At, ClientError};
@@ -43,6 +45,7 @@ use super::reply::Reply;
 use super::seed::seeded;
 
 pub use super::blocking::ConnectError;
+pub use transaction::Transaction;
 
 /// A client of a cluster: cheap to clone, and usable from any task or thread.
 #[derive(Clone, Debug)]
@@ -51,6 +54,8 @@ pub struct Client {
     requests: mpsc::UnboundedSender<Request>,
     status: watch::Receiver<Status>,
     operation_timeout: sunstar_base::Micros,
+    /// The `Time(0)` of its transactions.
+    origin: Instant,
 }
 
 /// The future outcome of a submitted command.
@@ -101,7 +106,12 @@ impl Client {
         }
         let start = status.borrow().start.clone();
         start.transpose().map_err(ConnectError::Refused)?;
-        Ok(Self { requests, status, operation_timeout: options.operation_timeout })
+        Ok(Self {
+            requests,
+            status,
+            operation_timeout: options.operation_timeout,
+            origin: Instant::now(),
+        })
     }
 
     /// Submits a command now and returns its future outcome. Submit several before awaiting them to

@@ -38,3 +38,4 @@ mod routing;
 mod security;
 mod starts;
 mod support;
+mod transactions;

@@ -1,8 +1,8 @@
-//! The monotonic clock as `base::Time`.
+//! The system's clocks as `base::Time` and `base::WallTime`.
 
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 
-use sunstar_base::Time;
+use sunstar_base::{Micros, Time, WallTime};
 
 /// A monotonic clock, in microseconds since its making.
 #[derive(Clone, Copy, Debug)]
@@ -24,4 +24,11 @@ impl Clock {
         let micros = self.origin.elapsed().as_micros();
         Time(u64::try_from(micros).expect("half a million years have not passed"))
     }
+}
+
+/// The date. It only decides which of two transactions gives way.
+#[expect(clippy::disallowed_methods, reason = "a driver is where the core's time comes from")]
+pub(crate) fn wall_time() -> WallTime {
+    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    WallTime(Micros::from(since).0)
 }

@@ -58,6 +58,12 @@ pub(super) fn read<'a, T: Decode>(name: &str, key: &'a [u8]) -> Request<'a, T> {
     Request { reads: true, ..write(name, key) }
 }
 
+impl<'a> Request<'a, Option<Vec<u8>>> {
+    pub(crate) fn get(key: &'a [u8]) -> Self {
+        read("GET", key)
+    }
+}
+
 impl<T> Request<'_, T> {
     /// The command, to pipeline it with a client's `submit` or `execute`. Sent that way, a pop never waits.
     pub fn command(&self) -> Command<'_> {
@@ -75,6 +81,14 @@ impl<T> Request<'_, T> {
             Reply::Error(text) => Err(RequestError::Failed(text)),
             reply => Ok(At { value: (self.decode)(reply).ok_or(ClientError::Reply)?, place }),
         }
+    }
+
+    pub(crate) fn call(&self) -> &[u8] {
+        &self.call
+    }
+
+    pub(crate) fn into_call(self) -> Vec<u8> {
+        self.call
     }
 
     pub(super) fn bytes(mut self, argument: impl AsRef<[u8]>) -> Self {
