@@ -45,6 +45,9 @@ const ROUNDS_MAX: u32 = 1_000;
 const TIME_MAX: Micros = Micros::from_secs(10);
 const ROUNDS_MIN: u32 = 16;
 
+/// The same time of one that holds runs. All other clients wait for it, and are to get their turn before they give up.
+const RUNS_TIME_MAX: Micros = Micros::from_secs(2);
+
 /// The answer to a step, or the reply to the transaction.
 pub type Told<B, E> = Result<<B as Buffer>::Piece, Failure<E>>;
 
@@ -269,7 +272,8 @@ impl<B: Buffer, E> Crossing<B, E> {
     }
 
     fn is_endless(&self, now: Time) -> bool {
-        self.rounds >= ROUNDS_MAX || self.rounds >= ROUNDS_MIN && now.since(self.began) >= TIME_MAX
+        let time_max = if self.runs.is_some() { RUNS_TIME_MAX } else { TIME_MAX };
+        self.rounds >= ROUNDS_MAX || self.rounds >= ROUNDS_MIN && now.since(self.began) >= time_max
     }
 
     /// It may have committed. Its client need not wait until that is known.

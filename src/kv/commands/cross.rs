@@ -9,6 +9,7 @@
 
 pub(super) mod elsewhere;
 pub(super) mod everywhere;
+mod guesses;
 mod guests;
 mod hold;
 mod holding;

@@ -46,6 +46,7 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
         gateway.cx.unwatch(&watched);
         return state.fail(SPOILED);
     }
+    transaction.release_surveys();
     let work = Work { watched: watched.to_vec(), ..std::mem::take(&mut transaction.work) };
     let mut route = match gateway.router.route(&gateway.cx, state, work) {
         Ok(route) => route,

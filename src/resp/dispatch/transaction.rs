@@ -79,6 +79,11 @@ impl Gateway {
                 let head = keyspace_head(transaction.database);
                 transaction.add_call(command, (&head, args), std::iter::empty());
                 transaction.work.is_wide = true;
+                if called.reads() {
+                    let request = args.to_request();
+                    transaction.plain_bytes += request.len();
+                    transaction.surveys.push((transaction.count, request));
+                }
             }
             _ if is_apart(called, args) => return self.cx.reject(state, command, NOT_ALLOWED),
             id => {

@@ -51,7 +51,9 @@ pub(crate) struct Transaction {
     pub(crate) count: usize,
     /// Commands without keys, by their places among all.
     pub(crate) plain: VecDeque<(usize, Vec<u8>)>,
-    /// Bytes of those.
+    /// Those of its calls that only read the whole keyspace, in the same form.
+    pub(crate) surveys: Vec<(usize, Vec<u8>)>,
+    /// Bytes of both.
     pub(crate) plain_bytes: usize,
     /// Bytes of its long commands, whose buffers are charged by themselves.
     pub(crate) shared_bytes: usize,
@@ -113,6 +115,16 @@ impl Transaction {
         self.work.calls.end().extend_from_slice(head);
         args.append_to(&mut self.work.calls);
         self.shared_bytes += if args.is_long() { args.size() } else { 0 };
+    }
+
+    /// If no call has a key or changes anything, they are executed like the other commands without keys. A monitor's
+    /// `DBSIZE` then holds no slot, and needs no disk.
+    pub(crate) fn release_surveys(&mut self) {
+        if !self.surveys.is_empty() && self.surveys.len() == self.work.key_counts.len() {
+            self.work = Work::default();
+            self.plain.extend(self.surveys.drain(..));
+            self.plain.make_contiguous().sort_by_key(|(place, _)| *place);
+        }
     }
 
     pub(crate) fn into_script(self, calls: Calls, is_in_doubt: bool) -> Exec {

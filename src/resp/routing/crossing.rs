@@ -11,7 +11,8 @@ use super::coordination::Coordination;
 use crate::plan::{Step, Steps};
 use crate::protocol::{Rope, Shared, UNCERTAIN, UNREADABLE, is_unknown_call, refusal};
 
-const ENDLESS: &str = "ERR too many steps wait for keys of other slots: give the keys the same {tag}. Nothing was executed";
+const ENDLESS: &str = "ERR too many steps wait for keys of other slots: do less in one call, or give the keys the same \
+                       {tag}. Nothing was executed";
 
 const HELD: &str = "TRYAGAIN another transaction holds one of the keys. Nothing was executed";
 

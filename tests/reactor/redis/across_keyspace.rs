@@ -107,3 +107,24 @@ fn a_flush_finds_the_slots_that_are_on_their_way() {
     assert!(door.say(client, "MULTI\r\nDBSIZE\r\nFLUSHALL\r\nEXEC").ends_with("*2 :300 +OK"));
     assert_eq!(door.say(client, "DBSIZE"), ":0");
 }
+
+#[test]
+fn a_script_adds_up_the_replies_of_many_keys_in_a_few_rounds() {
+    let mut door = Door::atomic(1);
+    let client = door.connect(1);
+    let keys: Vec<_> = (0..1_200).map(|number| format!("k{number} 1")).collect();
+    door.say(client, &format!("MSET {}", keys.join(" ")));
+    let purge = "local n = 0 for _, key in ipairs(redis.call('keys', '*')) do \
+                 if redis.call('ttl', key) < 0 then n = n + redis.call('del', key) end end return n";
+    assert_eq!(door.say(client, &format!("EVAL \"{purge}\" 0")), ":1200");
+}
+
+#[test]
+fn a_transaction_that_only_counts_keys_holds_nothing() {
+    let mut door = Door::atomic(1);
+    let client = door.connect(1);
+    door.say(client, "SET a 1");
+    let reply = door.say(client, "MULTI\r\nDBSIZE\r\nSELECT 1\r\nKEYS *\r\nPING\r\nEXEC");
+    assert!(reply.ends_with("*4 :1 +OK *0 +PONG"), "{reply}");
+    assert_eq!(door.gateway.cross_totals().committed, 0);
+}

@@ -10,7 +10,7 @@ use sunstar_base::scope::{Scope, database_of};
 use sunstar_base::{Slot, decimal};
 use sunstar_commands::Id;
 
-use super::guests;
+use super::{guesses, guests};
 use crate::calls::arguments::is;
 use crate::calls::failure::{Failure, WRONG_TYPE, fixed, wrong_arity};
 use crate::calls::keyspace::Keyspace;
@@ -123,7 +123,7 @@ fn pass_on(
     reply: &mut Reply,
 ) -> Outcome {
     let told = ask_at(space, key, &[&[&name_of(args)[..]], rest].concat())?;
-    reply.encoded(&told.unwrap_or_default());
+    reply.encoded(told.as_deref().unwrap_or_else(|| guesses::reply_to(args.id())));
     Ok(())
 }
 

@@ -1,0 +1,71 @@
+//! What a script is told in place of a reply that another slot has yet to give.
+//!
+//! No guess is ever committed, so any would be correct. But a script that adds null to a number ends with an error, and
+//! then finds only one request in each round. These are the replies for a key that is not there.
+
+use sunstar_commands::Id;
+
+/// Empty where null is as good as anything.
+pub(super) const fn reply_to(id: Id) -> &'static [u8] {
+    match id {
+        Id::DEL
+        | Id::UNLINK
+        | Id::EXISTS
+        | Id::TOUCH
+        | Id::PERSIST
+        | Id::EXPIRE
+        | Id::PEXPIRE
+        | Id::EXPIREAT
+        | Id::PEXPIREAT
+        | Id::STRLEN
+        | Id::GETBIT
+        | Id::SETBIT
+        | Id::BITCOUNT
+        | Id::HLEN
+        | Id::HDEL
+        | Id::HEXISTS
+        | Id::LLEN
+        | Id::LREM
+        | Id::SCARD
+        | Id::SREM
+        | Id::SISMEMBER
+        | Id::ZCARD
+        | Id::ZCOUNT
+        | Id::ZREM
+        | Id::ZREMRANGEBYRANK
+        | Id::ZREMRANGEBYSCORE
+        | Id::XLEN
+        | Id::XDEL
+        | Id::PFCOUNT => b":0\r\n",
+        Id::APPEND
+        | Id::INCR
+        | Id::INCRBY
+        | Id::SETNX
+        | Id::HSET
+        | Id::HSETNX
+        | Id::HINCRBY
+        | Id::LPUSH
+        | Id::RPUSH
+        | Id::SADD
+        | Id::ZADD
+        | Id::PFADD => b":1\r\n",
+        Id::DECR | Id::DECRBY => b":-1\r\n",
+        Id::TTL | Id::PTTL | Id::EXPIRETIME | Id::PEXPIRETIME => b":-2\r\n",
+        Id::HGETALL
+        | Id::HKEYS
+        | Id::HVALS
+        | Id::HMGET
+        | Id::LRANGE
+        | Id::SMEMBERS
+        | Id::ZRANGE
+        | Id::ZRANGEBYSCORE
+        | Id::ZREVRANGE
+        | Id::ZREVRANGEBYSCORE
+        | Id::ZPOPMIN
+        | Id::ZPOPMAX
+        | Id::XRANGE
+        | Id::XREVRANGE => b"*0\r\n",
+        Id::TYPE => b"+none\r\n",
+        _ => b"",
+    }
+}
