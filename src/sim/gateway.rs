@@ -65,7 +65,10 @@ impl Gateways {
             unguessable: |bytes| bytes.fill(0),
         };
         let (leaders, nodes, figures) = Default::default();
-        Transport::new(Gateway::new(settings, View { cluster, node, map, leaders, nodes, figures }))
+        let view = View { cluster, node, map, leaders, nodes, figures };
+        let mut gateway = Gateway::new(settings, view);
+        gateway.commit_cross_group();
+        Transport::new(gateway)
     }
 }
 
@@ -82,10 +85,13 @@ impl Process {
     /// Performs the gateway's outputs.
     pub(super) fn pump_gateway(&mut self, core: CoreId, reach: &mut Reach<'_>) {
         let now = reach.now;
-        if let Core { transport: Some(transport), reactor, .. } = self.core(core)
-            && reactor.cluster_version().has_holds()
-        {
-            transport.gateway.commit_cross_group();
+        if let Core { transport: Some(transport), reactor, .. } = self.core(core) {
+            // As a real node: it splits only once it knows that the cluster's version is too low.
+            if reactor.cluster_version().max(reactor.version_at_hand(now)).has_holds() {
+                transport.gateway.commit_cross_group();
+            } else if reactor.knows_version() {
+                transport.gateway.split_cross_group();
+            }
         }
         while let Some(transport) = &mut self.core(core).transport
             && let Some(output) = transport.poll(now, &NodeFigures::default)

@@ -225,11 +225,11 @@ mod tests {
     }
 
     #[test]
-    fn a_count_in_a_transaction_is_that_before_or_after_it() {
+    fn a_count_in_a_transaction_is_that_of_its_place() {
         let lines = "MULTI; MSET a 1 b 1; DBSIZE; MSET c 1 d 1; EXEC";
         let queued = "+OK; +QUEUED; +QUEUED; +QUEUED";
         let theirs = format!("*0; {queued}; *3 +OK :2 +OK; *4 a b c d");
-        for (count, is_right) in [(0, true), (1, false), (2, true), (3, false), (4, true)] {
+        for (count, is_right) in [(1, false), (2, true), (3, false), (4, false)] {
             let ours = format!("{queued}; *3 +OK :{count} +OK");
             assert_eq!(passes(lines, &ours, &theirs), is_right, "{count}");
         }
