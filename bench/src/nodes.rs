@@ -322,7 +322,6 @@ fn prepare(program: &Path, directory: &Path, shape: Shape) -> Result<Cluster, Be
     }
     if shape.forward {
         cluster.set("resp-forward", true);
-        cluster.set("resp-cross-group", "atomic");
     }
     for (position, node) in cluster.nodes().iter_mut().enumerate() {
         let config = node.config_mut();
