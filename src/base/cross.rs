@@ -20,6 +20,12 @@ pub const RUNS: &[u8] = b"RUNS";
 /// What precedes several calls that share one transaction, each as an argument. Their replies are an array.
 pub const EACH: &[u8] = b"EACH";
 
+/// The name of [`Step::Within`].
+pub const WITHIN: &[u8] = b"IN";
+
+/// Slots of a claim, at most.
+pub const CLAIMED_MAX: usize = 4_096;
+
 /// The fence of a transaction that has not heard from its home yet.
 pub const NO_FENCE: u64 = u64::MAX;
 
@@ -64,9 +70,17 @@ pub enum Step {
     Resolve,
     /// Removes the decision.
     Forget,
+    /// Keeps slots for the commands of pipelines, as far as nobody else has them.
+    Claim,
+    /// Executes a call on a slot of a claim.
+    Within,
+    /// Ends a claim.
+    Release,
+    /// Reads, and tells the last entry that may have changed the keys.
+    Age,
 }
 
-const NAMES: [(Step, &[u8]); 10] = [
+const NAMES: [(Step, &[u8]); 14] = [
     (Step::Local, b"LOCAL"),
     (Step::Peek, b"PEEK"),
     (Step::Stamp, b"STAMP"),
@@ -77,6 +91,10 @@ const NAMES: [(Step, &[u8]); 10] = [
     (Step::Drop, b"DROP"),
     (Step::Resolve, b"RESOLVE"),
     (Step::Forget, b"FORGET"),
+    (Step::Claim, b"CLAIM"),
+    (Step::Within, WITHIN),
+    (Step::Release, b"RELEASE"),
+    (Step::Age, b"AGE"),
 ];
 
 /// What a step is answered. No reply of RESP begins like one of these, so no script can feign one.
@@ -104,6 +122,8 @@ pub enum Answer<'a> {
     Draining,
     /// The run is not held, because the group lacks this slot of it.
     Lacks(Slot),
+    /// The slots are claimed, except these.
+    Claimed(Vec<Slot>),
 }
 
 /// A hold or a decision that is in a state.
@@ -163,11 +183,19 @@ impl Step {
         call
     }
 
+    /// The same with the number of the claim that it is a step of.
+    pub fn of_claim(self, nonce: u64) -> Vec<u8> {
+        let mut call = self.head();
+        push_argument(&mut call, &nonce.to_le_bytes());
+        call
+    }
+
     /// Whether a call is one of the steps that a hold does not keep away.
     pub fn passes_holds(call: &[u8]) -> bool {
         let call = sources::split(call).map_or(call, |(_, rest)| rest);
-        let waits = [Self::Local, Self::Peek, Self::Stamp];
-        call.starts_with(HEAD) && !waits.iter().any(|step| call.starts_with(&step.head()))
+        let step =
+            call.strip_prefix(HEAD).and_then(|mut rest| Self::named(take_argument(&mut rest)?));
+        step.is_some_and(|step| !matches!(step, Self::Local | Self::Peek | Self::Stamp | Self::Age))
     }
 }
 
@@ -198,6 +226,7 @@ impl<'a> Answer<'a> {
             Self::NeedsRuns => vec![9],
             Self::Draining => vec![10],
             Self::Lacks(slot) => [&[11][..], &slot.number().to_le_bytes()].concat(),
+            Self::Claimed(refused) => [vec![12], bytes_of(refused)].concat(),
         }
     }
 
@@ -221,6 +250,7 @@ impl<'a> Answer<'a> {
             9 => Self::NeedsRuns,
             10 => Self::Draining,
             11 => Self::Lacks(take_slot(&mut rest)?),
+            12 => Self::Claimed(slots_of(rest)?),
             _ => return None,
         })
     }
@@ -278,6 +308,7 @@ mod tests {
             Answer::NeedsRuns,
             Answer::Draining,
             Answer::Lacks(SLOT),
+            Answer::Claimed(vec![SLOT]),
         ] {
             assert_eq!(Answer::read(&answer.to_bytes()), Some(answer));
         }
@@ -292,7 +323,7 @@ mod tests {
             let [_, name, mut bytes] = arguments_of(&call).unwrap()[..] else { panic!() };
             assert_eq!(Step::named(name), Some(step));
             assert_eq!(Transaction::take(&mut bytes), Some(transaction));
-            let waits = matches!(step, Step::Local | Step::Peek | Step::Stamp);
+            let waits = matches!(step, Step::Local | Step::Peek | Step::Stamp | Step::Age);
             assert_eq!(Step::passes_holds(&call), !waits);
         }
     }

@@ -254,6 +254,12 @@ pub enum Mistake {
     DecisionForgottenEarly,
     /// A read of several groups does not look whether its keys have changed meanwhile.
     ReadsNotCompared,
+    /// The commands of a pipeline are sent whether or not their slots are claimed.
+    ClaimsIgnored,
+    /// A command runs although its claim has lapsed.
+    LapsedClaimEntered,
+    /// The reads of a pipeline count whatever the age of their keys.
+    AgesIgnored,
 }
 
 #[cfg(feature = "planted-bugs")]
@@ -370,6 +376,9 @@ impl Mistake {
         Self::DoubtDropsHolds,
         Self::DecisionForgottenEarly,
         Self::ReadsNotCompared,
+        Self::ClaimsIgnored,
+        Self::LapsedClaimEntered,
+        Self::AgesIgnored,
     ];
 }
 

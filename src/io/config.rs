@@ -81,8 +81,8 @@ pub struct RespConfig {
     pub forward: bool,
     /// What becomes of work on keys of several groups.
     pub cross_group: CrossGroup,
-    /// Whether pipelined commands take effect in the order sent also if their slots differ.
-    pub ordered_pipelines: bool,
+    /// Whether pipelined commands keep their order only within a slot.
+    pub unordered_pipelines: bool,
     /// Bytes of an argument, at most (`proto-max-bulk-len`).
     pub argument_max: u64,
     /// Bytes of a command, a transaction or a waiting pipeline, at most (`client-query-buffer-limit`).

@@ -93,12 +93,20 @@ pub(super) struct Applied {
     pub(super) date_ahead: i64,
 }
 
+/// Bits of a version for the entry's index; the group is above them.
+const INDEX_BITS: u32 = 42;
+
+/// The entry that gave a version, if it is one of this group's.
+pub(super) fn index_in(group: GroupId, version: u64) -> Option<Index> {
+    let first = (u64::from(group.0) + 1) << INDEX_BITS;
+    let index = version.wrapping_sub(first) & (VERSION_END - 1);
+    (index >> INDEX_BITS == 0).then_some(Index(index))
+}
+
 impl Applied {
     /// What it is to the keys that are changed now. From the cluster's second version on they get a version that no
     /// other group gives: a key that still has it has not changed, wherever its slot has been.
     pub(super) fn moment(self, group: GroupId) -> Moment {
-        /// Bits of a version for the entry's index; the group is above them.
-        const INDEX_BITS: u32 = 42;
         let has_marks = self.version > ClusterVersion::FIRST;
         let is_named = has_marks && !makes(Mistake::VersionsOfOneLog);
         let group = if is_named { (u64::from(group.0) + 1) << INDEX_BITS } else { 0 };

@@ -20,7 +20,7 @@
 
 use sunstar_base::{Mistake, Slot, makes};
 
-use super::slot_tables::{DECISION, FENCE, HOLD, SlotTables};
+use super::slot_tables::{CLAIM, DECISION, FENCE, HOLD, SlotTables};
 use super::table::{Meta, Name};
 use super::waiters::{LINE, WAITER};
 
@@ -42,9 +42,9 @@ pub(super) struct Mark {
     pub(super) position: u32,
 }
 
-/// Whether a record of this name is a mark. Those of waiters, pieces and transactions are counted with them.
+/// Whether a record of this name is a mark. Those of waiters, pieces, transactions and claims are counted with them.
 pub(super) fn is_name(name: &[u8]) -> bool {
-    matches!(name, [SIGN | STAGED | WAITER | LINE | HOLD | DECISION | FENCE, ..])
+    matches!(name, [SIGN | STAGED | WAITER | LINE | HOLD | DECISION | FENCE | CLAIM, ..])
 }
 
 /// The name of the mark of a key of this hash.

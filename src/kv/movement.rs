@@ -232,8 +232,11 @@ impl Machine {
     /// [`SlotError::WrongState`] if it is not here, or not yet.
     pub fn freeze_slot(&mut self, slot: Slot) -> Result<Index, SlotError> {
         match self.slot_state(slot) {
-            // The hold of a run is a record of another slot, and would stay behind.
-            state @ SlotState::Served if self.tables().held_run(slot..=slot).is_some() => {
+            // A claim and the hold of a run are records of another slot, and would stay behind.
+            state @ SlotState::Served
+                if self.tables().held_run(slot..=slot).is_some()
+                    || self.tables().is_bound_by_claim(slot) =>
+            {
                 Err(SlotError::WrongState { slot, state })
             }
             SlotState::Served => {

@@ -6,6 +6,7 @@
 //! the one that is written (`table`); nothing else pays.
 //! A group that owns few slots, or whose slots are empty, holds no pages for them.
 
+mod claims;
 mod cursor;
 mod databases;
 mod holds;
@@ -31,6 +32,7 @@ use super::ownership::Ownership;
 use super::sources::Sources;
 use super::table::{Entry, Name, Sums, Table};
 
+pub(super) use claims::{CLAIM, claim_name};
 pub(super) use cursor::KeyCursor;
 pub(super) use databases::{ORDER, Order};
 pub(super) use holds::{DECISION, FENCE, HOLD, decision_name, hold_name, transaction_of};
@@ -52,12 +54,13 @@ pub(super) type Pages = Vec<Option<Rc<Page>>>;
 #[derive(Clone)]
 pub(super) struct Page {
     tables: [Option<Table>; PAGE_SLOTS],
-    /// The version of the last entry that has removed one of their keys. No part of the state.
-    last_removal: u64,
+    /// Of each, the version of the last entry that has removed one of its keys. No part of the state.
+    last_removal: [u64; PAGE_SLOTS],
 }
 
 impl Page {
-    const EMPTY: Self = Self { tables: [const { None }; PAGE_SLOTS], last_removal: 0 };
+    const EMPTY: Self =
+        Self { tables: [const { None }; PAGE_SLOTS], last_removal: [0; PAGE_SLOTS] };
 
     /// The entry at `position` of the slot at `place` in this page.
     pub(super) fn entry(&self, place: usize, position: usize) -> Option<&Entry> {
@@ -147,6 +150,7 @@ pub(super) struct SlotTables {
     expiries: Expiries,
     databases: databases::Databases,
     holds: holds::Holds,
+    claims: claims::Claims,
     /// The version of the last entry at which keys may have gone without a trace in their page. No part of the state.
     upheaval: u64,
     /// When it is, in the log.
@@ -193,6 +197,7 @@ impl SlotTables {
             expiries: Expiries::default(),
             databases: databases::Databases::default(),
             holds: holds::Holds::default(),
+            claims: claims::Claims::default(),
             upheaval: 0,
             moment: Moment::default(),
             reading: Reading::default(),
@@ -304,7 +309,7 @@ impl SlotTables {
     }
 
     fn served_firsts(&self) -> impl Iterator<Item = (u64, Slot)> {
-        self.expiries.firsts().filter(|&(_, slot)| self.serves(slot))
+        self.expiries.firsts().filter(|&(_, slot)| self.serves_or_is_claimed(slot))
     }
 
     /// Removes all entries of one hash and expiry.
@@ -328,7 +333,12 @@ impl SlotTables {
         self.owns(slot) && !self.is_held(slot)
     }
 
-    /// The same if no transaction held it.
+    /// The same if no pipeline had claimed it. Expiry and surveys of the keyspace have no order to keep with pipelines.
+    pub(super) fn serves_or_is_claimed(&self, slot: Slot) -> bool {
+        self.owns(slot) && !self.holds.has(slot)
+    }
+
+    /// The same if no transaction held it either.
     #[inline]
     pub(super) fn owns(&self, slot: Slot) -> bool {
         self.ownership.serves(slot)
@@ -336,7 +346,8 @@ impl SlotTables {
 
     /// With [`Self::upheaval`], it stays the same for as long as no key of the slot goes.
     pub(super) fn last_removal(&self, slot: Slot) -> u64 {
-        self.page(slot.position() / PAGE_SLOTS).map_or(0, |page| page.last_removal)
+        let page = self.page(slot.position() / PAGE_SLOTS);
+        page.map_or(0, |page| page.last_removal[slot.position() % PAGE_SLOTS])
     }
 
     pub(super) const fn upheaval(&self) -> u64 {
@@ -354,6 +365,7 @@ impl SlotTables {
         self.databases.replace(slot, name, expiries);
         if name.is_record {
             self.holds.note(slot, name, expiries[1].is_some());
+            self.claims.note(slot, name, expiries[1]);
         }
     }
 
@@ -483,6 +495,7 @@ impl SlotTables {
         }
         self.note_upheaval();
         self.holds.clear(slot);
+        self.claims.clear(slot);
         if self.owns(slot)
             && let Some(changes) = &mut self.changes
         {

@@ -85,6 +85,9 @@ impl Process {
     /// Performs the gateway's outputs.
     pub(super) fn pump_gateway(&mut self, core: CoreId, reach: &mut Reach<'_>) {
         let now = reach.now;
+        if self.core(core).transport.as_ref().is_some_and(|it| !it.gateway.orders_pipelines()) {
+            reach.out.unordered_at = now;
+        }
         if let Core { transport: Some(transport), reactor, .. } = self.core(core) {
             // As a real node: it splits only once it knows that the cluster's version is too low.
             if reactor.cluster_version().max(reactor.version_at_hand(now)).has_holds() {

@@ -7,6 +7,7 @@
 //! | `ONCE` makes any retry safe | the same, across broken connections and `UNCERTAIN` |
 //! | `EXEC` is atomic, and aborts if a watched key changed | a batch or a compare-and-set of the history |
 //! | pipelined commands on one slot run in order | `order` |
+//! | with forwarding, so do those on any slots | `relay` |
 //! | work across groups is atomic | `bank` |
 //! | a cached value is invalidated | `cache` |
 //! | every command gets a reply | clients have no timeout, and the run waits for them |
@@ -23,6 +24,7 @@ mod connection;
 mod leavers;
 mod ledger;
 mod order;
+mod relay;
 mod request;
 mod scripts;
 
@@ -31,5 +33,6 @@ pub(super) use client::RedisClient;
 pub(super) use collections::Collections;
 pub(super) use leavers::Leavers;
 pub(super) use ledger::Ledger;
+pub(super) use relay::Relay;
 pub(super) use request::is_refusal;
 pub(super) use scripts::Scripts;

@@ -29,7 +29,7 @@ use self::trials::{TAGS, Tester};
 use super::client::{Client, Records, owner};
 use super::faults::Tally;
 use super::plan::Plan;
-use super::redis::{Bank, Collections, Leavers, Ledger, RedisClient, Scripts};
+use super::redis::{Bank, Collections, Leavers, Ledger, RedisClient, Relay, Scripts};
 use super::siege::{Besieger, Siege};
 use super::verdict::{Commands, Failure, Limits, Report};
 use super::workload::OPEN_WRITES_MAX;
@@ -82,6 +82,7 @@ struct Run<'a, 'b> {
     leavers: Leavers,
     scripts: Option<Scripts>,
     bank: Bank,
+    relay: Relay,
     tester: Tester,
     ledger: Ledger,
     /// Of the next client; zero is the run itself.
@@ -139,6 +140,7 @@ impl<'a, 'b> Run<'a, 'b> {
             leavers: Leavers::default(),
             scripts: None,
             bank: Bank::default(),
+            relay: Relay::default(),
             tester: Tester::new(TESTER, fastrand::Rng::with_seed(seed ^ 0x7472_6961_6c73)),
             ledger: Ledger::default(),
             next_client: TESTER + 1,

@@ -29,6 +29,8 @@ pub(super) struct Surroundings {
     pub(super) random: fastrand::Rng,
     /// The newest version that nodes say they know.
     pub(super) version_max: ClusterVersion,
+    /// When a gateway last worked that kept no order between the slots of a pipeline.
+    pub(super) unordered_at: Time,
     /// How nodes serve Redis clients, if they do.
     pub(super) gateways: Option<Gateways>,
     /// From now on they stage their longer calls.
@@ -55,6 +57,7 @@ impl Surroundings {
             mesh_delay,
             random,
             version_max: ClusterVersion::NEWEST,
+            unordered_at: Time(0),
             gateways: None,
             shrinks_pieces: false,
             flips_bit: false,

@@ -33,7 +33,7 @@ impl Lookout {
         (!before.seen.is_disjoint(&self.seen)).then(|| RespConfig {
             doors: Vec::new(),
             forward: false,
-            ordered_pipelines: false,
+            unordered_pipelines: false,
             cross_group: CrossGroup::Refuse,
             argument_max: LIMIT,
             command_max: LIMIT,

@@ -82,8 +82,8 @@ impl RespListener {
             CrossGroup::Split => {}
             CrossGroup::Refuse => transport.gateway.refuse_cross_group(),
         }
-        if resp.ordered_pipelines {
-            transport.gateway.order_pipelines();
+        if resp.unordered_pipelines {
+            transport.gateway.unorder_pipelines();
         }
         Self {
             transport,

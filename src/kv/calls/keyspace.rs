@@ -191,6 +191,10 @@ impl<'a> Keyspace<'a> {
             _ if self.run.as_ref().is_some_and(|run| !run.contains(&slot)) => {
                 Err(Failure::Elsewhere)
             }
+            // A claim keeps the order of a pipeline on the slots that its commands name, and on no other.
+            tables if self.diverts && tables.entered_slot().is_some_and(|own| own != slot) => {
+                Err(Failure::Held)
+            }
             tables if tables.serves(slot) => Ok(()),
             tables if tables.owns(slot) => Err(Failure::Held),
             _ => Err(Failure::Elsewhere),

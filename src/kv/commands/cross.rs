@@ -7,6 +7,7 @@
 //! **Invariant:** a held slot changes only by the requests that it holds, at the time and with the random numbers that
 //! their replies had. So running them does what the replies said, and needs no memory beyond the hold's own.
 
+pub(super) mod claiming;
 pub(super) mod elsewhere;
 pub(super) mod everywhere;
 mod guesses;
@@ -20,7 +21,7 @@ use sunstar_base::Slot;
 use sunstar_base::cross::{Answer, Step, Transaction, take_slot};
 
 pub(crate) use self::holding::run_held;
-pub(super) use self::peeking::peek;
+pub(super) use self::peeking::{age, peek};
 use super::dispatch::Call;
 use crate::calls::Outcome;
 use crate::calls::failure::{Failure, MALFORMED};
@@ -30,8 +31,11 @@ use crate::calls::reply::Reply;
 /// A call of `CROSS` within an entry. `args`: those behind that word.
 pub(super) fn step(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (step, args) = read(args)?;
-    if step == Step::Local {
-        return local(space, args, reply);
+    match (step, args) {
+        (Step::Local, _) => return local(space, args, reply),
+        (Step::Claim, [nonce, slots]) => return claiming::claim(space, nonce, slots, reply),
+        (Step::Release, [nonce]) => return claiming::release(space, nonce, reply),
+        _ => {}
     }
     let (mut named, args) =
         args.split_first().map(|(named, rest)| (*named, rest)).ok_or(MALFORMED)?;

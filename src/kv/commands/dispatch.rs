@@ -162,8 +162,9 @@ pub(super) fn blocks(space: &Keyspace<'_>, args: &[&[u8]]) -> bool {
 /// calls are accepted when memory is full.
 pub fn only_shrinks(call: &[u8]) -> bool {
     let args = arguments_of(call).unwrap_or_default();
-    let ([b"BLOCK", b"START", _, args @ ..] | args) = &args[..];
+    let ([b"BLOCK", b"START", _, args @ ..] | [b"CROSS", b"IN", _, args @ ..] | args) = &args[..];
     match unscoped(args) {
+        [b"CROSS", b"RELEASE", ..] => true,
         [b"BLOCK", b"RENEW" | b"CANCEL" | b"RETURN" | b"PUSH", ..] => true,
         [name, rest @ ..] => Command::of_call(name).is_some_and(|it| match (it.id, rest) {
             (Id::CALL_RUN, [b"allow-oom", ..]) | (Id::CALL_REGISTRY, [b"FORGET", ..]) => true,

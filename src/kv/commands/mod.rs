@@ -66,6 +66,7 @@ use sunstar_base::stage::{OPERATIONS, Owner, STAGE};
 use sunstar_base::{ClusterVersion, Slot};
 use sunstar_meter as meter;
 
+use self::cross::claiming;
 use self::scripts::named;
 use super::allowance::Shortage;
 use super::calls::failure::{Failure, MALFORMED};
@@ -105,6 +106,7 @@ pub(super) fn execute(
         }),
         Some(args) => carry_out(&mut space, &args, &mut reply),
     };
+    space.tables().leave_claim();
     if let Err(Failure::NoRoom(shortage)) = outcome {
         return Err(shortage);
     }
@@ -116,6 +118,18 @@ pub(super) fn execute(
 /// Carries out a call of the slot `slot` that changes nothing; one that may change something is unknown.
 /// The reply is empty unless the status is `Ok`.
 pub(super) fn read(
+    tables: &SlotTables,
+    whose: (Slot, Option<Owner>),
+    call: &[u8],
+    bounds: (Origin, &Limits),
+) -> (Status, Vec<u8>) {
+    let answer = answer_read(tables, whose, call, bounds);
+    tables.leave_claim();
+    answer
+}
+
+#[inline]
+fn answer_read(
     tables: &SlotTables,
     (slot, owner): (Slot, Option<Owner>),
     call: &[u8],
@@ -132,8 +146,8 @@ pub(super) fn read(
     if named::is_missing(&space, call) {
         return (Status::WindowExceeded, Vec::new());
     }
-    let (step, args) = match named::enter(&mut space, &args).and_then(|args| step_of(&space, args))
-    {
+    let args = named::enter(&mut space, &args).and_then(|args| claiming::enter(&space, args));
+    let (step, args) = match args.and_then(|args| step_of(&space, args)) {
         _ if tables.is_held(slot) => return (Status::WrongSlot, Vec::new()),
         Ok(found) => found,
         Err(failure) => return conclude(Err(failure), reply),
@@ -146,6 +160,7 @@ pub(super) fn read(
     let mut outcome = match step {
         None => call.run(&mut space, &mut reply),
         Some(Step::Local) => cross::divert(&mut space, call, &mut reply).map(drop),
+        Some(Step::Age) => cross::age(&mut space, call, &mut reply),
         Some(step) => cross::peek(&mut space, call, step == Step::Peek, &mut reply),
     };
     if space.is_whole() {
@@ -166,7 +181,9 @@ fn step_of<'a, 'b>(
     match args {
         [CROSS, rest @ ..] if space.tables().moment().rules.has_holds() => match cross::read(rest)?
         {
-            (step @ (Step::Local | Step::Peek | Step::Stamp), call) => Ok((Some(step), call)),
+            (step @ (Step::Local | Step::Peek | Step::Stamp | Step::Age), call) => {
+                Ok((Some(step), call))
+            }
             _ => Err(MALFORMED),
         },
         _ => Ok((None, args)),
@@ -182,6 +199,7 @@ fn begin_reply(space: &mut Keyspace<'_>, owner: Option<Owner>, buffer: Vec<u8>) 
 
 fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let args = named::enter(space, args)?;
+    let args = claiming::enter(space, args)?;
     // These have no rows, so that no other call can contain them.
     let outcome = match args {
         [STAGE, ..] if space.has_long_values() => stage::step(space, args, reply),

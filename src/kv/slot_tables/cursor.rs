@@ -372,7 +372,8 @@ impl KeyCursor<'_> {
         }
         self.note_change(false);
         if !self.name.is_record {
-            self.tables.page_mut(self.slot).last_removal = self.tables.moment.version;
+            let place = self.slot.position() % super::PAGE_SLOTS;
+            self.tables.page_mut(self.slot).last_removal[place] = self.tables.moment.version;
         }
         self.tables.keys -= 1;
         self.tables.records -= records;

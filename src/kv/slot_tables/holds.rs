@@ -130,14 +130,21 @@ impl Holds {
 }
 
 impl SlotTables {
-    /// Whether a transaction holds the slot.
+    /// Whether a transaction holds the slot, or a pipeline has claimed it.
     #[inline]
     pub(crate) fn is_held(&self, slot: Slot) -> bool {
-        self.holds.has(slot)
+        self.has_holds() && self.keeps_away(slot)
     }
 
+    /// The commands of a claim also pass the hold of a run, which is then waiting for that claim to end.
+    #[inline(never)]
+    fn keeps_away(&self, slot: Slot) -> bool {
+        self.entered_slot() != Some(slot) && (self.holds.has(slot) || self.is_claimed(slot))
+    }
+
+    #[inline]
     pub(crate) const fn has_holds(&self) -> bool {
-        self.holds.has_any()
+        self.holds.has_any() || self.claims.has_any()
     }
 
     /// A run that is held and has some of these slots.
@@ -145,11 +152,15 @@ impl SlotTables {
         self.holds.run_among(slots)
     }
 
-    /// Whether one of these slots is held by itself.
+    /// Whether one of these slots is held by itself, or claimed.
     pub(crate) fn has_held_slot(&self, slots: &RangeInclusive<Slot>) -> bool {
         let mut places = self.holds.records.range((HOLD, *slots.start(), 0)..);
         let single = places.find(|&&place| last_of(place).is_none());
         single.is_some_and(|(sign, slot, _)| *sign == HOLD && slots.contains(slot))
+            || self.claims.has_any()
+                && (slots.start().number()..=slots.end().number())
+                    .filter_map(Slot::new)
+                    .any(|slot| self.is_bound_by_claim(slot))
     }
 
     /// The holds and decisions in the slots of this group.

@@ -248,6 +248,7 @@ impl SlotTables {
                 self.expiries.put_back(slot, expiries);
                 self.databases.put_back(slot, &table, sizes);
                 self.holds.put_back(slot, &table);
+                self.claims.put_back(slot, &table);
                 *self.table_place(slot) = Some(table);
             }
             Step::Inserted => {

@@ -20,7 +20,7 @@ use crate::protocol::{Args, INNER, NOT_AN_INTEGER, Unfit, Verdict, keys, unknown
 use crate::routing::{Polled, has_patterns};
 
 pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    if !state.takes(Way::Write) {
+    if !state.burst.defers(Way::Write.into()) && !state.takes(Way::Write) {
         return Verdict::Wait;
     }
     let command = state.called().container();

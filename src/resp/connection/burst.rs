@@ -2,6 +2,7 @@
 
 use sunstar_base::Slot;
 
+use super::deferred::Deferred;
 use super::logged_reads::LoggedReads;
 use super::notes::Notes;
 use super::replies::Replies;
@@ -25,6 +26,18 @@ const BURST_REPLIES: usize = 1 << 20;
 /// Bytes that are reserved for replies before they are there, at most.
 const RESERVE_MAX: usize = 16 << 10;
 
+/// How the commands of a burst keep their order between slots.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Order {
+    /// They do not, as in Redis Cluster.
+    #[default]
+    None,
+    /// One log has all slots, so they go together as if they had one slot.
+    Log,
+    /// They have one slot, or are all deferred.
+    Deferral,
+}
+
 /// The commands of a connection that are in flight together.
 #[derive(Debug)]
 pub(crate) struct Burst {
@@ -35,8 +48,14 @@ pub(crate) struct Burst {
     pub(crate) logged_reads: LoggedReads,
     /// What they are, for the slow log.
     pub(crate) notes: Notes,
-    /// Commands share a burst only if they share a slot, so all take effect in the order sent.
-    pub(crate) is_ordered: bool,
+    /// Set before the first command.
+    pub(crate) order: Order,
+    /// Those that wait to be handed to the sequencer.
+    pub(crate) deferred: Option<Box<Deferred>>,
+    /// Its commands go that way.
+    pub(super) is_deferred: bool,
+    /// The last commands that came together could not go together by themselves, so the next burst is deferred.
+    scatters: bool,
     /// That of the first command, if it has only one.
     slot: Option<Slot>,
     /// Bytes of replies so far.
@@ -55,7 +74,10 @@ impl Default for Burst {
             reached: Reached::default(),
             logged_reads: LoggedReads::default(),
             notes: Notes::default(),
-            is_ordered: false,
+            order: Order::None,
+            deferred: None,
+            is_deferred: false,
+            scatters: false,
             slot: None,
             replied: 0,
             expected: 0,
@@ -68,21 +90,59 @@ impl Default for Burst {
 impl Burst {
     /// Whether another command may join.
     pub(super) fn takes(&self, reach: Reach) -> bool {
-        let has_room = match reach.way {
+        let keeps_order =
+            self.order != Order::Deferral || !self.is_deferred && self.has_slot(reach);
+        self.in_flight == 0
+            || self.has_room(reach.way) && keeps_order && self.reached.takes(self.as_ordered(reach))
+    }
+
+    /// Whether a command that is one call on one slot is to be deferred. If not, it may still be taken.
+    #[inline]
+    pub(crate) fn defers(&mut self, reach: Reach) -> bool {
+        match self.order {
+            Order::None | Order::Log => false,
+            Order::Deferral if self.in_flight == 0 => self.scatters,
+            Order::Deferral if self.is_deferred => {
+                self.has_room(reach.way) && !self.reached.is_alone()
+            }
+            Order::Deferral => {
+                self.scatters |= !self.has_slot(reach);
+                false
+            }
+        }
+    }
+
+    /// Whether one of the commands reads what a write of `slot` has to follow.
+    pub(crate) fn has_read(&self, slot: Slot) -> bool {
+        self.in_flight > 0 && self.reached.is_read(self.as_ordered(Way::Write.on(slot)).slot)
+    }
+
+    const fn has_room(&self, way: Way) -> bool {
+        match way {
             Way::Read | Way::LoggedRead => self.reached.reads() < self.reads_max,
             Way::Write | Way::Node => self.reached.count(Way::Write) < self.writes_max,
-        };
-        let keeps_order = !self.is_ordered || self.slot.is_some() && self.slot == reach.slot;
-        self.in_flight == 0 || has_room && keeps_order && self.reached.takes(reach)
+        }
+    }
+
+    fn has_slot(&self, reach: Reach) -> bool {
+        self.slot.is_some() && self.slot == reach.slot
+    }
+
+    fn as_ordered(&self, reach: Reach) -> Reach {
+        let is_alike = self.order == Order::Log && reach.slot.is_some();
+        if is_alike { reach.way.on(Slot::default()) } else { reach }
     }
 
     pub(super) fn add(&mut self, reach: Reach) {
         if self.in_flight == 0 {
             (self.slot, self.replied) = (reach.slot, 0);
+            (self.is_deferred, self.scatters) = (false, false);
             self.notes.clear();
             self.reached.clear();
+        } else if self.is_deferred {
+            self.scatters |= !self.has_slot(reach);
         }
-        self.reached.add(reach);
+        self.reached.add(self.as_ordered(reach));
         self.in_flight += 1;
     }
 

@@ -5,6 +5,7 @@
 mod blocked;
 mod burst;
 mod client;
+mod deferred;
 mod input;
 mod listing;
 mod logged_reads;
@@ -23,15 +24,16 @@ mod tracking;
 mod withheld;
 
 pub(crate) use blocked::{Blocked, Ending, OUTAGE_MAX, Progress, Wait};
-pub(crate) use burst::BURST_MAX;
+pub(crate) use burst::{BURST_MAX, Order};
 pub(crate) use client::{Auth, Client};
+pub(crate) use deferred::{Deferred, DeferredCommand};
 pub use input::AHEAD_MAX;
 pub(crate) use input::SHORT_MAX;
 pub(crate) use listing::Filter;
 pub(crate) use long_command::{Bounds, COMMAND_TOO_LARGE, LongCommand};
 pub(crate) use long_reply::{AT_ONCE_MAX, LongReply};
 pub(crate) use notes::{is_secret, told};
-pub(crate) use pending::{Awaited, Pending, Shape};
+pub(crate) use pending::{Awaited, Pending, Sequenced, Shape};
 pub(crate) use popped::Popped;
 pub(crate) use prefetch::{Asked, Next, Poller, Prefetch};
 pub(crate) use registry::Connections;

@@ -51,6 +51,19 @@ pub(crate) enum Shape {
     Queued,
     /// Part of the multi-step command of this number.
     Step { number: u64, step: Step },
+    /// The sequencer knows: it concerns one of its calls.
+    Sequenced(Sequenced),
+}
+
+/// A call of the sequencer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sequenced {
+    /// The deferred command of its connection at this place.
+    Command(usize),
+    /// The same with a reply that tells the age of its keys.
+    Aged(usize),
+    /// The claim or the release of one group's part of the claim with this nonce.
+    Claim(u64, u32),
 }
 
 impl Pending {
@@ -73,7 +86,9 @@ impl Pending {
 
     fn success(&self, applied: &Applied<'_>, writer: &mut Writer<'_>) {
         match (self.shape, applied.effect) {
-            (Shape::Ok | Shape::Queued | Shape::Step { .. }, _) => writer.ok(),
+            (Shape::Ok | Shape::Queued | Shape::Step { .. } | Shape::Sequenced(_), _) => {
+                writer.ok()
+            }
             (Shape::Number, _) => writer.integer(applied.number),
             (Shape::Value, Effect::Done) => writer.bulk(applied.value),
             (Shape::Value, _) => writer.null(),

@@ -1,7 +1,7 @@
 //! One connection, and what a command may do with it.
 
 use sunstar_acl::{DEFAULT_USER, Login};
-use sunstar_base::{ConnectionId, Time};
+use sunstar_base::{ConnectionId, Slot, Time};
 use sunstar_commands::Command;
 use sunstar_wire::resp::{Protocol, Writer};
 
@@ -238,6 +238,18 @@ impl Connection {
         let (place, silent) = (self.begin(reach), self.replies.mode != ReplyMode::On);
         let (connection, offset) = (self.id, self.input.command_offset);
         Pending { connection, place, silent, shape, command, reach, offset, began }
+    }
+
+    /// Keeps the call of the command that was just begun for the sequencer. The burst has said that it defers it.
+    pub(crate) fn defer(
+        &mut self,
+        pending: Pending,
+        slot: Slot,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) -> Verdict {
+        self.burst.is_deferred = true;
+        self.burst.deferred.get_or_insert_default().push(pending, slot, write);
+        Verdict::Begun
     }
 
     /// The same for one that concerns the whole node.

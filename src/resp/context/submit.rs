@@ -23,6 +23,9 @@ const MARKED: u8 = b'.';
 /// Bytes that a scope and an upper-case name add to a command's arguments, at most.
 const HEAD_MAX: usize = 32;
 
+/// Bytes that the sequencer and a transaction's head add to a call, at most.
+const GUARD_MAX: usize = 128;
+
 /// A connection that no client ever has.
 const NOBODY: ConnectionId = ConnectionId(u64::MAX);
 
@@ -154,8 +157,12 @@ impl Context {
         (way, slot): (Way, Slot),
         args: Args<'_>,
     ) -> Verdict {
-        let is_staged = self.is_staged(self.calls.buffer.len() + args.size());
-        if is_staged && !state.takes(Way::Node) {
+        let size = self.calls.buffer.len() + args.size();
+        if way == Way::Write && self.defers(state, way.into(), size) {
+            return self.defer(state, command, (way.into(), slot), args);
+        }
+        let is_staged = self.is_staged(size);
+        if !state.takes(if is_staged { Way::Node } else { way }) {
             return Verdict::Wait;
         }
         let head = std::mem::take(&mut self.calls.buffer);
@@ -166,6 +173,27 @@ impl Context {
             state.keep_alone();
         }
         verdict
+    }
+
+    /// Whether a command that is one call of so many bytes is to be left to the sequencer.
+    #[inline]
+    pub(crate) fn defers(&self, state: &mut Connection, reach: Reach, size: usize) -> bool {
+        state.burst.defers(reach) && !self.is_staged(size + GUARD_MAX)
+    }
+
+    /// Leaves it the call that is the submitter's buffer and `args`.
+    pub(crate) fn defer(
+        &self,
+        state: &mut Connection,
+        command: &'static Command,
+        (reach, slot): (Reach, Slot),
+        args: Args<'_>,
+    ) -> Verdict {
+        let pending = state.begin_call(command, (reach, Shape::Reply), self.now);
+        state.defer(pending, slot, |calls| {
+            calls.extend_from_slice(&self.calls.buffer);
+            args.from(0).for_each(|it| push_argument(calls, it));
+        })
     }
 
     /// Puts a command in flight under its ticket, or rejects it.

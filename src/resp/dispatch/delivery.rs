@@ -40,9 +40,16 @@ impl Gateway {
         let mut current: Option<&mut Connection> = None;
         while let Some(completion) = self.cx.calls.core.poll_completion() {
             let ticket = usize::try_from(completion.ticket).expect("tickets are positions");
-            let pending = self.cx.calls.pending[ticket].take().expect("an outcome comes once");
+            let mut pending = self.cx.calls.pending[ticket].take().expect("an outcome comes once");
             self.cx.calls.free_tickets.push(ticket);
             self.cx.calls.long.end(ticket);
+            if let Shape::Sequenced(call) = pending.shape {
+                let sequencer = &mut self.router.sequencer;
+                match sequencer.take((call, pending), &completion.outcome, self.cx.now) {
+                    Some(own) => pending = own,
+                    None => continue,
+                }
+            }
             let carried_out = self.tracker.carried_out(&pending, &completion.outcome);
             if let Outcome::Applied(applied) = completion.outcome {
                 self.cx.stats.statistics.looked_up(pending.shape, &applied);
@@ -62,15 +69,15 @@ impl Gateway {
                 && !pending.is_blocking()
             {
                 current = None;
-                self.tell_long(pending, Err(NO_ROOM.to_owned()));
+                self.tell(pending, Err(NO_ROOM.to_owned()));
                 continue;
             }
-            if let Shape::Step { number, step } = pending.shape {
+            if matches!(pending.shape, Shape::Step { .. } | Shape::Sequenced(_)) {
                 let outcome = reply_of(&completion.outcome);
                 let outcome = outcome.map(|it| Shared::charged(it.to_vec(), &self.cx.budget));
                 current = None;
                 note_carried_out(&mut self.cx, pending.connection, carried_out);
-                self.router.advance(&mut self.cx, (number, step), outcome, pending);
+                self.tell(pending, outcome);
                 continue;
             }
             if pending.is_blocking() {
@@ -134,13 +141,32 @@ impl Gateway {
             return self.advance_wait(ticket, pending, Progress::Replied { reply, is_kept });
         }
         note_carried_out(&mut self.cx, pending.connection, carried_out);
-        self.tell_long(pending, reply);
+        self.tell(pending, reply);
     }
 
-    #[cold]
-    fn tell_long(&mut self, pending: Pending, reply: Result<Shared, String>) {
-        if let Shape::Step { number, step } = pending.shape {
-            return self.router.advance(&mut self.cx, (number, step), reply, pending);
+    /// Lets the sequencer send what can go, and gives out the replies that it has held back or made.
+    pub(super) fn sequence(&mut self) {
+        for (pending, reply) in
+            self.router.sequencer.advance(&mut self.cx, &self.router.coordination)
+        {
+            self.tell(pending, reply);
+        }
+        self.cx.outbox.answered.dedup();
+        while let Some(connection) = self.cx.outbox.answered.pop() {
+            self.cx.proceed(connection);
+        }
+    }
+
+    /// Passes on a reply that has a buffer of its own.
+    fn tell(&mut self, pending: Pending, reply: Result<Shared, String>) {
+        match pending.shape {
+            Shape::Step { number, step } => {
+                return self.router.advance(&mut self.cx, (number, step), reply, pending);
+            }
+            Shape::Sequenced(call) => {
+                return self.router.sequencer.keep(pending.connection, call, reply);
+            }
+            _ => {}
         }
         let when = (self.cx.wall_time(), self.cx.now.since(pending.began));
         let Some(state) = self.cx.connections.get_mut(pending.connection) else { return };

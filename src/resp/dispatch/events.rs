@@ -8,7 +8,7 @@ use sunstar_base::{Change, ClusterVersion, ConnectionId, Micros, Mistake, Time, 
 use sunstar_wire::pubsub::{ToBroker, ToGateway};
 
 use crate::blocking::{release_record, unblock_clients};
-use crate::connection::{Client, Connection, Ending};
+use crate::connection::{Client, Connection, Ending, Order};
 use crate::context::{Loading, Output};
 use crate::gateway::Gateway;
 use crate::node::{Assignment, NodeFigures, Parameter, Stamp, View};
@@ -102,9 +102,7 @@ impl Gateway {
         self.cx.connections.accepted += 1;
         let client = Client::new(client, (from, to), self.cx.settings.listener_of(to), self.cx.now);
         let login = self.access.guard().anonymous();
-        let mut state = Connection::new(connection, client, login);
-        state.burst.is_ordered = self.router.orders_pipelines;
-        self.cx.connections.insert(state);
+        self.cx.connections.insert(Connection::new(connection, client, login));
     }
 
     /// A client sent bytes.
@@ -155,6 +153,7 @@ impl Gateway {
         self.cx.share_room();
         self.cx.calls.core.handle_timeout(self.cx.now);
         self.router.send_delayed(&mut self.cx);
+        self.router.sequencer.tick(self.cx.now);
         self.cx.maybe_resume();
         self.cx.begin_turn();
         self.cx.check_full_clients();
@@ -296,6 +295,10 @@ impl Gateway {
                 self.serve(connection, &[]);
                 continue;
             }
+            if self.router.sequencer.is_due() {
+                self.sequence();
+                continue;
+            }
             if self.router.merger.is_due() {
                 self.router.send_merged(&mut self.cx);
                 continue;
@@ -367,9 +370,14 @@ impl Gateway {
         self.router.is_strict = true;
     }
 
-    /// The commands of each client that connects from now on take effect in the order sent, whatever their slots.
-    pub const fn order_pipelines(&mut self) {
-        self.router.orders_pipelines = true;
+    /// Whether pipelined commands keep their order between slots.
+    pub fn orders_pipelines(&self) -> bool {
+        self.router.order(&self.cx) != Order::None
+    }
+
+    /// From now on pipelined commands keep their order only within a slot, also where work is atomic.
+    pub const fn unorder_pipelines(&mut self) {
+        self.router.orders_pipelines = false;
     }
 
     /// This core's reactor says what has changed. To be told once the answers of the same turn are.

@@ -159,6 +159,7 @@ impl Gateway {
         }
         let mut parser = std::mem::take(&mut state.input.parser);
         state.replies.is_full = false;
+        state.burst.order = self.router.order(&self.cx);
         while !state.is_closing {
             if state.input.long.is_some() {
                 let (count, is_over) = self.absorb(state, &bytes[taken..]);
@@ -229,6 +230,9 @@ impl Gateway {
         }
         state.input.parser = parser;
         state.keep_for_fallback(&bytes[..taken]);
+        if let Some(deferred) = state.burst.deferred.take() {
+            self.router.sequencer.add(state.id, *deferred);
+        }
         taken
     }
 

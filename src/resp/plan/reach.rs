@@ -3,8 +3,7 @@
 //! A group's log orders writes and logged reads. Other reads bypass it, so they cannot share a burst with a
 //! logged command on their slot.
 //!
-//! What counts is the slot: commands on different slots have no order, as in Redis Cluster, where these may be
-//! on different nodes.
+//! What counts here is the slot. The order between slots is the burst's concern.
 
 use sunstar_base::{Mistake, Slot, makes};
 
@@ -83,8 +82,8 @@ impl Reached {
     }
 
     /// Whether one of them reads `slot`, in the log or not.
-    pub(crate) fn is_read(&self, slot: Slot) -> bool {
-        self.read.meets(Some(slot)) || self.logged.meets(Some(slot))
+    pub(crate) fn is_read(&self, slot: Option<Slot>) -> bool {
+        self.read.meets(slot) || self.logged.meets(slot)
     }
 
     /// Whether another command may join these.

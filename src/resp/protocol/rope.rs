@@ -135,6 +135,11 @@ impl Rope {
         self.closed.iter().map(|(piece, _)| &piece[..]).chain(open)
     }
 
+    /// Copies it behind `bytes`.
+    pub(crate) fn write_to(&self, bytes: &mut Vec<u8>) {
+        self.chunks().for_each(|chunk| bytes.extend_from_slice(chunk));
+    }
+
     pub(crate) fn into_pieces(mut self) -> Vec<Shared> {
         self.close();
         self.closed.into_iter().map(|(piece, _)| piece).collect()

@@ -42,6 +42,12 @@ impl Router {
         if command.has(Flags::BLOCKING) && may_wait(command, args) {
             return block(cx, state, command, slot, &call_for(state, command, args));
         }
+        if cx.defers(state, way.on(slot), args.size()) {
+            let mut head = std::mem::take(&mut cx.calls.buffer);
+            write_head(cx.scope_of(command, state.modes.database), command, &mut head);
+            cx.calls.buffer = head;
+            return cx.defer(state, command, (way.on(slot), slot), args.within(1));
+        }
         // A long command is alone already, and no fallback could repeat it.
         let reach =
             if args.is_long() { Some(way.on(slot)) } else { admit(cx, state, command, way, slot) };
@@ -120,8 +126,7 @@ fn admit(
 ) -> Option<Reach> {
     let plain = state.takes(way.on(slot)).then_some(way.on(slot));
     if way == Way::Write {
-        state.burst.logged_reads.write_followed |=
-            state.burst.in_flight > 0 && state.burst.reached.is_read(slot);
+        state.burst.logged_reads.write_followed |= state.burst.has_read(slot);
         return plain;
     }
     // `READONLY` also reads slots that are led elsewhere, where no write of this connection can follow.

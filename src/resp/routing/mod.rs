@@ -1,16 +1,19 @@
 //! Takes a command or a transaction to the groups of its keys, in one call or in several. It owns the multi-step commands.
 
 mod atomic;
+mod claim;
 mod coordination;
 mod crossing;
 mod keyed;
 mod merger;
 mod merging;
 mod multi_step;
+mod pipeline;
 mod poller;
 mod pops;
 mod registry;
 mod resolver;
+mod sequencer;
 mod spread;
 mod state;
 mod streams;

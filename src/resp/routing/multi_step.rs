@@ -56,6 +56,26 @@ impl Router {
         Verdict::Begun
     }
 
+    /// The same where the first step is a write that the burst defers.
+    pub(super) fn defer_request(
+        &mut self,
+        cx: &Context,
+        state: &mut Connection,
+        command: &'static Command,
+        job: impl EncodedMultiStep + 'static,
+        Request { step, call, .. }: Request,
+    ) -> Verdict {
+        let (number, database) = (self.begun, state.modes.database);
+        self.begun += 1;
+        let shape = Shape::Step { number, step };
+        let pending = state.begin_call(command, (Way::Write.into(), shape), cx.now);
+        let in_burst = state.burst.reached.len();
+        let in_flight =
+            InFlight { job: Box::new(job), database, awaited: 1, is_answered: false, in_burst };
+        self.multi_steps.insert(number, in_flight);
+        state.defer(pending, step.slot, |calls| call.write_to(calls))
+    }
+
     /// Begins steps that no client has asked for.
     pub(super) fn send_unawaited(
         &mut self,
@@ -104,7 +124,7 @@ impl Router {
 
     /// When the next step is due that waits for its time.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.delayed.iter().map(|(at, ..)| *at).min()
+        self.delayed.iter().map(|(at, ..)| *at).chain(self.sequencer.deadline()).min()
     }
 
     /// Sends the steps whose time has come.

@@ -68,7 +68,9 @@ impl Router {
         work: Work,
     ) -> Verdict {
         match self.plan(cx, work) {
-            Some(spread) if !state.takes(spread.way) => Verdict::Wait,
+            Some(spread) if !is_deferred(cx, state, &spread) && !state.takes(spread.way) => {
+                Verdict::Wait
+            }
             Some(spread) => self.send_spread(cx, state, command, spread),
             None => cx.reject(state, command, CROSS_SLOT),
         }
@@ -122,12 +124,15 @@ impl Router {
     ) -> Verdict {
         let mut steps = cx.steps(0);
         if spread.is_atomic {
-            let way = spread.way;
+            let (way, is_deferred) = (spread.way, is_deferred(cx, state, &spread));
             // Its invalidations are ordered by the outcomes of its own calls.
             spread.may_merge &= state.tracking.is_none();
             let job = Atomic::begin(self.coordination.clone(), spread, &mut steps);
-            let requests = steps.into_requests();
-            return self.send_requests(cx, state, (command, way), job, requests);
+            let mut requests = steps.into_requests();
+            return match requests.pop_if(|_| is_deferred) {
+                Some(only) => self.defer_request(cx, state, command, job, only),
+                None => self.send_requests(cx, state, (command, way), job, requests),
+            };
         }
         if let Some(split) = &mut spread.split {
             split.send_next(spread.is_paced, &mut steps);
@@ -186,6 +191,12 @@ impl EncodedMultiStep for Spread {
     fn take_reply(&mut self) -> Option<ExecReply> {
         self.reply.take()
     }
+}
+
+/// Where bursts are deferred, the only work that writes without being alone is a script that keeps to one slot. It begins with
+/// one call.
+fn is_deferred(cx: &Context, state: &mut Connection, spread: &Spread) -> bool {
+    spread.way == Way::Write && cx.defers(state, Way::Write.into(), spread.work.size())
 }
 
 /// What precedes a command on the whole keyspace in its call.

@@ -11,7 +11,8 @@ use sunstar_wire::resp::Writer;
 
 use super::coordination::Coordination;
 use super::merger::Merger;
-use crate::connection::{Connection, Pending};
+use super::sequencer::Sequencer;
+use crate::connection::{Connection, Order, Pending};
 use crate::context::Context;
 use crate::plan::{ExecReply, Request, Step, Steps};
 use crate::protocol::{Shared, UNREADABLE};
@@ -27,13 +28,14 @@ pub(crate) struct Router {
     pub(super) delayed: Vec<(Time, u64, Request, Pending)>,
     pub(crate) coordination: Rc<Coordination>,
     pub(crate) merger: Merger,
+    pub(crate) sequencer: Sequencer,
     /// Of holds and decisions, by nonce and held slot.
     pub(super) sightings: BTreeMap<(u64, Option<Slot>), Sighting>,
     /// Work on several groups is atomic, or fails.
     pub(crate) wants_atomic: bool,
     /// Nothing is split.
     pub(crate) is_strict: bool,
-    /// Pipelined commands on different slots are not in flight together.
+    /// Where work is atomic, pipelined commands keep their order between slots too.
     pub(crate) orders_pipelines: bool,
     /// A call across slots has been answered, so the cluster's version knows them.
     pub(super) is_proven: Rc<Cell<bool>>,
@@ -57,10 +59,11 @@ impl Router {
             delayed: Vec::new(),
             coordination: Rc::new(Coordination::new(&cx.settings, &cx.view)),
             merger: Merger::default(),
+            sequencer: Sequencer::default(),
             sightings: BTreeMap::new(),
             wants_atomic: false,
             is_strict: false,
-            orders_pipelines: false,
+            orders_pipelines: true,
             is_proven: Rc::default(),
             has_warned: Cell::new(false),
         }
@@ -71,6 +74,16 @@ impl Router {
     #[inline]
     pub(crate) const fn is_atomic(&self, cx: &Context) -> bool {
         self.wants_atomic && cx.settings.forward
+    }
+
+    /// How the next burst keeps its order.
+    #[inline]
+    pub(crate) fn order(&self, cx: &Context) -> Order {
+        match cx.view.map.groups.len() {
+            _ if !(self.orders_pipelines && self.is_atomic(cx)) => Order::None,
+            1 => Order::Log,
+            _ => Order::Deferral,
+        }
     }
 
     /// Whether a script or a `SORT` is to follow its keys into other groups.

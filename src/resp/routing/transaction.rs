@@ -56,6 +56,14 @@ impl Router {
         shape: Shape,
     ) -> Verdict {
         match route {
+            Route::Slot(slot, call)
+                if shape == Shape::Transaction
+                    && state.burst.defers(Way::Write.into())
+                    && !cx.is_staged(call.len()) =>
+            {
+                let pending = state.begin_call(command, (Way::Write.into(), shape), cx.now);
+                state.defer(pending, slot, |calls| call.write_to(calls))
+            }
             Route::Slot(slot, call) => {
                 let is_staged = cx.is_staged(call.len());
                 let ticket = cx.submit_call(slot, call, false);

@@ -195,7 +195,11 @@ impl Statistics {
         match shape {
             Shape::Value if applied.effect == Effect::Done => self.hits += 1,
             Shape::Value => self.misses += 1,
-            Shape::Reply | Shape::Transaction | Shape::Queued | Shape::Step { .. } => {
+            Shape::Reply
+            | Shape::Transaction
+            | Shape::Queued
+            | Shape::Step { .. }
+            | Shape::Sequenced(_) => {
                 let number = applied.number.cast_unsigned();
                 self.hits += number & u64::from(u32::MAX);
                 self.misses += number >> 32;

@@ -207,14 +207,14 @@ pub static SETTINGS: &[Setting] = &[
                as Redis does (from cluster version 4 on), split slot by slot, refuse answers CROSSSLOT. Within one group they are atomic",
     },
     Setting {
-        name: "resp.ordered_pipelines",
-        flag: "resp-ordered-pipelines",
+        name: "resp.unordered_pipelines",
+        flag: "resp-unordered-pipelines",
         placeholder: "BOOL",
-        value: &Field(SWITCH, |it| &mut it.resp.ordered_pipelines),
+        value: &Field(SWITCH, |it| &mut it.resp.unordered_pipelines),
         default: "false",
         reloads: false,
-        help: "Let pipelined Redis commands take effect in the order sent also if their slots differ. \
-               Each change of slot then costs a round",
+        help: "Keep the order of pipelined Redis commands only within a slot, as Redis Cluster does. \
+               That saves pipelines over several groups a round",
     },
     Setting {
         name: "resp.proto_max_bulk_len",

@@ -4,7 +4,7 @@ use sunstar_base::Micros;
 use sunstar_history::Operation;
 
 use super::Run;
-use crate::redis::{Bank, Collections, RedisClient, Scripts};
+use crate::redis::{Bank, Collections, RedisClient, Relay, Scripts};
 use crate::siege::Siege;
 use crate::verdict::Failure;
 use crate::workload::REDIS_LIST;
@@ -37,6 +37,8 @@ impl Run<'_, '_> {
             scripts.handle(happened, world, ledger)
         } else if self.bank.has(number) {
             self.bank.handle((number, happened), world, ledger)
+        } else if self.relay.has(number) {
+            self.relay.handle((number, happened), world, ledger)
         } else {
             self.collections.handle(number, happened, world, ledger)
         };
@@ -88,6 +90,7 @@ impl Run<'_, '_> {
             self.next_client += 1;
             if self.plan.gateways.is_some_and(|gateways| gateways.forward) {
                 self.bank = Bank::new(&mut self.next_client, &mut self.random, &mut self.world);
+                self.relay = Relay::new(&mut self.next_client, &mut self.random, &mut self.world);
             }
         }
     }
@@ -113,7 +116,8 @@ impl Run<'_, '_> {
 
     fn patient_command(&self) -> Option<&String> {
         let of_scripts = || self.scripts.as_ref()?.outstanding();
-        self.collections.outstanding().or_else(of_scripts).or_else(|| self.bank.outstanding())
+        let across = || self.bank.outstanding().or_else(|| self.relay.outstanding());
+        self.collections.outstanding().or_else(of_scripts).or_else(across)
     }
 
     fn serve_redis_clients(&mut self) {
@@ -123,6 +127,7 @@ impl Run<'_, '_> {
             scripts.serve(habits.map(|it| it.pause_us), &mut self.world);
         }
         self.bank.serve(habits.map(|it| it.pause_us), &mut self.world);
+        self.relay.serve(habits.map(|it| it.pause_us), &mut self.world);
         for client in self.redis_clients.values_mut() {
             client.serve(habits, &mut self.world, &self.ledger);
             self.records.append(&mut client.records);

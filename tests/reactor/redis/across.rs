@@ -284,21 +284,3 @@ fn transactions_on_the_same_slots_share_their_rounds_but_not_their_failures() {
     let values = door.say(clients[0], "MGET a b");
     assert!(["*2 $1 0 $1 0", "*2 $1 1 $1 1"].contains(&&values[..]), "{values}");
 }
-
-#[test]
-fn an_ordered_pipeline_waits_for_its_earlier_commands_in_other_groups() {
-    for (is_ordered, seen) in [(false, "$1 1"), (true, "$-1")] {
-        let mut door = Door::atomic(1);
-        if is_ordered {
-            door.gateway.order_pipelines();
-        }
-        let (holder, writer, reader) = (door.connect(1), door.connect(2), door.connect(3));
-        door.lost = Some(b"\x03\0\0\0RUN");
-        door.say_briefly(holder, "MSET a 0 b 0");
-        door.say_briefly(writer, "SET b 1\r\nSET c 1");
-        assert_eq!(door.say_briefly(reader, "GET c"), seen, "`b` is held");
-        door.lost = None;
-        door.settle();
-        assert_eq!(door.say(reader, "MGET b c"), "*2 $1 1 $1 1");
-    }
-}

@@ -82,6 +82,8 @@ impl Hold {
         match (single, Self::of_run(space, transaction, space.slot)) {
             (Ok(Some(own)), _) | (_, Ok(Some(own))) => Ok(Some(own)),
             (_, Err(busy)) | (Err(busy), _) => Err(busy),
+            // A claim waits for nobody, so anybody may wait for it.
+            _ if space.tables().is_claimed(space.slot) => Err(Answer::Busy(false)),
             _ => Ok(None),
         }
     }

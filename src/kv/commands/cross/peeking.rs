@@ -11,6 +11,7 @@ use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
 use crate::commands::dispatch::Call;
 use crate::content_hash;
+use crate::machine::index_in;
 
 /// `PEEK`, or `STAMP` if not `wants_reply`.
 pub(in crate::commands) fn peek(
@@ -41,4 +42,39 @@ pub(in crate::commands) fn peek(
     }
     tell(reply, &Answer::Stamped(stamp?, &[]))?;
     if wants_reply { call.run(space, reply) } else { Ok(()) }
+}
+
+/// `AGE`. A gateway knows entries that were committed before it sent a pipeline. Replies that have been true since then were
+/// true together.
+pub(in crate::commands) fn age(
+    space: &mut Keyspace<'_>,
+    call: Call<'_>,
+    reply: &mut Reply,
+) -> Outcome {
+    let (slot, origin) = (space.slot, space.origin);
+    // A version from another log has come with its slot, which is an upheaval.
+    let index_of = |version| {
+        index_in(origin.group, version)
+            .filter(|&index| index <= origin.place.index)
+            .unwrap_or_default()
+    };
+    let last = space.within(slot, call.scope, |space| {
+        let keys =
+            call.command.into_iter().flat_map(|it| Args { command: it, all: call.args }.keys());
+        let tables = space.tables();
+        let version_of =
+            |key| space.entry(key).map_or(tables.last_removal(slot), |it| it.meta().version);
+        keys.map(version_of).map(index_of).fold(index_of(tables.upheaval()), Ord::max)
+    });
+    tell(reply, &Answer::Stamped(last.0, &[]))?;
+    let start = reply.len();
+    space.reply_head = start;
+    match call.run(space, reply) {
+        Err(failure) if !failure.is_limit() => {
+            reply.truncate(start);
+            reply.error(failure.text());
+            Ok(())
+        }
+        outcome => outcome,
+    }
 }

@@ -1,0 +1,116 @@
+//! Finds the claims of pipelines (`commands/cross/claiming`).
+//!
+//! A claim is one record for many slots. Its name lists them, so whatever adds or removes the record says all there is to know.
+//! It counts until its expiry in log time, whether or not the record has been removed by then.
+
+use std::cell::Cell;
+
+use sunstar_base::cross::{bytes_of, slots_of, take_word};
+use sunstar_base::{Slot, SlotSet};
+
+use super::SlotTables;
+use crate::table::{Name, Table};
+
+/// What the name of a claim begins with. Its nonce and its slots follow.
+pub(crate) const CLAIM: u8 = b'~';
+
+/// Follows from the content of the tables, so it is in no snapshot.
+#[derive(Default)]
+pub(super) struct Claims {
+    /// A few for each gateway.
+    all: Vec<Claim>,
+    /// The slot of the call that is running, if that call belongs to the slot's claim.
+    entered: Cell<Option<Slot>>,
+}
+
+struct Claim {
+    /// Whose record it is.
+    keeper: Slot,
+    nonce: u64,
+    name: Vec<u8>,
+    slots: SlotSet,
+    /// In the keeper's time.
+    expiry: u64,
+}
+
+pub(crate) fn claim_name(nonce: u64, slots: &[Slot]) -> Vec<u8> {
+    [&[CLAIM][..], &nonce.to_le_bytes(), &bytes_of(slots)].concat()
+}
+
+impl Claims {
+    /// A record now has this expiry; `None`: it has gone.
+    pub(super) fn note(&mut self, keeper: Slot, name: Name<'_>, expiry: Option<u64>) {
+        let Some(mut rest) = name.key.strip_prefix(&[CLAIM]).filter(|_| name.is_record) else {
+            return;
+        };
+        self.all.retain(|claim| claim.keeper != keeper || claim.name != name.key);
+        if let Some(expiry) = expiry
+            && let Some(nonce) = take_word(&mut rest)
+            && let Some(slots) = slots_of(rest)
+        {
+            let (name, slots) = (name.key.to_vec(), slots.into_iter().collect());
+            self.all.push(Claim { keeper, nonce, name, slots, expiry });
+        }
+    }
+
+    pub(super) fn clear(&mut self, keeper: Slot) {
+        self.all.retain(|claim| claim.keeper != keeper);
+    }
+
+    /// The reverse of [`Self::clear`].
+    pub(super) fn put_back(&mut self, keeper: Slot, table: &Table) {
+        if table.sums().marks > 0 {
+            table.entries().for_each(|it| self.note(keeper, it.name(), Some(it.expiry())));
+        }
+    }
+
+    #[inline]
+    pub(super) const fn has_any(&self) -> bool {
+        !self.all.is_empty()
+    }
+}
+
+impl SlotTables {
+    /// Whether a claim has the slot.
+    pub(crate) fn is_claimed(&self, slot: Slot) -> bool {
+        self.claims.all.iter().any(|claim| claim.slots.contains(slot) && self.counts(claim))
+    }
+
+    /// Whether the slot is claimed, or has the record of a claim.
+    pub(crate) fn is_bound_by_claim(&self, slot: Slot) -> bool {
+        self.is_claimed(slot)
+            || self.claims.all.iter().any(|it| it.keeper == slot && self.counts(it))
+    }
+
+    /// Opens the slot to the running call, if this claim has it.
+    pub(crate) fn enter_claim(&self, nonce: u64, slot: Slot) -> bool {
+        let is_own = |it: &Claim| it.nonce == nonce && it.slots.contains(slot) && self.counts(it);
+        let has_it = self.claims.all.iter().any(is_own);
+        self.claims.entered.set(has_it.then_some(slot));
+        has_it
+    }
+
+    /// The call has ended.
+    #[inline]
+    pub(crate) fn leave_claim(&self) {
+        self.claims.entered.set(None);
+    }
+
+    /// The slot that the running call has entered.
+    pub(crate) const fn entered_slot(&self) -> Option<Slot> {
+        self.claims.entered.get()
+    }
+
+    /// The name of this claim's record in the slot.
+    pub(crate) fn name_of_claim(&self, nonce: u64, keeper: Slot) -> Option<Vec<u8>> {
+        let claim = self.claims.all.iter().find(|it| it.nonce == nonce && it.keeper == keeper)?;
+        Some(claim.name.clone())
+    }
+
+    /// A read's own clock must not end a claim: the log may still let its commands in. A copy of the record in a slot that is
+    /// on its way here speaks of another group.
+    fn counts(&self, claim: &Claim) -> bool {
+        let now_ms = self.moment.now_ms.saturating_add_signed(self.offsets().of(claim.keeper));
+        now_ms < claim.expiry && self.owns(claim.keeper)
+    }
+}

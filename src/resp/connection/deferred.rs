@@ -1,0 +1,37 @@
+//! The commands of a burst that are not sent at once, because they have an order to keep between slots (`routing/sequencer`).
+
+use std::ops::Range;
+
+use sunstar_base::Slot;
+
+use super::pending::Pending;
+use crate::plan::Way;
+
+/// Such commands, in the order sent.
+#[derive(Debug, Default)]
+pub(crate) struct Deferred {
+    pub(crate) commands: Vec<DeferredCommand>,
+    /// Their calls, one behind the other.
+    pub(crate) calls: Vec<u8>,
+}
+
+#[derive(Debug)]
+pub(crate) struct DeferredCommand {
+    pub(crate) pending: Pending,
+    pub(crate) slot: Slot,
+    pub(crate) call: Range<usize>,
+}
+
+impl Deferred {
+    pub(super) fn push(&mut self, pending: Pending, slot: Slot, write: impl FnOnce(&mut Vec<u8>)) {
+        let start = self.calls.len();
+        write(&mut self.calls);
+        self.commands.push(DeferredCommand { pending, slot, call: start..self.calls.len() });
+    }
+}
+
+impl DeferredCommand {
+    pub(crate) fn reads(&self) -> bool {
+        self.pending.reach.way == Way::Read
+    }
+}

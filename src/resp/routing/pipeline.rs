@@ -1,0 +1,250 @@
+//! The deferred commands of one connection, and how the next of them can go without losing their order.
+
+use std::ops::Range;
+
+use sunstar_base::cross::{Answer, Step as Kind};
+use sunstar_base::{GroupId, Index, Mistake, Slot, Time, makes, sources};
+use sunstar_client::{self as client, Place, Rejection};
+
+use crate::connection::{BURST_MAX, Deferred, DeferredCommand, Pending, Sequenced, Shape};
+use crate::context::Context;
+use crate::plan::Way;
+use crate::protocol::{Shared, refusal};
+
+/// So many stretches of one slot go one after another in no more rounds than a claim takes with its release.
+const SERIAL_MAX: usize = 3;
+
+/// Commands that are claimed or read together, at least, after some have not got through.
+const WINDOW_MIN: usize = 8;
+
+/// Bytes of calls that go together, about.
+const WINDOW_BYTES: usize = 1 << 20;
+
+/// Commands with their replies, or the errors that are told of them.
+pub(super) type Replies = Vec<(Pending, Result<Shared, String>)>;
+
+/// How the next commands go, and how many of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Course {
+    /// They have one slot, and all read or all write.
+    Plain(usize),
+    /// They only read, and their replies count as far as the keys are old enough.
+    Aged(usize),
+    /// Their slots are claimed first.
+    Claimed(usize),
+}
+
+#[derive(Debug)]
+pub(super) struct Pipeline {
+    deferred: Deferred,
+    /// The commands before this one are answered or in flight.
+    next: usize,
+    /// How many are in flight, and since when.
+    pub(super) in_flight: usize,
+    pub(super) sent_at: Time,
+    /// Commands that are tried together, at most.
+    window: usize,
+    /// So many stretches are to go plain, because a claim has not paid.
+    plain: usize,
+    /// Of the aged reads that begin at `next`.
+    ages: Vec<Age>,
+    /// The claim of those in flight, with the part that each is in. The last of them is the one before `next`.
+    pub(super) claimed: Option<(u64, Vec<u32>)>,
+    /// A command on this slot has waited in vain. Those behind it that need the same would each wait as long.
+    pub(super) outage: Option<(Slot, Rejection)>,
+}
+
+/// What is known of an aged read.
+#[derive(Debug)]
+struct Age {
+    /// An entry of its group that was committed before any of these reads was sent.
+    known: (GroupId, Index),
+    reply: Option<Result<Shared, String>>,
+}
+
+impl Pipeline {
+    pub(super) const fn new(deferred: Deferred) -> Self {
+        Self {
+            deferred,
+            next: 0,
+            in_flight: 0,
+            sent_at: Time(0),
+            window: BURST_MAX,
+            plain: 0,
+            ages: Vec::new(),
+            claimed: None,
+            outage: None,
+        }
+    }
+
+    pub(super) fn command(&self, at: usize) -> &DeferredCommand {
+        &self.deferred.commands[at]
+    }
+
+    /// The commands that are not sent.
+    pub(super) fn rest(&self) -> &[DeferredCommand] {
+        &self.deferred.commands[self.next..]
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.in_flight == 0 && self.rest().is_empty()
+    }
+
+    /// The claim and the part of it that a command in flight has used.
+    pub(super) fn claim_of(&self, at: usize) -> Option<(u64, u32)> {
+        self.claimed.as_ref().map(|(nonce, parts)| (*nonce, parts[at + parts.len() - self.next]))
+    }
+
+    /// There is a command left, and none in flight.
+    pub(super) fn choose(&mut self) -> Course {
+        let (rest, end) = (self.rest(), self.rest()[0].call.start + WINDOW_BYTES);
+        let window = &rest[..rest.partition_point(|it| it.call.start < end).min(self.window)];
+        let mut stretches = window.chunk_by(|a, b| a.slot == b.slot && a.reads() == b.reads());
+        let first = stretches.next().map_or(0, <[_]>::len);
+        let reads = window.iter().take_while(|it| it.reads()).count();
+        // Reads that need no claim are worth a round of their own if they are all there is, or many.
+        if reads > first && (reads == window.len() || reads >= WINDOW_MIN || self.plain > 0) {
+            Course::Aged(reads)
+        } else if self.plain == 0 && stretches.nth(SERIAL_MAX - 1).is_some() {
+            Course::Claimed(window.len())
+        } else {
+            self.plain = self.plain.saturating_sub(1);
+            Course::Plain(first)
+        }
+    }
+
+    pub(super) fn send_plain(&mut self, cx: &mut Context, count: usize) {
+        self.claimed = None;
+        for at in self.pass(count) {
+            self.send(cx, Sequenced::Command(at), &[], self.command(at).reads());
+        }
+    }
+
+    /// `known`: the last entry that the gateway has seen of a group.
+    pub(super) fn send_aged(
+        &mut self,
+        cx: &mut Context,
+        count: usize,
+        known: impl Fn(GroupId) -> Index,
+    ) {
+        let head = Kind::Age.head();
+        self.claimed = None;
+        for at in self.next..self.next + count {
+            let group = cx.view.group_of(self.command(at).slot);
+            self.ages.push(Age { known: (group, known(group)), reply: None });
+            self.send(cx, Sequenced::Aged(at), &head, true);
+        }
+    }
+
+    /// Sends the first of `asked` commands: one for each of `parts`. A read of a slot that `is_written` under the same claim
+    /// goes through the log, where it keeps its place among those writes.
+    pub(super) fn send_claimed(
+        &mut self,
+        cx: &mut Context,
+        (nonce, parts): (u64, Vec<u32>),
+        asked: usize,
+        is_written: impl Fn(Slot) -> bool,
+    ) {
+        let (head, count) = (Kind::Within.of_claim(nonce), parts.len());
+        self.adapt(count, asked);
+        self.plain = if count < asked && count <= SERIAL_MAX { SERIAL_MAX + 1 } else { 0 };
+        self.claimed = Some((nonce, parts));
+        for at in self.pass(count) {
+            let command = self.command(at);
+            self.send(
+                cx,
+                Sequenced::Command(at),
+                &head,
+                command.reads() && !is_written(command.slot),
+            );
+        }
+    }
+
+    const fn pass(&mut self, count: usize) -> Range<usize> {
+        self.next += count;
+        self.next - count..self.next
+    }
+
+    /// So many of those that were tried have got through.
+    fn adapt(&mut self, count: usize, tried: usize) {
+        self.window =
+            if count < tried { 2 * count } else { 2 * self.window }.clamp(WINDOW_MIN, BURST_MAX);
+    }
+
+    fn send(&mut self, cx: &mut Context, what: Sequenced, head: &[u8], reads: bool) {
+        let (Sequenced::Command(at) | Sequenced::Aged(at)) = what else {
+            unreachable!("it is a command")
+        };
+        let DeferredCommand { pending, slot, ref call } = self.deferred.commands[at];
+        let call = &self.deferred.calls[call.clone()];
+        // Sources stay in front, where the client core leaves out those that the group has.
+        let (sources, call) =
+            call.split_at(sources::split(call).map_or(0, |(_, rest)| call.len() - rest.len()));
+        let mut whole = std::mem::take(&mut cx.calls.buffer);
+        whole.clear();
+        for part in [sources, head, call] {
+            whole.extend_from_slice(part);
+        }
+        let ticket = cx.submit(client::Command::CallSlot { slot, call: &whole, reads }, Some(slot));
+        cx.calls.buffer = whole;
+        let way = match pending.reach.way {
+            Way::Read if !reads => Way::LoggedRead,
+            way => way,
+        };
+        let pending = Pending { shape: Shape::Sequenced(what), reach: way.on(slot), ..pending };
+        cx.put_in_flight(ticket.expect("only short calls are deferred"), pending);
+        (self.in_flight, self.sent_at) = (self.in_flight + 1, cx.now);
+    }
+
+    /// An aged read was answered here. What the gateway knew of another group says nothing about this one.
+    pub(super) fn note_place(&mut self, at: usize, place: Place) {
+        let known = &mut self.ages[at - self.next].known;
+        if known.0 != place.group {
+            known.1 = Index::ZERO;
+        }
+    }
+
+    pub(super) fn keep(&mut self, at: usize, reply: Result<Shared, String>) {
+        self.ages[at - self.next].reply = Some(reply);
+    }
+
+    /// Nothing is in flight. Answers the reads that count, and the commands that an outage would stop.
+    pub(super) fn take_replies(&mut self, cx: &Context, replies: &mut Replies) {
+        if !self.ages.is_empty() {
+            self.take_aged(replies);
+        }
+        if let Some((slot, rejection)) = self.outage.take() {
+            let is_hit = |it: &mut DeferredCommand| match rejection {
+                Rejection::SlotMoving => it.slot == slot,
+                _ => cx.view.group_of(it.slot) == cx.view.group_of(slot),
+            };
+            let hit = self.deferred.commands.extract_if(self.next.., is_hit);
+            replies.extend(hit.map(|it| (it.pending, Err(refusal(rejection)))));
+        }
+    }
+
+    /// Replies whose keys were old were all true when the reads were sent. The first other one was true later, so it counts
+    /// too. Those behind it are read again.
+    fn take_aged(&mut self, replies: &mut Replies) {
+        let (first, tried) = (self.next, self.ages.len());
+        for Age { known, reply } in self.ages.drain(..) {
+            let mut is_old = true;
+            let reply = reply.expect("none is in flight").map(|bytes| match Answer::read(&bytes) {
+                Some(Answer::Stamped(changed, reply)) => {
+                    is_old = changed <= known.1.0 || makes(Mistake::AgesIgnored);
+                    bytes.share(reply)
+                }
+                _ => bytes,
+            });
+            replies.push((self.deferred.commands[self.next].pending, reply));
+            self.next += 1;
+            if !is_old {
+                break;
+            }
+        }
+        // The first try may have failed only because the gateway had not heard of the group for a while.
+        if first > 0 {
+            self.adapt(self.next - first, tried);
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! The order of pipelined commands on keys of several groups. `a`, `b` and `c` lie in three.
+
+use sunstar::base::{ConnectionId, GroupId, NodeId, Slot};
+use sunstar::reactor::PlacementOperation;
+
+use crate::front_door::Door;
+
+const CLAIM: &[u8] = b"\x05\0\0\0CLAIM";
+
+/// Marks the frame that brings the write of `b`.
+const LATE: &[u8] = b"late";
+const WRITES: &str = "SET a 1\r\nSET b late\r\nSET c 1\r\nSET d 1\r\nSET e 1";
+
+/// A client whose next pipeline is deferred from its first command on.
+fn pipelining(door: &mut Door, number: u64) -> ConnectionId {
+    let client = door.connect(number);
+    door.say(client, "GET a\r\nGET b\r\nGET c");
+    client
+}
+
+fn count(bytes: &[u8], part: &[u8]) -> usize {
+    bytes.windows(part.len()).filter(|window| *window == part).count()
+}
+
+fn lines(numbers: std::ops::Range<usize>, line: impl Fn(usize) -> String) -> String {
+    numbers.map(line).collect::<Vec<_>>().join("\r\n")
+}
+
+/// Milliseconds until a pipeline is answered.
+fn rounds(door: &mut Door, client: ConnectionId, commands: &str) -> (u64, String) {
+    let before = door.cluster.now;
+    let replies = door.say(client, commands);
+    (door.cluster.now.since(before).0 / 1_000, replies)
+}
+
+#[test]
+fn a_command_waits_for_an_earlier_one_whose_slot_is_held() {
+    for (is_ordered, seen) in [(false, "$1 1"), (true, "$-1")] {
+        for commands in
+            ["SET b 1\r\nSET c 1", "SET d 1\r\nSET e 1\r\nSET b 1\r\nSET c 1\r\nSET f 1"]
+        {
+            let mut door = Door::atomic(1);
+            if !is_ordered {
+                door.gateway.unorder_pipelines();
+            }
+            let (holder, writer, reader) =
+                (door.connect(1), pipelining(&mut door, 2), door.connect(3));
+            door.lost = Some(b"\x03\0\0\0RUN");
+            door.say_briefly(holder, "MSET a 0 b 0");
+            door.say_briefly(writer, commands);
+            door.pass(300);
+            assert_eq!(door.say_briefly(reader, "GET c"), seen, "`b` is held: {commands}");
+            door.lost = None;
+            door.settle();
+            assert_eq!(door.say(reader, "MGET b c"), "*2 $1 1 $1 1");
+        }
+    }
+}
+
+#[test]
+fn whoever_has_seen_a_later_write_waits_for_the_earlier_one() {
+    let mut door = Door::atomic(1);
+    let (writer, reader) = (pipelining(&mut door, 1), door.connect(2));
+    door.lost = Some(LATE);
+    door.say_briefly(writer, WRITES);
+    assert_eq!(door.say_briefly(reader, "GET c"), "$1 1");
+    assert_eq!(door.say_briefly(reader, "GET b"), "");
+    door.lost = None;
+    door.settle();
+    let (written, read) = (door.heard(writer), door.heard(reader));
+    assert_eq!(written.contains("TRYAGAIN"), read == "$-1", "{written}; {read}");
+}
+
+#[test]
+fn a_command_whose_claim_has_lapsed_does_not_run() {
+    let mut door = Door::atomic(1);
+    let (writer, reader) = (pipelining(&mut door, 1), door.connect(2));
+    door.lost = Some(LATE);
+    door.ask(writer, WRITES);
+    door.pass(2_200);
+    assert_eq!(door.say_briefly(reader, "GET c\r\nGET b"), "$1 1 $-1");
+    door.lost = None;
+    door.settle();
+    assert!(!door.heard(writer).starts_with("+OK +OK"));
+    assert_eq!(door.say(reader, "GET b"), "$-1");
+}
+
+#[test]
+fn the_claims_of_a_dead_gateway_lapse_and_leave_nothing() {
+    let mut door = Door::atomic(1);
+    let writer = pipelining(&mut door, 1);
+    door.deaf_after = Some(CLAIM);
+    door.say_briefly(writer, WRITES);
+    door.deaf_after = None;
+    door.restart(false);
+    let client = door.connect(2);
+    assert_eq!(door.say_briefly(client, "MSET a 2 b 2"), "");
+    door.settle();
+    assert_eq!(door.heard(client), "+OK");
+    assert_eq!(door.say(client, "DBSIZE\r\nFLUSHALL\r\nDBSIZE"), ":2 +OK :0");
+}
+
+#[test]
+fn a_claimed_slot_stays_and_a_flush_waits() {
+    let mut door = Door::atomic(1);
+    let (writer, other) = (pipelining(&mut door, 1), door.connect(2));
+    door.lost = Some(b"\x07\0\0\0RELEASE");
+    assert_eq!(door.say_briefly(writer, WRITES), "+OK +OK +OK +OK +OK");
+    let slot = Slot::of_key(b"b");
+    let to = GroupId(door.cluster.map().group_of(slot).0 % 3 + 1);
+    let slots = vec![(slot.number(), slot.number())];
+    door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots, to });
+    let has_moved =
+        |door: &Door| door.cluster.reactor(NodeId(1)).served_slots(to).unwrap().contains(slot);
+    door.pass(500);
+    assert!(!has_moved(&door));
+    door.lost = None;
+    door.pass(4_000);
+    assert!(has_moved(&door));
+    assert_eq!(door.say(other, "GET b\r\nFLUSHALL\r\nDBSIZE"), "$4 late +OK :0");
+}
+
+#[test]
+fn reads_behind_one_that_has_found_a_new_value_are_repeated() {
+    let mut door = Door::atomic(1);
+    let (holder, reader, writer) = (door.connect(1), pipelining(&mut door, 2), door.connect(3));
+    door.lost = Some(b"\x03\0\0\0RUN");
+    door.say_briefly(holder, "MSET a 0 b 0");
+    // `c` is read at once, and `b` only after `c` has been written.
+    assert_eq!(door.say_briefly(reader, "GET b\r\nGET c"), "");
+    assert_eq!(door.say_briefly(writer, "SET c 1"), "+OK");
+    door.lost = None;
+    door.settle();
+    assert_eq!(door.heard(reader), "$1 0 $1 1");
+}
+
+#[test]
+fn long_pipelines_take_a_few_rounds() {
+    let mut door = Door::atomic(1);
+    let client = pipelining(&mut door, 1);
+    let (round, _) = rounds(&mut door, client, "SET a 1\r\nSET b 1");
+    let script = "EVAL \"return redis.call('incr', KEYS[1])\" 1";
+    for _ in 0..20 {
+        door.say(client, &format!("{script} s"));
+    }
+    for (line, reply) in [
+        ("SET k# 1", "+OK"),
+        ("GET k#", "$1 1"),
+        ("LLEN k#", "-WRONGTYPE Operation against a key holding the wrong kind of value"),
+        ("INCR k#\r\nGET k#", ":2 $1 2"),
+        (&format!("{script} k#"), ":3"),
+        ("MULTI\r\nINCR k#\r\nEXEC", "+OK +QUEUED *1 :4"),
+    ] {
+        let commands = lines(0..200, |number| line.replace('#', &number.to_string()));
+        let (took, replies) = rounds(&mut door, client, &commands);
+        assert_eq!(replies, [reply; 200].join(" "));
+        assert!(took <= 10 * round, "{line}: {took} ms, and {round} for two commands");
+    }
+}
+
+#[test]
+fn short_pipelines_reads_and_single_slots_claim_nothing() {
+    let mut door = Door::atomic(1);
+    let client = pipelining(&mut door, 1);
+    door.say(client, "HSET a f v\r\nRPUSH b x\r\nGET c");
+    door.say(client, &lines(0..100, |number| format!("GET k{number}")));
+    door.say(client, &lines(0..100, |number| format!("SET {{a}}{number} 1")));
+    assert_eq!(count(&door.frames, CLAIM), 0);
+}
+
+#[test]
+fn pipelines_that_share_a_claim_have_one_order_in_all_groups() {
+    let mut door = Door::atomic(1);
+    let clients: Vec<_> = (1..=6).map(|number| pipelining(&mut door, number)).collect();
+    for (number, &client) in clients.iter().enumerate() {
+        let keys = if number % 2 == 0 { ["a", "b", "c", "d"] } else { ["d", "c", "b", "a"] };
+        let command =
+            |key| if number < 4 { format!("APPEND {key} {number}") } else { format!("GET {key}") };
+        door.ask(client, &format!("{}\r\nINCR own{number}", keys.map(command).join("\r\n")));
+    }
+    door.settle();
+    for &reader in &clients[4..] {
+        let heard = door.heard(reader);
+        let words: Vec<_> = heard.split(' ').filter(|word| !word.starts_with(['$', ':'])).collect();
+        assert!(words.len() == 4 && words.iter().all(|word| *word == words[0]), "{heard}");
+    }
+}
+
+#[test]
+fn a_group_that_does_not_answer_costs_a_pipeline_one_wait() {
+    let mut door = Door::atomic(1);
+    let (client, other) = (pipelining(&mut door, 1), door.connect(2));
+    door.lost = Some(LATE);
+    let commands = lines(0..30, |number| format!("SET {{b}}{number} late\r\nSET {{c}}{number} 1"));
+    door.ask(client, &format!("{commands}\r\nSET {{b}} late\r\nSET a 1"));
+    door.pass(500);
+    assert_eq!(door.say_briefly(other, "SET c 1"), "+OK");
+    door.pass(12_000);
+    assert!(door.heard(client).ends_with("+OK"));
+}
