@@ -29,6 +29,9 @@ pub const CLAIMED_MAX: usize = 4_096;
 /// The fence of a transaction that has not heard from its home yet.
 pub const NO_FENCE: u64 = u64::MAX;
 
+/// Stands for the first byte of [`Answer::Committed`] where `LOCAL` has used another slot than its own.
+pub const STRAYED: u8 = 13;
+
 /// What a step begins with.
 const HEAD: &[u8] = b"\x05\0\0\0CROSS";
 
@@ -233,7 +236,7 @@ impl<'a> Answer<'a> {
     /// `None` if the bytes are something else, such as a reply.
     pub fn read(bytes: &'a [u8]) -> Option<Self> {
         let (sign, mut rest) = bytes.split_first()?;
-        Some(match sign {
+        Some(match *sign {
             1 => Self::Foreign,
             2 => Self::Stamped(take_word(&mut rest)?, rest),
             3 => {
@@ -244,7 +247,7 @@ impl<'a> Answer<'a> {
             }
             4 => Self::Receipt(rest),
             5 => Self::Busy(rest == [1]),
-            6 => Self::Committed(slots_of(take_argument(&mut rest)?)?, rest),
+            6 | STRAYED => Self::Committed(slots_of(take_argument(&mut rest)?)?, rest),
             7 => Self::Aborted,
             8 => Self::Alive,
             9 => Self::NeedsRuns,

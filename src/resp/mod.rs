@@ -26,8 +26,8 @@
 //! travels with the writes (`connection/logged_reads.rs`), or else ends the burst.
 //! The next burst begins when every command of the one before has its outcome. Writes of one burst to one
 //! group travel in one frame, or in frames of which each is sent when the one before is settled: they happen
-//! in their order. So do commands on one slot. Others have no order between them, as in Redis Cluster, whose
-//! slots may be on different nodes. If the administrator wants that order too, a burst has only one slot.
+//! in their order. So do commands on one slot. Where work across groups is atomic, a burst on several slots is
+//! *deferred*, and `routing/sequencer.rs` keeps its order. Elsewhere it has none between slots, as in Redis Cluster.
 //!
 //! **Certainty.** What was given to the `Core` happens at most once. `MOVED` and the other errors that
 //! clients answer by sending a command again are said only of commands that did not and will not

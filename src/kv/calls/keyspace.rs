@@ -69,6 +69,8 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) reply_head: usize,
     /// A blocking command has met a slot that is held.
     pub(crate) has_met_hold: bool,
+    /// It has asked for another slot than its own.
+    pub(crate) has_strayed: Cell<bool>,
     /// Random numbers drawn by this call.
     draws: Cell<u64>,
 }
@@ -130,6 +132,7 @@ impl<'a> Keyspace<'a> {
             run: None,
             reply_head: 0,
             has_met_hold: false,
+            has_strayed: Cell::new(false),
             draws: Cell::new(0),
         }
     }
@@ -187,6 +190,7 @@ impl<'a> Keyspace<'a> {
     }
 
     pub(crate) fn check_served(&self, slot: Slot) -> Outcome {
+        self.has_strayed.set(self.has_strayed.get() || slot != self.slot);
         match self.tables() {
             _ if self.run.as_ref().is_some_and(|run| !run.contains(&slot)) => {
                 Err(Failure::Elsewhere)

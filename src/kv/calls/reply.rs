@@ -97,6 +97,13 @@ impl Reply {
         self.runs.truncate(length);
     }
 
+    /// Replaces its first byte, unless it is so long that this is shared by now.
+    pub(crate) fn amend_first(&mut self, byte: u8) {
+        if self.runs.len() == 0 {
+            self.tail[0] = byte;
+        }
+    }
+
     /// What comes after the first `length` bytes.
     pub(crate) fn since(&self, length: usize) -> Cow<'_, [u8]> {
         if let Some(start) = length.checked_sub(self.runs.len()) {

@@ -18,7 +18,7 @@ mod home;
 mod peeking;
 
 use sunstar_base::Slot;
-use sunstar_base::cross::{Answer, Step, Transaction, take_slot};
+use sunstar_base::cross::{Answer, STRAYED, Step, Transaction, take_slot};
 
 pub(crate) use self::holding::run_held;
 pub(super) use self::peeking::{age, peek};
@@ -82,6 +82,8 @@ fn local(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome
     let savepoint = space.tables_mut().savepoint();
     if divert(space, Call::resolve(space, call), reply)? {
         space.roll_back(savepoint);
+    } else if space.has_strayed.get() {
+        reply.amend_first(STRAYED);
     }
     Ok(())
 }

@@ -9,11 +9,11 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use sunstar_base::cross::{Answer, Step as Kind};
+use sunstar_base::cross::{Answer, STRAYED, Step as Kind};
 use sunstar_base::scope::Scope;
 use sunstar_base::{Mistake, Slot, makes};
 
-use super::coordination::{Coordination, Habit};
+use super::coordination::{Coordination, Habit, Stay};
 use super::crossing::{Crossing, Told};
 use super::merger::APART;
 use super::poller::ends_wait;
@@ -25,7 +25,7 @@ use crate::protocol::{Rope, Shared, UNREADABLE, is_unknown_call};
 /// Reads are repeated so often before their slots are held.
 const PEEKS_MAX: u32 = 3;
 
-const OVERTAKEN: &str = "TRYAGAIN it needs keys of other groups unexpectedly, and later commands of its pipeline have \
+const OVERTAKEN: &str = "TRYAGAIN it needs keys of other slots unexpectedly, and later commands of its pipeline have \
                          begun. Nothing was executed";
 
 /// A command or a transaction in flight.
@@ -119,10 +119,13 @@ impl Atomic {
     fn take_local(&mut self, outcome: Told, steps: &mut Steps<'_>) -> Option<Told> {
         match outcome.as_ref().map(|bytes| (bytes, Answer::read(bytes))) {
             Ok((bytes, Some(Answer::Committed(_, reply)))) => {
-                self.habit.iter().for_each(|habit| habit.note(true));
+                let place = if bytes[0] == STRAYED { Stay::Group } else { Stay::Slot };
+                self.habit.iter().for_each(|habit| habit.note(place));
                 return Some(Ok(bytes.share(reply)));
             }
-            Ok((_, Some(Answer::Foreign))) => self.habit.iter().for_each(|habit| habit.note(false)),
+            Ok((_, Some(Answer::Foreign))) => {
+                self.habit.iter().for_each(|habit| habit.note(Stay::Nowhere))
+            }
             Ok(_) => return Some(Err(UNREADABLE.to_owned())),
             // The group is about to take up the cluster's version, for which a transaction waits.
             Err(error) if is_unknown_call(error) => {}

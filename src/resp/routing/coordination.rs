@@ -34,6 +34,14 @@ pub(crate) struct Coordination {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Habit(Rc<Cell<u8>>);
 
+/// Where a run of a script has found all its keys.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Stay {
+    Slot,
+    Group,
+    Nowhere,
+}
+
 impl Coordination {
     pub(crate) fn new(settings: &Settings, view: &View) -> Self {
         let random = fastrand::Rng::with_seed(settings.seed ^ view.node.0.rotate_left(48)).into();
@@ -96,11 +104,18 @@ impl Habit {
         leaves
     }
 
-    pub(super) fn note(&self, has_stayed: bool) {
-        self.0.set(if has_stayed {
-            self.0.get() + u8::from(self.0.get() < LOCAL_RUNS)
-        } else {
-            u8::MAX
+    pub(super) fn note(&self, stay: Stay) {
+        let runs = self.0.get();
+        self.0.set(match stay {
+            Stay::Slot => runs + u8::from(runs < LOCAL_RUNS),
+            Stay::Group => {
+                if runs > LOCAL_RUNS {
+                    runs
+                } else {
+                    0
+                }
+            }
+            Stay::Nowhere => u8::MAX,
         });
     }
 }
