@@ -1,6 +1,7 @@
 //! The nodes under test, with all that can be done to them.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -208,6 +209,12 @@ impl Cluster {
     pub(crate) fn targets(&self) -> Vec<String> {
         let joined = self.nodes.iter().filter(|(_, node)| !node.is_joining());
         joined.map(|(position, _)| client_address(*position).to_string()).collect()
+    }
+
+    /// The same for clients of Redis.
+    pub(crate) fn doors(&self) -> Vec<SocketAddr> {
+        let joined = self.nodes.iter().filter(|(_, node)| !node.is_joining());
+        joined.map(|(position, _)| node::redis_address(*position)).collect()
     }
 }
 

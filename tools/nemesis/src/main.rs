@@ -9,7 +9,8 @@
 //!  └──────┘ └──────┘ └──────┘
 //! ```
 //!
-//! What it promises to look at: the history is linearizable and each command happened at most once; every
+//! What it promises to look at: the history is linearizable and each command happened at most once; transactions across
+//! groups are strictly serializable; every
 //! key can be read at last; every group takes writes soon after each heal; no process ends by itself; every
 //! change of the map that was begun comes to its end, or is refused with a reason that may be; no slot was
 //! served by two groups; all replicas end in equal states, where the map says. Absent on purpose: failing and dying disks, which `sunstar-disks` does.
@@ -35,6 +36,7 @@ mod run;
 mod schedule;
 mod tap;
 mod throttle;
+mod transactions;
 mod trouble;
 mod verdict;
 mod wire;

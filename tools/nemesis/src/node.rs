@@ -33,6 +33,7 @@ pub(crate) struct Node {
 const CLIENT_PORT: u16 = 7400;
 const PEER_PORT: u16 = 7401;
 const ADMIN_PORT: u16 = 7402;
+const REDIS_PORT: u16 = 6379;
 
 /// The settings of the node at `position`, as one of the first. Its log lies in `room`; the kernel shows its network
 /// at `network`.
@@ -41,6 +42,7 @@ pub(crate) fn config(shape: &Shape, position: usize, room: &Path, network: &Path
         client: client_address(position),
         peer: address(position, PEER_PORT),
         admin: admin_address(position),
+        resp: Some(redis_address(position)),
         wrapper: vec!["nsenter".to_owned(), format!("--net={}", network.display())],
         // Ctrl-C is for this program alone.
         own_process_group: true,
@@ -48,7 +50,7 @@ pub(crate) fn config(shape: &Shape, position: usize, room: &Path, network: &Path
     };
     let entry = |at| format!("{}={}/{}", name(at), address(at, PEER_PORT), client_address(at));
     let initial: Vec<_> = (0..shape.nodes).map(entry).collect();
-    config.set("smp", shape.smp).set("cluster-name", "nemesis");
+    config.set("smp", shape.smp).set("cluster-name", "nemesis").set("resp-forward", true);
     config.set("initial-nodes", initial.join(","));
     config
 }
@@ -56,6 +58,11 @@ pub(crate) fn config(shape: &Shape, position: usize, room: &Path, network: &Path
 /// Where clients find the node at `position`.
 pub(crate) fn client_address(position: usize) -> SocketAddr {
     address(position, CLIENT_PORT)
+}
+
+/// Where clients of Redis do.
+pub(crate) fn redis_address(position: usize) -> SocketAddr {
+    address(position, REDIS_PORT)
 }
 
 /// Where the node at `position` is administered.

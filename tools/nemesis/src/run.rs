@@ -14,8 +14,9 @@ use crate::probe::Probe;
 use crate::remains::{Room, clean, prefix};
 use crate::report::{Facts, Report, Tally};
 use crate::schedule::Schedule;
+use crate::transactions::Transactions;
 use crate::trouble::{Trouble, at};
-use crate::verdict::{check_history, compare_replicas};
+use crate::verdict::{check_history, check_transactions, compare_replicas};
 
 /// What a run is to be.
 #[derive(Clone, Debug)]
@@ -78,8 +79,9 @@ impl Run<'_> {
         let history = self.room.join(HISTORY);
         let plan = Plan { targets, rate: self.options.rate, seed, history: history.clone() };
         let clients = Clients::start(plan)?;
+        let transactions = Transactions::start(seed, &cluster.doors());
         let mut tally = Tally::default();
-        let storm = self.storm(cluster, &mut governor, &clients, &mut tally);
+        let storm = self.storm(cluster, &mut governor, (&clients, &transactions), &mut tally);
         let ended = storm.and_then(|lasted| Ok((lasted, governor.finish(cluster, self.pace)?)));
         let (lasted, map) = match ended {
             Ok(ended) => ended,
@@ -90,8 +92,12 @@ impl Run<'_> {
             }
         };
         let told = clients.finish()?;
+        transactions.tell(&cluster.doors());
+        let transactions = transactions.finish()?;
         let replicas_equal = compare_replicas(cluster, &map, self.pace)?;
         let (epochs, changes) = governor.into_parts();
+        let mut checks = check_history(&history, &epochs, self.pace)?;
+        checks.push(check_transactions(&transactions, self.pace));
         Ok(tally.report(Facts {
             seed,
             commit: self.options.commit.clone(),
@@ -102,7 +108,7 @@ impl Run<'_> {
             told,
             changes,
             replicas_equal,
-            checks: check_history(&history, &epochs, self.pace)?,
+            checks,
         }))
     }
 
@@ -111,7 +117,7 @@ impl Run<'_> {
         &self,
         cluster: &mut Cluster,
         governor: &mut Governor,
-        clients: &Clients,
+        (clients, transactions): (&Clients, &Transactions),
         tally: &mut Tally,
     ) -> Result<Duration, Trouble> {
         let Options { shape, seed, duration, faults_max, .. } = self.options;
@@ -121,6 +127,7 @@ impl Run<'_> {
         while since() < *duration && tally.faults() < *faults_max {
             let known = governor.look(cluster, self.pace)?;
             let probe = Probe::new(cluster.targets(), &known.map);
+            transactions.tell(&cluster.doors());
             let round = schedule.next_round(&known);
             eprintln!("{:>7.1} s  {round}", since().as_secs_f64());
             let before = clients.answered();

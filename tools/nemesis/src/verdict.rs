@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use sunstar::history::{CHECKS, Check, History, Keys};
+use sunstar_serial::Verdict;
 
 use crate::cluster::Cluster;
 use crate::control::{NodeAnswer, replicas};
@@ -83,6 +84,32 @@ pub(crate) fn check_history(
         },
     });
     Ok(checked)
+}
+
+/// Checks that transactions across groups were strictly serializable, and that there were some.
+pub(crate) fn check_transactions(history: &sunstar_serial::History, pace: &Pace) -> Checked {
+    let (start, summary) = (pace.now(), history.summary());
+    let verdict = sunstar_serial::check(history);
+    let text = match &verdict {
+        Verdict::Serializable { .. } => format!(
+            "{} strictly serializable, of which {} failed and {} have an unknown outcome",
+            summary.transactions, summary.failed, summary.unknown
+        ),
+        Verdict::Violated { anomalies, .. } => {
+            anomalies.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
+        }
+        other => format!("{other:?}"),
+    };
+    Checked {
+        check: "transactions",
+        // The last reads succeed in any case, and are far fewer.
+        ok: matches!(verdict, Verdict::Serializable { .. })
+            && summary.ok > summary.transactions / 20,
+        answers: summary.ok as u64,
+        undecided: 0,
+        seconds: pace.now().saturating_sub(start).as_secs_f64(),
+        text: format!("transactions: {text}"),
+    }
 }
 
 /// Waits until each group is where `map` says, on these nodes alone, and all its replicas have applied the

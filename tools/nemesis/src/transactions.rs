@@ -1,0 +1,269 @@
+//! Redis clients that append to lists of several groups and read them: in `MULTI`, in scripts that declare no keys, and in
+//! pipelines. Their history must be strictly serializable.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::mpsc::{self, Receiver, Sender, TryRecvError};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use fastrand::Rng;
+use sunstar_serial::{History, Operation, Outcome, Transaction, Value};
+use sunstar_testbed::resp::{Connection, Reply};
+
+use crate::trouble::Trouble;
+
+const CLIENTS: i64 = 6;
+
+/// Lists in use at a time. They are replaced so often, so that none grows long.
+const LISTS: u64 = 12;
+const GENERATION: Duration = Duration::from_secs(4);
+
+/// The mean pause of a client. A longer one follows a failure.
+const PAUSE: Duration = Duration::from_millis(60);
+
+/// The last reads may take so long.
+const FINAL_MAX: Duration = Duration::from_mins(2);
+
+/// Its arguments are pairs of a list and what to append to it, or nothing to read it.
+const SCRIPT: &str = "local replies = {}
+    for at = 1, #ARGV, 2 do
+        replies[#replies + 1] = ARGV[at + 1] == '' and redis.call('LRANGE', ARGV[at], 0, -1) or redis.call('RPUSH', ARGV[at], ARGV[at + 1])
+    end
+    return replies";
+
+/// Errors that are said only of what did not and will not happen.
+const REFUSALS: [&str; 6] = ["TRYAGAIN", "CLUSTERDOWN", "LOADING", "EXECABORT", "OOM", "MISCONF"];
+
+/// The clients' threads. Each is told where the nodes are, and ends when nobody can tell it any more.
+#[derive(Debug)]
+pub(crate) struct Transactions {
+    began: Instant,
+    threads: Vec<(Sender<Vec<SocketAddr>>, JoinHandle<Client>)>,
+}
+
+#[derive(Debug)]
+struct Client {
+    number: i64,
+    random: Rng,
+    began: Instant,
+    doors: Vec<SocketAddr>,
+    connection: Option<Connection>,
+    appends: i64,
+    history: Vec<Transaction>,
+}
+
+/// A list, and what is appended to it unless it is read.
+type Access = (String, Option<i64>);
+
+#[derive(Clone, Copy, Debug)]
+enum Form {
+    Multi,
+    Script,
+    /// Each command is a transaction of its own.
+    Pipeline,
+}
+
+impl Transactions {
+    /// Starts them in the calling thread's network.
+    pub(crate) fn start(seed: u64, doors: &[SocketAddr]) -> Self {
+        let (began, mut random) = (Instant::now(), Rng::with_seed(seed));
+        let start = |number| {
+            let (random, doors, history) = (random.fork(), doors.to_vec(), Vec::new());
+            let client =
+                Client { number, random, began, doors, connection: None, appends: 0, history };
+            let (sender, receiver) = mpsc::channel();
+            (sender, std::thread::spawn(move || client.run(&receiver)))
+        };
+        Self { began, threads: (0..CLIENTS).map(start).collect() }
+    }
+
+    /// The nodes are now there.
+    pub(crate) fn tell(&self, doors: &[SocketAddr]) {
+        for (sender, _) in &self.threads {
+            sender.send(doors.to_vec()).expect("a client runs until it is told to end");
+        }
+    }
+
+    /// Ends them, and reads every list once more: what was acknowledged is there, and no slot is left held.
+    ///
+    /// # Errors
+    /// If a list cannot be read.
+    pub(crate) fn finish(self) -> Result<History, Trouble> {
+        let threads: Vec<_> = self.threads.into_iter().map(|(_, thread)| thread).collect();
+        let mut clients: Vec<_> =
+            threads.into_iter().map(|it| it.join().expect("it ends by itself")).collect();
+        let (reader, until) = (&mut clients[0], Instant::now() + FINAL_MAX);
+        for generation in 0..=generation_at(self.began) {
+            let reads: Vec<_> = (0..LISTS).map(|list| (key(generation, list), None)).collect();
+            while !reader.perform(Form::Multi, &reads) {
+                if Instant::now() > until {
+                    return Err(Trouble::broken(format!(
+                        "these cannot be read in the end: {reads:?}"
+                    )));
+                }
+            }
+        }
+        let mut history = History::default();
+        for transaction in clients.into_iter().flat_map(|client| client.history) {
+            history.push(transaction).map_err(|error| Trouble::broken(error.cause))?;
+        }
+        Ok(history)
+    }
+}
+
+impl Client {
+    fn run(mut self, doors: &Receiver<Vec<SocketAddr>>) -> Self {
+        loop {
+            match doors.try_recv() {
+                Ok(doors) => self.doors = doors,
+                Err(TryRecvError::Disconnected) => return self,
+                Err(TryRecvError::Empty) => {
+                    let form = self
+                        .random
+                        .choice([Form::Multi, Form::Script, Form::Pipeline])
+                        .expect("there are some");
+                    let accesses: Vec<_> =
+                        (0..self.random.usize(2..=6)).map(|_| self.choose()).collect();
+                    let pauses = if self.perform(form, &accesses) { 2.0 } else { 8.0 };
+                    std::thread::sleep(PAUSE.mul_f64(pauses * self.random.f64()));
+                }
+            }
+        }
+    }
+
+    fn choose(&mut self) -> Access {
+        self.appends += 1;
+        let value = self.random.bool().then_some(self.appends * CLIENTS + self.number);
+        (key(generation_at(self.began), self.random.u64(..LISTS)), value)
+    }
+
+    /// Sends them, records what is told, and returns whether all have succeeded.
+    fn perform(&mut self, form: Form, accesses: &[Access]) -> bool {
+        let door = self.doors[self.random.usize(..self.doors.len())];
+        let Some(mut connection) =
+            self.connection.take().or_else(|| Connection::try_connect(door).ok())
+        else {
+            return false;
+        };
+        let start = self.micros();
+        let replies = exchange(&mut connection, form, accesses).unwrap_or_default();
+        let (time, first) = (start..=self.micros(), self.history.len());
+        let size = if matches!(form, Form::Pipeline) { 1 } else { accesses.len() };
+        for (at, accesses) in accesses.chunks(size).enumerate() {
+            let results = match (form, replies.get(at)) {
+                (Form::Pipeline, Some(reply)) => std::slice::from_ref(reply),
+                (_, Some(Reply::Array(results))) => results,
+                (_, reply) => reply.map_or(&[][..], std::slice::from_ref),
+            };
+            let (outcome, operations) = judge(accesses, results);
+            self.history.push(Transaction::new(self.number, time.clone(), outcome, operations));
+        }
+        let is_ok = self.history[first..].iter().all(|it| it.outcome == Outcome::Ok);
+        // Now and then it goes to another node, so that those of one list meet in all ways.
+        self.connection = Some(connection).filter(|_| is_ok && self.random.u8(..50) > 0);
+        is_ok
+    }
+
+    fn micros(&self) -> u64 {
+        u64::try_from(self.began.elapsed().as_micros()).expect("a run takes less than ages")
+    }
+}
+
+/// Returns the reply to each transaction.
+fn exchange(
+    connection: &mut Connection,
+    form: Form,
+    accesses: &[Access],
+) -> io::Result<Vec<Reply>> {
+    let words = |all: &[&str]| all.iter().map(|&word| word.to_owned()).collect::<Vec<_>>();
+    let each = accesses.iter().map(|(key, value)| match value {
+        Some(value) => words(&["RPUSH", key, &value.to_string()]),
+        None => words(&["LRANGE", key, "0", "-1"]),
+    });
+    let commands: Vec<_> = match form {
+        Form::Pipeline => each.collect(),
+        Form::Multi => each.chain([words(&["EXEC"])]).collect(),
+        Form::Script => {
+            let pair = |(key, value): &Access| {
+                [key.clone(), value.map(|it| it.to_string()).unwrap_or_default()]
+            };
+            vec![
+                words(&["EVAL", SCRIPT, "0"])
+                    .into_iter()
+                    .chain(accesses.iter().flat_map(pair))
+                    .collect(),
+            ]
+        }
+    };
+    // Behind a `MULTI` that is refused, the commands would run one by one.
+    if matches!(form, Form::Multi)
+        && let refusal @ Reply::Error(_) = connection.call(&["MULTI"])?
+    {
+        return Ok(vec![refusal]);
+    }
+    connection.send_all(&commands)?;
+    let mut replies =
+        commands.iter().map(|_| connection.receive()).collect::<io::Result<Vec<_>>>()?;
+    Ok(if matches!(form, Form::Multi) { replies.split_off(accesses.len()) } else { replies })
+}
+
+/// What these results say of one transaction.
+fn judge(accesses: &[Access], results: &[Reply]) -> (Outcome, Vec<Operation>) {
+    let is_refusal = |it: &Reply| matches!(it, Reply::Error(error) if REFUSALS.iter().any(|code| error.starts_with(code)));
+    let outcome = if results.len() == accesses.len()
+        && !results.iter().any(|it| matches!(it, Reply::Error(_)))
+    {
+        Outcome::Ok
+    } else if !results.is_empty() && results.iter().all(is_refusal) {
+        Outcome::Failed
+    } else {
+        Outcome::Unknown
+    };
+    let operation = |(at, (key, value)): (usize, &Access)| match *value {
+        Some(value) => Some(Operation::Append { key: key.as_str().into(), value: value.into() }),
+        None if outcome == Outcome::Ok => {
+            let values = results[at].elements().iter().map(value_of).collect();
+            Some(Operation::ReadList { key: key.as_str().into(), values })
+        }
+        None => None,
+    };
+    (outcome, accesses.iter().enumerate().filter_map(operation).collect())
+}
+
+fn value_of(element: &Reply) -> Value {
+    match element {
+        Reply::Bulk(text) => String::from_utf8_lossy(text).as_ref().into(),
+        other => format!("{other:?}").as_str().into(),
+    }
+}
+
+fn generation_at(began: Instant) -> u64 {
+    began.elapsed().as_secs() / GENERATION.as_secs()
+}
+
+fn key(generation: u64, list: u64) -> String {
+    format!("list:{generation}:{list}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_refusal_of_all_commands_is_a_failure() {
+        let accesses = [("a".to_owned(), Some(1)), ("b".to_owned(), None)];
+        let error = |text: &str| Reply::Error(text.to_owned());
+        for (results, outcome, operations) in [
+            (vec![Reply::Integer(1), Reply::Array(Vec::new())], Outcome::Ok, 2),
+            (vec![error("TRYAGAIN later")], Outcome::Failed, 1),
+            (vec![error("CLUSTERDOWN"), error("CLUSTERDOWN")], Outcome::Failed, 1),
+            (vec![Reply::Integer(1), error("OOM")], Outcome::Unknown, 1),
+            (vec![error("UNCERTAIN outcome unknown")], Outcome::Unknown, 1),
+            (Vec::new(), Outcome::Unknown, 1),
+        ] {
+            let judged = judge(&accesses, &results);
+            assert_eq!((judged.0, judged.1.len()), (outcome, operations), "{results:?}");
+        }
+    }
+}
