@@ -23,6 +23,13 @@ pub fn call_of<A: AsRef<[u8]>>(arguments: impl IntoIterator<Item = A>) -> Vec<u8
     call
 }
 
+/// What the call of a transaction begins with: `EXEC count (key sign)*`. Its commands follow, each as an argument.
+pub fn exec_head<'a>(watched: impl Iterator<Item = [&'a [u8]; 2]> + Clone) -> Vec<u8> {
+    let mut call = call_of(["EXEC", &watched.clone().count().to_string()]);
+    watched.flatten().for_each(|argument| push_argument(&mut call, argument));
+    call
+}
+
 /// The arguments of a call, the name first; `None` if the bytes are no call, or one of no arguments.
 pub fn arguments_of(mut call: &[u8]) -> Option<Vec<&[u8]>> {
     let mut arguments = Vec::with_capacity(4);

@@ -77,3 +77,18 @@ pub fn database_of(text: &[u8]) -> Result<u8, &'static str> {
     }
     u8::try_from(number).ok().filter(|&it| it < DATABASES).ok_or("ERR DB index is out of range")
 }
+
+/// The databases that the arguments of `SWAPDB` name.
+///
+/// # Errors
+/// What that command replies. Redis reads both numbers before it looks at their range.
+pub fn databases_to_swap(one: &[u8], other: &[u8]) -> Result<(u8, u8), &'static str> {
+    let is_number = |text| decimal::read(text).is_some_and(|it| i32::try_from(it).is_ok());
+    if !is_number(one) {
+        return Err("ERR invalid first DB index");
+    }
+    if !is_number(other) {
+        return Err("ERR invalid second DB index");
+    }
+    Ok((database_of(one)?, database_of(other)?))
+}

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::Slot;
-use sunstar_base::call::{arguments_of, call_of, push_argument};
+use sunstar_base::call::{arguments_of, call_of};
 use sunstar_commands::Command as Row;
 
 use super::exchange::Call;
@@ -57,7 +57,7 @@ impl Attempt {
     /// The calls that release the marks of the absent keys that it has read, one for each slot.
     pub(crate) fn releases(&self) -> impl Iterator<Item = Call> {
         self.watched.iter().filter(|(_, signs)| has_marks(signs)).map(|(&slot, signs)| {
-            let pairs = signs.iter().flat_map(|(key, sign)| [&key[..], sign]);
+            let pairs = pairs_of(signs).flatten();
             Call { slot, bytes: call_of([&b"UNWATCH"[..]].into_iter().chain(pairs)), reads: false }
         })
     }
@@ -68,16 +68,9 @@ pub(super) fn has_marks(signs: &Signs) -> bool {
     signs.values().any(|sign| sign.contains(&b'.'))
 }
 
-/// `EXEC count (key sign)* call*`.
-pub(super) fn exec_call<'a>(
-    watched: impl Iterator<Item = &'a Signs> + Clone,
-    queued: &[Vec<u8>],
-) -> Vec<u8> {
-    let mut call = call_of(["EXEC", &watched.clone().flatten().count().to_string()]);
-    for argument in watched.flatten().flat_map(|(key, sign)| [key, sign]).chain(queued) {
-        push_argument(&mut call, argument);
-    }
-    call
+/// Each key with its sign.
+pub(super) fn pairs_of(signs: &Signs) -> impl Iterator<Item = [&[u8]; 2]> + Clone {
+    signs.iter().map(|(key, sign)| [&key[..], sign])
 }
 
 /// The command of a call and its keys, of which there is at least one.

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::call::call_of;
+use sunstar_base::call::{call_of, exec_head, push_argument};
 use sunstar_base::{Micros, Slot, Time, WallTime};
 
 use super::super::answer::{Answer, ClientError};
@@ -17,7 +17,7 @@ use super::super::crossing::{Crossing, Failure, Host};
 use super::super::outcome::{Doubt, Rejection};
 use super::super::reply::Reply;
 use super::super::seed::random;
-use super::attempt::{Attempt, exec_call, has_marks};
+use super::attempt::{Attempt, has_marks, pairs_of};
 use super::exchange::{Call, Exchange, Round, refusal, reply_of};
 use super::result::TransactionError;
 
@@ -135,7 +135,10 @@ impl Exchange for Commit {
 }
 
 fn execute(mut attempt: Attempt, wall: WallTime, outbox: &mut Outbox) -> Way {
-    let call = exec_call(attempt.watched.values(), &attempt.queued);
+    let mut call = exec_head(attempt.watched.values().flat_map(pairs_of));
+    for queued in &attempt.queued {
+        push_argument(&mut call, queued);
+    }
     attempt.slots.extend(attempt.watched.keys());
     let slots: Vec<_> = attempt.slots.into_iter().collect();
     if let [slot] = slots[..] {
@@ -155,7 +158,7 @@ fn compare(attempt: Attempt, outbox: &mut Outbox) -> Way {
             let bytes = call_of([&b"VERSION"[..]].into_iter().chain(keys));
             (bytes, signs.into_values().map(Reply::Bulk).collect())
         } else {
-            (exec_call([&signs].into_iter(), &[]), Vec::new())
+            (exec_head(pairs_of(&signs)), Vec::new())
         };
         outbox.round.calls.push(Call { slot, bytes, reads });
         unchanged.insert(slot, Reply::Array(reply));

@@ -2,7 +2,7 @@
 //! across groups that holds them run by run (`cross::everywhere`).
 
 use sunstar_base::limits::DATABASES;
-use sunstar_base::scope::{Scope, database_of};
+use sunstar_base::scope::{Scope, databases_to_swap};
 use sunstar_base::{SLOT_COUNT, Slot};
 use sunstar_commands::{Command, Id};
 
@@ -10,10 +10,10 @@ use super::cross::everywhere;
 use super::dispatch::Call;
 use super::slots::{self, SCANNED_MAX, Search, keys_of, live_keys};
 use crate::calls::arguments::is;
-use crate::calls::failure::{Failure, MALFORMED, SYNTAX, fixed, fixed_limit, worded};
+use crate::calls::failure::{Failure, MALFORMED, SYNTAX, fixed, fixed_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, number, work};
+use crate::calls::{Args, Outcome, work};
 use crate::table::Entry;
 
 /// `KEYSPACE command…`.
@@ -55,12 +55,7 @@ pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
 }
 
 fn swap(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    for (at, which) in [(1, "first"), (2, "second")] {
-        if number::integer(args[at]).is_none_or(|number| i32::try_from(number).is_err()) {
-            return Err(worded(format!("ERR invalid {which} DB index")));
-        }
-    }
-    let (one, other) = (database_of(args[1]).map_err(fixed)?, database_of(args[2]).map_err(fixed)?);
+    let (one, other) = databases_to_swap(args[1], args[2]).map_err(fixed)?;
     for slot in all_slots(space)? {
         space.tables_mut().swap_databases(slot, one, other);
     }

@@ -2,8 +2,7 @@
 
 use sunstar_base::Slot;
 use sunstar_base::call::call_of;
-use sunstar_base::decimal::read as integer;
-use sunstar_base::scope::database_of;
+use sunstar_base::scope::{database_of, databases_to_swap};
 use sunstar_client::Reply;
 use sunstar_wire::resp::Writer;
 
@@ -24,10 +23,8 @@ pub(super) fn select(_: &mut Gateway, state: &mut Connection, args: Args<'_>) ->
 /// Swaps in the whole cluster, also without `forward`. Unless that is atomic, one run of a group's slots after another.
 pub(super) fn swap(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let command = state.called().container();
-    for (at, which) in [(1, "first"), (2, "second")] {
-        if integer(args.at(at)).is_none_or(|number| i32::try_from(number).is_err()) {
-            return state.fail(&format!("ERR invalid {which} DB index"));
-        }
+    if let Err(error) = databases_to_swap(args.at(1), args.at(2)) {
+        return state.fail(error);
     }
     if gateway.router.is_atomic(&gateway.cx) {
         return gateway.router.spread_everywhere(&mut gateway.cx, state, args);

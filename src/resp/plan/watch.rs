@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Deref;
 
-use sunstar_base::call::call_of;
+use sunstar_base::call::exec_head;
 
 use crate::protocol::{Budget, Charge};
 
@@ -15,9 +15,7 @@ const SIGN_BYTES: usize = 48;
 
 /// The beginning of a transaction's call. Its commands follow, each as an argument.
 pub(crate) fn exec_call(watched: &[Watched]) -> Vec<u8> {
-    let count = watched.len().to_string();
-    let signs = watched.iter().flat_map(|it| [&it.key[..], &it.sign]);
-    call_of([b"EXEC", count.as_bytes()].into_iter().chain(signs))
+    exec_head(watched.iter().map(|it| [&it.key[..], &it.sign]))
 }
 
 /// A key that a client watches.
