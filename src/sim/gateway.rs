@@ -89,11 +89,10 @@ impl Process {
             reach.out.unordered_at = now;
         }
         if let Core { transport: Some(transport), reactor, .. } = self.core(core) {
-            // As a real node: it splits only once it knows that the cluster's version is too low.
-            if reactor.cluster_version().max(reactor.version_at_hand(now)).has_holds() {
-                transport.gateway.commit_cross_group();
-            } else if reactor.knows_version() {
-                transport.gateway.split_cross_group();
+            match reactor.can_commit_across(now) {
+                Some(true) => transport.gateway.commit_cross_group(),
+                Some(false) => transport.gateway.split_cross_group(),
+                None => {}
             }
         }
         while let Some(transport) = &mut self.core(core).transport

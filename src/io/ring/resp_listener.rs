@@ -122,11 +122,10 @@ impl RespListener {
         let is_newest = version == ClusterVersion::NEWEST;
         let version = if is_newest { version } else { version.max(reactor.version_at_hand(now)) };
         gateway.see_version(version);
-        // In doubt nothing is split: work that waits for the version fails with an error, and splitting would be silent.
-        if self.wants_atomic && version.has_holds() {
-            gateway.commit_cross_group();
-        } else if self.wants_atomic && reactor.knows_version() {
-            gateway.split_cross_group();
+        match reactor.can_commit_across(now).filter(|_| self.wants_atomic) {
+            Some(true) => gateway.commit_cross_group(),
+            Some(false) => gateway.split_cross_group(),
+            None => {}
         }
         let others = node.figures.iter().enumerate().filter(|&(core, _)| core != self.core);
         let elsewhere =

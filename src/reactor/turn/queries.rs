@@ -178,9 +178,16 @@ impl Reactor {
         self.host.core.cluster_version()
     }
 
+    /// Whether the cluster's version lets work across groups be atomic; `None` while that is not known. In doubt a
+    /// gateway splits nothing: work that waits for the version fails with an error, and splitting would be silent.
+    pub fn can_commit_across(&self, now: Time) -> Option<bool> {
+        let has_holds = self.cluster_version().has_holds() || self.version_at_hand(now).has_holds();
+        (has_holds || self.knows_version()).then_some(has_holds)
+    }
+
     /// Whether [`Self::cluster_version`] can be trusted. After a start it is too low until a leader has been heard, and the
     /// log has been applied.
-    pub fn knows_version(&self) -> bool {
+    fn knows_version(&self) -> bool {
         let is_current = |replica: &Replica| {
             replica.raft.leader().is_some() && replica.log_applied().1 == replica.raft.term()
         };

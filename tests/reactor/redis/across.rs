@@ -241,6 +241,19 @@ fn nothing_is_split_whatever_version_a_gateway_believes_in() {
 }
 
 #[test]
+fn a_reactor_advises_splitting_only_once_it_knows_that_the_version_is_too_low() {
+    for (version, can) in [(ClusterVersion::THIRD, false), (ClusterVersion::FOURTH, true)] {
+        let mut door = Door::of_version(3, true, version);
+        let advice =
+            |door: &Door| door.cluster.reactor(NodeId(2)).can_commit_across(door.cluster.now);
+        assert_eq!(advice(&door), Some(can));
+        door.cluster.crash(NodeId(2));
+        door.cluster.start(NodeId(2));
+        assert_ne!(advice(&door), Some(false), "it has heard of no leader yet");
+    }
+}
+
+#[test]
 fn blocking_commands_wait_for_keys_of_several_groups() {
     let mut door = Door::atomic(1);
     let (waiter, other) = (door.connect(1), door.connect(2));
