@@ -154,7 +154,7 @@ family! {
             "Returns helpful text about the different subcommands.") {}
     ]
     SWAPDB("swapdb", 3, [WRITE FAST], Dangerous, "4.0.0", "Swaps two databases.")
-        { synopsis: "index1 index2", topics: Categories::KEYSPACE }
+        { synopsis: "index1 index2", topics: Categories::KEYSPACE, in_scripts: Runs }
     TIME("time", 1, [LOADING STALE FAST], Safe, "2.6.0", "Returns the server time.")
         { tips: &[NONDETERMINISTIC], in_scripts: Runs }
 }

@@ -63,6 +63,12 @@ pub(crate) fn check(user: &User, called: &'static Command, args: &[&[u8]]) -> Re
             Denial::Undecided(need) => Refusal { is_undecided: true, ..Refusal::unmet(need) },
         })?;
     match args.get(INNER..) {
+        // It has arguments but no keys, which no call has.
+        Some(inner @ [name, ..])
+            if called.id == Id::ONCE && Id::SWAPDB.command().is_named(name) =>
+        {
+            check(user, Id::SWAPDB.command(), inner)
+        }
         Some(inner @ [_, ..]) if called.id == Id::ONCE => check_inner(user, inner),
         _ => Ok(()),
     }

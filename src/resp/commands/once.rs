@@ -8,7 +8,7 @@ use sunstar_base::Slot;
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_client as client;
-use sunstar_commands::{Command, Flags};
+use sunstar_commands::{Command, Flags, Id};
 
 use super::eval::write_script_call;
 use crate::blocking::block;
@@ -29,6 +29,11 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     };
     if !inner.accepts(args.len() - INNER) {
         return gateway.cx.reject(state, command, &wrong_arity(inner.name));
+    }
+    if matches!(inner.id, Id::FLUSHALL | Id::FLUSHDB | Id::SWAPDB)
+        && gateway.router.is_atomic(&gateway.cx)
+    {
+        return once_everywhere(gateway, state, args);
     }
     if !inner.id.is_keyed() && !inner.runs_script() {
         return gateway.cx.reject(state, command, "ERR Command not allowed inside ONCE");
@@ -85,6 +90,19 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     }
     gateway.cx.calls.buffer = call;
     gateway.cx.begin_with(state, command, (Way::Write, slot), rest)
+}
+
+/// A command on the whole keyspace. The slot of the key is its home, so its commit also remembers its reply.
+fn once_everywhere(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let (command, key) = (state.called().container(), args.at(1));
+    let home = match keys::slot_of(std::iter::once(key)) {
+        Ok(found) => found.expect("there is one").1,
+        Err(unfit) => return gateway.cx.reject(state, command, &unfit.text()),
+    };
+    let head = call_of([b"ONCE", key, args.at(2), args.at(3), b"KEYSPACE"]);
+    let call = rope_of(Scope::of(state.modes.database).around(&head), args.within(INNER));
+    let work = Work { is_wide: true, home: Some(home), ..Work::command(call, vec![home], false) };
+    gateway.router.spread(&mut gateway.cx, state, command, work)
 }
 
 /// A token is good for every slot, wherever it was made: here, if this node leads any.

@@ -67,6 +67,16 @@ fn a_script_may_use_every_key_if_its_user_may_read_and_write_them_all() {
 }
 
 #[test]
+fn a_command_on_the_whole_keyspace_needs_its_own_right_in_once() {
+    let (mut door, _, user) = door_with("~k +once +swapdb");
+    let denied = door.say(user, "ONCE k 1-1-1 1 FLUSHALL\r\n");
+    assert!(denied.starts_with("-NOPERM") && denied.contains("'flushall'"), "{denied}");
+    assert!(!door.say(user, "ONCE k 1-1-1 1 SWAPDB 0 1\r\n").starts_with("-NOPERM"));
+    let (mut door, _, user) = door_with("~k +@all -swapdb");
+    assert!(door.say(user, "ONCE k 1-1-1 1 SWAPDB 0 1\r\n").starts_with("-NOPERM"));
+}
+
+#[test]
 fn a_stranger_gets_little_memory_and_time() {
     let (mut door, ..) = door_with("");
     let [many, long, silent] = [3, 4, 5].map(|id| door.connect(id));

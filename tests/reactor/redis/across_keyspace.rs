@@ -1,6 +1,6 @@
 //! Commands on the whole keyspace, at one moment. `a`, `b` and `c` lie in three groups.
 
-use sunstar::base::{GroupId, NodeId, Slot};
+use sunstar::base::{ClusterVersion, GroupId, NodeId, Slot};
 use sunstar::reactor::PlacementOperation;
 
 use super::across::{TRANSFER, WHOLE, outcome};
@@ -41,6 +41,67 @@ fn they_take_their_places_in_transactions_and_scripts() {
          FLUSHALL ASYNC => +OK
          GET a => $-1",
     );
+}
+
+#[test]
+fn in_once_they_are_executed_once() {
+    let mut door = Door::atomic(1);
+    let client = door.connect(1);
+    let session = door.say(client, "SESSION OPEN");
+    let script = "SELECT 1 => +OK
+         MSET a 1 b 1 c 1 => +OK
+         ONCE b TOKEN 1 SWAPDB 1 2 => +OK
+         ONCE b TOKEN 1 SWAPDB 1 2 => +OK
+         DBSIZE => :0
+         MSET a 2 b 2 c 2 => +OK
+         ONCE b TOKEN 2 flushdb => +OK
+         DBSIZE => :0
+         MSET a 3 b 3 => +OK
+         ONCE b TOKEN 2 flushdb => +OK
+         DBSIZE => :2
+         SELECT 2 => +OK
+         ONCE b TOKEN 3 FLUSHALL NOW => -ERR syntax error
+         ONCE b TOKEN 4 SWAPDB 2 16 => -ERR DB index is out of range
+         ONCE b 1-1 5 FLUSHALL => -ERR invalid session: ask for one with SESSION OPEN
+         DBSIZE => :3
+         ONCE b TOKEN 5 FLUSHALL ASYNC => +OK
+         SET c 4 => +OK
+         ONCE b TOKEN 5 FLUSHALL ASYNC => +OK
+         ONCE b TOKEN 1 SWAPDB 1 2 => +OK
+         KEYS * => *1 $1 c";
+    door.script(client, &script.replace("TOKEN", session.rsplit(' ').next().expect("a token")));
+}
+
+#[test]
+fn a_swap_in_once_whose_gateway_dies_at_any_step_is_repeated_safely() {
+    for rounds in (0..36).step_by(6) {
+        let mut door = Door::atomic(3);
+        let client = door.connect(1);
+        let session = door.say(client, &format!("{TRANSFER}\r\nSWAPDB 0 1\r\nSESSION OPEN"));
+        let swap = format!("ONCE a {} 1 SWAPDB 0 1", session.rsplit(' ').next().expect("a token"));
+        door.ask(client, &swap);
+        door.pass(rounds);
+        door.restart(true);
+        let client = door.connect(2);
+        assert_eq!(door.say(client, &swap), "+OK", "{rounds}");
+        assert_eq!(outcome(&mut door), WHOLE, "{rounds}");
+    }
+}
+
+#[test]
+fn a_script_swaps_databases_from_version_4_on() {
+    let swap = "EVAL \"redis.call('set', 'c', 3) redis.call('swapdb', 0, 1) redis.call('set', 'b', 4) \
+                return redis.call('exists', 'a', 'b', 'c')\" 0";
+    let mut door = Door::atomic(1);
+    let client = door.connect(1);
+    door.say(client, "MSET a 1 b 2");
+    assert_eq!(door.say(client, &format!("{swap}\r\nMGET a b c")), ":1 *3 $-1 $1 4 $-1");
+    assert_eq!(door.say(client, "SELECT 1\r\nMGET a b c"), "+OK *3 $1 1 $1 2 $1 3");
+
+    let mut door = Door::of_version(1, true, ClusterVersion::THIRD);
+    let client = door.connect(1);
+    let refused = door.say(client, "EVAL \"return redis.call('swapdb', 0, 1)\" 0");
+    assert!(refused.starts_with("-ERR This Redis command is not allowed from script"), "{refused}");
 }
 
 #[test]

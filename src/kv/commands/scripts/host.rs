@@ -123,6 +123,11 @@ impl Host<'_, '_> {
     fn resolve<'a>(&self, all: &'a [&'a [u8]]) -> Result<Args<'a>, Uncallable> {
         let named = Command::named(all[0]).filter(|command| self.space.knows(command));
         let command = match named.map(|command| (command, command.in_scripts)) {
+            Some((command, _))
+                if command.id == Id::SWAPDB && !self.space.tables().moment().rules.has_holds() =>
+            {
+                return Err(Uncallable::NotAllowed);
+            }
             Some((command, InScripts::Runs)) => command,
             Some((_, InScripts::RunsAs(call))) => call.command(),
             Some((_, InScripts::NotAllowed)) => return Err(Uncallable::NotAllowed),
