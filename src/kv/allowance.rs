@@ -94,6 +94,13 @@ impl Room {
         self.before = self.before.saturating_sub(bytes);
     }
 
+    /// What the tables have grown by so far needs no room. That is for the records without which a transaction across
+    /// groups could not remove keys, or not end: a full node would stay full. A slot has one hold and one fence, and a
+    /// decision lasts little longer than its holds.
+    pub(super) fn exempt(&mut self, tables: u64) {
+        self.before = self.before.max(tables);
+    }
+
     /// At the end of a command.
     pub(super) fn check(&self, tables: u64, brings_data: bool) -> Result<(), Shortage> {
         self.check_within(tables, if brings_data { 0 } else { self.reserve })

@@ -3,6 +3,7 @@
 mod across;
 mod across_blocking;
 mod across_keyspace;
+mod across_memory;
 mod across_pipelines;
 mod collections;
 mod leaving;

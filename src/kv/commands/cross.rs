@@ -120,6 +120,12 @@ fn begin_committed(space: &mut Keyspace<'_>, slots: Vec<Slot>, reply: &mut Reply
     reply.len()
 }
 
+/// The record that was just stored is accepted however full the memory is.
+fn exempt_record(space: &mut Keyspace<'_>) {
+    let tables = space.tables().bytes();
+    space.room.exempt(tables);
+}
+
 pub(super) fn tell(reply: &mut Reply, answer: &Answer<'_>) -> Outcome {
     reply.encoded(&answer.to_bytes());
     Ok(())

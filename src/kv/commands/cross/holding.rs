@@ -3,11 +3,11 @@
 use sunstar_base::call::{arguments_of, push_argument};
 use sunstar_base::cross::{Answer, Transaction, take_argument};
 use sunstar_base::{Mistake, Slot, makes};
-use sunstar_commands::Id;
+use sunstar_commands::{Flags, Id};
 use sunstar_meter as meter;
 
 use super::hold::{Circumstances, Hold};
-use super::tell;
+use super::{exempt_record, tell};
 use crate::allowance::Room;
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::keyspace::Keyspace;
@@ -53,6 +53,7 @@ pub(super) fn hold_run(
     if space.tables().has_held_slot(&(space.slot..=last)) {
         hold.drain();
         hold.store(space, 0);
+        exempt_record(space);
         return tell(reply, &Answer::Draining);
     }
     grant(space, hold, requests, reply)
@@ -72,7 +73,18 @@ fn grant(space: &mut Keyspace<'_>, mut hold: Hold, requests: &[u8], reply: &mut 
     hold.writes = tried?;
     space.room.check(before + growth, brings_data)?;
     hold.store(space, growth);
+    if growth == 0 && only_remove(space, &hold.writes) {
+        exempt_record(space);
+    }
     Ok(())
+}
+
+/// Whether writes do nothing but remove keys. Their hold then has names, and no values.
+fn only_remove(space: &Keyspace<'_>, mut writes: &[u8]) -> bool {
+    std::iter::from_fn(|| take_argument(&mut writes).and_then(arguments_of)).all(|args| {
+        let call = Call::resolve(space, &args);
+        keyspace::is_flush(call) || call.command.is_some_and(|it| it.has(Flags::REMOVES_KEYS))
+    })
 }
 
 /// Executes requests and writes their receipt, up to the first that meets a limit. Returns those that may write.

@@ -11,7 +11,7 @@ use sunstar_base::held_runs::Runs;
 use sunstar_base::{Mistake, makes};
 
 use super::hold::Hold;
-use super::{begin_committed, tell};
+use super::{begin_committed, exempt_record, tell};
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::remote::Remote;
@@ -65,15 +65,17 @@ pub(super) fn attempt(
         space.roll_back(savepoint);
         if keeps_hold {
             hold.store(space, 0);
+            exempt_record(space);
         }
         return tell(reply, &Answer::Needs(fence, needs));
     }
     let slots = remote.slots();
     if !slots.is_empty() {
-        // The decision may use the reserve, also where the call's own data may not.
+        // The call's own data need room, and the decision does not.
         space.room.check(space.tables().bytes(), std::mem::take(&mut space.brings_data))?;
         let decision = [&transaction.to_bytes()[..], &bytes_of(&slots)].concat();
         space.put_record(&decision_name(transaction.nonce), &decision, 0);
+        exempt_record(space);
     }
     begin_committed(space, slots, reply);
     match outcome {
@@ -117,6 +119,7 @@ pub(super) fn resolve(space: &mut Keyspace<'_>, transaction: &Transaction) -> An
     let fence = fence_of(space);
     if transaction.fence == fence {
         space.put_record(&[FENCE], &(fence + 1).to_le_bytes(), 0);
+        exempt_record(space);
     }
     Answer::Aborted
 }

@@ -1,0 +1,54 @@
+//! Work across groups on a node whose memory is full. `a`, `b` and `c` lie in three groups.
+
+use sunstar::base::{ConnectionId, NodeId};
+
+use crate::front_door::Door;
+
+const NODE: NodeId = NodeId(1);
+
+/// A node that holds much more than its memory, so that not even the reserve is left, and a client of it.
+fn overfull(keys: &[String]) -> (Door, ConnectionId) {
+    let mut door = Door::atomic(1);
+    let client = door.connect(1);
+    for key in keys {
+        door.ask(client, &format!("SET {key} 1"));
+    }
+    for tag in ["a", "b", "c"] {
+        door.say(client, &format!("SETRANGE {{{tag}}}ballast 2000000 x"));
+    }
+    door.cluster.crash(NODE);
+    door.cluster.memory_max = 1 << 20;
+    door.cluster.start(NODE);
+    door.restart(false);
+    door.pass(2_000);
+    let client = door.connect(2);
+    for tag in ["a", "b", "c"] {
+        assert!(door.say(client, &format!("WATCH {{{tag}}}absent")).starts_with("-OOM"), "{tag}");
+    }
+    (door, client)
+}
+
+#[test]
+fn keys_of_many_slots_are_removed() {
+    let keys: Vec<_> = (0..10_000).map(|number| format!("key:{number}")).collect();
+    let (mut door, client) = overfull(&keys);
+    for (name, keys, told) in [("UNLINK", &keys[..10], ":10"), ("DEL", &keys[..], ":9990")] {
+        let args: Vec<_> = [name].into_iter().chain(keys.iter().map(String::as_str)).collect();
+        door.ask_with(client, &args);
+        door.settle();
+        assert_eq!(door.heard(client), told);
+    }
+    assert!(door.say(client, "MSET a 1 b 1").starts_with("-OOM"));
+    assert_eq!(door.say(client, "DBSIZE\r\nFLUSHALL\r\nDBSIZE"), ":3 +OK :0");
+}
+
+#[test]
+fn a_removal_whose_gateway_dies_leaves_nothing_held() {
+    let (mut door, client) = overfull(&["a", "b", "c"].map(String::from));
+    door.lost = Some(b"TRYHOLD");
+    assert_eq!(door.say_briefly(client, "DEL a b c"), "");
+    assert_eq!(door.cluster.reactor(NODE).unfinished().len(), 2);
+    door.restart(true);
+    door.pass(8_000);
+    assert_eq!(door.cluster.reactor(NODE).unfinished(), []);
+}
