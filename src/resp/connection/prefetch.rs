@@ -31,6 +31,8 @@ pub(crate) struct Poller {
     pub(crate) is_checked: bool,
     /// For each key of the last look, whether it has got another type since then.
     pub(crate) ignored: Vec<bool>,
+    /// The timeout had passed when the last try began.
+    pub(crate) is_last_try: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]

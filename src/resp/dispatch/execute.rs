@@ -128,6 +128,10 @@ impl Gateway {
         verdict: Verdict,
     ) -> Verdict {
         match (verdict, called) {
+            (Verdict::Wait, Some(called)) if state.tracking.is_some() => {
+                self.tracker.note_try(state, called, args);
+                return verdict;
+            }
             (Verdict::Wait, _) => return verdict,
             (Verdict::Done, Some(called)) => {
                 self.cx.stats.answered(state, called, args, self.cx.wall_time());

@@ -36,6 +36,8 @@ pub(crate) struct Polled<'a> {
     /// Zero is for ever.
     timeout: Micros,
     database: u8,
+    /// Its client keeps copies. Only tries are tracked, so a try then makes the reply to a timeout too.
+    is_tracked: bool,
 }
 
 /// Reads in flight, and the outcome of each.
@@ -117,7 +119,8 @@ impl<'a> Polled<'a> {
             _ if command.has(Flags::BLOCKING) => timeout_in(command, args).unwrap_or(Micros(1)),
             _ => return None,
         };
-        Some(Self { command, args, once: None, timeout, database: state.modes.database })
+        let (database, is_tracked) = (state.modes.database, state.tracking.is_some());
+        Some(Self { command, args, once: None, timeout, database, is_tracked })
     }
 
     /// The same of the command `inner` in the arguments of `ONCE`.
@@ -194,7 +197,7 @@ impl<'a> Polled<'a> {
             self.attempt(poller, is_late)
         } else if !is_late {
             Next::Pause
-        } else if self.once.is_some() {
+        } else if self.once.is_some() || self.is_tracked && !poller.is_last_try {
             self.attempt(poller, true)
         } else {
             Next::TimeOut
@@ -215,7 +218,7 @@ impl<'a> Polled<'a> {
         let home = self.once.map(|[key, ..]| Slot::of_key(key));
         let slots = home.into_iter().chain(keys.into_iter().map(Slot::of_key)).collect();
         let work = Work::command(Scope::of(self.database).around(&call).into(), slots, false);
-        poller.asked = Asked::Try { is_once: home.is_some() };
+        (poller.asked, poller.is_last_try) = (Asked::Try { is_once: home.is_some() }, is_last);
         Next::Run(Box::new(Work { home, ..work }))
     }
 }
@@ -249,8 +252,9 @@ pub(super) fn ends_wait(prefetch: &mut Prefetch, outcome: Option<&Told>) -> bool
         // The null array is a timeout that is remembered. What may have been executed is for the client to repeat.
         (Asked::Try { is_once: true }, Ok(reply)) => **reply == *ABORTED,
         (Asked::Try { is_once: true }, Err(error)) => is_outage(error),
+        (Asked::Try { .. }, Ok(reply)) if **reply == *NOTHING => !poller.is_last_try,
         // A key has got another type since the look.
-        (Asked::Try { .. }, Ok(reply)) => **reply == *NOTHING || reply.starts_with(b"-WRONGTYPE"),
+        (Asked::Try { .. }, Ok(reply)) => reply.starts_with(b"-WRONGTYPE"),
         (Asked::Try { .. }, Err(error)) => is_outage(error) || error == UNCERTAIN,
         _ => true,
     };

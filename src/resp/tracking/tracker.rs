@@ -22,7 +22,7 @@ use sunstar_client::{Outcome, Place};
 use sunstar_commands::{Command, Flags, Id};
 
 use super::readers::Readers;
-use crate::connection::{CarriedOut, Connection, Pending, Tracking};
+use crate::connection::{Asked, CarriedOut, Connection, Pending, Tracking};
 use crate::context::{Content, Context, Output};
 use crate::plan::Way;
 use crate::protocol::{Args, Verdict, keys};
@@ -166,11 +166,28 @@ impl Tracker {
             return;
         }
         for key in named {
-            if !tracking.is_broadcast() {
-                self.read(&key, state.id);
-            }
-            tracking.reads.insert(key);
+            self.begin_read(tracking, key, state.id);
         }
+    }
+
+    /// The same of a command that is polled, if a try of it has just begun. The command itself counts as waiting until
+    /// it is answered, and then it would be too late.
+    pub(crate) fn note_try(&mut self, state: &mut Connection, called: &Command, args: Args<'_>) {
+        let poller = state.prefetch.as_ref().and_then(|it| it.poller.as_ref());
+        let is_try = poller.is_some_and(|it| matches!(it.asked, Asked::Try { is_once: false }));
+        let Some(tracking) = state.tracking.as_mut().filter(|_| is_try) else { return };
+        for key in keys::of(called, args) {
+            if tracking.wants(key) {
+                self.begin_read(tracking, key.to_vec(), state.id);
+            }
+        }
+    }
+
+    fn begin_read(&mut self, tracking: &mut Tracking, key: Vec<u8>, reader: ConnectionId) {
+        if !tracking.is_broadcast() {
+            self.read(&key, reader);
+        }
+        tracking.reads.insert(key);
     }
 
     /// Tells clients what changed; whether there was anything to be told.

@@ -50,6 +50,29 @@ fn a_reader_of_streams_gets_what_is_added_and_writes_nothing_meanwhile() {
 }
 
 #[test]
+fn a_reader_that_keeps_copies_is_told_of_every_stream_that_it_has_named() {
+    let (mut door, reader, writer) = door();
+    let told = |key: &str| format!(">2 $10 invalidate *1 $1 {key}");
+    door.say(reader, "HELLO 3\r\nCLIENT TRACKING ON OPTIN");
+    door.pass(100);
+    door.ask(reader, "CLIENT CACHING YES\r\nXREAD BLOCK 0 STREAMS a b $ $");
+    assert_eq!(door.hear(reader), "+OK");
+    door.say_briefly(writer, "XADD a 1-1 f v");
+    assert!(door.hear(reader).starts_with("%1 $1 a"));
+    for (key, id) in [("b", 2), ("a", 3)] {
+        door.say(writer, &format!("XADD {key} {id} f v"));
+        assert_eq!(door.hear(reader), told(key));
+    }
+    for (caching, heard) in [("PING", String::new()), ("CLIENT CACHING YES", told("c"))] {
+        door.ask(reader, &format!("{caching}\r\nXREAD BLOCK 20 STREAMS b c $ $"));
+        door.pass(200);
+        assert!(door.heard(reader).ends_with(" _"), "it times out");
+        door.say(writer, "XADD c * f v");
+        assert_eq!(door.hear(reader), heard, "{caching}");
+    }
+}
+
+#[test]
 fn a_reader_of_streams_times_out_and_fails_as_on_one_server() {
     let (mut door, client, _) = door();
     door.ask(client, "XREAD BLOCK 300 STREAMS a b $ 0");
