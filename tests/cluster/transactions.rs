@@ -311,7 +311,7 @@ fn a_restricted_user_writes_in_one_slot_and_holds_none() {
     assert_eq!(copy(b"a", Some(b"a")), Ok(()));
     assert_eq!(copy(b"c", None), denied);
     assert_eq!(copy(b"a", Some(b"{a}x")), denied);
-    assert_eq!(copy(b"a", Some(b"b")), denied);
+    assert_eq!(copy(b"a", Some(b"b")), Err(TransactionError::NeedsAllRights));
     let ticket = client.submit(Command::Call { key: b"b", call: &hold(), reads: false }).unwrap();
     assert_eq!(client.wait(ticket), Err(ClientError::Rejected(Rejection::Malformed)));
 }

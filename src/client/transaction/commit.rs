@@ -171,6 +171,10 @@ fn step_outcome(
 ) -> Result<Vec<u8>, Failure<TransactionError>> {
     match outcome {
         Ok(answer) => match &answer.value[..] {
+            // The group checks the rights of a call that travels in pieces.
+            value if value.starts_with(b"-NOPERM") => {
+                Err(Failure::Refused(TransactionError::NeedsAllRights))
+            }
             [b'-', text @ .., b'\r', b'\n'] => {
                 Err(match refusal(String::from_utf8_lossy(text).into_owned()) {
                     TransactionError::ClusterTooOld => Failure::TooOld,
@@ -180,6 +184,10 @@ fn step_outcome(
             _ => Ok(answer.value),
         },
         Err(ClientError::Rejected(Rejection::UnknownCommand)) => Err(Failure::TooOld),
+        // The steps are well formed, so this is the node's denial.
+        Err(ClientError::Rejected(Rejection::Malformed)) => {
+            Err(Failure::Refused(TransactionError::NeedsAllRights))
+        }
         Err(error @ ClientError::Unknown(_)) => Err(Failure::Uncertain(error.into())),
         Err(error) => Err(Failure::Refused(error.into())),
     }

@@ -42,6 +42,12 @@ pub enum TransactionError {
     /// Transactions need cluster version 2, and version 4 if they write and have keys of several slots.
     #[error("the transaction needs cluster version 4: finish the upgrade of all nodes")]
     ClusterTooOld,
+    /// The nodes have refused to hold slots for this user, which only one with all commands and keys may have them do.
+    #[error(
+        "a transaction that writes and has keys of several slots needs a user with all commands and keys: \
+         give its keys the same {{tag}}, or send it to the Redis port"
+    )]
+    NeedsAllRights,
     /// It has committed, and every write took effect except those whose replies are errors, as in Redis' `EXEC`.
     #[error("committed, but not every write took effect: {}", first_error(.0))]
     Partial(Vec<Reply>),
