@@ -147,6 +147,11 @@ impl Transaction {
         (self.since, self.nonce) < (other.since, other.nonce)
     }
 
+    /// Whether it holds runs of all slots, for which it counts as the oldest.
+    pub const fn is_wide(&self) -> bool {
+        self.since == 0
+    }
+
     /// Its encoding.
     pub fn to_bytes(&self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];

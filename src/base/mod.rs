@@ -43,6 +43,8 @@ pub mod sources;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod stage;
 pub mod time;
+#[doc(hidden)]
+pub mod traces;
 mod unreachable;
 mod user_table;
 

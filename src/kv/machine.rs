@@ -381,6 +381,14 @@ impl Machine {
         self.tables_if_here().into_iter().flat_map(SlotTables::unfinished)
     }
 
+    /// The same as the census after a lost majority is told of them (`base::traces`).
+    #[doc(hidden)]
+    pub fn traces(&self) -> Vec<u8> {
+        sunstar_base::traces::encode(
+            self.tables_if_here().into_iter().flat_map(commands::traces_in),
+        )
+    }
+
     /// Whether a transaction on the whole keyspace holds slots here.
     #[doc(hidden)]
     pub fn has_held_run(&self) -> bool {

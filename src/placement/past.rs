@@ -85,7 +85,9 @@ impl Change {
     fn pieces(&self) -> usize {
         let in_reason = match &self.reason {
             Reason::Leave { groups } => groups.len(),
-            Reason::Recover(losses) => losses.doubted.len() + losses.emptied.len(),
+            Reason::Recover(losses) => {
+                losses.doubted.len() + losses.emptied.len() + losses.torn.len()
+            }
             _ => 0,
         };
         let slots = self.ranges.len() + self.leaving.len() + in_reason;

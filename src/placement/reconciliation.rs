@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::{GroupId, SLOT_COUNT, Slot};
+use sunstar_base::{GroupId, SLOT_COUNT, Slot, SlotSet};
 
 use super::shard_map::runs_of;
 use super::{META, ShardMap, SlotRange};
@@ -59,6 +59,8 @@ pub struct Losses {
     pub doubted: Vec<SlotRange>,
     /// No copy is left: they begin empty.
     pub emptied: Vec<SlotRange>,
+    /// They belong to transactions across groups that may be left in part. They need not have lost anything themselves.
+    pub torn: Vec<SlotRange>,
 }
 
 /// One group for each slot.
@@ -105,7 +107,22 @@ impl Reconciliation {
         };
         let doubted = runs_where(|claim| claim.is_some_and(Claim::may_lack_writes));
         let emptied = runs_where(|claim| claim.is_none());
-        Self { keepers: runs_where(|_| true), losses: Losses { doubted, emptied } }
+        Self {
+            keepers: runs_where(|_| true),
+            losses: Losses { doubted, emptied, torn: Vec::new() },
+        }
+    }
+
+    /// Who keeps a slot.
+    pub fn keeper_of(&self, slot: Slot) -> GroupId {
+        self.keepers[self.keepers.partition_point(|run| run.1 < slot.number())].2
+    }
+
+    /// Names the slots of [`Losses::torn`].
+    pub fn set_torn(&mut self, slots: &SlotSet) {
+        let keeper = |slot| if slots.contains(slot) { self.keeper_of(slot) } else { META };
+        self.losses.torn = runs_of(&Slot::all().map(keeper).collect::<Vec<_>>());
+        self.losses.torn.retain(|run| run.2 != META);
     }
 }
 
@@ -140,9 +157,16 @@ pub fn slots_text(runs: impl IntoIterator<Item = (u16, u16)>) -> String {
 
 impl std::fmt::Display for Losses {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let [doubted, emptied] = [&self.doubted, &self.emptied]
+        let [doubted, emptied, torn] = [&self.doubted, &self.emptied, &self.torn]
             .map(|runs| slots_text(runs.iter().map(|run| (run.0, run.1))));
-        write!(f, "slots that may have lost writes: {doubted}; slots that lost all data: {emptied}")
+        write!(
+            f,
+            "slots that may have lost writes: {doubted}; slots that lost all data: {emptied}"
+        )?;
+        if !self.torn.is_empty() {
+            write!(f, "; slots of transactions that may be left in part: {torn}")?;
+        }
+        Ok(())
     }
 }
 

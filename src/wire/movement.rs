@@ -36,6 +36,7 @@ struct Fields<'a> {
     room: u64,
     groups: &'a [GroupId],
     holdings: &'a [Holding],
+    torn: &'a [SlotRun],
 }
 
 impl Fields<'_> {
@@ -44,6 +45,7 @@ impl Fields<'_> {
         let run = |run: &SlotRun| schema::Run::new(run.first, run.last, run.group.0);
         let gained: Vec<_> = self.gained.iter().map(run).collect();
         let lost: Vec<_> = self.lost.iter().map(run).collect();
+        let torn: Vec<_> = self.torn.iter().map(run).collect();
         let groups: Vec<_> = self.groups.iter().map(|group| group.0).collect();
         let holdings: Vec<_> = self.holdings.iter().map(holding_built).collect();
         let data = (!self.data.is_empty()).then(|| encoder.bytes(self.data));
@@ -64,6 +66,7 @@ impl Fields<'_> {
             room: self.room,
             groups: (!groups.is_empty()).then(|| body.create_vector(&groups)),
             holdings: (!holdings.is_empty()).then(|| body.create_vector(&holdings)),
+            torn: (!torn.is_empty()).then(|| body.create_vector(&torn)),
         };
         let root = schema::Step::create(body, &args);
         encoder.finish(kind, root, out);
@@ -154,6 +157,7 @@ mod tests {
                 abandoned: vec![GroupId(2)],
                 doubted: gained.clone(),
                 emptied: lost.clone(),
+                torn: vec![run(2, 5, 2)],
             },
             Order::BeginEpoch { epoch: 3, gained: gained.clone(), lost: lost.clone() },
             Order::Adopt { epoch: 9, born: 2, owned: gained.clone(), lost: lost.clone() },
@@ -197,6 +201,7 @@ mod tests {
                 halt: name,
                 abandoned: vec![GroupId(2)],
                 inventory: sunstar_placement::Inventory { is_recovered: true, holdings },
+                traces: b"traces".to_vec(),
             }),
             Message::TransitionWanted { group, epoch: 3 },
             Message::Transition { epoch: 3, gained, lost: lost.clone() },

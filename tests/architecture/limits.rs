@@ -19,6 +19,8 @@ const INTERNAL: &[&str] = &[
     "base/limits.rs PING_BODY_MAX",
     "kv/commands/blocking.rs COPIES_MAX",
     "kv/commands/blocking.rs ID_MAX",
+    "kv/commands/cross/traces.rs KEY_BYTES_MAX",
+    "kv/commands/cross/traces.rs NAMED_MAX",
     "kv/commands/elements.rs SCAN_BYTES_MAX",
     "kv/calls/failure.rs SHOWN_MAX",
     "kv/calls/reply.rs BULK_OVERHEAD_MAX",

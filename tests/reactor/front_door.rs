@@ -60,6 +60,11 @@ impl Door {
                 && cluster.groups().iter().all(|(_, status)| is_newest(status))
                 && cluster.is_settled()
         });
+        Self::before(cluster, forward, newest)
+    }
+
+    /// A new gateway for a cluster that is running.
+    pub(crate) fn before(mut cluster: Cluster, forward: bool, newest: ClusterVersion) -> Self {
         let settings = Settings {
             core: 0,
             smp: 1,

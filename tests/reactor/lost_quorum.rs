@@ -3,6 +3,8 @@
 //! Group 0 is on n1 to n3, `A` on n4 to n6 and `B` on n7 to n9, so that each can lose its majority alone. A survivor that
 //! lags is a node with a copy of its disk from earlier.
 
+mod transactions;
+
 use std::collections::BTreeMap;
 
 use sunstar::base::{GroupId, NodeId, SLOT_COUNT, Slot, Time};

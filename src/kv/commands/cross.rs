@@ -16,12 +16,14 @@ mod hold;
 mod holding;
 mod home;
 mod peeking;
+mod traces;
 
 use sunstar_base::Slot;
 use sunstar_base::cross::{Answer, STRAYED, Step, Transaction, take_slot};
 
 pub(crate) use self::holding::run_held;
 pub(super) use self::peeking::{age, peek};
+pub(crate) use self::traces::traces_in;
 use super::dispatch::Call;
 use crate::calls::Outcome;
 use crate::calls::failure::{Failure, MALFORMED};

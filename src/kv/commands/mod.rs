@@ -56,7 +56,7 @@ mod strings;
 mod transaction;
 mod watch;
 
-pub(super) use cross::run_held;
+pub(super) use cross::{run_held, traces_in};
 pub use dispatch::only_shrinks;
 pub(super) use scripts::registry::LIBRARIES;
 

@@ -165,12 +165,26 @@ impl SlotTables {
 
     /// The holds and decisions in the slots of this group.
     pub(crate) fn unfinished(&self) -> impl Iterator<Item = Unfinished> {
+        self.unfinished_records().filter(|(slots, ..)| self.owns(*slots.start())).filter_map(
+            |(slots, is_hold, record)| {
+                Some(Unfinished {
+                    transaction: transaction_of(record)?,
+                    held: is_hold.then_some(*slots.start()),
+                })
+            },
+        )
+    }
+
+    /// Their records, also in slots that are on their way: each with its slot or run, and whether it is a hold.
+    pub(crate) fn unfinished_records(
+        &self,
+    ) -> impl Iterator<Item = (RangeInclusive<Slot>, bool, &Entry)> {
         let places = self.holds.records.iter().take_while(|(sign, ..)| *sign != FENCE);
-        places.filter(|(_, slot, _)| self.owns(*slot)).filter_map(|&place @ (sign, slot, nonce)| {
+        places.filter_map(|&place @ (sign, slot, nonce)| {
             let name =
                 if sign == HOLD { hold_name(last_of(place)) } else { decision_name(nonce).into() };
-            let transaction = transaction_of(self.live(slot, Name::of_record(&name))?)?;
-            Some(Unfinished { transaction, held: (sign == HOLD).then_some(slot) })
+            let record = self.live(slot, Name::of_record(&name))?;
+            Some((slot..=last_of(place).unwrap_or(slot), sign == HOLD, record))
         })
     }
 }

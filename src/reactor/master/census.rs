@@ -27,6 +27,7 @@ use sunstar_wire::movement::{Message, Order, Return};
 
 use super::Placement;
 use super::returns::{Census, LINE_INTERVAL, Outcome, Stage, runs_of};
+use super::torn::Torn;
 use crate::convert::map::encode_map;
 use crate::core::Core;
 use crate::host::Host;
@@ -96,6 +97,9 @@ impl Placement {
                     "the groups are reconciled after a recovery; {}",
                     outcome.reconciliation.losses
                 );
+                for torn in &outcome.torn {
+                    tracing::warn!(epoch = outcome.epoch + 1, "{torn}");
+                }
                 census.stage = Stage::Decided(outcome.clone());
                 leader.census_at = Some(now);
             } else {
@@ -252,16 +256,20 @@ fn propose_outcome(
         return;
     }
     let inventories = census.returns.iter().map(|(&group, it)| (group, &it.inventory));
-    let reconciliation = Reconciliation::of(&inventories.collect(), next.latest());
+    let mut reconciliation = Reconciliation::of(&inventories.collect(), next.latest());
+    let traces = census.returns.iter().map(|(&group, it)| (group, &it.traces[..]));
+    let torn = Torn::find(traces, &reconciliation);
+    reconciliation.set_torn(&torn.iter().flat_map(Torn::slots).collect());
     let order = Order::Reconcile {
         epoch: epoch + 1,
         map: &encode_map(newest),
         abandoned,
         doubted: runs_of(&reconciliation.losses.doubted),
         emptied: runs_of(&reconciliation.losses.emptied),
+        torn: runs_of(&reconciliation.losses.torn),
     };
     if let Ok((_, index)) = host.propose_order(now, i, &order) {
-        census.stage = Stage::Proposed(index, Outcome { epoch, reconciliation });
+        census.stage = Stage::Proposed(index, Outcome { epoch, reconciliation, torn });
     }
 }
 

@@ -19,6 +19,7 @@ mod leader;
 pub(crate) mod map;
 mod requests;
 mod returns;
+mod torn;
 pub(crate) mod versions;
 mod views;
 

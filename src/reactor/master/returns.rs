@@ -7,6 +7,8 @@ use sunstar_placement::{Master, Reconciliation, ShardMap, SlotRange};
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Award, Return};
 
+use super::torn::Torn;
+
 /// How long nodes are waited for that may have a newer map, and groups that were declared lost.
 const PATIENCE: Micros = Micros::from_secs(5);
 
@@ -41,6 +43,8 @@ pub(super) struct Outcome {
     /// The epoch that groups go on from: none is further, and the next map is the one after it.
     pub(super) epoch: u64,
     pub(super) reconciliation: Reconciliation,
+    /// For the log, once the outcome stands.
+    pub(super) torn: Vec<Torn>,
 }
 
 impl Census {
@@ -74,7 +78,9 @@ impl Census {
 
     /// What is left to a group, once that is decided.
     pub(super) fn award(&self, group: GroupId) -> Option<Award> {
-        let Stage::Decided(Outcome { epoch, reconciliation }) = &self.stage else { return None };
+        let Stage::Decided(Outcome { epoch, reconciliation, .. }) = &self.stage else {
+            return None;
+        };
         let mut slots = runs_of(&reconciliation.keepers);
         slots.retain(|run| run.group == group);
         Some(Award {

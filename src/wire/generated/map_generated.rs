@@ -3132,6 +3132,7 @@ impl<'a> Change<'a> {
   pub const VT_AUTHOR: ::flatbuffers::VOffsetT = 34;
   pub const VT_DOUBTED: ::flatbuffers::VOffsetT = 36;
   pub const VT_EMPTIED: ::flatbuffers::VOffsetT = 38;
+  pub const VT_TORN: ::flatbuffers::VOffsetT = 40;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -3146,6 +3147,7 @@ impl<'a> Change<'a> {
     builder.add_node(args.node);
     builder.add_at(args.at);
     builder.add_epoch(args.epoch);
+    if let Some(x) = args.torn { builder.add_torn(x); }
     if let Some(x) = args.emptied { builder.add_emptied(x); }
     if let Some(x) = args.doubted { builder.add_doubted(x); }
     if let Some(x) = args.author { builder.add_author(x); }
@@ -3291,6 +3293,13 @@ impl<'a> Change<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, SlotRun>>>(Change::VT_EMPTIED, None)}
   }
+  #[inline]
+  pub fn torn(&self) -> Option<::flatbuffers::Vector<'a, SlotRun>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, SlotRun>>>(Change::VT_TORN, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Change<'_> {
@@ -3317,6 +3326,7 @@ impl ::flatbuffers::Verifiable for Change<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("author", Self::VT_AUTHOR, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, SlotRun>>>("doubted", Self::VT_DOUBTED, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, SlotRun>>>("emptied", Self::VT_EMPTIED, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, SlotRun>>>("torn", Self::VT_TORN, false)?
      .finish();
     Ok(())
   }
@@ -3340,6 +3350,7 @@ pub struct ChangeArgs<'a> {
     pub author: Option<::flatbuffers::WIPOffset<&'a str>>,
     pub doubted: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, SlotRun>>>,
     pub emptied: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, SlotRun>>>,
+    pub torn: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, SlotRun>>>,
 }
 impl<'a> Default for ChangeArgs<'a> {
   #[inline]
@@ -3363,6 +3374,7 @@ impl<'a> Default for ChangeArgs<'a> {
       author: None,
       doubted: None,
       emptied: None,
+      torn: None,
     }
   }
 }
@@ -3445,6 +3457,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ChangeBuilder<'a, 'b, A> {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Change::VT_EMPTIED, emptied);
   }
   #[inline]
+  pub fn add_torn(&mut self, torn: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , SlotRun>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Change::VT_TORN, torn);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ChangeBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ChangeBuilder {
@@ -3480,6 +3496,7 @@ impl ::core::fmt::Debug for Change<'_> {
       ds.field("author", &self.author());
       ds.field("doubted", &self.doubted());
       ds.field("emptied", &self.emptied());
+      ds.field("torn", &self.torn());
       ds.finish()
   }
 }

@@ -715,6 +715,7 @@ impl<'a> Step<'a> {
   pub const VT_ROOM: ::flatbuffers::VOffsetT = 28;
   pub const VT_GROUPS: ::flatbuffers::VOffsetT = 30;
   pub const VT_HOLDINGS: ::flatbuffers::VOffsetT = 32;
+  pub const VT_TORN: ::flatbuffers::VOffsetT = 34;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -730,6 +731,7 @@ impl<'a> Step<'a> {
     builder.add_next(args.next);
     builder.add_name(args.name);
     builder.add_epoch(args.epoch);
+    if let Some(x) = args.torn { builder.add_torn(x); }
     if let Some(x) = args.holdings { builder.add_holdings(x); }
     if let Some(x) = args.groups { builder.add_groups(x); }
     if let Some(x) = args.data { builder.add_data(x); }
@@ -850,6 +852,13 @@ impl<'a> Step<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, Holding>>>(Step::VT_HOLDINGS, None)}
   }
+  #[inline]
+  pub fn torn(&self) -> Option<::flatbuffers::Vector<'a, Run>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, Run>>>(Step::VT_TORN, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Step<'_> {
@@ -873,6 +882,7 @@ impl ::flatbuffers::Verifiable for Step<'_> {
      .visit_field::<u64>("room", Self::VT_ROOM, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u32>>>("groups", Self::VT_GROUPS, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, Holding>>>("holdings", Self::VT_HOLDINGS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, Run>>>("torn", Self::VT_TORN, false)?
      .finish();
     Ok(())
   }
@@ -893,6 +903,7 @@ pub struct StepArgs<'a> {
     pub room: u64,
     pub groups: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u32>>>,
     pub holdings: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, Holding>>>,
+    pub torn: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, Run>>>,
 }
 impl<'a> Default for StepArgs<'a> {
   #[inline]
@@ -913,6 +924,7 @@ impl<'a> Default for StepArgs<'a> {
       room: 0,
       groups: None,
       holdings: None,
+      torn: None,
     }
   }
 }
@@ -983,6 +995,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> StepBuilder<'a, 'b, A> {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Step::VT_HOLDINGS, holdings);
   }
   #[inline]
+  pub fn add_torn(&mut self, torn: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , Run>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Step::VT_TORN, torn);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> StepBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     StepBuilder {
@@ -1015,6 +1031,7 @@ impl ::core::fmt::Debug for Step<'_> {
       ds.field("room", &self.room());
       ds.field("groups", &self.groups());
       ds.field("holdings", &self.holdings());
+      ds.field("torn", &self.torn());
       ds.finish()
   }
 }

@@ -169,6 +169,8 @@ pub struct Return {
     pub abandoned: Vec<GroupId>,
     /// What it has; no holdings unless it is halted for a census.
     pub inventory: Inventory,
+    /// Its holds and decisions (`base::traces`); likewise.
+    pub traces: Vec<u8>,
 }
 
 impl Message<'_> {
@@ -236,6 +238,7 @@ impl Message<'_> {
                 groups: &it.abandoned,
                 arriving: it.inventory.is_recovered.into(),
                 holdings: &it.inventory.holdings,
+                data: &it.traces,
                 ..none
             },
             Message::DoneByHand { command } => {
@@ -292,6 +295,7 @@ pub fn parse_message<'a>(frame: &Frame<'a>) -> Result<Option<Message<'a>>, WireE
                 is_recovered: step.arriving() > 0,
                 holdings: holdings_of(&step)?,
             },
+            traces: data.to_vec(),
         }),
         Kind::DoneByHand => Message::DoneByHand { command: data },
         _ => return Ok(None),

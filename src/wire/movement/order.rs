@@ -152,6 +152,8 @@ pub enum Order<'a> {
         doubted: Vec<SlotRun>,
         /// The slots that begin empty.
         emptied: Vec<SlotRun>,
+        /// The slots of transactions that may be left in part.
+        torn: Vec<SlotRun>,
     },
 }
 
@@ -227,9 +229,16 @@ impl Order<'_> {
             }
             Order::Halt { round } => Fields { kind: Kind::Halt, next: round, ..none },
             Order::Settle(ref award) => award.fields(Kind::Settle),
-            Order::Reconcile { epoch, map: data, ref abandoned, ref doubted, ref emptied } => {
+            Order::Reconcile {
+                epoch,
+                map: data,
+                ref abandoned,
+                ref doubted,
+                ref emptied,
+                ref torn,
+            } => {
                 let (groups, gained, lost) = (abandoned, doubted, emptied);
-                Fields { kind: Kind::Reconcile, epoch, data, groups, gained, lost, ..none }
+                Fields { kind: Kind::Reconcile, epoch, data, groups, gained, lost, torn, ..none }
             }
             Order::Expect { ref slots } => Fields { kind: Kind::Expect, gained: slots, ..none },
             Order::Thaw { slot, freeze } => Fields { kind: Kind::Thaw, slot, name: freeze, ..none },
@@ -293,6 +302,7 @@ pub fn parse_order<'a>(frame: &Frame<'a>) -> Result<Option<Order<'a>>, WireError
             abandoned: groups_of(&step)?,
             doubted: runs_of(step.gained())?,
             emptied: runs_of(step.lost())?,
+            torn: runs_of(step.torn())?,
         },
         Kind::Expect => Order::Expect { slots: runs_of(step.gained())? },
         Kind::Thaw => Order::Thaw { slot, freeze: name },

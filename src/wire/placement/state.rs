@@ -125,9 +125,10 @@ fn reason_args(reason: &Reason, body: &mut Body) -> ChangeArgs<'static> {
             ChangeArgs { left: unless_empty(groups, body, group_ids_built), ..plain(Code::Leave) }
         }
         Reason::Move { slots, to } => ChangeArgs { count: slots, ..of_group(Code::Move, to) },
-        Reason::Recover(Losses { ref doubted, ref emptied }) => ChangeArgs {
+        Reason::Recover(Losses { ref doubted, ref emptied, ref torn }) => ChangeArgs {
             doubted: unless_empty(doubted, body, runs_built),
             emptied: unless_empty(emptied, body, runs_built),
+            torn: unless_empty(torn, body, runs_built),
             ..plain(Code::Recover)
         },
         Reason::AddNode(node) => of_node(Code::AddNode, node),
@@ -152,6 +153,7 @@ fn reason_of(change: &schema::Change<'_>) -> Result<Reason, WireError> {
         Code::Recover => Reason::Recover(Losses {
             doubted: runs_of(change.doubted())?,
             emptied: runs_of(change.emptied())?,
+            torn: runs_of(change.torn())?,
         }),
         Code::AddNode => Reason::AddNode(node),
         Code::Drain => Reason::Drain(node),

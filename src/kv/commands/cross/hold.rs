@@ -152,7 +152,7 @@ impl Hold {
         }
     }
 
-    fn decode(mut bytes: &[u8], last: Option<Slot>) -> Option<Self> {
+    pub(super) fn decode(mut bytes: &[u8], last: Option<Slot>) -> Option<Self> {
         let bytes = &mut bytes;
         let (transaction, until_ms) = (Transaction::take(bytes)?, take_word(bytes)?);
         let (now_ms, date_ahead_ms) = (take_word(bytes)?, take_word(bytes)?.cast_signed());

@@ -196,11 +196,15 @@ impl Hosted<'_> {
                 self.write_annex();
             }
             Order::Settle(award) => self.settle(&award)?,
-            Order::Reconcile { epoch, map, abandoned, doubted, emptied } if is_meta => {
+            Order::Reconcile { epoch, map, abandoned, doubted, emptied, torn } if is_meta => {
                 let ranges = |runs: Vec<SlotRun>| {
                     runs.into_iter().map(|run| (run.first, run.last, run.group)).collect()
                 };
-                let losses = Losses { doubted: ranges(doubted), emptied: ranges(emptied) };
+                let losses = Losses {
+                    doubted: ranges(doubted),
+                    emptied: ranges(emptied),
+                    torn: ranges(torn),
+                };
                 self.shard_master.reconcile(self.machine, (map, epoch), &abandoned, losses);
             }
             _ => return Err(Unfit::Unknown),

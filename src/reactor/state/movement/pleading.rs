@@ -57,7 +57,8 @@ impl View<'_> {
     fn census_return(self) -> Message<'static> {
         let Halt { round, since, is_recovered, abandoned } =
             self.slots.halt().cloned().unwrap_or_default();
-        let holdings = if round == 0 { Vec::new() } else { self.holdings() };
+        let (holdings, traces) =
+            if round == 0 { Default::default() } else { (self.holdings(), self.machine.traces()) };
         Message::Inventory(Return {
             group: self.group,
             epoch: self.slots.epoch(),
@@ -66,6 +67,7 @@ impl View<'_> {
             halt: since,
             abandoned,
             inventory: Inventory { is_recovered, holdings },
+            traces,
         })
     }
 

@@ -1,0 +1,82 @@
+//! What a halted group tells the census of the transactions across groups that are unfinished in it (`schema/across.md`).
+
+use super::call::{arguments_of, push_argument};
+use super::cross::{Transaction, bytes_of, slots_of, take_slot};
+use super::slot::Slot;
+
+/// Bytes of a group's traces, at most. They travel in one message.
+const BYTES_MAX: usize = 2 << 20;
+
+/// Beyond so many bytes, holds do not describe their writes, which leaves room for one in every slot.
+const DESCRIBED_MAX: usize = 512 << 10;
+
+/// A record of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Trace {
+    /// It holds a slot, or the run from `first` to `last`.
+    Hold {
+        /// Where the record is.
+        first: Slot,
+        /// The same unless it holds a run.
+        last: Slot,
+        /// Commands and keys, for an operator to read.
+        writes: String,
+    },
+    /// It has committed at its home, and these slots are to run.
+    Decision(Vec<Slot>),
+}
+
+/// Encodes as many as fit.
+pub fn encode(traces: impl Iterator<Item = (Transaction, Trace)>) -> Vec<u8> {
+    let mut all = Vec::new();
+    for (transaction, trace) in traces {
+        let rest = match trace {
+            Trace::Hold { first, last, writes } => {
+                let writes = if all.len() < DESCRIBED_MAX { writes.as_bytes() } else { &[] };
+                [b"#", &bytes_of(&[first, last])[..], writes].concat()
+            }
+            Trace::Decision(slots) => [b"^", &bytes_of(&slots)[..]].concat(),
+        };
+        if all.len() + size_of::<u32>() + Transaction::BYTES + rest.len() <= BYTES_MAX {
+            push_argument(&mut all, &[&transaction.to_bytes()[..], &rest].concat());
+        }
+    }
+    all
+}
+
+/// The reverse of [`encode`]. What is malformed is left out: no report is worth holding up a recovery.
+pub fn decode(bytes: &[u8]) -> impl Iterator<Item = (Transaction, Trace)> {
+    arguments_of(bytes).into_iter().flatten().filter_map(|mut bytes| {
+        let transaction = Transaction::take(&mut bytes)?;
+        let trace = match bytes.split_first()? {
+            (b'#', mut rest) => {
+                let (first, last) = (take_slot(&mut rest)?, take_slot(&mut rest)?);
+                Trace::Hold { first, last, writes: String::from_utf8_lossy(rest).into_owned() }
+            }
+            (b'^', rest) => Trace::Decision(slots_of(rest)?),
+            _ => return None,
+        };
+        Some((transaction, trace))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_slot_s_hold_comes_back_and_the_first_ones_with_their_writes() {
+        let home = Slot::default();
+        let transaction = Transaction { since: 1, nonce: 2, home, fence: 3, lease_ms: 4 };
+        let hold = |first| Trace::Hold { first, last: first, writes: "SET k ".repeat(50) };
+        let given: Vec<_> = [Trace::Decision(Slot::all().collect())]
+            .into_iter()
+            .chain(Slot::all().map(hold))
+            .collect();
+        let bytes = encode(given.iter().map(|it| (transaction, it.clone())));
+        let (transactions, traces): (Vec<_>, Vec<_>) = decode(&bytes).unzip();
+        assert_eq!(transactions, vec![transaction; given.len()]);
+        assert_eq!(traces[..100], given[..100]);
+        assert_eq!(decode(&bytes[..bytes.len() - 1]).count(), 0);
+    }
+}

@@ -1,0 +1,169 @@
+//! The transactions across groups that a lost majority may have left in part, as far as the `census` finds their records.
+//!
+//! A slot that may have lost writes serves nothing until it is awarded. So no transaction that needs it can end before the
+//! census, and its records are still there, in whichever group. Afterwards they are resolved like any others.
+//!
+//! | Found | In doubt |
+//! |---|---|
+//! | A decision | Each of its slots that may have lost writes: even a hold there may be that of an earlier try |
+//! | A decision in a home that may have lost writes | Also each slot that is not held: the others may have aborted it, while a deposed leader logged the commit |
+//! | Holds alone, where they or their home may have lost writes | The held slots: the decision may be lost, or was forgotten after a `RUN` that is lost |
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::ops::RangeInclusive;
+
+use sunstar_base::cross::Transaction;
+use sunstar_base::traces::{self, Trace};
+use sunstar_base::{GroupId, Slot, SlotSet};
+use sunstar_placement::{Losses, Reconciliation, slots_text};
+
+/// What is known of one transaction.
+#[derive(Clone, Debug)]
+pub(super) struct Torn {
+    transaction: Transaction,
+    /// If it has a decision: its slots besides its home.
+    decided: Option<BTreeSet<Slot>>,
+    /// What is held, with the writes that wait there.
+    holds: Vec<(RangeInclusive<Slot>, String)>,
+    /// The slots that may lack its writes.
+    doubted: BTreeSet<Slot>,
+}
+
+impl Torn {
+    /// `traces`: those of each group.
+    pub(super) fn find<'a>(
+        traces: impl Iterator<Item = (GroupId, &'a [u8])>,
+        reconciliation: &Reconciliation,
+    ) -> Vec<Self> {
+        let mut all = BTreeMap::new();
+        for (group, bytes) in traces {
+            // Other copies of a slot are deleted with their records.
+            let is_kept = |slot| reconciliation.keeper_of(slot) == group;
+            for (transaction, trace) in traces::decode(bytes) {
+                let known = all.entry(transaction.nonce).or_insert_with(|| Self::new(transaction));
+                known.add(trace, is_kept);
+            }
+        }
+        let lost = slots_in(&reconciliation.losses);
+        let judged = all.into_values().map(|it| Self { doubted: it.doubted_by(&lost), ..it });
+        judged.filter(|it| !it.doubted.is_empty()).collect()
+    }
+
+    /// All that it is known to have.
+    pub(super) fn slots(&self) -> BTreeSet<Slot> {
+        let decided = self.decided.iter().flatten().copied();
+        decided.chain(self.held()).chain([self.transaction.home]).collect()
+    }
+
+    const fn new(transaction: Transaction) -> Self {
+        Self { transaction, decided: None, holds: Vec::new(), doubted: BTreeSet::new() }
+    }
+
+    fn add(&mut self, trace: Trace, is_kept: impl Fn(Slot) -> bool) {
+        let home = self.transaction.home;
+        match trace {
+            Trace::Hold { first, last, writes } if is_kept(first) => {
+                self.holds.push((first..=last, writes));
+            }
+            // Its decision names only the first slot of each run.
+            Trace::Decision(_) if is_kept(home) && self.transaction.is_wide() => {
+                self.decided = Some(Slot::all().filter(|&slot| slot != home).collect());
+            }
+            Trace::Decision(slots) if is_kept(home) => {
+                self.decided = Some(slots.into_iter().collect());
+            }
+            _ => {}
+        }
+    }
+
+    fn held(&self) -> BTreeSet<Slot> {
+        let numbers =
+            self.holds.iter().flat_map(|(run, _)| run.start().number()..=run.end().number());
+        numbers.filter_map(Slot::new).collect()
+    }
+
+    fn doubted_by(&self, lost: &SlotSet) -> BTreeSet<Slot> {
+        let (held, is_home_lost) = (self.held(), lost.contains(self.transaction.home));
+        let is_doubted = |slot: &Slot| lost.contains(*slot) || is_home_lost && !held.contains(slot);
+        match &self.decided {
+            Some(slots) => slots.iter().copied().filter(is_doubted).collect(),
+            None if is_home_lost || held.iter().any(|&slot| lost.contains(slot)) => held,
+            None => BTreeSet::new(),
+        }
+    }
+}
+
+impl fmt::Display for Torn {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text =
+            |slots: &BTreeSet<Slot>| slots_text(slots.iter().map(|it| (it.number(), it.number())));
+        let (all, doubted) = (text(&self.slots()), text(&self.doubted));
+        write!(f, "a transaction across groups may be left in part: ")?;
+        if self.decided.is_some() {
+            write!(f, "it has committed in slots {all}, but slots {doubted} may lack its writes")?;
+        } else {
+            let home = self.transaction.home;
+            write!(
+                f,
+                "slots {doubted} discard its writes, but it may have committed in slot {home} and others"
+            )?;
+        }
+        for (run, writes) in self.holds.iter().filter(|(_, writes)| !writes.is_empty()) {
+            write!(
+                f,
+                "; held in {}: {writes}",
+                slots_text([(run.start().number(), run.end().number())])
+            )?;
+        }
+        if !self.transaction.is_wide() {
+            write!(f, "; it began at Unix time {} ms", self.transaction.since / 1_000)?;
+        }
+        Ok(())
+    }
+}
+
+fn slots_in(losses: &Losses) -> SlotSet {
+    let runs = losses.doubted.iter().chain(&losses.emptied);
+    runs.flat_map(|&(first, last, _)| first..=last).filter_map(Slot::new).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn slot(number: u16) -> Slot {
+        Slot::new(number).expect("a slot")
+    }
+
+    fn hold(number: u16) -> Trace {
+        Trace::Hold { first: slot(number), last: slot(number), writes: String::new() }
+    }
+
+    /// The slots in doubt of a transaction whose home is 0, if `group` has these traces. g1 keeps all slots.
+    fn doubted(since: u64, (group, traces): (u32, &[Trace]), lost: u16) -> Vec<u16> {
+        let transaction = Transaction { since, nonce: 2, home: slot(0), fence: 0, lease_ms: 4 };
+        let bytes = traces::encode(traces.iter().map(|it| (transaction, it.clone())));
+        let losses = Losses { emptied: vec![(lost, lost, GroupId(1))], ..Losses::default() };
+        let outcome = Reconciliation { keepers: vec![(0, 16_383, GroupId(1))], losses };
+        let torn = Torn::find([(GroupId(group), &bytes[..])].into_iter(), &outcome);
+        torn.iter().flat_map(|it| &it.doubted).map(|it| it.number()).collect()
+    }
+
+    #[test]
+    fn only_what_a_lost_slot_can_have_torn_is_in_doubt() {
+        let decided = [Trace::Decision(vec![slot(1), slot(2)]), hold(1)];
+        let undecided = [hold(1), hold(2)];
+        for (lost, of_decided, of_undecided) in [
+            (0, vec![2], vec![1, 2]),
+            (1, vec![1], vec![1, 2]),
+            (2, vec![2], vec![1, 2]),
+            (3, vec![], vec![]),
+        ] {
+            assert_eq!(doubted(1, (1, &decided), lost), of_decided, "{lost}");
+            assert_eq!(doubted(1, (1, &undecided), lost), of_undecided, "{lost}");
+            assert!(doubted(1, (2, &decided), lost).is_empty(), "that copy is not kept");
+        }
+        assert_eq!(doubted(0, (1, &decided), 3), [3], "it has all slots");
+    }
+}

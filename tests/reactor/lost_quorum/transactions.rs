@@ -1,0 +1,115 @@
+//! A lost majority in the middle of a transaction across groups: the operator is told, and nothing stays held.
+
+use std::fmt::Debug;
+use std::sync::mpsc::{Sender, channel};
+
+use sunstar::base::ClusterVersion;
+use tracing::field::Field;
+use tracing::span::{Attributes, Id, Record};
+use tracing::{Event, Level, Metadata, Subscriber};
+
+use super::{A, B, Cluster, Past, ROUNDS, history, is_at_rest};
+use crate::front_door::Door;
+
+/// The images of the survivors: before the transaction, between its commit and its `RUN`, and after its end.
+const BEFORE: usize = 0;
+const COMMITTED: usize = 1;
+const ENDED: usize = 2;
+
+/// Passes on the warnings of the log.
+struct Warnings(Sender<String>);
+
+impl Subscriber for Warnings {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        *metadata.level() == Level::WARN
+    }
+
+    fn event(&self, event: &Event<'_>) {
+        event.record(&mut |_: &Field, value: &dyn Debug| {
+            _ = self.0.send(format!("{value:?}"));
+        });
+    }
+
+    fn new_span(&self, _: &Attributes<'_>) -> Id {
+        Id::from_u64(1)
+    }
+
+    fn record(&self, _: &Id, _: &Record<'_>) {}
+    fn record_follows_from(&self, _: &Id, _: &Id) {}
+    fn enter(&self, _: &Id) {}
+    fn exit(&self, _: &Id) {}
+}
+
+fn door_before(cluster: Cluster) -> Door {
+    let mut door = Door::before(cluster, true, ClusterVersion::NEWEST);
+    door.gateway.commit_cross_group();
+    door
+}
+
+/// A transaction has its home in B's slot 15495, and has committed. A's slot 3300 is still held.
+fn committed() -> Past {
+    let Past { cluster, images } = Past::new();
+    let mut door = door_before(cluster);
+    let client = door.connect(1);
+    door.lost = Some(b"\x03\0\0\0RUN");
+    door.ask(client, "MSET a 1 b 1");
+    door.pass(300);
+    assert_eq!(door.heard(client), "+OK");
+    let mut past = Past { cluster: door.cluster, images };
+    past.rest();
+    past
+}
+
+/// Finishes all transactions, as the gateways of all nodes would.
+fn resolved(cluster: Cluster) -> Door {
+    let mut door = door_before(cluster);
+    for _ in 0..100 {
+        let up = door.cluster.ids().into_iter().filter(|&node| door.cluster.is_up(node));
+        let unfinished: Vec<_> =
+            up.flat_map(|node| door.cluster.reactor(node).unfinished()).collect();
+        if unfinished.is_empty() {
+            return door;
+        }
+        door.gateway.resolve(&unfinished, door.cluster.now);
+        door.pass(100);
+    }
+    panic!("something stays held");
+}
+
+/// Demands that the log has this line about the transaction or none, and what `a` and `b` are in the end.
+fn assert_outcome(mut cluster: Cluster, line: Option<&str>, values: &str) {
+    let (sender, warnings) = channel();
+    tracing::subscriber::with_default(Warnings(sender), || {
+        cluster.run_until(ROUNDS, |it| is_at_rest(it) && !history(it).is_empty());
+    });
+    let warnings: Vec<_> = warnings.try_iter().collect();
+    let told = warnings
+        .iter()
+        .filter_map(|it| it.strip_prefix("a transaction across groups may be left in part: "));
+    let told: Vec<_> = told.filter_map(|it| it.split("; it began at").next()).collect();
+    assert_eq!(told, Vec::from_iter(line));
+    let epoch = history(&mut cluster).remove(0);
+    let slots = epoch.split_once("left in part: ").map(|(_, slots)| slots);
+    assert_eq!(slots, line.map(|_| "3300,15495"), "{epoch}");
+    let mut door = resolved(cluster);
+    let client = door.connect(1);
+    assert_eq!(door.say(client, "MGET a b"), values);
+}
+
+#[test]
+fn a_transaction_that_may_be_left_in_part_is_named_and_resolved() {
+    let lacking = "it has committed in slots 3300,15495, but slots 3300 may lack its writes";
+    let discarded = "slots 3300 discard its writes, but it may have committed in slot 15495 and others; \
+                     held in 3300: SET \"b\"";
+    let past = committed();
+    assert_outcome(past.recovered(&[(A, BEFORE)], 0), Some(lacking), "*2 $1 1 $1 0");
+    assert_outcome(past.recovered(&[(B, BEFORE)], 0), Some(discarded), "*2 $-1 $1 0");
+    assert_outcome(past.recovered(&[(B, COMMITTED)], 0), None, "*2 $1 1 $1 1");
+
+    let mut past = Past { cluster: resolved(past.cluster).cluster, images: past.images };
+    past.rest();
+    assert_outcome(past.recovered(&[(A, COMMITTED)], 0), Some(discarded), "*2 $1 1 $1 0");
+    assert_outcome(past.recovered(&[(A, ENDED)], 0), None, "*2 $1 1 $1 1");
+    // What the manual says cannot be known.
+    assert_outcome(past.recovered(&[(A, BEFORE)], 0), None, "*2 $1 1 $1 0");
+}
