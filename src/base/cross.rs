@@ -10,6 +10,7 @@
 use super::call::{arguments_of, push_argument};
 use super::slot::Slot;
 use super::sources;
+use super::stake::{self, Stake};
 
 /// The first argument of every step.
 pub const CROSS: &[u8] = b"CROSS";
@@ -23,7 +24,7 @@ pub const EACH: &[u8] = b"EACH";
 /// The name of [`Step::Within`].
 pub const WITHIN: &[u8] = b"IN";
 
-/// Slots of a claim, at most.
+/// Stakes of a claim, at most.
 pub const CLAIMED_MAX: usize = 4_096;
 
 /// The fence of a transaction that has not heard from its home yet.
@@ -73,7 +74,7 @@ pub enum Step {
     Resolve,
     /// Removes the decision.
     Forget,
-    /// Keeps slots for the commands of pipelines, as far as nobody else has them.
+    /// Keeps slots for the commands of pipelines, as far as nobody else has their keys.
     Claim,
     /// Executes a call on a slot of a claim.
     Within,
@@ -125,8 +126,8 @@ pub enum Answer<'a> {
     Draining,
     /// The run is not held, because the group lacks this slot of it.
     Lacks(Slot),
-    /// The slots are claimed, except these.
-    Claimed(Vec<Slot>),
+    /// The stakes are granted, except these.
+    Claimed(Vec<Stake>),
 }
 
 /// A hold or a decision that is in a state.
@@ -234,7 +235,7 @@ impl<'a> Answer<'a> {
             Self::NeedsRuns => vec![9],
             Self::Draining => vec![10],
             Self::Lacks(slot) => [&[11][..], &slot.number().to_le_bytes()].concat(),
-            Self::Claimed(refused) => [vec![12], bytes_of(refused)].concat(),
+            Self::Claimed(refused) => [vec![12], stake::bytes_of(refused)].concat(),
         }
     }
 
@@ -258,7 +259,7 @@ impl<'a> Answer<'a> {
             9 => Self::NeedsRuns,
             10 => Self::Draining,
             11 => Self::Lacks(take_slot(&mut rest)?),
-            12 => Self::Claimed(slots_of(rest)?),
+            12 => Self::Claimed(stake::stakes_of(rest)?),
             _ => return None,
         })
     }
@@ -316,7 +317,7 @@ mod tests {
             Answer::NeedsRuns,
             Answer::Draining,
             Answer::Lacks(SLOT),
-            Answer::Claimed(vec![SLOT]),
+            Answer::Claimed(vec![Stake::whole(SLOT)]),
         ] {
             assert_eq!(Answer::read(&answer.to_bytes()), Some(answer));
         }

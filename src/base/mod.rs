@@ -42,6 +42,8 @@ pub mod slot_set;
 pub mod sources;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod stage;
+#[cfg_attr(not(clippy), doc(hidden))]
+pub mod stake;
 pub mod time;
 #[doc(hidden)]
 pub mod traces;

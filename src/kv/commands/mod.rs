@@ -217,6 +217,8 @@ fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Out
         _ => dispatch::run(space, args, reply),
     };
     if !(space.is_whole() && outcome.as_ref().is_err_and(Failure::is_limit)) {
+        // A waiter may use any key of the slot.
+        space.tables().leave_shared_claim();
         blocking::serve(space);
     }
     outcome

@@ -5,13 +5,14 @@
 
 use std::cell::Cell;
 
-use sunstar_base::cross::{bytes_of, slots_of, take_word};
+use sunstar_base::cross::take_word;
+use sunstar_base::stake::{Stake, bytes_of, stakes_of};
 use sunstar_base::{Slot, SlotSet};
 
 use super::SlotTables;
 use crate::table::{Name, Table};
 
-/// What the name of a claim begins with. Its nonce and its slots follow.
+/// What the name of a claim begins with. Its nonce and its stakes follow.
 pub(crate) const CLAIM: u8 = b'~';
 
 /// Follows from the content of the tables, so it is in no snapshot.
@@ -28,13 +29,15 @@ struct Claim {
     keeper: Slot,
     nonce: u64,
     name: Vec<u8>,
+    stakes: Vec<Stake>,
+    /// Those of the stakes.
     slots: SlotSet,
     /// In the keeper's time.
     expiry: u64,
 }
 
-pub(crate) fn claim_name(nonce: u64, slots: &[Slot]) -> Vec<u8> {
-    [&[CLAIM][..], &nonce.to_le_bytes(), &bytes_of(slots)].concat()
+pub(crate) fn claim_name(nonce: u64, stakes: &[Stake]) -> Vec<u8> {
+    [&[CLAIM][..], &nonce.to_le_bytes(), &bytes_of(stakes)].concat()
 }
 
 impl Claims {
@@ -46,10 +49,10 @@ impl Claims {
         self.all.retain(|claim| claim.keeper != keeper || claim.name != name.key);
         if let Some(expiry) = expiry
             && let Some(nonce) = take_word(&mut rest)
-            && let Some(slots) = slots_of(rest)
+            && let Some(stakes) = stakes_of(rest)
         {
-            let (name, slots) = (name.key.to_vec(), slots.into_iter().collect());
-            self.all.push(Claim { keeper, nonce, name, slots, expiry });
+            let (name, slots) = (name.key.to_vec(), stakes.iter().map(|it| it.slot()).collect());
+            self.all.push(Claim { keeper, nonce, name, stakes, slots, expiry });
         }
     }
 
@@ -74,6 +77,24 @@ impl SlotTables {
     /// Whether a claim has the slot.
     pub(crate) fn is_claimed(&self, slot: Slot) -> bool {
         self.claims.all.iter().any(|claim| claim.slots.contains(slot) && self.counts(claim))
+    }
+
+    /// Whether a claim may have a key of this stake.
+    pub(crate) fn is_staked(&self, stake: Stake) -> bool {
+        let has_it = |it: &Claim| it.slots.contains(stake.slot()) && stake.meets(&it.stakes);
+        self.claims.all.iter().any(|claim| has_it(claim) && self.counts(claim))
+    }
+
+    /// Closes the slot to the rest of the running call, if a second claim has other keys of it.
+    #[inline]
+    pub(crate) fn leave_shared_claim(&self) {
+        if let Some(slot) = self.entered_slot() {
+            let mut claims =
+                self.claims.all.iter().filter(|it| it.slots.contains(slot) && self.counts(it));
+            if claims.nth(1).is_some() {
+                self.leave_claim();
+            }
+        }
     }
 
     /// Whether the slot is claimed, or has the record of a claim.

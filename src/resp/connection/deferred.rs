@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use sunstar_base::Slot;
+use sunstar_base::stake::Stake;
 
 use super::pending::Pending;
 use crate::plan::Way;
@@ -18,19 +19,28 @@ pub(crate) struct Deferred {
 #[derive(Debug)]
 pub(crate) struct DeferredCommand {
     pub(crate) pending: Pending,
-    pub(crate) slot: Slot,
+    pub(crate) stake: Stake,
     pub(crate) call: Range<usize>,
 }
 
 impl Deferred {
-    pub(super) fn push(&mut self, pending: Pending, slot: Slot, write: impl FnOnce(&mut Vec<u8>)) {
+    pub(super) fn push(
+        &mut self,
+        pending: Pending,
+        stake: Stake,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) {
         let start = self.calls.len();
         write(&mut self.calls);
-        self.commands.push(DeferredCommand { pending, slot, call: start..self.calls.len() });
+        self.commands.push(DeferredCommand { pending, stake, call: start..self.calls.len() });
     }
 }
 
 impl DeferredCommand {
+    pub(crate) const fn slot(&self) -> Slot {
+        self.stake.slot()
+    }
+
     pub(crate) fn reads(&self) -> bool {
         self.pending.reach.way == Way::Read
     }

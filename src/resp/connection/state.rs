@@ -1,7 +1,8 @@
 //! One connection, and what a command may do with it.
 
 use sunstar_acl::{DEFAULT_USER, Login};
-use sunstar_base::{ConnectionId, Slot, Time};
+use sunstar_base::stake::Stake;
+use sunstar_base::{ConnectionId, Time};
 use sunstar_commands::Command;
 use sunstar_wire::resp::{Protocol, Writer};
 
@@ -244,11 +245,11 @@ impl Connection {
     pub(crate) fn defer(
         &mut self,
         pending: Pending,
-        slot: Slot,
+        stake: Stake,
         write: impl FnOnce(&mut Vec<u8>),
     ) -> Verdict {
         self.burst.is_deferred = true;
-        self.burst.deferred.get_or_insert_default().push(pending, slot, write);
+        self.burst.deferred.get_or_insert_default().push(pending, stake, write);
         Verdict::Begun
     }
 

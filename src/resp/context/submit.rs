@@ -6,6 +6,7 @@ use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::decimal::read as integer;
 use sunstar_base::limits::{KEY_MAX, LONG_CALL_MAX};
 use sunstar_base::scope::Scope;
+use sunstar_base::stake::Stake;
 use sunstar_base::{ConnectionId, Slot};
 use sunstar_client::core::Tail;
 use sunstar_client::{self as client, CommandError};
@@ -159,7 +160,7 @@ impl Context {
     ) -> Verdict {
         let size = self.calls.buffer.len() + args.size();
         if way == Way::Write && self.defers(state, way.into(), size) {
-            return self.defer(state, command, (way.into(), slot), args);
+            return self.defer(state, command, (way.into(), Stake::whole(slot)), args);
         }
         let is_staged = self.is_staged(size);
         if !state.takes(if is_staged { Way::Node } else { way }) {
@@ -186,11 +187,11 @@ impl Context {
         &self,
         state: &mut Connection,
         command: &'static Command,
-        (reach, slot): (Reach, Slot),
+        (reach, stake): (Reach, Stake),
         args: Args<'_>,
     ) -> Verdict {
         let pending = state.begin_call(command, (reach, Shape::Reply), self.now);
-        state.defer(pending, slot, |calls| {
+        state.defer(pending, stake, |calls| {
             calls.extend_from_slice(&self.calls.buffer);
             args.from(0).for_each(|it| push_argument(calls, it));
         })

@@ -1,10 +1,11 @@
-//! One claim on the slots of the next commands of several pipelines, with a part in each of their groups.
+//! One claim on the keys of the next commands of several pipelines, with a part in each of their groups.
 //!
 //! It waits for nobody. What a group refuses, or does not grant in time, ends the commands that go under it there.
 
 use sunstar_base::call::push_argument;
-use sunstar_base::cross::{Answer, CLAIMED_MAX, Step as Kind, bytes_of};
-use sunstar_base::{ConnectionId, GroupId, Micros, Mistake, Slot, SlotSet, Time, makes};
+use sunstar_base::cross::{Answer, CLAIMED_MAX, Step as Kind};
+use sunstar_base::stake::{Stake, bytes_of};
+use sunstar_base::{ConnectionId, GroupId, Micros, Mistake, SlotSet, Time, makes};
 use sunstar_client::{self as client, Outcome};
 
 use crate::connection::{DeferredCommand, Pending, Sequenced, Shape};
@@ -25,14 +26,11 @@ const PATIENCE: Micros = Micros::from_secs(1);
 pub(super) struct Claim {
     nonce: u64,
     began: Time,
-    /// Of the map by which the parts were made.
-    epoch: u64,
     /// When it goes on with what it has; `None` once it has gone on.
     pub(super) deadline: Option<Time>,
-    /// The pipelines, each with the number of its commands.
-    pub(super) members: Vec<(ConnectionId, usize)>,
+    /// The pipelines, each with the parts of its commands.
+    pub(super) members: Vec<(ConnectionId, Vec<usize>)>,
     asked: SlotSet,
-    granted: SlotSet,
     commands: usize,
     bytes: usize,
     parts: Vec<Part>,
@@ -41,8 +39,9 @@ pub(super) struct Claim {
 #[derive(Debug)]
 struct Part {
     group: GroupId,
-    /// The first one keeps the record.
-    slots: Vec<Slot>,
+    stakes: Vec<Stake>,
+    /// Those that the group has not granted, once it has said so.
+    refused: Option<Vec<Stake>>,
     phase: Phase,
     /// Its commands that have no outcome.
     in_flight: usize,
@@ -58,11 +57,10 @@ enum Phase {
 }
 
 impl Claim {
-    pub(super) fn new(nonce: u64, cx: &Context) -> Self {
-        let (now, epoch) = (cx.now, cx.view.map.epoch);
-        let (members, asked, granted, commands, bytes, parts) = Default::default();
+    pub(super) fn new(nonce: u64, now: Time) -> Self {
+        let (members, asked, commands, bytes, parts) = Default::default();
         let deadline = Some(now + PATIENCE);
-        Self { nonce, began: now, epoch, deadline, members, asked, granted, commands, bytes, parts }
+        Self { nonce, began: now, deadline, members, asked, commands, bytes, parts }
     }
 
     pub(super) const fn has_room(&self, commands: &[DeferredCommand]) -> bool {
@@ -75,38 +73,42 @@ impl Claim {
         connection: ConnectionId,
         commands: &[DeferredCommand],
     ) {
-        self.members.push((connection, commands.len()));
-        self.commands += commands.len();
-        for &DeferredCommand { slot, ref call, .. } in commands {
-            self.bytes += call.len();
-            if self.asked.contains(slot) {
-                continue;
-            }
-            self.asked.insert(slot);
-            let group = cx.view.group_of(slot);
-            match self.parts.iter_mut().find(|part| part.group == group) {
-                Some(part) => part.slots.push(slot),
-                None => self.parts.push(Part {
+        let parts = commands.iter().map(|command| {
+            let group = cx.view.group_of(command.slot());
+            let at = self.parts.iter().position(|part| part.group == group).unwrap_or_else(|| {
+                let (stakes, refused) = (Vec::new(), None);
+                self.parts.push(Part {
                     group,
-                    slots: vec![slot],
+                    stakes,
+                    refused,
                     phase: Phase::Asking,
                     in_flight: 0,
-                }),
-            }
-        }
+                });
+                self.parts.len() - 1
+            });
+            self.parts[at].stakes.push(command.stake);
+            self.asked.insert(command.slot());
+            self.bytes += command.call.len();
+            at
+        });
+        let parts = parts.collect();
+        self.members.push((connection, parts));
+        self.commands += commands.len();
     }
 
-    pub(super) fn ask(&self, cx: &mut Context) {
-        for (part, number) in self.parts.iter().zip(0..) {
+    pub(super) fn ask(&mut self, cx: &mut Context) {
+        for (at, part) in self.parts.iter_mut().enumerate() {
+            part.stakes.sort_unstable();
+            part.stakes.dedup();
             let mut call = Kind::Claim.of_claim(self.nonce);
-            push_argument(&mut call, &bytes_of(&part.slots));
-            send(cx, (self.nonce, number), part.slots[0], &call);
+            push_argument(&mut call, &bytes_of(&part.stakes));
+            part.send(cx, (self.nonce, at), &call);
         }
     }
 
     /// A part's claim or release has its outcome.
-    pub(super) fn take(&mut self, part: u32, outcome: &Outcome<'_>, now: Time) {
-        let part = &mut self.parts[part as usize];
+    pub(super) fn take(&mut self, part: usize, outcome: &Outcome<'_>, now: Time) {
+        let part = &mut self.parts[part];
         part.phase = match (part.phase, outcome) {
             (Phase::Asking, Outcome::Applied(_) | Outcome::Unknown(_)) => Phase::Answered,
             _ => Phase::Released,
@@ -114,8 +116,7 @@ impl Claim {
         if let Outcome::Applied(applied) = outcome
             && let Some(Answer::Claimed(refused)) = Answer::read(applied.value)
         {
-            part.slots.iter().for_each(|&slot| self.granted.insert(slot));
-            refused.into_iter().for_each(|slot| self.granted.remove(slot));
+            part.refused = Some(refused);
             let grace = Micros(GRACE.0 + GRACE_FACTOR * now.since(self.began).0);
             self.deadline = self.deadline.map(|at| at.min(now + grace));
         }
@@ -127,41 +128,33 @@ impl Claim {
         self.deadline.is_some_and(|at| at <= now || is_answered())
     }
 
-    /// Counts the first of these commands as in flight, as far as their slots are granted. Returns their parts.
-    pub(super) fn admit(&mut self, cx: &Context, commands: &[DeferredCommand]) -> Vec<u32> {
-        let mut parts = Vec::with_capacity(commands.len());
-        for &DeferredCommand { slot, .. } in commands {
-            if !self.granted.contains(slot) && !makes(Mistake::ClaimsIgnored) {
-                break;
-            }
-            let (group, is_mapped) = (cx.view.group_of(slot), cx.view.map.epoch == self.epoch);
-            let has_it =
-                |it: &Part| if is_mapped { it.group == group } else { it.slots.contains(&slot) };
-            let (part, number) = self
-                .parts
-                .iter_mut()
-                .zip(0..)
-                .find(|(it, _)| has_it(it))
-                .expect("it was asked for");
-            part.in_flight += 1;
-            parts.push(number);
+    /// Cuts a member's parts off at its first command that is not granted, and counts the others as in flight.
+    pub(super) fn admit(&mut self, commands: &[DeferredCommand], parts: &mut Vec<usize>) {
+        let is_granted = |&(&part, command): &(&usize, &DeferredCommand)| {
+            let refused = self.parts[part].refused.as_ref();
+            refused.is_some_and(|all| {
+                all.binary_search(&command.stake).is_err() || makes(Mistake::ClaimsIgnored)
+            })
+        };
+        parts.truncate(parts.iter().zip(commands).take_while(is_granted).count());
+        for &part in &*parts {
+            self.parts[part].in_flight += 1;
         }
-        parts
     }
 
     /// A command has its outcome. Returns whether it was the last one of its part.
-    pub(super) fn end_command(&mut self, part: u32) -> bool {
-        let part = &mut self.parts[part as usize];
+    pub(super) fn end_command(&mut self, part: usize) -> bool {
+        let part = &mut self.parts[part];
         part.in_flight -= 1;
         part.in_flight == 0
     }
 
     /// Releases the parts that no command needs any more.
     pub(super) fn release(&mut self, cx: &mut Context) {
-        for (part, number) in self.parts.iter_mut().zip(0..) {
+        for (at, part) in self.parts.iter_mut().enumerate() {
             if self.deadline.is_none() && part.phase == Phase::Answered && part.in_flight == 0 {
                 part.phase = Phase::Releasing;
-                send(cx, (self.nonce, number), part.slots[0], &Kind::Release.of_claim(self.nonce));
+                part.send(cx, (self.nonce, at), &Kind::Release.of_claim(self.nonce));
             }
         }
     }
@@ -177,9 +170,14 @@ impl Claim {
     }
 }
 
-fn send(cx: &mut Context, (nonce, part): (u64, u32), slot: Slot, call: &[u8]) {
-    let ticket = cx.submit(client::Command::CallSlot { slot, call, reads: false }, Some(slot));
-    let shape = Shape::Sequenced(Sequenced::Claim(nonce, part));
-    let pending = Pending { shape, ..cx.unawaited(Way::Write.on(slot)) };
-    cx.put_in_flight(ticket.expect("a claim is short"), pending);
+impl Part {
+    /// The slot of the first stake keeps the record.
+    fn send(&self, cx: &mut Context, (nonce, at): (u64, usize), call: &[u8]) {
+        let slot = self.stakes[0].slot();
+        let ticket = cx.submit(client::Command::CallSlot { slot, call, reads: false }, Some(slot));
+        let shape =
+            Shape::Sequenced(Sequenced::Claim(nonce, u32::try_from(at).expect("groups are few")));
+        let pending = Pending { shape, ..cx.unawaited(Way::Write.on(slot)) };
+        cx.put_in_flight(ticket.expect("a claim is short"), pending);
+    }
 }

@@ -2,6 +2,7 @@
 
 use sunstar_base::Slot;
 use sunstar_base::scope::Scope;
+use sunstar_base::stake::Stake;
 use sunstar_commands::{Command, Flags, Id};
 
 use super::state::Router;
@@ -43,10 +44,12 @@ impl Router {
             return block(cx, state, command, slot, &call_for(state, command, args));
         }
         if cx.defers(state, way.on(slot), args.size()) {
-            let mut head = std::mem::take(&mut cx.calls.buffer);
-            write_head(cx.scope_of(command, state.modes.database), command, &mut head);
-            cx.calls.buffer = head;
-            return cx.defer(state, command, (way.on(slot), slot), args.within(1));
+            write_head(cx.scope_of(command, state.modes.database), command, &mut cx.calls.buffer);
+            // `SORT` may also use keys that it does not name.
+            let has_one_key = keys::of(command, args).nth(1).is_none()
+                && !matches!(command.id, Id::SORT | Id::SORT_RO);
+            let stake = if has_one_key { Stake::of_key(slot, key) } else { Stake::whole(slot) };
+            return cx.defer(state, command, (way.on(slot), stake), args.within(1));
         }
         // A long command is alone already, and no fallback could repeat it.
         let reach =

@@ -6,6 +6,7 @@
 //!
 //! A multi-step command goes on although its client has left: what was begun is executed.
 
+use sunstar_base::stake::Stake;
 use sunstar_base::{Micros, Time};
 use sunstar_commands::Command;
 
@@ -73,7 +74,7 @@ impl Router {
         let in_flight =
             InFlight { job: Box::new(job), database, awaited: 1, is_answered: false, in_burst };
         self.multi_steps.insert(number, in_flight);
-        state.defer(pending, step.slot, |calls| call.write_to(calls))
+        state.defer(pending, Stake::whole(step.slot), |calls| call.write_to(calls))
     }
 
     /// Begins steps that no client has asked for.

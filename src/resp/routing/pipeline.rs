@@ -49,7 +49,7 @@ pub(super) struct Pipeline {
     /// Of the aged reads that begin at `next`.
     ages: Vec<Age>,
     /// The claim of those in flight, with the part that each is in. The last of them is the one before `next`.
-    pub(super) claimed: Option<(u64, Vec<u32>)>,
+    pub(super) claimed: Option<(u64, Vec<usize>)>,
     /// A command on this slot has waited in vain. Those behind it that need the same would each wait as long.
     pub(super) outage: Option<(Slot, Rejection)>,
 }
@@ -91,7 +91,7 @@ impl Pipeline {
     }
 
     /// The claim and the part of it that a command in flight has used.
-    pub(super) fn claim_of(&self, at: usize) -> Option<(u64, u32)> {
+    pub(super) fn claim_of(&self, at: usize) -> Option<(u64, usize)> {
         self.claimed.as_ref().map(|(nonce, parts)| (*nonce, parts[at + parts.len() - self.next]))
     }
 
@@ -99,7 +99,7 @@ impl Pipeline {
     pub(super) fn choose(&mut self) -> Course {
         let (rest, end) = (self.rest(), self.rest()[0].call.start + WINDOW_BYTES);
         let window = &rest[..rest.partition_point(|it| it.call.start < end).min(self.window)];
-        let mut stretches = window.chunk_by(|a, b| a.slot == b.slot && a.reads() == b.reads());
+        let mut stretches = window.chunk_by(|a, b| a.slot() == b.slot() && a.reads() == b.reads());
         let first = stretches.next().map_or(0, <[_]>::len);
         let reads = window.iter().take_while(|it| it.reads()).count();
         // Reads that need no claim are worth a round of their own if they are all there is, or many.
@@ -130,7 +130,7 @@ impl Pipeline {
         let head = Kind::Age.head();
         self.claimed = None;
         for at in self.next..self.next + count {
-            let group = cx.view.group_of(self.command(at).slot);
+            let group = cx.view.group_of(self.command(at).slot());
             self.ages.push(Age { known: (group, known(group)), reply: None });
             self.send(cx, Sequenced::Aged(at), &head, true);
         }
@@ -141,7 +141,7 @@ impl Pipeline {
     pub(super) fn send_claimed(
         &mut self,
         cx: &mut Context,
-        (nonce, parts): (u64, Vec<u32>),
+        (nonce, parts): (u64, Vec<usize>),
         asked: usize,
         is_written: impl Fn(Slot) -> bool,
     ) {
@@ -155,7 +155,7 @@ impl Pipeline {
                 cx,
                 Sequenced::Command(at),
                 &head,
-                command.reads() && !is_written(command.slot),
+                command.reads() && !is_written(command.slot()),
             );
         }
     }
@@ -175,7 +175,8 @@ impl Pipeline {
         let (Sequenced::Command(at) | Sequenced::Aged(at)) = what else {
             unreachable!("it is a command")
         };
-        let DeferredCommand { pending, slot, ref call } = self.deferred.commands[at];
+        let DeferredCommand { pending, stake, ref call } = self.deferred.commands[at];
+        let slot = stake.slot();
         let call = &self.deferred.calls[call.clone()];
         // Sources stay in front, where the client core leaves out those that the group has.
         let (sources, call) =
@@ -215,8 +216,8 @@ impl Pipeline {
         }
         if let Some((slot, rejection)) = self.outage.take() {
             let is_hit = |it: &mut DeferredCommand| match rejection {
-                Rejection::SlotMoving => it.slot == slot,
-                _ => cx.view.group_of(it.slot) == cx.view.group_of(slot),
+                Rejection::SlotMoving => it.slot() == slot,
+                _ => cx.view.group_of(it.slot()) == cx.view.group_of(slot),
             };
             let hit = self.deferred.commands.extract_if(self.next.., is_hit);
             replies.extend(hit.map(|it| (it.pending, Err(refusal(rejection)))));

@@ -76,13 +76,17 @@ impl Sequencer {
         let at = match call {
             Sequenced::Command(at) | Sequenced::Aged(at) => at,
             Sequenced::Claim(nonce, part) => {
-                self.claims.get_mut(&nonce).expect("it is in flight").take(part, outcome, now);
+                self.claims.get_mut(&nonce).expect("it is in flight").take(
+                    part as usize,
+                    outcome,
+                    now,
+                );
                 self.is_due = true;
                 return None;
             }
         };
         let pipeline = self.pipelines.get_mut(&sent.connection).expect("it is in flight");
-        let (own, slot) = (pipeline.command(at).pending, pipeline.command(at).slot);
+        let (own, slot) = (pipeline.command(at).pending, pipeline.command(at).slot());
         let failure = match outcome {
             Outcome::Applied(_) => None,
             Outcome::Rejected(rejection) => Some(*rejection),
@@ -189,13 +193,13 @@ impl Sequencer {
             taken.insert_all(slots);
         }
         let nonce = shared.nonce(cx.wall_time());
-        let mut claim = Claim::new(nonce, cx);
+        let mut claim = Claim::new(nonce, cx.now);
         self.waiting.retain(|&(connection, count)| {
             let commands = &self.pipelines[&connection].rest()[..count];
             let waits =
-                !claim.has_room(commands) || commands.iter().any(|it| taken.contains(it.slot));
+                !claim.has_room(commands) || commands.iter().any(|it| taken.contains(it.slot()));
             if waits {
-                commands.iter().for_each(|it| taken.insert(it.slot));
+                commands.iter().for_each(|it| taken.insert(it.slot()));
             } else {
                 claim.add(cx, connection, commands);
             }
@@ -218,13 +222,14 @@ impl Sequencer {
     ) {
         let (members, mut written) = (std::mem::take(&mut claim.members), SlotSet::new());
         claim.deadline = None;
-        for &(connection, count) in &members {
-            let commands = &self.pipelines[&connection].rest()[..count];
-            commands.iter().filter(|it| !it.reads()).for_each(|it| written.insert(it.slot));
+        for (connection, parts) in &members {
+            let commands = &self.pipelines[connection].rest()[..parts.len()];
+            commands.iter().filter(|it| !it.reads()).for_each(|it| written.insert(it.slot()));
         }
-        for (connection, count) in members {
-            let pipeline = self.pipelines.get_mut(&connection).expect("it is a member");
-            let parts = claim.admit(cx, &pipeline.rest()[..count]);
+        for (connection, mut parts) in members {
+            let (pipeline, count) =
+                (self.pipelines.get_mut(&connection).expect("it is a member"), parts.len());
+            claim.admit(pipeline.rest(), &mut parts);
             shared.count(|it| it.conflicts += u64::from(parts.len() < count));
             self.ready.extend(parts.is_empty().then_some(connection));
             pipeline.send_claimed(cx, (nonce, parts), count, |slot| written.contains(slot));

@@ -1,6 +1,7 @@
 //! Sends the commands of a transaction that have keys.
 
 use sunstar_base::Slot;
+use sunstar_base::stake::Stake;
 use sunstar_commands::Command;
 
 use super::state::Router;
@@ -62,7 +63,7 @@ impl Router {
                     && !cx.is_staged(call.len()) =>
             {
                 let pending = state.begin_call(command, (Way::Write.into(), shape), cx.now);
-                state.defer(pending, slot, |calls| call.write_to(calls))
+                state.defer(pending, Stake::whole(slot), |calls| call.write_to(calls))
             }
             Route::Slot(slot, call) => {
                 let is_staged = cx.is_staged(call.len());

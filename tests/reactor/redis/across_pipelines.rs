@@ -212,3 +212,23 @@ fn a_script_that_uses_other_slots_of_its_group_is_not_confined_by_a_claim() {
         assert_eq!(replies, format!("$-1 $-1 +OK :{run} +OK +OK"));
     }
 }
+
+#[test]
+fn two_gateways_claim_different_keys_of_a_slot_but_not_the_same_key_and_no_third_joins() {
+    let mut door = Door::atomic(1);
+    let mut try_claim = |keys: &str, is_left: bool| {
+        door.restart(false);
+        let client = door.connect(1);
+        door.say(client, "GET x\r\nGET y\r\nGET z");
+        door.deaf_after = is_left.then_some(CLAIM);
+        let commands: Vec<_> = keys.split(' ').map(|key| format!("INCR {key}")).collect();
+        let replies = door.say_briefly(client, &commands.join("\r\n"));
+        door.deaf_after = None;
+        replies
+    };
+    try_claim("a b c d", true);
+    assert_eq!(try_claim("{a}1 {b}1 {c}1 {d}1", false), ":1 :1 :1 :1");
+    assert_eq!(try_claim("{a}1 {b}1 c {d}1", false), ":2 :2");
+    try_claim("e f g {d}2", true);
+    assert_eq!(try_claim("{a}1 {b}1 {c}1 {d}3", false), ":3 :3 :2");
+}

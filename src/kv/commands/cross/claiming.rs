@@ -1,10 +1,11 @@
 //! Keeps the order of a pipeline whose commands run in several groups at once.
 //!
-//! Its gateway first claims all their slots, and only then sends the commands. A claimed slot serves nobody else, so whoever
-//! sees the effect of one command cannot find a slot of another as it was before. That is two-phase locking without a commit:
+//! Its gateway first claims all their keys, and only then sends the commands. The slot of a claimed key serves only claims, so whoever
+//! sees the effect of one command cannot find the key of another as it was before. That is two-phase locking without a commit:
 //! each command stands by itself, and a claim that is left behind just lapses.
 
-use sunstar_base::cross::{Answer, CLAIMED_MAX, CROSS, WITHIN, slots_of, take_word};
+use sunstar_base::cross::{Answer, CLAIMED_MAX, CROSS, WITHIN, take_word};
+use sunstar_base::stake::{Stake, stakes_of};
 use sunstar_base::{Mistake, makes};
 
 use super::tell;
@@ -25,16 +26,22 @@ const LAPSED: Failure = fixed(
 pub(super) fn claim(
     space: &mut Keyspace<'_>,
     mut nonce: &[u8],
-    slots: &[u8],
+    stakes: &[u8],
     reply: &mut Reply,
 ) -> Outcome {
     let nonce = take_word(&mut nonce).ok_or(MALFORMED)?;
-    let slots = slots_of(slots).filter(|slots| slots.len() <= CLAIMED_MAX).ok_or(MALFORMED)?;
+    let stakes = stakes_of(stakes).filter(|all| all.len() <= CLAIMED_MAX).ok_or(MALFORMED)?;
     let tables = space.tables();
     // The holder of a run may remove all records of its slots.
     let can_keep = tables.held_run(space.slot..=space.slot).is_none();
-    let (granted, refused): (Vec<_>, _) =
-        slots.into_iter().partition(|&slot| can_keep && tables.serves(slot));
+    let is_free =
+        |it: &Stake| can_keep && tables.serves_or_is_claimed(it.slot()) && !tables.is_staked(*it);
+    let (mut granted, refused): (Vec<_>, _) = stakes.into_iter().partition(is_free);
+    // The second claim in a slot shuts out a third. Claims that overlap without end would never let other clients in.
+    for stake in granted.iter_mut().filter(|it| tables.is_claimed(it.slot())) {
+        *stake = Stake::whole(stake.slot());
+    }
+    granted.dedup();
     if !granted.is_empty() {
         let expiry = space.now_ms() + LEASE_MS;
         space.put_record(&claim_name(nonce, &granted), &[], expiry);
