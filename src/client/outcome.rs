@@ -47,7 +47,8 @@ pub enum Effect {
 }
 
 /// Where a command stands in its group's order: writes by (index, position) of their first
-/// execution; a read after every write up to `index`.
+/// execution; a read after every write up to `index`. A read that is too long for a frame runs in an entry, and stands
+/// there like a write. Only such a read has a session in its [`Evidence`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Place {
     /// The group that executed it.
@@ -61,7 +62,7 @@ pub struct Place {
 /// What is known of how a command was decided, beside its outcome: for those who keep records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Evidence {
-    /// The session it travelled in; zero: none, as for reads and what was never sent.
+    /// The session it travelled in; zero: none, as for reads that are in no entry and what was never sent.
     pub session: SessionId,
     /// Its number in that session; zero with `session`.
     pub sequence: Sequence,

@@ -1,7 +1,8 @@
 //! The order check: whether the places that the answers carry can be one order of all commands.
 //!
 //! Each group executes its commands one after another and says so: a write was the `position`th command
-//! of entry `index`, a read saw every write up to `index`. Whatever the values were,
+//! of entry `index`, a read saw every write up to `index`. A read that has a session went through the log, and counts as a
+//! write here. Whatever the values were,
 //!
 //! - no two writes have one place, no two writes of a session one sequence;
 //! - a command that was over before another of its group began stands before it, reads at one index
@@ -31,10 +32,13 @@ pub(super) struct Rank {
     position: u64,
 }
 
+/// The position of a read that is in no entry.
+const BEHIND_ALL: u64 = u64::MAX;
+
 impl Rank {
     pub(super) fn of(record: &Record, place: Place) -> Self {
-        let is_read = record.operation.is_read();
-        let position = if is_read { u64::MAX } else { u64::from(place.position) };
+        let is_beside_log = record.operation.is_read() && record.session.0 == 0;
+        let position = if is_beside_log { BEHIND_ALL } else { u64::from(place.position) };
         Self { index: place.index.0, position }
     }
 
@@ -93,7 +97,7 @@ impl<'a> Ranked<'a> {
 fn refuse_shared_places(commands: &mut [Ranked<'_>], finding: &mut Finding) {
     commands.sort_unstable_by_key(|command| (command.rank, command.invoked));
     for pair in commands.windows(2) {
-        if pair[0].rank == pair[1].rank && !pair[0].record.operation.is_read() {
+        if pair[0].rank == pair[1].rank && pair[0].rank.position != BEHIND_ALL {
             finding.contradiction("two writes in one place:", [pair[0].record, pair[1].record]);
         }
     }

@@ -7,7 +7,7 @@ use sunstar_base::{GroupId, Index, Sequence, SessionId, Time};
 pub struct Record {
     /// Whose command it was; unique within a history.
     pub client: u64,
-    /// The session it travelled in; zero: none that is known (a read, or never sent).
+    /// The session it travelled in; zero: none that is known (a read that is in no entry, or never sent).
     pub session: SessionId,
     /// Its number in that session; zero with `session`.
     pub sequence: Sequence,
@@ -109,14 +109,14 @@ pub enum Status {
 }
 
 /// Where a command stands in its group's order: writes by (index, position) of their first execution, a
-/// read behind every write up to `index`. Group 0, which has no keys: it is not known.
+/// read behind every write up to `index`, unless it has a session and so stands like a write. Group 0, which has no keys: it is not known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Place {
     /// The group that executed it.
     pub group: GroupId,
     /// The log entry, or for a read the applied index.
     pub index: Index,
-    /// The place within the entry, from 0; zero for a read.
+    /// The place within the entry, from 0; zero for a read without a session.
     pub position: u32,
 }
 

@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use sunstar_base::{Sequence, SessionId};
+
 use super::notation::history;
 use crate::{Finding, Keys, check, check_search};
 
@@ -40,6 +42,20 @@ fn one_client_after_another_is_right() {
         1 16..17 add k 5 -> not_a_number @6.0
     ",
     );
+}
+
+#[test]
+fn a_read_with_a_session_stands_where_it_ran_in_its_entry() {
+    let objections = |read: &str| -> Vec<_> {
+        let writes = "1 0..1 add k 1 -> ok 1 @1.0 \n 1 2..9 add k 5 -> ok 6 @2.2";
+        let mut records = history(&format!("2 2..9 get k -> ok {read} \n {writes}"));
+        (records[0].session, records[0].sequence) = (SessionId(7), Sequence(1));
+        check(&records).into_iter().filter(|it| !it.is_clean()).map(|it| it.check).collect()
+    };
+    assert!(objections("1 @2.1").is_empty() && objections("6 @2.3").is_empty());
+    assert_eq!(objections("6 @2.1"), ["replay"]);
+    assert_eq!(objections("1 @2.3"), ["replay"]);
+    assert!(objections("1 @2.2").contains(&"order"));
 }
 
 #[test]
@@ -198,8 +214,8 @@ fn two_writes_under_one_sequence_are_wrong() {
     ",
     );
     for record in &mut records {
-        record.session = sunstar_base::SessionId(9);
-        record.sequence = sunstar_base::Sequence(4);
+        record.session = SessionId(9);
+        record.sequence = Sequence(4);
     }
     assert!(!check(&records)[0].is_clean());
     records[1].sequence.0 = 5;
