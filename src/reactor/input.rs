@@ -168,7 +168,7 @@ pub enum Input<'a> {
     /// From this core's Redis gateway.
     PubSub(ToBroker),
     /// The cluster is to go by no later version than this one: its nodes may have to run an older program again. To be
-    /// said before anything else; one that is in force stays.
+    /// said before anything else, and again to lift it; one that is in force stays.
     HoldVersion {
         /// Which.
         newest: ClusterVersion,

@@ -129,6 +129,17 @@ fn groups_need_no_epoch_that_the_shard_master_has_forgotten() {
 }
 
 #[test]
+fn an_idle_cluster_takes_up_a_version_that_is_held_back_no_longer() {
+    let mut cluster = started_by_an_older_program(6);
+    for id in cluster.ids() {
+        (0..1_000).for_each(|_| cluster.round());
+        assert_eq!(versions(&cluster), [ClusterVersion::FIRST.0]);
+        cluster.step(id, Input::HoldVersion { newest: ClusterVersion::NEWEST });
+    }
+    await_version(&mut cluster, ClusterVersion::NEWEST);
+}
+
+#[test]
 fn the_first_version_keeps_the_epochs_it_needs_and_may_end_in_the_middle_of_a_move() {
     let mut cluster = started_by_an_older_program(5);
     (0..500).for_each(|_| cluster.round());

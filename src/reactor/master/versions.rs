@@ -106,9 +106,11 @@ pub(crate) fn versions_told(host: &mut Host, from: NodeId, told: Versions) {
 
 /// This node is not to say that its program knows versions after `newest`: so the cluster keeps to that one,
 /// and the program that ran before can take its place again.
-pub(crate) fn hold_version(core: &mut Core, newest: ClusterVersion) {
+pub(crate) fn hold_version(host: &mut Host, newest: ClusterVersion) {
     let newest = newest.clamp(ClusterVersion::FIRST, ClusterVersion::NEWEST);
-    core.peers.versions.knows = newest;
+    if std::mem::replace(&mut host.core.peers.versions.knows, newest) < newest {
+        spread_versions(host);
+    }
 }
 
 /// The version that groups take up in a moment if they have not yet. A new cluster begins with the first one, which
@@ -143,6 +145,11 @@ pub(crate) fn version_in_force(host: &mut Host, version: ClusterVersion, is_news
             host.core.forwards.push(CoreSend { to, message });
         }
     }
+    spread_versions(host);
+}
+
+/// What this core says of versions has changed. Idle groups send nothing and take no turns, so nobody would notice.
+fn spread_versions(host: &mut Host) {
     // Every batch says it: this is one to each node.
     for node in host.core.peers.audience() {
         say_map_again(&mut host.core, node);

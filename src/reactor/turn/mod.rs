@@ -114,7 +114,7 @@ impl Reactor {
                 let (broker, nodes) = self.host.core.pubsub();
                 broker.take_from_gateway(nodes, now, message);
             }
-            Input::HoldVersion { newest } => hold_version(&mut self.host.core, newest),
+            Input::HoldVersion { newest } => hold_version(&mut self.host, newest),
             Input::LimitMesh { nodes } => self.host.core.peers.limit_mesh(nodes),
             Input::WallClock { offset } => {
                 self.alarms.wall_clock_set(&mut self.host.core, now, offset);
