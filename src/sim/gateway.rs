@@ -89,6 +89,8 @@ impl Process {
             reach.out.unordered_at = now;
         }
         if let Core { transport: Some(transport), reactor, .. } = self.core(core) {
+            let version = reactor.cluster_version().max(reactor.version_at_hand(now));
+            transport.gateway.see_version(version);
             match reactor.can_commit_across(now) {
                 Some(true) => transport.gateway.commit_cross_group(),
                 Some(false) => transport.gateway.split_cross_group(),
