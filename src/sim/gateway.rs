@@ -116,7 +116,10 @@ impl Process {
                     let wire = self.dial(reach.out, core, &address, Role::Forward(connection));
                     self.core(core).transport().dialled(connection, Some(wire), now);
                 }
-                TransportOutput::Forward(wire, bytes) => self.send_bytes(reach.out, wire, &bytes),
+                TransportOutput::Forward(wire, bytes) => {
+                    reach.out.ambush(wire, &bytes);
+                    self.send_bytes(reach.out, wire, &bytes);
+                }
                 TransportOutput::HangUp(wire) => _ = self.hang_up(reach.out, wire),
             }
         }

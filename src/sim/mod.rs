@@ -17,6 +17,7 @@
 //! Sources: "`FoundationDB`: A Distributed Unbundled Transactional Key Value Store" (SIGMOD 2021), section
 //! 4; `TigerBeetle`'s simulator.
 
+mod ambushes;
 pub mod atlas;
 mod calls;
 mod churn;
@@ -63,7 +64,7 @@ mod world;
 
 pub use costs::{NodeCosts, Traffic, costs};
 pub use faults::{Fault, Tally};
-pub use run::{Seen, Watch, run};
+pub use run::{Seen, Watch, crosses_groups, run};
 pub use shape::Shape;
 pub use shrink::{Smallest, shrink};
 pub use siege::Siege;

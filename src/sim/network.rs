@@ -242,6 +242,20 @@ impl Network {
         self.connections.iter().filter(|(_, it)| meant(it)).map(|(&wire, _)| wire).collect()
     }
 
+    /// From the caller's host to the callee's, unless the connection is no more.
+    pub(super) fn way_of(&self, wire: Wire) -> Option<Way> {
+        self.connections.get(&wire).map(|connection| connection.hosts.into())
+    }
+
+    /// What is sent to one end from now on arrives no sooner than `until`.
+    pub(super) fn hold_back(&mut self, wire: Wire, to: Side, until: Time) {
+        if let Some(connection) = self.connections.get_mut(&wire) {
+            let lane = &mut connection.lanes[to.index()];
+            lane.last_due = lane.last_due.max(until);
+            self.mishaps.stalled += 1;
+        }
+    }
+
     /// From now on nothing arrives on this way.
     pub(super) fn cut(&mut self, way: Way) {
         *self.cuts.entry(way).or_default() += 1;

@@ -7,6 +7,8 @@
 //!                             time                                    state      the history
 //! ```
 //!
+//! Where there are transactions across groups, they go on for a while on the settled cluster, under `ambushes`.
+//!
 //! Safety is watched all the time: by the asserts of what runs, by the world after each turn, by clients
 //! with every outcome, and by the history in the end. A siege demands service while its fault lasts. Afterwards:
 //! within ten election timeouts each group takes a write, every command gets an outcome, and in the end all
@@ -27,7 +29,7 @@ use sunstar_history::Outcome;
 
 use self::trials::{TAGS, Tester};
 use super::client::{Client, Records, owner};
-use super::faults::Tally;
+use super::faults::{Fault, Tally};
 use super::plan::Plan;
 use super::redis::{Bank, Collections, Leavers, Ledger, RedisClient, Relay, Scripts};
 use super::siege::{Besieger, Siege};
@@ -83,6 +85,8 @@ struct Run<'a, 'b> {
     scripts: Option<Scripts>,
     bank: Bank,
     relay: Relay,
+    /// The mean pause of tellers, while they alone are busy.
+    tellers_pause_us: Option<u64>,
     tester: Tester,
     ledger: Ledger,
     /// Of the next client; zero is the run itself.
@@ -121,6 +125,7 @@ impl<'a, 'b> Run<'a, 'b> {
     fn new(seed: u64, plan: Plan, limits: &'a Limits, watch: &'a mut Watch<'b>) -> Self {
         let mut world = World::new(seed, plan.shape.clone());
         world.out.gateways = plan.gateways;
+        world.out.ambushes.end = end_of_ambushes(&plan, limits);
         world.name_slots(plan.habits.keys().chain(plan.redis_habits.keys()).map(Slot::of_key));
         world.name_slots(TAGS.map(|tag| Slot::of_key(tag.as_bytes())));
         if let Some(after) = plan.upgrade_after {
@@ -141,6 +146,7 @@ impl<'a, 'b> Run<'a, 'b> {
             scripts: None,
             bank: Bank::default(),
             relay: Relay::default(),
+            tellers_pause_us: None,
             tester: Tester::new(TESTER, fastrand::Rng::with_seed(seed ^ 0x7472_6961_6c73)),
             ledger: Ledger::default(),
             next_client: TESTER + 1,
@@ -170,6 +176,7 @@ impl<'a, 'b> Run<'a, 'b> {
         self.drain()?;
         self.settle()?;
         self.probe_redis()?;
+        self.ambush_tellers()?;
         self.audit_patient_clients()?;
         self.let_redis_clients_leave()?;
         self.audit_trials()?;
@@ -411,6 +418,21 @@ impl<'a, 'b> Run<'a, 'b> {
 fn counts(tally: &Tally) -> BTreeMap<String, u64> {
     let happened = tally.iter().filter(|&(_, count)| count > 0);
     happened.map(|(fault, count)| (fault.name().to_owned(), count)).collect()
+}
+
+/// They are part of ordinary storms, and count as one-way cuts where a run is to go without those.
+fn end_of_ambushes(plan: &Plan, limits: &Limits) -> Time {
+    let is_storm = limits.siege.is_none() && limits.map_changes.is_none();
+    if !is_storm || limits.without.contains(Fault::OneWayCut.name()) {
+        return Time(0);
+    }
+    Time(limits.faults_until.map_or(plan.stormy, |until| until.min(plan.stormy)).0)
+}
+
+/// Whether the storm of `seed` has transactions across groups from its start, as about one in seven has.
+pub fn crosses_groups(seed: u64) -> bool {
+    let Plan { gateways, shape, upgrade_after, .. } = Plan::of(seed);
+    gateways.is_some_and(|it| it.forward) && shape.groups > 1 && upgrade_after.is_none()
 }
 
 #[cfg(test)]

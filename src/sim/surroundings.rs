@@ -5,6 +5,7 @@ use std::rc::Rc;
 use sunstar_base::{ClusterVersion, ConnectionId, Micros, NodeId, Time};
 use sunstar_placement::ShardMap;
 
+use super::ambushes::Ambushes;
 use super::event::{CoreAddress, Event, Life};
 use super::gateway::Gateways;
 use super::letter::Letter;
@@ -20,6 +21,7 @@ pub(super) struct Surroundings {
     pub(super) now: Time,
     pub(super) schedule: Schedule<Event>,
     pub(super) network: Network,
+    pub(super) ambushes: Ambushes,
     pub(super) trace: Trace,
     /// The newest shard map that any core goes by, or did.
     pub(super) map: Rc<ShardMap>,
@@ -52,6 +54,7 @@ impl Surroundings {
             now: Time(0),
             schedule: Schedule::new(),
             network,
+            ambushes: Ambushes::default(),
             trace: Trace::default(),
             map,
             mesh_delay,
@@ -97,6 +100,14 @@ impl Surroundings {
             if !piece.is_empty() {
                 self.send(wire, from, Packet::Bytes(piece.to_vec()));
             }
+        }
+    }
+
+    /// A gateway is about to send these bytes to another node.
+    pub(super) fn ambush(&mut self, wire: Wire, bytes: &[u8]) {
+        let Self { now, network, random, .. } = self;
+        if let Some(jam) = self.ambushes.strike((wire, bytes), *now, network, random) {
+            self.trace.say(self.now, || format!("a transaction is ambushed: {jam:?}"));
         }
     }
 

@@ -129,6 +129,14 @@ impl Habits {
         self.keys.iter().map(|key| &key.name).chain(&self.given_up).map(Vec::as_slice)
     }
 
+    /// The hash tags of the hot keys' slots, in their braces.
+    pub(super) fn hot_tags(&self) -> impl Iterator<Item = String> {
+        self.keys().take(HOT_KEYS).map(|name| {
+            let name = String::from_utf8_lossy(name);
+            name.find('}').map_or_else(|| format!("{{{name}}}"), |end| name[..=end].to_owned())
+        })
+    }
+
     /// Another key, like this one and in the same slot, takes its place.
     pub(super) fn renew(&mut self, name: &[u8]) {
         if let Some(key) = self.keys.iter_mut().find(|key| key.name == name) {

@@ -5,55 +5,53 @@
 //! | a transaction is whole, and nobody sees half of it | every read of all accounts, lists or sets finds their sum |
 //! | it runs once under `ONCE`, and a later read sees it | each teller counts its transfers in a key of its own |
 //! | a held slot runs what it has answered | members that are popped at random are neither lost nor doubled |
-//! | other work on a held slot waits, and runs once | a second count, in the slot of an account |
+//! | it does so at the time of its answer | a key that was saved from its expiry stays |
+//! | other work on a held slot waits, and runs once | tickets from one counter are all different, and no read of it goes back |
+//! | a read of several groups sees one moment | a baton that goes back and forth is always in one place |
 //! | commands on the whole keyspace see one moment | `KEYS` finds balanced accounts; marks are flushed all or none |
 //! | nothing stays held | the last audit gets its reply |
+//!
+//! A slot is held for milliseconds, so tellers that worked at random times would hardly ever meet. They work in *rushes*:
+//! all begin at one moment, on the same kind of business, and do not pause. Their slots are those of the other clients' hot
+//! keys, so that all which is checked of these clients is also checked on held slots.
+
+mod business;
+
+use std::collections::BTreeSet;
 
 use fastrand::Rng;
-use sunstar_base::{Micros, Slot, Time};
+use sunstar_base::{Slot, Time};
 use sunstar_client::Reply;
 
+use self::business::{Business, Expected, PIECES, Places, Rush};
 use super::caller::Caller;
 use super::ledger::Ledger;
 use crate::witness::Broken;
 use crate::world::{Happened, World};
 
-const TELLERS: usize = 3;
+/// More than nodes, so that some share a gateway.
+const TELLERS: usize = 5;
 
-/// Each stands for a slot, which has an account, a list and a set.
-const PLACES: [&str; 4] = ["{north}", "{east}", "{south}", "{west}"];
+/// Commands of a teller in one rush, on average.
+const RUSH_COMMANDS: u8 = 5;
 
-/// Tokens in the lists, and members in the sets.
-const PIECES: i64 = 12;
+/// From one rush to the next, in mean pauses of the other Redis clients.
+const RUSH_PAUSES: u64 = 2;
 
-/// The amount depends on the account, on the time and on chance, so that each attempt would ask for another.
-const TRANSFER: &str =
-    "local amount = math.random(9) + redis.call('time')[2] % 7 + redis.call('decr', KEYS[2]) % 3
-    redis.call('decrby', KEYS[2], amount) redis.call('incrby', KEYS[3], amount + 1)
-    return redis.call('incr', KEYS[1])";
-
-/// Needs the same of other slots whatever its home holds.
-const BLIND_TRANSFER: &str = "redis.call('decrby', KEYS[2], 5) redis.call('incrby', KEYS[3], 5) return redis.call('incr', KEYS[1])";
-
-const MOVE_MEMBER: &str = "local member = redis.call('spop', KEYS[2])
-    if member then redis.call('sadd', KEYS[3], member) end return redis.call('incr', KEYS[1])";
-
-/// The choice of [`RENEW_MARKS`]. Those below it repeat the twelve others.
-const RENEWAL: u8 = 24;
-
-/// Uses the whole keyspace. Its marks are in a database of their own, and one in each slot of an account.
-const RENEW_MARKS: &str = "local sum = 0
-    for _, key in ipairs(redis.call('keys', '{*}money') or {}) do sum = sum + (redis.call('get', key) or 0) end
-    redis.call('select', 15) local marks = redis.call('dbsize') redis.call('flushdb')
-    for n = 2, #KEYS do redis.call('set', KEYS[n] .. math.random(99), 1) end redis.call('select', 0)
-    if sum ~= 0 or marks % (#KEYS - 1) ~= 0 or marks >= #KEYS then return {sum, marks} end
-    return redis.call('incr', KEYS[1])";
+/// How a gateway refuses work across groups before it has heard of the cluster's version.
+const TOO_EARLY: [&str; 4] =
+    ["CROSSSLOT", "ERR unknown command", "ERR scripts need", "ERR a script can use"];
 
 #[derive(Debug, Default)]
 pub(crate) struct Bank {
+    places: Places,
     tellers: Vec<Teller>,
-    /// Whether lists and sets have been filled.
+    /// With its number, it chooses what a rush is about.
+    seed: u64,
+    /// Whether lists, sets and batons are there.
     is_open: bool,
+    /// All that tellers have been told.
+    tickets: BTreeSet<i64>,
 }
 
 #[derive(Debug)]
@@ -62,26 +60,23 @@ struct Teller {
     random: Rng,
     caller: Caller,
     expected: Expected,
+    /// What it does next, and at once, because of its last reply.
+    sequel: Option<Business>,
     /// Its transactions, and its commands on one slot.
     counts: [i64; 2],
     rests_until: Time,
 }
 
-#[derive(Clone, Debug)]
-enum Expected {
-    Opened,
-    /// One more than this one of its counts.
-    Count(usize),
-    Token,
-    /// Accounts that add up to nothing, and then at least the transactions that each teller had been told of.
-    Accounts(Vec<i64>),
-    /// The sum of the accounts, and how many tokens, members and different members there are.
-    Sums,
-}
-
 impl Bank {
-    pub(crate) fn new(next_client: &mut u64, random: &mut Rng, world: &mut World) -> Self {
-        world.name_slots(PLACES.map(|place| Slot::of_key(place.as_bytes())));
+    /// `tags`: those of slots that it is to share with other clients.
+    pub(crate) fn new(
+        next_client: &mut u64,
+        tags: impl Iterator<Item = String>,
+        random: &mut Rng,
+        world: &mut World,
+    ) -> Self {
+        let places = Places::new(tags);
+        world.name_slots(places.all().map(|place| Slot::of_key(place.as_bytes())));
         let numbers = *next_client..*next_client + TELLERS as u64;
         *next_client = numbers.end;
         let teller = |number| Teller {
@@ -89,10 +84,16 @@ impl Bank {
             random: random.fork(),
             caller: Caller::new(number, random.fork()),
             expected: Expected::Token,
+            sequel: None,
             counts: [0; 2],
             rests_until: Time(0),
         };
-        Self { tellers: numbers.map(teller).collect(), is_open: false }
+        let tellers = numbers.map(teller).collect();
+        Self { places, tellers, seed: random.u64(..), ..Self::default() }
+    }
+
+    pub(crate) const fn is_open(&self) -> bool {
+        self.is_open
     }
 
     pub(crate) fn has(&self, number: u64) -> bool {
@@ -106,19 +107,12 @@ impl Bank {
 
     /// Sends what is due. With a mean pause, it also begins new commands.
     pub(crate) fn serve(&mut self, pause_us: Option<u64>, world: &mut World) {
-        let now = world.now();
         for at in 0..self.tellers.len() {
-            let teller = &mut self.tellers[at];
             if let Some(pause_us) = pause_us
-                && teller.caller.command.is_none()
-                && teller.rests_until <= now
+                && self.tellers[at].caller.command.is_none()
+                && let Some(business) = self.choose(at, RUSH_PAUSES * pause_us, world)
             {
-                teller.rests_until = now + Micros(teller.random.u64(1..=2 * pause_us));
-                // A look at all slots takes much work, and too long if that is cut into tiny slices.
-                let limits = world.shape.limits;
-                let may_renew = limits.work_max > 1_000_000 && limits.slice_work >= 1 << 12;
-                let choice = teller.random.u8(..if may_renew { RENEWAL + 1 } else { RENEWAL });
-                self.begin(at, choice, now);
+                self.begin(at, business, world.now());
             }
             let teller = &mut self.tellers[at];
             teller.caller.serve(teller.rests_until, world);
@@ -127,10 +121,9 @@ impl Bank {
 
     /// Reads everything once more.
     pub(crate) fn audit(&mut self, now: Time) {
-        for (at, choice) in
-            (0..self.tellers.len()).zip(0..2).filter(|_| self.is_open).collect::<Vec<_>>()
-        {
-            self.begin(at, choice, now);
+        if self.is_open {
+            self.begin(0, Business::Audit, now);
+            self.begin(1, Business::ReadAccounts, now);
         }
     }
 
@@ -140,124 +133,127 @@ impl Bank {
         world: &mut World,
         ledger: &mut Ledger,
     ) -> Result<(), Broken> {
-        let teller = self.tellers.iter_mut().find(|it| it.number == number).expect("it has it");
-        let Some(reply) = teller.caller.handle(happened, world, ledger) else { return Ok(()) };
-        let (command, _) = teller.caller.command.take().expect("it was answered");
-        let event = match (&teller.expected, &reply) {
-            // The gateway has not heard of the cluster's version yet.
-            (_, Reply::Error(error))
-                if [
-                    "CROSSSLOT",
-                    "ERR unknown command",
-                    "ERR scripts need",
-                    "ERR a script can use",
-                ]
-                .iter()
-                .any(|it| error.starts_with(it)) =>
-            {
-                return Ok(());
-            }
-            (Expected::Opened, Reply::Null) => {
-                self.is_open = true;
-                return Ok(());
-            }
-            (&Expected::Count(which), &Reply::Integer(count))
-                if count == teller.counts[which] + 1 =>
-            {
-                teller.counts[which] = count;
-                ["transfer across slots", "write beside transfers"][which]
-            }
-            (Expected::Token, Reply::Bulk(_) | Reply::Null) => "element moved across slots",
-            (Expected::Accounts(told), Reply::Array(values)) if are_balanced(values, told) => {
-                "read across slots"
-            }
-            (Expected::Sums, Reply::Array(sums))
-                if *sums == [0, PIECES, PIECES, PIECES].map(Reply::Integer) =>
-            {
-                "audit across slots"
-            }
-            (expected, reply) => {
-                let detail =
-                    format!("{command}: {reply:?}, not {expected:?} after {:?}", teller.counts);
-                return Err(("a transaction across groups has a wrong reply", detail));
-            }
+        let at = self.tellers.iter().position(|it| it.number == number).expect("it has it");
+        let caller = &mut self.tellers[at].caller;
+        let Some(reply) = caller.handle(happened, world, ledger) else { return Ok(()) };
+        let (command, _) = caller.command.take().expect("it was answered");
+        if matches!(&reply, Reply::Error(error) if TOO_EARLY.iter().any(|it| error.starts_with(it)))
+        {
+            return Ok(());
+        }
+        let Some(event) = self.judge(at, &reply) else {
+            let Teller { expected, counts, .. } = &self.tellers[at];
+            let detail = format!("{command}: {reply:?}, not {expected:?} after {counts:?}");
+            return Err(("a transaction across groups has a wrong reply", detail));
         };
         ledger.count(event);
         Ok(())
     }
 
-    fn begin(&mut self, at: usize, choice: u8, now: Time) {
-        let told: Vec<_> = self.tellers.iter().map(|teller| teller.counts[0]).collect();
+    /// What a teller without a command does now, if anything. Rushes begin every `period_us`.
+    fn choose(&mut self, at: usize, period_us: u64, world: &World) -> Option<Business> {
+        let (teller, now) = (&mut self.tellers[at], world.now());
+        if teller.sequel.is_some() || now < teller.rests_until {
+            return teller.sequel.take();
+        }
+        let number = now.0 / period_us;
+        let rush = Rush::choose(&mut Rng::with_seed(self.seed ^ number));
+        if !self.is_open || teller.random.u8(..RUSH_COMMANDS) == 0 {
+            teller.rests_until = Time((number + 1) * period_us);
+        }
+        if !self.is_open {
+            return (at == 0).then_some(Business::Open);
+        }
+        // A look at all slots takes much work, and too long if that is cut into tiny slices.
+        let limits = world.shape.limits;
+        let may_use_all = limits.work_max > 1_000_000 && limits.slice_work >= 1 << 12;
+        Some(rush.business(at, may_use_all, &mut teller.random))
+    }
+
+    fn begin(&mut self, at: usize, business: Business, now: Time) {
+        let expected = match business {
+            Business::Open => Expected::Opened,
+            Business::Audit => Expected::Sums,
+            Business::ReadAccounts => {
+                Expected::Accounts(self.tellers.iter().map(|it| it.counts[0]).collect())
+            }
+            Business::Move(..) | Business::RenewMarks => Expected::Count(0),
+            Business::MoveToken(..) => Expected::Token,
+            Business::CountBeside => Expected::Count(1),
+            Business::DrawTicket(..) => Expected::Ticket(self.last_ticket()),
+            Business::ReadTickets(..) => Expected::Tickets(self.last_ticket()),
+            Business::PassBaton(..) | Business::FindBaton(..) | Business::SearchBaton(..) => {
+                Expected::Baton
+            }
+            Business::Lend(place, _) => Expected::Lent(place),
+            Business::Keep(place) => Expected::Kept(place),
+            Business::FindLoan(_, is_there) => Expected::Loan(is_there),
+        };
+        let (command, is_bare) = (self.places.command(business, at), business.is_bare());
         let teller = &mut self.tellers[at];
-        let [from, to] = [(); 2].map(|()| PLACES[teller.random.usize(..PLACES.len())]);
-        let moving = |script: &str, kind: &str| {
-            let command =
-                format!("EVAL {} 3 {} {from}{kind} {to}{kind}", word(script), count_key(at));
-            (command, Expected::Count(0))
-        };
-        let (command, expected) = match choice % 12 {
-            _ if !self.is_open && at > 0 => return,
-            _ if !self.is_open => {
-                let fill = format!(
-                    "for n = 1, {PIECES} do redis.call('rpush', KEYS[1], n) redis.call('sadd', KEYS[2], n) end"
-                );
-                (
-                    format!("EVAL {} 2 {}list {}set", word(&fill), PLACES[0], PLACES[1]),
-                    Expected::Opened,
-                )
-            }
-            // It stops all other work for a moment, so it is rare.
-            _ if choice == RENEWAL => {
-                let (script, marks) = (word(RENEW_MARKS), PLACES.join(" "));
-                let keys = PLACES.len() + 1;
-                (format!("EVAL {script} {keys} {} {marks}", count_key(at)), Expected::Count(0))
-            }
-            0 => {
-                let sums = "local sums, sets = {0, 0, 0}, {}
-                    for n = 1, #KEYS, 3 do sums[1] = sums[1] + (redis.call('get', KEYS[n]) or 0)
-                    sums[2] = sums[2] + (redis.call('llen', KEYS[n + 1]) or 0)
-                    sums[3] = sums[3] + (redis.call('scard', KEYS[n + 2]) or 0) sets[#sets + 1] = KEYS[n + 2] end
-                    sums[4] = #redis.call('sunion', unpack(sets)) return sums";
-                let keys = PLACES.map(|place| format!("{place}money {place}list {place}set"));
-                (
-                    format!("EVAL_RO {} {} {}", word(sums), 3 * PLACES.len(), keys.join(" ")),
-                    Expected::Sums,
-                )
-            }
-            1..4 => {
-                let keys = PLACES
-                    .map(|place| format!("{place}money"))
-                    .into_iter()
-                    .chain((0..TELLERS).map(count_key));
-                (format!("MGET {}", keys.collect::<Vec<_>>().join(" ")), Expected::Accounts(told))
-            }
-            4..6 => moving(TRANSFER, "money"),
-            6..8 => moving(BLIND_TRANSFER, "money"),
-            8..10 => moving(MOVE_MEMBER, "set"),
-            10 => (format!("LMOVE {from}list {to}list LEFT RIGHT"), Expected::Token),
-            _ => (format!("INCR {}beside{at}", PLACES[at]), Expected::Count(1)),
-        };
         teller.expected = expected;
-        teller.caller.begin(command, false, now);
+        teller.caller.begin(command, is_bare, now);
+    }
+
+    fn last_ticket(&self) -> i64 {
+        self.tickets.last().copied().unwrap_or(0)
+    }
+
+    /// Learns from a reply, and returns what to count it as. `None`: it is wrong.
+    fn judge(&mut self, at: usize, reply: &Reply) -> Option<&'static str> {
+        let teller = &mut self.tellers[at];
+        match (&teller.expected, reply) {
+            (Expected::Opened, Reply::Null) => {
+                self.is_open = true;
+                Some("bank opened")
+            }
+            (&Expected::Count(which), &Reply::Integer(count)) => {
+                (count == teller.counts[which] + 1).then(|| {
+                    teller.counts[which] = count;
+                    ["transfer across slots", "write beside transfers"][which]
+                })
+            }
+            (Expected::Token, Reply::Bulk(_) | Reply::Null) => Some("element moved across slots"),
+            (Expected::Accounts(told), Reply::Array(values)) => {
+                are_balanced(values, told).then_some("read across slots")
+            }
+            (Expected::Sums, Reply::Array(sums)) => {
+                let is_right = *sums == [0, PIECES, PIECES, PIECES].map(Reply::Integer);
+                is_right.then_some("audit across slots")
+            }
+            (&Expected::Ticket(last), &Reply::Integer(ticket)) => {
+                (ticket > last && self.tickets.insert(ticket)).then_some("ticket drawn")
+            }
+            (&Expected::Tickets(last), Reply::Bulk(_) | Reply::Null) => {
+                (number_in(reply) >= last).then_some("tickets read")
+            }
+            (Expected::Baton, Reply::Integer(1)) => Some("baton found"),
+            (&Expected::Lent(place), Reply::Simple(_)) => {
+                teller.sequel = Some(Business::Keep(place));
+                Some("loan made")
+            }
+            (&Expected::Kept(place), &Reply::Integer(kept @ (0 | 1))) => {
+                teller.sequel = Some(Business::FindLoan(place, kept == 1));
+                Some(if kept == 1 { "loan kept" } else { "loan expired" })
+            }
+            (&Expected::Loan(is_there), &Reply::Integer(found)) => {
+                (found == i64::from(is_there)).then_some("loan checked")
+            }
+            _ => None,
+        }
     }
 }
 
-/// The last teller's count is in a slot of its own.
-fn count_key(teller: usize) -> String {
-    format!("{}count{teller}", if teller + 1 < TELLERS { PLACES[teller] } else { "" })
+fn are_balanced(values: &[Reply], told: &[i64]) -> bool {
+    let (accounts, counts) = values.split_at(values.len().saturating_sub(told.len()));
+    accounts.iter().map(number_in).sum::<i64>() == 0
+        && counts.len() == told.len()
+        && counts.iter().map(number_in).zip(told).all(|(count, told)| count >= *told)
 }
 
-fn are_balanced(values: &[Reply], told: &[i64]) -> bool {
-    let number = |value: &Reply| match value {
+fn number_in(value: &Reply) -> i64 {
+    match value {
         Reply::Bulk(text) => sunstar_base::decimal::read(text).unwrap_or(i64::MIN / 16),
         _ => 0,
-    };
-    let (accounts, counts) = values.split_at(PLACES.len());
-    accounts.iter().map(number).sum::<i64>() == 0
-        && counts.iter().map(number).zip(told).all(|(count, told)| count >= *told)
-}
-
-/// A command's words are separated by spaces, and Lua takes tabs for them.
-fn word(source: &str) -> String {
-    source.split_whitespace().collect::<Vec<_>>().join("\t")
+    }
 }

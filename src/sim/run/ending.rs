@@ -48,6 +48,8 @@ impl Run<'_, '_> {
         let waiting =
             |run: &Self| probes.iter().any(|number| run.clients[number].outstanding().len() > 0);
         self.go_on_while(now + bound, waiting)?;
+        // A transaction on the whole keyspace whose gateway has died keeps all slots until its lease is over.
+        self.go_on_while(now + bound + self.lease_of_runs(), waiting)?;
         for number in probes {
             let late = self.clients[&number].outstanding().next().map(|begun| format!("{begun:?}"));
             if let Some(late) = late {
@@ -60,6 +62,16 @@ impl Run<'_, '_> {
         }
         let calm = self.world.now() + CALM;
         self.go_on_until(calm)
+    }
+
+    /// The longest lease with which a run of slots is held; zero if none is.
+    fn lease_of_runs(&self) -> Micros {
+        let processes = self.world.nodes.values().filter_map(|node| node.process.as_ref());
+        let seen = processes.flat_map(Process::cores).flat_map(|core| core.reactor.unfinished());
+        // Only a transaction that needs runs counts as begun at time 0.
+        let runs = seen.filter(|(left, _)| left.held.is_some() && left.transaction.since == 0);
+        let longest = runs.map(|(left, _)| left.transaction.lease_ms).max();
+        Micros::from_millis(longest.unwrap_or(0).into())
     }
 
     /// Every command gets its outcome.

@@ -1,6 +1,6 @@
 //! The part of a run that concerns its Redis clients.
 
-use sunstar_base::Micros;
+use sunstar_base::{Micros, Time};
 use sunstar_history::Operation;
 
 use super::Run;
@@ -12,6 +12,10 @@ use crate::world::Happened;
 
 /// Enough for every attempt of every outstanding request to use up the gateway's patience, one after another.
 const ANSWERED_WITHIN: Micros = Micros::from_secs(600);
+
+/// How long tellers work by themselves, and their mean pause meanwhile.
+const AMBUSHED_FOR: Micros = Micros::from_secs(40);
+const AMBUSHED_PAUSE_US: u64 = 500_000;
 
 impl Run<'_, '_> {
     /// Creates the Redis clients at the first call, and serves them all.
@@ -89,8 +93,11 @@ impl Run<'_, '_> {
             self.scripts = Some(Scripts::new(self.next_client, &mut self.random, &mut self.world));
             self.next_client += 1;
             if self.plan.gateways.is_some_and(|gateways| gateways.forward) {
-                self.bank = Bank::new(&mut self.next_client, &mut self.random, &mut self.world);
                 self.relay = Relay::new(&mut self.next_client, &mut self.random, &mut self.world);
+                // A siege demands service of the other clients' slots, which a transaction with a besieged group would hold.
+                let tags = self.plan.habits.hot_tags().filter(|_| self.limits.siege.is_none());
+                self.bank =
+                    Bank::new(&mut self.next_client, tags, &mut self.random, &mut self.world);
             }
         }
     }
@@ -102,6 +109,19 @@ impl Run<'_, '_> {
             Err(self
                 .failure("a script or a command on a collection gets no reply", command.clone()))
         })
+    }
+
+    /// Tellers work on a settled cluster, with no fault but ambushes. A storm lets too few of them get as far as a commit.
+    pub(super) fn ambush_tellers(&mut self) -> Result<(), Failure> {
+        if !self.bank.is_open() || self.world.out.ambushes.end == Time(0) {
+            return Ok(());
+        }
+        let end = self.world.now() + AMBUSHED_FOR;
+        (self.world.out.ambushes.end, self.tellers_pause_us) = (end, Some(AMBUSHED_PAUSE_US));
+        self.go_on_until(end)?;
+        self.tellers_pause_us = None;
+        self.drain_patient_clients()?;
+        self.settle()
     }
 
     pub(super) fn audit_patient_clients(&mut self) -> Result<(), Failure> {
@@ -126,8 +146,8 @@ impl Run<'_, '_> {
         if let Some(scripts) = &mut self.scripts {
             scripts.serve(habits.map(|it| it.pause_us), &mut self.world);
         }
-        self.bank.serve(habits.map(|it| it.pause_us), &mut self.world);
-        self.relay.serve(habits.map(|it| it.pause_us), &mut self.world);
+        self.relay.serve(habits.map(|it| it.pause_us).or(self.tellers_pause_us), &mut self.world);
+        self.bank.serve(habits.map(|it| it.pause_us).or(self.tellers_pause_us), &mut self.world);
         for client in self.redis_clients.values_mut() {
             client.serve(habits, &mut self.world, &self.ledger);
             self.records.append(&mut client.records);
