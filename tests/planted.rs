@@ -37,6 +37,7 @@ const FOR_THE_SIMULATOR: &[Mistake] = &[
     Mistake::UncertainInvitesRetry,
     Mistake::ReadOvertakesWrite,
     Mistake::ChangesStayOnCore,
+    Mistake::PipelinePassesHold,
 ];
 
 /// Mistakes that take whole reactors, and which of their tests run first.
@@ -71,6 +72,9 @@ const FIRST_LOOKS: &[(Mistake, &[&str])] = &[
     (Mistake::ClaimsIgnored, &["redis::across_pipelines::a_command_waits"]),
     (Mistake::LapsedClaimEntered, &["redis::across_pipelines::a_command_whose"]),
     (Mistake::AgesIgnored, &["redis::across_pipelines::reads_behind"]),
+    (Mistake::RunOverHeldSlots, &["redis::across_keyspace::a_held_run"]),
+    (Mistake::HeldRunFrozen, &["redis::across_keyspace::a_held_run"]),
+    (Mistake::MergedRepliesSwapped, &["redis::across::transactions_on_the_same"]),
     (Mistake::RoomPromisedTwice, &["memory::groups_"]),
     (Mistake::ImagesOutgrowRoom, &["memory::images::"]),
     (Mistake::FullMemoryRefusesFrames, &["refusals::"]),

@@ -260,6 +260,34 @@ pub enum Mistake {
     LapsedClaimEntered,
     /// The reads of a pipeline count whatever the age of their keys.
     AgesIgnored,
+    /// A held slot's requests are refused for want of memory, although their transaction has committed.
+    RunNeedsRoom,
+    /// They draw other random numbers than their replies had, at the right time.
+    RunDrawsAnew,
+    /// Keys of a held slot expire before its requests have run.
+    HeldKeysExpire,
+    /// A read of one slot does not wait for its hold.
+    HeldSlotRead,
+    /// A write that is no call does not wait for the hold of its slot.
+    HeldSlotWritten,
+    /// A call on several slots of one group looks only at the hold of the first.
+    HeldNeighbourUsed,
+    /// Only the first command that meets a hold waits, and those behind it are sent again at once.
+    PipelinePassesHold,
+    /// A home whose hold was abandoned tells everybody who asks that its transaction is alive.
+    AskingRenewsHold,
+    /// The stamp of a key that is not there stays the same although it has come and gone.
+    StampMissesRemovals,
+    /// A command on all keys of one group does not wait for held slots.
+    KeyspaceIgnoresHolds,
+    /// A run of slots gets its receipt while others hold some of them.
+    RunOverHeldSlots,
+    /// A slot of a held run moves away.
+    HeldRunFrozen,
+    /// A backup keeps a held slot as it is, although its transaction has committed.
+    BackupIgnoresDecisions,
+    /// Transactions that share their rounds get each other's replies.
+    MergedRepliesSwapped,
 }
 
 #[cfg(feature = "planted-bugs")]
@@ -379,6 +407,20 @@ impl Mistake {
         Self::ClaimsIgnored,
         Self::LapsedClaimEntered,
         Self::AgesIgnored,
+        Self::RunNeedsRoom,
+        Self::RunDrawsAnew,
+        Self::HeldKeysExpire,
+        Self::HeldSlotRead,
+        Self::HeldSlotWritten,
+        Self::HeldNeighbourUsed,
+        Self::PipelinePassesHold,
+        Self::AskingRenewsHold,
+        Self::StampMissesRemovals,
+        Self::KeyspaceIgnoresHolds,
+        Self::RunOverHeldSlots,
+        Self::HeldRunFrozen,
+        Self::BackupIgnoresDecisions,
+        Self::MergedRepliesSwapped,
     ];
 }
 

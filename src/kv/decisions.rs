@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use sunstar_base::cross::{Transaction, slots_of};
-use sunstar_base::{ClusterVersion, GroupId, Index, Slot, SlotSet};
+use sunstar_base::{ClusterVersion, GroupId, Index, Mistake, Slot, SlotSet, makes};
 
 use super::allowance::Room;
 use super::calls::keyspace::{Keyspace, Origin};
@@ -50,6 +50,7 @@ impl Decisions {
         let is_decided = |it: &Transaction| {
             self.slots.get(&decision_name(it.nonce)[..]).is_some_and(|slots| slots.contains(&slot))
         };
+        let holder = holder.filter(|_| !makes(Mistake::BackupIgnoresDecisions));
         let Some(transaction) = holder.filter(is_decided) else { return };
         let mut tables = SlotTables::new(Ownership::new(&SlotSet::full()));
         tables.set_moment(Moment { rules: ClusterVersion::NEWEST, ..Moment::default() });

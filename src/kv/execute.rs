@@ -17,6 +17,7 @@
 //! A key whose expiry has come is absent. A put ends a key's expiry, an append or an increment keeps it.
 
 use sunstar_base::decimal::{self, Decimal};
+use sunstar_base::{Mistake, makes};
 
 use super::ahead::Located;
 use super::command::{Operation, Status};
@@ -55,7 +56,8 @@ pub(super) fn execute_at(
     operation: &Operation<'_>,
     at: Located,
 ) -> Outcome {
-    if !tables.serves(at.slot) {
+    let passes_hold = makes(Mistake::HeldSlotWritten) && tables.owns(at.slot);
+    if !tables.serves(at.slot) && !passes_hold {
         return (Status::WrongSlot, tables.owns(at.slot).into());
     }
     let (has_events, value_max) = (tables.recorder.wants_keys(), tables.moment().value_max());

@@ -312,7 +312,9 @@ impl Machine {
 
     fn get_at(&self, at: Located, key: &[u8]) -> Result<Option<&Entry>, WrongSlot> {
         let frozen = || matches!(self.slot_state(at.slot), SlotState::Frozen { .. });
-        let read = self.tables().serves(at.slot) || makes(Mistake::FrozenRead) && frozen();
+        let read = self.tables().serves(at.slot)
+            || makes(Mistake::FrozenRead) && frozen()
+            || makes(Mistake::HeldSlotRead) && self.tables().owns(at.slot);
         let value = || self.tables().live_at(at, Name::of_key(key));
         if read { Ok(value()) } else { Err(WrongSlot) }
     }

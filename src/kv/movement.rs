@@ -231,10 +231,11 @@ impl Machine {
     /// # Errors
     /// [`SlotError::WrongState`] if it is not here, or not yet.
     pub fn freeze_slot(&mut self, slot: Slot) -> Result<Index, SlotError> {
+        let is_in_run = self.tables().held_run(slot..=slot).is_some();
         match self.slot_state(slot) {
             // A claim and the hold of a run are records of another slot, and would stay behind.
             state @ SlotState::Served
-                if self.tables().held_run(slot..=slot).is_some()
+                if is_in_run && !makes(Mistake::HeldRunFrozen)
                     || self.tables().is_bound_by_claim(slot) =>
             {
                 Err(SlotError::WrongState { slot, state })

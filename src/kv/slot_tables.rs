@@ -309,7 +309,10 @@ impl SlotTables {
     }
 
     fn served_firsts(&self) -> impl Iterator<Item = (u64, Slot)> {
-        self.expiries.firsts().filter(|&(_, slot)| self.serves_or_is_claimed(slot))
+        let is_open = |slot| {
+            self.serves_or_is_claimed(slot) || makes(Mistake::HeldKeysExpire) && self.owns(slot)
+        };
+        self.expiries.firsts().filter(move |&(_, slot)| is_open(slot))
     }
 
     /// Removes all entries of one hash and expiry.

@@ -9,7 +9,7 @@
 //! ```
 
 use sunstar_base::cross::Step;
-use sunstar_base::{GroupId, Micros, Slot};
+use sunstar_base::{GroupId, Micros, Mistake, Slot, makes};
 use sunstar_wire::client::OperationKind;
 
 use super::super::command::{Caller, Fields, Stray};
@@ -27,7 +27,9 @@ impl Core {
     pub(super) fn route(&mut self, slot: Slot, commands: &[Fields<'_>], caller: Caller) {
         if self.unmapped_slots.contains(&slot) {
             self.await_map(Stray::new(commands, caller));
-        } else if self.detours.is_paused(slot, self.shared.now) {
+        } else if self.detours.is_paused(slot, self.shared.now)
+            && !(makes(Mistake::PipelinePassesHold) && self.detours.has_waiting())
+        {
             if caller.deadline <= self.shared.now + self.last_call() {
                 return self.reject(&Stray::new(commands, caller), Rejection::SlotMoving);
             }

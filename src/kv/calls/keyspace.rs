@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use sunstar_base::scope::Scope;
 use sunstar_base::stage::Owner;
-use sunstar_base::{ClusterVersion, GroupId, SLOT_COUNT, Slot, sources};
+use sunstar_base::{ClusterVersion, GroupId, Mistake, SLOT_COUNT, Slot, makes, sources};
 use sunstar_commands::Command;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
@@ -200,6 +200,7 @@ impl<'a> Keyspace<'a> {
                 Err(Failure::Held)
             }
             tables if tables.serves(slot) => Ok(()),
+            tables if tables.owns(slot) && makes(Mistake::HeldNeighbourUsed) => Ok(()),
             tables if tables.owns(slot) => Err(Failure::Held),
             _ => Err(Failure::Elsewhere),
         }
@@ -265,7 +266,11 @@ impl<'a> Keyspace<'a> {
         if !(self.scope.is_across && has_all) || self.remote.is_some() {
             return Err(Failure::Elsewhere);
         }
-        if tables.has_holds() { Err(Failure::Held) } else { Ok(()) }
+        if tables.has_holds() && !makes(Mistake::KeyspaceIgnoresHolds) {
+            Err(Failure::Held)
+        } else {
+            Ok(())
+        }
     }
 
     /// The number under which the database is stored in a slot.

@@ -63,7 +63,7 @@ pub(super) use scripts::registry::LIBRARIES;
 use sunstar_base::call::arguments_of;
 use sunstar_base::cross::{CROSS, Step};
 use sunstar_base::stage::{OPERATIONS, Owner, STAGE};
-use sunstar_base::{ClusterVersion, Slot};
+use sunstar_base::{ClusterVersion, Mistake, Slot, makes};
 use sunstar_meter as meter;
 
 use self::cross::claiming;
@@ -148,7 +148,9 @@ fn answer_read(
     }
     let args = named::enter(&mut space, &args).and_then(|args| claiming::enter(&space, args));
     let (step, args) = match args.and_then(|args| step_of(&space, args)) {
-        _ if tables.is_held(slot) => return (Status::WrongSlot, Vec::new()),
+        _ if tables.is_held(slot) && !makes(Mistake::HeldSlotRead) => {
+            return (Status::WrongSlot, Vec::new());
+        }
         Ok(found) => found,
         Err(failure) => return conclude(Err(failure), reply),
     };

@@ -15,7 +15,7 @@ use std::rc::Rc;
 
 use sunstar_base::call::call_of;
 use sunstar_base::cross::EACH;
-use sunstar_base::{Micros, Slot, Time};
+use sunstar_base::{Micros, Mistake, Slot, Time, makes};
 use sunstar_wire::resp::elements_of;
 
 use super::crossing::Told;
@@ -92,7 +92,8 @@ impl Merger {
         for slot in batch.slots() {
             self.taken.remove(&slot);
         }
-        let outcomes = batch.outcomes(told);
+        let mut outcomes = batch.outcomes(told);
+        outcomes.rotate_left(usize::from(makes(Mistake::MergedRepliesSwapped)));
         batch.members.into_iter().zip(outcomes).collect()
     }
 

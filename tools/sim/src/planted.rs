@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use sunstar::base::Mistake;
-use sunstar::sim::{Limits, Report, Siege};
+use sunstar::sim::{Limits, Report, Siege, crosses_groups};
 
 use crate::arguments::{Arguments, Output};
 use crate::crew::Worker;
@@ -75,9 +75,11 @@ fn hunt_one(name: &str) -> io::Result<Hunt> {
     let mut faultless = Worker::new();
     let mut seeds = 0;
     let mut found = None;
+    let mut fitting = (0..).filter(|&seed| !is_across_groups(name) || crosses_groups(seed));
     while found.is_none() && (elapsed(begun) < PATIENCE || seeds < SEEDS) {
         let limits = Limits { siege: siege(name), ..Limits::default() };
-        let order = Order { seed: seeds, limits, twice: false };
+        let order =
+            Order { seed: fitting.next().expect("there is no last one"), limits, twice: false };
         if let Report { failure: Some(failure), .. } = worker.run(&order)?
             && faultless.run(&order)?.failure.is_none()
         {
@@ -123,6 +125,12 @@ impl std::fmt::Display for Hunt {
         write!(f, "{mistake:<24} {seconds:>5.1} {seeds:>6}  {found}")?;
         elsewhere.map_or(Ok(()), |why| write!(f, " ({why})"))
     }
+}
+
+/// Whether only a seed with transactions across groups can show a mistake. They are the last ones.
+fn is_across_groups(name: &str) -> bool {
+    let mut across = Mistake::ALL.iter().skip_while(|&&it| it != Mistake::FenceIgnored);
+    across.any(|mistake| format!("{mistake:?}") == name)
 }
 
 /// The lasting fault under which a mistake shows, if no storm shows it.
@@ -196,6 +204,14 @@ fn elsewhere(name: &str) -> Option<&'static str> {
             "takes a deletion at a node that holds more than its memory: the reactor's tests"
         }
         "ImagesOutgrowRoom" => "nobody makes backups: the reactor's tests",
+        "BackupIgnoresDecisions" => "nobody makes backups: the state machine's own tests",
+        "RunNeedsRoom" => {
+            "takes memory that fills between a hold and its run: the state machine's own tests"
+        }
+        "KeyspaceIgnoresHolds" => {
+            "takes a hold in a group that has all slots: the state machine's own tests"
+        }
+        "HeldRunFrozen" => "takes a move in the moment in which a run is held: the reactor's tests",
         _ => return None,
     })
 }

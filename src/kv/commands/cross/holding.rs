@@ -50,7 +50,7 @@ pub(super) fn hold_run(
     if let Some(lacked) = slots.find(|&slot| !space.tables().owns(slot)) {
         return tell(reply, &Answer::Lacks(lacked));
     }
-    if space.tables().has_held_slot(&(space.slot..=last)) {
+    if space.tables().has_held_slot(&(space.slot..=last)) && !makes(Mistake::RunOverHeldSlots) {
         hold.drain();
         hold.store(space, 0);
         exempt_record(space);
@@ -72,7 +72,7 @@ fn grant(space: &mut Keyspace<'_>, mut hold: Hold, requests: &[u8], reply: &mut 
     space.brings_data = brings_data;
     hold.writes = tried?;
     space.room.check(before + growth, brings_data)?;
-    hold.store(space, growth);
+    hold.store(space, if makes(Mistake::RunNeedsRoom) { 0 } else { growth });
     if growth == 0 && only_remove(space, &hold.writes) {
         exempt_record(space);
     }
@@ -167,13 +167,15 @@ pub(crate) fn run_held(space: &mut Keyspace<'_>, transaction: &Transaction) {
     if makes(Mistake::HeldRunsLater) {
         hold.circumstances = Circumstances::of(space);
     }
-    space.room = Room::UNLIMITED;
+    if !makes(Mistake::RunNeedsRoom) {
+        space.room = Room::UNLIMITED;
+    }
     hold.apply(space, |space| {
         let (mut writes, mut written, mut buffer) = (&hold.writes[..], 0, Vec::new());
         while let Some(args) = take_argument(&mut writes).and_then(arguments_of) {
             // All of them together have kept within the limit of one call, except a flush.
             meter::begin_call(if space.run.is_some() { u64::MAX } else { space.work_max() });
-            space.draw_from(written << DRAWS_APART);
+            space.draw_from((written + u64::from(makes(Mistake::RunDrawsAnew))) << DRAWS_APART);
             written += 1;
             let mut reply = space.inner_reply(buffer);
             // Its client has been told the error, if there is one.

@@ -111,7 +111,8 @@ pub(super) fn resolve(space: &mut Keyspace<'_>, transaction: &Transaction) -> An
     }
     if let Ok(Some(hold)) = Hold::of(space, transaction) {
         // Its own gateway asks without a lease.
-        if space.now_ms() < hold.until_ms && transaction.lease_ms > 0 {
+        let has_lease = space.now_ms() < hold.until_ms || makes(Mistake::AskingRenewsHold);
+        if has_lease && transaction.lease_ms > 0 {
             return Answer::Alive;
         }
         hold.remove(space);

@@ -1,8 +1,8 @@
 //! Reads of several groups without a hold. If no key's stamp has changed between two rounds of reads, there was a moment
 //! between them at which all replies were true together.
 
-use sunstar_base::Slot;
 use sunstar_base::cross::Answer;
+use sunstar_base::{Mistake, Slot, makes};
 
 use super::tell;
 use crate::calls::failure::Failure;
@@ -32,6 +32,7 @@ pub(in crate::commands) fn peek(
             // A key that is not there has no version, and may have come and gone.
             let sign = match space.entry(key) {
                 Some(entry) => [1, entry.meta().version],
+                None if makes(Mistake::StampMissesRemovals) => [0, 0],
                 None => [0, space.tables().last_removal(Slot::of_key(key))],
             };
             Ok::<_, Failure>(content_hash::of_words(stamp, &sign))

@@ -86,7 +86,9 @@ fn a_held_slot_serves_nobody_until_it_has_run_also_after_a_snapshot() {
     let get = call_of(["GET", "o"]);
     assert!(host.machine.get(b"o").is_err() && host.machine.call(other(), &get).is_err());
     let across = call_of(["ACROSS", "MSET", "{t}b", "1", "o", "1"]);
+    let count = call_of(["ACROSS", "KEYSPACE", "DBSIZE"]);
     for operation in [
+        Operation::Call { slot: slot(), call: &count },
         Operation::Put { key: b"{o}beside", value: b"1" },
         Operation::Call { slot: other(), call: &get },
         Operation::Call { slot: slot(), call: &across },
@@ -123,6 +125,18 @@ fn a_transaction_that_was_aborted_never_commits() {
     assert_eq!(next.commit(&mut host), "*2 +OK +OK");
     let resolved = next.send(&mut host, Step::Resolve, slot());
     assert_eq!(Told::read(&resolved), Some(Told::Committed(vec![other()], b"")));
+}
+
+#[test]
+fn an_abandoned_home_is_free_after_its_lease_however_often_it_is_asked() {
+    let (mut host, leader) = (Host::new(), Leader::new(5, &["SET {t}a 1", "SET o 1"]));
+    let head = Step::TryHolding.of(&leader.transaction);
+    host.step(slot(), &[head, call_of([""]), leader.call.clone()].concat());
+    for told in [Told::Alive, Told::Aborted] {
+        host.now_ms += 60;
+        assert_eq!(leader.send(&mut host, Step::Resolve, slot()), told.to_bytes());
+    }
+    assert_eq!(host.say("GET {t}a"), "_");
 }
 
 #[test]
