@@ -12,8 +12,10 @@ use sunstar_base::{Micros, Time};
 
 use super::network::{Network, Side, Way, Wire};
 
-/// One of so many steps is ambushed, once tellers have had time to catch up after the last jam.
-const AMBUSHED_IN: u32 = 6;
+/// One of so many steps of each kind is ambushed. Most commits have several `RUN`s behind them.
+const AMBUSHED_IN: [(Step, u32); 3] = [(Step::Try, 3), (Step::TryHolding, 3), (Step::Run, 12)];
+
+/// Tellers catch up for so long after a jam.
 const RESPITE: Micros = Micros::from_millis(500);
 
 /// How long a jam lasts, µs: about as long as a lease, or a gateway's patience.
@@ -47,9 +49,17 @@ impl Ambushes {
     ) -> Option<Jam> {
         let way = network.way_of(wire).filter(|_| now < self.end)?;
         let is_due = self.jam.is_none_or(|jam| jam.until + RESPITE <= now);
-        let begins = is_due && has_late_step(bytes) && random.u32(..AMBUSHED_IN) == 0;
+        let begins = is_due
+            && AMBUSHED_IN
+                .iter()
+                .any(|&(step, among)| has_step(bytes, step) && random.u32(..among) == 0);
         if begins {
-            let to = if random.u8(..4) == 0 { Side::Caller } else { Side::Callee };
+            // A late reply matters only to a commit.
+            let to = if !has_step(bytes, Step::Run) && random.bool() {
+                Side::Caller
+            } else {
+                Side::Callee
+            };
             self.jam = Some(Jam { way, to, until: self.end.min(now + Micros(random.u64(JAM))) });
         }
         let jam = self.jam.filter(|jam| jam.way == way && now < jam.until)?;
@@ -58,12 +68,10 @@ impl Ambushes {
     }
 }
 
-/// Whether frames have a `RUN`, or a `TRY` that is not its transaction's first.
-fn has_late_step(bytes: &[u8]) -> bool {
-    [Step::Try, Step::TryHolding, Step::Run].into_iter().any(|step| {
-        let head = step.head();
-        let at = bytes.windows(head.len()).position(|it| it == head);
-        let named = at.and_then(|at| take_argument(&mut &bytes[at + head.len()..]));
-        named.and_then(|mut it| Transaction::take(&mut it)).is_some_and(|it| it.fence != NO_FENCE)
-    })
+/// Whether frames have such a step, and it is not its transaction's first.
+fn has_step(bytes: &[u8], step: Step) -> bool {
+    let head = step.head();
+    let at = bytes.windows(head.len()).position(|it| it == head);
+    let named = at.and_then(|at| take_argument(&mut &bytes[at + head.len()..]));
+    named.and_then(|mut it| Transaction::take(&mut it)).is_some_and(|it| it.fence != NO_FENCE)
 }

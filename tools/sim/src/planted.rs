@@ -211,6 +211,9 @@ fn elsewhere(name: &str) -> Option<&'static str> {
         "KeyspaceIgnoresHolds" => {
             "takes a hold in a group that has all slots: the state machine's own tests"
         }
+        "AskingRenewsHold" => {
+            "takes a gateway that dies while it holds its home: the state machine's own tests"
+        }
         "HeldRunFrozen" => "takes a move in the moment in which a run is held: the reactor's tests",
         _ => return None,
     })
