@@ -49,6 +49,9 @@ pub struct Transaction {
     pub fence: u64,
     /// How long others leave it alone before they end it.
     pub lease_ms: u32,
+    /// How often further clients' calls have joined it. They must not run at a time before they were sent, so each hold
+    /// takes its time anew when this changes.
+    pub joins: u8,
 }
 
 /// What a gateway asks of a slot.
@@ -141,7 +144,7 @@ pub struct Unfinished {
 
 impl Transaction {
     /// Bytes of its encoding.
-    pub const BYTES: usize = 30;
+    pub const BYTES: usize = 31;
 
     /// Whether it goes before `other` where both want a slot.
     pub fn is_older_than(&self, other: &Self) -> bool {
@@ -160,7 +163,8 @@ impl Transaction {
         bytes[8..16].copy_from_slice(&self.nonce.to_le_bytes());
         bytes[16..24].copy_from_slice(&self.fence.to_le_bytes());
         bytes[24..28].copy_from_slice(&self.lease_ms.to_le_bytes());
-        bytes[28..].copy_from_slice(&self.home.number().to_le_bytes());
+        bytes[28..30].copy_from_slice(&self.home.number().to_le_bytes());
+        bytes[30] = self.joins;
         bytes
     }
 
@@ -168,7 +172,8 @@ impl Transaction {
     pub fn take(bytes: &mut &[u8]) -> Option<Self> {
         let (since, nonce, fence) = (take_word(bytes)?, take_word(bytes)?, take_word(bytes)?);
         let lease_ms = u32::from_le_bytes(take(bytes)?);
-        Some(Self { since, nonce, fence, lease_ms, home: take_slot(bytes)? })
+        let (home, [joins]) = (take_slot(bytes)?, take(bytes)?);
+        Some(Self { since, nonce, home, fence, lease_ms, joins })
     }
 }
 
@@ -326,7 +331,8 @@ mod tests {
 
     #[test]
     fn steps_come_back() {
-        let transaction = Transaction { since: 1, nonce: 2, home: SLOT, fence: 3, lease_ms: 4 };
+        let transaction =
+            Transaction { since: 1, nonce: 2, home: SLOT, fence: 3, lease_ms: 4, joins: 5 };
         for (step, _) in NAMES {
             let call = step.of(&transaction);
             let [_, name, mut bytes] = arguments_of(&call).unwrap()[..] else { panic!() };

@@ -7,6 +7,8 @@
 //!            └─ Committed ─▶ the reply; Ending: RUN, then FORGET
 //! ```
 //!
+//! A host that can *draft* the call finds its requests without asking the home. Then only the last `Trying` is left.
+//!
 //! One that holds a slot waits only for a younger transaction. So nothing deadlocks, and the oldest gets through
 //! (wait-die: Rosenkrantz, Stearns and Lewis, 1978). Whatever is left undone here, the resolver of some node finishes.
 //!
@@ -21,7 +23,7 @@ use sunstar_base::cross::{Answer, NO_FENCE, RUNS, Step as Kind, Transaction, Unf
 use sunstar_base::held_runs::Runs;
 use sunstar_base::{Micros, Mistake, Slot, Time, WallTime, makes};
 
-pub use host::{Buffer, Event, Failure, Host};
+pub use host::{Buffer, Course, Drafting, Event, Failure, Host, Miss};
 
 /// So long others leave a new transaction alone, and a microsecond more for each so many bytes.
 const LEASE: Micros = Micros::from_secs(2);
@@ -48,6 +50,10 @@ const ROUNDS_MIN: u32 = 16;
 /// The same time of one that holds runs. All other clients wait for it, and are to get their turn before they give up.
 const RUNS_TIME_MAX: Micros = Micros::from_secs(2);
 
+/// An attempt has so many rounds of drafts at most, each of so many bytes of call or receipts.
+const DRAFTS_MAX: u32 = 16;
+const DRAFT_BYTES_MAX: usize = 512 << 10;
+
 /// The answer to a step, or the reply to the transaction.
 pub type Told<B, E> = Result<<B as Buffer>::Piece, Failure<E>>;
 
@@ -61,6 +67,11 @@ pub struct Crossing<B: Buffer, E> {
     is_bound: bool,
     /// If the call uses the whole keyspace: what it holds instead of slots. Each is known by its first slot.
     runs: Option<Runs>,
+    /// Becomes `Never` once the drafts have failed it, and `miss` then says how.
+    drafting: Drafting,
+    miss: Option<Miss>,
+    /// Calls have joined it since its holds were sent.
+    has_grown: bool,
     transaction: Transaction,
     began: Time,
     lease: Micros,
@@ -99,7 +110,7 @@ impl<B: Buffer, E> Crossing<B, E> {
     pub fn begin(
         (sources, call): (Vec<u8>, B),
         (slots, home): (&[Slot], Option<Slot>),
-        wall: WallTime,
+        (wall, drafting): (WallTime, Drafting),
         host: &mut impl Host<B>,
     ) -> Self {
         let transaction = Transaction {
@@ -108,11 +119,15 @@ impl<B: Buffer, E> Crossing<B, E> {
             home: home.unwrap_or_else(|| host.choose_home(slots)),
             fence: NO_FENCE,
             lease_ms: 0,
+            joins: 0,
         };
         let lease = Micros(LEASE.0 + call.size() as u64 / LEASE_BYTES_PER_MICRO);
         let idle = Self::idle(transaction, host.now());
-        let mut crossing = Self { sources, call, is_bound: home.is_some(), lease, ..idle };
-        crossing.attempt(Micros(0), host);
+        // No draft knows the record that it keeps at home.
+        let drafting = if home.is_some() { Drafting::Never } else { drafting };
+        let mut crossing =
+            Self { sources, call, is_bound: home.is_some(), drafting, lease, ..idle };
+        crossing.begin_round(Micros(0), host);
         crossing
     }
 
@@ -131,6 +146,9 @@ impl<B: Buffer, E> Crossing<B, E> {
             call,
             is_bound: false,
             runs: None,
+            drafting: Drafting::Never,
+            miss: None,
+            has_grown: false,
             transaction,
             began: now,
             lease: LEASE,
@@ -145,6 +163,30 @@ impl<B: Buffer, E> Crossing<B, E> {
             in_flight: 0,
             blocked: None,
         }
+    }
+
+    /// Whether its call may be [replaced](Self::extend) just now: a script waits for its first holds, and is drafted again
+    /// afterwards.
+    pub fn is_open(&self) -> bool {
+        matches!(
+            (&self.phase, self.drafting),
+            (Phase::Holding, Drafting::HomeFree | Drafting::HomeHeld)
+        ) && (self.attempts, self.rounds) == (0, 1)
+    }
+
+    /// Replaces the call by one that further clients have joined.
+    ///
+    /// # Panics
+    /// If it is not open: a bug of ours.
+    pub fn extend(&mut self, (sources, call): (Vec<u8>, B)) {
+        assert!(self.is_open(), "round {} of attempt {}", self.rounds, self.attempts);
+        (self.sources, self.call, self.has_grown) = (sources, call, true);
+    }
+
+    /// For a host that learns how to draft the next one.
+    pub fn course(&self) -> Course {
+        let rounds = self.rounds.saturating_sub(self.transaction.joins.into());
+        Course { home: self.transaction.home, rounds, miss: self.miss }
     }
 
     /// A step has its outcome. Returns the reply, once.
@@ -171,7 +213,7 @@ impl<B: Buffer, E> Crossing<B, E> {
     fn go_on(&mut self, host: &mut impl Host<B>) -> Option<Told<B, E>> {
         while self.in_flight == 0 {
             match std::mem::replace(&mut self.phase, Phase::Ending(false)) {
-                Phase::Holding => self.attempt(Micros(0), host),
+                Phase::Holding => self.begin_round(Micros(0), host),
                 Phase::Failing(Some(error), _) => {
                     self.end(&[], host);
                     return Some(Err(error));
@@ -189,16 +231,69 @@ impl<B: Buffer, E> Crossing<B, E> {
         None
     }
 
+    /// Holds what a draft needs, or else asks the home.
+    fn begin_round(&mut self, pause: Micros, host: &mut impl Host<B>) {
+        let needs = self.draft(host);
+        if std::mem::take(&mut self.has_grown) {
+            // Even one that fits has a time before the new calls were sent.
+            self.receipts.clear();
+            self.transaction.joins += 1;
+        }
+        let Some(mut needs) = needs else { return self.attempt(pause, host) };
+        if self.rounds == 0 && self.attempts == 0 && !needs.is_empty() {
+            let slots: Vec<_> = needs.iter().map(|&(slot, _)| slot).collect();
+            self.transaction.home = host.choose_home(&slots);
+        }
+        let home = self.transaction.home;
+        let needs_others = needs.iter().any(|&(slot, _)| slot != home);
+        let depends_on_replies = needs_others && self.rounds > u32::from(self.transaction.joins);
+        if self.drafting != Drafting::HomeHeld && !depends_on_replies {
+            needs.retain(|&(slot, _)| slot != home);
+        }
+        if needs.is_empty() {
+            return self.attempt(pause, host);
+        }
+        if self.rounds == 0 && host.seems_down(home) {
+            // Only the home could release the holds, so they would stop slots of healthy groups until it is back.
+            self.drafting = Drafting::Never;
+            return self.attempt(pause, host);
+        }
+        if self.rounds == 0 {
+            self.transaction.fence = host.fence_of(home);
+        }
+        self.hold(needs, pause, host);
+    }
+
+    fn draft(&mut self, host: &mut impl Host<B>) -> Option<Vec<(Slot, B::Piece)>> {
+        if self.drafting == Drafting::Never || self.drafting == Drafting::Once && self.rounds > 0 {
+            return None;
+        }
+        let (mut call, mut receipts) = (B::from(self.sources.clone()), B::default());
+        add_receipts(&mut receipts, self.receipts.values());
+        call.add_all(&self.call);
+        let fits = self.rounds < DRAFTS_MAX && call.size().max(receipts.size()) <= DRAFT_BYTES_MAX;
+        let needs = if fits { host.draft(&call, &receipts, self.has_grown) } else { None };
+        if needs.is_none() {
+            self.stop_drafting(Miss::NoDraft);
+        }
+        needs
+    }
+
+    fn stop_drafting(&mut self, miss: Miss) {
+        if std::mem::replace(&mut self.drafting, Drafting::Never) != Drafting::Never {
+            self.miss = Some(miss);
+        }
+    }
+
     fn attempt(&mut self, pause: Micros, host: &mut impl Host<B>) {
         // Most calls need the same of other slots whatever happens at home meanwhile, and leave it free. This one has not.
         let kind = if self.rounds > 0 { Kind::TryHolding } else { Kind::Try };
         self.renew(host.now());
         let mut call = B::from([self.sources.clone(), kind.of(&self.transaction)].concat());
-        add_length(&mut call, self.receipts.values().map(|it| size_of::<u32>() + it.len()).sum());
-        for receipt in self.receipts.values() {
-            add_length(&mut call, receipt.len());
-            call.add_piece(receipt);
-        }
+        let others = self.receipts.iter().filter(|(slot, _)| **slot != self.transaction.home);
+        let receipts = others.map(|(_, receipt)| receipt);
+        add_length(&mut call, receipts.clone().map(|it| size_of::<u32>() + it.len()).sum());
+        add_receipts(&mut call, receipts);
         if let Some(runs) = &self.runs {
             call.add_bytes(&call_of([RUNS, &runs.to_bytes()]));
         }
@@ -238,19 +333,17 @@ impl<B: Buffer, E> Crossing<B, E> {
             }
             Some(Answer::Needs(fence, needs)) => {
                 self.touched.extend((self.rounds > 0).then_some(home));
-                // Other slots were held for it, so it has got further.
-                self.blocked.take_if(|_| self.rounds > 0);
-                (self.transaction.fence, self.rounds) = (fence, self.rounds + 1);
-                self.unsent = needs.iter().map(|&(slot, _)| slot).collect();
-                self.requests =
-                    needs.into_iter().map(|(slot, it)| (slot, B::share(&bytes, it))).collect();
-                self.phase = Phase::Holding;
-                self.send_requests(host);
+                self.stop_drafting(Miss::Misled);
+                self.transaction.fence = fence;
+                host.note(Event::Fenced(home, fence));
+                let needs = needs.into_iter().map(|(slot, it)| (slot, B::share(&bytes, it)));
+                self.hold(needs.collect(), Micros(0), host);
             }
             Some(Answer::NeedsRuns) if self.runs.is_none() => {
                 // It waits for all who hold slots of its runs, so none of them may wait for it.
                 (self.is_bound, self.transaction.since) = (true, 0);
                 self.runs = Some(Runs::new([], home));
+                self.stop_drafting(Miss::Misled);
                 self.phase = Phase::Failing(None, home);
             }
             Some(Answer::Busy(is_older)) => {
@@ -262,6 +355,8 @@ impl<B: Buffer, E> Crossing<B, E> {
             }
             Some(Answer::Aborted) => {
                 host.note(Event::Aborted);
+                // Only a `TRY` tells the new fence.
+                self.drafting = Drafting::Never;
                 self.lease = Micros(2 * self.lease.0);
                 let error = (self.lease > LEASE_MAX).then_some(Failure::TimedOut);
                 self.phase = Phase::Failing(error, home);
@@ -288,12 +383,22 @@ impl<B: Buffer, E> Crossing<B, E> {
         Err(error)
     }
 
-    fn send_requests(&mut self, host: &mut impl Host<B>) {
+    fn hold(&mut self, needs: Vec<(Slot, B::Piece)>, pause: Micros, host: &mut impl Host<B>) {
+        // Other slots were held for it, so it has got further.
+        self.blocked.take_if(|_| self.rounds > 0);
+        self.rounds += 1;
+        self.unsent = needs.iter().map(|&(slot, _)| slot).collect();
+        self.requests = needs.into_iter().collect();
+        self.phase = Phase::Holding;
+        self.send_requests(pause, host);
+    }
+
+    fn send_requests(&mut self, pause: Micros, host: &mut impl Host<B>) {
         while self.window < WINDOW
             && let Some(slot) = self.unsent.pop_front()
         {
             self.window += self.requests[&slot].len();
-            self.send_hold(slot, Micros(0), host);
+            self.send_hold(slot, pause, host);
         }
     }
 
@@ -316,19 +421,25 @@ impl<B: Buffer, E> Crossing<B, E> {
             Ok(bytes) => bytes,
             // Whether the slot is held or not, nothing has been executed.
             Err(Failure::Uncertain(_)) => return self.fail(Failure::TimedOut, slot, host),
+            // The home may never have asked for that, such as a write that finds no memory.
+            Err(Failure::Refused(_)) if self.may_be_misled(host) => {
+                self.stop_drafting(Miss::Misled);
+                self.phase = Phase::Failing(None, self.transaction.home);
+                return;
+            }
             Err(error) => return self.fail(error, slot, host),
         };
         match Answer::read(&bytes) {
             Some(Answer::Receipt(receipt)) => {
                 self.window -= self.requests.remove(&slot).map_or(0, |it| it.len());
                 self.receipts.insert(slot, B::share(&bytes, receipt));
-                self.send_requests(host);
+                self.send_requests(Micros(0), host);
             }
             // The home names the requests of the shorter runs in the next round.
             Some(Answer::Lacks(lacked)) => {
                 self.window -= self.requests.remove(&slot).map_or(0, |it| it.len());
                 self.runs.iter_mut().for_each(|runs| runs.cut(lacked));
-                self.send_requests(host);
+                self.send_requests(Micros(0), host);
             }
             Some(Answer::Draining) => {
                 if let Some(pause) = self.meet_hold(slot, false, host) {
@@ -343,6 +454,11 @@ impl<B: Buffer, E> Crossing<B, E> {
             }
             _ => self.fail(Failure::TimedOut, slot, host),
         }
+    }
+
+    /// A refusal that has taken long is that of a group which does not serve, and would only take as long again.
+    fn may_be_misled(&self, host: &impl Host<B>) -> bool {
+        self.drafting != Drafting::Never && host.now().since(self.began).0 < host.patience().0 / 4
     }
 
     /// A step has had no effect. A group takes up a cluster version a moment after a gateway hears of it.
@@ -375,15 +491,16 @@ impl<B: Buffer, E> Crossing<B, E> {
         let own = self.transaction.home;
         let home = if self.is_bound { own } else { host.choose_home(&[home, own]) };
         let nonce = host.nonce();
-        self.transaction = Transaction { nonce, home, fence: NO_FENCE, ..self.transaction };
-        (self.rounds, self.window) = (0, 0);
+        self.transaction =
+            Transaction { nonce, home, fence: NO_FENCE, joins: 0, ..self.transaction };
+        (self.rounds, self.window, self.has_grown) = (0, 0, false);
         self.receipts.clear();
         if let Some(runs) = &mut self.runs {
             *runs = Runs::new(host.range_starts(), home);
         }
         let longest = (PAUSE.0 << self.attempts.min(DOUBLINGS_MAX)) - PAUSE.0;
         self.attempts += 1;
-        self.attempt(host.pause(Micros(longest)), host);
+        self.begin_round(host.pause(Micros(longest)), host);
     }
 
     fn resolve(&mut self, host: &mut impl Host<B>) {
@@ -421,6 +538,17 @@ impl<B: Buffer, E> Crossing<B, E> {
     fn send(&mut self, slot: Slot, kind: Kind, host: &mut impl Host<B>) {
         self.in_flight += 1;
         host.send(Micros(0), slot, kind.of(&self.transaction).into());
+    }
+}
+
+/// Appends each as an argument.
+fn add_receipts<'a, B: Buffer<Piece: 'a>>(
+    call: &mut B,
+    receipts: impl Iterator<Item = &'a B::Piece>,
+) {
+    for receipt in receipts {
+        add_length(call, receipt.len());
+        call.add_piece(receipt);
     }
 }
 

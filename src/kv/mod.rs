@@ -104,7 +104,7 @@ mod waiters;
 
 pub use allowance::Allowance;
 pub use command::{Answer, Command, Operation, Place, SessionError, Status, WrongSlot};
-pub use commands::only_shrinks;
+pub use commands::{Draft, Drafter, only_shrinks};
 #[doc(hidden)]
 pub use decisions::Decisions;
 pub use events::Event;

@@ -266,7 +266,8 @@ fn the_runtime_neutral_client_retries_and_commits() {
 /// What a client sends to hold the slot of `b` for a write, with its home at `a`.
 fn hold() -> Vec<u8> {
     let home = Slot::of_key(b"a");
-    let transaction = cross::Transaction { since: 1, nonce: 1, home, fence: 0, lease_ms: 100 };
+    let transaction =
+        cross::Transaction { since: 1, nonce: 1, home, fence: 0, lease_ms: 100, joins: 0 };
     let mut call = cross::Step::Hold.of(&transaction);
     push_argument(&mut call, &call_of([call_of(["SET", "b", "1"])]));
     call

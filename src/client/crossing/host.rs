@@ -6,7 +6,7 @@ use std::ops::Deref;
 use sunstar_base::{Micros, Slot, Time};
 
 /// Sends the steps, and supplies time and chance.
-pub trait Host<B> {
+pub trait Host<B: Buffer> {
     /// The present moment.
     fn now(&self) -> Time;
 
@@ -30,8 +30,64 @@ pub trait Host<B> {
         Vec::new()
     }
 
+    /// Runs `call` with these receipts and without any keys. Returns what a `TRY` would probably need if no slot were
+    /// its home, beginning with the slot that is used first. `wants_all`: also of slots whose receipts fit.
+    /// `None` if it cannot tell.
+    fn draft(
+        &mut self,
+        _call: &B,
+        _receipts: &B,
+        _wants_all: bool,
+    ) -> Option<Vec<(Slot, B::Piece)>> {
+        None
+    }
+
+    /// Whether the group of a slot may be unable to answer.
+    fn seems_down(&self, _: Slot) -> bool {
+        false
+    }
+
+    /// The last fence that a slot has told, or 0. An outdated one only aborts an attempt, because fences never fall.
+    fn fence_of(&self, _: Slot) -> u64 {
+        0
+    }
+
     /// For those who keep count.
     fn note(&mut self, _: Event) {}
+}
+
+/// How a transaction uses its host's drafts, each of which saves it a `TRY`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Drafting {
+    /// Only before the first holds: its requests depend on no reply.
+    Once,
+    /// Until they need nothing more. The home is held only from the second round on, so its replies are guessed at first.
+    #[default]
+    HomeFree,
+    /// The same, but the home is held at once.
+    HomeHeld,
+    /// Not at all.
+    Never,
+}
+
+/// How the last attempt of a transaction has gone.
+#[derive(Clone, Copy, Debug)]
+pub struct Course {
+    /// Where it has run.
+    pub home: Slot,
+    /// How often it has waited for holds.
+    pub rounds: u32,
+    /// Why it has stopped drafting, if the call was the cause.
+    pub miss: Option<Miss>,
+}
+
+/// How drafts have failed a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Miss {
+    /// The home has needed other requests.
+    Misled,
+    /// The host could not draft the call.
+    NoDraft,
 }
 
 /// The bytes of a call. A gateway shares long parts between calls instead of copying them.
@@ -83,6 +139,8 @@ pub enum Event {
     Aborted,
     /// It found this slot held.
     Met(Slot),
+    /// This slot has told its fence.
+    Fenced(Slot, u64),
     /// Its home was asked what became of it, and has told.
     Resolved,
 }

@@ -13,7 +13,7 @@ use sunstar_base::call::{call_of, exec_head, push_argument};
 use sunstar_base::{Micros, Slot, Time, WallTime};
 
 use super::super::answer::{Answer, ClientError};
-use super::super::crossing::{Crossing, Failure, Host};
+use super::super::crossing::{Crossing, Drafting, Failure, Host};
 use super::super::outcome::{Doubt, Rejection};
 use super::super::reply::Reply;
 use super::super::seed::random;
@@ -145,7 +145,8 @@ fn execute(mut attempt: Attempt, wall: WallTime, outbox: &mut Outbox) -> Way {
         outbox.send(Micros(0), slot, call);
         return Way::Plain;
     }
-    Way::Crossing(Box::new(Crossing::begin((Vec::new(), call), (&slots, None), wall, outbox)))
+    let how = (wall, Drafting::Never);
+    Way::Crossing(Box::new(Crossing::begin((Vec::new(), call), (&slots, None), how, outbox)))
 }
 
 fn compare(attempt: Attempt, outbox: &mut Outbox) -> Way {

@@ -6,6 +6,7 @@
 pub(crate) mod arguments;
 pub(crate) mod failure;
 pub(crate) mod float;
+pub(crate) mod hints;
 pub(crate) mod keyspace;
 pub(crate) mod number;
 pub(crate) mod remote;

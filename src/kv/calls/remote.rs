@@ -15,6 +15,7 @@ use sunstar_base::cross::{take_argument, take_slot, take_word};
 use sunstar_base::held_runs::Runs;
 
 use super::failure::{Failure, fixed_limit, limit, worded};
+use super::hints::Hints;
 use crate::content_hash;
 
 /// What stands in a receipt for a limit that the request has met. Its words follow.
@@ -22,6 +23,9 @@ pub(crate) const LIMIT: u8 = 0;
 
 /// A script may guess so often, and twice more for each true reply. One that loops until a reply changes would never end.
 const GUESSES_MIN: usize = 256;
+
+/// So many replies of a receipt that no longer fits are searched for a guess.
+const LOOKAHEAD: usize = 32;
 
 /// The requests of one call so far.
 #[derive(Default)]
@@ -35,6 +39,10 @@ pub(crate) struct Remote {
     pub(crate) runs: Option<Runs>,
     /// The call has met a command on the whole keyspace, and has no runs.
     pub(crate) needs_runs: bool,
+    /// It has met a command that a draft does not help, such as one that asks for the time.
+    pub(crate) needs_home: bool,
+    /// In an entry they begin empty, so that all replicas guess alike.
+    pub(crate) hints: Hints,
 }
 
 #[derive(Default)]
@@ -44,6 +52,14 @@ struct Asked {
     /// What is left of the slot's receipt.
     receipt: std::ops::Range<usize>,
     has_guessed: bool,
+    /// How many requests the call had made before its first one here.
+    first_use: usize,
+}
+
+impl Asked {
+    fn differs(&self) -> bool {
+        self.has_guessed || !self.receipt.is_empty()
+    }
 }
 
 pub(crate) fn digest_of(request: &[u8]) -> u64 {
@@ -69,6 +85,9 @@ impl Remote {
         sunstar_meter::charge_bytes(30, request.len());
         let slot = self.runs.as_ref().map_or(slot, |runs| runs.first_of(slot));
         let asked = self.slots.entry(slot).or_default();
+        if asked.requests.is_empty() {
+            asked.first_use = self.answered + self.guessed;
+        }
         push_argument(&mut asked.requests, request);
         let mut rest = &self.bytes[asked.receipt.clone()];
         let is_same = !asked.has_guessed && take_word(&mut rest) == Some(digest_of(request));
@@ -88,6 +107,17 @@ impl Remote {
         }
     }
 
+    /// A guess for a request that has just had no reply: what the rest of the slot's receipt says to the same one. Other
+    /// requests have come before it this time, but most of them change nothing for it.
+    pub(crate) fn earlier_reply(&mut self, slot: Slot, digest: u64) -> Option<Vec<u8>> {
+        let asked = self.slots.get_mut(&slot)?;
+        let mut rest = &self.bytes[asked.receipt.clone()];
+        let replies = std::iter::from_fn(|| take_word(&mut rest).zip(take_argument(&mut rest)));
+        let (_, reply) = replies.take(LOOKAHEAD).find(|&(own, _)| own == digest)?;
+        asked.receipt.start = asked.receipt.end - rest.len();
+        (!matches!(reply, [] | [LIMIT | b'-', ..])).then(|| reply.to_vec())
+    }
+
     /// Ends a script that has guessed enough.
     pub(crate) const fn check_guesses(&self) -> Result<(), Failure> {
         if self.guessed > GUESSES_MIN + 2 * self.answered {
@@ -102,11 +132,17 @@ impl Remote {
 
     /// The slots that hold other requests than the call has made, each with those that it has made.
     pub(crate) fn needs(&self) -> Vec<(Slot, &[u8])> {
-        let differs = |asked: &Asked| asked.has_guessed || !asked.receipt.is_empty();
         self.asked()
-            .filter(|(_, it)| differs(it))
+            .filter(|(_, it)| it.differs())
             .map(|(slot, it)| (slot, &it.requests[..]))
             .collect()
+    }
+
+    /// The same, or with `wants_all` all slots that were asked, in the order of their first use.
+    pub(crate) fn needs_by_first_use(&self, wants_all: bool) -> Vec<(Slot, Vec<u8>)> {
+        let mut needs: Vec<_> = self.asked().filter(|(_, it)| wants_all || it.differs()).collect();
+        needs.sort_by_key(|(_, it)| it.first_use);
+        needs.into_iter().map(|(slot, it)| (slot, it.requests.clone())).collect()
     }
 
     /// The slots of which the call has asked anything.

@@ -8,6 +8,7 @@
 //! their replies had. So running them does what the replies said, and needs no memory beyond the hold's own.
 
 pub(super) mod claiming;
+mod draft;
 pub(super) mod elsewhere;
 pub(super) mod everywhere;
 mod guesses;
@@ -21,6 +22,7 @@ mod traces;
 use sunstar_base::Slot;
 use sunstar_base::cross::{Answer, STRAYED, Step, Transaction, take_slot};
 
+pub use self::draft::{Draft, Drafter};
 pub(crate) use self::holding::run_held;
 pub(super) use self::peeking::{age, peek};
 pub(crate) use self::traces::traces_in;
@@ -47,7 +49,7 @@ pub(super) fn step(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) 
         (Step::Try | Step::TryHolding, [receipts, call @ ..]) if is_home && !call.is_empty() => {
             home::attempt(space, (transaction, step == Step::TryHolding), (receipts, call), reply)
         }
-        (Step::Hold, [requests]) if !is_home => holding::hold(space, transaction, requests, reply),
+        (Step::Hold, [requests]) => holding::hold(space, transaction, requests, reply),
         (Step::Hold, &[requests, mut last]) => {
             let is_apart = |last: &Slot| !(space.slot..=*last).contains(&transaction.home);
             let last = take_slot(&mut last).filter(|&last| last >= space.slot).filter(is_apart);

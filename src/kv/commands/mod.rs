@@ -56,6 +56,7 @@ mod strings;
 mod transaction;
 mod watch;
 
+pub use cross::{Draft, Drafter};
 pub(super) use cross::{run_held, traces_in};
 pub use dispatch::only_shrinks;
 pub(super) use scripts::registry::LIBRARIES;

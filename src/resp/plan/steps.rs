@@ -2,6 +2,7 @@
 
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
+use sunstar_base::sources::Name;
 use sunstar_base::{Micros, Slot, Time, WallTime};
 
 use super::sources::Sources;
@@ -53,6 +54,9 @@ pub(crate) struct Merged {
     pub(crate) slots: Vec<Slot>,
     pub(crate) sources: Sources,
     pub(crate) may_divert: bool,
+    pub(crate) script: Option<Name>,
+    /// It is a script that drafts are good for, so it may join a transaction that has begun.
+    pub(crate) may_join: bool,
     pub(crate) home: Option<Slot>,
 }
 

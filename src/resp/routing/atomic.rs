@@ -85,16 +85,21 @@ impl Atomic {
 
     fn cross(&mut self, steps: &mut Steps<'_>) {
         if std::mem::take(&mut self.spread.may_merge) {
-            let work @ &Work { may_divert, home, .. } = &self.spread.work;
+            let work @ &Work { may_divert, script, home, .. } = &self.spread.work;
             let (slots, sources) = (work.slots.clone(), work.sources.clone());
-            steps.merge(work.bare(), Merged { slots, sources, may_divert, home });
+            let may_join = home.is_none() && self.habit.as_ref().is_some_and(Habit::is_drafted);
+            steps.merge(work.bare(), Merged { slots, sources, may_divert, script, may_join, home });
             (self.spread.split, self.phase) = (None, Phase::Merged);
             return;
         }
         let work = &mut self.spread.work;
         let call = (work.sources.head(), work.bare());
         work.calls = Rope::default();
-        let crossing = Crossing::begin(self.shared.clone(), call, (&work.slots, work.home), steps);
+        // The whole keyspace needs runs, which only the home asks for.
+        let home = work.home.or(work.is_wide.then(|| self.shared.most_contested(&work.slots)));
+        let scripts = work.may_divert.then_some(work.script).into_iter();
+        let crossing =
+            Crossing::begin(self.shared.clone(), call, (&work.slots, home), scripts, steps);
         (self.spread.split, self.phase) = (None, Phase::Crossing(Box::new(crossing)));
     }
 

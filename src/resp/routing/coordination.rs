@@ -6,6 +6,8 @@ use std::rc::Rc;
 
 use sunstar_base::sources::Name;
 use sunstar_base::{Micros, Slot, WallTime};
+use sunstar_client::crossing::Drafting;
+use sunstar_kv::Drafter;
 
 use crate::node::{Settings, View};
 use crate::stats::CrossTotals;
@@ -15,6 +17,9 @@ const LOCAL_RUNS: u8 = 16;
 
 /// One that has left its group is not tried within it for so many runs.
 const CROSSING_RUNS: u8 = 15;
+
+/// One whose drafts have misled it is drafted with more care, or not at all, for so many runs.
+const CAREFUL_RUNS: u8 = u8::MAX;
 
 /// Beyond so many scripts, what is known of them is forgotten.
 const SCRIPTS_MAX: usize = 4_096;
@@ -27,12 +32,23 @@ pub(crate) struct Coordination {
     /// How often each slot was found held. A home is mostly not held, so the most contested slot makes the best one.
     conflicts: RefCell<BTreeMap<Slot, u64>>,
     habits: RefCell<BTreeMap<Name, Habit>>,
+    pub(super) drafter: RefCell<Drafter>,
+    /// The last fence that each slot has told, unless that was 0.
+    pub(super) fences: RefCell<BTreeMap<Slot, u64>>,
     totals: Cell<CrossTotals>,
 }
 
-/// Whether a script keeps to the keys of one group.
+/// What the earlier runs of a script have shown.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Habit(Rc<Cell<u8>>);
+pub(crate) struct Habit(Rc<Runs>);
+
+#[derive(Debug, Default)]
+struct Runs {
+    /// Counts up from 0 while it keeps to the keys of one group, and down from the top once it has left it.
+    staying: Cell<u8>,
+    /// How it is drafted, and for how many more runs.
+    drafting: Cell<(Drafting, u8)>,
+}
 
 /// Where a run of a script has found all its keys.
 #[derive(Clone, Copy, Debug)]
@@ -45,8 +61,8 @@ pub(super) enum Stay {
 impl Coordination {
     pub(crate) fn new(settings: &Settings, view: &View) -> Self {
         let random = fastrand::Rng::with_seed(settings.seed ^ view.node.0.rotate_left(48)).into();
-        let (conflicts, habits, totals) = Default::default();
-        Self { patience: settings.patience, random, conflicts, habits, totals }
+        let (conflicts, habits, drafter, fences, totals) = Default::default();
+        Self { patience: settings.patience, random, conflicts, habits, drafter, fences, totals }
     }
 
     pub(super) fn nonce(&self, now: WallTime) -> u64 {
@@ -61,6 +77,10 @@ impl Coordination {
         let most = counts.clone().map(|(_, count)| count).max().unwrap_or(0);
         let contested = counts.filter(|&(_, count)| count > most / 4).map(|(slot, _)| slot);
         contested.min().or(slots.first().copied()).unwrap_or_default()
+    }
+
+    pub(super) fn is_contested(&self, slot: Slot) -> bool {
+        self.conflicts.borrow().contains_key(&slot)
     }
 
     /// A pause of up to `longest`, so that those who have met do not meet again.
@@ -93,28 +113,37 @@ impl Coordination {
 }
 
 impl Habit {
+    pub(super) fn next_drafting(&self) -> Drafting {
+        let (drafting, runs) = self.0.drafting.get();
+        self.0.drafting.set((drafting, runs.saturating_sub(1)));
+        if runs > 0 { drafting } else { Drafting::default() }
+    }
+
+    pub(super) fn is_drafted(&self) -> bool {
+        !matches!(self.0.drafting.get(), (Drafting::Never, 1..))
+    }
+
+    pub(super) fn draft_as(&self, drafting: Drafting) {
+        self.0.drafting.set((drafting, CAREFUL_RUNS));
+    }
+
     pub(super) fn is_local(&self) -> bool {
-        self.0.get() == LOCAL_RUNS
+        self.0.staying.get() == LOCAL_RUNS
     }
 
     /// Whether this run is to save the round in which it would find out that it has to leave.
     pub(super) fn expects_to_leave(&self) -> bool {
-        let leaves = self.0.get() > u8::MAX - CROSSING_RUNS;
-        self.0.set(self.0.get() - u8::from(leaves));
+        let leaves = self.0.staying.get() > u8::MAX - CROSSING_RUNS;
+        self.0.staying.set(self.0.staying.get() - u8::from(leaves));
         leaves
     }
 
     pub(super) fn note(&self, stay: Stay) {
-        let runs = self.0.get();
-        self.0.set(match stay {
+        let runs = self.0.staying.get();
+        self.0.staying.set(match stay {
             Stay::Slot => runs + u8::from(runs < LOCAL_RUNS),
-            Stay::Group => {
-                if runs > LOCAL_RUNS {
-                    runs
-                } else {
-                    0
-                }
-            }
+            Stay::Group if runs > LOCAL_RUNS => runs,
+            Stay::Group => 0,
             Stay::Nowhere => u8::MAX,
         });
     }

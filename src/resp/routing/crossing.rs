@@ -3,11 +3,12 @@
 use std::rc::Rc;
 
 use sunstar_base::cross::Unfinished;
+use sunstar_base::sources::Name;
 use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Rejection;
-use sunstar_client::crossing::{self, Buffer, Event, Failure, Host};
+use sunstar_client::crossing::{self, Buffer, Drafting, Event, Failure, Host, Miss};
 
-use super::coordination::Coordination;
+use super::coordination::{Coordination, Habit};
 use crate::plan::{Step, Steps};
 use crate::protocol::{Rope, Shared, UNCERTAIN, UNREADABLE, is_unknown_call, refusal};
 
@@ -27,6 +28,9 @@ pub(super) type Told = Result<Shared, String>;
 pub(super) struct Crossing {
     shared: Rc<Coordination>,
     machine: crossing::Crossing<Rope, String>,
+    /// Of its scripts, which learn from its course, and how it has begun.
+    habits: Vec<Habit>,
+    drafting: Drafting,
 }
 
 /// The gateway, as a transaction sees it during one event.
@@ -37,17 +41,21 @@ struct Leader<'a, 'b> {
 
 impl Crossing {
     /// `call`: with what precedes the step that brings it. `slots`: those that it is known to need, and the home that it is
-    /// bound to.
+    /// bound to. `scripts`: for each part that may use keys which it does not name, its script if that is all it is.
     pub(super) fn begin(
         shared: Rc<Coordination>,
         call: (Vec<u8>, Rope),
         slots: (&[Slot], Option<Slot>),
+        scripts: impl Iterator<Item = Option<Name>>,
         steps: &mut Steps<'_>,
     ) -> Self {
-        let wall = steps.wall;
+        let habit_of = |name: Option<Name>| name.map(|it| shared.habit_of(&it)).unwrap_or_default();
+        let habits: Vec<_> = scripts.map(habit_of).collect();
+        let drafting = habits.iter().map(Habit::next_drafting).max().unwrap_or(Drafting::Once);
+        let how = (steps.wall, drafting);
         let machine =
-            crossing::Crossing::begin(call, slots, wall, &mut Leader { shared: &shared, steps });
-        Self { shared, machine }
+            crossing::Crossing::begin(call, slots, how, &mut Leader { shared: &shared, steps });
+        Self { shared, machine, habits, drafting }
     }
 
     /// Finishes the transaction of a gateway or a client that may be gone.
@@ -57,7 +65,7 @@ impl Crossing {
         steps: &mut Steps<'_>,
     ) -> Self {
         let machine = crossing::Crossing::take_over(left, &mut Leader { shared: &shared, steps });
-        Self { shared, machine }
+        Self { shared, machine, habits: Vec::new(), drafting: Drafting::Never }
     }
 
     /// A step has its outcome. Returns the reply, once.
@@ -68,7 +76,36 @@ impl Crossing {
         steps: &mut Steps<'_>,
     ) -> Option<Told> {
         let mut leader = Leader { shared: &self.shared, steps };
-        Some(self.machine.take(slot, outcome.map_err(failure_of), &mut leader)?.map_err(words_of))
+        let told = self.machine.take(slot, outcome.map_err(failure_of), &mut leader)?;
+        if let Some(better) = self.better_drafting() {
+            self.habits.iter().for_each(|habit| habit.draft_as(better));
+        }
+        Some(told.map_err(words_of))
+    }
+
+    /// Whether further scripts may join it just now.
+    pub(super) fn is_open(&self) -> bool {
+        self.machine.is_open()
+    }
+
+    /// They have: this is the call of all.
+    pub(super) fn extend(&mut self, call: (Vec<u8>, Rope)) {
+        self.machine.extend(call);
+    }
+
+    /// What would have cost it fewer rounds or conflicts.
+    fn better_drafting(&self) -> Option<Drafting> {
+        let course = self.machine.course();
+        // Without drafts, so short a transaction might not have held its home.
+        let is_in_the_way = course.rounds <= 2 && self.shared.is_contested(course.home);
+        match self.drafting {
+            _ if course.miss == Some(Miss::NoDraft) => Some(Drafting::Never),
+            Drafting::HomeFree if course.miss.is_some() && course.rounds > 1 => {
+                Some(Drafting::HomeHeld)
+            }
+            Drafting::HomeHeld if course.miss.is_some() || is_in_the_way => Some(Drafting::Never),
+            _ => None,
+        }
     }
 }
 
@@ -123,11 +160,38 @@ impl Host<Rope> for Leader<'_, '_> {
         ranges.into_iter().filter_map(|(first, ..)| Slot::new(first)).collect()
     }
 
+    fn draft(
+        &mut self,
+        call: &Rope,
+        receipts: &Rope,
+        wants_all: bool,
+    ) -> Option<Vec<(Slot, Shared)>> {
+        let (call, mut drafter) =
+            (call.with_flat(<[u8]>::to_vec), self.shared.drafter.borrow_mut());
+        let needs = receipts.with_flat(|receipts| drafter.draft(call, receipts, wants_all))?;
+        Some(needs.into_iter().map(|(slot, requests)| (slot, requests.into())).collect())
+    }
+
+    fn seems_down(&self, slot: Slot) -> bool {
+        let view = self.steps.view;
+        let group = view.group_of(slot);
+        // In a large cluster, a healthy group's leader may be unknown too.
+        let mut members = view.map.group(group).into_iter().flat_map(|info| &info.members);
+        view.leader(group).is_none()
+            && members.any(|it| view.nodes.get(it).is_some_and(|node| !node.is_up))
+    }
+
+    fn fence_of(&self, slot: Slot) -> u64 {
+        self.shared.fences.borrow().get(&slot).copied().unwrap_or(0)
+    }
+
     fn note(&mut self, event: Event) {
         match event {
             Event::Committed => self.shared.count(|it| it.committed += 1),
             Event::Aborted => self.shared.count(|it| it.conflicts += 1),
             Event::Met(slot) => self.shared.note_conflict(slot),
+            Event::Fenced(_, 0) => {}
+            Event::Fenced(slot, fence) => _ = self.shared.fences.borrow_mut().insert(slot, fence),
             Event::Resolved => self.shared.count(|it| it.resolved += 1),
         }
     }

@@ -2,7 +2,8 @@
 //!
 //! Left to themselves they would hold each other's slots, give way and pause. So one core has at most one transaction in
 //! flight for a slot. Those that come meanwhile wait, and then go together as one call, in the order in which they came.
-//! The more clients compete, the more each round carries.
+//! The more clients compete, the more each round carries. Scripts mostly take several rounds, so a script may also join
+//! others that wait for their first holds. Otherwise two clients would take turns, and each would wait for all rounds of both.
 //!
 //! ```text
 //! waiting ── its slots are free ──▶ `crossing` of all that share slots ─┬─ committed ─▶ each gets its reply
@@ -15,6 +16,7 @@ use std::rc::Rc;
 
 use sunstar_base::call::call_of;
 use sunstar_base::cross::EACH;
+use sunstar_base::sources::Name;
 use sunstar_base::{Micros, Mistake, Slot, Time, makes};
 use sunstar_wire::resp::elements_of;
 
@@ -39,7 +41,7 @@ pub(crate) struct Merger {
     /// Oldest first.
     waiting: Vec<Member>,
     /// The slots of those in flight.
-    taken: BTreeSet<Slot>,
+    taken: BTreeMap<Slot, SharedBatch>,
     /// Some of those that wait may be able to go.
     has_changed: bool,
     pub(super) decided: Decided,
@@ -66,6 +68,22 @@ pub(super) struct Batch {
     weight: usize,
     /// The one that some of them are bound to.
     pub(super) home: Option<Slot>,
+    pub(super) entry: Entry,
+    /// Members have been added since its call was made.
+    has_grown: bool,
+}
+
+/// The merger adds members, and the transaction in flight takes them up before it goes on.
+pub(super) type SharedBatch = Rc<RefCell<Batch>>;
+
+/// Who may be added to a batch.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum Entry {
+    /// It has not begun.
+    Anybody,
+    Scripts,
+    #[default]
+    Nobody,
 }
 
 /// Whether work may share a transaction.
@@ -102,28 +120,32 @@ impl Merger {
         self.waiting.extract_if(.., |member| now.since(member.since) >= patience).collect()
     }
 
-    /// Takes out all that can go. One that stays keeps later ones off its slots, so it cannot starve.
-    pub(super) fn take_batches(&mut self) -> Vec<Batch> {
+    /// Takes out all that can go, and returns the new batches. One that stays keeps later ones off its slots, so it cannot
+    /// starve.
+    pub(super) fn take_batches(&mut self) -> Vec<SharedBatch> {
         self.has_changed = false;
-        let (mut batches, mut batch_of) = (Vec::<Batch>::new(), BTreeMap::new());
-        let mut wanted = BTreeSet::new();
+        let (mut batches, mut wanted) = (Vec::new(), BTreeSet::new());
         for member in std::mem::take(&mut self.waiting) {
             let slots = &member.work.slots;
-            let mut shared = slots.iter().filter_map(|slot| batch_of.get(slot).copied());
-            let at = shared.next().unwrap_or(batches.len());
-            let may_go = shared.all(|other| other == at)
-                && batches.get(at).is_none_or(|batch| batch.has_room(&member))
-                && !slots.iter().any(|slot| self.taken.contains(slot) || wanted.contains(slot));
-            if may_go {
-                batch_of.extend(slots.iter().map(|&slot| (slot, at)));
-                batches.resize_with(batches.len().max(at + 1), Batch::default);
-                batches[at].add(member);
+            let mut shared = slots.iter().filter_map(|slot| self.taken.get(slot));
+            let found = shared.next().cloned();
+            let fits = |batch: &SharedBatch| {
+                batch.borrow().has_room(&member) && shared.all(|other| Rc::ptr_eq(other, batch))
+            };
+            if found.as_ref().is_none_or(fits) && !slots.iter().any(|slot| wanted.contains(slot)) {
+                let batch = found.unwrap_or_else(|| {
+                    let new =
+                        Rc::new(RefCell::new(Batch { entry: Entry::Anybody, ..Batch::default() }));
+                    batches.push(new.clone());
+                    new
+                });
+                self.taken.extend(slots.iter().map(|&slot| (slot, batch.clone())));
+                batch.borrow_mut().add(member);
             } else {
                 wanted.extend(slots.iter().copied());
                 self.waiting.push(member);
             }
         }
-        self.taken.extend(batch_of.into_keys());
         batches
     }
 }
@@ -136,7 +158,8 @@ impl Member {
 
 impl Batch {
     fn has_room(&self, member: &Member) -> bool {
-        self.bytes + member.call.len() <= CALLS_MAX
+        matches!((self.entry, member.work.may_join), (Entry::Anybody, _) | (Entry::Scripts, true))
+            && self.bytes + member.call.len() <= CALLS_MAX
             && self.weight + member.weight() <= WEIGHT_MAX
             && self.home.zip(member.work.home).is_none_or(|(own, other)| own == other)
     }
@@ -146,14 +169,25 @@ impl Batch {
         self.weight += member.weight();
         self.home = self.home.or(member.work.home);
         self.members.push(member);
+        self.has_grown = true;
     }
 
     pub(super) fn slots(&self) -> impl Iterator<Item = Slot> {
         self.members.iter().flat_map(|member| member.work.slots.iter().copied())
     }
 
+    /// For each member that may use keys which it does not name: its script, if that is all it is.
+    pub(super) fn scripts(&self) -> impl Iterator<Item = Option<Name>> {
+        self.members.iter().filter(|it| it.work.may_divert).map(|it| it.work.script)
+    }
+
+    /// Its call, if that has changed since this was last asked.
+    pub(super) fn take_call(&mut self) -> Option<(Vec<u8>, Rope)> {
+        std::mem::take(&mut self.has_grown).then(|| self.call())
+    }
+
     /// What precedes its call, and the call.
-    pub(super) fn call(&self) -> (Vec<u8>, Rope) {
+    fn call(&self) -> (Vec<u8>, Rope) {
         if let [member] = &self.members[..] {
             return (member.work.sources.head(), member.call.clone());
         }

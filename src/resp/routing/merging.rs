@@ -1,7 +1,7 @@
 //! Leads the batches of the `merger` through their transactions, and answers their members.
 
 use super::crossing::{Crossing, Told};
-use super::merger::{Batch, Decided};
+use super::merger::{Decided, Entry, SharedBatch};
 use super::state::{EncodedMultiStep, Router};
 use crate::connection::Connection;
 use crate::context::Context;
@@ -13,7 +13,7 @@ const LATE: &str = "TRYAGAIN earlier transactions on its keys take too long. Not
 #[derive(Debug)]
 struct Flight {
     crossing: Crossing,
-    batch: Batch,
+    batch: SharedBatch,
     decided: Decided,
 }
 
@@ -33,26 +33,39 @@ impl Router {
         for member in self.merger.take_late(cx.now, cx.settings.patience) {
             self.advance(cx, (member.number, member.step), Err(LATE.to_owned()), member.pending);
         }
-        for batch in self.merger.take_batches() {
+        for shared in self.merger.take_batches() {
+            let mut batch = shared.borrow_mut();
             let (mut steps, slots) = (cx.steps(0), batch.slots().collect::<Vec<_>>());
             let crossing = Crossing::begin(
                 self.coordination.clone(),
-                batch.call(),
+                batch.take_call().expect("it is new"),
                 (&slots, batch.home),
+                batch.scripts(),
                 &mut steps,
             );
+            batch.entry = entry_of(&crossing);
+            drop(batch);
             let (requests, decided) = (steps.into_requests(), self.merger.decided.clone());
-            self.send_unawaited(cx, Flight { crossing, batch, decided }, requests);
+            self.send_unawaited(cx, Flight { crossing, batch: shared, decided }, requests);
         }
     }
 }
 
 impl EncodedMultiStep for Flight {
     fn take(&mut self, step: Step, outcome: Told, steps: &mut Steps<'_>) {
-        if let Some(told) = self.crossing.take(step.slot, outcome, steps) {
-            self.decided.borrow_mut().push((std::mem::take(&mut self.batch), told));
+        let mut batch = self.batch.borrow_mut();
+        if let Some(call) = batch.take_call() {
+            self.crossing.extend(call);
+        }
+        match self.crossing.take(step.slot, outcome, steps) {
+            Some(told) => self.decided.borrow_mut().push((std::mem::take(&mut batch), told)),
+            None => batch.entry = entry_of(&self.crossing),
         }
     }
 
     fn finish(&mut self, _: &mut Connection) {}
+}
+
+fn entry_of(crossing: &Crossing) -> Entry {
+    if crossing.is_open() { Entry::Scripts } else { Entry::Nobody }
 }

@@ -107,7 +107,10 @@ fn a_script_follows_its_keys_and_runs_once() {
 fn a_script_that_loops_across_groups_ends_and_changes_nothing() {
     let mut door = Door::atomic(1);
     let client = door.connect(1);
-    door.ask(client, "EVAL \"while redis.call('set', 'b', 1) do end\" 1 a");
+    // Each guess ends the loop, so each round finds only one more request.
+    let script = "local n = 2 + redis.call('exists', 'a') \
+        while redis.call('incrby', 'b', 2) == n do n = n + 2 end";
+    door.ask(client, &format!("EVAL \"{script}\" 1 a"));
     door.pass(30);
     // Slow rounds reach the limit of time long before that of their number.
     let heard = (0..1_000).find_map(|_| {

@@ -10,15 +10,17 @@ use sunstar_base::scope::{Scope, database_of};
 use sunstar_base::{Slot, decimal};
 use sunstar_commands::Id;
 
-use super::{guesses, guests};
+use super::guesses::{self, Request};
+use super::guests;
 use crate::calls::arguments::is;
 use crate::calls::failure::{Failure, WRONG_TYPE, fixed, wrong_arity};
 use crate::calls::keyspace::Keyspace;
+use crate::calls::remote::digest_of;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
 use crate::commands::{dispatch, sort};
 
-/// The reply to a request, unless it has to be guessed.
+/// The reply to a request, unless it has to be guessed. A script may get an earlier reply as a guess.
 pub(super) type Told = Option<Vec<u8>>;
 
 /// Executes a command of which at least one key is elsewhere.
@@ -33,11 +35,14 @@ pub(in crate::commands) fn run(
         space.check_key_length(key)?;
     }
     let start = reply.len();
+    let has_patterns = matches!(args.id(), Id::SORT | Id::SORT_RO) && sort::has_patterns(args);
+    let has_one_slot = keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(keys[0]));
+    if has_patterns || !has_one_slot && !suits_drafts(args.id(), space.is_scripted) {
+        space.remote.iter_mut().for_each(|remote| remote.needs_home = true);
+    }
     match args.id() {
-        Id::SORT | Id::SORT_RO if sort::has_patterns(args) => guests::run(space, args, reply),
-        _ if keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(keys[0])) => {
-            pass_on(space, (args, keys[0]), &args[1..], reply)
-        }
+        _ if has_patterns => guests::run(space, args, reply),
+        _ if has_one_slot => pass_on(space, (args, keys[0]), &args[1..], reply),
         Id::DEL | Id::UNLINK | Id::EXISTS | Id::TOUCH => add_up(space, args, reply),
         Id::MGET => get_all(space, &keys, reply),
         Id::MSET | Id::MSETNX => set_all(space, args, reply),
@@ -54,6 +59,16 @@ pub(in crate::commands) fn run(
         reply.null();
     }
     Ok(())
+}
+
+/// Whether a draft saves a command on several slots a round. Not if its requests follow from replies, unless a script is
+/// drafted again anyway; and never if it moves whole values, of which those at home need not travel.
+const fn suits_drafts(id: Id, is_scripted: bool) -> bool {
+    match id {
+        Id::DEL | Id::UNLINK | Id::EXISTS | Id::TOUCH | Id::MGET | Id::MSET => true,
+        Id::MSETNX | Id::LMOVE | Id::RPOPLPUSH | Id::SMOVE | Id::LMPOP | Id::ZMPOP => is_scripted,
+        _ => false,
+    }
 }
 
 /// Whether a watched key of another slot has the sign that its client was told.
@@ -91,10 +106,17 @@ pub(super) fn request(
     Scope::of(space.scope.database).write(&mut request);
     request.extend(call_of(words));
     let remote = space.remote.as_mut().expect("only a transaction across groups comes here");
-    if space.is_scripted {
-        remote.check_guesses()?;
+    if !space.is_scripted {
+        return Ok(remote.ask(slot, &request)?.map(<[u8]>::to_vec));
     }
-    Ok(remote.ask(slot, &request)?.map(<[u8]>::to_vec))
+    remote.check_guesses()?;
+    let told = remote.ask(slot, &request)?.map(<[u8]>::to_vec);
+    let asked = Request { database: space.scope.database, words, digest: digest_of(&request) };
+    let told = told.or_else(|| remote.earlier_reply(slot, asked.digest));
+    if let Some(reply) = &told {
+        asked.learn(reply, &mut remote.hints);
+    }
+    Ok(told.or_else(|| asked.recall(&mut remote.hints)))
 }
 
 pub(super) fn number_in(told: &[u8]) -> i64 {

@@ -1,11 +1,69 @@
 //! What a script is told in place of a reply that another slot has yet to give.
 //!
 //! No guess is ever committed, so any would be correct. But a script that adds null to a number ends with an error, and
-//! then finds only one request in each round. These are the replies for a key that is not there.
+//! then finds only one request in each round. The best guess follows from earlier replies about the same key.
 
-use sunstar_commands::Id;
+use sunstar_commands::{Command, Flags, Id};
 
-/// Empty where null is as good as anything.
+use super::elsewhere::number_in;
+use crate::calls::hints::Hints;
+use crate::content_hash;
+
+/// Longer values make no hint, so they need not be copied.
+const VALUE_MAX: usize = 200;
+
+/// A request of a script, as its hints know it.
+pub(super) struct Request<'a> {
+    pub(super) database: u8,
+    /// The name is in upper case.
+    pub(super) words: &'a [&'a [u8]],
+    pub(super) digest: u64,
+}
+
+impl Request<'_> {
+    /// Notes what its reply suggests of later requests.
+    pub(super) fn learn(&self, reply: &[u8], hints: &mut Hints) {
+        let own = self.kind(self.words[0], self.words.len());
+        match self.words {
+            [b"INCR", _] => return hints.replace(own, reply),
+            [b"SET", _, value, ..] if value.len() <= VALUE_MAX => {
+                let length = format!("${}\r\n", value.len());
+                hints.replace(self.kind(b"GET", 2), &[length.as_bytes(), value, b"\r\n"].concat());
+            }
+            _ => {}
+        }
+        if Command::of_call(self.words[0]).is_some_and(|it| it.has(Flags::DENYOOM)) {
+            hints.replace(self.kind(b"EXISTS", 2), b":1\r\n");
+        }
+        // With nothing but a key, its kind says all, and later writes replace that.
+        if self.words.len() > 2 {
+            hints.note(self.digest, reply);
+        }
+        hints.note(own, reply);
+    }
+
+    /// A guess from the same request, or else from one of its kind.
+    pub(super) fn recall(&self, hints: &mut Hints) -> Option<Vec<u8>> {
+        let own = self.kind(self.words[0], self.words.len());
+        if let [b"INCR", _] = self.words {
+            // Guesses are counted apart, or each draft would begin further ahead.
+            let last = hints.of_this_run(self.digest).or_else(|| hints.get(own))?;
+            let next = format!(":{}\r\n", number_in(last).saturating_add(1));
+            hints.replace(self.digest, next.as_bytes());
+            return Some(next.into_bytes());
+        }
+        hints.get(self.digest).or_else(|| hints.get(own)).map(<[u8]>::to_vec)
+    }
+
+    /// Names a command on its key. The number of words often decides the type of the reply.
+    fn kind(&self, name: &[u8], words: usize) -> u64 {
+        let seed = content_hash::of_words(self.database.into(), &[words as u64]);
+        let key = self.words.get(1).copied().unwrap_or_default();
+        content_hash::of_bytes(content_hash::of_bytes(seed, name), key)
+    }
+}
+
+/// Without a hint: the reply for a key that is not there. Empty where null is as good as anything.
 pub(super) const fn reply_to(id: Id) -> &'static [u8] {
     match id {
         Id::DEL

@@ -61,7 +61,8 @@ impl Hold {
     /// A hold without requests that begins, or goes on, now.
     pub(super) fn new(space: &Keyspace<'_>, transaction: Transaction, own: Option<&Self>) -> Self {
         let until_ms = space.now_ms() + u64::from(transaction.lease_ms);
-        let kept = own.map(|it| it.circumstances).filter(|it| it.place.index != Index::ZERO);
+        let same_calls = own.filter(|it| it.transaction.joins == transaction.joins);
+        let kept = same_calls.map(|it| it.circumstances).filter(|it| it.place.index != Index::ZERO);
         let circumstances = kept.unwrap_or_else(|| Circumstances::of(space));
         let last = own.and_then(|it| it.last);
         Self { transaction, until_ms, circumstances, last, writes: Vec::new() }

@@ -47,10 +47,7 @@ pub(super) fn attempt(
     hold.remove(space);
     let (savepoint, mut told) = (space.tables_mut().savepoint(), space.outer_reply());
     space.remote = Some(Box::new(remote));
-    let outcome = hold.circumstances.apply(space, |space| match call {
-        [EACH, calls @ ..] => run_each(space, calls, &mut told),
-        _ => dispatch::run(space, call, &mut told),
-    });
+    let outcome = hold.circumstances.apply(space, |space| run_call(space, call, &mut told));
     let remote = space.remote.take().expect("it was put there");
     if remote.needs_runs {
         space.roll_back(savepoint);
@@ -83,6 +80,14 @@ pub(super) fn attempt(
         Err(failure) => reply.error(failure.text()),
     }
     Ok(())
+}
+
+/// Runs the call of one client, or those of several.
+pub(super) fn run_call(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome {
+    match call {
+        [EACH, calls @ ..] => run_each(space, calls, reply),
+        _ => dispatch::run(space, call, reply),
+    }
 }
 
 /// Runs the calls of several clients, one after another. A limit undoes all of them.

@@ -37,8 +37,14 @@ impl Host {
 
 impl Leader {
     fn new(since: u64, commands: &[&str]) -> Self {
-        let transaction =
-            Transaction { since, nonce: since, home: slot(), fence: NO_FENCE, lease_ms: 100 };
+        let transaction = Transaction {
+            since,
+            nonce: since,
+            home: slot(),
+            fence: NO_FENCE,
+            lease_ms: 100,
+            joins: 0,
+        };
         let mut call = call_of(["EXEC", "0"]);
         call.extend(call_of(commands.iter().map(|words| call_of(words.split(' ')))));
         Self { transaction, call, receipts: BTreeMap::new() }
