@@ -19,6 +19,20 @@ async function work(job) {
 const [queue, events, flows] = [new Queue("jobs", options), new QueueEvents("jobs", options), new FlowProducer(options)];
 for (const part of [queue, events, flows, new Worker("jobs", work, { ...options, concurrency: 4 })]) part.on("error", () => {});
 
+/** With nothing but the address: each part has its own connection, and the worker takes one job at a time. */
+async function load() {
+  const { hostname, port, pathname } = new URL(process.env.REDIS_URL);
+  const plain = { connection: { host: hostname, port: Number(port), db: Number(pathname.slice(1)) } };
+  const [producer, worker] = [new Queue("load", plain), new Worker("load", async (job) => job.data.value, plain)];
+  const count = 200;
+  let left = count;
+  const done = new Promise((resolve) => worker.on("completed", () => --left === 0 && resolve()));
+  for (let value = 0; value < count; value++) await producer.add("plain", { value });
+  await done;
+  await Promise.all([producer.close(), worker.close()]);
+  return count;
+}
+
 repeat(async (number) => {
   const job = (name, value, opts) => ({ name, queueName: "jobs", data: { number, value }, opts });
   const jobs = await queue.addBulk([
@@ -30,4 +44,4 @@ repeat(async (number) => {
   jobs.push((await flows.add({ ...job("parent", 5), children: [job("child", 10), job("child", 20)] })).job);
   assert.deepEqual(await Promise.all(jobs.map((it) => it.waitUntilFinished(events, PATIENCE_MS))), [1, 2, 3, 4, 35]);
   assert.equal(runs.get(number), 8);
-});
+}, load);

@@ -32,8 +32,14 @@ def one_round(number):
     expect(chord(square.s(number, factor) for factor in range(4))(total.s(number)).get(PATIENCE_S), [14, 5])
 
 
+def load(number: int) -> int:
+    chords = [chord(square.s(at, factor) for factor in range(10))(total.s(at)) for at in range(3 * number, 3 * number + 3)]
+    expect([it.get(PATIENCE_S) for it in chords], [[285, 10]] * 3)
+    return 3 * 11
+
+
 if __name__ == "__main__":
     # `setpriv` ends the worker when this program is killed.
     subprocess.Popen(["setpriv", "--pdeathsig", "KILL", sys.executable, "-m", "celery", "-A", Path(__file__).stem,
                       "worker", "--pool=solo"], cwd=Path(__file__).parent, stdout=sys.stderr)
-    repeat(one_round)
+    repeat(one_round, load)

@@ -18,4 +18,12 @@ def one_round(number):
     expect((first.return_value(), second.return_value(), len(queue)), (number * 2, number + 2, 0))
 
 
-repeat(one_round)
+def load(number: int) -> int:
+    queue = Queue("load", connection=client)
+    jobs = [queue.enqueue(operator.add, number, at) for at in range(30)]
+    SimpleWorker([queue], connection=client).work(burst=True, logging_level="ERROR")
+    expect([job.return_value() for job in jobs], [number + at for at in range(30)])
+    return len(jobs)
+
+
+repeat(one_round, load)

@@ -5,7 +5,8 @@ Each program repeats a round of work, checks it, and prints `ok` or what went wr
 fail while n1, a leader, is killed. Then n2 is killed, so rounds may fail, but the programs must recover by themselves.
 
 The table in docs/redis.md says what is expected. Where it names an error, rounds must fail with that error and no other.
-Where it says that a tag is needed, the program must work with the tag, and fail with CROSSSLOT without it.
+Where it says that a tag is needed, the program must work with the tag, and fail without it: with CROSSSLOT, unless
+it names other errors.
 """
 
 import argparse
@@ -24,8 +25,9 @@ from testbed import Cluster
 PROGRAMS = sorted(it.name for it in HERE.glob("*_check.*"))
 MANUAL = HERE.parents[2] / "docs/redis.md"
 # How each program's row of the table begins, without the version.
-ROWS = {"bullmq_check.js": "BullMQ", "celery_check.py": "Celery", "define_command_check.js": "ioredis",
-        "django_check.py": "Django", "flask_limiter_check.py": "Flask-Limiter", "lock_check.py": "redis-py `Lock`",
+ROWS = {"bullmq_check.js": "BullMQ", "celery_check.py": "Celery", "channels_check.py": "Channels",
+        "define_command_check.js": "ioredis", "django_check.py": "Django", "dramatiq_check.py": "Dramatiq",
+        "flask_limiter_check.py": "Flask-Limiter", "lock_check.py": "redis-py `Lock`",
         "pipeline_check.py": "redis-py `pipeline()`", "rate_limiter_check.js": "rate-limiter-flexible",
         "redlock_check.js": "redlock", "rq_check.py": "RQ"}
 ROUNDS = 5
@@ -46,11 +48,12 @@ def promises(groups, atomic):
 
 
 def expected_error(promise):
-    """What a program without special settings must fail with, if anything."""
+    """What a program without special settings must fail with, if anything, as a pattern."""
     if re.match(r"Works\b", promise):
         return None
     if re.match(r"Needs .* a tag", promise):
-        return "CROSSSLOT"
+        named = re.findall(r"`(.+?)`", promise.partition("or fails with")[2])
+        return "|".join(named).upper() or "CROSSSLOT"
     check(re.fullmatch(r"`[A-Z]+`", promise), f"the table says what cannot be checked: {promise}")
     return promise.strip("`")
 
@@ -114,9 +117,10 @@ class Framework:
 
         failed = wait_for(f"{self.name} fails", failures)
         # redis-py turns the code into the name of a class, such as ClusterCrossSlotError.
-        others = {it for it in failed if error not in it.upper()}
+        others = {it for it in failed if not re.search(error, it.upper())}
         if others and self.name in MISSING_RESULT and all(MISSING_RESULT[self.name] in it for it in others):
-            others = {it for it in wait_for(f"the worker of {self.name} logs an error", logged) if error not in it.upper()}
+            others = {it for it in wait_for(f"the worker of {self.name} logs an error", logged)
+                      if not re.search(error, it.upper())}
         check(not others, f"{self.name} must fail with {error}: {others}")
         return len(failed)
 
