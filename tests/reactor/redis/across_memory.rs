@@ -9,6 +9,8 @@ const NODE: NodeId = NodeId(1);
 /// A node that holds much more than its memory, so that not even the reserve is left, and a client of it.
 fn overfull(keys: &[String]) -> (Door, ConnectionId) {
     let mut door = Door::atomic(1);
+    // Plain writes are replayed in one turn. After calls, the last group would find the memory taken, and stall.
+    door.gateway.unorder_pipelines();
     let client = door.connect(1);
     for key in keys {
         door.ask(client, &format!("SET {key} 1"));
