@@ -85,9 +85,11 @@ pub enum Step {
     Release,
     /// Reads, and tells the last entry that may have changed the keys.
     Age,
+    /// Reads many slots, once the claims have ended that it has found at first.
+    Past,
 }
 
-const NAMES: [(Step, &[u8]); 14] = [
+const NAMES: [(Step, &[u8]); 15] = [
     (Step::Local, b"LOCAL"),
     (Step::Peek, b"PEEK"),
     (Step::Stamp, b"STAMP"),
@@ -102,6 +104,7 @@ const NAMES: [(Step, &[u8]); 14] = [
     (Step::Within, WITHIN),
     (Step::Release, b"RELEASE"),
     (Step::Age, b"AGE"),
+    (Step::Past, b"PAST"),
 ];
 
 /// What a step is answered. No reply of RESP begins like one of these, so no script can feign one.
@@ -131,6 +134,8 @@ pub enum Answer<'a> {
     Lacks(Slot),
     /// The stakes are granted, except these.
     Claimed(Vec<Stake>),
+    /// Nothing was read. The nonces of the claims that are to end first.
+    Claims(&'a [u8]),
 }
 
 /// A hold or a decision that is in a state.
@@ -209,7 +214,9 @@ impl Step {
         let call = sources::split(call).map_or(call, |(_, rest)| rest);
         let step =
             call.strip_prefix(HEAD).and_then(|mut rest| Self::named(take_argument(&mut rest)?));
-        step.is_some_and(|step| !matches!(step, Self::Local | Self::Peek | Self::Stamp | Self::Age))
+        step.is_some_and(|step| {
+            !matches!(step, Self::Local | Self::Peek | Self::Stamp | Self::Age | Self::Past)
+        })
     }
 }
 
@@ -240,6 +247,7 @@ impl<'a> Answer<'a> {
             Self::NeedsRuns => vec![9],
             Self::Draining => vec![10],
             Self::Lacks(slot) => [&[11][..], &slot.number().to_le_bytes()].concat(),
+            Self::Claims(nonces) => [&[14][..], nonces].concat(),
             Self::Claimed(refused) => [vec![12], stake::bytes_of(refused)].concat(),
         }
     }
@@ -264,6 +272,7 @@ impl<'a> Answer<'a> {
             9 => Self::NeedsRuns,
             10 => Self::Draining,
             11 => Self::Lacks(take_slot(&mut rest)?),
+            14 => Self::Claims(rest),
             12 => Self::Claimed(stake::stakes_of(rest)?),
             _ => return None,
         })
@@ -322,6 +331,7 @@ mod tests {
             Answer::NeedsRuns,
             Answer::Draining,
             Answer::Lacks(SLOT),
+            Answer::Claims(b"12345678"),
             Answer::Claimed(vec![Stake::whole(SLOT)]),
         ] {
             assert_eq!(Answer::read(&answer.to_bytes()), Some(answer));
@@ -338,7 +348,8 @@ mod tests {
             let [_, name, mut bytes] = arguments_of(&call).unwrap()[..] else { panic!() };
             assert_eq!(Step::named(name), Some(step));
             assert_eq!(Transaction::take(&mut bytes), Some(transaction));
-            let waits = matches!(step, Step::Local | Step::Peek | Step::Stamp | Step::Age);
+            let waits =
+                matches!(step, Step::Local | Step::Peek | Step::Stamp | Step::Age | Step::Past);
             assert_eq!(Step::passes_holds(&call), !waits);
         }
     }

@@ -336,7 +336,7 @@ impl SlotTables {
         self.owns(slot) && !self.is_held(slot)
     }
 
-    /// The same if no pipeline had claimed it. Expiry and surveys of the keyspace have no order to keep with pipelines.
+    /// The same if no pipeline had claimed it. Expiry has no order to keep with pipelines, and surveys of the keyspace wait once for all claims.
     pub(super) fn serves_or_is_claimed(&self, slot: Slot) -> bool {
         self.owns(slot) && !self.holds.has(slot)
     }

@@ -155,13 +155,23 @@ fn answer_read(
         Ok(found) => found,
         Err(failure) => return conclude(Err(failure), reply),
     };
+    let args = match (step, args) {
+        (Some(Step::Past), [known, call @ ..]) if !call.is_empty() => {
+            match claiming::find_earlier(&space, known) {
+                Ok(None) => call,
+                Ok(Some(answer)) => return (Status::Ok, answer),
+                Err(failure) => return conclude(Err(failure), reply),
+            }
+        }
+        _ => args,
+    };
     let call = dispatch::Call::resolve(&space, args);
     if !dispatch::reads(call) {
         return (Status::UnknownCommand, Vec::new());
     }
     meter::begin_call(space.work_max());
     let mut outcome = match step {
-        None => call.run(&mut space, &mut reply),
+        None | Some(Step::Past) => call.run(&mut space, &mut reply),
         Some(Step::Local) => cross::divert(&mut space, call, &mut reply).map(drop),
         Some(Step::Age) => cross::age(&mut space, call, &mut reply),
         Some(step) => cross::peek(&mut space, call, step == Step::Peek, &mut reply),
@@ -184,7 +194,7 @@ fn step_of<'a, 'b>(
     match args {
         [CROSS, rest @ ..] if space.tables().moment().rules.has_holds() => match cross::read(rest)?
         {
-            (step @ (Step::Local | Step::Peek | Step::Stamp | Step::Age), call) => {
+            (step @ (Step::Local | Step::Peek | Step::Stamp | Step::Age | Step::Past), call) => {
                 Ok((Some(step), call))
             }
             _ => Err(MALFORMED),
@@ -202,7 +212,7 @@ fn begin_reply(space: &mut Keyspace<'_>, owner: Option<Owner>, buffer: Vec<u8>) 
 
 fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let args = named::enter(space, args)?;
-    let args = claiming::enter(space, args)?;
+    let args = claiming::enter_and_renew(space, args)?;
     // These have no rows, so that no other call can contain them.
     let outcome = match args {
         [STAGE, ..] if space.has_long_values() => stage::step(space, args, reply),

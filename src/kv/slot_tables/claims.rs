@@ -128,10 +128,31 @@ impl SlotTables {
         Some(claim.name.clone())
     }
 
-    /// A read's own clock must not end a claim: the log may still let its commands in. A copy of the record in a slot that is
-    /// on its way here speaks of another group.
+    /// The nonces of the claims that count.
+    pub(crate) fn claim_nonces(&self) -> impl Iterator<Item = u64> {
+        self.claims.all.iter().filter(|it| self.counts(it)).map(|it| it.nonce)
+    }
+
+    /// Gives the claim that has this slot a lease of so many milliseconds, if less than half of that is left.
+    pub(crate) fn renew_claim(&mut self, (nonce, slot): (u64, Slot), lease_ms: u64) {
+        let is_short = |it: &&Claim| it.expiry < self.now_ms(it.keeper) + lease_ms / 2;
+        let own = self.claims.all.iter().find(|it| it.nonce == nonce && it.slots.contains(slot));
+        if let Some(claim) = own.filter(is_short) {
+            let (keeper, name) = (claim.keeper, claim.name.clone());
+            let expiry = self.now_ms(keeper) + lease_ms;
+            self.live_cursor(keeper, Name::of_record(&name)).put_until(&[], expiry);
+        }
+    }
+
+    /// A copy of the record in a slot that is on its way here speaks of another group.
     fn counts(&self, claim: &Claim) -> bool {
-        let now_ms = self.moment.now_ms.saturating_add_signed(self.offsets().of(claim.keeper));
-        now_ms < claim.expiry && self.owns(claim.keeper)
+        let due = self.offsets().log_time(claim.keeper, claim.expiry);
+        let counts = self.moment.now_ms < due && self.owns(claim.keeper);
+        // A read's own clock must not end it, because the log may still let its commands in. So the read waits for the log's
+        // time, which on a full disk passes only for those who wait.
+        if counts && due <= self.reading.now_ms.get() {
+            self.reading.met.set(self.reading.met.get().max(due));
+        }
+        counts
     }
 }

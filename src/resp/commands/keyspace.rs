@@ -94,7 +94,7 @@ pub(super) fn scan(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let count = usize::try_from(count).unwrap_or(0);
     let (calls_left, keys) = (SCAN_CALLS_MAX, Ok(Vec::new()));
     let job = Scan { words: words.clone(), count, calls_left, cursor: 0, keys };
-    gateway.begin_steps(state, Way::Read, job, |steps| {
+    gateway.router.begin_survey(&mut gateway.cx, state, job, |steps| {
         steps.scan_from((slot, place), &words);
     })
 }
@@ -157,7 +157,9 @@ pub(super) fn keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     }
     let words = [&b"COUNT"[..], b"10000", b"MATCH", args.at(1)].map(<[u8]>::to_vec);
     let job = Matches { words: words.clone(), count: 0, found: Ok(Rope::default()) };
-    gateway.begin_steps(state, Way::Read, job, |steps| steps.scan_from((0, 0), &words))
+    gateway
+        .router
+        .begin_survey(&mut gateway.cx, state, job, |steps| steps.scan_from((0, 0), &words))
 }
 
 #[derive(Debug)]
@@ -218,7 +220,7 @@ pub(super) fn size(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
         return Verdict::Wait;
     }
     let job = Size(Ok(0));
-    gateway.begin_steps(state, Way::Read, job, |steps| steps.count_from(0, 0))
+    gateway.router.begin_survey(&mut gateway.cx, state, job, |steps| steps.count_from(0, 0))
 }
 
 /// Keys so far.
@@ -248,7 +250,7 @@ pub(super) fn random(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>)
     let start = gateway.cx.random.u16(..SLOT_COUNT);
     let number = gateway.cx.random.u32(..);
     let job = Random { start, number, has_turned: false, key: Ok(Reply::Null) };
-    gateway.begin_steps(state, Way::Read, job, |steps| {
+    gateway.router.begin_survey(&mut gateway.cx, state, job, |steps| {
         // There may be none served behind it.
         let from = steps.served_from(start).map_or(0, Slot::number);
         steps.count_from(from, 1);

@@ -21,6 +21,8 @@ pub(crate) struct DeferredCommand {
     pub(crate) pending: Pending,
     pub(crate) stake: Stake,
     pub(crate) call: Range<usize>,
+    /// False of a read that is to stay out of the log.
+    pub(crate) may_log: bool,
 }
 
 impl Deferred {
@@ -32,7 +34,17 @@ impl Deferred {
     ) {
         let start = self.calls.len();
         write(&mut self.calls);
-        self.commands.push(DeferredCommand { pending, stake, call: start..self.calls.len() });
+        self.commands.push(DeferredCommand {
+            pending,
+            stake,
+            call: start..self.calls.len(),
+            may_log: true,
+        });
+    }
+
+    /// The last one is such a read.
+    pub(crate) fn keep_out_of_log(&mut self) {
+        self.commands.last_mut().expect("one was pushed").may_log = false;
     }
 }
 

@@ -17,6 +17,7 @@ use std::collections::VecDeque;
 use sunstar_base::Slot;
 use sunstar_client::{Completion, Outcome, Place, Rejection};
 
+use super::burst::Order;
 use super::pending::Pending;
 use crate::plan::Way;
 
@@ -113,10 +114,10 @@ impl Fallback {
         true
     }
 
-    /// Whether a later command on the same slot may have been executed.
-    pub(crate) fn is_overtaken(&self, pending: &Pending) -> bool {
-        self.executed
-            .iter()
-            .any(|&(slot, place)| slot == pending.reach.slot && place > pending.place)
+    /// Whether a later command may have been executed that it has an order with.
+    pub(crate) fn is_overtaken(&self, pending: &Pending, order: Order) -> bool {
+        self.executed.iter().any(|&(slot, place)| {
+            (order != Order::None || slot == pending.reach.slot) && place > pending.place
+        })
     }
 }

@@ -72,7 +72,7 @@ impl Context {
             if pending.reach.way == Way::LoggedRead {
                 pending.reach.way = Way::Read;
             }
-            if fallback.is_overtaken(&pending) {
+            if fallback.is_overtaken(&pending, state.burst.order) {
                 let outcome = Outcome::Rejected(rejection);
                 state.settle(pending.place, pending.silent, |writer| {
                     pending.answer(&outcome, writer);

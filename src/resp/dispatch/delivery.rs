@@ -164,7 +164,8 @@ impl Gateway {
                 return self.router.advance(&mut self.cx, (number, step), reply, pending);
             }
             Shape::Sequenced(call) => {
-                return self.router.sequencer.keep(pending.connection, call, reply);
+                let lookups = self.router.sequencer.keep(pending.connection, call, reply);
+                return self.cx.stats.statistics.add_lookups(lookups);
             }
             _ => {}
         }

@@ -119,6 +119,10 @@ impl<'a> Steps<'a> {
         self.requests.push(Request { step, call, reads: false, pause: Micros(0), merged });
     }
 
+    pub(crate) fn last_request(&mut self) -> Option<&mut Request> {
+        self.requests.last_mut()
+    }
+
     pub(crate) fn into_requests(self) -> Vec<Request> {
         self.requests
     }

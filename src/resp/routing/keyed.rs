@@ -44,12 +44,7 @@ impl Router {
             return block(cx, state, command, slot, &call_for(state, command, args));
         }
         if cx.defers(state, way.on(slot), args.size()) {
-            write_head(cx.scope_of(command, state.modes.database), command, &mut cx.calls.buffer);
-            // `SORT` may also use keys that it does not name.
-            let has_one_key = keys::of(command, args).nth(1).is_none()
-                && !matches!(command.id, Id::SORT | Id::SORT_RO);
-            let stake = if has_one_key { Stake::of_key(slot, key) } else { Stake::whole(slot) };
-            return cx.defer(state, command, (way.on(slot), stake), args.within(1));
+            return defer_keyed(cx, state, command, way, (key, slot), args);
         }
         // A long command is alone already, and no fallback could repeat it.
         let reach =
@@ -95,6 +90,26 @@ fn begin_keyed(
         }
         Err(error) => cx.reject(state, command, &error),
     }
+}
+
+/// The same of one that the burst defers.
+fn defer_keyed(
+    cx: &mut Context,
+    state: &mut Connection,
+    command: &'static Command,
+    way: Way,
+    (key, slot): (&[u8], Slot),
+    args: Args<'_>,
+) -> Verdict {
+    write_head(cx.scope_of(command, state.modes.database), command, &mut cx.calls.buffer);
+    // `SORT` may also use keys that it does not name.
+    let has_one_key =
+        keys::of(command, args).nth(1).is_none() && !matches!(command.id, Id::SORT | Id::SORT_RO);
+    let stake = if has_one_key { Stake::of_key(slot, key) } else { Stake::whole(slot) };
+    let stays_out = way == Way::Read && !may_log(cx, state, command);
+    let verdict = cx.defer(state, command, (way.on(slot), stake), args.within(1));
+    state.burst.deferred.iter_mut().filter(|_| stays_out).for_each(|it| it.keep_out_of_log());
+    verdict
 }
 
 /// Puts a subcommand (`OBJECT ENCODING`) in flight, whose key is the argument behind both names.

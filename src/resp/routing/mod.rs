@@ -17,6 +17,7 @@ mod sequencer;
 mod spread;
 mod state;
 mod streams;
+mod survey;
 mod transaction;
 
 pub(crate) use keyed::{call_subcommand, has_patterns};

@@ -1,10 +1,11 @@
 //! The deferred commands of one connection, and how the next of them can go without losing their order.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 
 use sunstar_base::cross::{Answer, Step as Kind};
 use sunstar_base::{GroupId, Index, Mistake, Slot, Time, makes, sources};
-use sunstar_client::{self as client, Place, Rejection};
+use sunstar_client::{self as client, Applied, Rejection};
 
 use crate::connection::{BURST_MAX, Deferred, DeferredCommand, Pending, Sequenced, Shape};
 use crate::context::Context;
@@ -46,8 +47,9 @@ pub(super) struct Pipeline {
     window: usize,
     /// So many stretches are to go plain, because a claim has not paid.
     plain: usize,
-    /// Of the aged reads that begin at `next`.
-    ages: Vec<Age>,
+    /// The aged reads of this round, and what is known of those from `next` on that may still count.
+    aged: Option<Range<usize>>,
+    ages: VecDeque<Age>,
     /// The claim of those in flight, with the part that each is in. The last of them is the one before `next`.
     pub(super) claimed: Option<(u64, Vec<usize>)>,
     /// A command on this slot has waited in vain. Those behind it that need the same would each wait as long.
@@ -59,6 +61,8 @@ pub(super) struct Pipeline {
 struct Age {
     /// An entry of its group that was committed before any of these reads was sent.
     known: (GroupId, Index),
+    /// The hits and misses that its outcome has told.
+    lookups: i64,
     reply: Option<Result<Shared, String>>,
 }
 
@@ -71,7 +75,8 @@ impl Pipeline {
             sent_at: Time(0),
             window: BURST_MAX,
             plain: 0,
-            ages: Vec::new(),
+            aged: None,
+            ages: VecDeque::new(),
             claimed: None,
             outage: None,
         }
@@ -128,10 +133,10 @@ impl Pipeline {
         known: impl Fn(GroupId) -> Index,
     ) {
         let head = Kind::Age.head();
-        self.claimed = None;
+        (self.claimed, self.aged) = (None, Some(self.next..self.next + count));
         for at in self.next..self.next + count {
             let group = cx.view.group_of(self.command(at).slot());
-            self.ages.push(Age { known: (group, known(group)), reply: None });
+            self.ages.push_back(Age { known: (group, known(group)), lookups: 0, reply: None });
             self.send(cx, Sequenced::Aged(at), &head, true);
         }
     }
@@ -175,7 +180,7 @@ impl Pipeline {
         let (Sequenced::Command(at) | Sequenced::Aged(at)) = what else {
             unreachable!("it is a command")
         };
-        let DeferredCommand { pending, stake, ref call } = self.deferred.commands[at];
+        let DeferredCommand { pending, stake, ref call, .. } = self.deferred.commands[at];
         let slot = stake.slot();
         let call = &self.deferred.calls[call.clone()];
         // Sources stay in front, where the client core leaves out those that the group has.
@@ -197,22 +202,54 @@ impl Pipeline {
         (self.in_flight, self.sent_at) = (self.in_flight + 1, cx.now);
     }
 
-    /// An aged read was answered here. What the gateway knew of another group says nothing about this one.
-    pub(super) fn note_place(&mut self, at: usize, place: Place) {
-        let known = &mut self.ages[at - self.next].known;
-        if known.0 != place.group {
-            known.1 = Index::ZERO;
+    /// An aged read was applied. What the gateway knew of another group says nothing about the one that has answered.
+    pub(super) fn note_applied(&mut self, at: usize, applied: &Applied<'_>) {
+        let Some(age) = self.ages.get_mut(at - self.next) else { return };
+        age.lookups = applied.number;
+        if age.known.0 != applied.place.group {
+            age.known.1 = Index::ZERO;
         }
     }
 
-    pub(super) fn keep(&mut self, at: usize, reply: Result<Shared, String>) {
-        self.ages[at - self.next].reply = Some(reply);
+    /// Takes the reply to an aged read, and gives out those that count by now, so that long ones do not pile up. Returns their
+    /// lookups.
+    ///
+    /// Replies whose keys were old were all true when the reads were sent. The first other one was true later, so it counts
+    /// too. Those behind it are read again.
+    pub(super) fn keep(
+        &mut self,
+        at: usize,
+        reply: Result<Shared, String>,
+        replies: &mut Replies,
+    ) -> i64 {
+        let Some(age) = self.ages.get_mut(at - self.next) else { return 0 };
+        age.reply = Some(reply);
+        let mut all_lookups = 0;
+        while let Some(Age { known, lookups, reply: Some(reply) }) =
+            self.ages.pop_front_if(|it| it.reply.is_some())
+        {
+            let mut is_old = true;
+            let reply = reply.map(|bytes| match Answer::read(&bytes) {
+                Some(Answer::Stamped(changed, reply)) => {
+                    is_old = changed <= known.1.0 || makes(Mistake::AgesIgnored);
+                    bytes.share(reply)
+                }
+                _ => bytes,
+            });
+            replies.push((self.deferred.commands[self.next].pending, reply));
+            (self.next, all_lookups) = (self.next + 1, all_lookups + lookups);
+            if !is_old {
+                self.ages.clear();
+            }
+        }
+        all_lookups
     }
 
-    /// Nothing is in flight. Answers the reads that count, and the commands that an outage would stop.
-    pub(super) fn take_replies(&mut self, cx: &Context, replies: &mut Replies) {
-        if !self.ages.is_empty() {
-            self.take_aged(replies);
+    /// Nothing is in flight. Learns from the last round, and answers the commands that an outage would stop.
+    pub(super) fn end_round(&mut self, cx: &Context, replies: &mut Replies) {
+        // The first reads may have failed only because the gateway had not heard of their groups for a while.
+        if let Some(tried) = self.aged.take().filter(|tried| tried.start > 0) {
+            self.adapt(self.next - tried.start, tried.len());
         }
         if let Some((slot, rejection)) = self.outage.take() {
             let is_hit = |it: &mut DeferredCommand| match rejection {
@@ -221,31 +258,6 @@ impl Pipeline {
             };
             let hit = self.deferred.commands.extract_if(self.next.., is_hit);
             replies.extend(hit.map(|it| (it.pending, Err(refusal(rejection)))));
-        }
-    }
-
-    /// Replies whose keys were old were all true when the reads were sent. The first other one was true later, so it counts
-    /// too. Those behind it are read again.
-    fn take_aged(&mut self, replies: &mut Replies) {
-        let (first, tried) = (self.next, self.ages.len());
-        for Age { known, reply } in self.ages.drain(..) {
-            let mut is_old = true;
-            let reply = reply.expect("none is in flight").map(|bytes| match Answer::read(&bytes) {
-                Some(Answer::Stamped(changed, reply)) => {
-                    is_old = changed <= known.1.0 || makes(Mistake::AgesIgnored);
-                    bytes.share(reply)
-                }
-                _ => bytes,
-            });
-            replies.push((self.deferred.commands[self.next].pending, reply));
-            self.next += 1;
-            if !is_old {
-                break;
-            }
-        }
-        // The first try may have failed only because the gateway had not heard of the group for a while.
-        if first > 0 {
-            self.adapt(self.next - first, tried);
         }
     }
 }

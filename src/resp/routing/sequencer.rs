@@ -17,7 +17,7 @@ use sunstar_client::{Outcome, Rejection};
 use super::claim::Claim;
 use super::coordination::Coordination;
 use super::pipeline::{Course, Pipeline, Replies};
-use crate::connection::{Deferred, Pending, Sequenced};
+use crate::connection::{Deferred, DeferredCommand, Pending, Sequenced};
 use crate::context::Context;
 use crate::plan::Way;
 use crate::protocol::{Shared, refusal};
@@ -99,7 +99,7 @@ impl Sequencer {
         }
         if call == Sequenced::Aged(at) {
             if let Outcome::Applied(applied) = outcome {
-                pipeline.note_place(at, applied.place);
+                pipeline.note_applied(at, applied);
             }
             return Some(sent);
         }
@@ -117,18 +117,21 @@ impl Sequencer {
         Some(own)
     }
 
-    /// The reply to an aged read.
+    /// The reply to an aged read. Returns the lookups of the replies that count by now.
     pub(crate) fn keep(
         &mut self,
         connection: ConnectionId,
         call: Sequenced,
         reply: Result<Shared, String>,
-    ) {
+    ) -> i64 {
         let Sequenced::Aged(at) = call else {
             unreachable!("`take` hands back no other: {call:?}")
         };
-        self.pipelines.get_mut(&connection).expect("it is in flight").keep(at, reply);
+        let pipeline = self.pipelines.get_mut(&connection).expect("it is in flight");
+        let lookups = pipeline.keep(at, reply, &mut self.replies);
+        self.is_due |= !self.replies.is_empty();
         self.end_command(connection);
+        lookups
     }
 
     fn end_command(&mut self, connection: ConnectionId) {
@@ -167,7 +170,7 @@ impl Sequencer {
 
     fn go_on(&mut self, cx: &mut Context, connection: ConnectionId) {
         let pipeline = self.pipelines.get_mut(&connection).expect("it is ready");
-        pipeline.take_replies(cx, &mut self.replies);
+        pipeline.end_round(cx, &mut self.replies);
         if pipeline.is_over() {
             self.pipelines.remove(&connection);
             return;
@@ -229,6 +232,9 @@ impl Sequencer {
         for (connection, mut parts) in members {
             let (pipeline, count) =
                 (self.pipelines.get_mut(&connection).expect("it is a member"), parts.len());
+            // A read that may not go through the log ends them, if it would have to.
+            let can_go = |it: &&DeferredCommand| it.may_log || !written.contains(it.slot());
+            parts.truncate(pipeline.rest().iter().take(count).take_while(can_go).count());
             claim.admit(pipeline.rest(), &mut parts);
             shared.count(|it| it.conflicts += u64::from(parts.len() < count));
             self.ready.extend(parts.is_empty().then_some(connection));

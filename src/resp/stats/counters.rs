@@ -195,17 +195,18 @@ impl Statistics {
         match shape {
             Shape::Value if applied.effect == Effect::Done => self.hits += 1,
             Shape::Value => self.misses += 1,
-            Shape::Reply
-            | Shape::Transaction
-            | Shape::Queued
-            | Shape::Step { .. }
-            | Shape::Sequenced(_) => {
-                let number = applied.number.cast_unsigned();
-                self.hits += number & u64::from(u32::MAX);
-                self.misses += number >> 32;
+            Shape::Reply | Shape::Transaction | Shape::Queued | Shape::Step { .. } => {
+                self.add_lookups(applied.number)
             }
-            Shape::Ok | Shape::Number => {}
+            // The sequencer says which of its reads count.
+            Shape::Ok | Shape::Number | Shape::Sequenced(_) => {}
         }
+    }
+
+    /// Adds the hits and misses that the number of a call's outcome tells.
+    pub(crate) const fn add_lookups(&mut self, number: i64) {
+        self.hits += number.cast_unsigned() & 0xffff_ffff;
+        self.misses += number.cast_unsigned() >> 32;
     }
 
     pub(crate) fn totals(&self) -> Totals {

@@ -232,3 +232,32 @@ fn two_gateways_claim_different_keys_of_a_slot_but_not_the_same_key_and_no_third
     try_claim("e f g {d}2", true);
     assert_eq!(try_claim("{a}1 {b}1 {c}1 {d}3", false), ":3 :3 :2");
 }
+
+#[test]
+fn a_survey_waits_for_a_pipeline_that_has_begun_to_take_effect() {
+    for survey in ["DBSIZE", "KEYS *", "SCAN 0 COUNT 100"] {
+        let mut door = Door::atomic(1);
+        let (writer, reader) = (pipelining(&mut door, 1), door.connect(2));
+        door.lost = Some(LATE);
+        door.say_briefly(writer, WRITES);
+        assert_eq!(door.say_briefly(reader, survey), "");
+        door.lost = None;
+        door.settle();
+        assert!(!door.heard(reader).is_empty());
+    }
+}
+
+#[test]
+fn a_reply_to_a_read_does_not_wait_for_later_ones_and_counts_once() {
+    let mut door = Door::atomic(1);
+    let (holder, reader, writer) = (door.connect(1), pipelining(&mut door, 2), door.connect(3));
+    door.lost = Some(b"\x03\0\0\0RUN");
+    door.say_briefly(holder, "MSET a 0 b 0");
+    let before = door.gateway.totals();
+    assert_eq!(door.say_briefly(reader, "GET x\r\nGET b\r\nGET c"), "$-1");
+    door.say_briefly(writer, "SET c 1");
+    door.lost = None;
+    door.settle();
+    let after = door.gateway.totals();
+    assert_eq!((after.hits - before.hits, after.misses - before.misses), (2, 1));
+}

@@ -15,7 +15,7 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::slot_tables::claim_name;
 
-/// Milliseconds of log time after which a claim lapses: longer than an election, and shorter than clients wait for a slot.
+/// Milliseconds of log time after which an unused claim lapses: longer than an election, and shorter than clients wait for a slot.
 const LEASE_MS: u64 = 2_000;
 
 const LAPSED: Failure = fixed(
@@ -72,5 +72,38 @@ pub(in crate::commands) fn enter<'a, 'b>(
             if is_in || makes(Mistake::LapsedClaimEntered) { Ok(&args[3..]) } else { Err(LAPSED) }
         }
         _ => Ok(args),
+    }
+}
+
+/// The same within an entry. A claim that is in use does not lapse, however long its commands take together.
+#[inline]
+pub(in crate::commands) fn enter_and_renew<'a, 'b>(
+    space: &mut Keyspace<'_>,
+    args: &'a [&'b [u8]],
+) -> Result<&'a [&'b [u8]], Failure> {
+    let call = enter(space, args)?;
+    if let Some(slot) = space.tables().entered_slot()
+        && let Some(nonce) = take_word(&mut &*args[2])
+    {
+        space.tables_mut().renew_claim((nonce, slot), LEASE_MS);
+    }
+    Ok(call)
+}
+
+/// `PAST`: a read of many slots waits for the claims that it has found at first. It would starve if it waited for later ones
+/// too. Returns them, if this is that first time and there are any.
+pub(in crate::commands) fn find_earlier(
+    space: &Keyspace<'_>,
+    known: &[u8],
+) -> Result<Option<Vec<u8>>, Failure> {
+    let mut nonces = space.tables().claim_nonces().map(u64::to_le_bytes);
+    if known.is_empty() {
+        let found: Vec<_> = nonces.flatten().collect();
+        return Ok((!found.is_empty()).then(|| Answer::Claims(&found).to_bytes()));
+    }
+    if nonces.any(|nonce| known.as_chunks().0.contains(&nonce)) {
+        Err(Failure::Held)
+    } else {
+        Ok(None)
     }
 }

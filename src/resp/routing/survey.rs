@@ -1,0 +1,82 @@
+//! Lets `DBSIZE`, `KEYS`, `SCAN` and `RANDOMKEY` see the commands of pipelines that have begun to take effect.
+//!
+//! Each of their steps reads thousands of slots, and under load some of these are always claimed. So a step is first told which
+//! claims there are, and is then sent again to wait for those alone.
+
+use sunstar_base::call::push_argument;
+use sunstar_base::cross::{Answer, Step as Kind};
+use sunstar_wire::resp::Writer;
+
+use super::crossing::Told;
+use super::state::{EncodedMultiStep, Router};
+use crate::connection::{Connection, Order};
+use crate::context::Context;
+use crate::plan::{ExecReply, Step, Steps, Way};
+use crate::protocol::{Rope, Verdict};
+
+/// A command that has one step in flight at a time, each of them a read.
+#[derive(Debug)]
+struct Survey<J> {
+    job: J,
+    /// That of the step in flight, as the command has made it.
+    call: Rope,
+}
+
+impl Router {
+    /// Begins such a command, whose first step `ask` asks for.
+    pub(crate) fn begin_survey(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        job: impl EncodedMultiStep + 'static,
+        ask: impl FnOnce(&mut Steps<'_>),
+    ) -> Verdict {
+        if self.order(cx) != Order::Deferral {
+            return self.begin_steps(cx, state, Way::Read, job, ask);
+        }
+        let (mut steps, mut survey) =
+            (cx.steps(state.modes.database), Survey { job, call: Rope::default() });
+        ask(&mut steps);
+        survey.wrap(&mut steps);
+        let command = state.called().container();
+        self.send_requests(cx, state, (command, Way::Read), survey, steps.into_requests())
+    }
+}
+
+impl<J> Survey<J> {
+    fn wrap(&mut self, steps: &mut Steps<'_>) {
+        if let Some(request) = steps.last_request() {
+            self.call = std::mem::take(&mut request.call);
+            request.call = self.past(&[]);
+        }
+    }
+
+    fn past(&self, nonces: &[u8]) -> Rope {
+        let mut call = Rope::from(Kind::Past.head());
+        push_argument(call.end(), nonces);
+        call.append(&self.call);
+        call
+    }
+}
+
+impl<J: EncodedMultiStep> EncodedMultiStep for Survey<J> {
+    fn take(&mut self, step: Step, outcome: Told, steps: &mut Steps<'_>) {
+        if let Some(Answer::Claims(nonces)) = outcome.as_deref().ok().and_then(Answer::read) {
+            return steps.send(step, self.past(nonces), true);
+        }
+        self.job.take(step, outcome, steps);
+        self.wrap(steps);
+    }
+
+    fn finish(&mut self, state: &mut Connection) {
+        self.job.finish(state);
+    }
+
+    fn answer(&self, writer: &mut Writer<'_>) {
+        self.job.answer(writer);
+    }
+
+    fn take_reply(&mut self) -> Option<ExecReply> {
+        self.job.take_reply()
+    }
+}
