@@ -1,6 +1,7 @@
 //! Each family against what Redis 7.2 says, and two machines that come to the same state by different ways.
 
 mod blocking;
+mod claims;
 mod collections;
 mod cross;
 mod long_elements;
