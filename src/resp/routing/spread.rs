@@ -93,7 +93,7 @@ impl Router {
             if split.is_none() && !self.has_warned.replace(true) {
                 tracing::warn!(
                     "a client gets CROSSSLOT because its keys are in several groups: give them the same {{tag}}, \
-                     or run the cluster with one group (docs/redis.md)"
+                     or run the cluster with one group (docs/transactions.md)"
                 );
             }
             (Some(split?), !work.watched.is_empty())
