@@ -67,7 +67,7 @@ mod tests {
     #[test]
     fn every_slot_s_hold_comes_back_and_the_first_ones_with_their_writes() {
         let home = Slot::default();
-        let transaction = Transaction { since: 1, nonce: 2, home, fence: 3, lease_ms: 4 };
+        let transaction = Transaction { since: 1, nonce: 2, home, fence: 3, lease_ms: 4, joins: 0 };
         let hold = |first| Trace::Hold { first, last: first, writes: "SET k ".repeat(50) };
         let given: Vec<_> = [Trace::Decision(Slot::all().collect())]
             .into_iter()

@@ -253,8 +253,10 @@ impl<B: Buffer, E> Crossing<B, E> {
         if needs.is_empty() {
             return self.attempt(pause, host);
         }
-        if self.rounds == 0 && host.seems_down(home) {
-            // Only the home could release the holds, so they would stop slots of healthy groups until it is back.
+        let mut slots = needs.iter().map(|&(slot, _)| slot).chain([home]);
+        if self.rounds == 0 && slots.any(|slot| host.seems_down(slot)) {
+            // Only the home could release the holds, so they would stop slots of healthy groups until it is back. Another
+            // slot may be needed only by a wrong guess.
             self.drafting = Drafting::Never;
             return self.attempt(pause, host);
         }

@@ -48,6 +48,11 @@ pub trait Host {
     fn take_credit(&mut self) -> Option<Credit> {
         None
     }
+
+    /// Whether `redis.log` writes. It does not in a run whose replies are guessed.
+    fn logs(&self) -> bool {
+        true
+    }
 }
 
 /// What a script may take beyond its limits, because of the data that it has handled.

@@ -123,7 +123,7 @@ fn status_reply(_: &mut Run, args: Arguments) -> Result {
     }])
 }
 
-pub(super) fn log(_: &mut Run, args: Arguments) -> Result {
+pub(super) fn log(run: &mut Run, args: Arguments) -> Result {
     if args.values.len() < 2 {
         return Err(refuse("redis.log() requires two arguments or more."));
     }
@@ -137,6 +137,7 @@ pub(super) fn log(_: &mut Run, args: Arguments) -> Result {
     }
     let text = String::from_utf8_lossy(line.trim_ascii_end());
     match level {
+        0..=3 if run.host.as_ref().is_some_and(|host| !host.logs()) => {}
         0 | 1 => tracing::debug!(?text, "script log"),
         2 => tracing::info!(?text, "script log"),
         3 => tracing::warn!(?text, "script log"),

@@ -142,7 +142,8 @@ mod tests {
 
     /// The slots in doubt of a transaction whose home is 0, if `group` has these traces. g1 keeps all slots.
     fn doubted(since: u64, (group, traces): (u32, &[Trace]), lost: u16) -> Vec<u16> {
-        let transaction = Transaction { since, nonce: 2, home: slot(0), fence: 0, lease_ms: 4 };
+        let transaction =
+            Transaction { since, nonce: 2, home: slot(0), fence: 0, lease_ms: 4, joins: 0 };
         let bytes = traces::encode(traces.iter().map(|it| (transaction, it.clone())));
         let losses = Losses { emptied: vec![(lost, lost, GroupId(1))], ..Losses::default() };
         let outcome = Reconciliation { keepers: vec![(0, 16_383, GroupId(1))], losses };

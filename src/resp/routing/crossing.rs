@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use sunstar_base::cross::Unfinished;
 use sunstar_base::sources::Name;
-use sunstar_base::{Micros, Slot, Time};
+use sunstar_base::{Micros, NodeId, Slot, Time};
 use sunstar_client::Rejection;
 use sunstar_client::crossing::{self, Buffer, Drafting, Event, Failure, Host, Miss};
 
@@ -175,10 +175,11 @@ impl Host<Rope> for Leader<'_, '_> {
     fn seems_down(&self, slot: Slot) -> bool {
         let view = self.steps.view;
         let group = view.group_of(slot);
+        let members = view.map.group(group).map_or(&[][..], |info| &info.members);
+        let is_down = |it: &&NodeId| view.nodes.get(it).is_some_and(|node| !node.is_up);
+        let down = members.iter().filter(is_down).count();
         // In a large cluster, a healthy group's leader may be unknown too.
-        let mut members = view.map.group(group).into_iter().flat_map(|info| &info.members);
-        view.leader(group).is_none()
-            && members.any(|it| view.nodes.get(it).is_some_and(|node| !node.is_up))
+        down > 0 && (view.leader(group).is_none() || 2 * down >= members.len())
     }
 
     fn fence_of(&self, slot: Slot) -> u64 {
@@ -190,7 +191,7 @@ impl Host<Rope> for Leader<'_, '_> {
             Event::Committed => self.shared.count(|it| it.committed += 1),
             Event::Aborted => self.shared.count(|it| it.conflicts += 1),
             Event::Met(slot) => self.shared.note_conflict(slot),
-            Event::Fenced(_, 0) => {}
+            Event::Fenced(slot, 0) => _ = self.shared.fences.borrow_mut().remove(&slot),
             Event::Fenced(slot, fence) => _ = self.shared.fences.borrow_mut().insert(slot, fence),
             Event::Resolved => self.shared.count(|it| it.resolved += 1),
         }

@@ -159,3 +159,16 @@ fn a_script_that_joins_does_not_run_before_it_was_sent() {
     let passed = door.cluster.now.since(sent).0 / 1_000;
     assert!(left + passed >= 59_990, "{left} ms are left after {passed}");
 }
+
+#[test]
+fn a_script_does_not_wait_for_a_group_that_only_a_wrong_guess_needs() {
+    let (mut door, client) = door_after(&["SET a 1"]);
+    let mut view = door.gateway.view().clone();
+    view.leaders.remove(&view.map.group_of(Slot::of_key(b"b")));
+    view.nodes.values_mut().for_each(|node| node.is_up = false);
+    door.gateway.see(view);
+    door.lost = Some(b"\0HOLD");
+    let script =
+        "if redis.call('exists', KEYS[1]) == 1 then return 7 end redis.call('set', KEYS[2], 1)";
+    assert_eq!(door.say_briefly(client, &format!("EVAL \"{script}\" 2 a b")), ":7");
+}

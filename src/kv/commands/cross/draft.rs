@@ -20,7 +20,7 @@ use crate::limits::Limits;
 use crate::ownership::Ownership;
 use crate::slot_tables::{Moment, SlotTables};
 
-/// A draft stops its core for about 5 ms at most.
+/// A draft stops its core for some milliseconds, or for as long as a script needs to fill the interpreter's memory.
 const LIMITS: Limits = Limits { work_max: 1_000_000, journal_max: 1 << 20, ..Limits::STANDARD };
 const ALLOWANCE: Allowance = Allowance { bytes_max: 1 << 20, is_final: true };
 

@@ -123,8 +123,9 @@ pub(super) fn resolve(space: &mut Keyspace<'_>, transaction: &Transaction) -> An
         hold.remove(space);
     }
     let fence = fence_of(space);
-    if transaction.fence == fence {
-        space.put_record(&[FENCE], &(fence + 1).to_le_bytes(), 0);
+    // A gateway may remember a higher one, from before a recovery emptied the slot. No later abort may lead there.
+    if (fence..NO_FENCE - 1).contains(&transaction.fence) {
+        space.put_record(&[FENCE], &(transaction.fence + 1).to_le_bytes(), 0);
         exempt_record(space);
     }
     Answer::Aborted

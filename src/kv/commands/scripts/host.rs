@@ -75,6 +75,10 @@ impl sunstar_lua::Host for Host<'_, '_> {
         if is_whole { 0 } else { work + (grown + out.len() as u64) / BYTES_PER_INSTRUCTION }
     }
 
+    fn logs(&self) -> bool {
+        self.space.remote.as_ref().is_none_or(|remote| !remote.has_guessed())
+    }
+
     fn take_credit(&mut self) -> Option<Credit> {
         self.account.as_mut()?.take()
     }

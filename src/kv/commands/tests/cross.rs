@@ -239,3 +239,14 @@ fn a_stamp_tells_of_a_key_that_came_and_went() {
     assert_ne!(host.stamp("MGET o"), absent);
     assert_ne!(host.restored().stamp("MGET o"), absent, "a new replica knows of no removal");
 }
+
+#[test]
+fn an_abort_stands_although_its_gateway_remembered_too_high_a_fence() {
+    let mut host = Host::new();
+    let [mut early, mut other] = [1, 2].map(|since| Leader::new(since, &["SET {t}a 1"]));
+    (early.transaction.fence, other.transaction.fence) = (1, 0);
+    for leader in [&early, &other] {
+        leader.send(&mut host, Step::Resolve, slot());
+    }
+    assert_eq!(Told::read(&early.attempt(&mut host)), Some(Told::Aborted));
+}
