@@ -10,7 +10,7 @@ use sunstar_client::{self as client, Applied, Rejection};
 use crate::connection::{BURST_MAX, Deferred, DeferredCommand, Pending, Sequenced, Shape};
 use crate::context::Context;
 use crate::plan::Way;
-use crate::protocol::{Shared, refusal};
+use crate::protocol::{Shared, is_unknown_call, refusal};
 
 /// So many stretches of one slot go one after another in no more rounds than a claim takes with its release.
 const SERIAL_MAX: usize = 3;
@@ -47,6 +47,8 @@ pub(super) struct Pipeline {
     window: usize,
     /// So many stretches are to go plain, because a claim has not paid.
     plain: usize,
+    /// A group does not know ages. It takes up a cluster version a moment after a gateway hears of it.
+    is_early: bool,
     /// The aged reads of this round, and what is known of those from `next` on that may still count.
     aged: Option<Range<usize>>,
     ages: VecDeque<Age>,
@@ -75,6 +77,7 @@ impl Pipeline {
             sent_at: Time(0),
             window: BURST_MAX,
             plain: 0,
+            is_early: false,
             aged: None,
             ages: VecDeque::new(),
             claimed: None,
@@ -108,7 +111,10 @@ impl Pipeline {
         let first = stretches.next().map_or(0, <[_]>::len);
         let reads = window.iter().take_while(|it| it.reads()).count();
         // Reads that need no claim are worth a round of their own if they are all there is, or many.
-        if reads > first && (reads == window.len() || reads >= WINDOW_MIN || self.plain > 0) {
+        if self.is_early {
+            Course::Plain(first)
+        } else if reads > first && (reads == window.len() || reads >= WINDOW_MIN || self.plain > 0)
+        {
             Course::Aged(reads)
         } else if self.plain == 0 && stretches.nth(SERIAL_MAX - 1).is_some() {
             Course::Claimed(window.len())
@@ -228,6 +234,11 @@ impl Pipeline {
         while let Some(Age { known, lookups, reply: Some(reply) }) =
             self.ages.pop_front_if(|it| it.reply.is_some())
         {
+            if reply.as_ref().is_err_and(|error| is_unknown_call(error)) {
+                self.is_early = true;
+                self.ages.clear();
+                break;
+            }
             let mut is_old = true;
             let reply = reply.map(|bytes| match Answer::read(&bytes) {
                 Some(Answer::Stamped(changed, reply)) => {

@@ -12,7 +12,7 @@ use super::state::{EncodedMultiStep, Router};
 use crate::connection::{Connection, Order};
 use crate::context::Context;
 use crate::plan::{ExecReply, Step, Steps, Way};
-use crate::protocol::{Rope, Verdict};
+use crate::protocol::{Rope, Verdict, is_unknown_call};
 
 /// A command that has one step in flight at a time, each of them a read.
 #[derive(Debug)]
@@ -63,6 +63,10 @@ impl<J: EncodedMultiStep> EncodedMultiStep for Survey<J> {
     fn take(&mut self, step: Step, outcome: Told, steps: &mut Steps<'_>) {
         if let Some(Answer::Claims(nonces)) = outcome.as_deref().ok().and_then(Answer::read) {
             return steps.send(step, self.past(nonces), true);
+        }
+        // A group of an earlier cluster version has no claims.
+        if outcome.as_ref().is_err_and(|error| is_unknown_call(error)) && !self.call.is_empty() {
+            return steps.send(step, std::mem::take(&mut self.call), true);
         }
         self.job.take(step, outcome, steps);
         self.wrap(steps);

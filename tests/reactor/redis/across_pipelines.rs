@@ -1,6 +1,6 @@
 //! The order of pipelined commands on keys of several groups. `a`, `b` and `c` lie in three.
 
-use sunstar::base::{ConnectionId, GroupId, NodeId, Slot};
+use sunstar::base::{ClusterVersion, ConnectionId, GroupId, NodeId, Slot};
 use sunstar::reactor::PlacementOperation;
 
 use crate::front_door::Door;
@@ -260,4 +260,15 @@ fn a_reply_to_a_read_does_not_wait_for_later_ones_and_counts_once() {
     door.settle();
     let after = door.gateway.totals();
     assert_eq!((after.hits - before.hits, after.misses - before.misses), (2, 1));
+}
+
+#[test]
+fn pipelines_and_surveys_work_before_the_groups_know_claims() {
+    for version in [ClusterVersion::FIRST, ClusterVersion::THIRD] {
+        let mut door = Door::of_version(1, true, version);
+        door.gateway.commit_cross_group();
+        let client = pipelining(&mut door, 1);
+        assert_eq!(door.say(client, WRITES), "+OK +OK +OK +OK +OK");
+        assert_eq!(door.say(client, "GET a\r\nGET b\r\nGET x\r\nDBSIZE"), "$1 1 $4 late $-1 :5");
+    }
 }
