@@ -164,8 +164,9 @@ pub fn only_shrinks(call: &[u8]) -> bool {
     let args = arguments_of(call).unwrap_or_default();
     let ([b"BLOCK", b"START", _, args @ ..] | [b"CROSS", b"IN", _, args @ ..] | args) = &args[..];
     match unscoped(args) {
-        [b"CROSS", b"RELEASE", ..] => true,
-        [b"BLOCK", b"RENEW" | b"CANCEL" | b"RETURN" | b"PUSH", ..] => true,
+        [b"CROSS", b"RELEASE", ..] | [b"BLOCK", b"RENEW" | b"CANCEL" | b"RETURN" | b"PUSH", ..] => {
+            true
+        }
         [name, rest @ ..] => Command::of_call(name).is_some_and(|it| match (it.id, rest) {
             (Id::CALL_RUN, [b"allow-oom", ..]) | (Id::CALL_REGISTRY, [b"FORGET", ..]) => true,
             _ if it.has(Flags::ELEMENTS) => !it.has(Flags::READONLY | Flags::DENYOOM),

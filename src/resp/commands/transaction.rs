@@ -39,9 +39,8 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     let is_one_call =
         !is_alone && transaction.plain.is_empty() && !transaction.work.slots.is_empty();
     let size = transaction.work.size();
-    if !(is_one_call && gateway.cx.defers(state, Way::Write.into(), size))
-        && !state.takes(if is_alone { Way::Node } else { Way::Write })
-    {
+    let is_deferred = is_one_call && gateway.cx.defers(state, Way::Write.into(), size);
+    if !is_deferred && !state.takes(if is_alone { Way::Node } else { Way::Write }) {
         return Verdict::Wait;
     }
     let command = state.called().container();

@@ -87,7 +87,7 @@ impl Pending {
     fn success(&self, applied: &Applied<'_>, writer: &mut Writer<'_>) {
         match (self.shape, applied.effect) {
             (Shape::Ok | Shape::Queued | Shape::Step { .. } | Shape::Sequenced(_), _) => {
-                writer.ok()
+                writer.ok();
             }
             (Shape::Number, _) => writer.integer(applied.number),
             (Shape::Value, Effect::Done) => writer.bulk(applied.value),

@@ -187,11 +187,11 @@ impl Context {
         &self,
         state: &mut Connection,
         command: &'static Command,
-        (reach, stake): (Reach, Stake),
+        (reach, claimed): (Reach, Stake),
         args: Args<'_>,
     ) -> Verdict {
         let pending = state.begin_call(command, (reach, Shape::Reply), self.now);
-        state.defer(pending, stake, |calls| {
+        state.defer(pending, claimed, |calls| {
             calls.extend_from_slice(&self.calls.buffer);
             args.from(0).for_each(|it| push_argument(calls, it));
         })

@@ -129,7 +129,7 @@ impl Atomic {
                 return Some(Ok(bytes.share(reply)));
             }
             Ok((_, Some(Answer::Foreign))) => {
-                self.habit.iter().for_each(|habit| habit.note(Stay::Nowhere))
+                self.habit.iter().for_each(|habit| habit.note(Stay::Nowhere));
             }
             Ok(_) => return Some(Err(UNREADABLE.to_owned())),
             // The group is about to take up the cluster's version, for which a transaction waits.

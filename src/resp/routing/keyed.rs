@@ -105,9 +105,9 @@ fn defer_keyed(
     // `SORT` may also use keys that it does not name.
     let has_one_key =
         keys::of(command, args).nth(1).is_none() && !matches!(command.id, Id::SORT | Id::SORT_RO);
-    let stake = if has_one_key { Stake::of_key(slot, key) } else { Stake::whole(slot) };
+    let claimed = if has_one_key { Stake::of_key(slot, key) } else { Stake::whole(slot) };
     let stays_out = way == Way::Read && !may_log(cx, state, command);
-    let verdict = cx.defer(state, command, (way.on(slot), stake), args.within(1));
+    let verdict = cx.defer(state, command, (way.on(slot), claimed), args.within(1));
     state.burst.deferred.iter_mut().filter(|_| stays_out).for_each(|it| it.keep_out_of_log());
     verdict
 }

@@ -202,7 +202,9 @@ impl Sequencer {
             let waits =
                 !claim.has_room(commands) || commands.iter().any(|it| taken.contains(it.slot()));
             if waits {
-                commands.iter().for_each(|it| taken.insert(it.slot()));
+                for command in commands {
+                    taken.insert(command.slot());
+                }
             } else {
                 claim.add(cx, connection, commands);
             }

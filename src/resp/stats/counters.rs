@@ -196,7 +196,7 @@ impl Statistics {
             Shape::Value if applied.effect == Effect::Done => self.hits += 1,
             Shape::Value => self.misses += 1,
             Shape::Reply | Shape::Transaction | Shape::Queued | Shape::Step { .. } => {
-                self.add_lookups(applied.number)
+                self.add_lookups(applied.number);
             }
             // The sequencer says which of its reads count.
             Shape::Ok | Shape::Number | Shape::Sequenced(_) => {}

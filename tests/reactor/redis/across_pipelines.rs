@@ -204,7 +204,8 @@ fn a_script_that_uses_other_slots_of_its_group_is_not_confined_by_a_claim() {
     let mut door = Door::atomic(1);
     let client = door.connect(1);
     let group_of = |key: &str| door.cluster.map().group_of(Slot::of_key(key.as_bytes()));
-    let near = (0..).map(|number| format!("k{number}")).find(|key| group_of(key) == group_of("a"));
+    let near =
+        (0..100).map(|number| format!("k{number}")).find(|key| group_of(key) == group_of("a"));
     let script = format!("EVAL \"return redis.call('incr', '{}')\" 1 a", near.unwrap());
     for run in 1..=40 {
         let replies = door

@@ -79,7 +79,7 @@ impl Run<'_> {
         let history = self.room.join(HISTORY);
         let plan = Plan { targets, rate: self.options.rate, seed, history: history.clone() };
         let clients = Clients::start(plan)?;
-        let transactions = Transactions::start(seed, &cluster.doors());
+        let transactions = Transactions::start(seed, &cluster.doors())?;
         let mut tally = Tally::default();
         let storm = self.storm(cluster, &mut governor, (&clients, &transactions), &mut tally);
         let ended = storm.and_then(|lasted| Ok((lasted, governor.finish(cluster, self.pace)?)));

@@ -3,27 +3,30 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::mpsc::{self, Receiver, Sender, TryRecvError};
+use std::path::Path;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fastrand::Rng;
+use sunstar::base::Micros;
+use sunstar::client::blocking::Clock;
 use sunstar_serial::{History, Operation, Outcome, Transaction, Value};
 use sunstar_testbed::resp::{Connection, Reply};
 
-use crate::trouble::Trouble;
+use crate::trouble::{Trouble, at};
 
 const CLIENTS: i64 = 6;
 
 /// Lists in use at a time. They are replaced so often, so that none grows long.
 const LISTS: u64 = 12;
-const GENERATION: Duration = Duration::from_secs(4);
+const GENERATION: Micros = Micros::from_secs(4);
 
 /// The mean pause of a client. A longer one follows a failure.
 const PAUSE: Duration = Duration::from_millis(60);
 
 /// The last reads may take so long.
-const FINAL_MAX: Duration = Duration::from_mins(2);
+const FINAL_MAX: Micros = Micros::from_secs(120);
 
 /// Its arguments are pairs of a list and what to append to it, or nothing to read it.
 const SCRIPT: &str = "local replies = {}
@@ -38,7 +41,7 @@ const REFUSALS: [&str; 6] = ["TRYAGAIN", "CLUSTERDOWN", "LOADING", "EXECABORT", 
 /// The clients' threads. Each is told where the nodes are, and ends when nobody can tell it any more.
 #[derive(Debug)]
 pub(crate) struct Transactions {
-    began: Instant,
+    clock: Clock,
     threads: Vec<(Sender<Vec<SocketAddr>>, JoinHandle<Client>)>,
 }
 
@@ -46,7 +49,7 @@ pub(crate) struct Transactions {
 struct Client {
     number: i64,
     random: Rng,
-    began: Instant,
+    clock: Clock,
     doors: Vec<SocketAddr>,
     connection: Option<Connection>,
     appends: i64,
@@ -66,16 +69,20 @@ enum Form {
 
 impl Transactions {
     /// Starts them in the calling thread's network.
-    pub(crate) fn start(seed: u64, doors: &[SocketAddr]) -> Self {
-        let (began, mut random) = (Instant::now(), Rng::with_seed(seed));
+    ///
+    /// # Errors
+    /// If a thread cannot be started.
+    pub(crate) fn start(seed: u64, doors: &[SocketAddr]) -> Result<Self, Trouble> {
+        let (clock, mut random) = (Clock::new(), Rng::with_seed(seed));
         let start = |number| {
             let (random, doors, history) = (random.fork(), doors.to_vec(), Vec::new());
             let client =
-                Client { number, random, began, doors, connection: None, appends: 0, history };
+                Client { number, random, clock, doors, connection: None, appends: 0, history };
             let (sender, receiver) = mpsc::channel();
-            (sender, std::thread::spawn(move || client.run(&receiver)))
+            let thread = std::thread::Builder::new().spawn(move || client.run(&receiver));
+            Ok((sender, thread.map_err(at("start a thread of", Path::new("transactions")))?))
         };
-        Self { began, threads: (0..CLIENTS).map(start).collect() }
+        Ok(Self { clock, threads: (0..CLIENTS).map(start).collect::<Result<_, Trouble>>()? })
     }
 
     /// The nodes are now there.
@@ -93,11 +100,11 @@ impl Transactions {
         let threads: Vec<_> = self.threads.into_iter().map(|(_, thread)| thread).collect();
         let mut clients: Vec<_> =
             threads.into_iter().map(|it| it.join().expect("it ends by itself")).collect();
-        let (reader, until) = (&mut clients[0], Instant::now() + FINAL_MAX);
-        for generation in 0..=generation_at(self.began) {
+        let (reader, until) = (&mut clients[0], self.clock.now() + FINAL_MAX);
+        for generation in 0..=generation_at(self.clock) {
             let reads: Vec<_> = (0..LISTS).map(|list| (key(generation, list), None)).collect();
             while !reader.perform(Form::Multi, &reads) {
-                if Instant::now() > until {
+                if self.clock.now() > until {
                     return Err(Trouble::broken(format!(
                         "these cannot be read in the end: {reads:?}"
                     )));
@@ -114,11 +121,12 @@ impl Transactions {
 
 impl Client {
     fn run(mut self, doors: &Receiver<Vec<SocketAddr>>) -> Self {
+        let mut pause = Duration::ZERO;
         loop {
-            match doors.try_recv() {
+            match doors.recv_timeout(pause) {
                 Ok(doors) => self.doors = doors,
-                Err(TryRecvError::Disconnected) => return self,
-                Err(TryRecvError::Empty) => {
+                Err(RecvTimeoutError::Disconnected) => return self,
+                Err(RecvTimeoutError::Timeout) => {
                     let form = self
                         .random
                         .choice([Form::Multi, Form::Script, Form::Pipeline])
@@ -126,7 +134,7 @@ impl Client {
                     let accesses: Vec<_> =
                         (0..self.random.usize(2..=6)).map(|_| self.choose()).collect();
                     let pauses = if self.perform(form, &accesses) { 2.0 } else { 8.0 };
-                    std::thread::sleep(PAUSE.mul_f64(pauses * self.random.f64()));
+                    pause = PAUSE.mul_f64(pauses * self.random.f64());
                 }
             }
         }
@@ -135,7 +143,7 @@ impl Client {
     fn choose(&mut self) -> Access {
         self.appends += 1;
         let value = self.random.bool().then_some(self.appends * CLIENTS + self.number);
-        (key(generation_at(self.began), self.random.u64(..LISTS)), value)
+        (key(generation_at(self.clock), self.random.u64(..LISTS)), value)
     }
 
     /// Sends them, records what is told, and returns whether all have succeeded.
@@ -150,8 +158,8 @@ impl Client {
         let replies = exchange(&mut connection, form, accesses).unwrap_or_default();
         let (time, first) = (start..=self.micros(), self.history.len());
         let size = if matches!(form, Form::Pipeline) { 1 } else { accesses.len() };
-        for (at, accesses) in accesses.chunks(size).enumerate() {
-            let results = match (form, replies.get(at)) {
+        for (place, accesses) in accesses.chunks(size).enumerate() {
+            let results = match (form, replies.get(place)) {
                 (Form::Pipeline, Some(reply)) => std::slice::from_ref(reply),
                 (_, Some(Reply::Array(results))) => results,
                 (_, reply) => reply.map_or(&[][..], std::slice::from_ref),
@@ -166,7 +174,7 @@ impl Client {
     }
 
     fn micros(&self) -> u64 {
-        u64::try_from(self.began.elapsed().as_micros()).expect("a run takes less than ages")
+        self.clock.now().0
     }
 }
 
@@ -220,10 +228,10 @@ fn judge(accesses: &[Access], results: &[Reply]) -> (Outcome, Vec<Operation>) {
     } else {
         Outcome::Unknown
     };
-    let operation = |(at, (key, value)): (usize, &Access)| match *value {
+    let operation = |(place, (key, value)): (usize, &Access)| match *value {
         Some(value) => Some(Operation::Append { key: key.as_str().into(), value: value.into() }),
         None if outcome == Outcome::Ok => {
-            let values = results[at].elements().iter().map(value_of).collect();
+            let values = results[place].elements().iter().map(value_of).collect();
             Some(Operation::ReadList { key: key.as_str().into(), values })
         }
         None => None,
@@ -238,8 +246,8 @@ fn value_of(element: &Reply) -> Value {
     }
 }
 
-fn generation_at(began: Instant) -> u64 {
-    began.elapsed().as_secs() / GENERATION.as_secs()
+fn generation_at(clock: Clock) -> u64 {
+    clock.now().0 / GENERATION.0
 }
 
 fn key(generation: u64, list: u64) -> String {
