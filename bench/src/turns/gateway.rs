@@ -107,6 +107,7 @@ impl Clients {
         };
         let (mut gateway, address) =
             (Gateway::new(settings, view), SocketAddr::from(([127, 0, 0, 1], 1)));
+        gateway.commit_cross_group();
         let connections = (1..=options.outstanding as u64).map(ConnectionId);
         let replies = connections.map(|connection| {
             gateway.connected(connection, (address, address), 0, cluster.now());
