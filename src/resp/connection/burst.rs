@@ -5,6 +5,7 @@ use sunstar_base::Slot;
 use super::deferred::Deferred;
 use super::logged_reads::LoggedReads;
 use super::notes::Notes;
+use super::order::Order;
 use super::replies::Replies;
 use crate::plan::{Reach, Reached, Way};
 
@@ -25,18 +26,6 @@ const BURST_REPLIES: usize = 1 << 20;
 
 /// Bytes that are reserved for replies before they are there, at most.
 const RESERVE_MAX: usize = 16 << 10;
-
-/// How the commands of a burst keep their order between slots.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Order {
-    /// They do not, as in Redis Cluster.
-    #[default]
-    None,
-    /// One log has all slots, so they go together as if they had one slot.
-    Log,
-    /// They have one slot, or are all deferred.
-    Deferral,
-}
 
 /// The commands of a connection that are in flight together.
 #[derive(Debug)]

@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 use sunstar_base::Slot;
 use sunstar_client::{Completion, Outcome, Place, Rejection};
 
-use super::burst::Order;
+use super::order::Order;
 use super::pending::Pending;
 use crate::plan::Way;
 
