@@ -17,8 +17,8 @@ const ENDLESS: &str = "ERR too many steps wait for keys of other slots: do less 
 
 const HELD: &str = "TRYAGAIN another transaction holds one of the keys. Nothing was executed";
 
-const TOO_OLD: &str =
-    "ERR --resp-cross-group atomic needs cluster version 4: finish the upgrade of all nodes";
+/// A node splits work as soon as it learns that the version is too low, so the next try has another outcome.
+const TOO_OLD: &str = "TRYAGAIN atomic work across groups needs cluster version 4, which a group lacks. Nothing was executed";
 
 /// What its client is told.
 pub(super) type Told = Result<Shared, String>;

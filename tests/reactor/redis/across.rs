@@ -238,7 +238,8 @@ fn nothing_is_split_whatever_version_a_gateway_believes_in() {
     door.ask(client, "MSET a 1 b 2");
     door.pass(5_500);
     assert!(
-        door.heard(client).starts_with("-ERR --resp-cross-group atomic needs cluster version 4")
+        door.heard(client)
+            .starts_with("-TRYAGAIN atomic work across groups needs cluster version 4")
     );
     assert_eq!(door.say(client, "DBSIZE"), ":0");
 }
