@@ -39,7 +39,7 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     let is_one_call =
         !is_alone && transaction.plain.is_empty() && !transaction.work.slots.is_empty();
     let size = transaction.work.size();
-    let is_deferred = is_one_call && gateway.cx.defers(state, Way::Write.into(), size);
+    let is_deferred = is_one_call && gateway.cx.defers(state, Way::Write.into(), || size);
     if !is_deferred && !state.takes(if is_alone { Way::Node } else { Way::Write }) {
         return Verdict::Wait;
     }

@@ -159,7 +159,7 @@ impl Context {
         args: Args<'_>,
     ) -> Verdict {
         let size = self.calls.buffer.len() + args.size();
-        if way == Way::Write && self.defers(state, way.into(), size) {
+        if way == Way::Write && self.defers(state, way.into(), || size) {
             return self.defer(state, command, (way.into(), Stake::whole(slot)), args);
         }
         let is_staged = self.is_staged(size);
@@ -176,10 +176,15 @@ impl Context {
         verdict
     }
 
-    /// Whether a command that is one call of so many bytes is to be left to the sequencer.
+    /// Whether a command that is one call is to be left to the sequencer. Mostly its bytes need not be counted.
     #[inline]
-    pub(crate) fn defers(&self, state: &mut Connection, reach: Reach, size: usize) -> bool {
-        state.burst.defers(reach) && !self.is_staged(size + GUARD_MAX)
+    pub(crate) fn defers(
+        &self,
+        state: &mut Connection,
+        reach: Reach,
+        size: impl FnOnce() -> usize,
+    ) -> bool {
+        state.burst.defers(reach) && !self.is_staged(size() + GUARD_MAX)
     }
 
     /// Leaves it the call that is the submitter's buffer and `args`.

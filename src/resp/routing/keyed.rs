@@ -43,7 +43,7 @@ impl Router {
         if command.has(Flags::BLOCKING) && may_wait(command, args) {
             return block(cx, state, command, slot, &call_for(state, command, args));
         }
-        if cx.defers(state, way.on(slot), args.size()) {
+        if cx.defers(state, way.on(slot), || args.size()) {
             return defer_keyed(cx, state, command, way, (key, slot), args);
         }
         // A long command is alone already, and no fallback could repeat it.
@@ -93,6 +93,7 @@ fn begin_keyed(
 }
 
 /// The same of one that the burst defers.
+#[inline(never)]
 fn defer_keyed(
     cx: &mut Context,
     state: &mut Connection,

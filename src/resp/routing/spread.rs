@@ -196,7 +196,7 @@ impl EncodedMultiStep for Spread {
 /// Where bursts are deferred, the only work that writes without being alone is a script that keeps to one slot. It begins with
 /// one call.
 fn is_deferred(cx: &Context, state: &mut Connection, spread: &Spread) -> bool {
-    spread.way == Way::Write && cx.defers(state, Way::Write.into(), spread.work.size())
+    spread.way == Way::Write && cx.defers(state, Way::Write.into(), || spread.work.size())
 }
 
 /// What precedes a command on the whole keyspace in its call.
