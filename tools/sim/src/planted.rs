@@ -214,6 +214,12 @@ fn elsewhere(name: &str) -> Option<&'static str> {
         "AskingRenewsHold" => {
             "takes a gateway that dies while it holds its home: the state machine's own tests"
         }
+        "ClaimsIgnored" => {
+            "the group then refuses the command, which is in order: the reactor's tests"
+        }
+        "LapsedClaimEntered" => {
+            "takes a command that comes two seconds after its claim: the reactor's tests"
+        }
         "HeldRunFrozen" => "takes a move in the moment in which a run is held: the reactor's tests",
         _ => return None,
     })
