@@ -4,6 +4,7 @@ use sunstar_base::{Micros, Time};
 use sunstar_history::Operation;
 
 use super::Run;
+use crate::process::Process;
 use crate::redis::{Bank, Collections, RedisClient, Relay, Scripts};
 use crate::siege::Siege;
 use crate::verdict::Failure;
@@ -106,8 +107,11 @@ impl Run<'_, '_> {
         let until = self.world.now() + ANSWERED_WITHIN;
         self.go_on_while(until, |run| run.patient_command().is_some())?;
         self.patient_command().map_or(Ok(()), |command| {
-            Err(self
-                .failure("a script or a command on a collection gets no reply", command.clone()))
+            let processes = self.world.nodes.values().filter_map(|node| node.process.as_ref());
+            let cores = processes.flat_map(Process::cores);
+            let left: Vec<_> = cores.flat_map(|core| core.reactor.unfinished()).collect();
+            let detail = format!("{command}; holds and decisions: {left:?}");
+            Err(self.failure("a script or a command on a collection gets no reply", detail))
         })
     }
 
