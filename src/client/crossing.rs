@@ -15,6 +15,8 @@
 //! Gateways and clients share it, each as a `Host`. It is no part of the client's interface.
 
 mod host;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -305,9 +307,9 @@ impl<B: Buffer, E> Crossing<B, E> {
         host.send(pause, self.transaction.home, call);
     }
 
-    /// The longer it has taken, the longer it may take.
+    /// The longer it has taken, the longer it may take. But a host that was suspended for an hour must not be waited for as long.
     fn renew(&mut self, now: Time) {
-        let lease = self.lease.0 + now.since(self.began).0;
+        let lease = self.lease.0 + now.since(self.began).min(TIME_MAX).0;
         self.transaction.lease_ms = u32::try_from(lease / 1_000).unwrap_or(u32::MAX);
     }
 
