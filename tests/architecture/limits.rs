@@ -1,9 +1,75 @@
-//! The tables of `docs/limits.md` have the values of the constants that they name, and leave out no limit of a call.
+//! The manual's tables of limits have the values of the code's constants, and leave out no limit of a call.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use crate::source::{SourceFile, rust_files};
+
+/// How a row begins, and the file and name of the constant that it states.
+type Limit = (&'static str, &'static str, &'static str);
+
+/// The rows of `docs/limits.md`, in order.
+const CURRENT: &[Limit] = &[
+    ("Key, which may be", "base/limits.rs", "LONG_KEY_MAX"),
+    ("String, also after", "base/limits.rs", "LONG_VALUE_MAX"),
+    ("Command, transaction", "base/limits.rs", "LONG_CALL_MAX"),
+    ("Reply of a write", "kv/commands/stage.rs", "KEPT_REPLY_MAX"),
+    ("Data copied into", "kv/calls/reply.rs", "COPIES_MAX"),
+    ("Script; all function", "base/limits.rs", "VALUE_MAX"),
+    ("Command that carries", "resp/dispatch/sizes.rs", "CONTROL_MAX"),
+    ("Keys that one client", "resp/plan/watch.rs", "WATCHED_MAX"),
+    ("Inline command", "wire/resp/request.rs", "LINE_MAX"),
+    ("Frame of the native", "base/limits.rs", "CLIENT_FRAME_BODY_MAX"),
+    ("Commands in one frame", "base/limits.rs", "FRAME_COMMANDS_MAX"),
+    ("Instructions of a", "kv/limits.rs", "work_max"),
+    ("Extra [memory](#memory)", "kv/limits.rs", "journal_max"),
+    ("Lua memory of a script", "lua/interpreter.rs", "memory"),
+    ("Relative cap on the", "kv/commands/scripts/credit.rs", "STATE_COPIES_MAX"),
+    ("Absolute cap on the", "kv/commands/scripts/credit.rs", "MEMORY_MAX"),
+    ("Elements that one", "kv/calls/work.rs", "ELEMENTS_MAX"),
+    ("Total size of those", "kv/calls/work.rs", "BYTES_MAX"),
+    ("Product of the lengths", "kv/commands/lcs.rs", "CELLS_MAX"),
+    ("Elements examined", "kv/commands/elements.rs", "SCAN_COUNT_MAX"),
+    ("Pattern-matching steps", "base/glob.rs", "STEPS"),
+    ("Names in `COMMAND", "resp/commands/command.rs", "NAMES_MAX"),
+    ("Native sessions per", "base/limits.rs", "SESSIONS_MAX"),
+    ("Outstanding commands", "base/limits.rs", "SESSION_WINDOW_MAX"),
+    ("Replies stored per", "base/limits.rs", "SESSION_REPLIES_MAX"),
+    ("Replies to one frame", "base/limits.rs", "FRAME_REPLIES_MAX"),
+    ("Replies that `ONCE`", "kv/commands/once.rs", "SEQUENCES_MAX"),
+    ("Size of those replies", "kv/commands/once.rs", "REPLIES_MAX"),
+    ("`ONCE` sessions per", "kv/commands/once.rs", "RECORDS_MAX"),
+    ("Scripts cached by", "kv/commands/scripts/registry.rs", "EVALUATED_MAX"),
+    ("Size of those scripts", "kv/commands/scripts/registry.rs", "EVALUATED_BYTES_MAX"),
+    ("Clients that wait", "kv/commands/blocking.rs", "LINE_MAX"),
+    ("Data that one call", "kv/commands/blocking.rs", "GROWTH_MAX"),
+    ("Arguments of a blocking", "kv/commands/blocking.rs", "COMMAND_MAX"),
+    ("Time that a blocking", "resp/connection/blocked.rs", "OUTAGE_MAX"),
+    ("Time for [putting", "resp/blocking/returns.rs", "PERSISTENCE"),
+    ("Elements put back", "kv/commands/returns.rs", "RUN_MAX"),
+    ("Nodes in a cluster", "base/limits.rs", "NODES_MAX"),
+    ("Nodes that all connect", "base/limits.rs", "FIRST_NODES_MAX"),
+    ("Cores per node", "base/limits.rs", "CORES_MAX"),
+    ("Groups, counting", "placement/master.rs", "GROUPS_MAX"),
+    ("Epochs in the history", "base/limits.rs", "EPOCHS_MAX"),
+    ("All users with their", "base/limits.rs", "USER_TABLE_MAX"),
+    ("Rules of one user", "acl/users.rs", "RULES_MAX"),
+];
+
+/// The rows of `docs/upgrades.md`, in order.
+const EARLIER: &[Limit] = &[
+    ("Key, which cannot", "base/limits.rs", "KEY_MAX"),
+    ("Argument, string", "base/limits.rs", "VALUE_MAX"),
+    ("Command or transaction", "base/limits.rs", "CALL_MAX"),
+    ("Any reply", "base/limits.rs", "CALL_REPLY_MAX"),
+    ("Reply that lists", "kv/calls/reply.rs", "ELEMENTS_BYTES_MAX"),
+    ("Value of `RESTORE`", "kv/commands/dump.rs", "DECODED_MAX"),
+    ("Instructions of a script", "kv/commands/scripts.rs", "FIRST_WORK_MAX"),
+    ("Elements processed", "kv/calls/work.rs", "FIRST_ELEMENTS_MAX"),
+    ("Bytes processed", "kv/calls/work.rs", "FIRST_BYTES_MAX"),
+    ("Sources of `BITOP`", "kv/commands/bitmaps.rs", "OPERANDS_MAX"),
+    ("A blocking command's", "kv/commands/blocking.rs", "FIRST_COMMAND_MAX"),
+];
 
 /// Files whose every `…_MAX` is in a table, or in [`INTERNAL`].
 const COMPLETE: &[&str] = &["src/base/limits.rs", "src/kv/calls/", "src/kv/commands/"];
@@ -41,18 +107,10 @@ const INTERNAL: &[&str] = &[
 
 #[test]
 fn the_tables_of_limits_are_those_of_the_code() {
-    let (page, mut named) = (read("docs/limits.md"), BTreeSet::new());
-    let tables = page.split("| In the code |\n").skip(1);
-    for row in tables.flat_map(|table| table.lines().skip(1).take_while(|it| it.starts_with('|'))) {
-        let [_, _, stated, beyond, place, _] = row.split('|').collect::<Vec<_>>()[..] else {
-            panic!("not a row of four cells: {row}");
-        };
-        let [file, name] = [1, 3].map(|at| place.split('`').nth(at).expect("a file and a name"));
-        assert!(read(&format!("src/{file}")).contains(name), "{row}");
-        assert_eq!(amount(stated.trim()), value_of(file, name), "{row}");
-        assert!(!beyond.trim().is_empty(), "{row}");
-        named.insert(format!("{file} {name}"));
-    }
+    assert_states("docs/limits.md", CURRENT);
+    assert_states("docs/upgrades.md", EARLIER);
+    let named: BTreeSet<String> =
+        CURRENT.iter().chain(EARLIER).map(|(_, file, name)| format!("{file} {name}")).collect();
     let mut declared = BTreeSet::new();
     for file in rust_files(&["src"]) {
         if COMPLETE.iter().any(|it| file.path.starts_with(it)) && !file.path.contains("tests") {
@@ -67,6 +125,25 @@ fn the_tables_of_limits_are_those_of_the_code() {
         declared.difference(&named).filter(|it| !internal.contains(*it)).collect();
     assert!(missing.is_empty(), "not in docs/limits.md: {missing:?}");
     assert!(internal.is_subset(&declared), "gone: {:?}", internal.difference(&declared));
+}
+
+/// The tables of limits on `page` have one row for each of `limits`, with its value.
+fn assert_states(page: &str, limits: &[Limit]) {
+    let text = read(page);
+    let tables = text.split("| What | Limit | Beyond it |\n").skip(1);
+    let rows: Vec<&str> = tables
+        .flat_map(|table| table.lines().skip(1).take_while(|it| it.starts_with('|')))
+        .collect();
+    for (row, &(start, file, name)) in rows.iter().zip(limits) {
+        let [_, what, stated, beyond, _] = row.split('|').collect::<Vec<_>>()[..] else {
+            panic!("not a row of three cells: {row}");
+        };
+        assert!(what.trim().starts_with(start), "expected `{start}`: {row}");
+        assert!(read(&format!("src/{file}")).contains(name), "{row}");
+        assert_eq!(amount(stated.trim()), value_of(file, name), "{row}");
+        assert!(!beyond.trim().is_empty(), "{row}");
+    }
+    assert_eq!(rows.len(), limits.len(), "{page}");
 }
 
 fn read(path: &str) -> String {

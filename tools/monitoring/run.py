@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks metrics, alerts and the status page against real nodes. docs/monitoring.md says what each check needs."""
+"""Checks metrics, alerts and the status page against real nodes. docs/testing.md says what each check needs."""
 
 import argparse
 import signal
