@@ -31,7 +31,7 @@ fn report_entry(signal: i32) {
         id = entry.command().map(tracing::field::display),
         written_at = entry.timestamp().0 / 1_000_000,
         signal,
-        "the node aborts in a log entry. If it does so at every start, see \"A command that ends nodes\" in \
+        "the node aborts in a log entry. If it does so at every start, see \"A command that crashes nodes\" in \
          docs/recovery.md"
     );
 }
