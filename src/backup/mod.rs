@@ -9,6 +9,9 @@
 //! the hash is current, the changed keys if it has an image with that hash, and the whole slot otherwise. The first
 //! copy, following, resuming, a moved slot and a lost replica are all this one operation.
 //!
+//! Linearizable reads confirm a cut (`cut.rs`). Unlike a logged cut that holds back replies, that needs no new rule for
+//! lanes, leases or moving slots, and a failed pause costs only a retry.
+//!
 //! The crate does no I/O: its [`Host`] does. Format: `schema/backup.md`.
 
 mod chain;

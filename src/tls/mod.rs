@@ -3,6 +3,12 @@
 //! [`NodeTls`] and [`ClientTls`] hold checked certificates. A [`Tunnel`] is one connection's session and does no I/O, so
 //! it fits a ring, an epoll and any runtime. Sessions are never resumed: a cache would be a lock between cores, and a
 //! resumed session would skip the check against certificates that were reloaded since.
+//!
+//! `webpki` finds certification paths, and `leaf.rs` rewrites the forms that it refuses. `authorities.rs` continues each
+//! path through the CA file, and `path.rs` judges it.
+//!
+//! TLS and plain connections share a port. The shard map has one address per node, so this lets a cluster turn TLS on
+//! without changing any address.
 
 mod authorities;
 mod certificate;

@@ -9,6 +9,9 @@ const README_BYTES_MAX: usize = 6 << 10;
 /// Lines of `ARCHITECTURE.md`, at most: a longer guide is not read.
 const GUIDE_LINES_MAX: usize = 300;
 
+/// Bytes of `ARCHITECTURE.md`, at most, so that long lines cannot evade the limit above.
+const GUIDE_BYTES_MAX: usize = 19 << 10;
+
 /// The documents outside `docs/`.
 const OTHER_PAGES: [&str; 8] = [
     "README.md",
@@ -24,8 +27,10 @@ const OTHER_PAGES: [&str; 8] = [
 /// What is wrong with the documents of the repository at `root`, one line each.
 pub(crate) fn violations(root: &Path) -> Vec<String> {
     let mut found = Vec::new();
-    if read(&root.join("README.md")).len() > README_BYTES_MAX {
-        found.push(format!("README.md: more than {README_BYTES_MAX} bytes"));
+    for (name, max) in [("README.md", README_BYTES_MAX), ("ARCHITECTURE.md", GUIDE_BYTES_MAX)] {
+        if read(&root.join(name)).len() > max {
+            found.push(format!("{name}: more than {max} bytes"));
+        }
     }
     if read(&root.join("ARCHITECTURE.md")).lines().count() > GUIDE_LINES_MAX {
         found.push(format!("ARCHITECTURE.md: more than {GUIDE_LINES_MAX} lines"));

@@ -5,6 +5,9 @@
 //!         ├─▶ selection ─┼─▶ libraries   of functions, for the target's registry
 //! live ───┘              └─▶ skipped     everything else, counted and named
 //! ```
+//!
+//! A live import copies the state of changed keys instead of replaying Redis' commands. The target expires keys by itself,
+//! so a delayed renewal would find its key gone.
 
 mod collections;
 mod files;
