@@ -8,6 +8,7 @@ mod deadlines;
 mod extremes;
 mod flow;
 mod limits;
+mod listeners;
 mod patterns;
 mod pipelines;
 mod pubsub;
@@ -111,6 +112,15 @@ impl Door {
     fn connect(&mut self, client: u64) -> ConnectionId {
         let connection = ConnectionId(client);
         let address: SocketAddr = "127.0.0.1:5000".parse().expect("an address");
+        self.gateway.connected(connection, (address, address), 0, self.now);
+        connection
+    }
+
+    /// Opens a plain listener beside those for cluster clients, and connects to it.
+    fn connect_plain(&mut self, client: u64) -> ConnectionId {
+        let connection = ConnectionId(client);
+        let address: SocketAddr = "127.0.0.1:5001".parse().expect("an address");
+        self.gateway.add_plain_listener(address);
         self.gateway.connected(connection, (address, address), 0, self.now);
         connection
     }

@@ -2,9 +2,13 @@
 //!
 //! A node is the master of the slots whose groups it leads. Redis knows only nodes that are masters or
 //! replicas, and some libraries take a node that is told to be both for a replica: they leave it out where
-//! all masters are asked (`SCAN`, `FLUSHALL`). So a node that leads anything is nobody's replica, and where a
+//! all masters are asked (`SCAN`, `FLUSHALL`). So a node that leads any slot is nobody's replica, and where a
 //! role must be told without slots, every node is a master.
+//!
+//! Groups without slots do not count. Their leaders are named as replicas of the others, or a client of a cluster whose
+//! slots are in one group would know one node only, and have nobody to ask when that one fails.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT, Slot};
@@ -26,7 +30,7 @@ fn told(
     state: &mut Connection,
     write: impl FnOnce(&Gateway, &mut Writer<'_>),
 ) -> Verdict {
-    if gateway.cx.settings.forward {
+    if state.mode().forwards() {
         return state.fail(DISABLED);
     }
     state.reply(|writer| write(gateway, writer))
@@ -38,7 +42,7 @@ pub(super) fn asking(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>)
 }
 
 pub(super) fn read_only(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    state.modes.read_only = !gateway.cx.settings.forward;
+    state.modes.read_only = !state.mode().forwards();
     told(gateway, state, |_, writer| writer.ok())
 }
 
@@ -99,18 +103,21 @@ impl View {
         self.map.ranges().into_iter().all(|(_, _, group)| address(group).is_some())
     }
 
-    /// Who answers for a group, then its members that answer for none; only who can be reached by clients of
-    /// Redis.
-    fn members(&self, group: GroupId) -> Vec<NodeId> {
+    /// The groups that have slots.
+    fn shards(&self) -> BTreeSet<GroupId> {
+        self.map.ranges().into_iter().map(|(_, _, group)| group).collect()
+    }
+
+    /// Who answers for a group, then its members that answer for none of the `shards`; only who can be reached by
+    /// clients of Redis.
+    fn members(&self, group: GroupId, shards: &BTreeSet<GroupId>) -> Vec<NodeId> {
         let primary = self.primary(group);
         let info = self.map.group(group);
         let members = info.map_or(&[][..], |group| &group.members);
-        let groups = &self.map.groups;
-        let is_master = |node| groups.iter().any(|one| self.primary(one.id) == Some(node));
+        let is_master = |node| shards.iter().any(|&one| self.primary(one) == Some(node));
         // redis-py takes `MOVED` to a replica for a failover, and asks the old master for no keys from then on.
         // So the node that will take this group back is not named, if the master keeps another.
-        let keeps_another =
-            groups.iter().any(|one| one.id != group && self.primary(one.id) == primary);
+        let keeps_another = shards.iter().any(|&one| one != group && self.primary(one) == primary);
         let heir = info.filter(|_| keeps_another).map(|group| group.preferred_leader);
         let others = members.iter().copied().filter(|&node| !is_master(node) && Some(node) != heir);
         let known = |node: &NodeId| self.address(*node, 0).is_some();
@@ -131,14 +138,15 @@ fn joined(runs: impl Iterator<Item = (u16, u16)>) -> Vec<(u16, u16)> {
 }
 
 pub(super) fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    if !gateway.cx.settings.forward && !gateway.cx.view.knows_all_masters() {
+    if !state.mode().forwards() && !gateway.cx.view.knows_all_masters() {
         return state.fail(PARTIAL);
     }
-    let listener = state.client.listener;
+    let listener = state.client.listener.index;
     told(gateway, state, |gateway, writer| {
+        let shards = gateway.cx.view.shards();
         let ranges = gateway.cx.view.map.ranges().into_iter();
-        let ranges =
-            ranges.map(|(first, last, group)| (first, last, gateway.cx.view.members(group)));
+        let ranges = ranges
+            .map(|(first, last, group)| (first, last, gateway.cx.view.members(group, &shards)));
         let ranges: Vec<_> = ranges.collect();
         writer.array(ranges.len());
         for (first, last, nodes) in ranges {
@@ -158,16 +166,16 @@ pub(super) fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
 }
 
 pub(super) fn shards(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    if !gateway.cx.settings.forward && !gateway.cx.view.knows_all_masters() {
+    if !state.mode().forwards() && !gateway.cx.view.knows_all_masters() {
         return state.fail(PARTIAL);
     }
-    let listener = state.client.listener;
+    let listener = state.client.listener.index;
     told(gateway, state, |gateway, writer| {
-        let groups = &gateway.cx.view.map.groups;
-        writer.array(groups.len());
-        for group in groups {
+        let shards = gateway.cx.view.shards();
+        writer.array(shards.len());
+        for &group in &shards {
             let ranges = gateway.cx.view.map.ranges().into_iter();
-            let own: Vec<_> = ranges.filter(|&(_, _, owner)| owner == group.id).collect();
+            let own: Vec<_> = ranges.filter(|&(_, _, owner)| owner == group).collect();
             writer.map(2);
             writer.text("slots");
             writer.array(own.len() * 2);
@@ -176,10 +184,10 @@ pub(super) fn shards(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>)
                 writer.integer(i64::from(last));
             }
             writer.text("nodes");
-            let members = gateway.cx.view.members(group.id);
+            let members = gateway.cx.view.members(group, &shards);
             writer.array(members.len());
             for node in members {
-                shard_node(gateway, (group.id, node), listener, writer);
+                shard_node(gateway, (group, node), listener, writer);
             }
         }
     })
@@ -212,7 +220,7 @@ fn shard_node(
 }
 
 pub(super) fn nodes(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    let listener = state.client.listener;
+    let listener = state.client.listener.index;
     told(gateway, state, |gateway, writer| {
         let mut text = String::new();
         for node in &gateway.cx.view.map.nodes {
@@ -241,16 +249,16 @@ fn line_of(gateway: &Gateway, node: NodeId, listener: usize, text: &mut String) 
 }
 
 /// What to say of a node that is not known, if it is not.
-fn unknown_node(gateway: &Gateway, args: Args<'_>) -> Option<String> {
+fn unknown_node(gateway: &Gateway, state: &Connection, args: Args<'_>) -> Option<String> {
     let wanted = args.text(2);
     let known =
         gateway.cx.view.map.nodes.iter().any(|node| gateway.cx.view.name(node.id) == wanted);
-    (!known && !gateway.cx.settings.forward).then(|| format!("ERR Unknown node {wanted}"))
+    (!known && !state.mode().forwards()).then(|| format!("ERR Unknown node {wanted}"))
 }
 
 /// Every node is a master: see above.
 pub(super) fn replicas(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    match unknown_node(gateway, args) {
+    match unknown_node(gateway, state, args) {
         Some(error) => state.fail(&error),
         None => told(gateway, state, |_, writer| writer.array(0)),
     }
@@ -262,7 +270,7 @@ pub(super) fn failure_reports(
     state: &mut Connection,
     args: Args<'_>,
 ) -> Verdict {
-    match unknown_node(gateway, args) {
+    match unknown_node(gateway, state, args) {
         Some(error) => state.fail(&error),
         None => told(gateway, state, |_, writer| writer.integer(0)),
     }

@@ -3,12 +3,14 @@
 
 use sunstar_acl::{DEFAULT_USER, Edit};
 
-use self::Kind::{Events, Fixed, Limits, Number, Size, Switch};
+use self::Kind::{Events, Fixed, Limits, Number, OfListener, Size, Switch};
 use super::acl::edit_users;
 use crate::connection::Connection;
 use crate::context::Question;
 use crate::gateway::Gateway;
-use crate::node::{ARGUMENT_MAX, Assignment, Class, Parameter, QUERY_MAX, SIZE_MIN, Stamp};
+use crate::node::{
+    ARGUMENT_MAX, Assignment, Class, Listener, Parameter, QUERY_MAX, SIZE_MIN, Stamp,
+};
 use crate::protocol::{Args, Verdict, patterns};
 use crate::pubsub::{NOTIFY, letters_of, text_of};
 
@@ -16,6 +18,8 @@ use crate::pubsub::{NOTIFY, letters_of, text_of};
 pub(crate) enum Kind {
     /// As it is.
     Fixed(fn(&Gateway) -> String),
+    /// As it is on the listener that the client came by.
+    OfListener(fn(Listener) -> String),
     /// A number from the first to the second.
     Number(Parameter, i64, i64),
     /// Bytes, perhaps with a unit, up to so many.
@@ -35,7 +39,7 @@ const SETTINGS: &[(&str, Kind)] = &[
     ("appendonly", Fixed(|_| "yes".to_owned())),
     ("client-output-buffer-limit", Limits),
     ("client-query-buffer-limit", Size(Parameter::QueryMax, QUERY_MAX)),
-    ("cluster-enabled", Fixed(|gateway| yes_no(!gateway.cx.settings.forward))),
+    ("cluster-enabled", OfListener(|listener| yes_no(!listener.mode.forwards()))),
     ("databases", Fixed(|_| sunstar_base::limits::DATABASES.to_string())),
     ("dir", Fixed(|gateway| gateway.cx.settings.directory.clone())),
     ("latency-monitor-threshold", Number(Parameter::LatencyMillis, 0, i64::MAX)),
@@ -44,7 +48,7 @@ const SETTINGS: &[(&str, Kind)] = &[
     ("maxmemory", Fixed(|gateway| gateway.cx.settings.memory.to_string())),
     ("maxmemory-policy", Fixed(|_| "noeviction".to_owned())),
     (NOTIFY, Events),
-    ("port", Fixed(|gateway| gateway.cx.settings.port().to_string())),
+    ("port", OfListener(|listener| listener.port.to_string())),
     ("protected-mode", Fixed(|gateway| yes_no(gateway.access.guard().policy().protected_mode))),
     ("proto-max-bulk-len", Size(Parameter::ArgumentMax, ARGUMENT_MAX)),
     ("requirepass", Fixed(|_| String::new())),
@@ -61,10 +65,11 @@ fn yes_no(truth: bool) -> String {
 
 impl Kind {
     /// The value, as `CONFIG GET` says it.
-    fn value(&self, gateway: &Gateway) -> String {
+    fn value(&self, gateway: &Gateway, listener: Listener) -> String {
         let parameters = &gateway.cx.stats.parameters;
         match self {
             Fixed(read) => read(gateway),
+            OfListener(read) => read(listener),
             Number(parameter, ..) | Size(parameter, _) => parameters.get(*parameter).to_string(),
             Switch(parameter) => yes_no(parameters.get(*parameter) != 0),
             Events => text_of(gateway.pubsub.notifications),
@@ -79,10 +84,15 @@ impl Kind {
     }
 
     /// What is to change for the value to be `text`, as it is written in a configuration file.
-    fn read(&self, gateway: &Gateway, text: &str) -> Result<Vec<(Parameter, i64)>, String> {
+    fn read(
+        &self,
+        gateway: &Gateway,
+        listener: Listener,
+        text: &str,
+    ) -> Result<Vec<(Parameter, i64)>, String> {
         match self {
-            Fixed(read) if read(gateway) == text => Ok(Vec::new()),
-            Fixed(_) => Err("can't set immutable config".to_owned()),
+            Fixed(_) | OfListener(_) if self.value(gateway, listener) == text => Ok(Vec::new()),
+            Fixed(_) | OfListener(_) => Err("can't set immutable config".to_owned()),
             Number(parameter, min, max) => match text.parse::<i64>() {
                 Ok(value) if (*min..=*max).contains(&value) => Ok(vec![(*parameter, value)]),
                 Ok(_) => Err(format!("argument must be between {min} and {max} inclusive")),
@@ -151,11 +161,12 @@ pub(super) fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
         Ok(found) => found,
         Err(error) => return state.fail(error),
     };
+    let listener = state.client.listener;
     state.reply(|writer| {
         writer.map(found.len());
         for (name, kind) in found {
             writer.text(name);
-            writer.text(&kind.value(gateway));
+            writer.text(&kind.value(gateway, listener));
         }
     })
 }
@@ -173,7 +184,7 @@ pub(super) fn set(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     if (2..args.len()).step_by(2).any(changes_password) {
         return set_password(gateway, state, args);
     }
-    match read_changes(gateway, args) {
+    match read_changes(gateway, state.client.listener, args) {
         Ok(changes) => {
             let stamp = Stamp(gateway.cx.now, gateway.cx.settings.core);
             let changes = changes.into_iter();
@@ -203,7 +214,11 @@ fn set_password(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -
     edit_users(gateway, state, Edit::Set(DEFAULT_USER.to_vec(), vec![b"resetpass".to_vec(), rule]))
 }
 
-fn read_changes(gateway: &Gateway, args: Args<'_>) -> Result<Vec<(Parameter, i64)>, String> {
+fn read_changes(
+    gateway: &Gateway,
+    listener: Listener,
+    args: Args<'_>,
+) -> Result<Vec<(Parameter, i64)>, String> {
     let mut found = Vec::new();
     for at in (2..args.len()).step_by(2) {
         let Some((name, kind)) = SETTINGS.iter().find(|(name, _)| args.is(at, name)) else {
@@ -222,7 +237,7 @@ fn read_changes(gateway: &Gateway, args: Args<'_>) -> Result<Vec<(Parameter, i64
         if found[..at].iter().any(|(other, ..)| other == name) {
             return Err(failed(name, "duplicate parameter"));
         }
-        changes.extend(kind.read(gateway, text).map_err(|why| failed(name, &why))?);
+        changes.extend(kind.read(gateway, listener, text).map_err(|why| failed(name, &why))?);
     }
     Ok(changes)
 }

@@ -113,7 +113,7 @@ pub(super) fn hello(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     }
     state.replies.protocol = protocol;
     let client = i64::try_from(state.client.id).unwrap_or(i64::MAX);
-    let mode = gateway.cx.settings.mode();
+    let mode = state.mode().name();
     state.reply(|writer| {
         writer.map(7);
         writer.text("server");

@@ -26,7 +26,7 @@ pub(super) fn swap(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     if let Err(error) = databases_to_swap(args.at(1), args.at(2)) {
         return state.fail(error);
     }
-    if gateway.router.is_atomic(&gateway.cx) {
+    if gateway.router.is_atomic(state.mode()) {
         return gateway.router.spread_everywhere(&mut gateway.cx, state, args);
     }
     let mut words = vec!["SWAPSLOTS".to_owned(), args.text(1), args.text(2)];

@@ -63,9 +63,9 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     };
     let way = script.way;
     let slot = match keys::slot_of(declared_keys(command, args)) {
-        _ if gateway.router.follows_keys(&gateway.cx) => {
+        _ if gateway.router.follows_keys(&gateway.cx, state.mode()) => {
             let mut slots: Vec<_> = declared_keys(command, args).map(Slot::of_key).collect();
-            slots.extend(slots.is_empty().then(|| gateway.cx.any_slot()));
+            slots.extend(slots.is_empty().then(|| gateway.cx.any_slot(state.mode())));
             let work =
                 script.into_work(rope_of(gateway.cx.calls.buffer.clone(), args.within(2)), slots);
             return gateway.router.spread(&mut gateway.cx, state, command, work);
@@ -74,8 +74,8 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
             Some(moved) => return gateway.cx.reject(state, command, &moved),
             None => slot,
         },
-        Ok(None) => gateway.cx.any_slot(),
-        Err(Unfit::CrossSlot) if gateway.cx.settings.forward => {
+        Ok(None) => gateway.cx.any_slot(state.mode()),
+        Err(Unfit::CrossSlot) if state.mode().forwards() => {
             let slots = declared_keys(command, args).map(Slot::of_key).collect();
             let work =
                 script.into_work(rope_of(gateway.cx.calls.buffer.clone(), args.within(2)), slots);
@@ -101,7 +101,7 @@ pub(super) fn write_script_call(
     args: Args<'_>,
 ) -> Result<Script, Unresolved> {
     let Program { source, name, function, flags } = program_of(gateway, state, command, args)?;
-    if flags.no_cluster && !gateway.cx.settings.forward {
+    if flags.no_cluster && !state.mode().forwards() {
         return Err("ERR Can not run script on cluster, 'no-cluster' flag is set.".into());
     }
     if command.reads() && !flags.no_writes && (flags.has_shebang || function.is_some()) {

@@ -85,8 +85,8 @@ fn tell_libraries(
 }
 
 /// Cluster clients send the same change to every node, and expect each to succeed.
-fn is_asked_with_others(cx: &Context) -> bool {
-    !cx.settings.forward && cx.view.map.nodes.len() > 1
+fn is_asked_with_others(cx: &Context, state: &Connection) -> bool {
+    !state.mode().forwards() && cx.view.map.nodes.len() > 1
 }
 
 /// `how`: `LOAD` or `RESTORE`.
@@ -106,8 +106,11 @@ fn store_libraries(
         Ok(libraries) => libraries.iter().map(encode).collect(),
         Err(unresolved) => return state.give_up(unresolved),
     };
-    let policy =
-        if policy == "APPEND" && is_asked_with_others(&gateway.cx) { "ENSURE" } else { policy };
+    let policy = if policy == "APPEND" && is_asked_with_others(&gateway.cx, state) {
+        "ENSURE"
+    } else {
+        policy
+    };
     let words =
         [WRITE, how, policy.as_bytes()].into_iter().chain(libraries.iter().map(Vec::as_slice));
     state.libraries = None;
@@ -143,7 +146,7 @@ pub(super) fn restore(gateway: &mut Gateway, state: &mut Connection, args: Args<
 
 pub(super) fn delete(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     state.libraries = None;
-    let how: &[u8] = if is_asked_with_others(&gateway.cx) { b"DISCARD" } else { b"DELETE" };
+    let how: &[u8] = if is_asked_with_others(&gateway.cx, state) { b"DISCARD" } else { b"DELETE" };
     gateway.router.pass_to_registry(&mut gateway.cx, state, &[WRITE, how, args.at(2)])
 }
 

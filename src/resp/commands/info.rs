@@ -6,11 +6,21 @@ use std::fmt::Write as _;
 use crate::connection::Connection;
 use crate::context::{Context, Question, sum_of};
 use crate::gateway::Gateway;
-use crate::node::{Parameter, REDIS_VERSION};
+use crate::node::{Listener, Parameter, REDIS_VERSION};
 use crate::protocol::{Args, Verdict};
 use crate::stats::{Figures, Report, Sample};
 
-pub(crate) type Write = fn(&Context, &Report, &mut String);
+/// What the sections are written from.
+#[derive(Clone, Copy)]
+struct Facts<'a> {
+    cx: &'a Context,
+    /// The sum of all cores.
+    report: &'a Report,
+    /// That of the client who asks.
+    listener: Listener,
+}
+
+type Write = fn(Facts<'_>, &mut String);
 
 struct Section {
     name: &'static str,
@@ -31,7 +41,7 @@ const SECTIONS: &[Section] = &[
     section("Stats", true, stats),
     section("Replication", true, replication),
     section("CPU", true, cpu),
-    section("Modules", true, |_, _, _| {}),
+    section("Modules", true, |_, _| {}),
     section("Commandstats", false, command_stats),
     section("Errorstats", true, error_stats),
     section("Latencystats", false, latency_stats),
@@ -48,7 +58,7 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
         all || default && section.by_default || is_named(&section.name.to_ascii_lowercase())
     };
     let told: Vec<&'static Section> = SECTIONS.iter().filter(is_told).collect();
-    let scripts = gateway.scripts.counts();
+    let (scripts, listener) = (gateway.scripts.counts(), state.client.listener);
     gateway.ask(state, Question::Report, move |cx, parts, writer| {
         let report = Report { scripts, ..sum_of(parts) };
         let mut text = String::new();
@@ -57,7 +67,7 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
                 text.push_str("\r\n");
             }
             line(&mut text, format_args!("# {}", section.name));
-            (section.write)(cx, &report, &mut text);
+            (section.write)(Facts { cx, report: &report, listener }, &mut text);
         }
         writer.verbatim(&text);
     })
@@ -81,19 +91,19 @@ fn none_of(text: &mut String, names: &str) {
     }
 }
 
-fn server(cx: &Context, _: &Report, text: &mut String) {
+fn server(Facts { cx, listener, .. }: Facts<'_>, text: &mut String) {
     let settings = &cx.settings;
     let up = cx.now.since(settings.started).0 / 1_000_000;
     line(text, format_args!("redis_version:{REDIS_VERSION}"));
     line(text, format_args!("server_name:sunstar"));
     line(text, format_args!("sunstar_version:{}", env!("CARGO_PKG_VERSION")));
-    line(text, format_args!("redis_mode:{}", cx.settings.mode()));
+    line(text, format_args!("redis_mode:{}", listener.mode.name()));
     line(text, format_args!("os:Linux"));
     line(text, format_args!("arch_bits:{}", usize::BITS));
     line(text, format_args!("multiplexing_api:epoll"));
     line(text, format_args!("process_id:{}", settings.process));
     line(text, format_args!("run_id:{}", settings.run));
-    line(text, format_args!("tcp_port:{}", settings.port()));
+    line(text, format_args!("tcp_port:{}", listener.port));
     line(text, format_args!("server_time_usec:{}", cx.wall_time().0));
     line(text, format_args!("uptime_in_seconds:{up}"));
     line(text, format_args!("uptime_in_days:{}", up / 86_400));
@@ -103,7 +113,7 @@ fn server(cx: &Context, _: &Report, text: &mut String) {
     line(text, format_args!("cores:{}", settings.smp));
 }
 
-fn clients(cx: &Context, report: &Report, text: &mut String) {
+fn clients(Facts { cx, report, .. }: Facts<'_>, text: &mut String) {
     let ((query, replies), (watching, watched)) = (report.longest, report.watched);
     numbers(
         text,
@@ -123,7 +133,7 @@ fn clients(cx: &Context, report: &Report, text: &mut String) {
     none_of(text, "clients_in_timeout_table total_blocking_keys total_blocking_keys_on_nokey");
 }
 
-fn memory(cx: &Context, report: &Report, text: &mut String) {
+fn memory(Facts { cx, report, .. }: Facts<'_>, text: &mut String) {
     let (used, resident) = (report.figures.state_bytes, cx.view.figures.resident_bytes);
     let peak = report.peak_bytes.max(used);
     for (name, bytes) in [
@@ -180,7 +190,7 @@ fn human(bytes: u64) -> String {
 }
 
 /// What is acknowledged is in the log of most replicas, durably.
-fn persistence(cx: &Context, report: &Report, text: &mut String) {
+fn persistence(Facts { cx, report, .. }: Facts<'_>, text: &mut String) {
     line(text, format_args!("loading:{}", u8::from(cx.service.loading.is_some())));
     if let Some(loading) = cx.service.loading {
         line(text, format_args!("loading_loaded_perc:{}", loading.percent));
@@ -210,7 +220,7 @@ fn persistence(cx: &Context, report: &Report, text: &mut String) {
     );
 }
 
-fn stats(_: &Context, report: &Report, text: &mut String) {
+fn stats(Facts { report, .. }: Facts<'_>, text: &mut String) {
     let (statistics, copies) = (&report.statistics, &report.copies);
     let [channels, patterns, shard_channels] =
         report.pubsub.names.each_ref().map(|names| names.len() as u64);
@@ -260,9 +270,9 @@ fn stats(_: &Context, report: &Report, text: &mut String) {
 }
 
 /// Groups replicate, not nodes: see the section on Raft.
-fn replication(cx: &Context, _: &Report, text: &mut String) {
+fn replication(Facts { cx, listener, .. }: Facts<'_>, text: &mut String) {
     // Not `slave`: libraries that have seen that refuse writes until they look again.
-    let role = if cx.outage().is_some() || cx.service.loading.is_some() {
+    let role = if cx.outage(listener.mode).is_some() || cx.service.loading.is_some() {
         "unavailable"
     } else {
         "master"
@@ -280,7 +290,7 @@ fn replication(cx: &Context, _: &Report, text: &mut String) {
     );
 }
 
-fn cpu(cx: &Context, _: &Report, text: &mut String) {
+fn cpu(Facts { cx, .. }: Facts<'_>, text: &mut String) {
     let figures = &cx.view.figures;
     for (name, micros) in [("sys", figures.cpu_system.0), ("user", figures.cpu_user.0)] {
         let (seconds, rest) = (micros / 1_000_000, micros % 1_000_000);
@@ -289,7 +299,7 @@ fn cpu(cx: &Context, _: &Report, text: &mut String) {
     none_of(text, "used_cpu_sys_children used_cpu_user_children");
 }
 
-fn command_stats(_: &Context, report: &Report, text: &mut String) {
+fn command_stats(Facts { report, .. }: Facts<'_>, text: &mut String) {
     for (name, Figures { calls, took, rejected, failed, .. }) in report.statistics.of_commands() {
         let took = took.0;
         // Tenths of hundredths are not worth a float.
@@ -305,14 +315,14 @@ fn command_stats(_: &Context, report: &Report, text: &mut String) {
     }
 }
 
-fn error_stats(_: &Context, report: &Report, text: &mut String) {
+fn error_stats(Facts { report, .. }: Facts<'_>, text: &mut String) {
     for (code, count) in &report.statistics.errors {
         line(text, format_args!("errorstat_{code}:count={count}"));
     }
 }
 
 /// At most an eighth too high each.
-fn latency_stats(_: &Context, report: &Report, text: &mut String) {
+fn latency_stats(Facts { report, .. }: Facts<'_>, text: &mut String) {
     for (name, figures) in report.statistics.of_commands() {
         let Some(spread) = &figures.spread else { continue };
         let [half, most, nearly_all] = [500, 990, 999].map(|share| spread.within(share));
@@ -326,12 +336,12 @@ fn latency_stats(_: &Context, report: &Report, text: &mut String) {
     }
 }
 
-fn cluster(cx: &Context, _: &Report, text: &mut String) {
-    line(text, format_args!("cluster_enabled:{}", u8::from(!cx.settings.forward)));
+fn cluster(Facts { listener, .. }: Facts<'_>, text: &mut String) {
+    line(text, format_args!("cluster_enabled:{}", u8::from(!listener.mode.forwards())));
 }
 
 /// Of the groups led here.
-fn keyspace(_: &Context, report: &Report, text: &mut String) {
+fn keyspace(Facts { report, .. }: Facts<'_>, text: &mut String) {
     let figures = &report.figures;
     let (mean, mut sizes) =
         (figures.expiring_in_ms / figures.expiring_keys.max(1), figures.databases);
@@ -345,7 +355,7 @@ fn keyspace(_: &Context, report: &Report, text: &mut String) {
     }
 }
 
-fn raft(cx: &Context, _: &Report, text: &mut String) {
+fn raft(Facts { cx, .. }: Facts<'_>, text: &mut String) {
     let view = &cx.view;
     let led = view.leaders.values().filter(|&&leader| leader == view.node).count();
     line(text, format_args!("raft_node:{}", view.node));

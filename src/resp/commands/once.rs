@@ -31,7 +31,7 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
         return gateway.cx.reject(state, command, &wrong_arity(inner.name));
     }
     if matches!(inner.id, Id::FLUSHALL | Id::FLUSHDB | Id::SWAPDB)
-        && gateway.router.is_atomic(&gateway.cx)
+        && gateway.router.is_atomic(state.mode())
     {
         return once_everywhere(gateway, state, args);
     }
@@ -43,8 +43,8 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let keys: Vec<_> = std::iter::once(args.at(1)).chain(keys).collect();
     let slots: Vec<_> = keys.iter().map(|key| Slot::of_key(key)).collect();
     let may_divert = inner.runs_script() || has_patterns(inner, args.within(INNER));
-    let may_cross = gateway.router.is_atomic(&gateway.cx)
-        && (may_divert && gateway.router.follows_keys(&gateway.cx)
+    let may_cross = gateway.router.is_atomic(state.mode())
+        && (may_divert && gateway.router.follows_keys(&gateway.cx, state.mode())
             || slots.iter().any(|&slot| slot != slots[0]));
     let (key, slot) = match keys::slot_of(keys.into_iter()) {
         Err(Unfit::CrossSlot) if may_cross => (args.at(1), slots[0]),
@@ -108,7 +108,7 @@ fn once_everywhere(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
 /// A token is good for every slot, wherever it was made: here, if this node leads any.
 pub(super) fn open(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let command = state.called().container();
-    let slot = gateway.cx.any_slot();
+    let slot = gateway.cx.any_slot(state.mode());
     let call = call_of(["SESSION", "OPEN"]);
     let native = client::Command::CallSlot { slot, call: &call, reads: false };
     gateway.cx.begin(state, command, (Way::Write, Shape::Reply), native)

@@ -32,7 +32,7 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     let crosses = transaction.work.slots.windows(2).any(|pair| pair[0] != pair[1]);
     let is_alone = (crosses || !state.multi.watched.is_empty())
         && gateway.cx.view.map.groups.len() > 1
-        || transaction.work.may_divert && gateway.router.follows_keys(&gateway.cx)
+        || transaction.work.may_divert && gateway.router.follows_keys(&gateway.cx, state.mode())
         || transaction.work.is_wide
         || transaction.work.needs_pacing()
         || gateway.cx.is_staged(transaction.work.size() + state.multi.watched.bytes);

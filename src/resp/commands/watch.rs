@@ -46,7 +46,7 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     let watched = state.multi.watched.first().into_iter().map(|watched| &watched.key[..]);
     let refusal = match keys::slot_of(watched.chain(args.from(1))) {
         Ok(found) => gateway.cx.moved(state, found.expect("there is one at least").1, Way::Write),
-        Err(Unfit::CrossSlot) if gateway.cx.settings.forward => None,
+        Err(Unfit::CrossSlot) if state.mode().forwards() => None,
         Err(unfit) => Some(unfit.text().into_owned()),
     };
     if let Some(refusal) = refusal {

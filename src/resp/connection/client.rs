@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use sunstar_acl::Login;
 use sunstar_base::Time;
 
+use crate::node::Listener;
+
 /// Who is at the other end, as `CLIENT LIST` shows it.
 #[derive(Debug)]
 pub(crate) struct Client {
@@ -12,8 +14,7 @@ pub(crate) struct Client {
     pub(crate) id: u64,
     pub(crate) address: SocketAddr,
     pub(super) local: SocketAddr,
-    /// By which of the node's addresses it came: it is told the others' of the same number.
-    pub(crate) listener: usize,
+    pub(crate) listener: Listener,
     pub(super) since: Time,
     /// When it last sent anything.
     pub(crate) heard: Time,
@@ -26,7 +27,7 @@ impl Client {
     pub(crate) fn new(
         id: u64,
         (address, local): (SocketAddr, SocketAddr),
-        listener: usize,
+        listener: Listener,
         now: Time,
     ) -> Self {
         let (name, library, library_version) = (Vec::new(), Vec::new(), Vec::new());

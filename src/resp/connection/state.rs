@@ -17,6 +17,7 @@ use super::prefetch::Prefetch;
 use super::replies::{Replies, ReplyMode};
 use super::subscriber::Subscriber;
 use super::tracking::Tracking;
+use crate::node::Mode;
 use crate::plan::{Calls, ExecReply, Multi, Reach, Way};
 use crate::protocol::{Args, Rope, Unresolved, Verdict, write_encoded};
 use crate::scripts::KnownLibraries;
@@ -85,6 +86,12 @@ impl Connection {
     /// The command that is being executed.
     pub(crate) const fn called(&self) -> &'static Command {
         self.last.expect("a command is being executed")
+    }
+
+    /// That of the listener that accepted it.
+    #[inline]
+    pub(crate) const fn mode(&self) -> Mode {
+        self.client.listener.mode
     }
 
     pub(crate) fn user_name(&self) -> &[u8] {

@@ -31,6 +31,8 @@ pub(crate) struct Service {
     pub(crate) loading: Option<Loading>,
     /// Since when the node loads or is cut off without a break.
     pub(super) out_since: Option<Time>,
+    /// The same for plain clients, who need every slot.
+    pub(super) plain_out_since: Option<Time>,
     /// Since when loading holds commands.
     pub(super) held_since: Option<Time>,
 }

@@ -1,6 +1,7 @@
 //! What follows when a connection's commands have their outcomes.
 
 use sunstar_base::ConnectionId;
+use sunstar_base::scope::Scope;
 use sunstar_client::Outcome;
 use sunstar_wire::resp::{RequestParser, Writer};
 
@@ -84,7 +85,8 @@ impl Context {
                 self.stats.settled(&mut state, pending.place, pending.command, when);
             } else if reached.takes(pending.reach) {
                 reached.add(pending.reach);
-                self.repeat(pending, state.modes.database, &fallback.bytes[pending.offset..]);
+                let scope = state.mode().scope_of(pending.command, state.modes.database);
+                self.repeat(pending, scope, &fallback.bytes[pending.offset..]);
             } else {
                 state.burst.logged_reads.fallback = Some(fallback);
                 break;
@@ -95,13 +97,13 @@ impl Context {
     }
 
     /// Submits the command that `bytes` begin with again.
-    fn repeat(&mut self, pending: Pending, database: u8, bytes: &[u8]) {
+    fn repeat(&mut self, pending: Pending, scope: Scope, bytes: &[u8]) {
         let command = pending.command;
         let mut parser = RequestParser::default();
         parser.step(bytes, &LIMITS).expect("it was parsed before");
         let args = Args::new(&parser, bytes);
         let key = keys::of(command, args).next().unwrap_or(args.at(0));
-        let submitted = self.submit_keyed(command, (pending.reach, database), key, args);
+        let submitted = self.submit_keyed(command, (pending.reach, scope), key, args);
         let (ticket, shape) = submitted.expect("it was accepted before");
         self.put_in_flight(ticket, Pending { shape, ..pending });
     }

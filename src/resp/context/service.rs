@@ -6,6 +6,7 @@ use sunstar_commands::{Command, Flags, Id};
 use super::loading::Loading;
 use super::state::Context;
 use crate::connection::Connection;
+use crate::node::Mode;
 use crate::protocol::{NO_MAJORITY, Verdict};
 
 /// An outage that is shorter fails no health check: elections and quick restarts pass unnoticed.
@@ -15,18 +16,23 @@ impl Context {
     /// Notes when an outage began, or that it is over.
     pub(crate) fn review_service(&mut self, freshness: Freshness) {
         let loading = self.service.loading;
-        // With forwarding every slot is this node's to serve, so a majority in a few groups is not enough.
-        let is_cut_off = freshness == Freshness::Unconfirmed
-            || self.settings.forward && self.view.is_in_minority();
+        let is_out = freshness == Freshness::Unconfirmed || loading.is_some();
+        // Plain clients come for every slot, so a majority in a few groups is not enough.
+        let lacks_slots = self.listeners.has_plain() && self.view.is_in_minority();
         let since = |known: Option<Time>, holds: bool| known.or(Some(self.now)).filter(|_| holds);
-        self.service.out_since = since(self.service.out_since, is_cut_off || loading.is_some());
+        self.service.out_since = since(self.service.out_since, is_out);
+        self.service.plain_out_since = since(self.service.plain_out_since, is_out || lacks_slots);
         self.service.held_since =
             since(self.service.held_since, loading.is_some_and(|it| it.holds_commands));
     }
 
     /// The error for a health check, once the outage has lasted.
-    pub(crate) fn outage(&self) -> Option<String> {
-        self.has_lasted(self.service.out_since)
+    pub(crate) fn outage(&self, mode: Mode) -> Option<String> {
+        let since = match mode {
+            Mode::Plain => self.service.plain_out_since,
+            Mode::Cluster => self.service.out_since,
+        };
+        self.has_lasted(since)
             .then(|| self.service.loading.map_or_else(|| NO_MAJORITY.to_owned(), Loading::error))
     }
 
@@ -44,7 +50,7 @@ impl Context {
             && !called.is_container()
             && self.service.holds_commands();
         let is_held = would_wait && self.has_lasted(self.service.held_since);
-        match self.outage() {
+        match self.outage(state.mode()) {
             Some(error) if is_check || is_held => Err(self.reject_or_abort(state, called, &error)),
             // Whoever waits for the first `PONG` must not get it too early.
             None if is_check && self.service.loading.is_some() => Err(self.try_later(state)),

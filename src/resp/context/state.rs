@@ -10,7 +10,7 @@ use super::loading::Service;
 use super::messages::{Content, Message, Pause};
 use super::output::{Outbox, Output};
 use crate::connection::{Connection, Connections, PART_BYTES};
-use crate::node::{Settings, View};
+use crate::node::{Listeners, Mode, Settings, View};
 use crate::plan::Steps;
 use crate::protocol::{Budget, Verdict};
 use crate::stats::Stats;
@@ -19,6 +19,7 @@ use crate::stats::Stats;
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) settings: Settings,
+    pub(crate) listeners: Listeners,
     pub(crate) view: View,
     /// The newest that the node knows to be in force, or expects in a moment.
     pub(crate) version: ClusterVersion,
@@ -34,8 +35,6 @@ pub(crate) struct Context {
     pub(crate) service: Service,
     /// When clients were last checked for being silent or slow.
     pub(super) checked_at: Time,
-    /// The node stops, and nobody can be named who is to be asked instead: nothing more is begun.
-    pub(crate) is_parting: bool,
     /// The node stops: no client may wait for an element.
     pub(crate) is_stopping: bool,
 }
@@ -81,6 +80,7 @@ impl Context {
     pub(crate) fn new(settings: Settings, view: View) -> Self {
         let budget = Budget::new(settings.memory);
         Self {
+            listeners: Listeners::new(&settings),
             view,
             version: ClusterVersion::NEWEST,
             now: Time(0),
@@ -94,7 +94,6 @@ impl Context {
             budget,
             service: Service::default(),
             checked_at: Time(0),
-            is_parting: false,
             is_stopping: false,
             settings,
         }
@@ -114,6 +113,12 @@ impl Context {
     pub(crate) const fn wall(&self) -> (u64, u64) {
         let WallTime(micros) = self.wall_time();
         (micros / 1_000_000, micros % 1_000_000)
+    }
+
+    /// Whether the node stops and cannot redirect such a client to another, so that it begins nothing more for it.
+    #[inline]
+    pub(crate) fn is_parting(&self, mode: Mode) -> bool {
+        self.is_stopping && (mode.forwards() || self.view.map.nodes.len() == 1)
     }
 
     /// Rejects a command that will not happen. For `EXEC` that ends the transaction.
@@ -145,15 +150,15 @@ impl Context {
     }
 
     /// The slot for a call without keys: one that is led here, if there is any.
-    pub(crate) fn any_slot(&self) -> Slot {
-        self.steps(0).served_from(0).unwrap_or_default()
+    pub(crate) fn any_slot(&self, mode: Mode) -> Slot {
+        self.steps(mode, 0).served_from(0).unwrap_or_default()
     }
 
     /// Steps to be asked for.
-    pub(crate) fn steps(&self, database: u8) -> Steps<'_> {
+    pub(crate) fn steps(&self, mode: Mode, database: u8) -> Steps<'_> {
         let (when, rules) =
             ((self.now, self.wall_time()), (self.version, self.calls.core.call_max()));
-        let mut steps = Steps::new(&self.view, self.settings.forward, database, when, rules);
+        let mut steps = Steps::new(&self.view, mode, database, when, rules);
         steps.is_crowded = self.budget.room() == 0;
         steps
     }

@@ -41,7 +41,7 @@ impl Context {
     pub(crate) fn submit_keyed(
         &mut self,
         command: &Command,
-        (reach, database): (Reach, u8),
+        (reach, scope): (Reach, Scope),
         key: &[u8],
         args: Args<'_>,
     ) -> Result<(usize, Shape), String> {
@@ -49,13 +49,13 @@ impl Context {
         let needs_call = args.is_long()
             || reach.way == Way::LoggedRead
             || self.calls.core.limits_strings() && command.id == Id::APPEND;
-        let may_be_native = database == 0 && has_plain_key && !needs_call;
+        let may_be_native = scope.database == 0 && has_plain_key && !needs_call;
         let native = if may_be_native { native_command(command.id, key, args)? } else { None };
         let (ticket, shape) = if let Some((native, shape)) = native {
             (self.submit(native, reach.slot), shape)
         } else {
             let mut head = std::mem::take(&mut self.calls.buffer);
-            write_head(self.scope_of(command, database), command, &mut head);
+            write_head(scope, command, &mut head);
             let place =
                 (reach.slot.unwrap_or_else(|| Slot::of_key(key)), has_plain_key.then_some(key));
             let ticket =
@@ -113,26 +113,18 @@ impl Context {
         self.calls.core.is_long(size + HEAD_MAX)
     }
 
-    /// The scope of a command whose named keys share a slot. The patterns of `SORT` may name others.
-    pub(crate) fn scope_of(&self, command: &Command, database: u8) -> Scope {
-        Scope {
-            database,
-            is_across: self.settings.forward && matches!(command.id, Id::SORT | Id::SORT_RO),
-        }
-    }
-
     /// What to say if the slot is served elsewhere and its clients are to go there.
     ///
     /// It is said of all commands on the slot that came together, whoever leads by the time of the last: were that
     /// one executed here, a client that sends the others again would have them happen behind it.
     pub(crate) fn moved(&self, state: &mut Connection, slot: Slot, way: Way) -> Option<String> {
-        if self.settings.forward || state.modes.read_only && way == Way::Read {
+        if state.mode().forwards() || state.modes.read_only && way == Way::Read {
             return None;
         }
         if let Some(said) = state.input.moved.get(&slot) {
             return Some(said.clone());
         }
-        let (host, port) = self.view.elsewhere(slot, state.client.listener)?;
+        let (host, port) = self.view.elsewhere(slot, state.client.listener.index)?;
         let said = format!("MOVED {slot} {host}:{port}");
         state.input.moved.insert(slot, said.clone());
         Some(said)

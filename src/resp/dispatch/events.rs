@@ -14,7 +14,7 @@ use crate::blocking::{release_record, unblock_clients};
 use crate::connection::{Client, Connection, Ending, Order};
 use crate::context::{Loading, Output};
 use crate::gateway::Gateway;
-use crate::node::{Assignment, NodeFigures, Parameter, Stamp, View};
+use crate::node::{Assignment, Mode, NodeFigures, Parameter, Stamp, View};
 use crate::stats::{CrossTotals, Totals};
 
 impl Gateway {
@@ -85,6 +85,11 @@ impl Gateway {
         &self.cx.view
     }
 
+    /// Clients that connect to `address` find a single Redis there, whatever [`Settings::forward`](crate::Settings) says.
+    pub fn add_plain_listener(&mut self, address: SocketAddr) {
+        self.cx.listeners.add_plain(address);
+    }
+
     /// A client has connected, from and to these addresses. `elsewhere`: clients of the node's other cores.
     pub fn connected(
         &mut self,
@@ -94,8 +99,9 @@ impl Gateway {
         now: Time,
     ) {
         self.cx.advance(now);
+        let listener = self.cx.listeners.accepting(to);
         if !self.cx.has_room(elsewhere) {
-            let also = if self.cx.settings.forward { "" } else { " + cluster connections" };
+            let also = if listener.mode.forwards() { "" } else { " + cluster connections" };
             return self
                 .cx
                 .turn_away(connection, &format!("ERR max number of clients{also} reached"));
@@ -107,7 +113,7 @@ impl Gateway {
         let (core, smp) = (u64::from(self.cx.settings.core), u64::from(self.cx.settings.smp));
         let client = self.cx.connections.accepted * smp + core + 1;
         self.cx.connections.accepted += 1;
-        let client = Client::new(client, (from, to), self.cx.settings.listener_of(to), self.cx.now);
+        let client = Client::new(client, (from, to), listener, self.cx.now);
         let login = self.access.guard().anonymous();
         self.cx.connections.insert(Connection::new(connection, client, login));
     }
@@ -225,7 +231,6 @@ impl Gateway {
     /// The node stops, and leads nothing any more if that could be helped. Clients of a cluster are sent on by `MOVED`;
     /// others hear that they are to come again, elsewhere if they can.
     pub fn part(&mut self) {
-        self.cx.is_parting = self.cx.settings.forward || self.cx.view.map.nodes.len() == 1;
         self.cx.is_stopping = true;
         self.cx.calls.core.linger_for(Micros(0));
         unblock_clients(&mut self.cx, None, Ending::Stopping);
@@ -390,9 +395,9 @@ impl Gateway {
         self.router.is_strict = true;
     }
 
-    /// Whether pipelined commands keep their order between slots.
+    /// Whether the pipelined commands of plain clients keep their order between slots.
     pub fn orders_pipelines(&self) -> bool {
-        self.router.order(&self.cx) != Order::None
+        self.cx.listeners.has_plain() && self.router.order(&self.cx, Mode::Plain) != Order::None
     }
 
     /// From now on pipelined commands keep their order only within a slot, also where work is atomic.

@@ -49,7 +49,9 @@ impl Gateway {
             let verdict = self.cx.reject(state, command, &error);
             return self.answered(state, Some(command), args, verdict);
         }
-        if self.cx.is_parting && (command.id == Id::EXEC || !command.has(Flags::LOADING)) {
+        if self.cx.is_parting(state.mode())
+            && (command.id == Id::EXEC || !command.has(Flags::LOADING))
+        {
             let verdict = self.cx.reject_or_abort(state, command, STOPPING);
             return self.answered(state, Some(command), args, verdict);
         }

@@ -159,7 +159,7 @@ impl Gateway {
         }
         let mut parser = std::mem::take(&mut state.input.parser);
         state.replies.is_full = false;
-        state.burst.order = self.router.order(&self.cx);
+        state.burst.order = self.router.order(&self.cx, state.mode());
         while !state.is_closing {
             if state.input.long.is_some() {
                 let (count, is_over) = self.absorb(state, &bytes[taken..]);

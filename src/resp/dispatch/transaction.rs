@@ -37,7 +37,7 @@ impl Gateway {
         called: &'static Command,
         args: Args<'_>,
     ) -> Verdict {
-        let command = called.container();
+        let (command, mode) = (called.container(), state.mode());
         let (mut writes, mut rest) = (called.has(Flags::WRITE), args.within(1));
         if command.runs_script() {
             let database =
@@ -63,7 +63,7 @@ impl Gateway {
             }
             id if !matches!(id, Id::Transaction(_)) && keys::of(called, args).next().is_some() => {
                 write_head(
-                    self.cx.scope_of(command, transaction.database),
+                    mode.scope_of(command, transaction.database),
                     command,
                     &mut self.cx.calls.buffer,
                 );
@@ -74,7 +74,7 @@ impl Gateway {
                 );
             }
             Id::DBSIZE | Id::FLUSHALL | Id::FLUSHDB | Id::KEYS | Id::RANDOMKEY | Id::SWAPDB
-                if self.router.is_atomic(&self.cx) =>
+                if self.router.is_atomic(mode) =>
             {
                 let head = keyspace_head(transaction.database);
                 transaction.add_call(command, (&head, args), std::iter::empty());

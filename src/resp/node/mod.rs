@@ -1,9 +1,11 @@
 //! What a gateway knows of its node and cluster. It owns the view, the settings and the parameters of `CONFIG SET`.
 
+mod listeners;
 mod parameters;
 mod settings;
 mod view;
 
+pub(crate) use listeners::{Listener, Listeners, Mode};
 pub(crate) use parameters::{
     ARGUMENT_MAX, Assignment, Class, Parameter, Parameters, QUERY_MAX, SIZE_MIN, Stamp,
 };

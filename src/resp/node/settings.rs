@@ -19,7 +19,7 @@ pub struct Settings {
     pub client_address: String,
     /// Where the node listens for clients of Redis.
     pub doors: Vec<SocketAddr>,
-    /// Commands on slots led elsewhere are executed all the same, and nobody is sent on.
+    /// Whether those listeners forward commands on slots that are led elsewhere, instead of answering `MOVED`.
     pub forward: bool,
     /// How long a command may take before its client is told that its outcome is unknown. It starts anew whenever
     /// the command's group says that it is busy with long calls.
@@ -42,25 +42,4 @@ pub struct Settings {
     pub keepalive_seconds: u32,
     /// Fills bytes with what nobody can guess.
     pub unguessable: fn(&mut [u8]),
-}
-
-impl Settings {
-    /// The first port for clients of Redis.
-    pub(crate) fn port(&self) -> u16 {
-        self.doors.first().map_or(0, SocketAddr::port)
-    }
-
-    /// What clients take this node for.
-    pub(crate) const fn mode(&self) -> &'static str {
-        if self.forward { "standalone" } else { "cluster" }
-    }
-
-    /// By which of its addresses a client came that reached the node at `to`.
-    pub(crate) fn listener_of(&self, to: SocketAddr) -> usize {
-        let is_it = |listener: &SocketAddr| {
-            listener.port() == to.port()
-                && (listener.ip().is_unspecified() || listener.ip() == to.ip())
-        };
-        self.doors.iter().position(is_it).unwrap_or(0)
-    }
 }

@@ -6,7 +6,7 @@ use sunstar_base::sources::Name;
 use sunstar_base::{ClusterVersion, Micros, Slot, Time, WallTime};
 
 use super::sources::Sources;
-use crate::node::View;
+use crate::node::{Mode, View};
 use crate::protocol::{NO_ROOM, Rope, Shared};
 
 /// Bytes of replies that one command collects although the budget is used up, at most.
@@ -22,13 +22,12 @@ pub(crate) struct Step {
 
 /// The steps to come, and what there is to know for choosing them.
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Steps<'a> {
     pub(crate) view: &'a View,
     pub(crate) now: Time,
     pub(crate) wall: WallTime,
-    /// Whether slots that are led elsewhere are served here too.
-    forward: bool,
+    /// Decides which slots a command on the whole keyspace covers.
+    mode: Mode,
     /// That of `read` and `write`; at first the connection's.
     pub(crate) database: u8,
     /// The budget is used up: no more long replies may be collected.
@@ -71,7 +70,7 @@ pub(crate) struct Merged {
 impl<'a> Steps<'a> {
     pub(crate) const fn new(
         view: &'a View,
-        forward: bool,
+        mode: Mode,
         database: u8,
         (now, wall): (Time, WallTime),
         (version, call_max): (ClusterVersion, usize),
@@ -81,7 +80,7 @@ impl<'a> Steps<'a> {
             view,
             now,
             wall,
-            forward,
+            mode,
             database,
             is_crowded,
             is_followed,
@@ -152,8 +151,9 @@ impl<'a> Steps<'a> {
     /// The first slot from the one numbered `from` on that clients look for at this node.
     pub(crate) fn served_from(&self, from: u16) -> Option<Slot> {
         let view = self.view;
-        let is_served =
-            |slot: &Slot| self.forward || view.primary(view.group_of(*slot)) == Some(view.node);
+        let is_served = |slot: &Slot| {
+            self.mode.forwards() || view.primary(view.group_of(*slot)) == Some(view.node)
+        };
         (from..).map_while(Slot::new).find(is_served)
     }
 }

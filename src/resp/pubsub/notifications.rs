@@ -1,10 +1,12 @@
 //! The setting `notify-keyspace-events`, which holds for the whole cluster.
 
+use sunstar_base::Slot;
 use sunstar_wire::pubsub::{Audience, Notifications, Request};
 
 use super::state::PubSub;
 use super::waiter::Waiter;
 use crate::context::Context;
+use crate::node::View;
 use crate::node_wide::Inquiries;
 
 pub(crate) const NOTIFY: &str = "notify-keyspace-events";
@@ -31,6 +33,18 @@ pub(crate) fn text_of(setting: Notifications) -> String {
     letters.map(char::from).collect::<String>().replace(ALL, "A")
 }
 
+/// Whether a message is the event of a key that cluster clients look for at another node.
+///
+/// They subscribe on every node, so they would hear an event several times where it is spread for plain clients.
+pub(super) fn is_foreign_event(view: &View, channel: &[u8], message: &[u8]) -> bool {
+    let key = if channel.starts_with(b"__keyspace@") {
+        channel.splitn(2, |&byte| byte == b':').nth(1)
+    } else {
+        channel.starts_with(b"__keyevent@").then_some(message)
+    };
+    key.is_some_and(|key| view.primary(view.group_of(Slot::of_key(key))) != Some(view.node))
+}
+
 impl PubSub {
     /// Changes the setting on all nodes. The inquiry that was asked last, that of `CONFIG SET`, waits for it.
     pub(crate) fn set_notifications(
@@ -41,7 +55,7 @@ impl PubSub {
     ) {
         let stamp = cx.wall_time().0.max(self.notifications.stamp.saturating_add(1));
         let request =
-            Request::Configure(Notifications { stamp, letters, spread: cx.settings.forward });
+            Request::Configure(Notifications { stamp, letters, spread: cx.listeners.has_plain() });
         let inquiry = inquiries.asked.pop_back().expect("the caller has asked");
         self.submit_to_broker(
             cx,

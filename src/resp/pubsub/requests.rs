@@ -48,7 +48,7 @@ impl PubSub {
         batch: Batch,
         shape: Shape,
     ) -> Verdict {
-        let audience = if cx.settings.forward { Audience::Cluster } else { Audience::Node };
+        let audience = if state.mode().forwards() { Audience::Cluster } else { Audience::Node };
         self.submit_command(cx, state, audience, batch, shape)
     }
 

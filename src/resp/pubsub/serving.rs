@@ -6,6 +6,7 @@ use sunstar_base::Micros;
 use sunstar_base::glob::Budget;
 use sunstar_wire::pubsub::{Answer, Batch, Kind, Request};
 
+use super::notifications::is_foreign_event;
 use super::state::PubSub;
 use crate::context::{Context, Output, UNTAKEN};
 use crate::node::Parameter;
@@ -81,10 +82,16 @@ impl PubSub {
     ) -> u32 {
         let limit = cx.stats.parameters.amount(Parameter::ListenerHard);
         let (subscribers, mut count) = (&self.subscribers, 0);
+        let may_be_event = self.notifications.spread && kind == Kind::Channel;
+        let is_foreign =
+            || may_be_event && message.is_ok_and(|it| is_foreign_event(&cx.view, channel, it));
         let mut send = |connections: &BTreeSet<_>, parts: &[&[u8]]| {
             for &connection in connections {
                 let state = cx.connections.get_mut(connection).filter(|it| !it.is_closing);
                 let Some(state) = state else { continue };
+                if !state.mode().forwards() && is_foreign() {
+                    continue;
+                }
                 let before = state.untaken();
                 if state.replies.out.is_empty() {
                     cx.outbox.touched.push(connection);

@@ -49,14 +49,15 @@ impl PubSub {
         }
     }
 
-    /// Unsubscribes clients from the shard channels that have left this node. They then subscribe at the new one.
+    /// Unsubscribes cluster clients from the shard channels that have left this node. They then subscribe at the new one.
     pub(crate) fn release_shard_channels(&mut self, cx: &mut Context) {
         let all = self.subscribers[Kind::Shard as usize].iter();
-        let gone = all.filter(|(name, _)| !cx.settings.forward && !holds(cx, Slot::of_key(name)));
+        let gone = all.filter(|(name, _)| !holds(cx, Slot::of_key(name)));
         let gone: Vec<_> =
             gone.flat_map(|(name, ids)| ids.iter().map(|&id| (name.clone(), id))).collect();
         for (name, connection) in gone {
-            let Some(state) = cx.connections.get_mut(connection) else { continue };
+            let state = cx.connections.get_mut(connection).filter(|it| !it.mode().forwards());
+            let Some(state) = state else { continue };
             self.remove(state, Kind::Shard, &name);
             state.push(state.confirmation(UNSUBSCRIBE, Kind::Shard, Some(&name)));
             cx.outbox.touched.push(connection);
@@ -70,7 +71,7 @@ pub(crate) fn route_shard_channels<'a>(
     state: &mut Connection,
     channels: impl Iterator<Item = &'a [u8]>,
 ) -> Result<Audience, Verdict> {
-    if cx.settings.forward {
+    if state.mode().forwards() {
         return Ok(Audience::Cluster);
     }
     let mut slots = channels.map(Slot::of_key);
@@ -78,8 +79,10 @@ pub(crate) fn route_shard_channels<'a>(
     let error = if slots.any(|other| other != slot) {
         Unfit::CrossSlot.text()
     } else if holds(cx, slot) {
-        return Ok(Audience::Group(cx.view.group_of(slot)));
-    } else if let Some((host, port)) = cx.view.elsewhere(slot, state.client.listener) {
+        // Plain clients subscribe on any node, also outside the group.
+        let group = Audience::Group(cx.view.group_of(slot));
+        return Ok(if cx.listeners.has_plain() { Audience::Cluster } else { group });
+    } else if let Some((host, port)) = cx.view.elsewhere(slot, state.client.listener.index) {
         format!("MOVED {slot} {host}:{port}").into()
     } else {
         "CLUSTERDOWN Hash slot not served".into()

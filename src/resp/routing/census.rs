@@ -65,7 +65,7 @@ impl Router {
         job: impl EncodedMultiStep + 'static,
         ask: impl FnOnce(&mut Steps<'_>),
     ) -> Verdict {
-        if !self.is_atomic(cx) {
+        if !self.is_atomic(state.mode()) {
             return self.begin_survey(cx, state, job, ask);
         }
         if !state.takes(Way::Node) {
@@ -73,13 +73,17 @@ impl Router {
         }
         let mut census = Census {
             shared: self.coordination.clone(),
-            survey: Survey::new(job, cx.steps(state.modes.database), ask),
-            whole: self.plan(cx, Work { reads: true, ..work_everywhere(state, args) }),
+            survey: Survey::new(job, cx.steps(state.mode(), state.modes.database), ask),
+            whole: self.plan(
+                cx,
+                state.mode(),
+                Work { reads: true, ..work_everywhere(state, args) },
+            ),
             phase: Phase::Before,
             difference: 0,
             bytes: 0,
         };
-        let (command, mut steps) = (state.called(), cx.steps(state.modes.database));
+        let (command, mut steps) = (state.called(), cx.steps(state.mode(), state.modes.database));
         if command.id == Id::DBSIZE && cx.view.map.groups.len() == 1 {
             // It takes a single step unless a slot is held. Then the later stamps match nothing, so it is repeated.
             census.phase = Phase::Surveying;

@@ -31,11 +31,14 @@ impl Router {
         stepwise: impl EncodedMultiStep + 'static,
         ask: impl FnOnce(&mut Steps<'_>),
     ) -> Verdict {
-        if !self.is_atomic(cx) {
+        if !self.is_atomic(state.mode()) {
             return self.begin_steps(cx, state, Way::Node, stepwise, ask);
         }
-        let whole = self.plan(cx, work_everywhere(state, args)).expect("atomic work is not split");
-        let (mut steps, mut later) = (cx.steps(0), cx.steps(state.modes.database));
+        let whole = self
+            .plan(cx, state.mode(), work_everywhere(state, args))
+            .expect("atomic work is not split");
+        let (mut steps, mut later) =
+            (cx.steps(state.mode(), 0), cx.steps(state.mode(), state.modes.database));
         ask(&mut later);
         let atomic = Some(Atomic::begin(self.coordination.clone(), whole, &mut steps));
         let job = Flushing { atomic, stepwise, requests: later.into_requests() };

@@ -23,7 +23,7 @@ impl Router {
     ) -> Verdict {
         let way = if command.reads() { Way::Read } else { Way::Write };
         let (key, slot) = match keys::slot_of(keys::of(command, args)) {
-            Ok(Some(_)) if has_patterns(command, args) && self.follows_keys(cx) => {
+            Ok(Some(_)) if has_patterns(command, args) && self.follows_keys(cx, state.mode()) => {
                 return self.spread_command(cx, state, command, args);
             }
             Ok(Some(found)) => found,
@@ -32,7 +32,7 @@ impl Router {
             Ok(None) => {
                 return begin_keyed(cx, state, command, way.into(), args.at(0), args);
             }
-            Err(Unfit::CrossSlot) if cx.settings.forward => {
+            Err(Unfit::CrossSlot) if state.mode().forwards() => {
                 return self.spread_command(cx, state, command, args);
             }
             Err(unfit) => return cx.reject(state, command, &unfit.text()),
@@ -80,7 +80,8 @@ fn begin_keyed(
     if is_staged && !state.takes(Way::Node) {
         return Verdict::Wait;
     }
-    match cx.submit_keyed(command, (reach, state.modes.database), key, args) {
+    let scope = state.mode().scope_of(command, state.modes.database);
+    match cx.submit_keyed(command, (reach, scope), key, args) {
         Ok((ticket, shape)) => {
             cx.put_in_flight(ticket, state.begin_call(command, (reach, shape), cx.now));
             if is_staged {
@@ -102,7 +103,7 @@ fn defer_keyed(
     (key, slot): (&[u8], Slot),
     args: Args<'_>,
 ) -> Verdict {
-    write_head(cx.scope_of(command, state.modes.database), command, &mut cx.calls.buffer);
+    write_head(state.mode().scope_of(command, state.modes.database), command, &mut cx.calls.buffer);
     // `SORT` may also use keys that it does not name.
     let has_one_key =
         keys::of(command, args).nth(1).is_none() && !matches!(command.id, Id::SORT | Id::SORT_RO);

@@ -5,6 +5,7 @@ use super::merger::{Decided, Entry, SharedBatch};
 use super::state::{EncodedMultiStep, Router};
 use crate::connection::Connection;
 use crate::context::Context;
+use crate::node::Mode;
 use crate::plan::{Step, Steps};
 
 const LATE: &str = "TRYAGAIN earlier transactions on its keys take too long. Nothing was executed";
@@ -35,7 +36,7 @@ impl Router {
         }
         for shared in self.merger.take_batches() {
             let mut batch = shared.borrow_mut();
-            let (mut steps, slots) = (cx.steps(0), batch.slots().collect::<Vec<_>>());
+            let (mut steps, slots) = (cx.steps(Mode::Plain, 0), batch.slots().collect::<Vec<_>>());
             let crossing = Crossing::begin(
                 self.coordination.clone(),
                 batch.take_call().expect("it is new"),

@@ -13,6 +13,7 @@ use sunstar_commands::Command;
 use super::state::{EncodedMultiStep, InFlight, Router};
 use crate::connection::{Connection, Pending, Popped, Shape};
 use crate::context::Context;
+use crate::node::Mode;
 use crate::plan::{Request, Step, Steps, Way};
 use crate::protocol::{Shared, Verdict};
 
@@ -26,7 +27,7 @@ impl Router {
         job: impl EncodedMultiStep + 'static,
         ask: impl FnOnce(&mut Steps<'_>),
     ) -> Verdict {
-        let mut steps = cx.steps(state.modes.database);
+        let mut steps = cx.steps(state.mode(), state.modes.database);
         ask(&mut steps);
         self.send_requests(cx, state, (state.called().container(), way), job, steps.into_requests())
     }
@@ -44,8 +45,14 @@ impl Router {
         let number = self.begun;
         self.begun += 1;
         let (database, in_burst) = (state.modes.database, state.burst.reached.len());
-        let mut in_flight =
-            InFlight { job: Box::new(job), database, awaited: 0, is_answered: false, in_burst };
+        let mut in_flight = InFlight {
+            job: Box::new(job),
+            mode: state.mode(),
+            database,
+            awaited: 0,
+            is_answered: false,
+            in_burst,
+        };
         self.take_steps(cx, &mut in_flight, number, requests, pending);
         if in_flight.awaited == 0 {
             in_flight.job.finish(state);
@@ -71,8 +78,14 @@ impl Router {
         let shape = Shape::Step { number, step };
         let pending = state.begin_call(command, (Way::Write.into(), shape), cx.now);
         let in_burst = state.burst.reached.len();
-        let in_flight =
-            InFlight { job: Box::new(job), database, awaited: 1, is_answered: false, in_burst };
+        let in_flight = InFlight {
+            job: Box::new(job),
+            mode: state.mode(),
+            database,
+            awaited: 1,
+            is_answered: false,
+            in_burst,
+        };
         self.multi_steps.insert(number, in_flight);
         state.defer(pending, Stake::whole(step.slot), |calls| call.write_to(calls))
     }
@@ -88,6 +101,7 @@ impl Router {
         self.begun += 1;
         let mut in_flight = InFlight {
             job: Box::new(job),
+            mode: Mode::Plain,
             database: 0,
             awaited: 0,
             is_answered: true,
@@ -107,7 +121,7 @@ impl Router {
     ) {
         let mut in_flight = self.multi_steps.remove(&number).expect("a step is awaited");
         in_flight.awaited -= 1;
-        let mut steps = cx.steps(in_flight.database);
+        let mut steps = cx.steps(in_flight.mode, in_flight.database);
         let state = cx.connections.get(pending.connection);
         let is_tracking = state.is_some_and(|state| state.tracking.is_some());
         let burst = state.map(|state| &state.burst.reached);
@@ -162,7 +176,7 @@ impl Router {
             } else if request.pause > Micros(0) {
                 self.delayed.push((cx.now + request.pause, number, request, pending));
             } else if let Err(error) = submit(cx, number, request, pending) {
-                let mut steps = cx.steps(in_flight.database);
+                let mut steps = cx.steps(in_flight.mode, in_flight.database);
                 steps.in_flight = in_flight.awaited + requests.len();
                 in_flight.job.take(step, Err(error), &mut steps);
                 requests.extend(steps.into_requests());

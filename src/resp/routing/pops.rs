@@ -41,7 +41,7 @@ impl Router {
         args: Args<'_>,
     ) -> Verdict {
         let is_plain = matches!(command.id, Id::BLPOP | Id::BRPOP | Id::BZPOPMIN | Id::BZPOPMAX);
-        if self.is_strict || !is_plain && !self.is_atomic(cx) {
+        if self.is_strict || !is_plain && !self.is_atomic(state.mode()) {
             return cx.reject(state, command, CROSS_SLOT);
         }
         if command.id == Id::XREAD {
@@ -73,8 +73,11 @@ impl Router {
             None if is_first && !is_plain => self.try_whole(cx, state, command, args),
             None => {
                 // A look would meet the holds of the last pop, and pause. A transaction follows their release at once.
-                let last =
-                    state.waiting.last_source.take().filter(|_| is_first && self.is_atomic(cx));
+                let last = state
+                    .waiting
+                    .last_source
+                    .take()
+                    .filter(|_| is_first && self.is_atomic(state.mode()));
                 match sources_of(command, args).position(|key| Some(Slot::of_key(key)) == last) {
                     Some(position @ 1..) => self.pop_up_to(cx, state, command, args, position),
                     _ => self.look_at_keys(cx, state, sources_of(command, args)),
@@ -120,7 +123,7 @@ impl Router {
         args: Args<'_>,
         position: usize,
     ) -> Verdict {
-        let first = if self.is_atomic(cx) { 0 } else { position };
+        let first = if self.is_atomic(state.mode()) { 0 } else { position };
         let keys: Vec<_> = keys::of(command, args).take(position + 1).skip(first).collect();
         let slots: Vec<_> = keys.iter().map(|key| Slot::of_key(key)).collect();
         let call = shortest_wait(state, command, args, &keys);

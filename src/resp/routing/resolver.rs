@@ -10,6 +10,7 @@ use super::crossing::{Crossing, Told};
 use super::state::{EncodedMultiStep, Router, Sighting};
 use crate::connection::Connection;
 use crate::context::Context;
+use crate::node::Mode;
 use crate::plan::{Step, Steps};
 
 /// A replica that does not lead waits so much longer. It steps in where the leader's node does not.
@@ -39,7 +40,7 @@ impl Router {
                 && sighting.tried.is_none_or(|at| cx.now.since(at) >= REPEAT_AFTER)
             {
                 sighting.tried = Some(cx.now);
-                let mut steps = cx.steps(0);
+                let mut steps = cx.steps(Mode::Plain, 0);
                 let job =
                     Resolution(Crossing::take_over(self.coordination.clone(), left, &mut steps));
                 let requests = steps.into_requests();

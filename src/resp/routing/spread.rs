@@ -20,6 +20,7 @@ use super::state::{EncodedMultiStep, Router};
 use crate::blocking::block;
 use crate::connection::Connection;
 use crate::context::{Context, rope_of};
+use crate::node::Mode;
 use crate::plan::{ABORTED, ExecReply, Split, Spread, Step, Steps, Way, Work};
 use crate::protocol::{
     Args, CROSS_SLOT, Rope, Shared, Verdict, elements_in, is_unknown_call, keys,
@@ -65,7 +66,7 @@ impl Router {
         command: &'static Command,
         work: Work,
     ) -> Verdict {
-        match self.plan(cx, work) {
+        match self.plan(cx, state.mode(), work) {
             Some(spread) if !is_deferred(cx, state, &spread) && !state.takes(spread.way) => {
                 Verdict::Wait
             }
@@ -75,15 +76,15 @@ impl Router {
     }
 
     /// How work is to be done; `None` if it is rejected.
-    pub(super) fn plan(&self, cx: &Context, work: Work) -> Option<Spread> {
+    pub(super) fn plan(&self, cx: &Context, mode: Mode, work: Work) -> Option<Spread> {
         let (way, may_split) = (if work.reads { Way::Read } else { Way::Write }, !self.is_strict);
-        let is_atomic = self.is_atomic(cx);
+        let is_atomic = self.is_atomic(mode);
         // What takes a second round is alone, or the commands behind it would overtake it.
         let (split, is_alone) = if is_atomic {
             let stays = |name| self.coordination.habit_of(&name).is_local();
             let has_one_slot = work.slots.iter().all(|&slot| slot == work.slots[0]);
             let is_simple = work.reads || has_one_slot && work.script.is_some_and(stays);
-            (None, work.is_wide || !is_simple && self.follows_keys(cx))
+            (None, work.is_wide || !is_simple && self.follows_keys(cx, mode))
         } else if cx.view.is_one_group(&work.slots) {
             (None, !self.is_proven.get() || cx.view.map.groups.len() > 1)
         } else {
@@ -120,7 +121,7 @@ impl Router {
         command: &'static Command,
         mut spread: Spread,
     ) -> Verdict {
-        let mut steps = cx.steps(0);
+        let mut steps = cx.steps(state.mode(), 0);
         if spread.is_atomic {
             let (way, is_deferred) = (spread.way, is_deferred(cx, state, &spread));
             // Its invalidations are ordered by the outcomes of its own calls.

@@ -14,6 +14,7 @@ use super::merger::Merger;
 use super::sequencer::Sequencer;
 use crate::connection::{Connection, Order, Pending, Popped};
 use crate::context::Context;
+use crate::node::Mode;
 use crate::plan::{ExecReply, Request, Step, Steps};
 use crate::protocol::{Shared, UNREADABLE};
 
@@ -75,8 +76,8 @@ impl Router {
     /// Whether work on several groups is atomic. The driver says so, because a node that has just started takes the
     /// cluster's version for an earlier one.
     #[inline]
-    pub(crate) const fn is_atomic(&self, cx: &Context) -> bool {
-        self.wants_atomic && cx.settings.forward
+    pub(crate) const fn is_atomic(&self, mode: Mode) -> bool {
+        self.wants_atomic && mode.forwards()
     }
 
     /// Whether no command has calls left to send.
@@ -86,9 +87,9 @@ impl Router {
 
     /// How the next burst keeps its order.
     #[inline]
-    pub(crate) fn order(&self, cx: &Context) -> Order {
+    pub(crate) fn order(&self, cx: &Context, mode: Mode) -> Order {
         match cx.view.map.groups.len() {
-            _ if !(self.orders_pipelines && self.is_atomic(cx)) => Order::None,
+            _ if !(self.orders_pipelines && self.is_atomic(mode)) => Order::None,
             1 => Order::Log,
             _ => Order::Deferral,
         }
@@ -96,8 +97,8 @@ impl Router {
 
     /// Whether a script or a `SORT` is to follow its keys into other groups.
     #[inline]
-    pub(crate) fn follows_keys(&self, cx: &Context) -> bool {
-        self.is_atomic(cx) && cx.view.map.groups.len() > 1
+    pub(crate) fn follows_keys(&self, cx: &Context, mode: Mode) -> bool {
+        self.is_atomic(mode) && cx.view.map.groups.len() > 1
     }
 }
 
@@ -150,6 +151,7 @@ impl<E: MultiStep> EncodedMultiStep for E {
 #[derive(Debug)]
 pub(crate) struct InFlight {
     pub(super) job: Box<dyn EncodedMultiStep>,
+    pub(super) mode: Mode,
     pub(super) database: u8,
     pub(super) awaited: usize,
     /// Its client has its reply, or there is no client.

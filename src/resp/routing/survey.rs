@@ -32,11 +32,11 @@ impl Router {
         job: impl EncodedMultiStep + 'static,
         ask: impl FnOnce(&mut Steps<'_>),
     ) -> Verdict {
-        if self.order(cx) != Order::Deferral {
+        if self.order(cx, state.mode()) != Order::Deferral {
             return self.begin_steps(cx, state, Way::Read, job, ask);
         }
         let (mut steps, mut survey) =
-            (cx.steps(state.modes.database), Survey { job, call: Rope::default() });
+            (cx.steps(state.mode(), state.modes.database), Survey { job, call: Rope::default() });
         ask(&mut steps);
         survey.wrap(&mut steps);
         let command = state.called().container();

@@ -22,9 +22,9 @@ impl Router {
         let slot = match work.slots.first() {
             Some(&slot) => slot,
             None if work.calls.is_empty() => return Ok(None),
-            None => cx.any_slot(),
+            None => cx.any_slot(state.mode()),
         };
-        if work.is_wide || work.may_divert && self.follows_keys(cx) {
+        if work.is_wide || work.may_divert && self.follows_keys(cx, state.mode()) {
             work.slots.extend(work.slots.is_empty().then_some(slot));
         } else if work.slots.iter().all(|&other| other == slot) {
             let moved = work.slots.first().and_then(|&slot| cx.moved(state, slot, Way::Write));
@@ -32,10 +32,11 @@ impl Router {
             call.append(&work.calls);
             return moved.map_or(Ok(Some(Route::Slot(slot, call))), Err);
         }
-        if !cx.settings.forward {
+        if !state.mode().forwards() {
             return Err(CROSS_SLOT.to_owned());
         }
-        let spread = self.plan(cx, Work { is_transaction: true, ..work }).ok_or(CROSS_SLOT)?;
+        let spread =
+            self.plan(cx, state.mode(), Work { is_transaction: true, ..work }).ok_or(CROSS_SLOT)?;
         Ok(Some(Route::Spread(Box::new(spread))))
     }
 

@@ -23,14 +23,14 @@ impl Door {
     }
 
     /// Serves a request from elsewhere.
-    fn serve(&mut self, request: Request<'_>) {
+    pub(super) fn serve(&mut self, request: Request<'_>) {
         self.gateway.brokered(ToGateway::Serve(message(0), request.into()), self.now);
         self.pump();
     }
 
     /// Sends commands that `;` separates, and checks all that the client was sent since it last looked.
     #[track_caller]
-    fn check(&mut self, client: ConnectionId, commands: &str, expected: &str) {
+    pub(super) fn check(&mut self, client: ConnectionId, commands: &str, expected: &str) {
         let heard = self.say(client, &format!("{commands};").replace(';', "\r\n"));
         assert_eq!(brief(&heard), expected);
     }

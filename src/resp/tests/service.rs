@@ -35,15 +35,15 @@ fn checks_fail_once_the_majority_has_been_lost_for_a_second() {
 }
 
 #[test]
-fn a_node_that_forwards_fails_them_in_a_minority_that_lacks_slots() {
+fn a_plain_listener_fails_them_in_a_minority_that_lacks_slots() {
     let passes = |forward, down: &[u64], g3_leader| {
         let mut door = Door::new(Faults::default());
-        door.gateway.cx.settings.forward = forward;
         let mut view = view(|group| Some(if group == 3 { g3_leader } else { 1 }));
         view.nodes.iter_mut().for_each(|(id, node)| node.is_up = !down.contains(&id.0));
         door.gateway.see(view);
+        let clients = [door.connect(1), door.connect_plain(2)];
         door.wait_a_second();
-        let client = door.connect(1);
+        let client = clients[usize::from(forward)];
         door.check_health(client) == (true, true)
     };
     assert!(!passes(true, &[2, 3], 3));

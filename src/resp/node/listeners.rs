@@ -1,0 +1,87 @@
+//! Where a node listens for Redis clients, and what it is to them there.
+//!
+//! Plain clients and cluster clients cannot be told apart by what they send: both begin with `HELLO` or `INFO`, and
+//! cluster clients work on other connections than they ask for the slots on. So the mode belongs to a listener, and a
+//! connection keeps the mode of the listener that accepted it.
+
+use std::net::SocketAddr;
+
+use sunstar_base::scope::Scope;
+use sunstar_commands::{Command, Id};
+
+use super::settings::Settings;
+
+/// What clients take a node for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// A single Redis: it serves every slot, and any keys can be used together.
+    Plain,
+    /// A node of Redis Cluster: it serves the slots that it leads, and answers `MOVED` for the others.
+    Cluster,
+}
+
+impl Mode {
+    /// Whether commands on slots that are led elsewhere are executed all the same.
+    #[inline]
+    pub(crate) const fn forwards(self) -> bool {
+        matches!(self, Self::Plain)
+    }
+
+    /// The scope of a command whose named keys share a slot. The patterns of a plain client's `SORT` may name others.
+    #[inline]
+    pub(crate) const fn scope_of(self, command: &Command, database: u8) -> Scope {
+        Scope {
+            database,
+            is_across: self.forwards() && matches!(command.id, Id::SORT | Id::SORT_RO),
+        }
+    }
+
+    /// As `HELLO` and `INFO` call it.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Plain => "standalone",
+            Self::Cluster => "cluster",
+        }
+    }
+}
+
+/// What a connection keeps of the listener that accepted it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Listener {
+    pub(crate) mode: Mode,
+    /// Its position among the node's listeners. Cluster clients are sent to the other nodes' at the same position.
+    pub(crate) index: usize,
+    pub(crate) port: u16,
+}
+
+/// A node's listeners. Those of [`Settings::doors`] come first, because other nodes know them by position.
+#[derive(Debug)]
+pub(crate) struct Listeners(Vec<(SocketAddr, Mode)>);
+
+impl Listeners {
+    /// A driver without sockets names no address, and gets one listener on port 0.
+    pub(crate) fn new(settings: &Settings) -> Self {
+        let mode = if settings.forward { Mode::Plain } else { Mode::Cluster };
+        let unbound = settings.doors.is_empty().then(|| SocketAddr::from(([0; 4], 0)));
+        Self(settings.doors.iter().copied().chain(unbound).map(|address| (address, mode)).collect())
+    }
+
+    pub(crate) fn add_plain(&mut self, address: SocketAddr) {
+        self.0.push((address, Mode::Plain));
+    }
+
+    pub(crate) fn has_plain(&self) -> bool {
+        self.0.iter().any(|&(_, mode)| mode == Mode::Plain)
+    }
+
+    /// The listener of a client that reached the node at `to`; the first one if none matches.
+    pub(crate) fn accepting(&self, to: SocketAddr) -> Listener {
+        let accepts = |(address, _): &(SocketAddr, Mode)| {
+            let is_wildcard = address.ip().is_unspecified() && address.is_ipv4() == to.is_ipv4();
+            address.port() == to.port() && (is_wildcard || address.ip() == to.ip())
+        };
+        let index = self.0.iter().position(accepts).unwrap_or(0);
+        let (address, mode) = self.0[index];
+        Listener { mode, index, port: address.port() }
+    }
+}

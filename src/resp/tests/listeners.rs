@@ -1,0 +1,112 @@
+//! A plain client and a cluster client of one gateway.
+
+use sunstar_wire::pubsub::{Audience, Kind, Request, ToBroker};
+
+use super::*;
+
+/// Each node leads its group: `hello` is in this node's, `foo` in that of the third. Returns the plain client first.
+fn open() -> (Door, ConnectionId, ConnectionId) {
+    let mut door = Door::new(Faults::default());
+    door.gateway.see(view(|group| Some(group.into())));
+    let (plain, cluster) = (door.connect_plain(1), door.connect(2));
+    (door, plain, cluster)
+}
+
+#[test]
+fn each_client_is_answered_in_the_mode_of_its_listener() {
+    let (mut door, plain, cluster) = open();
+    for (command, to_plain, to_cluster) in [
+        ("SET foo 1", "+OK", "-MOVED 12182 h3:6373"),
+        ("RESET\r\nGET foo", "$1\r\n1", "-MOVED"),
+        ("HELLO", "standalone", "cluster"),
+        ("INFO", "redis_mode:standalone", "redis_mode:cluster"),
+        ("INFO", "cluster_enabled:0", "cluster_enabled:1"),
+        ("INFO", "tcp_port:5001", "tcp_port:5000"),
+        ("CONFIG GET port", "5001", "5000"),
+        ("CONFIG GET cluster-enabled", "no", "yes"),
+        ("CONFIG SET cluster-enabled no", "+OK", "immutable"),
+        ("CLUSTER NODES", "cluster support disabled", "h2:6372"),
+        ("READONLY", "cluster support disabled", "+OK"),
+        ("SSUBSCRIBE foo hello", "ssubscribe", "-CROSSSLOT"),
+    ] {
+        for (client, expected) in [(plain, to_plain), (cluster, to_cluster)] {
+            let heard = door.say(client, &format!("{command}\r\n"));
+            assert!(heard.contains(expected), "{command}: {heard}");
+        }
+    }
+}
+
+#[test]
+fn a_stopping_node_refuses_only_those_whom_it_cannot_redirect() {
+    let (mut door, plain, cluster) = open();
+    door.gateway.part();
+    assert!(door.say(plain, "GET foo\r\n").starts_with("-LOADING"));
+    door.check(cluster, "GET foo", "-MOVED 12182 h3:6373");
+}
+
+#[test]
+fn a_wildcard_listener_takes_no_clients_of_the_other_ip_version() {
+    let (mut door, ..) = open();
+    let (client, to) = (ConnectionId(3), "[::1]:6380".parse().expect("an address"));
+    door.gateway.add_plain_listener(to);
+    door.gateway.connected(client, (to, to), 0, door.now);
+    door.check(client, "SET foo 1", "+OK");
+}
+
+#[test]
+fn a_cluster_client_hears_only_the_events_of_this_nodes_keys() {
+    let (mut door, plain, cluster) = open();
+    door.check(cluster, "CONFIG SET notify-keyspace-events KEA", "+OK");
+    for client in [plain, cluster] {
+        door.say(client, "PSUBSCRIBE *\r\n");
+    }
+    for (channel, message, is_for_both) in [
+        ("__keyspace@0__:hello", "set", true),
+        ("__keyspace@0__:foo", "set", false),
+        ("__keyevent@12__:del", "hello", true),
+        ("__keyevent@12__:del", "foo", false),
+        ("news", "foo", true),
+    ] {
+        door.serve(Request::Publish(Kind::Channel, channel.as_bytes(), message.as_bytes()));
+        let heard = [plain, cluster].map(|client| door.heard(client).contains(channel));
+        assert_eq!(heard, [true, is_for_both], "{channel} {message}");
+    }
+}
+
+#[test]
+fn plain_subscribers_of_a_shard_channel_need_no_replica() {
+    let (mut door, plain, cluster) = open();
+    for client in [plain, cluster] {
+        door.say(client, "SSUBSCRIBE foo\r\n");
+    }
+    let mut moved = door.gateway.view().clone();
+    let map = Rc::make_mut(&mut moved.map);
+    map.epoch += 1;
+    map.groups[2].members.retain(|&node| node != NodeId(1));
+    door.gateway.see(moved);
+    door.serve(Request::Publish(Kind::Shard, b"foo", b"x"));
+    door.check(plain, "", "*3 smessage foo x");
+    door.check(cluster, "", "*3 sunsubscribe foo :0");
+
+    door.gateway.received(cluster, b"SPUBLISH hello x\r\n", door.now);
+    let audience = std::iter::from_fn(|| door.gateway.poll()).find_map(|output| match output {
+        Output::PubSub(ToBroker::Submit(_, audience, _)) => Some(audience),
+        _ => None,
+    });
+    assert_eq!(audience, Some(Audience::Cluster));
+}
+
+/// A client that knew only the master would find nobody to ask after its death.
+#[test]
+fn leaders_of_groups_without_slots_are_replicas() {
+    let (mut door, _, cluster) = open();
+    let mut gathered = door.gateway.view().clone();
+    let mut map = ShardMap::initial(gathered.map.nodes.clone(), 1).expect("three nodes");
+    map.groups.clone_from(&gathered.map.groups);
+    gathered.map = Rc::new(map);
+    door.gateway.see(gathered);
+    let slots = door.say(cluster, "CLUSTER SLOTS\r\n");
+    assert!(slots.starts_with("*1\r\n*5\r\n:0\r\n:16383\r\n*4\r\n$2\r\nh1\r\n"), "{slots}");
+    let shards = door.say(cluster, "CLUSTER SHARDS\r\n");
+    assert_eq!(["master\r", "replica\r"].map(|role| shards.matches(role).count()), [1, 2]);
+}
