@@ -39,6 +39,9 @@ pub mod client;
 pub mod merge;
 #[cfg(doc)]
 pub mod raft;
+// There the client's `crate::` is this crate.
+#[cfg(doc)]
+use client::{api, core, crossing, drivers};
 
 // The server's internals, public for its tools and tests; ARCHITECTURE.md has their map.
 #[cfg(feature = "server")]

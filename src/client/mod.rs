@@ -33,7 +33,7 @@
 //! frame still on its way can happen once the slot is back. While a slot is on its way its commands
 //! wait, others do not.
 //!
-//! A command or a reply that no frame can hold travels in pieces (`core/transfers.rs`). Each piece has the whole
+//! A command or a reply that no frame can hold travels in pieces (`core/machine/transfers.rs`). Each piece has the whole
 //! `operation_timeout`, and the command is executed once, when all have arrived.
 //!
 //! Commands outstanding at the same time have no order among each other, of the same key neither: a
@@ -42,45 +42,22 @@
 //!
 //! [`core`] sees no socket, clock or thread: the same calls give the same actions.
 
-mod access;
-mod answer;
-pub mod asynchronous;
-mod batch;
-pub mod blocking;
-mod channel;
-pub mod collections;
-mod command;
-mod completions;
+// Imports point one way: `api ← core ← drivers`.
+pub(crate) mod api;
 pub mod core;
 #[doc(hidden)]
 pub mod crossing;
-mod detours;
-mod link;
-mod long;
-mod machine;
-mod multi;
-mod options;
-mod outcome;
-mod recorded;
-mod reply;
-mod routing;
-mod seed;
-mod shared;
-mod sources;
-#[cfg(feature = "tokio")]
-pub mod tokio;
-mod transaction;
-mod transport;
+pub(crate) mod drivers;
 
-pub use access::{Access, Credentials};
-pub use answer::{Answer, At, ClientError};
-pub use command::{Command, CommandError};
-pub use completions::Completion;
-pub use multi::{Multi, MultiAnswer};
-pub use options::Options;
-pub use outcome::{Applied, Doubt, Effect, Evidence, Outcome, Place, Rejection};
-pub use reply::Reply;
+pub use api::transaction::{Committed, TransactionError};
+pub use api::{
+    Access, Answer, Applied, At, ClientError, Command, CommandError, Completion, Credentials,
+    Doubt, Effect, Evidence, Multi, MultiAnswer, Options, Outcome, Place, Rejection, Reply,
+    collections,
+};
+#[cfg(feature = "tokio")]
+pub use drivers::tokio;
+pub use drivers::{asynchronous, blocking};
 #[cfg(feature = "tls")]
 #[doc(inline)]
 pub use sunstar_tls::{ClientTls, TlsError};
-pub use transaction::{Committed, TransactionError};

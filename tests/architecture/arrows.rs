@@ -60,7 +60,7 @@ const RESTRICTIONS: &[Restriction] = &[
             "tokio::time",
         ],
         harmless: &[],
-        allowed: &["client/tokio.rs", "client/tokio"],
+        allowed: &["client/drivers/tokio"],
         reason: "tokio is optional, and only one driver of the client runs on it",
     },
     Restriction {
@@ -68,10 +68,10 @@ const RESTRICTIONS: &[Restriction] = &[
         harmless: &[],
         allowed: &[
             "io",
-            "client/asynchronous.rs",
-            "client/asynchronous",
-            "client/tokio.rs",
-            "client/tokio",
+            "client/drivers/asynchronous",
+            "client/drivers/operations.rs",
+            "client/drivers/transactions.rs",
+            "client/drivers/tokio",
         ],
         reason: "protocol logic is driven, it never waits: what is simulated is what ships",
     },
@@ -89,8 +89,7 @@ const RESTRICTIONS: &[Restriction] = &[
             "server",
             "tls/pem.rs",
             // The drivers under the pure client core, and the engine that runs many of them.
-            "client/blocking.rs",
-            "client/blocking",
+            "client/drivers/blocking",
             "load",
         ],
         reason: "a deterministic module sees no socket, file or system call",
@@ -98,14 +97,7 @@ const RESTRICTIONS: &[Restriction] = &[
     Restriction {
         prefixes: &["std::time::Instant", "std::time::SystemTime", "std::thread"],
         harmless: &[],
-        allowed: &[
-            "io",
-            "server",
-            "client/clock.rs",
-            "client/blocking.rs",
-            "client/blocking",
-            "load",
-        ],
+        allowed: &["io", "server", "client/drivers/clock.rs", "client/drivers/blocking", "load"],
         reason: "a deterministic module is told the time and starts no thread",
     },
     Restriction {
@@ -124,7 +116,7 @@ const RESTRICTIONS: &[Restriction] = &[
         prefixes: &["std::hash::RandomState", "std::collections::hash_map::RandomState"],
         harmless: &[],
         // For a random number; it makes no map.
-        allowed: &["client/seed.rs"],
+        allowed: &["client/api/seed.rs"],
         reason: "random iteration order breaks replay: use base::collections",
     },
     Restriction {

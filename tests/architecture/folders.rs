@@ -12,6 +12,7 @@ use crate::source::{SourceFile, named_paths};
 /// A directory and its folders, lowest first: each may import only those before it. Single files beside the folders
 /// need no place in the order.
 pub(crate) const ORDERS: &[(&str, &[&str])] = &[
+    ("src/client", &["crossing", "api", "core", "drivers"]),
     ("src/io/admin", &["replacement"]),
     (
         "src/reactor",

@@ -81,8 +81,11 @@ fn what_is_allowed_passes() {
         ("src/kv/mod.rs", "use std::time::Duration; use std::net::SocketAddr;"),
         ("src/kv/mod.rs", "fn f(rng: &mut fastrand::Rng) { fastrand::Rng::with_seed(1); }"),
         ("src/reactor/mod.rs", "use crate::raft::Raft; fn f(x: X) { x.io::<u8>(); self::g(); }"),
-        ("src/client/blocking.rs", "use std::net::TcpStream; use std::time::Instant;"),
-        ("src/client/asynchronous.rs", "async fn f() {}"),
+        (
+            "src/client/drivers/blocking/sockets.rs",
+            "use std::net::TcpStream; use std::time::Instant;",
+        ),
+        ("src/client/drivers/asynchronous/client.rs", "async fn f() {}"),
         ("src/io/disk.rs", "use glommio::io::DmaFile; async fn f() { unsafe {} }"),
         ("src/lib.rs", "pub mod io; pub mod base;"),
     ];

@@ -1,0 +1,410 @@
+//! The commands of each type.
+
+use std::ops::{Bound, RangeBounds};
+use std::time::Duration;
+
+use super::decode::{Decode, page_of_pairs, popped};
+use super::request::{Request, read, write};
+use crate::api::reply::Reply;
+
+/// A field of a hash with its value.
+pub type Field = (Vec<u8>, Vec<u8>);
+
+/// A member with its score or distance.
+pub type Scored = (Vec<u8>, f64);
+
+/// An end of a list or a sorted set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    /// The left end, or the lowest score.
+    Front,
+    /// The right end, or the highest score.
+    Back,
+}
+
+/// A place on the Earth.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Position {
+    /// Degrees east, within ±180.
+    pub longitude: f64,
+    /// Degrees north, within ±85.05112878.
+    pub latitude: f64,
+}
+
+/// The key of a hash: fields with values, in no order.
+#[derive(Clone, Copy, Debug)]
+pub struct Hash<'a>(pub &'a [u8]);
+
+impl<'a> Hash<'a> {
+    /// Sets fields, and returns how many are new (`HSET`).
+    pub fn set(
+        self,
+        fields: impl IntoIterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>,
+    ) -> Request<'a, u64> {
+        fields.into_iter().fold(write("HSET", self.0), |request, (field, value)| {
+            request.bytes(field).bytes(value)
+        })
+    }
+
+    /// Sets a field unless it exists, and returns whether it did (`HSETNX`).
+    pub fn set_if_absent(
+        self,
+        field: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+    ) -> Request<'a, bool> {
+        write("HSETNX", self.0).bytes(field).bytes(value)
+    }
+
+    /// Adds to an integer field, and returns the sum (`HINCRBY`).
+    pub fn increment(self, field: impl AsRef<[u8]>, delta: i64) -> Request<'a, i64> {
+        write("HINCRBY", self.0).bytes(field).number(delta)
+    }
+
+    /// Removes fields, and returns how many existed (`HDEL`).
+    pub fn remove(self, fields: impl IntoIterator<Item: AsRef<[u8]>>) -> Request<'a, u64> {
+        write("HDEL", self.0).all(fields)
+    }
+
+    /// The value of a field (`HGET`).
+    pub fn get(self, field: impl AsRef<[u8]>) -> Request<'a, Option<Vec<u8>>> {
+        read("HGET", self.0).bytes(field)
+    }
+
+    /// The value of each field (`HMGET`).
+    pub fn get_many(
+        self,
+        fields: impl IntoIterator<Item: AsRef<[u8]>>,
+    ) -> Request<'a, Vec<Option<Vec<u8>>>> {
+        read("HMGET", self.0).all(fields)
+    }
+
+    /// Whether a field exists (`HEXISTS`).
+    pub fn contains(self, field: impl AsRef<[u8]>) -> Request<'a, bool> {
+        read("HEXISTS", self.0).bytes(field)
+    }
+
+    /// All fields with their values (`HGETALL`).
+    pub fn entries(self) -> Request<'a, Vec<Field>> {
+        read("HGETALL", self.0)
+    }
+
+    /// The number of fields (`HLEN`).
+    pub fn len(self) -> Request<'a, u64> {
+        read("HLEN", self.0)
+    }
+
+    /// The next cursor and about `count` entries. A scan begins and ends with cursor 0 (`HSCAN`).
+    pub fn scan(self, cursor: u64, count: u32) -> Request<'a, (u64, Vec<Field>)> {
+        read("HSCAN", self.0).number(cursor).bytes("COUNT").number(count).decoded_by(page_of_pairs)
+    }
+}
+
+/// The key of a list. Indexes count from 0 at the front, or from -1 at the back.
+#[derive(Clone, Copy, Debug)]
+pub struct List<'a>(pub &'a [u8]);
+
+impl<'a> List<'a> {
+    /// Pushes elements one by one, and returns the new length (`LPUSH`, `RPUSH`).
+    pub fn push(
+        self,
+        end: End,
+        elements: impl IntoIterator<Item: AsRef<[u8]>>,
+    ) -> Request<'a, u64> {
+        write(end.pick("LPUSH", "RPUSH"), self.0).all(elements)
+    }
+
+    /// Pops up to `count` elements (`LPOP`, `RPOP`).
+    pub fn pop(self, end: End, count: u32) -> Request<'a, Vec<Vec<u8>>> {
+        write(end.pick("LPOP", "RPOP"), self.0).number(count)
+    }
+
+    /// Pops an element, waiting up to `timeout` for one (`BLPOP`, `BRPOP`).
+    pub fn pop_within(self, end: End, timeout: Duration) -> Request<'a, Option<Vec<u8>>> {
+        write(end.pick("BLPOP", "BRPOP"), self.0).waiting(timeout).decoded_by(popped)
+    }
+
+    /// Moves an element to a list of the same slot, and returns it (`LMOVE`).
+    pub fn move_to(self, from: End, target: Self, to: End) -> Request<'a, Option<Vec<u8>>> {
+        write("LMOVE", self.0).bytes(target.0).all([from, to].map(|end| end.pick("LEFT", "RIGHT")))
+    }
+
+    /// The same, waiting up to `timeout` for an element (`BLMOVE`).
+    pub fn move_within(
+        self,
+        from: End,
+        target: Self,
+        to: End,
+        timeout: Duration,
+    ) -> Request<'a, Option<Vec<u8>>> {
+        write("BLMOVE", self.0)
+            .bytes(target.0)
+            .all([from, to].map(|end| end.pick("LEFT", "RIGHT")))
+            .waiting(timeout)
+    }
+
+    /// Replaces an element; fails if there is none (`LSET`).
+    pub fn set(self, index: i64, element: impl AsRef<[u8]>) -> Request<'a, ()> {
+        write("LSET", self.0).number(index).bytes(element)
+    }
+
+    /// Removes the first `count` equal elements, the last if negative, all if 0, and returns how many (`LREM`).
+    pub fn remove(self, element: impl AsRef<[u8]>, count: i64) -> Request<'a, u64> {
+        write("LREM", self.0).number(count).bytes(element)
+    }
+
+    /// Keeps only the elements from `start` to `stop`, inclusive (`LTRIM`).
+    pub fn trim(self, start: i64, stop: i64) -> Request<'a, ()> {
+        write("LTRIM", self.0).number(start).number(stop)
+    }
+
+    /// The element at an index (`LINDEX`).
+    pub fn get(self, index: i64) -> Request<'a, Option<Vec<u8>>> {
+        read("LINDEX", self.0).number(index)
+    }
+
+    /// The index of the first equal element (`LPOS`).
+    pub fn position(self, element: impl AsRef<[u8]>) -> Request<'a, Option<u64>> {
+        read("LPOS", self.0).bytes(element)
+    }
+
+    /// The elements from `start` to `stop`, inclusive (`LRANGE`).
+    pub fn range(self, start: i64, stop: i64) -> Request<'a, Vec<Vec<u8>>> {
+        read("LRANGE", self.0).number(start).number(stop)
+    }
+
+    /// The number of elements (`LLEN`).
+    pub fn len(self) -> Request<'a, u64> {
+        read("LLEN", self.0)
+    }
+}
+
+/// The key of a set: distinct members in no order. Sets in one command must share a slot.
+#[derive(Clone, Copy, Debug)]
+pub struct Set<'a>(pub &'a [u8]);
+
+impl<'a> Set<'a> {
+    /// Adds members, and returns how many are new (`SADD`).
+    pub fn insert(self, members: impl IntoIterator<Item: AsRef<[u8]>>) -> Request<'a, u64> {
+        write("SADD", self.0).all(members)
+    }
+
+    /// Removes members, and returns how many existed (`SREM`).
+    pub fn remove(self, members: impl IntoIterator<Item: AsRef<[u8]>>) -> Request<'a, u64> {
+        write("SREM", self.0).all(members)
+    }
+
+    /// Pops up to `count` random members (`SPOP`).
+    pub fn pop(self, count: u32) -> Request<'a, Vec<Vec<u8>>> {
+        write("SPOP", self.0).number(count)
+    }
+
+    /// Moves a member to another set, and returns whether it existed (`SMOVE`).
+    pub fn move_to(self, target: Self, member: impl AsRef<[u8]>) -> Request<'a, bool> {
+        write("SMOVE", self.0).bytes(target.0).bytes(member)
+    }
+
+    /// Whether a member exists (`SISMEMBER`).
+    pub fn contains(self, member: impl AsRef<[u8]>) -> Request<'a, bool> {
+        read("SISMEMBER", self.0).bytes(member)
+    }
+
+    /// All members (`SMEMBERS`).
+    pub fn members(self) -> Request<'a, Vec<Vec<u8>>> {
+        read("SMEMBERS", self.0)
+    }
+
+    /// The members of this set or any of the others (`SUNION`).
+    pub fn union(self, others: &[Self]) -> Request<'a, Vec<Vec<u8>>> {
+        read("SUNION", self.0).all(others.iter().map(|other| other.0))
+    }
+
+    /// The members that all others have too (`SINTER`).
+    pub fn intersection(self, others: &[Self]) -> Request<'a, Vec<Vec<u8>>> {
+        read("SINTER", self.0).all(others.iter().map(|other| other.0))
+    }
+
+    /// The members that none of the others has (`SDIFF`).
+    pub fn difference(self, others: &[Self]) -> Request<'a, Vec<Vec<u8>>> {
+        read("SDIFF", self.0).all(others.iter().map(|other| other.0))
+    }
+
+    /// The number of members (`SCARD`).
+    pub fn len(self) -> Request<'a, u64> {
+        read("SCARD", self.0)
+    }
+
+    /// The next cursor and about `count` entries. A scan begins and ends with cursor 0 (`SSCAN`).
+    pub fn scan(self, cursor: u64, count: u32) -> Request<'a, (u64, Vec<Vec<u8>>)> {
+        read("SSCAN", self.0).number(cursor).bytes("COUNT").number(count)
+    }
+}
+
+/// The key of a sorted set: distinct members, ordered by score and then by their bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct SortedSet<'a>(pub &'a [u8]);
+
+impl<'a> SortedSet<'a> {
+    /// Sets the scores of members, and returns how many are new (`ZADD`).
+    pub fn insert(
+        self,
+        members: impl IntoIterator<Item = (impl AsRef<[u8]>, f64)>,
+    ) -> Request<'a, u64> {
+        members.into_iter().fold(write("ZADD", self.0), |request, (member, score)| {
+            request.number(score).bytes(member)
+        })
+    }
+
+    /// Adds to a score, and returns the sum (`ZINCRBY`).
+    pub fn increment(self, member: impl AsRef<[u8]>, delta: f64) -> Request<'a, f64> {
+        write("ZINCRBY", self.0).number(delta).bytes(member)
+    }
+
+    /// Removes members, and returns how many existed (`ZREM`).
+    pub fn remove(self, members: impl IntoIterator<Item: AsRef<[u8]>>) -> Request<'a, u64> {
+        write("ZREM", self.0).all(members)
+    }
+
+    /// Removes the members with these scores, and returns how many (`ZREMRANGEBYSCORE`).
+    pub fn remove_by_score(self, scores: impl RangeBounds<f64>) -> Request<'a, u64> {
+        write("ZREMRANGEBYSCORE", self.0).all(bounds(&scores))
+    }
+
+    /// Pops up to `count` members (`ZPOPMIN`, `ZPOPMAX`).
+    pub fn pop(self, end: End, count: u32) -> Request<'a, Vec<Scored>> {
+        write(end.pick("ZPOPMIN", "ZPOPMAX"), self.0).number(count)
+    }
+
+    /// Pops a member, waiting up to `timeout` for one (`BZPOPMIN`, `BZPOPMAX`).
+    pub fn pop_within(self, end: End, timeout: Duration) -> Request<'a, Option<Scored>> {
+        write(end.pick("BZPOPMIN", "BZPOPMAX"), self.0).waiting(timeout).decoded_by(popped)
+    }
+
+    /// The score of a member (`ZSCORE`).
+    pub fn score(self, member: impl AsRef<[u8]>) -> Request<'a, Option<f64>> {
+        read("ZSCORE", self.0).bytes(member)
+    }
+
+    /// How many members come before this one (`ZRANK`).
+    pub fn rank(self, member: impl AsRef<[u8]>) -> Request<'a, Option<u64>> {
+        read("ZRANK", self.0).bytes(member)
+    }
+
+    /// The members from index `start` to `stop`, inclusive, counted from `end`; -1 is the last (`ZRANGE`, `ZREVRANGE`).
+    pub fn range(self, end: End, start: i64, stop: i64) -> Request<'a, Vec<Scored>> {
+        read(end.pick("ZRANGE", "ZREVRANGE"), self.0).number(start).number(stop).bytes("WITHSCORES")
+    }
+
+    /// The first `count` members with these scores (`ZRANGEBYSCORE`).
+    pub fn range_by_score(
+        self,
+        scores: impl RangeBounds<f64>,
+        count: u32,
+    ) -> Request<'a, Vec<Scored>> {
+        read("ZRANGEBYSCORE", self.0)
+            .all(bounds(&scores))
+            .all(["WITHSCORES", "LIMIT", "0"])
+            .number(count)
+    }
+
+    /// The number of members with these scores (`ZCOUNT`).
+    pub fn count(self, scores: impl RangeBounds<f64>) -> Request<'a, u64> {
+        read("ZCOUNT", self.0).all(bounds(&scores))
+    }
+
+    /// The number of members (`ZCARD`).
+    pub fn len(self) -> Request<'a, u64> {
+        read("ZCARD", self.0)
+    }
+
+    /// The next cursor and about `count` entries. A scan begins and ends with cursor 0 (`ZSCAN`).
+    pub fn scan(self, cursor: u64, count: u32) -> Request<'a, (u64, Vec<Scored>)> {
+        read("ZSCAN", self.0).number(cursor).bytes("COUNT").number(count).decoded_by(page_of_pairs)
+    }
+}
+
+/// The key of a geo index: a [`SortedSet`] whose scores are positions. Distances are in metres.
+#[derive(Clone, Copy, Debug)]
+pub struct Geo<'a>(pub &'a [u8]);
+
+impl<'a> Geo<'a> {
+    /// Sets the positions of members, and returns how many are new (`GEOADD`).
+    pub fn insert(
+        self,
+        members: impl IntoIterator<Item = (impl AsRef<[u8]>, Position)>,
+    ) -> Request<'a, u64> {
+        members.into_iter().fold(write("GEOADD", self.0), |request, (member, at)| {
+            request.number(at.longitude).number(at.latitude).bytes(member)
+        })
+    }
+
+    /// The position of each member (`GEOPOS`).
+    pub fn positions(
+        self,
+        members: impl IntoIterator<Item: AsRef<[u8]>>,
+    ) -> Request<'a, Vec<Option<Position>>> {
+        read("GEOPOS", self.0).all(members)
+    }
+
+    /// The distance between two members, if both exist (`GEODIST`).
+    pub fn distance(
+        self,
+        one: impl AsRef<[u8]>,
+        other: impl AsRef<[u8]>,
+    ) -> Request<'a, Option<f64>> {
+        read("GEODIST", self.0).bytes(one).bytes(other)
+    }
+
+    /// The nearest `count` members within `radius`, with their distances (`GEORADIUS_RO`).
+    pub fn nearest(self, centre: Position, radius: f64, count: u32) -> Request<'a, Vec<Scored>> {
+        read("GEORADIUS_RO", self.0)
+            .number(centre.longitude)
+            .number(centre.latitude)
+            .number(radius)
+            .all(["M", "WITHDIST", "COUNT"])
+            .number(count)
+    }
+}
+
+/// The key of a `HyperLogLog`, which estimates the number of distinct elements.
+#[derive(Clone, Copy, Debug)]
+pub struct HyperLogLog<'a>(pub &'a [u8]);
+
+impl<'a> HyperLogLog<'a> {
+    /// Counts elements, and returns whether the estimate may have changed (`PFADD`).
+    pub fn insert(self, elements: impl IntoIterator<Item: AsRef<[u8]>>) -> Request<'a, bool> {
+        write("PFADD", self.0).all(elements)
+    }
+
+    /// Counts the elements of others in the same slot too (`PFMERGE`).
+    pub fn merge(self, others: &[Self]) -> Request<'a, ()> {
+        write("PFMERGE", self.0).all(others.iter().map(|other| other.0))
+    }
+
+    /// The estimate (`PFCOUNT`).
+    pub fn count(self) -> Request<'a, u64> {
+        read("PFCOUNT", self.0)
+    }
+}
+
+impl End {
+    const fn pick(self, front: &'static str, back: &'static str) -> &'static str {
+        match self {
+            Self::Front => front,
+            Self::Back => back,
+        }
+    }
+}
+
+impl Decode for Position {
+    fn decode(reply: Reply) -> Option<Self> {
+        Decode::decode(reply).map(|(longitude, latitude)| Self { longitude, latitude })
+    }
+}
+
+fn bounds(scores: &impl RangeBounds<f64>) -> [String; 2] {
+    [(scores.start_bound(), "-inf"), (scores.end_bound(), "inf")].map(|(bound, open)| match bound {
+        Bound::Included(score) => score.to_string(),
+        Bound::Excluded(score) => format!("({score}"),
+        Bound::Unbounded => open.to_owned(),
+    })
+}

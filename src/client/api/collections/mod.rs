@@ -1,0 +1,24 @@
+//! Typed commands on hashes, lists, sets, sorted sets, geo indexes and `HyperLogLog`s.
+//!
+//! A handle such as [`List`] only names a key. Its methods build [`Request`]s, which every client executes with `run`:
+//! writes exactly once, reads linearizably. An absent key counts as an empty collection.
+//!
+//! ```no_run
+//! use sunstar::client::collections::SortedSet;
+//! use sunstar::client::{Options, blocking::Client};
+//!
+//! let mut client = Client::connect(&["127.0.0.1:7400"], Options::default())?;
+//! let scores = SortedSet(b"scores");
+//! client.run(scores.insert([("ada", 31.0), ("bob", 17.5)]))?;
+//! assert_eq!(client.run(scores.rank("ada"))?.value, Some(1));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+
+mod decode;
+mod handles;
+mod request;
+mod wait;
+
+pub use handles::{End, Field, Geo, Hash, HyperLogLog, List, Position, Scored, Set, SortedSet};
+pub use request::{Request, RequestError};
+pub(crate) use wait::pause_of;

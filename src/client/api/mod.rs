@@ -1,0 +1,23 @@
+//! What callers give and get, whichever driver they use. Nothing here knows of connections or sessions.
+
+mod access;
+mod answer;
+pub mod collections;
+mod command;
+mod multi;
+mod options;
+mod outcome;
+mod recorded;
+mod reply;
+mod seed;
+pub(crate) mod transaction;
+
+pub use access::{Access, Credentials};
+pub use answer::{Answer, At, ClientError};
+pub(crate) use command::OPERATION_BYTES;
+pub use command::{Command, CommandError};
+pub use multi::{Multi, MultiAnswer};
+pub use options::Options;
+pub use outcome::{Applied, Completion, Doubt, Effect, Evidence, Outcome, Place, Rejection};
+pub use reply::Reply;
+pub(crate) use seed::seeded;

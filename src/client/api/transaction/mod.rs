@@ -1,0 +1,22 @@
+//! Optimistic transactions on any keys, without I/O. Each client runs the caller's closure and drives the [`Exchange`]s.
+//!
+//! ```text
+//! read ──▶ the signs of its keys, then the read itself (`reading`)      write ──▶ queued (`attempt`)
+//! the closure returns ──▶ the signs are compared and the writes executed (`commit`) ── a sign differs ──▶ again (`retries`)
+//! ```
+
+mod attempt;
+mod commit;
+mod exchange;
+mod reading;
+mod result;
+mod retries;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use attempt::{Attempt, writes};
+pub(crate) use commit::{Commit, Verdict};
+pub(crate) use exchange::Exchange;
+pub(crate) use reading::Reading;
+pub use result::{Committed, TransactionError};
+pub(crate) use retries::Retries;

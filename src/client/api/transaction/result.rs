@@ -1,0 +1,72 @@
+//! What became of a transaction.
+
+use crate::api::answer::ClientError;
+use crate::api::collections::RequestError;
+use crate::api::reply::Reply;
+
+/// A transaction that has taken effect, once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Committed<T> {
+    /// What the closure returned the last time.
+    pub value: T,
+    /// Redis' reply to each write, in order.
+    pub replies: Vec<Reply>,
+    /// How often the closure ran.
+    pub attempts: u32,
+}
+
+/// Why a transaction, or one of its reads, has no result. Nothing was written, unless the variant says otherwise.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum TransactionError {
+    /// A step was rejected. Or the commit may have happened ([`ClientError::Unknown`]), or has happened
+    /// ([`ClientError::Reply`]).
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// Others changed or held its keys in every attempt, until the operation timeout.
+    #[error("others changed or held the transaction's keys in every attempt")]
+    Contended,
+    /// A key that was read holds another type.
+    #[error("the key holds another type of value")]
+    WrongType,
+    /// A read or the commit failed with this Redis error.
+    #[error("{0}")]
+    Failed(String),
+    /// A key was read whose value depends on a queued write.
+    #[error("the transaction reads a key that it has written: read it first")]
+    ReadAfterWrite,
+    /// The closure does what a transaction cannot do, for this reason.
+    #[error("not supported in a transaction: {0}")]
+    Unsupported(&'static str),
+    /// Transactions need cluster version 2, and version 4 if they write and have keys of several slots.
+    #[error("the transaction needs cluster version 4: finish the upgrade of all nodes")]
+    ClusterTooOld,
+    /// The nodes have refused to hold slots for this user, which only one with all commands and keys may have them do.
+    #[error(
+        "a transaction that writes and has keys of several slots needs a user with all commands and keys: \
+         give its keys the same {{tag}}, or send it to the Redis port"
+    )]
+    NeedsAllRights,
+    /// It has committed, and every write took effect except those whose replies are errors, as in Redis' `EXEC`.
+    #[error("committed, but not every write took effect: {}", first_error(.0))]
+    Partial(Vec<Reply>),
+}
+
+impl From<RequestError> for TransactionError {
+    fn from(error: RequestError) -> Self {
+        match error {
+            RequestError::Client(error) => Self::Client(error),
+            RequestError::WrongType => Self::WrongType,
+            RequestError::Failed(text) => Self::Failed(text),
+        }
+    }
+}
+
+fn first_error(replies: &[Reply]) -> &str {
+    let mut errors = replies.iter().filter_map(|reply| match reply {
+        Reply::Error(text) => Some(text.as_str()),
+        _ => None,
+    });
+    errors.next().unwrap_or_default()
+}

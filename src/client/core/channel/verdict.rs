@@ -1,0 +1,96 @@
+//! What an answer means for its command: the caller's outcome, or that it had no effect and is to be submitted anew.
+//!
+//! A command that is submitted anew gets another sequence, under which no session knows it. So only a [`NoEffect`] leads
+//! there, and only this file makes one.
+
+use sunstar_base::{GroupId, Mistake, makes};
+use sunstar_wire::client::{Answer, Status};
+
+use crate::api::{Doubt, Effect, Rejection};
+use crate::core::batch::Batch;
+use crate::core::completions::is_step;
+use crate::core::long::meaning_of;
+use crate::core::shared::{Misplaced, Shared};
+use crate::core::stray::Stray;
+
+/// What a group says of one command.
+pub(super) enum Verdict {
+    Applied(Effect),
+    /// It waits for an element.
+    Waiting,
+    Rejected(Rejection),
+    Unknown(Doubt),
+    Again(NoEffect),
+}
+
+/// Proof that a command changed nothing, and never will under its sequence. That holds for a write even if earlier
+/// attempts were in doubt: its session remembers the answer, and gives it to any copy of the frame that is still on its way.
+pub(super) struct NoEffect {
+    /// The group to ask instead, if the slot is not served where it was sent.
+    elsewhere: Option<GroupId>,
+}
+
+/// Judges the answers to one frame, in their order.
+pub(super) struct Verdicts<'a> {
+    batch: &'a Batch,
+    /// They are reads that keep their order between slots.
+    is_one_line: bool,
+    /// One of them has to wait for its slot. Those behind it are read again, or they would be older than it.
+    is_stopped: bool,
+}
+
+impl<'a> Verdicts<'a> {
+    pub(super) fn of(batch: &'a Batch, shared: &Shared) -> Self {
+        Self {
+            batch,
+            is_one_line: batch.identity.is_none() && shared.has_one_line(),
+            is_stopped: false,
+        }
+    }
+
+    #[inline]
+    pub(super) fn judge(&mut self, row: Answer, ticket: u64) -> Verdict {
+        if row.status == Status::WrongSlot {
+            self.is_stopped = self.is_one_line;
+        } else if self.is_stopped && !is_step(ticket) {
+            return Verdict::Again(NoEffect { elsewhere: None });
+        }
+        Verdict::of(row, self.batch)
+    }
+}
+
+impl Verdict {
+    /// Of the answer `row` to one of the commands of `batch`.
+    #[inline]
+    pub(super) fn of(row: Answer, batch: &Batch) -> Self {
+        let is_read = batch.identity.is_none();
+        match row.status {
+            Status::Waiting => Self::Waiting,
+            Status::WrongSlot => {
+                let named = GroupId(u32::try_from(row.number).unwrap_or_default());
+                Self::Again(NoEffect { elsewhere: Some(named) })
+            }
+            // It was put off. No sequence is sent that lies beyond its session's window.
+            Status::WindowExceeded => Self::Again(NoEffect { elsewhere: None }),
+            Status::ReplyFull if is_read || makes(Mistake::ExecutedSentAgain) => {
+                Self::Again(NoEffect { elsewhere: None })
+            }
+            Status::ReplyFull | Status::Forgotten => Self::Unknown(Doubt::Forgotten),
+            status => meaning_of(status).map_or_else(Self::Rejected, Self::Applied),
+        }
+    }
+
+    pub(super) const fn is_again(&self) -> bool {
+        matches!(self, Self::Again(_))
+    }
+}
+
+impl NoEffect {
+    /// Has the command routed anew. `asked`: the position of the channel that sent it.
+    pub(super) fn submit_anew(self, stray: Stray, asked: usize, shared: &mut Shared) {
+        match self.elsewhere {
+            Some(named) => shared.misplaced.push(Misplaced { stray, asked, named }),
+            None => shared.strays.push(stray),
+        }
+    }
+}

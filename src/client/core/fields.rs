@@ -1,0 +1,206 @@
+//! Commands as they travel, and the limits that they must keep.
+
+use std::fmt;
+
+use sunstar_base::limits::{
+    CALL_MAX, KEY_MAX, LONG_CALL_MAX, LONG_KEY_MAX, LONG_VALUE_MAX, VALUE_MAX,
+};
+use sunstar_base::stage::ANY_OWNER;
+use sunstar_base::{Sequence, Slot};
+use sunstar_wire::client::{BY_SLOT, EXPECT_ABSENT, Operation, OperationKind};
+
+use crate::api::{Command, CommandError, OPERATION_BYTES};
+
+/// The end of a command's value, which the caller writes straight into the frame instead of gathering it first.
+#[doc(hidden)]
+pub struct Tail<'a> {
+    length: usize,
+    write: &'a dyn Fn(&mut Vec<u8>),
+}
+
+impl<'a> Tail<'a> {
+    /// `write` appends `length` bytes, and changes nothing before them.
+    pub const fn new(length: usize, write: &'a dyn Fn(&mut Vec<u8>)) -> Self {
+        Self { length, write }
+    }
+}
+
+impl fmt::Debug for Tail<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Tail({} bytes)", self.length)
+    }
+}
+
+/// A command's fields as they travel: kind, flags and three runs of bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Fields<'a> {
+    pub(super) kind: OperationKind,
+    pub(super) flags: u8,
+    pub(super) key: &'a [u8],
+    pub(super) value: &'a [u8],
+    /// The rest of the value.
+    pub(super) tail: Option<&'a Tail<'a>>,
+    pub(super) expected: &'a [u8],
+    /// Whether it is read: no part of the log.
+    pub(super) reads: bool,
+}
+
+impl<'a> Command<'a> {
+    /// The fields as they travel. `number` is where the bytes of an increment or of a slot are put.
+    pub(crate) fn fields(self, number: &'a mut [u8; 8]) -> Fields<'a> {
+        let plain = |kind, key, value| {
+            let reads = kind == OperationKind::Get;
+            Fields { kind, flags: 0, key, value, tail: None, expected: &[], reads }
+        };
+        match self {
+            Self::Get { key } => plain(OperationKind::Get, key, &[]),
+            Self::Put { key, value } => plain(OperationKind::Put, key, value),
+            Self::Append { key, value } => plain(OperationKind::Append, key, value),
+            Self::Delete { key } => plain(OperationKind::Delete, key, &[]),
+            Self::CompareAndSet { key, expected, value } => Fields {
+                kind: OperationKind::CompareAndSet,
+                flags: if expected.is_none() { EXPECT_ABSENT } else { 0 },
+                key,
+                value,
+                tail: None,
+                expected: expected.unwrap_or(&[]),
+                reads: false,
+            },
+            Self::Increment { key, delta: by } => {
+                *number = by.to_le_bytes();
+                plain(OperationKind::Increment, key, number)
+            }
+            Self::Compare { key, expected } => Fields {
+                kind: OperationKind::Compare,
+                flags: if expected.is_none() { EXPECT_ABSENT } else { 0 },
+                key,
+                value: &[],
+                tail: None,
+                expected: expected.unwrap_or(&[]),
+                reads: false,
+            },
+            Self::Call { key, call, reads } => {
+                Fields { reads, expected: ANY_OWNER, ..plain(OperationKind::Call, key, call) }
+            }
+            Self::CallSlot { slot, call, reads } => {
+                let place = &mut number[..2];
+                place.copy_from_slice(&slot.number().to_le_bytes());
+                let call = plain(OperationKind::Call, place, call);
+                Fields { reads, flags: BY_SLOT, expected: ANY_OWNER, ..call }
+            }
+        }
+    }
+}
+
+impl<'a> Fields<'a> {
+    /// Has a call name the length of the longest string, if there is one.
+    #[inline]
+    pub(super) fn limited(self, string_max: Option<&'a [u8; 4]>) -> Self {
+        match string_max {
+            Some(expected) if self.kind == OperationKind::Call => Self { expected, ..self },
+            _ => self,
+        }
+    }
+
+    /// Refuses what exceeds the limits of key and value.
+    #[inline]
+    pub(crate) fn check(&self) -> Result<(), CommandError> {
+        if self.key.len() > LONG_KEY_MAX {
+            return Err(CommandError::KeyTooLong(self.key.len()));
+        }
+        match (self.kind, self.longest()) {
+            (OperationKind::Call, ..=LONG_CALL_MAX) | (_, ..=LONG_VALUE_MAX) => Ok(()),
+            (OperationKind::Call, length) => Err(CommandError::CallTooLong(length)),
+            (_, length) => Err(CommandError::ValueTooLong(length)),
+        }
+    }
+
+    /// Whether a frame takes it as it is, if it takes calls of up to `call_max` bytes.
+    #[inline]
+    pub(super) fn fits_frame(&self, call_max: usize) -> bool {
+        let value_max = if self.kind == OperationKind::Call { CALL_MAX } else { VALUE_MAX };
+        (1..=KEY_MAX).contains(&self.key.len()) && self.longest() <= value_max.min(call_max)
+    }
+
+    #[inline]
+    fn longest(&self) -> usize {
+        (self.value.len() + self.tail_length()).max(self.expected.len())
+    }
+
+    /// The slot it concerns.
+    pub(super) fn slot(&self) -> Slot {
+        let Self { kind, flags, key, value, expected, .. } = *self;
+        let operation = Operation { sequence: Sequence(0), kind, flags, key, value, expected };
+        operation.slot().expect("of our own making")
+    }
+
+    /// Bytes of key, value and expected value.
+    pub(super) fn size(&self) -> usize {
+        self.key.len() + self.value.len() + self.tail_length() + self.expected.len()
+    }
+
+    pub(super) fn tail_length(&self) -> usize {
+        self.tail.map_or(0, |tail| tail.length)
+    }
+
+    pub(super) fn write_tail(&self, out: &mut Vec<u8>) {
+        if let Some(tail) = self.tail {
+            (tail.write)(out);
+        }
+    }
+
+    pub(crate) const fn is_read(&self) -> bool {
+        self.reads
+    }
+}
+
+/// Refuses what cannot be an atomic batch.
+pub(crate) fn check_batch(commands: &[Fields<'_>]) -> Result<(), CommandError> {
+    let is_single = |command: &Fields<'_>| command.is_read() || command.kind == OperationKind::Call;
+    if commands.is_empty() || commands.iter().any(is_single) {
+        return Err(CommandError::NotABatch);
+    }
+    let slot = Slot::of_key(commands[0].key);
+    for (position, command) in commands.iter().enumerate() {
+        command.check()?;
+        if Slot::of_key(command.key) != slot {
+            return Err(CommandError::CrossSlot(position));
+        }
+    }
+    let bytes = commands.iter().map(Fields::size).sum();
+    if bytes + commands.len() * OPERATION_BYTES < LONG_CALL_MAX {
+        return Ok(());
+    }
+    Err(CommandError::BatchTooLarge { commands: commands.len(), bytes })
+}
+
+/// Fields that own their bytes.
+#[derive(Clone, Debug)]
+pub(crate) struct Owned {
+    pub(super) kind: OperationKind,
+    flags: u8,
+    key: Vec<u8>,
+    pub(super) value: Vec<u8>,
+    expected: Vec<u8>,
+    reads: bool,
+}
+
+impl Owned {
+    pub(crate) fn of(fields: &Fields<'_>) -> Self {
+        let mut value = fields.value.to_vec();
+        fields.write_tail(&mut value);
+        Self {
+            kind: fields.kind,
+            flags: fields.flags,
+            key: fields.key.to_vec(),
+            value,
+            expected: fields.expected.to_vec(),
+            reads: fields.reads,
+        }
+    }
+
+    pub(crate) fn fields(&self) -> Fields<'_> {
+        let Self { kind, flags, key, value, expected, reads } = self;
+        Fields { kind: *kind, flags: *flags, key, value, tail: None, expected, reads: *reads }
+    }
+}

@@ -1,0 +1,68 @@
+//! Local connections, for a client that runs inside a node: no handshake and no byte stream.
+//!
+//! Frames are lent rather than given, because their channels keep them to send them again. Sessions, retries and routing
+//! are those of any connection.
+
+use sunstar_base::{ConnectionId, NodeId, PeerCore, Time};
+use sunstar_placement::ShardMap;
+use sunstar_wire::client::LocalReply;
+use sunstar_wire::frame::trusted_frames;
+
+use super::{Core, Distrust};
+use crate::core::link::{Loan, Purpose};
+
+#[doc(hidden)]
+impl Core {
+    /// In place of `handle_connected`: the address is that of the client's own `node`, which has `smp` cores.
+    pub fn handle_connected_locally(
+        &mut self,
+        connection: ConnectionId,
+        (node, smp): (NodeId, u16),
+        now: Time,
+    ) {
+        self.shared.advance(now);
+        let Some(link) = self.shared.links.get_mut(&connection) else { return };
+        link.heard_at = self.shared.now;
+        link.loans = Some(Vec::new());
+        // Reactors pass a frame on to its group's core.
+        let end = PeerCore { node, core: ShardMap::home_core(link.group, smp) };
+        if self.on_ready(connection, end, smp).is_err() {
+            self.give_up(connection);
+        }
+    }
+
+    /// In place of `unsent` and `handle_sent`: shows `receive` each frame that is to be sent, in order.
+    pub fn lend_frames(&mut self, connection: ConnectionId, mut receive: impl FnMut(&[u8])) {
+        let Some(link) = self.shared.links.get_mut(&connection) else { return };
+        let mut sent = 0;
+        for Loan { channel, request, behind } in link.loans.iter_mut().flat_map(|it| it.drain(..)) {
+            trusted_frames(&link.output[sent..behind]).for_each(|frame| receive(frame.bytes));
+            sent = behind;
+            if let Some(frame) = self.channels[channel].frame(request) {
+                receive(frame);
+            }
+        }
+        trusted_frames(&link.output[sent..]).for_each(|frame| receive(frame.bytes));
+        link.output.clear();
+    }
+
+    /// In place of `handle_bytes`.
+    pub fn handle_local_reply(&mut self, connection: ConnectionId, reply: LocalReply, now: Time) {
+        self.shared.advance(now);
+        let Some(link) = self.shared.links.get_mut(&connection) else { return };
+        link.heard_at = self.shared.now;
+        let result = match (link.purpose, reply) {
+            (Purpose::Map, LocalReply::Map(view)) => self.on_map(connection, &view),
+            (Purpose::Commands(_), LocalReply::Answers(reply)) => {
+                let result = self.on_reply(connection, &reply.view());
+                self.shared.completions.supply(|| reply.into_values());
+                self.advance_transfers();
+                result
+            }
+            _ => Err(Distrust),
+        };
+        if result.is_err() {
+            self.give_up(connection);
+        }
+    }
+}

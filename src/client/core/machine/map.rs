@@ -1,0 +1,87 @@
+//! A new shard map: channels for the groups that came, and none for those that went.
+
+use sunstar_base::{ConnectionId, GroupId};
+use sunstar_wire::map::ClusterView;
+
+use super::{Core, Distrust};
+use crate::core::channel::Channel;
+use crate::core::routing::{Routing, SlotRun};
+
+impl Core {
+    /// A map came: channels learn their members, slots their channels. An older one than is known only
+    /// ends the asking, to be begun again later.
+    pub(super) fn on_map(
+        &mut self,
+        connection: ConnectionId,
+        view: &ClusterView,
+    ) -> Result<(), Distrust> {
+        if let Some(routing) = &self.shared.routing {
+            if routing.cluster != view.cluster {
+                return Err(Distrust);
+            }
+            if routing.epoch > view.epoch {
+                self.map.done(connection, &mut self.shared);
+                self.shared.map_stale = true;
+                return Ok(());
+            }
+        }
+        if self.shared.routing.as_ref().is_none_or(|routing| routing.epoch < view.epoch) {
+            self.forget_detours();
+        }
+        self.install(view);
+        self.shared.strays.append(&mut self.unmapped);
+        self.unmapped_slots.clear();
+        self.map.done(connection, &mut self.shared);
+        Ok(())
+    }
+
+    fn install(&mut self, view: &ClusterView) {
+        let mut routing =
+            Routing { cluster: view.cluster, epoch: view.epoch, ..Routing::default() };
+        for node in &view.nodes {
+            routing.addresses.insert(node.node, node.client_address.clone());
+            self.shared.learn_smp(node.node, node.smp);
+        }
+        for &position in self.by_group.values() {
+            self.channels[position].unlist();
+        }
+        for group in &view.groups {
+            let position = self.channel_for(group.group);
+            let leaders = (group.leader, &group.other_leaders[..]);
+            self.channels[position].update(&group.members, leaders);
+        }
+        for run in &view.slots {
+            let channel = self.by_group[&run.group];
+            routing.runs.push(SlotRun { first: run.first, last: run.last, channel });
+        }
+        self.shared.routing = Some(routing);
+        for position in 0..self.channels.len() {
+            self.queue(position);
+        }
+    }
+
+    /// The position of the group's channel, which is made if there is none.
+    fn channel_for(&mut self, group: GroupId) -> usize {
+        if let Some(&position) = self.by_group.get(&group) {
+            return position;
+        }
+        let position = self.vacant.pop().unwrap_or(self.channels.len());
+        let channel = Channel::new(group, position);
+        if position < self.channels.len() {
+            self.channels[position] = channel;
+        } else {
+            self.channels.push(channel);
+        }
+        self.by_group.insert(group, position);
+        position
+    }
+
+    /// The group is gone and nothing of it is in doubt any more: its channel makes room.
+    pub(super) fn vacate(&mut self, position: usize) {
+        self.channels[position].leave(&mut self.shared);
+        let group =
+            std::mem::replace(&mut self.channels[position], Channel::vacant(position)).group;
+        assert_eq!(self.by_group.remove(&group), Some(position), "the channel of {group}");
+        self.vacant.push(position);
+    }
+}

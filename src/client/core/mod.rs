@@ -1,0 +1,37 @@
+//! The client as a pure machine.
+//!
+//! Call order, as for any protocol state machine:
+//! - **Commands**: `submit`, `shut_down`.
+//! - **Events**, from the driver: `handle_connected`, `handle_bytes`, `handle_closed`,
+//!   `handle_timeout`. Each names the moment; moments never go back.
+//! - **Actions**, after any of these: `poll_action` until `None`, then `poll_completion` until
+//!   `None`; submit more; poll again; then wait for events until `deadline`.
+//!
+//! For `Action::Send` the driver writes from `unsent` and says by `handle_sent` how much went.
+
+mod action;
+mod batch;
+mod channel;
+mod completions;
+mod detours;
+mod fields;
+mod held;
+mod link;
+mod long;
+mod machine;
+mod map_fetch;
+mod routing;
+mod shared;
+mod sources;
+mod stray;
+mod transfer;
+
+pub use action::Action;
+#[doc(hidden)]
+pub use fields::Tail;
+#[cfg(feature = "tokio")]
+pub(crate) use fields::{Fields, Owned, check_batch};
+#[doc(hidden)]
+pub use long::LongCall;
+pub use machine::Core;
+pub use shared::Counters;

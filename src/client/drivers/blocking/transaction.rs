@@ -1,0 +1,105 @@
+//! Transactions of the blocking client.
+
+use std::ops::ControlFlow;
+
+use sunstar_base::Micros;
+use sunstar_base::call::call_of;
+
+use super::client::Client;
+use crate::api::collections::Request;
+use crate::api::transaction::{
+    Attempt, Commit, Committed, Exchange, Reading, Retries, TransactionError, writes,
+};
+use crate::api::{Answer, Reply};
+use crate::drivers::clock::wall_time;
+
+/// One attempt at a [transaction](Client::transaction). Reads happen at once, and writes are queued.
+#[derive(Debug)]
+pub struct Transaction<'a> {
+    client: &'a mut Client,
+    attempt: Attempt,
+}
+
+impl Client {
+    /// Runs `body` and commits its writes, on keys of any slots, at a moment when all that it has read is still true.
+    ///
+    /// If a key that it read has changed, `body` runs again, until the operation timeout. So it may see values that never
+    /// existed together, and should have no effects of its own. An error that it returns discards its writes, and is passed
+    /// on only if its reads were true at one moment.
+    ///
+    /// # Errors
+    /// That of `body`, or a [`TransactionError`]. An unknown outcome is not retried.
+    pub fn transaction<T, E: From<TransactionError>>(
+        &mut self,
+        mut body: impl FnMut(&mut Transaction<'_>) -> Result<T, E>,
+    ) -> Result<Committed<T>, E> {
+        let mut retries = Retries::new(self.clock.now(), self.core.operation_timeout());
+        loop {
+            let mut transaction = Transaction { client: self, attempt: Attempt::default() };
+            let returned = body(&mut transaction);
+            let attempt = transaction.attempt;
+            let moment = (self.clock.now(), wall_time());
+            let mut commit = Commit::begin(attempt, returned.is_ok(), moment, retries.patience());
+            // To its end, not only until the reply: between calls nothing would release the held slots.
+            self.drive(&mut commit);
+            match retries.judge(returned, commit.finish(), self.clock.now()) {
+                ControlFlow::Break(result) => return result,
+                ControlFlow::Continue(pause) => self.pause(pause),
+            }
+        }
+    }
+
+    fn drive(&mut self, exchange: &mut impl Exchange) {
+        while let Some(round) = exchange.round() {
+            self.pause(round.pause);
+            let calls = round.calls.into_iter();
+            let sent: Vec<_> = calls.map(|it| (it.slot, self.submit(it.command()))).collect();
+            for (slot, ticket) in sent {
+                let outcome = ticket.map_err(Into::into).and_then(|ticket| self.wait(ticket));
+                exchange.take(slot, outcome, self.clock.now());
+            }
+        }
+    }
+
+    fn pause(&mut self, span: Micros) {
+        let until = self.clock.now() + span;
+        while self.clock.now() < until {
+            self.turn(Some(until));
+        }
+    }
+}
+
+impl Transaction<'_> {
+    /// Reads a value; `None` if the key is absent. After a put or a delete of the key, it is what they leave.
+    ///
+    /// # Errors
+    /// If the read failed, or another write of the key is queued.
+    pub fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, TransactionError> {
+        self.attempt.own_value(key).map_or_else(|| self.read(Request::get(key)), Ok)
+    }
+
+    /// Executes a read-only Redis command on keys of one slot. An error of the command itself is a [`Reply::Error`].
+    ///
+    /// # Errors
+    /// If the read was rejected, or a write of one of its keys is queued.
+    pub fn query(&mut self, arguments: &[&[u8]]) -> Result<Reply, TransactionError> {
+        Ok(self.answer(call_of(arguments))?.into_reply()?.value)
+    }
+
+    /// Executes a typed read of a collection.
+    ///
+    /// # Errors
+    /// If the read failed, or a write of one of its keys is queued.
+    pub fn read<T>(&mut self, request: Request<'_, T>) -> Result<T, TransactionError> {
+        let answer = self.answer(request.call().to_vec())?;
+        Ok(request.result(answer)?.value)
+    }
+
+    writes!();
+
+    fn answer(&mut self, call: Vec<u8>) -> Result<Answer, TransactionError> {
+        let mut reading = Reading::begin(&mut self.attempt, call)?;
+        self.client.drive(&mut reading);
+        reading.finish()
+    }
+}

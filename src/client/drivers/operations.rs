@@ -1,0 +1,121 @@
+//! The operations that the runtime-neutral client and the tokio client share.
+
+/// Defines them as methods of a client whose `execute` returns a future [`Answer`](crate::api::Answer). The names that
+/// they use must be in scope.
+// Not a trait: callers would have to import it, and only one client's futures are `Send`.
+macro_rules! operations {
+    () => {
+        /// Reads a value linearizably; `None` if the key is absent.
+        ///
+        /// # Errors
+        /// If the command was rejected.
+        pub async fn get(&self, key: &[u8]) -> Result<At<Option<Vec<u8>>>, ClientError> {
+            Ok(self.execute(Command::Get { key }).await?.into_value())
+        }
+
+        /// Reads keys of any slots concurrently: one result per key, in the order of `keys`.
+        ///
+        /// Each read is linearizable, but together they are not a snapshot.
+        pub async fn mget(&self, keys: &[&[u8]]) -> Vec<Result<At<Option<Vec<u8>>>, ClientError>> {
+            let reads: Vec<_> = keys.iter().map(|key| self.execute(Command::Get { key })).collect();
+            let mut answers = Vec::with_capacity(reads.len());
+            for read in reads {
+                answers.push(read.await.map(Answer::into_value));
+            }
+            answers
+        }
+
+        /// Sets a value.
+        ///
+        /// # Errors
+        /// If the command was rejected or its outcome is unknown.
+        pub async fn put(&self, key: &[u8], value: &[u8]) -> Result<At<()>, ClientError> {
+            Ok(self.execute(Command::Put { key, value }).await?.into_unit())
+        }
+
+        /// Appends to a value and returns its new length.
+        ///
+        /// # Errors
+        /// If the command was rejected or its outcome is unknown.
+        pub async fn append(&self, key: &[u8], value: &[u8]) -> Result<At<i64>, ClientError> {
+            Ok(self.execute(Command::Append { key, value }).await?.into_number())
+        }
+
+        /// Removes a key and returns whether it existed.
+        ///
+        /// # Errors
+        /// If the command was rejected or its outcome is unknown.
+        pub async fn delete(&self, key: &[u8]) -> Result<At<bool>, ClientError> {
+            Ok(self.execute(Command::Delete { key }).await?.into_success())
+        }
+
+        /// Sets a value if the key holds `expected` (`None`: is absent), and returns whether it did.
+        ///
+        /// # Errors
+        /// If the command was rejected or its outcome is unknown.
+        pub async fn compare_and_set(
+            &self,
+            key: &[u8],
+            expected: Option<&[u8]>,
+            value: &[u8],
+        ) -> Result<At<bool>, ClientError> {
+            Ok(self.execute(Command::CompareAndSet { key, expected, value }).await?.into_success())
+        }
+
+        /// Adds to a decimal integer value and returns the sum.
+        ///
+        /// # Errors
+        /// If the command was rejected or its outcome is unknown.
+        pub async fn increment(&self, key: &[u8], delta: i64) -> Result<At<i64>, ClientError> {
+            Ok(self.execute(Command::Increment { key, delta }).await?.into_number())
+        }
+
+        /// Executes a Redis command exactly once, on keys in the slot of `key`. `arguments` starts with the
+        /// command's name in upper case. An error of the command itself is a [`Reply::Error`].
+        ///
+        /// # Errors
+        /// If the command was rejected or its outcome is unknown.
+        pub async fn call(
+            &self,
+            key: &[u8],
+            arguments: &[&[u8]],
+        ) -> Result<At<Reply>, ClientError> {
+            let call = call_of(arguments);
+            self.execute(Command::Call { key, call: &call, reads: false }).await?.into_reply()
+        }
+
+        /// Executes a read-only Redis command linearizably, on keys in the slot of `key`.
+        ///
+        /// # Errors
+        /// If the command was rejected, as is any command that may write.
+        pub async fn query(
+            &self,
+            key: &[u8],
+            arguments: &[&[u8]],
+        ) -> Result<At<Reply>, ClientError> {
+            let call = call_of(arguments);
+            self.execute(Command::Call { key, call: &call, reads: true }).await?.into_reply()
+        }
+
+        /// Executes a typed command on a [collection](crate::api::collections).
+        ///
+        /// # Errors
+        /// If the command failed, was rejected, or its outcome is unknown.
+        pub async fn run<T>(
+            &self,
+            mut request: $crate::api::collections::Request<'_, T>,
+        ) -> Result<At<T>, $crate::api::collections::RequestError> {
+            request.start(self.operation_timeout());
+            loop {
+                let outcome = self.execute(request.command()).await;
+                let Some(answer) = request.advance(outcome)? else { continue };
+                if request.release(&answer) {
+                    drop(self.execute(request.command()));
+                }
+                return request.result(answer);
+            }
+        }
+    };
+}
+
+pub(crate) use operations;
