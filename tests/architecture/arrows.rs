@@ -196,6 +196,15 @@ fn is_within(file: &SourceFile, place: &str) -> bool {
     inner == place || inner.strip_prefix(place).is_some_and(|rest| rest.starts_with('/'))
 }
 
+/// The store builds beside the table of commands and Lua, and a change to those does not rebuild it.
+#[test]
+fn the_store_knows_no_command() {
+    let manifest = include_str!("../../src/store/Cargo.toml");
+    let ours = manifest.lines().filter_map(|line| line.strip_prefix("sunstar-"));
+    let names: Vec<_> = ours.filter_map(|line| line.split(['.', ' ']).next()).collect();
+    assert_eq!(names, ["base", "meter", "rdb"]);
+}
+
 /// A map with a cycle would allow anything.
 #[test]
 fn the_map_has_no_cycle() {

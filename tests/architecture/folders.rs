@@ -14,6 +14,26 @@ use crate::source::{SourceFile, named_paths};
 pub(crate) const ORDERS: &[(&str, &[&str])] = &[
     ("src/client", &["crossing", "api", "core", "drivers"]),
     ("src/io/admin", &["replacement"]),
+    ("src/kv", &["api", "state", "calls", "commands", "machine", "snapshot"]),
+    (
+        "src/kv/commands",
+        &[
+            "native",
+            "keys",
+            "strings",
+            "bitmaps",
+            "hyperloglog",
+            "collections",
+            "geo",
+            "streams",
+            "keyspace",
+            "blocking",
+            "cross",
+            "transactions",
+            "scripts",
+            "entry",
+        ],
+    ),
     (
         "src/reactor",
         &[
@@ -47,6 +67,20 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
     (
         "src/server",
         &["cli", "config", "remote", "node", "backup", "migration", "inspect", "ctl", "dev"],
+    ),
+    (
+        "src/store",
+        &[
+            "encoding",
+            "tree",
+            "string",
+            "collection",
+            "table",
+            "indexes",
+            "effects",
+            "slots",
+            "transfer",
+        ],
     ),
     (
         "src/resp",

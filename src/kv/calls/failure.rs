@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::wait::Wait;
-use crate::allowance::Shortage;
+use crate::api::allowance::Shortage;
 
 /// What became of a command. Its reply is written apart.
 pub(crate) type Outcome = Result<(), Failure>;

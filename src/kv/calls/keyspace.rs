@@ -11,21 +11,22 @@ use sunstar_base::{ClusterVersion, GroupId, Mistake, SLOT_COUNT, Slot, makes, so
 use sunstar_commands::Command;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
+use sunstar_store::collection::{Collection, Kind};
+use sunstar_store::encoding::content_hash;
+use sunstar_store::slots::{KeyCursor, Mark, SlotTables};
+use sunstar_store::string::{LongString, Text};
+use sunstar_store::table::{Entry, Name};
 
+use super::arguments::Args;
 use super::failure::{CROSS_SLOT, Failure, Outcome, WRONG_TYPE, limit};
 use super::remote::Remote;
+use super::reply::Reply;
 use super::wait::Attempt;
 use super::work;
-use crate::allowance::Room;
-use crate::collection::{Collection, Kind};
-use crate::command::Place;
-use crate::content_hash;
-use crate::limits::Limits;
-use crate::long_string::LongString;
-use crate::marks::Mark;
-use crate::slot_tables::{KeyCursor, Savepoint, SlotTables};
-use crate::table::{Entry, Name};
-use crate::text::Text;
+use crate::api::allowance::Room;
+use crate::api::command::Place;
+use crate::api::limits::Limits;
+use crate::state::{CallSavepoint, State};
 
 /// Instructions to find a key.
 const LOOKUP_WORK: u64 = 20;
@@ -33,7 +34,9 @@ const LOOKUP_WORK: u64 = 20;
 /// The keys of one database, in one slot or in all that are served.
 #[expect(clippy::struct_excessive_bools, reason = "each says something else of the call")]
 pub(crate) struct Keyspace<'a> {
-    tables: Tables<'a>,
+    access: Access<'a>,
+    /// Runs any command. Scripts and transactions go through it, so no handler imports the table that lists it.
+    pub(crate) dispatcher: Handler,
     /// The call's slot. In a call across slots, that of the current command's first key. Times are this slot's.
     pub(crate) slot: Slot,
     pub(crate) scope: Scope,
@@ -76,12 +79,15 @@ pub(crate) struct Keyspace<'a> {
     draws: Cell<u64>,
 }
 
+/// Executes a command whose arity and keys are checked. One that fails has changed nothing.
+pub(crate) type Handler = fn(&mut Keyspace<'_>, Args<'_>, &mut Reply) -> Outcome;
+
 /// What may be done to the keys.
-enum Tables<'a> {
+enum Access<'a> {
     /// Between entries: they are read.
-    Read(&'a SlotTables),
+    Read(&'a State),
     /// Within an entry: they are changed.
-    Write(&'a mut SlotTables),
+    Write(&'a mut State),
 }
 
 /// Where a command stands in the order of all.
@@ -99,21 +105,33 @@ pub(crate) type Bounds<'a> = (Origin, &'a Limits, Room);
 impl<'a> Keyspace<'a> {
     /// To be read.
     pub(crate) const fn read(
-        tables: &'a SlotTables,
+        state: &'a State,
+        dispatcher: Handler,
         slot: Slot,
         (origin, limits): (Origin, &'a Limits),
     ) -> Self {
-        Self::of(Tables::Read(tables), slot, (origin, limits, tables.read_room))
+        Self::of(Access::Read(state), dispatcher, slot, (origin, limits, state.read_room))
     }
 
     /// To be changed.
-    pub(crate) const fn write(tables: &'a mut SlotTables, slot: Slot, bounds: Bounds<'a>) -> Self {
-        Self::of(Tables::Write(tables), slot, bounds)
+    pub(crate) const fn write(
+        state: &'a mut State,
+        dispatcher: Handler,
+        slot: Slot,
+        bounds: Bounds<'a>,
+    ) -> Self {
+        Self::of(Access::Write(state), dispatcher, slot, bounds)
     }
 
-    const fn of(tables: Tables<'a>, slot: Slot, (origin, limits, room): Bounds<'a>) -> Self {
+    const fn of(
+        access: Access<'a>,
+        dispatcher: Handler,
+        slot: Slot,
+        (origin, limits, room): Bounds<'a>,
+    ) -> Self {
         Self {
-            tables,
+            access,
+            dispatcher,
             slot,
             scope: Scope::of(0),
             origin,
@@ -215,8 +233,8 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Undoes what the call has done since `savepoint`, and the work that it has taken.
-    pub(crate) fn roll_back(&mut self, savepoint: Savepoint) {
-        self.tables_mut().roll_back(savepoint);
+    pub(crate) fn roll_back(&mut self, savepoint: CallSavepoint) {
+        self.state_mut().roll_back(savepoint);
         self.created.clear();
         self.brings_data = false;
         self.begin_work();
@@ -285,8 +303,7 @@ impl<'a> Keyspace<'a> {
     /// A random number below `end`. Within an entry it follows from the call's place in the log.
     pub(crate) fn draw(&self, end: usize) -> usize {
         meter::charge(40);
-        let draws =
-            if let Tables::Read(tables) = self.tables { &tables.draws } else { &self.draws };
+        let draws = if let Access::Read(state) = self.access { &state.draws } else { &self.draws };
         let Place { index, position } = self.origin.place;
         let words = [index.0, position.into(), draws.replace(draws.get() + 1)];
         usize::try_from(content_hash::of_words(self.now_ms(), &words) % end as u64)
@@ -334,7 +351,7 @@ impl<'a> Keyspace<'a> {
     pub(crate) fn look_up(&self, key: &[u8]) -> Option<&Entry> {
         meter::charge_bytes(LOOKUP_WORK, key.len());
         let entry = self.entry(key);
-        let lookups = &self.tables().lookups;
+        let lookups = &self.state().lookups;
         lookups.set(lookups.get().and(entry.is_some()));
         entry
     }
@@ -516,9 +533,9 @@ impl<'a> Keyspace<'a> {
     /// Whether to answer as Redis does where the cluster's first version answered otherwise. What an entry answers is
     /// remembered, and so part of the state: there it depends on the entry's rules.
     pub(crate) fn is_amended(&self) -> bool {
-        match &self.tables {
-            Tables::Read(_) => true,
-            Tables::Write(tables) => tables.moment().rules >= ClusterVersion::SECOND,
+        match &self.access {
+            Access::Read(_) => true,
+            Access::Write(state) => state.tables.moment().rules >= ClusterVersion::SECOND,
         }
     }
 
@@ -539,23 +556,33 @@ impl<'a> Keyspace<'a> {
 
     /// The instructions that the call may take.
     pub(crate) fn work_max(&self) -> u64 {
-        match self.tables {
+        match self.access {
             _ if !self.is_whole() => u64::MAX,
-            Tables::Read(_) => self.limits.work_max / 2,
-            Tables::Write(_) => self.limits.work_max,
+            Access::Read(_) => self.limits.work_max / 2,
+            Access::Write(_) => self.limits.work_max,
         }
     }
 
     /// Whether the call is part of an entry, and so runs on every replica.
     pub(crate) const fn is_in_entry(&self) -> bool {
-        matches!(self.tables, Tables::Write(_))
+        matches!(self.access, Access::Write(_))
+    }
+
+    /// The keys of all slots.
+    pub(crate) fn tables(&self) -> &SlotTables {
+        &self.state().tables
+    }
+
+    /// The same, to change them. Panics as [`Self::state_mut`] does.
+    pub(crate) fn tables_mut(&mut self) -> &mut SlotTables {
+        &mut self.state_mut().tables
     }
 
     /// All that is held.
-    pub(crate) fn tables(&self) -> &SlotTables {
-        match &self.tables {
-            Tables::Read(tables) => tables,
-            Tables::Write(tables) => tables,
+    pub(crate) fn state(&self) -> &State {
+        match &self.access {
+            Access::Read(state) => state,
+            Access::Write(state) => state,
         }
     }
 
@@ -563,10 +590,10 @@ impl<'a> Keyspace<'a> {
     ///
     /// # Panics
     /// If it is to be read only: a command that changes something passes for one that reads.
-    pub(crate) fn tables_mut(&mut self) -> &mut SlotTables {
-        match &mut self.tables {
-            Tables::Write(tables) => tables,
-            Tables::Read(_) => panic!("a read changes slot {}", self.slot),
+    pub(crate) fn state_mut(&mut self) -> &mut State {
+        match &mut self.access {
+            Access::Write(state) => state,
+            Access::Read(_) => panic!("a read changes slot {}", self.slot),
         }
     }
 }

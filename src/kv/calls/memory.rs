@@ -8,12 +8,12 @@
 //! counts from cluster version 5 on. A read's always does, because no replica repeats it.
 
 use sunstar_base::limits::CALL_REPLY_MAX;
+use sunstar_store::collection::Collection;
 
 use super::failure::Outcome;
 use super::keyspace::Keyspace;
 use super::reply::{Bound, Reply};
 use super::work;
-use crate::collection::Collection;
 
 /// So much working memory is never counted, so ordinary calls run however full the node is.
 const FREE_BYTES: usize = CALL_REPLY_MAX;
@@ -99,7 +99,7 @@ impl Keyspace<'_> {
         let bytes = if self.is_in_entry() {
             self.room_left().max(size(self.tables().bytes()))
         } else {
-            size(self.tables().read_reply_max)
+            size(self.state().read_reply_max)
         };
         self.reply_bound(self.owner.is_some(), bytes)
     }

@@ -4,6 +4,7 @@
 //! A call's work is charged to the meter (`work`), and a call that meets a limit is undone (`whole`).
 
 pub(crate) mod arguments;
+pub(crate) mod call;
 pub(crate) mod failure;
 pub(crate) mod float;
 pub(crate) mod hints;
@@ -12,13 +13,10 @@ pub(crate) mod memory;
 pub(crate) mod number;
 pub(crate) mod remote;
 pub(crate) mod reply;
-pub(crate) mod runs;
 pub(crate) mod wait;
 pub(crate) mod whole;
 pub(crate) mod work;
 
-pub(crate) use arguments::Args;
-pub(crate) use failure::Outcome;
-
-/// Executes a command whose arity and keys are checked. One that fails has changed nothing.
-pub(crate) type Handler = fn(&mut keyspace::Keyspace<'_>, Args<'_>, &mut reply::Reply) -> Outcome;
+pub(crate) use self::arguments::Args;
+pub(crate) use self::failure::Outcome;
+pub(crate) use self::keyspace::Handler;

@@ -13,10 +13,10 @@ use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, push_argument};
 use sunstar_base::cross::{take_argument, take_slot, take_word};
 use sunstar_base::held_runs::Runs;
+use sunstar_store::encoding::content_hash;
 
 use super::failure::{Failure, fixed_limit, limit, worded};
 use super::hints::Hints;
-use crate::content_hash;
 
 /// What stands in a receipt for a limit that the request has met. Its words follow.
 pub(crate) const LIMIT: u8 = 0;

@@ -7,13 +7,12 @@ use std::ops::Range;
 use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_base::resp::{Protocol, Writer};
 use sunstar_meter as meter;
+use sunstar_store::string::{LongString, Text};
 
 use super::failure::{Failure, fixed_limit, limit};
 use super::float;
-use super::runs::Runs;
-use crate::allowance::Shortage;
-use crate::long_string::LongString;
-use crate::text::Text;
+use crate::api::allowance::Shortage;
+use crate::state::reply_parts::ReplyParts;
 
 /// Bytes of a reply with elements that must fit a frame, at most. The rest is left for what follows it in a transaction.
 const ELEMENTS_BYTES_MAX: usize = CALL_REPLY_MAX - (32 << 10);
@@ -27,7 +26,7 @@ const TOO_LONG: Failure = fixed_limit(
 const COPIES_MAX: u64 = 4;
 const COPIED_MIN: u64 = 64 << 20;
 
-/// A long reply is kept in runs of about so many bytes.
+/// A long reply is kept in parts of about so many bytes.
 const RUN_BYTES: usize = CALL_REPLY_MAX;
 
 /// Bytes around a bulk string, at most.
@@ -39,10 +38,10 @@ const SHARED_MIN: usize = 64 << 10;
 /// A reply in the making: whole values, one after another within an array or a map that was begun.
 pub(crate) struct Reply {
     /// Its beginning, if it is long.
-    runs: Runs,
+    parts: ReplyParts,
     /// The rest.
     tail: Vec<u8>,
-    /// Whether it may have runs. One that a script or another command reads is a single buffer.
+    /// Whether it may have parts. One that a script or another command reads is a single buffer.
     is_outer: bool,
     bound: Bound,
 }
@@ -85,7 +84,7 @@ impl Reply {
     #[inline]
     pub(crate) fn inner(mut buffer: Vec<u8>, bound: Bound) -> Self {
         buffer.clear();
-        Self { runs: Runs::default(), tail: buffer, is_outer: false, bound }
+        Self { parts: ReplyParts::default(), tail: buffer, is_outer: false, bound }
     }
 
     /// The same for a call's client.
@@ -97,24 +96,24 @@ impl Reply {
     /// All of it in one buffer.
     #[inline]
     pub(crate) fn into_bytes(self) -> Vec<u8> {
-        if self.runs.len() == 0 { self.tail } else { self.since(0).into_owned() }
+        if self.parts.len() == 0 { self.tail } else { self.since(0).into_owned() }
     }
 
     /// All of it, which leaves it empty.
-    pub(crate) fn take_runs(&mut self) -> Runs {
+    pub(crate) fn take_parts(&mut self) -> ReplyParts {
         self.end_run();
-        std::mem::take(&mut self.runs)
+        std::mem::take(&mut self.parts)
     }
 
     #[inline]
     pub(crate) const fn len(&self) -> usize {
-        self.runs.len() + self.tail.len()
+        self.parts.len() + self.tail.len()
     }
 
     /// Bytes of it that take memory of their own.
     #[inline]
     pub(crate) const fn copied(&self) -> usize {
-        self.runs.copied() + self.tail.len()
+        self.parts.copied() + self.tail.len()
     }
 
     /// Bytes that may still be copied into it.
@@ -124,23 +123,24 @@ impl Reply {
 
     /// Forgets what comes after the first `length` bytes.
     pub(crate) fn truncate(&mut self, length: usize) {
-        self.tail.truncate(length.saturating_sub(self.runs.len()));
-        self.runs.truncate(length);
+        self.tail.truncate(length.saturating_sub(self.parts.len()));
+        self.parts.truncate(length);
     }
 
     /// Replaces its first byte, unless it is so long that this is shared by now.
     pub(crate) fn amend_first(&mut self, byte: u8) {
-        if self.runs.len() == 0 {
+        if self.parts.len() == 0 {
             self.tail[0] = byte;
         }
     }
 
     /// What comes after the first `length` bytes.
     pub(crate) fn since(&self, length: usize) -> Cow<'_, [u8]> {
-        if let Some(start) = length.checked_sub(self.runs.len()) {
+        if let Some(start) = length.checked_sub(self.parts.len()) {
             return self.tail[start..].into();
         }
-        let blocks: Vec<_> = self.runs.blocks(length..usize::MAX).chain([&self.tail[..]]).collect();
+        let blocks: Vec<_> =
+            self.parts.blocks(length..usize::MAX).chain([&self.tail[..]]).collect();
         blocks.concat().into()
     }
 
@@ -155,9 +155,9 @@ impl Reply {
 
     /// Takes all of another outer reply.
     pub(crate) fn append(&mut self, other: Self) {
-        if other.runs.len() > 0 {
+        if other.parts.len() > 0 {
             self.end_run();
-            self.runs.append(other.runs);
+            self.parts.append(other.parts);
         }
         self.encoded(&other.tail);
     }
@@ -179,7 +179,7 @@ impl Reply {
     }
 
     fn end_run(&mut self) {
-        self.runs.push(std::mem::take(&mut self.tail));
+        self.parts.push(std::mem::take(&mut self.tail));
     }
 
     pub(crate) fn simple(&mut self, text: &str) {
@@ -232,7 +232,7 @@ impl Reply {
         self.begin_bulk(range.len());
         if self.is_outer && range.len() >= SHARED_MIN {
             self.end_run();
-            self.runs.share(string, range);
+            self.parts.share(string, range);
         } else {
             self.tail.reserve(range.len() + 2);
             for block in string.blocks(range) {

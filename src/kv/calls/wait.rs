@@ -2,9 +2,8 @@
 
 use sunstar_base::{SLOT_COUNT, Slot};
 use sunstar_rdb::StreamId;
-
-use crate::collection::Kind;
-use crate::content_hash;
+use sunstar_store::collection::Kind;
+use sunstar_store::encoding::content_hash;
 
 /// Which execution of a blocking command this is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

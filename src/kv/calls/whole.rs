@@ -22,6 +22,7 @@ pub(crate) fn run(
     call: impl FnOnce(&mut Keyspace<'_>, &mut Reply) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     space.tables_mut().begin_journal();
+    let served = space.state().served.len();
     let mut outcome = call(space, reply);
     if !outcome.as_ref().is_err_and(Failure::is_limit) {
         outcome = check_work_and_reply(space, reply.len())
@@ -34,6 +35,7 @@ pub(crate) fn run(
     }
     if outcome.as_ref().is_err_and(Failure::is_limit) {
         space.tables_mut().undo();
+        space.state_mut().served.truncate(served);
     } else {
         space.tables_mut().commit();
     }

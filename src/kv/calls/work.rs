@@ -4,10 +4,11 @@
 //! arguments nor its reply bound. The limits on elements and bytes bound the memory of results in the making.
 
 use sunstar_base::{ClusterVersion, glob};
-use sunstar_meter::{self as meter, Terms};
+use sunstar_meter as meter;
+use sunstar_meter::Terms;
+use sunstar_store::collection::Collection;
 
 use super::failure::{Failure, limit};
-use crate::collection::Collection;
 
 /// Elements that one command may copy, sort, combine or remove one by one, and their bytes.
 const ELEMENTS_MAX: usize = 4_000_000;

@@ -7,8 +7,8 @@ use sunstar_base::sources::SOURCES;
 use sunstar_base::stage::STAGE;
 use sunstar_commands::{Command, Id};
 
+use crate::api::command::Operation;
 use crate::calls::Args;
-use crate::command::Operation;
 
 /// So many commands of a call are named, each with so many keys, and so many bytes of each key.
 const NAMED_MAX: usize = 8;

@@ -3,16 +3,16 @@
 //! Both check their own arity, because before cluster version 3 they must fail exactly as unknown commands do.
 
 use sunstar_base::ClusterVersion;
+use sunstar_store::collection::Form;
+use sunstar_store::indexes::{ORDER, Order};
+use sunstar_store::transfer::{Change, Piece, format_of};
 
-use super::once;
 use super::scripts::registry;
+use super::transactions::once;
 use crate::calls::failure::{NOT_AN_INTEGER, fixed, unknown_command, worded, wrong_arity};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number};
-use crate::collection::Form;
-use crate::piece::{Change, Piece, format_of};
-use crate::slot_tables::{ORDER, Order};
 
 /// How far a slot's time may be from the date, in milliseconds: over 500 years, and far from any overflow.
 const DATE_AHEAD_MAX: u64 = 1 << 44;

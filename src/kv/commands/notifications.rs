@@ -6,12 +6,12 @@ use sunstar_commands::Event::{
     Transfer,
 };
 use sunstar_commands::Id;
+use sunstar_store::effects::{DEL, NEW, Recorder, Touch};
 
 use crate::calls::failure::fixed_limit;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
-use crate::events::{DEL, NEW, Recorder, Touch};
 
 /// `PUBLISH` and `SPUBLISH`. The reply is part of the state, so it cannot count subscribers.
 pub(super) fn publish(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -24,7 +24,7 @@ pub(super) fn publish(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
         space.working_bytes += args[2].len();
         space.check_working_memory(0)?;
     }
-    space.tables_mut().recorder.add_message(args.id() == Id::CALL_SPUBLISH, args[1], args[2]);
+    space.tables_mut().recorder_mut().add_message(args.id() == Id::CALL_SPUBLISH, args[1], args[2]);
     reply.integer(0);
     Ok(())
 }
@@ -41,13 +41,13 @@ pub(super) fn observe(
         return run(space);
     }
     // Only one replica observes, so this must charge nothing. No stream is packed.
-    let length = |space: &Keyspace<'_>| Some(space.entry(args[1])?.large()?.len());
+    let length = |space: &Keyspace<'_>| space.entry(args[1])?.large_len();
     // A new stream begins with its header.
     let before = matches!(event, Append(..)).then(|| length(space).unwrap_or(1));
-    space.tables_mut().recorder.touches = Some(Vec::new());
+    space.tables_mut().recorder_mut().replace_touches(Some(Vec::new()));
     let outcome = run(space);
     let mut touches =
-        space.tables_mut().recorder.touches.take().expect("such commands do not nest");
+        space.tables_mut().recorder_mut().replace_touches(None).expect("such commands do not nest");
     outcome?;
     if let Append(added, trimmed) = event {
         event = if length(space) <= before { Both(added, trimmed) } else { Edit(added) };
@@ -64,7 +64,7 @@ pub(super) fn observe(
             is_same
         });
     }
-    record(event, &touches, &mut space.tables_mut().recorder);
+    record(event, &touches, space.tables_mut().recorder_mut());
     Ok(())
 }
 

@@ -1,20 +1,24 @@
 //! Applying one session's commands exactly once: execute and remember, or answer from the session.
 
-use sunstar_base::cross;
 use sunstar_base::limits::{CALL_REPLY_MAX, FRAME_REPLIES_MAX, SESSION_REPLIES_MAX};
 use sunstar_base::stage::Owner;
-use sunstar_base::{ClusterVersion, GroupId, Index, Mistake, Sequence, SessionId, makes, sources};
+use sunstar_base::{
+    ClusterVersion, GroupId, Index, Mistake, Sequence, SessionId, cross, makes, sources,
+};
+use sunstar_store::slots::{AHEAD, fetch};
+use sunstar_store::table::Located;
 
-use super::{Applied, Content, Machine, SUSPENDED};
-use crate::ahead::{AHEAD, Located, fetch};
-use crate::allowance::{Grant, Room, Shortage};
+use super::{Content, Machine, SUSPENDED};
+use crate::api::allowance::{Grant, Room, Shortage};
+use crate::api::command::{Answer, Command, Operation, Place, SessionError, Status};
+use crate::api::limits::Limits;
+use crate::api::reply_bytes::ReplyBytes;
 use crate::calls::keyspace::Origin;
-use crate::command::{Answer, Command, Operation, Place, SessionError, Status};
-use crate::commands;
-use crate::execute::{Outcome, execute, execute_at, waits_in_line};
-use crate::limits::Limits;
-use crate::session::{Recall, Remembered, ReplyBytes, Session, Sums};
-use crate::slot_tables::SlotTables;
+use crate::commands::entry;
+use crate::commands::native::execute::{Outcome, execute, execute_at, waits_in_line};
+use crate::state::State;
+use crate::state::applied::Applied;
+use crate::state::session::{Recall, Remembered, Session, Sums};
 
 /// Due keys that each command removes, beyond those that its entry does. A command sets one key, as a rule, so
 /// due keys cannot pile up.
@@ -29,19 +33,19 @@ const SKIPPED: &[u8] =
 
 /// Commands of one session within one entry.
 pub struct Batch<'a> {
-    pub(crate) tables: &'a mut SlotTables,
-    pub(crate) session: &'a mut Session,
+    pub(super) state: &'a mut State,
+    pub(super) session: &'a mut Session,
     /// Of all sessions, kept up to date.
-    pub(crate) sums: &'a mut Sums,
+    pub(super) sums: &'a mut Sums,
     /// The entry.
-    pub(crate) index: Index,
+    pub(super) index: Index,
     /// Whose log it is in.
     group: GroupId,
     /// By whose rules it goes.
     version: ClusterVersion,
     grant: &'a mut Grant,
     limits: &'a Limits,
-    /// What sessions and annex counted for when it began.
+    /// What sessions and metadata counted for when it began.
     other_bytes: u64,
     /// See [`Room::safe_bytes`].
     safe_bytes: u64,
@@ -49,7 +53,7 @@ pub struct Batch<'a> {
     replied: usize,
     /// A command had to be put off for want of room or of a source, so what follows it is not executed either.
     is_full: bool,
-    /// The same of one that has met a hold: see [`SlotTables::stops_frames`].
+    /// The same of one that has met a hold: see `SlotTables::stops_frames`.
     is_stopped: bool,
     /// Whose its pieces are, if its client takes long replies.
     owner: Option<Owner>,
@@ -71,12 +75,12 @@ impl Machine {
         lowest_awaited: Sequence,
     ) -> Result<Batch<'_>, SessionError> {
         let (Applied { index, timestamp, version, .. }, group) = (self.applied, self.group);
-        let Content { sessions, tables } = self.content.as_deref_mut().expect(SUSPENDED);
-        let (held, annex) = (sessions.bytes_beside(session), self.annex.bytes().len() as u64);
+        let Content { sessions, state } = self.content.as_deref_mut().expect(SUSPENDED);
+        let (held, metadata) = (sessions.bytes_beside(session), self.metadata.bytes().len() as u64);
         let (session, sums) = sessions.begin_batch(session, lowest_awaited, timestamp)?;
-        let other_bytes = held + session.bytes() + annex;
+        let other_bytes = held + session.bytes() + metadata;
         Ok(Batch {
-            tables,
+            state,
             session,
             sums,
             index,
@@ -127,11 +131,11 @@ impl Batch<'_> {
             let mut count = 0;
             for ((next, at), command) in next.iter_mut().zip(&mut located).zip(&mut commands) {
                 *next = command;
-                *at = command.map_or_else(Located::default, |it| Located::of(&it.operation));
+                *at = command.map_or_else(Located::default, |it| it.operation.locate());
                 count += 1;
             }
             if count > 1 {
-                fetch(self.tables, &located[..count].iter().copied());
+                fetch(&self.state.tables, &located[..count].iter().copied());
             }
             for (command, at) in next[..count].iter().zip(&located) {
                 tell(*command, self.apply_at(place, *command, *at));
@@ -149,7 +153,7 @@ impl Batch<'_> {
     /// # Panics
     /// If `place` is not in the entry that was begun.
     pub fn apply(&mut self, place: Place, command: Option<Command<'_>>) -> Answer {
-        let at = command.map_or_else(Located::default, |it| Located::of(&it.operation));
+        let at = command.map_or_else(Located::default, |it| it.operation.locate());
         self.apply_at(place, command, at)
     }
 
@@ -184,7 +188,7 @@ impl Batch<'_> {
         match self.session.recall(command.sequence) {
             Recall::New => self.execute(place, &command, at),
             Recall::Known(_) if makes(Mistake::RetryExecuted) => {
-                let (status, number) = execute(self.tables, &command.operation);
+                let (status, number) = execute(&mut self.state.tables, &command.operation);
                 Answer { number, ..Answer::refused(status, place) }
             }
             Recall::Known(result) if makes(Mistake::RepeatedElsewhere) => {
@@ -196,7 +200,7 @@ impl Batch<'_> {
                 Answer { reply, ..result.answer(true) }
             }
             Recall::Forgotten if makes(Mistake::ForgottenExecuted) => {
-                let (status, number) = execute(self.tables, &command.operation);
+                let (status, number) = execute(&mut self.state.tables, &command.operation);
                 Answer { number, ..Answer::refused(status, place) }
             }
             Recall::Forgotten => refused(Status::Forgotten),
@@ -207,8 +211,8 @@ impl Batch<'_> {
     fn execute(&mut self, place: Place, command: &Command<'_>, at: Located) -> Answer {
         let is_call = matches!(command.operation, Operation::Call { .. });
         self.is_full |= is_call && !self.has_room();
-        let noted = self.tables.changes.as_ref().map_or(0, |changes| changes.len());
-        let may_stop = self.tables.stops_frames() && waits_in_line(&command.operation);
+        let noted = self.state.tables.changes_mut().map_or(0, |changes| changes.position());
+        let may_stop = self.state.tables.stops_frames() && waits_in_line(&command.operation);
         let (outcome, reply) = match command.operation {
             // Remembered: a copy that comes late, when there is room, must not be executed either.
             _ if self.is_full => ((Status::WindowExceeded, 0), None),
@@ -216,7 +220,7 @@ impl Batch<'_> {
             Operation::Call { slot, call } => {
                 let bounds = (Origin { group: self.group, place }, self.limits, self.room());
                 let whose = (slot, self.owner, self.string_max);
-                match commands::execute(self.tables, whose, call, bounds, &mut self.buffer) {
+                match entry::execute(self.state, whose, call, bounds, &mut self.buffer) {
                     // As a transaction across groups, it would lose its place.
                     Ok(Status::Ok)
                         if may_stop && self.buffer == cross::Answer::Foreign.to_bytes() =>
@@ -229,27 +233,27 @@ impl Batch<'_> {
                         ((Status::WindowExceeded, sources::MISSING), None)
                     }
                     Ok(Status::WrongSlot) => {
-                        ((Status::WrongSlot, self.tables.owns(slot).into()), None)
+                        ((Status::WrongSlot, self.state.tables.owns(slot).into()), None)
                     }
                     Ok(status) => ((status, 0), None),
                     Err(shortage) => (self.without_room(shortage), None),
                 }
             }
             ref operation
-                if self.tables.bytes() + 2 * operation.size() as u64 <= self.safe_bytes =>
+                if self.state.tables.bytes() + 2 * operation.size() as u64 <= self.safe_bytes =>
             {
-                (execute_at(self.tables, operation, at), None)
+                (execute_at(&mut self.state.tables, operation, at), None)
             }
             ref operation => (self.execute_near_limit(operation), None),
         };
         self.is_stopped |= may_stop && outcome == HELD;
-        let looked_up = if is_call { self.tables.lookups.take().number() } else { 0 };
+        let looked_up = if is_call { self.state.lookups.take().number() } else { 0 };
         let (Place { index, position }, (status, number)) = (place, outcome);
-        if let Some(changes) = &mut self.tables.changes {
+        if let Some(changes) = self.state.tables.changes_mut() {
             changes.made_by((self.group, index, position), noted);
         }
         if self.version > ClusterVersion::FIRST && !makes(Mistake::DueKeysPileUp) {
-            self.tables.remove_due(DUE_PER_COMMAND);
+            self.state.tables.remove_due(DUE_PER_COMMAND);
         }
         let result = Remembered { number, index, position, status };
         self.sums.remember(self.session, command.sequence, result);
@@ -264,25 +268,25 @@ impl Batch<'_> {
     #[cold]
     fn execute_near_limit(&mut self, operation: &Operation<'_>) -> Outcome {
         let room = self.room();
-        self.tables.begin_journal();
-        let outcome = execute(self.tables, operation);
+        self.state.tables.begin_journal();
+        let outcome = execute(&mut self.state.tables, operation);
         self.commit_within(room).map_or_else(|refusal| refusal, |()| outcome)
     }
 
     /// Ends the journal of commands that are no calls: commits them if they fit `room`, or else undoes them and
     /// returns their outcome.
-    pub(crate) fn commit_within(&mut self, room: Room) -> Result<(), Outcome> {
-        if let Err(shortage) = room.check(self.tables.bytes(), true) {
-            self.tables.undo();
+    pub(super) fn commit_within(&mut self, room: Room) -> Result<(), Outcome> {
+        if let Err(shortage) = room.check(self.state.tables.bytes(), true) {
+            self.state.tables.undo();
             return Err(self.without_room(shortage));
         }
-        self.tables.commit();
+        self.state.tables.commit();
         Ok(())
     }
 
     /// What the entry's allowance leaves to the next command.
-    pub(crate) fn room(&self) -> Room {
-        let held = (self.tables.bytes(), self.other_bytes + self.replied as u64);
+    pub(super) fn room(&self) -> Room {
+        let held = (self.state.tables.bytes(), self.other_bytes + self.replied as u64);
         Room::new(self.grant.allowance, self.limits, held)
     }
 

@@ -11,43 +11,20 @@
 //! only what its outline holds: the last entry that it applied whole with that entry's hash, and the counts and the
 //! states of slots from before the work began. Whatever else is asked of it then is a bug of the host's, and panics.
 
-use std::rc::Rc;
+use sunstar_base::{Mistake, makes};
+use sunstar_meter as meter;
+use sunstar_meter::{Progress, Task};
+use sunstar_store::effects::Changes;
 
-use sunstar_base::{Change, Mistake, makes};
-use sunstar_meter::{self as meter, Progress, Task};
-
-use super::{Applied, Content, Machine};
-use crate::events::Event;
-use crate::ownership::Ownership;
+use super::Machine;
+use super::outline::{Outline, Untold};
+use crate::state::applied::Applied;
 
 /// Work on a machine that has used up a slice. The machine is [suspended](Machine::is_suspended) until it ends.
 pub struct Suspended<T>(Task<(Machine, T)>);
 
 /// The result of work on a machine, or the rest of the work.
 pub type Sliced<T> = Progress<T, Suspended<T>>;
-
-/// What is known of a machine whose content is with a task.
-pub(super) struct Outline {
-    pub(super) ownership: Rc<Ownership>,
-    pub(super) counts: Counts,
-    pub(super) state_hash: u64,
-}
-
-#[derive(Clone, Copy)]
-pub(super) struct Counts {
-    pub(super) keys: u64,
-    pub(super) expiring_keys: u64,
-    pub(super) records: u64,
-    pub(super) bytes: u64,
-    pub(super) sessions: usize,
-}
-
-/// What finished calls have left for the host, which need not wait for a suspended one.
-#[derive(Default)]
-pub(crate) struct Untold {
-    pub(crate) events: Vec<Event>,
-    pub(crate) changes: Vec<Change>,
-}
 
 impl Machine {
     /// Work from now on is suspended after [`Limits::slice_work`](crate::Limits::slice_work).
@@ -91,11 +68,11 @@ impl Machine {
     ) -> Sliced<T> {
         let (ownership, counts) = (self.tables().share_ownership(), self.counts());
         let mut content = self.content.take();
-        let Content { tables, .. } = content.as_deref_mut().expect("its counts were read");
-        tables.recorder.move_events(&mut self.untold.events);
-        self.untold.changes.extend(tables.changes.iter_mut().flat_map(|changes| changes.take()));
-        let (annex, untold) = (self.annex.clone(), Untold::default());
-        let mut twin = Self { content, annex, untold, outline: None, ..*self };
+        let tables = &mut content.as_deref_mut().expect("its counts were read").state.tables;
+        tables.recorder_mut().move_events(&mut self.untold.events);
+        self.untold.changes.extend(tables.changes_mut().into_iter().flat_map(Changes::take));
+        let (metadata, untold) = (self.metadata.clone(), Untold::default());
+        let mut twin = Self { content, metadata, untold, outline: None, ..*self };
         (self.applied, self.outline) = (applied, Some(Outline { ownership, counts, state_hash }));
         let progress = Task::start(move || {
             let result = work(&mut twin);

@@ -1,12 +1,14 @@
+mod model;
+
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use sunstar_base::Sequence;
 use sunstar_base::limits::SESSIONS_MAX;
 
-use super::model::{Histories, Model, Told, apply};
+use self::model::{Histories, Model, Told, apply};
 use super::*;
-use crate::{Answer, Command, Operation, Restore, SESSION_IDLE_MAX};
+use crate::{Answer, Command, Operation, Restore, SESSION_IDLE_MAX, Snapshot};
 
 const GROUP: GroupId = GroupId(3);
 

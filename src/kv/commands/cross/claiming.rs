@@ -7,13 +7,13 @@
 use sunstar_base::cross::{Answer, CLAIMED_MAX, CROSS, WITHIN, take_word};
 use sunstar_base::stake::{Stake, stakes_of};
 use sunstar_base::{Mistake, makes};
+use sunstar_store::table::records::lock_name;
 
-use super::tell;
+use super::answers::tell;
 use crate::calls::Outcome;
 use crate::calls::failure::{Failure, MALFORMED, fixed};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::slot_tables::claim_name;
 
 /// Milliseconds of log time after which an unused claim lapses: longer than an election, and shorter than clients wait for a slot.
 const LEASE_MS: u64 = 2_000;
@@ -33,18 +33,19 @@ pub(super) fn claim(
     let stakes = stakes_of(stakes).filter(|all| all.len() <= CLAIMED_MAX).ok_or(MALFORMED)?;
     let tables = space.tables();
     // The holder of a run may remove all records of its slots.
-    let can_keep = tables.held_run(space.slot..=space.slot).is_none();
-    let is_free =
-        |it: &Stake| can_keep && tables.serves_or_is_claimed(it.slot()) && !tables.is_staked(*it);
+    let can_keep = tables.held_range(space.slot..=space.slot).is_none();
+    let is_free = |it: &Stake| {
+        can_keep && tables.serves_or_is_locked(it.slot()) && !tables.is_key_locked(*it)
+    };
     let (mut granted, refused): (Vec<_>, _) = stakes.into_iter().partition(is_free);
     // The second claim in a slot shuts out a third. Claims that overlap without end would never let other clients in.
-    for stake in granted.iter_mut().filter(|it| tables.is_claimed(it.slot())) {
+    for stake in granted.iter_mut().filter(|it| tables.is_locked(it.slot())) {
         *stake = Stake::whole(stake.slot());
     }
     granted.dedup();
     if !granted.is_empty() {
         let expiry = space.now_ms() + LEASE_MS;
-        space.put_record(&claim_name(nonce, &granted), &[], expiry);
+        space.put_record(&lock_name(nonce, &granted), &[], expiry);
     }
     tell(reply, &Answer::Claimed(refused))
 }
@@ -52,7 +53,7 @@ pub(super) fn claim(
 /// `RELEASE`.
 pub(super) fn release(space: &mut Keyspace<'_>, mut nonce: &[u8], reply: &mut Reply) -> Outcome {
     let nonce = take_word(&mut nonce).ok_or(MALFORMED)?;
-    if let Some(name) = space.tables().name_of_claim(nonce, space.slot) {
+    if let Some(name) = space.tables().name_of_lock(nonce, space.slot) {
         space.record_cursor(&name).remove();
     }
     reply.ok();
@@ -61,14 +62,14 @@ pub(super) fn release(space: &mut Keyspace<'_>, mut nonce: &[u8], reply: &mut Re
 
 /// If the call begins with `IN`: opens its slot to it, and returns the rest. The caller leaves the claim afterwards.
 #[inline]
-pub(in crate::commands) fn enter<'a, 'b>(
+pub(crate) fn enter<'a, 'b>(
     space: &Keyspace<'_>,
     args: &'a [&'b [u8]],
 ) -> Result<&'a [&'b [u8]], Failure> {
     match *args {
         [CROSS, WITHIN, mut nonce, _, ..] if space.tables().moment().rules.has_holds() => {
             let nonce = take_word(&mut nonce).ok_or(MALFORMED)?;
-            let is_in = space.tables().enter_claim(nonce, space.slot);
+            let is_in = space.tables().enter_lock(nonce, space.slot);
             if is_in || makes(Mistake::LapsedClaimEntered) { Ok(&args[3..]) } else { Err(LAPSED) }
         }
         _ => Ok(args),
@@ -77,7 +78,7 @@ pub(in crate::commands) fn enter<'a, 'b>(
 
 /// The same within an entry. A claim that is in use does not lapse, however long its commands take together.
 #[inline]
-pub(in crate::commands) fn enter_and_renew<'a, 'b>(
+pub(crate) fn enter_and_renew<'a, 'b>(
     space: &mut Keyspace<'_>,
     args: &'a [&'b [u8]],
 ) -> Result<&'a [&'b [u8]], Failure> {
@@ -85,18 +86,15 @@ pub(in crate::commands) fn enter_and_renew<'a, 'b>(
     if let Some(slot) = space.tables().entered_slot()
         && let Some(nonce) = take_word(&mut &*args[2])
     {
-        space.tables_mut().renew_claim((nonce, slot), LEASE_MS);
+        space.tables_mut().renew_lock((nonce, slot), LEASE_MS);
     }
     Ok(call)
 }
 
 /// `PAST`: a read of many slots waits for the claims that it has found at first. It would starve if it waited for later ones
 /// too. Returns them, if this is that first time and there are any.
-pub(in crate::commands) fn find_earlier(
-    space: &Keyspace<'_>,
-    known: &[u8],
-) -> Result<Option<Vec<u8>>, Failure> {
-    let mut nonces = space.tables().claim_nonces().map(u64::to_le_bytes);
+pub(crate) fn find_earlier(space: &Keyspace<'_>, known: &[u8]) -> Result<Option<Vec<u8>>, Failure> {
+    let mut nonces = space.tables().lock_nonces().map(u64::to_le_bytes);
     if known.is_empty() {
         let found: Vec<_> = nonces.flatten().collect();
         return Ok((!found.is_empty()).then(|| Answer::Claims(&found).to_bytes()));

@@ -5,31 +5,23 @@
 //!
 //! Where a reply has to be guessed, nothing that follows will stand. It serves only to find the next requests.
 
-use sunstar_base::call::push_argument;
-use sunstar_base::scope::{Scope, database_of};
-use sunstar_base::{Slot, decimal};
+use sunstar_base::Slot;
+use sunstar_base::scope::database_of;
 use sunstar_commands::Id;
 
-use super::guesses::{self, Request};
-use super::{guests, values};
+use super::replies::{body_of, bulk_in, number_in};
+use super::requests::{ask, ask_at};
+use super::{guesses, guests, values};
 use crate::calls::arguments::is;
 use crate::calls::failure::{Failure, WRONG_TYPE, fixed, wrong_arity};
 use crate::calls::keyspace::Keyspace;
-use crate::calls::remote::digest_of;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
-use crate::commands::{dispatch, sort};
-
-/// The reply to a request, unless it has to be guessed. A script may get an earlier reply as a guess.
-pub(super) type Told = Option<Vec<u8>>;
+use crate::commands::keys::sort;
 
 /// Executes a command of which at least one key is elsewhere.
 #[cold]
-pub(in crate::commands) fn run(
-    space: &mut Keyspace<'_>,
-    args: Args<'_>,
-    reply: &mut Reply,
-) -> Outcome {
+pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let keys: Vec<_> = args.keys().collect();
     for key in &keys {
         space.check_key_length(key)?;
@@ -61,6 +53,18 @@ pub(in crate::commands) fn run(
     Ok(())
 }
 
+/// `SORT` whose named keys are at hand. Its patterns may still name keys that are elsewhere.
+pub(crate) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    if space.remote.is_none() || !sort::has_patterns(args) {
+        return sort::sort(space, args, reply);
+    }
+    // The commands that take its place have events of their own.
+    let touches = space.tables_mut().recorder_mut().replace_touches(None);
+    let outcome = run(space, args, reply);
+    space.tables_mut().recorder_mut().replace_touches(touches);
+    outcome
+}
+
 /// Whether a draft saves a command on several slots a round. Not if its requests follow from replies, unless a script is
 /// drafted again anyway; and never if it moves whole values, of which those at home need not travel.
 const fn suits_drafts(id: Id, is_scripted: bool) -> bool {
@@ -72,71 +76,13 @@ const fn suits_drafts(id: Id, is_scripted: bool) -> bool {
 }
 
 /// Whether a watched key of another slot has the sign that its client was told.
-pub(in crate::commands) fn is_unchanged(
+pub(crate) fn is_unchanged(
     space: &mut Keyspace<'_>,
     key: &[u8],
     sign: &[u8],
 ) -> Result<bool, Failure> {
     let told = space.in_database(0, |space| ask_at(space, key, &[b"EXEC", b"1", key, sign]))?;
     Ok(told.is_none_or(|told| told.starts_with(b"*")))
-}
-
-/// Has a command executed whose first argument is its only key.
-pub(super) fn ask(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Result<Told, Failure> {
-    ask_at(space, words[1], words)
-}
-
-fn ask_at(space: &mut Keyspace<'_>, key: &[u8], words: &[&[u8]]) -> Result<Told, Failure> {
-    let slot = Slot::of_key(key);
-    if slot == space.slot {
-        let mut reply = space.inner_reply(Vec::new());
-        dispatch::run(space, words, &mut reply)?;
-        return Ok(Some(reply.into_bytes()));
-    }
-    request(space, slot, words)
-}
-
-/// Asks another slot than the home.
-pub(super) fn request(
-    space: &mut Keyspace<'_>,
-    slot: Slot,
-    words: &[&[u8]],
-) -> Result<Told, Failure> {
-    let bytes = words.iter().map(|word| size_of::<u32>() + word.len()).sum();
-    space.remote.iter_mut().for_each(|remote| remote.request_bytes += bytes);
-    space.check_working_memory(0)?;
-    let mut request = Vec::new();
-    Scope::of(space.scope.database).write(&mut request);
-    request.reserve(bytes);
-    for word in words {
-        push_argument(&mut request, word);
-    }
-    let remote = space.remote.as_mut().expect("only a transaction across groups comes here");
-    if !space.is_scripted {
-        return Ok(remote.ask(slot, &request)?.map(<[u8]>::to_vec));
-    }
-    remote.check_guesses()?;
-    let told = remote.ask(slot, &request)?.map(<[u8]>::to_vec);
-    let asked = Request { database: space.scope.database, words, digest: digest_of(&request) };
-    let told = told.or_else(|| remote.earlier_reply(slot, asked.digest));
-    if let Some(reply) = &told {
-        asked.learn(reply, &mut remote.hints);
-    }
-    Ok(told.or_else(|| asked.recall(&mut remote.hints)))
-}
-
-pub(super) fn number_in(told: &[u8]) -> i64 {
-    decimal::read(told[1..].trim_ascii_end()).unwrap_or(0)
-}
-
-/// The bytes of a bulk string; `None` of null.
-pub(super) fn bulk_in(told: &[u8]) -> Option<&[u8]> {
-    told.starts_with(b"$").then(|| &body_of(told)[..body_of(told).len() - 2])
-}
-
-/// What follows a reply's first line.
-pub(super) fn body_of(told: &[u8]) -> &[u8] {
-    told.iter().position(|&byte| byte == b'\n').map_or(&[], |end| &told[end + 1..])
 }
 
 fn name_of(args: Args<'_>) -> Vec<u8> {

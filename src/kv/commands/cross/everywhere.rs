@@ -2,21 +2,41 @@
 //! of theirs.
 
 use sunstar_base::Slot;
-use sunstar_commands::Id;
+use sunstar_commands::{Command, Id};
 
-use super::elsewhere::{Told, body_of, bulk_in, number_in, request};
-use crate::calls::failure::{Failure, fixed_limit};
+use super::replies::{body_of, bulk_in, number_in};
+use super::requests::{Told, request};
+use crate::calls::arguments::is;
+use crate::calls::failure::{Failure, MALFORMED, SYNTAX, fixed_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
-use crate::commands::{keyspace, slots};
+use crate::commands::keyspace::{self, slots};
+
+/// `KEYSPACE command…`.
+pub(crate) fn call(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let all = &args.all[1..];
+    let command = Command::named(all[0]).filter(|it| it.accepts(all.len())).ok_or(MALFORMED)?;
+    // Scripts have always been free to pass anything to a flush.
+    let is_checked = matches!(command.id, Id::FLUSHALL | Id::FLUSHDB) && space.run.is_none();
+    match all {
+        [_, _, _, ..] if is_checked => Err(SYNTAX),
+        [_, mode] if is_checked && !is(mode, "ASYNC") && !is(mode, "SYNC") => Err(SYNTAX),
+        _ => run(space, Args { command, all }, reply),
+    }
+}
+
+/// Executes a command on the whole keyspace: here, unless it is part of a transaction across groups.
+pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    if space.remote.is_some() && space.run.is_none() && keyspace::handler(args.id()).is_some() {
+        ask_all(space, args, reply)
+    } else {
+        keyspace::run(space, args, reply)
+    }
+}
 
 #[cold]
-pub(in crate::commands) fn run(
-    space: &mut Keyspace<'_>,
-    args: Args<'_>,
-    reply: &mut Reply,
-) -> Outcome {
+fn ask_all(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let remote = space.remote.as_mut().expect("only a transaction across groups comes here");
     let Some(runs) = remote.runs.clone() else {
         remote.needs_runs = true;

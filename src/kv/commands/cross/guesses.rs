@@ -4,10 +4,10 @@
 //! then finds only one request in each round. The best guess follows from earlier replies about the same key.
 
 use sunstar_commands::{Command, Flags, Id};
+use sunstar_store::encoding::content_hash;
 
-use super::elsewhere::number_in;
+use super::replies::number_in;
 use crate::calls::hints::Hints;
-use crate::content_hash;
 
 /// Longer values make no hint, so they need not be copied.
 const VALUE_MAX: usize = 200;

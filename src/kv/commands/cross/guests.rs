@@ -13,9 +13,8 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::memory::size;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
-use crate::commands::{dispatch, sort};
-use crate::ownership::Ownership;
-use crate::slot_tables::SlotTables;
+use crate::commands::keys::sort;
+use crate::state::State;
 
 pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (mut sources, mut targets) = (BTreeSet::new(), BTreeSet::new());
@@ -31,43 +30,43 @@ pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
         // `GEORADIUS` stores in only one of them.
         sources.extend(targets.iter().map(|key| key.to_vec()));
     }
-    let mut tables = empty_tables(space);
-    if !bring(space, &mut tables, &sources)? {
+    let mut state = empty_state(space);
+    if !bring(space, &mut state, &sources)? {
         return Ok(());
     }
     if matches!(args.id(), Id::SORT | Id::SORT_RO) {
-        let named = among(space, &mut tables, |guests| sort::keys_of_patterns(guests, args))?;
-        if !bring(space, &mut tables, &(&named - &sources))? {
+        let named = among(space, &mut state, |guests| sort::keys_of_patterns(guests, args))?;
+        if !bring(space, &mut state, &(&named - &sources))? {
             return Ok(());
         }
     }
-    among(space, &mut tables, |guests| dispatch::run_command(guests, args, reply))?;
+    among(space, &mut state, |guests| guests.dispatch(args, reply))?;
     for key in targets {
-        let value = among(space, &mut tables, |guests| fetch(guests.at_key(key), key))?;
-        space.holding(size(tables.bytes()), |space| store(space, key, value.flatten().as_ref()))?;
+        let value = among(space, &mut state, |guests| fetch(guests.at_key(key), key))?;
+        space.holding(size(state.tables.bytes()), |space| {
+            store(space, key, value.flatten().as_ref())
+        })?;
     }
     Ok(())
 }
 
 /// Fails as the command would if none of its keys were there.
 pub(super) fn check_syntax(space: &Keyspace<'_>, args: Args<'_>) -> Outcome {
-    among(space, &mut empty_tables(space), |guests| {
-        dispatch::run_command(guests, args, &mut Reply::default())
-    })
+    among(space, &mut empty_state(space), |guests| guests.dispatch(args, &mut Reply::default()))
 }
 
-/// Copies keys into `tables`. Returns whether none had to be guessed.
+/// Copies keys into `state`. Returns whether none had to be guessed.
 fn bring(
     space: &mut Keyspace<'_>,
-    tables: &mut SlotTables,
+    state: &mut State,
     keys: &BTreeSet<Vec<u8>>,
 ) -> Result<bool, Failure> {
     let mut has_all = true;
     for key in keys {
-        match space.holding(size(tables.bytes()), |space| fetch(space, key))? {
+        match space.holding(size(state.tables.bytes()), |space| fetch(space, key))? {
             Some(Some(value)) if has_all => {
-                among(space, tables, |guests| store(guests.at_key(key), key, Some(&value)))?;
-                space.check_room(size(tables.bytes()))?;
+                among(space, state, |guests| store(guests.at_key(key), key, Some(&value)))?;
+                space.check_room(size(state.tables.bytes()))?;
             }
             value => has_all &= value.is_some(),
         }
@@ -75,20 +74,24 @@ fn bring(
     Ok(has_all)
 }
 
-fn empty_tables(space: &Keyspace<'_>) -> SlotTables {
-    let mut tables = SlotTables::new(Ownership::new(&SlotSet::full()));
-    tables.set_moment(space.tables().moment());
-    tables
+fn empty_state(space: &Keyspace<'_>) -> State {
+    let mut state = State::new(&SlotSet::full());
+    state.tables.set_moment(space.tables().moment());
+    state
 }
 
-/// Runs `work` on these tables, as on a group that has all slots.
+/// Runs `work` on this state, as on a group that has all slots.
 fn among<T>(
     space: &Keyspace<'_>,
-    tables: &mut SlotTables,
+    state: &mut State,
     work: impl FnOnce(&mut Keyspace<'_>) -> T,
 ) -> T {
-    let mut guests =
-        Keyspace::write(tables, Slot::default(), (space.origin, space.limits, space.room));
+    let mut guests = Keyspace::write(
+        state,
+        space.dispatcher,
+        Slot::default(),
+        (space.origin, space.limits, space.room),
+    );
     guests.scope = Scope { is_across: true, ..space.scope };
     (guests.owner, guests.is_scripted) = (space.owner, space.is_scripted);
     guests.working_bytes = size(space.held_bytes());

@@ -3,14 +3,16 @@
 use sunstar_base::cross::{Answer, Transaction, take, take_argument, take_word};
 use sunstar_base::scope::Scope;
 use sunstar_base::{Index, Slot};
+use sunstar_store::slots::Moment;
+use sunstar_store::table::records::hold_name;
 
+use crate::api::command::Place;
 use crate::calls::keyspace::Keyspace;
-use crate::command::Place;
-use crate::slot_tables::{Moment, hold_name, transaction_of};
+use crate::state::transactions::transaction_of;
 
 /// All that a command's effect depends on, besides its keys. It stays the same for as long as a slot is held.
 #[derive(Clone, Copy)]
-pub(super) struct Circumstances {
+pub(super) struct ExecutionContext {
     /// The slot's time, and what is added to it for a date.
     now_ms: u64,
     date_ahead_ms: i64,
@@ -23,14 +25,14 @@ pub(super) struct Hold {
     pub(super) transaction: Transaction,
     /// Until then, in the slot's time, its gateway is taken to be at work.
     pub(super) until_ms: u64,
-    pub(super) circumstances: Circumstances,
+    pub(super) circumstances: ExecutionContext,
     /// If it holds a run that begins at its slot: where that ends.
     pub(super) last: Option<Slot>,
     /// The requests that may change something, each as an argument.
     pub(super) writes: Vec<u8>,
 }
 
-impl Circumstances {
+impl ExecutionContext {
     pub(super) fn of(space: &Keyspace<'_>) -> Self {
         let (place, string_max) = (space.origin.place, space.string_max as u64);
         Self { now_ms: space.now_ms(), date_ahead_ms: space.date_ahead(), place, string_max }
@@ -63,7 +65,7 @@ impl Hold {
         let until_ms = space.now_ms() + u64::from(transaction.lease_ms);
         let same_calls = own.filter(|it| it.transaction.joins == transaction.joins);
         let kept = same_calls.map(|it| it.circumstances).filter(|it| it.place.index != Index::ZERO);
-        let circumstances = kept.unwrap_or_else(|| Circumstances::of(space));
+        let circumstances = kept.unwrap_or_else(|| ExecutionContext::of(space));
         let last = own.and_then(|it| it.last);
         Self { transaction, until_ms, circumstances, last, writes: Vec::new() }
     }
@@ -84,7 +86,7 @@ impl Hold {
             (Ok(Some(own)), _) | (_, Ok(Some(own))) => Ok(Some(own)),
             (_, Err(busy)) | (Err(busy), _) => Err(busy),
             // A claim waits for nobody, so anybody may wait for it.
-            _ if space.tables().is_claimed(space.slot) => Err(Answer::Busy(false)),
+            _ if space.tables().is_locked(space.slot) => Err(Answer::Busy(false)),
             _ => Ok(None),
         }
     }
@@ -96,7 +98,7 @@ impl Hold {
         transaction: &Transaction,
         last: Slot,
     ) -> Result<Option<Self>, Answer<'static>> {
-        let Some(run) = space.tables().held_run(space.slot..=last) else { return Ok(None) };
+        let Some(run) = space.tables().held_range(space.slot..=last) else { return Ok(None) };
         match Self::named(space, transaction, Some(*run.end())) {
             Ok(Some(own)) => Ok(Some(own)),
             _ => Err(Answer::Busy(true)),
@@ -137,7 +139,7 @@ impl Hold {
 
     /// Makes it the slot's hold, with as much memory as its writes will add.
     pub(super) fn store(&self, space: &mut Keyspace<'_>, growth: u64) {
-        let Circumstances { now_ms, date_ahead_ms, place, string_max } = self.circumstances;
+        let ExecutionContext { now_ms, date_ahead_ms, place, string_max } = self.circumstances;
         let words =
             [self.until_ms, now_ms, date_ahead_ms.cast_unsigned(), place.index.0, string_max];
         let mut bytes = self.transaction.to_bytes().to_vec();
@@ -159,7 +161,7 @@ impl Hold {
         let (now_ms, date_ahead_ms) = (take_word(bytes)?, take_word(bytes)?.cast_signed());
         let (index, string_max) = (Index(take_word(bytes)?), take_word(bytes)?);
         let place = Place { index, position: u32::from_le_bytes(take(bytes)?) };
-        let circumstances = Circumstances { now_ms, date_ahead_ms, place, string_max };
+        let circumstances = ExecutionContext { now_ms, date_ahead_ms, place, string_max };
         let writes = take_argument(bytes)?.to_vec();
         Some(Self { transaction, until_ms, circumstances, last, writes })
     }

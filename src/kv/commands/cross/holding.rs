@@ -6,15 +6,15 @@ use sunstar_base::{Mistake, Slot, makes};
 use sunstar_commands::{Flags, Id};
 use sunstar_meter::Terms;
 
-use super::hold::{Circumstances, Hold};
-use super::{exempt_record, tell};
-use crate::allowance::Room;
+use super::answers::{exempt_record, tell};
+use super::hold::{ExecutionContext, Hold};
+use crate::api::allowance::Room;
+use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::remote::{LIMIT, digest_of};
 use crate::calls::reply::{Bound, Reply};
 use crate::calls::{Outcome, whole, work};
-use crate::commands::dispatch::{self, Call};
 use crate::commands::keyspace;
 
 /// Random numbers that one request may draw before they are those of the next.
@@ -66,7 +66,7 @@ fn grant(space: &mut Keyspace<'_>, mut hold: Hold, requests: &[u8], reply: &mut 
     let requests = arguments_of(requests).ok_or(MALFORMED)?;
     hold.remove(space);
     reply.encoded(&Answer::Receipt(&space.slot.number().to_le_bytes()).to_bytes());
-    let (savepoint, before) = (space.tables_mut().savepoint(), space.tables().bytes());
+    let (savepoint, before) = (space.state_mut().savepoint(), space.tables().bytes());
     let tried =
         space.holding(bytes, |space| hold.apply(space, |space| try_out(space, &requests, reply)));
     let growth = space.tables().bytes().saturating_sub(before);
@@ -105,7 +105,7 @@ fn try_out(
             return Err(MALFORMED);
         }
         // Only writes run again, so they are numbered by themselves.
-        let reads = dispatch::reads(call);
+        let reads = call.reads();
         space.draw_from(if reads { !number } else { written } << DRAWS_APART);
         if !reads {
             push_argument(&mut writes, request);
@@ -176,7 +176,7 @@ pub(crate) fn run_held(space: &mut Keyspace<'_>, transaction: &Transaction) -> O
     let Ok(Some(mut hold)) = Hold::of(space, transaction) else { return Ok(()) };
     hold.remove(space);
     if makes(Mistake::HeldRunsLater) {
-        hold.circumstances = Circumstances::of(space);
+        hold.circumstances = ExecutionContext::of(space);
     }
     if !makes(Mistake::RunNeedsRoom) {
         space.room = Room::UNLIMITED;

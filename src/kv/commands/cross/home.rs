@@ -9,16 +9,15 @@ use sunstar_base::cross::{
 };
 use sunstar_base::held_runs::Runs;
 use sunstar_base::{Mistake, makes};
+use sunstar_store::table::records::{FENCE, decision_name};
 
+use super::answers::{begin_committed, exempt_record, tell};
 use super::hold::Hold;
-use super::{begin_committed, exempt_record, tell};
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::remote::Remote;
 use crate::calls::reply::Reply;
 use crate::calls::{Outcome, whole};
-use crate::commands::dispatch;
-use crate::slot_tables::{FENCE, decision_name};
 
 /// `TRY` and `TRYHOLD`.
 pub(super) fn attempt(
@@ -45,7 +44,7 @@ pub(super) fn attempt(
         Err(busy) => return tell(reply, &busy),
     };
     hold.remove(space);
-    let (savepoint, mut told) = (space.tables_mut().savepoint(), space.outer_reply(Vec::new()));
+    let (savepoint, mut told) = (space.state_mut().savepoint(), space.outer_reply(Vec::new()));
     space.remote = Some(Box::new(remote));
     let outcome = hold.circumstances.apply(space, |space| run_call(space, call, &mut told));
     // Its requests have used up the room, so holding them would only take more.
@@ -85,10 +84,10 @@ pub(super) fn attempt(
 }
 
 /// Runs the call of one client, or those of several.
-pub(super) fn run_call(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn run_call(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome {
     match call {
         [EACH, calls @ ..] => run_each(space, calls, reply),
-        _ => dispatch::run(space, call, reply),
+        _ => space.call(call, reply),
     }
 }
 
@@ -97,7 +96,7 @@ fn run_each(space: &mut Keyspace<'_>, calls: &[&[u8]], reply: &mut Reply) -> Out
     reply.array(calls.len());
     for call in calls {
         let start = reply.len();
-        match dispatch::run(space, &arguments_of(call).ok_or(MALFORMED)?, reply) {
+        match space.call(&arguments_of(call).ok_or(MALFORMED)?, reply) {
             Ok(()) => {}
             Err(failure) if failure.is_limit() => return Err(failure),
             Err(failure) => {

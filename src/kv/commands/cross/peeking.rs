@@ -4,19 +4,19 @@
 use sunstar_base::cross::Answer;
 use sunstar_base::{Mistake, Slot, makes};
 use sunstar_commands::Id;
+use sunstar_store::encoding::content_hash;
 
-use super::tell;
+use super::answers::tell;
+use crate::calls::call::Call;
 use crate::calls::failure::Failure;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
-use crate::commands::dispatch::Call;
-use crate::commands::slots::{keys_of, served_from};
-use crate::content_hash;
-use crate::machine::index_in;
+use crate::commands::keyspace::slots::{keys_of, served_from};
+use crate::state::applied::index_in;
 
 /// `PEEK`, or `STAMP` if not `wants_reply`.
-pub(in crate::commands) fn peek(
+pub(crate) fn peek(
     space: &mut Keyspace<'_>,
     mut call: Call<'_>,
     wants_reply: bool,
@@ -65,11 +65,7 @@ fn stamp_of_slots(space: &Keyspace<'_>, seed: u64) -> u64 {
 
 /// `AGE`. A gateway knows entries that were committed before it sent a pipeline. Replies that have been true since then were
 /// true together.
-pub(in crate::commands) fn age(
-    space: &mut Keyspace<'_>,
-    call: Call<'_>,
-    reply: &mut Reply,
-) -> Outcome {
+pub(crate) fn age(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Reply) -> Outcome {
     let (slot, origin) = (space.slot, space.origin);
     // A version from another log has come with its slot, which is an upheaval.
     let index_of = |version| {

@@ -2,10 +2,11 @@
 
 use sunstar_base::cross::{Transaction, slots_of};
 use sunstar_base::traces::Trace;
+use sunstar_store::slots::SlotTables;
 
 use super::hold::Hold;
 use crate::commands::describing::describe_all;
-use crate::slot_tables::{SlotTables, transaction_of};
+use crate::state::transactions::transaction_of;
 
 pub(crate) fn traces_in(tables: &SlotTables) -> impl Iterator<Item = (Transaction, Trace)> {
     tables.unfinished_records().filter_map(|(slots, is_hold, record)| {

@@ -5,7 +5,8 @@
 
 use sunstar_base::decimal::Decimal;
 
-use super::elsewhere::{ask, bulk_in, number_in};
+use super::replies::{bulk_in, number_in};
+use super::requests::ask;
 use crate::calls::Outcome;
 use crate::calls::failure::Failure;
 use crate::calls::keyspace::Keyspace;

@@ -1,12 +1,12 @@
 //! The arguments of a search, checked in the order in which Redis reports their errors.
 
 use sunstar_commands::{Command, Id};
+use sunstar_store::collection::Collection;
 
 use super::sphere::{Area, Point};
 use crate::calls::arguments::integer;
 use crate::calls::failure::{Failure, NOT_A_FLOAT, SYNTAX, fixed, worded};
 use crate::calls::{Args, Outcome, float};
-use crate::collection::Collection;
 
 type Words<'a> = &'a [&'a [u8]];
 

@@ -9,22 +9,19 @@ use crate::calls::failure::{fixed, wrong_arity};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
-use crate::commands::keyspace::{self, scanned};
+use crate::commands::cross::everywhere;
+use crate::commands::keyspace::scanned;
 
 /// Instructions that take about as long as work on one element.
 pub(super) const ELEMENT_COST: u64 = 30;
 
 /// Executes a command of gateways whose row says that it runs in scripts.
-pub(in crate::commands) fn run(
-    space: &mut Keyspace<'_>,
-    args: Args<'_>,
-    reply: &mut Reply,
-) -> Outcome {
+pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let handler = match args.id() {
         Id::ECHO | Id::PING => echo,
         Id::SELECT => select,
         Id::TIME => time,
-        _ => keyspace::run,
+        _ => everywhere::run,
     };
     handler(space, args, reply)
 }

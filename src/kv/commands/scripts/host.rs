@@ -17,7 +17,6 @@ use crate::calls::failure::{Failure, fixed, fixed_limit, worded};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, whole};
-use crate::commands::dispatch;
 
 /// Instructions that take about as long as a simple command.
 const COMMAND_COST: u64 = 100;
@@ -125,7 +124,7 @@ impl Host<'_, '_> {
         }
         // The scope is not restored: `SELECT` lasts until the script ends.
         let slot = self.space.slot;
-        let outcome = dispatch::run_command(self.space, args, reply);
+        let outcome = self.space.dispatch(args, reply);
         self.space.slot = slot;
         outcome
     }

@@ -7,7 +7,7 @@ use sunstar_base::stage::STAGE;
 
 use crate::calls::failure::{Failure, MALFORMED, fixed};
 use crate::calls::keyspace::Keyspace;
-use crate::sources::name_of;
+use crate::state::sources::name_of;
 
 /// For a call that is not checked by [`is_missing`] first, because it was staged.
 const NOT_KEPT: Failure =
@@ -15,7 +15,7 @@ const NOT_KEPT: Failure =
 
 /// Whether the call names a source that it does not bring and that is not here.
 #[inline]
-pub(in crate::commands) fn is_missing(space: &Keyspace<'_>, call: &[u8]) -> bool {
+pub(crate) fn is_missing(space: &Keyspace<'_>, call: &[u8]) -> bool {
     sources::split(call).is_some_and(|(list, _)| {
         space.tables().moment().rules.keeps_scripts()
             && sources::read(list).any(|(name, it)| it.is_empty() && find(space, name).is_none())
@@ -24,7 +24,7 @@ pub(in crate::commands) fn is_missing(space: &Keyspace<'_>, call: &[u8]) -> bool
 
 /// Gives `space` the sources of a call that has a list, and returns the arguments behind that.
 #[inline]
-pub(in crate::commands) fn enter<'a, 'b>(
+pub(crate) fn enter<'a, 'b>(
     space: &mut Keyspace<'_>,
     args: &'a [&'b [u8]],
 ) -> Result<&'a [&'b [u8]], Failure> {
@@ -59,16 +59,16 @@ fn take(space: &mut Keyspace<'_>, list: &[u8]) -> Result<(), Failure> {
     for name in new {
         let source = space.sources[&name].clone();
         if space.is_in_entry() {
-            space.tables_mut().sources.insert(name, source);
+            space.state_mut().sources.insert(name, source);
         } else {
-            space.tables().read_sources.borrow_mut().insert(name, source);
+            space.state().read_sources.borrow_mut().insert(name, source);
         }
     }
     Ok(())
 }
 
 fn find(space: &Keyspace<'_>, name: &Name) -> Option<Rc<[u8]>> {
-    let tables = space.tables();
-    let of_reads = || tables.read_sources.borrow().get(name).filter(|_| !space.is_in_entry());
-    tables.sources.get(name).or_else(of_reads)
+    let state = space.state();
+    let of_reads = || state.read_sources.borrow().get(name).filter(|_| !space.is_in_entry());
+    state.sources.get(name).or_else(of_reads)
 }

@@ -6,20 +6,18 @@ use std::collections::BTreeSet;
 
 use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::limits::VALUE_MAX;
+use sunstar_store::collection::{Collection, Form, Kind};
+use sunstar_store::encoding::content_hash;
+use sunstar_store::table::records::LIBRARIES;
 
 use crate::calls::failure::{Failure, SYNTAX, fixed, fixed_limit, worded};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
-use crate::collection::{Collection, Form, Kind};
-use crate::content_hash;
 
 /// Hashes from SHA-1 to source: of `SCRIPT LOAD`, and of `EVAL`.
 const LOADED: &[u8] = b"$loaded";
 const EVALUATED: &[u8] = b"$evaluated";
-
-/// A tag that changes with the content, then the libraries.
-pub(crate) const LIBRARIES: &[u8] = b"$libraries";
 
 /// Programs that put their data into the source must not fill the memory. Redis 7.4 has the same count.
 const EVALUATED_MAX: usize = 500;
@@ -29,7 +27,7 @@ const EVALUATED_BYTES_MAX: usize = 16 << 20;
 type Library<'a> = Vec<&'a [u8]>;
 
 /// Whether a backup's record is one of these.
-pub(in crate::commands) fn is_record(name: &[u8], form: Form) -> bool {
+pub(crate) fn is_record(name: &[u8], form: Form) -> bool {
     match form {
         Form::String => name == LIBRARIES,
         Form::Packed(kind) | Form::FirstPart(kind) | Form::NextPart(kind) => {
@@ -40,11 +38,7 @@ pub(in crate::commands) fn is_record(name: &[u8], form: Form) -> bool {
 }
 
 /// `REGISTRY_RO …`.
-pub(in crate::commands) fn read(
-    space: &mut Keyspace<'_>,
-    args: Args<'_>,
-    reply: &mut Reply,
-) -> Outcome {
+pub(crate) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let scripts: Vec<_> = [LOADED, EVALUATED]
         .into_iter()
         .filter_map(|name| space.record(name)?.collection())
@@ -69,11 +63,7 @@ pub(in crate::commands) fn read(
 }
 
 /// `REGISTRY …`.
-pub(in crate::commands) fn write(
-    space: &mut Keyspace<'_>,
-    args: Args<'_>,
-    reply: &mut Reply,
-) -> Outcome {
+pub(crate) fn write(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     match args[1..] {
         [b"KEEP", source] => return keep(space, LOADED, source, reply),
         [b"CACHE", source] => return keep(space, EVALUATED, source, reply),

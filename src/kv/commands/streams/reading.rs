@@ -3,6 +3,8 @@
 use sunstar_base::call::arguments_of;
 use sunstar_commands::Id;
 use sunstar_rdb::StreamId;
+use sunstar_store::collection::Kind::Stream;
+use sunstar_store::collection::{Collection, Element};
 
 use super::ids;
 use crate::calls::arguments::{End, integer, is, magnitude};
@@ -11,9 +13,7 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::wait::{Attempt, Wait};
 use crate::calls::{Args, Outcome, number};
-use crate::collection::Kind::Stream;
-use crate::collection::{Collection, Element};
-use crate::commands::pops::deadline_after;
+use crate::commands::collections::pops::deadline_after;
 
 /// `XREAD` adds no entry to a reply of this size. The largest entry, 1.5 MiB in RESP, still fits behind it.
 const READ_BYTES: usize = 448 << 10;

@@ -59,7 +59,8 @@ impl Host {
     }
 
     fn value(&self, key: &str) -> Vec<u8> {
-        let entry = self.machine.tables().live(slot(), crate::table::Name::of_key(key.as_bytes()));
+        let entry =
+            self.machine.tables().live(slot(), sunstar_store::table::Name::of_key(key.as_bytes()));
         entry.unwrap().text().unwrap().to_vec()
     }
 

@@ -5,7 +5,7 @@ use sunstar_commands::grants::Grants;
 use sunstar_commands::{Command as Row, InScripts};
 
 use super::*;
-use crate::sources::name_of;
+use crate::state::sources::name_of;
 use crate::{Allowance, Limits};
 
 fn run(host: &mut Host, grants: &[u8], source: &str) -> String {

@@ -94,8 +94,10 @@ fn for_each_row(form: Form, test: fn(&Request, &mut Rng), wanted: fn(&Command) -
         for row in generator::rows().filter(|row| wanted(row) && is_named(row) && form.suits(row)) {
             let trial = || {
                 // By its name, so that a new row leaves the cases of the others as they are.
-                let own =
-                    crate::content_hash::of_bytes(seed, format!("{row:?}{form:?}").as_bytes());
+                let own = sunstar_store::encoding::content_hash::of_bytes(
+                    seed,
+                    format!("{row:?}{form:?}").as_bytes(),
+                );
                 let mut random = Rng::with_seed(own);
                 let request = Request::new(draw_valid(row, &mut random), form, &mut random);
                 let _named = Named((seed, &request));

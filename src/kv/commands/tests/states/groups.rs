@@ -12,8 +12,9 @@ use sunstar_base::stake::{self, Stake};
 use sunstar_base::{GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime};
 use sunstar_commands::generator::{Content, KEYS_MAX};
 use sunstar_rdb::payload;
+use sunstar_store::table::Entry;
 
-use crate::table::Entry;
+use crate::state::transactions::unfinished;
 use crate::{Allowance, Command, Limits, Machine, Operation, Place, SlotState, Status};
 
 /// The keys of commands, and last one that no command names. Their slots ascend.
@@ -239,7 +240,7 @@ impl Groups {
             let tables = self.machine(slot).tables();
             let hashes = tables.slot_entries(slot, 0).map(Entry::recomputed_content_hash);
             assert_eq!(hashes.fold(0, u64::wrapping_add), tables.slot_content_hash(slot));
-            assert!(tables.serves(slot) && tables.unfinished().next().is_none(), "slot {slot}");
+            assert!(tables.serves(slot) && unfinished(tables).next().is_none(), "slot {slot}");
         }
     }
 

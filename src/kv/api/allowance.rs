@@ -1,0 +1,141 @@
+//! How large an entry may make the state.
+//!
+//! Replicas have different amounts of memory, yet must refuse the same commands. So the leader writes into each entry
+//! a size that every member has room for, and replicas only count. The size is that of the whole state, not an amount
+//! of growth: any number of entries in flight can bear the same one.
+
+use sunstar_base::{Mistake, makes};
+use sunstar_store::allocation::STEP_MAX;
+
+use super::limits::Limits;
+
+/// A reply of so many bytes is remembered whatever the allowance. A session's replies are bounded anyway.
+const SMALL_REPLY_MAX: usize = 1 << 10;
+
+/// The size that the commands of one entry may give the state. A command that does not grow it always runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Allowance {
+    /// Of [`Machine::bytes`](crate::Machine::bytes).
+    pub bytes_max: u64,
+    /// Whether the leader has no more to give. A command that needs more is then refused for want of memory.
+    /// Otherwise it is put off, with those behind it in its frame, and the client sends them again.
+    pub is_final: bool,
+}
+
+impl Allowance {
+    /// That of an entry that names none.
+    pub const UNLIMITED: Self = Self { bytes_max: u64::MAX, is_final: true };
+}
+
+/// The current entry's allowance, and what came of those before.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Grant {
+    pub(crate) allowance: Allowance,
+    /// The largest size that a command had reached when it was stopped. No part of the state.
+    pub(crate) wanted: Option<u64>,
+}
+
+impl Default for Grant {
+    fn default() -> Self {
+        Self { allowance: Allowance::UNLIMITED, wanted: None }
+    }
+}
+
+impl Grant {
+    /// A command was undone for want of room. Returns whether that is final.
+    pub(crate) fn note(&mut self, shortage: Shortage) -> bool {
+        self.wanted = self.wanted.max(Some(shortage.wanted));
+        self.allowance.is_final
+    }
+}
+
+/// A command needs a larger allowance: one of at least `wanted`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Shortage {
+    wanted: u64,
+}
+
+/// What an allowance leaves to the tables in one command. Its methods take what the tables count for by now.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Room {
+    /// What they counted for when the command began.
+    before: u64,
+    /// What sessions and metadata count for.
+    others: u64,
+    /// Of the whole state.
+    bytes_max: u64,
+    /// What commands that bring no data may add to that. Expiries, marks of `WATCH`, waiting clients, records of `ONCE` and
+    /// the target of an `LMOVE` take a little memory, and programs need them in order to free more.
+    reserve: u64,
+    journal_max: u64,
+}
+
+impl Room {
+    /// That of work which nothing may refuse.
+    pub(crate) const UNLIMITED: Self =
+        Self { before: 0, others: 0, bytes_max: u64::MAX, reserve: 0, journal_max: 0 };
+
+    /// `before`, `others`: see the fields.
+    pub(crate) fn new(allowance: Allowance, limits: &Limits, (before, others): (u64, u64)) -> Self {
+        let bytes_max =
+            if makes(Mistake::AllowanceIgnored) { u64::MAX } else { allowance.bytes_max };
+        let reserve = bytes_max / 16 + limits.reserve_min;
+        Self { before, others, bytes_max, reserve, journal_max: limits.journal_max }
+    }
+
+    /// While the tables count for less than this less twice a command's bytes, a command that is no call surely fits.
+    pub(crate) const fn safe_bytes(allowance: Allowance, others: u64) -> u64 {
+        allowance.bytes_max.saturating_sub(others + 2 * STEP_MAX)
+    }
+
+    /// So many of the bytes that were there when the command began were its own pieces.
+    pub(crate) const fn leave_out(&mut self, bytes: u64) {
+        self.before = self.before.saturating_sub(bytes);
+    }
+
+    /// What the tables have grown by so far needs no room. That is for the records without which a transaction across
+    /// groups could not remove keys, or not end: a full node would stay full. A slot has one hold and one fence, and a
+    /// decision lasts little longer than its holds.
+    pub(crate) fn exempt(&mut self, tables: u64) {
+        self.before = self.before.max(tables);
+    }
+
+    /// At the end of a command.
+    pub(crate) fn check(&self, tables: u64, brings_data: bool) -> Result<(), Shortage> {
+        self.check_within(tables, if brings_data { 0 } else { self.reserve })
+    }
+
+    /// In the middle of a call, which may yet remove what it has added. `held`: with its journal.
+    pub(crate) fn check_running(&self, held: u64) -> Result<(), Shortage> {
+        self.check_within(held.saturating_sub(self.journal_max), self.reserve)
+    }
+
+    /// What a call may hold beyond `held` before [`Self::check_running`] fails.
+    pub(crate) fn left(&self, held: u64) -> u64 {
+        self.tables_max().saturating_add(self.journal_max).saturating_sub(held)
+    }
+
+    /// That of a call which has used up its room, and cannot tell how much it needs.
+    pub(crate) fn exhausted(&self) -> Shortage {
+        Shortage { wanted: self.tables_max().saturating_add(self.others + 1) }
+    }
+
+    fn tables_max(&self) -> u64 {
+        self.bytes_max.saturating_add(self.reserve).saturating_sub(self.others).max(self.before)
+    }
+
+    /// At the end of a call, whose reply its session is to remember. Reads among a pipeline's writes are such calls, so
+    /// replies are refused only when the sessions hold a journal's worth already.
+    pub(crate) fn check_reply(&self, tables: u64, reply: usize) -> Result<(), Shortage> {
+        if reply <= SMALL_REPLY_MAX || self.others <= self.journal_max {
+            return Ok(());
+        }
+        self.check_within(tables + reply as u64, self.reserve)
+    }
+
+    fn check_within(&self, tables: u64, extra: u64) -> Result<(), Shortage> {
+        let wanted = tables + self.others;
+        let fits = tables <= self.before || wanted <= self.bytes_max.saturating_add(extra);
+        if fits { Ok(()) } else { Err(Shortage { wanted }) }
+    }
+}

@@ -1,0 +1,90 @@
+//! A call whose name has been looked up, and how one command runs another.
+
+use sunstar_base::Slot;
+use sunstar_base::scope::{Scope, unscoped};
+use sunstar_commands::{Command, Flags, Id};
+
+use super::arguments::Args;
+use super::failure::{Outcome, unknown_command};
+use super::keyspace::{Handler, Keyspace};
+use super::reply::Reply;
+
+/// A call whose name has been looked up.
+#[derive(Clone, Copy)]
+pub(crate) struct Call<'a> {
+    pub(crate) scope: Scope,
+    /// Without the scope.
+    pub(crate) args: &'a [&'a [u8]],
+    /// `None` if the rules of the current entry know no such command.
+    pub(crate) command: Option<&'static Command>,
+}
+
+impl<'a> Call<'a> {
+    #[inline]
+    pub(crate) fn resolve(space: &Keyspace<'_>, args: &'a [&'a [u8]]) -> Self {
+        let (scope, args) = space.enter(args);
+        Self { scope, args, command: Command::of_call(args[0]).filter(|it| space.knows(it)) }
+    }
+
+    pub(crate) fn id(self) -> Option<Id> {
+        self.command.map(|command| command.id)
+    }
+
+    /// Executes it in its scope. One that fails has changed nothing.
+    #[inline]
+    pub(crate) fn run(self, space: &mut Keyspace<'_>, reply: &mut Reply) -> Outcome {
+        self.run_by(space.dispatcher, space, reply)
+    }
+
+    /// The same for a caller that can name the dispatcher, which saves the indirect call.
+    #[inline]
+    pub(crate) fn run_by(
+        self,
+        dispatcher: Handler,
+        space: &mut Keyspace<'_>,
+        reply: &mut Reply,
+    ) -> Outcome {
+        let command = self.command.ok_or_else(|| unknown_command(self.args))?;
+        let args = Args { command, all: self.args };
+        space.within(space.slot, self.scope, |space| dispatcher(space, args, reply))
+    }
+
+    /// Whether a command may wait for an element, alone or inside `ONCE`.
+    pub(crate) fn blocks(self, space: &Keyspace<'_>) -> bool {
+        let command = match (self.id(), self.args) {
+            (Some(Id::CALL_ONCE), [_, _, _, _, name, ..]) => Command::of_call(name),
+            _ => self.command,
+        };
+        command.is_some_and(|it| it.has(Flags::BLOCKING) && space.knows(it))
+    }
+
+    /// Whether a call changes nothing, so that it may be executed between entries. Unknown commands of later cluster versions
+    /// count too, so that they get the reply that an entry would give.
+    pub(crate) fn reads(self) -> bool {
+        let args = if self.command.is_some() { self.args } else { unscoped(self.args) };
+        self.command.or_else(|| Command::of_call(args[0])).is_some_and(|it| match (it.id, args) {
+            (Id::CALL_SESSION, [_, sub, ..]) => sub.eq_ignore_ascii_case(b"INFO"),
+            (Id::CALL_KEYSPACE, [_, name, ..]) => Command::named(name).is_some_and(Command::reads),
+            _ => it.reads(),
+        })
+    }
+
+    /// Fails if the group does not serve all its keys.
+    pub(crate) fn check_served(self, space: &Keyspace<'_>) -> Outcome {
+        let mut keys =
+            self.command.into_iter().flat_map(|command| Args { command, all: self.args }.keys());
+        keys.try_for_each(|key| space.check_served(Slot::of_key(key)))
+    }
+}
+
+impl Keyspace<'_> {
+    /// Looks a call up and executes it.
+    pub(crate) fn call(&mut self, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+        Call::resolve(self, args).run(self, reply)
+    }
+
+    /// Executes a command in the present scope. It may leave the keyspace at another slot.
+    pub(crate) fn dispatch(&mut self, args: Args<'_>, reply: &mut Reply) -> Outcome {
+        (self.dispatcher)(self, args, reply)
+    }
+}

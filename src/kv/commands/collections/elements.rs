@@ -1,0 +1,190 @@
+//! Commands that are the same for several types of collection.
+
+use std::collections::BTreeMap;
+
+use sunstar_base::limits::CALL_REPLY_MAX;
+use sunstar_commands::Id;
+use sunstar_store::collection::{Collection, Element, Kind};
+
+use crate::calls::arguments::{integer, is, magnitude, signed};
+use crate::calls::failure::{Failure, SYNTAX, fixed};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, float, work};
+
+/// One call of a scan ends after so many elements or bytes.
+const SCAN_COUNT_MAX: usize = 10_000;
+const SCAN_BYTES_MAX: usize = CALL_REPLY_MAX / 8;
+
+fn kind_of(id: Id) -> Kind {
+    match id {
+        Id::Hash(_) => Kind::Hash,
+        Id::List(_) => Kind::List,
+        Id::Set(_) => Kind::Set,
+        _ => Kind::SortedSet,
+    }
+}
+
+/// `HLEN`, `LLEN`, `SCARD` and `ZCARD`.
+pub(super) fn length(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    reply.count(space.look_up_collection(args[1], kind_of(args.id()))?.len());
+    Ok(())
+}
+
+/// `HEXISTS`, `SISMEMBER` and `SMISMEMBER`.
+pub(super) fn contains(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let collection = space.look_up_collection(args[1], kind_of(args.id()))?;
+    if args.id() == Id::SMISMEMBER {
+        reply.array(args.len() - 2);
+    }
+    for name in &args[2..] {
+        reply.integer(collection.contains(name).into());
+    }
+    reply.check()
+}
+
+/// `HDEL`, `SREM` and `ZREM`.
+pub(super) fn remove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    reply.count(space.edit(args[1], kind_of(args.id()), |collection| {
+        args[2..].iter().filter(|name| collection.remove(name)).count()
+    })?);
+    Ok(())
+}
+
+/// `HRANDFIELD`, `SRANDMEMBER` and `ZRANDMEMBER`.
+pub(super) fn random(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let kind = kind_of(args.id());
+    if kind == Kind::Set && args.len() > 3 {
+        return Err(SYNTAX);
+    }
+    let Some((count, repeats)) = args.get(2).map(|count| signed(count)).transpose()? else {
+        let all = space.look_up_collection(args[1], kind)?;
+        reply.maybe_bulk((!all.is_empty()).then(|| all.at(space.draw(all.len())).name));
+        return Ok(());
+    };
+    let with_values = match args[3..] {
+        [] => false,
+        [word] if is(word, if kind == Kind::Hash { "WITHVALUES" } else { "WITHSCORES" }) => true,
+        _ => return Err(SYNTAX),
+    };
+    if with_values && count > magnitude(i64::MAX / 2) {
+        return Err(fixed("ERR value is out of range"));
+    }
+    let all = space.look_up_collection(args[1], kind)?;
+    let ranks = if repeats && !all.is_empty() {
+        work::check(count)?;
+        (0..count).map(|_| space.draw(all.len())).collect()
+    } else {
+        sample(space, count, all.len())?
+    };
+    list(reply, (kind, with_values), ranks.len(), ranks.iter().map(|&rank| all.at(rank)))
+}
+
+/// Up to `count` different ranks below `len`: the first steps of a Fisher-Yates shuffle.
+pub(super) fn sample(
+    space: &Keyspace<'_>,
+    count: usize,
+    len: usize,
+) -> Result<Vec<usize>, Failure> {
+    work::check(count.min(len))?;
+    if count >= len {
+        return Ok((0..len).collect());
+    }
+    if count == 1 {
+        return Ok(vec![space.draw(len)]);
+    }
+    let mut swapped = BTreeMap::new();
+    let pick = |step| {
+        let (chosen, displaced) =
+            (step + space.draw(len - step), *swapped.get(&step).unwrap_or(&step));
+        swapped.insert(chosen, displaced).unwrap_or(chosen)
+    };
+    Ok((0..count).map(pick).collect())
+}
+
+/// Replies with the names of `count` elements, alone or paired with their values or scores.
+pub(super) fn list<'a>(
+    reply: &mut Reply,
+    (kind, with_values): (Kind, bool),
+    count: usize,
+    mut elements: impl Iterator<Item = Element<'a>>,
+) -> Outcome {
+    if !with_values {
+        reply.array(count);
+        return elements.try_for_each(|element| reply.element(element.name));
+    }
+    reply.pairs(count);
+    elements.try_for_each(|element| {
+        reply.array(2);
+        pair(reply, kind, element)
+    })
+}
+
+/// Replies with a set.
+pub(super) fn members(set: &Collection<'_>, reply: &mut Reply) -> Outcome {
+    reply.set(set.len());
+    set.iter().try_for_each(|member| reply.element(member.name))
+}
+
+/// Writes a name and its value or score.
+pub(super) fn pair(reply: &mut Reply, kind: Kind, element: Element<'_>) -> Outcome {
+    reply.bulk(element.name);
+    match kind {
+        Kind::SortedSet => reply.double(element.score()),
+        _ => reply.bulk(element.value),
+    }
+    reply.check()
+}
+
+/// `HSCAN`, `SSCAN` and `ZSCAN`.
+pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (kind, cursor) =
+        (kind_of(args.id()), cursor_of(args[2]).ok_or(fixed("ERR invalid cursor"))?);
+    let all = space.look_up_collection(args[1], kind)?;
+    let (count, pattern) = scan_options(if all.is_empty() { &[] } else { &args[3..] })?;
+    let (mut found, mut visited, mut bytes) = (Vec::new(), 0, 0);
+    let cursor = all.scan(cursor, |element| {
+        if pattern.is_none_or(|pattern| work::matches(pattern, element.name)) {
+            found.push(element);
+        }
+        visited += 1;
+        bytes += element.name.len() + element.value.len();
+        visited >= count || bytes >= SCAN_BYTES_MAX
+    });
+    work::check(0)?;
+    reply.array(2);
+    reply.bulk(cursor.to_string().as_bytes());
+    reply.array(found.len() * if kind == Kind::Set { 1 } else { 2 });
+    for element in found {
+        reply.element(element.name)?;
+        match kind {
+            Kind::Hash => reply.element(element.value)?,
+            Kind::SortedSet => reply.element(float::text(element.score()).as_bytes())?,
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// As C's `strtoul` reads it.
+fn cursor_of(text: &[u8]) -> Option<u64> {
+    work::charge_parsing(text);
+    let text = str::from_utf8(text).ok()?;
+    match text.strip_prefix('-') {
+        Some(digits) => digits.parse().ok().map(u64::wrapping_neg),
+        None if text.is_empty() => Some(0),
+        None => text.parse().ok(),
+    }
+}
+
+fn scan_options<'a>(words: &[&'a [u8]]) -> Result<(usize, Option<&'a [u8]>), Failure> {
+    let (mut count, mut pattern) = (10, None);
+    for option in words.chunks(2) {
+        match *option {
+            [word, given] if is(word, "COUNT") && integer(given)? > 0 => count = integer(given)?,
+            [word, given] if is(word, "MATCH") => pattern = Some(given).filter(|it| *it != b"*"),
+            _ => return Err(SYNTAX),
+        }
+    }
+    Ok((magnitude(count).min(SCAN_COUNT_MAX), pattern))
+}

@@ -1,0 +1,214 @@
+//! Ranges of sorted sets: by rank, by score or by name. Each becomes a range of ranks in logarithmic time.
+
+use std::ops::Range;
+
+use sunstar_commands::Id;
+use sunstar_store::collection::Collection;
+use sunstar_store::collection::Kind::SortedSet;
+
+use super::elements;
+use crate::calls::arguments::{self, End, integer, is};
+use crate::calls::failure::{Failure, SYNTAX, fixed};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, float, work};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum By {
+    Rank,
+    Score,
+    Name,
+}
+
+enum Interval<'a> {
+    Indexes(i64, i64),
+    Between(Cut<'a>, Cut<'a>),
+}
+
+/// A place between two elements. `true` means after the elements that are equal, not before them.
+enum Cut<'a> {
+    End(End),
+    Score(f64, bool),
+    Name(&'a [u8], bool),
+}
+
+/// What a command of the `ZRANGE` family selects.
+struct Query<'a> {
+    interval: Interval<'a>,
+    reverse: bool,
+    with_scores: bool,
+    /// Offset and count.
+    limit: (i64, i64),
+}
+
+/// `ZRANGE`, and its older forms such as `ZREVRANGEBYSCORE`.
+pub(super) fn range(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let query = Query::read(args.id(), &args[2..])?;
+    let set = space.look_up_collection(args[1], SortedSet)?;
+    let ranks = query.ranks(&set);
+    elements::list(
+        reply,
+        (SortedSet, query.with_scores),
+        ranks.len(),
+        set.walk(ranks, query.reverse),
+    )
+}
+
+/// `ZRANGESTORE`.
+pub(super) fn store(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let query = Query::read(args.id(), &args[3..])?;
+    let set = space.look_up_collection(args[2], SortedSet)?;
+    let (ranks, mut result) = (query.ranks(&set), Collection::new(SortedSet));
+    work::check_share(&set, ranks.len())?;
+    for member in set.range(ranks) {
+        result.set_score(member.name, member.score());
+        space.check_result(&result)?;
+    }
+    reply.count(result.len());
+    space.store(args[1], result);
+    Ok(())
+}
+
+/// `ZCOUNT` and `ZLEXCOUNT`.
+pub(super) fn count(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let by = if args.id() == Id::ZCOUNT { By::Score } else { By::Name };
+    let interval = Interval::read(by, [args[2], args[3]])?;
+    reply.count(interval.ranks(&space.look_up_collection(args[1], SortedSet)?).len());
+    Ok(())
+}
+
+/// `ZREMRANGEBYRANK`, `ZREMRANGEBYSCORE` and `ZREMRANGEBYLEX`.
+pub(super) fn remove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let interval = Interval::read(By::of(args.id()), [args[2], args[3]])?;
+    space.edit(args[1], SortedSet, |set| {
+        let ranks = interval.ranks(set);
+        work::check_cut(set, ranks.len())?;
+        reply.count(ranks.len());
+        set.remove_range(ranks);
+        Ok(())
+    })?
+}
+
+impl By {
+    fn of(id: Id) -> Self {
+        match id {
+            Id::ZRANGEBYSCORE | Id::ZREVRANGEBYSCORE | Id::ZREMRANGEBYSCORE => Self::Score,
+            Id::ZRANGEBYLEX | Id::ZREVRANGEBYLEX | Id::ZREMRANGEBYLEX => Self::Name,
+            _ => Self::Rank,
+        }
+    }
+}
+
+impl<'a> Query<'a> {
+    /// `words`: both ends, then the options.
+    fn read(id: Id, words: &[&'a [u8]]) -> Result<Self, Failure> {
+        let is_general = matches!(id, Id::ZRANGE | Id::ZRANGESTORE);
+        let mut by = By::of(id);
+        let mut reverse = matches!(id, Id::ZREVRANGE | Id::ZREVRANGEBYSCORE | Id::ZREVRANGEBYLEX);
+        let (mut with_scores, mut limit, mut options) = (false, (0, -1), &words[2..]);
+        while let Some(word) = options.split_off_first() {
+            match options {
+                [offset, count, rest @ ..] if is(word, "LIMIT") => {
+                    (limit, options) = ((integer(offset)?, integer(count)?), rest);
+                }
+                _ if is(word, "WITHSCORES") && id != Id::ZRANGESTORE => with_scores = true,
+                _ if is(word, "REV") && is_general && !reverse => reverse = true,
+                _ if is(word, "BYSCORE") && is_general && by == By::Rank => by = By::Score,
+                _ if is(word, "BYLEX") && is_general && by == By::Rank => by = By::Name,
+                _ => return Err(SYNTAX),
+            }
+        }
+        if by == By::Rank && limit.1 != -1 {
+            return Err(fixed(
+                "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
+            ));
+        }
+        if by == By::Name && with_scores {
+            return Err(fixed(
+                "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
+            ));
+        }
+        let ends =
+            if reverse && by != By::Rank { [words[1], words[0]] } else { [words[0], words[1]] };
+        Ok(Self { interval: Interval::read(by, ends)?, reverse, with_scores, limit })
+    }
+
+    fn ranks(&self, set: &Collection<'_>) -> Range<usize> {
+        let found = self.interval.ranks(set);
+        // `part` counts from the end of `whole` at which the reply begins.
+        let (whole, part) = if let Interval::Indexes(..) = self.interval {
+            (0..set.len(), found)
+        } else {
+            let clamp =
+                |number: i64, max: usize| usize::try_from(number).map_or(max, |it| it.min(max));
+            let offset = clamp(self.limit.0, found.len());
+            let count = clamp(self.limit.1, found.len() - offset);
+            (found, offset..offset + count)
+        };
+        if self.reverse {
+            whole.end - part.end..whole.end - part.start
+        } else {
+            whole.start + part.start..whole.start + part.end
+        }
+    }
+}
+
+impl<'a> Interval<'a> {
+    fn read(by: By, [min, max]: [&'a [u8]; 2]) -> Result<Self, Failure> {
+        Ok(match by {
+            By::Rank => Self::Indexes(integer(min)?, integer(max)?),
+            By::Score => Self::Between(Cut::of_score(min, false)?, Cut::of_score(max, true)?),
+            By::Name => Self::Between(Cut::of_name(min, false)?, Cut::of_name(max, true)?),
+        })
+    }
+
+    fn ranks(&self, set: &Collection<'_>) -> Range<usize> {
+        match self {
+            Self::Indexes(start, stop) => arguments::ranks((*start, *stop), set.len()),
+            Self::Between(min, max) => {
+                let start = min.rank(set);
+                start..max.rank(set).max(start)
+            }
+        }
+    }
+}
+
+impl<'a> Cut<'a> {
+    fn of_score(text: &[u8], is_max: bool) -> Result<Self, Failure> {
+        let excluded = text.strip_prefix(b"(");
+        let score = float::read_leniently(excluded.unwrap_or(text));
+        Ok(Self::Score(
+            score.ok_or(fixed("ERR min or max is not a float"))?,
+            is_max == excluded.is_none(),
+        ))
+    }
+
+    const fn of_name(text: &'a [u8], is_max: bool) -> Result<Self, Failure> {
+        match text {
+            b"-" => Ok(Self::End(End::First)),
+            b"+" => Ok(Self::End(End::Last)),
+            [b'[', name @ ..] => Ok(Self::Name(name, is_max)),
+            [b'(', name @ ..] => Ok(Self::Name(name, !is_max)),
+            _ => Err(fixed("ERR min or max not valid string range item")),
+        }
+    }
+
+    fn rank(&self, set: &Collection<'_>) -> usize {
+        match *self {
+            Self::End(end) => end.ranks(0, set.len()).start,
+            Self::Score(score, false) => set.count_below(score),
+            Self::Score(score, true) => set.count_up_to(score),
+            // By names alone, so that it also works where scores differ but ascend with the names.
+            Self::Name(name, is_after) => {
+                let mut open = 0..set.len();
+                while !open.is_empty() {
+                    let middle = open.start.midpoint(open.end);
+                    let order = set.at(middle).name.cmp(name);
+                    let is_before = order.is_lt() || is_after && order.is_eq();
+                    open = if is_before { middle + 1..open.end } else { open.start..middle };
+                }
+                open.start
+            }
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Sets, except for what combines them (`algebra`).
+
+use sunstar_commands::SetCommand;
+use sunstar_store::collection::Kind::Set;
+
+use super::{algebra, elements};
+use crate::calls::arguments::pop_count;
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Handler, Outcome};
+
+pub(crate) const fn handler(id: SetCommand) -> Handler {
+    match id {
+        SetCommand::SADD => add,
+        SetCommand::SCARD => elements::length,
+        SetCommand::SDIFF
+        | SetCommand::SDIFFSTORE
+        | SetCommand::SINTER
+        | SetCommand::SINTERCARD
+        | SetCommand::SINTERSTORE
+        | SetCommand::SUNION
+        | SetCommand::SUNIONSTORE => algebra::combine,
+        SetCommand::SISMEMBER | SetCommand::SMISMEMBER => elements::contains,
+        SetCommand::SMEMBERS => members,
+        SetCommand::SMOVE => transfer,
+        SetCommand::SPOP => pop,
+        SetCommand::SRANDMEMBER => elements::random,
+        SetCommand::SREM => elements::remove,
+        SetCommand::SSCAN => elements::scan,
+    }
+}
+
+/// `SADD`.
+fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    reply.count(space.edit(args[1], Set, |set| args[2..].iter().filter(|it| set.add(it)).count())?);
+    Ok(())
+}
+
+/// `SMEMBERS`.
+fn members(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    elements::members(&space.look_up_collection(args[1], Set)?, reply)
+}
+
+/// `SMOVE`.
+fn transfer(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (from, to, member) = (args[1], args[2], args[3]);
+    if space.has(from) {
+        space.collection(to, Set)?;
+    }
+    let is_member = space.collection(from, Set)?.contains(member);
+    if is_member && from != to {
+        space.edit(from, Set, |set| set.remove(member))?;
+        space.edit(to, Set, |set| set.add(member))?;
+    }
+    reply.integer(is_member.into());
+    Ok(())
+}
+
+/// `SPOP`.
+fn pop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let count = pop_count(&args[2..])?;
+    let set = space.collection(args[1], Set)?;
+    let mut ranks = elements::sample(space, count.unwrap_or(1), set.len())?;
+    if count.is_some() {
+        reply.set(ranks.len());
+    } else if ranks.is_empty() {
+        reply.null();
+    }
+    ranks.iter().try_for_each(|&rank| reply.element(set.at(rank).name))?;
+    ranks.sort_unstable();
+    space.edit(args[1], Set, |set| ranks.iter().rev().for_each(|&at| set.remove_range(at..at + 1)))
+}

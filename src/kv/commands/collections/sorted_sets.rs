@@ -1,0 +1,163 @@
+//! Members of sorted sets. See also `ranges`, `pops` and `algebra`.
+
+use sunstar_commands::{Id, SortedSetCommand};
+use sunstar_store::collection::Kind::SortedSet;
+
+use super::{algebra, elements, pops, ranges};
+use crate::calls::arguments::is;
+use crate::calls::failure::{Failure, NOT_A_FLOAT, SYNTAX, fixed, wrong_arity};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Handler, Outcome, float};
+
+pub(crate) const fn handler(id: SortedSetCommand) -> Handler {
+    match id {
+        SortedSetCommand::BZMPOP | SortedSetCommand::ZMPOP => pops::many_of_any,
+        SortedSetCommand::BZPOPMAX | SortedSetCommand::BZPOPMIN => pops::one_of_any,
+        SortedSetCommand::ZADD | SortedSetCommand::ZINCRBY => add,
+        SortedSetCommand::ZCARD => elements::length,
+        SortedSetCommand::ZCOUNT | SortedSetCommand::ZLEXCOUNT => ranges::count,
+        SortedSetCommand::ZDIFF
+        | SortedSetCommand::ZDIFFSTORE
+        | SortedSetCommand::ZINTER
+        | SortedSetCommand::ZINTERCARD
+        | SortedSetCommand::ZINTERSTORE
+        | SortedSetCommand::ZUNION
+        | SortedSetCommand::ZUNIONSTORE => algebra::combine,
+        SortedSetCommand::ZMSCORE | SortedSetCommand::ZSCORE => score,
+        SortedSetCommand::ZPOPMAX | SortedSetCommand::ZPOPMIN => pops::sorted,
+        SortedSetCommand::ZRANDMEMBER => elements::random,
+        SortedSetCommand::ZRANGE
+        | SortedSetCommand::ZRANGEBYLEX
+        | SortedSetCommand::ZRANGEBYSCORE
+        | SortedSetCommand::ZREVRANGE
+        | SortedSetCommand::ZREVRANGEBYLEX
+        | SortedSetCommand::ZREVRANGEBYSCORE => ranges::range,
+        SortedSetCommand::ZRANGESTORE => ranges::store,
+        SortedSetCommand::ZRANK | SortedSetCommand::ZREVRANK => rank,
+        SortedSetCommand::ZREM => elements::remove,
+        SortedSetCommand::ZREMRANGEBYLEX
+        | SortedSetCommand::ZREMRANGEBYRANK
+        | SortedSetCommand::ZREMRANGEBYSCORE => ranges::remove,
+        SortedSetCommand::ZSCAN => elements::scan,
+    }
+}
+
+/// The options of `ZADD`.
+#[derive(Clone, Copy, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a word of the command")]
+struct Options {
+    only_new: bool,
+    only_present: bool,
+    only_greater: bool,
+    only_less: bool,
+    counts_changed: bool,
+    increments: bool,
+}
+
+/// `ZADD` and `ZINCRBY`.
+pub(crate) fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let mut options = Options { increments: args.id() == Id::ZINCRBY, ..Options::default() };
+    let words = args[2..].iter().take_while(|word| options.take(word)).count();
+    let (pairs @ [_, ..], []) = args[2 + words..].as_chunks() else { return Err(SYNTAX) };
+    options.check(pairs.len())?;
+    let scores: Option<Vec<f64>> = pairs.iter().map(|[score, _]| float::read(score)).collect();
+    let scores = scores.ok_or(NOT_A_FLOAT)?;
+    space.edit(args[1], SortedSet, |set| {
+        let (mut count, mut new) = (0, None);
+        for ([_, member], given) in pairs.iter().zip(scores) {
+            let old = set.score(member);
+            new = options.score_after(old, given)?;
+            if let Some(score) = new.filter(|_| new != old) {
+                set.set_score(member, score);
+                count += usize::from(old.is_none() || options.counts_changed);
+            }
+        }
+        if options.increments {
+            reply.maybe_double(new);
+        } else {
+            reply.count(count);
+        }
+        Ok(())
+    })?
+}
+
+impl Options {
+    /// Returns whether the word is an option.
+    fn take(&mut self, word: &[u8]) -> bool {
+        let flags = [
+            ("NX", &mut self.only_new),
+            ("XX", &mut self.only_present),
+            ("GT", &mut self.only_greater),
+            ("LT", &mut self.only_less),
+            ("CH", &mut self.counts_changed),
+            ("INCR", &mut self.increments),
+        ];
+        flags.into_iter().find(|(name, _)| is(word, name)).map(|(_, flag)| *flag = true).is_some()
+    }
+
+    fn check(self, pairs: usize) -> Outcome {
+        if self.only_new && self.only_present {
+            return Err(fixed("ERR XX and NX options at the same time are not compatible"));
+        }
+        if u8::from(self.only_new) + u8::from(self.only_greater) + u8::from(self.only_less) > 1 {
+            return Err(fixed("ERR GT, LT, and/or NX options at the same time are not compatible"));
+        }
+        if self.increments && pairs > 1 {
+            return Err(fixed("ERR INCR option supports a single increment-element pair"));
+        }
+        Ok(())
+    }
+
+    /// The member's new score, unless an option rules it out.
+    fn score_after(self, old: Option<f64>, given: f64) -> Result<Option<f64>, Failure> {
+        let Some(old) = old else { return Ok((!self.only_present).then_some(given)) };
+        let new = if self.increments { old + given } else { given };
+        if self.only_new || self.only_greater && new <= old || self.only_less && new >= old {
+            return Ok(None);
+        }
+        if new.is_nan() {
+            Err(fixed("ERR resulting score is not a number (NaN)"))
+        } else {
+            Ok(Some(new))
+        }
+    }
+}
+
+/// `ZSCORE` and `ZMSCORE`.
+fn score(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let set = space.look_up_collection(args[1], SortedSet)?;
+    if args.id() == Id::ZMSCORE {
+        reply.array(args.len() - 2);
+    }
+    args[2..].iter().try_for_each(|member| {
+        reply.maybe_double(set.score(member));
+        reply.check()
+    })
+}
+
+/// `ZRANK` and `ZREVRANK`.
+fn rank(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let with_score = match args[3..] {
+        [] => false,
+        [word] if is(word, "WITHSCORE") => true,
+        [_] => return Err(SYNTAX),
+        _ => return Err(wrong_arity(args[0])),
+    };
+    let set = space.look_up_collection(args[1], SortedSet)?;
+    let rank = |score| match args.id() {
+        Id::ZRANK => set.rank(score, args[2]),
+        _ => set.len() - 1 - set.rank(score, args[2]),
+    };
+    match (set.score(args[2]), with_score) {
+        (None, false) => reply.null(),
+        (None, true) => reply.null_array(),
+        (Some(score), false) => reply.count(rank(score)),
+        (Some(score), true) => {
+            reply.array(2);
+            reply.count(rank(score));
+            reply.double(score);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,61 @@
+//! Has one command of a transaction executed in the slot of its key, here or elsewhere.
+
+use sunstar_base::Slot;
+use sunstar_base::call::push_argument;
+use sunstar_base::scope::Scope;
+
+use super::guesses::Request;
+use crate::calls::failure::Failure;
+use crate::calls::keyspace::Keyspace;
+use crate::calls::remote::digest_of;
+
+/// The reply to a request, unless it has to be guessed. A script may get an earlier reply as a guess.
+pub(super) type Told = Option<Vec<u8>>;
+
+/// Has a command executed whose first argument is its only key.
+pub(super) fn ask(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Result<Told, Failure> {
+    ask_at(space, words[1], words)
+}
+
+pub(super) fn ask_at(
+    space: &mut Keyspace<'_>,
+    key: &[u8],
+    words: &[&[u8]],
+) -> Result<Told, Failure> {
+    let slot = Slot::of_key(key);
+    if slot == space.slot {
+        let mut reply = space.inner_reply(Vec::new());
+        space.call(words, &mut reply)?;
+        return Ok(Some(reply.into_bytes()));
+    }
+    request(space, slot, words)
+}
+
+/// Asks another slot than the home.
+pub(super) fn request(
+    space: &mut Keyspace<'_>,
+    slot: Slot,
+    words: &[&[u8]],
+) -> Result<Told, Failure> {
+    let bytes = words.iter().map(|word| size_of::<u32>() + word.len()).sum();
+    space.remote.iter_mut().for_each(|remote| remote.request_bytes += bytes);
+    space.check_working_memory(0)?;
+    let mut request = Vec::new();
+    Scope::of(space.scope.database).write(&mut request);
+    request.reserve(bytes);
+    for word in words {
+        push_argument(&mut request, word);
+    }
+    let remote = space.remote.as_mut().expect("only a transaction across groups comes here");
+    if !space.is_scripted {
+        return Ok(remote.ask(slot, &request)?.map(<[u8]>::to_vec));
+    }
+    remote.check_guesses()?;
+    let told = remote.ask(slot, &request)?.map(<[u8]>::to_vec);
+    let asked = Request { database: space.scope.database, words, digest: digest_of(&request) };
+    let told = told.or_else(|| remote.earlier_reply(slot, asked.digest));
+    if let Some(reply) = &told {
+        asked.learn(reply, &mut remote.hints);
+    }
+    Ok(told.or_else(|| asked.recall(&mut remote.hints)))
+}

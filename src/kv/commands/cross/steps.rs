@@ -1,0 +1,97 @@
+//! Reads a call of `CROSS`, and runs the step that it names.
+
+use sunstar_base::Slot;
+use sunstar_base::cross::{Answer, STRAYED, Step, Transaction, take_slot};
+
+use super::answers::{begin_committed, tell};
+use super::{claiming, holding, home};
+use crate::calls::Outcome;
+use crate::calls::call::Call;
+use crate::calls::failure::{Failure, MALFORMED};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+
+/// A call of `CROSS` within an entry. `args`: those behind that word.
+pub(crate) fn step(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let (step, args) = read(args)?;
+    match (step, args) {
+        (Step::Local, _) => return local(space, args, reply),
+        (Step::Claim, [nonce, slots]) => return claiming::claim(space, nonce, slots, reply),
+        (Step::Release, [nonce]) => return claiming::release(space, nonce, reply),
+        _ => {}
+    }
+    let (mut named, args) =
+        args.split_first().map(|(named, rest)| (*named, rest)).ok_or(MALFORMED)?;
+    let transaction = Transaction::take(&mut named).ok_or(MALFORMED)?;
+    let is_home = transaction.home == space.slot;
+    match (step, args) {
+        (Step::Try | Step::TryHolding, [receipts, call @ ..]) if is_home && !call.is_empty() => {
+            home::attempt(space, (transaction, step == Step::TryHolding), (receipts, call), reply)
+        }
+        (Step::Hold, [requests]) => holding::hold(space, transaction, requests, reply),
+        (Step::Hold, &[requests, mut last]) => {
+            let is_apart = |last: &Slot| !(space.slot..=*last).contains(&transaction.home);
+            let last = take_slot(&mut last).filter(|&last| last >= space.slot).filter(is_apart);
+            holding::hold_run(space, transaction, (requests, last.ok_or(MALFORMED)?), reply)
+        }
+        (Step::Run | Step::Drop, []) => {
+            holding::release(space, &transaction, step == Step::Run)?;
+            reply.ok();
+            Ok(())
+        }
+        (Step::Resolve, []) if is_home => tell(reply, &home::resolve(space, &transaction)),
+        (Step::Forget, []) if is_home => {
+            home::forget(space, &transaction);
+            reply.ok();
+            Ok(())
+        }
+        _ => Err(MALFORMED),
+    }
+}
+
+/// The step, and its arguments.
+pub(crate) fn read<'a, 'b>(args: &'a [&'b [u8]]) -> Result<(Step, &'a [&'b [u8]]), Failure> {
+    match args {
+        [name, rest @ ..] if !rest.is_empty() => Ok((Step::named(name).ok_or(MALFORMED)?, rest)),
+        _ => Err(MALFORMED),
+    }
+}
+
+/// Executes a call, unless it meets a key that is not at hand.
+fn local(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome {
+    if space.tables().is_held(space.slot) {
+        return Err(Failure::Held);
+    }
+    let savepoint = space.state_mut().savepoint();
+    if divert(space, Call::resolve(space, call), reply)? {
+        space.roll_back(savepoint);
+    } else if space.has_strayed.get() {
+        reply.amend_first(STRAYED);
+    }
+    Ok(())
+}
+
+/// The same of a read, or of a write that its caller undoes. Returns whether it has met such a key.
+pub(crate) fn divert(
+    space: &mut Keyspace<'_>,
+    call: Call<'_>,
+    reply: &mut Reply,
+) -> Result<bool, Failure> {
+    let start = begin_committed(space, Vec::new(), reply);
+    space.diverts = true;
+    let outcome = call.run(space, reply);
+    space.diverts = false;
+    match outcome {
+        Ok(()) => {}
+        Err(Failure::Elsewhere | Failure::Held) => {
+            reply.truncate(0);
+            return tell(reply, &Answer::Foreign).map(|()| true);
+        }
+        Err(failure) if failure.is_limit() => return Err(failure),
+        Err(failure) => {
+            reply.truncate(start);
+            reply.error(failure.text());
+        }
+    }
+    Ok(false)
+}

@@ -1,0 +1,197 @@
+//! Where a call enters, from the log or as a read: its envelopes are opened, its command is dispatched, and its reply
+//! is finished.
+
+pub(crate) mod draft;
+mod stage;
+mod staged_rights;
+
+use sunstar_base::call::arguments_of;
+use sunstar_base::cross::{CROSS, Step};
+use sunstar_base::stage::{OPERATIONS, Owner, STAGE};
+use sunstar_base::{ClusterVersion, Mistake, Slot, makes};
+
+use super::blocking;
+use super::cross::{claiming, peeking, steps};
+use super::dispatch::run_command;
+use super::native::operations;
+use super::scripts::named;
+use crate::api::allowance::Shortage;
+use crate::api::command::Status;
+use crate::api::limits::Limits;
+use crate::calls::call::Call;
+use crate::calls::failure::{Failure, MALFORMED};
+use crate::calls::keyspace::{Bounds, Keyspace, Origin};
+use crate::calls::reply::Reply;
+use crate::calls::{Outcome, whole};
+use crate::state::State;
+
+/// Carries out a call of the slot `slot`, within an entry. `buffer` takes the reply, if the status is `Ok`. The
+/// status `WindowExceeded` says that the call names a source which the group lacks.
+///
+/// # Errors
+/// If it needs more memory than it has room for. It has then changed nothing.
+pub(crate) fn execute(
+    state: &mut State,
+    (slot, owner, string_max): (Slot, Option<Owner>, usize),
+    call: &[u8],
+    bounds: Bounds<'_>,
+    buffer: &mut Vec<u8>,
+) -> Result<Status, Shortage> {
+    if !state.tables.owns(slot) {
+        return Ok(Status::WrongSlot);
+    }
+    let mut space = Keyspace::write(state, run_command, slot, bounds);
+    space.string_max = string_max;
+    if named::is_missing(&space, call) {
+        return Ok(Status::WindowExceeded);
+    }
+    let mut reply = begin_reply(&mut space, owner, std::mem::take(buffer));
+    space.begin_work();
+    let outcome = match arguments_of(call) {
+        None => Err(MALFORMED),
+        Some(args) if space.is_whole() => whole::run(&mut space, &mut reply, |space, reply| {
+            carry_out(space, &args, reply).and_then(|()| stage::keep_reply(space, reply))
+        }),
+        Some(args) => carry_out(&mut space, &args, &mut reply),
+    };
+    space.tables().leave_lock();
+    if let Err(Failure::NoRoom(shortage)) = outcome {
+        return Err(shortage);
+    }
+    let status;
+    (status, *buffer) = conclude(outcome, reply);
+    Ok(status)
+}
+
+/// Carries out a call of the slot `slot` that changes nothing; one that may change something is unknown.
+/// The reply is empty unless the status is `Ok`.
+pub(crate) fn read(
+    state: &State,
+    whose: (Slot, Option<Owner>),
+    call: &[u8],
+    bounds: (Origin, &Limits),
+) -> (Status, Vec<u8>) {
+    let answer = answer_read(state, whose, call, bounds);
+    state.tables.leave_lock();
+    answer
+}
+
+#[inline]
+fn answer_read(
+    state: &State,
+    (slot, owner): (Slot, Option<Owner>),
+    call: &[u8],
+    bounds: (Origin, &Limits),
+) -> (Status, Vec<u8>) {
+    let mut space = Keyspace::read(state, run_command, slot, bounds);
+    let mut reply = begin_reply(&mut space, owner, Vec::with_capacity(64));
+    let Some(args) = arguments_of(call) else { return conclude(Err(MALFORMED), reply) };
+    if args[0] == STAGE
+        && let Some(piece) = stage::fetch(&space, &args)
+    {
+        return (Status::Ok, piece);
+    }
+    if named::is_missing(&space, call) {
+        return (Status::WindowExceeded, Vec::new());
+    }
+    let args = named::enter(&mut space, &args).and_then(|args| claiming::enter(&space, args));
+    let (step, args) = match args.and_then(|args| step_of(&space, args)) {
+        _ if state.tables.is_held(slot) && !makes(Mistake::HeldSlotRead) => {
+            return (Status::WrongSlot, Vec::new());
+        }
+        Ok(found) => found,
+        Err(failure) => return conclude(Err(failure), reply),
+    };
+    let args = match (step, args) {
+        (Some(Step::Past), [known, call @ ..]) if !call.is_empty() => {
+            match claiming::find_earlier(&space, known) {
+                Ok(None) => call,
+                Ok(Some(answer)) => return (Status::Ok, answer),
+                Err(failure) => return conclude(Err(failure), reply),
+            }
+        }
+        _ => args,
+    };
+    let call = Call::resolve(&space, args);
+    if !call.reads() {
+        return (Status::UnknownCommand, Vec::new());
+    }
+    space.begin_work();
+    let mut outcome = match step {
+        None | Some(Step::Past) => call.run_by(run_command, &mut space, &mut reply),
+        Some(Step::Local) => steps::divert(&mut space, call, &mut reply).map(drop),
+        Some(Step::Age) => peeking::age(&mut space, call, &mut reply),
+        Some(step) => peeking::peek(&mut space, call, step == Step::Peek, &mut reply),
+    };
+    if space.is_whole() {
+        outcome = outcome.and_then(|()| whole::check_running(&space, reply.len()));
+    }
+    if outcome.is_ok() {
+        stage::hold_reply(&space, &mut reply);
+    }
+    conclude(outcome, reply)
+}
+
+/// The step of a transaction across groups that a read is, if any, and its command.
+#[inline]
+fn step_of<'a, 'b>(
+    space: &Keyspace<'_>,
+    args: &'a [&'b [u8]],
+) -> Result<(Option<Step>, &'a [&'b [u8]]), Failure> {
+    match args {
+        [CROSS, rest @ ..] if space.tables().moment().rules.has_holds() => match steps::read(rest)?
+        {
+            (step @ (Step::Local | Step::Peek | Step::Stamp | Step::Age | Step::Past), call) => {
+                Ok((Some(step), call))
+            }
+            _ => Err(MALFORMED),
+        },
+        _ => Ok((None, args)),
+    }
+}
+
+/// The reply for a client that takes long ones if it names their `owner`, and the rules know them.
+#[inline]
+fn begin_reply(space: &mut Keyspace<'_>, owner: Option<Owner>, buffer: Vec<u8>) -> Reply {
+    space.owner = owner.filter(|_| space.has_long_values());
+    space.outer_reply(buffer)
+}
+
+fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let args = named::enter(space, args)?;
+    let args = claiming::enter_and_renew(space, args)?;
+    // These have no rows, so that no other call can contain them.
+    let outcome = match args {
+        [STAGE, ..] if space.has_long_values() => stage::step(space, args, carry_out, reply),
+        [CROSS, rest @ ..] if space.tables().moment().rules.has_holds() => {
+            steps::step(space, rest, reply)
+        }
+        _ if space.tables().is_held(space.slot) => Err(Failure::Held),
+        [OPERATIONS, ..] if space.has_long_values() => operations::run(space, args, reply),
+        [b"BLOCK", _, _, _, ..] if space.tables().moment().rules >= ClusterVersion::THIRD => {
+            let outcome = blocking::block(space, args, reply);
+            // Blocking commands only move elements, and one that is given back must not be refused.
+            space.brings_data = false;
+            if space.has_met_hold { Err(Failure::Held) } else { outcome }
+        }
+        _ => Call::resolve(space, args).run_by(run_command, space, reply),
+    };
+    if !(space.is_whole() && outcome.as_ref().is_err_and(Failure::is_limit)) {
+        // A waiter may use any key of the slot.
+        space.tables().leave_shared_lock();
+        blocking::serve(space);
+    }
+    outcome
+}
+
+fn conclude(outcome: Outcome, mut reply: Reply) -> (Status, Vec<u8>) {
+    if let Err(failure) = outcome {
+        reply.truncate(0);
+        match failure {
+            Failure::TooLarge => return (Status::ValueTooLarge, reply.into_bytes()),
+            Failure::Held => return (Status::WrongSlot, reply.into_bytes()),
+            _ => reply.error(failure.text()),
+        }
+    }
+    (Status::Ok, reply.into_bytes())
+}

@@ -1,0 +1,173 @@
+//! Geo commands: sorted sets whose scores are positions.
+
+mod query;
+mod sphere;
+
+use sunstar_commands::{GeoCommand, Id};
+use sunstar_store::collection::{Collection, Kind};
+
+use self::query::{Query, read_point, read_unit};
+use self::sphere::Point;
+use super::collections::sorted_sets;
+use crate::calls::failure::{Failure, SYNTAX};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::memory::size;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Handler, Outcome, work};
+
+pub(super) const fn handler(id: GeoCommand) -> Handler {
+    match id {
+        GeoCommand::GEOADD => add,
+        GeoCommand::GEODIST => distance,
+        GeoCommand::GEOHASH | GeoCommand::GEOPOS => locate,
+        GeoCommand::GEORADIUS
+        | GeoCommand::GEORADIUS_RO
+        | GeoCommand::GEORADIUSBYMEMBER
+        | GeoCommand::GEORADIUSBYMEMBER_RO
+        | GeoCommand::GEOSEARCH
+        | GeoCommand::GEOSEARCHSTORE => search,
+    }
+}
+
+/// A member within the area of a search.
+struct Found<'a> {
+    name: &'a [u8],
+    score: f64,
+    metres: f64,
+}
+
+/// `GEOADD key [NX | XX] [CH] longitude latitude member …`, as a `ZADD`.
+fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let is_option =
+        |word: &[u8]| [b"NX", b"XX", b"CH"].iter().any(|it| word.eq_ignore_ascii_case(*it));
+    let (options, places) =
+        args[2..].split_at(args[2..].iter().take_while(|it| is_option(it)).count());
+    let has = |option: &[u8]| options.iter().any(|word| word.eq_ignore_ascii_case(option));
+    let (places, rest) = places.as_chunks::<3>();
+    if !rest.is_empty() || has(b"NX") && has(b"XX") {
+        return Err(SYNTAX);
+    }
+    let scores = places.iter().map(|place| Ok(read_point(place[0], place[1])?.hash().to_string()));
+    let scores = scores.collect::<Result<Vec<_>, Failure>>()?;
+    let mut call = [&[b"ZADD", args[1]], options].concat();
+    call.extend(scores.iter().zip(places).flat_map(|(score, place)| [score.as_bytes(), place[2]]));
+    sorted_sets::add(space, Args { command: Id::ZADD.command(), all: &call }, reply)
+}
+
+fn distance(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let unit = match args[4..] {
+        [] => 1.0,
+        [unit] => read_unit(unit)?,
+        _ => return Err(SYNTAX),
+    };
+    let index = space.look_up_collection(args[1], Kind::SortedSet)?;
+    match [args[2], args[3]].map(|member| index.score(member).map(Point::of_score)) {
+        [Some(one), Some(other)] => write_distance(one.distance(other) / unit, reply),
+        _ => reply.null(),
+    }
+    Ok(())
+}
+
+/// `GEOPOS` and `GEOHASH`.
+fn locate(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let index = space.look_up_collection(args[1], Kind::SortedSet)?;
+    reply.array(args.len() - 2);
+    for member in &args[2..] {
+        match (args.id(), index.score(member).map(Point::of_score)) {
+            (Id::GEOPOS, Some(point)) => write_point(point, reply),
+            (Id::GEOPOS, None) => reply.null_array(),
+            (_, Some(point)) => reply.bulk(&point.geohash()),
+            (_, None) => reply.null(),
+        }
+        reply.check()?;
+    }
+    Ok(())
+}
+
+/// `GEOSEARCH`, `GEORADIUS` and their variants.
+fn search(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let source = if args.id() == Id::GEOSEARCHSTORE { args[2] } else { args[1] };
+    let index = space.look_up_collection(source, Kind::SortedSet)?;
+    let query = Query::read(args, &index)?;
+    let found = find(&index, &query)?;
+    let Some(target) = query.target else {
+        reply.array(found.len());
+        return found.iter().try_for_each(|found| write_found(found, &query, reply));
+    };
+    // The row finds only the first STORE, while the last one counts.
+    space.check_key(target)?;
+    let mut stored = Collection::new(Kind::SortedSet);
+    for Found { name, score, metres } in found {
+        stored.set_score(name, if query.stores_distances { metres / query.unit } else { score });
+        space.check_working_memory(size(stored.cost()))?;
+    }
+    reply.count(stored.len());
+    space.store(target, stored);
+    Ok(())
+}
+
+#[expect(clippy::cast_precision_loss, reason = "the scores of positions have 52 bits")]
+fn find<'a>(index: &'a Collection<'_>, query: &Query<'_>) -> Result<Vec<Found<'a>>, Failure> {
+    let (mut found, count) = (Vec::new(), query.count.unwrap_or(usize::MAX));
+    let Some((centre, area)) = query.centre.zip(query.area) else { return Ok(found) };
+    let rank = |score: u64| index.count_below(score as f64);
+    sunstar_meter::charge(300);
+    let cells = area.cover(centre).into_iter();
+    for (visited, element) in
+        cells.flat_map(|cell| index.range(rank(cell.start)..rank(cell.end))).enumerate()
+    {
+        work::check(visited)?;
+        sunstar_meter::charge(40);
+        let (name, score) = (element.name, element.score());
+        found.extend(area.distance_within(centre, Point::of_score(score)).map(|metres| Found {
+            name,
+            score,
+            metres,
+        }));
+        if query.takes_any && found.len() == count {
+            break;
+        }
+    }
+    let wants_nearest = query.count.is_some() && !query.takes_any;
+    match query.ascends.or(wants_nearest.then_some(true)) {
+        Some(true) => work::sort_by(&mut found, |one, other| one.metres.total_cmp(&other.metres)),
+        Some(false) => work::sort_by(&mut found, |one, other| other.metres.total_cmp(&one.metres)),
+        None => {}
+    }
+    found.truncate(count);
+    Ok(found)
+}
+
+#[expect(clippy::cast_possible_truncation, reason = "the score of a position is an integer")]
+fn write_found(found: &Found<'_>, query: &Query<'_>, reply: &mut Reply) -> Outcome {
+    let details = query.details;
+    if details.count() > 0 {
+        reply.array(1 + details.count());
+    }
+    reply.element(found.name)?;
+    if details.distance {
+        write_distance(found.metres / query.unit, reply);
+    }
+    if details.hash {
+        reply.integer(found.score as i64);
+    }
+    if details.point {
+        write_point(Point::of_score(found.score), reply);
+    }
+    Ok(())
+}
+
+fn write_distance(distance: f64, reply: &mut Reply) {
+    reply.bulk(format!("{distance:.4}").as_bytes());
+}
+
+/// Doubles with up to 17 decimals, where scores have their shortest form.
+fn write_point(point: Point, reply: &mut Reply) {
+    reply.array(2);
+    for degrees in [point.longitude, point.latitude] {
+        let text = format!("{degrees:.17}");
+        reply.encoded(
+            format!(",{}\r\n", text.trim_end_matches('0').trim_end_matches('.')).as_bytes(),
+        );
+    }
+}

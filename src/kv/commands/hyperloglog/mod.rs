@@ -1,0 +1,134 @@
+//! `PFADD`, `PFCOUNT`, `PFMERGE` and `PFDEBUG`, on strings that Redis can read and write too.
+//!
+//! Redis' `PFCOUNT` caches its result in the string. Here it is a read and changes nothing, so it always computes.
+
+mod sketch;
+
+use sunstar_commands::HyperLogLogCommand;
+use sunstar_meter as meter;
+use sunstar_store::string::Text;
+
+use self::sketch::{Flaw, REGISTERS, Sketch, describe_runs};
+use crate::calls::failure::{Failure, fixed, worded};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Handler, Outcome, work};
+
+pub(super) const fn handler(id: HyperLogLogCommand) -> Handler {
+    match id {
+        HyperLogLogCommand::PFADD => add,
+        HyperLogLogCommand::PFCOUNT => count,
+        HyperLogLogCommand::PFDEBUG => debug,
+        HyperLogLogCommand::PFMERGE => merge,
+        HyperLogLogCommand::PFSELFTEST => self_test,
+    }
+}
+
+/// Merging one sketch takes about as long as visiting so many elements of a collection.
+const MERGE_WORK: usize = 250;
+
+/// Instructions of one pass over a sketch's registers.
+const PASS_WORK: u64 = 8_000;
+
+fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let value = space.value(args[1])?;
+    let mut sketch = decode(value)?;
+    let changed = args[2..].iter().fold(value.is_none(), |changed, element| {
+        meter::charge(if sketch.is_dense() { 10 } else { 100 });
+        sketch.add(element) || changed
+    });
+    if changed {
+        let bytes = sketch.encode();
+        space.put_keeping(args[1], &bytes);
+    }
+    reply.integer(changed.into());
+    Ok(())
+}
+
+fn count(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    reply.integer(union(space, &args[1..])?.estimate());
+    Ok(())
+}
+
+fn merge(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let bytes = union(space, &args[1..])?.encode();
+    space.put_keeping(args[1], &bytes);
+    reply.ok();
+    Ok(())
+}
+
+/// `PFDEBUG GETREG | DECODE | ENCODING | TODENSE key`.
+fn debug(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let value = space.value(args[2])?.ok_or(fixed("ERR The specified key does not exist"))?;
+    let mut sketch = decode(Some(value))?;
+    meter::charge(4 * PASS_WORK);
+    let (action, was_sparse) = (args[1].to_ascii_uppercase(), !sketch.is_dense());
+    match &action[..] {
+        b"ENCODING" => reply.simple(if was_sparse { "sparse" } else { "dense" }),
+        b"DECODE" if was_sparse => reply.bulk(describe_runs(&value.bytes()).as_bytes()),
+        b"DECODE" => return Err(fixed("ERR HLL encoding is not sparse")),
+        b"TODENSE" => reply.integer(was_sparse.into()),
+        b"GETREG" => {
+            let mut values = vec![0; REGISTERS.into()];
+            sketch.each(|index, value| values[usize::from(index)] = value);
+            reply.array(values.len());
+            for value in values {
+                reply.integer(value.into());
+            }
+        }
+        _ => {
+            let action = String::from_utf8_lossy(args[1]);
+            return Err(worded(format!("ERR Unknown PFDEBUG subcommand '{action:.128}'")));
+        }
+    }
+    if was_sparse && matches!(&action[..], b"TODENSE" | b"GETREG") {
+        sketch.make_dense();
+        let bytes = sketch.encode();
+        space.put_keeping(args[2], &bytes);
+    }
+    Ok(())
+}
+
+/// `PFSELFTEST`: both encodings give the same estimates, within six standard errors.
+fn self_test(_: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (mut sparse, mut dense) = (Sketch::EMPTY, Sketch::EMPTY);
+    dense.make_dense();
+    for count in 1..=1_u32 << 16 {
+        meter::charge(30);
+        sparse.add(&count.to_le_bytes());
+        dense.add(&count.to_le_bytes());
+        if count.is_power_of_two() {
+            let (estimate, count) = (dense.estimate(), i64::from(count));
+            if sparse.estimate() != estimate || (estimate - count).abs() > count / 20 + 1 {
+                return Err(worded(format!("TESTFAILED wrong estimate for {count} elements")));
+            }
+        }
+    }
+    reply.ok();
+    Ok(())
+}
+
+fn union<'a>(space: &'a Keyspace<'_>, keys: &[&[u8]]) -> Result<Sketch<'a>, Failure> {
+    work::check(keys.len() * MERGE_WORK)?;
+    meter::charge(PASS_WORK);
+    let mut union = decode(space.look_up_value(keys[0])?)?;
+    for key in &keys[1..] {
+        meter::charge(PASS_WORK);
+        union.merge(&decode(space.look_up_value(key)?)?);
+    }
+    Ok(union)
+}
+
+fn decode(value: Option<Text<'_>>) -> Result<Sketch<'_>, Failure> {
+    // No sketch is a long string.
+    let value = value.map(|text| text.short().unwrap_or_default());
+    let length = value.map_or(0, <[u8]>::len);
+    let sketch = value.map_or(Ok(Sketch::EMPTY), Sketch::decode);
+    // Runs are decoded one by one.
+    let runs = if sketch.as_ref().is_ok_and(Sketch::is_dense) { 0 } else { length as u64 };
+    meter::charge_bytes(runs, length);
+    sketch.map_err(|flaw| match flaw {
+        Flaw::Foreign => fixed("WRONGTYPE Key is not a valid HyperLogLog string value."),
+        Flaw::Corrupt => fixed("INVALIDOBJ Corrupted HLL object detected"),
+    })
+}

@@ -1,0 +1,137 @@
+//! `DUMP` and `RESTORE`: values in Redis' serialization.
+
+use sunstar_base::limits::LONG_CALL_MAX;
+use sunstar_rdb::{Error, REDIS_7_4, REDIS_8_8, Value, payload};
+use sunstar_store::collection::Collection;
+use sunstar_store::string::{LongString, Text};
+use sunstar_store::table::Entry;
+
+use super::lifetimes::Until;
+use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, limit};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::memory::size;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, number, work};
+
+pub(super) fn dump(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let entry = space.look_up(args[1]);
+    let Some(collection) = entry.and_then(Entry::collection) else {
+        match entry.and_then(Entry::text) {
+            Some(Text::Long(string)) => dump_long(space, string, reply)?,
+            text => reply.maybe_bulk(text.and_then(Text::short).map(payload::of_string).as_deref()),
+        }
+        return Ok(());
+    };
+    if collection.size() > reply.room() {
+        return Err(reply.too_long());
+    }
+    work::check(collection.len())?;
+    // Two of elements, payload and reply are there at a time.
+    space.check_working_memory(2 * collection.size())?;
+    let payload = payload::of_collection(&collection.to_rdb());
+    reply.element(&payload)
+}
+
+fn dump_long(space: &Keyspace<'_>, string: &LongString, reply: &mut Reply) -> Outcome {
+    space.check_room(string.len())?;
+    let (mut dumped, blocks) = (LongString::new(), string.blocks(0..string.len()));
+    payload::write_long_string(string.len(), blocks, |bytes| dumped.append(bytes));
+    reply.text(Text::Long(&dumped), 0..dumped.len());
+    Ok(())
+}
+
+/// `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]`, checked in Redis' order.
+pub(super) fn restore(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (key, options) = (args[1], Options::read(&args[4..])?);
+    if !options.replaces && space.has(key) {
+        return Err(fixed("BUSYKEY Target key name already exists."));
+    }
+    let ttl = number::integer(args[2]).ok_or(NOT_AN_INTEGER)?;
+    if ttl < 0 {
+        return Err(fixed("ERR Invalid TTL value, must be >= 0"));
+    }
+    // In Redis, a sum that overflows lies in the past.
+    let moment = (ttl != 0).then(|| options.until.moment(ttl, space).unwrap_or(0));
+    let expiry = moment.unwrap_or(0).cast_unsigned();
+    match decode(space, args[3])? {
+        _ if moment.is_some_and(|moment| moment <= space.now()) => _ = space.remove(key),
+        Decoded::String(value) => space.put(key, &value, expiry),
+        Decoded::Collection(collection) => space.store_until(key, collection, expiry),
+    }
+    reply.ok();
+    Ok(())
+}
+
+enum Decoded {
+    String(Vec<u8>),
+    Collection(Collection<'static>),
+}
+
+fn decode(space: &Keyspace<'_>, bytes: &[u8]) -> Result<Decoded, Failure> {
+    /// Bytes that a compressed payload may expand to before cluster version 4.
+    const DECODED_MAX: usize = 32 << 20;
+    const BAD_FORMAT: Failure = fixed("ERR Bad data format");
+    let rules = space.tables().moment().rules;
+    let newest = if rules.restores_redis_8() { REDIS_8_8 } else { REDIS_7_4 };
+    space.check_room(bytes.len())?;
+    let size_max = space.room_left().min(LONG_CALL_MAX);
+    let value = if rules.has_long_values() {
+        payload::read_long(bytes, size_max, newest)
+    } else {
+        payload::read_up_to(bytes, DECODED_MAX, newest)
+    };
+    let expansion = |decoded: usize| decoded.saturating_sub(bytes.len());
+    match value {
+        Ok(Value::String(value)) => {
+            space.check_working_memory(value.len() + expansion(value.len()))?;
+            Ok(Decoded::String(value))
+        }
+        Ok(Value::Collection(collection)) => {
+            work::check(collection.elements().len())?;
+            let expansion = expansion(collection.size());
+            let check =
+                |it: &Collection<'_>| space.check_working_memory(size(it.cost()) + expansion);
+            Collection::from_rdb(&collection, check)?.map(Decoded::Collection).ok_or(BAD_FORMAT)
+        }
+        // How much it needs is not known, so the call asks for twice the room.
+        Ok(Value::TooLarge) if size_max < LONG_CALL_MAX => {
+            space.check_room(2 * size_max + 1).and(Err(Failure::TooLarge))
+        }
+        Ok(Value::TooLarge) => Err(Failure::TooLarge),
+        Ok(Value::Unsupported(kind)) => Err(limit(format!("ERR the type {kind} is not supported"))),
+        Err(Error::Checksum | Error::Version(_)) => {
+            Err(fixed("ERR DUMP payload version or checksum are wrong"))
+        }
+        Err(_) => Err(BAD_FORMAT),
+    }
+}
+
+struct Options {
+    replaces: bool,
+    until: Until,
+}
+
+impl Options {
+    /// `IDLETIME` and `FREQ` are checked and have no effect, since nothing is evicted.
+    fn read(words: &[&[u8]]) -> Result<Self, Failure> {
+        let mut options = Self { replaces: false, until: Until::InMillis };
+        let (mut has_idle_time, mut has_frequency, mut words) = (false, false, words.iter());
+        while let Some(word) = words.next() {
+            let mut number = || number::integer(words.next().ok_or(SYNTAX)?).ok_or(NOT_AN_INTEGER);
+            match &word.to_ascii_uppercase()[..] {
+                b"REPLACE" => options.replaces = true,
+                b"ABSTTL" => options.until = Until::AtMillis,
+                b"IDLETIME" if !has_frequency => match number()? {
+                    0.. => has_idle_time = true,
+                    _ => return Err(fixed("ERR Invalid IDLETIME value, must be >= 0")),
+                },
+                b"FREQ" if !has_idle_time => match number()? {
+                    0..=255 => has_frequency = true,
+                    _ => return Err(fixed("ERR Invalid FREQ value, must be >= 0 and <= 255")),
+                },
+                _ => return Err(SYNTAX),
+            }
+        }
+        Ok(options)
+    }
+}

@@ -1,0 +1,164 @@
+//! When keys are gone. What is kept is log time: relative times count from the entry's stamp, and dates become log
+//! time by what the group's log says of the time of day. If that is corrected later, a key lives as long as it was
+//! to live when it was set.
+
+use sunstar_commands::Id;
+
+use crate::calls::failure::{Failure, NOT_AN_INTEGER, fixed, invalid_expiry, worded};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, number};
+
+/// How a time is given.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Until {
+    InSeconds,
+    InMillis,
+    AtSeconds,
+    AtMillis,
+}
+
+impl Until {
+    /// As an option of `SET` and `GETEX`.
+    pub(crate) const fn named(name: &[u8]) -> Option<Self> {
+        Some(match name {
+            b"EX" => Self::InSeconds,
+            b"PX" => Self::InMillis,
+            b"EXAT" => Self::AtSeconds,
+            b"PXAT" => Self::AtMillis,
+            _ => return None,
+        })
+    }
+
+    const fn in_seconds(self) -> bool {
+        matches!(self, Self::InSeconds | Self::AtSeconds)
+    }
+
+    const fn is_relative(self) -> bool {
+        matches!(self, Self::InSeconds | Self::InMillis)
+    }
+
+    /// The moment meant, in milliseconds of log time; `None` if there is no such number.
+    pub(super) fn moment(self, number: i64, space: &Keyspace<'_>) -> Option<i64> {
+        let millis = if self.in_seconds() { number.checked_mul(1_000)? } else { number };
+        if self.is_relative() {
+            millis.checked_add(space.now())
+        } else {
+            Some(millis.saturating_sub(space.date_ahead()))
+        }
+    }
+}
+
+/// The expiry that an option of the command `name` gives: above 0.
+pub(crate) fn expiry_of(
+    space: &Keyspace<'_>,
+    until: Until,
+    text: &[u8],
+    name: &[u8],
+) -> Result<u64, Failure> {
+    let number = number::integer(text).ok_or(NOT_AN_INTEGER)?;
+    let moment = until.moment(number, space).filter(|_| number > 0);
+    // A date that lies before all log time is past, as others are.
+    let moment = moment.map(|moment| moment.max(1).cast_unsigned());
+    moment.ok_or_else(|| invalid_expiry(name))
+}
+
+/// `EXPIRE`, `PEXPIRE`, `EXPIREAT`, `PEXPIREAT`.
+pub(super) fn expire(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let until = match args.id() {
+        Id::EXPIRE => Until::InSeconds,
+        Id::PEXPIRE => Until::InMillis,
+        Id::EXPIREAT => Until::AtSeconds,
+        _ => Until::AtMillis,
+    };
+    let conditions = Conditions::read(&args[3..])?;
+    let number = number::integer(args[2]).ok_or(NOT_AN_INTEGER)?;
+    let moment = until.moment(number, space).ok_or_else(|| invalid_expiry(args[0]))?;
+    let key = args[1];
+    if !space.has(key) || !conditions.allow(space.expiry(key).cast_signed(), moment) {
+        reply.integer(0);
+        return Ok(());
+    }
+    if moment <= space.now() {
+        space.remove(key);
+    } else {
+        space.set_expiry(key, moment.cast_unsigned());
+    }
+    reply.integer(1);
+    Ok(())
+}
+
+/// When `EXPIRE` is to do something.
+#[derive(Clone, Copy, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a word of the command")]
+struct Conditions {
+    only_without: bool,
+    only_with: bool,
+    only_later: bool,
+    only_earlier: bool,
+}
+
+impl Conditions {
+    fn read(words: &[&[u8]]) -> Result<Self, Failure> {
+        let mut conditions = Self::default();
+        for word in words {
+            match &word.to_ascii_uppercase()[..] {
+                b"NX" => conditions.only_without = true,
+                b"XX" => conditions.only_with = true,
+                b"GT" => conditions.only_later = true,
+                b"LT" => conditions.only_earlier = true,
+                _ => {
+                    let word = String::from_utf8_lossy(word);
+                    return Err(worded(format!("ERR Unsupported option {word}")));
+                }
+            }
+        }
+        let Self { only_without, only_with, only_later, only_earlier } = conditions;
+        if only_without && (only_with || only_later || only_earlier) {
+            let text = "ERR NX and XX, GT or LT options at the same time are not compatible";
+            return Err(fixed(text));
+        }
+        if only_later && only_earlier {
+            return Err(fixed("ERR GT and LT options at the same time are not compatible"));
+        }
+        Ok(conditions)
+    }
+
+    /// Whether a key of the expiry `held`, 0 for none, may have the expiry `moment`. One without counts as
+    /// staying for ever.
+    const fn allow(self, held: i64, moment: i64) -> bool {
+        !(self.only_without && held != 0
+            || self.only_with && held == 0
+            || self.only_later && (held == 0 || moment <= held)
+            || self.only_earlier && held != 0 && moment >= held)
+    }
+}
+
+/// `TTL`, `PTTL`, `EXPIRETIME`, `PEXPIRETIME`.
+pub(super) fn remaining(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let expiry = space.look_up(args[1]).map(|entry| entry.expiry().cast_signed());
+    let is_relative = matches!(args.id(), Id::TTL | Id::PTTL);
+    reply.integer(match expiry {
+        None => -2,
+        Some(0) => -1,
+        Some(expiry) => {
+            let since = if is_relative { space.now() } else { -space.date_ahead() };
+            let millis = expiry.saturating_sub(since);
+            if matches!(args.id(), Id::PTTL | Id::PEXPIRETIME) {
+                millis
+            } else {
+                millis.saturating_add(500) / 1_000
+            }
+        }
+    });
+    Ok(())
+}
+
+pub(super) fn persist(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let expires = space.expiry(args[1]) != 0;
+    if expires {
+        space.set_expiry(args[1], 0);
+    }
+    reply.integer(i64::from(expires));
+    Ok(())
+}

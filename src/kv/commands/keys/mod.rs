@@ -1,0 +1,219 @@
+//! Keys whatever they hold.
+
+mod dump;
+pub(super) mod lifetimes;
+pub(super) mod sort;
+
+use sunstar_base::ClusterVersion;
+use sunstar_base::scope::database_of;
+use sunstar_commands::{GenericCommand, Id};
+use sunstar_store::collection::Collection;
+use sunstar_store::string::Text;
+use sunstar_store::table::{Entry, cost_of, nominal_cost_of};
+
+use crate::calls::failure::{
+    Failure, NOT_AN_INTEGER, SYNTAX, fixed, unknown_subcommand, wrong_arity,
+};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Handler, Outcome, number};
+
+pub(super) const fn handler(id: GenericCommand) -> Handler {
+    match id {
+        GenericCommand::COPY => copy,
+        GenericCommand::DEL | GenericCommand::UNLINK => delete,
+        GenericCommand::DUMP => dump::dump,
+        GenericCommand::EXISTS | GenericCommand::TOUCH => exist,
+        GenericCommand::EXPIRE
+        | GenericCommand::EXPIREAT
+        | GenericCommand::PEXPIRE
+        | GenericCommand::PEXPIREAT => lifetimes::expire,
+        GenericCommand::EXPIRETIME
+        | GenericCommand::PEXPIRETIME
+        | GenericCommand::PTTL
+        | GenericCommand::TTL => lifetimes::remaining,
+        GenericCommand::MOVE => move_key,
+        GenericCommand::PERSIST => lifetimes::persist,
+        GenericCommand::RENAME | GenericCommand::RENAMENX => rename,
+        GenericCommand::RESTORE => dump::restore,
+        GenericCommand::SORT | GenericCommand::SORT_RO => sort::sort,
+        GenericCommand::TYPE => kind,
+    }
+}
+
+const SAME_OBJECT: Failure = fixed("ERR source and destination objects are the same");
+
+/// `DEL` and `UNLINK`.
+fn delete(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let removed = args[1..].iter().filter(|key| space.remove(key)).count();
+    reply.count(removed);
+    Ok(())
+}
+
+/// `EXISTS` and `TOUCH`: a key that is named twice counts twice.
+fn exist(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    reply.count(args[1..].iter().filter(|key| space.look_up(key).is_some()).count());
+    Ok(())
+}
+
+fn kind(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    reply.simple(space.look_up(args[1]).map_or("none", Entry::type_name));
+    Ok(())
+}
+
+/// `RENAME` and `RENAMENX`.
+fn rename(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (from, to) = (args[1], args[2]);
+    let only_absent = args.id() == Id::RENAMENX;
+    if !space.has(from) {
+        return Err(fixed("ERR no such key"));
+    }
+    let refused = only_absent && space.has(to);
+    if !refused && from != to {
+        move_value(space, from, (space.scope.database, to));
+    }
+    if only_absent {
+        reply.integer(i64::from(!refused));
+    } else {
+        reply.ok();
+    }
+    Ok(())
+}
+
+fn move_value(space: &mut Keyspace<'_>, from: &[u8], to: (u8, &[u8])) {
+    let shared = space.entry(from).map_or(0, Entry::shared_cost);
+    copy_value(space, from, to);
+    let before = space.tables().journal_bytes();
+    space.remove(from);
+    // The journal keeps no copy of what the call itself has stored.
+    let kept = space.tables().journal_bytes() - before;
+    space.tables_mut().note_shared(shared.min(kept));
+}
+
+fn copy_value(space: &mut Keyspace<'_>, from: &[u8], (database, to): (u8, &[u8])) {
+    let Some(entry) = space.entry(from) else { return };
+    // Each slot has its own time.
+    let [source, target] = [from, to].map(|key| space.tables().offsets().of(space.slot_of(key)));
+    let expiry = match entry.expiry() {
+        0 => 0,
+        expiry => expiry.saturating_add_signed(target - source),
+    };
+    if let Some(collection) = entry.collection().map(Collection::into_owned) {
+        return space.in_database(database, |space| space.store_until(to, collection, expiry));
+    }
+    if let Some(string) = entry.long().cloned() {
+        return space.in_database(database, |space| space.put_long(to, string, expiry));
+    }
+    let value = entry.value().to_vec();
+    space.in_database(database, |space| space.put(to, &value, expiry));
+}
+
+/// `MOVE`.
+fn move_key(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (key, database) = (args[1], database_of(args[2]).map_err(fixed)?);
+    if database == space.scope.database {
+        return Err(SAME_OBJECT);
+    }
+    let moves = space.has(key) && !space.in_database(database, |space| space.has(key));
+    if moves {
+        move_value(space, key, (database, key));
+    }
+    reply.integer(moves.into());
+    Ok(())
+}
+
+fn copy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (from, to, mut words) = (args[1], args[2], args[3..].iter());
+    let (mut replaces, mut database) = (false, space.scope.database);
+    while let Some(word) = words.next() {
+        match &word.to_ascii_uppercase()[..] {
+            b"REPLACE" => replaces = true,
+            b"DB" if space.tables().moment().rules >= ClusterVersion::THIRD => {
+                database = database_of(words.next().ok_or(SYNTAX)?).map_err(fixed)?;
+            }
+            b"DB" => {
+                let database = number::integer(words.next().ok_or(SYNTAX)?);
+                if database.ok_or(NOT_AN_INTEGER)? != 0 {
+                    return Err(fixed("ERR DB index is out of range"));
+                }
+            }
+            _ => return Err(SYNTAX),
+        }
+    }
+    if from == to && database == space.scope.database {
+        return Err(SAME_OBJECT);
+    }
+    let copied = space.look_up(from).is_some()
+        && (replaces || !space.in_database(database, |space| space.has(to)));
+    if copied {
+        copy_value(space, from, (database, to));
+    }
+    reply.integer(i64::from(copied));
+    Ok(())
+}
+
+/// `OBJECT`. Values are not shared: each has one reference. When a key was used last is not kept, since nothing is
+/// evicted: all that can be said is that it was not idle for less than no time at all. How often is not kept either,
+/// and Redis says so in the same words unless it is told to.
+pub(super) fn object(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let sub = args[1].to_ascii_uppercase();
+    if !matches!(&sub[..], b"ENCODING" | b"REFCOUNT" | b"IDLETIME" | b"FREQ") {
+        return Err(unknown_subcommand(&args));
+    }
+    let [_, _, key] = args.all else {
+        return Err(wrong_arity(&[b"object|", &sub[..]].concat()));
+    };
+    let Some(entry) = space.look_up(key) else {
+        reply.null();
+        return Ok(());
+    };
+    match &sub[..] {
+        b"ENCODING" => reply.bulk(encoding(entry)),
+        b"REFCOUNT" => reply.integer(1),
+        b"IDLETIME" if space.is_amended() => reply.integer(0),
+        b"IDLETIME" => return Err(fixed("ERR the time of a key's last use is not tracked")),
+        _ => {
+            return Err(fixed(
+                "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please \
+                 note that when switching between policies at runtime LRU and LFU data will take \
+                 some time to adjust.",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// What Redis would call it: by the value alone.
+fn encoding(entry: &Entry) -> &'static [u8] {
+    const EMBEDDED_MAX: usize = 44;
+    if let Some(collection) = entry.collection() {
+        return collection.encoding().as_bytes();
+    }
+    let Some(value) = entry.text().and_then(Text::short) else { return b"raw" };
+    match number::integer(value) {
+        Some(_) => b"int",
+        None if value.len() <= EMBEDDED_MAX => b"embstr",
+        None => b"raw",
+    }
+}
+
+/// `MEMORY USAGE`: what the key counts for in this server's memory.
+pub(super) fn memory(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    if !args[1].eq_ignore_ascii_case(b"USAGE") {
+        return Err(unknown_subcommand(&args));
+    }
+    match args[2..] {
+        [_] => {}
+        [_, word, samples] if word.eq_ignore_ascii_case(b"SAMPLES") => {
+            number::natural(samples).ok_or(NOT_AN_INTEGER)?;
+        }
+        [] => return Err(wrong_arity(b"memory|usage")),
+        _ => return Err(SYNTAX),
+    }
+    let has_allowances = space.tables().moment().rules.has_allowances();
+    match space.entry(args[2]).map(if has_allowances { cost_of } else { nominal_cost_of }) {
+        Some(bytes) => reply.integer(bytes.cast_signed()),
+        None => reply.null(),
+    }
+    Ok(())
+}

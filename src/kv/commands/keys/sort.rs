@@ -1,0 +1,240 @@
+//! `SORT` and `SORT_RO`. `ALPHA` compares bytes, since replicas may have different locales.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use sunstar_base::Slot;
+use sunstar_commands::Id;
+use sunstar_store::collection::{Collection, Element, Kind};
+use sunstar_store::string::Text;
+
+use crate::calls::arguments::{integer, is, magnitude};
+use crate::calls::failure::{Failure, SYNTAX, WRONG_TYPE, fixed, worded};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, float, work};
+
+/// The memory for one element that is being sorted, beside its weight.
+const ROW_BYTES: usize = 96;
+
+/// Bytes of weights whose comparisons take one instruction on each level of the sort. Most end at an early byte.
+const COMPARED_BYTES: u64 = 96;
+
+#[derive(Default)]
+struct Options<'a> {
+    descending: bool,
+    alphabetic: bool,
+    /// A `BY` pattern had no `*`.
+    is_unsorted: bool,
+    offset: usize,
+    count: Option<usize>,
+    by: Option<&'a [u8]>,
+    gets: Vec<&'a [u8]>,
+    store: Option<&'a [u8]>,
+}
+
+pub(crate) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let mut options = Options::read(space, args)?;
+    let source = source_of(space, args[1])?;
+    if options.is_unsorted
+        && source.kind() == Kind::Set
+        && (options.store.is_some() || space.is_scripted)
+    {
+        (options.is_unsorted, options.alphabetic, options.by) = (false, true, None);
+    }
+    let chosen = options.choose(space, &source)?;
+    let count = chosen.len() * options.gets.len();
+    work::check(count)?;
+    let mut wanted = chosen.iter().flat_map(|&it| options.gets.iter().map(move |&get| (get, it)));
+    let Some(destination) = options.store else {
+        reply.array(count);
+        return wanted.try_for_each(|(pattern, element)| {
+            reply.maybe_bulk(fetch(space, pattern, element).as_deref());
+            work::check(0)?;
+            reply.check()
+        });
+    };
+    let mut list = Collection::new(Kind::List);
+    for (pattern, element) in wanted {
+        list.insert(list.len(), &fetch(space, pattern, element).unwrap_or_default());
+        work::check_bytes(list.size())?;
+        space.check_result(&list)?;
+    }
+    space.store(destination, list);
+    reply.count(count);
+    Ok(())
+}
+
+/// Whether it reads keys that it does not name.
+pub(crate) fn has_patterns(args: Args<'_>) -> bool {
+    args.command.keys.iter().any(|keys| keys.pattern(args.all).is_some())
+}
+
+/// All keys that its patterns name for the elements of its source.
+pub(crate) fn keys_of_patterns(
+    space: &Keyspace<'_>,
+    args: Args<'_>,
+) -> Result<BTreeSet<Vec<u8>>, Failure> {
+    let (options, source) = (Options::read(space, args)?, source_of(space, args[1])?);
+    let patterns: Vec<_> = options.by.into_iter().chain(options.gets).collect();
+    work::check(source.len() * patterns.len())?;
+    let texts =
+        source.iter().map(|it| if source.kind() == Kind::List { it.value } else { it.name });
+    let named =
+        texts.flat_map(|text| patterns.iter().filter_map(move |it| named_by(space, it, text)));
+    let (mut keys, mut bytes) = (BTreeSet::new(), 0);
+    for (key, _) in named {
+        sunstar_meter::surcharge(key.len() as u64 / 2);
+        bytes += ROW_BYTES + key.len();
+        // The caller copies them once more.
+        space.check_working_memory(2 * bytes)?;
+        keys.extend(space.check_key_length(&key).is_ok().then_some(key));
+    }
+    Ok(keys)
+}
+
+fn source_of<'a>(space: &'a Keyspace<'_>, key: &[u8]) -> Result<Collection<'a>, Failure> {
+    let Some(entry) = space.look_up(key) else { return Ok(Collection::new(Kind::List)) };
+    entry
+        .collection()
+        .filter(|it| !matches!(it.kind(), Kind::Hash | Kind::Stream))
+        .ok_or(WRONG_TYPE)
+}
+
+impl<'a> Options<'a> {
+    fn read(space: &Keyspace<'_>, args: Args<'a>) -> Result<Self, Failure> {
+        let (mut options, mut words) = (Self::default(), args[2..].iter().copied());
+        while let Some(word) = words.next() {
+            let mut next = || words.next().ok_or(SYNTAX);
+            match &word.to_ascii_uppercase()[..] {
+                b"ASC" | b"DESC" => options.descending = is(word, "DESC"),
+                b"ALPHA" => options.alphabetic = true,
+                b"LIMIT" => {
+                    let (offset, count) = (next()?, next()?);
+                    options.offset = magnitude(integer(offset)?.max(0));
+                    options.count = usize::try_from(integer(count)?).ok();
+                }
+                b"STORE" if args.id() == Id::SORT => options.store = Some(next()?),
+                b"BY" => {
+                    let pattern = options.by.insert(confined(next()?, space, "BY")?);
+                    options.is_unsorted |= !pattern.contains(&b'*');
+                }
+                b"GET" => options.gets.push(confined(next()?, space, "GET")?),
+                _ => return Err(SYNTAX),
+            }
+        }
+        if options.gets.is_empty() {
+            options.gets.push(b"#");
+        }
+        Ok(options)
+    }
+
+    fn window(&self, len: usize) -> Range<usize> {
+        let start = self.offset.min(len);
+        start..start + self.count.unwrap_or(len).min(len - start)
+    }
+
+    /// The elements within the limit, in order.
+    fn choose<'c>(
+        &self,
+        space: &Keyspace<'_>,
+        source: &'c Collection<'_>,
+    ) -> Result<Vec<&'c [u8]>, Failure> {
+        let text = |it: Element<'c>| if source.kind() == Kind::List { it.value } else { it.name };
+        let (len, window) = (source.len(), self.window(source.len()));
+        if self.is_unsorted {
+            work::check_share(source, window.len())?;
+            let reverse = self.descending && source.kind() != Kind::Set;
+            let ranks = if reverse { len - window.end..len - window.start } else { window };
+            return Ok(source.walk(ranks, reverse).map(text).collect());
+        }
+        work::check_share(source, len)?;
+        space.check_working_memory(len * ROW_BYTES)?;
+        let (mut rows, mut bytes) = (Vec::with_capacity(len), 0);
+        for element in source.iter().map(text) {
+            let weight = fetch(space, self.by.unwrap_or(b"#"), element);
+            bytes += weight.as_ref().map_or(0, Vec::len);
+            work::check_bytes(bytes)?;
+            space.check_room(bytes)?;
+            // Equal numbers are ordered by their elements; equal texts stay as they are.
+            let key = if self.alphabetic {
+                (0.0, weight, &[][..])
+            } else {
+                (number(weight.as_deref())?, None, element)
+            };
+            rows.push((key, element));
+        }
+        let compared = if self.alphabetic { bytes } else { source.size() } as u64;
+        sunstar_meter::surcharge(compared * u64::from(len.max(1).ilog2()) / COMPARED_BYTES);
+        work::sort_by(&mut rows, |(one, _), (other, _)| {
+            sunstar_meter::pace(one.1.as_ref().map_or(one.2.len(), Vec::len) as u64 / 64);
+            let order = one.partial_cmp(other).expect("no weight is NaN");
+            if self.descending { order.reverse() } else { order }
+        });
+        Ok(rows[window].iter().map(|(_, element)| *element).collect())
+    }
+}
+
+fn number(weight: Option<&[u8]>) -> Result<f64, Failure> {
+    sunstar_meter::charge(weight.map_or(0, <[u8]>::len) as u64 / 4);
+    match weight {
+        None | Some([]) => Ok(0.0),
+        Some(text) => float::read(text.trim_ascii_start())
+            .ok_or(fixed("ERR One or more scores can't be converted into double")),
+    }
+}
+
+/// Accepts a pattern whose keys are all in scope. For one slot, its hash tag must end before the `*`.
+fn confined<'a>(
+    pattern: &'a [u8],
+    space: &Keyspace<'_>,
+    option: &str,
+) -> Result<&'a [u8], Failure> {
+    let is_confined = split(pattern, b"*").is_none_or(|(prefix, _)| {
+        let tag = split(prefix, b"{").and_then(|(_, rest)| split(rest, b"}"));
+        tag.is_some_and(|(tag, _)| !tag.is_empty()) && Slot::of_key(prefix) == space.slot
+    });
+    if (is_confined || space.check_all_slots().is_ok())
+        && pattern.len() <= space.tables().moment().key_max()
+    {
+        return Ok(pattern);
+    }
+    if space.diverts && !is_confined {
+        return Err(Failure::Held);
+    }
+    Err(worded(format!("ERR {option} option of SORT denied in Cluster mode.")))
+}
+
+/// What a pattern names for an element: itself (`#`), a string (`a*b`), or a field (`a*b->field`).
+fn fetch(space: &Keyspace<'_>, pattern: &[u8], element: &[u8]) -> Option<Vec<u8>> {
+    sunstar_meter::charge(30 + pattern.len() as u64 / 2);
+    if pattern == b"#" {
+        return Some(element.to_vec());
+    }
+    let value = match named_by(space, pattern, element)? {
+        (key, Some(field)) => {
+            space.look_up_collection(&key, Kind::Hash).ok()?.get(field).map(Vec::from)
+        }
+        (key, None) => space.look_up_value(&key).ok()?.map(Text::to_vec),
+    }?;
+    sunstar_meter::surcharge(value.len() as u64 / 16);
+    Some(value)
+}
+
+/// The key, and perhaps the field, that a pattern with a `*` names for an element.
+fn named_by<'a>(
+    space: &Keyspace<'_>,
+    pattern: &'a [u8],
+    element: &[u8],
+) -> Option<(Vec<u8>, Option<&'a [u8]>)> {
+    let (prefix, rest) =
+        split(pattern, b"*").filter(|_| element.len() <= space.tables().moment().key_max())?;
+    let with_field = split(rest, b"->").filter(|(_, field)| !field.is_empty());
+    let (suffix, field) = with_field.map_or((rest, None), |(suffix, field)| (suffix, Some(field)));
+    Some(([prefix, element, suffix].concat(), field))
+}
+
+fn split<'a>(text: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let at = text.windows(separator.len()).position(|window| window == separator)?;
+    Some((&text[..at], &text[at + separator.len()..]))
+}

@@ -1,0 +1,217 @@
+//! Commands on the whole keyspace, in a script or a transaction. They need a group that has all slots, or a transaction
+//! across groups that holds them run by run (`cross::everywhere`).
+
+pub(super) mod slots;
+
+use sunstar_base::limits::DATABASES;
+use sunstar_base::scope::{Scope, databases_to_swap};
+use sunstar_base::{Mistake, SLOT_COUNT, Slot, makes};
+use sunstar_commands::Id;
+use sunstar_store::table::Entry;
+
+use self::slots::{SCANNED_MAX, Search, keys_of, live_keys};
+use crate::calls::arguments::is;
+use crate::calls::call::Call;
+use crate::calls::failure::{Failure, MALFORMED, fixed, fixed_limit};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Handler, Outcome, work};
+
+/// Beyond so many keys that go one by one, a flush in a transaction is left to the protocol across groups, where the last
+/// request needs no journal. A script is not, because it would then run again for each of its steps.
+const JOURNALED_KEYS: u64 = 250_000;
+
+/// Whether it is such a call of `FLUSHALL` or `FLUSHDB`.
+pub(super) fn is_flush(call: Call<'_>) -> bool {
+    call.id() == Some(Id::CALL_KEYSPACE)
+        && call.args.get(1).is_some_and(|name| is(name, "FLUSHALL") || is(name, "FLUSHDB"))
+}
+
+/// Executes a command on the slots that are in reach here.
+pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let handler = handler(args.id()).ok_or(MALFORMED)?;
+    if space.diverts && space.check_all_slots().is_err() {
+        return Err(Failure::Held);
+    }
+    handler(space, args, reply)
+}
+
+/// `None` if the command is not one on the whole keyspace.
+pub(super) fn handler(id: Id) -> Option<Handler> {
+    let handler = match id {
+        Id::DBSIZE => size,
+        Id::FLUSHALL | Id::FLUSHDB => flush,
+        Id::KEYS => keys,
+        Id::RANDOMKEY => random,
+        Id::SCAN => scan,
+        Id::SWAPDB => swap,
+        _ => return None,
+    };
+    Some(handler)
+}
+
+fn swap(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (one, other) = databases_to_swap(args[1], args[2]).map_err(fixed)?;
+    for slot in all_slots(space)? {
+        space.tables_mut().swap_databases(slot, one, other);
+    }
+    reply.ok();
+    Ok(())
+}
+
+fn size(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
+    reply.count(all_slots(space)?.map(|slot| keys_of(space, slot)).sum());
+    Ok(())
+}
+
+fn random(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
+    let slots = all_slots(space)?.skip(space.draw(SLOT_COUNT.into()));
+    let mut slots = slots.chain(Slot::all().filter(|&slot| is_in_reach(space, slot)));
+    reply.maybe_bulk(slots.find_map(|slot| live_keys(space, slot, 0).next()).map(Entry::key));
+    Ok(())
+}
+
+fn keys(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    check_entries(entries_in_reach(space))?;
+    write_keys(space, all_slots(space)?, &Search::read(&[b"MATCH", args[1]])?, reply)
+}
+
+/// Takes whole slots, because the order of a slot's index differs between replicas. The cursor is the next slot.
+fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (slots, entries) = scanned(space, args)?;
+    check_entries(entries)?;
+    reply.array(2);
+    reply.bulk(
+        slots.last().map_or(0, |last| (last.number() + 1) % SLOT_COUNT).to_string().as_bytes(),
+    );
+    write_keys(space, slots.into_iter(), &Search::read(&args[2..])?, reply)
+}
+
+/// The slots that a `SCAN` takes, and how many entries they have.
+pub(super) fn scanned(space: &Keyspace<'_>, args: Args<'_>) -> Result<(Vec<Slot>, u64), Failure> {
+    let (cursor, search) = (slots::cursor_of(args[1])?, Search::read(&args[2..])?);
+    let (mut slots, mut entries) = (Vec::new(), 0);
+    // Across groups each step of a scan costs two rounds.
+    let count = if space.run.is_some() { SCANNED_MAX } else { search.count };
+    for slot in all_slots(space)?.skip_while(|slot| u32::from(slot.number()) < cursor) {
+        slots.push(slot);
+        entries += space.tables().slot_sums(slot).1 as u64;
+        if entries >= count {
+            break;
+        }
+    }
+    Ok((slots, entries))
+}
+
+fn write_keys(
+    space: &Keyspace<'_>,
+    slots: impl Iterator<Item = Slot>,
+    search: &Search<'_>,
+    reply: &mut Reply,
+) -> Outcome {
+    let found: Vec<_> =
+        slots.flat_map(|slot| live_keys(space, slot, 0)).filter(|it| search.matches(it)).collect();
+    work::check(0)?;
+    reply.array(found.len());
+    found.iter().try_for_each(|entry| reply.element(entry.key()))
+}
+
+fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    if !space.rules().commits_without_limits() || makes(Mistake::CommitMeetsLimit) {
+        return flush_as_before_version_5(space, args, reply);
+    }
+    let own = space.scope.database;
+    let databases = if args.id() == Id::FLUSHALL { 0..DATABASES } else { own..own + 1 };
+    let mut journaled = 0;
+    for slot in all_slots(space)? {
+        let entries = space.tables().slot_sums(slot).1 as u64;
+        if entries == 0 {
+            continue;
+        }
+        sunstar_meter::charge(2 * databases.len() as u64);
+        let keys: u64 = databases.clone().map(|it| space.tables().keys_in(slot, it)).sum();
+        if keys == entries {
+            space.tables_mut().clear(slot);
+            continue;
+        }
+        journaled += keys;
+        if journaled > JOURNALED_KEYS && space.diverts && !space.is_scripted {
+            return Err(Failure::Held);
+        }
+        for database in databases.clone() {
+            space.within(slot, Scope::of(database), remove_keys)?;
+        }
+    }
+    reply.ok();
+    Ok(())
+}
+
+/// Removes the database's keys from a slot that holds other entries too. It goes backwards, because the last entry takes
+/// the place of one that is removed.
+fn remove_keys(space: &mut Keyspace<'_>) -> Outcome {
+    let (slot, stored) = (space.slot, space.stored_database(space.slot));
+    for position in (0..space.tables().slot_sums(slot).1).rev() {
+        if space.tables().keys_in(slot, space.scope.database) == 0 {
+            break;
+        }
+        let entry = space.tables().slot_entries(slot, position).next();
+        if let Some(key) = entry.filter(|it| it.is_key_in(stored)).map(|it| it.key().to_vec()) {
+            space.remove(&key);
+            work::check(0)?;
+            space.check_room(0)?;
+        }
+    }
+    Ok(())
+}
+
+/// It is limited by all entries in reach, and leaves the others in another order.
+fn flush_as_before_version_5(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
+    check_entries(entries_in_reach(space))?;
+    let own = space.scope;
+    for database in (0..DATABASES).filter(|&it| it == own.database || args.id() == Id::FLUSHALL) {
+        for slot in all_slots(space)? {
+            while space.tables().keys_in(slot, database) > 0 {
+                work::check(0)?;
+                space.within(slot, Scope::of(database), |it| {
+                    slots::flush(it, args, &mut Reply::default())
+                })?;
+            }
+        }
+    }
+    reply.ok();
+    Ok(())
+}
+
+/// Part of the keyspace would pass for all of it, and a script that deletes by pattern would miss keys.
+fn all_slots(space: &Keyspace<'_>) -> Result<impl Iterator<Item = Slot> + use<>, Failure> {
+    let error = "ERR a script can use the whole keyspace only if one group has all slots";
+    let numbers = match &space.run {
+        Some(run) => run.start().number()..run.end().number() + 1,
+        None => match space.check_all_slots() {
+            Ok(()) => 0..SLOT_COUNT,
+            Err(Failure::Held) => return Err(Failure::Held),
+            Err(_) => return Err(fixed_limit(error)),
+        },
+    };
+    Ok(numbers.filter_map(Slot::new).inspect(|_| sunstar_meter::charge(2)))
+}
+
+fn is_in_reach(space: &Keyspace<'_>, slot: Slot) -> bool {
+    space.run.as_ref().is_none_or(|run| run.contains(&slot))
+}
+
+fn entries_in_reach(space: &Keyspace<'_>) -> u64 {
+    if space.run.is_none() {
+        return space.tables().keys();
+    }
+    let slots = Slot::all().filter(|&slot| is_in_reach(space, slot));
+    slots.map(|slot| space.tables().slot_sums(slot).1 as u64).sum()
+}
+
+fn check_entries(entries: u64) -> Outcome {
+    work::check(usize::try_from(entries).unwrap_or(usize::MAX))
+}

@@ -1,0 +1,292 @@
+//! What each operation does to the tables, or that it does nothing because the group does not serve the
+//! key's slot.
+//!
+//! **`WrongSlot` is an outcome like any other.** It is decided where the entry is applied: by the log's
+//! order alone the command came before the slot was served here or after it was frozen, and every replica
+//! says so. The session remembers it, so a copy of the command that comes late is answered the same and
+//! not executed, even if the slot has come back by then.
+//!
+//! **That is why sessions do not move with slots.** A session is opened in one group, and the fate of each
+//! of its numbers is decided once, by that group's log: executed, and the result remembered there; or
+//! `WrongSlot`, for good. A client that is told `WrongSlot` knows that the command did not happen and never
+//! will under this number, and may give it a new number in its session with the slot's new owner. One that
+//! was told nothing asks the same group again under the same number, and gets the first result wherever the
+//! slot is now. So a command is executed at most once without the new owner knowing what the old one
+//! remembers.
+//!
+//! A key whose expiry has come is absent. A put ends a key's expiry, an append or an increment keeps it.
+
+use sunstar_base::cross::{Step, take_argument};
+use sunstar_base::decimal::{self, Decimal};
+use sunstar_base::stage::STAGE;
+use sunstar_base::{Mistake, makes};
+use sunstar_store::effects::{DEL, NEW};
+use sunstar_store::slots::{KeyCursor, SlotTables};
+use sunstar_store::string::Text;
+use sunstar_store::table::{Entry, Located, Name};
+
+use crate::api::command::{Operation, Status};
+
+/// An operation's outcome and the number that goes with it.
+pub(crate) type Outcome = (Status, i64);
+
+/// What becomes of an operation's key.
+#[derive(Clone, Copy, Debug)]
+enum Change<'a> {
+    /// Nothing.
+    Keep,
+    /// It is gone.
+    Remove,
+    /// It holds this.
+    Put(&'a [u8]),
+    /// It holds this number.
+    PutNumber(i64),
+    /// It holds this behind what it held.
+    Append(&'a [u8]),
+}
+
+/// Executes `operation`, which is no call. Any status but `Ok` means that nothing was changed.
+pub(crate) fn execute(tables: &mut SlotTables, operation: &Operation<'_>) -> Outcome {
+    execute_at(tables, operation, operation.locate())
+}
+
+/// The same where it is known where its key is.
+#[inline]
+pub(crate) fn execute_at(
+    tables: &mut SlotTables,
+    operation: &Operation<'_>,
+    at: Located,
+) -> Outcome {
+    let passes_hold = makes(Mistake::HeldSlotWritten) && tables.owns(at.slot);
+    if !tables.serves(at.slot) && !passes_hold {
+        return (Status::WrongSlot, tables.owns(at.slot).into());
+    }
+    let (has_events, value_max) = (tables.recorder().wants_keys(), tables.moment().value_max());
+    let mut cursor = tables.cursor_at(at, Name::of_key(operation.key()));
+    if is_wrong_type(operation, || cursor.entry()) {
+        return (Status::WrongType, 0);
+    }
+    let (outcome, change) =
+        judge(operation, value_max, || cursor.entry().map(|it| it.text().unwrap_or_default()));
+    if has_events {
+        change.record(&mut cursor);
+    }
+    change.make(&mut cursor);
+    outcome
+}
+
+/// Whether an operation keeps its place behind one that has met a hold. The steps that end holds cannot, and nor can the
+/// pieces of long calls, which may be such steps.
+pub(crate) fn waits_in_line(operation: &Operation<'_>) -> bool {
+    let Operation::Call { mut call, .. } = *operation else { return true };
+    !Step::passes_holds(call) && take_argument(&mut call) != Some(STAGE)
+}
+
+/// Whether `operation` needs a string, and its key holds a collection.
+#[inline]
+fn is_wrong_type<'e>(operation: &Operation<'_>, entry: impl FnOnce() -> Option<&'e Entry>) -> bool {
+    !matches!(operation, Operation::Put { .. } | Operation::Delete { .. })
+        && entry().is_some_and(|entry| entry.kind().is_some())
+}
+
+/// What `operation` finds and does, given what its key holds.
+#[inline]
+fn judge<'a, 'h>(
+    operation: &Operation<'a>,
+    value_max: usize,
+    held: impl Fn() -> Option<Text<'h>>,
+) -> (Outcome, Change<'a>) {
+    let refused = |status| ((status, 0), Change::Keep);
+    match *operation {
+        Operation::Append { value, .. } => append(held(), value, value_max),
+        Operation::Delete { .. } if held().is_none() => refused(Status::NotFound),
+        Operation::Delete { .. } => ((Status::Ok, 1), Change::Remove),
+        Operation::CompareAndSet { expected, .. } | Operation::Compare { expected, .. }
+            if !is_expected(held(), expected) =>
+        {
+            refused(Status::CompareFailed)
+        }
+        Operation::Put { value, .. } | Operation::CompareAndSet { value, .. } => {
+            put(value, value_max)
+        }
+        Operation::Compare { .. } => ((Status::Ok, 0), Change::Keep),
+        Operation::Increment { delta, .. } => increment(held(), delta),
+        // Calls are carried out by `calls`, and are part of no atomic batch.
+        Operation::Call { .. } => refused(Status::UnknownCommand),
+    }
+}
+
+fn is_expected(held: Option<Text<'_>>, expected: Option<&[u8]>) -> bool {
+    match (held, expected) {
+        (Some(held), Some(expected)) => held.is(expected),
+        (held, expected) => held.is_none() && expected.is_none(),
+    }
+}
+
+#[inline]
+const fn put(value: &[u8], value_max: usize) -> (Outcome, Change<'_>) {
+    if value.len() > value_max {
+        return ((Status::ValueTooLarge, 0), Change::Keep);
+    }
+    ((Status::Ok, 0), Change::Put(value))
+}
+
+fn append<'a>(held: Option<Text<'_>>, tail: &'a [u8], value_max: usize) -> (Outcome, Change<'a>) {
+    let length = held.map_or(0, Text::len) + tail.len();
+    if length > value_max {
+        return ((Status::ValueTooLarge, 0), Change::Keep);
+    }
+    let number = i64::try_from(length).expect("at most `value_max`");
+    ((Status::Ok, number), Change::Append(tail))
+}
+
+fn increment(held: Option<Text<'_>>, delta: i64) -> (Outcome, Change<'static>) {
+    let Some(old) = held.map_or(Some(0), |text| decimal::read(text.short()?)) else {
+        return ((Status::NotANumber, 0), Change::Keep);
+    };
+    match old.checked_add(delta) {
+        Some(new) => ((Status::Ok, new), Change::PutNumber(new)),
+        None => ((Status::Overflow, 0), Change::Keep),
+    }
+}
+
+impl Change<'_> {
+    #[inline]
+    fn make(self, cursor: &mut KeyCursor<'_>) {
+        match self {
+            Self::Keep => {}
+            Self::Remove => cursor.remove(),
+            Self::Put(value) => cursor.put(value),
+            Self::PutNumber(number) => cursor.put_keeping(Decimal::new(number).as_slice()),
+            Self::Append(tail) => cursor.append(tail),
+        }
+    }
+
+    /// Records the keyspace events of a change that is about to be made.
+    #[cold]
+    fn record(self, cursor: &mut KeyCursor<'_>) {
+        let label = match self {
+            Self::Keep => return,
+            Self::Remove => DEL,
+            Self::Put(_) => (b'$', "set"),
+            Self::PutNumber(_) => (b'$', "incrby"),
+            Self::Append(_) => (b'$', "append"),
+        };
+        if cursor.entry().is_none() {
+            cursor.record_event(NEW);
+        }
+        cursor.record_event(label);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sunstar_base::limits::VALUE_MAX;
+    use sunstar_base::{ClusterVersion, Slot, SlotSet};
+    use sunstar_store::slots::{Moment, Ownership};
+
+    use super::*;
+
+    /// Runs operations on one key in turn and gives each outcome, then the value.
+    fn run(operations: &[Operation<'_>]) -> (Vec<Outcome>, Option<Vec<u8>>) {
+        run_by(ClusterVersion::NEWEST, operations)
+    }
+
+    fn run_by(
+        rules: ClusterVersion,
+        operations: &[Operation<'_>],
+    ) -> (Vec<Outcome>, Option<Vec<u8>>) {
+        let mut tables = SlotTables::new(Ownership::new(&SlotSet::full()));
+        tables.set_moment(Moment { rules, ..Moment::default() });
+        let outcomes = operations.iter().map(|operation| execute(&mut tables, operation)).collect();
+        let key = operations[0].key();
+        (
+            outcomes,
+            tables
+                .live(Slot::of_key(key), Name::of_key(key))
+                .and_then(Entry::text)
+                .map(Text::to_vec),
+        )
+    }
+
+    #[test]
+    fn the_largest_value_fits_and_no_larger() {
+        let (key, value) = (&b"k"[..], vec![b'x'; VALUE_MAX + 1]);
+        let (outcomes, held) = run_by(
+            ClusterVersion::THIRD,
+            &[
+                Operation::Put { key, value: &value },
+                Operation::CompareAndSet { key, expected: None, value: &value },
+                Operation::Append { key, value: &value },
+                Operation::Put { key, value: &value[1..] },
+                Operation::Append { key, value: b"y" },
+                Operation::Append { key, value: b"" },
+            ],
+        );
+        let large = (Status::ValueTooLarge, 0);
+        let full = i64::try_from(VALUE_MAX).expect("small");
+        assert_eq!(outcomes, [large, large, large, (Status::Ok, 0), large, (Status::Ok, full)]);
+        assert_eq!(held.map(|value| value.len()), Some(VALUE_MAX));
+    }
+
+    #[test]
+    fn every_operation_works_on_a_long_string() {
+        let (key, value) = (&b"k"[..], vec![b'1'; VALUE_MAX + 1]);
+        let other = [&value[1..], b"2"].concat();
+        let (outcomes, held) = run(&[
+            Operation::Put { key, value: &value[1..] },
+            Operation::Append { key, value: b"1" },
+            Operation::Increment { key, delta: 1 },
+            Operation::Compare { key, expected: Some(&other) },
+            Operation::Compare { key, expected: Some(b"") },
+            Operation::CompareAndSet { key, expected: Some(&value), value: &other },
+        ]);
+        let (done, failed) = ((Status::Ok, 0), (Status::CompareFailed, 0));
+        let appended = (Status::Ok, (1 << 20) + 1);
+        assert_eq!(outcomes, [done, appended, (Status::NotANumber, 0), failed, failed, done]);
+        assert!(held == Some(other));
+    }
+
+    #[test]
+    fn compare_and_set_tells_absent_from_empty() {
+        let key = &b"k"[..];
+        let set = |expected, value| Operation::CompareAndSet { key, expected, value };
+        let (outcomes, held) = run(&[
+            set(Some(b""), b"a"),
+            set(None, b""),
+            set(None, b"b"),
+            set(Some(b""), b"c"),
+            set(Some(b""), b"d"),
+        ]);
+        let (done, failed) = ((Status::Ok, 0), (Status::CompareFailed, 0));
+        assert_eq!(outcomes, [failed, done, failed, done, failed]);
+        assert_eq!(held.as_deref(), Some(&b"c"[..]));
+    }
+
+    #[test]
+    fn increments_count_from_zero_and_stop_at_the_edge() {
+        let key = &b"k"[..];
+        let add = |delta| Operation::Increment { key, delta };
+        let (outcomes, held) =
+            run(&[add(-5), add(i64::MIN), add(6), add(i64::MAX), add(i64::MAX - 1), add(0)]);
+        let max = (Status::Ok, i64::MAX);
+        assert_eq!(
+            outcomes,
+            [
+                (Status::Ok, -5),
+                (Status::Overflow, 0),
+                (Status::Ok, 1),
+                (Status::Overflow, 0),
+                max,
+                max
+            ]
+        );
+        assert_eq!(held, Some(i64::MAX.to_string().into_bytes()));
+        // What another number would be written as is none.
+        for value in [&b"1x"[..], b"", b" 1", b"007", b"+7", b"-0"] {
+            let (outcomes, held) = run(&[Operation::Put { key, value }, add(1)]);
+            assert_eq!(outcomes[1], (Status::NotANumber, 0), "{value:?}");
+            assert_eq!(held.as_deref(), Some(value));
+        }
+    }
+}

@@ -1,0 +1,4 @@
+//! The operations of the native protocol, alone or gathered in a call.
+
+pub(crate) mod execute;
+pub(super) mod operations;

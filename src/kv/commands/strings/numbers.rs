@@ -1,0 +1,51 @@
+//! Values that are numbers.
+
+use sunstar_commands::Id;
+use sunstar_store::string::Text;
+
+use crate::calls::failure::{NOT_A_FLOAT, NOT_AN_INTEGER, fixed};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::number::{self, Decimal};
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome};
+
+/// `INCR`, `DECR`, `INCRBY` and `DECRBY`.
+pub(super) fn count(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let by = match args.get(2) {
+        Some(by) => number::integer(by).ok_or(NOT_AN_INTEGER)?,
+        None => 1,
+    };
+    let by = if matches!(args.id(), Id::DECR | Id::DECRBY) {
+        by.checked_neg().ok_or(fixed("ERR decrement would overflow"))?
+    } else {
+        by
+    };
+    let held = space.value(args[1])?.map_or(Some(0), |text| number::integer(text.short()?));
+    let held = held.ok_or(NOT_AN_INTEGER)?;
+    let overflow = fixed("ERR increment or decrement would overflow");
+    let sum = held.checked_add(by).ok_or(overflow)?;
+    space.put_keeping(args[1], sum.to_string().as_bytes());
+    reply.integer(sum);
+    Ok(())
+}
+
+/// `INCRBYFLOAT`: see [`Decimal`].
+pub(super) fn count_decimal(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
+    // `None`: it is infinite.
+    let read = |text: &[u8]| match Decimal::read(text) {
+        None if !(space.is_amended() && number::is_infinite(text)) => Err(NOT_A_FLOAT),
+        number => Ok(number),
+    };
+    let held = space.value(args[1])?.map_or(Some(&b"0"[..]), Text::short);
+    let held = read(held.ok_or(NOT_A_FLOAT)?)?;
+    let by = read(args[2])?;
+    let sum = held.zip(by).and_then(|(held, by)| held.plus(by));
+    let sum = sum.ok_or(fixed("ERR increment would produce NaN or Infinity"))?.text();
+    space.put_keeping(args[1], sum.as_bytes());
+    reply.bulk(sum.as_bytes());
+    Ok(())
+}

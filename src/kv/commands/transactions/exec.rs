@@ -1,0 +1,104 @@
+//! `EXEC`: what a client queued, one after another with nothing in between, if nothing that it watches has
+//! changed.
+//!
+//! ```text
+//! "EXEC" count (key sign)* call*
+//! ```
+//!
+//! Everything is in one entry of one group's log, so nothing comes between. A command that fails does not undo
+//! those before it, as in Redis, unless it has met a limit of Sunstar's own (`whole`).
+
+use sunstar_base::call::arguments_of;
+use sunstar_base::limits::{CALL_REPLY_MAX, VALUE_MAX};
+use sunstar_base::{Mistake, makes};
+use sunstar_commands::Id;
+
+use super::watch::{forget, is_unchanged};
+use crate::calls::call::Call;
+use crate::calls::failure::{Failure, MALFORMED, NOT_AN_INTEGER, fixed, wrong_arity};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, number, whole};
+use crate::commands::cross::elsewhere;
+
+/// Before cluster version 4, no more of a transaction's commands are executed once their replies have so many bytes. The
+/// last may bring a value and the words around it.
+const REPLIES_MAX: usize = CALL_REPLY_MAX - VALUE_MAX - 64 * 1_024;
+
+pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let watched = number::natural(args[1]).and_then(|count| usize::try_from(count).ok());
+    let watched = watched.ok_or(NOT_AN_INTEGER)?;
+    let split = watched.checked_mul(2).and_then(|words| args[2..].split_at_checked(words));
+    let (watched, queued) = split.ok_or_else(|| wrong_arity(args[0]))?;
+    let (watched, _) = watched.as_chunks::<2>();
+    if space.scope.is_across && space.remote.is_none() {
+        let mut calls = queued.iter().filter_map(|call| arguments_of(call));
+        calls.try_for_each(|args| Call::resolve(space, &args).check_served(space))?;
+    }
+    let (mut unchanged, mut here) = (true, Vec::new());
+    for pair @ [key, sign] in watched {
+        sunstar_meter::charge_bytes(100, key.len());
+        unchanged &= match space.check_key(key) {
+            Err(failure) if space.remote.is_none() || failure.is_limit() => return Err(failure),
+            Err(_) => elsewhere::is_unchanged(space, key, sign)?,
+            Ok(()) => {
+                here.push(pair);
+                is_unchanged(space, key, sign)?
+            }
+        };
+    }
+    for [key, sign] in here {
+        forget(space, key, sign);
+    }
+    if !unchanged && !makes(Mistake::WatchIgnored) {
+        reply.null();
+        return Ok(());
+    }
+    reply.array(queued.len());
+    for call in queued {
+        let start = reply.len();
+        match run_queued(space, call, reply) {
+            Ok(()) => {}
+            Err(failure) if failure.is_limit() && space.is_whole() => {
+                return Err(discarded(failure));
+            }
+            Err(failure) => {
+                reply.truncate(start);
+                reply.error(failure.text());
+            }
+        }
+        if space.is_whole() {
+            whole::check_reply(space, reply).map_err(discarded)?;
+        }
+    }
+    Ok(())
+}
+
+/// As Redis words it when it executes none of a transaction.
+fn discarded(limit: Failure) -> Failure {
+    limit.reworded(|text| {
+        let cause = text.strip_prefix("ERR ").unwrap_or(text);
+        format!("EXECABORT Transaction discarded because of: {cause}")
+    })
+}
+
+fn run_queued(space: &mut Keyspace<'_>, call: &[u8], reply: &mut Reply) -> Outcome {
+    if !space.is_whole() && reply.len() > REPLIES_MAX {
+        let text = "ERR not executed: the replies before it fill the transaction's";
+        return Err(fixed(text));
+    }
+    let args = arguments_of(call).ok_or(MALFORMED)?;
+    let call = Call::resolve(space, &args);
+    let is_apart = match call.id() {
+        Some(id) => matches!(
+            id,
+            Id::CALL_EXEC | Id::CALL_ONCE | Id::CALL_SESSION | Id::CALL_WATCH | Id::CALL_UNWATCH
+        ),
+        // Released versions give unknown names of this form the same error, and entries replay by their rules.
+        None => call.args[0].ends_with(b"WATCH") && space.has_marks(),
+    };
+    if is_apart {
+        return Err(fixed("ERR Command not allowed inside a transaction"));
+    }
+    call.run(space, reply)
+}

@@ -1,0 +1,119 @@
+//! What tells whether a key has changed: told when a client watches it, and compared by its `EXEC`.
+//!
+//! ```text
+//! VERSION k ──▶ its sign, or null: it is not there
+//!                                     └──▶ WATCH k, within an entry: a sign in any case
+//! EXEC n (k sign)* … ──▶ null if the sign is another by now
+//! UNWATCH (k sign)*  ──▶ no EXEC will come
+//! ```
+//!
+//! A sign is the version of the key, or the mark that its absence has (`marks`). No sign comes back after it was
+//! another: versions name the group and the entry of a change, marks their command's place in it too.
+//! Outside database 0 it begins with the database and its stored number, which `SWAPDB` changes.
+
+use sunstar_base::scope::database_of;
+use sunstar_store::slots::Mark;
+
+use crate::calls::failure::{Failure, NOT_AN_INTEGER, wrong_arity};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, number};
+
+/// The sign of a key that was changed while it was being watched: it equals none.
+const CHANGING: &str = "-";
+
+/// What the cluster's first version told of a key that was not there.
+const WAS_ABSENT: &[u8] = b"0";
+
+/// `VERSION`: the sign of each key, null for one that is not there.
+///
+/// In a group of the first cluster version: the entry of each key's last change, 0 if it is not there.
+pub(crate) fn version(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    reply.array(args.len() - 1);
+    for key in &args[1..] {
+        let version = version_of(space, key);
+        if space.has_marks() {
+            let sign = version.and_then(|_| sign_of(space, key));
+            reply.maybe_bulk(sign.as_deref().map(str::as_bytes));
+        } else {
+            reply.integer(version.unwrap_or(0).cast_signed());
+        }
+    }
+    Ok(())
+}
+
+/// `WATCH`: the same for keys that were not there. Those that are not there now get marks.
+pub(crate) fn watch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    reply.array(args.len() - 1);
+    for key in &args[1..] {
+        // What changes within this entry is no other version than what changed in it before.
+        let is_changing = version_of(space, key) == Some(space.tables().moment().version);
+        if !space.has(key) {
+            space.mark(key);
+        }
+        let sign = sign_of(space, key).filter(|_| !is_changing);
+        reply.bulk(sign.as_deref().unwrap_or(CHANGING).as_bytes());
+    }
+    Ok(())
+}
+
+/// `UNWATCH`: clients that were told these signs have forgotten them.
+pub(crate) fn unwatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (pairs, rest) = args[1..].as_chunks::<2>();
+    if !rest.is_empty() {
+        return Err(wrong_arity(args[0]));
+    }
+    for [key, sign] in pairs {
+        forget(space, key, sign);
+    }
+    reply.ok();
+    Ok(())
+}
+
+/// A client that was told this sign has forgotten it.
+pub(super) fn forget(space: &mut Keyspace<'_>, key: &[u8], told: &[u8]) {
+    space.in_database(database_in(told), |space| {
+        if !space.has(key) && sign_of(space, key).is_some_and(|sign| sign.as_bytes() == told) {
+            space.release(key);
+        }
+    });
+}
+
+/// Whether nothing has happened to a key since it had the sign `told`.
+pub(super) fn is_unchanged(
+    space: &mut Keyspace<'_>,
+    key: &[u8],
+    told: &[u8],
+) -> Result<bool, Failure> {
+    // A `WATCH` from before the upgrade keeps the meaning that it had.
+    if space.has_marks() && told != WAS_ABSENT {
+        let sign = space.in_database(database_in(told), |space| sign_of(space, key));
+        return Ok(sign.is_some_and(|sign| sign.as_bytes() == told));
+    }
+    let told = number::natural(told).ok_or(NOT_AN_INTEGER)?;
+    Ok(told == version_of(space, key).unwrap_or(0))
+}
+
+fn sign_of(space: &Keyspace<'_>, key: &[u8]) -> Option<String> {
+    let prefix = match (space.scope.database, space.stored_database(space.slot_of(key))) {
+        (0, 0) => String::new(),
+        (database, stored) => format!("{database}:{stored}:"),
+    };
+    if let Some(version) = version_of(space, key) {
+        return Some(format!("{prefix}{version}"));
+    }
+    let Mark { version, position } = space.mark_of(key)?;
+    Some(format!("{prefix}{version}.{position}"))
+}
+
+fn database_in(sign: &[u8]) -> u8 {
+    let end = sign.iter().position(|&byte| byte == b':');
+    end.and_then(|end| database_of(&sign[..end]).ok()).unwrap_or(0)
+}
+
+fn version_of(space: &Keyspace<'_>, key: &[u8]) -> Option<u64> {
+    space.entry(key).map(|entry| entry.meta().version)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,110 @@
+//! Commands that happen all, or none of them.
+//!
+//! ```text
+//!   new to the session? ──▶ executed one after another, with a journal
+//!        │ no                  │ all done       │ one fails                       │ beyond the allowance
+//!        ▼                     ▼                ▼                                 ▼
+//!   what is remembered      committed        undone: it says why, the others   undone: all say so
+//!                                            are `Aborted`
+//! ```
+//!
+//! Nothing comes between two of them, for they stand in one entry, and nothing sees a part of them, for
+//! whatever reads does so between two entries. They share one slot, hence one group and one fate when the
+//! slot moves: `WrongSlot` is said of all.
+//!
+//! The session remembers each by its own number, and all of them in one step: a retry finds all or none.
+//! A client that gives up some and asks for the others again is beyond its rights, and gets `Aborted` for
+//! what is not remembered.
+
+use sunstar_base::{Mistake, Slot, makes};
+
+use super::batch::Batch;
+use crate::api::command::{Answer, Command, Operation, Place, Status};
+use crate::commands::native::execute::{Outcome, execute};
+use crate::state::session::{Recall, Remembered};
+
+impl Batch<'_> {
+    /// Executes all of the commands or none, unless the session has seen their sequences: then the
+    /// answers are what the session remembers. `None` stands for a command of unknown kind. The first
+    /// command's place is `first`, and the others follow it.
+    ///
+    /// Any status but those of [`Status::is_done`] means that nothing was changed by any of them.
+    ///
+    /// # Panics
+    /// If `first` is not in the entry that was begun, or the keys lie in more than one slot, or a
+    /// sequence stands twice.
+    pub fn apply_atomic(&mut self, first: Place, commands: &[Option<Command<'_>>]) -> Vec<Answer> {
+        assert!(first.index == self.index, "{first:?} applied in entry {}", self.index);
+        let places = (first.position..).map(|position| Place { position, ..first });
+        // A call is not judged beforehand: what is to happen all or not at all, its `EXEC` does.
+        let known = |command: &Option<Command<'_>>| {
+            command.is_some_and(|command| !matches!(command.operation, Operation::Call { .. }))
+        };
+        let all_known = commands.iter().all(known).then(|| commands.iter().copied().flatten());
+        let Some(known) = all_known.map(Iterator::collect::<Vec<_>>) else {
+            let rows = places.zip(commands);
+            return rows.map(|(place, command)| unknown_kind(place, known(command))).collect();
+        };
+        let mut recalls = known.iter().map(|command| self.session.recall(command.sequence));
+        let outcomes = if recalls.all(|recall| matches!(recall, Recall::New)) {
+            self.execute_all(&known)
+        } else {
+            vec![(Status::Aborted, 0); known.len()]
+        };
+        let rows = places.zip(&known).zip(outcomes);
+        rows.map(|((place, command), outcome)| self.answer(place, command, outcome)).collect()
+    }
+
+    fn execute_all(&mut self, commands: &[Command<'_>]) -> Vec<Outcome> {
+        let slots = commands.iter().map(|command| command.operation.slot());
+        let Some(slot) = one_of(slots) else { return Vec::new() };
+        if !self.state.tables.serves(slot) {
+            return vec![(Status::WrongSlot, self.state.tables.owns(slot).into()); commands.len()];
+        }
+        let (room, mut outcomes) = (self.room(), Vec::with_capacity(commands.len()));
+        self.state.tables.begin_journal();
+        for command in commands {
+            let (status, number) = execute(&mut self.state.tables, &command.operation);
+            if !status.is_done() {
+                if makes(Mistake::HalfBatch) {
+                    self.state.tables.commit();
+                } else {
+                    self.state.tables.undo();
+                }
+                let failed = |at| if at == outcomes.len() { status } else { Status::Aborted };
+                return (0..commands.len()).map(|at| (failed(at), 0)).collect();
+            }
+            outcomes.push((status, number));
+        }
+        self.commit_within(room).map_or_else(|refusal| vec![refusal; commands.len()], |()| outcomes)
+    }
+
+    /// What is remembered of the command, or else that this was its outcome, which is remembered.
+    fn answer(&mut self, place: Place, command: &Command<'_>, outcome: Outcome) -> Answer {
+        let refused = |status| Answer::refused(status, place);
+        match self.session.recall(command.sequence) {
+            Recall::Known(result) => result.answer(true),
+            Recall::Forgotten => refused(Status::Forgotten),
+            Recall::WindowExceeded => refused(Status::WindowExceeded),
+            Recall::New => {
+                let (Place { index, position }, (status, number)) = (place, outcome);
+                let result = Remembered { number, index, position, status };
+                self.sums.remember(self.session, command.sequence, result);
+                result.answer(false)
+            }
+        }
+    }
+}
+
+/// The answer to a command of a batch in which one is of unknown kind, or a call; this one is, unless `known`.
+const fn unknown_kind(place: Place, known: bool) -> Answer {
+    Answer::refused(if known { Status::Aborted } else { Status::UnknownCommand }, place)
+}
+
+/// The slot that all of `slots` are; `None` if there are none.
+fn one_of(mut slots: impl Iterator<Item = Slot>) -> Option<Slot> {
+    let first = slots.next()?;
+    let other = slots.find(|&slot| slot != first);
+    assert!(other.is_none(), "an atomic batch of slots {first} and {other:?}");
+    Some(first)
+}

@@ -1,0 +1,63 @@
+//! What entries and reads leave for the host to take: events, changed keys, served waiters and counts.
+
+use sunstar_base::Change;
+use sunstar_store::effects::{Changes, Event};
+
+use super::Machine;
+use crate::api::lookups::Lookups;
+
+impl Machine {
+    /// From now on records nothing, or messages and these classes of keyspace events: for each, the bit with the ASCII
+    /// code of its letter in `notify-keyspace-events`.
+    #[inline]
+    pub fn record_events(&mut self, classes: Option<u128>) {
+        self.tables_mut().recorder_mut().set_classes(classes);
+    }
+
+    /// What was recorded since the last time, in order.
+    #[inline]
+    pub fn take_events(&mut self) -> Vec<Event> {
+        let mut events = std::mem::take(&mut self.untold.events);
+        if !self.is_suspended() {
+            events.extend(self.tables_mut().recorder_mut().take_events());
+        }
+        events
+    }
+
+    /// The token and the reply of each waiter that the current entry has served.
+    pub fn take_served(&mut self) -> Vec<(u64, Vec<u8>)> {
+        std::mem::take(&mut self.state_mut().served)
+    }
+
+    /// What calls looked up since this was last asked.
+    pub fn take_lookups(&self) -> Lookups {
+        self.state().lookups.take()
+    }
+
+    /// How many keys were removed for being due since this was last asked. It depends on where this replica
+    /// began, and is no part of the state.
+    pub fn take_expired(&mut self) -> u64 {
+        self.content.as_mut().map_or(0, |content| content.state.tables.take_expired())
+    }
+
+    /// From now on notes what changes; returns whether it did not before. To be repeated if it is suspended.
+    pub fn note_changes(&mut self) -> bool {
+        !self.is_suspended() && self.tables_mut().note_changes()
+    }
+
+    /// Notes changes no longer.
+    pub fn ignore_changes(&mut self) {
+        self.untold.changes.clear();
+        if let Some(content) = &mut self.content {
+            content.state.tables.ignore_changes();
+        }
+    }
+
+    /// What has changed since the last time, if that is noted.
+    pub fn take_changes(&mut self) -> Vec<Change> {
+        let mut all = std::mem::take(&mut self.untold.changes);
+        let changes = self.content.as_mut().and_then(|content| content.state.tables.changes_mut());
+        all.extend(changes.map(Changes::take).unwrap_or_default());
+        all
+    }
+}

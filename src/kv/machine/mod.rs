@@ -1,0 +1,557 @@
+//! One replica's state and how entries change it.
+
+mod atomic;
+pub(crate) mod batch;
+mod effects;
+mod movement;
+mod outline;
+pub(crate) mod slices;
+
+use sunstar_base::cross::Unfinished;
+use sunstar_base::limits::DATABASES;
+use sunstar_base::stage::Owner;
+use sunstar_base::{
+    Bytes, ClusterVersion, GroupId, Index, Mistake, SessionId, Slot, SlotSet, Term, WallTime, makes,
+};
+use sunstar_store::encoding::content_hash;
+use sunstar_store::slots::{AHEAD, HasTables, Moment, Ownership, SlotState, SlotTables, fetch};
+use sunstar_store::table::records::WAITER;
+use sunstar_store::table::{Entry, Located, Name};
+
+use self::outline::{Counts, Outline, Untold};
+use crate::api::allowance::{Allowance, Grant, Room};
+use crate::api::command::{Place, SessionError, Status, WrongSlot};
+use crate::api::limits::Limits;
+use crate::calls::keyspace::Origin;
+use crate::commands::cross::traces::traces_in;
+use crate::commands::entry;
+use crate::state::applied::Applied;
+use crate::state::metadata::Metadata;
+use crate::state::session::{SessionView, Sessions};
+use crate::state::waiters::Waiter;
+use crate::state::{State, transactions};
+
+/// Keys that one entry removes because they are due, at most; by the first rules that is all.
+const DUE_PER_ENTRY: usize = 512;
+
+/// Bits of a session id that tell sessions opened by one entry apart.
+const ORDINAL_BITS: u32 = 16;
+
+/// The deterministic state machine of one group's replica.
+///
+/// Inputs, in the order of the log: [`begin_entry`](Self::begin_entry) for each entry, then for what
+/// it holds [`open_session`](Self::open_session), [`close_session`](Self::close_session),
+/// [`begin_batch`](Self::begin_batch) and [`Batch::apply`](crate::Batch::apply) or
+/// [`Batch::apply_atomic`](crate::Batch::apply_atomic),
+/// [`set_annex`](Self::set_annex), or for slots that come and go
+/// [`create_slot`](Self::create_slot), [`begin_arrival`](Self::begin_arrival), [`take_piece`](Self::take_piece),
+/// [`restart_arrival`](Self::restart_arrival), [`serve_slot`](Self::serve_slot),
+/// [`freeze_slot`](Self::freeze_slot), [`thaw_slot`](Self::thaw_slot),
+/// [`drop_slot`](Self::drop_slot). Between turns, whatever the log:
+/// [`reclaim`](Self::reclaim), and for who wants to know what changes [`note_changes`](Self::note_changes),
+/// [`take_changes`](Self::take_changes) and [`ignore_changes`](Self::ignore_changes). Everything else is a query.
+///
+/// While it [is suspended](Self::is_suspended), it takes no entry and answers no question about keys or sessions.
+pub struct Machine {
+    group: GroupId,
+    /// Place and time of the last entry begun.
+    applied: Applied,
+    /// The entry before that, and the state's hash behind it.
+    last_whole: (Applied, u64),
+    /// `None` while a suspended task has it. Then, and only then, there is an `outline`.
+    content: Option<Box<Content>>,
+    outline: Option<Outline>,
+    untold: Untold,
+    limits: Limits,
+    /// What the host keeps in the state.
+    metadata: Metadata,
+    /// How large the current entry may make the state.
+    grant: Grant,
+}
+
+/// What calls read and change.
+struct Content {
+    sessions: Sessions,
+    state: State,
+}
+
+const SUSPENDED: &str = "nothing reads or changes a state while one of its calls is suspended";
+
+impl Machine {
+    /// The state before the first entry, of a group that serves the slots `served`, all of them empty, and goes
+    /// by the newest rules.
+    ///
+    /// Every replica that begins with the log's first entry must be given the same ones, whenever that is.
+    pub fn new(group: GroupId, served: &SlotSet) -> Self {
+        Self::of_version(ClusterVersion::NEWEST, group, served)
+    }
+
+    /// The same with the rules of `version`.
+    pub fn of_version(version: ClusterVersion, group: GroupId, served: &SlotSet) -> Self {
+        let (applied, sessions) = (Applied { version, ..Applied::default() }, Sessions::default());
+        let state = State::new(served);
+        Self::from_parts(group, applied, (sessions, state, Metadata::default()))
+    }
+
+    pub(crate) fn from_parts(
+        group: GroupId,
+        applied: Applied,
+        (sessions, mut state, metadata): (Sessions, State, Metadata),
+    ) -> Self {
+        state.tables.set_moment(applied.moment(group));
+        state.tables.note_upheaval();
+        let content = Some(Box::new(Content { sessions, state }));
+        let (last_whole, outline, untold, limits, grant) = Default::default();
+        Self { group, applied, last_whole, content, outline, untold, limits, metadata, grant }
+    }
+
+    /// What takes memory of it.
+    pub(crate) fn into_parts(self) -> (SlotTables, Sessions) {
+        let Content { sessions, state: State { tables, .. } } = *self.content.expect(SUSPENDED);
+        (tables, sessions)
+    }
+
+    /// Calls have these limits from now on. All replicas must be given the same ones.
+    pub const fn set_limits(&mut self, limits: Limits) {
+        self.limits = limits;
+    }
+
+    /// Whose state it is.
+    pub const fn group(&self) -> GroupId {
+        self.group
+    }
+
+    /// Begins an entry of the log: what follows belongs to it. `timestamp` is the leader's; should it
+    /// lie before an earlier one, the earlier one stands.
+    ///
+    /// # Panics
+    /// If the index does not increase or the term decreases: a bug of the caller's.
+    pub fn begin_entry(&mut self, index: Index, term: Term, timestamp: WallTime) {
+        let applied = self.applied;
+        assert!(index > applied.index, "entry {index} begun after {}", applied.index);
+        assert!(term >= applied.term, "entry of term {term} begun after {}", applied.term);
+        let timestamp = timestamp.max(applied.timestamp);
+        let clock = timestamp.max(applied.clock);
+        self.last_whole = (applied, self.state_hash());
+        self.applied = Applied { index, term, timestamp, clock, ..applied };
+        self.grant.allowance = Allowance::UNLIMITED;
+        self.state_mut().served.clear();
+        self.state_mut().overruns.clear();
+        self.state_mut().held_replies.get_mut().expire(clock.0 / 1_000);
+        self.tell_moment();
+        self.tables_mut().remove_due(DUE_PER_ENTRY);
+    }
+
+    /// By whose rules the next entry goes.
+    pub const fn version(&self) -> ClusterVersion {
+        self.applied.version
+    }
+
+    /// The entries behind this one go by the rules of `version`, or of a later one that is in force.
+    ///
+    /// # Panics
+    /// If this program does not know it: a bug of the caller's.
+    pub fn raise(&mut self, version: ClusterVersion) {
+        assert!(version <= ClusterVersion::NEWEST, "raised to version {version}");
+        self.applied.version = self.applied.version.max(version);
+        // Reads may come before the next entry does.
+        self.tell_moment();
+    }
+
+    /// What is to be added to log time for the time of day, µs.
+    pub const fn date_ahead(&self) -> i64 {
+        self.applied.date_ahead
+    }
+
+    /// So much is to be added to log time for the time of day from now on, µs. Keys that are to go at a date keep
+    /// their expiries, which are log time. Returns whether the rules of the group know such a thing.
+    pub fn set_date(&mut self, ahead: i64) -> bool {
+        let is_known = self.applied.version > ClusterVersion::FIRST;
+        if is_known {
+            self.applied.date_ahead = ahead;
+            self.tell_moment();
+        }
+        is_known
+    }
+
+    /// What keys expire by: the latest time stamp. By the first rules the time of a group from which a slot came, if
+    /// that is later; since then such a slot has a time of its own (`offsets`).
+    pub const fn clock(&self) -> WallTime {
+        self.applied.clock
+    }
+
+    /// It is at least `time`: so late was it for another group whose content comes here.
+    pub(crate) fn advance_clock(&mut self, time: WallTime) {
+        self.applied.clock = self.applied.clock.max(time);
+        self.tell_moment();
+    }
+
+    fn tell_moment(&mut self) {
+        let moment = self.applied.moment(self.group);
+        self.tables_mut().set_moment(moment);
+    }
+
+    /// A planted bug: what a replica's own clock says is due is gone.
+    pub fn expire_by_own_clock(&mut self, now: WallTime) {
+        if self.is_suspended() {
+            return;
+        }
+        let moment = Moment { now_ms: now.0 / 1_000, ..self.applied.moment(self.group) };
+        self.tables_mut().set_moment(moment);
+        self.tables_mut().remove_due(DUE_PER_ENTRY);
+        self.tell_moment();
+    }
+
+    /// When the next key is to go, in log time of milliseconds since the Unix epoch. Once it is past, an
+    /// entry, whatever it holds, removes the key, and with it no more than some hundreds of others that are
+    /// due: none of them is there for anybody as soon as an entry's time says so.
+    pub fn next_expiry(&self) -> Option<u64> {
+        self.tables_if_here()?.next_expiry()
+    }
+
+    /// Opens a session: the `ordinal`-th, from 0, of the entry. Its id is never given again.
+    ///
+    /// Sessions not used for [`SESSION_IDLE_MAX`](crate::SESSION_IDLE_MAX) of log time are closed first.
+    ///
+    /// # Errors
+    /// [`SessionError::Full`] if `SESSIONS_MAX` are open, none of them idle.
+    ///
+    /// # Panics
+    /// If the ordinal does not fit 16 bits or does not increase within the entry.
+    pub fn open_session(&mut self, ordinal: u32) -> Result<SessionId, SessionError> {
+        assert!(ordinal >> ORDINAL_BITS == 0, "ordinal {ordinal} in entry {}", self.applied.index);
+        let id = SessionId(self.applied.index.0 << ORDINAL_BITS | u64::from(ordinal));
+        let timestamp = self.applied.timestamp;
+        self.content_mut().sessions.open(id, timestamp)?;
+        Ok(id)
+    }
+
+    /// Closes a session and forgets its results; one that is not open stays so.
+    pub fn close_session(&mut self, session: SessionId) {
+        self.content_mut().sessions.close(session);
+    }
+
+    /// Ends the lease of the waiter `id`, whose client may be gone. To be called within an entry.
+    pub fn suspend_waiter(&mut self, slot: Slot, id: &[u8]) {
+        let (tables, name) = (self.tables_mut(), [&[WAITER], id].concat());
+        if let Some(waiter) = Waiter::find(tables, slot, &name).filter(|_| tables.owns(slot)) {
+            let record = Waiter { lease: 0, ..waiter }.encode();
+            tables.live_cursor(slot, Name::of_record(&name)).put_keeping(&record);
+        }
+    }
+
+    /// Bounds the rest of the entry that was begun. Before cluster version 4 it has no effect.
+    pub const fn allow(&mut self, allowance: Allowance) {
+        if self.version().has_allowances() {
+            self.grant.allowance = allowance;
+        }
+    }
+
+    /// Until the next entry, a read may work with so many bytes, beside what any call may hold beyond its allowance.
+    /// Its reply may exceed the state by `reply_bytes`.
+    pub fn allow_reads(&mut self, bytes: u64, reply_bytes: u64) {
+        let State { tables, read_room, read_reply_max, .. } = self.state_mut();
+        let allowance =
+            Allowance { bytes_max: tables.bytes().saturating_add(bytes), is_final: true };
+        *read_room = Room::new(allowance, &Limits::STANDARD, (tables.bytes(), 0));
+        *read_reply_max = tables.bytes().saturating_add(reply_bytes);
+    }
+
+    /// If commands were put off or refused for their allowance since this was last asked: the largest size that one of
+    /// them had given the state when it was stopped. To run to its end it may need more.
+    pub const fn take_wanted_bytes(&mut self) -> Option<u64> {
+        self.grant.wanted.take()
+    }
+
+    /// Keeps other bytes of the host's than those before. Costs a look at all of them.
+    ///
+    /// # Panics
+    /// If there are more than [`ANNEX_MAX`](sunstar_base::limits::ANNEX_MAX): a bug of the caller's.
+    pub fn set_annex(&mut self, metadata: Bytes) {
+        self.metadata = Metadata::new(metadata);
+    }
+
+    /// What the host keeps in the state; no bytes at first.
+    pub const fn annex(&self) -> &Bytes {
+        self.metadata.bytes()
+    }
+
+    /// Reads at the log time `now`, which may be later than the latest time stamp: `read` is to ask for nothing but
+    /// this machine's content.
+    ///
+    /// # Errors
+    /// If it met something that is due by then, but not by the log: whether that is gone is for the log to say. What
+    /// was read is of no use; it is to be read again once [`clock`](Self::clock) shows the time returned.
+    pub fn read_at<T>(&self, now: WallTime, read: impl FnOnce() -> T) -> Result<T, WallTime> {
+        self.tables().begin_reading(now.0 / 1_000);
+        let answer = read();
+        let due_ms = self.tables().end_reading();
+        if due_ms == 0 { Ok(answer) } else { Err(WallTime(due_ms.saturating_mul(1_000))) }
+    }
+
+    /// The string under `key`; nothing if it holds a collection or a long string, or its expiry is not after the latest time stamp.
+    ///
+    /// # Errors
+    /// [`WrongSlot`] if the group does not serve the key's slot.
+    pub fn get(&self, key: &[u8]) -> Result<Option<&[u8]>, WrongSlot> {
+        Ok(self.get_at(Located::of_key(key), key)?.and_then(|entry| entry.text()?.short()))
+    }
+
+    fn get_at(&self, at: Located, key: &[u8]) -> Result<Option<&Entry>, WrongSlot> {
+        let frozen = || matches!(self.slot_state(at.slot), SlotState::Frozen { .. });
+        let read = self.tables().serves(at.slot)
+            || makes(Mistake::FrozenRead) && frozen()
+            || makes(Mistake::HeldSlotRead) && self.tables().owns(at.slot);
+        let value = || self.tables().live_at(at, Name::of_key(key));
+        if read { Ok(value()) } else { Err(WrongSlot) }
+    }
+
+    /// The values of several keys, given to `tell` in order; or `NotFound`, `WrongType` or `WrongSlot`; or
+    /// `ValueTooLarge` for a long string, which only a call can read.
+    pub fn get_all<'k>(
+        &self,
+        keys: impl Iterator<Item = &'k [u8]>,
+        mut tell: impl FnMut(Result<&[u8], Status>),
+    ) {
+        let (mut keys, mut next) = (keys.fuse(), [(Located::default(), &[][..]); AHEAD]);
+        loop {
+            let located = next.iter_mut().zip(&mut keys);
+            let count = located.map(|(at, key)| *at = (Located::of_key(key), key)).count();
+            if count > 1 {
+                fetch(self.tables(), &next[..count].iter().map(|(at, _)| *at));
+            }
+            for (at, key) in &next[..count] {
+                tell(match self.get_at(*at, key) {
+                    Ok(Some(entry)) => entry
+                        .text()
+                        .ok_or(Status::WrongType)
+                        .and_then(|text| text.short().ok_or(Status::ValueTooLarge)),
+                    Ok(None) => Err(Status::NotFound),
+                    Err(WrongSlot) => Err(Status::WrongSlot),
+                });
+            }
+            if count < AHEAD {
+                return;
+            }
+        }
+    }
+
+    /// The reply to one of Redis' commands that changes nothing, of keys in `slot`: nothing unless the status
+    /// is `Ok`. A command that may change something is unknown here.
+    ///
+    /// # Errors
+    /// [`WrongSlot`] if the group does not serve the slot.
+    pub fn call(&self, slot: Slot, call: &[u8]) -> Result<(Status, Vec<u8>), WrongSlot> {
+        self.call_for(None, slot, call)
+    }
+
+    /// The same for a client that takes long replies, if it names their `owner`.
+    ///
+    /// # Errors
+    /// As [`Self::call`].
+    pub fn call_for(
+        &self,
+        owner: Option<Owner>,
+        slot: Slot,
+        call: &[u8],
+    ) -> Result<(Status, Vec<u8>), WrongSlot> {
+        if !self.tables().owns(slot) {
+            return Err(WrongSlot);
+        }
+        let place = Place { index: self.applied.index, position: 0 };
+        let bounds = (Origin { group: self.group, place }, &self.limits);
+        let answer = entry::read(self.state(), (slot, owner), call, bounds);
+        if answer.0 == Status::WrongSlot { Err(WrongSlot) } else { Ok(answer) }
+    }
+
+    /// The holds and decisions of transactions across groups; none while it is suspended.
+    #[doc(hidden)]
+    pub fn unfinished(&self) -> impl Iterator<Item = Unfinished> {
+        self.tables_if_here().into_iter().flat_map(transactions::unfinished)
+    }
+
+    /// The same as the census after a lost majority is told of them (`base::traces`).
+    #[doc(hidden)]
+    pub fn traces(&self) -> Vec<u8> {
+        sunstar_base::traces::encode(self.tables_if_here().into_iter().flat_map(traces_in))
+    }
+
+    /// Whether a transaction on the whole keyspace holds slots here.
+    #[doc(hidden)]
+    pub fn has_held_run(&self) -> bool {
+        let all = Slot::default()..=Slot::all().last().unwrap_or_default();
+        self.tables_if_here().is_some_and(|tables| tables.held_range(all).is_some())
+    }
+
+    /// Index and term of the last entry begun, and the latest time stamp so far.
+    pub const fn applied(&self) -> (Index, Term, WallTime) {
+        (self.applied.index, self.applied.term, self.applied.timestamp)
+    }
+
+    #[inline]
+    const fn content(&self) -> &Content {
+        self.content.as_ref().expect(SUSPENDED)
+    }
+
+    #[inline]
+    const fn content_mut(&mut self) -> &mut Content {
+        self.content.as_mut().expect(SUSPENDED)
+    }
+
+    #[inline]
+    pub(crate) const fn tables(&self) -> &SlotTables {
+        &self.content().state.tables
+    }
+
+    #[inline]
+    pub(crate) const fn tables_mut(&mut self) -> &mut SlotTables {
+        &mut self.content_mut().state.tables
+    }
+
+    #[inline]
+    pub(crate) const fn state(&self) -> &State {
+        &self.content().state
+    }
+
+    #[inline]
+    const fn state_mut(&mut self) -> &mut State {
+        &mut self.content_mut().state
+    }
+
+    pub(crate) const fn open_sessions(&self) -> &Sessions {
+        &self.content().sessions
+    }
+
+    pub(crate) const fn metadata(&self) -> &Metadata {
+        &self.metadata
+    }
+
+    pub(crate) const fn last_applied(&self) -> Applied {
+        self.applied
+    }
+
+    /// The tables, unless it is suspended.
+    pub(crate) fn tables_if_here(&self) -> Option<&SlotTables> {
+        self.content.as_ref().map(|content| &content.state.tables)
+    }
+
+    /// The states of all slots, which no call changes.
+    pub(crate) fn ownership(&self) -> &Ownership {
+        self.outline.as_ref().map_or_else(|| self.tables().ownership(), |it| &it.ownership)
+    }
+
+    #[inline]
+    fn counts(&self) -> Counts {
+        if let Some(outline) = &self.outline {
+            return outline.counts;
+        }
+        let Content { sessions, state: State { tables, .. } } = self.content();
+        Counts {
+            keys: tables.keys() - tables.records(),
+            expiring_keys: tables.expiring_keys(),
+            records: tables.records() - tables.marks(),
+            bytes: tables.bytes() + sessions.bytes() + self.annex().len() as u64,
+            sessions: sessions.len(),
+        }
+    }
+
+    /// Keys held, those of frozen and arriving slots too, and those that are due and not removed yet.
+    pub fn keys(&self) -> u64 {
+        self.counts().keys
+    }
+
+    /// Keys of those that have an expiry.
+    pub fn expiring_keys(&self) -> u64 {
+        self.counts().expiring_keys
+    }
+
+    /// Adds the keys, and the expiring keys, of databases 1 and up to `totals`; none while it is suspended.
+    pub fn add_database_sizes(&self, totals: &mut [(u64, u64); DATABASES as usize]) {
+        if let Some(tables) = self.tables_if_here() {
+            tables.add_database_sizes(totals);
+        }
+    }
+
+    /// How long expiring keys have on average, in milliseconds of log time, going by some of them; `None` if there are none.
+    pub fn mean_lifetime(&self) -> Option<u64> {
+        self.tables_if_here()?.mean_lifetime()
+    }
+
+    /// Records held of what clients were told of their `ONCE`s, one for each of their sessions and slots.
+    pub fn records(&self) -> u64 {
+        self.counts().records
+    }
+
+    /// Bytes of keys, values and sessions, with a fixed overhead for each, and of the metadata: about the
+    /// memory they take, the same on every replica.
+    #[inline]
+    pub fn bytes(&self) -> u64 {
+        self.counts().bytes
+    }
+
+    /// Sessions open.
+    pub fn sessions(&self) -> usize {
+        self.counts().sessions
+    }
+
+    /// The sessions open, by id.
+    pub fn session_views(&self) -> impl Iterator<Item = SessionView> {
+        self.content().sessions.views()
+    }
+
+    /// Slots served.
+    pub fn slots(&self) -> u32 {
+        self.ownership().served_count()
+    }
+
+    /// A hash of slots, keys, values, sessions with their remembered results, the metadata, and the applied
+    /// entry: equal on all replicas that have applied the same entries. Kept up to date with every
+    /// change, at the cost of what the change touches.
+    pub fn state_hash(&self) -> u64 {
+        if let Some(outline) = &self.outline {
+            return outline.state_hash;
+        }
+        let (Content { sessions, state: State { tables, sources, .. } }, metadata) =
+            (self.content(), &self.metadata);
+        let (content, slots) = (tables.content_hash(), tables.ownership().hash());
+        let slots = slots.wrapping_add(tables.offsets().hash()).wrapping_add(sources.hash());
+        self.hash_of([content, sessions.content_hash(), slots, metadata.hash()])
+    }
+
+    /// The same hash, made by looking at everything that is held: it differs from
+    /// [`Self::state_hash`] only if memory changed by itself, or by our bug. While it is suspended, nothing is looked at.
+    pub fn recomputed_state_hash(&self) -> u64 {
+        if let Some(outline) = &self.outline {
+            return outline.state_hash;
+        }
+        let (Content { sessions, state: State { tables, sources, .. } }, metadata) =
+            (self.content(), &self.metadata);
+        let (content, slots) =
+            (tables.recomputed_content_hash(), tables.ownership().recomputed_hash());
+        let slots = slots.wrapping_add(tables.offsets().recomputed_hash());
+        let slots = slots.wrapping_add(sources.recomputed_hash());
+        let (sessions, metadata) = (sessions.recomputed_content_hash(), metadata.recomputed_hash());
+        self.hash_of([content, sessions, slots, metadata])
+    }
+
+    /// `parts`: of keys and values, sessions, slots with the sources of scripts, and the metadata.
+    fn hash_of(&self, parts: [u64; 4]) -> u64 {
+        let Applied { index, term, timestamp, clock, version, date_ahead } = self.applied;
+        let place = [u64::from(self.group.0), index.0, term.0, timestamp.0, clock.0];
+        let counts = [self.tables().keys(), self.sessions() as u64];
+        let mut seed = content_hash::of_words(content_hash::of_words(0, &place), &counts);
+        if version > ClusterVersion::FIRST {
+            seed = content_hash::of_words(seed, &[version.0.into(), date_ahead.cast_unsigned()]);
+        }
+        content_hash::of_words(seed, &parts)
+    }
+}
+
+impl HasTables for Machine {
+    fn slot_tables(&self) -> &SlotTables {
+        self.tables()
+    }
+}
+
+#[cfg(test)]
+mod tests;

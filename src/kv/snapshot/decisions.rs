@@ -1,0 +1,73 @@
+//! The transactions that a backup's cut has caught between their commit and their end.
+//!
+//! A cut is one moment of all groups. If a transaction's decision is in it, the slots that are still held for it have
+//! yet to run their requests. Whoever reads the backup does that, so no restore and no export has half a transaction.
+
+use std::collections::BTreeMap;
+
+use sunstar_base::cross::{Transaction, slots_of};
+use sunstar_base::{ClusterVersion, GroupId, Index, Mistake, Slot, SlotSet, makes};
+use sunstar_store::collection::Collection;
+use sunstar_store::slots::Moment;
+use sunstar_store::table::Name;
+use sunstar_store::table::records::{DECISION, HOLD, decision_name};
+use sunstar_store::transfer::{Change, Piece, SlotContent};
+
+use crate::api::allowance::Room;
+use crate::api::command::Place;
+use crate::api::limits::Limits;
+use crate::calls::keyspace::{Keyspace, Origin};
+use crate::commands::cross::holding::run_held;
+use crate::commands::dispatch::run_command;
+use crate::state::State;
+use crate::state::transactions::transaction_of;
+
+/// The decisions in the pieces so far.
+#[derive(Clone, Debug, Default)]
+pub struct Decisions {
+    /// The slots that are to run, by the name of the record.
+    slots: BTreeMap<Vec<u8>, Vec<Slot>>,
+}
+
+impl Decisions {
+    /// Takes note of the next piece of a backup. One that is malformed is refused where it is applied.
+    pub fn note(&mut self, piece: &[u8]) {
+        let is_decision = |name: Name<'_>| name.is_record && name.key.first() == Some(&DECISION);
+        for change in Piece::parse(piece).iter().flat_map(Piece::changes) {
+            match change {
+                Change::Put { name, value, .. } if is_decision(name) => {
+                    let slots = value.get(Transaction::BYTES..).and_then(slots_of);
+                    self.slots.insert(name.key.to_vec(), slots.unwrap_or_default());
+                }
+                Change::Remove { name } if is_decision(name) => _ = self.slots.remove(name.key),
+                _ => {}
+            }
+        }
+    }
+
+    /// Runs the requests of the slot's hold, if its transaction has committed.
+    pub fn complete(&self, content: &mut SlotContent) {
+        let slot = content.slot();
+        let holder = content.table().named(Name::of_record(&[HOLD])).and_then(transaction_of);
+        let is_decided = |it: &Transaction| {
+            self.slots.get(&decision_name(it.nonce)[..]).is_some_and(|slots| slots.contains(&slot))
+        };
+        let holder = holder.filter(|_| !makes(Mistake::BackupIgnoresDecisions));
+        let Some(transaction) = holder.filter(is_decided) else { return };
+        let mut state = State::new(&SlotSet::full());
+        state.tables.set_moment(Moment { rules: ClusterVersion::NEWEST, ..Moment::default() });
+        for entry in content.table().entries() {
+            let mut cursor = state.tables.raw_cursor(slot, entry.name());
+            match (entry.collection().map(Collection::into_owned), entry.long()) {
+                (Some(collection), _) => cursor.put_collection(collection, entry.expiry()),
+                (_, Some(string)) => cursor.put_long(string.clone(), entry.expiry()),
+                _ => cursor.put_until(entry.value(), entry.expiry()),
+            }
+        }
+        let origin = Origin { group: GroupId(0), place: Place { index: Index::ZERO, position: 0 } };
+        let bounds = (origin, &Limits::STANDARD, Room::UNLIMITED);
+        run_held(&mut Keyspace::write(&mut state, run_command, slot, bounds), &transaction)
+            .expect("these writes were tried on the same keys, and now have no limit");
+        *content = SlotContent::of(&state.tables, slot);
+    }
+}

@@ -1,0 +1,416 @@
+//! A state frozen at one entry, written out in pieces while the machine goes on.
+//!
+//! The bytes are laid out in `schema/state.md`. They are the same on every replica.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::rc::Rc;
+
+use sunstar_base::call::push_argument;
+use sunstar_base::limits::KEY_MAX;
+use sunstar_base::{
+    ClusterVersion, GroupId, Index, Mistake, Sequence, Slot, Term, WallTime, makes,
+};
+use sunstar_store::collection::{Form, Progress};
+use sunstar_store::indexes::{Offsets, hash_of_offset};
+use sunstar_store::slots::{
+    Arrival, Overwritten, Ownership, PAGE_SLOTS, PAGES, Page, Pages, SlotState, hash_of_state,
+};
+use sunstar_store::table::{Entry, Meta};
+
+use crate::machine::Machine;
+use crate::state::applied::Applied;
+use crate::state::metadata::Metadata;
+use crate::state::session::{Remembered, SessionList};
+use crate::state::sources::{self, Sources};
+
+/// Version of the format, while the group goes by the cluster's first version: those that know only that read it.
+pub(crate) const FIRST_FORMAT: u16 = 4;
+
+/// Version of the format since.
+pub(crate) const FORMAT: u16 = 5;
+
+/// Bytes after which a part of a large collection ends. Fixed, so that all replicas write the same records.
+const PART_BYTES: usize = 4 << 10;
+
+/// Kinds of records; each begins with its kind in one byte.
+pub(crate) mod kind {
+    pub(crate) const HEADER: u8 = 1;
+    pub(crate) const SESSION: u8 = 2;
+    pub(crate) const RESULT: u8 = 3;
+    pub(crate) const SLOT: u8 = 4;
+    pub(crate) const ENTRY: u8 = 5;
+    pub(crate) const END: u8 = 6;
+    pub(crate) const SERVED: u8 = 7;
+    pub(crate) const FROZEN: u8 = 8;
+    pub(crate) const ARRIVING: u8 = 9;
+    pub(crate) const ANNEX: u8 = 10;
+    pub(crate) const REPLY: u8 = 11;
+    pub(crate) const OFFSET: u8 = 12;
+    pub(crate) const SOURCE: u8 = 13;
+}
+
+/// Flags of an arriving slot, and of an entry.
+pub(crate) mod flag {
+    pub(crate) const FINAL: u8 = 1;
+    pub(crate) const WHOLE: u8 = 2;
+
+    pub(crate) const EXPIRES: u8 = 2;
+}
+
+/// A state frozen at one entry. Dropped or written out, it lets go of what it shares.
+pub struct Snapshot {
+    group: GroupId,
+    applied: Applied,
+    /// Entries in `pages`, for the end record.
+    keys: u64,
+    /// What the host keeps in the state, let go once written.
+    metadata: Metadata,
+    /// The states of all slots.
+    ownership: Ownership,
+    /// The times of slots that came from other groups.
+    offsets: Offsets,
+    /// The tables; a page is let go once written.
+    pages: Pages,
+    overwritten: Overwritten,
+    /// The sessions, let go together once written.
+    sessions: SessionList,
+    /// The sources of scripts that are not written yet.
+    sources: VecDeque<Rc<[u8]>>,
+    /// How many sessions there were, for the end record.
+    session_count: u64,
+    /// The hash of the state, for the end record.
+    state_hash: u64,
+    /// What the hashes of the metadata, slots' states, sessions, keys and values add up to.
+    content: u64,
+    /// What the hashes of those written so far add up to: `content` at the end.
+    written: u64,
+    /// What is to be written next.
+    next: Next,
+    /// How much of the next entry is written, if it is a large collection or a long string.
+    progress: Progress,
+}
+
+/// What is to be written next.
+#[derive(Clone, Copy, Debug)]
+enum Next {
+    Header,
+    /// The metadata, from this byte on.
+    Metadata(usize),
+    /// The first run of served slots at or after this one.
+    Served(Slot),
+    /// The first slot at or after this one that is frozen or arriving.
+    Moving(Slot),
+    /// The first slot at or after this one that has a time of its own.
+    Offset(Slot),
+    /// The session at this place of the list.
+    Session(usize),
+    /// The results of that session, from this place of its window on.
+    Results(usize, usize),
+    /// The slot of this number, from this entry of its table on.
+    Slot(usize, usize),
+    /// The oldest source that is left.
+    Source,
+    End,
+    Nothing,
+}
+
+impl Snapshot {
+    fn new(
+        group: GroupId,
+        applied: Applied,
+        keys: u64,
+        (metadata, ownership, offsets, sessions, pages): (
+            Metadata,
+            Ownership,
+            Offsets,
+            SessionList,
+            Pages,
+        ),
+        (state_hash, content): (u64, u64),
+    ) -> Self {
+        Self {
+            group,
+            applied,
+            keys,
+            metadata,
+            ownership,
+            offsets,
+            pages,
+            overwritten: Overwritten::default(),
+            session_count: sessions.len() as u64,
+            sessions,
+            sources: VecDeque::new(),
+            state_hash,
+            content,
+            written: 0,
+            next: Next::Header,
+            progress: Progress::default(),
+        }
+    }
+
+    fn with_sources(self, sources: &Sources) -> Self {
+        let content = self.content.wrapping_add(sources.hash());
+        Self { sources: sources.share(), content, ..self }
+    }
+
+    /// What it still holds of the state, to be freed.
+    pub(crate) fn into_parts(self) -> (SessionList, Pages) {
+        (self.sessions, self.pages)
+    }
+
+    /// Finds out how much of these pages `machine` has written over.
+    pub fn measure(&mut self, machine: &Machine, pages: Range<usize>) {
+        self.overwritten.measure(&self.pages, machine.tables(), pages);
+    }
+
+    /// Bytes that it still holds and the state does not, as far as that was measured.
+    pub const fn overwritten_bytes(&self) -> u64 {
+        self.overwritten.bytes()
+    }
+
+    /// Index and term of the last entry that is part of it, and the latest time stamp up to there.
+    pub const fn applied(&self) -> (Index, Term, WallTime) {
+        (self.applied.index, self.applied.term, self.applied.timestamp)
+    }
+
+    /// The next piece: of at least `about_bytes` unless it is the last one, and longer than that by
+    /// one record at most. `None` after the last one.
+    ///
+    /// # Panics
+    /// If what was written is not what the machine's hash stands for: then memory is damaged, and such
+    /// a state must not take the place of what the disk holds.
+    pub fn next_chunk(&mut self, about_bytes: usize) -> Option<Vec<u8>> {
+        let mut chunk = Vec::with_capacity(about_bytes);
+        while !matches!(self.next, Next::Nothing) && (chunk.is_empty() || chunk.len() < about_bytes)
+        {
+            self.next = self.write_next(&mut chunk);
+        }
+        (!chunk.is_empty()).then_some(chunk)
+    }
+
+    /// Writes one record or none, and says what comes after it.
+    fn write_next(&mut self, out: &mut Vec<u8>) -> Next {
+        match self.next {
+            Next::Header => self.write_header(out),
+            Next::Metadata(at) => self.write_metadata(out, at),
+            Next::Served(from) => self.write_served(out, from),
+            Next::Moving(from) => self.write_moving(out, from),
+            Next::Offset(from) => self.write_offset(out, from),
+            Next::Session(at) => self.write_session(out, at),
+            Next::Results(at, from) => self.write_result(out, at, from),
+            Next::Slot(slot, from) => self.write_slot(out, slot, from),
+            Next::Source => self.write_source(out),
+            Next::End => self.write_end(out),
+            Next::Nothing => Next::Nothing,
+        }
+    }
+
+    fn write_header(&self, out: &mut Vec<u8>) -> Next {
+        out.push(kind::HEADER);
+        let Applied { index, term, timestamp, clock, version, date_ahead } = self.applied;
+        let is_first = version == ClusterVersion::FIRST;
+        let format = if is_first { FIRST_FORMAT } else { FORMAT };
+        out.extend_from_slice(&format.to_le_bytes());
+        out.extend_from_slice(&self.group.0.to_le_bytes());
+        for word in [index.0, term.0, timestamp.0, clock.0] {
+            out.extend_from_slice(&word.to_le_bytes());
+        }
+        if !is_first {
+            out.push(version.0);
+            out.extend_from_slice(&date_ahead.to_le_bytes());
+        }
+        Next::Metadata(0)
+    }
+
+    fn write_metadata(&mut self, out: &mut Vec<u8>, at: usize) -> Next {
+        let part = self.metadata.part(at);
+        if part.is_empty() {
+            self.written = self.written.wrapping_add(self.metadata.recomputed_hash());
+            self.metadata = Metadata::default();
+            return Next::Served(Slot::default());
+        }
+        let length = u32::try_from(part.len()).expect("a part is of moderate size");
+        out.push(kind::ANNEX);
+        out.extend_from_slice(&length.to_le_bytes());
+        out.extend_from_slice(part);
+        Next::Metadata(at + part.len())
+    }
+
+    fn write_served(&mut self, out: &mut Vec<u8>, from: Slot) -> Next {
+        let Some((first, last)) = self.ownership.served_run(from) else {
+            return Next::Moving(Slot::default());
+        };
+        for slot in (first.number()..=last.number()).filter_map(Slot::new) {
+            self.written = self.written.wrapping_add(hash_of_state(slot, SlotState::Served));
+        }
+        out.push(kind::SERVED);
+        out.extend_from_slice(&first.number().to_le_bytes());
+        out.extend_from_slice(&last.number().to_le_bytes());
+        Slot::new(last.number() + 1).map_or(Next::Moving(Slot::default()), Next::Served)
+    }
+
+    fn write_moving(&mut self, out: &mut Vec<u8>, from: Slot) -> Next {
+        let Some((slot, state)) = self.ownership.moving_from(from).next() else {
+            return Next::Offset(Slot::default());
+        };
+        self.written = self.written.wrapping_add(hash_of_state(slot, state));
+        encode_moving(out, slot, state);
+        Slot::new(slot.number() + 1).map_or(Next::Offset(Slot::default()), Next::Moving)
+    }
+
+    fn write_offset(&mut self, out: &mut Vec<u8>, from: Slot) -> Next {
+        let Some((slot, offset)) = self.offsets.first_from(from) else { return Next::Session(0) };
+        self.written = self.written.wrapping_add(hash_of_offset(slot, offset));
+        out.push(kind::OFFSET);
+        out.extend_from_slice(&slot.number().to_le_bytes());
+        out.extend_from_slice(&offset.to_le_bytes());
+        Slot::new(slot.number() + 1).map_or(Next::Session(0), Next::Offset)
+    }
+
+    fn write_session(&mut self, out: &mut Vec<u8>, at: usize) -> Next {
+        let Some((id, session)) = self.sessions.get(at) else {
+            self.sessions = SessionList::new();
+            return Next::Slot(0, 0);
+        };
+        self.written = self.written.wrapping_add(session.recomputed_content_hash());
+        out.push(kind::SESSION);
+        for word in [id.0, session.last_use().0, session.lowest().0] {
+            out.extend_from_slice(&word.to_le_bytes());
+        }
+        if makes(Mistake::SnapshotWithoutResults) {
+            Next::Session(at + 1)
+        } else {
+            Next::Results(at, 0)
+        }
+    }
+
+    fn write_result(&self, out: &mut Vec<u8>, at: usize, from: usize) -> Next {
+        match self.sessions[at].1.result_from(from) {
+            Some((position, sequence, result)) => {
+                encode_result(out, sequence, &result);
+                if let Some(reply) = self.sessions[at].1.reply(sequence) {
+                    let length = u32::try_from(reply.len()).expect("replies are bounded");
+                    out.push(kind::REPLY);
+                    out.extend_from_slice(&length.to_le_bytes());
+                    out.extend_from_slice(reply);
+                }
+                Next::Results(at, position + 1)
+            }
+            None => Next::Session(at + 1),
+        }
+    }
+
+    fn write_slot(&mut self, out: &mut Vec<u8>, slot: usize, from: usize) -> Next {
+        let (number, place) = (slot / PAGE_SLOTS, slot % PAGE_SLOTS);
+        let Some(page) = self.pages.get_mut(number) else { return Next::Source };
+        match page.as_deref().and_then(|page| page.entry(place, from)) {
+            Some(entry) => {
+                if from == 0 && self.progress == Progress::default() {
+                    encode_slot(out, slot);
+                }
+                // Each part repeats the key.
+                let key_bytes = entry.key().len();
+                let part_bytes = if key_bytes > KEY_MAX { key_bytes } else { PART_BYTES };
+                let (form, value, rest) = entry.part(None, self.progress, part_bytes);
+                encode_entry(out, entry, form, &value);
+                let hash = entry.name().record_hash(form, &value, entry.meta());
+                self.written = self.written.wrapping_add(hash);
+                self.progress = rest.unwrap_or_default();
+                Next::Slot(slot, from + usize::from(rest.is_none()))
+            }
+            None if page.is_none() || place + 1 == PAGE_SLOTS => {
+                *page = None::<Rc<Page>>;
+                self.overwritten.set(number, 0);
+                Next::Slot((number + 1) * PAGE_SLOTS, 0)
+            }
+            None => Next::Slot(slot + 1, 0),
+        }
+    }
+
+    fn write_source(&mut self, out: &mut Vec<u8>) -> Next {
+        let Some(source) = self.sources.pop_front() else { return Next::End };
+        self.written = self.written.wrapping_add(sources::hash_of(&source));
+        out.push(kind::SOURCE);
+        push_argument(out, &source);
+        Next::Source
+    }
+
+    fn write_end(&self, out: &mut Vec<u8>) -> Next {
+        let (written, held) = (self.written, self.content);
+        assert!(written == held, "{}: content changed by itself in memory", self.group);
+        out.push(kind::END);
+        out.extend_from_slice(&self.session_count.to_le_bytes());
+        out.extend_from_slice(&self.keys.to_le_bytes());
+        out.extend_from_slice(&self.state_hash.to_le_bytes());
+        Next::Nothing
+    }
+}
+
+fn encode_result(out: &mut Vec<u8>, sequence: Sequence, result: &Remembered) {
+    out.push(kind::RESULT);
+    out.extend_from_slice(&sequence.0.to_le_bytes());
+    out.extend_from_slice(&result.number.to_le_bytes());
+    out.extend_from_slice(&result.index.0.to_le_bytes());
+    out.extend_from_slice(&result.position.to_le_bytes());
+    out.push(result.status.code());
+}
+
+fn encode_moving(out: &mut Vec<u8>, slot: Slot, state: SlotState) {
+    let mut begin = |kind: u8, since: Index| {
+        out.push(kind);
+        out.extend_from_slice(&slot.number().to_le_bytes());
+        out.extend_from_slice(&since.0.to_le_bytes());
+    };
+    match state {
+        SlotState::Absent | SlotState::Served => {}
+        SlotState::Frozen { since } => begin(kind::FROZEN, since),
+        SlotState::Arriving(Arrival { since, next, target, is_final, is_whole }) => {
+            begin(kind::ARRIVING, since);
+            out.extend_from_slice(&next.to_le_bytes());
+            out.extend_from_slice(&target.to_le_bytes());
+            let (is_final, is_whole) = (u8::from(is_final), u8::from(is_whole));
+            out.push((is_final * flag::FINAL) | (is_whole * flag::WHOLE));
+        }
+    }
+}
+
+fn encode_slot(out: &mut Vec<u8>, slot: usize) {
+    let number = u16::try_from(slot).expect("a page's slots are below SLOT_COUNT");
+    out.push(kind::SLOT);
+    out.extend_from_slice(&number.to_le_bytes());
+}
+
+fn encode_entry(out: &mut Vec<u8>, entry: &Entry, form: Form, value: &[u8]) {
+    let (name, Meta { version, expiry }) = (entry.name(), entry.meta());
+    let expires = if expiry == 0 { 0 } else { flag::EXPIRES };
+    out.extend_from_slice(&[kind::ENTRY, name.flags() | expires | form.flags()]);
+    for length in [name.written_len(), value.len()] {
+        let length = u32::try_from(length).expect("keys and values are far below 4 GiB");
+        out.extend_from_slice(&length.to_le_bytes());
+    }
+    out.extend_from_slice(&version.to_le_bytes());
+    if expiry != 0 {
+        out.extend_from_slice(&expiry.to_le_bytes());
+    }
+    name.write(out);
+    out.extend_from_slice(value);
+}
+
+const _: () = assert!(PAGES * PAGE_SLOTS <= u16::MAX as usize, "a slot's number takes two bytes");
+
+impl Machine {
+    /// The state as it is now, for writing it out while it goes on changing. Takes time in
+    /// proportion to the number of sessions, not of keys.
+    pub fn snapshot(&self) -> Snapshot {
+        let (pages, sessions) = (self.tables().share(), self.open_sessions().share());
+        let (ownership, metadata) = (self.tables().ownership().clone(), self.metadata().clone());
+        let parts = [self.tables().content_hash(), self.open_sessions().content_hash()];
+        let offsets = self.tables().offsets().clone();
+        let parts = parts.into_iter().chain([ownership.hash(), offsets.hash(), metadata.hash()]);
+        let hashes = (self.state_hash(), parts.fold(0, u64::wrapping_add));
+        let contents = (metadata, ownership, offsets, sessions, pages);
+        Snapshot::new(self.group(), self.last_applied(), self.tables().keys(), contents, hashes)
+            .with_sources(&self.state().sources)
+    }
+}

@@ -1,0 +1,75 @@
+//! Long replies to reads, which wait here until their clients have fetched them.
+//!
+//! They are no part of the state: only the replica that has read holds them. A client that finds its reply gone reads
+//! again. A token names a reply by its content, so a client that turns to another replica gets the same bytes or none.
+
+use sunstar_base::stage::{Handle, Owner, Token};
+
+use super::reply_parts::ReplyParts;
+
+/// How long a reply stays after it was last asked for, in milliseconds.
+const KEPT_MS: u64 = 30_000;
+
+/// All that a replica holds for one group.
+#[derive(Default)]
+pub(crate) struct HeldReplies(Vec<Held>);
+
+struct Held {
+    token: Token,
+    parts: ReplyParts,
+    /// How many have yet to fetch its end.
+    readers: u32,
+    until_ms: u64,
+}
+
+impl HeldReplies {
+    /// Keeps a reply, unless those before it take more than `bytes_max` already.
+    pub(crate) fn hold(
+        &mut self,
+        (parts, handle): (ReplyParts, Handle),
+        bytes_max: usize,
+        now_ms: u64,
+    ) -> bool {
+        self.expire(now_ms);
+        let (token, until_ms) = (handle.token, now_ms + KEPT_MS);
+        if let Some(held) = self.0.iter_mut().find(|held| held.token == token) {
+            (held.readers, held.until_ms) = (held.readers.saturating_add(1), until_ms);
+        } else if self.0.iter().map(|held| held.parts.copied()).sum::<usize>() <= bytes_max {
+            self.0.push(Held { token, parts, readers: 1, until_ms });
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// Appends up to `length` bytes from `offset` on to `out`. Returns whether the reply is here.
+    pub(crate) fn fetch(
+        &mut self,
+        (token, offset, length): (&Token, usize, usize),
+        now_ms: u64,
+        out: &mut Vec<u8>,
+    ) -> bool {
+        let Some(held) = self.0.iter_mut().find(|held| held.token == *token) else { return false };
+        let end = offset.saturating_add(length);
+        held.parts.blocks(offset..end).for_each(|block| out.extend_from_slice(block));
+        held.readers -= u32::from(end >= held.parts.len());
+        held.until_ms = now_ms + KEPT_MS;
+        self.expire(now_ms);
+        true
+    }
+
+    /// Lets go of what nobody will ask for.
+    #[inline]
+    pub(crate) fn expire(&mut self, now_ms: u64) {
+        if !self.0.is_empty() {
+            self.0.retain(|held| held.readers > 0 && now_ms < held.until_ms);
+        }
+    }
+}
+
+/// The handle of a reply that is to be held.
+pub(crate) fn handle_of(owner: Owner, parts: &ReplyParts) -> Handle {
+    let [first, second] = parts.hash().map(u64::to_le_bytes);
+    let token = [owner, first, second].as_flattened().try_into().expect("three words");
+    Handle { token, length: parts.len() as u64 }
+}

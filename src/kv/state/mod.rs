@@ -1,0 +1,85 @@
+//! What a replica holds beside its keys: sessions, sources of scripts, the host's metadata and long replies. Also the
+//! formats of the records that both commands and the machine read.
+
+pub(crate) mod applied;
+pub(crate) mod held_replies;
+pub(crate) mod metadata;
+pub(crate) mod reply_parts;
+pub(crate) mod session;
+pub(crate) mod sources;
+pub(crate) mod transactions;
+pub(crate) mod waiters;
+
+use std::cell::{Cell, RefCell};
+
+use sunstar_base::SlotSet;
+use sunstar_store::slots::{Ownership, Savepoint, SlotTables};
+
+use self::held_replies::HeldReplies;
+use self::sources::Sources;
+use crate::api::allowance::Room;
+use crate::api::lookups::Lookups;
+
+/// What calls read and change. The keys and `sources` are replicated; the rest is this replica's own.
+pub(crate) struct State {
+    pub(crate) tables: SlotTables,
+    /// Of the scripts that entries have brought.
+    pub(crate) sources: Sources,
+    /// Of those that reads have brought to this replica.
+    pub(crate) read_sources: RefCell<Sources>,
+    /// What calls looked up since that was last asked.
+    pub(crate) lookups: Cell<Lookups>,
+    /// The token and reply of each waiter that the current entry has served.
+    pub(crate) served: Vec<(u64, Vec<u8>)>,
+    /// Hashes of the scripts that have exceeded a limit in the current entry.
+    pub(crate) overruns: Vec<u64>,
+    /// Random numbers drawn by reads, so that two at the same entry differ.
+    pub(crate) draws: Cell<u64>,
+    /// The memory that a read may work with.
+    pub(crate) read_room: Room,
+    /// Bytes that its reply may copy.
+    pub(crate) read_reply_max: u64,
+    /// Long replies to reads.
+    pub(crate) held_replies: RefCell<HeldReplies>,
+}
+
+/// A point within a call to which it can go back.
+pub(crate) struct CallSavepoint {
+    tables: Savepoint,
+    served: usize,
+    overruns: usize,
+}
+
+impl State {
+    /// A state without keys that serves these slots.
+    pub(crate) fn new(served: &SlotSet) -> Self {
+        Self {
+            tables: SlotTables::new(Ownership::new(served)),
+            sources: Sources::default(),
+            read_sources: RefCell::default(),
+            lookups: Cell::default(),
+            served: Vec::new(),
+            overruns: Vec::new(),
+            draws: Cell::default(),
+            read_room: Room::UNLIMITED,
+            read_reply_max: u64::MAX,
+            held_replies: RefCell::default(),
+        }
+    }
+
+    /// What changes from now on can be undone by itself.
+    pub(crate) fn savepoint(&mut self) -> CallSavepoint {
+        CallSavepoint {
+            tables: self.tables.savepoint(),
+            served: self.served.len(),
+            overruns: self.overruns.len(),
+        }
+    }
+
+    /// Everything is as it was at `savepoint`, and the call goes on.
+    pub(crate) fn roll_back(&mut self, savepoint: CallSavepoint) {
+        self.tables.roll_back(savepoint.tables);
+        self.served.truncate(savepoint.served);
+        self.overruns.truncate(savepoint.overruns);
+    }
+}

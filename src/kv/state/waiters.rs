@@ -1,0 +1,109 @@
+//! The records of clients that wait (`commands/blocking`), and what the machine's host needs to wake them.
+
+use sunstar_base::Slot;
+use sunstar_rdb::StreamId;
+use sunstar_store::encoding::{CutShort, Reader};
+use sunstar_store::slots::SlotTables;
+use sunstar_store::table::Name;
+
+/// A client that waits, or has been served and has not said so. Times are the slot's, in milliseconds.
+#[derive(Default)]
+pub(crate) struct Waiter {
+    pub(crate) deadline: u64,
+    /// It may be served before this time, under this `Moment::leadership`.
+    pub(crate) lease: u64,
+    pub(crate) leadership: u64,
+    /// The lines that it stands in; none once it is served.
+    pub(crate) lines: Vec<u64>,
+    /// The IDs after which `XREAD` reads its streams. They keep what `$` meant when the wait began.
+    pub(crate) positions: Vec<StreamId>,
+    pub(crate) call: Vec<u8>,
+    /// Empty until it is served.
+    pub(crate) reply: Vec<u8>,
+    /// Present once it is served, under rules that return elements.
+    pub(crate) source: Option<Source>,
+}
+
+/// What a waiter was served from: enough to put its elements back as they were.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Source {
+    /// The key's line, and its expiry before the pop.
+    pub(crate) line: u64,
+    pub(crate) expiry: u64,
+    pub(crate) stamp: Stamp,
+}
+
+/// Ascends with the pops of a slot: its time, the entry's index, and the place within the entry.
+pub(crate) type Stamp = [u64; 3];
+
+/// Set in a record's length of the command if a [`Source`] follows.
+const HAS_SOURCE: u64 = 1 << 63;
+
+/// The reply to a call that leaves its client waiting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Notice {
+    /// Names the waiter in [`Machine::take_served`](crate::Machine::take_served).
+    pub token: u64,
+    /// When the client is to renew the wait.
+    pub pause_ms: u64,
+}
+
+impl Notice {
+    /// The notice that a call's reply is, if it is one.
+    #[inline]
+    pub fn read(reply: &[u8]) -> Option<Self> {
+        let fields = str::from_utf8(reply.strip_prefix(b"+WAITING ")?).ok()?;
+        let (token, pause_ms) = fields.trim_end().split_once(' ')?;
+        Some(Self { token: token.parse().ok()?, pause_ms: pause_ms.parse().ok()? })
+    }
+
+    pub(crate) fn encode(self) -> Vec<u8> {
+        format!("+WAITING {} {}\r\n", self.token, self.pause_ms).into_bytes()
+    }
+}
+
+pub(crate) fn token_of(name: &[u8]) -> u64 {
+    Name::of_record(name).hash()
+}
+
+impl Waiter {
+    /// The waiter whose record has this name.
+    pub(crate) fn find(tables: &SlotTables, slot: Slot, name: &[u8]) -> Option<Self> {
+        Self::decode(&tables.live(slot, Name::of_record(name))?.text()?.bytes()).ok()
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let [lines, positions, call] =
+            [self.lines.len(), self.positions.len(), self.call.len()].map(|count| count as u64);
+        let call = call | self.source.map_or(0, |_| HAS_SOURCE);
+        let head = [self.deadline, self.lease, self.leadership, lines, positions, call];
+        let source =
+            self.source.map(|Source { line, expiry, stamp: [a, b, c] }| [line, expiry, a, b, c]);
+        let words = head.iter().chain(source.iter().flatten()).chain(&self.lines);
+        let words = words.flat_map(|word| word.to_le_bytes());
+        let words = words.chain(self.positions.iter().flat_map(|id| id.to_bytes()));
+        [&words.collect::<Vec<_>>()[..], &self.call, &self.reply].concat()
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, CutShort> {
+        let mut reader = Reader(bytes);
+        let (deadline, lease, leadership) = (reader.word()?, reader.word()?, reader.word()?);
+        let (lines, positions, call) = (reader.word()?, reader.word()?, reader.word()?);
+        let mut source = None;
+        if call & HAS_SOURCE != 0 {
+            let (line, expiry) = (reader.word()?, reader.word()?);
+            source = Some(Source {
+                line,
+                expiry,
+                stamp: [reader.word()?, reader.word()?, reader.word()?],
+            });
+        }
+        let lines = (0..lines).map(|_| reader.word()).collect::<Result<_, _>>()?;
+        let positions = (0..positions).map(|_| reader.take(16).map(StreamId::from_bytes));
+        let positions = positions.collect::<Result<_, _>>()?;
+        let call =
+            reader.take(usize::try_from(call & !HAS_SOURCE).map_err(|_| CutShort)?)?.to_vec();
+        let reply = reader.0.to_vec();
+        Ok(Self { deadline, lease, leadership, lines, positions, call, reply, source })
+    }
+}

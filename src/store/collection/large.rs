@@ -1,0 +1,436 @@
+//! A large collection: its elements in a tree, with their hash and size.
+//!
+//! | type | an item's order | second tree |
+//! |---|---|---|
+//! | hash, set | a hash of the name, which is also the cursor of a scan | |
+//! | sorted set | the same | by score |
+//! | list | a label that ascends from head to tail | |
+//! | stream | the milliseconds of its ID | |
+//!
+//! Labels make a list a map like the others, so one sum hashes it and one walk finds its changes. They follow from
+//! the commands alone and are part of the state. Pushes leave gaps between them; an insertion that finds no gap
+//! spreads its neighbours out, as in order-maintenance structures.
+
+use std::ops::{Deref, Range};
+use std::rc::Rc;
+
+use sunstar_base::limits::VALUE_MAX;
+use sunstar_meter as meter;
+use sunstar_rdb::StreamId;
+
+use super::element::{Element, Kind};
+use super::score;
+use crate::allocation::STEP_MAX;
+use crate::encoding::content_hash;
+use crate::tree::{Item, Key, LazyFree, Leaf, New, Node, Tree, Unfinished, hash_of_name};
+
+const NAME_SEED: u64 = 0x3c6e_f372_fe94_f82b;
+
+/// Memory of a collection besides its trees, of an item besides its bytes, and of a leaf with its share of the branches.
+const COLLECTION_BYTES: u64 = 100;
+const ITEM_BYTES: u64 = 19;
+const LEAF_BYTES: u64 = 120;
+
+/// What an item cost beside its bytes by the count of cluster versions 1 to 3.
+const NOMINAL_ITEM_BYTES: u64 = 24;
+
+/// Instructions to find an item in a tree.
+pub(super) const LOOKUP_WORK: u64 = 50;
+
+/// Instructions to add or remove an item in one tree.
+const CHANGE_WORK: u64 = 120;
+
+/// Bytes that trimming copies, unless they are a small part of the collection.
+const COPY_BYTES_MAX: usize = 8 << 20;
+
+/// The label of a list's first element, and the distance between pushed ones.
+const FIRST_LABEL: u64 = 1 << 63;
+const LABEL_STEP: u64 = 1 << 20;
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Large {
+    pub(super) kind: Kind,
+    pub(super) items: Tree,
+    /// Empty unless it is a sorted set.
+    by_score: Tree,
+    totals: Totals,
+    /// What has arrived of a long item.
+    pub(super) unfinished: Option<Box<Unfinished>>,
+    lazy_free: LazyFree,
+    trailing: Trailing,
+}
+
+/// A large collection that a command reads, changes in its key, or has made.
+pub(crate) enum Held<'a> {
+    Shared(&'a Large),
+    InPlace(&'a mut Large),
+    Owned(Box<Large>),
+}
+
+/// Sums over `items`.
+#[derive(Clone, Copy, Default)]
+struct Totals {
+    hash: u64,
+    size: usize,
+}
+
+impl Large {
+    pub(crate) fn new(kind: Kind) -> Self {
+        let (items, by_score, totals, unfinished, lazy_free, trailing) = Default::default();
+        Self { kind, items, by_score, totals, unfinished, lazy_free, trailing }
+    }
+
+    #[inline]
+    pub(crate) const fn kind(&self) -> Kind {
+        self.kind
+    }
+
+    #[inline]
+    pub(crate) const fn len(&self) -> usize {
+        self.items.len()
+    }
+
+    /// The sum of the elements' hashes.
+    #[inline]
+    pub(crate) fn hash(&self) -> u64 {
+        self.totals.hash.wrapping_add(self.unfinished.as_deref().map_or(0, Unfinished::hash))
+    }
+
+    /// The same, by looking at each element.
+    pub(crate) fn recomputed_hash(&self) -> u64 {
+        let unfinished = self.unfinished.as_deref().map_or(0, Unfinished::recomputed_hash);
+        self.items.items(0..self.len()).map(hash_of).fold(unfinished, u64::wrapping_add)
+    }
+
+    /// Bytes of names and values.
+    #[inline]
+    pub(super) const fn size(&self) -> usize {
+        self.totals.size
+    }
+
+    /// Bytes of memory, about. It depends on the content alone.
+    pub(crate) fn cost(&self) -> u64 {
+        let (size, len) = (self.size() as u64, self.len() as u64);
+        // What grows at its ends leaves full leaves behind. Other leaves are about two thirds full.
+        let (items, bytes) = if self.grows_at_ends() { (31, 1_900) } else { (21, 1_400) };
+        let leaves = len.div_ceil(items).max(len.min(size / bytes));
+        // Room to grow and the allocator's rounding take a sixth of a leaf, but little of a very large one.
+        let spare = (size / 6).min(len * STEP_MAX);
+        let tree = size + spare + len * ITEM_BYTES + leaves * LEAF_BYTES;
+        COLLECTION_BYTES
+            + self.trees() * tree
+            + self.unfinished.as_deref().map_or(0, Unfinished::cost)
+    }
+
+    /// The same as cluster versions 1 to 3 count it.
+    #[inline]
+    pub(crate) fn nominal_cost(&self) -> u64 {
+        self.trees() * (self.size() as u64 + self.len() as u64 * NOMINAL_ITEM_BYTES)
+    }
+
+    #[inline]
+    fn trees(&self) -> u64 {
+        if self.kind == Kind::SortedSet { 2 } else { 1 }
+    }
+
+    const fn grows_at_ends(&self) -> bool {
+        matches!(self.kind, Kind::List | Kind::Stream)
+    }
+
+    /// Its changes leave a trail from now on.
+    pub(crate) fn begin_trail(&mut self) {
+        self.trailing.0 = Some(Box::default());
+    }
+
+    /// The trail, if one was begun. Further changes leave none.
+    pub(crate) const fn take_trail(&mut self) -> Option<Box<Trail>> {
+        self.trailing.0.take()
+    }
+
+    fn charge_change(&self, size: usize) {
+        let work = if self.grows_at_ends() { CHANGE_WORK / 4 } else { CHANGE_WORK * self.trees() };
+        meter::charge_bytes(work, 2 * size);
+    }
+
+    pub(crate) fn discard_into(&mut self, lazy_free: LazyFree) {
+        self.lazy_free = lazy_free;
+    }
+
+    /// The tree whose ranks are those that commands mean.
+    pub(super) fn ranked(&self) -> &Tree {
+        if self.kind == Kind::SortedSet { &self.by_score } else { &self.items }
+    }
+
+    /// Adds or replaces an item.
+    pub(super) fn put(&mut self, item: Item<'_>) {
+        self.put_hashed(&New { item, leaf: None }, hash_of(item));
+    }
+
+    /// The same of the only item of a leaf, whose hash is known. Its value is neither read nor copied.
+    pub(super) fn put_leaf(&mut self, leaf: Leaf, hash: u64) {
+        let node = Rc::new(Node::Leaf(leaf));
+        let Node::Leaf(leaf) = &*node else { unreachable!("it was just made") };
+        self.put_hashed(&New { item: leaf.item(0), leaf: Some(&node) }, hash);
+    }
+
+    #[inline]
+    fn put_hashed(&mut self, new: &New<'_>, hash: u64) {
+        let item = new.item;
+        self.charge_change(item.size());
+        let (before, Self { kind, items, by_score, totals, trailing, .. }) = (self.len(), self);
+        items.put_new(new, &mut |old| forget(old, totals, by_score, trailing));
+        if let Some(trail) = trailing.0.as_mut().filter(|_| items.len() > before) {
+            trail.added(item);
+        }
+        totals.hash = totals.hash.wrapping_add(hash);
+        totals.size += item.size();
+        if *kind == Kind::SortedSet {
+            by_score.put(scored(item), &mut |_| {});
+        }
+    }
+
+    /// Returns whether there was such an item.
+    pub(super) fn remove(&mut self, key: Key<'_>) -> bool {
+        meter::charge_bytes(LOOKUP_WORK, key.1.len());
+        let is_there = self.items.get(key).is_some();
+        if is_there {
+            self.remove_item(self.items.rank(key));
+        }
+        is_there
+    }
+
+    /// Whether to copy these ranges of ranks rather than remove the rest. A copy takes memory while the call runs.
+    pub(super) fn is_better_to_keep(&self, ranges: &[Range<usize>; 2]) -> bool {
+        if ranges.iter().map(ExactSizeIterator::len).sum::<usize>() >= self.len() / 2 {
+            return false;
+        }
+        let items = ranges.iter().flat_map(|ranks| self.ranked().items(ranks.clone()));
+        let kept: usize = items.inspect(|_| meter::charge(2)).map(|item| item.size()).sum();
+        kept <= (self.size() / 2).min(COPY_BYTES_MAX).max(self.size() / 8)
+    }
+
+    /// Keeps only the elements of these ranges of ranks, in time proportional to their number.
+    pub(super) fn keep(&mut self, ranges: [Range<usize>; 2]) {
+        let mut kept = Self::new(self.kind);
+        for item in ranges.into_iter().flat_map(|ranks| self.ranked().items(ranks)) {
+            kept.put(if self.kind == Kind::List { item } else { named(self.kind, item.into()) });
+        }
+        kept.lazy_free = self.lazy_free.clone();
+        let mut old = std::mem::replace(self, kept);
+        if let Some(mut trail) = old.take_trail() {
+            trail.rebuilt(old, self);
+            self.trailing.0 = Some(trail);
+        }
+    }
+
+    pub(super) fn remove_at(&mut self, mut rank: usize) {
+        if self.kind == Kind::SortedSet {
+            rank = self.items.rank(key_of(self.kind, self.by_score.at(rank).name));
+        }
+        self.remove_item(rank);
+    }
+
+    fn remove_item(&mut self, rank: usize) {
+        let (before, Self { items, by_score, totals, trailing, .. }) = (self.size(), &mut *self);
+        items.remove(rank, &mut |old| forget(old, totals, by_score, trailing));
+        self.charge_change(before - self.size());
+    }
+
+    /// Inserts an element into a list, before the one at `rank`.
+    pub(super) fn insert(&mut self, rank: usize, value: &[u8]) {
+        let mut reach = 0;
+        let (window, (first, step)) = loop {
+            let window = rank.saturating_sub(reach)..self.len().min(rank + reach);
+            match self.labels_for(&window) {
+                Some(labels) => break (window, labels),
+                None => reach = (reach * 2).max(1),
+            }
+        };
+        if window.is_empty() {
+            return self.put(Item { order: first, name: &[], value });
+        }
+        let moved: Vec<Vec<u8>> = self.items.items(window.clone()).map(|it| it.joined()).collect();
+        window.clone().for_each(|_| self.remove_item(window.start));
+        let (before, after) = moved.split_at(rank - window.start);
+        let [before, after] = [before, after].map(|part| part.iter().map(Vec::as_slice));
+        for (value, number) in before.chain([value]).chain(after).zip(0..) {
+            self.put(Item { order: first + number * step, name: &[], value });
+        }
+    }
+
+    /// The first label and the step for the elements of `window` and one more, if there is room. Larger windows
+    /// demand wider gaps, which keeps the amortised cost logarithmic.
+    fn labels_for(&self, window: &Range<usize>) -> Option<(u64, u64)> {
+        let count = window.len() as u64 + 1;
+        let below = window.start.checked_sub(1).map(|rank| self.items.at(rank).order);
+        let above = (window.end < self.len()).then(|| self.items.at(window.end).order);
+        let first = match (below, above) {
+            (None, None) => FIRST_LABEL,
+            (None, Some(above)) => above.checked_sub(count * LABEL_STEP)?,
+            (Some(below), None) => {
+                below.checked_add(count * LABEL_STEP).map(|_| below + LABEL_STEP)?
+            }
+            (Some(below), Some(above)) => {
+                let step = (above - below) / (count + 1);
+                return (step >= count.min(LABEL_STEP / 2)).then_some((below + step, step));
+            }
+        };
+        Some((first, LABEL_STEP))
+    }
+}
+
+impl Held<'_> {
+    #[inline]
+    pub(super) fn to_mut(&mut self) -> &mut Large {
+        match self {
+            Self::InPlace(large) => large,
+            Self::Owned(large) => large,
+            Self::Shared(_) => {
+                *self = self.clone();
+                self.to_mut()
+            }
+        }
+    }
+}
+
+impl Clone for Held<'_> {
+    fn clone(&self) -> Self {
+        Self::Owned(Box::new(Large::clone(self)))
+    }
+}
+
+impl Deref for Held<'_> {
+    type Target = Large;
+
+    #[inline]
+    fn deref(&self) -> &Large {
+        match self {
+            Self::Shared(large) => large,
+            Self::InPlace(large) => large,
+            Self::Owned(large) => large,
+        }
+    }
+}
+
+impl Drop for Large {
+    fn drop(&mut self) {
+        self.lazy_free.discard(&mut self.items);
+        self.lazy_free.discard(&mut self.by_score);
+    }
+}
+
+fn forget(item: Item<'_>, totals: &mut Totals, by_score: &mut Tree, trailing: &mut Trailing) {
+    if let Some(trail) = &mut trailing.0 {
+        trail.dropped(item);
+    }
+    totals.hash = totals.hash.wrapping_sub(hash_of(item));
+    totals.size -= item.size();
+    if by_score.len() > 0 {
+        by_score.remove(by_score.rank(scored(item).key()), &mut |_| {});
+    }
+}
+
+/// A hash has 48 bits, so that clients whose numbers are doubles can hold a cursor.
+pub(super) fn key_of(kind: Kind, name: &[u8]) -> Key<'_> {
+    match kind {
+        Kind::Stream => (StreamId::from_bytes(name).parts()[0], name),
+        _ if name.len() > VALUE_MAX => (hash_of_name(NAME_SEED, name) >> 16, name),
+        _ => (content_hash::of_bytes(NAME_SEED, name) >> 16, name),
+    }
+}
+
+pub(super) fn named(kind: Kind, Element { name, value }: Element<'_>) -> Item<'_> {
+    Item { order: key_of(kind, name).0, name, value }
+}
+
+fn scored(item: Item<'_>) -> Item<'_> {
+    Item { order: score::order(score::read(item.value)), ..item }
+}
+
+pub(super) fn hash_of(item: Item<'_>) -> u64 {
+    if item.is_long() {
+        return item.long_hash();
+    }
+    content_hash::of_bytes(content_hash::of_bytes(item.order, item.name), item.value)
+}
+
+/// What a step costs besides an item's bytes, about.
+const STEP_BYTES: u64 = 64;
+
+/// What a command has done to a large collection in its key, so that it can be undone.
+///
+/// A clone would do as well, but each write beside it would copy a path of nodes. The trail holds only the items that
+/// went, so a transaction can empty a collection when memory is full.
+#[derive(Default)]
+pub(crate) struct Trail {
+    steps: Vec<Step>,
+    /// The memory that it holds, by content alone.
+    bytes: u64,
+}
+
+enum Step {
+    /// There was no item of this key.
+    Added { order: u64, name: Box<[u8]> },
+    /// This item was removed or replaced. Its name is the first `name_size` bytes.
+    Dropped { order: u64, name_size: usize, bytes: Box<[u8]> },
+    /// All items were, by copies of some.
+    Rebuilt(Box<Large>),
+}
+
+/// The trail that a collection leaves, if one is wanted. A clone of the collection leaves none.
+#[derive(Default)]
+struct Trailing(Option<Box<Trail>>);
+
+impl Clone for Trailing {
+    fn clone(&self) -> Self {
+        Self(None)
+    }
+}
+
+impl Trail {
+    pub(crate) const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    fn added(&mut self, item: Item<'_>) {
+        self.bytes += STEP_BYTES + item.name.len() as u64;
+        self.steps.push(Step::Added {
+            order: item.order,
+            name: Item { value: &[], ..item }.joined().into(),
+        });
+    }
+
+    fn dropped(&mut self, item: Item<'_>) {
+        let Item { order, name, .. } = item;
+        self.bytes += STEP_BYTES + item.size() as u64;
+        let bytes = item.joined().into();
+        self.steps.push(Step::Dropped { order, name_size: name.len(), bytes });
+    }
+
+    /// What stays is held twice. It counts only beyond a seventh of what went: trimming must work when memory is full.
+    fn rebuilt(&mut self, old: Large, new: &Large) {
+        let went = old.cost().saturating_sub(new.cost());
+        self.bytes += STEP_BYTES + went + new.cost().saturating_sub(went / 7);
+        self.steps.push(Step::Rebuilt(Box::new(old)));
+    }
+
+    /// Makes `large`, which is as the last step left it, what it was before the first.
+    pub(crate) fn undo(self, large: &mut Large) {
+        for step in self.steps.into_iter().rev() {
+            match step {
+                Step::Added { order, name } => _ = large.remove((order, &name)),
+                Step::Dropped { order, name_size, bytes } => {
+                    let (name, value) = bytes.split_at(name_size);
+                    large.put(Item { order, name, value });
+                }
+                Step::Rebuilt(old) => *large = *old,
+            }
+        }
+    }
+
+    /// Frees it in slices.
+    pub(crate) fn forget(self) {
+        self.steps.into_iter().for_each(|_| meter::pace(8));
+    }
+}

@@ -1,0 +1,142 @@
+//! A small collection: one run of bytes, searched from its beginning. Format: `schema/collections.md`.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use sunstar_base::decimal;
+
+use super::element::{Element, Kind};
+
+/// The count of elements, in two bytes.
+pub(super) const HEADER: usize = 2;
+pub(super) const EMPTY: &[u8] = &[0; HEADER];
+
+// The limits are Redis' defaults, so that small collections also keep their elements in the same order.
+pub(super) const ELEMENTS_MAX: usize = 512;
+const MEMBERS_MAX: usize = 128;
+pub(super) const STRING_MAX: usize = 64;
+pub(super) const LIST_BYTES_MAX: usize = 8 << 10;
+
+/// Encoded elements. It ends early at a malformed one.
+#[derive(Clone)]
+pub(super) struct Run<'a> {
+    pub(super) kind: Kind,
+    pub(super) rest: &'a [u8],
+}
+
+impl<'a> Iterator for Run<'a> {
+    type Item = Element<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Element<'a>> {
+        let name = if self.kind == Kind::List { &[] } else { take_string(&mut self.rest)? };
+        let value = if self.kind == Kind::Set { &[] } else { take_string(&mut self.rest)? };
+        Some(Element { name, value })
+    }
+}
+
+#[inline]
+pub(super) fn len(bytes: &[u8]) -> usize {
+    u16::from_le_bytes([bytes[0], bytes[1]]).into()
+}
+
+#[inline]
+pub(super) fn elements(kind: Kind, bytes: &[u8]) -> Run<'_> {
+    Run { kind, rest: &bytes[HEADER..] }
+}
+
+/// Replaces the elements of these ranks.
+pub(super) fn splice(
+    kind: Kind,
+    bytes: &mut Cow<'_, [u8]>,
+    ranks: Range<usize>,
+    new: Option<Element<'_>>,
+) {
+    // With the searches that lead here.
+    sunstar_meter::charge_bytes(20 + 3 * len(bytes) as u64, bytes.len());
+    let count = len(bytes) - ranks.len() + usize::from(new.is_some());
+    let mut run = elements(kind, bytes);
+    let [start, end] = [ranks.start, ranks.len()].map(|skipped| {
+        run.by_ref().take(skipped).for_each(drop);
+        bytes.len() - run.rest.len()
+    });
+    let added = new.map_or(0, |it| it.name.len() + it.value.len() + 4);
+    let mut spliced = Vec::with_capacity(bytes.len() + added);
+    spliced.extend_from_slice(&bytes[..start]);
+    if let Some(element) = new {
+        push(kind, element, &mut spliced);
+    }
+    spliced.extend_from_slice(&bytes[end..]);
+    let count = u16::try_from(count).expect("at most ELEMENTS_MAX");
+    spliced[..HEADER].copy_from_slice(&count.to_le_bytes());
+    *bytes = Cow::Owned(spliced);
+}
+
+/// Whether the collection is still small with one more element.
+pub(super) fn has_room(kind: Kind, bytes: &[u8], new: Element<'_>) -> bool {
+    let is_short = new.name.len().max(new.value.len()) <= STRING_MAX;
+    let (fits, count_max) = match kind {
+        Kind::List => (bytes.len() + new.value.len() <= LIST_BYTES_MAX, ELEMENTS_MAX),
+        Kind::Stream => return false,
+        Kind::Hash => (is_short, ELEMENTS_MAX),
+        Kind::Set if is_integer(new) && has_only_integers(bytes) => (true, ELEMENTS_MAX),
+        Kind::Set | Kind::SortedSet => (is_short, MEMBERS_MAX),
+    };
+    fits && len(bytes) < count_max
+}
+
+/// Where a new element belongs, if not at the end: sorted sets and sets of integers are kept sorted.
+pub(super) fn rank_for(kind: Kind, bytes: &[u8], new: Element<'_>) -> Option<usize> {
+    let mut all = elements(kind, bytes);
+    match kind {
+        Kind::SortedSet => all.position(|it| it.by_score() > new.by_score()),
+        Kind::Set if is_integer(new) && has_only_integers(bytes) => {
+            let number = decimal::read(new.name);
+            all.position(|it| decimal::read(it.name) > number)
+        }
+        _ => None,
+    }
+}
+
+pub(super) fn has_only_integers(set: &[u8]) -> bool {
+    elements(Kind::Set, set).all(is_integer)
+}
+
+fn is_integer(member: Element<'_>) -> bool {
+    decimal::read(member.name).is_some()
+}
+
+pub(super) fn push(kind: Kind, element: Element<'_>, out: &mut Vec<u8>) {
+    if kind != Kind::List {
+        push_string(element.name, out);
+    }
+    if kind != Kind::Set {
+        push_string(element.value, out);
+    }
+}
+
+/// Stands for a length that follows in three bytes.
+const LONG: u8 = 255;
+
+fn push_string(string: &[u8], out: &mut Vec<u8>) {
+    match u8::try_from(string.len()) {
+        Ok(length) if length < LONG => out.push(length),
+        _ => {
+            out.push(LONG);
+            out.extend_from_slice(&string.len().to_le_bytes()[..3]);
+        }
+    }
+    out.extend_from_slice(string);
+}
+
+#[inline]
+fn take_string<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (length, rest) = match **bytes {
+        [LONG, a, b, c, ref rest @ ..] => (u32::from_le_bytes([a, b, c, 0]) as usize, rest),
+        [length, ref rest @ ..] => (length.into(), rest),
+        [] => return None,
+    };
+    let (string, rest) = rest.split_at_checked(length)?;
+    *bytes = rest;
+    Some(string)
+}

@@ -1,0 +1,63 @@
+//! Collections as Redis' serialization has them.
+
+use sunstar_rdb as rdb;
+use sunstar_rdb::{StreamId, Type};
+
+use super::element::Kind;
+use super::stream::Header;
+use super::value::Collection;
+
+impl Collection<'_> {
+    /// A copy in the form that Redis' serialization takes.
+    pub fn to_rdb(&self) -> rdb::Collection {
+        let mut out = rdb::Collection::new(match self.kind {
+            Kind::List => Type::List,
+            Kind::Set => Type::Set,
+            Kind::SortedSet => Type::SortedSet,
+            Kind::Hash => Type::Hash,
+            Kind::Stream => Type::Stream,
+        });
+        let mut ranks = 0..self.len();
+        if self.kind == Kind::Stream {
+            out.push(&StreamId::ZERO.to_bytes(), &self.header().last.to_bytes());
+            ranks = self.entries();
+        }
+        for element in self.range(ranks) {
+            match self.kind {
+                Kind::SortedSet => out.push(element.name, &element.score().to_le_bytes()),
+                _ => out.push(element.name, element.value),
+            }
+        }
+        out
+    }
+
+    /// `None` if it is empty or repeats a name. `check` sees it after each element, and may stop it.
+    ///
+    /// # Errors
+    /// The first error of `check`.
+    pub fn from_rdb<E>(
+        source: &rdb::Collection,
+        check: impl Fn(&Self) -> Result<(), E>,
+    ) -> Result<Option<Self>, E> {
+        let mut own = Self::new(match source.kind() {
+            Type::List => Kind::List,
+            Type::Set => Kind::Set,
+            Type::SortedSet => Kind::SortedSet,
+            Type::Hash => Kind::Hash,
+            Type::Stream => Kind::Stream,
+        });
+        for [name, value] in source.elements() {
+            match own.kind {
+                Kind::List => own.insert(own.len(), value),
+                Kind::SortedSet => own.set_score(name, rdb::Collection::score(value)),
+                Kind::Stream if own.is_empty() => {
+                    let last = StreamId::from_bytes(value);
+                    own.set_header(Header { last, deleted: StreamId::ZERO });
+                }
+                Kind::Set | Kind::Hash | Kind::Stream => _ = own.put(name, value),
+            }
+            check(&own)?;
+        }
+        Ok((!own.is_empty() && own.len() == source.elements().len()).then_some(own))
+    }
+}

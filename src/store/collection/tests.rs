@@ -1,0 +1,210 @@
+//! Collections against plain vectors and maps, and copies that are kept up to date by parts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::element::Kind;
+use super::large::Large;
+use super::parts::{Form, Progress};
+use super::value::Collection;
+use crate::tree::Item;
+
+fn large_of(collection: &Collection<'_>) -> Large {
+    collection.clone().enlarge().clone()
+}
+
+/// Brings `copy` from `earlier` to `later`, and returns the bytes that took.
+fn transfer(copy: &mut Large, earlier: Option<&Large>, later: &Large) -> usize {
+    let (mut next, mut bytes) = (Some(Progress::default()), 0);
+    while let Some(at) = next {
+        let (form, part, rest) = later.part(earlier, at, 700);
+        assert_eq!(Form::checked(form.flags(), &part), Some(form));
+        if form == Form::FirstPart(later.kind) {
+            *copy = Large::new(later.kind);
+        }
+        copy.apply(&part);
+        (next, bytes) = (rest, bytes + part.len());
+    }
+    assert_eq!((copy.hash(), copy.cost()), (later.recomputed_hash(), later.cost()));
+    assert!(copy.ranked().items(0..usize::MAX).eq(later.ranked().items(0..usize::MAX)));
+    bytes
+}
+
+#[test]
+fn a_list_holds_what_a_vector_would() {
+    for seed in 0..3 {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let (mut list, mut model) = (Collection::new(Kind::List), Vec::<Vec<u8>>::new());
+        let (mut earlier, mut copy) = (Large::new(Kind::List), Large::new(Kind::List));
+        for step in 0..12_000_usize {
+            let (len, grows) = (model.len(), step % 6_000 < 4_500);
+            // Insertions at one place use up the labels there.
+            let rank = [0, len, len / 2, len.min(40), rng.usize(..=len)][rng.usize(..5)];
+            if step % 6_000 == 5_000 {
+                list.keep_range(len / 4..len / 2);
+                model = model[len / 4..len / 2].to_vec();
+            } else if grows == (rng.u8(..10) > 0) {
+                let value =
+                    step.to_string().repeat(if step % 97 == 0 { 300 } else { rng.usize(..3) });
+                list.insert(rank, value.as_bytes());
+                model.insert(rank, value.into());
+            } else {
+                let ranks = rank..len.min(rank + rng.usize(..5));
+                list.remove_range(ranks.clone());
+                model.drain(ranks);
+            }
+            if step % 300 == 0 {
+                assert!(
+                    list.iter().rev().map(|it| it.value).eq(model.iter().rev()),
+                    "seed {seed}, step {step}"
+                );
+                transfer(&mut copy, Some(&earlier), &large_of(&list));
+                earlier = large_of(&list);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_sorted_set_holds_what_a_map_would() {
+    for (seed, names) in [(1, 40), (2, 400), (3, 6_000)] {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let (mut set, mut model) = (Collection::new(Kind::SortedSet), BTreeMap::new());
+        let (mut earlier, mut copy) = (Large::new(Kind::SortedSet), Large::new(Kind::SortedSet));
+        for step in 0..16_000 {
+            let (name, score) = (rng.u32(..names).to_string().into_bytes(), rng.i8(-3..4));
+            assert_eq!(set.score(&name), model.get(&name).copied().map(f64::from), "seed {seed}");
+            if (step < 6_000) == (rng.u8(..20) > 0) {
+                set.set_score(&name, score.into());
+                model.insert(name, score);
+            } else {
+                assert_eq!(set.remove(&name), model.remove(&name).is_some(), "seed {seed}");
+            }
+            if step % 800 == 0 {
+                let sorted: BTreeSet<_> =
+                    model.iter().map(|(name, score)| (*score, name)).collect();
+                assert!(
+                    set.iter().map(|it| it.name).eq(sorted.iter().map(|it| it.1)),
+                    "seed {seed}"
+                );
+                assert_eq!(
+                    set.count_below(score.into()),
+                    sorted.iter().filter(|it| it.0 < score).count()
+                );
+                transfer(&mut copy, Some(&earlier), &large_of(&set));
+                earlier = large_of(&set);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_large_element_is_not_copied_when_its_neighbours_change() {
+    for seed in 0..4 {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let (mut hash, mut model) = (Collection::new(Kind::Hash), BTreeMap::new());
+        let (mut earlier, mut copy) = (Large::new(Kind::Hash), Large::new(Kind::Hash));
+        hash.put(b"large", &vec![7; 20_000]);
+        let place = hash.get(b"large").unwrap().as_ptr();
+        for step in 0..3_000 {
+            let name = rng.u32(..if seed < 2 { 12 } else { 300 }).to_string().into_bytes();
+            if rng.u8(..3) == 0 {
+                assert_eq!(hash.remove(&name), model.remove(&name).is_some(), "seed {seed}");
+            } else {
+                let value = vec![rng.u8(..); rng.choice([0, 9, 9, 9, 9, 3_000, 17_000]).unwrap()];
+                assert_eq!(
+                    hash.put(&name, &value),
+                    model.insert(name, value).is_none(),
+                    "seed {seed}"
+                );
+            }
+            if step % 300 == 0 {
+                assert_eq!(hash.len(), model.len() + 1, "seed {seed}");
+                assert!(model.iter().all(|(name, value)| hash.get(name) == Some(value)));
+                transfer(&mut copy, Some(&earlier), &large_of(&hash));
+                earlier = large_of(&hash);
+            }
+        }
+        assert_eq!(hash.get(b"large").unwrap().as_ptr(), place, "seed {seed}");
+    }
+}
+
+#[test]
+fn chunks_that_are_malformed_or_out_of_place_give_no_element() {
+    let (mut list, form) = (Large::new(Kind::List), Form::NextPart(Kind::List));
+    let chunk = |[name, value, number]: [u32; 3], bytes: usize| {
+        let words = [name, value, number].map(u32::to_le_bytes);
+        [&[3][..], &[9; 8], words.as_flattened(), &vec![7; bytes]].concat()
+    };
+    let size = (1 << 20) + 1;
+    for (words, bytes) in [
+        ([0, 1 << 20, 0], 1 << 16),
+        ([0, (512 << 20) + 1, 0], 1 << 16),
+        ([0, size, 17], 0),
+        ([0, size, 15], 1),
+    ] {
+        assert_eq!(Form::checked(form.flags(), &chunk(words, bytes)), None, "{words:?}");
+    }
+    let all = || (0..16).flat_map(|number| chunk([0, size, number], 1 << 16));
+    let end = chunk([0, size, 16], 1);
+    list.apply(&[&end[..], &all().skip(21 + (1 << 16)).collect::<Vec<_>>(), &end].concat());
+    assert_eq!((list.len(), list.hash()), (0, 0));
+    list.apply(&all().chain(end).collect::<Vec<_>>());
+    assert_eq!(list.size(), size as usize);
+}
+
+#[test]
+fn a_queue_shares_its_middle_with_an_earlier_version() {
+    let mut list = Collection::new(Kind::List);
+    (0..20_000).for_each(|rank| list.insert(rank, b"job"));
+    let (earlier, mut copy) = (large_of(&list), large_of(&list));
+    list.remove_range(0..1);
+    list.insert(list.len(), b"job");
+    let later = large_of(&list);
+    assert_eq!(transfer(&mut copy, Some(&earlier), &later), 10 + 13);
+    assert!((1..20_000).any(|rank| earlier.items.shared(rank, &later.items, rank - 1) > 400));
+}
+
+#[test]
+fn labels_begin_again_when_they_run_out() {
+    for (order, rank, expected) in [(5, 0, [b"new", b"old"]), (u64::MAX - 5, 1, [b"old", b"new"])] {
+        let mut list = Large::new(Kind::List);
+        list.put(Item { order, name: &[], value: b"old" });
+        list.insert(rank, b"new");
+        assert!(list.items.items(0..9).map(|it| it.value).eq(expected));
+    }
+}
+
+#[test]
+fn a_scan_meets_what_stays_while_others_come_and_go() {
+    let mut set = Collection::new(Kind::Set);
+    (0..2_000_u32).for_each(|number| _ = set.add(&number.to_be_bytes()));
+    let (mut met, mut cursor) = (BTreeSet::new(), 0);
+    for step in 1_000_u32.. {
+        cursor = set.scan(cursor, |member| met.insert(member.name.to_vec()));
+        set.remove(&step.to_be_bytes());
+        set.add(&(step + 9_000).to_be_bytes());
+        if cursor == 0 {
+            break;
+        }
+    }
+    assert!((0..1_000_u32).all(|number| met.contains(&number.to_be_bytes()[..])));
+}
+
+#[test]
+fn malformed_values_are_refused() {
+    let (packed, part) = (Form::Packed(Kind::SortedSet), Form::NextPart(Kind::SortedSet));
+    assert_eq!(Form::checked(packed.flags(), b"\x02\0\x01a\0\x01b\x01\x40"), Some(packed));
+    let cases: [(Form, &[u8]); 8] = [
+        (packed, b"\0\0"),
+        (packed, b"\x02\0\x01a\0"),
+        (packed, b"\x02\0\x01b\0\x01a\0"),
+        (packed, b"\x02\0\x01a\0\x01a\x01\x40"),
+        (packed, b"\x01\0\x01a\x02\x7f\xf8"),
+        (part, b"\x01\x01a\x09ninebytes"),
+        (part, b"\x03\x01a\0"),
+        (part, b"\x01\x02a"),
+    ];
+    for (form, value) in cases {
+        assert_eq!(Form::checked(form.flags(), value), None, "{value:?}");
+    }
+}

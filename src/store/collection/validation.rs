@@ -1,0 +1,28 @@
+//! Checks a small collection that comes from a disk or a peer, in either of its stored forms.
+
+use sunstar_base::limits::VALUE_MAX;
+
+use super::element::{Element, Kind};
+use super::packed::{ELEMENTS_MAX, HEADER, elements, len};
+use super::{digits, score};
+
+/// Whether bytes from outside are a collection that commands can rely on.
+pub(super) fn is_valid_packed(kind: Kind, bytes: &[u8]) -> bool {
+    if digits::is_compressed(bytes) {
+        return kind == Kind::Set && is_valid_packed(kind, &digits::expand(bytes));
+    }
+    if !(HEADER..=VALUE_MAX / 2).contains(&bytes.len()) || !(1..=ELEMENTS_MAX).contains(&len(bytes))
+    {
+        return false;
+    }
+    let mut run = elements(kind, bytes);
+    let mut all: Vec<_> = run.by_ref().take(len(bytes)).collect();
+    let is_sorted = kind != Kind::SortedSet
+        || all.iter().all(|it| score::is_valid(it.value))
+            && all.is_sorted_by_key(Element::by_score);
+    if kind != Kind::List {
+        all.sort_unstable_by_key(|it| it.name);
+        all.dedup_by_key(|it| it.name);
+    }
+    is_sorted && all.len() == len(bytes) && run.rest.is_empty()
+}

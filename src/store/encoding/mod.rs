@@ -1,0 +1,6 @@
+//! Hashing and reading bytes, the same way on every machine and in every release.
+
+pub mod content_hash;
+mod reader;
+
+pub use self::reader::{CutShort, Reader};

@@ -1,0 +1,15 @@
+//! What is kept beside the tables so that nothing has to search them: expiries, sizes of databases, prepared
+//! transactions and locks. All but the time offsets of slots follows from the entries, and is in no snapshot.
+
+mod databases;
+mod expiries;
+mod locks;
+mod offsets;
+mod prepared;
+
+pub(crate) use self::databases::{Databases, Sizes};
+pub use self::databases::{ORDER, Order, Size};
+pub(crate) use self::expiries::{Expiries, Soonest};
+pub(crate) use self::locks::{Lock, LockIndex};
+pub use self::offsets::{Offsets, hash_of_offset};
+pub(crate) use self::prepared::PreparedIndex;

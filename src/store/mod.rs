@@ -1,0 +1,41 @@
+//! The keys and values of one group's replica, in memory. It knows no command: `sunstar-kv` builds those on it.
+//!
+//! ```text
+//! SlotTables ─┬ Page ── Table ── Entry ─┬ short string or small collection, in the entry's own bytes
+//!             │ (Rc)    (Rc)            └ LongString or large Collection, shared block by block
+//!             ├ Ownership               which slots are served, frozen or arriving
+//!             └ indexes, journal        what follows from the entries; how to undo a call
+//! ```
+//!
+//! | To | Use |
+//! |---|---|
+//! | Set the version and the time of what follows | [`SlotTables::set_moment`](slots::SlotTables::set_moment) |
+//! | Read a key | [`SlotTables::live`](slots::SlotTables::live), which gives an [`Entry`](table::Entry) |
+//! | Change a key | [`SlotTables::live_cursor`](slots::SlotTables::live_cursor), which gives a [`KeyCursor`](slots::KeyCursor) |
+//! | Undo changes | [`SlotTables::begin_journal`](slots::SlotTables::begin_journal), then `commit` or `undo` |
+//! | Learn what has changed | [`effects`] |
+//! | Take a snapshot | [`SlotTables::share`](slots::SlotTables::share) |
+//! | Move or back up a slot | [`transfer`] |
+//!
+//! **Invariant:** other crates can read tables and entries, but change a key only through a cursor. So hashes, counts,
+//! indexes and the journal cannot miss a change.
+//!
+//! **Invariant:** the same operations give the same content, order and hashes on every replica. Time is the log's, and the
+//! order of a table is that of insertion, with the last key moved into a deleted one's place.
+//!
+//! Snapshots pause nothing: pages, tables and large values are reference-counted, and a write to a shared one copies
+//! what it touches. A slot's hash index is not shared in parts: the first key that comes or goes beside a snapshot
+//! copies some 16 bytes for each key of the slot, which is felt where one `{tag}` gathers millions of keys.
+//!
+//! Release builds have no link-time optimisation, so the small functions on the path of every command are `#[inline]`.
+
+pub mod allocation;
+pub mod collection;
+pub mod effects;
+pub mod encoding;
+pub mod indexes;
+pub mod slots;
+pub mod string;
+pub mod table;
+pub mod transfer;
+mod tree;

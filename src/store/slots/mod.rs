@@ -1,0 +1,30 @@
+//! The tables of all slots of a group. [`SlotTables`] is defined in `tables`, and the files that import it each add one
+//! group of operations.
+
+mod cursor;
+mod databases;
+mod discarded;
+mod journal;
+mod locks;
+mod marks;
+mod moment;
+mod overwritten;
+mod ownership;
+mod page;
+mod prefetch;
+mod prepared;
+mod reclaimer;
+mod tables;
+mod undo;
+
+pub use self::cursor::KeyCursor;
+pub use self::marks::Mark;
+pub use self::moment::Moment;
+pub(crate) use self::overwritten::of_table;
+pub use self::overwritten::{IMAGE_PAGES, Overwritten};
+pub use self::ownership::{Arrival, Ownership, SlotCounts, SlotState, hash_of_state};
+pub use self::page::{PAGE_SLOTS, PAGES, Page, Pages};
+pub use self::prefetch::{AHEAD, fetch};
+pub use self::reclaimer::Reclaimer;
+pub use self::tables::{HasTables, SlotTables};
+pub use self::undo::Savepoint;

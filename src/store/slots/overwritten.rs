@@ -1,0 +1,102 @@
+//! What an image of a state costs: the memory that only it still holds, because the state was written over since.
+//!
+//! Nothing is counted where blocks are copied, so writes pay nothing for this. The image is compared with the state
+//! instead, by reference, a few pages at a time. Large tables and collections are sampled. The result is an estimate,
+//! differs between replicas, and must decide nothing that is replicated.
+
+use std::ops::Range;
+use std::rc::Rc;
+
+use super::page::{PAGE_SLOTS, PAGES, Page, Pages};
+use super::tables::SlotTables;
+use crate::table::{Entry, Table};
+
+/// An image is measured, and let go of, in so many parts.
+pub const IMAGE_PAGES: usize = PAGES;
+
+/// Of a table so many blocks are looked at, within these bounds: one in 16, and one for every 256 KiB.
+const SAMPLES_RANGE: (usize, usize) = (4, 2_048);
+
+/// The entries of a table with smaller ones on average are not looked at.
+const SMALL_ENTRY_BYTES: u64 = 1 << 10;
+
+/// What an entry takes beside its bytes, about.
+const ENTRY_BYTES: u64 = 64;
+
+/// The cost of an image, by page, as far as it was measured.
+#[derive(Debug, Default)]
+pub struct Overwritten {
+    /// Empty until a page costs something.
+    by_page: Vec<u64>,
+    bytes: u64,
+}
+
+impl Overwritten {
+    /// The cost of all pages, in bytes.
+    pub const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The cost of one page; 0 until it is measured.
+    pub fn of_page(&self, page: usize) -> u64 {
+        self.by_page.get(page).copied().unwrap_or(0)
+    }
+
+    /// Replaces the cost of one page.
+    pub fn set(&mut self, page: usize, bytes: u64) {
+        if bytes != self.of_page(page) {
+            self.by_page.resize(PAGES, 0);
+            self.bytes = self.bytes - std::mem::replace(&mut self.by_page[page], bytes) + bytes;
+        }
+    }
+
+    /// Compares some of the image's `pages` with those of `tables`.
+    pub fn measure(&mut self, pages: &Pages, tables: &SlotTables, range: Range<usize>) {
+        for number in range {
+            let Some(old) = &pages[number] else { continue };
+            let new = tables.page(number);
+            let is_shared = new.is_some_and(|new| std::ptr::eq(new, Rc::as_ptr(old)));
+            self.set(number, if is_shared { 0 } else { of_page(old, new) });
+        }
+    }
+}
+
+fn of_page(old: &Page, new: Option<&Page>) -> u64 {
+    let cost = |place| Some(of_table(old.table(place)?, new.and_then(|new| new.table(place))));
+    (0..PAGE_SLOTS).filter_map(cost).sum()
+}
+
+/// Bytes of `old` that `new` does not share.
+pub(crate) fn of_table(old: &Table, new: Option<&Table>) -> u64 {
+    let Some(new) = new else { return old.sums().bytes };
+    let is_same = match (old, new) {
+        (Table::Few(old), Table::Few(new)) => Rc::ptr_eq(old, new),
+        (Table::Many(old), Table::Many(new)) => Rc::ptr_eq(old, new),
+        _ => false,
+    };
+    if is_same || old.len() == 0 {
+        return 0;
+    }
+    let (blocks, bytes) = (old.blocks(), old.sums().bytes);
+    let by_size = usize::try_from(bytes >> 18).unwrap_or(usize::MAX);
+    let samples = by_size.max(blocks / 16).clamp(SAMPLES_RANGE.0, SAMPLES_RANGE.1).min(blocks);
+    let chosen = (0..samples).map(|sample| (2 * sample + 1) * blocks / (2 * samples));
+    let copied = chosen.filter(|&block| !old.shares_block(new, block));
+    if bytes / old.len() as u64 <= SMALL_ENTRY_BYTES {
+        return bytes / samples as u64 * copied.count() as u64;
+    }
+    let cost: u64 = copied.flat_map(|block| old.block(block)).map(|it| of_entry(it, new)).sum();
+    (cost / samples as u64 * blocks as u64).min(bytes)
+}
+
+/// What an entry costs whose block was copied. The copy of a large collection or a long string shares its nodes.
+fn of_entry(old: &Entry, table: &Table) -> u64 {
+    let large = old.large().map_or(0, |large| {
+        let new = table.named(old.name()).and_then(Entry::large);
+        new.map_or_else(|| large.cost(), |new| large.unshared_cost(new))
+    });
+    let long = old
+        .long()
+        .map_or(0, |string| string.unshared_cost(table.named(old.name()).and_then(Entry::long)));
+    ENTRY_BYTES + old.len() as u64 + large + long
+}

@@ -1,0 +1,50 @@
+//! The tables of 64 neighbouring slots: the unit that a snapshot shares.
+
+use std::rc::Rc;
+
+use sunstar_base::SLOT_COUNT;
+
+use crate::table::{Entry, Table};
+
+/// Slots of one page.
+pub const PAGE_SLOTS: usize = 64;
+
+/// Pages of all slots.
+pub const PAGES: usize = SLOT_COUNT as usize / PAGE_SLOTS;
+
+/// The pages; a missing one holds no keys.
+pub type Pages = Vec<Option<Rc<Page>>>;
+
+/// The tables of 64 neighbouring slots; a missing one holds no keys.
+#[derive(Clone)]
+pub struct Page {
+    pub(super) tables: [Option<Table>; PAGE_SLOTS],
+    /// Of each, the version of the last entry that has removed one of its keys. No part of the state.
+    pub(super) last_removal: [u64; PAGE_SLOTS],
+}
+
+impl Page {
+    pub(super) const EMPTY: Self =
+        Self { tables: [const { None }; PAGE_SLOTS], last_removal: [0; PAGE_SLOTS] };
+
+    /// The entry at `position` of the slot at `place` in this page.
+    #[inline]
+    pub fn entry(&self, place: usize, position: usize) -> Option<&Entry> {
+        self.tables[place].as_ref()?.entry(position)
+    }
+
+    /// The table of the slot at `place` in this page.
+    pub const fn table(&self, place: usize) -> Option<&Table> {
+        self.tables[place].as_ref()
+    }
+
+    /// Its tables that hold keys.
+    pub(crate) fn into_tables(self) -> impl Iterator<Item = Table> {
+        self.tables.into_iter().flatten()
+    }
+
+    /// Keys held.
+    pub(crate) fn keys(&self) -> usize {
+        self.tables.iter().flatten().map(Table::len).sum()
+    }
+}

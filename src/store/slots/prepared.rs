@@ -1,0 +1,60 @@
+//! Which slots are held by prepared transactions or by locks, and so are not served.
+
+use std::ops::RangeInclusive;
+
+use sunstar_base::{SLOT_COUNT, Slot};
+
+use super::tables::SlotTables;
+use crate::table::records::HOLD;
+use crate::table::{Entry, Name};
+
+impl SlotTables {
+    /// Whether a transaction holds the slot, or a pipeline has locked it.
+    #[inline]
+    pub fn is_held(&self, slot: Slot) -> bool {
+        self.has_holds() && self.keeps_away(slot)
+    }
+
+    /// The commands of a lock also pass the hold of a range, which is then waiting for that lock to end.
+    #[inline(never)]
+    fn keeps_away(&self, slot: Slot) -> bool {
+        self.entered_slot() != Some(slot) && (self.prepared.has(slot) || self.is_locked(slot))
+    }
+
+    /// Whether any slot may be held or locked.
+    #[inline]
+    pub const fn has_holds(&self) -> bool {
+        self.prepared.has_any() || self.locks.has_any()
+    }
+
+    /// Whether a command that meets a hold stops those behind it in its frame. A group that has all slots gets whole
+    /// pipelines, and nothing else keeps their order.
+    #[inline]
+    pub fn stops_frames(&self) -> bool {
+        self.prepared.has_any()
+            && self.moment.rules.keeps_order_behind_holds()
+            && self.ownership.served_count() == u32::from(SLOT_COUNT)
+    }
+
+    /// A range that is held and has some of these slots.
+    pub fn held_range(&self, slots: RangeInclusive<Slot>) -> Option<RangeInclusive<Slot>> {
+        self.prepared.range_among(slots)
+    }
+
+    /// Whether one of these slots is held by itself, or locked.
+    pub fn has_held_slot(&self, slots: &RangeInclusive<Slot>) -> bool {
+        self.prepared.has_single_among(slots)
+            || self.locks.has_any()
+                && (slots.start().number()..=slots.end().number())
+                    .filter_map(Slot::new)
+                    .any(|slot| self.is_bound_by_lock(slot))
+    }
+
+    /// The holds and decisions, also of moving slots: each with its slot or range, and whether it is a hold.
+    pub fn unfinished_records(&self) -> impl Iterator<Item = (RangeInclusive<Slot>, bool, &Entry)> {
+        self.prepared.unfinished().filter_map(|(slots, name)| {
+            let record = self.live(*slots.start(), Name::of_record(&name))?;
+            Some((slots, name[0] == HOLD, record))
+        })
+    }
+}

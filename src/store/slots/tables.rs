@@ -1,0 +1,549 @@
+//! The tables of all slots of a group, shared with its snapshots.
+//!
+//! Two levels of reference counts: a page of 64 slots, and a table per slot. A snapshot clones the
+//! references to the pages, 256 at most. The first write into a page that a snapshot still holds
+//! copies its 64 references, the first write to such a table copies references and the few keys beside
+//! the one that is written (`table`); nothing else pays.
+//! A group that owns few slots, or whose slots are empty, holds no pages for them.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use sunstar_base::{Mistake, Slot, makes};
+use sunstar_meter as meter;
+
+use super::discarded::{AT_ONCE, Discarded};
+use super::journal::{Cleared, Journal, Step};
+use super::moment::Moment;
+use super::ownership::Ownership;
+use super::page::{PAGE_SLOTS, PAGES, Page, Pages};
+use crate::effects::{Changes, Recorder};
+use crate::indexes::{Databases, Expiries, LockIndex, Offsets, PreparedIndex};
+use crate::table::{Entry, Located, Name, Sums, Table};
+
+/// Slots, and keys of each, that an average goes by, at most.
+const SAMPLES_MAX: usize = 16;
+
+/// What time a read has it. The log may be behind: nobody may have written for a while.
+#[derive(Debug, Default)]
+pub(super) struct Reading {
+    /// In milliseconds of log time; 0 while nothing is read.
+    pub(super) now_ms: Cell<u64>,
+    /// The latest expiry that the read met of what is due by then, and not by the log.
+    pub(super) met: Cell<u64>,
+}
+
+/// The tables of all slots of a group.
+pub struct SlotTables {
+    /// `PAGES` of them.
+    pub(super) pages: Pages,
+    /// The states of all slots; those that are absent are empty.
+    pub(super) ownership: Rc<Ownership>,
+    /// Keys in all tables.
+    pub(super) keys: u64,
+    /// What all entries count for (`footprint`): a function of content alone.
+    pub(super) bytes: u64,
+    /// Follows their nominal cost as single keys change. Only its differences within a call mean anything.
+    pub(super) nominal_bytes: i64,
+    /// The sum of the hashes of all entries, each under its name: equal content, equal sum, whatever the
+    /// order.
+    pub(super) content: u64,
+    /// Entries that are no client's.
+    pub(super) records: u64,
+    /// Entries of those that mark keys which are not there.
+    pub(super) marks: u64,
+    /// What is to go when: follows from the entries.
+    pub(super) expiries: Expiries,
+    pub(super) databases: Databases,
+    pub(super) prepared: PreparedIndex,
+    pub(super) locks: LockIndex,
+    /// The version of the last entry at which keys may have gone without a trace in their page. No part of the state.
+    upheaval: u64,
+    /// When it is, in the log.
+    pub(super) moment: Moment,
+    /// What a read goes by meanwhile. No part of the state.
+    pub(super) reading: Reading,
+    /// What was dropped and is not freed yet. No part of the state.
+    pub(super) discarded: Discarded,
+    pub(super) journal: Journal,
+    /// What changed, if anybody wants to know. No part of the state.
+    pub(super) changes: Option<Box<Changes>>,
+    /// Events for subscribers. No part of the state.
+    pub(super) recorder: Recorder,
+    /// Keys removed for being due since that was last asked. No part of the state.
+    pub(super) expired: u64,
+}
+
+/// Something that has a group's present tables, such as its state machine.
+pub trait HasTables {
+    /// The tables as they are now.
+    fn slot_tables(&self) -> &SlotTables;
+}
+
+impl SlotTables {
+    /// Empty tables.
+    pub fn new(ownership: Ownership) -> Self {
+        Self {
+            pages: vec![None; PAGES],
+            ownership: Rc::new(ownership),
+            keys: 0,
+            bytes: 0,
+            nominal_bytes: 0,
+            content: 0,
+            records: 0,
+            marks: 0,
+            expiries: Expiries::default(),
+            databases: Databases::default(),
+            prepared: PreparedIndex::default(),
+            locks: LockIndex::default(),
+            upheaval: 0,
+            moment: Moment::default(),
+            reading: Reading::default(),
+            discarded: Discarded::default(),
+            journal: Journal::default(),
+            changes: None,
+            recorder: Recorder::default(),
+            expired: 0,
+        }
+    }
+
+    /// What time it is in `slot` for whoever reads or changes something, in milliseconds.
+    #[inline]
+    pub fn now_ms(&self, slot: Slot) -> u64 {
+        let log_time = self.read_time_ms();
+        log_time.saturating_add_signed(self.offsets().of(slot))
+    }
+
+    /// What is to be added to the time of `slot` for the time of day, in milliseconds.
+    pub fn date_ahead_ms(&self, slot: Slot) -> i64 {
+        self.moment.date_ahead_ms.saturating_sub(self.offsets().of(slot))
+    }
+
+    /// How far the time of each slot is ahead of the group's.
+    #[inline]
+    pub const fn offsets(&self) -> &Offsets {
+        self.expiries.offsets()
+    }
+
+    /// The slot's time is so many milliseconds ahead of the group's from now on.
+    pub fn set_offset(&mut self, slot: Slot, offset: i64) {
+        if self.journal.is_open() {
+            self.journal.add((slot, 0), Sums::default(), Step::Offset(self.offsets().of(slot)));
+        }
+        self.expiries.set_offset(slot, offset);
+    }
+
+    /// The log time at which an entry of `slot` goes, if it does.
+    #[inline]
+    fn due_at(&self, slot: Slot, entry: &Entry) -> Option<u64> {
+        let expiry = entry.expiry();
+        (expiry != 0).then(|| self.offsets().log_time(slot, expiry))
+    }
+
+    /// Whether an entry is not there for anyone. One that a read finds due by its own time is: but the read notes
+    /// that it met it, and its answer does not count.
+    #[inline]
+    pub fn is_gone(&self, slot: Slot, entry: &Entry) -> bool {
+        let Some(due) = self.due_at(slot, entry) else { return false };
+        if due <= self.moment.now_ms {
+            return true;
+        }
+        let is_met = due <= self.reading.now_ms.get() && !makes(Mistake::ReadsWhatIsDue);
+        if is_met {
+            self.reading.met.set(self.reading.met.get().max(due));
+        }
+        is_met
+    }
+
+    /// The time of the current read, or else the log's, in milliseconds.
+    #[inline]
+    pub fn read_time_ms(&self) -> u64 {
+        self.moment.now_ms.max(self.reading.now_ms.get())
+    }
+
+    /// What is read until [`Self::end_reading`] is read at that time.
+    #[inline]
+    pub fn begin_reading(&self, now_ms: u64) {
+        self.reading.now_ms.set(now_ms);
+    }
+
+    /// Returns the latest expiry that was met of what is due by the time of the read, and not by the log; 0 if
+    /// there was none.
+    #[inline]
+    pub fn end_reading(&self) -> u64 {
+        self.reading.now_ms.set(0);
+        self.reading.met.take()
+    }
+
+    /// When it is, in the log.
+    #[inline]
+    pub const fn moment(&self) -> Moment {
+        self.moment
+    }
+
+    /// Says when it is, in the log.
+    #[inline]
+    pub const fn set_moment(&mut self, moment: Moment) {
+        self.moment = moment;
+    }
+
+    /// The events for subscribers.
+    #[inline]
+    pub const fn recorder(&self) -> &Recorder {
+        &self.recorder
+    }
+
+    /// The same, to add or take events.
+    #[inline]
+    pub const fn recorder_mut(&mut self) -> &mut Recorder {
+        &mut self.recorder
+    }
+
+    /// From now on notes which keys change; returns whether it did not before.
+    #[inline]
+    pub fn note_changes(&mut self) -> bool {
+        let is_new = self.changes.is_none();
+        self.changes.get_or_insert_default();
+        is_new
+    }
+
+    /// Notes changes no longer.
+    #[inline]
+    pub fn ignore_changes(&mut self) {
+        self.changes = None;
+    }
+
+    /// The keys that have changed, if they are noted.
+    #[inline]
+    pub fn changes_mut(&mut self) -> Option<&mut Changes> {
+        self.changes.as_deref_mut()
+    }
+
+    /// How many keys were removed for being due since this was last asked.
+    #[inline]
+    pub fn take_expired(&mut self) -> u64 {
+        std::mem::take(&mut self.expired)
+    }
+
+    /// The first expiry of a slot that is served.
+    pub fn next_expiry(&self) -> Option<u64> {
+        self.served_firsts().next().map(|(expiry, _)| expiry)
+    }
+
+    /// Removes what is due in the slots that are served, but not many more than `keys_max` keys.
+    ///
+    /// What is frozen or arriving stays as it is: it must be what the other group has.
+    #[inline]
+    pub fn remove_due(&mut self, keys_max: usize) {
+        if self.expiries.count() > 0 {
+            self.remove_first_due(keys_max);
+        }
+    }
+
+    fn remove_first_due(&mut self, keys_max: usize) {
+        for _ in 0..keys_max {
+            let first = self.served_firsts().next();
+            let Some((_, slot)) = first.filter(|&(expiry, _)| expiry <= self.moment.now_ms) else {
+                return;
+            };
+            let (expiry, hash) = self.expiries.first(slot).expect("it has a first one");
+            self.remove_expiring(slot, hash, expiry);
+        }
+    }
+
+    fn served_firsts(&self) -> impl Iterator<Item = (u64, Slot)> {
+        let is_open = |slot| {
+            self.serves_or_is_locked(slot) || makes(Mistake::HeldKeysExpire) && self.owns(slot)
+        };
+        self.expiries.firsts().filter(move |&(_, slot)| is_open(slot))
+    }
+
+    /// Removes all entries of one hash and expiry.
+    fn remove_expiring(&mut self, slot: Slot, hash: u64, expiry: u64) {
+        while let Some(entry) = self.table(slot).and_then(|table| table.find_expiring(hash, expiry))
+        {
+            let Name { key, is_record, database } = entry.name();
+            let key = key.to_vec();
+            self.raw_cursor(slot, Name { key: &key, is_record, database }).remove_due();
+        }
+    }
+
+    /// Whether commands for `slot` are executed here.
+    #[inline]
+    pub fn serves(&self, slot: Slot) -> bool {
+        self.owns(slot) && !self.is_held(slot)
+    }
+
+    /// The same if no pipeline had locked it. Expiry has no order to keep with pipelines, and surveys of the keyspace wait once for all locks.
+    pub fn serves_or_is_locked(&self, slot: Slot) -> bool {
+        self.owns(slot) && !self.prepared.has(slot)
+    }
+
+    /// The same if no transaction held it either.
+    #[inline]
+    pub fn owns(&self, slot: Slot) -> bool {
+        self.ownership.serves(slot)
+    }
+
+    /// With [`Self::upheaval`], it stays the same for as long as no key of the slot goes.
+    pub fn last_removal(&self, slot: Slot) -> u64 {
+        let page = self.page(slot.position() / PAGE_SLOTS);
+        page.map_or(0, |page| page.last_removal[slot.position() % PAGE_SLOTS])
+    }
+
+    /// The version of the last entry at which keys may have gone without showing in [`Self::last_removal`].
+    pub const fn upheaval(&self) -> u64 {
+        self.upheaval
+    }
+
+    /// Keys may go now, or may have gone, of which their pages know nothing.
+    pub const fn note_upheaval(&mut self) {
+        self.upheaval = self.moment.version;
+    }
+
+    /// An entry had the first expiry and now has the second. `None`: it is not there.
+    #[inline]
+    pub(super) fn reindex(&mut self, slot: Slot, name: Name<'_>, expiries: [Option<u64>; 2]) {
+        self.databases.replace(slot, name, expiries);
+        if name.is_record {
+            self.prepared.note(slot, name, expiries[1].is_some());
+            self.locks.note(slot, name, expiries[1]);
+        }
+    }
+
+    /// The states of all slots.
+    #[inline]
+    pub fn ownership(&self) -> &Ownership {
+        &self.ownership
+    }
+
+    /// The same as they are now.
+    pub fn share_ownership(&self) -> Rc<Ownership> {
+        self.ownership.clone()
+    }
+
+    /// The states of all slots, to change them.
+    pub fn ownership_mut(&mut self) -> &mut Ownership {
+        self.note_upheaval();
+        Rc::make_mut(&mut self.ownership)
+    }
+
+    /// Entries held: keys, what is due and not removed yet included, and records.
+    #[inline]
+    pub const fn keys(&self) -> u64 {
+        self.keys
+    }
+
+    /// Entries of those that are no client's.
+    #[inline]
+    pub const fn records(&self) -> u64 {
+        self.records
+    }
+
+    /// Entries of those that mark keys which are not there.
+    #[inline]
+    pub const fn marks(&self) -> u64 {
+        self.marks
+    }
+
+    /// Keys that are to go by themselves, about.
+    #[inline]
+    pub fn expiring_keys(&self) -> u64 {
+        // Most records are to go, too.
+        let lasting = self.databases.orders + self.prepared.len() as u64;
+        (self.expiries.count() as u64 + lasting).saturating_sub(self.records)
+    }
+
+    /// How long keys that expire have on average, in milliseconds, going by some of them: the same number of
+    /// each of some slots.
+    pub fn mean_lifetime(&self) -> Option<u64> {
+        let apart = |count: usize| count.div_ceil(SAMPLES_MAX).max(1);
+        let step = apart(self.expiries.firsts().count());
+        let (mut sum, mut count) = (0, 0);
+        for (first, slot) in self.expiries.firsts().step_by(step) {
+            let Some(table) = self.table(slot) else { continue };
+            let places = (0..table.len()).step_by(apart(table.len()));
+            let keys = places.filter_map(|place| table.entry(place)).filter(|it| !it.is_record());
+            let mut expiries: Vec<u64> =
+                keys.filter_map(|entry| self.due_at(slot, entry)).collect();
+            if expiries.is_empty() && table.sums().records == 0 {
+                expiries.push(first);
+            }
+            let left = expiries.iter().map(|expiry| expiry.saturating_sub(self.moment.now_ms));
+            sum += left.map(u128::from).sum::<u128>();
+            count += expiries.len() as u128;
+        }
+        u64::try_from(sum.checked_div(count)?).ok()
+    }
+
+    /// Bytes held, about.
+    #[inline]
+    pub const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// A count that has grown by the nominal cost of what single keys gained, since any earlier reading.
+    pub const fn nominal_bytes(&self) -> i64 {
+        self.nominal_bytes
+    }
+
+    /// A hash of all keys and values.
+    pub const fn content_hash(&self) -> u64 {
+        self.content
+    }
+
+    /// The same, by looking at every one of them.
+    pub fn recomputed_content_hash(&self) -> u64 {
+        self.entries().map(Entry::recomputed_content_hash).fold(0, u64::wrapping_add)
+    }
+
+    /// References to all pages as they are now: later writes do not show through them.
+    pub fn share(&self) -> Pages {
+        self.pages.clone()
+    }
+
+    /// The page of this number, if it holds keys.
+    pub(crate) fn page(&self, number: usize) -> Option<&Page> {
+        self.pages[number].as_deref()
+    }
+
+    /// A reference to the table of one slot as it is now.
+    pub fn share_table(&self, slot: Slot) -> Table {
+        self.table(slot).map_or_else(Table::new, Table::clone)
+    }
+
+    /// What the content of a slot comes to, and how many entries there are.
+    #[inline]
+    pub fn slot_sums(&self, slot: Slot) -> (Sums, usize) {
+        self.table(slot).map_or_else(Default::default, |table| (table.sums(), table.len()))
+    }
+
+    /// The entries of a slot, from the position `from` on, in the table's order.
+    pub fn slot_entries(&self, slot: Slot, from: usize) -> impl Iterator<Item = &Entry> {
+        let table = self.table(slot);
+        (from..).map_while(move |position| {
+            meter::charge(6);
+            table?.entry(position)
+        })
+    }
+
+    /// Meets entries of a slot: see [`Table::scan`].
+    pub fn scan<'a>(&'a self, slot: Slot, cursor: u32, meet: impl FnMut(&'a Entry)) -> u32 {
+        self.table(slot).map_or(0, |table| table.scan(cursor, meet))
+    }
+
+    /// The hash of the content of one slot.
+    pub fn slot_content_hash(&self, slot: Slot) -> u64 {
+        self.table(slot).map_or(0, |table| table.sums().content)
+    }
+
+    /// Takes all keys out of a slot. Their memory is given back by [`Self::reclaim`], if they are many.
+    pub fn clear(&mut self, slot: Slot) {
+        if self.table(slot).is_none() {
+            return;
+        }
+        self.note_upheaval();
+        self.prepared.clear(slot);
+        self.locks.clear(slot);
+        if self.owns(slot)
+            && let Some(changes) = &mut self.changes
+        {
+            changes.add_any();
+        }
+        let table = self.table_place(slot).take().expect("looked at above");
+        let sums @ Sums { bytes, content, records, marks } = table.sums();
+        self.keys -= table.len() as u64;
+        self.records -= records;
+        self.marks -= marks;
+        let (expiries, sizes) = (self.expiries.clear(slot), self.databases.clear(slot, &table));
+        self.bytes -= bytes;
+        self.replace_hash(content, 0);
+        let cleared = Cleared { table, expiries, sizes };
+        if self.journal.is_open() {
+            self.journal.add((slot, 0), sums, Step::Cleared(Box::new(cleared)));
+        } else {
+            self.discard(cleared);
+        }
+    }
+
+    pub(super) fn discard(&mut self, Cleared { table, expiries, .. }: Cleared) {
+        meter::pace(10 * table.len().min(AT_ONCE) as u64);
+        self.expiries.discard(expiries);
+        self.discarded.push(table);
+    }
+
+    /// A planted bug: takes what is no client's out of a slot.
+    pub fn forget_records(&mut self, slot: Slot) {
+        let records = self.slot_entries(slot, 0).filter(|entry| entry.is_record());
+        let records: Vec<Vec<u8>> = records.map(|entry| entry.key().to_vec()).collect();
+        for key in records {
+            self.raw_cursor(slot, Name::of_record(&key)).remove();
+        }
+    }
+
+    /// Gives memory of dropped slots back: see [`Discarded::free`].
+    pub fn reclaim(&mut self, keys_max: usize) -> bool {
+        let expiries_left = self.expiries.reclaim(keys_max);
+        self.discarded.free(keys_max) || expiries_left
+    }
+
+    /// Keys of dropped slots whose memory is not given back yet.
+    pub fn unreclaimed_keys(&self) -> usize {
+        self.discarded.keys() + self.discarded.subtrees()
+    }
+
+    /// All entries, slot by slot, in their tables' order.
+    pub fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.pages
+            .iter()
+            .flatten()
+            .flat_map(|page| page.tables.iter().flatten())
+            .flat_map(Table::entries)
+    }
+
+    /// What is there under that name, and not due.
+    #[inline]
+    pub fn live(&self, slot: Slot, name: Name<'_>) -> Option<&Entry> {
+        self.live_at(Located { slot, hash: name.hash() }, name)
+    }
+
+    /// The same where it is known where to look.
+    #[inline]
+    pub fn live_at(&self, at: Located, name: Name<'_>) -> Option<&Entry> {
+        let (at, name) = self.locate(at, name);
+        let table = self.table(at.slot)?;
+        let entry = table.entry(table.find(at.hash, name)?)?;
+        (!self.is_gone(at.slot, entry)).then_some(entry)
+    }
+
+    /// The keys of a slot, if there ever were any.
+    #[inline]
+    pub(crate) fn table(&self, slot: Slot) -> Option<&Table> {
+        self.pages[slot.position() / PAGE_SLOTS].as_ref()?.tables[slot.position() % PAGE_SLOTS]
+            .as_ref()
+    }
+
+    /// The slot's place for a table in a page that no snapshot holds.
+    #[inline]
+    pub(super) fn table_place(&mut self, slot: Slot) -> &mut Option<Table> {
+        &mut self.page_mut(slot).tables[slot.position() % PAGE_SLOTS]
+    }
+
+    #[inline]
+    pub(super) fn page_mut(&mut self, slot: Slot) -> &mut Page {
+        let page = &mut self.pages[slot.position() / PAGE_SLOTS];
+        Rc::make_mut(page.get_or_insert_with(|| Rc::new(Page::EMPTY)))
+    }
+
+    /// In the place of content of the hash `old` is now one of the hash `new`.
+    #[inline]
+    pub(super) const fn replace_hash(&mut self, old: u64, new: u64) {
+        self.content = self.content.wrapping_sub(old).wrapping_add(new);
+    }
+
+    /// The slot's table; an empty one is made if there is none.
+    #[inline]
+    pub(super) fn table_mut(&mut self, slot: Slot) -> &mut Table {
+        self.table_place(slot).get_or_insert_with(Table::new)
+    }
+}

@@ -1,0 +1,12 @@
+//! Strings: long ones as shared blocks, and one view for reading both long and short ones.
+
+mod long;
+mod parts;
+mod text;
+
+pub use self::long::LongString;
+pub(crate) use self::parts::StringPart;
+pub use self::text::Text;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,239 @@
+//! Finds an entry's position in a dense vector by the hash of its key.
+//!
+//! Open addressing with linear probing; a removal shifts the rest of its run back, so there are no
+//! tombstones. Buckets keep the hash: growth touches no keys, and a foreign key is hardly ever compared.
+//!
+//! Most indexes are *narrow*: a bucket has 16 bits of the hash and 16 of the position. That halves what a key costs here,
+//! and the hashes are computed again once, when an index outgrows that form.
+//!
+//! Nothing iterates it: the vector beside it has the order.
+//!
+//! Source: D. Knuth, "The Art of Computer Programming", volume 3, section 6.4, algorithms L and R.
+
+use std::convert::identity;
+use std::mem;
+
+/// Buckets of a narrow index, at most. Three bits of the hash are then left to tell apart the keys of one bucket.
+const NARROW_MAX: usize = 1 << 13;
+
+/// Hash → position in the vector beside it.
+#[derive(Clone, Default)]
+pub(crate) struct HashIndex {
+    /// The buckets, of one word each or two: a power of two of them, at most three quarters in use; or none.
+    words: Vec<u32>,
+    /// Buckets in use.
+    used: usize,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Bucket {
+    /// Of the key, as far as it is kept; its low bits say where the search begins.
+    hash: u32,
+    /// The entry's position plus one; 0: an empty bucket.
+    link: u32,
+}
+
+impl HashIndex {
+    /// The position filed under `hash` of which `matches` says that it is the one.
+    #[inline]
+    pub(crate) fn find(&self, hash: u32, matches: impl Fn(usize) -> bool) -> Option<usize> {
+        let mask = self.buckets().checked_sub(1)?;
+        let hash = if self.is_narrow() { hash & 0xffff } else { hash };
+        let mut at = hash as usize & mask;
+        loop {
+            let bucket = self.get(at);
+            let position = (bucket.link as usize).checked_sub(1)?;
+            if bucket.hash == hash && matches(position) {
+                return Some(position);
+            }
+            at = (at + 1) & mask;
+        }
+    }
+
+    /// What the bucket holds at which the search for this hash begins.
+    #[inline]
+    pub(crate) fn first_link(&self, hash: u32) -> usize {
+        let Some(mask) = self.buckets().checked_sub(1) else { return 0 };
+        self.get(hash as usize & mask).link as usize
+    }
+
+    /// Files the next position under `hash`. `hash_at` tells the hashes of those before it.
+    pub(crate) fn push(&mut self, hash: u32, hash_at: impl Fn(usize) -> u32) {
+        if (self.used + 1) * 4 > self.buckets() * 3 {
+            let buckets = ((self.used + 1) * 2).next_power_of_two();
+            if self.is_narrow() && buckets > NARROW_MAX {
+                let whole = |it: Bucket| Bucket { hash: hash_at(it.link as usize - 1), ..it };
+                self.resize(buckets, whole);
+            } else {
+                self.resize(buckets, identity);
+            }
+        }
+        self.place(Bucket { hash, link: link(self.used) });
+        self.used += 1;
+    }
+
+    /// Removes `position`, filed under `hash`.
+    ///
+    /// # Panics
+    /// If it is not filed there: a bug of the caller's.
+    pub(crate) fn remove(&mut self, hash: u32, position: usize) {
+        let mask = self.buckets() - 1;
+        let mut hole = self.bucket_of(hash, position);
+        let mut next = (hole + 1) & mask;
+        while self.get(next).link != 0 {
+            let start = self.get(next).hash as usize & mask;
+            // An entry may move back to the hole unless its search begins behind the hole.
+            if next.wrapping_sub(start) & mask >= next.wrapping_sub(hole) & mask {
+                self.set(hole, self.get(next));
+                hole = next;
+            }
+            next = (next + 1) & mask;
+        }
+        self.set(hole, Bucket::default());
+        self.used -= 1;
+    }
+
+    /// Files under the position `to` what was filed under `from`.
+    ///
+    /// # Panics
+    /// If nothing is filed there: a bug of the caller's.
+    pub(crate) fn relocate(&mut self, hash: u32, from: usize, to: usize) {
+        let at = self.bucket_of(hash, from);
+        self.set(at, Bucket { hash, link: link(to) });
+    }
+
+    /// Meets the positions whose search begins at the bucket that `cursor` says, and returns the cursor that
+    /// comes next, 0 at the end.
+    ///
+    /// The cursor counts the buckets from its highest bit down. So what one of a small table stands for is
+    /// what several of a large one do, and those behind it are those behind them: a table may grow and
+    /// shrink in between, or be another one with the same keys, and no key is passed over that was there
+    /// all the while. Some may be met twice. Source: Pieter Noordhuis' `dictScan` in Redis.
+    pub(crate) fn scan(&self, cursor: u32, mut meet: impl FnMut(usize)) -> u32 {
+        let Some(mask) = self.buckets().checked_sub(1) else { return 0 };
+        let home = cursor as usize & mask;
+        let mut at = home;
+        while let Some(position) = (self.get(at).link as usize).checked_sub(1) {
+            if self.get(at).hash as usize & mask == home {
+                meet(position);
+            }
+            at = (at + 1) & mask;
+        }
+        let mask = u32::try_from(mask).expect("as many buckets as links, about");
+        // The bits above the mask are set, so that the addition, from the top, carries into those below.
+        (cursor | !mask).reverse_bits().wrapping_add(1).reverse_bits()
+    }
+
+    /// Gives storage back where less than an eighth of it is in use.
+    pub(crate) fn maybe_shrink(&mut self) {
+        if self.used * 8 < self.buckets() {
+            self.resize((self.used * 2).next_power_of_two(), identity);
+        }
+    }
+
+    /// The bucket in which `position` is filed under `hash`.
+    fn bucket_of(&self, hash: u32, position: usize) -> usize {
+        let mask = self.buckets() - 1;
+        let mut at = hash as usize & mask;
+        while self.get(at).link != link(position) {
+            assert!(self.get(at).link != 0, "position {position} is not filed under {hash:x}");
+            at = (at + 1) & mask;
+        }
+        at
+    }
+
+    fn resize(&mut self, buckets: usize, convert: impl Fn(Bucket) -> Bucket) {
+        let words = vec![0; if buckets <= NARROW_MAX { buckets } else { 2 * buckets }];
+        let old = mem::replace(self, Self { words, used: self.used });
+        for bucket in (0..old.buckets()).map(|at| old.get(at)).filter(|it| it.link != 0) {
+            self.place(convert(bucket));
+        }
+    }
+
+    /// Puts a bucket where its search first finds an empty one; there is one.
+    fn place(&mut self, bucket: Bucket) {
+        let mask = self.buckets() - 1;
+        let mut at = bucket.hash as usize & mask;
+        while self.get(at).link != 0 {
+            at = (at + 1) & mask;
+        }
+        self.set(at, bucket);
+    }
+
+    #[inline]
+    const fn is_narrow(&self) -> bool {
+        self.words.len() <= NARROW_MAX
+    }
+
+    #[inline]
+    const fn buckets(&self) -> usize {
+        if self.is_narrow() { self.words.len() } else { self.words.len() / 2 }
+    }
+
+    #[inline]
+    fn get(&self, at: usize) -> Bucket {
+        if self.is_narrow() {
+            Bucket { hash: self.words[at] & 0xffff, link: self.words[at] >> 16 }
+        } else {
+            Bucket { hash: self.words[2 * at], link: self.words[2 * at + 1] }
+        }
+    }
+
+    #[inline]
+    fn set(&mut self, at: usize, Bucket { hash, link }: Bucket) {
+        if self.is_narrow() {
+            self.words[at] = link << 16 | hash & 0xffff;
+        } else {
+            (self.words[2 * at], self.words[2 * at + 1]) = (hash, link);
+        }
+    }
+}
+
+fn link(position: usize) -> u32 {
+    u32::try_from(position + 1).expect("memory runs out before four billion keys of one slot")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn assert_complete(index: &HashIndex, hashes: &[u32]) {
+        for (position, &hash) in hashes.iter().enumerate() {
+            assert_eq!(index.find(hash, |found| found == position), Some(position));
+        }
+        let (mut met, mut cursor) = (Vec::new(), 0);
+        loop {
+            cursor = index.scan(cursor, |position| met.push(position));
+            if cursor == 0 {
+                break;
+            }
+        }
+        met.sort_unstable();
+        assert!(met.into_iter().eq(0..hashes.len()));
+    }
+
+    #[test]
+    fn finds_everything_while_it_widens_and_narrows() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let (mut index, mut hashes) = (HashIndex::default(), Vec::new());
+        for (size, is_narrow) in
+            [(6_144, true), (6_145, false), (70_000, false), (900, true), (9_000, false)]
+        {
+            while hashes.len() < size {
+                let hash = rng.u32(..);
+                index.push(hash, |position| hashes[position]);
+                hashes.push(hash);
+            }
+            while hashes.len() > size {
+                let (position, last) = (rng.usize(..hashes.len()), hashes.len() - 1);
+                index.remove(hashes.swap_remove(position), position);
+                if position != last {
+                    index.relocate(hashes[position], last, position);
+                }
+                index.maybe_shrink();
+            }
+            assert_eq!(index.is_narrow(), is_narrow, "{size}");
+            assert_complete(&index, &hashes);
+        }
+    }
+}
