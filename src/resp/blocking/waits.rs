@@ -22,7 +22,7 @@ use crate::connection::{
 };
 use crate::context::Context;
 use crate::plan::Way;
-use crate::protocol::{Rope, Verdict, refusal, write_encoded};
+use crate::protocol::{Rope, STOPPING, Verdict, refusal, write_encoded};
 use crate::tracking::Tracker;
 
 /// The reply of a pop that has timed out.
@@ -30,9 +30,6 @@ pub(crate) const NOTHING: &[u8] = b"*-1\r\n";
 
 const DENIED: &str = "NOPERM No permissions to access a key, or to run the command, any longer";
 const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
-
-/// Libraries send a command again after `LOADING`.
-const STOPPING: &str = "LOADING the node is being stopped: wait at another one";
 
 /// Puts a blocking command in flight, alone. `call` is that command, perhaps inside `ONCE`.
 pub(crate) fn block(

@@ -8,14 +8,11 @@ use crate::commands::{Handler, Run, run_of};
 use crate::connection::{BURST_MAX, Connection, ReplyMode};
 use crate::gateway::Gateway;
 use crate::plan::Watchlist;
-use crate::protocol::{Args, TOLD_MAX, Verdict, keys, told, unknown, wrong_arity};
+use crate::protocol::{Args, STOPPING, TOLD_MAX, Verdict, keys, told, unknown, wrong_arity};
 
 /// What requests of HTTP begin with that a web page may have a browser send, and what follows in any: their body
 /// could be commands.
 const PARTS_OF_HTTP: [&[u8]; 2] = [b"post", b"host:"];
-
-/// Libraries that send anything again by themselves do so after `LOADING`.
-const STOPPING: &str = "LOADING the node is being stopped: ask another one, or this one later";
 
 impl Gateway {
     /// Executes one command, or puts it in flight.

@@ -14,6 +14,10 @@ pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of r
 pub(crate) const NO_MAJORITY: &str =
     "LOADING this node reaches no majority: connect to another node, or try again later";
 
+/// Libraries that send anything again by themselves do so after `LOADING`.
+pub(crate) const STOPPING: &str =
+    "LOADING this node is shutting down: connect to another node, or try again later";
+
 pub(crate) const VALUE_TOO_LARGE: &str =
     "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
 
