@@ -86,7 +86,7 @@ enum ProtocolName {
     /// Sunstar's native protocol.
     Native,
     /// The Redis protocol, to a server that serves all keys: Redis, a single Sunstar node, or a
-    /// node with --resp-forward.
+    /// node's plain listener (--resp-plain-addr or --resp-forward).
     Resp,
     /// The Redis Cluster protocol: each command goes to the server that owns its slot.
     RespCluster,

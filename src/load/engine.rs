@@ -8,6 +8,7 @@ use sunstar_client::{Completion, Outcome};
 use super::client::{Client, Ended};
 use super::mix::{Choice, Kind, Mix};
 use super::options::{LoadError, LoadOptions};
+use super::ports::{DOUBT_AFTER, describe_wrong};
 use super::recorder::Recorder;
 use super::report::{Progress, Report};
 use super::{nap, process_cpu, seconds};
@@ -102,20 +103,29 @@ impl<'a, C: Client> Engine<'a, C> {
     }
 
     fn await_servers(&mut self) -> Result<(), LoadError> {
-        let patience = self.options.client.operation_timeout;
-        let until = self.clock.now() + patience;
+        let LoadOptions { targets, protocol, access, client, .. } = self.options;
+        let unreachable = |waited: Micros, complaint: Option<&str>| LoadError::Unreachable {
+            targets: targets.join(", "),
+            seconds: waited.0 / 1_000_000,
+            protocol: *protocol,
+            complaint: complaint.map(|words| format!(" ({words})")).unwrap_or_default(),
+        };
+        let until = self.clock.now() + client.operation_timeout;
+        let mut doubt_at = Some(self.clock.now() + DOUBT_AFTER);
         while let Some(waiting) = self.clients.iter().find(|driven| !driven.client.is_ready()) {
             if let Some(reason) = waiting.client.refusal() {
                 return Err(LoadError::Refused(reason.to_owned()));
             }
-            if self.clock.now() >= until {
-                let complaint = waiting.client.complaint().map(|words| format!(" ({words})"));
-                return Err(LoadError::Unreachable {
-                    targets: self.options.targets.join(", "),
-                    seconds: patience.0 / 1_000_000,
-                    protocol: self.options.protocol,
-                    complaint: complaint.unwrap_or_default(),
-                });
+            let (now, complaint) = (self.clock.now(), waiting.client.complaint());
+            if now >= until {
+                return Err(unreachable(client.operation_timeout, complaint));
+            }
+            if doubt_at.take_if(|at| now >= *at).is_some() {
+                let wrong = describe_wrong(targets, *protocol, access);
+                let no_cluster = complaint.filter(|it| it.contains("cluster support disabled"));
+                if let Some(cause) = wrong.as_deref().or(no_cluster) {
+                    return Err(unreachable(DOUBT_AFTER, Some(cause)));
+                }
             }
             self.turn(until);
         }

@@ -21,6 +21,7 @@ mod keys;
 mod mix;
 mod options;
 pub mod parsers;
+pub mod ports;
 mod recorder;
 mod report;
 mod resp;

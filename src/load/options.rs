@@ -173,10 +173,10 @@ impl Protocol {
     const fn remedy(self) -> &'static str {
         match self {
             Self::Native => "are these the addresses given to --client-addr, and do the nodes run?",
-            Self::Resp => "do the servers run, and listen there (of Sunstar: --resp-addr)?",
+            Self::Resp => "do the servers run, and listen there (of Sunstar: --resp-plain-addr)?",
             Self::RespCluster => {
-                "do the servers run, and listen there (of Sunstar: --resp-addr)? One server alone \
-                 is loaded with --protocol resp"
+                "do the servers run, and listen there (of Sunstar: --resp-addr)? One server alone, \
+                 or a plain listener, is loaded with --protocol resp"
             }
         }
     }
