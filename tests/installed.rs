@@ -75,10 +75,12 @@ fn dev_names_the_page_and_deletes_only_the_keys_of_its_load() {
     let (admin, path) = url.split_at(url.find('/').unwrap());
     assert!(http::get(admin.parse().unwrap(), path).unwrap().1.starts_with("<!doctype html>"));
 
-    let mut redis = Connection::connect(after("redis ").parse().unwrap());
+    let mut redis = Connection::connect(after("plain redis ").parse().unwrap());
     assert_eq!(redis.ask("SET load-mine 1"), "+OK");
     assert!(lines.any(|line| line.contains("until Ctrl-C")));
     assert_eq!(redis.ask_all(&["DBSIZE", "GET load-mine"]).unwrap(), [":1", "1"]);
+    let mut redis = Connection::connect(after("redis cluster ").parse().unwrap());
+    assert!(redis.ask("CLUSTER INFO").contains("cluster_known_nodes:3"));
 }
 
 #[test]

@@ -75,10 +75,12 @@ pub enum ReactorBackend {
 /// The door for clients of Redis.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RespConfig {
-    /// Where they connect: at least one.
+    /// The listeners that other nodes are told of. This or `plain_doors` has at least one.
     pub doors: Vec<RespDoor>,
-    /// Whether this node serves every slot, whoever leads its group.
+    /// Whether `doors` serve every slot, whoever leads its group.
     pub forward: bool,
+    /// Further listeners, which always do. No client is redirected to them.
+    pub plain_doors: Vec<RespDoor>,
     /// What becomes of work on keys of several groups.
     pub cross_group: CrossGroup,
     /// Whether pipelined commands keep their order only within a slot.
@@ -112,10 +114,21 @@ pub struct RespDoor {
 }
 
 impl RespConfig {
-    /// What other nodes are told: the address of each door, with commas between.
-    pub(super) fn advertised(&self) -> String {
+    /// Every listener, and whether it forwards.
+    pub(super) fn listeners(&self) -> impl Iterator<Item = (&RespDoor, bool)> {
+        let plain = self.plain_doors.iter().map(|door| (door, true));
+        self.doors.iter().map(|door| (door, self.forward)).chain(plain)
+    }
+
+    /// Whether some listener answers `MOVED`.
+    pub(super) fn redirects(&self) -> bool {
+        self.listeners().any(|(_, forwards)| !forwards)
+    }
+
+    /// Where other nodes send cluster clients: the address of each door, with commas between.
+    pub(super) fn advertised(&self) -> Option<String> {
         let doors: Vec<&str> = self.doors.iter().map(|door| door.advertised.as_str()).collect();
-        doors.join(",")
+        (!doors.is_empty()).then(|| doors.join(","))
     }
 }
 

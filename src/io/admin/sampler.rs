@@ -111,9 +111,8 @@ pub(super) fn with_usage(host: Host) -> Host {
 
 fn redis_listeners(config: &NodeConfig) -> Vec<RedisListener> {
     let Some(resp) = &config.resp else { return Vec::new() };
-    resp.doors
-        .iter()
-        .map(|door| RedisListener::new(door.advertised.clone(), resp.forward))
+    resp.listeners()
+        .map(|(door, forwards)| RedisListener::new(door.advertised.clone(), forwards))
         .collect()
 }
 

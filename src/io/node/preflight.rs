@@ -177,10 +177,13 @@ pub(super) fn check_system(config: &NodeConfig) -> Result<(), PreflightError> {
 
 /// The listening sockets of a node. Bound without `SO_REUSEPORT`, so that a second server fails.
 pub(super) fn bind(config: &NodeConfig) -> Result<Listeners, PreflightError> {
-    let doors = config.resp.iter().flat_map(|resp| &resp.doors);
+    let doors = config.resp.iter().flat_map(|resp| {
+        let plain = resp.plain_doors.iter().map(|door| ("--resp-plain-addr", door));
+        resp.doors.iter().map(|door| ("--resp-addr", door)).chain(plain)
+    });
     Ok(Listeners {
         client: Some(listen("--client-addr", config.client_addr)?),
-        resp: doors.map(|door| listen("--resp-addr", door.addr)).collect::<Result<_, _>>()?,
+        resp: doors.map(|(flag, door)| listen(flag, door.addr)).collect::<Result<_, _>>()?,
         peer: Some(listen("--peer-addr", config.peer_addr)?),
         admin: config.admin_addr.map(|address| listen("--admin-addr", address)).transpose()?,
     })

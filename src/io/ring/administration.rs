@@ -13,6 +13,7 @@ use super::core::Core;
 use super::letter::Letter;
 use super::questions::Questions;
 use crate::admin::{CoreReport, Identified, MemberIdentity, Names, NodeReport, Query};
+use crate::config::RespConfig;
 use crate::data_dir::{KeptMap, PeersFile};
 use crate::system::calls;
 
@@ -163,7 +164,7 @@ impl Core {
             stall_max_ms: cores.iter().map(|core| core.stall_max_ms).max().unwrap_or(0),
             peers: self.peer_reports().collect(),
             refused: self.peering.incarnations().refused(self.now).map(refused).collect(),
-            redirects_redis: config.resp.as_ref().is_some_and(|resp| !resp.forward),
+            redirects_redis: config.resp.as_ref().is_some_and(RespConfig::redirects),
             security: self.security_report(&cores),
             map,
             cores,

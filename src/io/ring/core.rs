@@ -104,7 +104,7 @@ impl Core {
             core: id,
             smp: config.cores(),
             election_timeout: config.election_timeout,
-            resp_address: config.resp.as_ref().map(RespConfig::advertised),
+            resp_address: config.resp.as_ref().and_then(RespConfig::advertised),
             encode_map,
         };
         mesh.listen_on(&ring)?;

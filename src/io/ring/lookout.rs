@@ -33,6 +33,7 @@ impl Lookout {
         (!before.seen.is_disjoint(&self.seen)).then(|| RespConfig {
             doors: Vec::new(),
             forward: false,
+            plain_doors: Vec::new(),
             unordered_pipelines: false,
             cross_group: CrossGroup::Refuse,
             argument_max: LIMIT,

@@ -75,6 +75,9 @@ impl RespListener {
             figures: NodeFigures::default(),
         };
         let mut transport = Transport::new(Gateway::new(settings, view));
+        for door in &resp.plain_doors {
+            transport.gateway.add_plain_listener(door.addr);
+        }
         transport.gateway.follow_guard(&auth.guard);
         transport.gateway.limit_sizes(resp.argument_max, resp.command_max);
         match resp.cross_group {
@@ -162,7 +165,7 @@ fn view(node: &Node, reactor: &Reactor, peering: &Peering<Token>, figures: &Node
     let node_view = |id: NodeId| {
         if id == config.node {
             return NodeView {
-                resp_address: config.resp.as_ref().map(RespConfig::advertised),
+                resp_address: config.resp.as_ref().and_then(RespConfig::advertised),
                 is_up: true,
                 since: Time(0),
             };

@@ -12,6 +12,7 @@ use super::core::Core;
 use super::letter::Letter;
 use super::role::{CloseReason, Role};
 use crate::admin::{Admission, Asker, Denied, Query};
+use crate::config::RespConfig;
 
 /// Marks the tickets of the editor's proposals.
 const EDITOR_TICKET: u64 = 1 << 63;
@@ -46,7 +47,7 @@ impl Core {
     /// Whether other hosts can use this node without a password.
     pub(super) fn is_exposed(&self) -> bool {
         let (guard, config) = (self.auth.guard.borrow(), &self.node.config);
-        let doors = config.resp.iter().flat_map(|resp| &resp.doors).map(|door| door.addr);
+        let doors = config.resp.iter().flat_map(RespConfig::listeners).map(|(door, _)| door.addr);
         let mut addresses = doors.chain([config.client_addr]).chain(config.admin_addr);
         guard.is_open()
             && !guard.policy().protected_mode

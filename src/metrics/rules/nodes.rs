@@ -1,5 +1,7 @@
 //! Rules about nodes and the links between them.
 
+use std::collections::BTreeMap;
+
 use sunstar_base::{ClusterVersion, NodeId};
 use sunstar_peering::clocks_apart;
 
@@ -52,12 +54,15 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 0,
         alert_after: Some("15m"),
-        condition: "Another node has no Redis address, so others stand in for it with cluster clients",
+        condition: "Another node has no `--resp-addr`, so others stand in for it with cluster clients",
         remedy: "Restart it with `--resp-addr`.",
         check: Check::Peer(|facts, peer| {
             let lacks = facts.report.redirects_redis && peer.up && !peer.serves_redis;
             lacks.then(|| {
-                format!("{} serves no Redis clients: other nodes forward to it", peer.node)
+                format!(
+                    "{} serves no Redis clients in cluster mode: other nodes forward to it",
+                    peer.node
+                )
             })
         }),
     },
@@ -151,14 +156,14 @@ const NODE_NOT_REPORTING: Rule = Rule {
     check: Check::Silence,
 };
 
-/// Only a notice: a cluster may be mixed on purpose, to serve both kinds of client.
+/// Only a notice: a cluster may be mixed on purpose, or while its listeners are changed node by node.
 const REDIS_MODES_DIFFER: Rule = Rule {
     name: "redis_modes_differ",
     severity: Notice,
     grace_s: 0,
     alert_after: None,
-    condition: "Some nodes forward Redis commands and others answer `MOVED`. Only the page and `ctl health` show this",
-    remedy: "Unless this is intended, restart the nodes with the same `--resp-forward`.",
+    condition: "Some nodes have a listener for plain or for cluster clients that others lack. Only the page and `ctl health` show this",
+    remedy: "Unless this is intended, restart the nodes with the same kinds of listener (`--resp-plain-addr`, `--resp-addr`, `--resp-forward`).",
     check: Check::Comparison,
 };
 
@@ -166,21 +171,22 @@ pub(crate) fn differing_modes<'a>(
     reporter: NodeId,
     nodes: impl Iterator<Item = (NodeId, &'a [RedisListener])>,
 ) -> Option<Problem> {
-    let (mut forwarding, mut redirecting) = (Vec::new(), Vec::new());
+    let mut modes = BTreeMap::<_, Vec<NodeId>>::new();
     for (node, listeners) in nodes {
-        if listeners.iter().any(|it| it.forward) {
-            forwarding.push(node);
-        } else if !listeners.is_empty() {
-            redirecting.push(node);
-        }
+        let has = |forward| listeners.iter().any(|it| it.forward == forward);
+        let mode = match (has(true), has(false)) {
+            (true, true) => "served in both modes",
+            (true, false) => "forwarded",
+            (false, true) => "answered with MOVED",
+            (false, false) => continue,
+        };
+        modes.entry(mode).or_default().push(node);
     }
-    let odd = if forwarding.len() < redirecting.len() { &forwarding } else { &redirecting };
-    let subject = odd.first()?.to_string();
-    let (forwarding, redirecting) = (named(&forwarding), named(&redirecting));
-    let message = format!(
-        "Redis commands are forwarded by {forwarding} but answered with MOVED by {redirecting}"
-    );
-    Some(REDIS_MODES_DIFFER.problem(reporter, &subject, &message))
+    let odd = modes.values().min_by_key(|nodes| nodes.len()).filter(|_| modes.len() > 1)?;
+    let parts: Vec<_> =
+        modes.iter().rev().map(|(mode, nodes)| format!("{mode} by {}", named(nodes))).collect();
+    let message = format!("Redis commands are {} but {}", parts[0], parts[1..].join(" and "));
+    Some(REDIS_MODES_DIFFER.problem(reporter, &odd[0].to_string(), &message))
 }
 
 pub(crate) fn unresponsive(node: NodeId) -> Finding {

@@ -117,6 +117,7 @@ fn only_known_modes_of_live_nodes_can_differ() {
         overview["causes"][0]["rule"] == "redis_modes_differ"
     };
     assert!(differs(true, Some(&[false])) && !differs(false, Some(&[false])));
+    assert!(differs(true, Some(&[false, true])) && !differs(true, Some(&[true, true])));
     assert!(!differs(true, Some(&[true])) && !differs(true, Some(&[])) && !differs(true, None));
 }
 

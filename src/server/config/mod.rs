@@ -24,6 +24,7 @@ pub(crate) mod sources;
 mod types;
 
 use std::fmt::Write as _;
+use std::net::SocketAddr;
 
 use self::layers::{ConfigError, Layers, toml_text};
 use self::machine::Machine;
@@ -130,13 +131,14 @@ impl Config {
         &self,
         Home { cluster, groups, shard_map }: Home,
     ) -> Result<NodeConfig, Failure> {
-        let Settings { node, resp, resp_addr, resp_advertised, .. } = &self.settings;
+        let Settings { node, resp, resp_addr, resp_plain_addr, resp_advertised, .. } =
+            &self.settings;
         let data_dir = std::path::absolute(&node.data_dir).map_err(|error| {
             Failure::usage(format!("node.data_dir = `{}`: {error}", node.data_dir.display()))
         })?;
         let host = shard_map.node(node.node).and_then(|it| it.client_address.rsplit_once(':'));
-        let doors = resp_addr.iter().enumerate().map(|(number, &addr)| {
-            let advertised = match (resp_advertised.get(number), host) {
+        let door = |addr: SocketAddr, advertised: Option<&String>| {
+            let advertised = match (advertised, host) {
                 (Some(advertised), _) => advertised.clone(),
                 (None, Some((host, _))) if addr.ip().is_unspecified() => {
                     format!("{host}:{}", addr.port())
@@ -144,8 +146,16 @@ impl Config {
                 (None, _) => addr.to_string(),
             };
             RespDoor { addr, advertised }
+        };
+        let doors =
+            resp_addr.iter().enumerate().map(|(at, &addr)| door(addr, resp_advertised.get(at)));
+        let plain_doors = resp_plain_addr.iter().map(|&addr| door(addr, None));
+        let listens = !resp_addr.is_empty() || !resp_plain_addr.is_empty();
+        let resp = listens.then(|| RespConfig {
+            doors: doors.collect(),
+            plain_doors: plain_doors.collect(),
+            ..*resp
         });
-        let resp = (!resp_addr.is_empty()).then(|| RespConfig { doors: doors.collect(), ..*resp });
         Ok(NodeConfig { cluster, data_dir, shard_map, groups, resp, ..node.clone() })
     }
 }

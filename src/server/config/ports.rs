@@ -16,8 +16,12 @@ pub(super) fn check(
 ) -> Result<(), ConfigError> {
     let (advertised, count) = (settings.resp_advertised.len(), settings.resp_addr.len());
     if advertised != 0 && advertised != count {
-        let cause = format!("{advertised} for {count} addresses to listen on: write one each");
+        let cause = format!("{advertised} for {count} addresses of resp.addr: write one each");
         return Err(layers.error("resp.advertised_addr", &cause));
+    }
+    // A gateway knows its listeners by the addresses that are configured.
+    if settings.resp_plain_addr.iter().any(|address| address.port() == 0) {
+        return Err(layers.error("resp.plain_addr", "give a port other than 0, such as 6379"));
     }
     check_listeners(settings, layers)?;
     match membership {
@@ -28,13 +32,14 @@ pub(super) fn check(
 
 /// Rejects listeners that exclude each other.
 fn check_listeners(
-    Settings { node, resp_addr, .. }: &Settings,
+    Settings { node, resp_addr, resp_plain_addr, .. }: &Settings,
     layers: &Layers,
 ) -> Result<(), ConfigError> {
     let mut all =
         vec![("network.client_addr", node.client_addr), ("network.peer_addr", node.peer_addr)];
     all.extend(node.admin_addr.map(|address| ("network.admin_addr", address)));
     all.extend(resp_addr.iter().map(|&address| ("resp.addr", address)));
+    all.extend(resp_plain_addr.iter().map(|&address| ("resp.plain_addr", address)));
     for (at, &(name, address)) in all.iter().enumerate() {
         if let Some((other, taken)) = all[..at].iter().find(|(_, other)| excludes(*other, address))
         {

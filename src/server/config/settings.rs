@@ -26,6 +26,7 @@ pub(crate) struct Settings {
     /// `config print` nor `recover-quorum`.
     pub(super) security: Security,
     pub(crate) resp_addr: Vec<SocketAddr>,
+    pub(crate) resp_plain_addr: Vec<SocketAddr>,
     pub(super) resp_advertised: Vec<String>,
     pub(super) initial_nodes: Vec<NodeInfo>,
     pub(super) join: Option<String>,
@@ -159,13 +160,23 @@ pub static SETTINGS: &[Setting] = &[
                `none` disables it",
     },
     Setting {
+        name: "resp.plain_addr",
+        flag: "resp-plain-addr",
+        placeholder: "IP:PORT,…",
+        value: &Field(LISTENERS, |it| &mut it.resp_plain_addr),
+        default: "none",
+        reloads: false,
+        help: "Listen addresses for Redis clients that expect a single server, such as \
+               127.0.0.1:6379. The node serves every key there, and never answers MOVED",
+    },
+    Setting {
         name: "resp.addr",
         flag: "resp-addr",
         placeholder: "IP:PORT,…",
         value: &Field(LISTENERS, |it| &mut it.resp_addr),
         default: "none",
         reloads: false,
-        help: "Listen addresses for Redis clients, such as 127.0.0.1:6379; `none` disables them. \
+        help: "Listen addresses for Redis clients in cluster mode; `none` disables them. \
                Clients of a node's second address are redirected to the other nodes' second \
                addresses, and so on",
     },
@@ -187,8 +198,8 @@ pub static SETTINGS: &[Setting] = &[
         value: &Field(SWITCH, |it| &mut it.resp.forward),
         default: "false",
         reloads: false,
-        help: "Forward Redis commands to the slot's leader instead of answering MOVED, for \
-               clients without cluster support",
+        help: "Make --resp-addr behave like --resp-plain-addr: forward commands to the slot's \
+               leader instead of answering MOVED",
     },
     Setting {
         name: "resp.cross_group",

@@ -102,6 +102,8 @@ fn what_does_not_fit_is_refused_with_a_remedy() {
             &[("network.peer_addr", "127.0.0.1:7400")],
             "127.0.0.1:7400 already (network.client_addr)",
         ),
+        (&[("resp.plain_addr", "6379"), ("resp.addr", "6379")], "6379 already (resp.addr)"),
+        (&[("resp.plain_addr", "127.0.0.1:0")], "a port other than 0"),
         (&[("resp.addr", "0.0.0.0:7402")], "127.0.0.1:7402 already (network.admin_addr)"),
         (
             &[("cluster.initial_nodes", "n1=a:7400/a:7401,n2=b:7400/b:7401")],
@@ -214,6 +216,7 @@ fn clients_of_redis_may_come_by_several_addresses() {
 fn a_port_alone_is_on_loopback() {
     for name in [
         "resp.addr",
+        "resp.plain_addr",
         "network.client_addr",
         "network.peer_addr",
         "network.admin_addr",

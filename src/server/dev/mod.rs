@@ -25,7 +25,7 @@ use super::failure::Failure;
 use crate::server::remote::status;
 use folder::Folder;
 use interrupt::Interrupt;
-use node::Node;
+use node::{Node, Plan};
 use options::Options;
 pub(super) use options::command;
 
@@ -122,9 +122,13 @@ fn introduce(nodes: &[Node], folder: &Folder) {
     eprintln!("Three nodes are ready; their data and logs are in {}", folder.path().display());
     for node in nodes {
         let pid = node.pid().map_or("gone".to_owned(), |pid| pid.to_string());
+        let Plan { id, client_address, admin_address, plain_address, cluster_address, .. } =
+            &node.plan;
+        let [plain, cluster] = [plain_address, cluster_address]
+            .map(|address| address.map_or("none".to_owned(), |it| it.to_string()));
         eprintln!(
-            "  {}  clients {}  redis {}  admin http://{}/  pid {pid}",
-            node.plan.id, node.plan.client_address, node.plan.resp_address, node.plan.admin_address
+            "  {id}  clients {client_address}  plain redis {plain}  redis cluster {cluster}  \
+             admin http://{admin_address}/  pid {pid}"
         );
     }
 }
@@ -134,9 +138,11 @@ fn suggest(nodes: &[Node]) {
     let program = std::env::args().next().unwrap_or_else(|| "sunstar".to_owned());
     eprintln!("\nThe nodes run until Ctrl-C. In another terminal, try:");
     eprintln!("  {program} ctl status --admin-addr {}", join(|node| &node.plan.admin_address));
-    if let Some(node) = nodes.first() {
-        let port = node.plan.resp_address.rsplit_once(':').map_or("", |(_, port)| port);
-        eprintln!("  redis-cli -c -p {port} set greeting hello   # if redis-cli is installed");
+    if let Some(port) = nodes[0].plan.plain_address.map(|it| it.port()) {
+        eprintln!("  redis-cli -p {port} mset a 1 b 2            # like a single Redis");
+    }
+    if let Some(port) = nodes[0].plan.cluster_address.map(|it| it.port()) {
+        eprintln!("  redis-cli -c -p {port} set greeting hello   # like Redis Cluster");
     }
     eprintln!(
         "  {program} bench --target {} --duration 30s",

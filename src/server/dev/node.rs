@@ -2,6 +2,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::io;
+use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -31,8 +32,10 @@ pub(crate) struct Plan {
     pub(crate) client_address: String,
     /// For administration.
     pub(crate) admin_address: String,
-    /// For clients of Redis, or `none`.
-    pub(crate) resp_address: String,
+    /// For Redis clients that expect a single server. A kept folder's files may name none.
+    pub(crate) plain_address: Option<SocketAddr>,
+    /// The same for Redis clients in cluster mode.
+    pub(crate) cluster_address: Option<SocketAddr>,
     /// Its configuration.
     pub(crate) config_path: PathBuf,
 }

@@ -16,8 +16,8 @@ pub(crate) struct Options {
     /// First of nine consecutive ports for the nodes; three more may be used for Redis clients. Default: free ports
     #[arg(long, value_name = "PORT")]
     pub(crate) base_port: Option<u16>,
-    /// First of three consecutive ports for Redis clients; 0 picks free ports. Default: 6379, or free ports if any of
-    /// the three is taken
+    /// First of three consecutive ports for Redis clients in cluster mode; 0 picks free ports. Default: 6379, or free
+    /// ports if any of the three is taken. Plain clients get three other ports, by default from 7379
     #[arg(long, value_name = "PORT")]
     pub(crate) resp_port: Option<u16>,
     /// Cores per node
@@ -26,7 +26,8 @@ pub(crate) struct Options {
     /// Raft groups [default: one per core]. One is fastest on few CPUs, but `redis-benchmark --cluster` needs several
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u64).range(1..=16_384))]
     pub(crate) groups: Option<u64>,
-    /// Behave like one Redis server, for clients without cluster support. The default of --groups is then 1
+    /// Serve plain clients at --resp-port, like one Redis server, and cluster clients at the other ports. The default
+    /// of --groups is then 1
     #[arg(long)]
     pub(crate) resp_forward: bool,
     /// Exit after the benchmark, with 0 only if every command was answered

@@ -22,6 +22,9 @@ pub(crate) const NODES: u16 = 3;
 /// Where clients of Redis look first.
 const REDIS_PORT: u16 = 6_379;
 
+/// Where the listeners of the other mode begin, if the first are at [`REDIS_PORT`].
+const SECOND_REDIS_PORT: u16 = 7_379;
+
 /// Ports of one node: for clients, peers and administration.
 const PORTS: u16 = 3;
 
@@ -61,7 +64,13 @@ fn read(folder: &Path, id: NodeId, options: &Options) -> Result<Plan, Failure> {
             "{path} was made for --groups {groups}: give that, or another --dir"
         )));
     }
-    if options.resp_forward && !settings.resp.forward {
+    let (resp, plain) =
+        (settings.resp_addr.first().copied(), settings.resp_plain_addr.first().copied());
+    let (plain_address, cluster_address) =
+        if settings.resp.forward { (resp.or(plain), None) } else { (plain, resp) };
+    let named_port = options.resp_port.unwrap_or(REDIS_PORT);
+    let redirects_there = cluster_address.is_some_and(|address| address.port() == named_port);
+    if options.resp_forward && (plain_address.is_none() || redirects_there) {
         let path = path.display();
         return Err(Failure::usage(format!(
             "{path} was made without --resp-forward: set resp.forward there, or give another --dir"
@@ -74,7 +83,8 @@ fn read(folder: &Path, id: NodeId, options: &Options) -> Result<Plan, Failure> {
         id,
         client_address: settings.node.client_addr.to_string(),
         admin_address: admin.to_string(),
-        resp_address: settings.resp_addr.first().map_or("none".to_owned(), ToString::to_string),
+        plain_address,
+        cluster_address,
         config_path: path,
     })
 }
@@ -87,7 +97,7 @@ fn write_all(folder: &Path, ids: &[NodeId], options: &Options) -> Result<(), Fai
             )));
         }
         Some(port) => port,
-        None => ports::free(NODES * (PORTS + 1)).map_err(Failure::failed)?,
+        None => ports::free(NODES * (PORTS + 1), &[]).map_err(Failure::failed)?,
     };
     let addresses = |position: u16| first + position * PORTS;
     let nodes: Vec<NodeInfo> = (0..)
@@ -99,11 +109,16 @@ fn write_all(folder: &Path, ids: &[NodeId], options: &Options) -> Result<(), Fai
         })
         .collect();
     let resp = resp_ports(options, first + NODES * PORTS);
+    let second = second_resp_ports(first, resp)?;
+    let (plain, cluster) = if options.resp_forward { (resp, second) } else { (second, resp) };
     let memory = Machine::look().memory / 2 / u64::from(NODES);
     for (position, node) in (0..).zip(&nodes) {
-        let admin = format!("127.0.0.1:{}", addresses(position) + 2);
-        let resp = format!("127.0.0.1:{}", resp + position);
-        let text = file_text(folder, node, (&admin, &resp), &nodes, options, memory);
+        let ports = OwnPorts {
+            admin: addresses(position) + 2,
+            plain: plain + position,
+            cluster: cluster + position,
+        };
+        let text = file_text(folder, node, ports, &nodes, options, memory);
         let path = config_path(folder, node.id);
         fs::write(&path, text)
             .map_err(|error| Failure::failed(format!("{}: {error}", path.display())))?;
@@ -126,10 +141,29 @@ fn resp_ports(options: &Options, others: u16) -> u16 {
     }
 }
 
+/// The first of the ports for the other kind of Redis client. They do not follow `base` or `resp`, because whoever names
+/// those may have given the next ones to another cluster.
+fn second_resp_ports(base: u16, resp: u16) -> Result<u16, Failure> {
+    let own = base..base + NODES * (PORTS + 1);
+    let is_available = |port| !own.contains(&port) && ports::is_free(port);
+    if resp == REDIS_PORT && (SECOND_REDIS_PORT..SECOND_REDIS_PORT + NODES).all(is_available) {
+        return Ok(SECOND_REDIS_PORT);
+    }
+    ports::free(NODES, &[own, resp..resp + NODES]).map_err(Failure::failed)
+}
+
+/// The ports of a node that the list of nodes does not name.
+#[derive(Clone, Copy)]
+struct OwnPorts {
+    admin: u16,
+    plain: u16,
+    cluster: u16,
+}
+
 fn file_text(
     folder: &Path,
     node: &NodeInfo,
-    (admin, resp): (&str, &str),
+    OwnPorts { admin, plain, cluster }: OwnPorts,
     nodes: &[NodeInfo],
     &Options { smp, groups, resp_forward, .. }: &Options,
     memory: u64,
@@ -140,8 +174,8 @@ fn file_text(
     format!(
         "# Written by `sunstar dev`.\n\
          [node]\nid = \"{}\"\ndata_dir = {data_dir}\n\n\
-         [network]\nclient_addr = \"{}\"\npeer_addr = \"{}\"\nadmin_addr = \"{admin}\"\n\n\
-         [resp]\naddr = \"{resp}\"\nforward = {resp_forward}\n\n\
+         [network]\nclient_addr = \"{}\"\npeer_addr = \"{}\"\nadmin_addr = \"127.0.0.1:{admin}\"\n\n\
+         [resp]\nplain_addr = \"127.0.0.1:{plain}\"\naddr = \"127.0.0.1:{cluster}\"\n\n\
          [cluster]\nname = \"dev\"\ninitial_nodes = \"{}\"\ngroups = {groups}\n\n\
          [security]\nprotected_mode = true\n\n\
          [reactor]\nsmp = {smp}\noverprovisioned = true\nmemory = \"{}\"\n",
@@ -168,18 +202,23 @@ mod tests {
         let first = plan(folder.path(), &options(2)).expect("planned");
         assert_eq!(first[2].client_address, "127.0.0.1:20006");
         assert_eq!(first[2].admin_address, "127.0.0.1:20008");
-        assert_eq!(first[2].resp_address, "127.0.0.1:20102");
+        assert_eq!(first[2].cluster_address, "127.0.0.1:20102".parse().ok());
         let elsewhere = Options { base_port: Some(30_000), ..options(2) };
         let again = plan(folder.path(), &elsewhere).expect("read");
         assert_eq!(again[0].client_address, first[0].client_address);
+        let forwarding = plan(folder.path(), &Options { resp_forward: true, ..options(2) });
+        assert!(forwarding.is_err_and(|error| error.text.contains("without --resp-forward")));
     }
 
     #[test]
-    fn a_forwarding_cluster_has_one_group() {
+    fn a_forwarding_cluster_has_one_group_and_plain_clients_at_the_named_ports() {
         let folder = tempfile::tempdir().expect("a folder");
         let with =
             |groups| plan(folder.path(), &Options { groups, resp_forward: true, ..options(1) });
         assert!(with(None).is_ok() && with(Some(1)).is_ok() && with(Some(3)).is_err());
+        let first = &with(None).expect("read")[0];
+        assert_eq!(first.plain_address, "127.0.0.1:20100".parse().ok());
+        assert!(first.cluster_address.is_some());
     }
 
     #[test]

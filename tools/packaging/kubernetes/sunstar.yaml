@@ -13,6 +13,7 @@ spec:
     - {name: peer, port: 7401}
     - {name: admin, port: 7402}
     - {name: redis, port: 6379}
+    - {name: redis-cluster, port: 7403}
 ---
 apiVersion: v1
 kind: Service
@@ -24,6 +25,7 @@ spec:
     - {name: client, port: 7400}
     - {name: admin, port: 7402}
     - {name: redis, port: 6379}
+    - {name: redis-cluster, port: 7403}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -44,7 +46,7 @@ spec:
     matchLabels: {app.kubernetes.io/name: sunstar}
   policyTypes: [Ingress]
   ingress:
-    - ports: [{port: 6379}, {port: 7400}, {port: 7402}]
+    - ports: [{port: 6379}, {port: 7400}, {port: 7402}, {port: 7403}]
     - ports: [{port: 7401}]
       from:
         - podSelector:
@@ -110,11 +112,16 @@ spec:
               valueFrom: {secretKeyRef: {name: sunstar, key: password}}
             - {name: SUNSTAR_NETWORK_CLIENT_ADDR, value: "0.0.0.0:7400"}
             - {name: SUNSTAR_NETWORK_PEER_ADDR, value: "0.0.0.0:7401"}
+            - {name: SUNSTAR_RESP_PLAIN_ADDR, value: "0.0.0.0:6379"}
+            # Cluster clients are redirected to the pods' names, which resolve only inside Kubernetes.
+            - {name: SUNSTAR_RESP_ADDR, value: "0.0.0.0:7403"}
+            - {name: SUNSTAR_RESP_FORWARD, value: "false"}
           ports:
             - {name: client, containerPort: 7400}
             - {name: peer, containerPort: 7401}
             - {name: admin, containerPort: 7402}
             - {name: redis, containerPort: 6379}
+            - {name: redis-cluster, containerPort: 7403}
           # A node runs one core for each whole CPU, and keeps data in half of the memory.
           resources:
             limits: {cpu: "2", memory: 4Gi}

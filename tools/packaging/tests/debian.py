@@ -58,7 +58,7 @@ def installing_starts_nothing(hosts):
 
 
 def the_shipped_settings_run_one_node(hosts):
-    hosts[0].shell(f"grep -x 'forward = true' {CONFIG}")
+    hosts[0].shell(f"grep '^plain_addr = ' {CONFIG}")
     # A check by root must not leave files that the service cannot open.
     hosts[0].shell(f"sunstar check --config {CONFIG} --measure-ms 30 --save; systemctl start sunstar")
     eventually(hosts[0].shell, "sunstar ctl health")
