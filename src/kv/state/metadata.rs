@@ -30,7 +30,7 @@ impl Metadata {
     /// If there are more than `ANNEX_MAX` bytes.
     pub(crate) fn new(bytes: Bytes) -> Self {
         let count = bytes.len();
-        assert!(count <= ANNEX_MAX, "metadata of {count} bytes, more than {ANNEX_MAX}");
+        assert!(count <= ANNEX_MAX, "an annex of {count} bytes, more than {ANNEX_MAX}");
         let hash = hash_of(&bytes);
         Self { bytes, hash }
     }

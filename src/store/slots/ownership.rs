@@ -38,7 +38,7 @@ pub enum SlotState {
     Arriving(Arrival),
 }
 
-/// A slot on its way in: see [`SlotPieces`](super::SlotPieces) for the pieces and their rounds.
+/// A slot on its way in: see [`SlotPieces`](crate::transfer::SlotPieces) for the pieces and their rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Arrival {
     /// The entry that began it: its name. Pieces made for another arrival are refused.

@@ -427,7 +427,8 @@ impl SlotTables {
         })
     }
 
-    /// Meets entries of a slot: see [`Table::scan`].
+    /// Meets the entries of a slot at `cursor`, and returns the next cursor, or 0 at the end. A scan from 0 to the end
+    /// meets every key that is there all the while.
     pub fn scan<'a>(&'a self, slot: Slot, cursor: u32, meet: impl FnMut(&'a Entry)) -> u32 {
         self.table(slot).map_or(0, |table| table.scan(cursor, meet))
     }
@@ -481,7 +482,7 @@ impl SlotTables {
         }
     }
 
-    /// Gives memory of dropped slots back: see [`Discarded::free`].
+    /// Frees about `keys_max` keys of dropped slots. Returns whether more can be freed now.
     pub fn reclaim(&mut self, keys_max: usize) -> bool {
         let expiries_left = self.expiries.reclaim(keys_max);
         self.discarded.free(keys_max) || expiries_left

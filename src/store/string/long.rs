@@ -10,7 +10,7 @@
 //! take no memory, so a bit far beyond the end is set as fast as any other.
 //!
 //! The hash is a sum over the length and the words that are not zero, each by its place. So a write looks only at the
-//! words that it touches, and the hashes of [`parts`] add up.
+//! words that it touches, and the hashes of `parts` add up.
 
 use std::ops::Range;
 use std::rc::Rc;

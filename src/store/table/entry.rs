@@ -272,7 +272,8 @@ impl Entry {
         }
     }
 
-    /// The value of its next such record, and where to go on: see [`Large::part`].
+    /// Its next record for a snapshot or a piece, and where to go on if there is more. A large value comes in parts of
+    /// about `about_bytes`, which hold only what differs from `earlier`.
     #[inline]
     pub fn part(
         &self,
