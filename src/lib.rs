@@ -28,7 +28,12 @@ pub mod base {
     pub use sunstar_base::*;
     #[doc(hidden)]
     pub use sunstar_commands::{grants, signature};
+
+    #[doc(hidden)]
+    pub use crate::released::{Mistake, cross, held_runs, makes, stake, traces};
 }
+#[doc(hidden)]
+mod released;
 #[cfg(not(doc))]
 pub use {sunstar_client as client, sunstar_merge as merge, sunstar_raft as raft};
 // Rustdoc reads these crates from their source. It would spell out every `Self` and type alias of a re-exported
@@ -41,7 +46,7 @@ pub mod merge;
 pub mod raft;
 // There the client's `crate::` is this crate.
 #[cfg(doc)]
-use client::{api, core, crossing, drivers};
+use client::{api, core, drivers};
 
 // The server's internals, public for its tools and tests; ARCHITECTURE.md has their map.
 #[cfg(feature = "server")]
@@ -60,6 +65,8 @@ pub use {
     sunstar_reactor as reactor, sunstar_resp as resp, sunstar_simulation as sim,
     sunstar_wal as wal, sunstar_wire as wire,
 };
+#[doc(hidden)]
+pub mod planted;
 // Not hidden from clippy, because the lints that require documentation skip hidden modules.
 #[cfg(feature = "server")]
 #[cfg_attr(not(clippy), doc(hidden))]

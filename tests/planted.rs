@@ -10,78 +10,76 @@ use std::path::PathBuf;
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use sunstar::base::Mistake;
-
 /// So long a mistake may stay unfound.
 const PATIENCE: Duration = Duration::from_mins(1);
 
 /// What needs clients of a whole cluster: `sunstar-sim --planted-bugs` finds these.
-const FOR_THE_SIMULATOR: &[Mistake] = &[
-    Mistake::SettledByIndex,
-    Mistake::StepDownSettles,
-    Mistake::EpochBeginsTooSoon,
-    Mistake::NothingPassedOn,
-    Mistake::LanesStayApart,
-    Mistake::NeverThaws,
-    Mistake::FrozenAwaitsMemory,
-    Mistake::FullOwnerHidesSlots,
-    Mistake::DueKeysPileUp,
-    Mistake::FreezesForFullDisk,
-    Mistake::EpochsOneByOne,
-    Mistake::NothingOffered,
-    Mistake::StampsWallClock,
-    Mistake::OutageSetsClock,
-    Mistake::SlotSetsClock,
-    Mistake::ReadsWhatIsDue,
-    Mistake::ScriptSeededLocally,
-    Mistake::UncertainInvitesRetry,
-    Mistake::ReadOvertakesWrite,
-    Mistake::ChangesStayOnCore,
-    Mistake::PipelinePassesHold,
+const FOR_THE_SIMULATOR: &[&str] = &[
+    "SettledByIndex",
+    "StepDownSettles",
+    "EpochBeginsTooSoon",
+    "NothingPassedOn",
+    "LanesStayApart",
+    "NeverThaws",
+    "FrozenAwaitsMemory",
+    "FullOwnerHidesSlots",
+    "DueKeysPileUp",
+    "FreezesForFullDisk",
+    "EpochsOneByOne",
+    "NothingOffered",
+    "StampsWallClock",
+    "OutageSetsClock",
+    "SlotSetsClock",
+    "ReadsWhatIsDue",
+    "ScriptSeededLocally",
+    "UncertainInvitesRetry",
+    "ReadOvertakesWrite",
+    "ChangesStayOnCore",
+    "PipelinePassesHold",
 ];
 
 /// Mistakes that take whole reactors, and which of their tests run first.
-const FIRST_LOOKS: &[(Mistake, &[&str])] = &[
-    (Mistake::ReleasedWhenIssued, &["first_start::"]),
-    (Mistake::SnapshotDoneTooSoon, &["agreement::"]),
-    (Mistake::StatesNotCompared, &["agreement::"]),
-    (Mistake::QuarantinedServes, &["agreement::"]),
-    (Mistake::QuarantinedWithholdsLog, &["agreement::"]),
-    (Mistake::OwnTime, &["agreement::"]),
-    (Mistake::WritesWhenFull, &["disk_full::"]),
-    (Mistake::ReserveUsedUp, &["disk_full::"]),
-    (Mistake::BlankDiskVotes, &["expiry::"]),
-    (Mistake::ReadsUnasked, &["expiry::"]),
-    (Mistake::MapUnkept, &["birth::"]),
-    (Mistake::DropsBeforeTaken, &["birth::"]),
-    (Mistake::ExpiresByOwnClock, &["clocks::"]),
-    (Mistake::ReadBeforeApplied, &["storm::"]),
-    (Mistake::LostSnapshotIgnored, &["rot::", "--skip", "every_"]),
-    (Mistake::AnyIncarnationCounts, &["replacement::"]),
-    (Mistake::UsersTrustedAlone, &["users::"]),
-    (Mistake::UsersAnsweredEarly, &["users::"]),
-    (Mistake::RecoveryKeepsOwners, &["lost_quorum::"]),
-    (Mistake::LongCallHoldsCore, &["long_calls::"]),
-    (Mistake::SkipsLastRound, &["movement::"]),
-    (Mistake::LaneForgetsTooSoon, &["merged::"]),
-    (Mistake::PoppedForNobody, &["redis::leaving::"]),
-    (Mistake::HalfCloseDropsCommands, &["redis::leaving::all_that"]),
-    (Mistake::DoubtDropsHolds, &["redis::across::a_gateway_that_hears"]),
-    (Mistake::DecisionForgottenEarly, &["redis::across::a_decision"]),
-    (Mistake::ReadsNotCompared, &["redis::across::a_read"]),
-    (Mistake::ClaimsIgnored, &["redis::across_pipelines::a_command_waits"]),
-    (Mistake::LapsedClaimEntered, &["redis::across_pipelines::a_command_whose"]),
-    (Mistake::AgesIgnored, &["redis::across_pipelines::reads_behind"]),
-    (Mistake::RunOverHeldSlots, &["redis::across_keyspace::a_held_run"]),
-    (Mistake::HeldRunFrozen, &["redis::across_keyspace::a_held_run"]),
-    (Mistake::MergedRepliesSwapped, &["redis::across::transactions_on_the_same"]),
-    (Mistake::RoomPromisedTwice, &["memory::groups_"]),
-    (Mistake::ImagesOutgrowRoom, &["memory::images::"]),
-    (Mistake::FullMemoryRefusesFrames, &["refusals::"]),
+const FIRST_LOOKS: &[(&str, &[&str])] = &[
+    ("ReleasedWhenIssued", &["first_start::"]),
+    ("SnapshotDoneTooSoon", &["agreement::"]),
+    ("StatesNotCompared", &["agreement::"]),
+    ("QuarantinedServes", &["agreement::"]),
+    ("QuarantinedWithholdsLog", &["agreement::"]),
+    ("OwnTime", &["agreement::"]),
+    ("WritesWhenFull", &["disk_full::"]),
+    ("ReserveUsedUp", &["disk_full::"]),
+    ("BlankDiskVotes", &["expiry::"]),
+    ("ReadsUnasked", &["expiry::"]),
+    ("MapUnkept", &["birth::"]),
+    ("DropsBeforeTaken", &["birth::"]),
+    ("ExpiresByOwnClock", &["clocks::"]),
+    ("ReadBeforeApplied", &["storm::"]),
+    ("LostSnapshotIgnored", &["rot::", "--skip", "every_"]),
+    ("AnyIncarnationCounts", &["replacement::"]),
+    ("UsersTrustedAlone", &["users::"]),
+    ("UsersAnsweredEarly", &["users::"]),
+    ("RecoveryKeepsOwners", &["lost_quorum::"]),
+    ("LongCallHoldsCore", &["long_calls::"]),
+    ("SkipsLastRound", &["movement::"]),
+    ("LaneForgetsTooSoon", &["merged::"]),
+    ("PoppedForNobody", &["redis::leaving::"]),
+    ("HalfCloseDropsCommands", &["redis::leaving::all_that"]),
+    ("DoubtDropsHolds", &["redis::across::a_gateway_that_hears"]),
+    ("DecisionForgottenEarly", &["redis::across::a_decision"]),
+    ("ReadsNotCompared", &["redis::across::a_read"]),
+    ("ClaimsIgnored", &["redis::across_pipelines::a_command_waits"]),
+    ("LapsedClaimEntered", &["redis::across_pipelines::a_command_whose"]),
+    ("AgesIgnored", &["redis::across_pipelines::reads_behind"]),
+    ("RunOverHeldSlots", &["redis::across_keyspace::a_held_run"]),
+    ("HeldRunFrozen", &["redis::across_keyspace::a_held_run"]),
+    ("MergedRepliesSwapped", &["redis::across::transactions_on_the_same"]),
+    ("RoomPromisedTwice", &["memory::groups_"]),
+    ("ImagesOutgrowRoom", &["memory::images::"]),
+    ("FullMemoryRefusesFrames", &["refusals::"]),
 ];
 
 /// What the test that is generated from the table of commands must find by itself.
-const FOR_GENERATED_COMMANDS: &[Mistake] = &[Mistake::HeldPopWaits, Mistake::CommitMeetsLimit];
+const FOR_GENERATED_COMMANDS: &[&str] = &["HeldPopWaits", "CommitMeetsLimit"];
 
 /// A test binary and what of it runs.
 struct Suite<'a> {
@@ -99,9 +97,14 @@ enum Failure {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "how long it takes is what is measured")]
 fn planted_mistakes_are_all_found() {
+    let all = sunstar::planted::names();
+    let listed = FIRST_LOOKS.iter().map(|(name, _)| name);
+    for name in listed.chain(FOR_THE_SIMULATOR).chain(FOR_GENERATED_COMMANDS) {
+        assert!(all.contains(name), "{name} is listed here, but planted nowhere");
+    }
     let (mut inner, outer, generated) = suites();
     let wanted = std::env::var("SUNSTAR_BUG").unwrap_or_default();
-    let mistakes = Mistake::ALL.iter().filter(|it| format!("{it:?}").contains(&wanted));
+    let mistakes = all.iter().filter(|it| it.contains(&wanted));
     let mistakes = mistakes.filter(|it| !FOR_THE_SIMULATOR.contains(it));
     println!("{:<24} {:>5}  found by", "mistake", "s");
     let mut missed = Vec::new();
@@ -113,15 +116,14 @@ fn planted_mistakes_are_all_found() {
             hunt(mistake, &mut inner, &outer)
         };
         let seconds = begun.elapsed().as_secs_f64();
-        let name = format!("{mistake:?}");
-        println!("{name:<24} {seconds:>5.1}  {}", found.as_deref().unwrap_or("-"));
+        println!("{mistake:<24} {seconds:>5.1}  {}", found.as_deref().unwrap_or("-"));
         missed.extend(found.is_none().then_some(mistake));
     }
     assert!(missed.is_empty(), "not found: {missed:?}");
 }
 
 /// Mistakes are listed by module, so the inner suite that finds one is moved to the front for the next.
-fn hunt(mistake: Mistake, inner: &mut [Suite], outer: &Suite) -> Option<String> {
+fn hunt(mistake: &str, inner: &mut [Suite], outer: &Suite) -> Option<String> {
     let first = FIRST_LOOKS.iter().find(|(it, _)| *it == mistake);
     let first = first.map(|&(_, arguments)| Suite { binary: outer.binary.clone(), arguments });
     if let Some(found) = first.and_then(|suite| suite.finds(mistake)) {
@@ -138,7 +140,7 @@ fn hunt(mistake: Mistake, inner: &mut [Suite], outer: &Suite) -> Option<String> 
 
 impl Suite<'_> {
     /// What fails with the mistake. It must pass without.
-    fn finds(&self, mistake: Mistake) -> Option<String> {
+    fn finds(&self, mistake: &str) -> Option<String> {
         let (found, fails_anyway) = match self.first_failure(Some(mistake))? {
             Failure::Test(test) => {
                 let alone = Suite { binary: self.binary.clone(), arguments: &["--exact", &test] };
@@ -153,11 +155,11 @@ impl Suite<'_> {
 
     /// The first test that fails in a process that makes `mistake`.
     #[expect(clippy::disallowed_methods, reason = "what is found late does not count")]
-    fn first_failure(&self, mistake: Option<Mistake>) -> Option<Failure> {
+    fn first_failure(&self, mistake: Option<&str>) -> Option<Failure> {
         let mut command = Command::new(&self.binary);
         command.args(self.arguments).stdout(Stdio::piped()).stderr(Stdio::null());
         if let Some(mistake) = mistake {
-            command.env("SUNSTAR_MISTAKE", format!("{mistake:?}"));
+            command.env("SUNSTAR_MISTAKE", mistake);
         }
         let begun = Instant::now();
         let mut process = command.spawn().expect("a test binary runs");
@@ -177,10 +179,12 @@ impl Suite<'_> {
 }
 
 /// The suites of single modules, that of whole reactors and the generated test, as `cargo test` builds them.
-fn suites() -> ([Suite<'static>; 5], Suite<'static>, Suite<'static>) {
-    let inner: [(_, &[_]); 5] = [
+fn suites() -> ([Suite<'static>; 7], Suite<'static>, Suite<'static>) {
+    let inner: [(_, &[_]); 7] = [
         ("sunstar_merge", &[]),
         ("sunstar_client", &[]),
+        ("sunstar_txn", &[]),
+        ("sunstar_store", &[]),
         ("sunstar_kv", &["--skip", "tests::states::"]),
         ("sunstar_wal", &[]),
         ("sunstar_reactor", &["movement::"]),

@@ -11,15 +11,11 @@ mod cluster_version;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod collections;
 #[cfg_attr(not(clippy), doc(hidden))]
-pub mod cross;
-#[cfg_attr(not(clippy), doc(hidden))]
 pub mod decimal;
 #[doc(hidden)]
 pub mod float;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod glob;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod held_runs;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod hex_dump;
 #[cfg_attr(not(clippy), doc(hidden))]
@@ -27,7 +23,8 @@ pub mod histogram;
 pub mod ids;
 mod incarnation;
 pub mod limits;
-mod planted;
+#[cfg_attr(not(clippy), doc(hidden))]
+pub mod planted;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod resp;
 #[cfg_attr(not(clippy), doc(hidden))]
@@ -42,11 +39,7 @@ pub mod slot_set;
 pub mod sources;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod stage;
-#[cfg_attr(not(clippy), doc(hidden))]
-pub mod stake;
 pub mod time;
-#[doc(hidden)]
-pub mod traces;
 mod unreachable;
 mod user_table;
 
@@ -57,8 +50,6 @@ pub use ids::{
     ClusterId, ConnectionId, CoreId, GroupId, Index, NodeId, PeerCore, Sequence, SessionId, Term,
 };
 pub use incarnation::{Incarnation, NotAnIncarnation};
-#[cfg_attr(not(clippy), doc(hidden))]
-pub use planted::{Mistake, makes};
 pub use slot::{SLOT_COUNT, Slot};
 pub use slot_set::SlotSet;
 pub use time::{Micros, Time, WallTime};

@@ -45,10 +45,10 @@
 // Imports point one way: `api ← core ← drivers`.
 pub(crate) mod api;
 pub mod core;
-#[doc(hidden)]
-pub mod crossing;
 pub(crate) mod drivers;
 
+#[doc(hidden)]
+pub use self::core::PLANTED_BUGS;
 pub use api::transaction::{Committed, TransactionError};
 pub use api::{
     Access, Answer, Applied, At, ClientError, Command, CommandError, Completion, Credentials,
@@ -61,3 +61,11 @@ pub use drivers::{asynchronous, blocking};
 #[cfg(feature = "tls")]
 #[doc(inline)]
 pub use sunstar_tls::{ClientTls, TlsError};
+
+/// The coordinator of transactions, under the names that it was released with.
+#[doc(hidden)]
+pub mod crossing {
+    pub use sunstar_txn::coordinator::{
+        Buffer, Coordinator as Crossing, Course, Drafting, Event, Failure, Host, Miss, Told,
+    };
+}

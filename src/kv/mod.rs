@@ -49,9 +49,11 @@ mod api;
 mod calls;
 mod commands;
 mod machine;
+mod planted;
 mod snapshot;
 mod state;
 
+pub use planted::PLANTED_BUGS;
 pub use sunstar_meter::Progress;
 pub use sunstar_store::effects::Event;
 pub use sunstar_store::slots::{Arrival, IMAGE_PAGES, SlotCounts, SlotState};

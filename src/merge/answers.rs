@@ -1,9 +1,10 @@
 //! When clients may be answered, and when they are to be turned away.
 
-use sunstar_base::{GroupId, Index, Micros, Mistake, WallTime, makes};
+use sunstar_base::{GroupId, Index, Micros, WallTime};
 
 use super::Merge;
 use super::lane::Lane;
+use super::planted::{Mistake, makes};
 
 /// Why a lane takes no commands, or answers no read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

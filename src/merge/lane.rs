@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 
-use sunstar_base::{Index, Mistake, WallTime, makes};
+use sunstar_base::{Index, WallTime};
 
+use super::planted::{Mistake, makes};
 use super::{Content, Entry, Point};
 
 /// What is known here of one lane.

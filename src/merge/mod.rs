@@ -75,6 +75,7 @@ mod cut;
 mod entry;
 mod lane;
 mod order;
+mod planted;
 #[cfg(test)]
 mod tests;
 
@@ -83,3 +84,5 @@ pub use clock::HybridClock;
 pub use cut::{Cut, CutError, Point};
 pub use entry::{Content, Entry, Merged};
 pub use order::{Merge, MergeConfig};
+#[doc(hidden)]
+pub use planted::PLANTED_BUGS;

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::{GroupId, Index, Micros, Mistake, WallTime, makes};
+use sunstar_base::{GroupId, Index, Micros, WallTime};
 
 use super::clock::HybridClock;
 use super::lane::{Lane, Waiting};
+use super::planted::{Mistake, makes};
 use super::{Content, Cut, Entry, Merged, Point};
 
 /// What a merge goes by.

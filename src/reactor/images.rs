@@ -14,13 +14,14 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use sunstar_base::{GroupId, Micros, Mistake, Time, makes};
+use sunstar_base::{GroupId, Micros, Time};
 use sunstar_kv::IMAGE_PAGES;
 
 use crate::backups::Backups;
 use crate::host::Host;
 use crate::movement::Movement;
 use crate::movement::turn::drop_export;
+use crate::planted::{Mistake, makes};
 use crate::snapshots::transfer::drop_sending;
 use crate::state::memory::cost::{Cost, Holder};
 

@@ -61,6 +61,7 @@ mod merging;
 mod messages;
 mod movement;
 mod peers;
+mod planted;
 mod pubsub;
 mod recovery;
 mod replica;
@@ -91,6 +92,7 @@ pub use messages::master::{
 pub use messages::memory::MemoryWord;
 pub use messages::users::UsersWord;
 pub use messages::whereabouts::Whereabouts;
+pub use planted::PLANTED_BUGS;
 pub use recovery::Recovered;
 pub use recovery::lost_quorum::{Forcing, Offline, Survivor};
 pub use state::catching_up::Replay;

@@ -7,8 +7,9 @@
 use std::ops::Range;
 
 use fastrand::Rng;
-use sunstar_base::cross::{NO_FENCE, Step, Transaction, take_argument};
 use sunstar_base::{Micros, Time};
+use sunstar_txn::encoding::take_argument;
+use sunstar_txn::{NO_FENCE, Step, Transaction};
 
 use super::network::{Network, Side, Way, Wire};
 

@@ -2,12 +2,13 @@
 //!
 //! Header and payload have checksums of their own, so that a damaged payload still names its entries.
 
+use sunstar_base::GroupId;
 use sunstar_base::Index;
 use sunstar_base::checksum::crc32c;
-use sunstar_base::{GroupId, Mistake, makes};
 
 use super::damage::differs_by_one_byte;
 use super::field::{put, u32_at, u64_at};
+use super::planted::{Mistake, makes};
 use super::record::{DESCRIPTOR_BYTES, Descriptor, GroupRecord};
 use super::{BLOCK, BatchNumber};
 

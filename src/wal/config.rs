@@ -1,7 +1,6 @@
 //! A log's settings, and the salts that follow from them.
 
-use sunstar_base::{Mistake, makes};
-
+use super::planted::{Mistake, makes};
 use super::{Identity, segment};
 
 /// The settings of a log.

@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use sunstar_base::{GroupId, Index, Mistake, makes};
+use sunstar_base::{GroupId, Index};
 
 use super::damage::Loss;
 use super::places::Places;
+use super::planted::{Mistake, makes};
 use super::record::{GroupRecord, Record};
 use super::stretch::{Extent, Extents, Stretch};
 use super::{BatchNumber, DoubtRecord, HardStateRecord, SegmentId, SnapshotMark};

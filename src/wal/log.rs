@@ -2,11 +2,12 @@
 
 mod reading;
 
-use sunstar_base::{GroupId, Index, Mistake, makes};
+use sunstar_base::{GroupId, Index};
 
 use super::batch::{self, BatchHeader};
 use super::damage::Loss;
 use super::ledger::{Holder, Ledger};
+use super::planted::{Mistake, makes};
 use super::pool::{Pool, Position};
 use super::record::{GroupRecord, Record};
 use super::segment::SegmentHeader;

@@ -18,8 +18,7 @@
 
 use std::collections::VecDeque;
 
-use sunstar_base::{Mistake, makes};
-
+use super::planted::{Mistake, makes};
 use super::{BatchNumber, SegmentId};
 
 /// How far the log has come.

@@ -1,9 +1,10 @@
 //! What a log keeps of a group: entries, hard states, restarts.
 
-use sunstar_base::{Bytes, GroupId, Index, Mistake, NodeId, Term, WallTime, makes};
+use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
 use super::damage::Loss;
 use super::field::{put, u32_at, u64_at};
+use super::planted::{Mistake, makes};
 
 /// One entry of a group's Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]

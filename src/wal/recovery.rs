@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use sunstar_base::{GroupId, Mistake, makes};
+use sunstar_base::GroupId;
 
 use super::batch::{self, Batch};
 use super::damage::{Damage, Loss};
 use super::ledger::Ledger;
 use super::log::Head;
+use super::planted::{Mistake, makes};
 use super::segment::SegmentHeader;
 use super::strand::{Bounds, Strand};
 use super::{

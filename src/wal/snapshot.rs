@@ -11,10 +11,10 @@ mod header;
 pub use header::SnapshotHeader;
 
 use sunstar_base::checksum::{crc32c, crc32c_append};
-use sunstar_base::{Mistake, makes};
 
 use self::header::{AT_CRC, CHECKED_FROM, decode_header, encode_header};
 use super::field::{put, u32_at, u64_at};
+use crate::planted::{Mistake, makes};
 
 /// Why bytes are not a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -6,13 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sunstar_base::{GroupId, Index, Mistake, makes};
+use sunstar_base::{GroupId, Index};
 
 use super::batch::{Batch, BatchHeader};
 use super::copies::Copies;
 use super::damage::{self, Damage, Loss};
 use super::ledger::Ledger;
 use super::log::Head;
+use super::planted::{Mistake, makes};
 use super::record::{GroupRecord, Record};
 use super::segment::SegmentHeader;
 use super::stretch::Extent;

@@ -6,26 +6,30 @@ use std::path::Path;
 use crate::source::{Named, SourceFile, named_paths};
 
 /// A module and the modules it may import. Whatever is absent is forbidden.
-const ARROWS: &[(&str, &[&str])] = &[(
-    "server",
-    &[
-        "tls",
-        "acl",
-        "backup",
-        "metrics",
-        "rdb",
-        "lua",
-        "base",
-        "wal",
-        "wire",
-        "kv",
-        "placement",
-        "io",
-        "client",
-        "commands",
-        "load",
-    ],
-)];
+const ARROWS: &[(&str, &[&str])] = &[
+    ("released", &["base", "txn"]),
+    ("planted", &["base", "wal", "reactor", "merge", "store", "kv", "client", "txn", "resp"]),
+    (
+        "server",
+        &[
+            "tls",
+            "acl",
+            "backup",
+            "metrics",
+            "rdb",
+            "lua",
+            "base",
+            "wal",
+            "wire",
+            "kv",
+            "placement",
+            "io",
+            "client",
+            "commands",
+            "load",
+        ],
+    ),
+];
 
 pub(crate) fn is_crate(module: &str) -> bool {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(module).join("Cargo.toml").exists()

@@ -12,7 +12,7 @@ use crate::source::{SourceFile, named_paths};
 /// A directory and its folders, lowest first: each may import only those before it. Single files beside the folders
 /// need no place in the order.
 pub(crate) const ORDERS: &[(&str, &[&str])] = &[
-    ("src/client", &["crossing", "api", "core", "drivers"]),
+    ("src/client", &["api", "core", "drivers"]),
     ("src/io/admin", &["replacement"]),
     ("src/kv", &["api", "state", "calls", "commands", "machine", "snapshot"]),
     (
@@ -64,6 +64,7 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("src/serial", &[]),
+    ("src/txn", &["coordinator"]),
     (
         "src/server",
         &["cli", "config", "remote", "node", "backup", "migration", "inspect", "ctl", "dev"],

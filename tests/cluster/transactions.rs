@@ -7,8 +7,8 @@ use sunstar::client::collections::{End, Hash, List, Set};
 use sunstar::client::{
     Access, ClientError, Command, Options, Rejection, Reply, TransactionError, asynchronous,
 };
+use sunstar_base::Slot;
 use sunstar_base::call::{call_of, push_argument};
-use sunstar_base::{Slot, cross};
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Shape, wait_until};
 
@@ -267,8 +267,8 @@ fn the_runtime_neutral_client_retries_and_commits() {
 fn hold() -> Vec<u8> {
     let home = Slot::of_key(b"a");
     let transaction =
-        cross::Transaction { since: 1, nonce: 1, home, fence: 0, lease_ms: 100, joins: 0 };
-    let mut call = cross::Step::Hold.of(&transaction);
+        sunstar_txn::Transaction { since: 1, nonce: 1, home, fence: 0, lease_ms: 100, joins: 0 };
+    let mut call = sunstar_txn::Step::Hold.of(&transaction);
     push_argument(&mut call, &call_of([call_of(["SET", "b", "1"])]));
     call
 }
@@ -279,7 +279,7 @@ fn nodes_without_a_redis_port_release_what_a_dead_client_held() {
     let mut client = connect(&cluster);
     let ticket = client.submit(Command::Call { key: b"b", call: &hold(), reads: false }).unwrap();
     let answer = client.wait(ticket).unwrap().value;
-    assert!(matches!(cross::Answer::read(&answer), Some(cross::Answer::Receipt(_))));
+    assert!(matches!(sunstar_txn::Answer::read(&answer), Some(sunstar_txn::Answer::Receipt(_))));
     drop(client);
     assert_eq!(connect(&cluster).get(b"b").unwrap().value, None);
 }

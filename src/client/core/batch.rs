@@ -2,11 +2,12 @@
 
 use std::fmt;
 
-use sunstar_base::{ConnectionId, Mistake, Sequence, SessionId, Time, makes};
+use sunstar_base::{ConnectionId, Sequence, SessionId, Time};
 use sunstar_wire::client::{Operation, Request, RequestBuilder, SealedRequest, parse_request};
 use sunstar_wire::frame::scan_trusted;
 
 use super::fields::Fields;
+use super::planted::{Mistake, makes};
 use super::stray::{Caller, Stray};
 use crate::api::{Evidence, Options, Place};
 

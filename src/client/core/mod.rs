@@ -20,6 +20,7 @@ mod link;
 mod long;
 mod machine;
 mod map_fetch;
+mod planted;
 mod routing;
 mod shared;
 mod sources;
@@ -34,4 +35,6 @@ pub(crate) use fields::{Fields, Owned, check_batch};
 #[doc(hidden)]
 pub use long::LongCall;
 pub use machine::Core;
+#[doc(hidden)]
+pub use planted::PLANTED_BUGS;
 pub use shared::Counters;

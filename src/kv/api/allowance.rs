@@ -4,10 +4,10 @@
 //! a size that every member has room for, and replicas only count. The size is that of the whole state, not an amount
 //! of growth: any number of entries in flight can bear the same one.
 
-use sunstar_base::{Mistake, makes};
 use sunstar_store::allocation::STEP_MAX;
 
 use super::limits::Limits;
+use crate::planted::{Mistake, makes};
 
 /// A reply of so many bytes is remembered whatever the allowance. A session's replies are bounded anyway.
 const SMALL_REPLY_MAX: usize = 1 << 10;

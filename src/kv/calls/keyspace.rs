@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use sunstar_base::scope::Scope;
 use sunstar_base::stage::Owner;
-use sunstar_base::{ClusterVersion, GroupId, Mistake, SLOT_COUNT, Slot, makes, sources};
+use sunstar_base::{ClusterVersion, GroupId, SLOT_COUNT, Slot, sources};
 use sunstar_commands::Command;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
@@ -26,6 +26,7 @@ use super::work;
 use crate::api::allowance::Room;
 use crate::api::command::Place;
 use crate::api::limits::Limits;
+use crate::planted::{Mistake, makes};
 use crate::state::{CallSavepoint, State};
 
 /// Instructions to find a key.

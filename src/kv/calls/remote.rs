@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 
 use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, push_argument};
-use sunstar_base::cross::{take_argument, take_slot, take_word};
-use sunstar_base::held_runs::Runs;
 use sunstar_store::encoding::content_hash;
+use sunstar_txn::SlotRanges;
+use sunstar_txn::encoding::{take_argument, take_slot, take_word};
 
 use super::failure::{Failure, fixed_limit, limit, worded};
 use super::hints::Hints;
@@ -42,7 +42,7 @@ pub(crate) struct Remote {
     answered: usize,
     guessed: usize,
     /// If these are held instead of slots. Each is known by its first slot.
-    pub(crate) runs: Option<Runs>,
+    pub(crate) runs: Option<SlotRanges>,
     /// The call has met a command on the whole keyspace, and has no runs.
     pub(crate) needs_runs: bool,
     /// It has met a command that a draft does not help, such as one that asks for the time.

@@ -1,11 +1,12 @@
 //! Commands as an operator is told of them: names and keys, but no values.
 
 use sunstar_base::call::arguments_of;
-use sunstar_base::cross::{CROSS, EACH, RUNS, Step, WITHIN, take_argument};
 use sunstar_base::scope::Scope;
 use sunstar_base::sources::SOURCES;
 use sunstar_base::stage::STAGE;
 use sunstar_commands::{Command, Id};
+use sunstar_txn::encoding::take_argument;
+use sunstar_txn::{CROSS, EACH, RUNS, Step, WITHIN};
 
 use crate::api::command::Operation;
 use crate::calls::Args;

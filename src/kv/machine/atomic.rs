@@ -16,11 +16,12 @@
 //! A client that gives up some and asks for the others again is beyond its rights, and gets `Aborted` for
 //! what is not remembered.
 
-use sunstar_base::{Mistake, Slot, makes};
+use sunstar_base::Slot;
 
 use super::batch::Batch;
 use crate::api::command::{Answer, Command, Operation, Place, Status};
 use crate::commands::native::execute::{Outcome, execute};
+use crate::planted::{Mistake, makes};
 use crate::state::session::{Recall, Remembered};
 
 impl Batch<'_> {

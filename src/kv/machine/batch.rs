@@ -2,9 +2,7 @@
 
 use sunstar_base::limits::{CALL_REPLY_MAX, FRAME_REPLIES_MAX, SESSION_REPLIES_MAX};
 use sunstar_base::stage::Owner;
-use sunstar_base::{
-    ClusterVersion, GroupId, Index, Mistake, Sequence, SessionId, cross, makes, sources,
-};
+use sunstar_base::{ClusterVersion, GroupId, Index, Sequence, SessionId, sources};
 use sunstar_store::slots::{AHEAD, fetch};
 use sunstar_store::table::Located;
 
@@ -16,6 +14,7 @@ use crate::api::reply_bytes::ReplyBytes;
 use crate::calls::keyspace::Origin;
 use crate::commands::entry;
 use crate::commands::native::execute::{Outcome, execute, execute_at, waits_in_line};
+use crate::planted::{Mistake, makes};
 use crate::state::State;
 use crate::state::applied::Applied;
 use crate::state::session::{Recall, Remembered, Session, Sums};
@@ -223,7 +222,7 @@ impl Batch<'_> {
                 match entry::execute(self.state, whose, call, bounds, &mut self.buffer) {
                     // As a transaction across groups, it would lose its place.
                     Ok(Status::Ok)
-                        if may_stop && self.buffer == cross::Answer::Foreign.to_bytes() =>
+                        if may_stop && self.buffer == sunstar_txn::Answer::Foreign.to_bytes() =>
                     {
                         (HELD, None)
                     }

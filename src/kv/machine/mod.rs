@@ -7,16 +7,16 @@ mod movement;
 mod outline;
 pub(crate) mod slices;
 
-use sunstar_base::cross::Unfinished;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::stage::Owner;
 use sunstar_base::{
-    Bytes, ClusterVersion, GroupId, Index, Mistake, SessionId, Slot, SlotSet, Term, WallTime, makes,
+    Bytes, ClusterVersion, GroupId, Index, SessionId, Slot, SlotSet, Term, WallTime,
 };
 use sunstar_store::encoding::content_hash;
 use sunstar_store::slots::{AHEAD, HasTables, Moment, Ownership, SlotState, SlotTables, fetch};
 use sunstar_store::table::records::WAITER;
 use sunstar_store::table::{Entry, Located, Name};
+use sunstar_txn::Unfinished;
 
 use self::outline::{Counts, Outline, Untold};
 use crate::api::allowance::{Allowance, Grant, Room};
@@ -25,6 +25,7 @@ use crate::api::limits::Limits;
 use crate::calls::keyspace::Origin;
 use crate::commands::cross::traces::traces_in;
 use crate::commands::entry;
+use crate::planted::{Mistake, makes};
 use crate::state::applied::Applied;
 use crate::state::metadata::Metadata;
 use crate::state::session::{SessionView, Sessions};
@@ -370,10 +371,10 @@ impl Machine {
         self.tables_if_here().into_iter().flat_map(transactions::unfinished)
     }
 
-    /// The same as the census after a lost majority is told of them (`base::traces`).
+    /// The same as the census after a lost majority is told of them (`txn::traces`).
     #[doc(hidden)]
     pub fn traces(&self) -> Vec<u8> {
-        sunstar_base::traces::encode(self.tables_if_here().into_iter().flat_map(traces_in))
+        sunstar_txn::traces::encode(self.tables_if_here().into_iter().flat_map(traces_in))
     }
 
     /// Whether a transaction on the whole keyspace holds slots here.

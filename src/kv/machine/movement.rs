@@ -5,12 +5,13 @@
 //! whether its predecessor's call is in the log makes it once more. States and names: `ownership`;
 //! pieces: `export`.
 
-use sunstar_base::{ClusterVersion, Index, Mistake, Slot, SlotSet, WallTime, makes};
+use sunstar_base::{ClusterVersion, Index, Slot, SlotSet, WallTime};
 use sunstar_store::indexes::Offsets;
 use sunstar_store::slots::{Arrival, SlotCounts, SlotState, SlotTables};
 use sunstar_store::transfer::{Change, Header, Piece, SlotError, SlotExport, set_time};
 
 use super::Machine;
+use crate::planted::{Mistake, makes};
 
 /// Slots that come and go.
 impl Machine {

@@ -11,13 +11,13 @@
 //! only what its outline holds: the last entry that it applied whole with that entry's hash, and the counts and the
 //! states of slots from before the work began. Whatever else is asked of it then is a bug of the host's, and panics.
 
-use sunstar_base::{Mistake, makes};
 use sunstar_meter as meter;
 use sunstar_meter::{Progress, Task};
 use sunstar_store::effects::Changes;
 
 use super::Machine;
 use super::outline::{Outline, Untold};
+use crate::planted::{Mistake, makes};
 use crate::state::applied::Applied;
 
 /// Work on a machine that has used up a slice. The machine is [suspended](Machine::is_suspended) until it ends.

@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::cross::{Transaction, slots_of};
-use sunstar_base::{ClusterVersion, GroupId, Index, Mistake, Slot, SlotSet, makes};
+use sunstar_base::{ClusterVersion, GroupId, Index, Slot, SlotSet};
 use sunstar_store::collection::Collection;
 use sunstar_store::slots::Moment;
 use sunstar_store::table::Name;
 use sunstar_store::table::records::{DECISION, HOLD, decision_name};
 use sunstar_store::transfer::{Change, Piece, SlotContent};
+use sunstar_txn::Transaction;
+use sunstar_txn::encoding::slots_of;
 
 use crate::api::allowance::Room;
 use crate::api::command::Place;
@@ -19,6 +20,7 @@ use crate::api::limits::Limits;
 use crate::calls::keyspace::{Keyspace, Origin};
 use crate::commands::cross::holding::run_held;
 use crate::commands::dispatch::run_command;
+use crate::planted::{Mistake, makes};
 use crate::state::State;
 use crate::state::transactions::transaction_of;
 

@@ -8,9 +8,7 @@ use std::rc::Rc;
 
 use sunstar_base::call::push_argument;
 use sunstar_base::limits::KEY_MAX;
-use sunstar_base::{
-    ClusterVersion, GroupId, Index, Mistake, Sequence, Slot, Term, WallTime, makes,
-};
+use sunstar_base::{ClusterVersion, GroupId, Index, Sequence, Slot, Term, WallTime};
 use sunstar_store::collection::{Form, Progress};
 use sunstar_store::indexes::{Offsets, hash_of_offset};
 use sunstar_store::slots::{
@@ -19,6 +17,7 @@ use sunstar_store::slots::{
 use sunstar_store::table::{Entry, Meta};
 
 use crate::machine::Machine;
+use crate::planted::{Mistake, makes};
 use crate::state::applied::Applied;
 use crate::state::metadata::Metadata;
 use crate::state::session::{Remembered, SessionList};

@@ -1,8 +1,10 @@
 //! The last entry that is part of a state, and the version that it gives to the keys it changes.
 
-use sunstar_base::{ClusterVersion, GroupId, Index, Mistake, Term, WallTime, makes};
+use sunstar_base::{ClusterVersion, GroupId, Index, Term, WallTime};
 use sunstar_store::slots::Moment;
 use sunstar_store::table::VERSION_END;
+
+use crate::planted::{Mistake, makes};
 
 /// The last entry that is part of a state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

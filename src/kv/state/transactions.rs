@@ -1,8 +1,8 @@
 //! Reads the records of transactions across groups, which the store indexes only by their names.
 
-use sunstar_base::cross::{Transaction, Unfinished};
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::Entry;
+use sunstar_txn::{Transaction, Unfinished};
 
 /// The transaction with which a hold or a decision begins.
 pub(crate) fn transaction_of(record: &Entry) -> Option<Transaction> {

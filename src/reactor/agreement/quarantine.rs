@@ -24,13 +24,14 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::{Index, Micros, Mistake, NodeId, Term, Time, makes};
+use sunstar_base::{Index, Micros, NodeId, Term, Time};
 use sunstar_raft::SnapshotMeta;
 use sunstar_wire::peer::{PeerBody, StateMessage};
 
 use super::Comparisons;
 use crate::core::Core;
 use crate::host::Host;
+use crate::planted::{Mistake, makes};
 use crate::replica::Replica;
 use crate::state::agreement::Quarantine;
 use crate::state::agreement::hashes::Judgement;

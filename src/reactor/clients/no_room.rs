@@ -4,7 +4,7 @@
 //! the shortage lasts. *Wrong slot* is an answer of the log, which a refused frame never reaches. So the refusal itself
 //! says which slots are elsewhere, and the client takes its commands there.
 
-use sunstar_base::{GroupId, Micros, Mistake, SlotSet, Time, makes};
+use sunstar_base::{GroupId, Micros, SlotSet, Time};
 use sunstar_placement::ShardMap;
 use sunstar_wire::client::{Outcome, Request, parse_request};
 use sunstar_wire::frame::{Frame, FrameKind, trusted_frames};
@@ -12,6 +12,7 @@ use sunstar_wire::map::SlotRun;
 
 use crate::core::Core;
 use crate::messages::requests::Waiting;
+use crate::planted::{Mistake, makes};
 use crate::replica::Replica;
 use crate::state::movement::state::{NOBODY, runs_of};
 

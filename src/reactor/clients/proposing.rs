@@ -1,10 +1,11 @@
 //! Turns the commands that wait at a replica into entries.
 
-use sunstar_base::{Bytes, Mistake, Time, WallTime, makes};
+use sunstar_base::{Bytes, Time, WallTime};
 use sunstar_raft::ProposeError;
 use sunstar_wire::client::Outcome;
 
 use crate::core::Core;
+use crate::planted::{Mistake, makes};
 use crate::replica::Replica;
 
 impl Replica {

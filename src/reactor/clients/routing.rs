@@ -2,9 +2,7 @@
 //! with the name of the node that has it.
 
 use sunstar_base::call::call_of;
-use sunstar_base::{
-    AlignedBuf, ConnectionId, CoreId, GroupId, Mistake, NodeId, Sequence, Time, makes, sources,
-};
+use sunstar_base::{AlignedBuf, ConnectionId, CoreId, GroupId, NodeId, Sequence, Time, sources};
 use sunstar_placement::{META, ShardMap};
 use sunstar_wire::backup::BackupRequest;
 use sunstar_wire::client::{
@@ -21,6 +19,7 @@ use crate::host::Host;
 use crate::merging::turn::{admit, lane_for};
 use crate::messages::requests::{Origin, Waiting};
 use crate::messages::whereabouts::Whereabouts;
+use crate::planted::{Mistake, makes};
 use crate::replica::Replica;
 use crate::state::clients::Outbox;
 use crate::state::clients::answers::Context;

@@ -8,12 +8,13 @@
 //! A replica of any group says the same while it applies its log after a start. Its leader sees only that its log is
 //! complete, and would hand over to one that cannot answer for a long time.
 
-use sunstar_base::{ClusterVersion, Mistake, NodeId, Time, makes};
+use sunstar_base::{ClusterVersion, NodeId, Time};
 use sunstar_placement::META;
 use sunstar_wire::movement::Message;
 
 use crate::core::Core;
 use crate::host::Host;
+use crate::planted::{Mistake, makes};
 use crate::replica::Replica;
 
 impl Replica {

@@ -13,10 +13,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::RangeInclusive;
 
-use sunstar_base::cross::Transaction;
-use sunstar_base::traces::{self, Trace};
 use sunstar_base::{GroupId, Slot, SlotSet};
 use sunstar_placement::{Losses, Reconciliation, slots_text};
+use sunstar_txn::Transaction;
+use sunstar_txn::traces::{self, Trace};
 
 /// What is known of one transaction.
 #[derive(Clone, Debug)]

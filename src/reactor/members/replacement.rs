@@ -4,11 +4,12 @@
 //! counts (a vote, an acknowledgement) the sender must be the incarnation that the group's members
 //! name, or, where they name none, the only one that was ever known of its node.
 
-use sunstar_base::{Incarnation, Mistake, NodeId, Time, makes};
+use sunstar_base::{Incarnation, NodeId, Time};
 use sunstar_raft::{Configuration, Message};
 
 use crate::host::Host;
 use crate::messages::admin::{GroupReason, GroupRefusal, not_changed, refusal};
+use crate::planted::{Mistake, makes};
 
 /// Whether a message is to reach a replica.
 pub(crate) fn counts(host: &Host, i: usize, message: &Message) -> bool {

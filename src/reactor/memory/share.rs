@@ -1,9 +1,10 @@
 //! A core's share of the node's memory, and its side of the rounds that change it (`bank`).
 
-use sunstar_base::{CoreId, Mistake, Time, makes};
+use sunstar_base::{CoreId, Time};
 
 use crate::core::Core;
 use crate::messages::memory::{MemoryWord, Portion, Tally, Usage, Word};
+use crate::planted::{Mistake, makes};
 use crate::state::memory::bank::divide;
 use crate::state::memory::share::BANK;
 

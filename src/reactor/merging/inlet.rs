@@ -1,6 +1,6 @@
 //! Where what a lane hands on comes in, on the core of its group's state.
 
-use sunstar_base::{Bytes, GroupId, Index, Mistake, Time, WallTime, makes};
+use sunstar_base::{Bytes, GroupId, Index, Time, WallTime};
 use sunstar_placement::ShardMap;
 use sunstar_wire::client::Outcome;
 
@@ -9,6 +9,7 @@ use crate::effects::{CoreMessage, CoreSend};
 use crate::host::Host;
 use crate::messages::lanes::{FromLane, Handed, LaneWord, Role, ToLane, Word};
 use crate::messages::requests::Waiting;
+use crate::planted::{Mistake, makes};
 use crate::state::clients::answers::Context;
 use crate::state::merging::ends::{Inlet, Inlets, Wanted};
 use crate::state::merging::{Merging, entry_of, meta_of};

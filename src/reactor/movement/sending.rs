@@ -1,6 +1,6 @@
 //! Sends a message to the leader of another group by the `ways` that are known, and passes on those of others.
 
-use sunstar_base::{AlignedBuf, GroupId, Mistake, NodeId, Term, Time, makes};
+use sunstar_base::{AlignedBuf, GroupId, NodeId, Term, Time};
 use sunstar_placement::ShardMap;
 use sunstar_wire::peer::PeerBody;
 
@@ -10,6 +10,7 @@ use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend};
 use crate::host::Host;
 use crate::peers::Peers;
+use crate::planted::{Mistake, makes};
 
 /// So often a message is sent: by who says it, and by two who pass it on.
 const SENT_MAX: u8 = 3;

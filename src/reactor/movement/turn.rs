@@ -1,6 +1,6 @@
 //! Movement's part of a turn: hands messages to the leaders here, and carries out their `Doings`.
 
-use sunstar_base::{AlignedBuf, GroupId, Micros, Mistake, NodeId, Slot, Time, makes};
+use sunstar_base::{AlignedBuf, GroupId, Micros, NodeId, Slot, Time};
 use sunstar_placement::{Command, META};
 use sunstar_wire::movement::Message;
 
@@ -9,6 +9,7 @@ use super::ways::{By, Origin};
 use crate::convert::map::encode_command;
 use crate::core::Core;
 use crate::host::Host;
+use crate::planted::{Mistake, makes};
 use crate::state::memory::cost::Cost;
 use crate::state::movement::doings::{Doings, Saying};
 use crate::state::movement::report::{LAST_WORDS, Report};

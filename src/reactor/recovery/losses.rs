@@ -6,9 +6,11 @@
 //! A disk that knows nothing of a group to which its node has belonged since the first start is in doubt
 //! too: this is the first start, or all was lost, and nothing here tells which.
 
-use sunstar_base::{Index, Mistake, makes};
+use sunstar_base::Index;
 use sunstar_raft::Doubt;
 use sunstar_wal::{DoubtRecord, RecoveredGroup};
+
+use crate::planted::{Mistake, makes};
 
 /// What is lost of one group.
 #[derive(Clone, Copy, Debug, Default)]

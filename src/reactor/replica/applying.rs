@@ -1,12 +1,13 @@
 //! Applies committed entries to a replica's state, or puts another state in its place.
 
-use sunstar_base::{Index, Mistake, Time, makes};
+use sunstar_base::{Index, Time};
 use sunstar_kv::Machine;
 use sunstar_merge::Cut;
 use sunstar_raft::{self as raft, EntryKind};
 
 use super::Replica;
 use crate::core::Core;
+use crate::planted::{Mistake, makes};
 use crate::state::current_entry::apply_empty;
 use crate::state::movement::state::GroupState;
 

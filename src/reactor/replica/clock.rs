@@ -1,6 +1,6 @@
 //! Keeps a replica's `log_clock` current from its log, and tells the peers the time.
 
-use sunstar_base::{Index, Mistake, Time, WallTime, makes};
+use sunstar_base::{Index, Time, WallTime};
 use sunstar_kv::Machine;
 use sunstar_raft::{EntryKind, Message, MessageBody, Raft};
 use sunstar_wire::movement::Order;
@@ -8,6 +8,7 @@ use sunstar_wire::peer::PeerClock;
 
 use super::Replica;
 use crate::core::Core;
+use crate::planted::{Mistake, makes};
 
 impl Replica {
     /// The group's log time, as far as it is known here: what the next entry is stamped with if this replica leads.

@@ -1,12 +1,13 @@
 //! How a replica serves its requests: it settles writes, confirms and answers reads, and refuses what it cannot serve.
 
-use sunstar_base::{GroupId, Index, Mistake, Term, Time, WallTime, makes};
+use sunstar_base::{GroupId, Index, Term, Time, WallTime};
 use sunstar_raft::ReadError;
 use sunstar_wire::client::Outcome;
 
 use super::Replica;
 use crate::core::Core;
 use crate::messages::requests::Waiting;
+use crate::planted::{Mistake, makes};
 use crate::state::clients::answers::Context;
 use crate::state::clients::answers::rounds::{Answered, ReadRest};
 use crate::state::clients::reads::Round;

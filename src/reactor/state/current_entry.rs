@@ -5,9 +5,10 @@
 
 use std::cell::Cell;
 
-use sunstar_base::cross::{CROSS, Step, Transaction, take_argument};
 use sunstar_base::{Bytes, GroupId, Index, Term, WallTime};
 use sunstar_kv::{Machine, Operation};
+use sunstar_txn::encoding::take_argument;
+use sunstar_txn::{CROSS, Step, Transaction};
 use sunstar_wire::client::{Request, parse_request};
 use sunstar_wire::frame::{self, FrameKind};
 

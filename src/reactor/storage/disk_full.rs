@@ -24,13 +24,14 @@
 //! restart. A snapshot that finds no room gets that of the log's spare segments, but for one, and is begun
 //! again: when it succeeds it frees more of them than it took, and may end the shortage by itself.
 
-use sunstar_base::{Mistake, Time, makes};
+use sunstar_base::Time;
 use sunstar_raft::{Message, MessageBody};
 use sunstar_wal::SegmentId;
 
 use crate::core::Core;
 use crate::host::Host;
 use crate::leadership::Handovers;
+use crate::planted::{Mistake, makes};
 
 /// A segment could not be made. If it was to be the only spare, what is led here had better be led
 /// elsewhere, at once, so that clients wait for the successor instead of being refused.

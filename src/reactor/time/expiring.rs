@@ -11,11 +11,12 @@
 //! that meets it waits, and the leader lets time pass at once. It does so too while entries have left something that
 //! is due: what nobody can read is not to fill the memory.
 
-use sunstar_base::{Bytes, Index, Micros, Mistake, Time, WallTime, makes};
+use sunstar_base::{Bytes, Index, Micros, Time, WallTime};
 
 use super::Alarms;
 use crate::core::Core;
 use crate::host::Host;
+use crate::planted::{Mistake, makes};
 use crate::replica::Replica;
 use crate::state::time::Expiring;
 

@@ -8,7 +8,7 @@ mod incoming;
 mod performing;
 mod queries;
 
-use sunstar_base::{ClusterVersion, Mistake, Time, makes};
+use sunstar_base::{ClusterVersion, Time};
 use sunstar_raft as raft;
 use sunstar_wire::peer::Versions;
 
@@ -32,6 +32,7 @@ use crate::memory::turn::{note_memory, review_memory, settle_memory};
 use crate::merging::turn::{merge_lanes, next_stamp, note_merging, pass_commands_on};
 use crate::messages::master::MasterRequest;
 use crate::movement::Movement;
+use crate::planted::{Mistake, makes};
 use crate::recovery::first_start::FirstStart;
 use crate::recovery::{self, Recovered};
 use crate::snapshots::making::{snapshot_failed, snapshot_written};

@@ -1,10 +1,11 @@
 //! One replica's part of a turn: what its Raft asked for, and each topic's step in between.
 
-use sunstar_base::{Mistake, Time, makes};
+use sunstar_base::Time;
 use sunstar_raft as raft;
 use sunstar_wire::client::Outcome;
 
 use crate::core::Core;
+use crate::planted::{Mistake, makes};
 use crate::replica::Replica;
 
 impl Replica {

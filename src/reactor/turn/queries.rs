@@ -1,9 +1,9 @@
 //! What the reactor's driver may ask between turns, and what it may set before the first.
 
-use sunstar_base::cross::Unfinished;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::{ClusterVersion, GroupId, Micros, NodeId, SlotSet, Time};
 use sunstar_kv::Limits;
+use sunstar_txn::Unfinished;
 use sunstar_wire::map::SlotRun;
 
 use super::Reactor;

@@ -1,7 +1,7 @@
 //! The shard master's part: it logs a new table, and answers once the table has spread.
 
 use sunstar_base::limits::USER_TABLE_MAX;
-use sunstar_base::{ClusterVersion, Micros, Mistake, Time, UserTable, makes};
+use sunstar_base::{ClusterVersion, Micros, Time, UserTable};
 use sunstar_wire::movement::Order;
 
 use super::spreading::{configurations, is_majority};
@@ -11,6 +11,7 @@ use crate::core::Core;
 use crate::host::Host;
 use crate::messages::admin::{GroupReason, GroupRefusal, refusal};
 use crate::messages::master::PlacementView;
+use crate::planted::{Mistake, makes};
 use crate::state::clients::proposed::Awaited;
 use crate::state::master::Decision;
 

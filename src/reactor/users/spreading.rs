@@ -1,6 +1,6 @@
 //! Every node's part: it notices a newer table, fetches it, stores it and says so.
 
-use sunstar_base::{ClusterVersion, CoreId, Micros, Mistake, NodeId, Term, Time, UserTable, makes};
+use sunstar_base::{ClusterVersion, CoreId, Micros, NodeId, Term, Time, UserTable};
 use sunstar_placement::META;
 use sunstar_raft::Configuration;
 use sunstar_wire::peer::{PeerBody, UsersMessage};
@@ -11,6 +11,7 @@ use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend, Effects};
 use crate::host::Host;
 use crate::messages::users::UsersWord;
+use crate::planted::{Mistake, makes};
 
 const ASK_EVERY: Micros = Micros::from_millis(200);
 

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use sunstar_base::{Mistake, Slot, Time, makes};
+use sunstar_base::{Slot, Time};
 use sunstar_client::Rejection;
 
 use crate::connection::{Pending, Popped, Progress};
+use crate::planted::{Mistake, makes};
 use crate::protocol::Rope;
 
 /// Popped elements that are on their way to a client, or back to their group.

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use sunstar_base::Slot;
-use sunstar_base::stake::Stake;
+use sunstar_txn::locked_key::LockedKey as Stake;
 
 use super::pending::Pending;
 use crate::plan::Way;

@@ -1,11 +1,12 @@
 //! A command that waits for a group's outcome.
 
-use sunstar_base::{ConnectionId, Mistake, Time, makes};
+use sunstar_base::{ConnectionId, Time};
 use sunstar_client::{Applied, Effect, Outcome, Rejection};
 use sunstar_commands::Command;
 use sunstar_wire::resp::Writer;
 
 use crate::plan::{Reach, Step, Way};
+use crate::planted::{Mistake, makes};
 use crate::protocol::{UNCERTAIN, refusal, write_encoded};
 
 /// A command in flight.

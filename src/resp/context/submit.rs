@@ -6,11 +6,11 @@ use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::decimal::read as integer;
 use sunstar_base::limits::{KEY_MAX, LONG_CALL_MAX};
 use sunstar_base::scope::Scope;
-use sunstar_base::stake::Stake;
 use sunstar_base::{ConnectionId, Slot};
 use sunstar_client::core::Tail;
 use sunstar_client::{self as client, CommandError};
 use sunstar_commands::{Command, Id};
+use sunstar_txn::locked_key::LockedKey as Stake;
 
 use super::state::Context;
 use crate::connection::{Connection, Pending, Shape};

@@ -3,10 +3,8 @@
 use std::net::SocketAddr;
 
 use sunstar_acl::LoginError;
-use sunstar_base::cross::Unfinished;
-use sunstar_base::{
-    AlignedBuf, Change, ClusterVersion, ConnectionId, Micros, Mistake, Time, makes,
-};
+use sunstar_base::{AlignedBuf, Change, ClusterVersion, ConnectionId, Micros, Time};
+use sunstar_txn::Unfinished;
 use sunstar_wire::client::ReplyHead;
 use sunstar_wire::pubsub::{ToBroker, ToGateway};
 
@@ -15,6 +13,7 @@ use crate::connection::{Client, Connection, Ending, Order};
 use crate::context::{Loading, Output};
 use crate::gateway::Gateway;
 use crate::node::{Assignment, Mode, NodeFigures, Parameter, Stamp, View};
+use crate::planted::{Mistake, makes};
 use crate::stats::{CrossTotals, Totals};
 
 impl Gateway {

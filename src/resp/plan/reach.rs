@@ -5,7 +5,9 @@
 //!
 //! What counts here is the slot. The order between slots is the burst's concern.
 
-use sunstar_base::{Mistake, Slot, makes};
+use sunstar_base::Slot;
+
+use crate::planted::{Mistake, makes};
 
 /// What a command concerns, and how.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

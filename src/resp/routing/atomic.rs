@@ -9,9 +9,9 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use sunstar_base::cross::{Answer, STRAYED, Step as Kind};
 use sunstar_base::scope::{SLOT_ELSEWHERE, Scope};
-use sunstar_base::{Mistake, Slot, SlotSet, makes};
+use sunstar_base::{Slot, SlotSet};
+use sunstar_txn::{Answer, STRAYED, Step as Kind};
 
 use super::coordination::{Coordination, Habit, Stay};
 use super::crossing::{Crossing, Told};
@@ -20,6 +20,7 @@ use super::poller::ends_wait;
 use super::state::EncodedMultiStep;
 use crate::connection::Connection;
 use crate::plan::{ExecReply, Merged, Split, Spread, Step, Steps, Way, Work};
+use crate::planted::{Mistake, makes};
 use crate::protocol::{Rope, Shared, UNREADABLE, is_unknown_call};
 
 /// Reads are repeated so often before their slots are held.

@@ -12,10 +12,10 @@ use std::rc::Rc;
 
 use sunstar_base::Slot;
 use sunstar_base::call::call_of;
-use sunstar_base::cross::{Answer, Step as Kind};
 use sunstar_base::scope::Scope;
 use sunstar_client::Rejection;
 use sunstar_commands::Id;
+use sunstar_txn::{Answer, Step as Kind};
 use sunstar_wire::resp::{Reader, Token, Writer};
 
 use super::atomic::Atomic;

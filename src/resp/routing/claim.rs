@@ -3,14 +3,15 @@
 //! It waits for nobody. What a group refuses, or does not grant in time, ends the commands that go under it there.
 
 use sunstar_base::call::push_argument;
-use sunstar_base::cross::{Answer, CLAIMED_MAX, Step as Kind};
-use sunstar_base::stake::{Stake, bytes_of};
-use sunstar_base::{ConnectionId, GroupId, Micros, Mistake, SlotSet, Time, makes};
+use sunstar_base::{ConnectionId, GroupId, Micros, SlotSet, Time};
 use sunstar_client::{self as client, Outcome};
+use sunstar_txn::locked_key::{LockedKey as Stake, bytes_of};
+use sunstar_txn::{Answer, CLAIMED_MAX, Step as Kind};
 
 use crate::connection::{DeferredCommand, Pending, Sequenced, Shape};
 use crate::context::Context;
 use crate::plan::Way;
+use crate::planted::{Mistake, makes};
 
 /// Bytes of the calls under one claim, about. They have to be logged before it lapses.
 const BYTES_MAX: usize = 4 << 20;

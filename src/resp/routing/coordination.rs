@@ -6,8 +6,8 @@ use std::rc::Rc;
 
 use sunstar_base::sources::Name;
 use sunstar_base::{Micros, Slot, WallTime};
-use sunstar_client::crossing::Drafting;
 use sunstar_kv::Drafter;
+use sunstar_txn::coordinator::Drafting;
 
 use crate::node::{Settings, View};
 use crate::stats::CrossTotals;

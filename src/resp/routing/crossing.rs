@@ -2,11 +2,11 @@
 
 use std::rc::Rc;
 
-use sunstar_base::cross::{Answer, Unfinished};
 use sunstar_base::sources::Name;
 use sunstar_base::{Micros, NodeId, Slot, Time};
 use sunstar_client::Rejection;
-use sunstar_client::crossing::{self, Buffer, Drafting, Event, Failure, Host, Miss};
+use sunstar_txn::coordinator::{Buffer, Coordinator, Drafting, Event, Failure, Host, Miss};
+use sunstar_txn::{Answer, Unfinished};
 
 use super::coordination::{Coordination, Habit};
 use super::fourth_version::Probes;
@@ -28,7 +28,7 @@ pub(super) type Told = Result<Shared, String>;
 #[derive(Debug)]
 pub(super) struct Crossing {
     shared: Rc<Coordination>,
-    machine: crossing::Crossing<Rope, String>,
+    machine: Coordinator<Rope, String>,
     /// Of its scripts, which learn from its course, and how it has begun.
     habits: Vec<Habit>,
     drafting: Drafting,
@@ -58,8 +58,7 @@ impl Crossing {
         let habits: Vec<_> = scripts.map(habit_of).collect();
         let drafting = habits.iter().map(Habit::next_drafting).max().unwrap_or(Drafting::Once);
         let how = (steps.wall, drafting);
-        let machine =
-            crossing::Crossing::begin(call, slots, how, &mut Leader { shared: &shared, steps });
+        let machine = Coordinator::begin(call, slots, how, &mut Leader { shared: &shared, steps });
         Self { shared, machine, habits, drafting, probes: None, collected: 0 }
     }
 
@@ -69,7 +68,7 @@ impl Crossing {
         left: Unfinished,
         steps: &mut Steps<'_>,
     ) -> Self {
-        let machine = crossing::Crossing::take_over(left, &mut Leader { shared: &shared, steps });
+        let machine = Coordinator::take_over(left, &mut Leader { shared: &shared, steps });
         Self {
             shared,
             machine,

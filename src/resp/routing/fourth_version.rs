@@ -7,11 +7,12 @@
 use std::collections::BTreeMap;
 
 use sunstar_base::call::{arguments_of, call_of, push_argument};
-use sunstar_base::cross::{Answer, take_argument, take_word};
 use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::Scope;
 use sunstar_base::{Slot, decimal};
 use sunstar_commands::{Command, Id};
+use sunstar_txn::Answer;
+use sunstar_txn::encoding::{take_argument, take_word};
 
 use crate::protocol::Shared;
 

@@ -2,8 +2,8 @@
 
 use sunstar_base::Slot;
 use sunstar_base::scope::Scope;
-use sunstar_base::stake::Stake;
 use sunstar_commands::{Command, Flags, Id};
+use sunstar_txn::locked_key::LockedKey as Stake;
 
 use super::state::Router;
 use crate::blocking::block;

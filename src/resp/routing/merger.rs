@@ -15,14 +15,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use sunstar_base::call::call_of;
-use sunstar_base::cross::EACH;
 use sunstar_base::sources::Name;
-use sunstar_base::{Micros, Mistake, Slot, Time, makes};
+use sunstar_base::{Micros, Slot, Time};
+use sunstar_txn::EACH;
 use sunstar_wire::resp::elements_of;
 
 use super::crossing::Told;
 use crate::connection::Pending;
 use crate::plan::{Merged, Request, Sources, Step, Work};
+use crate::planted::{Mistake, makes};
 use crate::protocol::{Rope, UNCERTAIN};
 
 /// Bytes of a call that is merged, at most, and of all that go together.

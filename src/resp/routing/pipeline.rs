@@ -3,13 +3,14 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use sunstar_base::cross::{Answer, Step as Kind};
-use sunstar_base::{GroupId, Index, Mistake, Slot, Time, makes, sources};
+use sunstar_base::{GroupId, Index, Slot, Time, sources};
 use sunstar_client::{self as client, Applied, Rejection};
+use sunstar_txn::{Answer, Step as Kind};
 
 use crate::connection::{BURST_MAX, Deferred, DeferredCommand, Pending, Sequenced, Shape};
 use crate::context::Context;
 use crate::plan::Way;
+use crate::planted::{Mistake, makes};
 use crate::protocol::{Shared, is_unknown_call, refusal};
 
 /// So many stretches of one slot go one after another in no more rounds than a claim takes with its release.

@@ -4,7 +4,7 @@
 //! Time only chooses when to ask. Whoever asks, and however often, the transaction's home gives the same answer.
 
 use sunstar_base::Micros;
-use sunstar_base::cross::Unfinished;
+use sunstar_txn::Unfinished;
 
 use super::crossing::{Crossing, Told};
 use super::state::{EncodedMultiStep, Router, Sighting};

@@ -5,7 +5,7 @@
 
 use sunstar_base::Slot;
 use sunstar_base::call::push_argument;
-use sunstar_base::cross::{Answer, Step as Kind};
+use sunstar_txn::{Answer, Step as Kind};
 use sunstar_wire::resp::Writer;
 
 use super::crossing::Told;

@@ -17,7 +17,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sunstar_base::{Change, ConnectionId, GroupId, Index, Mistake, makes};
+use sunstar_base::{Change, ConnectionId, GroupId, Index};
 use sunstar_client::{Outcome, Place};
 use sunstar_commands::{Command, Flags, Id};
 
@@ -25,6 +25,7 @@ use super::readers::Readers;
 use crate::connection::{Asked, CarriedOut, Connection, Pending, Shape, Tracking};
 use crate::context::{Content, Context, Output};
 use crate::plan::Way;
+use crate::planted::{Mistake, makes};
 use crate::protocol::{Args, Verdict, keys};
 use crate::stats::TrackingCounts;
 

@@ -4,7 +4,6 @@
 //! versions are found by walking both trees and skipping the nodes that they share.
 
 use sunstar_base::limits::VALUE_MAX;
-use sunstar_base::{Mistake, makes};
 
 use super::element::{Element, Kind};
 use super::large::{Large, hash_of, named};
@@ -12,6 +11,7 @@ use super::packed::{self, Run};
 use super::validation::is_valid_packed;
 use super::{score, stream};
 use crate::encoding::{Reader, content_hash};
+use crate::planted::{Mistake, makes};
 use crate::string::{LongString, StringPart};
 use crate::tree::{Chunk, Item, Leaf, Outline, Unfinished};
 

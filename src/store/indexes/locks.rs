@@ -5,8 +5,8 @@
 
 use std::cell::Cell;
 
-use sunstar_base::stake::{Stake, stakes_of};
 use sunstar_base::{Slot, SlotSet};
+use sunstar_txn::locked_key::{LockedKey, locked_keys_of};
 
 use crate::table::records::LOCK;
 use crate::table::{Name, Table};
@@ -25,7 +25,7 @@ pub(crate) struct Lock {
     pub(crate) keeper: Slot,
     pub(crate) nonce: u64,
     pub(crate) name: Vec<u8>,
-    pub(crate) stakes: Vec<Stake>,
+    pub(crate) stakes: Vec<LockedKey>,
     /// Those of the stakes.
     pub(crate) slots: SlotSet,
     /// In the keeper's time.
@@ -41,7 +41,7 @@ impl LockIndex {
         self.all.retain(|lock| lock.keeper != keeper || lock.name != name.key);
         if let Some(expiry) = expiry
             && let Some((nonce, rest)) = rest.split_first_chunk()
-            && let Some(stakes) = stakes_of(rest)
+            && let Some(stakes) = locked_keys_of(rest)
         {
             let (name, slots) = (name.key.to_vec(), stakes.iter().map(|it| it.slot()).collect());
             let nonce = u64::from_le_bytes(*nonce);

@@ -1,8 +1,8 @@
 //! Changing one key, and keeping the counts, hashes and expiries of its table and its group up to date, and the
 //! journal if one is open.
 
+use sunstar_base::Slot;
 use sunstar_base::limits::DATABASES;
-use sunstar_base::{Mistake, Slot, makes};
 use sunstar_meter as meter;
 
 use super::journal::Step;
@@ -11,6 +11,7 @@ use super::tables::SlotTables;
 use crate::collection::{Collection, Form, Kind};
 use crate::effects::{Label, Touch};
 use crate::encoding::content_hash::{of_value_end, of_value_range};
+use crate::planted::{Mistake, makes};
 use crate::string::{LongString, Text};
 use crate::table::{Entry, Located, Meta, Name, cost_of, nominal_cost_of};
 

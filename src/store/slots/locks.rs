@@ -1,7 +1,7 @@
 //! Which slots and keys pipelines have locked, and which call may pass a lock.
 
 use sunstar_base::Slot;
-use sunstar_base::stake::Stake;
+use sunstar_txn::locked_key::LockedKey;
 
 use super::tables::SlotTables;
 use crate::indexes::Lock;
@@ -14,7 +14,7 @@ impl SlotTables {
     }
 
     /// Whether a lock may have a key of this stake.
-    pub fn is_key_locked(&self, stake: Stake) -> bool {
+    pub fn is_key_locked(&self, stake: LockedKey) -> bool {
         let has_it = |it: &Lock| it.slots.contains(stake.slot()) && stake.meets(&it.stakes);
         self.locks.all.iter().any(|lock| has_it(lock) && self.counts(lock))
     }

@@ -18,9 +18,10 @@
 //! have it, it moves with its slot, and it goes when it is due. It has the key's hash for a name: should two keys
 //! of one slot share it, one's creation fails the other's transactions, and that is all.
 
-use sunstar_base::{Mistake, Slot, makes};
+use sunstar_base::Slot;
 
 use super::tables::SlotTables;
+use crate::planted::{Mistake, makes};
 use crate::table::records::MARK;
 use crate::table::{Meta, Name};
 

@@ -9,7 +9,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use sunstar_base::{Mistake, Slot, makes};
+use sunstar_base::Slot;
 use sunstar_meter as meter;
 
 use super::discarded::{AT_ONCE, Discarded};
@@ -19,6 +19,7 @@ use super::ownership::Ownership;
 use super::page::{PAGE_SLOTS, PAGES, Page, Pages};
 use crate::effects::{Changes, Recorder};
 use crate::indexes::{Databases, Expiries, LockIndex, Offsets, PreparedIndex};
+use crate::planted::{Mistake, makes};
 use crate::table::{Entry, Located, Name, Sums, Table};
 
 /// Slots, and keys of each, that an average goes by, at most.

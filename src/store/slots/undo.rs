@@ -2,11 +2,12 @@
 
 use std::mem;
 
-use sunstar_base::{Mistake, Slot, makes};
+use sunstar_base::Slot;
 use sunstar_meter as meter;
 
 use super::journal::{Cleared, Record, Start, Step};
 use super::tables::SlotTables;
+use crate::planted::{Mistake, makes};
 use crate::table::Entry;
 
 /// A state within a call, to which it can go back.

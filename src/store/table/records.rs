@@ -4,7 +4,7 @@
 //! names that begin with a digit belong to `ONCE`. The store indexes some kinds by their names.
 
 use sunstar_base::Slot;
-use sunstar_base::stake::{Stake, bytes_of};
+use sunstar_txn::locked_key::{LockedKey, bytes_of};
 
 /// What the name of a mark begins with.
 pub(crate) const MARK: u8 = b'?';
@@ -27,7 +27,7 @@ pub const DECISION: u8 = b'^';
 /// The name of a slot's fence.
 pub const FENCE: u8 = b'|';
 
-/// What the name of a lock begins with. Its nonce and its stakes follow.
+/// What the name of a lock begins with. Its nonce and its keys follow.
 pub(crate) const LOCK: u8 = b'~';
 
 /// The name of the cluster's function libraries. It holds a tag that changes with the content, then the libraries.
@@ -51,6 +51,6 @@ pub fn hold_name(last: Option<Slot>) -> Vec<u8> {
 }
 
 /// The name of a lock on these keys and slots, which are sorted.
-pub fn lock_name(nonce: u64, stakes: &[Stake]) -> Vec<u8> {
-    [&[LOCK][..], &nonce.to_le_bytes(), &bytes_of(stakes)].concat()
+pub fn lock_name(nonce: u64, keys: &[LockedKey]) -> Vec<u8> {
+    [&[LOCK][..], &nonce.to_le_bytes(), &bytes_of(keys)].concat()
 }

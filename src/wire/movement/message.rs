@@ -169,7 +169,7 @@ pub struct Return {
     pub abandoned: Vec<GroupId>,
     /// What it has; no holdings unless it is halted for a census.
     pub inventory: Inventory,
-    /// Its holds and decisions (`base::traces`); likewise.
+    /// Its holds and decisions (`txn::traces`); likewise.
     pub traces: Vec<u8>,
 }
 

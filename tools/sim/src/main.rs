@@ -24,6 +24,7 @@ use summary::Summary;
 use worker::Order;
 
 fn main() -> ExitCode {
+    sunstar::planted::check_choice();
     let arguments = Arguments::parse();
     if arguments.worker {
         return worker::work();

@@ -10,7 +10,7 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
-use sunstar::base::Mistake;
+use sunstar::planted;
 use sunstar::sim::{Limits, Report, Siege, crosses_groups};
 
 use crate::arguments::{Arguments, Output};
@@ -42,11 +42,11 @@ struct Hunt {
 
 /// Hunts all that were asked for.
 pub(crate) fn hunt(arguments: &Arguments) -> io::Result<ExitCode> {
-    let names = Mistake::ALL.iter().map(|mistake| format!("{mistake:?}"));
+    let names = planted::names().into_iter();
     let wanted = names.filter(|name| name.contains(&arguments.bug));
     // What the simulator does not know is hunted by the suites: looked for here only by name.
     let wanted = wanted.filter(|name| !arguments.bug.is_empty() || elsewhere(name).is_none());
-    let wanted: Vec<String> = wanted.collect();
+    let wanted: Vec<&str> = wanted.collect();
     println!("{:<24} {:>5} {:>6}  found by", "mistake", "s", "seeds");
     let next = AtomicUsize::new(0);
     let work = |hunts: mpsc::Sender<io::Result<Hunt>>| {
@@ -75,7 +75,7 @@ fn hunt_one(name: &str) -> io::Result<Hunt> {
     let mut faultless = Worker::new();
     let mut seeds = 0;
     let mut found = None;
-    let mut fitting = (0..).filter(|&seed| !is_across_groups(name) || crosses_groups(seed));
+    let mut fitting = (0..).filter(|&seed| !ACROSS_GROUPS.contains(&name) || crosses_groups(seed));
     while found.is_none() && (elapsed(begun) < PATIENCE || seeds < SEEDS) {
         let limits = Limits { siege: siege(name), ..Limits::default() };
         let order =
@@ -104,7 +104,7 @@ fn sum_up(hunts: &[Hunt], output: Output) -> ExitCode {
         .filter(|hunt| hunt.found.is_none())
         .map(|hunt| hunt.mistake.as_str())
         .collect();
-    let known = Mistake::ALL.iter().filter(|mistake| elsewhere(&format!("{mistake:?}")).is_some());
+    let known = planted::names().into_iter().filter_map(elsewhere);
     println!(
         "{} of {} found; {} more are the suites' to find",
         hunts.len() - missed.len(),
@@ -127,11 +127,33 @@ impl std::fmt::Display for Hunt {
     }
 }
 
-/// Whether only a seed with transactions across groups can show a mistake. They are the last ones.
-fn is_across_groups(name: &str) -> bool {
-    let mut across = Mistake::ALL.iter().skip_while(|&&it| it != Mistake::FenceIgnored);
-    across.any(|mistake| format!("{mistake:?}") == name)
-}
+/// The mistakes that only a seed with transactions across groups can show.
+const ACROSS_GROUPS: &[&str] = &[
+    "FenceIgnored",
+    "HeldRunsLater",
+    "DoubtDropsHolds",
+    "DecisionForgottenEarly",
+    "ReadsNotCompared",
+    "ClaimsIgnored",
+    "LapsedClaimEntered",
+    "AgesIgnored",
+    "RunNeedsRoom",
+    "RunDrawsAnew",
+    "HeldKeysExpire",
+    "HeldSlotRead",
+    "HeldSlotWritten",
+    "HeldNeighbourUsed",
+    "PipelinePassesHold",
+    "AskingRenewsHold",
+    "StampMissesRemovals",
+    "KeyspaceIgnoresHolds",
+    "RunOverHeldSlots",
+    "HeldRunFrozen",
+    "BackupIgnoresDecisions",
+    "MergedRepliesSwapped",
+    "HeldPopWaits",
+    "CommitMeetsLimit",
+];
 
 /// The lasting fault under which a mistake shows, if no storm shows it.
 fn siege(name: &str) -> Option<Siege> {

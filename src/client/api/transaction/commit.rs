@@ -1,7 +1,7 @@
 //! Ends an attempt by the cheapest way that is open to it.
 //!
 //! ```text
-//! nothing to write ──▶ each slot compares its signs          one slot ──▶ EXEC          several ──▶ EXEC, by `crossing`
+//! nothing to write ──▶ each slot compares its signs          one slot ──▶ EXEC          several ──▶ EXEC, in two phases
 //! ```
 //!
 //! Comparing needs no holds: all signs were taken before any is compared, so at a moment in between every key was as it
@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::call::{call_of, exec_head, push_argument};
 use sunstar_base::{Micros, Slot, Time, WallTime};
+use sunstar_txn::coordinator::{Coordinator, Drafting, Failure, Host};
 
 use super::attempt::{Attempt, has_marks, pairs_of};
 use super::exchange::{Call, Exchange, Round, refusal, reply_of};
@@ -19,7 +20,6 @@ use crate::api::answer::{Answer, ClientError};
 use crate::api::outcome::{Doubt, Rejection};
 use crate::api::reply::Reply;
 use crate::api::seed::random;
-use crate::crossing::{Crossing, Drafting, Failure, Host};
 
 /// The replies to the writes. [`TransactionError::Contended`] if another attempt may succeed.
 pub(crate) type Verdict = Result<Vec<Reply>, TransactionError>;
@@ -38,7 +38,7 @@ enum Way {
     /// With the reply that each slot gives if nothing has changed.
     Comparing(BTreeMap<Slot, Reply>),
     Plain,
-    Crossing(Box<Crossing<Vec<u8>, TransactionError>>),
+    TwoPhase(Box<Coordinator<Vec<u8>, TransactionError>>),
     Releasing,
 }
 
@@ -123,8 +123,9 @@ impl Exchange for Commit {
                 }
             }
             Way::Plain => self.take_exec(outcome.map(|it| it.value).map_err(Into::into)),
-            Way::Crossing(crossing) => {
-                if let Some(told) = crossing.take(slot, step_outcome(outcome), &mut self.outbox) {
+            Way::TwoPhase(coordinator) => {
+                if let Some(told) = coordinator.take(slot, step_outcome(outcome), &mut self.outbox)
+                {
                     self.take_exec(told.map_err(error_of));
                 }
             }
@@ -146,7 +147,7 @@ fn execute(mut attempt: Attempt, wall: WallTime, outbox: &mut Outbox) -> Way {
         return Way::Plain;
     }
     let how = (wall, Drafting::Never);
-    Way::Crossing(Box::new(Crossing::begin((Vec::new(), call), (&slots, None), how, outbox)))
+    Way::TwoPhase(Box::new(Coordinator::begin((Vec::new(), call), (&slots, None), how, outbox)))
 }
 
 fn compare(attempt: Attempt, outbox: &mut Outbox) -> Way {

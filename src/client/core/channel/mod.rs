@@ -21,13 +21,12 @@ mod verdict;
 use std::collections::VecDeque;
 
 use sunstar_base::limits::SESSION_WINDOW_MAX;
-use sunstar_base::{
-    ConnectionId, GroupId, Micros, Mistake, NodeId, Sequence, SessionId, Time, makes,
-};
+use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, Sequence, SessionId, Time};
 use sunstar_wire::client::encode_open_session;
 
 use super::batch::{Batch, BatchState, Staged};
 use super::fields::Fields;
+use super::planted::{Mistake, makes};
 use super::shared::Shared;
 use super::stray::Caller;
 use crate::api::Rejection;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use sunstar_base::{ConnectionId, Mistake, NodeId, makes, sources};
+use sunstar_base::{ConnectionId, NodeId, sources};
 use sunstar_wire::client::{Answer, Outcome as Fate, ReplyView, Status};
 
 use super::steps::{may_be_long, step_of};
@@ -12,6 +12,7 @@ use super::{Channel, Session, TRIES_PER_MEMBER};
 use crate::api::{Doubt, Evidence, Outcome, Place, Rejection};
 use crate::core::batch::{Batch, BatchState, strays_of};
 use crate::core::completions::is_step;
+use crate::core::planted::{Mistake, makes};
 use crate::core::shared::{Misplaced, Shared};
 
 /// The reply does not match its request: the connection cannot be trusted any more.

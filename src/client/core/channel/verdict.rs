@@ -3,13 +3,14 @@
 //! A command that is submitted anew gets another sequence, under which no session knows it. So only a [`NoEffect`] leads
 //! there, and only this file makes one.
 
-use sunstar_base::{GroupId, Mistake, makes};
+use sunstar_base::GroupId;
 use sunstar_wire::client::{Answer, Status};
 
 use crate::api::{Doubt, Effect, Rejection};
 use crate::core::batch::Batch;
 use crate::core::completions::is_step;
 use crate::core::long::meaning_of;
+use crate::core::planted::{Mistake, makes};
 use crate::core::shared::{Misplaced, Shared};
 use crate::core::stray::Stray;
 

@@ -8,8 +8,8 @@
 //!               └── strays, at the next poll ◀── a channel certainly did not execute it
 //! ```
 
-use sunstar_base::cross::Step;
-use sunstar_base::{GroupId, Micros, Mistake, Slot, makes};
+use sunstar_base::{GroupId, Micros, Slot};
+use sunstar_txn::Step;
 use sunstar_wire::client::OperationKind;
 
 use super::Core;
@@ -17,6 +17,7 @@ use crate::api::{Evidence, Outcome, Rejection};
 use crate::core::completions::is_step;
 use crate::core::detours::{Turn, take_late};
 use crate::core::fields::Fields;
+use crate::core::planted::{Mistake, makes};
 use crate::core::shared::Misplaced;
 use crate::core::stray::{Caller, Stray};
 

@@ -17,9 +17,9 @@
 mod records;
 mod returns;
 
+use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::scope::Scope;
-use sunstar_base::{Mistake, Slot, makes};
 use sunstar_store::collection::{Collection, Kind};
 use sunstar_store::table::Name;
 use sunstar_store::table::records::WAITER;
@@ -31,6 +31,7 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::wait::{Attempt, Wait, line_of};
 use crate::calls::{Outcome, whole};
+use crate::planted::{Mistake, makes};
 use crate::state::waiters::{Notice, Waiter, token_of};
 
 /// How often a waiter is to be renewed, and how long its lease lasts. In milliseconds.

@@ -1,7 +1,7 @@
 //! What the steps share as they end: answering the coordinator, and accounting for their records.
 
 use sunstar_base::Slot;
-use sunstar_base::cross::Answer;
+use sunstar_txn::Answer;
 
 use crate::calls::Outcome;
 use crate::calls::keyspace::Keyspace;

@@ -4,16 +4,17 @@
 //! sees the effect of one command cannot find the key of another as it was before. That is two-phase locking without a commit:
 //! each command stands by itself, and a claim that is left behind just lapses.
 
-use sunstar_base::cross::{Answer, CLAIMED_MAX, CROSS, WITHIN, take_word};
-use sunstar_base::stake::{Stake, stakes_of};
-use sunstar_base::{Mistake, makes};
 use sunstar_store::table::records::lock_name;
+use sunstar_txn::encoding::take_word;
+use sunstar_txn::locked_key::{LockedKey, locked_keys_of};
+use sunstar_txn::{Answer, CLAIMED_MAX, CROSS, WITHIN};
 
 use super::answers::tell;
 use crate::calls::Outcome;
 use crate::calls::failure::{Failure, MALFORMED, fixed};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
+use crate::planted::{Mistake, makes};
 
 /// Milliseconds of log time after which an unused claim lapses: longer than an election, and shorter than clients wait for a slot.
 const LEASE_MS: u64 = 2_000;
@@ -30,17 +31,17 @@ pub(super) fn claim(
     reply: &mut Reply,
 ) -> Outcome {
     let nonce = take_word(&mut nonce).ok_or(MALFORMED)?;
-    let stakes = stakes_of(stakes).filter(|all| all.len() <= CLAIMED_MAX).ok_or(MALFORMED)?;
+    let stakes = locked_keys_of(stakes).filter(|all| all.len() <= CLAIMED_MAX).ok_or(MALFORMED)?;
     let tables = space.tables();
     // The holder of a run may remove all records of its slots.
     let can_keep = tables.held_range(space.slot..=space.slot).is_none();
-    let is_free = |it: &Stake| {
+    let is_free = |it: &LockedKey| {
         can_keep && tables.serves_or_is_locked(it.slot()) && !tables.is_key_locked(*it)
     };
     let (mut granted, refused): (Vec<_>, _) = stakes.into_iter().partition(is_free);
     // The second claim in a slot shuts out a third. Claims that overlap without end would never let other clients in.
     for stake in granted.iter_mut().filter(|it| tables.is_locked(it.slot())) {
-        *stake = Stake::whole(stake.slot());
+        *stake = LockedKey::whole(stake.slot());
     }
     granted.dedup();
     if !granted.is_empty() {

@@ -1,10 +1,11 @@
 //! The record of a hold, and the circumstances in which its commands run.
 
-use sunstar_base::cross::{Answer, Transaction, take, take_argument, take_word};
 use sunstar_base::scope::Scope;
 use sunstar_base::{Index, Slot};
 use sunstar_store::slots::Moment;
 use sunstar_store::table::records::hold_name;
+use sunstar_txn::encoding::{take, take_argument, take_word};
+use sunstar_txn::{Answer, Transaction};
 
 use crate::api::command::Place;
 use crate::calls::keyspace::Keyspace;

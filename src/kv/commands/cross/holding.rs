@@ -1,10 +1,11 @@
 //! A slot that takes part in another's transaction: it tries the requests out, and later runs them.
 
+use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, push_argument};
-use sunstar_base::cross::{Answer, Transaction, take_argument};
-use sunstar_base::{Mistake, Slot, makes};
 use sunstar_commands::{Flags, Id};
 use sunstar_meter::Terms;
+use sunstar_txn::encoding::take_argument;
+use sunstar_txn::{Answer, Transaction};
 
 use super::answers::{exempt_record, tell};
 use super::hold::{ExecutionContext, Hold};
@@ -16,6 +17,7 @@ use crate::calls::remote::{LIMIT, digest_of};
 use crate::calls::reply::{Bound, Reply};
 use crate::calls::{Outcome, whole, work};
 use crate::commands::keyspace;
+use crate::planted::{Mistake, makes};
 
 /// Random numbers that one request may draw before they are those of the next.
 const DRAWS_APART: u32 = 40;

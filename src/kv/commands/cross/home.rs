@@ -4,12 +4,9 @@
 //! under the fence that it began with. So an abort needs no record of its own, and no clock.
 
 use sunstar_base::call::arguments_of;
-use sunstar_base::cross::{
-    Answer, EACH, NO_FENCE, RUNS, Transaction, bytes_of, slots_of, take_word,
-};
-use sunstar_base::held_runs::Runs;
-use sunstar_base::{Mistake, makes};
 use sunstar_store::table::records::{FENCE, decision_name};
+use sunstar_txn::encoding::{bytes_of, slots_of, take_word};
+use sunstar_txn::{Answer, EACH, NO_FENCE, RUNS, SlotRanges, Transaction};
 
 use super::answers::{begin_committed, exempt_record, tell};
 use super::hold::Hold;
@@ -18,6 +15,7 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::remote::Remote;
 use crate::calls::reply::Reply;
 use crate::calls::{Outcome, whole};
+use crate::planted::{Mistake, makes};
 
 /// `TRY` and `TRYHOLD`.
 pub(super) fn attempt(
@@ -29,7 +27,7 @@ pub(super) fn attempt(
     let (fence, mut remote) = (fence_of(space), Remote::new(receipts).ok_or(MALFORMED)?);
     let call = match call {
         [RUNS, firsts, call @ ..] if !call.is_empty() => {
-            remote.runs = Some(Runs::read(firsts, space.slot).ok_or(MALFORMED)?);
+            remote.runs = Some(SlotRanges::read(firsts, space.slot).ok_or(MALFORMED)?);
             call
         }
         _ => call,

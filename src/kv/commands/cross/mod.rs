@@ -1,4 +1,4 @@
-//! Transactions across groups: the steps of `base::cross`, and their records (`schema/across.md`).
+//! Transactions across groups: the steps of `txn`, and their records (`schema/across.md`).
 //!
 //! A transaction runs in one slot, its *home*, as any call does. A command on a key of another slot becomes a *request*
 //! (`elsewhere`), which that slot answers when it is held (`holding`). The entry in which the call ends with nothing but

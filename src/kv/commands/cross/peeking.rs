@@ -1,10 +1,10 @@
 //! Reads of several groups without a hold. If no key's stamp has changed between two rounds of reads, there was a moment
 //! between them at which all replies were true together.
 
-use sunstar_base::cross::Answer;
-use sunstar_base::{Mistake, Slot, makes};
+use sunstar_base::Slot;
 use sunstar_commands::Id;
 use sunstar_store::encoding::content_hash;
+use sunstar_txn::Answer;
 
 use super::answers::tell;
 use crate::calls::call::Call;
@@ -13,6 +13,7 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
 use crate::commands::keyspace::slots::{keys_of, served_from};
+use crate::planted::{Mistake, makes};
 use crate::state::applied::index_in;
 
 /// `PEEK`, or `STAMP` if not `wants_reply`.

@@ -1,7 +1,8 @@
 //! Reads a call of `CROSS`, and runs the step that it names.
 
 use sunstar_base::Slot;
-use sunstar_base::cross::{Answer, STRAYED, Step, Transaction, take_slot};
+use sunstar_txn::encoding::take_slot;
+use sunstar_txn::{Answer, STRAYED, Step, Transaction};
 
 use super::answers::{begin_committed, tell};
 use super::{claiming, holding, home};

@@ -1,8 +1,9 @@
 //! Holds and decisions as an operator is told of them after a lost majority: with commands and keys, but no values.
 
-use sunstar_base::cross::{Transaction, slots_of};
-use sunstar_base::traces::Trace;
 use sunstar_store::slots::SlotTables;
+use sunstar_txn::Transaction;
+use sunstar_txn::encoding::slots_of;
+use sunstar_txn::traces::Trace;
 
 use super::hold::Hold;
 use crate::commands::describing::describe_all;

@@ -6,9 +6,9 @@ mod stage;
 mod staged_rights;
 
 use sunstar_base::call::arguments_of;
-use sunstar_base::cross::{CROSS, Step};
 use sunstar_base::stage::{OPERATIONS, Owner, STAGE};
-use sunstar_base::{ClusterVersion, Mistake, Slot, makes};
+use sunstar_base::{ClusterVersion, Slot};
+use sunstar_txn::{CROSS, Step};
 
 use super::blocking;
 use super::cross::{claiming, peeking, steps};
@@ -23,6 +23,7 @@ use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::keyspace::{Bounds, Keyspace, Origin};
 use crate::calls::reply::Reply;
 use crate::calls::{Outcome, whole};
+use crate::planted::{Mistake, makes};
 use crate::state::State;
 
 /// Carries out a call of the slot `slot`, within an entry. `buffer` takes the reply, if the status is `Ok`. The

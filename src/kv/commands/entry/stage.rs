@@ -8,7 +8,6 @@ use sunstar_base::call::arguments_of;
 use sunstar_base::limits::{LONG_CALL_MAX, VALUE_MAX};
 use sunstar_base::scope::unscoped;
 use sunstar_base::stage::{CROWDED, Envelope, GONE, Handle, Owner, RAW, STAGE, Stage, Token};
-use sunstar_base::{Mistake, makes};
 use sunstar_commands::{Command, Id};
 use sunstar_meter as meter;
 use sunstar_store::string::Text;
@@ -20,6 +19,7 @@ use crate::calls::failure::{Failure, MALFORMED, limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Outcome, whole};
+use crate::planted::{Mistake, makes};
 use crate::state::held_replies::handle_of;
 
 /// How long pieces stay after the last one, in milliseconds. A reply stays a second more for each mebibyte.

@@ -5,7 +5,7 @@ pub(super) mod slots;
 
 use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::{Scope, databases_to_swap};
-use sunstar_base::{Mistake, SLOT_COUNT, Slot, makes};
+use sunstar_base::{SLOT_COUNT, Slot};
 use sunstar_commands::Id;
 use sunstar_store::table::Entry;
 
@@ -16,6 +16,7 @@ use crate::calls::failure::{Failure, MALFORMED, fixed, fixed_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Handler, Outcome, work};
+use crate::planted::{Mistake, makes};
 
 /// Beyond so many keys that go one by one, a flush in a transaction is left to the protocol across groups, where the last
 /// request needs no journal. A script is not, because it would then run again for each of its steps.

@@ -16,16 +16,17 @@
 //!
 //! A key whose expiry has come is absent. A put ends a key's expiry, an append or an increment keeps it.
 
-use sunstar_base::cross::{Step, take_argument};
 use sunstar_base::decimal::{self, Decimal};
 use sunstar_base::stage::STAGE;
-use sunstar_base::{Mistake, makes};
 use sunstar_store::effects::{DEL, NEW};
 use sunstar_store::slots::{KeyCursor, SlotTables};
 use sunstar_store::string::Text;
 use sunstar_store::table::{Entry, Located, Name};
+use sunstar_txn::Step;
+use sunstar_txn::encoding::take_argument;
 
 use crate::api::command::{Operation, Status};
+use crate::planted::{Mistake, makes};
 
 /// An operation's outcome and the number that goes with it.
 pub(crate) type Outcome = (Status, i64);

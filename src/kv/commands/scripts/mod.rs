@@ -8,7 +8,6 @@ mod host;
 pub(super) mod named;
 pub(super) mod registry;
 
-use sunstar_base::{Mistake, makes};
 use sunstar_commands::grants::Grants;
 use sunstar_lua::{Exceeded, Invocation};
 use sunstar_meter as meter;
@@ -20,6 +19,7 @@ use crate::calls::failure::{Failure, SYNTAX, fixed_limit, limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number};
+use crate::planted::{Mistake, makes};
 
 /// Instructions of a script before cluster version 4.
 const FIRST_WORK_MAX: usize = 50_000_000;

@@ -1,17 +1,17 @@
 //! The claims of pipelines, sent by hand to one machine that has all slots.
 
-use sunstar_base::cross::{Answer as Told, Step};
-use sunstar_base::stake::{Stake, bytes_of};
+use sunstar_txn::locked_key::{LockedKey, bytes_of};
+use sunstar_txn::{Answer as Told, Step};
 
 use super::*;
 
-fn stake(key: &str) -> Stake {
-    Stake::of_key(Slot::of_key(key.as_bytes()), key.as_bytes())
+fn stake(key: &str) -> LockedKey {
+    LockedKey::of_key(Slot::of_key(key.as_bytes()), key.as_bytes())
 }
 
 impl Host {
     /// Returns the stakes that are refused.
-    fn claim(&mut self, nonce: u64, keys: &[&str]) -> Vec<Stake> {
+    fn claim(&mut self, nonce: u64, keys: &[&str]) -> Vec<LockedKey> {
         let mut stakes: Vec<_> = keys.iter().map(|key| stake(key)).collect();
         stakes.sort_unstable();
         let call = [Step::Claim.of_claim(nonce), call_of([bytes_of(&stakes)])].concat();

@@ -1,6 +1,6 @@
 //! The writes of a committed transaction meet no limit.
 
-use sunstar_base::cross::{Answer as Told, Step, Transaction};
+use sunstar_txn::{Answer as Told, Step, Transaction};
 
 use super::cross::other;
 use super::*;

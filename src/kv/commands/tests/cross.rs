@@ -1,7 +1,7 @@
 //! The steps of a transaction across groups, sent by hand to one machine that has all slots.
 
 use sunstar_base::call::push_argument;
-use sunstar_base::cross::{Answer as Told, NO_FENCE, Step, Transaction};
+use sunstar_txn::{Answer as Told, NO_FENCE, Step, Transaction};
 
 use super::*;
 use crate::{Allowance, Decisions, SlotContent};

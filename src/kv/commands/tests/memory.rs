@@ -1,6 +1,6 @@
 //! What a call holds only while it runs counts against its room too.
 
-use sunstar_base::cross::{NO_FENCE, Step, Transaction};
+use sunstar_txn::{NO_FENCE, Step, Transaction};
 
 use super::*;
 use crate::{Allowance, Limits};

@@ -10,7 +10,6 @@
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::limits::{CALL_REPLY_MAX, VALUE_MAX};
-use sunstar_base::{Mistake, makes};
 use sunstar_commands::Id;
 
 use super::watch::{forget, is_unchanged};
@@ -20,6 +19,7 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number, whole};
 use crate::commands::cross::elsewhere;
+use crate::planted::{Mistake, makes};
 
 /// Before cluster version 4, no more of a transaction's commands are executed once their replies have so many bytes. The
 /// last may bring a value and the words around it.

@@ -31,8 +31,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use sunstar_base::{Index, Mistake, NodeId, Term, makes};
+use sunstar_base::{Index, NodeId, Term};
 use sunstar_raft::Configuration;
+
+use crate::planted::{Mistake, makes};
 
 /// A question that is not answered by all is repeated so often before the next one takes its place.
 const ROUNDS_MAX: u32 = 10;

@@ -14,7 +14,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-use sunstar_base::{ClusterVersion, GroupId, Index, Mistake, Slot, Time, makes};
+use sunstar_base::{ClusterVersion, GroupId, Index, Slot, Time};
 use sunstar_kv::{Arrival, PiecePlace, SlotState};
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
@@ -24,6 +24,7 @@ use super::pull::{Pull, Step};
 use super::room::Room;
 use super::state::{NOBODY, Verdict, runs_of, slots_of};
 use super::view::View;
+use crate::planted::{Mistake, makes};
 
 /// Slots fetched at a time.
 const SLOTS_MAX: usize = 32;

@@ -20,7 +20,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sunstar_base::{GroupId, Index, Micros, Mistake, Slot, Time, makes};
+use sunstar_base::{GroupId, Index, Micros, Slot, Time};
 use sunstar_kv::{Machine, SlotExport, SlotPieces, SlotState};
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
@@ -31,6 +31,7 @@ use super::pull::RETRY_AFTER;
 use super::room::FIRST_MAX;
 use super::state::{runs_of, slots_of};
 use super::view::{Means, View};
+use crate::planted::{Mistake, makes};
 use crate::state::memory::cost::{Cost, Holder, READ_WITHIN};
 
 /// After so many rounds the slot is frozen however much there is left: it is written to faster than it is

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::{GroupId, Micros, Mistake, Slot, Time, makes};
+use sunstar_base::{GroupId, Micros, Slot, Time};
 use sunstar_placement::ShardMap;
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
@@ -14,6 +14,7 @@ use super::doings::Doings;
 use super::pull::RETRY_AFTER;
 use super::state::{NOBODY, runs_of, slots_of};
 use super::view::View;
+use crate::planted::{Mistake, makes};
 
 /// The pause between two offers doubles so often, from `RETRY_AFTER` on.
 const DOUBLINGS_MAX: u32 = 3;

@@ -4,7 +4,7 @@
 //! is how it ought to be, too: a leader says again what it cannot know to have been done, and one that was
 //! deposed may have said something that has become wrong.
 
-use sunstar_base::{ClusterVersion, GroupId, Mistake, Slot, SlotSet, makes};
+use sunstar_base::{ClusterVersion, GroupId, Slot, SlotSet};
 use sunstar_kv::{Machine, PiecePlace, SlotError, SlotState};
 use sunstar_placement::{Losses, META, ShardMap};
 use sunstar_wire::WireError;
@@ -15,6 +15,7 @@ use sunstar_wire::movement::{Award, Order, parse_order};
 use super::halt::Halt;
 use super::legs::Legs;
 use super::state::{GroupState, NOBODY, slots_of};
+use crate::planted::{Mistake, makes};
 use crate::state::master::MasterState;
 
 /// What the entries of a group's log change.

@@ -1,11 +1,12 @@
 //! One slot being fetched: what is asked for, what came, and what was promised room.
 
-use sunstar_base::{GroupId, Index, Micros, Mistake, Time, makes};
+use sunstar_base::{GroupId, Index, Micros, Time};
 use sunstar_kv::Arrival;
 
 use super::doings::Doings;
 use super::room::{FIRST_MAX, Room};
 use super::view::View;
+use crate::planted::{Mistake, makes};
 
 /// After so long without an answer, or without it having come through the log, a slot is asked for again.
 pub(super) const RETRY_AFTER: Micros = Micros::from_millis(100);

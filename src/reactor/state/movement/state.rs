@@ -17,7 +17,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sunstar_base::{Bytes, GroupId, Mistake, Slot, makes};
+use sunstar_base::{Bytes, GroupId, Slot};
 use sunstar_kv::{Machine, SlotState};
 use sunstar_placement::{META, ShardMap};
 use sunstar_wire::map::SlotRun;
@@ -25,6 +25,7 @@ use sunstar_wire::movement::Award;
 
 use super::halt::Halt;
 use super::legs::{Leg, Legs, StateError, array};
+use crate::planted::{Mistake, makes};
 
 /// Version of the annex of a group that has taken every epoch in its turn, and bytes before its runs.
 const FIRST_FORMAT: u32 = 1;

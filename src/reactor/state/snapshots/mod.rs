@@ -7,7 +7,7 @@ pub(crate) mod stream;
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use sunstar_base::{GroupId, Micros, Mistake, NodeId, Time, makes};
+use sunstar_base::{GroupId, Micros, NodeId, Time};
 use sunstar_kv::{Machine, Remains};
 use sunstar_merge::Cut;
 use sunstar_raft::SnapshotMeta;
@@ -18,6 +18,7 @@ use self::stream::SnapshotStream;
 use super::memory::cost::{Cost, Holder};
 use crate::effects::{Effects, SnapshotWrite};
 use crate::peers::Peers;
+use crate::planted::{Mistake, makes};
 
 /// How long after the disk had no room for a snapshot the next may be begun.
 const SNAPSHOT_RETRY_AFTER: Micros = Micros::from_secs(1);

@@ -7,13 +7,14 @@
 
 use std::collections::VecDeque;
 
-use sunstar_base::{GroupId, Index, Micros, Mistake, Term, Time, makes};
+use sunstar_base::{GroupId, Index, Micros, Term, Time};
 use sunstar_raft as raft;
 use sunstar_wal::{self as wal, BatchNumber};
 
 use super::segment_waits::SegmentWaits;
 use crate::convert;
 use crate::effects::{Effects, LogWrite, PrepareSegment};
+use crate::planted::{Mistake, makes};
 
 /// After this long without a batch the window is sealed: everything acknowledged is then known to
 /// be durable from the log alone, and damage cannot pass for a torn tail.

@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 use sunstar_base::Slot;
 use sunstar_base::call::call_of;
-use sunstar_base::cross::{Answer, NO_FENCE, RUNS, Step, Transaction};
-use sunstar_base::held_runs::Runs;
 use sunstar_base::scope::Scope;
 use sunstar_commands::generator::{KEYS_MAX, Sample};
 use sunstar_commands::{Command, Flags, InScripts};
+use sunstar_txn::{Answer, NO_FENCE, RUNS, SlotRanges, Step, Transaction};
 
 use super::groups::{Fill, Groups, KEYS, SLOTS, START_MS};
 use super::{Fills, uses_keyspace};
@@ -158,7 +157,7 @@ impl Request {
             Route::Runs => {
                 let behind = SLOTS.iter().filter_map(|slot| Slot::new(slot.number() + 1));
                 let firsts = behind.filter(|_| !uses_keyspace(command)).chain(*SLOTS);
-                transact(groups, slot, Some(&Runs::new(firsts, slot)), &call)
+                transact(groups, slot, Some(&SlotRanges::new(firsts, slot)), &call)
             }
         }
     }
@@ -208,7 +207,12 @@ fn wait_in_vain(groups: &mut Groups, call: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// One attempt at a transaction across groups, which leaves nothing held.
-fn transact(groups: &mut Groups, home: Slot, runs: Option<&Runs>, call: &[u8]) -> Option<Vec<u8>> {
+fn transact(
+    groups: &mut Groups,
+    home: Slot,
+    runs: Option<&SlotRanges>,
+    call: &[u8],
+) -> Option<Vec<u8>> {
     let mut transaction =
         Transaction { since: 2, nonce: NONCE, home, fence: NO_FENCE, lease_ms: 100, joins: 0 };
     let firsts = runs.map(|runs| call_of([RUNS, &runs.to_bytes()])).unwrap_or_default();

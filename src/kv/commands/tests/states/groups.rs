@@ -5,14 +5,14 @@ use std::sync::LazyLock;
 
 use fastrand::Rng;
 use sunstar_base::call::call_of;
-use sunstar_base::cross::{Answer, Step, Transaction};
 use sunstar_base::limits::DATABASES;
 use sunstar_base::stage::Owner;
-use sunstar_base::stake::{self, Stake};
 use sunstar_base::{GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime};
 use sunstar_commands::generator::{Content, KEYS_MAX};
 use sunstar_rdb::payload;
 use sunstar_store::table::Entry;
+use sunstar_txn::locked_key::{self, LockedKey};
+use sunstar_txn::{Answer, Step, Transaction};
 
 use crate::state::transactions::unfinished;
 use crate::{Allowance, Command, Limits, Machine, Operation, Place, SlotState, Status};
@@ -170,7 +170,7 @@ impl Groups {
     }
 
     pub(super) fn maybe_claim(&mut self, nonce: u64, key: usize) -> bool {
-        let stakes = stake::bytes_of(&[Stake::of_key(SLOTS[key], KEYS[key].as_bytes())]);
+        let stakes = locked_key::bytes_of(&[LockedKey::of_key(SLOTS[key], KEYS[key].as_bytes())]);
         let call = [Step::Claim.of_claim(nonce), call_of([stakes])].concat();
         self.write(SLOTS[key], &call) == Some(Answer::Claimed(Vec::new()).to_bytes())
     }

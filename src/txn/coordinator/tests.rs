@@ -40,9 +40,9 @@ impl Host<Vec<u8>> for Notebook {
 fn a_host_that_was_suspended_asks_for_no_lease_of_that_length() {
     let (mut host, slots) = (Notebook::default(), [b"a", b"b"].map(|key| Slot::of_key(key)));
     let (call, how) = ((Vec::new(), call_of(["DEL", "a", "b"])), (WallTime(1), Drafting::Never));
-    let mut crossing = Crossing::<_, ()>::begin(call, (&slots, None), how, &mut host);
+    let mut coordinator = Coordinator::<_, ()>::begin(call, (&slots, None), how, &mut host);
     host.now = host.now + Micros::from_secs(3_600);
-    crossing.take(slots[0], Ok(Answer::Needs(0, vec![(slots[1], b"")]).to_bytes()), &mut host);
+    coordinator.take(slots[0], Ok(Answer::Needs(0, vec![(slots[1], b"")]).to_bytes()), &mut host);
     let [_, b"HOLD", mut named, _] = arguments_of(&host.sent[1]).unwrap()[..] else { panic!() };
     assert_eq!(Transaction::take(&mut named).unwrap().lease_ms, 12_000);
 }

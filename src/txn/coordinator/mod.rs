@@ -1,18 +1,18 @@
-//! Leads one transaction across groups through its steps (`base::cross`). It knows nothing of commands: the home says what
-//! it needs of other slots, and they answer with receipts.
+//! Leads one transaction through its steps. It knows nothing of commands: the primary says what it needs of other slots,
+//! and they answer with receipts.
 //!
 //! ```text
-//!          ┌──────── receipts ────────┐
-//! begin ─▶ Trying ─── Needs ─▶ Holding┘── an older one has the slot ─▶ Yielding ─▶ begin again
+//!          ┌───────── receipts ─────────┐
+//! begin ─▶ Trying ─── Needs ─▶ Preparing┘── an older one has the slot ─▶ Yielding ─▶ begin again
 //!            └─ Committed ─▶ the reply; Ending: RUN, then FORGET
 //! ```
 //!
-//! A host that can *draft* the call finds its requests without asking the home. Then only the last `Trying` is left.
+//! A host that can *draft* the call finds its requests without asking the primary. Then only the last `Trying` is left.
 //!
-//! One that holds a slot waits only for a younger transaction. So nothing deadlocks, and the oldest gets through
+//! A transaction that has locked a slot waits only for a younger one. So nothing deadlocks, and the oldest gets through
 //! (wait-die: Rosenkrantz, Stearns and Lewis, 1978). Whatever is left undone here, the resolver of some node finishes.
 //!
-//! Gateways and clients share it, each as a `Host`. It is no part of the client's interface.
+//! Gateways and the Rust client share it, each as a [`Host`].
 
 mod host;
 #[cfg(test)]
@@ -21,9 +21,13 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use sunstar_base::call::call_of;
-use sunstar_base::cross::{Answer, NO_FENCE, RUNS, Step as Kind, Transaction, Unfinished};
-use sunstar_base::held_runs::Runs;
-use sunstar_base::{Micros, Mistake, Slot, Time, WallTime, makes};
+use sunstar_base::{Micros, Slot, Time, WallTime};
+
+use crate::answer::Answer;
+use crate::planted::{Mistake, makes};
+use crate::slot_ranges::SlotRanges;
+use crate::step::{RUNS, Step};
+use crate::transaction::{NO_FENCE, Transaction, Unfinished};
 
 pub use host::{Buffer, Course, Drafting, Event, Failure, Host, Miss};
 
@@ -49,8 +53,8 @@ const ROUNDS_MAX: u32 = 1_000;
 const TIME_MAX: Micros = Micros::from_secs(10);
 const ROUNDS_MIN: u32 = 16;
 
-/// The same time of one that holds runs. All other clients wait for it, and are to get their turn before they give up.
-const RUNS_TIME_MAX: Micros = Micros::from_secs(2);
+/// The same time of one that holds ranges. All other clients wait for it, and are to get their turn before they give up.
+const RANGES_TIME_MAX: Micros = Micros::from_secs(2);
 
 /// An attempt has so many rounds of drafts at most, each of so many bytes of call or receipts.
 const DRAFTS_MAX: u32 = 16;
@@ -59,20 +63,20 @@ const DRAFT_BYTES_MAX: usize = 512 << 10;
 /// The answer to a step, or the reply to the transaction.
 pub type Told<B, E> = Result<<B as Buffer>::Piece, Failure<E>>;
 
-/// A transaction, from its first attempt until its last slot is released.
+/// Leads a transaction from its first attempt until its last slot is released.
 #[derive(Debug)]
-pub struct Crossing<B: Buffer, E> {
+pub struct Coordinator<B: Buffer, E> {
     /// What precedes the step that brings the call, and the call.
     sources: Vec<u8>,
     call: B,
-    /// Its home may not change, because the call keeps a record there.
+    /// Its primary may not change, because the call keeps a record there.
     is_bound: bool,
     /// If the call uses the whole keyspace: what it holds instead of slots. Each is known by its first slot.
-    runs: Option<Runs>,
+    ranges: Option<SlotRanges>,
     /// Becomes `Never` once the drafts have failed it, and `miss` then says how.
     drafting: Drafting,
     miss: Option<Miss>,
-    /// Calls have joined it since its holds were sent.
+    /// Calls have joined it since its prepares were sent.
     has_grown: bool,
     transaction: Transaction,
     began: Time,
@@ -80,26 +84,26 @@ pub struct Crossing<B: Buffer, E> {
     phase: Phase<E>,
     /// How often it has begun again.
     attempts: u32,
-    /// Of this attempt: how often the home has needed something, and the slots that may be held.
+    /// Of this attempt: how often the primary has needed something, and the slots that may be held.
     rounds: u32,
-    touched: BTreeSet<Slot>,
+    participants: BTreeSet<Slot>,
     receipts: BTreeMap<Slot, B::Piece>,
     /// Requests that have no receipt yet, those of them that are not sent, and the bytes of the others.
     requests: BTreeMap<Slot, B::Piece>,
     unsent: VecDeque<Slot>,
     window: usize,
     in_flight: usize,
-    /// Since when it has got no further, and how often it has met a hold since then.
+    /// Since when it has got no further, and how often it has met a lock since then.
     blocked: Option<(Time, u32)>,
 }
 
 #[derive(Debug)]
 enum Phase<E> {
     Trying,
-    Holding,
+    Preparing,
     /// This attempt is over once the steps in flight are. With an error, so is the transaction.
     Failing(Option<Failure<E>>, Slot),
-    /// The slots are being released for another attempt, at this home.
+    /// The slots are being released for another attempt, at this primary.
     Yielding(Slot),
     /// Whether it has committed is asked.
     Resolving,
@@ -107,47 +111,47 @@ enum Phase<E> {
     Ending(bool),
 }
 
-impl<B: Buffer, E> Crossing<B, E> {
-    /// `slots`: those that it is known to need. `home`: the one that it is bound to.
+impl<B: Buffer, E> Coordinator<B, E> {
+    /// `slots`: those that it is known to need. `primary`: the one that it is bound to.
     pub fn begin(
         (sources, call): (Vec<u8>, B),
-        (slots, home): (&[Slot], Option<Slot>),
+        (slots, primary): (&[Slot], Option<Slot>),
         (wall, drafting): (WallTime, Drafting),
         host: &mut impl Host<B>,
     ) -> Self {
         let transaction = Transaction {
             since: wall.0,
             nonce: host.nonce(),
-            home: home.unwrap_or_else(|| host.choose_home(slots)),
+            home: primary.unwrap_or_else(|| host.choose_home(slots)),
             fence: NO_FENCE,
             lease_ms: 0,
             joins: 0,
         };
         let lease = Micros(LEASE.0 + call.size() as u64 / LEASE_BYTES_PER_MICRO);
         let idle = Self::idle(transaction, host.now());
-        // No draft knows the record that it keeps at home.
-        let drafting = if home.is_some() { Drafting::Never } else { drafting };
-        let mut crossing =
-            Self { sources, call, is_bound: home.is_some(), drafting, lease, ..idle };
-        crossing.begin_round(Micros(0), host);
-        crossing
+        // No draft knows the record that it keeps at the primary.
+        let drafting = if primary.is_some() { Drafting::Never } else { drafting };
+        let mut coordinator =
+            Self { sources, call, is_bound: primary.is_some(), drafting, lease, ..idle };
+        coordinator.begin_round(Micros(0), host);
+        coordinator
     }
 
     /// Finishes the transaction of a host that may be gone.
     pub fn take_over(left: Unfinished, host: &mut impl Host<B>) -> Self {
-        let mut crossing = Self::idle(left.transaction, host.now());
-        crossing.touched.extend(left.held);
-        crossing.resolve(host);
-        crossing
+        let mut coordinator = Self::idle(left.transaction, host.now());
+        coordinator.participants.extend(left.held);
+        coordinator.resolve(host);
+        coordinator
     }
 
     fn idle(transaction: Transaction, now: Time) -> Self {
-        let (sources, call, touched, receipts, requests, unsent) = Default::default();
+        let (sources, call, participants, receipts, requests, unsent) = Default::default();
         Self {
             sources,
             call,
             is_bound: false,
-            runs: None,
+            ranges: None,
             drafting: Drafting::Never,
             miss: None,
             has_grown: false,
@@ -157,7 +161,7 @@ impl<B: Buffer, E> Crossing<B, E> {
             phase: Phase::Trying,
             attempts: 0,
             rounds: 0,
-            touched,
+            participants,
             receipts,
             requests,
             unsent,
@@ -167,12 +171,12 @@ impl<B: Buffer, E> Crossing<B, E> {
         }
     }
 
-    /// Whether its call may be [replaced](Self::extend) just now: a script waits for its first holds, and is drafted again
+    /// Whether its call may be [replaced](Self::extend) just now: a script waits for its first prepares, and is drafted again
     /// afterwards.
     pub fn is_open(&self) -> bool {
         matches!(
             (&self.phase, self.drafting),
-            (Phase::Holding, Drafting::HomeFree | Drafting::HomeHeld)
+            (Phase::Preparing, Drafting::HomeFree | Drafting::HomeHeld)
         ) && (self.attempts, self.rounds) == (0, 1)
     }
 
@@ -202,7 +206,7 @@ impl<B: Buffer, E> Crossing<B, E> {
         match &mut self.phase {
             Phase::Trying => return self.tried(outcome, host),
             Phase::Resolving => self.resolved(outcome, host),
-            Phase::Holding => self.held(slot, outcome, host),
+            Phase::Preparing => self.prepared(slot, outcome, host),
             Phase::Ending(is_done) => {
                 *is_done &= outcome.is_ok() || makes(Mistake::DecisionForgottenEarly);
             }
@@ -215,17 +219,17 @@ impl<B: Buffer, E> Crossing<B, E> {
     fn go_on(&mut self, host: &mut impl Host<B>) -> Option<Told<B, E>> {
         while self.in_flight == 0 {
             match std::mem::replace(&mut self.phase, Phase::Ending(false)) {
-                Phase::Holding => self.begin_round(Micros(0), host),
+                Phase::Preparing => self.begin_round(Micros(0), host),
                 Phase::Failing(Some(error), _) => {
                     self.end(&[], host);
                     return Some(Err(error));
                 }
-                Phase::Failing(None, home) => {
+                Phase::Failing(None, primary) => {
                     self.drop_all(host);
-                    self.phase = Phase::Yielding(home);
+                    self.phase = Phase::Yielding(primary);
                 }
-                Phase::Yielding(home) => self.begin_again(home, host),
-                Phase::Ending(true) => self.send(self.transaction.home, Kind::Forget, host),
+                Phase::Yielding(primary) => self.begin_again(primary, host),
+                Phase::Ending(true) => self.send(self.transaction.home, Step::Forget, host),
                 Phase::Ending(false) => break,
                 Phase::Trying | Phase::Resolving => unreachable!("their one step is in flight"),
             }
@@ -233,7 +237,7 @@ impl<B: Buffer, E> Crossing<B, E> {
         None
     }
 
-    /// Holds what a draft needs, or else asks the home.
+    /// Prepares what a draft needs, or else asks the primary.
     fn begin_round(&mut self, pause: Micros, host: &mut impl Host<B>) {
         let needs = self.draft(host);
         if std::mem::take(&mut self.has_grown) {
@@ -246,26 +250,26 @@ impl<B: Buffer, E> Crossing<B, E> {
             let slots: Vec<_> = needs.iter().map(|&(slot, _)| slot).collect();
             self.transaction.home = host.choose_home(&slots);
         }
-        let home = self.transaction.home;
-        let needs_others = needs.iter().any(|&(slot, _)| slot != home);
+        let primary = self.transaction.home;
+        let needs_others = needs.iter().any(|&(slot, _)| slot != primary);
         let depends_on_replies = needs_others && self.rounds > u32::from(self.transaction.joins);
         if self.drafting != Drafting::HomeHeld && !depends_on_replies {
-            needs.retain(|&(slot, _)| slot != home);
+            needs.retain(|&(slot, _)| slot != primary);
         }
         if needs.is_empty() {
             return self.attempt(pause, host);
         }
-        let mut slots = needs.iter().map(|&(slot, _)| slot).chain([home]);
+        let mut slots = needs.iter().map(|&(slot, _)| slot).chain([primary]);
         if self.rounds == 0 && slots.any(|slot| host.seems_down(slot)) {
-            // Only the home could release the holds, so they would stop slots of healthy groups until it is back. Another
+            // Only the primary could release the locks, so they would stop slots of healthy groups until it is back. Another
             // slot may be needed only by a wrong guess.
             self.drafting = Drafting::Never;
             return self.attempt(pause, host);
         }
         if self.rounds == 0 {
-            self.transaction.fence = host.fence_of(home);
+            self.transaction.fence = host.fence_of(primary);
         }
-        self.hold(needs, pause, host);
+        self.prepare(needs, pause, host);
     }
 
     fn draft(&mut self, host: &mut impl Host<B>) -> Option<Vec<(Slot, B::Piece)>> {
@@ -290,16 +294,16 @@ impl<B: Buffer, E> Crossing<B, E> {
     }
 
     fn attempt(&mut self, pause: Micros, host: &mut impl Host<B>) {
-        // Most calls need the same of other slots whatever happens at home meanwhile, and leave it free. This one has not.
-        let kind = if self.rounds > 0 { Kind::TryHolding } else { Kind::Try };
+        // Most calls need the same of other slots whatever happens at the primary meanwhile, and leave it free. This one has not.
+        let step = if self.rounds > 0 { Step::TryHolding } else { Step::Try };
         self.renew(host.now());
-        let mut call = B::from([self.sources.clone(), kind.of(&self.transaction)].concat());
+        let mut call = B::from([self.sources.clone(), step.of(&self.transaction)].concat());
         let others = self.receipts.iter().filter(|(slot, _)| **slot != self.transaction.home);
         let receipts = others.map(|(_, receipt)| receipt);
         add_length(&mut call, receipts.clone().map(|it| size_of::<u32>() + it.len()).sum());
         add_receipts(&mut call, receipts);
-        if let Some(runs) = &self.runs {
-            call.add_bytes(&call_of([RUNS, &runs.to_bytes()]));
+        if let Some(ranges) = &self.ranges {
+            call.add_bytes(&call_of([RUNS, &ranges.to_bytes()]));
         }
         call.add_all(&self.call);
         self.phase = Phase::Trying;
@@ -314,45 +318,45 @@ impl<B: Buffer, E> Crossing<B, E> {
     }
 
     fn tried(&mut self, outcome: Told<B, E>, host: &mut impl Host<B>) -> Option<Told<B, E>> {
-        let home = self.transaction.home;
+        let primary = self.transaction.home;
         let bytes = match outcome {
             Ok(bytes) => bytes,
             Err(error @ Failure::Uncertain(_)) => return Some(self.doubt(error, host)),
             Err(error) => {
-                self.fail(error, home, host);
+                self.fail(error, primary, host);
                 return self.go_on(host);
             }
         };
         match Answer::read(&bytes) {
             Some(Answer::Committed(slots, reply)) => {
                 host.note(Event::Committed);
-                self.touched.remove(&home);
+                self.participants.remove(&primary);
                 self.end(&slots, host);
                 return Some(Ok(B::share(&bytes, reply)));
             }
             // Each round is within the limits of a call, and nothing else would end a loop.
             Some(Answer::Needs(..)) if self.is_endless(host.now()) => {
-                self.touched.insert(home);
-                self.phase = Phase::Failing(Some(Failure::Endless), home);
+                self.participants.insert(primary);
+                self.phase = Phase::Failing(Some(Failure::Endless), primary);
             }
             Some(Answer::Needs(fence, needs)) => {
-                self.touched.extend((self.rounds > 0).then_some(home));
+                self.participants.extend((self.rounds > 0).then_some(primary));
                 self.stop_drafting(Miss::Misled);
                 self.transaction.fence = fence;
-                host.note(Event::Fenced(home, fence));
+                host.note(Event::Fenced(primary, fence));
                 let needs = needs.into_iter().map(|(slot, it)| (slot, B::share(&bytes, it)));
-                self.hold(needs.collect(), Micros(0), host);
+                self.prepare(needs.collect(), Micros(0), host);
             }
-            Some(Answer::NeedsRuns) if self.runs.is_none() => {
-                // It waits for all who hold slots of its runs, so none of them may wait for it.
+            Some(Answer::NeedsRuns) if self.ranges.is_none() => {
+                // It waits for all who hold slots of its ranges, so none of them may wait for it.
                 (self.is_bound, self.transaction.since) = (true, 0);
-                self.runs = Some(Runs::new([], home));
+                self.ranges = Some(SlotRanges::new([], primary));
                 self.stop_drafting(Miss::Misled);
-                self.phase = Phase::Failing(None, home);
+                self.phase = Phase::Failing(None, primary);
             }
             Some(Answer::Busy(is_older)) => {
                 if let Some(pause) =
-                    self.meet_hold(home, is_older && !self.touched.is_empty(), host)
+                    self.meet_lock(primary, is_older && !self.participants.is_empty(), host)
                 {
                     self.attempt(pause, host);
                 }
@@ -363,7 +367,7 @@ impl<B: Buffer, E> Crossing<B, E> {
                 self.drafting = Drafting::Never;
                 self.lease = Micros(2 * self.lease.0);
                 let error = (self.lease > LEASE_MAX).then_some(Failure::TimedOut);
-                self.phase = Phase::Failing(error, home);
+                self.phase = Phase::Failing(error, primary);
             }
             _ => return Some(self.doubt(Failure::Unreadable, host)),
         }
@@ -371,7 +375,7 @@ impl<B: Buffer, E> Crossing<B, E> {
     }
 
     fn is_endless(&self, now: Time) -> bool {
-        let time_max = if self.runs.is_some() { RUNS_TIME_MAX } else { TIME_MAX };
+        let time_max = if self.ranges.is_some() { RANGES_TIME_MAX } else { TIME_MAX };
         self.rounds >= ROUNDS_MAX || self.rounds >= ROUNDS_MIN && now.since(self.began) >= time_max
     }
 
@@ -380,20 +384,20 @@ impl<B: Buffer, E> Crossing<B, E> {
         self.phase = Phase::Ending(false);
         if makes(Mistake::DoubtDropsHolds) {
             self.drop_all(host);
-        } else if !self.touched.is_empty() {
+        } else if !self.participants.is_empty() {
             self.transaction.lease_ms = 0;
             self.resolve(host);
         }
         Err(error)
     }
 
-    fn hold(&mut self, needs: Vec<(Slot, B::Piece)>, pause: Micros, host: &mut impl Host<B>) {
+    fn prepare(&mut self, needs: Vec<(Slot, B::Piece)>, pause: Micros, host: &mut impl Host<B>) {
         // Other slots were held for it, so it has got further.
         self.blocked.take_if(|_| self.rounds > 0);
         self.rounds += 1;
         self.unsent = needs.iter().map(|&(slot, _)| slot).collect();
         self.requests = needs.into_iter().collect();
-        self.phase = Phase::Holding;
+        self.phase = Phase::Preparing;
         self.send_requests(pause, host);
     }
 
@@ -402,30 +406,30 @@ impl<B: Buffer, E> Crossing<B, E> {
             && let Some(slot) = self.unsent.pop_front()
         {
             self.window += self.requests[&slot].len();
-            self.send_hold(slot, pause, host);
+            self.send_prepare(slot, pause, host);
         }
     }
 
-    fn send_hold(&mut self, slot: Slot, pause: Micros, host: &mut impl Host<B>) {
+    fn send_prepare(&mut self, slot: Slot, pause: Micros, host: &mut impl Host<B>) {
         self.renew(host.now());
         let (mut call, requests) =
-            (B::from(Kind::Hold.of(&self.transaction)), &self.requests[&slot]);
+            (B::from(Step::Hold.of(&self.transaction)), &self.requests[&slot]);
         add_length(&mut call, requests.len());
         call.add_piece(requests);
-        if let Some(runs) = &self.runs {
-            call.add_bytes(&call_of([runs.last_of(slot).number().to_le_bytes()]));
+        if let Some(ranges) = &self.ranges {
+            call.add_bytes(&call_of([ranges.last_of(slot).number().to_le_bytes()]));
         }
-        self.touched.insert(slot);
+        self.participants.insert(slot);
         self.in_flight += 1;
         host.send(pause, slot, call);
     }
 
-    fn held(&mut self, slot: Slot, outcome: Told<B, E>, host: &mut impl Host<B>) {
+    fn prepared(&mut self, slot: Slot, outcome: Told<B, E>, host: &mut impl Host<B>) {
         let bytes = match outcome {
             Ok(bytes) => bytes,
             // Whether the slot is held or not, nothing has been executed.
             Err(Failure::Uncertain(_)) => return self.fail(Failure::TimedOut, slot, host),
-            // The home may never have asked for that, such as a write that finds no memory.
+            // The primary may never have asked for that, such as a write that finds no memory.
             Err(Failure::Refused(_)) if self.may_be_misled(host) => {
                 self.stop_drafting(Miss::Misled);
                 self.phase = Phase::Failing(None, self.transaction.home);
@@ -439,21 +443,21 @@ impl<B: Buffer, E> Crossing<B, E> {
                 self.receipts.insert(slot, B::share(&bytes, receipt));
                 self.send_requests(Micros(0), host);
             }
-            // The home names the requests of the shorter runs in the next round.
+            // The primary names the requests of the shorter ranges in the next round.
             Some(Answer::Lacks(lacked)) => {
                 self.window -= self.requests.remove(&slot).map_or(0, |it| it.len());
-                self.runs.iter_mut().for_each(|runs| runs.cut(lacked));
+                self.ranges.iter_mut().for_each(|ranges| ranges.cut(lacked));
                 self.send_requests(Micros(0), host);
             }
             Some(Answer::Draining) => {
-                if let Some(pause) = self.meet_hold(slot, false, host) {
-                    self.send_hold(slot, pause, host);
+                if let Some(pause) = self.meet_lock(slot, false, host) {
+                    self.send_prepare(slot, pause, host);
                 }
             }
             Some(Answer::Busy(is_older)) => {
-                self.touched.remove(&slot);
-                if let Some(pause) = self.meet_hold(slot, is_older, host) {
-                    self.send_hold(slot, pause, host);
+                self.participants.remove(&slot);
+                if let Some(pause) = self.meet_lock(slot, is_older, host) {
+                    self.send_prepare(slot, pause, host);
                 }
             }
             _ => self.fail(Failure::TimedOut, slot, host),
@@ -473,7 +477,7 @@ impl<B: Buffer, E> Crossing<B, E> {
     }
 
     /// Another transaction holds `slot`. Returns the pause before it is asked again, unless this attempt ends.
-    fn meet_hold(
+    fn meet_lock(
         &mut self,
         slot: Slot,
         must_yield: bool,
@@ -484,23 +488,23 @@ impl<B: Buffer, E> Crossing<B, E> {
         let is_late = host.now().since(*since) >= host.patience();
         host.note(Event::Met(slot));
         if is_late || must_yield {
-            // As its home, the slot would cost the next attempt no hold.
+            // As its primary, the slot would cost the next attempt no prepare.
             self.phase = Phase::Failing(is_late.then_some(Failure::Held), slot);
             return None;
         }
         Some(if *times > EAGER_TRIES { PAUSE } else { Micros(0) })
     }
 
-    fn begin_again(&mut self, home: Slot, host: &mut impl Host<B>) {
+    fn begin_again(&mut self, primary: Slot, host: &mut impl Host<B>) {
         let own = self.transaction.home;
-        let home = if self.is_bound { own } else { host.choose_home(&[home, own]) };
+        let primary = if self.is_bound { own } else { host.choose_home(&[primary, own]) };
         let nonce = host.nonce();
         self.transaction =
-            Transaction { nonce, home, fence: NO_FENCE, joins: 0, ..self.transaction };
+            Transaction { nonce, home: primary, fence: NO_FENCE, joins: 0, ..self.transaction };
         (self.rounds, self.window, self.has_grown) = (0, 0, false);
         self.receipts.clear();
-        if let Some(runs) = &mut self.runs {
-            *runs = Runs::new(host.range_starts(), home);
+        if let Some(ranges) = &mut self.ranges {
+            *ranges = SlotRanges::new(host.range_starts(), primary);
         }
         let longest = (PAUSE.0 << self.attempts.min(DOUBLINGS_MAX)) - PAUSE.0;
         self.attempts += 1;
@@ -509,7 +513,7 @@ impl<B: Buffer, E> Crossing<B, E> {
 
     fn resolve(&mut self, host: &mut impl Host<B>) {
         self.phase = Phase::Resolving;
-        self.send(self.transaction.home, Kind::Resolve, host);
+        self.send(self.transaction.home, Step::Resolve, host);
     }
 
     fn resolved(&mut self, outcome: Told<B, E>, host: &mut impl Host<B>) {
@@ -527,21 +531,21 @@ impl<B: Buffer, E> Crossing<B, E> {
         self.phase = Phase::Ending(!slots.is_empty());
         (self.call, self.receipts, self.requests) = Default::default();
         for slot in slots {
-            self.touched.remove(slot);
-            self.send(*slot, Kind::Run, host);
+            self.participants.remove(slot);
+            self.send(*slot, Step::Run, host);
         }
         self.drop_all(host);
     }
 
     fn drop_all(&mut self, host: &mut impl Host<B>) {
-        for slot in std::mem::take(&mut self.touched) {
-            self.send(slot, Kind::Drop, host);
+        for slot in std::mem::take(&mut self.participants) {
+            self.send(slot, Step::Drop, host);
         }
     }
 
-    fn send(&mut self, slot: Slot, kind: Kind, host: &mut impl Host<B>) {
+    fn send(&mut self, slot: Slot, step: Step, host: &mut impl Host<B>) {
         self.in_flight += 1;
-        host.send(Micros(0), slot, kind.of(&self.transaction).into());
+        host.send(Micros(0), slot, step.of(&self.transaction).into());
     }
 }
 

@@ -1,8 +1,10 @@
 //! What a halted group tells the census of the transactions across groups that are unfinished in it (`schema/across.md`).
 
-use super::call::{arguments_of, push_argument};
-use super::cross::{Transaction, bytes_of, slots_of, take_slot};
-use super::slot::Slot;
+use sunstar_base::Slot;
+use sunstar_base::call::{arguments_of, push_argument};
+
+use crate::encoding::{bytes_of, slots_of, take_slot};
+use crate::transaction::Transaction;
 
 /// Bytes of a group's traces, at most. They travel in one message.
 const BYTES_MAX: usize = 2 << 20;
@@ -13,16 +15,16 @@ const DESCRIBED_MAX: usize = 512 << 10;
 /// A record of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trace {
-    /// It holds a slot, or the run from `first` to `last`.
+    /// It holds a slot, or the range from `first` to `last`.
     Hold {
         /// Where the record is.
         first: Slot,
-        /// The same unless it holds a run.
+        /// The same unless it holds a range.
         last: Slot,
         /// Commands and keys, for an operator to read.
         writes: String,
     },
-    /// It has committed at its home, and these slots are to run.
+    /// It has committed at its primary, and these slots are to run.
     Decision(Vec<Slot>),
 }
 

@@ -1,4 +1,4 @@
-//! What a transaction across groups needs of the gateway or the client that leads it.
+//! What a coordinator needs of the gateway or the client that runs it.
 
 use std::fmt::Debug;
 use std::ops::Deref;
@@ -16,7 +16,7 @@ pub trait Host<B: Buffer> {
     /// A number that no other attempt has, anywhere.
     fn nonce(&mut self) -> u64;
 
-    /// The best home among these slots. After a conflict they are its slot and the last home.
+    /// The best primary among these slots. After a conflict they are its slot and the last primary.
     fn choose_home(&self, slots: &[Slot]) -> Slot;
 
     /// A pause of up to `longest`, so that those who have met do not meet again.
@@ -31,7 +31,7 @@ pub trait Host<B: Buffer> {
     }
 
     /// Runs `call` with these receipts and without any keys. Returns what a `TRY` would probably need if no slot were
-    /// its home, beginning with the slot that is used first. `wants_all`: also of slots whose receipts fit.
+    /// its primary, beginning with the slot that is used first. `wants_all`: also of slots whose receipts fit.
     /// `None` if it cannot tell.
     fn draft(
         &mut self,
@@ -59,12 +59,12 @@ pub trait Host<B: Buffer> {
 /// How a transaction uses its host's drafts, each of which saves it a `TRY`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Drafting {
-    /// Only before the first holds: its requests depend on no reply.
+    /// Only before the first prepares: its requests depend on no reply.
     Once,
-    /// Until they need nothing more. The home is held only from the second round on, so its replies are guessed at first.
+    /// Until they need nothing more. The primary is held only from the second round on, so its replies are guessed at first.
     #[default]
     HomeFree,
-    /// The same, but the home is held at once.
+    /// The same, but the primary is held at once.
     HomeHeld,
     /// Not at all.
     Never,
@@ -75,7 +75,7 @@ pub enum Drafting {
 pub struct Course {
     /// Where it has run.
     pub home: Slot,
-    /// How often it has waited for holds.
+    /// How often it has waited for prepares.
     pub rounds: u32,
     /// Why it has stopped drafting, if the call was the cause.
     pub miss: Option<Miss>,
@@ -84,7 +84,7 @@ pub struct Course {
 /// How drafts have failed a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Miss {
-    /// The home has needed other requests.
+    /// The primary has needed other requests.
     Misled,
     /// The host could not draft the call.
     NoDraft,
@@ -120,7 +120,7 @@ pub enum Failure<E> {
     Uncertain(E),
     /// A group does not know the steps.
     TooOld,
-    /// It may have committed: the home's answer cannot be read.
+    /// It may have committed: the primary's answer cannot be read.
     Unreadable,
     /// Another transaction held a slot for too long.
     Held,
@@ -133,7 +133,7 @@ pub enum Failure<E> {
 /// What has happened to a transaction.
 #[derive(Clone, Copy, Debug)]
 pub enum Event {
-    /// Its home has committed it.
+    /// Its primary has committed it.
     Committed,
     /// Somebody else has aborted an attempt.
     Aborted,
@@ -141,7 +141,7 @@ pub enum Event {
     Met(Slot),
     /// This slot has told its fence.
     Fenced(Slot, u64),
-    /// Its home was asked what became of it, and has told.
+    /// Its primary was asked what became of it, and has told.
     Resolved,
 }
 

@@ -1,0 +1,22 @@
+//! Bugs planted in the gateway, for the tests to find (`base::planted`).
+
+sunstar_base::planted_bugs! {
+    /// A command that may have run gets an error after which clients retry.
+    UncertainInvitesRetry,
+    /// A pipelined read does not wait for the write before it.
+    ReadOvertakesWrite,
+    /// Changes that another core applied do not invalidate this core's cached copies.
+    ChangesStayOnCore,
+    /// An element that was popped for a client that has left is dropped.
+    PoppedForNobody,
+    /// A client that closes its sending half is cut off at once.
+    HalfCloseDropsCommands,
+    /// A read of several groups does not look whether its keys have changed meanwhile.
+    ReadsNotCompared,
+    /// The commands of a pipeline are sent whether or not their slots are claimed.
+    ClaimsIgnored,
+    /// The reads of a pipeline count whatever the age of their keys.
+    AgesIgnored,
+    /// Transactions that share their rounds get each other's replies.
+    MergedRepliesSwapped,
+}

@@ -1,0 +1,130 @@
+//! What slots answer to a coordinator's steps.
+
+use sunstar_base::Slot;
+use sunstar_base::call::{arguments_of, push_argument};
+
+use crate::encoding::{bytes_of, slots_of, take_argument, take_slot, take_word};
+use crate::locked_key::{self, LockedKey, locked_keys_of};
+
+/// Stands for the first byte of [`Answer::Committed`] where `LOCAL` has used another slot than its own.
+pub const STRAYED: u8 = 13;
+
+/// What a step is answered. No reply of RESP begins like one of these, so no script can feign one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Answer<'a> {
+    /// Nothing was executed, because a key is in another group or held.
+    Foreign,
+    /// The stamp, and the reply unless only that was asked for.
+    Stamped(u64, &'a [u8]),
+    /// Nothing was executed. The primary's fence, and the requests of each slot whose receipt does not fit.
+    Needs(u64, Vec<(Slot, &'a [u8])>),
+    /// The slot is held.
+    Receipt(&'a [u8]),
+    /// Another transaction holds the slot; whether that is the older one.
+    Busy(bool),
+    /// The slots that are to run, and the call's reply.
+    Committed(Vec<Slot>, &'a [u8]),
+    /// It has not committed, and never will.
+    Aborted,
+    /// Its coordinator is still at work on it.
+    Alive,
+    /// Nothing was executed. The call uses the whole keyspace, so it is to hold ranges of slots instead of single ones.
+    NeedsRuns,
+    /// The range takes no new holds, but still has some.
+    Draining,
+    /// The range is not held, because the group lacks this slot of it.
+    Lacks(Slot),
+    /// The keys are locked, except these.
+    Claimed(Vec<LockedKey>),
+    /// Nothing was read. The nonces of the claims that are to end first.
+    Claims(&'a [u8]),
+}
+
+impl<'a> Answer<'a> {
+    /// Its encoding. The last bytes of `Stamped`, `Receipt` and `Committed` may as well be written behind it.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        match self {
+            Self::Foreign => vec![1],
+            Self::Stamped(stamp, reply) => [&[2][..], &stamp.to_le_bytes(), reply].concat(),
+            Self::Needs(fence, needs) => {
+                let mut bytes = [&[3][..], &fence.to_le_bytes()].concat();
+                for (slot, requests) in needs {
+                    push_argument(&mut bytes, &slot.number().to_le_bytes());
+                    push_argument(&mut bytes, requests);
+                }
+                bytes
+            }
+            Self::Receipt(receipt) => [&[4][..], receipt].concat(),
+            Self::Busy(is_older) => vec![5, u8::from(*is_older)],
+            Self::Committed(slots, reply) => {
+                let mut bytes = vec![6];
+                push_argument(&mut bytes, &bytes_of(slots));
+                bytes.extend_from_slice(reply);
+                bytes
+            }
+            Self::Aborted => vec![7],
+            Self::Alive => vec![8],
+            Self::NeedsRuns => vec![9],
+            Self::Draining => vec![10],
+            Self::Lacks(slot) => [&[11][..], &slot.number().to_le_bytes()].concat(),
+            Self::Claims(nonces) => [&[14][..], nonces].concat(),
+            Self::Claimed(refused) => [vec![12], locked_key::bytes_of(refused)].concat(),
+        }
+    }
+
+    /// `None` if the bytes are something else, such as a reply.
+    pub fn read(bytes: &'a [u8]) -> Option<Self> {
+        let (sign, mut rest) = bytes.split_first()?;
+        Some(match *sign {
+            1 => Self::Foreign,
+            2 => Self::Stamped(take_word(&mut rest)?, rest),
+            3 => {
+                let (fence, parts) = (take_word(&mut rest)?, arguments_of(rest)?);
+                let need =
+                    |&[mut slot, requests]: &[&'a [u8]; 2]| Some((take_slot(&mut slot)?, requests));
+                Self::Needs(fence, parts.as_chunks().0.iter().map(need).collect::<Option<_>>()?)
+            }
+            4 => Self::Receipt(rest),
+            5 => Self::Busy(rest == [1]),
+            6 | STRAYED => Self::Committed(slots_of(take_argument(&mut rest)?)?, rest),
+            7 => Self::Aborted,
+            8 => Self::Alive,
+            9 => Self::NeedsRuns,
+            10 => Self::Draining,
+            11 => Self::Lacks(take_slot(&mut rest)?),
+            14 => Self::Claims(rest),
+            12 => Self::Claimed(locked_keys_of(rest)?),
+            _ => return None,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SLOT: Slot = Slot::new(0x1234).expect("below the count");
+
+    #[test]
+    fn answers_come_back_and_no_reply_is_one() {
+        for answer in [
+            Answer::Foreign,
+            Answer::Stamped(7, b"+OK\r\n"),
+            Answer::Needs(3, vec![(SLOT, b"some"), (Slot::default(), b"")]),
+            Answer::Receipt(b"bytes"),
+            Answer::Busy(true),
+            Answer::Busy(false),
+            Answer::Committed(vec![SLOT, Slot::default()], b"-ERR\r\n"),
+            Answer::Aborted,
+            Answer::Alive,
+            Answer::NeedsRuns,
+            Answer::Draining,
+            Answer::Lacks(SLOT),
+            Answer::Claims(b"12345678"),
+            Answer::Claimed(vec![LockedKey::whole(SLOT)]),
+        ] {
+            assert_eq!(Answer::read(&answer.to_bytes()), Some(answer));
+        }
+        assert!((b' '..=u8::MAX).all(|sign| Answer::read(&[sign; 40]).is_none()));
+    }
+}

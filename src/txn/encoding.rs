@@ -1,0 +1,34 @@
+//! The fields that steps, answers and records are made of. Numbers are little-endian.
+
+use sunstar_base::Slot;
+
+/// Slots, two bytes each.
+pub fn bytes_of(slots: &[Slot]) -> Vec<u8> {
+    slots.iter().flat_map(|slot| slot.number().to_le_bytes()).collect()
+}
+
+/// The reverse of [`bytes_of`].
+pub fn slots_of(bytes: &[u8]) -> Option<Vec<Slot>> {
+    bytes.chunks(2).map(|mut bytes| take_slot(&mut bytes)).collect()
+}
+
+/// Takes so many bytes from the front.
+pub fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+    bytes.split_off(..N)?.try_into().ok()
+}
+
+/// Takes a number of eight bytes from the front.
+pub fn take_word(bytes: &mut &[u8]) -> Option<u64> {
+    take(bytes).map(u64::from_le_bytes)
+}
+
+/// Takes a slot from the front.
+pub fn take_slot(bytes: &mut &[u8]) -> Option<Slot> {
+    Slot::new(u16::from_le_bytes(take(bytes)?))
+}
+
+/// Takes an argument of a call from the front.
+pub fn take_argument<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = usize::try_from(u32::from_le_bytes(take(bytes)?)).ok()?;
+    bytes.split_off(..length)
+}

@@ -1,0 +1,34 @@
+//! Transactions across groups, without I/O: the messages of two-phase commit (`schema/across.md`), and the [`coordinator`]
+//! that gateways and the Rust client run. The state machine executes the steps.
+//!
+//! ```text
+//! coordinator ──TRY call, receipts──▶ primary slot ──▶ Needs: these requests must be answered by other slots
+//!             ──HOLD requests───────▶ each other slot ──▶ prepared: a receipt with the replies; the slot is locked
+//!             ──TRY call, receipts──▶ primary slot ──▶ Committed: executed there, and decided for all
+//!             ──RUN─────────────────▶ each other slot;  then FORGET at the primary
+//! ```
+//!
+//! Stored calls and released fields have words of their own:
+//!
+//! | There | Means |
+//! |---|---|
+//! | home | the primary: the slot whose log decides the transaction |
+//! | `HOLD`, `RUN`, `DROP` | prepare, commit and abort at another slot |
+//! | `CLAIM` | a pipeline's short lock on its keys |
+//! | `RUNS` | slot ranges |
+
+mod answer;
+pub mod coordinator;
+pub mod encoding;
+pub mod locked_key;
+mod planted;
+mod slot_ranges;
+mod step;
+pub mod traces;
+mod transaction;
+
+pub use answer::{Answer, STRAYED};
+pub use planted::PLANTED_BUGS;
+pub use slot_ranges::SlotRanges;
+pub use step::{CLAIMED_MAX, CROSS, EACH, RUNS, Step, WITHIN};
+pub use transaction::{NO_FENCE, Transaction, Unfinished};

@@ -1,0 +1,8 @@
+//! Bugs planted in the coordinator, for the tests to find (`base::planted`).
+
+sunstar_base::planted_bugs! {
+    /// A gateway that does not know whether its transaction has committed releases the slots.
+    DoubtDropsHolds,
+    /// The decision goes although a slot has not run.
+    DecisionForgottenEarly,
+}

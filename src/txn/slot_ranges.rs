@@ -1,0 +1,82 @@
+//! All slots, cut into ranges that a transaction on the whole keyspace locks one by one (`schema/across.md`).
+
+use std::collections::BTreeSet;
+
+use sunstar_base::{SLOT_COUNT, Slot};
+
+use crate::encoding::{bytes_of, slots_of};
+
+/// The shortest range that is cut off behind a slot which has turned out to be elsewhere.
+const AHEAD_MIN: u16 = 16;
+
+/// The first slot of each range. Slot 0 is always among them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SlotRanges(BTreeSet<Slot>);
+
+impl SlotRanges {
+    /// Ranges that begin at these slots, with `primary` as one of its own.
+    pub fn new(firsts: impl IntoIterator<Item = Slot>, primary: Slot) -> Self {
+        let own = [Some(Slot::default()), Some(primary), Slot::new(primary.number() + 1)];
+        Self(firsts.into_iter().chain(own.into_iter().flatten()).collect())
+    }
+
+    /// The reverse of [`Self::to_bytes`].
+    pub fn read(bytes: &[u8], primary: Slot) -> Option<Self> {
+        Some(Self::new(slots_of(bytes)?, primary))
+    }
+
+    /// Its encoding.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        bytes_of(&self.firsts().collect::<Vec<_>>())
+    }
+
+    /// The first slot of each range.
+    pub fn firsts(&self) -> impl Iterator<Item = Slot> {
+        self.0.iter().copied()
+    }
+
+    /// The first slot of the range that has `slot`.
+    pub fn first_of(&self, slot: Slot) -> Slot {
+        self.0.range(..=slot).next_back().copied().unwrap_or_default()
+    }
+
+    /// Its last slot.
+    pub fn last_of(&self, slot: Slot) -> Slot {
+        let next = self.0.range(slot..).find(|&&first| first != slot);
+        Slot::new(next.map_or(SLOT_COUNT, |next| next.number()) - 1).expect("below the count")
+    }
+
+    /// Begins a range at `slot`. Slots move in their order, so more are begun ahead of it: once those are locked they stay,
+    /// and the transaction does not chase the move to its end.
+    pub fn cut(&mut self, slot: Slot) {
+        let last = self.last_of(slot);
+        let distances = std::iter::successors(Some(AHEAD_MIN), |it| it.checked_mul(4));
+        let ahead = distances.map_while(|distance| Slot::new(slot.number() + distance));
+        self.0.extend(ahead.filter(|&first| first <= last).chain([slot]));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn slot(number: u16) -> Slot {
+        Slot::new(number).unwrap()
+    }
+
+    fn bounds(ranges: &SlotRanges) -> Vec<(u16, u16)> {
+        ranges.firsts().map(|first| (first.number(), ranges.last_of(first).number())).collect()
+    }
+
+    #[test]
+    fn the_primary_is_a_range_of_its_own_and_a_cut_changes_only_one_range() {
+        let mut ranges = SlotRanges::new([slot(200)], slot(7));
+        assert_eq!(bounds(&ranges), [(0, 6), (7, 7), (8, 199), (200, 16_383)]);
+        assert_eq!(ranges.first_of(slot(199)), slot(8));
+        ranges.cut(slot(100));
+        let expected = [(8, 99), (100, 115), (116, 163), (164, 199), (200, 16_383)];
+        assert_eq!(bounds(&ranges)[2..], expected);
+        assert_eq!(SlotRanges::read(&ranges.to_bytes(), slot(7)), Some(ranges));
+        assert_eq!(bounds(&SlotRanges::new([], slot(16_383))), [(0, 16_382), (16_383, 16_383)]);
+    }
+}

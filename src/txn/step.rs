@@ -1,0 +1,141 @@
+//! The calls that a coordinator sends. Logs store them, so their names and bytes never change.
+
+use sunstar_base::call::push_argument;
+use sunstar_base::sources;
+
+use crate::encoding::take_argument;
+use crate::transaction::Transaction;
+
+/// The first argument of every step.
+pub const CROSS: &[u8] = b"CROSS";
+
+/// What precedes a call that may use the whole keyspace. The first slots of its ranges follow, as one argument.
+pub const RUNS: &[u8] = b"RUNS";
+
+/// What precedes several calls that share one transaction, each as an argument. Their replies are an array.
+pub const EACH: &[u8] = b"EACH";
+
+/// The name of [`Step::Within`].
+pub const WITHIN: &[u8] = b"IN";
+
+/// Locked keys of a claim, at most.
+pub const CLAIMED_MAX: usize = 4_096;
+
+/// What a step begins with.
+const HEAD: &[u8] = b"\x05\0\0\0CROSS";
+
+/// What a coordinator asks of a slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Executes the call if this group has all its keys, and none is held.
+    Local,
+    /// Reads, and tells a stamp of the keys.
+    Peek,
+    /// Tells that stamp alone.
+    Stamp,
+    /// Executes the call at its primary, if the receipts answer all that it asks of other slots.
+    Try,
+    /// The same, and holds the primary if they do not.
+    TryHolding,
+    /// Prepare: locks a slot, and tells what some requests would be answered there.
+    Hold,
+    /// Commit: executes those requests, and releases the slot.
+    Run,
+    /// Abort: releases the slot.
+    Drop,
+    /// Tells the decision, and aborts the transaction if there is none.
+    Resolve,
+    /// Removes the decision.
+    Forget,
+    /// Keeps slots for the commands of pipelines, as far as nobody else has their keys.
+    Claim,
+    /// Executes a call on a slot of a claim.
+    Within,
+    /// Ends a claim.
+    Release,
+    /// Reads, and tells the last entry that may have changed the keys.
+    Age,
+    /// Reads many slots, once the claims have ended that it has found at first.
+    Past,
+}
+
+const NAMES: [(Step, &[u8]); 15] = [
+    (Step::Local, b"LOCAL"),
+    (Step::Peek, b"PEEK"),
+    (Step::Stamp, b"STAMP"),
+    (Step::Try, b"TRY"),
+    (Step::TryHolding, b"TRYHOLD"),
+    (Step::Hold, b"HOLD"),
+    (Step::Run, b"RUN"),
+    (Step::Drop, b"DROP"),
+    (Step::Resolve, b"RESOLVE"),
+    (Step::Forget, b"FORGET"),
+    (Step::Claim, b"CLAIM"),
+    (Step::Within, WITHIN),
+    (Step::Release, b"RELEASE"),
+    (Step::Age, b"AGE"),
+    (Step::Past, b"PAST"),
+];
+
+impl Step {
+    /// The step of this name.
+    pub fn named(name: &[u8]) -> Option<Self> {
+        NAMES.iter().find(|(_, own)| *own == name).map(|&(step, _)| step)
+    }
+
+    /// What its call begins with.
+    pub fn head(self) -> Vec<u8> {
+        let mut call = HEAD.to_vec();
+        push_argument(&mut call, NAMES[self as usize].1);
+        call
+    }
+
+    /// The same with the transaction that it is a step of.
+    pub fn of(self, transaction: &Transaction) -> Vec<u8> {
+        let mut call = self.head();
+        push_argument(&mut call, &transaction.to_bytes());
+        call
+    }
+
+    /// The same with the number of the claim that it is a step of.
+    pub fn of_claim(self, nonce: u64) -> Vec<u8> {
+        let mut call = self.head();
+        push_argument(&mut call, &nonce.to_le_bytes());
+        call
+    }
+
+    /// Whether a call is one of the steps that a hold does not keep away.
+    pub fn passes_holds(call: &[u8]) -> bool {
+        let call = sources::split(call).map_or(call, |(_, rest)| rest);
+        let step =
+            call.strip_prefix(HEAD).and_then(|mut rest| Self::named(take_argument(&mut rest)?));
+        step.is_some_and(|step| {
+            !matches!(step, Self::Local | Self::Peek | Self::Stamp | Self::Age | Self::Past)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sunstar_base::Slot;
+    use sunstar_base::call::arguments_of;
+
+    use super::*;
+
+    const SLOT: Slot = Slot::new(0x1234).expect("below the count");
+
+    #[test]
+    fn steps_come_back() {
+        let transaction =
+            Transaction { since: 1, nonce: 2, home: SLOT, fence: 3, lease_ms: 4, joins: 5 };
+        for (step, _) in NAMES {
+            let call = step.of(&transaction);
+            let [_, name, mut bytes] = arguments_of(&call).unwrap()[..] else { panic!() };
+            assert_eq!(Step::named(name), Some(step));
+            assert_eq!(Transaction::take(&mut bytes), Some(transaction));
+            let waits =
+                matches!(step, Step::Local | Step::Peek | Step::Stamp | Step::Age | Step::Past);
+            assert_eq!(Step::passes_holds(&call), !waits);
+        }
+    }
+}
