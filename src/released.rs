@@ -17,7 +17,7 @@ pub mod held_runs {
 }
 
 pub mod stake {
-    pub use sunstar_txn::locked_key::{LockedKey as Stake, bytes_of, locked_keys_of as stakes_of};
+    pub use sunstar_base::locked_key::{LockedKey as Stake, bytes_of, locked_keys_of as stakes_of};
 }
 
 macro_rules! released_bugs {

@@ -24,6 +24,8 @@ pub mod ids;
 mod incarnation;
 pub mod limits;
 #[cfg_attr(not(clippy), doc(hidden))]
+pub mod locked_key;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod planted;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod resp;

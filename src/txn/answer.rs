@@ -2,9 +2,9 @@
 
 use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, push_argument};
+use sunstar_base::locked_key::{self, LockedKey, locked_keys_of};
 
 use crate::encoding::{bytes_of, slots_of, take_argument, take_slot, take_word};
-use crate::locked_key::{self, LockedKey, locked_keys_of};
 
 /// Stands for the first byte of [`Answer::Committed`] where `LOCAL` has used another slot than its own.
 pub const STRAYED: u8 = 13;

@@ -20,7 +20,6 @@
 mod answer;
 pub mod coordinator;
 pub mod encoding;
-pub mod locked_key;
 mod planted;
 mod slot_ranges;
 mod step;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use sunstar_base::Slot;
-use sunstar_txn::locked_key::LockedKey as Stake;
+use sunstar_base::locked_key::LockedKey as Stake;
 
 use super::pending::Pending;
 use crate::plan::Way;

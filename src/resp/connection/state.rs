@@ -1,9 +1,9 @@
 //! One connection, and what a command may do with it.
 
 use sunstar_acl::{DEFAULT_USER, Login};
+use sunstar_base::locked_key::LockedKey as Stake;
 use sunstar_base::{ConnectionId, Time};
 use sunstar_commands::Command;
-use sunstar_txn::locked_key::LockedKey as Stake;
 use sunstar_wire::resp::{Protocol, Writer};
 
 use super::burst::Burst;

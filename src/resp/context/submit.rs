@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::decimal::read as integer;
 use sunstar_base::limits::{KEY_MAX, LONG_CALL_MAX};
+use sunstar_base::locked_key::LockedKey as Stake;
 use sunstar_base::scope::Scope;
 use sunstar_base::{ConnectionId, Slot};
 use sunstar_client::core::Tail;
 use sunstar_client::{self as client, CommandError};
 use sunstar_commands::{Command, Id};
-use sunstar_txn::locked_key::LockedKey as Stake;
 
 use super::state::Context;
 use crate::connection::{Connection, Pending, Shape};

@@ -3,9 +3,9 @@
 //! It waits for nobody. What a group refuses, or does not grant in time, ends the commands that go under it there.
 
 use sunstar_base::call::push_argument;
+use sunstar_base::locked_key::{LockedKey as Stake, bytes_of};
 use sunstar_base::{ConnectionId, GroupId, Micros, SlotSet, Time};
 use sunstar_client::{self as client, Outcome};
-use sunstar_txn::locked_key::{LockedKey as Stake, bytes_of};
 use sunstar_txn::{Answer, CLAIMED_MAX, Step as Kind};
 
 use crate::connection::{DeferredCommand, Pending, Sequenced, Shape};

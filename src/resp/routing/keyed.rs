@@ -1,9 +1,9 @@
 //! Commands on keys: to the group that owns them, in the burst that they may join.
 
 use sunstar_base::Slot;
+use sunstar_base::locked_key::LockedKey as Stake;
 use sunstar_base::scope::Scope;
 use sunstar_commands::{Command, Flags, Id};
-use sunstar_txn::locked_key::LockedKey as Stake;
 
 use super::state::Router;
 use crate::blocking::block;

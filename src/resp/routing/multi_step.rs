@@ -6,9 +6,9 @@
 //!
 //! A multi-step command goes on although its client has left: what was begun is executed.
 
+use sunstar_base::locked_key::LockedKey as Stake;
 use sunstar_base::{Micros, Time};
 use sunstar_commands::Command;
-use sunstar_txn::locked_key::LockedKey as Stake;
 
 use super::state::{EncodedMultiStep, InFlight, Router};
 use crate::connection::{Connection, Pending, Popped, Shape};

@@ -1,8 +1,8 @@
 //! Sends the commands of a transaction that have keys.
 
 use sunstar_base::Slot;
+use sunstar_base::locked_key::LockedKey as Stake;
 use sunstar_commands::Command;
-use sunstar_txn::locked_key::LockedKey as Stake;
 
 use super::state::Router;
 use crate::connection::{Connection, Shape};

@@ -5,8 +5,8 @@
 
 use std::cell::Cell;
 
+use sunstar_base::locked_key::{LockedKey, locked_keys_of};
 use sunstar_base::{Slot, SlotSet};
-use sunstar_txn::locked_key::{LockedKey, locked_keys_of};
 
 use crate::table::records::LOCK;
 use crate::table::{Name, Table};

@@ -1,7 +1,7 @@
 //! Which slots and keys pipelines have locked, and which call may pass a lock.
 
 use sunstar_base::Slot;
-use sunstar_txn::locked_key::LockedKey;
+use sunstar_base::locked_key::LockedKey;
 
 use super::tables::SlotTables;
 use crate::indexes::Lock;

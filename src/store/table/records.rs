@@ -4,7 +4,7 @@
 //! names that begin with a digit belong to `ONCE`. The store indexes some kinds by their names.
 
 use sunstar_base::Slot;
-use sunstar_txn::locked_key::{LockedKey, bytes_of};
+use sunstar_base::locked_key::{LockedKey, bytes_of};
 
 /// What the name of a mark begins with.
 pub(crate) const MARK: u8 = b'?';

@@ -4,9 +4,9 @@
 //! sees the effect of one command cannot find the key of another as it was before. That is two-phase locking without a commit:
 //! each command stands by itself, and a claim that is left behind just lapses.
 
+use sunstar_base::locked_key::{LockedKey, locked_keys_of};
 use sunstar_store::table::records::lock_name;
 use sunstar_txn::encoding::take_word;
-use sunstar_txn::locked_key::{LockedKey, locked_keys_of};
 use sunstar_txn::{Answer, CLAIMED_MAX, CROSS, WITHIN};
 
 use super::answers::tell;

@@ -1,6 +1,6 @@
 //! The claims of pipelines, sent by hand to one machine that has all slots.
 
-use sunstar_txn::locked_key::{LockedKey, bytes_of};
+use sunstar_base::locked_key::{LockedKey, bytes_of};
 use sunstar_txn::{Answer as Told, Step};
 
 use super::*;

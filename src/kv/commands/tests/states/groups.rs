@@ -6,12 +6,12 @@ use std::sync::LazyLock;
 use fastrand::Rng;
 use sunstar_base::call::call_of;
 use sunstar_base::limits::DATABASES;
+use sunstar_base::locked_key::{self, LockedKey};
 use sunstar_base::stage::Owner;
 use sunstar_base::{GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime};
 use sunstar_commands::generator::{Content, KEYS_MAX};
 use sunstar_rdb::payload;
 use sunstar_store::table::Entry;
-use sunstar_txn::locked_key::{self, LockedKey};
 use sunstar_txn::{Answer, Step, Transaction};
 
 use crate::state::transactions::unfinished;

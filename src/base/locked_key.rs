@@ -2,8 +2,8 @@
 //!
 //! Thousands of commands may be in flight, so locks on whole slots would meet all the time.
 
-use sunstar_base::Slot;
-use sunstar_base::checksum::crc32c;
+use super::checksum::crc32c;
+use super::slot::Slot;
 
 /// The tag of a whole slot. That of a key is below it.
 const WHOLE: u16 = u16::MAX;
