@@ -87,7 +87,9 @@ impl Moves {
                 self.gaining.hurry(view, &awaited, now, &mut doings);
                 tell_verdicts(view, (group, epoch), &slots, &mut doings);
             }
-            Message::Taken { epoch, slots } => Giving::taken(view, epoch, &slots, &mut doings),
+            Message::Taken { epoch, slots } => {
+                self.giving.taken(view, epoch, &slots, now, &mut doings);
+            }
             Message::Refused { epoch, slots } => Giving::refused(view, epoch, &slots, &mut doings),
             Message::TransitionWanted { .. }
             | Message::DiskFull { .. }

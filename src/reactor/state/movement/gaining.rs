@@ -20,20 +20,22 @@ use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
 
 use super::doings::Doings;
+use super::pace::SmallPieces;
 use super::pull::{Pull, Step};
 use super::room::Room;
 use super::state::{NOBODY, Verdict, runs_of, slots_of};
 use super::view::View;
 use crate::planted::{Mistake, makes};
 
-/// Slots fetched at a time.
-const SLOTS_MAX: usize = 32;
+/// Large and small slots fetched at a time.
+const SLOTS_MAX: (usize, usize) = (32, 128);
 
 /// What a leader knows of the slots on their way in.
 #[derive(Debug, Default)]
 pub(crate) struct Gaining {
     /// The slots being fetched: `SLOTS_MAX` at most, and those that are served by nobody.
     pulls: BTreeMap<Slot, Pull>,
+    small_pieces: SmallPieces,
     /// Those behind it have their turn next.
     cursor: Slot,
     /// Groups that did not answer for some slot: they are down, or have not got all that they are thought to have.
@@ -96,6 +98,7 @@ impl Gaining {
         if !view.slots.accepts(slot, epoch) || !pull.comes((arrival, number), bytes.len() as u64) {
             return;
         }
+        self.small_pieces.note(bytes.len());
         pull.frozen |= is_final;
         pull.number = Some(epoch);
         doings.order_if(&Order::Piece { epoch, bytes }, is_final);
@@ -187,11 +190,14 @@ impl Gaining {
 
     /// Has as many slots fetched as may be, each in its turn.
     fn fill_up(&mut self, view: View<'_>) {
+        let with_room = self.pulls.values().filter(|pull| pull.promised() > 0).count()
+            + view.means.room.spare_slots();
+        let slots_max = self.small_pieces.slots_max(SLOTS_MAX).min(with_room).max(SLOTS_MAX.0);
         let arriving = view.slots.arriving();
         let behind =
             arriving.range(self.cursor..).skip(usize::from(arriving.contains(&self.cursor)));
         for &slot in behind.chain(arriving.range(..=self.cursor)) {
-            if self.pulls.len() >= SLOTS_MAX {
+            if self.pulls.len() >= slots_max {
                 break;
             }
             let from = view.slots.source_of(slot).expect("what arrives comes from somewhere");

@@ -12,7 +12,7 @@
 //! memory: with another leader its arrival begins anew.
 //!
 //! Clients of both groups are served meanwhile, and what is copied goes through a log. So it is copied at a
-//! bounded rate; only what is frozen waits for nothing.
+//! `pace` that they can bear; only what is frozen waits for nothing.
 //!
 //! The new owner says with each question how much it has room for, and is told if it needs more. A round begins when there
 //! is room for what the slot has grown by: the rest replaces what has arrived. The slot is frozen only when there is room
@@ -27,6 +27,7 @@ use sunstar_wire::movement::{Message, Order};
 
 use super::doings::Doings;
 use super::legs::Leg;
+use super::pace::{Pace, SmallPieces};
 use super::pull::RETRY_AFTER;
 use super::room::FIRST_MAX;
 use super::state::{runs_of, slots_of};
@@ -38,11 +39,8 @@ use crate::state::memory::cost::{Cost, Holder, READ_WITHIN};
 /// sent, and that would never end.
 const ROUNDS_MAX: u32 = 8;
 
-/// Bytes that a group gives away per second while its slots are served, about.
-const BYTES_PER_SECOND: u64 = 16 << 20;
-
-/// Slots read out at a time; what is frozen is read out whatever else is.
-const EXPORTS_MAX: usize = 64;
+/// Large and small slots read out at a time; what is frozen is read out whatever else is.
+const EXPORTS_MAX: (usize, usize) = (64, 512);
 
 /// What nobody asks for for so long is let go.
 const KEPT_FOR: Micros = Micros::from_secs(5);
@@ -58,8 +56,8 @@ const ASKS_TO_INQUIRE: u32 = 5;
 pub(crate) struct Giving {
     /// The slots being read out.
     exports: BTreeMap<Slot, Export>,
-    /// What was sent has taken its time by then.
-    free_at: Time,
+    pace: Pace,
+    small_pieces: SmallPieces,
     /// When the new owners were asked last what they serve.
     asked_at: Option<Time>,
     /// How often since nothing was frozen.
@@ -119,7 +117,8 @@ struct Round {
 /// What is to be done about a wanted piece.
 enum Answer {
     Piece(Vec<u8>),
-    Freeze,
+    /// The slot is to be frozen first. Its last round has about so many bytes.
+    Freeze(u64),
     /// The new owner has to have room for so much first.
     Room(u64),
     /// It was sent before, and another one was asked for since.
@@ -135,6 +134,7 @@ impl Giving {
         self.exports.retain(|slot, export| {
             export.is_current(view, *slot) && now < export.used_at + KEPT_FOR
         });
+        self.pace.retain(|slot| self.exports.contains_key(slot));
         let waiting = self.exports.iter().filter(|(_, export)| export.wanted.is_some());
         for slot in waiting.map(|(slot, _)| *slot).collect::<Vec<_>>() {
             self.answer(view, slot, now, doings);
@@ -171,10 +171,13 @@ impl Giving {
         {
             self.exports.remove(&slot);
         }
-        let full = is_served && self.exports.len() >= EXPORTS_MAX;
+        let full = is_served && self.exports.len() >= self.small_pieces.slots_max(EXPORTS_MAX);
         match self.exports.get_mut(&slot) {
             Some(export) if export.arrival > arrival => return,
             Some(export) => {
+                if export.round.as_ref().is_some_and(|round| round.next.number() == next) {
+                    self.pace.acknowledged(now, slot, taker.group);
+                }
                 (export.wanted, export.room, export.used_at) = (Some(next), room, now);
             }
             None if next > 0 => return Self::say_unknown(view, (slot, arrival), doings),
@@ -228,8 +231,18 @@ impl Giving {
     }
 
     /// The new owner says that it serves these slots: they may go.
-    pub(super) fn taken(view: View<'_>, epoch: u64, slots: &[SlotRun], doings: &mut Doings) {
+    pub(super) fn taken(
+        &mut self,
+        view: View<'_>,
+        epoch: u64,
+        slots: &[SlotRun],
+        now: Time,
+        doings: &mut Doings,
+    ) {
         for (slot, freeze) in frozen_for(view, epoch, slots) {
+            if let Some(export) = self.exports.get(&slot) {
+                self.pace.acknowledged(now, slot, export.taker);
+            }
             doings.order(&Order::Drop { epoch, slot, freeze });
         }
     }
@@ -249,9 +262,9 @@ impl Giving {
         export.freeze = freeze_of(view, slot);
         let (arrival, is_served) = (export.arrival, export.freeze.is_none());
         if view.means.is_hurried {
-            self.free_at = now;
-        } else if is_served && now < self.free_at {
-            return doings.wake(self.free_at);
+            self.pace.hurry(now);
+        } else if is_served && let Some(until) = self.pace.blocked_until(now) {
+            return doings.wake(until);
         }
         let is_new = export.round.as_ref().is_none_or(|it| export.wanted == Some(it.next.number()));
         match export.next(view, slot) {
@@ -260,12 +273,13 @@ impl Giving {
                     export.sent_at = now;
                 }
                 view.machine.stamp_piece(slot, &mut bytes, view.means.time);
-                let micros = bytes.len() as u64 * 1_000_000 / BYTES_PER_SECOND;
-                self.free_at = self.free_at.max(now) + Micros(micros);
+                self.pace.sent(now, slot, bytes.len() as u64);
+                self.small_pieces.note(bytes.len());
                 let bytes = &bytes[..];
                 doings.say(group, &Message::PieceSent { epoch, slot, arrival, bytes });
             }
-            Answer::Freeze => {
+            Answer::Freeze(bytes) => {
+                self.pace.reserve(now, slot, bytes.min(view.means.piece_bytes as u64));
                 let again = export.freeze_asked_at.map(|asked_at| asked_at + RETRY_AFTER);
                 if again.is_none_or(|again| now >= again && !view.in_flight) {
                     export.freeze_asked_at = Some(now);
@@ -297,7 +311,7 @@ impl Giving {
         if makes(Mistake::DropsBeforeTaken) {
             let frozen: Vec<(Slot, GroupId)> =
                 frozen.filter_map(|slot| Some((slot, view.slots.target_of(slot)?))).collect();
-            return Self::taken(view, view.slots.epoch(), &runs_of(frozen), doings);
+            return self.taken(view, view.slots.epoch(), &runs_of(frozen), now, doings);
         }
         let asked_at = *self.asked_at.get_or_insert(now);
         if now < asked_at + ASK_EVERY {
@@ -420,7 +434,7 @@ impl Export {
         let is_last = length <= piece_bytes as u64 || number > ROUNDS_MAX;
         // What was asked for will do: a slot that keeps growing would always need a little more.
         if let Some(met) = self.wish.filter(|wish| wish.bytes <= self.room) {
-            return (met.is_to_freeze && is_last).then_some(Answer::Freeze);
+            return (met.is_to_freeze && is_last).then_some(Answer::Freeze(length));
         }
         // Without room for a long last round the rounds go on: a later one may be short.
         let is_to_freeze = is_last && (self.wish.is_none() || length <= FIRST_MAX);
@@ -430,7 +444,7 @@ impl Export {
             self.wish = Some(Wish { bytes, is_to_freeze });
             return Some(Answer::Room(bytes));
         }
-        is_to_freeze.then_some(Answer::Freeze)
+        is_to_freeze.then_some(Answer::Freeze(length))
     }
 }
 

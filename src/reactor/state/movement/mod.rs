@@ -10,6 +10,7 @@ mod halt;
 mod legs;
 mod offers;
 pub(crate) mod orders;
+mod pace;
 mod pleading;
 mod pull;
 pub(crate) mod report;

@@ -47,6 +47,12 @@ impl Room {
         self.first
     }
 
+    /// How many more slots can begin, and still leave the log room for a large one to go on.
+    pub(super) fn spare_slots(&self) -> usize {
+        let slots = self.log.saturating_sub(self.log_each) / self.first.max(1);
+        usize::try_from(slots).unwrap_or(usize::MAX)
+    }
+
     /// Promises a slot so much, if that is left. Returns whether it is.
     pub(super) fn take(&mut self, bytes: u64) -> bool {
         let log = bytes.min(self.log_each);

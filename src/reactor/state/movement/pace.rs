@@ -1,0 +1,166 @@
+//! How fast a group gives slots away: as fast as it can without making clients wait.
+//!
+//! A piece passes the same cores, links and disks as the commands of both groups' clients. So the time by which its
+//! acknowledgement is later than the fastest one is what those clients wait too. The bytes in flight may grow while that
+//! delay is small, and are halved when it is not. A minimum rate ends the move however busy the cluster is.
+//!
+//! Source: LEDBAT, RFC 6817, section 2.
+
+use std::collections::BTreeMap;
+
+use sunstar_base::{GroupId, Micros, Slot, Time};
+
+/// Bytes that may be sent per second whatever the delay.
+const BYTES_PER_SECOND_MIN: u64 = 16 << 20;
+
+/// For so long that rate can be saved up: a core's timers are coarse, and its turns may be long.
+const SAVED_MAX: Micros = Micros::from_millis(20);
+
+/// The delay that a move may cause, beside half of the fastest round trip.
+const DELAY_MAX: Micros = Micros::from_millis(2);
+
+/// The window grows by this part of the bytes that are acknowledged in time.
+const GROWTH_PART: u64 = 8;
+
+const WINDOW_MAX: u64 = 4 << 20;
+
+/// Up to so many bytes, a piece costs little beside its round trips.
+const SMALL_PIECE_BYTES: usize = 4 << 10;
+
+/// A leader's allowance for sending pieces.
+#[derive(Debug, Default)]
+pub(super) struct Pace {
+    /// The bytes that each slot has in flight, and when they were sent; not yet, if it is being frozen for that.
+    flights: BTreeMap<Slot, (u64, Option<Time>)>,
+    /// The sum of their bytes.
+    in_flight: u64,
+    /// Bytes that may be in flight without counting against the minimum rate.
+    window: u64,
+    /// When it was last halved. What was in flight then does not halve it again.
+    halved_at: Time,
+    /// The fastest round trip to each new owner.
+    fastest: BTreeMap<GroupId, Micros>,
+    /// When the minimum rate allows more.
+    free_at: Time,
+}
+
+impl Pace {
+    /// Until when nothing more may be sent, unless an acknowledgement comes first.
+    pub(super) fn blocked_until(&self, now: Time) -> Option<Time> {
+        (self.in_flight >= self.window && now < self.free_at).then_some(self.free_at)
+    }
+
+    /// Forgives what was sent beyond the minimum rate.
+    pub(super) const fn hurry(&mut self, now: Time) {
+        self.free_at = now;
+    }
+
+    /// Counts a slot's next piece, unless it is counted. A frozen slot cannot wait, so it is counted before its freeze.
+    pub(super) fn reserve(&mut self, now: Time, slot: Slot, bytes: u64) {
+        if self.flights.contains_key(&slot) {
+            return;
+        }
+        if self.in_flight >= self.window {
+            let saved_since = Time(now.0.saturating_sub(SAVED_MAX.0));
+            self.free_at =
+                self.free_at.max(saved_since) + Micros(bytes * 1_000_000 / BYTES_PER_SECOND_MIN);
+        }
+        self.in_flight += bytes;
+        self.flights.insert(slot, (bytes, None));
+    }
+
+    /// A piece is sent. If it was sent before, it is paid for again.
+    pub(super) fn sent(&mut self, now: Time, slot: Slot, bytes: u64) {
+        let first_at = self.land(slot).map_or(now, |(_, sent_at)| sent_at);
+        self.reserve(now, slot, bytes);
+        self.flights.entry(slot).and_modify(|flight| flight.1 = Some(first_at));
+    }
+
+    /// `taker` has the slot's last piece in its log.
+    pub(super) fn acknowledged(&mut self, now: Time, slot: Slot, taker: GroupId) {
+        let Some((bytes, sent_at)) = self.land(slot) else { return };
+        let took = now.since(sent_at);
+        let fastest = self.fastest.entry(taker).or_insert(took);
+        *fastest = took.min(*fastest);
+        if took.0 <= fastest.0 + fastest.0 / 2 + DELAY_MAX.0 {
+            self.window = (self.window + bytes / GROWTH_PART).min(WINDOW_MAX);
+        } else if sent_at >= self.halved_at {
+            (self.window, self.halved_at) = (self.window / 2, now);
+        }
+    }
+
+    /// Forgets the pieces of slots that no longer move.
+    pub(super) fn retain(&mut self, moves: impl Fn(&Slot) -> bool) {
+        self.flights.retain(|slot, _| moves(slot));
+        self.in_flight = self.flights.values().map(|flight| flight.0).sum();
+    }
+
+    /// Ends the flight of a piece that was sent.
+    fn land(&mut self, slot: Slot) -> Option<(u64, Time)> {
+        let &(bytes, Some(sent_at)) = self.flights.get(&slot)? else { return None };
+        self.flights.remove(&slot);
+        self.in_flight -= bytes;
+        Some((bytes, sent_at))
+    }
+}
+
+/// How many of the latest pieces were small. Small slots are bound by round trips, so more of them move at a time.
+#[derive(Debug, Default)]
+pub(super) struct SmallPieces(usize);
+
+impl SmallPieces {
+    pub(super) const fn note(&mut self, bytes: usize) {
+        self.0 = if bytes <= SMALL_PIECE_BYTES { self.0 + 1 } else { self.0 / 2 };
+    }
+
+    /// How many slots may move at a time, between the limits for large and for small ones.
+    pub(super) fn slots_max(&self, (large, small): (usize, usize)) -> usize {
+        self.0.clamp(large, small)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use super::*;
+
+    const PIECE: u64 = 64 << 10;
+
+    /// Sends for a second through a queue that serves so many MiB in it. Returns the MiB sent, and the longest wait in
+    /// that queue in the second half.
+    fn send_through(mib_per_s: u64, extra_delay: fn(Time) -> u64) -> (u64, Micros) {
+        let (mut pace, mut slots, mut flights) = (Pace::default(), Slot::all(), VecDeque::new());
+        let (mut served_at, mut sent, mut longest) = (Time(0), 0, Micros(0));
+        for now in (0..1_000_000).step_by(50).map(Time) {
+            while let Some((_, slot)) = flights.pop_front_if(|it: &mut (Time, Slot)| it.0 <= now) {
+                pace.acknowledged(now, slot, GroupId(2));
+            }
+            while pace.blocked_until(now).is_none() {
+                let slot = slots.next().unwrap();
+                pace.sent(now, slot, PIECE);
+                sent += PIECE;
+                served_at = served_at.max(now) + Micros(PIECE * 1_000_000 / (mib_per_s << 20));
+                flights.push_back((served_at + Micros(500 + extra_delay(now)), slot));
+                if now.0 > 500_000 {
+                    longest = longest.max(served_at.since(now));
+                }
+            }
+        }
+        (sent >> 20, longest)
+    }
+
+    #[test]
+    fn a_move_uses_what_is_free_and_keeps_queues_short() {
+        for capacity in [100, 500] {
+            let (sent, longest) = send_through(capacity, |_| 0);
+            assert!(sent > capacity * 2 / 3 && longest.0 < 5_000, "{sent} MiB, {longest:?}");
+        }
+    }
+
+    #[test]
+    fn delays_slow_it_to_the_minimum_rate() {
+        let (sent, _) = send_through(500, |now| if now.0 > 10_000 { 20_000 } else { 0 });
+        assert!((16..20).contains(&sent), "{sent} MiB");
+    }
+}
